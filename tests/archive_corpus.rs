@@ -8,18 +8,18 @@ use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use orchestration::sys::path::Root;
-use orchestration::vagga::archive::{decompress, unpack_tar, unpack_zip, Options, Writer};
-use orchestration::vagga::build::alpine::apk::Apk;
+use orchestration::sys::path::ConfinedRoot;
+use orchestration::vagga::archive::{decompress, unpack_tar, unpack_zip, ArchiveEntryWriter, UnpackOptions};
+use orchestration::vagga::build::alpine::apk::ApkPackageFile;
 use orchestration::vagga::build::alpine::index;
-use orchestration::vagga::build::alpine::keys::Keys;
-use orchestration::vagga::build::debian::deb::Deb;
+use orchestration::vagga::build::alpine::keys::ApkKeyring;
+use orchestration::vagga::build::debian::deb::DebPackageFile;
 
 /// Maximum number of decompressed bytes to read. Matches the fuzz targets.
-const LIMIT: u64 = 4 << 20;
+const MAX_UNPACKED_BYTES: u64 = 4 << 20;
 
 /// Calls `replay` for every file in the corpus of the fuzz target `target`.
-fn each(target: &str, mut replay: impl FnMut(&Path)) {
+fn for_each_corpus_file(target: &str, mut replay: impl FnMut(&Path)) {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("fuzz/corpus")
         .join(target);
@@ -30,7 +30,7 @@ fn each(target: &str, mut replay: impl FnMut(&Path)) {
 }
 
 /// Calls `unpack` with a temporary root directory and asserts that nothing was written outside the root.
-fn confined(name: &Path, unpack: impl FnOnce(&Root)) {
+fn with_confined_root(name: &Path, unpack: impl FnOnce(&ConfinedRoot)) {
     // Include the corpus name, because different corpora have files with the same name and their tests run in
     // parallel.
     let name = name
@@ -43,7 +43,7 @@ fn confined(name: &Path, unpack: impl FnOnce(&Root)) {
     let dir = std::env::temp_dir().join(format!("archive-corpus-{}-{name}", std::process::id()));
     fs::create_dir_all(dir.join("root")).unwrap();
     fs::write(dir.join("secret"), "secret").unwrap();
-    unpack(&Root::open(dir.join("root")).unwrap());
+    unpack(&ConfinedRoot::open(dir.join("root")).unwrap());
     assert_eq!(fs::read(dir.join("secret")).unwrap(), b"secret", "{name}");
     assert_eq!(fs::metadata(dir.join("secret")).unwrap().nlink(), 1, "{name}");
     assert_eq!(fs::read_dir(&dir).unwrap().count(), 2, "{name}");
@@ -51,36 +51,36 @@ fn confined(name: &Path, unpack: impl FnOnce(&Root)) {
 }
 
 #[test]
-fn tar() {
-    each("archive_tar", |path| {
-        confined(path, |root| {
-            let options = Options::default();
-            let writer = Writer::new(root, Path::new("/opt"), &options).unwrap();
+fn replays_tar_corpus() {
+    for_each_corpus_file("archive_tar", |path| {
+        with_confined_root(path, |root| {
+            let options = UnpackOptions::default();
+            let writer = ArchiveEntryWriter::new(root, Path::new("/opt"), &options).unwrap();
             if let Ok(stream) = decompress(File::open(path).unwrap()) {
-                let _ = unpack_tar(stream.take(LIMIT), writer);
+                let _ = unpack_tar(stream.take(MAX_UNPACKED_BYTES), writer);
             }
         });
     });
 }
 
 #[test]
-fn zip() {
-    each("archive_zip", |path| {
-        confined(path, |root| {
-            let options = Options::default();
-            let writer = Writer::new(root, Path::new("/opt"), &options).unwrap();
+fn replays_zip_corpus() {
+    for_each_corpus_file("archive_zip", |path| {
+        with_confined_root(path, |root| {
+            let options = UnpackOptions::default();
+            let writer = ArchiveEntryWriter::new(root, Path::new("/opt"), &options).unwrap();
             let _ = unpack_zip(File::open(path).unwrap(), writer);
         });
     });
 }
 
 #[test]
-fn deb() {
-    each("archive_deb", |path| {
-        if let Ok(deb) = Deb::open(path) {
+fn replays_deb_corpus() {
+    for_each_corpus_file("archive_deb", |path| {
+        if let Ok(deb) = DebPackageFile::open(path) {
             let _ = deb.control();
             if let Ok(data) = deb.data() {
-                let _ = io::copy(&mut data.take(LIMIT), &mut io::sink());
+                let _ = io::copy(&mut data.take(MAX_UNPACKED_BYTES), &mut io::sink());
             }
         }
     });
@@ -88,15 +88,15 @@ fn deb() {
 
 /// Parses each file as both a package and an index, like the fuzz target.
 #[test]
-fn apk() {
-    each("apk", |path| {
-        if let Ok(apk) = Apk::open(path) {
+fn replays_apk_corpus() {
+    for_each_corpus_file("apk", |path| {
+        if let Ok(apk) = ApkPackageFile::open(path) {
             if let Ok(data) = apk.data() {
-                let _ = io::copy(&mut data.take(LIMIT), &mut io::sink());
+                let _ = io::copy(&mut data.take(MAX_UNPACKED_BYTES), &mut io::sink());
             }
         }
         let bytes = fs::read(path).unwrap();
-        let keys = Keys::shipped("x86_64");
+        let keys = ApkKeyring::bundled("x86_64");
         assert!(index::read(&bytes, Some(&keys)).is_err(), "{}", path.display());
         let _ = index::read(&bytes, None);
     });

@@ -12,37 +12,37 @@ mod sources;
 use std::path::Path;
 
 /// Source files that are exempt from a check, each with the reason for the exemption.
-type Reasons = &'static [(&'static str, &'static str)];
+type ExemptFiles = &'static [(&'static str, &'static str)];
 
 /// Asserts that every source line that matches `is_violation` is in a file in `allowlist`, and that every
 /// file in `allowlist` still has such a line.
-fn check(known: Reasons, advice: &str, is_door: impl Fn(&str) -> bool) {
+fn check_page(allowlist: ExemptFiles, hint: &str, is_violation: impl Fn(&str) -> bool) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let (mut wrong, mut met) = (Vec::new(), Vec::new());
+    let (mut violations, mut used_exemptions) = (Vec::new(), Vec::new());
     for file in sources::files("") {
         let name = file.strip_prefix(&root).unwrap().to_str().unwrap().to_string();
         for (number, line) in sources::code(&file) {
-            if !is_door(&line) {
+            if !is_violation(&line) {
                 continue;
             }
             if known.iter().any(|(exempt_file, _)| *exempt_file == name) {
-                met.push(name.clone());
+                used_exemptions.push(name.clone());
             } else {
-                wrong.push(format!("src/{name}:{number}: {}", line.trim()));
+                violations.push(format!("src/{name}:{number}: {}", line.trim()));
             }
         }
     }
-    assert!(wrong.is_empty(), "{advice}:\n{}", wrong.join("\n"));
-    let gone: Vec<_> = known
+    assert!(violations.is_empty(), "{hint}:\n{}", violations.join("\n"));
+    let stale: Vec<_> = allowlist
         .iter()
-        .filter(|(name, _)| !met.iter().any(|met| met == name))
+        .filter(|(name, _)| !used_exemptions.iter().any(|met| met == name))
         .collect();
-    assert!(gone.is_empty(), "no longer needed in the list: {gone:#?}");
+    assert!(stale.is_empty(), "no longer needed in the list: {stale:#?}");
 }
 
 /// Files that may write to the terminal without `cli::output`, which prevents untrusted text from controlling
 /// the terminal.
-const PRINTERS: Reasons = &[
+const DIRECT_OUTPUT_ALLOWLIST: ExemptFiles = &[
     ("cli/output.rs", "the guard itself"),
     (
         "daemon/journal.rs",
@@ -69,9 +69,9 @@ const PRINTERS: Reasons = &[
 ];
 
 #[test]
-fn what_is_printed_cannot_control_the_terminal() {
-    let advice = "print by way of cli::output, or tell!";
-    check(PRINTERS, advice, |line| {
+fn terminal_output_goes_through_sanitizer() {
+    let hint = "print by way of cli::output, or tell!";
+    check_page(DIRECT_OUTPUT_ALLOWLIST, hint, |line| {
         let line = line
             .replace("stdout().as_fd()", "")
             .replace("stderr().as_fd()", "");
@@ -80,13 +80,13 @@ fn what_is_printed_cannot_control_the_terminal() {
             .replace("stderr().is_terminal()", "");
         ["println!", "print!(", "io::stdout()", "io::stderr()"]
             .iter()
-            .any(|way| line.contains(way))
+            .any(|pattern| line.contains(pattern))
     });
 }
 
 /// Files that may build a host path by joining onto the project directory, where a symlink could point
 /// anywhere. Build steps must instead read files with `Project::read` or through a `Root`.
-const JOINERS: Reasons = &[
+const PROJECT_PATH_JOIN_ALLOWLIST: ExemptFiles = &[
     (
         "vagga/build/alpine/system.rs",
         "`Project::file` has looked at it; what is no public key is refused",
@@ -115,17 +115,21 @@ const JOINERS: Reasons = &[
 ];
 
 #[test]
-fn files_of_a_project_are_looked_for_in_the_project() {
-    check(JOINERS, "read it by Project::read, or beneath a Root", |line| {
-        ["project.root.join(", "p.root.join("]
-            .iter()
-            .any(|way| line.contains(way))
-    });
+fn project_file_access_is_confined_to_project() {
+    check_page(
+        PROJECT_PATH_JOIN_ALLOWLIST,
+        "read it by Project::read, or beneath a Root",
+        |line| {
+            ["project.root.join(", "p.root.join("]
+                .iter()
+                .any(|pattern| line.contains(pattern))
+        },
+    );
 }
 
 /// Files that may write a file in place, which leaves it half-written if the process is killed. Other code
 /// must use the atomic `sys::fs::replace`.
-const WRITERS: Reasons = &[
+const IN_PLACE_WRITE_ALLOWLIST: ExemptFiles = &[
     ("cantal/history/saved.rs", "a temporary file, which is renamed"),
     (
         "lithos/knot/launch.rs",
@@ -181,29 +185,29 @@ const WRITERS: Reasons = &[
 ];
 
 #[test]
-fn files_are_replaced_and_not_rewritten() {
-    check(WRITERS, "write it by sys::fs::replace", |line| {
+fn files_are_replaced_atomically() {
+    check_page(IN_PLACE_WRITE_ALLOWLIST, "write it by sys::fs::replace", |line| {
         ["fs::write(", "File::create(", ".truncate(true)", ".truncate(!"]
             .iter()
-            .any(|way| line.contains(way))
+            .any(|pattern| line.contains(pattern))
     });
 }
 
 /// The web UIs of cantal and verwalter display untrusted strings, so their scripts must not interpret strings
 /// as HTML or code.
 #[test]
-fn pages_read_no_text_as_markup() {
+fn web_ui_scripts_avoid_html_injection_sinks() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let mut seen = 0;
+    let mut script_count = 0;
     for dir in ["http/page", "cantal/page", "verwalter/daemon/page"] {
         for entry in std::fs::read_dir(root.join(dir)).unwrap() {
             let path = entry.unwrap().path();
-            if path.extension().is_none_or(|end| end != "js") {
+            if path.extension().is_none_or(|extension| extension != "js") {
                 continue;
             }
-            seen += 1;
+            script_count += 1;
             let text = std::fs::read_to_string(&path).unwrap();
-            for way in [
+            for pattern in [
                 "innerHTML",
                 "outerHTML",
                 "insertAdjacent",
@@ -214,12 +218,12 @@ fn pages_read_no_text_as_markup() {
                 "javascript:",
             ] {
                 assert!(
-                    !text.contains(way),
-                    "{}: {way}: make elements with `el`",
+                    !text.contains(pattern),
+                    "{}: {pattern}: make elements with `el`",
                     path.display()
                 );
             }
         }
     }
-    assert!(seen > 20, "{seen}");
+    assert!(script_count > 20, "{script_count}");
 }

@@ -27,7 +27,7 @@ fn corpus(target: &str) -> Vec<(String, Vec<u8>)> {
 }
 
 #[test]
-fn requests_are_answered_as_they_deserve() {
+fn corpus_requests_get_expected_status_codes() {
     let mut statuses = Vec::new();
     for (name, bytes) in corpus("http_server") {
         http::server(&bytes);
@@ -55,7 +55,7 @@ fn requests_are_answered_as_they_deserve() {
 }
 
 #[test]
-fn answers_and_frames_are_read_or_refused() {
+fn replays_response_and_websocket_corpora() {
     corpus("http_client")
         .iter()
         .for_each(|(_, bytes)| http::client(bytes));
@@ -65,7 +65,7 @@ fn answers_and_frames_are_read_or_refused() {
 }
 
 /// Generates the concatenation of two corpus files with up to three bytes changed.
-fn changed(target: &'static str) -> impl Strategy<Value = Vec<u8>> {
+fn mutated_corpus_input(target: &'static str) -> impl Strategy<Value = Vec<u8>> {
     let files: Vec<Vec<u8>> = corpus(target).into_iter().map(|(_, bytes)| bytes).collect();
     let pair = (prop::sample::select(files.clone()), prop::sample::select(files));
     let changes = prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4);
@@ -81,17 +81,17 @@ fn changed(target: &'static str) -> impl Strategy<Value = Vec<u8>> {
 
 proptest! {
     #[test]
-    fn no_request_depends_on_how_it_is_cut(bytes in changed("http_server")) {
+    fn request_parsing_is_independent_of_chunk_size(bytes in mutated_corpus_input("http_server")) {
         http::server(&bytes);
     }
 
     #[test]
-    fn no_answer_depends_on_how_it_is_cut(bytes in changed("http_client")) {
+    fn response_parsing_is_independent_of_chunk_size(bytes in mutated_corpus_input("http_client")) {
         http::client(&bytes);
     }
 
     #[test]
-    fn no_message_depends_on_how_it_is_cut(bytes in changed("http_websocket")) {
+    fn websocket_parsing_is_independent_of_chunk_size(bytes in mutated_corpus_input("http_websocket")) {
         http::websocket(&bytes);
     }
 }

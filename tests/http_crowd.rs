@@ -12,30 +12,32 @@ use std::process::Command;
 
 use nix::sys::resource::{getrlimit, setrlimit, Resource};
 use nix::sys::socket::{connect, socket, AddressFamily, SockFlag, SockType, SockaddrStorage};
-use orchestration::http::{Call, Client, Event, Limits, Method, Response, Server};
+use orchestration::http::{
+    HttpClient, HttpLimits, HttpMethod, HttpResponse, HttpServer, HttpServerEvent, OutgoingHttpRequest,
+};
 use orchestration::sys::monotonic;
-use orchestration::sys::poller::{Events, Poller};
+use orchestration::sys::poller::{EpollEventBuffer, EpollPoller};
 
-struct World {
-    poller: Poller,
-    events: Events,
-    server: Server,
-    client: Client,
+struct HttpTestHarness {
+    poller: EpollPoller,
+    events: EpollEventBuffer,
+    server: HttpServer,
+    client: HttpClient,
     address: SocketAddr,
 }
 
-impl World {
-    fn new(connections: usize) -> World {
-        let poller = Poller::new().unwrap();
-        let limits = Limits {
-            connections,
-            ..Limits::default()
+impl HttpTestHarness {
+    fn new(connections: usize) -> HttpTestHarness {
+        let poller = EpollPoller::new().unwrap();
+        let limits = HttpLimits {
+            max_connections: connections,
+            ..HttpLimits::default()
         };
-        let mut server = Server::new(&poller, 1, limits);
+        let mut server = HttpServer::new(&poller, 1, limits);
         let address = server.listen("127.0.0.1:0".parse().unwrap()).unwrap();
-        World {
-            client: Client::new(&poller, 2),
-            events: Events::new(),
+        HttpTestHarness {
+            client: HttpClient::new(&poller, 2),
+            events: EpollEventBuffer::new(),
             poller,
             server,
             address,
@@ -43,31 +45,32 @@ impl World {
     }
 
     /// Runs one event loop iteration, waiting at most `timeout_ms`, and responds to every request.
-    fn turn(&mut self, time: u64) {
-        let all = [
+    fn run_once(&mut self, timeout_ms: u64) {
+        let deadlines = [
             self.server.deadline(),
             self.client.deadline(),
-            Some(monotonic::millis() + time),
+            Some(monotonic::millis() + timeout_ms),
         ];
         self.poller
-            .wait(&mut self.events, all.into_iter().flatten().min())
+            .wait(&mut self.events, deadlines.into_iter().flatten().min())
             .unwrap();
-        self.server.turn(&self.events);
-        self.client.turn(&self.events);
-        while let Some((id, event)) = self.server.event() {
-            if let Event::Request(request) = event {
-                self.server.answer(id, Response::text(200, request.path));
+        self.server.process_events(&self.events);
+        self.client.process_events(&self.events);
+        while let Some((id, event)) = self.server.next_event() {
+            if let HttpServerEvent::Request(request) = event {
+                self.server.respond(id, HttpResponse::text(200, request.path));
             }
         }
     }
 
     /// Sends a request, reusing the client's connection if it has one, and waits for the response.
-    fn ask(&mut self) {
-        self.client.send(Call::new(Method::Get, self.address, "/x"));
+    fn round_trip(&mut self) {
+        self.client
+            .send(OutgoingHttpRequest::new(HttpMethod::Get, self.address, "/x"));
         loop {
-            self.turn(5000);
-            if let Some((_, answer)) = self.client.result() {
-                assert_eq!(answer.unwrap().body, b"/x");
+            self.run_once(5000);
+            if let Some((_, response)) = self.client.next_result() {
+                assert_eq!(response.unwrap().body, b"/x");
                 return;
             }
         }
@@ -75,7 +78,7 @@ impl World {
 }
 
 /// Creates a socket that occupies a descriptor but is not connected yet.
-fn unconnected() -> OwnedFd {
+fn unconnected_socket() -> OwnedFd {
     socket(
         AddressFamily::Inet,
         SockType::Stream,
@@ -87,13 +90,13 @@ fn unconnected() -> OwnedFd {
 
 /// Both scenarios share one test because the descriptor limit is process-wide.
 #[test]
-fn a_thousand_clients_and_no_descriptor_left() {
+fn serves_thousand_clients_and_survives_fd_exhaustion() {
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
     setrlimit(Resource::RLIMIT_NOFILE, hard.min(4096), hard).unwrap();
-    let mut world = World::new(1000);
+    let mut harness = HttpTestHarness::new(1000);
     let mut clients = Vec::new();
     for n in 0..1000 {
-        let mut client = TcpStream::connect(world.address).unwrap();
+        let mut client = TcpStream::connect(harness.address).unwrap();
         // A third of the clients send nothing, a third send a partial request, and a third send a complete
         // one.
         if n % 3 > 0 {
@@ -103,46 +106,46 @@ fn a_thousand_clients_and_no_descriptor_left() {
             client.write_all(b"\r\n").unwrap();
         }
         clients.push(client);
-        world.turn(0);
+        harness.run_once(0);
     }
-    while world.server.connections() < 1000 {
-        world.turn(1000);
+    while harness.server.connection_count() < 1000 {
+        harness.run_once(1000);
     }
     let mut head = [0; 15];
     for client in clients.iter_mut().skip(2).step_by(3) {
         client.set_nonblocking(true).unwrap();
         while client.read(&mut head).is_err() {
-            world.turn(1000);
+            harness.run_once(1000);
         }
         assert_eq!(&head, b"HTTP/1.1 200 OK");
     }
 
     // One more client is served by evicting an idle connection. After that, the idle event loop must not wake
     // up early.
-    world.ask();
-    assert_eq!(world.server.connections(), 1000);
+    harness.round_trip();
+    assert_eq!(harness.server.connection_count(), 1000);
     let before = monotonic::millis();
-    world.turn(100);
-    assert!(world.events.is_empty() && monotonic::millis() >= before + 100);
+    harness.run_once(100);
+    assert!(harness.events.is_empty() && monotonic::millis() >= before + 100);
 
     // Lower the limit so that the next descriptor allocation fails.
-    let late = unconnected();
-    let next = unconnected().as_raw_fd() as u64;
+    let late = unconnected_socket();
+    let next = unconnected_socket().as_raw_fd() as u64;
     setrlimit(Resource::RLIMIT_NOFILE, next, hard).unwrap();
-    let connections = world.server.connections();
-    connect(late.as_raw_fd(), &SockaddrStorage::from(world.address)).unwrap();
+    let connections = harness.server.connection_count();
+    connect(late.as_raw_fd(), &SockaddrStorage::from(harness.address)).unwrap();
     let mut late = TcpStream::from(late);
     late.write_all(b"GET /late HTTP/1.1\r\nConnection: close\r\n\r\n")
         .unwrap();
     late.set_nonblocking(true).unwrap();
-    let mut turns = 0;
+    let mut iterations = 0;
     while late.read(&mut head).is_err() {
-        world.turn(1000);
-        turns += 1;
-        assert!(turns < 50, "it waits rather than trying again and again");
+        harness.run_once(1000);
+        iterations += 1;
+        assert!(iterations < 50, "it waits rather than trying again and again");
     }
     assert_eq!(&head, b"HTTP/1.1 200 OK");
-    assert!(world.server.connections() <= connections);
+    assert!(harness.server.connection_count() <= connections);
     setrlimit(Resource::RLIMIT_NOFILE, soft, hard).unwrap();
 }
 
@@ -150,22 +153,27 @@ fn a_thousand_clients_and_no_descriptor_left() {
 /// hundred requests.
 #[test]
 #[ignore = "started by the test below"]
-fn a_hundred_requests() {
-    let mut world = World::new(10);
-    world.ask();
+fn hundred_requests_workload() {
+    let mut harness = HttpTestHarness::new(10);
+    harness.round_trip();
     nix::unistd::getppid();
-    (0..100).for_each(|_| world.ask());
+    (0..100).for_each(|_| harness.round_trip());
     nix::unistd::getppid();
 }
 
 #[test]
-fn a_request_costs_three_calls_on_either_side() {
+fn request_costs_three_syscalls_on_each_side() {
     let trace = std::env::temp_dir().join(format!("http-crowd-{}", std::process::id()));
     let run = Command::new("strace")
         .args(["-f", "-qq", "-o"])
         .arg(&trace)
         .arg(std::env::current_exe().unwrap())
-        .args(["--exact", "a_hundred_requests", "--ignored", "--test-threads=1"])
+        .args([
+            "--exact",
+            "hundred_requests_workload",
+            "--ignored",
+            "--test-threads=1",
+        ])
         .output();
     let text = std::fs::read_to_string(&trace);
     let _ = std::fs::remove_file(&trace);

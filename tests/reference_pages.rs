@@ -13,45 +13,47 @@
 use std::fs;
 use std::path::Path;
 
-use orchestration::config::reference::{key_rows, tag_rows, HEAD};
-use orchestration::config::{Key, Kind, Variant};
+use orchestration::config::reference::{key_rows, tag_rows, TABLE_HEADER};
+use orchestration::config::{KeySchema, ValueSchema, YamlTagSchema};
 
-const MARK: &str = "<!-- keys: ";
+const KEYS_MARKER: &str = "<!-- keys: ";
 
 /// A prefix to print before each key name, and the keys of one reference table.
-type Table = (&'static str, &'static [Key]);
+type KeyTable = (&'static str, &'static [KeySchema]);
 
-struct Page {
+struct ReferencePage {
     name: &'static str,
     /// The tagged types whose YAML tags the page documents.
-    tagged: &'static [Kind],
+    tagged: &'static [ValueSchema],
     /// Looks up a table by the name that is used in a `<!-- keys: … -->` marker.
-    keys: fn(&str) -> Option<Table>,
+    keys: fn(&str) -> Option<KeyTable>,
 }
 
-fn pages() -> impl Iterator<Item = &'static Page> {
+fn pages() -> impl Iterator<Item = &'static ReferencePage> {
     vagga::PAGES.iter().chain(lithos::PAGES)
 }
 
 mod vagga {
-    use super::{Page, Table};
-    use orchestration::config::keys::{split, Typed};
-    use orchestration::vagga::config::command::{CapsuleInfo, Common};
-    use orchestration::vagga::config::settings::{GROUPS, SITES};
-    use orchestration::vagga::config::{CommandInfo, Config, Container, Step, SuperviseInfo, Volume};
+    use super::{KeyTable, ReferencePage};
+    use orchestration::config::keys::{split, HasConfigSchema};
+    use orchestration::vagga::config::command::{CapsuleInfo, CommonCommandOptions};
+    use orchestration::vagga::config::settings::{KEY_GROUPS, USER_ONLY_KEYS};
+    use orchestration::vagga::config::{
+        CommandInfo, ContainerConfig, ProjectConfig, Step, SuperviseInfo, VolumeConfig,
+    };
 
-    pub const PAGES: &[Page] = &[
-        Page {
+    pub const PAGES: &[ReferencePage] = &[
+        ReferencePage {
             name: "build-steps.md",
             tagged: &[Step::KIND],
             keys,
         },
-        Page {
+        ReferencePage {
             name: "vagga-yaml.md",
-            tagged: &[Volume::KIND],
+            tagged: &[VolumeConfig::KIND],
             keys,
         },
-        Page {
+        ReferencePage {
             name: "vagga-settings.md",
             tagged: &[],
             keys,
@@ -59,19 +61,19 @@ mod vagga {
     ];
 
     /// Returns the keys of the table called `name`.
-    fn keys(name: &str) -> Option<Table> {
+    fn keys(name: &str) -> Option<KeyTable> {
         let process = split(CommandInfo::KEYS, "after");
         let keys = match name {
-            "file" => Config::KEYS,
-            "container" => Container::KEYS,
-            "every-command" => Common::KEYS,
+            "file" => ProjectConfig::KEYS,
+            "container" => ContainerConfig::KEYS,
+            "every-command" => CommonCommandOptions::KEYS,
             "command" => process.0,
             "child" => process.1,
             "supervise" => SuperviseInfo::KEYS,
             "capsule" => CapsuleInfo::KEYS,
-            "settings" => GROUPS.0,
-            "own" => GROUPS.1,
-            "sites" => SITES,
+            "settings" => KEY_GROUPS.0,
+            "own" => KEY_GROUPS.1,
+            "sites" => USER_ONLY_KEYS,
             _ => return None,
         };
         Some(("", keys))
@@ -79,66 +81,70 @@ mod vagga {
 }
 
 mod lithos {
-    use super::{Page, Table};
-    use orchestration::config::keys::Typed;
+    use super::{KeyTable, ReferencePage};
+    use orchestration::config::keys::HasConfigSchema;
     use orchestration::config::reference::dashed;
     use orchestration::lithos::config::{
-        Container, IdMap, IoRates, Master, ProcessEntry, Sandbox, TcpPort, VariableType, Volume,
+        IdMappingConfig, IoRateLimits, LithosContainerConfig, LithosVolumeConfig, MasterConfig, ProcessEntry,
+        SandboxConfig, TcpPortConfig, TemplateVariableType,
     };
 
-    pub const PAGES: &[Page] = &[Page {
+    pub const PAGES: &[ReferencePage] = &[ReferencePage {
         name: "lithos-files.md",
-        tagged: &[VariableType::KIND, Volume::KIND],
+        tagged: &[TemplateVariableType::KIND, LithosVolumeConfig::KIND],
         keys,
     }];
 
     /// Returns the keys of the table called `name`. A name such as `sandbox:image-dir..auto-clean` selects an
     /// inclusive range of the keys.
-    fn keys(name: &str) -> Option<Table> {
+    fn keys(name: &str) -> Option<KeyTable> {
         let (name, part) = name.split_once(':').unwrap_or((name, ""));
-        let (above, keys) = match name {
-            "master" => ("", Master::KEYS),
-            "sandbox" => ("", Sandbox::KEYS),
+        let (prefix, keys) = match name {
+            "master" => ("", MasterConfig::KEYS),
+            "sandbox" => ("", SandboxConfig::KEYS),
             "processes" => ("", ProcessEntry::KEYS),
-            "container" => ("", Container::KEYS),
-            "id-map" => ("uid-map: ", IdMap::KEYS),
-            "io-rates" => ("max-io: PATH: ", IoRates::KEYS),
-            "tcp-port" => ("tcp-ports: PORT: ", TcpPort::KEYS),
+            "container" => ("", LithosContainerConfig::KEYS),
+            "id-map" => ("uid-map: ", IdMappingConfig::KEYS),
+            "io-rates" => ("max-io: PATH: ", IoRateLimits::KEYS),
+            "tcp-port" => ("tcp-ports: PORT: ", TcpPortConfig::KEYS),
             _ => return None,
         };
         if part.is_empty() {
-            return Some((above, keys));
+            return Some((prefix, keys));
         }
         let (first, last) = part.split_once("..").unwrap_or((part, part));
-        let place = |name| keys.iter().position(|key| dashed(key.name) == name);
-        Some((above, keys.get(place(first)?..=place(last)?)?))
+        let position = |name| keys.iter().position(|key| dashed(key.name) == name);
+        Some((prefix, keys.get(position(first)?..=position(last)?)?))
     }
 }
 
-fn tags(page: &Page) -> impl Iterator<Item = &'static Variant> {
+fn tags(page: &ReferencePage) -> impl Iterator<Item = &'static YamlTagSchema> {
     page.tagged.iter().flat_map(|kind| match kind {
-        Kind::Tagged { variants, .. } => *variants,
+        ValueSchema::Tagged { variants, .. } => *variants,
         _ => &[],
     })
 }
 
 /// Renders the table rows for one name in a marker, such as `!Tar` or `container`.
-fn rows(name: &str, page: &Page) -> String {
-    if let Some((above, keys)) = (page.keys)(name) {
+fn rows(name: &str, page: &ReferencePage) -> String {
+    if let Some((prefix, keys)) = (page.keys)(name) {
         // An upper bound of `i64::MAX` means no limit, so it is omitted.
-        return key_rows(above, keys.iter()).replace(&i64::MAX.to_string(), "");
+        return key_rows(prefix, keys.iter()).replace(&i64::MAX.to_string(), "");
     }
     let tag = tags(page).find(|v| name.strip_prefix('!') == Some(v.tag));
     tag_rows(tag.unwrap_or_else(|| panic!("the code has no keys of {name}")))
 }
 
 /// Returns the page with a regenerated table after each comment that starts with `marker`.
-fn with_tables(written: &str, mark: &str, tables: &dyn Fn(&str) -> String) -> String {
+fn with_tables(current: &str, marker: &str, tables: &dyn Fn(&str) -> String) -> String {
     let mut text = String::new();
-    let mut lines = written.lines().peekable();
+    let mut lines = current.lines().peekable();
     while let Some(line) = lines.next() {
         text += &format!("{line}\n");
-        let Some(names) = line.strip_prefix(mark).and_then(|rest| rest.strip_suffix(" -->")) else {
+        let Some(names) = line
+            .strip_prefix(marker)
+            .and_then(|rest| rest.strip_suffix(" -->"))
+        else {
             continue;
         };
         while lines
@@ -154,31 +160,31 @@ fn with_tables(written: &str, mark: &str, tables: &dyn Fn(&str) -> String) -> St
 }
 
 /// Asserts that the tables on the page `name` are up to date, or rewrites them if `UPDATE_DOCS` is set.
-fn check(name: &str, mark: &str, tables: &dyn Fn(&str) -> String) {
+fn check_page(name: &str, marker: &str, tables: &dyn Fn(&str) -> String) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("docs/reference")
         .join(name);
-    let written = fs::read_to_string(&path).unwrap();
-    let expected = with_tables(&written, mark, tables);
+    let current = fs::read_to_string(&path).unwrap();
+    let expected = with_tables(&current, marker, tables);
     if std::env::var_os("UPDATE_DOCS").is_some() {
         return fs::write(&path, &expected).unwrap();
     }
-    let differs = written
+    let differs = current
         .lines()
         .zip(expected.lines())
-        .find(|(is, should)| is != should);
+        .find(|(actual_line, expected_line)| actual_line != expected_line);
     assert!(
-        written == expected,
+        current == expected,
         "{name} differs from the code, regenerate it with `UPDATE_DOCS=1 cargo test --test reference_pages`: {differs:?}",
     );
 }
 
 #[test]
-fn tables_are_those_of_the_code() {
+fn key_tables_match_the_code() {
     for page in pages() {
-        check(page.name, MARK, &|names| {
+        check_page(page.name, KEYS_MARKER, &|names| {
             let rows: String = names.split(' ').map(|name| rows(name, page)).collect();
-            format!("{HEAD}{rows}")
+            format!("{TABLE_HEADER}{rows}")
         });
     }
 }
@@ -190,7 +196,7 @@ fn every_option_is_in_the_reference() {
         ("verwalter-cli.md", orchestration::verwalter::reference()),
     ] {
         let shown = std::cell::Cell::new(0);
-        check(page, "<!-- options: ", &|program| {
+        check_page(page, "<!-- options: ", &|program| {
             shown.set(shown.get() + 1);
             let found = programs.iter().find(|(name, _)| *name == program);
             found.unwrap_or_else(|| panic!("there is no {program}")).1.clone()
@@ -202,7 +208,7 @@ fn every_option_is_in_the_reference() {
 #[test]
 fn every_builtin_command_is_in_the_reference() {
     let shown = std::cell::RefCell::new(Vec::new());
-    check("vagga-cli.md", "<!-- commands: ", &|names| {
+    check_page("vagga-cli.md", "<!-- commands: ", &|names| {
         shown.borrow_mut().extend(names.split(' ').map(String::from));
         let rows = orchestration::vagga::cli::manual::reference(names);
         let head = "| command, option | meaning |\n|---|---|\n";
@@ -221,10 +227,10 @@ fn every_builtin_command_is_in_the_reference() {
 fn every_tag_is_in_the_reference() {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference");
     for page in pages() {
-        let written = fs::read_to_string(docs.join(page.name)).unwrap();
+        let current = fs::read_to_string(docs.join(page.name)).unwrap();
         for variant in tags(page) {
             assert!(
-                written.contains(&format!("| **`!{}`** |", variant.tag)),
+                current.contains(&format!("| **`!{}`** |", variant.tag)),
                 "{}: !{}",
                 page.name,
                 variant.tag

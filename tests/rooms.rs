@@ -9,7 +9,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Module pairs that may import each other, because keeping related code in one file is worth the cycle.
-const KNOWN: [&str; 4] = [
+const ALLOWED_CYCLES: [&str; 4] = [
     // The API's index page lists the routes and is itself a route.
     "cantal: api and page",
     // Each build step keeps its configuration keys, version hashing and build logic in one file.
@@ -20,7 +20,7 @@ const KNOWN: [&str; 4] = [
 
 /// The shared modules below the tools, lowest layer first. Each may import only the modules listed before it.
 /// Test code is exempt.
-const GROUND: [&str; 12] = [
+const SHARED_LAYERS: [&str; 12] = [
     "sys",
     "config",
     "cli",
@@ -36,10 +36,10 @@ const GROUND: [&str; 12] = [
 ];
 
 /// Maps each `(importer, imported)` module pair to the source location of the first such import.
-type Imports = BTreeMap<(String, String), String>;
+type ModuleImportMap = BTreeMap<(String, String), String>;
 
 /// Returns the identifier after each occurrence of `prefix` in `line`, expanding `{…}` groups.
-fn names<'a>(line: &'a str, prefix: &str) -> Vec<&'a str> {
+fn imported_names<'a>(line: &'a str, prefix: &str) -> Vec<&'a str> {
     let mut found = Vec::new();
     for (at, _) in line.match_indices(prefix) {
         let (before, rest) = (&line[..at], &line[at + prefix.len()..]);
@@ -58,7 +58,7 @@ fn names<'a>(line: &'a str, prefix: &str) -> Vec<&'a str> {
     found
 }
 
-fn imports(tool: &str) -> Imports {
+fn module_imports(tool: &str) -> ModuleImportMap {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(tool);
     let files = sources::files(tool);
     let module = |file: &PathBuf| -> Vec<String> {
@@ -66,20 +66,24 @@ fn imports(tool: &str) -> Imports {
         let parts = path.iter().map(|part| part.to_str().unwrap().to_string());
         parts.filter(|part| part != "mod").collect()
     };
-    let rooms: BTreeSet<String> = files
+    let top_modules: BTreeSet<String> = files
         .iter()
         .filter_map(|f| module(f).into_iter().next())
         .collect();
-    let mut found = Imports::new();
+    let mut found = ModuleImportMap::new();
     for file in &files {
         let module = module(file);
-        let Some(room) = module.first() else { continue };
+        let Some(top_module) = module.first() else {
+            continue;
+        };
         let (absolute, relative) = (format!("crate::{tool}::"), "super::".repeat(module.len()));
         for (number, line) in sources::code(file) {
-            for name in [names(&line, &absolute), names(&line, &relative)].concat() {
-                if rooms.contains(name) && name != room {
-                    let place = format!("{}:{}", file.strip_prefix(&root).unwrap().display(), number);
-                    found.entry((room.clone(), name.to_string())).or_insert(place);
+            for name in [imported_names(&line, &absolute), imported_names(&line, &relative)].concat() {
+                if top_modules.contains(name) && name != top_module {
+                    let location = format!("{}:{}", file.strip_prefix(&root).unwrap().display(), number);
+                    found
+                        .entry((top_module.clone(), name.to_string()))
+                        .or_insert(location);
                 }
             }
         }
@@ -88,18 +92,18 @@ fn imports(tool: &str) -> Imports {
 }
 
 #[test]
-fn no_two_rooms_import_each_other() {
+fn no_two_modules_import_each_other() {
     let mut pairs = Vec::new();
     for tool in ["vagga", "lithos", "cantal", "verwalter"] {
-        let all = imports(tool);
+        let all = module_imports(tool);
         assert!(all.len() > 10, "{tool}: {all:?}");
-        for ((a, b), there) in all.iter().filter(|((a, b), _)| a < b) {
+        for ((a, b), forward) in all.iter().filter(|((a, b), _)| a < b) {
             let pair = format!("{tool}: {a} and {b}");
-            if let Some(back) = all
+            if let Some(backward) = all
                 .get(&(b.clone(), a.clone()))
-                .filter(|_| !KNOWN.contains(&&*pair))
+                .filter(|_| !ALLOWED_CYCLES.contains(&&*pair))
             {
-                pairs.push(format!("{pair} ({there}, {back})"));
+                pairs.push(format!("{pair} ({forward}, {backward})"));
             }
         }
     }
@@ -107,26 +111,29 @@ fn no_two_rooms_import_each_other() {
 }
 
 #[test]
-fn no_room_uses_one_above_it() {
+fn shared_modules_do_not_import_higher_layers() {
     let tools = ["vagga", "lithos", "cantal", "verwalter"];
-    let (mut wrong, mut seen) = (Vec::new(), 0);
-    for (index, room) in GROUND.iter().enumerate() {
-        let above = [&GROUND[index + 1..], &tools[..]].concat();
-        for file in sources::files(room) {
+    let (mut violations, mut import_count) = (Vec::new(), 0);
+    for (index, layer) in SHARED_LAYERS.iter().enumerate() {
+        let above = [&SHARED_LAYERS[index + 1..], &tools[..]].concat();
+        for file in sources::files(layer) {
             for (_, line) in sources::code(&file) {
-                let used = names(&line, "crate::");
-                seen += used.len();
+                let used = imported_names(&line, "crate::");
+                import_count += used.len();
                 let bad = used.iter().filter(|name| above.contains(name));
-                wrong.extend(bad.map(|name| format!("{} uses {name}", file.display())));
+                violations.extend(bad.map(|name| format!("{} uses {name}", file.display())));
             }
         }
     }
-    assert!(seen > 100 && wrong.is_empty(), "{seen}: {wrong:#?}");
+    assert!(
+        import_count > 100 && violations.is_empty(),
+        "{import_count}: {violations:#?}"
+    );
 }
 
 /// Checks that the paths and the bats test mentioned in `CONTRIBUTING.md` exist.
 #[test]
-fn the_how_tos_lead_somewhere() {
+fn contributing_guide_references_exist() {
     let text = fs::read_to_string("CONTRIBUTING.md").unwrap();
     let quoted = text.split('`').skip(1).step_by(2);
     let is_path = |word: &&str| {
@@ -136,11 +143,11 @@ fn the_how_tos_lead_somewhere() {
     let mut paths = 0;
     for path in quoted.filter(is_path) {
         // `NAME` and `KIND` are placeholders for the files that the reader adds.
-        let made = path
+        let fixed_parts = path
             .split('/')
             .take_while(|part| !part.contains("NAME") && *part != "KIND");
-        let made: PathBuf = made.collect();
-        assert!(made.exists(), "CONTRIBUTING.md names {path}");
+        let fixed_prefix: PathBuf = fixed_parts.collect();
+        assert!(fixed_prefix.exists(), "CONTRIBUTING.md names {path}");
         paths += 1;
     }
     assert!(paths > 20, "{paths}");

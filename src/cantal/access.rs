@@ -2,37 +2,42 @@
 
 use std::borrow::Cow;
 
-use super::known::Known;
-use super::scan::Process;
-use crate::cluster::{pass, Now};
-use crate::http::Request;
+use super::known::AgentState;
+use super::scan::ProcessSnapshot;
+use crate::cluster::{pass, ClockReading};
+use crate::http::HttpRequest;
 
 /// The view of the process list that a client gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Access {
+pub enum ProcessListAccess {
     /// Complete command lines.
     Full,
     /// Program names only.
     Restricted,
 }
 
-impl Access {
+impl ProcessListAccess {
     /// Restricts remote clients without the cluster key, if there is a key. Local clients can read `/proc` anyway.
-    pub fn of(known: &Known, request: &Request, is_local: impl Fn() -> bool, now: Now) -> Access {
-        match pass::authenticate(known.keys.all(), request, now).is_ok() || is_local() {
-            true => Access::Full,
-            false => Access::Restricted,
+    pub fn for_request(
+        state: &AgentState,
+        request: &HttpRequest,
+        is_local: impl Fn() -> bool,
+        now: ClockReading,
+    ) -> ProcessListAccess {
+        match pass::authenticate(state.keys.all(), request, now).is_ok() || is_local() {
+            true => ProcessListAccess::Full,
+            false => ProcessListAccess::Restricted,
         }
     }
 
     /// Returns `process` as the client may see it. The restricted view shows the kernel's process name
     /// instead of the first argument, because many servers overwrite that argument with their whole command
     /// line.
-    pub fn view(self, process: &Process) -> Cow<'_, Process> {
-        if self == Access::Full || process.cmdline.is_empty() {
+    pub fn view(self, process: &ProcessSnapshot) -> Cow<'_, ProcessSnapshot> {
+        if self == ProcessListAccess::Full || process.cmdline.is_empty() {
             return Cow::Borrowed(process);
         }
-        Cow::Owned(Process {
+        Cow::Owned(ProcessSnapshot {
             cmdline: format!("{}\0", process.name),
             ..process.clone()
         })
@@ -40,7 +45,7 @@ impl Access {
 
     /// Returns a notice for the user if command lines are hidden.
     pub fn notice(self) -> Option<&'static str> {
-        (self == Access::Restricted).then_some(
+        (self == ProcessListAccess::Restricted).then_some(
             "Command lines require the cluster key. In a browser, use the link from \"cantal login\".",
         )
     }

@@ -6,151 +6,156 @@ use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 
-use super::access::Access;
-use super::alerts::Alerts;
-use super::api::Reply;
-use super::carbon::Carbon;
-use super::events::Event;
-use super::fan_out::FanOut;
-use super::flags::Options;
-use super::gossip::{Gossip, Identity, LARGEST};
-use super::graphql::{Answers, SCHEMA};
-use super::history::{self, History};
-use super::host::{announced, descriptors, host_name};
-use super::known::Known;
+use super::access::ProcessListAccess;
+use super::alerts::AlertManager;
+use super::api::AgentApiReply;
+use super::carbon::CarbonExporter;
+use super::events::MonitoringEvent;
+use super::fan_out::QueryFanOut;
+use super::flags::CantalAgentOptions;
+use super::gossip::{GossipIdentity, GossipProtocol, MAX_PACKET_BYTES};
+use super::graphql::{CantalGraphqlResolver, SCHEMA};
+use super::history::{self, MetricHistory};
+use super::host::{advertised_addresses, host_name, raise_fd_limit};
+use super::known::AgentState;
 use super::rate_limited_log::RateLimitedLog;
-use super::scan::Scan;
-use super::storage::Storage;
+use super::scan::MetricScanner;
+use super::storage::AgentStorage;
 use crate::cli::units;
-use crate::cluster::{Challenges, Clock, Keys, MachineId, Now, CODE, MACHINE_ID};
-use crate::daemon::journal::Journal;
-use crate::daemon::signals::Signals;
-use crate::graphql::{News, Subscriptions};
-use crate::http::{self, Limits, Server};
-use crate::sys::poller::{Events, Interest, Poller};
+use crate::cluster::{
+    AuthChallenges, ClockReading, ClusterKeyring, DualClock, MachineId, MACHINE_ID, MAC_LEN,
+};
+use crate::daemon::journal::DaemonLogger;
+use crate::daemon::signals::SignalPipe;
+use crate::graphql::{GraphqlSubscriptions, SubscriptionUpdatePolicy};
+use crate::http::{self, HttpLimits, HttpServer};
+use crate::sys::poller::{EpollEventBuffer, EpollPoller, PollInterest};
 use crate::sys::{memory, monotonic, names, random};
 
 /// Poller token of the gossip UDP socket.
-const PACKETS: u64 = 1;
-const SIGNALS: u64 = 2;
+const GOSSIP_TOKEN: u64 = 1;
+const SIGNAL_TOKEN: u64 = 2;
 /// Poller token of the child process that writes the history to disk.
-const STORAGE: u64 = 3;
+const STORAGE_TOKEN: u64 = 3;
 /// Start of the poller token range for carbon connections.
-const CARBON: u64 = 100;
+const FIRST_CARBON_TOKEN: u64 = 100;
 /// MAC domain of gossip packets. Other daemons use the same cluster key with different domains.
-const PURPOSE: &str = "cantal";
+const MAC_PURPOSE: &str = "cantal";
 /// Maximum number of packets to read per loop iteration, so that other work is not starved.
-const PACKETS_A_TURN: usize = 100;
+const MAX_PACKETS_PER_ITERATION: usize = 100;
 /// Maximum number of time series in the history.
-const SERIES: usize = 100_000;
-const BYTES: usize = 256 << 20;
+const MAX_SERIES: usize = 100_000;
+const MAX_HISTORY_BYTES: usize = 256 << 20;
 /// Memory limit for the samples that are retained for one day.
-const DAY: usize = 24 << 20;
+const MAX_DAY_HISTORY_BYTES: usize = 24 << 20;
 /// Minimum deviation of the wall clock from its expected value that is logged as a clock jump.
-const JUMP: u64 = 5000;
+const CLOCK_JUMP_THRESHOLD_MS: u64 = 5000;
 /// Interval between checks for changes to this node's IP addresses and cluster keys.
-const LOOK: u64 = 10_000;
+const REFRESH_INTERVAL_MS: u64 = 10_000;
 /// Number of scans after which initial discovery is complete. Code pages and memory that only startup needed
 /// are then released to the kernel.
-const SETTLED: u64 = 5;
+const WARMUP_SCANS: u64 = 5;
 
 /// The monitoring daemon, which owns the sockets, the poller and the agent's state.
-pub struct Agent {
-    options: Options,
-    clock: Clock,
-    poller: Poller,
-    server: Server,
-    fan_out: FanOut,
+pub struct MonitoringAgent {
+    options: CantalAgentOptions,
+    clock: DualClock,
+    poller: EpollPoller,
+    server: HttpServer,
+    fan_out: QueryFanOut,
     /// GraphQL subscribers, grouped by the access that they had when they connected.
-    subscriptions: [(Access, Subscriptions); 2],
+    subscriptions: [(ProcessListAccess, GraphqlSubscriptions); 2],
     /// POST requests that are waiting to be handled, one per loop iteration.
-    questions: VecDeque<(http::Id, http::Request)>,
+    queued_requests: VecDeque<(http::HttpConnectionId, http::HttpRequest)>,
     socket: Option<UdpSocket>,
-    known: Known,
-    journal: Journal,
+    state: AgentState,
+    journal: DaemonLogger,
     log: RateLimitedLog,
     /// Start time of the most recent scan.
-    last_scan: Now,
+    last_scan: ClockReading,
     next_scan: u64,
-    next_look: u64,
+    next_refresh: u64,
 }
 
-impl Agent {
+impl MonitoringAgent {
     /// Binds the listening sockets, loads the configuration and restores saved state. The error is a message
     /// for the user.
-    pub fn start(options: Options) -> Result<Agent, String> {
-        monotonic::count_sleep();
-        let poller = Poller::new().map_err(|e| {
+    pub fn start(options: CantalAgentOptions) -> Result<MonitoringAgent, String> {
+        monotonic::include_suspend_time();
+        let poller = EpollPoller::new().map_err(|e| {
             format!(
                 "the agent cannot start: cannot create an epoll instance: {e}; check the limits on open \
              files and memory"
             )
         })?;
-        let mut server = Server::new(&poller, 1, Limits::default()).below(&options.proxy_path);
-        let taken = |address: SocketAddr| {
+        let mut server =
+            HttpServer::new(&poller, 1, HttpLimits::default()).with_path_prefix(&options.proxy_path);
+        let listen_error = |address: SocketAddr| {
             move |e: io::Error| {
                 format!("cannot listen on {address}: {e}; choose another address with --host and --port")
             }
         };
-        server.listen(options.address).map_err(taken(options.address))?;
+        server
+            .listen(options.address)
+            .map_err(listen_error(options.address))?;
         let host = options.address.ip();
         let local = SocketAddr::new([127, 0, 0, 1].into(), options.address.port());
         if options.bind_localhost && host != local.ip() && !host.is_unspecified() {
-            server.listen(local).map_err(taken(local))?;
+            server.listen(local).map_err(listen_error(local))?;
         }
-        let mut clock = Clock::default();
+        let mut clock = DualClock::default();
         let now = clock.read();
         let host = host_name();
         let name = options.names.last().unwrap_or(&host).clone();
-        let mut all_names = names::of_this_machine(&host);
+        let mut all_names = names::host_aliases(&host);
         all_names.extend(options.names.iter().cloned());
-        let carbon = Carbon::new(options.cluster.as_deref(), &host, &poller, CARBON);
-        let mut agent = Agent {
-            known: Known {
+        let carbon = CarbonExporter::new(options.cluster.as_deref(), &host, &poller, FIRST_CARBON_TOKEN);
+        let mut agent = MonitoringAgent {
+            state: AgentState {
                 carbon,
                 names: [host, name],
-                all_names,
-                started: now.steady,
+                allowed_host_names: all_names,
+                started: now.monotonic,
                 gossip: None,
-                keys: Keys::find(options.secret.as_deref())?,
-                challenges: Challenges::new().map_err(|e| {
+                keys: ClusterKeyring::load(options.key_file.as_deref())?,
+                challenges: AuthChallenges::new().map_err(|e| {
                     format!(
                         "the agent cannot start: cannot get random numbers from the kernel: {e}; \
                          check that no seccomp filter blocks getrandom(2)"
                     )
                 })?,
-                scan: Scan::new(Path::new("/"), descriptors() / 3)
+                scan: MetricScanner::new(Path::new("/"), raise_fd_limit() / 3)
                     .map_err(|e| format!("cannot read /proc: {e}"))?,
-                history: History::new(history::Limits {
-                    age: options.history,
-                    series: SERIES,
-                    bytes: BYTES,
-                    day: DAY,
+                history: MetricHistory::new(history::HistoryLimits {
+                    max_age_ms: options.history,
+                    max_series: MAX_SERIES,
+                    max_bytes: MAX_HISTORY_BYTES,
+                    max_day_bytes: MAX_DAY_HISTORY_BYTES,
                 }),
                 scan_duration: 0,
                 storage: None,
-                alerts: Alerts::default(),
+                alerts: AlertManager::default(),
                 events: Default::default(),
                 usage: Default::default(),
             },
             clock,
-            fan_out: FanOut::new(&poller, 2),
-            subscriptions: [Access::Full, Access::Restricted]
-                .map(|access| (access, Subscriptions::new(&SCHEMA))),
-            questions: VecDeque::new(),
+            fan_out: QueryFanOut::new(&poller, 2),
+            subscriptions: [ProcessListAccess::Full, ProcessListAccess::Restricted]
+                .map(|access| (access, GraphqlSubscriptions::new(&SCHEMA))),
+            queued_requests: VecDeque::new(),
             poller,
             server,
             socket: None,
-            journal: Journal::stderr("info", true),
+            journal: DaemonLogger::stderr("info", true),
             log: RateLimitedLog::default(),
             last_scan: now,
-            next_scan: now.steady,
-            next_look: now.steady + LOOK,
+            next_scan: now.monotonic,
+            next_refresh: now.monotonic + REFRESH_INTERVAL_MS,
             options,
         };
         agent.reload();
-        agent.join(now).map_err(|e| match e.kind() {
-            io::ErrorKind::AddrInUse => taken(agent.options.address)(e),
+        agent.start_gossip(now).map_err(|e| match e.kind() {
+            io::ErrorKind::AddrInUse => listen_error(agent.options.address)(e),
             _ => e.to_string(),
         })?;
         agent.restore(now);
@@ -158,21 +163,21 @@ impl Agent {
     }
 
     /// Restores the history, alerts and peer addresses that the previous run saved to the storage directory.
-    fn restore(&mut self, now: Now) {
+    fn restore(&mut self, now: ClockReading) {
         let Some(dir) = &self.options.storage else {
             return;
         };
-        let (storage, wrong) = Storage::open(dir, STORAGE, &mut self.known.history, now);
-        if let Some(gossip) = &mut self.known.gossip {
-            gossip.restore(storage.known_before(), now);
+        let (storage, warnings) = AgentStorage::open(dir, STORAGE_TOKEN, &mut self.state.history, now);
+        if let Some(gossip) = &mut self.state.gossip {
+            gossip.restore(storage.loaded_peers(), now);
         }
-        self.known.alerts.restore(&storage.alerts_before(), now);
-        self.known.storage = Some(storage);
-        wrong.iter().for_each(|line| self.journal.warn(line));
+        self.state.alerts.restore(&storage.load_alerts(), now);
+        self.state.storage = Some(storage);
+        warnings.iter().for_each(|line| self.journal.warn(line));
     }
 
     /// Opens the gossip socket and starts peer discovery, if a cluster name is configured.
-    fn join(&mut self, now: Now) -> io::Result<()> {
+    fn start_gossip(&mut self, now: ClockReading) -> io::Result<()> {
         let Some(cluster) = self.options.cluster.clone() else {
             return Ok(());
         };
@@ -181,7 +186,7 @@ impl Agent {
             None => match MachineId::read(Path::new(MACHINE_ID)) {
                 Ok(id) => id,
                 Err(e) => {
-                    self.say(
+                    self.warn_rate_limited(
                         "the machine ID",
                         &format!("{e}; until then, the agent uses a new random machine ID at each start"),
                     );
@@ -191,38 +196,38 @@ impl Agent {
         };
         let socket = UdpSocket::bind(self.options.address)?;
         socket.set_nonblocking(true)?;
-        self.poller.add(&socket, PACKETS, Interest::Read)?;
+        self.poller.add(&socket, GOSSIP_TOKEN, PollInterest::Read)?;
         self.socket = Some(socket);
-        let [host, name] = self.known.names.clone();
-        let addresses = announced(self.options.address);
-        let me = Identity {
+        let [host, name] = self.state.names.clone();
+        let addresses = advertised_addresses(self.options.address);
+        let identity = GossipIdentity {
             id,
             cluster,
             host,
             name,
             addresses,
         };
-        let mut gossip = Gossip::new(me, u64::from_ne_bytes(random::bytes()?), now)
+        let mut gossip = GossipProtocol::new(identity, u64::from_ne_bytes(random::bytes()?), now)
             .with_networks(self.options.networks.clone());
         self.options
             .join
             .iter()
             .for_each(|address| gossip.join(*address, now));
-        self.known.gossip = Some(gossip);
+        self.state.gossip = Some(gossip);
         Ok(())
     }
 
     /// Runs the event loop until SIGTERM or SIGINT arrives or polling fails. The error is a message for the
     /// user.
     pub fn run(&mut self) -> Result<(), String> {
-        let mut events = Events::new();
-        let signals = Signals::new(&[libc::SIGTERM, libc::SIGINT, libc::SIGHUP]).map_err(|e| {
+        let mut events = EpollEventBuffer::new();
+        let signals = SignalPipe::new(&[libc::SIGTERM, libc::SIGINT, libc::SIGHUP]).map_err(|e| {
             format!(
                 "the agent cannot start: cannot set up signal handling: {e}; check the limits on open \
                  files and memory"
             )
         })?;
-        let added = self.poller.add(signals.fd(), SIGNALS, Interest::Read);
+        let added = self.poller.add(signals.fd(), SIGNAL_TOKEN, PollInterest::Read);
         added.map_err(|e| {
             format!(
                 "the agent cannot start: cannot watch for signals: {e}; check free memory and the sysctl \
@@ -232,13 +237,13 @@ impl Agent {
         loop {
             let deadlines = [
                 Some(self.next_scan),
-                Some(self.next_look),
-                self.known.gossip.as_ref().map(Gossip::deadline),
+                Some(self.next_refresh),
+                self.state.gossip.as_ref().map(GossipProtocol::deadline),
                 self.server.deadline(),
-                (!self.questions.is_empty()).then_some(0),
-                self.known.carbon.deadline(),
+                (!self.queued_requests.is_empty()).then_some(0),
+                self.state.carbon.deadline(),
                 self.fan_out.deadline(),
-                self.known.storage.as_ref().and_then(Storage::deadline),
+                self.state.storage.as_ref().and_then(AgentStorage::deadline),
             ];
             let deadline = deadlines.into_iter().flatten().min();
             self.poller.wait(&mut events, deadline).map_err(|e| {
@@ -247,57 +252,57 @@ impl Agent {
                      restart it, and report a bug if this happens again"
                 )
             })?;
-            if events.iter().any(|event| event.token == SIGNALS) {
+            if events.iter().any(|event| event.token == SIGNAL_TOKEN) {
                 match signals.drain()[..] {
                     [] => {}
                     [libc::SIGHUP] => self.reload(),
                     _ => {
-                        self.finish();
+                        self.shut_down();
                         return Ok(());
                     }
                 }
             }
             let now = self.clock.read();
-            self.server.turn(&events);
+            self.server.process_events(&events);
             self.serve(now);
-            for (id, answer) in self.fan_out.turn(&events) {
-                self.server.answer(id, answer);
+            for (id, response) in self.fan_out.tick(&events) {
+                self.server.respond(id, response);
             }
-            if events.iter().any(|event| event.token == PACKETS) {
-                self.receive(now);
+            if events.iter().any(|event| event.token == GOSSIP_TOKEN) {
+                self.receive_packets(now);
             }
-            if now.steady >= self.next_look {
-                self.next_look = now.steady + LOOK;
-                self.look();
+            if now.monotonic >= self.next_refresh {
+                self.next_refresh = now.monotonic + REFRESH_INTERVAL_MS;
+                self.refresh_addresses_and_keys();
             }
-            self.gossip(now);
-            if now.steady >= self.next_scan {
+            self.tick_gossip(now);
+            if now.monotonic >= self.next_scan {
                 self.scan();
             }
-            for line in self.known.carbon.turn(&events, &self.known.history, now) {
-                self.say("carbon servers", &line);
+            for line in self.state.carbon.tick(&events, &self.state.history, now) {
+                self.warn_rate_limited("carbon servers", &line);
             }
-            let history = &self.known.history;
-            let gossip = self.known.gossip.as_ref();
-            let peers = || gossip.map(Gossip::saved_peers).unwrap_or_default();
-            let storage = self.known.storage.as_mut();
+            let history = &self.state.history;
+            let gossip = self.state.gossip.as_ref();
+            let peers = || gossip.map(GossipProtocol::saved_peers).unwrap_or_default();
+            let storage = self.state.storage.as_mut();
             if let Some(line) =
-                storage.and_then(|storage| storage.turn(&self.poller, &events, history, peers, now))
+                storage.and_then(|storage| storage.tick(&self.poller, &events, history, peers, now))
             {
-                self.say("the storage directory", &line);
+                self.warn_rate_limited("the storage directory", &line);
             }
         }
     }
 
     /// Updates the IP addresses that this node announces, and reloads the cluster keys if they have changed.
-    fn look(&mut self) {
-        if let Some(gossip) = &mut self.known.gossip {
-            gossip.set_addresses(announced(self.options.address));
+    fn refresh_addresses_and_keys(&mut self) {
+        if let Some(gossip) = &mut self.state.gossip {
+            gossip.set_addresses(advertised_addresses(self.options.address));
         }
-        if let Err(why) = self.known.keys.renew() {
-            self.say(
+        if let Err(reason) = self.state.keys.reload() {
+            self.warn_rate_limited(
                 "the cluster key",
-                &format!("{why}; the previous cluster keys remain active"),
+                &format!("{reason}; the previous cluster keys remain active"),
             );
         }
     }
@@ -306,33 +311,33 @@ impl Agent {
     ///
     /// History queries are slow, so each call handles at most one POST request. The next scan and requests
     /// for the list of live nodes are therefore delayed by at most one query.
-    fn serve(&mut self, now: Now) {
-        while let Some((id, event)) = self.server.event() {
+    fn serve(&mut self, now: ClockReading) {
+        while let Some((id, event)) = self.server.next_event() {
             match event {
-                http::Event::Request(request) if request.method == http::Method::Post => {
-                    self.questions.push_back((id, request));
+                http::HttpServerEvent::Request(request) if request.method == http::HttpMethod::Post => {
+                    self.queued_requests.push_back((id, request));
                 }
-                http::Event::Request(request) => self.answer(id, &request, now),
-                http::Event::Message(message) => {
+                http::HttpServerEvent::Request(request) => self.handle_request(id, &request, now),
+                http::HttpServerEvent::Message(message) => {
                     for (access, subscriptions) in &mut self.subscriptions {
-                        let source = Answers {
-                            known: &self.known,
+                        let source = CantalGraphqlResolver {
+                            state: &self.state,
                             access: *access,
                             now,
                         };
-                        subscriptions.hear(&mut self.server, id, &message, &source);
+                        subscriptions.handle_message(&mut self.server, id, &message, &source);
                     }
                 }
-                http::Event::Closed => {
+                http::HttpServerEvent::Closed => {
                     for (_, subscriptions) in &mut self.subscriptions {
-                        subscriptions.forget(id);
+                        subscriptions.remove_client(id);
                     }
-                    self.questions.retain(|(client, _)| *client != id);
+                    self.queued_requests.retain(|(client, _)| *client != id);
                 }
             }
         }
-        if let Some((id, request)) = self.questions.pop_front() {
-            self.answer(id, &request, now);
+        if let Some((id, request)) = self.queued_requests.pop_front() {
+            self.handle_request(id, &request, now);
         }
     }
 
@@ -340,78 +345,83 @@ impl Agent {
     /// settings stay active.
     fn reload(&mut self) {
         let now = self.clock.read();
-        let alerts = self.known.alerts.load(&self.options.config);
-        let carbon = self.known.carbon.load(&self.options.config, now);
-        let wrong = alerts.iter().chain(&carbon);
-        wrong.for_each(|line| self.journal.warn(line));
-        self.look();
+        let alerts = self.state.alerts.load(&self.options.config);
+        let carbon = self.state.carbon.load(&self.options.config, now);
+        let warnings = alerts.iter().chain(&carbon);
+        warnings.for_each(|line| self.journal.warn(line));
+        self.refresh_addresses_and_keys();
     }
 
     /// Announces this node's departure and saves the history. The departure is announced again afterwards, in
     /// case the first packet was lost.
-    fn finish(&mut self) {
+    fn shut_down(&mut self) {
         let now = self.clock.read();
-        self.leave(now);
-        let storage = self.known.storage.take();
+        self.announce_departure(now);
+        let storage = self.state.storage.take();
         let peers = self
-            .known
+            .state
             .gossip
             .as_ref()
-            .map(Gossip::saved_peers)
+            .map(GossipProtocol::saved_peers)
             .unwrap_or_default();
-        if let Some(line) = storage.and_then(|storage| storage.finish(&self.known.history, peers, now)) {
+        if let Some(line) = storage.and_then(|storage| storage.finish(&self.state.history, peers, now)) {
             self.journal.warn(&line);
         }
-        self.leave(now);
+        self.announce_departure(now);
     }
 
-    fn leave(&mut self, now: Now) {
-        if let Some(gossip) = &mut self.known.gossip {
+    fn announce_departure(&mut self, now: ClockReading) {
+        if let Some(gossip) = &mut self.state.gossip {
             gossip.leave(now);
-            self.send();
+            self.flush_gossip();
         }
     }
 
     /// Logs nodes that became unreachable or came back up, and alerts that fired or were resolved.
-    fn watch(&mut self, now: Now) {
-        for event in self.known.watch(now) {
-            self.tell(event);
+    fn report_status_changes(&mut self, now: ClockReading) {
+        for event in self.state.evaluate_alerts(now) {
+            self.record_event(event);
         }
-        for line in self.known.alerts.remarks() {
+        for line in self.state.alerts.take_warnings() {
             self.journal.warn(&line);
         }
     }
 
-    fn tell(&mut self, event: Event) {
-        match event.is_wrong {
+    fn record_event(&mut self, event: MonitoringEvent) {
+        match event.is_problem {
             true => self.journal.warn(&event.text),
             false => self.journal.info(&event.text),
         }
-        self.known.events.push(event);
+        self.state.events.push(event);
     }
 
-    fn answer(&mut self, client: http::Id, request: &http::Request, now: Now) {
+    fn handle_request(
+        &mut self,
+        client: http::HttpConnectionId,
+        request: &http::HttpRequest,
+        now: ClockReading,
+    ) {
         let is_local = || self.server.is_local(client) && !http::is_forwarded(request);
         if request.path == "/graphql" && request.wants_websocket() {
-            let access = Access::of(&self.known, request, is_local, now);
-            if let Err(answer) = http::protect(request, &self.known.all_names) {
-                self.server.answer(client, answer);
+            let access = ProcessListAccess::for_request(&self.state, request, is_local, now);
+            if let Err(response) = http::protect(request, &self.state.allowed_host_names) {
+                self.server.respond(client, response);
             } else if let Some((_, group)) = self.subscriptions.iter_mut().find(|(level, _)| *level == access)
             {
-                group.welcome(&mut self.server, client, request);
+                group.accept_client(&mut self.server, client, request);
             }
             return;
         }
-        let answer = match self.known.answer(request, is_local, now) {
-            Reply::Now(answer) => Some(answer),
-            Reply::Everywhere(form, own) => {
-                let own = (self.known.id(), self.known.names[1].clone(), own);
+        let response = match self.state.handle_request(request, is_local, now) {
+            AgentApiReply::Immediate(response) => Some(response),
+            AgentApiReply::FanOut(form, local_response) => {
+                let local = (self.state.id(), self.state.names[1].clone(), local_response);
                 self.fan_out
-                    .ask(client, form, self.known.machines(now), own, request)
+                    .start_query(client, form, self.state.fan_out_targets(now), local, request)
             }
         };
-        if let Some(answer) = answer {
-            self.server.answer(client, answer);
+        if let Some(response) = response {
+            self.server.respond(client, response);
         }
     }
 
@@ -419,101 +429,101 @@ impl Agent {
     /// are skipped.
     fn scan(&mut self) {
         let now = self.clock.read();
-        let expected = self.last_scan.date(now.steady);
-        if now.wall.abs_diff(expected) >= JUMP {
-            let (way, jump) = (
+        let expected = self.last_scan.to_wall_time(now.monotonic);
+        if now.wall.abs_diff(expected) >= CLOCK_JUMP_THRESHOLD_MS {
+            let (direction, jump) = (
                 if now.wall > expected { "forward" } else { "back" },
                 units::seconds(now.wall.abs_diff(expected) / 1000),
             );
             let text =
-                format!("the system clock jumped {way} by {jump}; the timestamps of all stored samples were shifted to match");
-            self.say("the clock", &text);
+                format!("the system clock jumped {direction} by {jump}; the timestamps of all stored samples were shifted to match");
+            self.warn_rate_limited("the clock", &text);
         }
         self.last_scan = now;
-        self.known.history.begin(now.steady);
-        if let Err(e) = self.known.scan.pass(&mut self.known.history) {
-            self.say(
+        self.state.history.begin_scan(now.monotonic);
+        if let Err(e) = self.state.scan.scan(&mut self.state.history) {
+            self.warn_rate_limited(
                 "/proc",
                 &format!("cannot read /proc: {e}; metrics are missing until /proc is readable again"),
             );
         }
-        if let unseen @ 1.. = self.known.scan.unseen() {
+        if let unmonitored @ 1.. = self.state.scan.untracked_process_count() {
             let text = format!(
-                "{unseen} processes are not monitored because the agent has too few file descriptors; raise the limit (ulimit -n, LimitNOFILE=)"
+                "{unmonitored} processes are not monitored because the agent has too few file descriptors; raise the limit (ulimit -n, LimitNOFILE=)"
             );
-            self.say("unmonitored processes", &text);
+            self.warn_rate_limited("unmonitored processes", &text);
         }
-        for (subject, line) in self.known.scan.remarks() {
-            self.say(subject, &line);
+        for (subject, line) in self.state.scan.take_warnings() {
+            self.warn_rate_limited(subject, &line);
         }
         let after = self.clock.read();
-        self.known.scan_duration = after.steady - now.steady;
-        self.known.record_own(after);
-        self.watch(after);
+        self.state.scan_duration = after.monotonic - now.monotonic;
+        self.state.record_agent_metrics(after);
+        self.report_status_changes(after);
         for (access, subscriptions) in &mut self.subscriptions {
-            let source = Answers {
-                known: &self.known,
+            let source = CantalGraphqlResolver {
+                state: &self.state,
                 access: *access,
                 now: after,
             };
-            subscriptions.tell(&mut self.server, News::All, &source);
+            subscriptions.publish_updates(&mut self.server, SubscriptionUpdatePolicy::Always, &source);
         }
         self.next_scan = after.next_multiple(self.options.interval);
-        if self.known.scan.passes() == SETTLED {
+        if self.state.scan.scan_count() == WARMUP_SCANS {
             // A failure is harmless: the process only keeps using more memory.
-            let _ = memory::give_back();
+            let _ = memory::release_unused();
         }
     }
 
-    fn receive(&mut self, now: Now) {
-        let (Some(socket), Some(gossip)) = (&self.socket, &mut self.known.gossip) else {
+    fn receive_packets(&mut self, now: ClockReading) {
+        let (Some(socket), Some(gossip)) = (&self.socket, &mut self.state.gossip) else {
             return;
         };
-        let keys = &self.known.keys;
-        let mut strangers = None;
+        let keys = &self.state.keys;
+        let mut unauthenticated_sender = None;
         // One extra byte ensures that an oversized packet is not truncated to a valid length.
-        let mut buffer = [0; LARGEST + CODE + 1];
-        for _ in 0..PACKETS_A_TURN {
+        let mut buffer = [0; MAX_PACKET_BYTES + MAC_LEN + 1];
+        for _ in 0..MAX_PACKETS_PER_ITERATION {
             match socket.recv_from(&mut buffer) {
                 Ok((length, from)) => {
                     let from = SocketAddr::new(from.ip().to_canonical(), from.port());
-                    let sealed = buffer.get(..length).unwrap_or_default();
-                    match keys.open(PURPOSE, sealed) {
+                    let datagram = buffer.get(..length).unwrap_or_default();
+                    match keys.verify(MAC_PURPOSE, datagram) {
                         Some(packet) => gossip.receive(from, packet, now),
-                        None => strangers = Some(from),
+                        None => unauthenticated_sender = Some(from),
                     }
                 }
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => break,
                 Err(_) => {}
             }
         }
-        if let Some(from) = strangers {
+        if let Some(from) = unauthenticated_sender {
             let text = format!(
                 "ignoring a packet from {from}: it is not signed with this node's cluster key; use the same key on all nodes"
             );
-            self.say("packets without the cluster key", &text);
+            self.warn_rate_limited("packets without the cluster key", &text);
         }
     }
 
-    fn gossip(&mut self, now: Now) {
-        if let Some(gossip) = &mut self.known.gossip {
+    fn tick_gossip(&mut self, now: ClockReading) {
+        if let Some(gossip) = &mut self.state.gossip {
             gossip.tick(now);
-            self.send();
+            self.flush_gossip();
         }
     }
 
     /// Sends the queued gossip packets and logs the queued gossip warnings.
-    fn send(&mut self) {
-        let taken = self.known.gossip.as_mut().map(Gossip::take);
-        let (packets, remarks) = taken.unwrap_or_default();
+    fn flush_gossip(&mut self) {
+        let output = self.state.gossip.as_mut().map(GossipProtocol::take_output);
+        let (packets, warnings) = output.unwrap_or_default();
         for mut packet in packets {
-            self.known.keys.seal(PURPOSE, &mut packet.bytes);
+            self.state.keys.append_mac(MAC_PURPOSE, &mut packet.bytes);
             let sent = self
                 .socket
                 .as_ref()
                 .map(|socket| socket.send_to(&packet.bytes, packet.to));
             if let Some(Err(e)) = sent {
-                self.say(
+                self.warn_rate_limited(
                     "send errors",
                     &format!(
                         "cannot send a gossip packet to {}: {e}; that node may appear unreachable, so \
@@ -523,13 +533,13 @@ impl Agent {
                 );
             }
         }
-        for (subject, text) in remarks {
-            self.say(subject, &text);
+        for (subject, text) in warnings {
+            self.warn_rate_limited(subject, &text);
         }
     }
 
-    fn say(&mut self, subject: &'static str, text: &str) {
-        if let Some(line) = self.log.about(subject, text, monotonic::millis()) {
+    fn warn_rate_limited(&mut self, subject: &'static str, text: &str) {
+        if let Some(line) = self.log.filter_message(subject, text, monotonic::millis()) {
             self.journal.warn(&line);
         }
     }

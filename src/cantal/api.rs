@@ -7,36 +7,36 @@ use std::net::SocketAddr;
 use serde_derive::Serialize;
 use serde_json::{json, Value as Json};
 
-use super::access::Access;
-use super::alerts::Alert;
+use super::access::ProcessListAccess;
+use super::alerts::MonitoringAlert;
 use super::cbor;
-use super::fan_out::{Form, Machine};
-use super::gossip::{Gossip, PeerView};
-use super::graphql::{Answers, SCHEMA};
-use super::known::Known;
-use super::page::page;
-use super::prometheus::{self, Format};
-use super::query::{metrics, tip, Budget, Rule, StateTip, Tip};
-use super::routes::{Call, ROUTES};
-use super::scan::{Ended, Process};
-use super::storage::Written;
-use crate::cluster::{MachineId, Now};
-use crate::http::{protect, Request, Response};
+use super::fan_out::{FanOutResponseFormat, FanOutTarget};
+use super::gossip::{GossipPeerView, GossipProtocol};
+use super::graphql::{CantalGraphqlResolver, SCHEMA};
+use super::known::AgentState;
+use super::page::serve_web_ui;
+use super::prometheus::{self, ExpositionFormat};
+use super::query::{latest_value, list_metrics, LatestState, LatestValue, QueryBudget, QueryRule};
+use super::routes::{CantalEndpoint, ROUTES};
+use super::scan::{ExitedProcessUsage, ProcessSnapshot};
+use super::storage::HistorySaveStats;
+use crate::cluster::{ClockReading, MachineId};
+use crate::http::{protect, HttpRequest, HttpResponse};
 
 /// Maximum number of query rules in one request.
 const MAX_RULES: usize = 100;
 
 /// The result of handling an API request.
-pub enum Reply {
+pub enum AgentApiReply {
     /// The response can be sent immediately.
-    Now(Response),
+    Immediate(HttpResponse),
     /// The query must be forwarded to all nodes. The variant holds the output format and this node's own
     /// response.
-    Everywhere(Form, Response),
+    FanOut(FanOutResponseFormat, HttpResponse),
 }
 
 #[derive(Serialize)]
-struct Pending {
+struct PendingPeerJson {
     addr: SocketAddr,
     attempts: u32,
 }
@@ -45,7 +45,7 @@ struct Pending {
 ///
 /// The fields are in alphabetical order, to match the key order of JSON objects that are built at run time.
 #[derive(Serialize)]
-struct Status<'a> {
+struct AgentStatusResponse<'a> {
     applications: usize,
     boot_time: u64,
     carbon: Json,
@@ -66,136 +66,169 @@ struct Status<'a> {
     series: usize,
     series_refused: u64,
     startup_time: u64,
-    storage: Option<Written>,
+    storage: Option<HistorySaveStats>,
     threads_report: &'a Json,
     time: u64,
     version: &'a str,
 }
 
-impl Known {
+impl AgentState {
     /// Routes and handles an API request. `is_local` returns true if the client runs on this node.
-    pub fn answer(&mut self, request: &Request, is_local: impl Fn() -> bool, now: Now) -> Reply {
-        if let Some(page) = page(request) {
-            return Reply::Now(page);
+    pub fn handle_request(
+        &mut self,
+        request: &HttpRequest,
+        is_local: impl Fn() -> bool,
+        now: ClockReading,
+    ) -> AgentApiReply {
+        if let Some(page) = serve_web_ui(request) {
+            return AgentApiReply::Immediate(page);
         }
-        let found = match ROUTES.find(request) {
-            Ok(found) => found,
-            Err(answer) => return Reply::Now(answer),
+        let route_match = match ROUTES.find(request) {
+            Ok(route_match) => route_match,
+            Err(response) => return AgentApiReply::Immediate(response),
         };
-        if let Err(answer) = protect(request, &self.all_names) {
-            return Reply::Now(answer);
+        if let Err(response) = protect(request, &self.allowed_host_names) {
+            return AgentApiReply::Immediate(response);
         }
-        match (found.call, found.ending) {
-            (Call::Everywhere(_), "cbor") => {
-                Reply::Everywhere(Form::Cbor, self.query(&request.body, "cbor", now))
+        match (route_match.handler, route_match.extension) {
+            (CantalEndpoint::ClusterQuery(_), "cbor") => AgentApiReply::FanOut(
+                FanOutResponseFormat::Cbor,
+                self.query_response(&request.body, "cbor", now),
+            ),
+            (CantalEndpoint::ClusterQuery(form), _) => {
+                AgentApiReply::FanOut(*form, self.query_response(&request.body, "json", now))
             }
-            (Call::Everywhere(form), _) => Reply::Everywhere(*form, self.query(&request.body, "json", now)),
-            (Call::AddHost, _) => Reply::Now(self.add_host(request, is_local(), now)),
-            (Call::RemoveHost, _) => Reply::Now(self.remove_host(request, is_local(), now)),
-            (call, ending) => Reply::Now(self.reply(*call, request, ending, is_local, now)),
+            (CantalEndpoint::AddHost, _) => AgentApiReply::Immediate(self.add_host(request, is_local(), now)),
+            (CantalEndpoint::RemoveHost, _) => {
+                AgentApiReply::Immediate(self.remove_host(request, is_local(), now))
+            }
+            (call, extension) => {
+                AgentApiReply::Immediate(self.dispatch(*call, request, extension, is_local, now))
+            }
         }
     }
 
-    fn reply(
+    fn dispatch(
         &mut self,
-        call: Call,
-        request: &Request,
-        ending: &str,
+        call: CantalEndpoint,
+        request: &HttpRequest,
+        extension: &str,
         is_local: impl Fn() -> bool,
-        now: Now,
-    ) -> Response {
-        let access = || Access::of(self, request, &is_local, now);
+        now: ClockReading,
+    ) -> HttpResponse {
+        let access = || ProcessListAccess::for_request(self, request, &is_local, now);
         match call {
-            Call::Status => self.status(ending, now),
-            Call::Peers => self.peers(ending, now, false),
-            Call::PeersWithRemote => self.peers(ending, now, true),
-            Call::Processes => self.processes(ending, access()),
-            Call::Sockets => Response::value(&self.scan.connections(), ending),
-            Call::Metrics => self.metrics(ending, now),
-            Call::Names => Response::json(&json!({ "metrics": metrics(&self.history) })),
-            Call::Query => self.query(&request.body, ending, now),
-            Call::Prometheus => self.prometheus(Format::of(request.headers.get("accept")), now),
-            // `handle_request` handles these routes itself.
-            Call::Everywhere(_) | Call::AddHost | Call::RemoveHost => Response::error(
-                500,
-                "internal error: the request reached the wrong handler; this is a bug, please report it",
+            CantalEndpoint::Status => self.status_response(extension, now),
+            CantalEndpoint::Peers => self.peers_response(extension, now, false),
+            CantalEndpoint::PeersWithRemote => self.peers_response(extension, now, true),
+            CantalEndpoint::Processes => self.processes_response(extension, access()),
+            CantalEndpoint::Sockets => HttpResponse::formatted(&self.scan.connections(), extension),
+            CantalEndpoint::Metrics => self.metrics_response(extension, now),
+            CantalEndpoint::MetricNames => {
+                HttpResponse::json(&json!({ "metrics": list_metrics(&self.history) }))
+            }
+            CantalEndpoint::Query => self.query_response(&request.body, extension, now),
+            CantalEndpoint::Prometheus => self.prometheus_response(
+                ExpositionFormat::from_accept_header(request.headers.get("accept")),
+                now,
             ),
-            Call::Start => Response::json(&json!({ "ok": true })),
-            Call::Remote => self.remote(ending, now),
-            Call::Description => Response::json(&ROUTES.openapi("cantal", env!("CARGO_PKG_VERSION"))),
-            Call::Graphql => SCHEMA.respond(
+            // `handle_request` handles these routes itself.
+            CantalEndpoint::ClusterQuery(_) | CantalEndpoint::AddHost | CantalEndpoint::RemoveHost => {
+                HttpResponse::error(
+                    500,
+                    "internal error: the request reached the wrong handler; this is a bug, please report it",
+                )
+            }
+            CantalEndpoint::StartRemote => HttpResponse::json(&json!({ "ok": true })),
+            CantalEndpoint::RemoteStats => self.remote_peers_response(extension, now),
+            CantalEndpoint::OpenApi => {
+                HttpResponse::json(&ROUTES.openapi("cantal", env!("CARGO_PKG_VERSION")))
+            }
+            CantalEndpoint::Graphql => SCHEMA.respond(
                 request,
-                &Answers {
-                    known: self,
+                &CantalGraphqlResolver {
+                    state: self,
                     access: access(),
                     now,
                 },
             ),
-            Call::Alerts => self.alerts(now),
-            Call::Events => Response::json(&json!({ "events": self.events.iter().collect::<Vec<_>>() })),
+            CantalEndpoint::Alerts => self.alerts_response(now),
+            CantalEndpoint::Events => {
+                HttpResponse::json(&json!({ "events": self.events.iter().collect::<Vec<_>>() }))
+            }
         }
     }
 
     /// Returns the live peers to which a query can be forwarded.
-    pub fn machines(&self, now: Now) -> Vec<Machine> {
+    pub fn fan_out_targets(&self, now: ClockReading) -> Vec<FanOutTarget> {
         let peers = self
             .gossip
             .iter()
-            .flat_map(|gossip| gossip.view(now))
+            .flat_map(|gossip| gossip.peer_views(now))
             .filter(|peer| peer.is_alive);
-        let machine = |peer: PeerView<'_>| {
+        let to_target = |peer: GossipPeerView<'_>| {
             let (id, name, address) = (peer.id.to_string(), peer.name.to_string(), peer.primary_addr?);
-            Some(Machine { id, name, address })
+            Some(FanOutTarget { id, name, address })
         };
-        peers.filter_map(machine).collect()
+        peers.filter_map(to_target).collect()
     }
 
     /// Lists the live peers in the response format of cantal 0.5.
-    fn remote(&self, ending: &str, now: Now) -> Response {
-        let one =
-            |machine: Machine| json!({"id": machine.id, "current_addr": machine.address, "connected": true});
-        let peers: Vec<Json> = self.machines(now).into_iter().map(one).collect();
-        Response::value(&json!({"enabled": self.gossip.is_some(), "peers": peers}), ending)
-    }
-
-    fn alerts(&self, now: Now) -> Response {
-        #[derive(Serialize)]
-        struct One<'a> {
-            #[serde(flatten)]
-            alert: &'a Alert,
-            since: u64,
-        }
-        let one = |alert| One {
-            alert,
-            since: now.date(alert.since),
-        };
-        let (on, waiting): (Vec<_>, Vec<_>) = self.alerts.iter().map(one).partition(|one| one.alert.is_on);
-        let unmatched = self.alerts.unmatched(&self.history);
-        Response::json(
-            &json!({ "rules": self.alerts.rules(), "alerts": on, "waiting": waiting, "unmatched": unmatched }),
+    fn remote_peers_response(&self, extension: &str, now: ClockReading) -> HttpResponse {
+        let to_json =
+            |node: FanOutTarget| json!({"id": node.id, "current_addr": node.address, "connected": true});
+        let peers: Vec<Json> = self.fan_out_targets(now).into_iter().map(to_json).collect();
+        HttpResponse::formatted(
+            &json!({"enabled": self.gossip.is_some(), "peers": peers}),
+            extension,
         )
     }
 
-    fn status(&self, ending: &str, now: Now) -> Response {
-        let (num_peers, num_stale) = self.gossip.as_ref().map_or((0, 0), |gossip| gossip.count(now));
-        let me = self.gossip.as_ref().map(Gossip::me);
+    fn alerts_response(&self, now: ClockReading) -> HttpResponse {
+        #[derive(Serialize)]
+        struct AlertJson<'a> {
+            #[serde(flatten)]
+            alert: &'a MonitoringAlert,
+            since: u64,
+        }
+        let to_json = |alert| AlertJson {
+            alert,
+            since: now.to_wall_time(alert.since),
+        };
+        let (firing, pending): (Vec<_>, Vec<_>) = self
+            .alerts
+            .iter()
+            .map(to_json)
+            .partition(|entry| entry.alert.is_firing);
+        let unmatched = self.alerts.unmatched_rules(&self.history);
+        HttpResponse::json(
+            &json!({ "rules": self.alerts.rule_count(), "alerts": firing, "waiting": pending, "unmatched": unmatched }),
+        )
+    }
+
+    fn status_response(&self, extension: &str, now: ClockReading) -> HttpResponse {
+        let (num_peers, num_stale) = self
+            .gossip
+            .as_ref()
+            .map_or((0, 0), |gossip| gossip.peer_counts(now));
+        let identity = self.gossip.as_ref().map(GossipProtocol::identity);
         let usage = self.usage.report(now.wall);
-        let (applications, refused) = self.scan.applications();
-        let status = Status {
+        let (applications, rejected) = self.scan.application_stats();
+        let status = AgentStatusResponse {
             applications,
             boot_time: self.scan.boot_time(),
             carbon: self.carbon.status(now),
-            cluster_name: me.map(|me| &*me.cluster),
+            cluster_name: identity.map(|identity| &*identity.cluster),
             has_cluster_key: !self.keys.all().is_empty(),
-            history_bytes: self.history.bytes() + self.history.day().bytes(),
+            history_bytes: self.history.memory_bytes() + self.history.day().bytes(),
             hostname: &self.names[0],
-            id: me.map(|me| me.id),
-            kernel: self.scan.kernel(),
+            id: identity.map(|identity| identity.id),
+            kernel: self.scan.kernel_release(),
             name: &self.names[1],
             networks: self
                 .gossip
                 .iter()
-                .flat_map(Gossip::networks)
+                .flat_map(GossipProtocol::networks)
                 .map(ToString::to_string)
                 .collect(),
             num_peers,
@@ -204,134 +237,141 @@ impl Known {
             scan_duration: self.scan_duration,
             self_report: &usage.process,
             series: self.history.count(),
-            series_refused: self.history.refused() + refused,
-            startup_time: now.date(self.started),
+            series_refused: self.history.rejected_count() + rejected,
+            startup_time: now.to_wall_time(self.started),
             storage: self
                 .storage
                 .as_ref()
-                .map(|storage| storage.last.unwrap_or_default()),
+                .map(|storage| storage.last_save.unwrap_or_default()),
             threads_report: &usage.threads,
             time: now.wall,
             version: env!("CARGO_PKG_VERSION"),
         };
-        Response::value(&status, ending)
+        HttpResponse::formatted(&status, extension)
     }
 
-    fn processes(&self, ending: &str, access: Access) -> Response {
+    fn processes_response(&self, extension: &str, access: ProcessListAccess) -> HttpResponse {
         #[derive(Serialize)]
-        struct All<'a> {
+        struct PeerListResponse<'a> {
             boot_time: u64,
-            all: Vec<Cow<'a, Process>>,
+            all: Vec<Cow<'a, ProcessSnapshot>>,
             #[serde(skip_serializing_if = "Option::is_none")]
-            ended: Option<Ended<'a>>,
+            ended: Option<ExitedProcessUsage<'a>>,
             #[serde(skip_serializing_if = "Option::is_none")]
             hidden: Option<&'a str>,
         }
-        let all = All {
+        let body = PeerListResponse {
             boot_time: self.scan.boot_time(),
             all: self
                 .scan
                 .processes()
                 .map(|process| access.view(process))
                 .collect(),
-            ended: self.scan.ended(),
+            ended: self.scan.exited_usage(),
             hidden: access.notice(),
         };
-        Response::value(&all, ending)
+        HttpResponse::formatted(&body, extension)
     }
 
-    fn metrics(&self, ending: &str, now: Now) -> Response {
+    fn metrics_response(&self, extension: &str, now: ClockReading) -> HttpResponse {
         #[derive(Serialize)]
-        struct All {
-            metrics: Vec<Tip>,
-            states: Vec<StateTip>,
+        struct PeerListResponse {
+            metrics: Vec<LatestValue>,
+            states: Vec<LatestState>,
         }
-        let times: Vec<u64> = self.history.times().map(|at| now.past(at)).collect();
+        let times: Vec<u64> = self
+            .history
+            .times()
+            .map(|at| now.signed_to_wall_time(at))
+            .collect();
         let history = &self.history;
-        let metrics: Vec<Tip> = history.series().filter_map(|view| tip(&view, &times)).collect();
+        let metrics: Vec<LatestValue> = history
+            .series()
+            .filter_map(|view| latest_value(&view, &times))
+            .collect();
         let states = history
             .states()
-            .map(|(key, state)| StateTip::new(key, state, now));
-        let states: Vec<StateTip> = states.collect();
-        match ending {
-            "cbor" => Response::bytes(200, "application/cbor", cbor::metrics(&metrics, &states)),
-            ending => Response::value(&All { metrics, states }, ending),
+            .map(|(key, state)| LatestState::new(key, state, now));
+        let states: Vec<LatestState> = states.collect();
+        match extension {
+            "cbor" => HttpResponse::bytes(200, "application/cbor", cbor::encode_metrics(&metrics, &states)),
+            extension => HttpResponse::formatted(&PeerListResponse { metrics, states }, extension),
         }
     }
 
-    fn prometheus(&self, format: Format, now: Now) -> Response {
-        let machine = prometheus::Machine {
+    fn prometheus_response(&self, format: ExpositionFormat, now: ClockReading) -> HttpResponse {
+        let node_info = prometheus::ScrapeContext {
             host: &self.names[0],
-            kernel: self.scan.kernel(),
+            kernel: self.scan.kernel_release(),
             boot_time: self.scan.boot_time(),
             time: now.wall as f64 / 1000.0,
-            scan: self.scan_duration as f64 / 1000.0,
-            own: self
+            scan_duration: self.scan_duration as f64 / 1000.0,
+            agent_process: self
                 .scan
                 .processes()
                 .find(|process| process.pid == std::process::id()),
-            fresh: self.scan.machine(),
-            kernel_now: Some(&self.scan),
+            live_values: self.scan.read_live_metrics(),
+            scanner: Some(&self.scan),
         };
-        Response::bytes(
+        HttpResponse::bytes(
             200,
-            format.kind(),
-            prometheus::text(&self.history, &machine, format),
+            format.content_type(),
+            prometheus::render_metrics(&self.history, &node_info, format),
         )
     }
 
-    fn query(&self, body: &[u8], ending: &str, now: Now) -> Response {
+    fn query_response(&self, body: &[u8], extension: &str, now: ClockReading) -> HttpResponse {
         let json: Json = match serde_json::from_slice(body) {
             Ok(json) => json,
-            Err(e) => return Response::error(400, &format!("the request body is not valid JSON: {e}")),
+            Err(e) => return HttpResponse::error(400, &format!("the request body is not valid JSON: {e}")),
         };
         let Some(rules) = json
             .get("rules")
             .and_then(Json::as_object)
             .filter(|r| r.len() <= MAX_RULES)
         else {
-            return Response::error(
+            return HttpResponse::error(
                 400,
                 &format!(
                     "the request body must be {{\"rules\": {{NAME: RULE}}}}, with at most {MAX_RULES} rules"
                 ),
             );
         };
-        let (mut values, mut budget) = (BTreeMap::new(), Budget::new());
+        let (mut values, mut budget) = (BTreeMap::new(), QueryBudget::new());
         for (name, rule) in rules {
-            let rule = Rule::parse(rule, &budget);
-            match rule.and_then(|rule| rule.answer(&self.history, now, &mut budget)) {
-                Ok(answer) => values.insert(name.as_str(), answer),
-                Err(why) => return Response::error(400, &format!("{name}: {why}")),
+            let rule = QueryRule::parse(rule, &budget);
+            match rule.and_then(|rule| rule.evaluate(&self.history, now, &mut budget)) {
+                Ok(result) => values.insert(name.as_str(), result),
+                Err(reason) => return HttpResponse::error(400, &format!("{name}: {reason}")),
             };
         }
-        match ending {
-            "cbor" => Response::bytes(200, "application/cbor", cbor::answers(&values)),
-            ending => Response::value(&BTreeMap::from([("values", values)]), ending),
+        match extension {
+            "cbor" => HttpResponse::bytes(200, "application/cbor", cbor::encode_query_results(&values)),
+            extension => HttpResponse::formatted(&BTreeMap::from([("values", values)]), extension),
         }
     }
 
-    fn peers(&self, ending: &str, now: Now, only_remote: bool) -> Response {
+    fn peers_response(&self, extension: &str, now: ClockReading, only_remote: bool) -> HttpResponse {
         #[derive(Serialize)]
-        struct All<'a> {
-            peers: Vec<PeerView<'a>>,
-            pending: Vec<Pending>,
+        struct PeerListResponse<'a> {
+            peers: Vec<GossipPeerView<'a>>,
+            pending: Vec<PendingPeerJson>,
             startup_time: u64,
             /// `None` if the agent is not in a cluster, in which case no node can be added.
             has_cluster_key: Option<bool>,
         }
         let gossip = self.gossip.iter();
-        let peers = gossip.clone().flat_map(|gossip| gossip.view(now));
-        let pending = gossip.flat_map(Gossip::pending);
-        let all = All {
+        let peers = gossip.clone().flat_map(|gossip| gossip.peer_views(now));
+        let pending = gossip.flat_map(GossipProtocol::pending);
+        let body = PeerListResponse {
             peers: peers.filter(|peer| peer.has_remote || !only_remote).collect(),
             pending: pending
-                .map(|(addr, attempts)| Pending { addr, attempts })
+                .map(|(addr, attempts)| PendingPeerJson { addr, attempts })
                 .collect(),
-            startup_time: now.date(self.started),
+            startup_time: now.to_wall_time(self.started),
             has_cluster_key: self.gossip.as_ref().map(|_| !self.keys.all().is_empty()),
         };
-        Response::value(&all, ending)
+        HttpResponse::formatted(&body, extension)
     }
 }
 
@@ -340,31 +380,31 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::cantal::carbon::Carbon;
+    use crate::cantal::carbon::CarbonExporter;
     use crate::cantal::history::tests::LIMITS;
-    use crate::cantal::history::History;
-    use crate::cantal::scan::Scan;
-    use crate::cantal::storage::Storage;
-    use crate::http::Method;
-    use crate::sys::fs::tests::Temp;
-    use crate::sys::poller::Poller;
+    use crate::cantal::history::MetricHistory;
+    use crate::cantal::scan::MetricScanner;
+    use crate::cantal::storage::AgentStorage;
+    use crate::http::HttpMethod;
+    use crate::sys::fs::tests::TestTempDir;
+    use crate::sys::poller::EpollPoller;
 
-    const NOW: Now = Now {
+    const NOW: ClockReading = ClockReading {
         wall: 1_900_000_000_000,
-        steady: 5000,
+        monotonic: 5000,
     };
 
-    fn known() -> Known {
-        Known {
+    fn test_state() -> AgentState {
+        AgentState {
             names: ["alpha", "alpha.example"].map(String::from),
-            all_names: vec!["alpha".into()],
+            allowed_host_names: vec!["alpha".into()],
             started: 1000,
             gossip: None,
             keys: Default::default(),
-            challenges: crate::cluster::Challenges::new().unwrap(),
-            carbon: Carbon::new(None, "alpha", &Poller::new().unwrap(), 100),
-            scan: Scan::new(Path::new("/"), 1000).unwrap(),
-            history: History::new(LIMITS),
+            challenges: crate::cluster::AuthChallenges::new().unwrap(),
+            carbon: CarbonExporter::new(None, "alpha", &EpollPoller::new().unwrap(), 100),
+            scan: MetricScanner::new(Path::new("/"), 1000).unwrap(),
+            history: MetricHistory::new(LIMITS),
             scan_duration: 0,
             storage: None,
             alerts: Default::default(),
@@ -374,59 +414,66 @@ mod tests {
     }
 
     /// Handles a request and returns the status code and body of the response.
-    fn ask(known: &mut Known, method: Method, path: &str, body: &str) -> (u16, Vec<u8>) {
-        let request = Request {
+    fn send_request(state: &mut AgentState, method: HttpMethod, path: &str, body: &str) -> (u16, Vec<u8>) {
+        let request = HttpRequest {
             method,
             path: path.into(),
             query: String::new(),
             headers: Default::default(),
             body: body.into(),
         };
-        match known.answer(&request, || true, NOW) {
-            Reply::Now(answer) | Reply::Everywhere(_, answer) => (answer.status(), answer.body().to_vec()),
+        match state.handle_request(&request, || true, NOW) {
+            AgentApiReply::Immediate(response) | AgentApiReply::FanOut(_, response) => {
+                (response.status(), response.body().to_vec())
+            }
         }
     }
 
     #[test]
-    fn everything_has_an_answer_before_the_first_scan() {
-        let mut known = known();
+    fn all_get_routes_respond_before_first_scan() {
+        let mut state = test_state();
         for path in ROUTES
             .0
             .iter()
-            .filter(|route| route.method == Method::Get)
+            .filter(|route| route.method == HttpMethod::Get)
             .map(|r| r.path)
         {
             let Some(plain) = path.strip_suffix(".*") else {
-                assert_eq!(ask(&mut known, Method::Get, path, "").0, 200, "{path}");
+                assert_eq!(
+                    send_request(&mut state, HttpMethod::Get, path, "").0,
+                    200,
+                    "{path}"
+                );
                 continue;
             };
-            for ending in ["", ".json", ".pretty"] {
-                let (status, body) = ask(&mut known, Method::Get, &format!("{plain}{ending}"), "");
+            for extension in ["", ".json", ".pretty"] {
+                let (status, body) =
+                    send_request(&mut state, HttpMethod::Get, &format!("{plain}{extension}"), "");
                 assert_eq!(status, 200, "{path}");
                 assert!(serde_json::from_slice::<Json>(&body).is_ok(), "{path}");
             }
-            let (status, body) = ask(&mut known, Method::Get, &format!("{plain}.gron"), "");
+            let (status, body) = send_request(&mut state, HttpMethod::Get, &format!("{plain}.gron"), "");
             assert!(status == 200 && body.starts_with(b"json = "), "{path}");
             // Only series data is available as CBOR.
-            let (status, _) = ask(&mut known, Method::Get, &format!("{plain}.cbor"), "");
+            let (status, _) = send_request(&mut state, HttpMethod::Get, &format!("{plain}.cbor"), "");
             assert_eq!(status, if path == "/all_metrics.*" { 200 } else { 406 }, "{path}");
         }
-        let (_, all) = ask(&mut known, Method::Get, "/all_processes.json", "");
+        let (_, all) = send_request(&mut state, HttpMethod::Get, "/all_processes.json", "");
         assert_eq!(serde_json::from_slice::<Json>(&all).unwrap()["all"], json!([]));
     }
 
     #[test]
-    fn the_status_has_its_names_in_order() {
-        let mut known = known();
-        known.storage = Some(Storage::open(&Temp::new().0, 1, &mut known.history, NOW).0);
-        let (_, text) = ask(&mut known, Method::Get, "/status.json", "");
+    fn status_keys_are_sorted() {
+        let mut state = test_state();
+        state.storage = Some(AgentStorage::open(&TestTempDir::new().0, 1, &mut state.history, NOW).0);
+        let (_, text) = send_request(&mut state, HttpMethod::Get, "/status.json", "");
         let sorted: Json = serde_json::from_slice(&text).unwrap();
         assert_eq!(String::from_utf8(text).unwrap(), sorted.to_string());
     }
 
     #[test]
-    fn questions_that_are_none_are_told_why() {
-        let mut known = known();
+    fn invalid_queries_are_rejected_with_a_reason() {
+        let mut state = test_state();
         let deep = format!("{{\"rules\": {}{}}}", "[".repeat(10_000), "]".repeat(10_000));
         for (body, part) in [
             ("", "not valid JSON: EOF"),
@@ -435,11 +482,11 @@ mod tests {
             ("{}", "{NAME: RULE}"),
             ("{\"rules\": {\"a\": {}}}", "a: \\\"series\\\" is missing"),
         ] {
-            let (status, answer) = ask(&mut known, Method::Post, "/query.cbor", body);
-            let answer = String::from_utf8_lossy(&answer).into_owned();
-            assert!(status == 400 && answer.contains(part), "{part}: {answer}");
+            let (status, response) = send_request(&mut state, HttpMethod::Post, "/query.cbor", body);
+            let response = String::from_utf8_lossy(&response).into_owned();
+            assert!(status == 400 && response.contains(part), "{part}: {response}");
         }
-        let (status, answer) = ask(&mut known, Method::Post, "/query.cbor", "{\"rules\": {}}");
-        assert_eq!((status, &*answer), (200, &b"\xa1\x66values\xa0"[..]));
+        let (status, response) = send_request(&mut state, HttpMethod::Post, "/query.cbor", "{\"rules\": {}}");
+        assert_eq!((status, &*response), (200, &b"\xa1\x66values\xa0"[..]));
     }
 }

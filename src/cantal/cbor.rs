@@ -15,83 +15,85 @@ use std::convert::Infallible;
 use minicbor::encode::Error;
 use minicbor::Encoder;
 
-use super::query::{Answer, Number, Series, StateTip, Tip};
+use super::query::{LatestState, LatestValue, MetricQueryResult, ResultSeries, SampleValue};
 
-type Out<'a> = Encoder<&'a mut Vec<u8>>;
-type Encoded = Result<(), Error<Infallible>>;
+type CborVecEncoder<'a> = Encoder<&'a mut Vec<u8>>;
+type CborEncodeResult = Result<(), Error<Infallible>>;
 
 /// Runs `write` with a CBOR encoder and returns the output. Writing to a `Vec` cannot fail.
-fn bytes(write: impl FnOnce(&mut Out<'_>) -> Encoded) -> Vec<u8> {
+fn encode_to_vec(write: impl FnOnce(&mut CborVecEncoder<'_>) -> CborEncodeResult) -> Vec<u8> {
     let mut bytes = Vec::new();
-    let done = write(&mut Encoder::new(&mut bytes));
-    debug_assert!(done.is_ok());
+    let result = write(&mut Encoder::new(&mut bytes));
+    debug_assert!(result.is_ok());
     bytes
 }
 
 /// Encodes the latest values and states as `{"metrics": [[key, ms, value]…]}`.
-pub fn metrics(tips: &[Tip], states: &[StateTip]) -> Vec<u8> {
-    bytes(|e| {
+pub fn encode_metrics(tips: &[LatestValue], states: &[LatestState]) -> Vec<u8> {
+    encode_to_vec(|e| {
         e.map(1)?
             .str("metrics")?
             .array((tips.len() + states.len()) as u64)?;
         for tip in tips {
             e.array(3)?.bytes(tip.key.as_bytes())?.u64(tip.time)?;
-            number(e, tip.value)?;
+            encode_number(e, tip.value)?;
         }
         states.iter().try_for_each(|tip| {
             e.array(3)?.bytes(tip.key.as_bytes())?.u64(tip.time)?;
-            state(e, tip)
+            encode_state(e, tip)
         })
     })
 }
 
 /// Encodes query results as `{"values": {name: result}}`.
-pub fn answers(answers: &BTreeMap<&str, Answer>) -> Vec<u8> {
-    bytes(|e| {
-        e.map(1)?.str("values")?.map(answers.len() as u64)?;
-        for (name, answer) in answers {
+pub fn encode_query_results(encode_query_results: &BTreeMap<&str, MetricQueryResult>) -> Vec<u8> {
+    encode_to_vec(|e| {
+        e.map(1)?.str("values")?.map(encode_query_results.len() as u64)?;
+        for (name, result) in encode_query_results {
             e.str(name)?;
-            encode(e, answer)?;
+            encode_query_result(e, result)?;
         }
         Ok(())
     })
 }
 
-fn encode(e: &mut Out<'_>, answer: &Answer) -> Encoded {
-    match answer {
-        Answer::Series {
+fn encode_query_result(e: &mut CborVecEncoder<'_>, result: &MetricQueryResult) -> CborEncodeResult {
+    match result {
+        MetricQueryResult::Series {
             is_sum: true, series, ..
         } if series.is_empty() => {
             e.array(1)?.u32(998)?;
         }
-        Answer::Series {
+        MetricQueryResult::Series {
             is_sum: true,
             times,
             series,
         } => {
             e.array(4)?.u32(100)?;
-            series.iter().try_for_each(|one| chunk(e, one, times))?;
+            series
+                .iter()
+                .try_for_each(|entry| encode_series(e, entry, times))?;
         }
-        Answer::Series { times, series, .. } => {
+        MetricQueryResult::Series { times, series, .. } => {
             e.array(2)?.u32(101)?.array(series.len() as u64)?;
-            for one in series {
+            for entry in series {
                 e.array(3)?;
-                chunk(e, one, times)?;
+                encode_series(e, entry, times)?;
             }
         }
-        Answer::Tips { tips } => {
+        MetricQueryResult::LatestValues { tips } => {
             e.array(2)?.u32(201)?.array(tips.len() as u64)?;
             for tip in tips {
                 e.array(3)?.bytes(tip.key.as_bytes())?;
-                number(e, tip.value)?;
+                encode_number(e, tip.value)?;
                 e.array(2)?.u64(tip.time)?.u64(tip.since.unwrap_or(tip.time))?;
             }
         }
-        Answer::States { states } => {
+        MetricQueryResult::States { states } => {
             e.array(2)?.u32(201)?.array(states.len() as u64)?;
             for tip in states {
                 e.array(3)?.bytes(tip.key.as_bytes())?;
-                state(e, tip)?;
+                encode_state(e, tip)?;
                 e.array(2)?.u64(tip.time)?.u64(tip.time)?;
             }
         }
@@ -100,18 +102,18 @@ fn encode(e: &mut Out<'_>, answer: &Answer) -> Encoded {
 }
 
 /// Encodes the key, samples and timestamps of `series`. `times` is truncated to the number of samples.
-fn chunk(e: &mut Out<'_>, series: &Series, times: &[u64]) -> Encoded {
+fn encode_series(e: &mut CborVecEncoder<'_>, series: &ResultSeries, times: &[u64]) -> CborEncodeResult {
     e.bytes(series.key.as_bytes())?.array(2)?;
-    let there = || series.values.iter().flatten();
-    let all = |kind: u8| there().all(|value| code(*value) == kind);
+    let present = || series.values.iter().flatten();
+    let all_have_tag = |kind: u8| present().all(|value| type_tag(*value) == kind);
     // A sum over series of different types may mix integers and floats. Such a series is encoded as floats.
-    let kind = there().next().map_or(3, |first| code(*first));
-    let kind = if all(kind) { kind } else { 3 };
+    let kind = present().next().map_or(3, |first| type_tag(*first));
+    let kind = if all_have_tag(kind) { kind } else { 3 };
     e.u8(kind)?.array(series.values.len() as u64)?;
     for value in &series.values {
         match value {
             None => e.null()?,
-            Some(value) => plain(e, *value, kind == 3)?,
+            Some(value) => encode_untagged_number(e, *value, kind == 3)?,
         };
     }
     let times = times.get(..series.values.len()).unwrap_or(times);
@@ -119,33 +121,33 @@ fn chunk(e: &mut Out<'_>, series: &Series, times: &[u64]) -> Encoded {
     times.iter().try_for_each(|time| e.u64(*time).map(drop))
 }
 
-fn code(number: Number) -> u8 {
+fn type_tag(number: SampleValue) -> u8 {
     match number {
-        Number::Counter(_) => 1,
-        Number::Integer(_) => 2,
-        Number::Float(_) => 3,
+        SampleValue::Counter(_) => 1,
+        SampleValue::Integer(_) => 2,
+        SampleValue::Float(_) => 3,
     }
 }
 
-fn plain<'a, 'b>(
-    e: &'a mut Out<'b>,
-    value: Number,
+fn encode_untagged_number<'a, 'b>(
+    e: &'a mut CborVecEncoder<'b>,
+    value: SampleValue,
     as_float: bool,
-) -> Result<&'a mut Out<'b>, Error<Infallible>> {
+) -> Result<&'a mut CborVecEncoder<'b>, Error<Infallible>> {
     match value {
-        _ if as_float => e.f64(value.float()),
-        Number::Counter(value) => e.u64(value),
-        Number::Integer(value) => e.i64(value),
-        Number::Float(value) => e.f64(value),
+        _ if as_float => e.f64(value.to_f64()),
+        SampleValue::Counter(value) => e.u64(value),
+        SampleValue::Integer(value) => e.i64(value),
+        SampleValue::Float(value) => e.f64(value),
     }
 }
 
-fn number(e: &mut Out<'_>, value: Number) -> Encoded {
-    e.array(2)?.u8(code(value))?;
-    plain(e, value, false).map(drop)
+fn encode_number(e: &mut CborVecEncoder<'_>, value: SampleValue) -> CborEncodeResult {
+    e.array(2)?.u8(type_tag(value))?;
+    encode_untagged_number(e, value, false).map(drop)
 }
 
-fn state(e: &mut Out<'_>, tip: &StateTip) -> Encoded {
+fn encode_state(e: &mut CborVecEncoder<'_>, tip: &LatestState) -> CborEncodeResult {
     e.array(2)?.u8(0)?.array(2)?.u64(tip.since)?.str(&tip.text)?;
     Ok(())
 }
@@ -153,22 +155,25 @@ fn state(e: &mut Out<'_>, tip: &StateTip) -> Encoded {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cantal::history::Key;
+    use crate::cantal::history::SeriesKey;
 
     #[test]
-    fn answers_are_those_of_cantal_0_6() {
-        let tip = Tip {
-            key: Key::new(&[("metric", "cpu.user")]),
-            value: Number::Counter(137),
+    fn encoding_matches_cantal_0_6() {
+        let tip = LatestValue {
+            key: SeriesKey::new(&[("metric", "cpu.user")]),
+            value: SampleValue::Counter(137),
             time: 1_700_000_004_000,
             since: None,
         };
-        let nothing = Answer::Series {
+        let empty = MetricQueryResult::Series {
             times: vec![1],
             series: vec![],
             is_sum: true,
         };
-        let values = BTreeMap::from([("q1", Answer::Tips { tips: vec![tip] }), ("q2", nothing)]);
+        let values = BTreeMap::from([
+            ("q1", MetricQueryResult::LatestValues { tips: vec![tip] }),
+            ("q2", empty),
+        ]);
         let mut expected =
             b"\xa1\x66values\xa2\x62q1\x82\x18\xc9\x81\x83\x51\xa1\x66metric\x68cpu.user\x82\x01\x18\x89\x82"
                 .to_vec();
@@ -176,43 +181,52 @@ mod tests {
             expected.extend(b"\x1b\x00\x00\x01\x8b\xcf\xe5\x77\xa0");
         }
         expected.extend(b"\x62q2\x81\x19\x03\xe6");
-        assert_eq!(answers(&values), expected);
+        assert_eq!(encode_query_results(&values), expected);
     }
 
     /// An empty sum is encoded as `[998]`, and any other empty result as an empty list.
     #[test]
-    fn nothing_found_has_two_forms() {
-        let nothing = |is_sum| Answer::Series {
+    fn empty_results_have_two_encodings() {
+        let empty = |is_sum| MetricQueryResult::Series {
             times: vec![1],
             series: vec![],
             is_sum,
         };
-        assert_eq!(bytes(|e| encode(e, &nothing(true))), b"\x81\x19\x03\xe6");
-        assert_eq!(bytes(|e| encode(e, &nothing(false))), b"\x82\x18\x65\x80");
-        let tips = Answer::Tips { tips: vec![] };
-        assert_eq!(bytes(|e| encode(e, &tips)), b"\x82\x18\xc9\x80");
+        assert_eq!(
+            encode_to_vec(|e| encode_query_result(e, &empty(true))),
+            b"\x81\x19\x03\xe6"
+        );
+        assert_eq!(
+            encode_to_vec(|e| encode_query_result(e, &empty(false))),
+            b"\x82\x18\x65\x80"
+        );
+        let tips = MetricQueryResult::LatestValues { tips: vec![] };
+        assert_eq!(
+            encode_to_vec(|e| encode_query_result(e, &tips)),
+            b"\x82\x18\xc9\x80"
+        );
     }
 
     #[test]
-    fn series_have_their_own_times_and_one_kind() {
-        let series = |values| Series {
-            key: Key::new(&[]),
+    fn series_has_own_timestamps_and_a_single_value_type() {
+        let series = |values| ResultSeries {
+            key: SeriesKey::new(&[]),
             values,
         };
-        let answer = |values, is_sum| {
-            let answer = Answer::Series {
+        let result = |values, is_sum| {
+            let result = MetricQueryResult::Series {
                 times: vec![9, 8, 7],
                 series: vec![series(values)],
                 is_sum,
             };
-            bytes(|e| encode(e, &answer))
+            encode_to_vec(|e| encode_query_result(e, &result))
         };
-        let counters = vec![Some(Number::Counter(5)), None];
+        let counters = vec![Some(SampleValue::Counter(5)), None];
         assert_eq!(
-            answer(counters, false),
+            result(counters, false),
             b"\x82\x18\x65\x81\x83\x40\x82\x01\x82\x05\xf6\x82\x09\x08"
         );
-        let mixed = vec![Some(Number::Counter(5)), Some(Number::Float(0.5))];
+        let mixed = vec![Some(SampleValue::Counter(5)), Some(SampleValue::Float(0.5))];
         let float = |bits: &[u8]| [b"\xfb", bits, &[0; 6]].concat();
         let expected = [
             b"\x84\x18\x64\x40\x82\x03\x82".to_vec(),
@@ -220,6 +234,6 @@ mod tests {
             float(b"\x3f\xe0"),
             b"\x82\x09\x08".to_vec(),
         ];
-        assert_eq!(answer(mixed, true), expected.concat());
+        assert_eq!(result(mixed, true), expected.concat());
     }
 }

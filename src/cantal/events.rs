@@ -4,37 +4,41 @@ use std::collections::VecDeque;
 
 use serde_derive::Serialize;
 
-use super::gossip::Change;
+use super::gossip::PeerStatusChange;
 
-const MOST: usize = 1000;
+const MAX_EVENTS: usize = 1000;
 
 /// An event log entry for a change in the status of a node or an alert.
 #[derive(Debug, Clone, Serialize)]
-pub struct Event {
+pub struct MonitoringEvent {
     /// Time of the event, in milliseconds since the Unix epoch.
     pub time: u64,
     /// Name of the affected node or alert rule.
     pub subject: String,
     /// True if the event starts a problem, such as an outage or a firing alert.
-    pub is_wrong: bool,
+    #[serde(rename = "is_wrong")]
+    pub is_problem: bool,
     /// A human-readable description of the event.
     pub text: String,
 }
 
-impl Event {
+impl MonitoringEvent {
     /// Creates the event for a change in the status of the node `name`.
-    pub fn machine(time: u64, name: &str, change: Change) -> Event {
+    pub fn node_status(time: u64, name: &str, change: PeerStatusChange) -> MonitoringEvent {
         let text = match change {
-            Change::Answers => "is up",
-            Change::Silent => "is unreachable",
-            Change::Cut => "is unreachable from this node, but other nodes can reach it",
-            Change::Left => "has left the cluster",
-            Change::Removed => "was removed",
+            PeerStatusChange::Up => "is up",
+            PeerStatusChange::Unreachable => "is unreachable",
+            PeerStatusChange::Partitioned => "is unreachable from this node, but other nodes can reach it",
+            PeerStatusChange::Left => "has left the cluster",
+            PeerStatusChange::Removed => "was removed",
         };
-        Event {
+        MonitoringEvent {
             time,
             subject: name.into(),
-            is_wrong: matches!(change, Change::Silent | Change::Cut),
+            is_problem: matches!(
+                change,
+                PeerStatusChange::Unreachable | PeerStatusChange::Partitioned
+            ),
             text: format!("node {name} {text}"),
         }
     }
@@ -42,21 +46,21 @@ impl Event {
 
 /// A ring buffer of the most recent monitoring events.
 #[derive(Debug, Default)]
-pub struct Events {
-    all: VecDeque<Event>,
+pub struct MonitoringEventLog {
+    entries: VecDeque<MonitoringEvent>,
 }
 
-impl Events {
+impl MonitoringEventLog {
     /// Iterates over the events, newest first.
-    pub fn iter(&self) -> impl Iterator<Item = &Event> {
-        self.all.iter().rev()
+    pub fn iter(&self) -> impl Iterator<Item = &MonitoringEvent> {
+        self.entries.iter().rev()
     }
 
     /// Appends `event`, and drops the oldest event if the log is full.
-    pub fn push(&mut self, event: Event) {
-        if self.all.len() >= MOST {
-            self.all.pop_front();
+    pub fn push(&mut self, event: MonitoringEvent) {
+        if self.entries.len() >= MAX_EVENTS {
+            self.entries.pop_front();
         }
-        self.all.push_back(event);
+        self.entries.push_back(event);
     }
 }

@@ -8,35 +8,40 @@ use std::net::SocketAddr;
 
 use serde_json::{json, Value as Json};
 
-use crate::http::{Call, CallId, Client, Id, Method, Request, Response};
-use crate::sys::poller::{Events, Poller};
+use crate::http::{
+    HttpClient, HttpConnectionId, HttpMethod, HttpRequest, HttpRequestId, HttpResponse, OutgoingHttpRequest,
+};
+use crate::sys::poller::{EpollEventBuffer, EpollPoller};
 
 /// Default and maximum time to wait for the response of a node.
-const PATIENCE: u64 = 3000;
+const NODE_TIMEOUT_MS: u64 = 3000;
 /// Maximum size of the response of a single node.
-const LARGEST: usize = 4 << 20;
-const ALL: usize = 64 << 20;
-const MOST: usize = 20;
+const MAX_NODE_RESPONSE_BYTES: usize = 4 << 20;
+const MAX_TOTAL_RESPONSE_BYTES: usize = 64 << 20;
+const MAX_CONCURRENT_QUERIES: usize = 20;
 
 /// Returns the per-node timeout in milliseconds from the `wait` parameter of a URL query string. The error is
 /// a 400 response.
-fn patience(query: &str) -> Result<u64, Response> {
+fn parse_timeout(query: &str) -> Result<u64, HttpResponse> {
     let Some(wait) = query.split('&').find_map(|pair| pair.strip_prefix("wait=")) else {
-        return Ok(PATIENCE);
+        return Ok(NODE_TIMEOUT_MS);
     };
-    let wrong = || {
-        Response::error(
+    let invalid = || {
+        HttpResponse::error(
             400,
-            &format!("the `wait` parameter must be a number of milliseconds from 1 to {PATIENCE}"),
+            &format!("the `wait` parameter must be a number of milliseconds from 1 to {NODE_TIMEOUT_MS}"),
         )
     };
-    let wait = wait.parse().ok().filter(|wait| (1..=PATIENCE).contains(wait));
-    wait.ok_or_else(wrong)
+    let wait = wait
+        .parse()
+        .ok()
+        .filter(|wait| (1..=NODE_TIMEOUT_MS).contains(wait));
+    wait.ok_or_else(invalid)
 }
 
 /// The format of the merged response to a cluster-wide query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Form {
+pub enum FanOutResponseFormat {
     /// JSON of the form `{"machines": {ID: {"name": …, "values": …}}}`.
     Json,
     /// The JSON format of cantal 0.5: `{ID: {RULE: result}}`.
@@ -47,35 +52,35 @@ pub enum Form {
 
 /// A node to which a cluster-wide query is forwarded.
 #[derive(Debug, Clone)]
-pub struct Machine {
+pub struct FanOutTarget {
     pub id: String,
     pub name: String,
     pub address: SocketAddr,
 }
 
 /// The response body from one node, or the reason why its request failed.
-type Said = Result<Vec<u8>, String>;
+type NodeQueryResult = Result<Vec<u8>, String>;
 
 /// A cluster-wide query whose client is still waiting for the response.
-struct Question {
-    client: Id,
-    form: Form,
-    waiting: BTreeMap<CallId, Machine>,
-    said: Vec<(String, String, Said)>,
+struct PendingFanOutQuery {
+    client: HttpConnectionId,
+    format: FanOutResponseFormat,
+    waiting: BTreeMap<HttpRequestId, FanOutTarget>,
+    results: Vec<(String, String, NodeQueryResult)>,
 }
 
 /// Forwards queries to all nodes and merges their responses.
-pub struct FanOut {
-    client: Client,
-    questions: Vec<Question>,
+pub struct QueryFanOut {
+    client: HttpClient,
+    queries: Vec<PendingFanOutQuery>,
 }
 
-impl FanOut {
+impl QueryFanOut {
     /// Creates a fan-out with no pending queries. `part` is passed to the constructor of the HTTP client.
-    pub fn new(poller: &Poller, part: u8) -> FanOut {
-        FanOut {
-            client: Client::new(poller, part),
-            questions: Vec::new(),
+    pub fn new(poller: &EpollPoller, part: u8) -> QueryFanOut {
+        QueryFanOut {
+            client: HttpClient::new(poller, part),
+            queries: Vec::new(),
         }
     }
 
@@ -83,53 +88,60 @@ impl FanOut {
     ///
     /// Returns an error response if the query cannot be started. Otherwise, a later call to `tick` returns
     /// the response.
-    pub fn ask(
+    pub fn start_query(
         &mut self,
-        client: Id,
-        form: Form,
-        machines: Vec<Machine>,
-        own: (String, String, Response),
-        request: &Request,
-    ) -> Option<Response> {
-        let (id, name, response) = own;
+        client: HttpConnectionId,
+        format: FanOutResponseFormat,
+        nodes: Vec<FanOutTarget>,
+        local: (String, String, HttpResponse),
+        request: &HttpRequest,
+    ) -> Option<HttpResponse> {
+        let (id, name, response) = local;
         if response.status() != 200 {
             return Some(response);
         }
-        let wait = match patience(&request.query) {
+        let wait = match parse_timeout(&request.query) {
             Ok(wait) => wait,
-            Err(answer) => return Some(answer),
+            Err(error_response) => return Some(error_response),
         };
         let body = &request.body[..];
-        if self.questions.len() >= MOST {
-            return Some(Response::error(
+        if self.queries.len() >= MAX_CONCURRENT_QUERIES {
+            return Some(HttpResponse::error(
                 503,
                 "too many cluster-wide queries are in progress; try again",
             ));
         }
-        let path = if form == Form::Cbor {
+        let path = if format == FanOutResponseFormat::Cbor {
             "/query.cbor"
         } else {
             "/query.json"
         };
-        let ask = |machine: Machine| {
-            let call = Call::new(Method::Post, machine.address, path).header("Connection", "close");
-            let call = call.body("application/json", body).limit(LARGEST).time(wait);
-            (self.client.send(call), machine)
+        let send_to_node = |node: FanOutTarget| {
+            let call =
+                OutgoingHttpRequest::new(HttpMethod::Post, node.address, path).header("Connection", "close");
+            let call = call
+                .body("application/json", body)
+                .max_response_bytes(MAX_NODE_RESPONSE_BYTES)
+                .timeout_ms(wait);
+            (self.client.send(call), node)
         };
-        let waiting = machines.into_iter().map(ask).collect();
-        let said = vec![(id, name, Ok(response.body().to_vec()))];
-        self.questions.push(Question {
+        let waiting = nodes.into_iter().map(send_to_node).collect();
+        let results = vec![(id, name, Ok(response.body().to_vec()))];
+        self.queries.push(PendingFanOutQuery {
             client,
-            form,
+            format,
             waiting,
-            said,
+            results,
         });
         None
     }
 
     /// Returns the monotonic time at which `tick` must be called even if there are no I/O events.
     pub fn deadline(&self) -> Option<u64> {
-        let is_done = self.questions.iter().any(|question| question.waiting.is_empty());
+        let is_done = self
+            .queries
+            .iter()
+            .any(|pending_query| pending_query.waiting.is_empty());
         if is_done {
             Some(0)
         } else {
@@ -138,91 +150,104 @@ impl FanOut {
     }
 
     /// Processes the responses of nodes. Returns the merged response of each query that has completed.
-    pub fn turn(&mut self, events: &Events) -> Vec<(Id, Response)> {
-        self.client.turn(events);
-        while let Some((call, result)) = self.client.result() {
-            let asked = self
-                .questions
+    pub fn tick(&mut self, events: &EpollEventBuffer) -> Vec<(HttpConnectionId, HttpResponse)> {
+        self.client.process_events(events);
+        while let Some((call, result)) = self.client.next_result() {
+            let matching_query = self
+                .queries
                 .iter_mut()
-                .find(|question| question.waiting.contains_key(&call));
-            let Some(question) = asked else { continue };
-            let Some(machine) = question.waiting.remove(&call) else {
+                .find(|pending_query| pending_query.waiting.contains_key(&call));
+            let Some(pending_query) = matching_query else {
                 continue;
             };
-            let size: usize = question
-                .said
+            let Some(node) = pending_query.waiting.remove(&call) else {
+                continue;
+            };
+            let size: usize = pending_query
+                .results
                 .iter()
-                .flat_map(|(.., said)| said)
+                .flat_map(|(.., body)| body)
                 .map(Vec::len)
                 .sum();
-            let said = match result {
-                Ok(answer) if answer.status != 200 => {
-                    Err(format!("the node responded with HTTP status {}; send the query directly to that node to see the error", answer.status))
+            let node_result = match result {
+                Ok(response) if response.status != 200 => {
+                    Err(format!("the node responded with HTTP status {}; send the query directly to that node to see the error", response.status))
                 }
-                Ok(answer) if size + answer.body.len() > ALL => {
+                Ok(response) if size + response.body.len() > MAX_TOTAL_RESPONSE_BYTES => {
                     Err("the combined response of all nodes is too large; query fewer series or a shorter time range".into())
                 }
-                Ok(answer) => Ok(answer.body),
+                Ok(response) => Ok(response.body),
                 Err(e) => Err(e.to_string()),
             };
-            question.said.push((machine.id, machine.name, said));
+            pending_query.results.push((node.id, node.name, node_result));
         }
-        let (done, waiting) = std::mem::take(&mut self.questions)
+        let (done, waiting) = std::mem::take(&mut self.queries)
             .into_iter()
             .partition(|q| q.waiting.is_empty());
-        self.questions = waiting;
-        let done: Vec<Question> = done;
+        self.queries = waiting;
+        let done: Vec<PendingFanOutQuery> = done;
         done.into_iter()
-            .map(|question| (question.client, question.form.answer(question.said)))
+            .map(|pending_query| {
+                (
+                    pending_query.client,
+                    pending_query.format.merge_responses(pending_query.results),
+                )
+            })
             .collect()
     }
 }
 
-impl Form {
-    fn answer(self, said: Vec<(String, String, Said)>) -> Response {
-        if self == Form::Cbor {
-            return Response::bytes(200, "application/cbor", cbor(&said));
+impl FanOutResponseFormat {
+    fn merge_responses(self, results: Vec<(String, String, NodeQueryResult)>) -> HttpResponse {
+        if self == FanOutResponseFormat::Cbor {
+            return HttpResponse::bytes(200, "application/cbor", merge_cbor(&results));
         }
-        let mut all = serde_json::Map::new();
-        for (id, name, said) in said {
+        let mut merged = serde_json::Map::new();
+        for (id, name, node_result) in results {
             let values =
-                said.and_then(|body| serde_json::from_slice::<Json>(&body).map_err(|e| e.to_string()));
-            let values = values.map(|mut answer| answer["values"].take());
+                node_result.and_then(|body| serde_json::from_slice::<Json>(&body).map_err(|e| e.to_string()));
+            let values = values.map(|mut response| response["values"].take());
             match (self, values) {
-                (Form::Json, Ok(values)) => drop(all.insert(id, json!({"name": name, "values": values}))),
-                (Form::Json, Err(why)) => drop(all.insert(id, json!({"name": name, "error": why}))),
-                (_, Ok(values)) => drop(all.insert(id, values)),
+                (FanOutResponseFormat::Json, Ok(values)) => {
+                    drop(merged.insert(id, json!({"name": name, "values": values})))
+                }
+                (FanOutResponseFormat::Json, Err(reason)) => {
+                    drop(merged.insert(id, json!({"name": name, "error": reason})))
+                }
+                (_, Ok(values)) => drop(merged.insert(id, values)),
                 // The cantal 0.5 format cannot represent errors.
                 (_, Err(_)) => {}
             }
         }
-        Response::json(&if self == Form::Json {
-            json!({ "machines": all })
+        HttpResponse::json(&if self == FanOutResponseFormat::Json {
+            json!({ "machines": merged })
         } else {
-            Json::Object(all)
+            Json::Object(merged)
         })
     }
 }
 
 /// The CBOR prefix `{"values":` that precedes the results in a `/query.cbor` response.
-const WRAPPER: &[u8] = b"\xa1\x66values";
+const CBOR_VALUES_PREFIX: &[u8] = b"\xa1\x66values";
 
 /// Extracts the results from a node's CBOR response. Returns `None` unless they are exactly one well-formed
 /// item, because anything else would corrupt the merged response.
-fn values(said: &Said) -> Option<&[u8]> {
-    let bytes = said.as_ref().ok()?.strip_prefix(WRAPPER)?;
+fn extract_cbor_values(result: &NodeQueryResult) -> Option<&[u8]> {
+    let bytes = result.as_ref().ok()?.strip_prefix(CBOR_VALUES_PREFIX)?;
     let mut decoder = minicbor::Decoder::new(bytes);
     (decoder.skip().is_ok() && decoder.position() == bytes.len()).then_some(bytes)
 }
 
 /// Merges the CBOR results of all nodes into one map, keyed by machine ID, without re-encoding them.
-pub fn cbor(said: &[(String, String, Said)]) -> Vec<u8> {
-    let there = said.iter().filter_map(|(id, _, said)| Some((id, values(said)?)));
-    let there: Vec<_> = there.collect();
+pub fn merge_cbor(results: &[(String, String, NodeQueryResult)]) -> Vec<u8> {
+    let valid = results
+        .iter()
+        .filter_map(|(id, _, results)| Some((id, extract_cbor_values(results)?)));
+    let valid: Vec<_> = valid.collect();
     let mut bytes = Vec::new();
     // Writing to a `Vec` cannot fail.
-    let _ = minicbor::Encoder::new(&mut bytes).map(there.len() as u64);
-    for (id, values) in there {
+    let _ = minicbor::Encoder::new(&mut bytes).map(valid.len() as u64);
+    for (id, values) in valid {
         let _ = minicbor::Encoder::new(&mut bytes).str(id);
         bytes.extend(values);
     }
@@ -235,25 +260,27 @@ mod tests {
 
     /// The cantal 0.5 format maps each machine ID to that node's unmodified results.
     #[test]
-    fn answers_are_put_together() {
-        let said = |id: &str, said: Said| (id.to_string(), format!("{id}.lan"), said);
+    fn merges_node_responses_in_each_format() {
+        let entry = |id: &str, entry: NodeQueryResult| (id.to_string(), format!("{id}.lan"), entry);
         let all = || {
             vec![
-                said("a", Ok(b"\xa1\x66values\xa1\x61q\x81\x19\x03\xe6".to_vec())),
-                said("b", Err("it is silent".into())),
-                said("c", Ok(b"\xa1\x66values\xa0".to_vec())),
+                entry("a", Ok(b"\xa1\x66values\xa1\x61q\x81\x19\x03\xe6".to_vec())),
+                entry("b", Err("it is silent".into())),
+                entry("c", Ok(b"\xa1\x66values\xa0".to_vec())),
             ]
         };
-        assert_eq!(cbor(&all()), b"\xa2\x61a\xa1\x61q\x81\x19\x03\xe6\x61c\xa0");
+        assert_eq!(merge_cbor(&all()), b"\xa2\x61a\xa1\x61q\x81\x19\x03\xe6\x61c\xa0");
         let json = vec![
-            said("a", Ok(br#"{"values": {"q": 5}}"#.to_vec())),
-            said("b", Err("it is silent".into())),
+            entry("a", Ok(br#"{"values": {"q": 5}}"#.to_vec())),
+            entry("b", Err("it is silent".into())),
         ];
-        let text = |form: Form| String::from_utf8(form.answer(json.clone()).body().to_vec()).unwrap();
+        let text = |format: FanOutResponseFormat| {
+            String::from_utf8(format.merge_responses(json.clone()).body().to_vec()).unwrap()
+        };
         assert_eq!(
-            text(Form::Json),
+            text(FanOutResponseFormat::Json),
             r#"{"machines":{"a":{"name":"a.lan","values":{"q":5}},"b":{"error":"it is silent","name":"b.lan"}}}"#
         );
-        assert_eq!(text(Form::PlainJson), r#"{"a":{"q":5}}"#);
+        assert_eq!(text(FanOutResponseFormat::PlainJson), r#"{"a":{"q":5}}"#);
     }
 }

@@ -3,16 +3,16 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-use super::gossip::MAX_NAME;
-use crate::cli::{Flag, Manual, Parsed, Tool};
-use crate::cluster::subnet::Subnet;
+use super::gossip::MAX_NAME_BYTES;
+use crate::cli::{CliDefinition, CliOption, ManPageContent, ParsedArgs};
+use crate::cluster::subnet::IpSubnet;
 use crate::cluster::MachineId;
 use crate::config::duration;
-use crate::http::page::path_of_proxy;
+use crate::http::page::parse_path_prefix;
 
 /// The command-line flags of `cantal-agent`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Opt {
+pub enum CantalAgentFlag {
     /// `--host`
     Host,
     /// `--port`
@@ -22,7 +22,7 @@ pub enum Opt {
     /// `--cluster-name`
     ClusterName,
     /// `--cluster-key`
-    Secret,
+    ClusterKey,
     /// `--join`
     Join,
     /// `--network`
@@ -44,34 +44,34 @@ pub enum Opt {
 }
 
 /// The command-line definition and manual page of `cantal-agent`.
-pub const TOOL: Tool<Opt> = Tool {
+pub const TOOL: CliDefinition<CantalAgentFlag> = CliDefinition {
     flags: &[
-        Flag::new(Opt::Host, &["--host"], "IP address to listen on (default 127.0.0.1)").takes("ip"),
-        Flag::new(Opt::Port, &["-p", "--port"], "Port for HTTP (TCP) and for gossip between agents (UDP) (default 22682)")
+        CliOption::new(CantalAgentFlag::Host, &["--host"], "IP address to listen on (default 127.0.0.1)").takes("ip"),
+        CliOption::new(CantalAgentFlag::Port, &["-p", "--port"], "Port for HTTP (TCP) and for gossip between agents (UDP) (default 22682)")
             .takes("port"),
-        Flag::new(Opt::BindLocalhost, &["--bind-localhost"], "Also serve HTTP on 127.0.0.1"),
-        Flag::new(Opt::ClusterName, &["-n", "--cluster-name"], "Name of the cluster to join; agents with the same name discover each other").takes("name"),
-        Flag::new(Opt::Secret, &["--cluster-key"], "File with the cluster key, which authenticates gossip packets and requests that make changes (default /etc/orchestration.key, if it exists)").takes("file"),
-        Flag::new(
-            Opt::Join,
+        CliOption::new(CantalAgentFlag::BindLocalhost, &["--bind-localhost"], "Also serve HTTP on 127.0.0.1"),
+        CliOption::new(CantalAgentFlag::ClusterName, &["-n", "--cluster-name"], "Name of the cluster to join; agents with the same name discover each other").takes("name"),
+        CliOption::new(CantalAgentFlag::ClusterKey, &["--cluster-key"], "File with the cluster key, which authenticates gossip packets and requests that make changes (default /etc/orchestration.key, if it exists)").takes("file"),
+        CliOption::new(
+            CantalAgentFlag::Join,
             &["--join"],
             "Address of another agent in the cluster, as IP:PORT; may be repeated",
         )
         .takes("addr"),
-        Flag::new(Opt::Network, &["--network"], "Communicate with other nodes only in this subnet, such as 10.1.0.0/16; may be repeated").takes("cidr"),
-        Flag::new(Opt::NodeName, &["--node-name"], "Host name under which browsers reach this node (default: the system's host name); may be repeated, and the last one is displayed")
+        CliOption::new(CantalAgentFlag::Network, &["--network"], "Communicate with other nodes only in this subnet, such as 10.1.0.0/16; may be repeated").takes("cidr"),
+        CliOption::new(CantalAgentFlag::NodeName, &["--node-name"], "Host name under which browsers reach this node (default: the system's host name); may be repeated, and the last one is displayed")
             .takes("name"),
-        Flag::new(Opt::ProxyPath, &["--proxy-path"], "URL path prefix of the web UI, for a reverse proxy that does not strip the prefix")
+        CliOption::new(CantalAgentFlag::ProxyPath, &["--proxy-path"], "URL path prefix of the web UI, for a reverse proxy that does not strip the prefix")
             .takes("path"),
-        Flag::new(Opt::Interval, &["-i", "--interval"], "Interval between metric collections, in milliseconds (default 2000)").takes("ms"),
-        Flag::new(Opt::KeepHistory, &["--keep-history"], "How long to keep metrics in memory (default 1h)").takes("duration"),
-        Flag::new(Opt::Storage, &["-d", "--storage-dir"], "Directory in which to save the metric history across restarts").takes("dir"),
-        Flag::new(Opt::Config, &["-c", "--config-dir"], "Directory with alert rules and carbon export settings (default /etc/cantal)")
+        CliOption::new(CantalAgentFlag::Interval, &["-i", "--interval"], "Interval between metric collections, in milliseconds (default 2000)").takes("ms"),
+        CliOption::new(CantalAgentFlag::KeepHistory, &["--keep-history"], "How long to keep metrics in memory (default 1h)").takes("duration"),
+        CliOption::new(CantalAgentFlag::Storage, &["-d", "--storage-dir"], "Directory in which to save the metric history across restarts").takes("dir"),
+        CliOption::new(CantalAgentFlag::Config, &["-c", "--config-dir"], "Directory with alert rules and carbon export settings (default /etc/cantal)")
             .takes("dir"),
-        Flag::new(Opt::MachineId, &["--override-machine-id"], "Use this machine ID instead of the one in /etc/machine-id, for testing")
+        CliOption::new(CantalAgentFlag::MachineId, &["--override-machine-id"], "Use this machine ID instead of the one in /etc/machine-id, for testing")
             .takes("hex"),
     ],
-    manual: Manual {
+    manual: ManPageContent {
         section: 8,
         description: &[
             "Collects metrics from the kernel, from every process and cgroup, and from applications that publish them in the files \
@@ -101,12 +101,12 @@ pub const TOOL: Tool<Opt> = Tool {
         ],
         see_also: &["verwalter(8)", "lithos_tree(8)"],
     },
-    ..Tool::new("cantal-agent", "collects metrics on this node and discovers the other nodes of its cluster")
+    ..CliDefinition::new("cantal-agent", "collects metrics on this node and discovers the other nodes of its cluster")
 };
 
 /// The validated command-line options of `cantal-agent`.
 #[derive(Debug, Clone)]
-pub struct Options {
+pub struct CantalAgentOptions {
     /// The address to listen on for both HTTP (TCP) and gossip (UDP).
     pub address: SocketAddr,
     /// True if HTTP is also served on 127.0.0.1.
@@ -114,11 +114,11 @@ pub struct Options {
     /// The cluster name. Peer discovery is disabled if there is none.
     pub cluster: Option<String>,
     /// Path of the cluster key file, if it differs from the default.
-    pub secret: Option<String>,
+    pub key_file: Option<String>,
     /// Seed addresses for peer discovery. The list may include this node.
     pub join: Vec<SocketAddr>,
     /// The subnets that cluster traffic is restricted to; empty if it is not restricted.
-    pub networks: Vec<Subnet>,
+    pub networks: Vec<IpSubnet>,
     /// Host names under which browsers reach this node. The last name is displayed.
     pub names: Vec<String>,
     /// The URL path prefix that a reverse proxy leaves in requests. May be empty.
@@ -135,95 +135,106 @@ pub struct Options {
     pub machine_id: Option<MachineId>,
 }
 
-impl Options {
+impl CantalAgentOptions {
     /// Validates the parsed command line. The error is a message for the user.
-    pub fn new(parsed: &Parsed<Opt>) -> Result<Options, String> {
+    pub fn new(parsed: &ParsedArgs<CantalAgentFlag>) -> Result<CantalAgentOptions, String> {
         let last = |key| parsed.values(key).last().map(|value| value.to_string());
-        let number = |key, name: &str, default: u64, least: u64, most: u64| match last(key) {
+        let number = |key, name: &str, default: u64, min: u64, max: u64| match last(key) {
             None => Ok(default),
             Some(text) => (text.parse().ok())
-                .filter(|n| (least..=most).contains(n))
-                .ok_or_else(|| format!("{name} {text}: expected a number from {least} to {most}")),
+                .filter(|n| (min..=max).contains(n))
+                .ok_or_else(|| format!("{name} {text}: expected a number from {min} to {max}")),
         };
         let names = |key, name: &str| -> Result<Vec<String>, String> {
             let all = parsed.values(key).into_iter().map(|value| value.to_string());
-            let is_wrong =
-                |text: &String| text.is_empty() || text.len() > MAX_NAME || text.contains(char::is_control);
-            let wrong =
-                |text| format!("{name} {text:?}: expected 1 to {MAX_NAME} bytes without control characters");
-            all.map(|text| match is_wrong(&text) {
-                true => Err(wrong(text)),
+            let is_invalid = |text: &String| {
+                text.is_empty() || text.len() > MAX_NAME_BYTES || text.contains(char::is_control)
+            };
+            let invalid = |text| {
+                format!("{name} {text:?}: expected 1 to {MAX_NAME_BYTES} bytes without control characters")
+            };
+            all.map(|text| match is_invalid(&text) {
+                true => Err(invalid(text)),
                 false => Ok(text),
             })
             .collect()
         };
-        let host: IpAddr = match last(Opt::Host) {
+        let host: IpAddr = match last(CantalAgentFlag::Host) {
             None => IpAddr::from([127, 0, 0, 1]),
             Some(text) => {
-                let wrong =
+                let invalid =
                     |_| format!("--host {text}: expected an IP address, such as 127.0.0.1 or 0.0.0.0");
-                text.parse().map_err(wrong)?
+                text.parse().map_err(invalid)?
             }
         };
-        let history = last(Opt::KeepHistory)
+        let history = last(CantalAgentFlag::KeepHistory)
             .map(|text| duration::parse(&text))
             .transpose();
         let history = history.map_err(|e| format!("--keep-history: {e}"))?;
         let address = |text: String| {
-            let wrong = |_| format!("--join {text}: expected an IP address and port, such as 10.1.0.2:22682");
-            text.parse().map_err(wrong)
+            let invalid =
+                |_| format!("--join {text}: expected an IP address and port, such as 10.1.0.2:22682");
+            text.parse().map_err(invalid)
         };
         let join: Vec<SocketAddr> = parsed
-            .values(Opt::Join)
+            .values(CantalAgentFlag::Join)
             .into_iter()
             .map(address)
             .collect::<Result<_, _>>()?;
-        let cluster = names(Opt::ClusterName, "--cluster-name")?.pop();
-        let secret = last(Opt::Secret);
-        let networks = Subnet::parse_options(&parsed.values(Opt::Network))?;
-        if cluster.is_none() && (secret.is_some() || !join.is_empty() || !networks.is_empty()) {
+        let cluster = names(CantalAgentFlag::ClusterName, "--cluster-name")?.pop();
+        let key_file = last(CantalAgentFlag::ClusterKey);
+        let networks = IpSubnet::parse_options(&parsed.values(CantalAgentFlag::Network))?;
+        if cluster.is_none() && (key_file.is_some() || !join.is_empty() || !networks.is_empty()) {
             return Err(
                 "--join, --network and --cluster-key need a --cluster-name, the same on all nodes".into(),
             );
         }
         check_networks(&networks, host, &join)?;
-        let id = last(Opt::MachineId).map(|text| text.parse()).transpose();
-        Ok(Options {
-            address: SocketAddr::new(host, number(Opt::Port, "--port", 22682, 1, 65535)? as u16),
-            bind_localhost: parsed.has(Opt::BindLocalhost),
+        let id = last(CantalAgentFlag::MachineId)
+            .map(|text| text.parse())
+            .transpose();
+        Ok(CantalAgentOptions {
+            address: SocketAddr::new(
+                host,
+                number(CantalAgentFlag::Port, "--port", 22682, 1, 65535)? as u16,
+            ),
+            bind_localhost: parsed.has(CantalAgentFlag::BindLocalhost),
             cluster,
-            secret,
+            key_file,
             join,
             networks,
-            names: names(Opt::NodeName, "--node-name")?,
-            proxy_path: last(Opt::ProxyPath)
-                .map_or(Ok(String::new()), |text| path_of_proxy(&text))
+            names: names(CantalAgentFlag::NodeName, "--node-name")?,
+            proxy_path: last(CantalAgentFlag::ProxyPath)
+                .map_or(Ok(String::new()), |text| parse_path_prefix(&text))
                 .map_err(|e| format!("--proxy-path {e}"))?,
-            interval: number(Opt::Interval, "--interval", 2000, 100, 3_600_000)?,
+            interval: number(CantalAgentFlag::Interval, "--interval", 2000, 100, 3_600_000)?,
             history: history.map_or(3_600_000, |time| {
                 u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
             }),
-            storage: last(Opt::Storage).map(PathBuf::from),
-            config: last(Opt::Config).map_or_else(|| "/etc/cantal".into(), PathBuf::from),
+            storage: last(CantalAgentFlag::Storage).map(PathBuf::from),
+            config: last(CantalAgentFlag::Config).map_or_else(|| "/etc/cantal".into(), PathBuf::from),
             machine_id: id.map_err(|e: String| format!("--override-machine-id: {e}"))?,
         })
     }
 }
 
 /// Rejects options with which the agent could never reach a peer.
-fn check_networks(networks: &[Subnet], host: IpAddr, join: &[SocketAddr]) -> Result<(), String> {
-    let list = Subnet::list(networks);
-    if let Some(address) = join.iter().find(|address| !Subnet::allow(networks, address.ip())) {
+fn check_networks(networks: &[IpSubnet], host: IpAddr, join: &[SocketAddr]) -> Result<(), String> {
+    let list = IpSubnet::list(networks);
+    if let Some(address) = join
+        .iter()
+        .find(|address| !IpSubnet::allow(networks, address.ip()))
+    {
         return Err(format!(
             "--join {address} is outside --network {list}; use that node's address in the network"
         ));
     }
-    if host.is_ipv4() && host.is_unspecified() && networks.iter().any(Subnet::is_ipv6) {
+    if host.is_ipv4() && host.is_unspecified() && networks.iter().any(IpSubnet::is_ipv6) {
         return Err(format!(
             "--host {host} cannot reach the IPv6 subnet in --network {list}; use --host ::"
         ));
     }
-    if !host.is_unspecified() && !Subnet::allow(networks, host) {
+    if !host.is_unspecified() && !IpSubnet::allow(networks, host) {
         return Err(format!(
             "--host {host} is outside --network {list}; use an address in the network, 0.0.0.0 or ::"
         ));
@@ -235,17 +246,17 @@ fn check_networks(networks: &[Subnet], host: IpAddr, join: &[SocketAddr]) -> Res
 mod tests {
     use super::*;
 
-    fn read(line: &str) -> Result<Options, String> {
-        Options::new(
+    fn parse_options(line: &str) -> Result<CantalAgentOptions, String> {
+        CantalAgentOptions::new(
             &TOOL
-                .read(line.split_whitespace().map(Into::into).collect())
+                .parse_args(line.split_whitespace().map(Into::into).collect())
                 .unwrap(),
         )
     }
 
     #[test]
     fn options_have_defaults_and_limits() {
-        let plain = read("").unwrap();
+        let plain = parse_options("").unwrap();
         assert_eq!(
             (plain.address.to_string(), plain.interval),
             ("127.0.0.1:22682".into(), 2000)
@@ -253,7 +264,7 @@ mod tests {
         assert_eq!((plain.history, plain.cluster), (3_600_000, None));
         let all = "--host ::1 -p 80 -n c --node-name a.b -i 500 --keep-history 2h --bind-localhost --override-machine-id \
                    0f1e2d3c4b5a69788796a5b4c3d2e1f0";
-        let all = read(all).unwrap();
+        let all = parse_options(all).unwrap();
         assert_eq!(
             (all.address.to_string(), all.history),
             ("[::1]:80".into(), 7_200_000)
@@ -278,7 +289,7 @@ mod tests {
             ("--keep-history long", "--keep-history"),
             ("--override-machine-id 12", "32 hexadecimal"),
         ] {
-            let error = read(line).unwrap_err();
+            let error = parse_options(line).unwrap_err();
             assert!(error.contains(part), "{error}");
         }
     }

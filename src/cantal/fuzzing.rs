@@ -9,22 +9,22 @@ use serde_json::Value as Json;
 use super::alerts::config;
 use super::cbor;
 use super::fan_out;
-use super::history::{History, Limits};
-use super::query::{Budget, Rule};
-use crate::cluster::Now;
-use crate::config::Document;
+use super::history::{HistoryLimits, MetricHistory};
+use super::query::{QueryBudget, QueryRule};
+use crate::cluster::ClockReading;
+use crate::config::YamlDocument;
 use crate::metrics::meta;
-use crate::metrics::values::{decode, Value};
+use crate::metrics::values::{decode, MetricValue};
 
-const NOW: Now = Now {
+const NOW: ClockReading = ClockReading {
     wall: 1_900_000_000_000,
-    steady: 1_000_000,
+    monotonic: 1_000_000,
 };
-const LIMITS: Limits = Limits {
-    age: 100_000,
-    series: 100,
-    bytes: 100_000,
-    day: 10_000,
+const LIMITS: HistoryLimits = HistoryLimits {
+    max_age_ms: 100_000,
+    max_series: 100,
+    max_bytes: 100_000,
+    max_day_bytes: 10_000,
 };
 
 /// Parses a pair of application metric files. The input is the metadata file, a NUL byte and the values file.
@@ -42,59 +42,65 @@ pub fn metric_files(bytes: &[u8]) {
 
 /// Runs a `/query` rule against a small history, and checks that the CBOR response is well-formed.
 pub fn query(bytes: &[u8]) {
-    let mut history = History::new(LIMITS);
-    for pass in 0..20 {
-        history.begin(900_000 + pass * 2000);
+    let mut history = MetricHistory::new(LIMITS);
+    for scan in 0..20 {
+        history.begin_scan(900_000 + scan * 2000);
         history.record(
             &[("metric", "count"), ("pid", "1")],
-            Value::Counter(pass * 7 % 50),
+            MetricValue::Counter(scan * 7 % 50),
         );
-        history.record(&[("metric", "level")], Value::Integer(i64::MIN + pass as i64));
-        history.record(&[("metric", "load")], Value::Float(f64::NAN));
-        history.record(&[("state", "web")], Value::State(pass, "sql".into()));
+        history.record(
+            &[("metric", "level")],
+            MetricValue::Integer(i64::MIN + scan as i64),
+        );
+        history.record(&[("metric", "load")], MetricValue::Float(f64::NAN));
+        history.record(&[("state", "web")], MetricValue::State(scan, "sql".into()));
     }
     let rule: Json = serde_json::from_slice(bytes).unwrap_or_default();
-    let mut budget = Budget::new();
-    let rule = Rule::parse(&rule, &budget);
-    if let Ok(answer) = rule.and_then(|rule| rule.answer(&history, NOW, &mut budget)) {
-        assert!(serde_json::to_string(&answer).is_ok());
-        let answer = cbor::answers(&[("it", answer)].into());
-        assert!(is_one_item(&answer));
+    let mut budget = QueryBudget::new();
+    let rule = QueryRule::parse(&rule, &budget);
+    if let Ok(result) = rule.and_then(|rule| rule.evaluate(&history, NOW, &mut budget)) {
+        assert!(serde_json::to_string(&result).is_ok());
+        let result = cbor::encode_query_results(&[("it", result)].into());
+        assert!(is_single_cbor_item(&result));
     }
 }
 
 /// Treats `bytes` as a peer's response to `/query.cbor`, and checks that the merged response is well-formed.
 pub fn answers(bytes: &[u8]) {
-    let said = |id: &str, body: &[u8]| (id.into(), id.into(), Ok(body.to_vec()));
-    let sound = b"\xa1\x66values\xa0";
-    assert!(is_one_item(&fan_out::cbor(&[said("a", bytes), said("b", sound)])));
+    let node_result = |id: &str, body: &[u8]| (id.into(), id.into(), Ok(body.to_vec()));
+    let valid = b"\xa1\x66values\xa0";
+    assert!(is_single_cbor_item(&fan_out::merge_cbor(&[
+        node_result("a", bytes),
+        node_result("b", valid)
+    ])));
 }
 
 /// Decodes a history snapshot without its header line and digest. If the snapshot is accepted, checks that
 /// the history can still be written and read.
 pub fn snapshot(bytes: &[u8]) {
-    let Some(mut history) = History::decode(bytes, LIMITS, NOW) else {
+    let Some(mut history) = MetricHistory::decode(bytes, LIMITS, NOW) else {
         return;
     };
-    for pass in 0..70 {
-        history.begin(NOW.steady + pass * 2000);
-        history.record(&[("metric", "count")], Value::Counter(pass));
+    for scan in 0..70 {
+        history.begin_scan(NOW.monotonic + scan * 2000);
+        history.record(&[("metric", "count")], MetricValue::Counter(scan));
     }
     history.series().for_each(|view| drop(view.samples(1000)));
     let keys: Vec<_> = history.day().keys().collect();
-    let of = super::history::Of::Mean;
+    let aggregate = super::history::BucketStatistic::Mean;
     keys.iter()
-        .for_each(|key| drop(history.day().samples(key, of, 1000)));
+        .for_each(|key| drop(history.day().samples(key, aggregate, 1000)));
 }
 
 /// Parses `bytes` as `alerts.yaml`, and checks that any error message is a single line.
 pub fn alerts(bytes: &[u8]) {
-    if let Err(why) = config::check("alerts.yaml", Document::parse_bytes("alerts.yaml", bytes)) {
-        assert!(!why.contains('\n'), "{why}");
+    if let Err(message) = config::decode("alerts.yaml", YamlDocument::parse_bytes("alerts.yaml", bytes)) {
+        assert!(!message.contains('\n'), "{message}");
     }
 }
 
-fn is_one_item(bytes: &[u8]) -> bool {
+fn is_single_cbor_item(bytes: &[u8]) -> bool {
     let mut decoder = Decoder::new(bytes);
     decoder.skip().is_ok() && decoder.position() == bytes.len()
 }
@@ -102,57 +108,57 @@ fn is_one_item(bytes: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::Random;
+    use crate::cluster::SeededRng;
 
     /// Runs `target` on the fuzz corpus `name` and on random mutations of it. Set `ROUNDS=1000000` for a
     /// longer run.
-    fn feed(name: &str, take: fn(&[u8])) {
+    fn replay_corpus(name: &str, target: fn(&[u8])) {
         let rounds = std::env::var("ROUNDS").map_or(300, |text| text.parse().unwrap());
-        let folder = format!("{}/fuzz/corpus/{name}", env!("CARGO_MANIFEST_DIR"));
-        let entries = std::fs::read_dir(&folder).unwrap();
-        let known: Vec<Vec<u8>> = entries
+        let dir = format!("{}/fuzz/corpus/{name}", env!("CARGO_MANIFEST_DIR"));
+        let entries = std::fs::read_dir(&dir).unwrap();
+        let corpus: Vec<Vec<u8>> = entries
             .map(|entry| std::fs::read(entry.unwrap().path()).unwrap())
             .collect();
-        known.iter().for_each(|bytes| take(bytes));
-        let mut random = Random::new(rounds);
+        corpus.iter().for_each(|bytes| target(bytes));
+        let mut random = SeededRng::new(rounds);
         for _ in 0..rounds {
-            let mut at = |most: usize| random.between(0, most as u64 + 1) as usize;
-            let mut bytes = known[at(known.len() - 1)].clone();
-            for _ in 0..at(4) {
-                let (from, to) = (at(bytes.len()), at(bytes.len()));
-                match at(3) {
-                    0 if from < bytes.len() => bytes[from] = at(255) as u8,
+            let mut pick = |max: usize| random.between(0, max as u64 + 1) as usize;
+            let mut bytes = corpus[pick(corpus.len() - 1)].clone();
+            for _ in 0..pick(4) {
+                let (from, to) = (pick(bytes.len()), pick(bytes.len()));
+                match pick(3) {
+                    0 if from < bytes.len() => bytes[from] = pick(255) as u8,
                     1 if from < to => drop(bytes.drain(from..to)),
                     2 if from < to => bytes.extend_from_within(from..to),
-                    _ => bytes.insert(from, [0, 0x7f, 0x80, 0xff][at(3)]),
+                    _ => bytes.insert(from, [0, 0x7f, 0x80, 0xff][pick(3)]),
                 }
             }
-            take(&bytes);
+            target(&bytes);
         }
     }
 
     #[test]
-    fn metric_files_may_be_anything() {
-        feed("cantal_metric_files", metric_files);
+    fn arbitrary_metric_files_do_not_panic() {
+        replay_corpus("cantal_metric_files", metric_files);
     }
 
     #[test]
-    fn questions_may_be_anything() {
-        feed("cantal_query", query);
+    fn arbitrary_queries_do_not_panic() {
+        replay_corpus("cantal_query", query);
     }
 
     #[test]
-    fn answers_of_machines_may_be_anything() {
-        feed("cantal_answers", answers);
+    fn arbitrary_peer_responses_do_not_panic() {
+        replay_corpus("cantal_answers", answers);
     }
 
     #[test]
-    fn saved_histories_may_be_anything() {
-        feed("cantal_snapshot", snapshot);
+    fn arbitrary_history_snapshots_do_not_panic() {
+        replay_corpus("cantal_snapshot", snapshot);
     }
 
     #[test]
-    fn rules_of_alerts_may_be_anything() {
-        feed("cantal_alerts", alerts);
+    fn arbitrary_alert_configs_do_not_panic() {
+        replay_corpus("cantal_alerts", alerts);
     }
 }

@@ -5,15 +5,15 @@ use std::net::{IpAddr, SocketAddr};
 use crate::sys::interfaces;
 
 /// Desired file descriptor limit: three for each process on a large host.
-const DESCRIPTORS: u64 = 524_288;
+const DESIRED_FD_LIMIT: u64 = 524_288;
 
 /// Raises the file descriptor limit of this process as far as permitted, and returns the resulting limit.
-pub fn descriptors() -> usize {
+pub fn raise_fd_limit() -> usize {
     use nix::sys::resource::{getrlimit, setrlimit, Resource::RLIMIT_NOFILE};
     let (soft, hard) = getrlimit(RLIMIT_NOFILE).unwrap_or((1024, 1024));
     // Root can also raise the hard limit.
-    let wanted = [hard.max(DESCRIPTORS), hard];
-    let limit = wanted
+    let candidates = [hard.max(DESIRED_FD_LIMIT), hard];
+    let limit = candidates
         .into_iter()
         .find(|limit| setrlimit(RLIMIT_NOFILE, *limit, *limit).is_ok());
     usize::try_from(limit.unwrap_or(soft)).unwrap_or(usize::MAX)
@@ -29,20 +29,20 @@ pub fn host_name() -> String {
 
 /// Returns the addresses at which peers can reach an agent bound to `listen_address`. A wildcard address
 /// expands to the routable addresses of all interfaces.
-pub fn announced(listens: SocketAddr) -> Vec<SocketAddr> {
-    let at = |ip| SocketAddr::new(ip, listens.port());
-    if !listens.ip().is_unspecified() {
-        return vec![listens];
+pub fn advertised_addresses(listen_address: SocketAddr) -> Vec<SocketAddr> {
+    let with_port = |ip| SocketAddr::new(ip, listen_address.port());
+    if !listen_address.ip().is_unspecified() {
+        return vec![listen_address];
     }
-    let reaches = |ip: &IpAddr| match ip {
+    let is_routable = |ip: &IpAddr| match ip {
         IpAddr::V4(ip) => !ip.is_loopback() && !ip.is_link_local(),
-        IpAddr::V6(ip) => listens.is_ipv6() && !ip.is_loopback() && !ip.is_unicast_link_local(),
+        IpAddr::V6(ip) => listen_address.is_ipv6() && !ip.is_loopback() && !ip.is_unicast_link_local(),
     };
     let all = interfaces::addresses().unwrap_or_default();
-    let found: Vec<_> = all.into_iter().filter(reaches).map(at).collect();
-    if found.is_empty() {
-        vec![at([127, 0, 0, 1].into())]
+    let routable: Vec<_> = all.into_iter().filter(is_routable).map(with_port).collect();
+    if routable.is_empty() {
+        vec![with_port([127, 0, 0, 1].into())]
     } else {
-        found
+        routable
     }
 }

@@ -50,12 +50,12 @@ pub mod terminal;
 
 use std::path::Path;
 
-use agent::Agent;
-use flags::{Options, TOOL};
+use agent::MonitoringAgent;
+use flags::{CantalAgentOptions, TOOL};
 
-use crate::cli::subcommand::{asks_for_documentation, Subcommand};
+use crate::cli::subcommand::{requests_documentation, MulticallSubcommand};
 
-const AGENT: Subcommand = Subcommand {
+const AGENT_SUBCOMMAND: MulticallSubcommand = MulticallSubcommand {
     name: "agent",
     about: "Run the monitoring daemon",
     tool: || TOOL.untyped(),
@@ -65,8 +65,8 @@ const AGENT: Subcommand = Subcommand {
 /// Runs the command-line client, the scan helper or the agent, depending on the name of the executable.
 /// Returns the exit code.
 pub fn main() -> i32 {
-    let called = std::env::args_os().next().unwrap_or_default();
-    match Path::new(&called).file_name() {
+    let argv0 = std::env::args_os().next().unwrap_or_default();
+    match Path::new(&argv0).file_name() {
         Some(name) if name == "cantal" => run_subcommand(),
         Some(name) if name == scan::HELPER => scan::help(),
         _ => run_agent(),
@@ -78,26 +78,28 @@ fn run_subcommand() -> i32 {
     if args.is_empty() {
         args.push("--help".into());
     }
-    if asks_for_documentation(&args) {
-        let overview = terminal::TOOL.untyped().with_subcommands(&[AGENT]);
-        return overview.read(args).err().unwrap_or_default();
+    if requests_documentation(&args) {
+        let overview = terminal::TOOL.untyped().with_subcommands(&[AGENT_SUBCOMMAND]);
+        return overview.parse_args(args).err().unwrap_or_default();
     }
     match args.split_first() {
-        Some((first, rest)) if first == AGENT.name => AGENT.exec(terminal::TOOL.name, rest),
+        Some((first, rest)) if first == AGENT_SUBCOMMAND.name => {
+            AGENT_SUBCOMMAND.exec(terminal::TOOL.name, rest)
+        }
         _ => terminal::main(),
     }
 }
 
 fn run_agent() -> i32 {
     TOOL.run(|parsed| {
-        let agent = match Options::new(&parsed) {
-            Ok(options) => Agent::start(options),
-            Err(e) => return Ok(TOOL.wrong(&e)),
+        let agent = match CantalAgentOptions::new(&parsed) {
+            Ok(options) => MonitoringAgent::start(options),
+            Err(e) => return Ok(TOOL.usage_error(&e)),
         };
         match agent {
             Ok(mut agent) => agent.run().map(|()| 0),
             Err(e) => {
-                crate::cli::output::complain(&format!("cantal-agent: {e}\n"));
+                crate::cli::output::print_stderr(&format!("cantal-agent: {e}\n"));
                 Ok(2)
             }
         }

@@ -1,12 +1,12 @@
 //! The routing table of the HTTP API. It is used to dispatch requests and to generate the API page and the
 //! OpenAPI document.
 
-use super::fan_out::Form;
-use crate::http::{Route, Routes};
+use super::fan_out::FanOutResponseFormat;
+use crate::http::{HttpRoute, RouteTable};
 
 /// An endpoint of the cantal agent's HTTP API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Call {
+pub enum CantalEndpoint {
     /// Version and resource usage of the agent.
     Status,
     /// The other nodes of the cluster.
@@ -24,19 +24,19 @@ pub enum Call {
     /// The latest value of every series.
     Metrics,
     /// The available metrics and their label names.
-    Names,
+    MetricNames,
     /// Queries the metric history of this node.
     Query,
     /// The latest values in Prometheus format.
     Prometheus,
     /// Queries the metric history of every node.
-    Everywhere(Form),
+    ClusterQuery(FanOutResponseFormat),
     /// Does nothing. cantal 0.5 required this request before a cluster-wide query.
-    Start,
+    StartRemote,
     /// The nodes that a cluster-wide query would be sent to.
-    Remote,
+    RemoteStats,
     /// The API description as an OpenAPI document.
-    Description,
+    OpenApi,
     /// Runs a GraphQL query.
     Graphql,
     /// Firing and pending alerts.
@@ -46,170 +46,170 @@ pub enum Call {
 }
 
 /// All routes of the agent's HTTP API.
-pub const ROUTES: Routes<Call> = Routes(&[
-    Route::get(
+pub const ROUTES: RouteTable<CantalEndpoint> = RouteTable(&[
+    HttpRoute::get(
         "/status.*",
         "Version, timestamps and resource usage of the agent.",
-        JSON,
-        Call::Status,
+        JSON_FORMATS,
+        CantalEndpoint::Status,
     ),
-    Route::get(
+    HttpRoute::get(
         "/all_processes.*",
         "All processes, as of the last scan.",
-        JSON,
-        Call::Processes,
+        JSON_FORMATS,
+        CantalEndpoint::Processes,
     ),
-    Route::get(
+    HttpRoute::get(
         "/all_sockets.*",
         "Current TCP connections, grouped by user and port.",
-        JSON,
-        Call::Sockets,
+        JSON_FORMATS,
+        CantalEndpoint::Sockets,
     ),
-    Route::get(
+    HttpRoute::get(
         "/all_metrics.*",
         "The latest value of every series.",
-        CBOR,
-        Call::Metrics,
+        CBOR_FORMATS,
+        CantalEndpoint::Metrics,
     ),
-    Route::get(
+    HttpRoute::get(
         "/metrics",
         "The latest values in Prometheus format, with `node_exporter` metric names.",
         "text 0.0.4, or OpenMetrics if requested",
-        Call::Prometheus,
+        CantalEndpoint::Prometheus,
     ),
-    Route::post(
+    HttpRoute::post(
         "/query.*",
         "Queries the last hour of metrics, with filters, sums and rates.",
-        QUESTION,
-        CBOR,
-        Call::Query,
+        QUERY_BODY,
+        CBOR_FORMATS,
+        CantalEndpoint::Query,
     ),
-    Route::get(
+    HttpRoute::get(
         "/all_peers.*",
         "The other nodes of the cluster and their reachability.",
-        JSON,
-        Call::Peers,
+        JSON_FORMATS,
+        CantalEndpoint::Peers,
     ),
-    Route::get(
+    HttpRoute::get(
         "/peers_with_remote.*",
         "The peers that collect metrics from other nodes.",
-        JSON,
-        Call::PeersWithRemote,
+        JSON_FORMATS,
+        CantalEndpoint::PeersWithRemote,
     ),
-    Route::post(
+    HttpRoute::post(
         "/add_host.*",
         "Adds a node to the cluster.",
         "{\"addr\": \"10.1.0.2:22682\"}",
-        JSON,
-        Call::AddHost,
+        JSON_FORMATS,
+        CantalEndpoint::AddHost,
     ),
-    Route::post(
+    HttpRoute::post(
         "/remote/query_by_host.*",
         "Runs a query on every node and returns the results by machine ID, in the format of 0.5.",
-        QUESTION,
-        CBOR,
-        Call::Everywhere(Form::PlainJson),
+        QUERY_BODY,
+        CBOR_FORMATS,
+        CantalEndpoint::ClusterQuery(FanOutResponseFormat::PlainJson),
     ),
-    Route::post(
+    HttpRoute::post(
         "/start_remote.*",
         "Does nothing. Cluster-wide queries are always available.",
         "",
-        JSON,
-        Call::Start,
+        JSON_FORMATS,
+        CantalEndpoint::StartRemote,
     ),
-    Route::get(
+    HttpRoute::get(
         "/remote_stats.*",
         "The nodes that a cluster-wide query would be sent to.",
-        JSON,
-        Call::Remote,
+        JSON_FORMATS,
+        CantalEndpoint::RemoteStats,
     ),
-    Route::post(
+    HttpRoute::post(
         "/graphql",
         "Status, processes, cgroups and peers, with the schema of 0.6. Subscriptions use a WebSocket at this path (`graphql-transport-ws`, `graphql-ws`).",
         "{\"query\": \"{status{processes}}\"}",
         "json",
-        Call::Graphql,
+        CantalEndpoint::Graphql,
     ),
-    Route::get(
+    HttpRoute::get(
         "/v2/openapi.json",
         "This API as an OpenAPI 3 document.",
         "json",
-        Call::Description,
+        CantalEndpoint::OpenApi,
     ),
-    Route::get(
+    HttpRoute::get(
         "/v2/status",
         "Version, timestamps and resource usage of the agent.",
         "json",
-        Call::Status,
+        CantalEndpoint::Status,
     ),
-    Route::get(
+    HttpRoute::get(
         "/v2/processes",
         "All processes, as of the last scan.",
         "json",
-        Call::Processes,
+        CantalEndpoint::Processes,
     ),
-    Route::get(
+    HttpRoute::get(
         "/v2/metrics",
         "The latest value of every series.",
         "json",
-        Call::Metrics,
+        CantalEndpoint::Metrics,
     ),
-    Route::get(
+    HttpRoute::get(
         "/v2/names",
         "The available metrics and their label names.",
         "json",
-        Call::Names,
+        CantalEndpoint::MetricNames,
     ),
-    Route::post(
+    HttpRoute::post(
         "/v2/query",
         "Queries the last hour or day of metrics, with filters, sums and rates.",
-        QUESTION,
+        QUERY_BODY,
         "json",
-        Call::Query,
+        CantalEndpoint::Query,
     ),
-    Route::post(
+    HttpRoute::post(
         "/v2/cluster/query",
         "Runs a query on every node and returns the results by machine ID. ?wait=MILLISECONDS sets the timeout for each node.",
-        QUESTION,
+        QUERY_BODY,
         "json",
-        Call::Everywhere(Form::Json),
+        CantalEndpoint::ClusterQuery(FanOutResponseFormat::Json),
     ),
-    Route::get(
+    HttpRoute::get(
         "/v2/peers",
         "The other nodes of the cluster and their reachability.",
         "json",
-        Call::Peers,
+        CantalEndpoint::Peers,
     ),
-    Route::post(
+    HttpRoute::post(
         "/v2/peers",
         "Adds a node to the cluster.",
         "{\"addr\": \"10.1.0.2:22682\"}",
         "json",
-        Call::AddHost,
+        CantalEndpoint::AddHost,
     ),
-    Route::post(
+    HttpRoute::post(
         "/v2/peers/remove",
         "Removes a stopped or unreachable node from the peer list of every node. The node rejoins if it comes back.",
         "{\"host\": \"NAME\"}, or a machine ID or address instead of the name",
         "json",
-        Call::RemoveHost,
+        CantalEndpoint::RemoveHost,
     ),
-    Route::get(
+    HttpRoute::get(
         "/v2/alerts",
         "Firing alerts, pending alerts, and the rules in alerts.yaml that match no series.",
         "json",
-        Call::Alerts,
+        CantalEndpoint::Alerts,
     ),
-    Route::get(
+    HttpRoute::get(
         "/v2/events",
         "The last 1,000 events: nodes that became unreachable or recovered, and alerts that fired or were resolved.",
         "json",
-        Call::Events,
+        CantalEndpoint::Events,
     ),
 ]);
 
 /// Format of the request body of a history query, as shown in the API documentation.
-const QUESTION: &str = "{\"rules\": {NAME: RULE}}";
+const QUERY_BODY: &str = "{\"rules\": {NAME: RULE}}";
 /// Response formats that a client can select with the path extension.
-const JSON: &str = "json, pretty, gron";
-const CBOR: &str = "json, pretty, gron, cbor (as in 0.6)";
+const JSON_FORMATS: &str = "json, pretty, gron";
+const CBOR_FORMATS: &str = "json, pretty, gron, cbor (as in 0.6)";

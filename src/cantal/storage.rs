@@ -9,27 +9,27 @@ use std::path::{Path, PathBuf};
 
 use serde_derive::Serialize;
 
-use super::gossip::SavedPeers;
-use super::history::History;
-use crate::cluster::Now;
-use crate::daemon::isolated::{say, Isolated};
+use super::gossip::SavedGossipPeers;
+use super::history::MetricHistory;
+use crate::cluster::ClockReading;
+use crate::daemon::isolated::{write_json_line, ForkedWorker};
 use crate::sys::fs::replace;
-use crate::sys::poller::{Events, Interest, Poller};
+use crate::sys::poller::{EpollEventBuffer, EpollPoller, PollInterest};
 
 /// Time between two saves of the history.
-const PAUSE: u64 = 300_000;
+const SAVE_INTERVAL_MS: u64 = 300_000;
 /// Time between two checks for changed peers. It is short because, after a cluster-wide power loss, the saved
 /// file is the only record of the peers.
-const LOOK: u64 = 5000;
-const FILE: &str = "history";
+const PEER_CHECK_INTERVAL_MS: u64 = 5000;
+const HISTORY_FILE: &str = "history";
 /// Same file name as in cantal 0.6.
-const PEERS: &str = "peers.json";
-const ALERTS: &str = "alerts.json";
+const PEERS_FILE: &str = "peers.json";
+const ALERTS_FILE: &str = "alerts.json";
 
 /// Statistics of the last successful history save, as shown by `/status`. The fields are in alphabetical
 /// order, as in the rest of that response.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
-pub struct Written {
+pub struct HistorySaveStats {
     /// Duration of the save, in milliseconds.
     duration: u64,
     /// File size in bytes.
@@ -44,12 +44,12 @@ pub struct Written {
 /// message for the log.
 fn save(
     file: &Path,
-    history: Option<&History>,
-    peers: Option<&SavedPeers>,
-    now: Now,
+    history: Option<&MetricHistory>,
+    peers: Option<&SavedGossipPeers>,
+    now: ClockReading,
 ) -> Result<Option<u64>, String> {
     if let Some(peers) = peers {
-        let file = file.with_file_name(PEERS);
+        let file = file.with_file_name(PEERS_FILE);
         serde_json::to_vec(peers)
             .map_err(io::Error::other)
             .and_then(|text| replace(&file, &text, 0o644))
@@ -62,12 +62,12 @@ fn save(
             })?;
     }
     let size = history.map(|history| history.save(file, now)).transpose();
-    size.map_err(|e| lost(file, &e))
+    size.map_err(|e| history_save_error(file, &e))
 }
 
-fn lost(file: &Path, why: &dyn std::fmt::Display) -> String {
+fn history_save_error(file: &Path, reason: &dyn std::fmt::Display) -> String {
     format!(
-        "cannot save the metric history to {}: {why}; monitoring continues, but a restart would lose \
+        "cannot save the metric history to {}: {reason}; monitoring continues, but a restart would lose \
          the unsaved history",
         file.display()
     )
@@ -75,109 +75,114 @@ fn lost(file: &Path, why: &dyn std::fmt::Display) -> String {
 
 /// Saves the agent's history, peer list and alerts to its storage directory.
 #[derive(Debug)]
-pub struct Storage {
+pub struct AgentStorage {
     file: PathBuf,
     token: u64,
-    next: u64,
-    next_look: u64,
+    next_save_at: u64,
+    next_peer_check_at: u64,
     /// Peers loaded at startup. They are retained for a while, because unreachable peers may still come back.
-    before: SavedPeers,
+    loaded_peers: SavedGossipPeers,
     /// Whether any peer has responded since startup.
-    has_met: bool,
+    has_seen_peer: bool,
     /// Contents of the peers file, with sorted addresses.
-    peers: SavedPeers,
+    peers: SavedGossipPeers,
     /// The serialized alerts, once they have changed.
     alerts: Option<Vec<u8>>,
     /// Change counter of the alerts at the time they were serialized.
     alerts_change: u64,
     /// Whether the alerts have changed since they were last saved.
-    are_alerts_new: bool,
-    work: Option<(Isolated, u64)>,
+    alerts_dirty: bool,
+    writer: Option<(ForkedWorker, u64)>,
     /// The last successful history save, for `/status`.
-    pub last: Option<Written>,
+    pub last_save: Option<HistorySaveStats>,
 }
 
-impl Storage {
+impl AgentStorage {
     /// Creates the directory and loads the saved history and peers. Also returns a log message if the history
     /// cannot be loaded.
-    pub fn open(dir: &Path, token: u64, history: &mut History, now: Now) -> (Storage, Option<String>) {
-        let file = dir.join(FILE);
-        let made = std::fs::create_dir_all(dir);
-        let loaded = made.and_then(|()| match history.load(&file, now) {
+    pub fn open(
+        dir: &Path,
+        token: u64,
+        history: &mut MetricHistory,
+        now: ClockReading,
+    ) -> (AgentStorage, Option<String>) {
+        let file = dir.join(HISTORY_FILE);
+        let created = std::fs::create_dir_all(dir);
+        let loaded = created.and_then(|()| match history.load(&file, now) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
-            done => done,
+            result => result,
         });
-        let wrong = loaded.err().map(|e| {
+        let warning = loaded.err().map(|e| {
             format!(
                 "cannot load {}: {e}; starting with an empty history",
                 file.display()
             )
         });
-        let text = std::fs::read(file.with_file_name(PEERS)).unwrap_or_default();
-        let before = serde_json::from_slice(&text).unwrap_or_default();
-        let mut storage = Storage {
+        let text = std::fs::read(file.with_file_name(PEERS_FILE)).unwrap_or_default();
+        let loaded_peers = serde_json::from_slice(&text).unwrap_or_default();
+        let mut storage = AgentStorage {
             file,
             token,
-            next: now.steady + PAUSE,
-            next_look: now.steady + LOOK,
-            before,
-            has_met: false,
-            peers: SavedPeers::default(),
+            next_save_at: now.monotonic + SAVE_INTERVAL_MS,
+            next_peer_check_at: now.monotonic + PEER_CHECK_INTERVAL_MS,
+            loaded_peers,
+            has_seen_peer: false,
+            peers: SavedGossipPeers::default(),
             alerts: None,
             alerts_change: 0,
-            are_alerts_new: false,
-            work: None,
-            last: None,
+            alerts_dirty: false,
+            writer: None,
+            last_save: None,
         };
-        storage.peers = storage.with_those_before(SavedPeers {
+        storage.peers = storage.merge_with_loaded_peers(SavedGossipPeers {
             ip_addresses: Vec::new(),
-            ..storage.before.clone()
+            ..storage.loaded_peers.clone()
         });
-        (storage, wrong)
+        (storage, warning)
     }
 
     /// Returns the peers that were saved before the agent started.
-    pub fn known_before(&self) -> &SavedPeers {
-        &self.before
+    pub fn loaded_peers(&self) -> &SavedGossipPeers {
+        &self.loaded_peers
     }
 
     /// Returns the serialized alerts that were firing before the agent started, or no bytes if there is no
     /// such file.
-    pub fn alerts_before(&self) -> Vec<u8> {
-        std::fs::read(self.file.with_file_name(ALERTS)).unwrap_or_default()
+    pub fn load_alerts(&self) -> Vec<u8> {
+        std::fs::read(self.file.with_file_name(ALERTS_FILE)).unwrap_or_default()
     }
 
     /// Schedules the alerts to be saved at the next check, if the change counter `change` has advanced.
-    pub fn keep_alerts(&mut self, change: u64, text: impl FnOnce() -> Vec<u8>) {
+    pub fn update_alerts(&mut self, change: u64, text: impl FnOnce() -> Vec<u8>) {
         if change != self.alerts_change {
-            (self.alerts, self.alerts_change, self.are_alerts_new) = (Some(text()), change, true);
+            (self.alerts, self.alerts_change, self.alerts_dirty) = (Some(text()), change, true);
         }
     }
 
     /// Saves the alerts, the peers and, if given, the history. A failure to save the alerts does not prevent
     /// saving the rest. Returns the size of the history file.
-    fn save(&self, history: Option<&History>, now: Now) -> Result<Option<u64>, String> {
-        let file = self.file.with_file_name(ALERTS);
+    fn save(&self, history: Option<&MetricHistory>, now: ClockReading) -> Result<Option<u64>, String> {
+        let file = self.file.with_file_name(ALERTS_FILE);
         let alerts = self.alerts.as_ref().map(|text| replace(&file, text, 0o644));
-        let size = save(&self.file, history, self.addresses(), now)?;
-        let lost = |e| {
+        let size = save(&self.file, history, self.peers_to_save(), now)?;
+        let alerts_error = |e| {
             format!(
                 "cannot save the alert state to {}: {e}; after a restart, notifications may be sent again",
                 file.display()
             )
         };
-        alerts.transpose().map(|_| size).map_err(lost)
+        alerts.transpose().map(|_| size).map_err(alerts_error)
     }
 
     /// Returns the peer list to save: the current peers in `saved`, merged with those loaded at startup.
-    fn with_those_before(&mut self, mut saved: SavedPeers) -> SavedPeers {
+    fn merge_with_loaded_peers(&mut self, mut saved: SavedGossipPeers) -> SavedGossipPeers {
         let peers = &mut saved.ip_addresses;
-        self.has_met |= !peers.is_empty();
-        if self.has_met && peers.is_empty() {
+        self.has_seen_peer |= !peers.is_empty();
+        if self.has_seen_peer && peers.is_empty() {
             // The last peer was removed from the cluster.
-            self.before.ip_addresses.clear();
+            self.loaded_peers.ip_addresses.clear();
         }
-        peers.extend(&self.before.ip_addresses);
+        peers.extend(&self.loaded_peers.ip_addresses);
         peers.sort_unstable();
         peers.dedup();
         saved
@@ -185,87 +190,104 @@ impl Storage {
 
     /// Returns the peer list to write. Returns `None` if it is empty and no peer has been seen yet, so that
     /// an existing file is preserved.
-    fn addresses(&self) -> Option<&SavedPeers> {
-        (self.has_met || !self.peers.ip_addresses.is_empty()).then_some(&self.peers)
+    fn peers_to_save(&self) -> Option<&SavedGossipPeers> {
+        (self.has_seen_peer || !self.peers.ip_addresses.is_empty()).then_some(&self.peers)
     }
 
     /// Returns the time at which `tick` must be called even if no event occurs.
     pub fn deadline(&self) -> Option<u64> {
-        self.work.is_none().then_some(self.next.min(self.next_look))
+        self.writer
+            .is_none()
+            .then_some(self.next_save_at.min(self.next_peer_check_at))
     }
 
     /// Handles the result of a finished save, or starts a new one if it is due. Returns a log message on
     /// failure.
-    pub fn turn(
+    pub fn tick(
         &mut self,
-        poller: &Poller,
-        events: &Events,
-        history: &History,
-        peers: impl FnOnce() -> SavedPeers,
-        now: Now,
+        poller: &EpollPoller,
+        events: &EpollEventBuffer,
+        history: &MetricHistory,
+        peers: impl FnOnce() -> SavedGossipPeers,
+        now: ClockReading,
     ) -> Option<String> {
-        let has_news = events.iter().any(|event| event.token == self.token);
-        if let Some((mut work, began)) = self.work.take_if(|(work, _)| has_news && work.take()) {
-            let _ = poller.remove(work.fd());
-            let said = serde_json::from_slice::<Result<Option<u64>, String>>(&std::mem::take(&mut work.text));
-            work.end();
-            let why = match said {
+        let has_event = events.iter().any(|event| event.token == self.token);
+        if let Some((mut writer, started_at)) = self
+            .writer
+            .take_if(|(writer, _)| has_event && writer.read_output())
+        {
+            let _ = poller.remove(writer.fd());
+            let result =
+                serde_json::from_slice::<Result<Option<u64>, String>>(&std::mem::take(&mut writer.received));
+            writer.kill();
+            let reason = match result {
                 Ok(Ok(None)) => return None,
                 Ok(Ok(Some(size))) => {
-                    let (time, timestamp) = (now.wall, now.date(began));
-                    self.last = Some(Written {
+                    let (time, timestamp) = (now.wall, now.to_wall_time(started_at));
+                    self.last_save = Some(HistorySaveStats {
                         time,
                         timestamp,
-                        duration: now.steady - began,
+                        duration: now.monotonic - started_at,
                         size,
                     });
                     return None;
                 }
-                Ok(Err(why)) => why,
-                Err(_) => lost(
+                Ok(Err(reason)) => reason,
+                Err(_) => history_save_error(
                     &self.file,
                     &"the writer process exited unexpectedly (check the kernel log for the OOM killer)",
                 ),
             };
             // Reset the cached peers, so that the next check retries the save.
-            self.peers = SavedPeers::default();
-            return Some(why);
+            self.peers = SavedGossipPeers::default();
+            return Some(reason);
         }
-        if self.deadline().is_none_or(|at| now.steady < at) {
+        if self.deadline().is_none_or(|at| now.monotonic < at) {
             return None;
         }
-        self.next_look = now.steady + LOOK;
-        let history = (now.steady >= self.next).then_some(history);
+        self.next_peer_check_at = now.monotonic + PEER_CHECK_INTERVAL_MS;
+        let history = (now.monotonic >= self.next_save_at).then_some(history);
         if history.is_some() {
-            self.next = now.steady + PAUSE;
-            self.before.ip_addresses.clear();
+            self.next_save_at = now.monotonic + SAVE_INTERVAL_MS;
+            self.loaded_peers.ip_addresses.clear();
         }
-        let peers = self.with_those_before(peers());
-        let are_alerts_new = std::mem::take(&mut self.are_alerts_new);
-        if peers == self.peers && history.is_none() && !are_alerts_new {
+        let peers = self.merge_with_loaded_peers(peers());
+        let alerts_dirty = std::mem::take(&mut self.alerts_dirty);
+        if peers == self.peers && history.is_none() && !alerts_dirty {
             return None;
         }
         self.peers = peers;
-        let work = Isolated::start(c"cantal_storage", |output| say(output, &self.save(history, now)));
-        let work = work.and_then(|work| poller.add(work.fd(), self.token, Interest::Read).map(|()| work));
-        match work {
-            Ok(work) => {
-                self.work = Some((work, now.steady));
+        let writer = ForkedWorker::start(c"cantal_storage", |output| {
+            write_json_line(output, &self.save(history, now))
+        });
+        let writer = writer.and_then(|writer| {
+            poller
+                .add(writer.fd(), self.token, PollInterest::Read)
+                .map(|()| writer)
+        });
+        match writer {
+            Ok(writer) => {
+                self.writer = Some((writer, now.monotonic));
                 None
             }
             Err(e) => {
-                self.peers = SavedPeers::default();
-                Some(lost(&self.file, &e))
+                self.peers = SavedGossipPeers::default();
+                Some(history_save_error(&self.file, &e))
             }
         }
     }
 
     /// Saves everything synchronously at shutdown. Returns a log message on failure.
-    pub fn finish(mut self, history: &History, peers: SavedPeers, now: Now) -> Option<String> {
-        if let Some((work, _)) = self.work.take() {
-            work.end();
+    pub fn finish(
+        mut self,
+        history: &MetricHistory,
+        peers: SavedGossipPeers,
+        now: ClockReading,
+    ) -> Option<String> {
+        if let Some((writer, _)) = self.writer.take() {
+            writer.kill();
         }
-        self.peers = self.with_those_before(peers);
+        self.peers = self.merge_with_loaded_peers(peers);
         self.save(Some(history), now).err()
     }
 }
@@ -276,30 +298,37 @@ mod tests {
 
     use super::*;
     use crate::cantal::history::tests::LIMITS;
-    use crate::metrics::values::Value;
-    use crate::sys::fs::tests::Temp;
+    use crate::metrics::values::MetricValue;
+    use crate::sys::fs::tests::TestTempDir;
     use crate::sys::monotonic;
 
     #[test]
-    fn a_copy_of_the_process_writes_while_the_loop_goes_on() {
-        let dir = Temp::new();
-        let (poller, mut events, mut history) = (Poller::new().unwrap(), Events::new(), History::new(LIMITS));
-        let now = || Now {
+    fn child_process_saves_without_blocking_event_loop() {
+        let dir = TestTempDir::new();
+        let (poller, mut events, mut history) = (
+            EpollPoller::new().unwrap(),
+            EpollEventBuffer::new(),
+            MetricHistory::new(LIMITS),
+        );
+        let now = || ClockReading {
             wall: 1_900_000_000_000 + monotonic::millis(),
-            steady: monotonic::millis(),
+            monotonic: monotonic::millis(),
         };
-        let (mut storage, wrong) = Storage::open(&dir.0.join("new"), 7, &mut history, now());
-        assert_eq!((wrong, storage.known_before()), (None, &SavedPeers::default()));
-        history.begin(monotonic::millis());
-        history.record(&[("metric", "x")], Value::Counter(5));
-        let peers = || SavedPeers {
+        let (mut storage, warning) = AgentStorage::open(&dir.0.join("new"), 7, &mut history, now());
+        assert_eq!(
+            (warning, storage.loaded_peers()),
+            (None, &SavedGossipPeers::default())
+        );
+        history.begin_scan(monotonic::millis());
+        history.record(&[("metric", "x")], MetricValue::Counter(5));
+        let peers = || SavedGossipPeers {
             ip_addresses: vec!["10.1.0.2:22682".parse().unwrap()],
             pinned_to_private: [format!("{:032x}", 2).parse().unwrap()].into(),
         };
-        storage.next = 0;
+        storage.next_save_at = 0;
         loop {
-            assert_eq!(storage.turn(&poller, &events, &history, peers, now()), None);
-            if storage.last.is_some() {
+            assert_eq!(storage.tick(&poller, &events, &history, peers, now()), None);
+            if storage.last_save.is_some() {
                 break;
             }
             poller
@@ -307,45 +336,45 @@ mod tests {
                 .unwrap();
         }
         assert!(storage.deadline() > Some(monotonic::millis()));
-        let mut again = History::new(LIMITS);
-        let (same, _) = Storage::open(&dir.0.join("new"), 7, &mut again, now());
-        assert_eq!(same.known_before(), &peers());
-        assert_eq!(again.get(&[("metric", "x")]).unwrap().last(), (5, 0));
+        let mut reloaded = MetricHistory::new(LIMITS);
+        let (reopened, _) = AgentStorage::open(&dir.0.join("new"), 7, &mut reloaded, now());
+        assert_eq!(reopened.loaded_peers(), &peers());
+        assert_eq!(reloaded.get(&[("metric", "x")]).unwrap().last(), (5, 0));
         // Finishing without any peers must preserve the peers file.
-        assert_eq!(storage.finish(&history, SavedPeers::default(), now()), None);
+        assert_eq!(storage.finish(&history, SavedGossipPeers::default(), now()), None);
         assert_eq!(std::fs::read_dir(dir.0.join("new")).unwrap().count(), 2);
     }
 
     /// A simulated node with a fake clock, whose storage is reopened after each power loss.
-    struct Machine {
-        dir: Temp,
-        poller: Poller,
-        history: History,
-        now: Now,
+    struct StorageTestNode {
+        dir: TestTempDir,
+        poller: EpollPoller,
+        history: MetricHistory,
+        now: ClockReading,
     }
 
-    impl Machine {
-        fn start(&mut self) -> Storage {
-            Storage::open(&self.dir.0, 7, &mut self.history, self.now).0
+    impl StorageTestNode {
+        fn start(&mut self) -> AgentStorage {
+            AgentStorage::open(&self.dir.0, 7, &mut self.history, self.now).0
         }
 
         /// Advances the clock by `seconds` with the given peers. Returns the number of saves.
-        fn pass(&mut self, storage: &mut Storage, seconds: u64, peers: &[SocketAddr]) -> u32 {
-            let (mut events, mut written) = (Events::new(), 0);
-            let saved = || SavedPeers {
+        fn advance(&mut self, storage: &mut AgentStorage, seconds: u64, peers: &[SocketAddr]) -> u32 {
+            let (mut events, mut written) = (EpollEventBuffer::new(), 0);
+            let saved = || SavedGossipPeers {
                 ip_addresses: peers.to_vec(),
-                ..SavedPeers::default()
+                ..SavedGossipPeers::default()
             };
             for _ in 0..seconds {
-                self.now.steady += 1000;
-                storage.turn(&self.poller, &events, &self.history, saved, self.now);
-                while storage.work.is_some() {
+                self.now.monotonic += 1000;
+                storage.tick(&self.poller, &events, &self.history, saved, self.now);
+                while storage.writer.is_some() {
                     self.poller
                         .wait(&mut events, Some(monotonic::millis() + 5000))
                         .unwrap();
-                    let wrong = storage.turn(&self.poller, &events, &self.history, saved, self.now);
-                    assert_eq!(wrong, None);
-                    written += u32::from(storage.work.is_none());
+                    let warning = storage.tick(&self.poller, &events, &self.history, saved, self.now);
+                    assert_eq!(warning, None);
+                    written += u32::from(storage.writer.is_none());
                 }
             }
             written
@@ -353,39 +382,39 @@ mod tests {
     }
 
     #[test]
-    fn machines_that_have_just_met_know_one_another_after_a_loss_of_power() {
-        let mut machine = Machine {
-            dir: Temp::new(),
-            poller: Poller::new().unwrap(),
-            history: History::new(LIMITS),
-            now: Now {
+    fn new_peers_are_remembered_after_power_loss() {
+        let mut node = StorageTestNode {
+            dir: TestTempDir::new(),
+            poller: EpollPoller::new().unwrap(),
+            history: MetricHistory::new(LIMITS),
+            now: ClockReading {
                 wall: 1_900_000_000_000,
-                steady: 1000,
+                monotonic: 1000,
             },
         };
         let [a, b, c] = [2, 3, 4].map(|n| SocketAddr::from(([10, 1, 0, n], 22682)));
-        let mut storage = machine.start();
-        assert_eq!(machine.pass(&mut storage, 10, &[b, a]), 1);
-        assert_eq!(machine.pass(&mut storage, 60, &[a, b]), 0, "nothing has changed");
+        let mut storage = node.start();
+        assert_eq!(node.advance(&mut storage, 10, &[b, a]), 1);
+        assert_eq!(node.advance(&mut storage, 60, &[a, b]), 0, "nothing has changed");
         // After a power loss, some peers come back later than others.
-        let mut storage = machine.start();
-        assert_eq!(storage.known_before().ip_addresses, [a, b]);
-        assert_eq!(machine.pass(&mut storage, 10, &[c]), 1);
-        let mut storage = machine.start();
-        assert_eq!(storage.known_before().ip_addresses, [a, b, c]);
+        let mut storage = node.start();
+        assert_eq!(storage.loaded_peers().ip_addresses, [a, b]);
+        assert_eq!(node.advance(&mut storage, 10, &[c]), 1);
+        let mut storage = node.start();
+        assert_eq!(storage.loaded_peers().ip_addresses, [a, b, c]);
         // A peer that does not come back is eventually forgotten.
-        assert_eq!(machine.pass(&mut storage, 300, &[a, c]), 1);
-        let mut storage = machine.start();
-        machine.pass(&mut storage, 310, &[]);
-        let mut storage = machine.start();
+        assert_eq!(node.advance(&mut storage, 300, &[a, c]), 1);
+        let mut storage = node.start();
+        node.advance(&mut storage, 310, &[]);
+        let mut storage = node.start();
         assert_eq!(
-            storage.known_before().ip_addresses,
+            storage.loaded_peers().ip_addresses,
             [a, c],
             "they may only be cut off"
         );
         // An operator removes all peers.
-        machine.pass(&mut storage, 10, &[a, c]);
-        machine.pass(&mut storage, 10, &[]);
-        assert_eq!(machine.start().known_before().ip_addresses, []);
+        node.advance(&mut storage, 10, &[a, c]);
+        node.advance(&mut storage, 10, &[]);
+        assert_eq!(node.start().loaded_peers().ip_addresses, []);
     }
 }

@@ -11,67 +11,67 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
 use crate::config::document::read_limited;
-use crate::config::keys::{keys, Typed};
-use crate::config::problem::{Problem, Problems, Stage};
-use crate::config::source::START;
-use crate::config::{number, Document, Kind};
-use crate::secrets::{openssh, PublicKey};
+use crate::config::keys::{keys, HasConfigSchema};
+use crate::config::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErrorStage};
+use crate::config::source::FILE_START;
+use crate::config::{number, ValueSchema, YamlDocument};
+use crate::secrets::{openssh, Ed25519PublicKey};
 
-use crate::sys::calendar::Date;
+use crate::sys::calendar::UtcDateTime;
 
-use super::lines::Settings;
-use super::record::{is_application, Record, CONFIGURATION};
+use super::lines::DistributionSettings;
+use super::record::{is_application_name, SignedRelease, CONFIGURATION};
 
 /// Name of the rules file in verwalter's configuration directory.
-pub const FILE: &str = "accept.yaml";
+pub const ACCEPT_FILE: &str = "accept.yaml";
 /// Wildcard that matches every application that has a sandbox.
-const ALL: &str = "*";
+const ALL_APPLICATIONS: &str = "*";
 /// Largest percentage of a disk that the `free` setting may reserve.
-const MOST_FREE: u64 = 90;
+const MAX_RESERVE_PERCENT: u64 = 90;
 
 /// Number of recent release manifests that a node retains per application.
-pub const MOST_KEPT: usize = 20;
+pub const MAX_RETAINED_RELEASES: usize = 20;
 
-const OWNERS: Kind = Kind::FilledList(&Kind::Text);
-const KEEP: Kind = Kind::Number {
+const OWNERS_KIND: ValueSchema = ValueSchema::NonEmptyList(&ValueSchema::Text);
+const KEEP_KIND: ValueSchema = ValueSchema::Number {
     min: 1,
-    max: MOST_KEPT as i64,
+    max: MAX_RETAINED_RELEASES as i64,
 };
 /// Schema of the `rate` setting. At a lower rate, peers would time out before one block has been transferred.
-const RATE: Kind = Kind::Number {
+const RATE_KIND: ValueSchema = ValueSchema::Number {
     min: 10_000,
     max: i64::MAX,
 };
 
 keys! {
     /// The deployments that this node accepts, and from which keys.
-    pub struct Accept {
+    pub struct AcceptConfig {
         /// Public keys of the owners, as in a `.pub` file. An owner may deploy every application and the configuration.
-        owners: Vec<String> as OWNERS = crate::config::Default::Required,
+        owners: Vec<String> as OWNERS_KIND = crate::config::KeyDefault::Required,
         /// Applications whose images this node accepts. `*` matches every application that has a sandbox.
-        applications: BTreeMap<String, Taken>,
+        applications: BTreeMap<String, AcceptedApplication>,
         /// Directories that owners may replace. Each key is the name of the directory in the deployed configuration.
         configuration: BTreeMap<String, PathBuf>,
         /// Disk space to keep free on every file system that stores images, as a percentage or a size.
         free: String = "10%",
         /// Transfer limit in bytes per second. It applies separately to sending and receiving.
-        rate: Option<u64> as RATE,
+        rate: Option<u64> as RATE_KIND,
     }
 }
 
 keys! {
     /// Deployment settings of one application.
-    pub struct Taken {
+    pub struct AcceptedApplication {
         /// Names of the deploy keys that may deploy this application. Owners always may.
         keys: Option<Vec<String>>,
         /// Number of recent versions whose images are kept, in addition to the images in use.
-        keep: u32 as KEEP = 3,
+        keep: u32 as KEEP_KIND = 3,
     }
 }
 
 keys! {
     /// A deploy key, which may deploy only the listed applications.
-    pub struct DeployKey {
+    pub struct DeployKeyConfig {
         /// The public key, as in a `.pub` file.
         key: String,
         /// Applications that this key may deploy.
@@ -83,48 +83,50 @@ keys! {
 
 /// The amount of disk space that image downloads must leave free.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reserve {
+pub enum DiskSpaceReserve {
     /// A percentage of the disk's total size.
     Percent(u64),
     /// A fixed number of bytes.
     Size(u64),
 }
 
-impl Reserve {
-    fn parse(text: &str) -> Option<Reserve> {
-        let natural = |text: &str| u64::try_from(number::parse(text.trim()).ok()?).ok();
+impl DiskSpaceReserve {
+    fn parse(text: &str) -> Option<DiskSpaceReserve> {
+        let parse_unsigned = |text: &str| u64::try_from(number::parse(text.trim()).ok()?).ok();
         match text.strip_suffix('%') {
-            Some(percent) => natural(percent).filter(|n| *n <= MOST_FREE).map(Reserve::Percent),
+            Some(percent) => parse_unsigned(percent)
+                .filter(|n| *n <= MAX_RESERVE_PERCENT)
+                .map(DiskSpaceReserve::Percent),
             // Reject sizes from 1 to 100 bytes: the author of `free: 10` means a percentage.
-            None => natural(text)
+            None => parse_unsigned(text)
                 .filter(|size| *size == 0 || *size > 100)
-                .map(Reserve::Size),
+                .map(DiskSpaceReserve::Size),
         }
     }
 
     /// Returns the number of bytes to reserve on a disk of `disk_size` bytes.
-    pub fn of(self, disk: u64) -> u64 {
+    pub fn bytes_for(self, disk_size: u64) -> u64 {
         match self {
-            Reserve::Percent(percent) => disk / 100 * percent,
-            Reserve::Size(size) => size,
+            DiskSpaceReserve::Percent(percent) => disk_size / 100 * percent,
+            DiskSpaceReserve::Size(size) => size,
         }
     }
 }
 
 /// An owner key or deploy key that this node accepts, with its permissions.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Who {
+pub struct AuthorizedSigner {
     /// Display name: the comment of an owner key, or the name of a deploy key's file in `keys/`.
     pub name: String,
     /// The public key that verifies this signer's requests and manifests.
-    pub key: PublicKey,
+    pub key: Ed25519PublicKey,
     /// Applications that the key may deploy. `None` for an owner, who may deploy everything.
     applications: Option<Vec<String>>,
     /// Expiry time of the key, which may be in the past.
-    pub until: Option<Date>,
+    pub expires_at: Option<UtcDateTime>,
 }
 
-impl Who {
+impl AuthorizedSigner {
     /// Returns whether this is an owner key, which may deploy everything and set any variable.
     pub fn is_owner(&self) -> bool {
         self.applications.is_none()
@@ -134,58 +136,63 @@ impl Who {
 /// Maps each permission to the name of the deploy key that holds it.
 ///
 /// A permission has the form `FINGERPRINT APPLICATION EXPIRY`, with `-` for no expiry.
-pub type Grants = BTreeMap<String, String>;
+pub type DeployKeyGrants = BTreeMap<String, String>;
 
 /// This node's deployment rules, loaded from `accept.yaml` and `keys/`.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Rules {
-    accept: Accept,
+pub struct AcceptRules {
+    accept: AcceptConfig,
     /// Owner keys and deploy keys, indexed by fingerprint.
-    keys: BTreeMap<String, Who>,
+    keys: BTreeMap<String, AuthorizedSigner>,
     /// Space to leave free on each disk that stores images.
-    pub free: Reserve,
+    pub disk_reserve: DiskSpaceReserve,
     /// The original text of `accept.yaml`, which is sent to nodes that join the cluster.
     pub text: String,
     /// One error message per invalid file in `keys/`. The keys in those files are ignored.
     pub problems: Vec<String>,
 }
 
-impl Rules {
+impl AcceptRules {
     /// Loads this node's rules. Returns `None` if `accept.yaml` does not exist.
     ///
     /// A validation error is one line that includes the file name, line and column.
-    pub fn read(settings: &Settings) -> Result<Option<Rules>, String> {
-        let path = settings.config.join(FILE);
+    pub fn read(settings: &DistributionSettings) -> Result<Option<AcceptRules>, String> {
+        let path = settings.config.join(ACCEPT_FILE);
         let bytes = match read_limited(&path) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(e) => return Err(format!("{}: {e}", path.display())),
             Ok(bytes) => bytes,
         };
-        guard(&path)?;
-        let accept: Accept = decode(&path, &bytes)?;
-        let wrong = |keys: &[&str], why: &str| at(&path, &bytes, keys, why);
+        check_file_permissions(&path)?;
+        let accept: AcceptConfig = decode(&path, &bytes)?;
+        let invalid = |keys: &[&str], reason: &str| format_error_at(&path, &bytes, keys, reason);
         let mut keys = BTreeMap::new();
         for (number, line) in accept.owners.iter().enumerate() {
-            let who = owner(line).map_err(|why| wrong(&["owners", &number.to_string()], &why))?;
-            keys.insert(openssh::fingerprint(&who.key), who);
+            let signer =
+                parse_owner_key(line).map_err(|reason| invalid(&["owners", &number.to_string()], &reason))?;
+            keys.insert(openssh::fingerprint(&signer.key), signer);
         }
         let mut names = accept.applications.keys();
-        if let Some(bad) = names.find(|name| *name != ALL && !is_application(name)) {
-            return Err(wrong(
+        if let Some(bad) = names.find(|name| *name != ALL_APPLICATIONS && !is_application_name(name)) {
+            return Err(invalid(
                 &["applications", bad],
                 "expected an application name, or \"*\" for all applications",
             ));
         }
         let key = settings.key.as_deref().unwrap_or(crate::cluster::KEY_FILE);
-        let own = [&path, Path::new(key), &settings.storage];
+        let daemon_paths = [&path, Path::new(key), &settings.storage];
         for (name, dir) in &accept.configuration {
             let others = accept.configuration.iter().filter(|(other, _)| *other != name);
-            let spared = own.into_iter().chain(others.map(|(_, dir)| dir.as_path()));
-            replaceable(name, dir, spared).map_err(|why| wrong(&["configuration", name], &why))?;
+            let protected = daemon_paths
+                .into_iter()
+                .chain(others.map(|(_, dir)| dir.as_path()));
+            check_replaceable(name, dir, protected)
+                .map_err(|reason| invalid(&["configuration", name], &reason))?;
         }
         let expected = "expected a percentage from 0% to 90%, or a size such as 5G";
-        let mut rules = Rules {
-            free: Reserve::parse(&accept.free).ok_or_else(|| wrong(&["free"], expected))?,
+        let mut rules = AcceptRules {
+            disk_reserve: DiskSpaceReserve::parse(&accept.free)
+                .ok_or_else(|| invalid(&["free"], expected))?,
             text: String::from_utf8_lossy(&bytes).into(),
             accept,
             keys,
@@ -198,21 +205,27 @@ impl Rules {
     /// Returns a copy of the rules with the deploy keys reloaded from `keys/`.
     ///
     /// Revoking a key must work even while `accept.yaml` is invalid.
-    pub fn with_current_keys(&self, settings: &Settings) -> Rules {
+    pub fn with_current_keys(&self, settings: &DistributionSettings) -> AcceptRules {
         let mut rules = self.clone();
-        rules.keys.retain(|_, who| who.is_owner());
+        rules.keys.retain(|_, signer| signer.is_owner());
         rules.problems.clear();
         rules.add_deploy_keys(&settings.config.join("keys"));
         rules
     }
 
     /// Returns the permissions of all deploy keys.
-    pub fn grants(&self) -> Grants {
-        let mut grants = Grants::new();
-        for (fingerprint, who) in &self.keys {
-            let until = who.until.as_ref().map_or("-".into(), Date::to_string);
-            for application in who.applications.iter().flatten() {
-                grants.insert(format!("{fingerprint} {application} {until}"), who.name.clone());
+    pub fn grants(&self) -> DeployKeyGrants {
+        let mut grants = DeployKeyGrants::new();
+        for (fingerprint, signer) in &self.keys {
+            let until = signer
+                .expires_at
+                .as_ref()
+                .map_or("-".into(), UtcDateTime::to_string);
+            for application in signer.applications.iter().flatten() {
+                grants.insert(
+                    format!("{fingerprint} {application} {until}"),
+                    signer.name.clone(),
+                );
             }
         }
         grants
@@ -231,32 +244,35 @@ impl Rules {
             let Some(name) = name.strip_suffix(".yaml").filter(|name| !name.starts_with('.')) else {
                 continue;
             };
-            match deploy_key(&path, name) {
-                Ok(who) => {
+            match read_deploy_key(&path, name) {
+                Ok(signer) => {
                     // A file in `keys/` must not downgrade an owner key to a deploy key.
-                    self.keys.entry(openssh::fingerprint(&who.key)).or_insert(who);
+                    self.keys
+                        .entry(openssh::fingerprint(&signer.key))
+                        .or_insert(signer);
                 }
-                Err(why) => self.problems.push(why),
+                Err(reason) => self.problems.push(reason),
             }
         }
     }
 
     /// Looks up an authorized key by its fingerprint.
-    pub fn who(&self, fingerprint: &str) -> Option<&Who> {
+    pub fn find_signer(&self, fingerprint: &str) -> Option<&AuthorizedSigner> {
         self.keys.get(fingerprint)
     }
 
     /// Returns whether the rules accept `application`. Does not check that its sandbox exists.
-    pub fn takes(&self, application: &str) -> bool {
+    pub fn accepts(&self, application: &str) -> bool {
         match application {
             CONFIGURATION => !self.accept.configuration.is_empty(),
-            _ => self.taken(application).is_some(),
+            _ => self.application_settings(application).is_some(),
         }
     }
 
     /// Returns the number of recent versions of `application` whose images are retained.
-    pub fn keep(&self, application: &str) -> usize {
-        self.taken(application).map_or(0, |taken| taken.keep as usize)
+    pub fn retained_versions(&self, application: &str) -> usize {
+        self.application_settings(application)
+            .map_or(0, |accepted| accepted.keep as usize)
     }
 
     /// Returns the paths of the configuration directories that owners may replace, indexed by name.
@@ -270,80 +286,84 @@ impl Rules {
     }
 
     /// Returns whether the manifest has a valid signature from one of this node's owners.
-    pub fn is_by_owner(&self, record: &Record) -> bool {
-        let who = self.who(&record.said.key);
-        who.is_some_and(|who| who.is_owner() && record.is_by(&who.key))
+    pub fn is_signed_by_owner(&self, release: &SignedRelease) -> bool {
+        let signer = self.find_signer(&release.manifest.key);
+        signer.is_some_and(|signer| signer.is_owner() && release.is_signed_by(&signer.key))
     }
 
-    fn taken(&self, application: &str) -> Option<&Taken> {
+    fn application_settings(&self, application: &str) -> Option<&AcceptedApplication> {
         let all = &self.accept.applications;
-        all.get(application).or_else(|| all.get(ALL))
+        all.get(application).or_else(|| all.get(ALL_APPLICATIONS))
     }
 
     /// Checks that `signer` may deploy `application`.
-    pub fn permit(&self, who: &Who, application: &str) -> Result<(), String> {
-        let Some(may) = &who.applications else {
+    pub fn authorize(&self, signer: &AuthorizedSigner, application: &str) -> Result<(), String> {
+        let Some(allowed) = &signer.applications else {
             return Ok(());
         };
         if application == CONFIGURATION {
             return Err(format!(
                 "{} is a deploy key; only an owner key may deploy the configuration",
-                who.name
+                signer.name
             ));
         }
-        let listed = self.taken(application).and_then(|taken| taken.keys.as_ref());
-        if !may.iter().any(|name| name == application) {
+        let listed = self
+            .application_settings(application)
+            .and_then(|accepted| accepted.keys.as_ref());
+        if !allowed.iter().any(|name| name == application) {
             return Err(format!(
                 "key {} may deploy {}, but not {application}; use another key",
-                who.name,
-                may.join(", ")
+                signer.name,
+                allowed.join(", ")
             ));
         }
-        match listed.is_none_or(|keys| keys.contains(&who.name)) {
+        match listed.is_none_or(|keys| keys.contains(&signer.name)) {
             true => Ok(()),
             false => Err(format!(
-                "key {} is not listed under `keys` of {application} in {FILE}; add it there or use another key",
-                who.name
+                "key {} is not listed under `keys` of {application} in {ACCEPT_FILE}; add it there or use another key",
+                signer.name
             )),
         }
     }
 }
 
 /// Parses an owner key from a line in the format of a `.pub` file.
-pub fn owner(line: &str) -> Result<Who, String> {
+pub fn parse_owner_key(line: &str) -> Result<AuthorizedSigner, String> {
     let comment: Vec<&str> = line.split_ascii_whitespace().skip(2).collect();
-    Ok(Who {
+    Ok(AuthorizedSigner {
         name: if comment.is_empty() {
             "an owner".into()
         } else {
             comment.join(" ")
         },
-        key: openssh::public(line).map_err(|e| e.to_string())?,
+        key: openssh::parse_public_key(line).map_err(|e| e.to_string())?,
         applications: None,
-        until: None,
+        expires_at: None,
     })
 }
 
 /// Checks that `dir` can be replaced as a whole without affecting any of the `protected` paths.
-pub fn replaceable<'a>(
+pub fn check_replaceable<'a>(
     name: &str,
     dir: &Path,
-    mut spared: impl Iterator<Item = &'a Path>,
+    mut protected: impl Iterator<Item = &'a Path>,
 ) -> Result<(), String> {
-    if !is_application(name) {
+    if !is_application_name(name) {
         return Err("the name may contain only lowercase letters, digits and _.-".into());
     }
     if !dir.is_absolute() || dir.components().any(|part| part == Component::ParentDir) {
         return Err("expected an absolute path without ..".into());
     }
     // Resolve symlinks in the parent directories, so that two paths to the same directory compare equal.
-    let real = |path: &Path| {
-        let above = path.parent().and_then(|parent| parent.canonicalize().ok());
-        above
+    let resolve = |path: &Path| {
+        let real_parent = path.parent().and_then(|parent| parent.canonicalize().ok());
+        real_parent
             .zip(path.file_name())
-            .map_or(path.into(), |(above, name)| above.join(name))
+            .map_or(path.into(), |(real_parent, name)| real_parent.join(name))
     };
-    match spared.find(|path| real(path).starts_with(real(dir)) || real(dir).starts_with(real(path))) {
+    match protected
+        .find(|path| resolve(path).starts_with(resolve(dir)) || resolve(dir).starts_with(resolve(path)))
+    {
         Some(path) => Err(format!(
             "cannot replace {} because that would also replace {}; list only directories that contain \
              nothing but deployed files",
@@ -354,33 +374,43 @@ pub fn replaceable<'a>(
     }
 }
 
-fn deploy_key(path: &Path, name: &str) -> Result<Who, String> {
+fn read_deploy_key(path: &Path, name: &str) -> Result<AuthorizedSigner, String> {
     let bytes = read_limited(path).map_err(|e| format!("{}: {e}", path.display()))?;
-    guard(path)?;
-    let file: DeployKey = decode(path, &bytes)?;
-    let key = openssh::public(&file.key).map_err(|e| at(path, &bytes, &["key"], &e.to_string()))?;
-    if let Some(bad) = file.applications.iter().position(|name| !is_application(name)) {
-        let why = "expected an application name; only owners may deploy all applications";
-        return Err(at(path, &bytes, &["applications", &bad.to_string()], why));
+    check_file_permissions(path)?;
+    let file: DeployKeyConfig = decode(path, &bytes)?;
+    let key = openssh::parse_public_key(&file.key)
+        .map_err(|e| format_error_at(path, &bytes, &["key"], &e.to_string()))?;
+    if let Some(bad) = file
+        .applications
+        .iter()
+        .position(|name| !is_application_name(name))
+    {
+        let reason = "expected an application name; only owners may deploy all applications";
+        return Err(format_error_at(
+            path,
+            &bytes,
+            &["applications", &bad.to_string()],
+            reason,
+        ));
     }
     let until = file.until.map(|text| {
-        let date = Date::parse(&text).or_else(|| Date::parse(&format!("{text}T00:00:00Z")));
-        let why = "expected a date such as 2031-04-05, or a time such as 2031-04-05T06:00:00Z";
-        date.ok_or_else(|| at(path, &bytes, &["until"], why))
+        let date = UtcDateTime::parse(&text).or_else(|| UtcDateTime::parse(&format!("{text}T00:00:00Z")));
+        let reason = "expected a date such as 2031-04-05, or a time such as 2031-04-05T06:00:00Z";
+        date.ok_or_else(|| format_error_at(path, &bytes, &["until"], reason))
     });
-    Ok(Who {
+    Ok(AuthorizedSigner {
         name: name.into(),
         key,
-        until: until.transpose()?,
+        expires_at: until.transpose()?,
         applications: Some(file.applications),
     })
 }
 
 /// Rejects a rules file that other users can modify, because these files determine which programs root runs.
-fn guard(path: &Path) -> Result<(), String> {
+fn check_file_permissions(path: &Path) -> Result<(), String> {
     let stat = fs::metadata(path).map_err(|e| format!("{}: {e}", path.display()))?;
-    let ours = [0, nix::unistd::geteuid().as_raw()].contains(&stat.uid());
-    match ours && stat.mode() & 0o022 == 0 {
+    let has_trusted_owner = [0, nix::unistd::geteuid().as_raw()].contains(&stat.uid());
+    match has_trusted_owner && stat.mode() & 0o022 == 0 {
         true => Ok(()),
         false => Err(format!(
             "{0} is writable by users other than root; run: chown root {0}; chmod go-w {0}",
@@ -389,21 +419,27 @@ fn guard(path: &Path) -> Result<(), String> {
     }
 }
 
-fn decode<T: Typed + serde::de::DeserializeOwned>(path: &Path, bytes: &[u8]) -> Result<T, String> {
-    let document = Document::parse_bytes(&path.display().to_string(), bytes);
-    document.decode(&T::KIND).map_err(|problems| problems.in_short())
+fn decode<T: HasConfigSchema + serde::de::DeserializeOwned>(path: &Path, bytes: &[u8]) -> Result<T, String> {
+    let document = YamlDocument::parse_bytes(&path.display().to_string(), bytes);
+    document
+        .decode(&T::KIND)
+        .map_err(|problems| problems.first_line())
 }
 
 /// Formats a validation error with the source position of the value at the key path `keys`.
-fn at(path: &Path, bytes: &[u8], keys: &[&str], why: &str) -> String {
-    let document = Document::parse_bytes(&path.display().to_string(), bytes);
+fn format_error_at(path: &Path, bytes: &[u8], keys: &[&str], reason: &str) -> String {
+    let document = YamlDocument::parse_bytes(&path.display().to_string(), bytes);
     let keys: Vec<String> = keys.iter().map(|key| key.to_string()).collect();
-    let place = document.place_of(&keys).unwrap_or(START);
-    let problems = Problems {
+    let position = document.location_of(&keys).unwrap_or(FILE_START);
+    let problems = ConfigDiagnosticList {
         sources: document.sources().clone(),
-        list: vec![Problem::new(Stage::Validation, place, why)],
+        list: vec![ConfigDiagnostic::new(
+            ConfigErrorStage::Validation,
+            position,
+            reason,
+        )],
     };
-    problems.in_short()
+    problems.first_line()
 }
 
 #[cfg(test)]

@@ -14,414 +14,450 @@ mod peer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use self::peer::Peer;
+use self::peer::DistributionPeer;
 use super::record::application_of;
-use super::told::News;
-use crate::cluster::Random;
+use super::told::NodeAnnouncement;
+use crate::cluster::SeededRng;
 
 /// Number of concurrent block requests to peers in the same zone.
-const SHARES: usize = 3;
+const SAME_ZONE_SHARDS: usize = 3;
 /// Number of consecutive blocks that are assigned to the same `BlockShard`.
-pub const STRIPE: usize = 32;
+pub const BLOCKS_PER_STRIPE: usize = 32;
 /// Maximum number of concurrent requests for release manifests.
-const RECORDS: usize = 8;
+const MAX_MANIFEST_REQUESTS: usize = 8;
 /// Time without download progress after which a node stops waiting for its own zone and asks other zones for
 /// all missing blocks.
-const PATIENCE: u64 = 10_000;
+const ZONE_STALL_TIMEOUT_MS: u64 = 10_000;
 
 /// A request to a peer, whose name is the first field of each variant.
 ///
 /// The caller must report the outcome of each request once with `ImageExchange::complete_request`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Ask {
+pub enum DistributionRequest {
     /// Sends this node's announcement, which has the given revision, and fetches the peer's announcement.
-    News(String, u64),
+    Announce(String, u64),
     /// Fetches the manifest of the named release.
-    Version(String, String),
+    Manifest(String, String),
     /// Fetches the index of the named image.
     Index(String, String),
     /// Fetches blocks of the named image.
-    Blocks(String, String, Share),
+    Blocks(String, String, BlockShard),
 }
 
-impl Ask {
+impl DistributionRequest {
     /// Returns the name of the peer that receives the request.
-    pub fn machine(&self) -> &str {
+    pub fn peer_name(&self) -> &str {
         match self {
-            Ask::News(of, _) | Ask::Version(of, _) | Ask::Index(of, _) | Ask::Blocks(of, ..) => of,
+            DistributionRequest::Announce(peer, _)
+            | DistributionRequest::Manifest(peer, _)
+            | DistributionRequest::Index(peer, _)
+            | DistributionRequest::Blocks(peer, ..) => peer,
         }
     }
 }
 
 /// A subset of an image's blocks. Concurrent requests use different shards to avoid fetching a block twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Share {
-    place: usize,
-    of: usize,
+pub struct BlockShard {
+    index: usize,
+    count: usize,
     /// Whether the blocks are requested from another zone.
-    pub is_far: bool,
+    pub is_cross_zone: bool,
 }
 
-impl Share {
+impl BlockShard {
     /// Returns the `missing` blocks that belong to this shard.
     ///
     /// If there are none, a same-zone shard falls back to all missing blocks.
-    pub fn among(self, missing: Vec<usize>) -> Vec<usize> {
-        let is_ours = |number: &usize| number / STRIPE % self.of == self.place;
-        let ours: Vec<usize> = missing.iter().copied().filter(is_ours).collect();
-        match ours.is_empty() && !self.is_far {
+    pub fn select_blocks(self, missing: Vec<usize>) -> Vec<usize> {
+        let is_in_shard = |number: &usize| number / BLOCKS_PER_STRIPE % self.count == self.index;
+        let selected: Vec<usize> = missing.iter().copied().filter(is_in_shard).collect();
+        match selected.is_empty() && !self.is_cross_zone {
             true => missing,
-            false => ours,
+            false => selected,
         }
     }
 }
 
 /// The outcome of a `DistributionRequest`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Came {
+pub enum PeerRequestOutcome {
     /// The peer sent the requested data.
-    Good,
+    Success,
     /// The peer currently has none of the requested data.
-    Nothing,
+    NotAvailable,
     /// The peer is at its upload limit.
     Busy,
     /// The peer did not send a usable response.
-    Silence,
+    Unreachable,
     /// The response failed verification.
-    Wrong,
+    Corrupt,
 }
 
 /// Reports which manifests, indexes and blocks the local image store still needs.
-pub trait Here {
+pub trait DownloadNeeds {
     /// Returns whether the release manifest with this name and precedence key should be fetched.
-    fn wants_version(&self, name: &str, mark: &str) -> bool;
+    fn needs_manifest(&self, name: &str, precedence_key: &str) -> bool;
     /// Returns the names of the images whose index is missing.
-    fn wants_index(&self) -> Vec<String>;
+    fn images_missing_index(&self) -> Vec<String>;
     /// Returns the names of the images that lack blocks, most urgent first.
-    fn wants_blocks(&self) -> Vec<String>;
+    fn images_missing_blocks(&self) -> Vec<String>;
 }
 
 /// Progress of one image download.
 #[derive(Debug)]
-struct Fetch {
+struct ImageDownload {
     /// Time at which the download started or last received blocks. Blocks from the cross-zone fallback after
     /// a stall do not count.
-    moved: u64,
+    last_progress_at: u64,
     /// Same-zone peers that reported having none of the missing blocks.
     ///
     /// `None` once blocks have arrived from another zone: all same-zone peers then count as exhausted.
-    drained: Option<BTreeSet<String>>,
+    exhausted_peers: Option<BTreeSet<String>>,
 }
 
 /// The state machine that decides which requests this node sends to its peers.
 #[derive(Debug)]
-pub struct Exchange {
-    peers: BTreeMap<String, Peer>,
+pub struct ImageExchange {
+    peers: BTreeMap<String, DistributionPeer>,
     /// This node's current announcement. `revision` counts its changes.
-    ours: News,
-    count: u64,
-    fetches: BTreeMap<String, Fetch>,
-    asked: Vec<Ask>,
+    announcement: NodeAnnouncement,
+    revision: u64,
+    downloads: BTreeMap<String, ImageDownload>,
+    in_flight: Vec<DistributionRequest>,
     /// Time before which no blocks are requested.
-    paused: u64,
-    random: Random,
+    paused_until: u64,
+    random: SeededRng,
     now: u64,
 }
 
-impl Exchange {
+impl ImageExchange {
     /// Creates an exchange without peers.
-    pub fn new(seed: u64) -> Exchange {
-        Exchange {
+    pub fn new(seed: u64) -> ImageExchange {
+        ImageExchange {
             peers: BTreeMap::new(),
-            ours: News::default(),
-            count: 0,
-            fetches: BTreeMap::new(),
-            asked: Vec::new(),
-            paused: 0,
-            random: Random::new(seed),
+            announcement: NodeAnnouncement::default(),
+            revision: 0,
+            downloads: BTreeMap::new(),
+            in_flight: Vec::new(),
+            paused_until: 0,
+            random: SeededRng::new(seed),
             now: 0,
         }
     }
 
     /// Replaces the set of peers. The cluster has changed, so unreachable peers are retried immediately.
-    pub fn meet(&mut self, machines: &BTreeMap<String, SocketAddr>) {
+    pub fn set_peers(&mut self, nodes: &BTreeMap<String, SocketAddr>) {
         self.peers
-            .retain(|name, peer| machines.get(name) == Some(&peer.address));
-        for (name, address) in machines {
-            let peer = self.peers.entry(name.clone()).or_insert(Peer::new(*address));
-            peer.may_have_versions = true;
-            if peer.silences > 0 {
-                (peer.told, peer.tell_at, peer.ask_at) = (0, 0, 0);
+            .retain(|name, peer| nodes.get(name) == Some(&peer.address));
+        for (name, address) in nodes {
+            let peer = self
+                .peers
+                .entry(name.clone())
+                .or_insert(DistributionPeer::new(*address));
+            peer.may_have_new_releases = true;
+            if peer.unreachable_count > 0 {
+                (peer.acked_revision, peer.next_announce_at, peer.next_request_at) = (0, 0, 0);
             }
         }
     }
 
     /// Schedules an announcement to `node` to check whether it is still reachable.
-    pub fn probe(&mut self, machine: &str) {
-        if let Some(peer) = self.peers.get_mut(machine) {
-            peer.told = 0;
+    pub fn probe(&mut self, node: &str) {
+        if let Some(peer) = self.peers.get_mut(node) {
+            peer.acked_revision = 0;
         }
     }
 
     /// Returns the address of the distribution process on `node`.
-    pub fn address(&self, machine: &str) -> Option<SocketAddr> {
-        self.peers.get(machine).map(|peer| peer.address)
+    pub fn address(&self, node: &str) -> Option<SocketAddr> {
+        self.peers.get(node).map(|peer| peer.address)
     }
 
     /// Sets this node's announcement. If it has changed, it will be sent to all peers.
-    pub fn set_ours(&mut self, news: News) {
-        if news != self.ours {
-            self.ours = news;
-            self.count += 1;
+    pub fn set_announcement(&mut self, announcement: NodeAnnouncement) {
+        if announcement != self.announcement {
+            self.announcement = announcement;
+            self.revision += 1;
         }
     }
 
-    pub fn ours(&self) -> &News {
-        &self.ours
+    pub fn local_announcement(&self) -> &NodeAnnouncement {
+        &self.announcement
     }
 
     /// Stores an announcement from a peer and resets the backoff for that peer.
-    pub fn heard(&mut self, news: News) {
-        if let Some(peer) = self.peers.get_mut(&news.machine) {
-            if peer.silences > 0 {
-                peer.tell_at = 0;
+    pub fn receive_announcement(&mut self, announcement: NodeAnnouncement) {
+        if let Some(peer) = self.peers.get_mut(&announcement.node) {
+            if peer.unreachable_count > 0 {
+                peer.next_announce_at = 0;
             }
-            peer.may_have_versions |= peer.news.versions != news.versions;
-            (peer.ask_at, peer.silences, peer.nothings) = (0, 0, 0);
-            peer.news = news;
+            peer.may_have_new_releases |= peer.announcement.versions != announcement.versions;
+            (
+                peer.next_request_at,
+                peer.unreachable_count,
+                peer.not_available_count,
+            ) = (0, 0, 0);
+            peer.announcement = announcement;
         }
     }
 
     /// Returns the latest announcements of all reachable nodes, including this one.
-    pub fn all(&self) -> impl Iterator<Item = &News> + Clone {
-        let told = self.peers.values().filter(|peer| peer.silences == 0);
-        let told = told.map(|peer| &peer.news).chain([&self.ours]);
-        told.filter(|news| !news.machine.is_empty())
+    pub fn announcements(&self) -> impl Iterator<Item = &NodeAnnouncement> + Clone {
+        let reachable = self.peers.values().filter(|peer| peer.unreachable_count == 0);
+        let reachable = reachable
+            .map(|peer| &peer.announcement)
+            .chain([&self.announcement]);
+        reachable.filter(|announcement| !announcement.node.is_empty())
     }
 
     /// Returns the unreachable peers with their last announcements.
-    pub fn silent(&self) -> impl Iterator<Item = (&String, &News)> {
-        let silent = self.peers.iter().filter(|(_, peer)| peer.silences > 0);
-        silent.map(|(name, peer)| (name, &peer.news))
+    pub fn unreachable_peers(&self) -> impl Iterator<Item = (&String, &NodeAnnouncement)> {
+        let unreachable = self.peers.iter().filter(|(_, peer)| peer.unreachable_count > 0);
+        unreachable.map(|(name, peer)| (name, &peer.announcement))
     }
 
     /// Returns the peers whose first response is still pending.
-    pub fn unheard(&self) -> impl Iterator<Item = &String> {
+    pub fn pending_peers(&self) -> impl Iterator<Item = &String> {
         let peers = self.peers.iter();
         peers
-            .filter(|(_, peer)| peer.silences == 0 && peer.told == 0 && peer.news.machine.is_empty())
+            .filter(|(_, peer)| {
+                peer.unreachable_count == 0 && peer.acked_revision == 0 && peer.announcement.node.is_empty()
+            })
             .map(|(name, _)| name)
     }
 
     /// Returns one message for each peer that is temporarily banned.
-    pub fn distrusted(&self) -> impl Iterator<Item = String> + '_ {
+    pub fn ban_messages(&self) -> impl Iterator<Item = String> + '_ {
         let peers = self.peers.iter();
-        peers.filter_map(|(name, peer)| Some(format!("{name} {}", peer.distrust?.1)))
+        peers.filter_map(|(name, peer)| Some(format!("{name} {}", peer.ban?.1)))
     }
 
     /// Returns whether manifests are being fetched. They may be newer than the locally stored ones.
-    pub fn awaits_versions(&self) -> bool {
-        self.asked.iter().any(|ask| matches!(ask, Ask::Version(..)))
+    pub fn is_fetching_manifests(&self) -> bool {
+        self.in_flight
+            .iter()
+            .any(|request| matches!(request, DistributionRequest::Manifest(..)))
     }
 
     /// Suspends block requests until the time `until`.
-    pub fn pause(&mut self, until: u64) {
-        self.paused = until;
+    pub fn pause_downloads(&mut self, until: u64) {
+        self.paused_until = until;
     }
 
     /// Returns the requests to send now and marks them as in flight.
-    pub fn next(&mut self, here: &dyn Here, now: u64) -> Vec<Ask> {
+    pub fn next_requests(&mut self, local_store: &dyn DownloadNeeds, now: u64) -> Vec<DistributionRequest> {
         self.now = now;
         for peer in self.peers.values_mut() {
-            peer.distrust.take_if(|(until, _)| *until <= now);
+            peer.ban.take_if(|(until, _)| *until <= now);
         }
-        let (indexes, images) = (here.wants_index(), here.wants_blocks());
-        self.fetches
+        let (indexes, images) = (
+            local_store.images_missing_index(),
+            local_store.images_missing_blocks(),
+        );
+        self.downloads
             .retain(|image, _| indexes.contains(image) || images.contains(image));
         for image in indexes.iter().chain(&images) {
-            let drained = Some(BTreeSet::new());
-            self.fetches
-                .entry(image.clone())
-                .or_insert(Fetch { moved: now, drained });
+            let exhausted_peers = Some(BTreeSet::new());
+            self.downloads.entry(image.clone()).or_insert(ImageDownload {
+                last_progress_at: now,
+                exhausted_peers,
+            });
         }
-        let before = self.asked.len();
-        self.tell();
-        self.versions(here);
-        indexes.into_iter().for_each(|image| self.index(image));
-        if self.paused <= now {
-            self.blocks(&images);
+        let before = self.in_flight.len();
+        self.plan_announcements();
+        self.plan_manifest_requests(local_store);
+        indexes
+            .into_iter()
+            .for_each(|image| self.plan_index_request(image));
+        if self.paused_until <= now {
+            self.plan_block_requests(&images);
         }
-        self.asked.iter().skip(before).cloned().collect()
+        self.in_flight.iter().skip(before).cloned().collect()
     }
 
     /// Returns the time at which `next_requests` must be called even if no event occurs.
     pub fn deadline(&self) -> Option<u64> {
-        let of_peer = |peer: &Peer| {
+        let peer_deadlines = |peer: &DistributionPeer| {
             [
-                peer.tell_at,
-                peer.ask_at,
-                peer.distrust.map_or(0, |(until, _)| until),
+                peer.next_announce_at,
+                peer.next_request_at,
+                peer.ban.map_or(0, |(until, _)| until),
             ]
         };
-        let fetches = self.fetches.values().map(|fetch| fetch.moved + PATIENCE);
+        let stall_deadlines = self
+            .downloads
+            .values()
+            .map(|download| download.last_progress_at + ZONE_STALL_TIMEOUT_MS);
         let times = self
             .peers
             .values()
-            .flat_map(of_peer)
-            .chain(fetches)
-            .chain([self.paused]);
+            .flat_map(peer_deadlines)
+            .chain(stall_deadlines)
+            .chain([self.paused_until]);
         times.filter(|at| *at > self.now).min()
     }
 
-    fn tell(&mut self) {
+    fn plan_announcements(&mut self) {
         for (name, peer) in &self.peers {
-            let is_asked = |ask: &Ask| matches!(ask, Ask::News(of, _) if of == name);
-            if peer.told != self.count && peer.tell_at <= self.now && !self.asked.iter().any(is_asked) {
-                self.asked.push(Ask::News(name.clone(), self.count));
+            let is_announcement_to_peer = |request: &DistributionRequest| matches!(request, DistributionRequest::Announce(recipient, _) if recipient == name);
+            if peer.acked_revision != self.revision
+                && peer.next_announce_at <= self.now
+                && !self.in_flight.iter().any(is_announcement_to_peer)
+            {
+                self.in_flight
+                    .push(DistributionRequest::Announce(name.clone(), self.revision));
             }
         }
     }
 
-    fn versions(&mut self, here: &dyn Here) {
-        for (machine, peer) in &mut self.peers {
-            if !peer.may_have_versions || !peer.is_able(self.now) {
+    fn plan_manifest_requests(&mut self, local_store: &dyn DownloadNeeds) {
+        for (node, peer) in &mut self.peers {
+            if !peer.may_have_new_releases || !peer.can_request(self.now) {
                 continue;
             }
-            peer.may_have_versions = false;
+            peer.may_have_new_releases = false;
             for (name, _) in peer
-                .news
+                .announcement
                 .versions
                 .iter()
-                .filter(|(name, mark)| here.wants_version(name, mark))
+                .filter(|(name, precedence_key)| local_store.needs_manifest(name, precedence_key))
             {
                 // Check this peer again later: the request may fail or return a different manifest with the
                 // same name.
-                peer.may_have_versions = true;
-                let asked = self.asked.iter().filter_map(|ask| match ask {
-                    Ask::Version(_, name) => Some(name),
+                peer.may_have_new_releases = true;
+                let requested = self.in_flight.iter().filter_map(|request| match request {
+                    DistributionRequest::Manifest(_, name) => Some(name),
                     _ => None,
                 });
-                if asked.clone().count() >= RECORDS {
+                if requested.clone().count() >= MAX_MANIFEST_REQUESTS {
                     return;
                 }
-                if asked.clone().all(|asked| asked != name) {
-                    self.asked.push(Ask::Version(machine.clone(), name.clone()));
+                if requested.clone().all(|requested_name| requested_name != name) {
+                    self.in_flight
+                        .push(DistributionRequest::Manifest(node.clone(), name.clone()));
                 }
             }
         }
     }
 
-    fn index(&mut self, image: String) {
+    fn plan_index_request(&mut self, image: String) {
         if self
-            .asked
+            .in_flight
             .iter()
-            .any(|ask| matches!(ask, Ask::Index(_, of) if *of == image))
+            .any(|request| matches!(request, DistributionRequest::Index(_, requested) if *requested == image))
         {
             return;
         }
-        let from = self.source(&image, false).or_else(|| {
-            self.far_share(&image).filter(|share| share.place == 0)?;
-            self.source(&image, true)
+        let from = self.choose_source(&image, false).or_else(|| {
+            self.cross_zone_shard(&image).filter(|shard| shard.index == 0)?;
+            self.choose_source(&image, true)
         });
-        self.asked.extend(from.map(|from| Ask::Index(from, image)));
+        self.in_flight
+            .extend(from.map(|from| DistributionRequest::Index(from, image)));
     }
 
     /// Plans block requests for one image after another, so that the first image becomes usable early.
-    fn blocks(&mut self, images: &[String]) {
-        let near = (0..SHARES).map(|place| {
-            Some(Share {
-                place,
-                of: SHARES,
-                is_far: false,
+    fn plan_block_requests(&mut self, images: &[String]) {
+        let zone_shards = (0..SAME_ZONE_SHARDS).map(|index| {
+            Some(BlockShard {
+                index,
+                count: SAME_ZONE_SHARDS,
+                is_cross_zone: false,
             })
         });
-        for near in near.chain([None]) {
-            let is_taken = |ask: &Ask| matches!(ask, Ask::Blocks(.., share) if near.map_or(share.is_far, |near| near == *share));
-            if self.asked.iter().any(is_taken) {
+        for zone_shard in zone_shards.chain([None]) {
+            let is_in_flight = |request: &DistributionRequest| matches!(request, DistributionRequest::Blocks(.., shard) if zone_shard.map_or(shard.is_cross_zone, |near| near == *shard));
+            if self.in_flight.iter().any(is_in_flight) {
                 continue;
             }
-            let ask = images.iter().find_map(|image| {
-                let share = near.or_else(|| self.far_share(image))?;
-                Some(Ask::Blocks(
-                    self.source(image, share.is_far)?,
+            let request = images.iter().find_map(|image| {
+                let shard = zone_shard.or_else(|| self.cross_zone_shard(image))?;
+                Some(DistributionRequest::Blocks(
+                    self.choose_source(image, shard.is_cross_zone)?,
                     image.clone(),
-                    share,
+                    shard,
                 ))
             });
-            self.asked.extend(ask);
+            self.in_flight.extend(request);
         }
     }
 
     /// Returns the shard of `image` that this node fetches from other zones on behalf of its zone.
     ///
     /// Returns `None` while a peer in the same zone may have the missing blocks.
-    fn far_share(&mut self, image: &str) -> Option<Share> {
-        let fetch = self.fetches.get_mut(image)?;
-        let is_far = true;
-        if self.now >= fetch.moved + PATIENCE {
-            return Some(Share {
-                place: 0,
-                of: 1,
-                is_far,
+    fn cross_zone_shard(&mut self, image: &str) -> Option<BlockShard> {
+        let download = self.downloads.get_mut(image)?;
+        let is_cross_zone = true;
+        if self.now >= download.last_progress_at + ZONE_STALL_TIMEOUT_MS {
+            return Some(BlockShard {
+                index: 0,
+                count: 1,
+                is_cross_zone,
             });
         }
-        let near = self
+        let zone_peers = self
             .peers
             .values()
-            .filter(|peer| peer.is_sound())
-            .map(|peer| &peer.news);
-        let near = near.filter(|news| news.zone == self.ours.zone);
-        let is_drained = |news: &News| {
-            fetch
-                .drained
+            .filter(|peer| peer.is_healthy())
+            .map(|peer| &peer.announcement);
+        let zone_peers = zone_peers.filter(|announcement| announcement.zone == self.announcement.zone);
+        let is_exhausted = |announcement: &NodeAnnouncement| {
+            download
+                .exhausted_peers
                 .as_ref()
-                .is_none_or(|drained| drained.contains(&news.machine))
+                .is_none_or(|exhausted| exhausted.contains(&announcement.node))
         };
-        let may_have = |news: &News| match news.part(image) {
-            _ if news.receives.contains(image) => true,
+        let may_have = |announcement: &NodeAnnouncement| match announcement.image_fraction(image) {
+            _ if announcement.active_uploads.contains(image) => true,
             0.0 => false,
-            part => part >= 1.0 || !is_drained(news),
+            fraction => fraction >= 1.0 || !is_exhausted(announcement),
         };
-        if near.clone().any(may_have) {
+        if zone_peers.clone().any(may_have) {
             return None;
         }
         let application = application_of(image)?;
-        let others =
-            near.filter(|news| news.takes.contains(application) && !news.troubles.contains_key(image));
-        let place = others
+        let others = zone_peers.filter(|announcement| {
+            announcement.accepted_applications.contains(application)
+                && !announcement.image_errors.contains_key(image)
+        });
+        let index = others
             .clone()
-            .filter(|news| news.machine < self.ours.machine)
+            .filter(|announcement| announcement.node < self.announcement.node)
             .count();
-        Some(Share {
-            place,
-            of: others.count() + 1,
-            is_far,
+        Some(BlockShard {
+            index,
+            count: others.count() + 1,
+            is_cross_zone,
         })
     }
 
     /// Picks a peer that has blocks of `image`. Prefers the peer with the fewest requests in flight and
     /// breaks ties randomly.
-    fn source(&mut self, image: &str, is_far: bool) -> Option<String> {
+    fn choose_source(&mut self, image: &str, is_cross_zone: bool) -> Option<String> {
         // While a client uploads the image to this node, other zones only have blocks that came from this
         // node.
-        if is_far && self.ours.receives.contains(image) {
+        if is_cross_zone && self.announcement.active_uploads.contains(image) {
             return None;
         }
-        let asked = |name: &str| {
-            let all = self.asked.iter();
-            all.filter(|ask| !matches!(ask, Ask::News(..)) && ask.machine() == name)
-                .count()
+        let request_count = |name: &str| {
+            let all = self.in_flight.iter();
+            all.filter(|request| {
+                !matches!(request, DistributionRequest::Announce(..)) && request.peer_name() == name
+            })
+            .count()
         };
-        let able = self.peers.iter().filter(|(_, peer)| {
-            peer.is_able(self.now)
-                && (peer.news.zone != self.ours.zone) == is_far
-                && peer.news.part(image) > 0.0
+        let candidates = self.peers.iter().filter(|(_, peer)| {
+            peer.can_request(self.now)
+                && (peer.announcement.zone != self.announcement.zone) == is_cross_zone
+                && peer.announcement.image_fraction(image) > 0.0
         });
-        let able: Vec<(usize, &String)> = able.map(|(name, _)| (asked(name), name)).collect();
-        let least = able.iter().map(|(asked, _)| *asked).min()?;
-        let best: Vec<&String> = able
+        let candidates: Vec<(usize, &String)> =
+            candidates.map(|(name, _)| (request_count(name), name)).collect();
+        let min_count = candidates.iter().map(|(count, _)| *count).min()?;
+        let best: Vec<&String> = candidates
             .iter()
-            .filter(|(n, _)| *n == least)
+            .filter(|(n, _)| *n == min_count)
             .map(|(_, name)| *name)
             .collect();
         let chosen = self.random.between(0, best.len() as u64) as usize;
@@ -429,30 +465,37 @@ impl Exchange {
     }
 
     /// Records the outcome of a request that `next_requests` returned.
-    pub fn done(&mut self, ask: &Ask, came: Came, now: u64) {
-        self.asked.retain(|asked| asked != ask);
-        self.progress(ask, came, now);
-        let is_moving = self.fetches.values().any(|fetch| now < fetch.moved + PATIENCE);
-        if let Some(peer) = self.peers.get_mut(ask.machine()) {
-            peer.answered(ask, came, &mut self.random, is_moving, now);
+    pub fn complete_request(&mut self, request: &DistributionRequest, outcome: PeerRequestOutcome, now: u64) {
+        self.in_flight.retain(|pending| pending != request);
+        self.record_progress(request, outcome, now);
+        let is_progressing = self
+            .downloads
+            .values()
+            .any(|download| now < download.last_progress_at + ZONE_STALL_TIMEOUT_MS);
+        if let Some(peer) = self.peers.get_mut(request.peer_name()) {
+            peer.record_outcome(request, outcome, &mut self.random, is_progressing, now);
         }
     }
 
-    fn progress(&mut self, ask: &Ask, came: Came, now: u64) {
-        let Ask::Blocks(machine, image, share) = ask else {
+    fn record_progress(&mut self, request: &DistributionRequest, outcome: PeerRequestOutcome, now: u64) {
+        let DistributionRequest::Blocks(node, image, shard) = request else {
             return;
         };
-        let Some(fetch) = self.fetches.get_mut(image) else {
+        let Some(download) = self.downloads.get_mut(image) else {
             return;
         };
-        match (came, share.is_far, &mut fetch.drained) {
-            (Came::Nothing, false, Some(drained)) => drop(drained.insert(machine.clone())),
-            (Came::Good, true, drained) => *drained = None,
+        match (outcome, shard.is_cross_zone, &mut download.exhausted_peers) {
+            (PeerRequestOutcome::NotAvailable, false, Some(exhausted)) => {
+                drop(exhausted.insert(node.clone()))
+            }
+            (PeerRequestOutcome::Success, true, exhausted) => *exhausted = None,
             _ => {}
         }
         // Blocks from the cross-zone fallback do not show that the same-zone peers have recovered.
-        if came == Came::Good && !(share.is_far && now >= fetch.moved + PATIENCE) {
-            fetch.moved = now;
+        if outcome == PeerRequestOutcome::Success
+            && !(shard.is_cross_zone && now >= download.last_progress_at + ZONE_STALL_TIMEOUT_MS)
+        {
+            download.last_progress_at = now;
         }
     }
 }

@@ -5,12 +5,12 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use crate::image::layout::{Entry, Layout, What};
+use crate::image::layout::{ImageEntryKind, ImageLayout, ImageLayoutEntry};
 
 /// Returns whether users other than the owner and root's group can enter `dir`.
 ///
 /// A missing directory counts as inaccessible, because it will be created with mode 0700.
-pub fn is_open(dir: &Path) -> bool {
+pub fn is_accessible_to_others(dir: &Path) -> bool {
     let others_can_enter = |dir: &Path| {
         dir.metadata()
             .is_ok_and(|stat| stat.mode() & 0o001 != 0 || stat.mode() & 0o010 != 0 && stat.gid() != 0)
@@ -20,12 +20,12 @@ pub fn is_open(dir: &Path) -> bool {
 }
 
 /// Rejects an image that contains setuid, setgid or capability files if other users can enter `dir`.
-pub fn check_privileged_files(dir: &Path, image: &str, layout: &Layout) -> Result<(), String> {
+pub fn check_privileged_files(dir: &Path, image: &str, layout: &ImageLayout) -> Result<(), String> {
     // The contents of a squashfs or erofs image are mounted only inside containers.
-    if layout.is_file() || !is_open(dir) {
+    if layout.is_single_file() || !is_accessible_to_others(dir) {
         return Ok(());
     }
-    match layout.entries.iter().find_map(|entry| Some((privilege(entry)?, &entry.path))) {
+    match layout.entries.iter().find_map(|entry| Some((privilege_kind(entry)?, &entry.path))) {
         // Progress lines end at the first colon, so the fix must come before any.
         Some((kind, path)) => Err(format!(
             "run `chmod 700 {}` on this node; other users can enter that image-dir, and {image} contains {kind} (/{})",
@@ -36,15 +36,15 @@ pub fn check_privileged_files(dir: &Path, image: &str, layout: &Layout) -> Resul
     }
 }
 
-fn privilege(entry: &Entry) -> Option<&'static str> {
+fn privilege_kind(entry: &ImageLayoutEntry) -> Option<&'static str> {
     let attributes = &entry.attributes;
-    if !matches!(entry.what, What::File { .. }) {
+    if !matches!(entry.kind, ImageEntryKind::File { .. }) {
         None
     } else if attributes.mode & 0o6000 != 0 {
         Some("a setuid or setgid file")
     } else {
         let has_capabilities = attributes
-            .more
+            .xattrs
             .iter()
             .any(|(name, _)| name == b"security.capability");
         has_capabilities.then_some("a file with capabilities")
@@ -54,32 +54,32 @@ fn privilege(entry: &Entry) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::image::description::Attributes;
+    use crate::image::description::ImageEntryAttributes;
 
     #[test]
     fn only_regular_files_carry_privileges() {
-        let file = What::File {
+        let file = ImageEntryKind::File {
             size: 0,
             content: [0; 32],
-            first: 0,
+            first_block: 0,
         };
         for (what, mode, attribute, is_privileged) in [
             (&file, 0o4755, "user.note", true),
             (&file, 0o2755, "user.note", true),
             (&file, 0o755, "security.capability", true),
             (&file, 0o1755, "user.note", false),
-            (&What::Dir, 0o2775, "user.note", false),
+            (&ImageEntryKind::Dir, 0o2775, "user.note", false),
         ] {
-            let entry = Entry {
+            let entry = ImageLayoutEntry {
                 path: "bin/tool".into(),
-                what: what.clone(),
-                attributes: Attributes {
+                kind: what.clone(),
+                attributes: ImageEntryAttributes {
                     mode,
-                    more: vec![(attribute.into(), vec![1])],
-                    ..Attributes::default()
+                    xattrs: vec![(attribute.into(), vec![1])],
+                    ..ImageEntryAttributes::default()
                 },
             };
-            assert_eq!(privilege(&entry).is_some(), is_privileged, "{entry:?}");
+            assert_eq!(privilege_kind(&entry).is_some(), is_privileged, "{entry:?}");
         }
     }
 }

@@ -6,22 +6,22 @@ use std::path::Path;
 
 use rustc_serialize::hex::ToHex;
 
-use crate::image::layout::{Layout, What};
+use crate::image::layout::{ImageEntryKind, ImageLayout};
 use crate::image::scan::describe;
-use crate::sys::path::Root;
+use crate::sys::path::ConfinedRoot;
 
 /// Maps each path in a directory to a string with its mode and content digest, or its symlink target.
-pub type Listing = BTreeMap<String, String>;
+pub type ConfigDirListing = BTreeMap<String, String>;
 
 /// Lists the directory `dir` of an image. An empty path lists the whole image.
-pub fn below(layout: &Layout, dir: &Path) -> Listing {
+pub fn from_layout(layout: &ImageLayout, dir: &Path) -> ConfigDirListing {
     let entries = layout.entries.iter().filter_map(|entry| {
         let path = entry.path.strip_prefix(dir).ok()?;
         let mode = entry.attributes.mode;
-        let text = match &entry.what {
-            What::Dir => format!("{mode:o}"),
-            What::File { content, .. } => format!("{mode:o} {}", content.to_hex()),
-            What::Link(text) => format!("-> {}", text.to_string_lossy()),
+        let text = match &entry.kind {
+            ImageEntryKind::Dir => format!("{mode:o}"),
+            ImageEntryKind::File { content, .. } => format!("{mode:o} {}", content.to_hex()),
+            ImageEntryKind::Link(text) => format!("-> {}", text.to_string_lossy()),
         };
         Some((path.to_string_lossy().into_owned(), text))
     });
@@ -29,27 +29,28 @@ pub fn below(layout: &Layout, dir: &Path) -> Listing {
 }
 
 /// Lists a local directory. Returns `None` if it does not exist. Error messages include the path.
-pub fn of(dir: &Path) -> Result<Option<Listing>, String> {
-    let fail = |why: String| format!("{}: {why}", dir.display());
-    let described = match Root::open(dir) {
+pub fn from_directory(dir: &Path) -> Result<Option<ConfigDirListing>, String> {
+    let fail = |reason: String| format!("{}: {reason}", dir.display());
+    let described = match ConfinedRoot::open(dir) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
         root => root.and_then(|root| describe(&root, &|_, _| (0, 0))),
     };
     let described = described.map_err(|e| fail(e.to_string()))?;
-    let layout = Layout::read(&(described.index + &described.attributes)).map_err(fail)?;
-    Ok(Some(below(&layout, Path::new(""))))
+    let layout = ImageLayout::parse(&(described.index + &described.attributes)).map_err(fail)?;
+    Ok(Some(from_layout(&layout, Path::new(""))))
 }
 
 /// Summarizes the changes between two listings, for example `a.yaml new; b.yaml removed`.
-pub fn difference(before: Option<&Listing>, after: &Listing) -> String {
+pub fn describe_changes(before: Option<&ConfigDirListing>, after: &ConfigDirListing) -> String {
     /// Maximum number of paths listed per kind of change. Above this limit, only the count is shown.
-    const NAMED: usize = 5;
+    const MAX_LISTED_PATHS: usize = 5;
     let Some(before) = before else {
         return "new".into();
     };
-    let only = |here: &'_ Listing, there: &Listing| -> Vec<String> {
-        here.keys()
-            .filter(|path| !there.contains_key(*path))
+    let only_in = |listing: &'_ ConfigDirListing, other: &ConfigDirListing| -> Vec<String> {
+        listing
+            .keys()
+            .filter(|path| !other.contains_key(*path))
             .cloned()
             .collect()
     };
@@ -58,13 +59,13 @@ pub fn difference(before: Option<&Listing>, after: &Listing) -> String {
         .filter(|(path, text)| before.get(*path).is_some_and(|old| old != *text));
     let changed = changed.map(|(path, _)| if path.is_empty() { ".".into() } else { path.clone() });
     let kinds = [
-        ("new", only(after, before)),
+        ("new", only_in(after, before)),
         ("changed", changed.collect()),
-        ("removed", only(before, after)),
+        ("removed", only_in(before, after)),
     ];
     let parts = kinds.into_iter().filter(|(_, paths)| !paths.is_empty());
     let parts: Vec<String> = parts
-        .map(|(kind, paths)| match paths.len() > NAMED {
+        .map(|(kind, paths)| match paths.len() > MAX_LISTED_PATHS {
             true => format!("{} {kind}", paths.len()),
             false => format!("{} {kind}", paths.join(", ")),
         })
@@ -78,23 +79,26 @@ pub fn difference(before: Option<&Listing>, after: &Listing) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
     use std::fs;
 
     #[test]
-    fn names_and_contents_count_and_times_do_not() {
-        let t = Temp::new();
+    fn comparison_detects_renames_and_edits_but_ignores_timestamps() {
+        let t = TestTempDir::new();
         for name in ["a", "b", "c"] {
             fs::write(t.0.join(name), name).unwrap();
         }
-        let now = || of(&t.0).unwrap().unwrap();
-        let before = now();
+        let current = || from_directory(&t.0).unwrap().unwrap();
+        let before = current();
         let file = fs::File::open(t.0.join("a")).unwrap();
         file.set_modified(std::time::UNIX_EPOCH).unwrap();
-        assert_eq!(difference(Some(&before), &now()), "unchanged");
+        assert_eq!(describe_changes(Some(&before), &current()), "unchanged");
         fs::write(t.0.join("b"), "x").unwrap();
         fs::rename(t.0.join("c"), t.0.join("d")).unwrap();
-        assert_eq!(difference(Some(&before), &now()), "d new; b changed; c removed");
-        assert_eq!(of(&t.0.join("none")), Ok(None));
+        assert_eq!(
+            describe_changes(Some(&before), &current()),
+            "d new; b changed; c removed"
+        );
+        assert_eq!(from_directory(&t.0.join("none")), Ok(None));
     }
 }

@@ -34,8 +34,8 @@ pub mod told;
 pub mod volumes;
 
 /// Offset from verwalter's port to the port of the distribution process.
-pub const PORT_AFTER: u16 = 1;
+pub const DISTRIBUTION_PORT_OFFSET: u16 = 1;
 /// Maximum size of the image blocks in one request or response. A single block may exceed this limit.
-const PIECE: usize = 1 << 20;
+const MAX_BATCH_BYTES: usize = 1 << 20;
 /// Maximum number of image blocks in one request or response.
-const MOST_BLOCKS: usize = 1024;
+const MAX_BATCH_BLOCKS: usize = 1024;

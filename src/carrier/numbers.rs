@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 /// Formats ascending block numbers as comma-separated ranges.
-pub fn write(numbers: impl IntoIterator<Item = usize>) -> String {
+pub fn encode(numbers: impl IntoIterator<Item = usize>) -> String {
     let mut ranges: Vec<Range<usize>> = Vec::new();
     for number in numbers {
         match ranges.last_mut() {
@@ -19,12 +19,12 @@ pub fn write(numbers: impl IntoIterator<Item = usize>) -> String {
 }
 
 /// Parses the output of `encode`. Returns `None` if the text is malformed or a number is not below `end`.
-pub fn read(text: &str, end: usize) -> Option<Vec<Range<usize>>> {
+pub fn decode(text: &str, end: usize) -> Option<Vec<Range<usize>>> {
     let mut ranges: Vec<Range<usize>> = Vec::new();
     let parts = text.split(',').filter(|_| !text.is_empty());
     for part in parts {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
-        let (first, last): (usize, usize) = (plain(first)?, plain(last)?);
+        let (first, last): (usize, usize) = (parse_digits(first)?, parse_digits(last)?);
         let before = ranges.last().map_or(0, |range| range.end);
         if first < before || last < first || last >= end {
             return None;
@@ -35,7 +35,7 @@ pub fn read(text: &str, end: usize) -> Option<Vec<Range<usize>>> {
 }
 
 /// Parses a number that consists only of digits, without a sign.
-fn plain(text: &str) -> Option<usize> {
+fn parse_digits(text: &str) -> Option<usize> {
     let digits = text.bytes().all(|byte| byte.is_ascii_digit());
     if digits {
         text.parse().ok()
@@ -49,13 +49,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_come_back() {
+    fn ranges_round_trip_and_malformed_text_is_rejected() {
         let numbers = vec![0, 1, 2, 5, 7, 8];
-        let text = write(numbers.clone());
+        let text = encode(numbers.clone());
         assert_eq!(text, "0-2,5,7-8");
-        let back: Vec<usize> = read(&text, 9).unwrap().into_iter().flatten().collect();
-        assert_eq!(back, numbers);
-        assert_eq!((write([]), read("", 0)), (String::new(), Some(vec![])));
+        let decoded: Vec<usize> = decode(&text, 9).unwrap().into_iter().flatten().collect();
+        assert_eq!(decoded, numbers);
+        assert_eq!((encode([]), decode("", 0)), (String::new(), Some(vec![])));
         for bad in [
             "0-2,5,7-9",
             "1,0",
@@ -68,14 +68,14 @@ mod tests {
             "1-2-3",
             "18446744073709551616",
         ] {
-            assert_eq!(read(bad, 9), None, "{bad}");
+            assert_eq!(decode(bad, 9), None, "{bad}");
         }
     }
 
     proptest::proptest! {
         #[test]
         fn any_text_is_read_or_refused(text in "[0-9,-]{0,20}", end in 0usize..1000) {
-            for range in read(&text, end).unwrap_or_default() {
+            for range in decode(&text, end).unwrap_or_default() {
                 assert!(range.end <= end && !range.is_empty());
             }
         }

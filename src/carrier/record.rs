@@ -9,27 +9,27 @@ use rustc_serialize::hex::ToHex;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::sandbox::Ids;
-use crate::image::description::SHORT;
-use crate::image::layout::digest;
-use crate::secrets::{base64, PrivateKey, PublicKey};
+use super::sandbox::SandboxIdMaps;
+use crate::image::description::SHORT_ID_LEN;
+use crate::image::layout::block_digest;
+use crate::secrets::{base64, Ed25519PrivateKey, Ed25519PublicKey};
 
 /// The newest manifest format that this program supports.
-const FORMAT: u64 = 1;
-const SIGNED: &str = "verwalter-version-v1\n";
+const MANIFEST_FORMAT: u64 = 1;
+const SIGNATURE_PREFIX: &str = "verwalter-version-v1\n";
 /// Maximum size of a signed manifest.
-pub const LONGEST: usize = 64 << 10;
+pub const MAX_MANIFEST_BYTES: usize = 64 << 10;
 /// Maximum length of an application name or version name.
-const LONGEST_NAME: usize = 64;
+const MAX_NAME_BYTES: usize = 64;
 /// Maximum length of a string in the variables that a deploy key sets.
-const LONGEST_TEXT: usize = 1024;
+const MAX_VARIABLE_BYTES: usize = 1024;
 
 /// The application name used in manifests of configuration deployments. It is not a valid sandbox name.
 pub const CONFIGURATION: &str = "_configuration";
 
 /// Describes one release: its application, version, image and variables.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Said {
+pub struct ReleaseManifest {
     /// Version of the manifest format.
     pub format: u64,
     /// The application, which is also the name of its lithos sandbox.
@@ -37,7 +37,7 @@ pub struct Said {
     /// The version name, such as `v1.2.0`.
     pub version: String,
     /// The images of the release. A valid manifest has exactly one.
-    pub images: Vec<Image>,
+    pub images: Vec<ManifestImage>,
     /// Variables that are passed to the scheduler.
     pub variables: Map<String, Value>,
     /// For a configuration deployment, the top-level directories of the image. Each replaces the node's
@@ -46,28 +46,29 @@ pub struct Said {
     pub directories: Vec<String>,
     /// The UID and GID maps that were applied to the file owners in the image.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ids: Option<Ids>,
+    pub ids: Option<SandboxIdMaps>,
     /// Fingerprint of the key that signed the manifest.
     pub key: String,
     /// Signing time in seconds since the Unix epoch.
-    pub signed: u64,
+    #[serde(rename = "signed")]
+    pub signed_at: u64,
     /// Whether the release replaces all earlier ones, whatever their names. Releases that 0.10 deployed
     /// do not, so that an upgrade of verwalter cannot activate an old release that never ran.
     #[serde(default)]
     pub supersedes: bool,
 }
 
-impl Said {
+impl ReleaseManifest {
     /// Returns a digest of the image and the variables.
     pub fn content_digest(&self) -> String {
         let images: Vec<&str> = self.images.iter().map(|image| image.id.as_str()).collect();
-        digest(serde_json::json!([images, self.variables]).to_string().as_bytes()).to_hex()
+        block_digest(serde_json::json!([images, self.variables]).to_string().as_bytes()).to_hex()
     }
 }
 
 /// The image that a release manifest refers to.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Image {
+pub struct ManifestImage {
     /// The image's directory name: the application, a dot and the first digits of `id`.
     pub name: String,
     /// The hex digest that identifies the image's content.
@@ -79,25 +80,25 @@ pub struct Image {
 
 /// A well-formed release manifest with its signature. The signature has not necessarily been verified.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Record {
+pub struct SignedRelease {
     /// The serialized form: the JSON line and the signature line.
     pub text: String,
     /// The parsed JSON line.
-    pub said: Said,
+    pub manifest: ReleaseManifest,
 }
 
-impl Record {
+impl SignedRelease {
     /// Signs `manifest`. Returns `None` if the key is invalid.
-    pub fn new(said: Said, key: &PrivateKey) -> Option<Record> {
-        let line = serde_json::to_string(&said).ok()?;
-        let signature = key.sign(format!("{SIGNED}{line}").as_bytes())?;
+    pub fn new(manifest: ReleaseManifest, key: &Ed25519PrivateKey) -> Option<SignedRelease> {
+        let line = serde_json::to_string(&manifest).ok()?;
+        let signature = key.sign(format!("{SIGNATURE_PREFIX}{line}").as_bytes())?;
         let text = format!("{line}\n{}\n", base64::encode(&signature));
-        Some(Record { text, said })
+        Some(SignedRelease { text, manifest })
     }
 
     /// Parses and validates a serialized manifest. Does not verify the signature.
-    pub fn read(text: &str) -> Result<Record, String> {
-        if text.len() > LONGEST {
+    pub fn parse(text: &str) -> Result<SignedRelease, String> {
+        if text.len() > MAX_MANIFEST_BYTES {
             return Err(
                 "the release manifest is larger than 64 KiB; pass fewer or shorter variables with --set"
                     .into(),
@@ -113,76 +114,82 @@ impl Record {
         }
         let value: Value =
             serde_json::from_str(line).map_err(|e| format!("invalid release manifest: {e}"))?;
-        if value["format"].as_u64().is_some_and(|format| format > FORMAT) {
+        if value["format"]
+            .as_u64()
+            .is_some_and(|format| format > MANIFEST_FORMAT)
+        {
             return Err(
                 "this node runs an older verwalter than the deploying client; upgrade the nodes first".into(),
             );
         }
-        let said: Said =
+        let manifest: ReleaseManifest =
             serde_json::from_value(value).map_err(|e| format!("invalid release manifest: {e}"))?;
-        check(&said)?;
-        Ok(Record {
+        validate(&manifest)?;
+        Ok(SignedRelease {
             text: text.into(),
-            said,
+            manifest,
         })
     }
 
     /// Returns whether the manifest has a valid signature made with `key`.
-    pub fn is_by(&self, key: &PublicKey) -> bool {
+    pub fn is_signed_by(&self, key: &Ed25519PublicKey) -> bool {
         let (line, signature) = self.text.split_once('\n').unwrap_or_default();
         let signature =
             base64::decode(signature.trim_end()).and_then(|bytes| bytes.as_slice().try_into().ok());
-        signature.is_some_and(|signature| key.has_signed(format!("{SIGNED}{line}").as_bytes(), &signature))
+        signature.is_some_and(|signature| {
+            key.verify_signature(format!("{SIGNATURE_PREFIX}{line}").as_bytes(), &signature)
+        })
     }
 
     /// Returns the release's only image.
-    pub fn image(&self) -> &Image {
-        &self.said.images[0]
+    pub fn image(&self) -> &ManifestImage {
+        &self.manifest.images[0]
     }
 
     /// Returns the release name in the form `APPLICATION/VERSION`.
     pub fn name(&self) -> String {
-        format!("{}/{}", self.said.application, self.said.version)
+        format!("{}/{}", self.manifest.application, self.manifest.version)
     }
 
     /// Returns a sort key that is greater for newer releases: the signing time, then the version name.
-    pub fn age(&self) -> (u64, &str) {
-        (self.said.signed, &self.said.version)
+    pub fn recency(&self) -> (u64, &str) {
+        (self.manifest.signed_at, &self.manifest.version)
     }
 
     /// Returns whether this release contains configuration directories rather than an application image.
     pub fn is_configuration(&self) -> bool {
-        self.said.application == CONFIGURATION
+        self.manifest.application == CONFIGURATION
     }
 
     /// Returns whether both releases have the same image and variables.
-    pub fn says_the_same(&self, other: &Record) -> bool {
-        self.said.content_digest() == other.said.content_digest()
+    pub fn has_same_content(&self, other: &SignedRelease) -> bool {
+        self.manifest.content_digest() == other.manifest.content_digest()
     }
 
     /// Returns a key that resolves conflicts between manifests with the same release name.
     ///
     /// The smaller key, which belongs to the earlier manifest, wins on every node regardless of arrival
     /// order.
-    pub fn mark(&self) -> String {
-        let digest = digest(self.text.as_bytes()).to_hex();
+    pub fn precedence_key(&self) -> String {
+        let digest = block_digest(self.text.as_bytes()).to_hex();
         format!(
             "{:016x}{}",
-            self.said.signed,
+            self.manifest.signed_at,
             digest.get(..16).unwrap_or_default()
         )
     }
 
     /// Checks that all variable names and values are short and free of shell metacharacters.
-    pub fn is_plain(&self) -> Result<(), String> {
-        let mut named = self.said.variables.iter();
-        named.try_for_each(|(name, value)| {
-            plain(name, &Value::from(&**name)).and_then(|()| plain(name, value))
+    pub fn check_shell_safe(&self) -> Result<(), String> {
+        let mut variables = self.manifest.variables.iter();
+        variables.try_for_each(|(name, value)| {
+            check_shell_safe_value(name, &Value::from(&**name))
+                .and_then(|()| check_shell_safe_value(name, value))
         })
     }
 }
 
-fn plain(variable: &str, value: &Value) -> Result<(), String> {
+fn check_shell_safe_value(variable: &str, value: &Value) -> Result<(), String> {
     match value {
         Value::String(text) => {
             let bad = text
@@ -193,41 +200,48 @@ fn plain(variable: &str, value: &Value) -> Result<(), String> {
                     "variable {variable:?}: {bad:?} is not allowed with a deploy key; use only letters, \
                      digits, spaces and ._/:@+,=~-"
                 )),
-                None if text.len() > LONGEST_TEXT => Err(format!(
-                    "variable {variable:?} is longer than {LONGEST_TEXT} bytes; shorten it, or put the \
+                None if text.len() > MAX_VARIABLE_BYTES => Err(format!(
+                    "variable {variable:?} is longer than {MAX_VARIABLE_BYTES} bytes; shorten it, or put the \
                      value in a file in the image"
                 )),
                 None => Ok(()),
             }
         }
-        Value::Array(values) => values.iter().try_for_each(|value| plain(variable, value)),
+        Value::Array(values) => values
+            .iter()
+            .try_for_each(|value| check_shell_safe_value(variable, value)),
         Value::Object(values) => values.iter().try_for_each(|(name, value)| {
-            plain(variable, &Value::from(&**name)).and_then(|()| plain(variable, value))
+            check_shell_safe_value(variable, &Value::from(&**name))
+                .and_then(|()| check_shell_safe_value(variable, value))
         }),
         _ => Ok(()),
     }
 }
 
-fn check(said: &Said) -> Result<(), String> {
-    if !is_application(&said.application) && said.application != CONFIGURATION {
+fn validate(manifest: &ReleaseManifest) -> Result<(), String> {
+    if !is_application_name(&manifest.application) && manifest.application != CONFIGURATION {
         return Err(format!(
-            "invalid application name {:?}: use at most {LONGEST_NAME} lowercase letters, digits and _.-",
-            said.application
+            "invalid application name {:?}: use at most {MAX_NAME_BYTES} lowercase letters, digits and _.-",
+            manifest.application
         ));
     }
-    if !is_version(&said.version) {
+    if !is_version_name(&manifest.version) {
         return Err(format!(
             "invalid version name {:?}: start with v and a digit, as in v1.2.0, and use at most \
-             {LONGEST_NAME} letters, digits and ._+-",
-            said.version
+             {MAX_NAME_BYTES} letters, digits and ._+-",
+            manifest.version
         ));
     }
-    if let Some(bad) = said.directories.iter().find(|name| !is_application(name)) {
+    if let Some(bad) = manifest
+        .directories
+        .iter()
+        .find(|name| !is_application_name(name))
+    {
         return Err(format!(
             "invalid configuration directory name {bad:?}: use lowercase letters, digits and _.-"
         ));
     }
-    let [image] = &said.images[..] else {
+    let [image] = &manifest.images[..] else {
         return Err(
             "invalid release manifest: expected exactly one image; deploy again with the same verwalter \
              version as the nodes"
@@ -235,7 +249,7 @@ fn check(said: &Said) -> Result<(), String> {
         );
     };
     let is_id = image.id.len() == 64 && image.id.bytes().all(is_hex);
-    if !is_id || image.name != image_name(&said.application, &image.id) {
+    if !is_id || image.name != image_name(&manifest.application, &image.id) {
         return Err(format!(
             "invalid image name {:?}: it must consist of the application name and the image ID; deploy \
              again with `verwalter deploy`",
@@ -247,7 +261,7 @@ fn check(said: &Said) -> Result<(), String> {
 
 /// Returns the directory name of the image with the content ID `id`.
 pub fn image_name(application: &str, id: &str) -> String {
-    format!("{application}.{}", id.get(..SHORT).unwrap_or(id))
+    format!("{application}.{}", id.get(..SHORT_ID_LEN).unwrap_or(id))
 }
 
 /// Returns the application part of an image name.
@@ -259,7 +273,7 @@ pub fn application_of(image: &str) -> Option<&str> {
 pub fn is_image_name(text: &str) -> bool {
     let parts = text.rsplit_once('.');
     parts.is_some_and(|(application, id)| {
-        id.len() == SHORT && id.bytes().all(is_hex) && is_application(application)
+        id.len() == SHORT_ID_LEN && id.bytes().all(is_hex) && is_application_name(application)
     })
 }
 
@@ -269,39 +283,41 @@ fn is_hex(byte: u8) -> bool {
 
 /// Returns whether `name` is a valid application name. Like sandbox names, these match
 /// `[a-z0-9][a-z0-9_.-]*`.
-pub fn is_application(name: &str) -> bool {
-    let plain = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_' | b'.' | b'-');
-    name.len() <= LONGEST_NAME
-        && name.bytes().all(plain)
+pub fn is_application_name(name: &str) -> bool {
+    let is_allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_' | b'.' | b'-');
+    name.len() <= MAX_NAME_BYTES
+        && name.bytes().all(is_allowed)
         && name.starts_with(|first: char| first.is_ascii_alphanumeric())
 }
 
 /// Returns whether `name` is a valid version name: `v`, a digit, then characters that are safe in a file
 /// name.
-pub fn is_version(name: &str) -> bool {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._+-".contains(&byte);
+pub fn is_version_name(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._+-".contains(&byte);
     let digit = name.strip_prefix('v').and_then(|rest| rest.bytes().next());
-    name.len() <= LONGEST_NAME && name.bytes().all(plain) && digit.is_some_and(|first| first.is_ascii_digit())
+    name.len() <= MAX_NAME_BYTES
+        && name.bytes().all(is_allowed)
+        && digit.is_some_and(|first| first.is_ascii_digit())
 }
 
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
     use crate::secrets::openssh;
-    use crate::secrets::samples::{OTHER_PRIVATE, PRIVATE};
+    use crate::secrets::samples::{OTHER_PRIVATE_KEY, PRIVATE_KEY};
     use serde_json::json;
 
-    pub fn keys() -> Vec<PrivateKey> {
-        openssh::private(&[PRIVATE, OTHER_PRIVATE].concat()).unwrap()
+    pub fn keys() -> Vec<Ed25519PrivateKey> {
+        openssh::parse_private_keys(&[PRIVATE_KEY, OTHER_PRIVATE_KEY].concat()).unwrap()
     }
 
-    pub fn said(version: &str) -> Said {
+    pub fn sample_manifest(version: &str) -> ReleaseManifest {
         let id = "3f9a12c4d5e6".repeat(6)[..64].to_string();
-        Said {
+        ReleaseManifest {
             format: 1,
             application: "shop".into(),
             version: version.into(),
-            images: vec![Image {
+            images: vec![ManifestImage {
                 name: image_name("shop", &id),
                 id,
                 signature: None,
@@ -313,55 +329,58 @@ pub(super) mod tests {
             directories: Vec::new(),
             ids: None,
             key: "SHA256:x".into(),
-            signed: 100,
+            signed_at: 100,
             supersedes: true,
         }
     }
 
     #[test]
-    fn only_the_owner_of_the_key_has_signed_these_bytes() {
+    fn signature_is_bound_to_key_and_content() {
         let keys = keys();
-        let record = Record::new(said("v7"), &keys[0]).unwrap();
-        let read = Record::read(&record.text).unwrap();
-        assert_eq!(read, record);
-        assert!(read.is_by(keys[0].public()) && !read.is_by(keys[1].public()));
-        let changed = Record::read(&record.text.replace("\"v7\"", "\"v8\"")).unwrap();
-        assert!(!changed.is_by(keys[0].public()));
-        assert_eq!(record.is_plain(), Ok(()));
+        let release = SignedRelease::new(sample_manifest("v7"), &keys[0]).unwrap();
+        let parsed = SignedRelease::parse(&release.text).unwrap();
+        assert_eq!(parsed, release);
+        assert!(parsed.is_signed_by(keys[0].public()) && !parsed.is_signed_by(keys[1].public()));
+        let changed = SignedRelease::parse(&release.text.replace("\"v7\"", "\"v8\"")).unwrap();
+        assert!(!changed.is_signed_by(keys[0].public()));
+        assert_eq!(release.check_shell_safe(), Ok(()));
     }
 
     #[test]
-    fn names_that_are_more_than_names_are_refused() {
-        let refused = |change: &dyn Fn(&mut Said)| {
-            let mut said = said("v7");
-            change(&mut said);
-            Record::read(&Record::new(said, &keys()[0]).unwrap().text).unwrap_err()
+    fn rejects_invalid_names_and_malformed_manifests() {
+        let error_after = |change: &dyn Fn(&mut ReleaseManifest)| {
+            let mut manifest = sample_manifest("v7");
+            change(&mut manifest);
+            SignedRelease::parse(&SignedRelease::new(manifest, &keys()[0]).unwrap().text).unwrap_err()
         };
         for name in ["", "..", "a/b", "Shop", "-a", &"a".repeat(65)] {
             assert!(
-                refused(&|said| said.application = name.into()).contains("invalid application name"),
+                error_after(&|manifest| manifest.application = name.into())
+                    .contains("invalid application name"),
                 "{name}"
             );
         }
         for name in ["7", "v", "v7/../x", "v7 ", "v$(id)", "v7\n"] {
             assert!(
-                refused(&|said| said.version = name.into()).contains("invalid version name"),
+                error_after(&|manifest| manifest.version = name.into()).contains("invalid version name"),
                 "{name}"
             );
         }
-        assert!(refused(&|said| said.images[0].name = "../x".into()).contains("invalid image name"));
-        assert!(refused(&|said| said.images[0].id = "../x".into()).contains("invalid image name"));
-        assert!(refused(&|said| said.images.clear()).contains("one image"));
-        assert!(refused(&|said| said.directories.push("..".into()))
+        assert!(
+            error_after(&|manifest| manifest.images[0].name = "../x".into()).contains("invalid image name")
+        );
+        assert!(error_after(&|manifest| manifest.images[0].id = "../x".into()).contains("invalid image name"));
+        assert!(error_after(&|manifest| manifest.images.clear()).contains("one image"));
+        assert!(error_after(&|manifest| manifest.directories.push("..".into()))
             .contains("invalid configuration directory name"));
-        assert!(refused(&|said| said.format = 2).contains("upgrade the nodes"));
+        assert!(error_after(&|manifest| manifest.format = 2).contains("upgrade the nodes"));
         for text in ["", "{}", "{}\n", "{}\nx\ny\n", "[\nx\n"] {
-            assert!(Record::read(text).is_err(), "{text:?}");
+            assert!(SignedRelease::parse(text).is_err(), "{text:?}");
         }
     }
 
     #[test]
-    fn a_deploy_key_has_no_text_for_a_shell() {
+    fn rejects_variables_with_shell_metacharacters() {
         for text in [
             "$(id)",
             "a;b",
@@ -378,10 +397,13 @@ pub(super) mod tests {
                 json!({ "x": text }),
                 json!({ text: 1 }),
             ] {
-                let mut said = said("v7");
-                said.variables.insert("note".into(), value);
-                let record = Record::new(said, &keys()[0]).unwrap();
-                assert!(record.is_plain().unwrap_err().contains("note"), "{text:?}");
+                let mut manifest = sample_manifest("v7");
+                manifest.variables.insert("note".into(), value);
+                let release = SignedRelease::new(manifest, &keys()[0]).unwrap();
+                assert!(
+                    release.check_shell_safe().unwrap_err().contains("note"),
+                    "{text:?}"
+                );
             }
         }
     }
@@ -389,10 +411,10 @@ pub(super) mod tests {
     proptest::proptest! {
         #[test]
         fn any_text_is_read_or_refused(text: String, at in 0usize..400, byte in 0u8..128) {
-            let _ = Record::read(&text);
-            let mut bytes = Record::new(said("v7"), &keys()[0]).unwrap().text.into_bytes();
+            let _ = SignedRelease::parse(&text);
+            let mut bytes = SignedRelease::new(sample_manifest("v7"), &keys()[0]).unwrap().text.into_bytes();
             if let Some(place) = bytes.get_mut(at) { *place = byte; }
-            let _ = Record::read(std::str::from_utf8(&bytes).unwrap());
+            let _ = SignedRelease::parse(std::str::from_utf8(&bytes).unwrap());
         }
     }
 }

@@ -6,12 +6,12 @@
 
 use serde_json::{Map, Value};
 
-use super::record::{application_of, is_image_name, Record};
+use super::record::{application_of, is_image_name, SignedRelease};
 
 /// Variables that the scheduler toolbox, the daemon or the renderer define or interpret.
 ///
 /// `timestamp` is not reserved: `version.auto` reads it from the release, and the daemon replaces it before rendering.
-const RESERVED: [&str; 10] = [
+const RESERVED_VARIABLES: [&str; 10] = [
     "deployment_id",
     "files",
     "full_schedule",
@@ -29,29 +29,29 @@ const RESERVED: [&str; 10] = [
 const PROCESS_TABLES: [&str; 2] = ["commands", "daemons"];
 
 /// Returns the variables of `release` that a deploy key may not set, each with the reason.
-pub fn violations(record: &Record) -> impl Iterator<Item = (&String, String)> {
-    let variables = record.said.variables.iter();
-    variables.filter_map(|(name, value)| Some((name, check(record, name, value).err()?)))
+pub fn violations(release: &SignedRelease) -> impl Iterator<Item = (&String, String)> {
+    let variables = release.manifest.variables.iter();
+    variables.filter_map(|(name, value)| Some((name, check(release, name, value).err()?)))
 }
 
 /// Returns the variables of `release` without its [`violations`].
-pub fn restricted(record: &Record) -> Map<String, Value> {
-    let mut variables = record.said.variables.clone();
-    for (name, _) in violations(record) {
+pub fn permitted_variables(release: &SignedRelease) -> Map<String, Value> {
+    let mut variables = release.manifest.variables.clone();
+    for (name, _) in violations(release) {
         variables.remove(name);
     }
-    variables.insert("image".into(), record.image().name.clone().into());
+    variables.insert("image".into(), release.image().name.clone().into());
     variables
 }
 
-fn check(record: &Record, name: &str, value: &Value) -> Result<(), String> {
-    if RESERVED.contains(&name) {
+fn check(release: &SignedRelease, name: &str, value: &Value) -> Result<(), String> {
+    if RESERVED_VARIABLES.contains(&name) {
         return Err("this name is reserved for the scheduler; choose another name".into());
     }
-    if name == "image" && value.as_str() != Some(&record.image().name) {
+    if name == "image" && value.as_str() != Some(&release.image().name) {
         return Err(format!(
             "it must name the uploaded image, {}; omit this variable or set it to that name",
-            record.image().name
+            release.image().name
         ));
     }
     if PROCESS_TABLES.contains(&name) {
@@ -60,11 +60,11 @@ fn check(record: &Record, name: &str, value: &Value) -> Result<(), String> {
              daemons/PROCESS/KEY=VALUE",
         )?;
         for (process, settings) in processes {
-            check_process(&record.said.application, process, settings)?;
+            check_process(&release.manifest.application, process, settings)?;
         }
     }
-    check_strings(&record.said.application, &Value::from(name))?;
-    check_strings(&record.said.application, value)
+    check_strings(&release.manifest.application, &Value::from(name))?;
+    check_strings(&release.manifest.application, value)
 }
 
 fn check_process(application: &str, name: &str, settings: &Value) -> Result<(), String> {
@@ -124,18 +124,18 @@ fn adds_yaml_key(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::carrier::record::tests::{keys, said};
+    use crate::carrier::record::tests::{keys, sample_manifest};
     use serde_json::json;
 
-    fn record_with(name: &str, value: Value) -> Record {
-        let mut said = said("v7");
-        said.variables.insert(name.into(), value);
-        Record::new(said, &keys()[0]).unwrap()
+    fn record_with(name: &str, value: Value) -> SignedRelease {
+        let mut manifest = sample_manifest("v7");
+        manifest.variables.insert(name.into(), value);
+        SignedRelease::new(manifest, &keys()[0]).unwrap()
     }
 
     #[test]
     fn control_data_is_reported_and_removed() {
-        let reserved = RESERVED.map(|name| (name, json!("proxy/v1")));
+        let reserved = RESERVED_VARIABLES.map(|name| (name, json!("proxy/v1")));
         let others = [
             ("image", json!("shop.000000000000")),
             ("image", json!("../bank")),
@@ -149,10 +149,10 @@ mod tests {
             ("environment", json!({"a, image:": "bank"})),
         ];
         for (name, value) in reserved.into_iter().chain(others) {
-            let record = record_with(name, value);
-            let refused: Vec<_> = violations(&record).map(|(name, _)| name).collect();
-            assert_eq!(refused, [name], "{:?}", record.said.variables);
-            assert_eq!(restricted(&record), said("v7").variables);
+            let release = record_with(name, value);
+            let rejected: Vec<_> = violations(&release).map(|(name, _)| name).collect();
+            assert_eq!(rejected, [name], "{:?}", release.manifest.variables);
+            assert_eq!(permitted_variables(&release), sample_manifest("v7").variables);
         }
     }
 
@@ -169,8 +169,8 @@ mod tests {
                 json!({"web": {"config": "/config/run-web.yaml", "image": "shop.3f9a12c4d5e6"}}),
             ),
         ] {
-            let record = record_with(name, value);
-            assert_eq!(violations(&record).next(), None);
+            let release = record_with(name, value);
+            assert_eq!(violations(&release).next(), None);
         }
     }
 }

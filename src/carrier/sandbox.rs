@@ -6,28 +6,28 @@ use std::path::{Path, PathBuf};
 use serde_derive::{Deserialize, Serialize};
 
 use crate::config::document::read_limited;
-use crate::config::keys::{keys, Typed};
+use crate::config::keys::{keys, HasConfigSchema};
 use crate::config::schema::ABSOLUTE;
-use crate::config::{Document, Kind, Value};
-use crate::image::description::Attributes;
-use crate::image::layout::Layout;
-use crate::image::signature::Signature;
+use crate::config::{ValidatedConfigValue, ValueSchema, YamlDocument};
+use crate::image::description::ImageEntryAttributes;
+use crate::image::layout::ImageLayout;
+use crate::image::signature::ImageSignature;
 use crate::secrets::openssh;
 
 use super::image_dir;
-use super::record::{is_application, Record};
+use super::record::{is_application_name, SignedRelease};
 
 /// The directory that contains lithos's sandbox files.
-pub const DIR: &str = "/etc/lithos/sandboxes";
+pub const SANDBOX_DIR: &str = "/etc/lithos/sandboxes";
 /// The image directory of a sandbox that does not set `image-dir`.
-const IMAGES: &str = "/var/lib/lithos/containers";
+const DEFAULT_IMAGE_DIR: &str = "/var/lib/lithos/containers";
 
 /// The UID and GID given to files whose owner is not covered by the ID map.
 const NOBODY: u32 = 65534;
 
 keys! {
     /// A range of IDs that is mapped into a user namespace.
-    pub struct IdMap {
+    pub struct SandboxIdRange {
         /// First ID inside the container.
         inside: u32,
         /// First ID on the host.
@@ -39,18 +39,21 @@ keys! {
 
 /// The UID and GID maps of a sandbox. An empty map leaves IDs unchanged.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Ids {
-    users: Vec<IdMap>,
-    groups: Vec<IdMap>,
+pub struct SandboxIdMaps {
+    users: Vec<SandboxIdRange>,
+    groups: Vec<SandboxIdRange>,
 }
 
-impl Ids {
+impl SandboxIdMaps {
     /// Translates a file's owner and group from container IDs to host IDs.
     ///
     /// IDs that are already in the host range are kept, so an image that was built for this map does not
     /// change.
-    pub fn apply(&self, file: &mut Attributes) {
-        let (uid, gid) = (outside(&self.users, file.uid), outside(&self.groups, file.gid));
+    pub fn apply(&self, file: &mut ImageEntryAttributes) {
+        let (uid, gid) = (
+            to_host_id(&self.users, file.uid),
+            to_host_id(&self.groups, file.gid),
+        );
         // Clear the setuid or setgid bit of an unmapped owner, because the bit was meant for a different user
         // or group.
         file.mode &= !(uid.map_or(0o4000, |_| 0) | gid.map_or(0o2000, |_| 0));
@@ -58,57 +61,58 @@ impl Ids {
     }
 }
 
-fn outside(map: &[IdMap], id: u32) -> Option<u32> {
-    let offset = |first: u32, run: &IdMap| id.checked_sub(first).filter(|offset| *offset < run.count);
+fn to_host_id(map: &[SandboxIdRange], id: u32) -> Option<u32> {
+    let offset =
+        |first: u32, range: &SandboxIdRange| id.checked_sub(first).filter(|offset| *offset < range.count);
     let mapped = map
         .iter()
-        .find_map(|run| run.outside.checked_add(offset(run.inside, run)?));
-    let stays = map.is_empty() || map.iter().any(|run| offset(run.outside, run).is_some());
-    mapped.or(stays.then_some(id))
+        .find_map(|range| range.outside.checked_add(offset(range.inside, range)?));
+    let is_host_id = map.is_empty() || map.iter().any(|range| offset(range.outside, range).is_some());
+    mapped.or(is_host_id.then_some(id))
 }
 
 /// The settings of a lithos sandbox that affect image deployment.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Sandbox {
+pub struct SandboxImageSettings {
     /// The directory that stores the application's images.
-    pub images: PathBuf,
+    pub image_dir: PathBuf,
     /// Public key files. An image must be signed with one of these keys, unless the list is empty.
     keys: Vec<PathBuf>,
     /// Whether the sandbox allows single-file images.
-    takes_files: bool,
+    allows_image_files: bool,
     /// The ID maps of the sandbox's containers.
-    pub ids: Ids,
+    pub id_maps: SandboxIdMaps,
 }
 
-impl Sandbox {
+impl SandboxImageSettings {
     /// Returns default settings for a directory of images that no container runs.
-    pub fn plain(images: PathBuf) -> Sandbox {
-        Sandbox {
-            images,
+    pub fn with_directory(images: PathBuf) -> SandboxImageSettings {
+        SandboxImageSettings {
+            image_dir: images,
             keys: Vec::new(),
-            takes_files: false,
-            ids: Ids::default(),
+            allows_image_files: false,
+            id_maps: SandboxIdMaps::default(),
         }
     }
 
     /// Reads the sandbox of `application`. Fails if the sandbox is missing, invalid or unsuitable for
     /// deployments.
-    pub fn read(application: &str) -> Result<Sandbox, String> {
-        Sandbox::of(Path::new(DIR), application)
+    pub fn read(application: &str) -> Result<SandboxImageSettings, String> {
+        SandboxImageSettings::read_from(Path::new(SANDBOX_DIR), application)
     }
 
     /// Returns the names of all applications that have a sandbox file.
     pub fn names() -> Vec<String> {
-        let files = std::fs::read_dir(DIR).into_iter().flatten().flatten();
+        let files = std::fs::read_dir(SANDBOX_DIR).into_iter().flatten().flatten();
         let name =
             |file: std::fs::DirEntry| Some(file.file_name().to_str()?.strip_suffix(".yaml")?.to_string());
         files
             .filter_map(name)
-            .filter(|name| is_application(name))
+            .filter(|name| is_application_name(name))
             .collect()
     }
 
-    fn of(dir: &Path, application: &str) -> Result<Sandbox, String> {
+    fn read_from(dir: &Path, application: &str) -> Result<SandboxImageSettings, String> {
         let path = dir.join(format!("{application}.yaml"));
         let bytes = read_limited(&path).map_err(|e| match e.kind() {
             std::io::ErrorKind::NotFound => {
@@ -120,40 +124,43 @@ impl Sandbox {
             }
             _ => format!("{}: {e}", path.display()),
         })?;
-        let document = Document::parse_bytes(&path.display().to_string(), &bytes);
-        let get = |name: &str, kind: &'static Kind| {
-            let found = document.foreign(name, kind);
-            found.map_err(|why| {
+        let document = YamlDocument::parse_bytes(&path.display().to_string(), &bytes);
+        let get = |name: &str, kind: &'static ValueSchema| {
+            let found = document.try_top_level_value(name, kind);
+            found.map_err(|reason| {
                 format!(
-                    "{}: {name}: {why}; run `lithos check` for details",
+                    "{}: {name}: {reason}; run `lithos check` for details",
                     path.display()
                 )
             })
         };
-        if get("image_dir_levels", &LEVELS)?.is_some_and(|levels| levels != Value::Number(1)) {
+        if get("image_dir_levels", &IMAGE_DIR_LEVELS_KIND)?
+            .is_some_and(|levels| levels != ValidatedConfigValue::Number(1))
+        {
             return Err(format!(
                 "{}: deploying images is not supported with nested image directories \
                  (image-dir-levels); set image-dir-levels to 1, or copy the images yourself",
                 path.display()
             ));
         }
-        let text = |value: &Value| value.as_str().map(PathBuf::from);
+        let text = |value: &ValidatedConfigValue| value.as_str().map(PathBuf::from);
         let images = get("image_dir", &ABSOLUTE)?.and_then(|value| text(&value));
-        let keys = match get("image_keys", &KEYS)? {
-            Some(Value::List(keys)) => keys.iter().filter_map(text).collect(),
+        let keys = match get("image_keys", &IMAGE_KEYS_KIND)? {
+            Some(ValidatedConfigValue::List(keys)) => keys.iter().filter_map(text).collect(),
             _ => Vec::new(),
         };
-        let map = |name| match get(name, &<Vec<IdMap>>::KIND)? {
+        let map = |name| match get(name, &<Vec<SandboxIdRange>>::KIND)? {
             Some(map) => map
                 .decode()
                 .map_err(|e| format!("{}: {name}: {e}", path.display())),
             None => Ok(Vec::new()),
         };
-        Ok(Sandbox {
-            images: images.unwrap_or_else(|| IMAGES.into()),
+        Ok(SandboxImageSettings {
+            image_dir: images.unwrap_or_else(|| DEFAULT_IMAGE_DIR.into()),
             keys,
-            takes_files: get("image_files", &Kind::Bool)? == Some(Value::Bool(true)),
-            ids: Ids {
+            allows_image_files: get("image_files", &ValueSchema::Bool)?
+                == Some(ValidatedConfigValue::Bool(true)),
+            id_maps: SandboxIdMaps {
                 users: map("uid_map")?,
                 groups: map("gid_map")?,
             },
@@ -161,33 +168,40 @@ impl Sandbox {
     }
 
     /// Checks that this sandbox allows lithos to run the image of `release`.
-    pub fn permit(&self, layout: &Layout, record: &Record) -> Result<(), String> {
-        let application = &record.said.application;
-        if layout.is_file() && !self.takes_files {
+    pub fn check_image(&self, layout: &ImageLayout, release: &SignedRelease) -> Result<(), String> {
+        let application = &release.manifest.application;
+        if layout.is_single_file() && !self.allows_image_files {
             return Err(format!(
                 "sandbox {application} does not allow single-file images; set `image-files: true` in the sandbox"
             ));
         }
-        if record.said.ids.as_ref().is_some_and(|ids| *ids != self.ids) {
+        if release
+            .manifest
+            .ids
+            .as_ref()
+            .is_some_and(|ids| *ids != self.id_maps)
+        {
             return Err(format!(
                 "sandbox {application} has different ID maps than on the node that received {}; use the \
                  same `uid-map` and `gid-map` on all nodes and deploy again",
-                record.said.version
+                release.manifest.version
             ));
         }
-        image_dir::check_privileged_files(&self.images, &record.image().name, layout)?;
+        image_dir::check_privileged_files(&self.image_dir, &release.image().name, layout)?;
         if self.keys.is_empty() {
             return Ok(());
         }
-        let signature = record.image().signature.as_ref();
+        let signature = release.image().signature.as_ref();
         let signature = signature.ok_or_else(|| {
             format!("sandbox {application} runs only signed images; sign the image with --sign-key")
         })?;
-        let signature =
-            Signature::parse(signature.as_bytes()).map_err(|e| format!("the .sig file of the image {e}"))?;
-        let key = |path: &PathBuf| openssh::public(&String::from_utf8_lossy(&read_limited(path).ok()?)).ok();
+        let signature = ImageSignature::parse(signature.as_bytes())
+            .map_err(|e| format!("the .sig file of the image {e}"))?;
+        let key = |path: &PathBuf| {
+            openssh::parse_public_key(&String::from_utf8_lossy(&read_limited(path).ok()?)).ok()
+        };
         let digest = self.keys.iter().filter_map(key).find_map(|key| {
-            let digest = signature.digest_by(&key)?;
+            let digest = signature.verified_digest(&key)?;
             Some(digest.to_string())
         });
         match digest {
@@ -195,7 +209,7 @@ impl Sandbox {
                 "sandbox {application} runs only images signed with one of its image-keys; pass such a key \
                 with --sign-key"
             )),
-            Some(digest) if digest != layout.seal() => Err(
+            Some(digest) if digest != layout.content_digest() => Err(
                 "the .sig file does not match the content of the image; sign the image again by \
                  deploying with --sign-key"
                     .into(),
@@ -205,30 +219,30 @@ impl Sandbox {
     }
 }
 
-const LEVELS: Kind = Kind::Integer { min: 1, max: 16 };
-const KEYS: Kind = Kind::List(&ABSOLUTE);
+const IMAGE_DIR_LEVELS_KIND: ValueSchema = ValueSchema::Integer { min: 1, max: 16 };
+const IMAGE_KEYS_KIND: ValueSchema = ValueSchema::List(&ABSOLUTE);
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
-    fn owners_are_made_for_the_map() {
-        let t = Temp::new();
+    fn file_owners_are_translated_to_host_ids() {
+        let t = TestTempDir::new();
         let text = "uid-map: [{inside: 0, outside: 310000, count: 2}]";
         std::fs::write(t.0.join("shop.yaml"), text).unwrap();
-        let ids = Sandbox::of(&t.0, "shop").unwrap().ids;
+        let ids = SandboxImageSettings::read_from(&t.0, "shop").unwrap().id_maps;
         for (uid, expected) in [
             (1, (310_001, 0o6755)),
             (310_000, (310_000, 0o6755)),
             (2, (NOBODY, 0o2755)),
         ] {
-            let mut file = Attributes {
+            let mut file = ImageEntryAttributes {
                 uid,
                 gid: 7,
                 mode: 0o6755,
-                ..Attributes::default()
+                ..ImageEntryAttributes::default()
             };
             ids.apply(&mut file);
             assert_eq!(((file.uid, file.mode), file.gid), (expected, 7));
@@ -236,32 +250,35 @@ mod tests {
     }
 
     #[test]
-    fn what_concerns_images_is_read_and_nothing_else() {
-        let t = Temp::new();
+    fn reads_only_image_settings() {
+        let t = TestTempDir::new();
         let read = |text: &str| {
             std::fs::write(t.0.join("shop.yaml"), text).unwrap();
-            Sandbox::of(&t.0, "shop")
+            SandboxImageSettings::read_from(&t.0, "shop")
         };
         let all = read("image-dir: /srv/shop\nimage-keys: [/etc/release.pub]\nuid-map: [{inside: 0, outside: 1, count: 2}]");
         let all = all.unwrap();
         assert_eq!(
-            (all.images, all.keys),
+            (all.image_dir, all.keys),
             ("/srv/shop".into(), vec!["/etc/release.pub".into()])
         );
-        assert_eq!(read("allow-root: true").unwrap().images, Path::new(IMAGES));
+        assert_eq!(
+            read("allow-root: true").unwrap().image_dir,
+            Path::new(DEFAULT_IMAGE_DIR)
+        );
         assert!(read("image-dir-levels: 2")
             .unwrap_err()
             .contains("nested image directories"));
-        for wrong in [
+        for invalid in [
             "image-dir: x",
             "image-keys: x",
             "image_keys: [x]",
             "image-dir: [",
             "image-dir-levels: x",
         ] {
-            assert!(read(wrong).unwrap_err().contains("shop.yaml: "), "{wrong}");
+            assert!(read(invalid).unwrap_err().contains("shop.yaml: "), "{invalid}");
         }
-        assert!(Sandbox::of(&t.0, "blog")
+        assert!(SandboxImageSettings::read_from(&t.0, "blog")
             .unwrap_err()
             .contains("blog has no sandbox"));
     }

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
 use std::path::Path;
 
-use super::stock::Stock;
-use crate::sys::fs::Kind;
-use crate::sys::path::Root;
+use super::stock::ImageStore;
+use crate::sys::fs::FileKind;
+use crate::sys::path::ConfinedRoot;
 
 /// Maximum number of path components of a container file, as in `/app/config/db.yaml`.
 const MAX_DEPTH: usize = 3;
@@ -19,17 +19,17 @@ const MAX_FILES_PER_IMAGE: usize = 256;
 
 /// Absolute paths of container files with a persistent volume, by image name. An image without an
 /// entry is unknown: it is incomplete, unreadable, or an erofs or squashfs file.
-pub type PersistentConfigs = BTreeMap<String, BTreeSet<String>>;
+pub type PersistentVolumeConfigs = BTreeMap<String, BTreeSet<String>>;
 
 /// Scans newly completed images and drops the entries of removed images.
-pub fn update(configs: &mut PersistentConfigs, stock: &Stock) {
-    configs.retain(|image, _| stock.path(image).is_some());
-    for record in stock.records_of_images() {
-        let image = &record.image().name;
-        if record.is_configuration() || configs.contains_key(image) {
+pub fn update(configs: &mut PersistentVolumeConfigs, store: &ImageStore) {
+    configs.retain(|image, _| store.path(image).is_some());
+    for release in store.image_releases() {
+        let image = &release.image().name;
+        if release.is_configuration() || configs.contains_key(image) {
             continue;
         }
-        if let Some(Ok(found)) = stock.path(image).map(|path| scan_image(&path)) {
+        if let Some(Ok(found)) = store.path(image).map(|path| scan_image(&path)) {
             configs.insert(image.clone(), found);
         }
     }
@@ -37,15 +37,15 @@ pub fn update(configs: &mut PersistentConfigs, stock: &Stock) {
 
 fn scan_image(image: &Path) -> io::Result<BTreeSet<String>> {
     let mut found = BTreeSet::new();
-    scan_directory(&Root::open(image)?, Path::new(""), &mut found)?;
+    scan_directory(&ConfinedRoot::open(image)?, Path::new(""), &mut found)?;
     Ok(found)
 }
 
-fn scan_directory(root: &Root, directory: &Path, found: &mut BTreeSet<String>) -> io::Result<()> {
+fn scan_directory(root: &ConfinedRoot, directory: &Path, found: &mut BTreeSet<String>) -> io::Result<()> {
     for entry in root.read_dir(Path::new(".").join(directory))? {
         let path = directory.join(&entry.name);
         let is_yaml = path.extension().is_some_and(|end| end == "yaml" || end == "yml");
-        if entry.kind == Kind::Dir {
+        if entry.kind == FileKind::Dir {
             if path.iter().count() < MAX_DEPTH {
                 scan_directory(root, &path, found)?;
             }
@@ -56,7 +56,7 @@ fn scan_directory(root: &Root, directory: &Path, found: &mut BTreeSet<String>) -
                 .and_then(|file| file.take(MAX_FILE_BYTES).read_to_end(&mut bytes));
             match read {
                 // A dangling link is not a container file.
-                Err(_) if entry.kind == Kind::Symlink => {}
+                Err(_) if entry.kind == FileKind::Symlink => {}
                 Err(e) => return Err(e),
                 Ok(_) if has_persistent_tag(&String::from_utf8_lossy(&bytes)) => {
                     found.insert(format!("/{}", path.display()));
@@ -79,11 +79,11 @@ fn has_persistent_tag(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn container_files_with_a_persistent_volume_are_found() {
-        let temp = Temp::new();
+        let temp = TestTempDir::new();
         for (path, text) in [
             ("config/db.yaml", "volumes:\n  /data: !Persistent {path: /db}\n"),
             ("app/config/files.yml", "volumes: {/up: !Persistent /uploads}\n"),

@@ -7,18 +7,18 @@ const COLUMN_GAP: &str = "  ";
 
 /// The alignment of the cells in a column.
 #[derive(Debug, Clone, Copy)]
-pub enum Align {
+pub enum ColumnAlignment {
     Left,
     Right,
 }
 
 /// Formats rows as a table with left-aligned columns.
 pub fn table<const N: usize>(rows: &[[String; N]]) -> String {
-    aligned_table([Align::Left; N], rows)
+    aligned_table([ColumnAlignment::Left; N], rows)
 }
 
 /// Formats rows as a table with the given alignment for each column. Lines have no trailing spaces.
-pub fn aligned_table<const N: usize>(alignments: [Align; N], rows: &[[String; N]]) -> String {
+pub fn aligned_table<const N: usize>(alignments: [ColumnAlignment; N], rows: &[[String; N]]) -> String {
     let mut widths = [0; N];
     for row in rows {
         for (width, cell) in widths.iter_mut().zip(row) {
@@ -32,8 +32,8 @@ pub fn aligned_table<const N: usize>(alignments: [Align; N], rows: &[[String; N]
             // A width in `format!` panics above 65535, and a cell can hold a command line of any length.
             let padding = " ".repeat(width - cell.chars().count());
             line.extend(match alignment {
-                Align::Left => [cell.as_str(), padding.as_str(), COLUMN_GAP],
-                Align::Right => [padding.as_str(), cell.as_str(), COLUMN_GAP],
+                ColumnAlignment::Left => [cell.as_str(), padding.as_str(), COLUMN_GAP],
+                ColumnAlignment::Right => [padding.as_str(), cell.as_str(), COLUMN_GAP],
             });
         }
         text.push_str(line.trim_end());
@@ -59,7 +59,14 @@ mod tests {
             "NAME    SIZE    NOTE\nzürich  5B\ndb      1.5MiB  new\n"
         );
         assert_eq!(
-            aligned_table([Align::Left, Align::Right, Align::Left], &rows),
+            aligned_table(
+                [
+                    ColumnAlignment::Left,
+                    ColumnAlignment::Right,
+                    ColumnAlignment::Left
+                ],
+                &rows
+            ),
             "NAME      SIZE  NOTE\nzürich      5B\ndb      1.5MiB  new\n"
         );
         assert_eq!(table::<2>(&[]), "");

@@ -1,12 +1,12 @@
-//! Generates the man page of a [`Tool`] in roff format.
+//! Generates the man page of a [`CliDefinition`] in roff format.
 
 use std::fmt::Write;
 
-use super::tool::{HELP_HELP, VERSION_HELP};
-use super::{Arity, Flag, Positional, Tool, Value};
+use super::tool::{HELP_OPTION_HELP, VERSION_HELP};
+use super::{CliDefinition, CliOption, OptionValueKind, PositionalArg, PositionalArity};
 
 /// Returns the man page of `tool`. The sections are in the order given in man-pages(7).
-pub fn page<K: Copy + PartialEq>(tool: &Tool<K>) -> String {
+pub fn page<K: Copy + PartialEq>(tool: &CliDefinition<K>) -> String {
     let version = env!("CARGO_PKG_VERSION");
     let (name, section) = (tool.name, tool.manual.section);
     let mut text = format!(
@@ -28,23 +28,23 @@ pub fn page<K: Copy + PartialEq>(tool: &Tool<K>) -> String {
     text
 }
 
-fn synopsis<K: Copy + PartialEq>(text: &mut String, tool: &Tool<K>) {
+fn synopsis<K: Copy + PartialEq>(text: &mut String, tool: &CliDefinition<K>) {
     let _ = write!(text, ".SH SYNOPSIS\n.B {}\n[\\fIOPTIONS\\fR]", tool.name);
     // A program with subcommands that are not in the table declares its own positional argument for them.
     if !tool.commands.is_empty() && tool.positionals.is_empty() {
         text.push_str(" \\fICOMMAND\\fR [\\fIOPTIONS\\fR]");
     }
-    words(text, tool.positionals);
+    write_positional_usage(text, tool.positionals);
     text.push('\n');
 }
 
-fn words(text: &mut String, positionals: &[Positional]) {
+fn write_positional_usage(text: &mut String, positionals: &[PositionalArg]) {
     for positional in positionals {
         let name = positional.name.to_uppercase();
         let _ = match positional.arity {
-            Arity::Required => write!(text, " \\fI{name}\\fR"),
-            Arity::Optional => write!(text, " [\\fI{name}\\fR]"),
-            Arity::Rest => write!(text, " [\\fI{name}\\fR ...]"),
+            PositionalArity::Required => write!(text, " \\fI{name}\\fR"),
+            PositionalArity::Optional => write!(text, " [\\fI{name}\\fR]"),
+            PositionalArity::Rest => write!(text, " [\\fI{name}\\fR ...]"),
         };
     }
 }
@@ -57,20 +57,20 @@ fn paragraphs(text: &mut String, paragraphs: &[&str]) {
     let _ = writeln!(text, ".SH DESCRIPTION\n{}", escaped.join("\n.PP\n"));
 }
 
-fn options<K: Copy + PartialEq>(text: &mut String, tool: &Tool<K>) {
-    item(text, &["-h", "--help"], None, HELP_HELP);
+fn options<K: Copy + PartialEq>(text: &mut String, tool: &CliDefinition<K>) {
+    item(text, &["-h", "--help"], None, HELP_OPTION_HELP);
     tool.flags.iter().for_each(|f| flag(text, f));
     item(text, tool.version_names, None, VERSION_HELP);
     tool.positionals.iter().for_each(|p| positional(text, p));
 }
 
-fn commands<K: Copy + PartialEq>(text: &mut String, tool: &Tool<K>) {
+fn commands<K: Copy + PartialEq>(text: &mut String, tool: &CliDefinition<K>) {
     if !tool.commands.is_empty() {
         text.push_str(".SH COMMANDS\n");
     }
     for command in tool.commands {
         let _ = write!(text, ".SS {}", escape(command.name));
-        words(text, command.positionals);
+        write_positional_usage(text, command.positionals);
         let _ = writeln!(text, "\n{}.", escape(command.about));
         command.flags.iter().for_each(|f| flag(text, f));
         command.positionals.iter().for_each(|p| positional(text, p));
@@ -87,17 +87,17 @@ fn definitions(text: &mut String, title: &str, list: &[(&str, &str)]) {
 }
 
 /// Writes the man page entry for a positional argument.
-fn positional(text: &mut String, positional: &Positional) {
+fn positional(text: &mut String, positional: &PositionalArg) {
     let name = positional.name.to_uppercase();
     let _ = writeln!(text, ".TP\n.I {name}\n{}.", escape(positional.help));
 }
 
 /// Writes the man page entry for an option.
-pub fn flag<K>(text: &mut String, flag: &Flag<K>) {
+pub fn flag<K>(text: &mut String, flag: &CliOption<K>) {
     let value = match flag.value {
-        Value::Flag | Value::Alone => None,
-        Value::One(name) => Some(name.to_string()),
-        Value::Many(name) => Some(format!("{name} ...")),
+        OptionValueKind::Flag | OptionValueKind::StopParsing => None,
+        OptionValueKind::One(name) => Some(name.to_string()),
+        OptionValueKind::Many(name) => Some(format!("{name} ...")),
     };
     item(text, flag.names, value.as_deref(), flag.help);
 }
@@ -123,12 +123,12 @@ pub fn escape(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::samples::{MANY, ONE};
+    use super::super::samples::{SIMPLE_TOOL, TOOL_WITH_COMMANDS};
     use super::*;
 
     #[test]
-    fn the_page_has_all_of_the_table() {
-        let text = page(&ONE);
+    fn man_page_covers_the_whole_table() {
+        let text = page(&SIMPLE_TOOL);
         assert!(text.starts_with(".TH SAMPLE_ONE 8 "), "{text}");
         for part in [
             "sample_one \\- shows the text",
@@ -141,7 +141,7 @@ mod tests {
             assert!(text.contains(part), "{part}: {text}");
         }
         assert!(!text.contains("\n\n"));
-        let text = page(&MANY);
+        let text = page(&TOOL_WITH_COMMANDS);
         assert!(
             text.contains("\n.SS unlock\nUnlocks the box.\n.TP\n\\fB\\-\\-quiet"),
             "{text}"

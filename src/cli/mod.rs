@@ -1,6 +1,6 @@
 //! Declarative command-line interfaces.
 //!
-//! Each program declares one [`Tool`] table, from which the parser, help text, man page and shell completions
+//! Each program declares one [`CliDefinition`] table, from which the parser, help text, man page and shell completions
 //! are generated. This module does not depend on any specific program and does not act on the parsed options.
 
 pub mod columns;
@@ -17,6 +17,6 @@ mod table;
 mod tool;
 pub mod units;
 
-pub use parser::{Grammar, Outcome, Parsed};
-pub use table::{Arity, Flag, Offer, Positional, Value};
-pub use tool::{help_section, Command, Manual, Tool};
+pub use parser::{ArgParseOutcome, CommandLineGrammar, ParsedArgs};
+pub use table::{CliOption, CompletionSource, OptionValueKind, PositionalArg, PositionalArity};
+pub use tool::{help_section, CliCommand, CliDefinition, ManPageContent};

@@ -7,62 +7,65 @@
 use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
 
-use crate::config::logins::without_logins;
+use crate::config::logins::redact_url_credentials;
 
 /// ECMA-48 escape sequence that moves the cursor to the top left corner.
-const HOME: &str = "\x1b[H";
-const REST_OF_LINE: &str = "\x1b[K";
-const REST_OF_SCREEN: &str = "\x1b[J";
+const CURSOR_HOME: &str = "\x1b[H";
+const ERASE_TO_END_OF_LINE: &str = "\x1b[K";
+const ERASE_TO_END_OF_SCREEN: &str = "\x1b[J";
 /// Escape sequence that resets all colors and text attributes.
-const PLAIN: &str = "\x1b[0m";
+const RESET_COLORS: &str = "\x1b[0m";
 
 /// Prints `text` to stdout with control characters escaped. Returns any write error except a broken pipe.
 pub fn print(text: &str) -> io::Result<()> {
-    write(escaped(text).as_bytes())
+    write_stdout(escape_controls(text).as_bytes())
 }
 
 /// Writes `bytes` to stdout unchanged if it is a pipe or a file. On a terminal, control characters are
 /// escaped.
-pub fn print_exactly(bytes: &[u8]) -> io::Result<()> {
+pub fn print_raw(bytes: &[u8]) -> io::Result<()> {
     match io::stdout().is_terminal() {
         true => print(&String::from_utf8_lossy(bytes)),
-        false => write(bytes),
+        false => write_stdout(bytes),
     }
 }
 
 /// Prints `text` to stdout with control characters escaped, except for color sequences.
-pub fn print_in_colour(text: &str) -> io::Result<()> {
-    write(coloured(text).as_bytes())
+pub fn print_colored(text: &str) -> io::Result<()> {
+    write_stdout(escape_controls_except_colors(text).as_bytes())
 }
 
 /// Replaces the contents of the screen with `text`. Repeated calls do not flicker.
 pub fn redraw(text: &str) -> io::Result<()> {
-    let text = escaped(text).replace('\n', &format!("{REST_OF_LINE}\n"));
-    write(format!("{HOME}{text}{REST_OF_SCREEN}").as_bytes())
+    let text = escape_controls(text).replace('\n', &format!("{ERASE_TO_END_OF_LINE}\n"));
+    write_stdout(format!("{CURSOR_HOME}{text}{ERASE_TO_END_OF_SCREEN}").as_bytes())
 }
 
 /// Prints `text` to stderr in a single write, with control characters escaped and URL credentials redacted.
-pub fn complain(text: &str) {
-    write_aloud(&escaped(&without_logins(text)));
+pub fn print_stderr(text: &str) {
+    write_stderr(&escape_controls(&redact_url_credentials(text)));
 }
 
 /// Prints `text` to stderr like `print_stderr`, but keeps color sequences.
-pub fn complain_in_colour(text: &str) {
-    write_aloud(&coloured(&without_logins(text)));
+pub fn print_stderr_colored(text: &str) {
+    write_stderr(&escape_controls_except_colors(&redact_url_credentials(text)));
 }
 
 /// Overwrites the current terminal line on stderr with `text`, without moving to the next line.
 pub fn replace_line(text: &str) {
-    write_aloud(&format!("\r{REST_OF_LINE}{}", escaped(&without_logins(text))));
+    write_stderr(&format!(
+        "\r{ERASE_TO_END_OF_LINE}{}",
+        escape_controls(&redact_url_credentials(text))
+    ));
 }
 
 /// Like `eprintln!`, but sanitizes the text with `print_stderr` and does not panic if stderr is closed.
 #[macro_export]
 macro_rules! tell {
-    ($($words:tt)*) => { $crate::cli::output::complain(&(format!($($words)*) + "\n")) };
+    ($($words:tt)*) => { $crate::cli::output::print_stderr(&(format!($($words)*) + "\n")) };
 }
 
-fn write(bytes: &[u8]) -> io::Result<()> {
+fn write_stdout(bytes: &[u8]) -> io::Result<()> {
     let mut stdout = io::stdout().lock();
     match stdout.write_all(bytes).and_then(|()| stdout.flush()) {
         Err(e) if e.kind() != io::ErrorKind::BrokenPipe => Err(e),
@@ -70,58 +73,58 @@ fn write(bytes: &[u8]) -> io::Result<()> {
     }
 }
 
-fn write_aloud(text: &str) {
+fn write_stderr(text: &str) {
     // A failure to write to stderr cannot be reported anywhere.
     let _ = io::stderr().lock().write_all(text.as_bytes());
 }
 
-fn is_harmful(c: char) -> bool {
+fn needs_escaping(c: char) -> bool {
     c.is_control() && !matches!(c, '\n' | '\t')
 }
 
 /// Escapes all control characters except newlines and tabs in the form `\u001b`, which preserves the meaning
 /// of JSON output.
-fn escaped(text: &str) -> Cow<'_, str> {
-    if !text.contains(is_harmful) {
+fn escape_controls(text: &str) -> Cow<'_, str> {
+    if !text.contains(needs_escaping) {
         return text.into();
     }
-    let mut shown = String::with_capacity(text.len() + 20);
+    let mut output = String::with_capacity(text.len() + 20);
     for c in text.chars() {
-        match is_harmful(c) {
-            true => shown.push_str(&format!("\\u{:04x}", u32::from(c))),
-            false => shown.push(c),
+        match needs_escaping(c) {
+            true => output.push_str(&format!("\\u{:04x}", u32::from(c))),
+            false => output.push(c),
         }
     }
-    shown.into()
+    output.into()
 }
 
 /// Escapes control characters but keeps SGR color sequences. Appends a reset if a color is still active at
 /// the end.
-fn coloured(text: &str) -> Cow<'_, str> {
-    if !text.contains(is_harmful) {
+fn escape_controls_except_colors(text: &str) -> Cow<'_, str> {
+    if !text.contains(needs_escaping) {
         return text.into();
     }
-    let (mut shown, mut last) = (String::new(), PLAIN);
+    let (mut output, mut last) = (String::new(), RESET_COLORS);
     for (index, part) in text.split("\x1b[").enumerate() {
         let end = part.find(|c: char| !c.is_ascii_digit() && c != ';');
         let (numbers, rest) = part.split_at(end.unwrap_or(part.len()));
         match rest.strip_prefix('m') {
-            _ if index == 0 => shown.push_str(&escaped(part)),
+            _ if index == 0 => output.push_str(&escape_controls(part)),
             Some(rest) => {
                 last = if numbers.is_empty() || numbers == "0" {
-                    PLAIN
+                    RESET_COLORS
                 } else {
                     ""
                 };
-                shown.extend(["\x1b[", numbers, "m", &escaped(rest)]);
+                output.extend(["\x1b[", numbers, "m", &escape_controls(rest)]);
             }
-            None => shown.extend(["\\u001b[", &escaped(part)]),
+            None => output.extend(["\\u001b[", &escape_controls(part)]),
         }
     }
     if last.is_empty() {
-        shown.push_str(PLAIN);
+        output.push_str(RESET_COLORS);
     }
-    shown.into()
+    output.into()
 }
 
 #[cfg(test)]
@@ -129,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_text_controls_the_terminal() {
+    fn escapes_terminal_control_sequences() {
         for (text, plain, colour) in [
             ("a\tb\n", "a\tb\n", "a\tb\n"),
             (
@@ -150,9 +153,12 @@ mod tests {
                 "\\u001b[1\\u001b[?1m\\u001b]0;m",
             ),
         ] {
-            assert_eq!((&*escaped(text), &*coloured(text)), (plain, colour));
+            assert_eq!(
+                (&*escape_controls(text), &*escape_controls_except_colors(text)),
+                (plain, colour)
+            );
         }
-        let json = escaped("\"a\u{7f}\u{9b}\"").into_owned();
+        let json = escape_controls("\"a\u{7f}\u{9b}\"").into_owned();
         assert_eq!(serde_json::from_str::<String>(&json).unwrap(), "a\u{7f}\u{9b}");
     }
 }

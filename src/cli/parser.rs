@@ -9,28 +9,28 @@ use std::rc::Rc;
 use argparse::action::{Action, IArgAction, IArgsAction, IFlagAction, ParseResult, TypedAction};
 use argparse::ArgumentParser;
 
-use super::table::{Arity, Flag, Positional, Value};
+use super::table::{CliOption, OptionValueKind, PositionalArg, PositionalArity};
 use crate::config::suggest;
 
 /// The options and positional arguments that a command accepts.
 #[derive(Debug, Clone, Copy)]
-pub struct Grammar<'a, K> {
+pub struct CommandLineGrammar<'a, K> {
     /// The command name for usage lines, such as `vagga _build`.
     pub program: &'a str,
     /// First paragraph of the help text.
     pub about: &'a str,
     /// The accepted options, excluding `--help`.
-    pub flags: &'a [Flag<K>],
-    pub positionals: &'a [Positional],
+    pub flags: &'a [CliOption<K>],
+    pub positionals: &'a [PositionalArg],
     /// Whether option parsing stops at the first positional argument.
-    pub stops: bool,
+    pub stop_at_first_positional: bool,
     /// Whether `--` is kept as an ordinary argument.
-    pub keeps_dashes: bool,
+    pub keep_double_dash: bool,
 }
 
 /// The options and positional arguments of a parsed command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Parsed<K> {
+pub struct ParsedArgs<K> {
     /// The options and their values, in the order given. An option with several values has one entry per
     /// value.
     pub options: Vec<(K, Option<String>)>,
@@ -38,16 +38,16 @@ pub struct Parsed<K> {
     pub positionals: Vec<String>,
 }
 
-impl<K> Default for Parsed<K> {
-    fn default() -> Parsed<K> {
-        Parsed {
+impl<K> Default for ParsedArgs<K> {
+    fn default() -> ParsedArgs<K> {
+        ParsedArgs {
             options: Vec::new(),
             positionals: Vec::new(),
         }
     }
 }
 
-impl<K: Copy + PartialEq> Parsed<K> {
+impl<K: Copy + PartialEq> ParsedArgs<K> {
     /// Returns whether the option `key` was given.
     pub fn has(&self, key: K) -> bool {
         self.options.iter().any(|(k, _)| *k == key)
@@ -55,45 +55,45 @@ impl<K: Copy + PartialEq> Parsed<K> {
 
     /// Returns the last value given for the option `key`.
     pub fn last(&self, key: K) -> Option<&str> {
-        let of_key = self.options.iter().rev().filter(|(k, _)| *k == key);
-        of_key.filter_map(|(_, v)| v.as_deref()).next()
+        let matching = self.options.iter().rev().filter(|(k, _)| *k == key);
+        matching.filter_map(|(_, v)| v.as_deref()).next()
     }
 
     /// Returns the positional argument at `index`, or an empty string if there is none.
-    pub fn word(&self, place: usize) -> &str {
-        self.positionals.get(place).map_or("", String::as_str)
+    pub fn positional(&self, index: usize) -> &str {
+        self.positionals.get(index).map_or("", String::as_str)
     }
 
     /// Returns the positional arguments starting at `index`.
-    pub fn after(&self, place: usize) -> &[String] {
-        self.positionals.get(place..).unwrap_or_default()
+    pub fn positionals_from(&self, index: usize) -> &[String] {
+        self.positionals.get(index..).unwrap_or_default()
     }
 
     /// Returns all values given for the option `key`.
     pub fn values(&self, key: K) -> Vec<String> {
-        let of_key = self.options.iter().filter(|(k, _)| *k == key);
-        of_key.filter_map(|(_, v)| v.clone()).collect()
+        let matching = self.options.iter().filter(|(k, _)| *k == key);
+        matching.filter_map(|(_, v)| v.clone()).collect()
     }
 }
 
 /// The result of parsing a command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Outcome<K> {
+pub enum ArgParseOutcome<K> {
     /// `--help` was given. Contains the help text.
     Help(String),
     /// The command line is invalid. Contains the usage text, the error message and an optional hint, ending
     /// with a newline.
-    Wrong(String),
+    UsageError(String),
     /// The command line is valid.
-    Right(Parsed<K>),
+    Success(ParsedArgs<K>),
 }
 
-impl<K: Copy + PartialEq + 'static> Grammar<'_, K> {
+impl<K: Copy + PartialEq + 'static> CommandLineGrammar<'_, K> {
     /// Parses `args`, which must not include the program name.
-    pub fn parse(&self, args: &[String]) -> Outcome<K> {
-        match self.plain(args) {
-            Some(parsed) => Outcome::Right(parsed),
-            None => self.by_parser(args),
+    pub fn parse(&self, args: &[String]) -> ArgParseOutcome<K> {
+        match self.parse_fast_path(args) {
+            Some(parsed) => ArgParseOutcome::Success(parsed),
+            None => self.parse_with_argparse(args),
         }
     }
 
@@ -101,35 +101,41 @@ impl<K: Copy + PartialEq + 'static> Grammar<'_, K> {
     ///
     /// Handles only exact option names with any value in the next argument, which is how the programs invoke
     /// each other. Returns `None` if the full parser is needed.
-    fn plain(&self, args: &[String]) -> Option<Parsed<K>> {
-        if self.positionals.iter().any(|p| p.arity == Arity::Required) {
+    fn parse_fast_path(&self, args: &[String]) -> Option<ParsedArgs<K>> {
+        if self
+            .positionals
+            .iter()
+            .any(|p| p.arity == PositionalArity::Required)
+        {
             return None;
         }
-        let mut parsed = Parsed::default();
+        let mut parsed = ParsedArgs::default();
         let mut words = args.iter();
         while let Some(word) = words.next() {
             let flag = self.flags.iter().find(|f| f.names.contains(&word.as_str()))?;
             let value = match flag.value {
                 _ if parsed.has(flag.key) => return None,
-                Value::Flag => None,
-                Value::One(_) => Some(words.next().filter(|v| !v.is_empty() && !v.starts_with('-'))?),
-                Value::Alone | Value::Many(_) => return None,
+                OptionValueKind::Flag => None,
+                OptionValueKind::One(_) => {
+                    Some(words.next().filter(|v| !v.is_empty() && !v.starts_with('-'))?)
+                }
+                OptionValueKind::StopParsing | OptionValueKind::Many(_) => return None,
             };
             parsed.options.push((flag.key, value.cloned()));
         }
         Some(parsed)
     }
 
-    fn by_parser(&self, args: &[String]) -> Outcome<K> {
-        self.with_parser(|parser, record| {
+    fn parse_with_argparse(&self, args: &[String]) -> ArgParseOutcome<K> {
+        self.with_parser(|parser, collector| {
             let mut argv = vec![self.program.to_string()];
             argv.extend_from_slice(args);
             let (mut out, mut err) = (Vec::new(), Vec::new());
             match parser.parse(argv, &mut out, &mut err) {
-                Ok(()) => self.check(record.take()),
-                Err(0) if out.is_empty() => Outcome::Right(record.take()),
-                Err(0) => Outcome::Help(text(out)),
-                Err(_) => Outcome::Wrong(self.with_hint(text(err))),
+                Ok(()) => self.reject_options_as_values(collector.take()),
+                Err(0) if out.is_empty() => ArgParseOutcome::Success(collector.take()),
+                Err(0) => ArgParseOutcome::Help(text(out)),
+                Err(_) => ArgParseOutcome::UsageError(self.with_hint(text(err))),
             }
         })
     }
@@ -145,7 +151,7 @@ impl<K: Copy + PartialEq + 'static> Grammar<'_, K> {
     }
 
     /// Formats `message` as a usage error in the style of `argparse`.
-    pub fn wrong(&self, message: &str) -> String {
+    pub fn usage_error(&self, message: &str) -> String {
         self.with_parser(|parser, _| {
             let mut err = Vec::new();
             parser.error(self.program, message, &mut err);
@@ -155,56 +161,68 @@ impl<K: Copy + PartialEq + 'static> Grammar<'_, K> {
 
     /// Rejects values of multi-value options that start with `-`. `argparse` accepts the argument after an
     /// option as its value even if it is another option.
-    fn check(&self, parsed: Parsed<K>) -> Outcome<K> {
-        for flag in self.flags.iter().filter(|f| matches!(f.value, Value::Many(_))) {
+    fn reject_options_as_values(&self, parsed: ParsedArgs<K>) -> ArgParseOutcome<K> {
+        for flag in self
+            .flags
+            .iter()
+            .filter(|f| matches!(f.value, OptionValueKind::Many(_)))
+        {
             if parsed.values(flag.key).iter().any(|v| v.starts_with('-')) {
                 let message = format!("Option {:?} requires an argument", flag.names);
-                return Outcome::Wrong(self.wrong(&message));
+                return ArgParseOutcome::UsageError(self.usage_error(&message));
             }
         }
-        Outcome::Right(parsed)
+        ArgParseOutcome::Success(parsed)
     }
 
     /// Builds the `argparse` parser and calls `f` with the parser and the collector of its results.
-    fn with_parser<T>(&self, f: impl FnOnce(&ArgumentParser<'_>, &Record<K>) -> T) -> T {
-        let record = Record::default();
+    fn with_parser<T>(&self, f: impl FnOnce(&ArgumentParser<'_>, &ParsedArgsCollector<K>) -> T) -> T {
+        let collector = ParsedArgsCollector::default();
         let mut slots = vec![(); self.flags.len() + self.positionals.len()];
         let mut parser = ArgumentParser::new();
         parser.set_description(self.about);
-        parser.stop_on_first_argument(self.stops);
-        parser.silence_double_dash(!self.keeps_dashes);
+        parser.stop_on_first_argument(self.stop_at_first_positional);
+        parser.silence_double_dash(!self.keep_double_dash);
         let (flag_slots, positional_slots) = slots.split_at_mut(self.flags.len());
         for (flag, slot) in self.flags.iter().zip(flag_slots) {
-            let action = Recorder::new(&record, flag.key);
+            let action = RecordOptionAction::new(&collector, flag.key);
             match flag.value {
-                Value::Flag => parser.add_option(flag.names, action, flag.help),
-                Value::Alone => parser.add_option(flag.names, Alone(action), flag.help),
-                Value::One(name) => {
-                    parser
-                        .refer(slot)
-                        .metavar(name)
-                        .add_option(flag.names, One(action), flag.help);
+                OptionValueKind::Flag => parser.add_option(flag.names, action, flag.help),
+                OptionValueKind::StopParsing => {
+                    parser.add_option(flag.names, StopParsingAction(action), flag.help)
                 }
-                Value::Many(name) => {
-                    parser
-                        .refer(slot)
-                        .metavar(name)
-                        .add_option(flag.names, Many(action), flag.help);
+                OptionValueKind::One(name) => {
+                    parser.refer(slot).metavar(name).add_option(
+                        flag.names,
+                        SingleValueOptionAction(action),
+                        flag.help,
+                    );
+                }
+                OptionValueKind::Many(name) => {
+                    parser.refer(slot).metavar(name).add_option(
+                        flag.names,
+                        MultiValueOptionAction(action),
+                        flag.help,
+                    );
                 }
             }
         }
         for (positional, slot) in self.positionals.iter().zip(positional_slots) {
-            let action = Word(record.clone());
-            let mut place = parser.refer(slot);
+            let action = PositionalArgAction(collector.clone());
+            let mut argument = parser.refer(slot);
             match positional.arity {
-                Arity::Required => place
+                PositionalArity::Required => argument
                     .add_argument(positional.name, action, positional.help)
                     .required(),
-                Arity::Optional => place.add_argument(positional.name, action, positional.help),
-                Arity::Rest => place.add_argument(positional.name, Words(record.clone()), positional.help),
+                PositionalArity::Optional => argument.add_argument(positional.name, action, positional.help),
+                PositionalArity::Rest => argument.add_argument(
+                    positional.name,
+                    RemainingArgsAction(collector.clone()),
+                    positional.help,
+                ),
             };
         }
-        f(&parser, &record)
+        f(&parser, &collector)
     }
 
     /// Appends a suggestion to `error` if it is about a mistyped option.
@@ -214,10 +232,10 @@ impl<K: Copy + PartialEq + 'static> Grammar<'_, K> {
             .map(|(_, rest)| rest.trim_end());
         let typed = typed.and_then(|t| t.split('=').next()).unwrap_or_default();
         let known = self.flags.iter().flat_map(|f| f.names).copied().chain(["--help"]);
-        let near = suggest::closest(typed, known.filter(|n| n.starts_with("--")));
-        if let Some(near) = near.filter(|_| typed.len() > "--x".len()) {
-            error.push_str(&format!("hint: Did you mean {near}?\n"));
-        } else if self.keeps_dashes && !typed.is_empty() {
+        let suggestion = suggest::closest(typed, known.filter(|n| n.starts_with("--")));
+        if let Some(suggestion) = suggestion.filter(|_| typed.len() > "--x".len()) {
+            error.push_str(&format!("hint: Did you mean {suggestion}?\n"));
+        } else if self.keep_double_dash && !typed.is_empty() {
             error.push_str("hint: Put a command's options after the command name\n");
         }
         error
@@ -229,78 +247,78 @@ fn text(bytes: Vec<u8>) -> String {
 }
 
 /// A shared buffer in which the `argparse` actions collect the parsed arguments.
-struct Record<K>(Rc<RefCell<Parsed<K>>>);
+struct ParsedArgsCollector<K>(Rc<RefCell<ParsedArgs<K>>>);
 
-impl<K> Default for Record<K> {
-    fn default() -> Record<K> {
-        Record(Rc::default())
+impl<K> Default for ParsedArgsCollector<K> {
+    fn default() -> ParsedArgsCollector<K> {
+        ParsedArgsCollector(Rc::default())
     }
 }
 
-impl<K> Clone for Record<K> {
-    fn clone(&self) -> Record<K> {
-        Record(Rc::clone(&self.0))
+impl<K> Clone for ParsedArgsCollector<K> {
+    fn clone(&self) -> ParsedArgsCollector<K> {
+        ParsedArgsCollector(Rc::clone(&self.0))
     }
 }
 
-impl<K> Record<K> {
-    fn take(&self) -> Parsed<K> {
+impl<K> ParsedArgsCollector<K> {
+    fn take(&self) -> ParsedArgs<K> {
         self.0.take()
     }
 
-    fn option(&self, key: K, value: Option<&str>) -> ParseResult {
+    fn push_option(&self, key: K, value: Option<&str>) -> ParseResult {
         let value = value.map(String::from);
         self.0.borrow_mut().options.push((key, value));
         ParseResult::Parsed
     }
 
-    fn word(&self, word: &str) -> ParseResult {
-        self.0.borrow_mut().positionals.push(word.to_string());
+    fn push_positional(&self, push_positional: &str) -> ParseResult {
+        self.0.borrow_mut().positionals.push(push_positional.to_string());
         ParseResult::Parsed
     }
 }
 
 /// An `argparse` action that records an option and its values.
 #[derive(Clone)]
-struct Recorder<K> {
-    record: Record<K>,
+struct RecordOptionAction<K> {
+    collector: ParsedArgsCollector<K>,
     key: K,
 }
 
-impl<K> Recorder<K> {
-    fn new(record: &Record<K>, key: K) -> Recorder<K> {
-        Recorder {
-            record: record.clone(),
+impl<K> RecordOptionAction<K> {
+    fn new(collector: &ParsedArgsCollector<K>, key: K) -> RecordOptionAction<K> {
+        RecordOptionAction {
+            collector: collector.clone(),
             key,
         }
     }
 }
 
-impl<K: Copy> IFlagAction for Recorder<K> {
+impl<K: Copy> IFlagAction for RecordOptionAction<K> {
     fn parse_flag(&self) -> ParseResult {
-        self.record.option(self.key, None)
+        self.collector.push_option(self.key, None)
     }
 }
 
-impl<K: Copy> IArgAction for Recorder<K> {
+impl<K: Copy> IArgAction for RecordOptionAction<K> {
     fn parse_arg(&self, arg: &str) -> ParseResult {
-        self.record.option(self.key, Some(arg))
+        self.collector.push_option(self.key, Some(arg))
     }
 }
 
-impl<K: Copy> IArgsAction for Recorder<K> {
+impl<K: Copy> IArgsAction for RecordOptionAction<K> {
     fn parse_args(&self, args: &[&str]) -> ParseResult {
         for arg in args {
-            self.record.option(self.key, Some(arg));
+            self.collector.push_option(self.key, Some(arg));
         }
         ParseResult::Parsed
     }
 }
 
 /// An `argparse` action that records an option and stops parsing.
-struct Alone<K>(Recorder<K>);
+struct StopParsingAction<K>(RecordOptionAction<K>);
 
-impl<K: Copy> IFlagAction for Alone<K> {
+impl<K: Copy> IFlagAction for StopParsingAction<K> {
     fn parse_flag(&self) -> ParseResult {
         self.0.parse_flag();
         ParseResult::Exit
@@ -308,63 +326,63 @@ impl<K: Copy> IFlagAction for Alone<K> {
 }
 
 /// An `argparse` action for an option with one value.
-struct One<K>(Recorder<K>);
+struct SingleValueOptionAction<K>(RecordOptionAction<K>);
 
-impl<K: Copy + 'static> TypedAction<()> for One<K> {
+impl<K: Copy + 'static> TypedAction<()> for SingleValueOptionAction<K> {
     fn bind<'x>(&self, _: Rc<RefCell<&'x mut ()>>) -> Action<'x> {
         Action::Single(Box::new(self.0.clone()))
     }
 }
 
 /// An `argparse` action for an option with several values.
-struct Many<K>(Recorder<K>);
+struct MultiValueOptionAction<K>(RecordOptionAction<K>);
 
-impl<K: Copy + 'static> TypedAction<()> for Many<K> {
+impl<K: Copy + 'static> TypedAction<()> for MultiValueOptionAction<K> {
     fn bind<'x>(&self, _: Rc<RefCell<&'x mut ()>>) -> Action<'x> {
         Action::Many(Box::new(self.0.clone()))
     }
 }
 
 /// An `argparse` action for one positional argument.
-struct Word<K>(Record<K>);
+struct PositionalArgAction<K>(ParsedArgsCollector<K>);
 
-impl<K> Clone for Word<K> {
-    fn clone(&self) -> Word<K> {
-        Word(self.0.clone())
+impl<K> Clone for PositionalArgAction<K> {
+    fn clone(&self) -> PositionalArgAction<K> {
+        PositionalArgAction(self.0.clone())
     }
 }
 
-impl<K> IArgAction for Word<K> {
+impl<K> IArgAction for PositionalArgAction<K> {
     fn parse_arg(&self, arg: &str) -> ParseResult {
-        self.0.word(arg)
+        self.0.push_positional(arg)
     }
 }
 
-impl<K: 'static> TypedAction<()> for Word<K> {
+impl<K: 'static> TypedAction<()> for PositionalArgAction<K> {
     fn bind<'x>(&self, _: Rc<RefCell<&'x mut ()>>) -> Action<'x> {
         Action::Single(Box::new(self.clone()))
     }
 }
 
 /// An `argparse` action for all remaining positional arguments.
-struct Words<K>(Record<K>);
+struct RemainingArgsAction<K>(ParsedArgsCollector<K>);
 
-impl<K> Clone for Words<K> {
-    fn clone(&self) -> Words<K> {
-        Words(self.0.clone())
+impl<K> Clone for RemainingArgsAction<K> {
+    fn clone(&self) -> RemainingArgsAction<K> {
+        RemainingArgsAction(self.0.clone())
     }
 }
 
-impl<K> IArgsAction for Words<K> {
+impl<K> IArgsAction for RemainingArgsAction<K> {
     fn parse_args(&self, args: &[&str]) -> ParseResult {
         for arg in args {
-            self.0.word(arg);
+            self.0.push_positional(arg);
         }
         ParseResult::Parsed
     }
 }
 
-impl<K: 'static> TypedAction<()> for Words<K> {
+impl<K: 'static> TypedAction<()> for RemainingArgsAction<K> {
     fn bind<'x>(&self, _: Rc<RefCell<&'x mut ()>>) -> Action<'x> {
         Action::Many(Box::new(self.clone()))
     }
@@ -374,26 +392,26 @@ impl<K: 'static> TypedAction<()> for Words<K> {
 mod tests {
     use super::*;
 
-    const GRAMMAR: Grammar<'_, u8> = Grammar {
+    const GRAMMAR: CommandLineGrammar<'_, u8> = CommandLineGrammar {
         program: "x",
         about: "",
         flags: &[
-            Flag::new(0, &["--name"], "").takes("NAME"),
-            Flag::new(1, &["-v", "--verbose"], ""),
-            Flag::new(2, &["--all"], "").takes_many("WORD"),
+            CliOption::new(0, &["--name"], "").takes("NAME"),
+            CliOption::new(1, &["-v", "--verbose"], ""),
+            CliOption::new(2, &["--all"], "").takes_many("WORD"),
         ],
-        positionals: &[Positional {
+        positionals: &[PositionalArg {
             name: "args",
-            arity: Arity::Rest,
+            arity: PositionalArity::Rest,
             help: "",
-            offer: super::super::Offer::Nothing,
+            completion: super::super::CompletionSource::Nothing,
         }],
-        stops: false,
-        keeps_dashes: false,
+        stop_at_first_positional: false,
+        keep_double_dash: false,
     };
 
     #[test]
-    fn what_is_plain_means_what_the_parser_says() {
+    fn fast_path_agrees_with_argparse() {
         let words = [
             "--name",
             "--verbose",
@@ -406,26 +424,26 @@ mod tests {
             "--name=b",
             "--help",
         ];
-        let mut plain = 0;
+        let mut fast_path_hits = 0;
         for n in 0..words.len().pow(4) {
             // Each decimal digit of `n` selects one argument. Every prefix of the resulting command line is
             // tested.
             let digits = [n % 10, n / 10 % 10, n / 100 % 10, n / 1000];
             let line: Vec<String> = digits.iter().map(|d| words[*d].to_string()).collect();
             for length in 0..=line.len() {
-                if let Some(parsed) = GRAMMAR.plain(&line[..length]) {
+                if let Some(parsed) = GRAMMAR.parse_fast_path(&line[..length]) {
                     assert_eq!(
-                        GRAMMAR.by_parser(&line[..length]),
-                        Outcome::Right(parsed),
+                        GRAMMAR.parse_with_argparse(&line[..length]),
+                        ArgParseOutcome::Success(parsed),
                         "{line:?}"
                     );
-                    plain += 1;
+                    fast_path_hits += 1;
                 }
             }
         }
-        assert!(plain > 1000);
+        assert!(fast_path_hits > 1000);
         let line = ["--name", "a b", "-v"].map(String::from);
         let options = vec![(0, Some("a b".to_string())), (1, None)];
-        assert_eq!(GRAMMAR.plain(&line).map(|p| p.options), Some(options));
+        assert_eq!(GRAMMAR.parse_fast_path(&line).map(|p| p.options), Some(options));
     }
 }

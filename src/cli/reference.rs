@@ -2,18 +2,25 @@
 
 use std::fmt::Write;
 
-use super::{Arity, Command, Flag, Offer, Positional, Tool, Value};
+use super::{
+    CliCommand, CliDefinition, CliOption, CompletionSource, OptionValueKind, PositionalArg, PositionalArity,
+};
 
 /// Returns a Markdown table of the subcommands, if there are any, and a table of all options.
-pub fn tables<K>(tool: &Tool<K>) -> String {
+pub fn tables<K>(tool: &CliDefinition<K>) -> String {
     let mut text = String::new();
     if !tool.commands.is_empty() {
         text += "| Command | Description | Options |\n|---|---|---|\n";
     }
-    let mut flags: Vec<&Flag<K>> = tool.flags.iter().collect();
+    let mut flags: Vec<&CliOption<K>> = tool.flags.iter().collect();
     for command in tool.commands {
-        let names: Vec<_> = command.flags.iter().map(|flag| code(longest(flag))).collect();
-        let words = std::iter::once(command.name.to_string()).chain(command.positionals.iter().map(word));
+        let names: Vec<_> = command
+            .flags
+            .iter()
+            .map(|flag| code(longest_name(flag)))
+            .collect();
+        let words =
+            std::iter::once(command.name.to_string()).chain(command.positionals.iter().map(positional_usage));
         let words = code(&words.collect::<Vec<_>>().join(" "));
         let _ = writeln!(
             text,
@@ -22,7 +29,7 @@ pub fn tables<K>(tool: &Tool<K>) -> String {
             names.join(", ")
         );
         for flag in command.flags {
-            if flags.iter().all(|known| known.names != flag.names) {
+            if flags.iter().all(|other| other.names != flag.names) {
                 flags.push(flag);
             }
         }
@@ -39,15 +46,16 @@ pub fn tables<K>(tool: &Tool<K>) -> String {
 ///
 /// Positional arguments that the program completes dynamically get no description, because their names are
 /// self-explanatory.
-pub fn rows<K>(command: &Command<K>, common: &[Flag<K>]) -> String {
-    let words = std::iter::once(command.name.to_string()).chain(command.positionals.iter().map(word));
+pub fn rows<K>(command: &CliCommand<K>, common: &[CliOption<K>]) -> String {
+    let words =
+        std::iter::once(command.name.to_string()).chain(command.positionals.iter().map(positional_usage));
     let words = code(&words.collect::<Vec<_>>().join(" "));
-    let own = |flag: &&Flag<K>| common.iter().all(|known| known.names != flag.names);
-    let options: String = command.flags.iter().filter(own).map(option).collect();
+    let is_specific = |flag: &&CliOption<K>| common.iter().all(|other| other.names != flag.names);
+    let options: String = command.flags.iter().filter(is_specific).map(option).collect();
     let explained = command
         .positionals
         .iter()
-        .filter(|p| !matches!(p.offer, Offer::Known(_)));
+        .filter(|p| !matches!(p.completion, CompletionSource::Dynamic(_)));
     let explained: String = explained
         .map(|p| format!("; {}: {}", code(&p.name.to_uppercase()), cell(p.help)))
         .collect();
@@ -55,13 +63,13 @@ pub fn rows<K>(command: &Command<K>, common: &[Flag<K>]) -> String {
 }
 
 /// Returns the Markdown table row for an option.
-pub fn option<K>(flag: &Flag<K>) -> String {
+pub fn option<K>(flag: &CliOption<K>) -> String {
     let spelled = flag.names.iter().map(|name| code(&with_value(name, flag)));
     let spelled: Vec<_> = spelled.collect();
     format!("| {} | {} |\n", spelled.join(", "), cell(flag.help))
 }
 
-fn longest<K>(flag: &Flag<K>) -> &'static str {
+fn longest_name<K>(flag: &CliOption<K>) -> &'static str {
     flag.names
         .iter()
         .max_by_key(|name| name.len())
@@ -69,20 +77,20 @@ fn longest<K>(flag: &Flag<K>) -> &'static str {
         .unwrap_or_default()
 }
 
-fn with_value<K>(name: &str, flag: &Flag<K>) -> String {
+fn with_value<K>(name: &str, flag: &CliOption<K>) -> String {
     match flag.value {
-        Value::One(value) => format!("{name} {}", value.to_uppercase()),
-        Value::Many(value) => format!("{name} {}…", value.to_uppercase()),
+        OptionValueKind::One(value) => format!("{name} {}", value.to_uppercase()),
+        OptionValueKind::Many(value) => format!("{name} {}…", value.to_uppercase()),
         _ => name.to_string(),
     }
 }
 
-fn word(positional: &Positional) -> String {
+fn positional_usage(positional: &PositionalArg) -> String {
     let name = positional.name.to_uppercase();
     match positional.arity {
-        Arity::Required => name,
-        Arity::Optional => format!("[{name}]"),
-        Arity::Rest => format!("[{name}…]"),
+        PositionalArity::Required => name,
+        PositionalArity::Optional => format!("[{name}]"),
+        PositionalArity::Rest => format!("[{name}…]"),
     }
 }
 
@@ -96,12 +104,15 @@ fn cell(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::samples::{MANY, ONE};
+    use super::super::samples::{SIMPLE_TOOL, TOOL_WITH_COMMANDS};
     use super::*;
 
     #[test]
-    fn every_option_has_a_row_and_every_command_one_with_its_options() {
-        for (tables, commands) in [(tables(&ONE), ONE.commands), (tables(&MANY), MANY.commands)] {
+    fn lists_every_option_and_subcommand() {
+        for (tables, commands) in [
+            (tables(&SIMPLE_TOOL), SIMPLE_TOOL.commands),
+            (tables(&TOOL_WITH_COMMANDS), TOOL_WITH_COMMANDS.commands),
+        ] {
             let rows = |head: &str| tables.lines().filter(|line| line.starts_with(head)).count();
             assert_eq!(rows("| Command |"), usize::from(!commands.is_empty()));
             assert_eq!(rows("| Option |"), 1);
@@ -109,8 +120,8 @@ mod tests {
                 assert!(tables.contains(&format!("| `{}", command.name)), "{tables}");
             }
         }
-        for flag in ONE.flags {
-            assert!(tables(&ONE).contains(&format!("`{}", longest(flag))));
+        for flag in SIMPLE_TOOL.flags {
+            assert!(tables(&SIMPLE_TOOL).contains(&format!("`{}", longest_name(flag))));
         }
     }
 }

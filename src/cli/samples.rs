@@ -1,57 +1,63 @@
 //! Sample command-line definitions for the tests of the `cli` module.
 
-use super::{Arity, Command, Flag, Manual, Offer, Positional, Tool};
+use super::{
+    CliCommand, CliDefinition, CliOption, CompletionSource, ManPageContent, PositionalArg, PositionalArity,
+};
 
 /// Option keys of the sample programs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs)]
-pub enum Sample {
+pub enum SampleOptionKey {
     Config,
     Quiet,
 }
 
-const CONFIG: Flag<Sample> =
-    Flag::new(Sample::Config, &["-C", "--config"], "Read this file's 'text'").takes("FILE");
-const QUIET: Flag<Sample> = Flag::new(Sample::Quiet, &["--quiet"], "Say nothing");
+const CONFIG: CliOption<SampleOptionKey> = CliOption::new(
+    SampleOptionKey::Config,
+    &["-C", "--config"],
+    "Read this file's 'text'",
+)
+.takes("FILE");
+const QUIET: CliOption<SampleOptionKey> = CliOption::new(SampleOptionKey::Quiet, &["--quiet"], "Say nothing");
 
 /// A sample program with positional arguments.
-pub const ONE: Tool<Sample> = Tool {
+pub const SIMPLE_TOOL: CliDefinition<SampleOptionKey> = CliDefinition {
     flags: &[CONFIG, QUIET],
     positionals: &[
-        Positional {
+        PositionalArg {
             name: "sandbox",
-            arity: Arity::Required,
+            arity: PositionalArity::Required,
             help: "Name of the sandbox",
-            offer: Offer::NamesIn("/etc/sample", ".yaml"),
+            completion: CompletionSource::NamesIn("/etc/sample", ".yaml"),
         },
-        Positional {
+        PositionalArg {
             name: "args",
-            arity: Arity::Rest,
+            arity: PositionalArity::Rest,
             help: "Arguments",
-            offer: Offer::Nothing,
+            completion: CompletionSource::Nothing,
         },
     ],
-    stops: true,
-    values: &[("FILE", Offer::Files)],
-    manual: Manual {
+    stop_at_first_positional: true,
+    value_completions: &[("FILE", CompletionSource::Files)],
+    manual: ManPageContent {
         section: 8,
         description: &["First paragraph.", "Second one."],
         lists: &[("EXIT STATUS", &[("0", "All is well.")])],
         see_also: &["sample_many(1)"],
     },
-    ..Tool::new("sample_one", "shows the text of a sandbox")
+    ..CliDefinition::new("sample_one", "shows the text of a sandbox")
 };
 
 /// A sample program with subcommands.
-pub const MANY: Tool<Sample> = Tool {
+pub const TOOL_WITH_COMMANDS: CliDefinition<SampleOptionKey> = CliDefinition {
     commands: &[
-        Command {
+        CliCommand {
             name: "lock",
             about: "Locks the box",
             flags: &[CONFIG],
             positionals: &[],
         },
-        Command {
+        CliCommand {
             name: "unlock",
             about: "Unlocks the box",
             flags: &[QUIET],
@@ -59,8 +65,8 @@ pub const MANY: Tool<Sample> = Tool {
         },
     ],
     version_names: &["-V", "--version"],
-    names_version: true,
-    values: &[("FILE", Offer::Files)],
+    version_includes_name: true,
+    value_completions: &[("FILE", CompletionSource::Files)],
     usage_exit: 1,
-    ..Tool::new("sample_many", "locks boxes")
+    ..CliDefinition::new("sample_many", "locks boxes")
 };

@@ -3,14 +3,14 @@
 use std::ffi::{CString, OsString};
 use std::sync::OnceLock;
 
-use super::output::complain;
+use super::output::print_stderr;
 use super::tool::with_key;
-use super::{Arity, Command, Offer, Positional, Tool};
+use super::{CliCommand, CliDefinition, CompletionSource, PositionalArg, PositionalArity};
 use crate::sys::process;
 
 /// The command line of a program that runs as a subcommand.
 #[derive(Debug)]
-pub(super) struct Invocation {
+pub(super) struct SubcommandInvocation {
     /// The program name for usage lines, as the user typed it: `lithos ps`.
     pub typed_name: String,
     /// The arguments after the subcommand name.
@@ -18,22 +18,22 @@ pub(super) struct Invocation {
 }
 
 /// The command line of the running subcommand. Unset if the program was started under its own name.
-pub(super) static INVOCATION: OnceLock<Invocation> = OnceLock::new();
+pub(super) static INVOCATION: OnceLock<SubcommandInvocation> = OnceLock::new();
 
 /// A program of a multi-call executable that is also available as a subcommand.
 #[derive(Debug, Clone, Copy)]
-pub struct Subcommand {
+pub struct MulticallSubcommand {
     /// The subcommand name, such as `ps`.
     pub name: &'static str,
     /// One-line description for the list of commands, without a final period.
     pub about: &'static str,
-    /// Returns the program's command-line definition (see [`Tool::untyped`]).
-    pub tool: fn() -> Tool<()>,
+    /// Returns the program's command-line definition (see [`CliDefinition::untyped`]).
+    pub tool: fn() -> CliDefinition<()>,
     /// The program's entry point, which returns the exit code.
     pub main: fn() -> i32,
 }
 
-impl Subcommand {
+impl MulticallSubcommand {
     /// Runs the program in the current process. `parent` is the name of the parent command, such as `lithos`.
     pub fn run(&self, parent: &str, args: &[OsString]) -> i32 {
         let typed_name = format!("{parent} {}", self.name);
@@ -49,11 +49,11 @@ impl Subcommand {
         let tool = (self.tool)();
         set_invocation(&format!("{parent} {}", self.name), args);
         // Print help and usage errors before `exec`, while the name that the user typed is still known.
-        if let Err(exit) = tool.start() {
+        if let Err(exit) = tool.parse_process_args() {
             return exit;
         }
         let path = match std::env::current_exe() {
-            Ok(own) => own.with_file_name(tool.name),
+            Ok(current_exe) => current_exe.with_file_name(tool.name),
             Err(e) => {
                 return tool.fatal(&format!(
                     "cannot locate the {parent} executable: {e}; check that /proc is mounted"
@@ -63,7 +63,7 @@ impl Subcommand {
         let argv = [&[path.clone().into()], args].concat();
         let environment: Vec<_> = std::env::vars_os().collect();
         let error = process::exec(&path, &argv, &environment);
-        complain(&format!(
+        print_stderr(&format!(
             "Fatal error: cannot execute {}: {error}\nhint: {} must be a hard link to {parent} in the same directory\n",
             path.display(),
             tool.name
@@ -75,26 +75,26 @@ impl Subcommand {
     ///
     /// Nested commands, as in `lithos crypt encrypt`, become a positional argument, and their options are
     /// merged.
-    fn command(&self) -> Command<()> {
+    fn command(&self) -> CliCommand<()> {
         let tool = (self.tool)();
         let mut flags = tool.flags.to_vec();
         for flag in tool.commands.iter().flat_map(|command| command.flags) {
-            if flags.iter().all(|known| known.names != flag.names) {
+            if flags.iter().all(|existing| existing.names != flag.names) {
                 flags.push(*flag);
             }
         }
         let nested: Vec<&str> = tool.commands.iter().map(|command| command.name).collect();
         let positionals = match nested.is_empty() {
             true => tool.positionals,
-            false => vec![Positional {
+            false => vec![PositionalArg {
                 name: "command",
-                arity: Arity::Required,
+                arity: PositionalArity::Required,
                 help: format!("One of {}", nested.join(", ")).leak(),
-                offer: Offer::Words(nested.leak()),
+                completion: CompletionSource::Words(nested.leak()),
             }]
             .leak(),
         };
-        Command {
+        CliCommand {
             name: self.name,
             about: self.about,
             flags: flags.leak(),
@@ -115,66 +115,66 @@ pub fn run_as(program: &str, typed_name: &str, args: &[OsString], main: fn() -> 
 }
 
 fn set_invocation(typed_name: &str, args: &[OsString]) {
-    INVOCATION.get_or_init(|| Invocation {
+    INVOCATION.get_or_init(|| SubcommandInvocation {
         typed_name: typed_name.to_string(),
         args: args.to_vec(),
     });
 }
 
 /// Returns whether `args` requests the help, the man page or a completion script of the parent command.
-pub fn asks_for_documentation(args: &[OsString]) -> bool {
+pub fn requests_documentation(args: &[OsString]) -> bool {
     let options = ["-h", "--help", "--man-page", "--completion"];
     args.first()
         .is_some_and(|first| options.iter().any(|option| first == option))
 }
 
 // The tables are `'static`, so combining them leaks a few kilobytes once per process.
-impl<K: Copy + PartialEq> Tool<K> {
+impl<K: Copy + PartialEq> CliDefinition<K> {
     /// Returns this definition with its option keys erased, so that definitions of different programs can be
     /// combined.
-    pub fn untyped(&self) -> Tool<()> {
+    pub fn untyped(&self) -> CliDefinition<()> {
         let untyped_flags = |flags: &[_]| -> &'static [_] {
             let flags: Vec<_> = flags.iter().map(|flag| with_key::<K, ()>(flag, ())).collect();
             flags.leak()
         };
-        let commands = self.commands.iter().map(|command| Command {
+        let commands = self.commands.iter().map(|command| CliCommand {
             name: command.name,
             about: command.about,
             flags: untyped_flags(command.flags),
             positionals: command.positionals,
         });
-        Tool {
+        CliDefinition {
             flags: untyped_flags(self.flags),
             positionals: self.positionals,
             commands: commands.collect::<Vec<_>>().leak(),
-            stops: self.stops,
+            stop_at_first_positional: self.stop_at_first_positional,
             version_names: self.version_names,
-            names_version: self.names_version,
-            values: self.values,
+            version_includes_name: self.version_includes_name,
+            value_completions: self.value_completions,
             usage_exit: self.usage_exit,
             manual: self.manual,
-            ..Tool::new(self.name, self.about)
+            ..CliDefinition::new(self.name, self.about)
         }
     }
 }
 
-impl Tool<()> {
+impl CliDefinition<()> {
     /// Adds `subcommands` to the help, man page and completions. A subcommand replaces a command of the same
     /// name and keeps that command's options.
-    pub fn with_subcommands(self, subcommands: &[Subcommand]) -> Tool<()> {
+    pub fn with_subcommands(self, subcommands: &[MulticallSubcommand]) -> CliDefinition<()> {
         let mut commands = self.commands.to_vec();
-        let mut values = self.values.to_vec();
+        let mut values = self.value_completions.to_vec();
         for subcommand in subcommands {
             let mut command = subcommand.command();
-            if let Some(index) = commands.iter().position(|known| known.name == command.name) {
+            if let Some(index) = commands.iter().position(|existing| existing.name == command.name) {
                 command.flags = [commands.remove(index).flags, command.flags].concat().leak();
             }
             commands.push(command);
-            values.extend((subcommand.tool)().values);
+            values.extend((subcommand.tool)().value_completions);
         }
-        Tool {
+        CliDefinition {
             commands: commands.leak(),
-            values: values.leak(),
+            value_completions: values.leak(),
             ..self
         }
     }
@@ -182,28 +182,31 @@ impl Tool<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::samples::{MANY, ONE};
+    use super::super::samples::{SIMPLE_TOOL, TOOL_WITH_COMMANDS};
     use super::*;
 
     #[test]
-    fn subcommands_bring_their_options_and_nested_commands() {
-        let subcommand = |name, tool| Subcommand {
+    fn subcommands_contribute_options_and_nested_commands() {
+        let subcommand = |name, tool| MulticallSubcommand {
             name,
             about: "",
             tool,
             main: || 0,
         };
-        let parent = MANY.untyped().with_subcommands(&[
-            subcommand("unlock", || ONE.untyped()),
-            subcommand("box", || MANY.untyped()),
+        let parent = TOOL_WITH_COMMANDS.untyped().with_subcommands(&[
+            subcommand("unlock", || SIMPLE_TOOL.untyped()),
+            subcommand("box", || TOOL_WITH_COMMANDS.untyped()),
         ]);
         let [lock, unlock, nested] = parent.commands else {
             panic!("{:?}", parent.commands);
         };
         assert_eq!([lock.name, unlock.name, nested.name], ["lock", "unlock", "box"]);
-        assert_eq!(unlock.flags.len(), 1 + ONE.flags.len());
-        assert_eq!(unlock.positionals, ONE.positionals);
+        assert_eq!(unlock.flags.len(), 1 + SIMPLE_TOOL.flags.len());
+        assert_eq!(unlock.positionals, SIMPLE_TOOL.positionals);
         assert_eq!(nested.flags.len(), 2);
-        assert_eq!(nested.positionals[0].offer, Offer::Words(&["lock", "unlock"]));
+        assert_eq!(
+            nested.positionals[0].completion,
+            CompletionSource::Words(&["lock", "unlock"])
+        );
     }
 }

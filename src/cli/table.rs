@@ -3,12 +3,12 @@
 
 /// The number of values that a command-line option takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Value {
+pub enum OptionValueKind {
     /// The option takes no value.
     Flag,
     /// The option takes no value and stops parsing, like `--version`. The rest of the command line is
     /// ignored.
-    Alone,
+    StopParsing,
     /// The option takes one value. Contains the placeholder name for the help text.
     One(&'static str),
     /// The option takes all arguments up to the next option. Contains the placeholder name for the help text.
@@ -17,65 +17,65 @@ pub enum Value {
 
 /// The declaration of a command-line option.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Flag<K> {
+pub struct CliOption<K> {
     /// The key that identifies the option in the parsed arguments.
     pub key: K,
     /// All names of the option, including the leading dashes.
     pub names: &'static [&'static str],
     /// The number of values that the option takes.
-    pub value: Value,
+    pub value: OptionValueKind,
     /// Whether the option may be given more than once.
     pub repeat: bool,
     /// Description for the help text.
     pub help: &'static str,
     /// Number of leading `names` that completion suggests for a bare `-`. The other names are suggested once
     /// a letter is typed.
-    pub offered: usize,
+    pub suggested_names: usize,
 }
 
-impl<K: Copy> Flag<K> {
+impl<K: Copy> CliOption<K> {
     /// Creates an option that takes no value. Completion suggests all of its names.
-    pub const fn new(key: K, names: &'static [&'static str], help: &'static str) -> Flag<K> {
-        Flag {
+    pub const fn new(key: K, names: &'static [&'static str], help: &'static str) -> CliOption<K> {
+        CliOption {
             key,
             names,
-            value: Value::Flag,
+            value: OptionValueKind::Flag,
             repeat: false,
             help,
-            offered: names.len(),
+            suggested_names: names.len(),
         }
     }
 
     /// Makes the option repeatable and take one value, shown as `name` in the help text.
-    pub const fn takes(mut self, name: &'static str) -> Flag<K> {
-        self.value = Value::One(name);
+    pub const fn takes(mut self, name: &'static str) -> CliOption<K> {
+        self.value = OptionValueKind::One(name);
         self.repeat = true;
         self
     }
 
     /// Makes the option repeatable and take all arguments up to the next option.
-    pub const fn takes_many(mut self, name: &'static str) -> Flag<K> {
-        self.value = Value::Many(name);
+    pub const fn takes_many(mut self, name: &'static str) -> CliOption<K> {
+        self.value = OptionValueKind::Many(name);
         self.repeat = true;
         self
     }
 
     /// Marks the option as not repeatable.
-    pub const fn once(mut self) -> Flag<K> {
+    pub const fn once(mut self) -> CliOption<K> {
         self.repeat = false;
         self
     }
 
     /// Limits completion of a bare `-` to the first `n` names of the option.
-    pub const fn offered(mut self, n: usize) -> Flag<K> {
-        self.offered = n;
+    pub const fn suggest_first(mut self, n: usize) -> CliOption<K> {
+        self.suggested_names = n;
         self
     }
 }
 
 /// The number of values that a positional argument accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Arity {
+pub enum PositionalArity {
     /// Exactly one value.
     Required,
     /// Zero or one value.
@@ -86,7 +86,7 @@ pub enum Arity {
 
 /// The source of shell completions for a command-line argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Offer {
+pub enum CompletionSource {
     /// No completions.
     Nothing,
     /// File names.
@@ -100,18 +100,18 @@ pub enum Offer {
     NamesIn(&'static str, &'static str),
     /// Names of the given kind that only the program can list. The program provides its own completion for
     /// them.
-    Known(&'static str),
+    Dynamic(&'static str),
 }
 
 /// The declaration of a positional command-line argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Positional {
+pub struct PositionalArg {
     /// Placeholder name in the help text.
     pub name: &'static str,
     /// The number of values that the argument accepts.
-    pub arity: Arity,
+    pub arity: PositionalArity,
     /// Description for the help text.
     pub help: &'static str,
     /// The source of shell completions for the argument.
-    pub offer: Offer,
+    pub completion: CompletionSource,
 }

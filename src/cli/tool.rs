@@ -6,27 +6,30 @@
 use std::ffi::OsString;
 use std::fmt::Display;
 
-use super::output::{complain, print};
+use super::output::{print, print_stderr};
 use super::subcommand::INVOCATION;
-use super::{completion, manual, Arity, Flag, Grammar, Offer, Outcome, Parsed, Positional, Value};
+use super::{
+    completion, manual, ArgParseOutcome, CliOption, CommandLineGrammar, CompletionSource, OptionValueKind,
+    ParsedArgs, PositionalArg, PositionalArity,
+};
 use crate::config::suggest;
 use crate::sys::start;
 
 /// The declaration of a subcommand, such as `lithos_crypt encrypt`.
 #[derive(Debug, Clone, Copy)]
-pub struct Command<K: 'static> {
+pub struct CliCommand<K: 'static> {
     pub name: &'static str,
     /// One-sentence description, without a final period.
     pub about: &'static str,
     /// The accepted options, excluding `--help`.
-    pub flags: &'static [Flag<K>],
-    pub positionals: &'static [Positional],
+    pub flags: &'static [CliOption<K>],
+    pub positionals: &'static [PositionalArg],
 }
 
 /// Content that appears only in a program's man page. It is plain text and needs no roff markup, provided
 /// that no line starts with a dot or a quote.
 #[derive(Debug, Clone, Copy)]
-pub struct Manual {
+pub struct ManPageContent {
     /// Manual section: 1 for user commands, 8 for administration commands.
     pub section: u8,
     /// Paragraphs of the DESCRIPTION section.
@@ -40,82 +43,82 @@ pub struct Manual {
 
 /// The complete command-line definition of a program.
 #[derive(Debug, Clone, Copy)]
-pub struct Tool<K: 'static> {
+pub struct CliDefinition<K: 'static> {
     /// Name of the executable.
     pub name: &'static str,
     /// Description that follows the program name in a sentence, without a final period, such as `lists the
     /// running containers`.
     pub about: &'static str,
     /// The accepted options, excluding `--help` and `--version`.
-    pub flags: &'static [Flag<K>],
+    pub flags: &'static [CliOption<K>],
     /// The positional arguments. Empty if the program has subcommands.
-    pub positionals: &'static [Positional],
+    pub positionals: &'static [PositionalArg],
     /// The subcommands, if any.
-    pub commands: &'static [Command<K>],
+    pub commands: &'static [CliCommand<K>],
     /// Whether option parsing stops at the first positional argument.
-    pub stops: bool,
+    pub stop_at_first_positional: bool,
     /// Names of the option that prints the version.
     pub version_names: &'static [&'static str],
     /// Whether the version output starts with the program name.
-    pub names_version: bool,
+    pub version_includes_name: bool,
     /// Shell completions for option values, by placeholder name. Values that are not listed have no
     /// completions.
-    pub values: &'static [(&'static str, Offer)],
+    pub value_completions: &'static [(&'static str, CompletionSource)],
     /// Exit code for an invalid command line.
     pub usage_exit: i32,
     /// Content that appears only in the man page.
-    pub manual: Manual,
+    pub manual: ManPageContent,
 }
 
 /// Identifies either the built-in `--version` option or an option declared by the program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Opt<K> {
+enum BuiltinOrProgramOption<K> {
     Version,
-    Own(K),
+    Program(K),
 }
 
 /// The description of `--version`.
 pub(super) const VERSION_HELP: &str = "Show the version and exit";
 
 /// The description of `--help`.
-pub(super) const HELP_HELP: &str = "Show this help and exit";
+pub(super) const HELP_OPTION_HELP: &str = "Show this help and exit";
 
 /// Column at which descriptions start in the help text.
-const COLUMN: usize = 24;
+const HELP_DESCRIPTION_COLUMN: usize = 24;
 /// Maximum line width of the help text.
-const WIDTH: usize = 79;
+const HELP_WIDTH: usize = 79;
 
-const COMMAND: &[Positional] = &[
-    Positional {
+const SUBCOMMAND_POSITIONALS: &[PositionalArg] = &[
+    PositionalArg {
         name: "command",
-        arity: Arity::Required,
+        arity: PositionalArity::Required,
         help: "The command to run",
-        offer: Offer::Nothing,
+        completion: CompletionSource::Nothing,
     },
-    Positional {
+    PositionalArg {
         name: "args",
-        arity: Arity::Rest,
+        arity: PositionalArity::Rest,
         help: "Options and arguments for the command",
-        offer: Offer::Nothing,
+        completion: CompletionSource::Nothing,
     },
 ];
 
-impl<K: Copy + PartialEq + 'static> Tool<K> {
+impl<K: Copy + PartialEq + 'static> CliDefinition<K> {
     /// Creates the definition of an administration command without options. Set the other fields with struct
     /// update syntax.
-    pub const fn new(name: &'static str, about: &'static str) -> Tool<K> {
-        Tool {
+    pub const fn new(name: &'static str, about: &'static str) -> CliDefinition<K> {
+        CliDefinition {
             name,
             about,
             flags: &[],
             positionals: &[],
             commands: &[],
-            stops: false,
+            stop_at_first_positional: false,
             version_names: &["--version"],
-            names_version: false,
-            values: &[],
+            version_includes_name: false,
+            value_completions: &[],
             usage_exit: 2,
-            manual: Manual {
+            manual: ManPageContent {
                 section: 8,
                 description: &[],
                 lists: &[],
@@ -127,11 +130,11 @@ impl<K: Copy + PartialEq + 'static> Tool<K> {
     /// Runs a short-lived program: initializes the process, parses the command line and calls `work`.
     ///
     /// Returns the exit code from `work`. If `work` fails, prints the error and returns 1.
-    pub fn run<E: Display>(&self, work: impl FnOnce(Parsed<K>) -> Result<i32, E>) -> i32 {
-        if let Err(e) = start::begin() {
+    pub fn run<E: Display>(&self, work: impl FnOnce(ParsedArgs<K>) -> Result<i32, E>) -> i32 {
+        if let Err(e) = start::init_process() {
             return self.fatal(&format!("cannot open /dev/null: {e}"));
         }
-        match self.start().map(work) {
+        match self.parse_process_args().map(work) {
             Ok(Ok(exit)) | Err(exit) => exit,
             Ok(Err(e)) => self.fatal(&e),
         }
@@ -139,7 +142,7 @@ impl<K: Copy + PartialEq + 'static> Tool<K> {
 
     /// Prints a fatal error and returns exit code 1.
     pub fn fatal(&self, error: &dyn Display) -> i32 {
-        complain(&format!("Fatal error: {error}\n"));
+        print_stderr(&format!("Fatal error: {error}\n"));
         1
     }
 
@@ -147,30 +150,32 @@ impl<K: Copy + PartialEq + 'static> Tool<K> {
     /// argument of the result is the subcommand name.
     ///
     /// Returns `Err` with the exit code after printing the help, the version, the man page or a usage error.
-    pub fn start(&self) -> Result<Parsed<K>, i32> {
+    pub fn parse_process_args(&self) -> Result<ParsedArgs<K>, i32> {
         match INVOCATION.get() {
-            Some(invocation) => self.read(invocation.args.clone()),
-            None => self.read(std::env::args_os().skip(1).collect()),
+            Some(invocation) => self.parse_args(invocation.args.clone()),
+            None => self.parse_args(std::env::args_os().skip(1).collect()),
         }
     }
 
     /// Parses `args`, which must not include the program name. Otherwise behaves like `parse_process_args`.
-    pub fn read(&self, args: Vec<OsString>) -> Result<Parsed<K>, i32> {
+    pub fn parse_args(&self, args: Vec<OsString>) -> Result<ParsedArgs<K>, i32> {
         let args: Result<Vec<String>, OsString> = args.into_iter().map(OsString::into_string).collect();
-        let args = args.map_err(|arg| self.wrong(&format!("Argument {arg:?} is not valid UTF-8")))?;
-        if let Some(text) = self.installed_text(&args) {
+        let args = args.map_err(|arg| self.usage_error(&format!("Argument {arg:?} is not valid UTF-8")))?;
+        if let Some(text) = self.generated_documentation(&args) {
             return Err(self.show(&text));
         }
         if args.is_empty() && !self.commands.is_empty() {
-            complain(&self.overview_help());
+            print_stderr(&self.overview_help());
             return Err(self.usage_exit);
         }
         let flags = self.all_flags();
         let grammar = self.grammar(&flags);
         let outcome = match grammar.parse(&args) {
-            Outcome::Help(_) if !self.commands.is_empty() => Outcome::Help(self.overview_help()),
-            Outcome::Help(_) => Outcome::Help(
-                Grammar {
+            ArgParseOutcome::Help(_) if !self.commands.is_empty() => {
+                ArgParseOutcome::Help(self.overview_help())
+            }
+            ArgParseOutcome::Help(_) => ArgParseOutcome::Help(
+                CommandLineGrammar {
                     about: &self.summary(),
                     ..grammar
                 }
@@ -178,17 +183,17 @@ impl<K: Copy + PartialEq + 'static> Tool<K> {
             ),
             outcome => outcome,
         };
-        match self.settle(outcome)? {
-            parsed if parsed.has(Opt::Version) => Err(self.show(&self.version())),
-            parsed if self.commands.is_empty() => Ok(own(parsed)),
-            parsed => self.command(&parsed.positionals),
+        match self.handle_outcome(outcome)? {
+            parsed if parsed.has(BuiltinOrProgramOption::Version) => Err(self.show(&self.version())),
+            parsed if self.commands.is_empty() => Ok(without_builtin_options(parsed)),
+            parsed => self.parse_subcommand(&parsed.positionals),
         }
     }
 
     /// Prints a usage error that the parser cannot detect, and returns the exit code.
-    pub fn wrong(&self, message: &str) -> i32 {
+    pub fn usage_error(&self, message: &str) -> i32 {
         let flags = self.all_flags();
-        complain(&self.grammar(&flags).wrong(message));
+        print_stderr(&self.grammar(&flags).usage_error(message));
         self.usage_exit
     }
 
@@ -199,66 +204,76 @@ impl<K: Copy + PartialEq + 'static> Tool<K> {
             .map_or(self.name, |invocation| &invocation.typed_name)
     }
 
-    fn grammar<'a>(&'a self, flags: &'a [Flag<Opt<K>>]) -> Grammar<'a, Opt<K>> {
-        let several = !self.commands.is_empty();
-        Grammar {
+    fn grammar<'a>(
+        &'a self,
+        flags: &'a [CliOption<BuiltinOrProgramOption<K>>],
+    ) -> CommandLineGrammar<'a, BuiltinOrProgramOption<K>> {
+        let has_commands = !self.commands.is_empty();
+        CommandLineGrammar {
             program: self.typed_name(),
             about: self.about,
             flags,
-            positionals: if several { COMMAND } else { self.positionals },
-            stops: several || self.stops,
-            keeps_dashes: several,
+            positionals: if has_commands {
+                SUBCOMMAND_POSITIONALS
+            } else {
+                self.positionals
+            },
+            stop_at_first_positional: has_commands || self.stop_at_first_positional,
+            keep_double_dash: has_commands,
         }
     }
 
-    fn all_flags(&self) -> Vec<Flag<Opt<K>>> {
-        let version = Flag {
-            value: Value::Alone,
-            ..Flag::new(Opt::Version, self.version_names, VERSION_HELP)
+    fn all_flags(&self) -> Vec<CliOption<BuiltinOrProgramOption<K>>> {
+        let version = CliOption {
+            value: OptionValueKind::StopParsing,
+            ..CliOption::new(BuiltinOrProgramOption::Version, self.version_names, VERSION_HELP)
         };
-        let own = self.flags.iter().map(|flag| with_key(flag, Opt::Own(flag.key)));
-        own.chain([version]).collect()
+        let program_flags = self
+            .flags
+            .iter()
+            .map(|flag| with_key(flag, BuiltinOrProgramOption::Program(flag.key)));
+        program_flags.chain([version]).collect()
     }
 
-    fn command(&self, words: &[String]) -> Result<Parsed<K>, i32> {
+    fn parse_subcommand(&self, words: &[String]) -> Result<ParsedArgs<K>, i32> {
         let Some((name, rest)) = words.split_first() else {
-            return Err(self.wrong("A command is required"));
+            return Err(self.usage_error("A command is required"));
         };
         let Some(command) = self.commands.iter().find(|c| c.name == name) else {
             let known = self.commands.iter().map(|c| c.name);
             let hint = match suggest::closest(name, known.clone()) {
-                Some(near) => format!("Did you mean {near}?"),
+                Some(suggestion) => format!("Did you mean {suggestion}?"),
                 None => format!("The commands are {}", known.collect::<Vec<_>>().join(", ")),
             };
-            return Err(self.wrong(&format!("Unknown command {name:?}\nhint: {hint}")));
+            return Err(self.usage_error(&format!("Unknown command {name:?}\nhint: {hint}")));
         };
         let program = format!("{} {name}", self.typed_name());
-        let grammar = Grammar {
+        let grammar = CommandLineGrammar {
             program: &program,
             about: command.about,
             flags: command.flags,
             positionals: command.positionals,
-            stops: false,
-            keeps_dashes: false,
+            stop_at_first_positional: false,
+            keep_double_dash: false,
         };
-        let mut parsed = self.settle(grammar.parse(rest))?;
+        let mut parsed = self.handle_outcome(grammar.parse(rest))?;
         parsed.positionals.insert(0, name.clone());
         Ok(parsed)
     }
 
-    fn settle<T>(&self, outcome: Outcome<T>) -> Result<Parsed<T>, i32> {
+    fn handle_outcome<T>(&self, outcome: ArgParseOutcome<T>) -> Result<ParsedArgs<T>, i32> {
         match outcome {
-            Outcome::Help(text) => Err(self.show(&self.completed(text))),
-            Outcome::Wrong(text) => {
-                complain(&text);
+            ArgParseOutcome::Help(text) => Err(self.show(&self.with_exit_codes(text))),
+            ArgParseOutcome::UsageError(text) => {
+                print_stderr(&text);
                 Err(self.usage_exit)
             }
-            Outcome::Right(parsed) => Ok(parsed),
+            ArgParseOutcome::Success(parsed) => Ok(parsed),
         }
     }
 
     /// Appends the list of exit codes to `help`.
-    fn completed(&self, help: String) -> String {
+    fn with_exit_codes(&self, help: String) -> String {
         help + &self.exit_help()
     }
 
@@ -276,13 +291,17 @@ impl<K: Copy + PartialEq + 'static> Tool<K> {
             text += &format!("  {name} [OPTIONS]\n");
         }
         text += &format!("\n{}", wrapped(String::new(), 0, &self.summary()));
-        let help = Flag::new(Opt::Version, &["-h", "--help"], HELP_HELP);
+        let help = CliOption::new(
+            BuiltinOrProgramOption::Version,
+            &["-h", "--help"],
+            HELP_OPTION_HELP,
+        );
         let flags = [vec![help], self.all_flags()].concat();
         let terms = flags.iter().map(|flag| match flag.value {
-            Value::One(value) | Value::Many(value) => {
+            OptionValueKind::One(value) | OptionValueKind::Many(value) => {
                 format!("{} {}", flag.names.join(","), value.to_uppercase())
             }
-            Value::Flag | Value::Alone => flag.names.join(","),
+            OptionValueKind::Flag | OptionValueKind::StopParsing => flag.names.join(","),
         });
         let terms: Vec<String> = terms.collect();
         let options = terms
@@ -314,7 +333,7 @@ impl<K: Copy + PartialEq + 'static> Tool<K> {
     }
 
     fn version(&self) -> String {
-        let name = if self.names_version { self.name } else { "" };
+        let name = if self.version_includes_name { self.name } else { "" };
         format!("{name} {}\n", env!("CARGO_PKG_VERSION"))
             .trim_start()
             .to_string()
@@ -322,7 +341,7 @@ impl<K: Copy + PartialEq + 'static> Tool<K> {
 
     /// Returns the output of `--man-page` or `--completion SHELL`, which `make install` uses. Returns `None`
     /// for other arguments.
-    fn installed_text(&self, args: &[String]) -> Option<String> {
+    fn generated_documentation(&self, args: &[String]) -> Option<String> {
         match args {
             [option] if option == "--man-page" => Some(manual::page(self)),
             [option, shell] if option == "--completion" => completion::script(self, shell),
@@ -334,7 +353,7 @@ impl<K: Copy + PartialEq + 'static> Tool<K> {
         match print(text) {
             Ok(()) => 0,
             Err(e) => {
-                complain(&format!("{}: cannot write to stdout: {e}\n", self.name));
+                print_stderr(&format!("{}: cannot write to stdout: {e}\n", self.name));
                 1
             }
         }
@@ -350,12 +369,12 @@ pub fn help_section<'a>(title: &str, rows: impl Iterator<Item = (&'a str, &'a st
             text = format!("\n{title}:\n");
         }
         let mut line = format!("  {term:21} ");
-        if line.len() > COLUMN {
+        if line.len() > HELP_DESCRIPTION_COLUMN {
             text.push_str(line.trim_end());
             text.push('\n');
-            line = " ".repeat(COLUMN);
+            line = " ".repeat(HELP_DESCRIPTION_COLUMN);
         }
-        text.push_str(&wrapped(line, COLUMN, meaning));
+        text.push_str(&wrapped(line, HELP_DESCRIPTION_COLUMN, meaning));
     }
     text
 }
@@ -364,7 +383,7 @@ pub fn help_section<'a>(title: &str, rows: impl Iterator<Item = (&'a str, &'a st
 fn wrapped(mut line: String, indent: usize, words: &str) -> String {
     let mut text = String::new();
     for word in words.split(' ') {
-        if line.len() > indent && line.len() + word.len() > WIDTH {
+        if line.len() > indent && line.len() + word.len() > HELP_WIDTH {
             text.push_str(line.trim_end());
             text.push('\n');
             line = " ".repeat(indent);
@@ -375,43 +394,43 @@ fn wrapped(mut line: String, indent: usize, words: &str) -> String {
     text + line.trim_end() + "\n"
 }
 
-pub(super) fn with_key<K: Copy, T>(flag: &Flag<K>, key: T) -> Flag<T> {
-    Flag {
+pub(super) fn with_key<K: Copy, T>(flag: &CliOption<K>, key: T) -> CliOption<T> {
+    CliOption {
         key,
         names: flag.names,
         value: flag.value,
         repeat: flag.repeat,
         help: flag.help,
-        offered: flag.offered,
+        suggested_names: flag.suggested_names,
     }
 }
 
-fn own<K>(parsed: Parsed<Opt<K>>) -> Parsed<K> {
+fn without_builtin_options<K>(parsed: ParsedArgs<BuiltinOrProgramOption<K>>) -> ParsedArgs<K> {
     let options = parsed.options.into_iter();
-    let own = options.filter_map(|(key, value)| match key {
-        Opt::Own(key) => Some((key, value)),
-        Opt::Version => None,
+    let program_options = options.filter_map(|(key, value)| match key {
+        BuiltinOrProgramOption::Program(key) => Some((key, value)),
+        BuiltinOrProgramOption::Version => None,
     });
-    Parsed {
-        options: own.collect(),
+    ParsedArgs {
+        options: program_options.collect(),
         positionals: parsed.positionals,
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::samples::{Sample, MANY, ONE};
+    use super::super::samples::{SampleOptionKey, SIMPLE_TOOL, TOOL_WITH_COMMANDS};
     use super::*;
 
-    fn read(tool: &Tool<Sample>, line: &str) -> Result<Parsed<Sample>, i32> {
-        tool.read(line.split_whitespace().map(OsString::from).collect())
+    fn read(tool: &CliDefinition<SampleOptionKey>, line: &str) -> Result<ParsedArgs<SampleOptionKey>, i32> {
+        tool.parse_args(line.split_whitespace().map(OsString::from).collect())
     }
 
     #[test]
-    fn options_of_the_tool_come_back_those_of_every_tool_are_answered() {
-        let parsed = read(&ONE, "-C a --quiet shop").unwrap();
-        assert_eq!(parsed.values(Sample::Config), ["a"]);
-        assert!(parsed.has(Sample::Quiet));
+    fn returns_program_options_and_handles_builtin_ones() {
+        let parsed = read(&SIMPLE_TOOL, "-C a --quiet shop").unwrap();
+        assert_eq!(parsed.values(SampleOptionKey::Config), ["a"]);
+        assert!(parsed.has(SampleOptionKey::Quiet));
         assert_eq!(parsed.positionals, ["shop"]);
         for (line, exit) in [
             ("--help", 0),
@@ -421,19 +440,22 @@ mod tests {
             ("--nix", 2),
             ("", 2),
         ] {
-            assert_eq!(read(&ONE, line).unwrap_err(), exit, "{line}");
+            assert_eq!(read(&SIMPLE_TOOL, line).unwrap_err(), exit, "{line}");
         }
         for shell in ["bash", "zsh", "fish"] {
-            assert_eq!(read(&ONE, &format!("--completion {shell}")).unwrap_err(), 0);
+            assert_eq!(
+                read(&SIMPLE_TOOL, &format!("--completion {shell}")).unwrap_err(),
+                0
+            );
         }
-        assert_eq!(ONE.version(), format!("{}\n", env!("CARGO_PKG_VERSION")));
+        assert_eq!(SIMPLE_TOOL.version(), format!("{}\n", env!("CARGO_PKG_VERSION")));
     }
 
     #[test]
-    fn commands_have_options_of_their_own() {
-        let parsed = read(&MANY, "lock -C x").unwrap();
+    fn subcommands_have_their_own_options() {
+        let parsed = read(&TOOL_WITH_COMMANDS, "lock -C x").unwrap();
         assert_eq!(parsed.positionals, ["lock"]);
-        assert_eq!(parsed.values(Sample::Config), ["x"]);
+        assert_eq!(parsed.values(SampleOptionKey::Config), ["x"]);
         for (line, exit) in [
             ("-V", 0),
             ("lock --help", 0),
@@ -442,10 +464,10 @@ mod tests {
             ("break", 1),
             ("", 1),
         ] {
-            assert_eq!(read(&MANY, line).unwrap_err(), exit, "{line}");
+            assert_eq!(read(&TOOL_WITH_COMMANDS, line).unwrap_err(), exit, "{line}");
         }
         assert_eq!(
-            MANY.version(),
+            TOOL_WITH_COMMANDS.version(),
             format!("sample_many {}\n", env!("CARGO_PKG_VERSION"))
         );
     }
@@ -453,14 +475,20 @@ mod tests {
     #[test]
     fn help_ends_with_the_exit_codes_of_the_manual_page() {
         let codes = "\nExit codes:\n  0                     All is well.\n";
-        assert_eq!(ONE.completed("Options\n".into()), format!("Options\n{codes}"));
-        assert_eq!(MANY.completed("Options\n".into()), "Options\n");
+        assert_eq!(
+            SIMPLE_TOOL.with_exit_codes("Options\n".into()),
+            format!("Options\n{codes}")
+        );
+        assert_eq!(
+            TOOL_WITH_COMMANDS.with_exit_codes("Options\n".into()),
+            "Options\n"
+        );
     }
 
     #[test]
     fn arguments_that_are_not_utf8_are_a_usage_error() {
         use std::os::unix::ffi::OsStringExt;
         let args = vec![OsString::from_vec(vec![b'a', 0xff])];
-        assert_eq!(ONE.read(args).unwrap_err(), 2);
+        assert_eq!(SIMPLE_TOOL.parse_args(args).unwrap_err(), 2);
     }
 }

@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-const MINUTE: u64 = 60;
-const HOUR: u64 = 60 * MINUTE;
-const DAY: u64 = 24 * HOUR;
+const SECS_PER_MINUTE: u64 = 60;
+const SECS_PER_HOUR: u64 = 60 * SECS_PER_MINUTE;
+const SECS_PER_DAY: u64 = 24 * SECS_PER_HOUR;
 
 /// Formats a size in binary units, with one decimal below 100: `469B`, `1.5MiB`, `178MiB`.
 pub fn size(bytes: u64) -> String {
@@ -35,10 +35,22 @@ pub fn duration(time: Duration) -> String {
     match total {
         0 if millis > 0 => format!("{millis}ms"),
         1..10 if millis >= 100 => format!("{total}.{}s", millis / 100),
-        0..MINUTE => format!("{total}s"),
-        MINUTE..HOUR => two_units(total / MINUTE, 'm', total % MINUTE, 's'),
-        HOUR..DAY => two_units(total / HOUR, 'h', total % HOUR / MINUTE, 'm'),
-        DAY.. => two_units(total / DAY, 'd', total % DAY / HOUR, 'h'),
+        0..SECS_PER_MINUTE => format!("{total}s"),
+        SECS_PER_MINUTE..SECS_PER_HOUR => {
+            two_units(total / SECS_PER_MINUTE, 'm', total % SECS_PER_MINUTE, 's')
+        }
+        SECS_PER_HOUR..SECS_PER_DAY => two_units(
+            total / SECS_PER_HOUR,
+            'h',
+            total % SECS_PER_HOUR / SECS_PER_MINUTE,
+            'm',
+        ),
+        SECS_PER_DAY.. => two_units(
+            total / SECS_PER_DAY,
+            'd',
+            total % SECS_PER_DAY / SECS_PER_HOUR,
+            'h',
+        ),
     }
 }
 
@@ -87,12 +99,12 @@ mod tests {
     fn long_durations_have_at_most_two_units() {
         for (count, text) in [
             (59, "59s"),
-            (MINUTE, "1m"),
+            (SECS_PER_MINUTE, "1m"),
             (125, "2m5s"),
-            (HOUR + 59, "1h"),
-            (3 * HOUR + 121, "3h2m"),
-            (2 * DAY + 4 * HOUR + 6 * MINUTE, "2d4h"),
-            (400 * DAY + 5, "400d"),
+            (SECS_PER_HOUR + 59, "1h"),
+            (3 * SECS_PER_HOUR + 121, "3h2m"),
+            (2 * SECS_PER_DAY + 4 * SECS_PER_HOUR + 6 * SECS_PER_MINUTE, "2d4h"),
+            (400 * SECS_PER_DAY + 5, "400d"),
         ] {
             assert_eq!(seconds(count), text);
         }

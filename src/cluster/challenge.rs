@@ -8,61 +8,61 @@ use std::io;
 
 use rustc_serialize::hex::ToHex;
 
-use super::Now;
+use super::ClockReading;
 use crate::sys::{monotonic, random};
 
-const VALID: u64 = 60_000;
+const CHALLENGE_LIFETIME_MS: u64 = 60_000;
 /// Maximum number of used challenges to remember. Only clients that have the cluster key can add entries.
-const MOST: usize = 10_000;
+const MAX_USED_CHALLENGES: usize = 10_000;
 
 /// Issues and redeems the authentication challenges of this process. A challenge has the form `NUMBER-NONCE`.
 #[derive(Debug)]
-pub struct Challenges {
+pub struct AuthChallenges {
     /// A random value that distinguishes this process from other nodes and from earlier runs on this node.
-    process: String,
+    process_nonce: String,
     /// Number of the latest challenge: its monotonic issue time in milliseconds, or the previous number plus
     /// one if that is larger.
-    last: u64,
+    last_issued: u64,
     /// Numbers of the challenges that have already been redeemed.
-    answered: BTreeSet<u64>,
+    used: BTreeSet<u64>,
     /// Challenges up to and including this number are rejected.
-    over: u64,
+    expired_up_to: u64,
 }
 
-impl Challenges {
+impl AuthChallenges {
     /// Creates a challenge issuer with a new nonce. Fails if the system cannot provide random bytes.
-    pub fn new() -> io::Result<Challenges> {
+    pub fn new() -> io::Result<AuthChallenges> {
         let last = monotonic::millis();
-        Ok(Challenges {
-            process: random::bytes::<8>()?.to_hex(),
-            last,
-            answered: BTreeSet::new(),
-            over: last,
+        Ok(AuthChallenges {
+            process_nonce: random::bytes::<8>()?.to_hex(),
+            last_issued: last,
+            used: BTreeSet::new(),
+            expired_up_to: last,
         })
     }
 
     /// Returns a new, unique challenge.
-    pub fn next(&mut self, now: Now) -> String {
-        self.last = now.steady.max(self.last + 1);
-        format!("{}-{}", self.last, self.process)
+    pub fn issue(&mut self, now: ClockReading) -> String {
+        self.last_issued = now.monotonic.max(self.last_issued + 1);
+        format!("{}-{}", self.last_issued, self.process_nonce)
     }
 
     /// Marks `challenge` as used. Call this only after verifying the request's MAC.
     ///
     /// Returns a message for the user if the challenge has expired, was already used or was issued by another
     /// process.
-    pub fn answer(&mut self, challenge: &str, now: Now) -> Result<(), &'static str> {
+    pub fn redeem(&mut self, challenge: &str, now: ClockReading) -> Result<(), &'static str> {
         let (number, process) = challenge.split_once('-').unwrap_or_default();
         let number: u64 = number.parse().unwrap_or_default();
-        let is_ours = process == self.process && number <= self.last;
-        if !is_ours || number <= self.over || number + VALID < now.steady {
+        let is_ours = process == self.process_nonce && number <= self.last_issued;
+        if !is_ours || number <= self.expired_up_to || number + CHALLENGE_LIFETIME_MS < now.monotonic {
             return Err("the signed request has expired or was meant for another node; send it again");
         }
-        if !self.answered.insert(number) {
+        if !self.used.insert(number) {
             return Err("the signed request was already used and cannot be replayed; sign a new request");
         }
-        if self.answered.len() > MOST {
-            self.over = self.answered.pop_first().unwrap_or_default();
+        if self.used.len() > MAX_USED_CHALLENGES {
+            self.expired_up_to = self.used.pop_first().unwrap_or_default();
         }
         Ok(())
     }
@@ -73,46 +73,46 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_challenge_is_good_here_for_a_minute_and_once() {
-        let mut here = Challenges::new().unwrap();
-        let mut there = Challenges::new().unwrap();
-        let begin = here.last;
-        let at = |later| Now {
+    fn challenge_is_single_use_expires_and_is_bound_to_its_process() {
+        let mut local = AuthChallenges::new().unwrap();
+        let mut other = AuthChallenges::new().unwrap();
+        let start = local.last_issued;
+        let at = |later| ClockReading {
             wall: 0,
-            steady: begin + later,
+            monotonic: start + later,
         };
-        let [one, two] = [here.next(at(1)), here.next(at(1))];
+        let [one, two] = [local.issue(at(1)), local.issue(at(1))];
         assert_ne!(one, two);
-        assert_eq!(here.answer(&one, at(2)), Ok(()));
-        assert!(here.answer(&one, at(2)).unwrap_err().contains("already used"));
-        assert_eq!(here.answer(&two, at(60_001)), Ok(()));
-        there.next(at(9));
-        let late = here.next(at(10));
-        for (challenge, moment) in [
+        assert_eq!(local.redeem(&one, at(2)), Ok(()));
+        assert!(local.redeem(&one, at(2)).unwrap_err().contains("already used"));
+        assert_eq!(local.redeem(&two, at(60_001)), Ok(()));
+        other.issue(at(9));
+        let late = local.issue(at(10));
+        for (challenge, elapsed_ms) in [
             (&*late, 60_011),
             ("", 10),
             ("-", 10),
             (&late.replace('-', "0-"), 10),
         ] {
-            assert!(here.answer(challenge, at(moment)).is_err(), "{challenge}");
+            assert!(local.redeem(challenge, at(elapsed_ms)).is_err(), "{challenge}");
         }
-        assert!(there.answer(&late, at(10)).is_err(), "another process");
+        assert!(other.redeem(&late, at(10)).is_err(), "another process");
     }
 
     #[test]
-    fn what_is_forgotten_counts_no_more() {
-        let mut here = Challenges::new().unwrap();
-        let now = Now {
+    fn evicted_challenge_cannot_be_replayed() {
+        let mut local = AuthChallenges::new().unwrap();
+        let now = ClockReading {
             wall: 0,
-            steady: here.last,
+            monotonic: local.last_issued,
         };
-        let first = here.next(now);
-        assert_eq!(here.answer(&first, now), Ok(()));
-        for _ in 0..MOST + 1 {
-            let next = here.next(now);
-            assert_eq!(here.answer(&next, now), Ok(()));
+        let first = local.issue(now);
+        assert_eq!(local.redeem(&first, now), Ok(()));
+        for _ in 0..MAX_USED_CHALLENGES + 1 {
+            let next = local.issue(now);
+            assert_eq!(local.redeem(&next, now), Ok(()));
         }
-        assert_eq!(here.answered.len(), MOST);
-        assert!(here.answer(&first, now).is_err());
+        assert_eq!(local.used.len(), MAX_USED_CHALLENGES);
+        assert!(local.redeem(&first, now).is_err());
     }
 }

@@ -10,67 +10,67 @@ use blake2::digest::{Digest, Mac};
 use blake2::{Blake2b512, Blake2bMac};
 
 /// Length of the MAC that [`ClusterKey::append_mac`] appends, in bytes.
-pub const CODE: usize = 16;
+pub const MAC_LEN: usize = 16;
 /// Minimum length of a secret. A shorter secret could be guessed.
-const SHORTEST: usize = 16;
-const LONGEST: u64 = 4096;
+const MIN_SECRET_BYTES: usize = 16;
+const MAX_KEY_FILE_BYTES: u64 = 4096;
 
 /// Default path of the cluster key, for both daemons and command-line tools.
-pub const FILE: &str = "/etc/orchestration.key";
+pub const DEFAULT_KEY_PATH: &str = "/etc/orchestration.key";
 
 /// The shared secret that authenticates messages within a cluster.
 ///
 /// The MAC prevents forgery and tampering. It does not prevent eavesdropping or replay.
 #[derive(Clone)]
-pub struct Key([u8; 64]);
+pub struct ClusterKey([u8; 64]);
 
-impl Key {
+impl ClusterKey {
     /// Derives a key from arbitrary bytes. Only the hash of `secret` is stored.
-    pub fn new(secret: &[u8]) -> Key {
-        Key(Blake2b512::digest(secret).into())
+    pub fn new(secret: &[u8]) -> ClusterKey {
+        ClusterKey(Blake2b512::digest(secret).into())
     }
 
     /// Reads a key file of 16 to 4096 bytes. Whitespace around the secret is ignored.
     ///
     /// Fails if the file is unreadable, too short, too long or accessible to all users. The error includes
     /// the path.
-    pub fn read(path: &Path) -> Result<Key, String> {
-        let wrong = |why: &str| format!("{}: {why}", path.display());
-        let file = std::fs::File::open(path).map_err(|e| wrong(&e.to_string()))?;
-        let mode = file.metadata().map_err(|e| wrong(&e.to_string()))?.mode();
+    pub fn read(path: &Path) -> Result<ClusterKey, String> {
+        let path_error = |reason: &str| format!("{}: {reason}", path.display());
+        let file = std::fs::File::open(path).map_err(|e| path_error(&e.to_string()))?;
+        let mode = file.metadata().map_err(|e| path_error(&e.to_string()))?.mode();
         if mode & 0o007 != 0 {
-            return Err(wrong(&format!(
+            return Err(path_error(&format!(
                 "the cluster key is accessible to all users; run chmod o= {}",
                 path.display()
             )));
         }
         let mut secret = Vec::new();
-        file.take(LONGEST + 1)
+        file.take(MAX_KEY_FILE_BYTES + 1)
             .read_to_end(&mut secret)
-            .map_err(|e| wrong(&e.to_string()))?;
-        if secret.len() as u64 > LONGEST {
-            return Err(wrong(
+            .map_err(|e| path_error(&e.to_string()))?;
+        if secret.len() as u64 > MAX_KEY_FILE_BYTES {
+            return Err(path_error(
                 "the file is larger than 4096 bytes, so it is probably not a cluster key; check the path",
             ));
         }
         let secret = secret.trim_ascii();
-        if secret.len() < SHORTEST {
-            return Err(wrong(
+        if secret.len() < MIN_SECRET_BYTES {
+            return Err(path_error(
                 "a cluster key must be at least 16 bytes long; generate one with openssl rand -hex 32",
             ));
         }
-        Ok(Key::new(secret))
+        Ok(ClusterKey::new(secret))
     }
 
     /// Loads the key for a command-line tool from `file`, or else from [`DEFAULT_KEY_PATH`].
     ///
     /// Returns `None` if no file is given and the default file cannot be opened. Otherwise fails like
     /// [`ClusterKey::read`].
-    pub fn find(file: Option<&str>) -> Result<Option<Key>, String> {
+    pub fn load(file: Option<&str>) -> Result<Option<ClusterKey>, String> {
         match file {
-            Some(file) => Key::read(file.as_ref()).map(Some),
-            None if std::fs::File::open(FILE).is_err() => Ok(None),
-            None => Key::read(FILE.as_ref()).map(Some),
+            Some(file) => ClusterKey::read(file.as_ref()).map(Some),
+            None if std::fs::File::open(DEFAULT_KEY_PATH).is_err() => Ok(None),
+            None => ClusterKey::read(DEFAULT_KEY_PATH.as_ref()).map(Some),
         }
     }
 
@@ -78,32 +78,32 @@ impl Key {
     ///
     /// `purpose` (at most 16 bytes, such as `verwalter`) provides domain separation, so that a message for
     /// one daemon cannot be replayed to another.
-    pub fn code(&self, purpose: &str, message: &[u8]) -> [u8; CODE] {
-        self.mac(purpose, message).finalize().into_bytes().into()
+    pub fn compute_mac(&self, purpose: &str, message: &[u8]) -> [u8; MAC_LEN] {
+        self.mac_state(purpose, message).finalize().into_bytes().into()
     }
 
     /// Appends the MAC of the current contents of `packet`.
-    pub fn seal(&self, purpose: &str, packet: &mut Vec<u8>) {
-        let code = self.code(purpose, packet);
-        packet.extend_from_slice(&code);
+    pub fn append_mac(&self, purpose: &str, packet: &mut Vec<u8>) {
+        let tag = self.compute_mac(purpose, packet);
+        packet.extend_from_slice(&tag);
     }
 
     /// Verifies the trailing MAC of `packet` and returns the message without it. Returns `None` if the MAC is
     /// invalid.
-    pub fn open<'a>(&self, purpose: &str, packet: &'a [u8]) -> Option<&'a [u8]> {
-        let (message, code) = packet.split_at_checked(packet.len().checked_sub(CODE)?)?;
-        self.mac(purpose, message).verify_slice(code).ok()?;
+    pub fn verify<'a>(&self, purpose: &str, packet: &'a [u8]) -> Option<&'a [u8]> {
+        let (message, tag) = packet.split_at_checked(packet.len().checked_sub(MAC_LEN)?)?;
+        self.mac_state(purpose, message).verify_slice(tag).ok()?;
         Some(message)
     }
 
-    fn mac(&self, purpose: &str, message: &[u8]) -> Blake2bMac<U16> {
-        let mut person = [0; 16];
-        for (to, from) in person.iter_mut().zip(purpose.bytes()) {
+    fn mac_state(&self, purpose: &str, message: &[u8]) -> Blake2bMac<U16> {
+        let mut personalization = [0; 16];
+        for (to, from) in personalization.iter_mut().zip(purpose.bytes()) {
             *to = from;
         }
         // This cannot fail: a 64-byte key, an empty salt and a 16-byte personalization are all within
         // BLAKE2b's limits.
-        let mut mac = match Blake2bMac::<U16>::new_with_salt_and_personal(&self.0, &[], &person) {
+        let mut mac = match Blake2bMac::<U16>::new_with_salt_and_personal(&self.0, &[], &personalization) {
             Ok(mac) => mac,
             Err(_) => unreachable!("the lengths are constants"),
         };
@@ -112,7 +112,7 @@ impl Key {
     }
 }
 
-impl std::fmt::Debug for Key {
+impl std::fmt::Debug for ClusterKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Key(…)")
     }
@@ -121,46 +121,48 @@ impl std::fmt::Debug for Key {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
     use std::os::unix::fs::PermissionsExt;
 
     #[test]
-    fn only_the_same_key_and_purpose_open_an_unchanged_packet() {
-        let key = Key::new(b"correct horse battery");
+    fn verification_requires_same_key_purpose_and_content() {
+        let key = ClusterKey::new(b"correct horse battery");
         let mut packet = b"hello".to_vec();
-        key.seal("verwalter", &mut packet);
-        assert_eq!(packet.len(), 5 + CODE);
-        assert_eq!(key.open("verwalter", &packet), Some(&b"hello"[..]));
-        assert_eq!(key.open("cantal", &packet), None);
-        assert_eq!(Key::new(b"another").open("verwalter", &packet), None);
+        key.append_mac("verwalter", &mut packet);
+        assert_eq!(packet.len(), 5 + MAC_LEN);
+        assert_eq!(key.verify("verwalter", &packet), Some(&b"hello"[..]));
+        assert_eq!(key.verify("cantal", &packet), None);
+        assert_eq!(ClusterKey::new(b"another").verify("verwalter", &packet), None);
         for at in 0..packet.len() {
             let mut changed = packet.clone();
             changed[at] ^= 1;
-            assert_eq!(key.open("verwalter", &changed), None, "byte {at}");
-            assert_eq!(key.open("verwalter", &packet[..at]), None, "cut at {at}");
+            assert_eq!(key.verify("verwalter", &changed), None, "byte {at}");
+            assert_eq!(key.verify("verwalter", &packet[..at]), None, "cut at {at}");
         }
         assert!(!format!("{key:?}").contains(char::is_numeric));
     }
 
     #[test]
-    fn key_files_are_private_and_long_enough() {
-        let t = Temp::new();
+    fn rejects_key_file_with_bad_permissions_or_length() {
+        let t = TestTempDir::new();
         let path = t.0.join("key");
         let write = |secret: &[u8], mode| {
             std::fs::write(&path, secret).unwrap();
             std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).unwrap();
-            Key::read(&path).map(|key| key.code("t", b""))
+            ClusterKey::read(&path).map(|key| key.compute_mac("t", b""))
         };
-        let code = write(b"0123456789abcdef", 0o640).unwrap();
-        assert_eq!(write(b"  0123456789abcdef\n", 0o600).unwrap(), code);
-        for (secret, mode, why) in [
+        let tag = write(b"0123456789abcdef", 0o640).unwrap();
+        assert_eq!(write(b"  0123456789abcdef\n", 0o600).unwrap(), tag);
+        for (secret, mode, reason) in [
             (&b"0123456789abcdef"[..], 0o644, "accessible to all users"),
             (b"0123456789abcde \n", 0o600, "at least 16 bytes"),
             (&[b'x'; 4097], 0o600, "larger than 4096"),
         ] {
             let error = write(secret, mode).unwrap_err();
-            assert!(error.contains(why) && error.contains("key: "), "{error}");
+            assert!(error.contains(reason) && error.contains("key: "), "{error}");
         }
-        assert!(Key::read(&t.0.join("none")).unwrap_err().contains("none: "));
+        assert!(ClusterKey::read(&t.0.join("none"))
+            .unwrap_err()
+            .contains("none: "));
     }
 }

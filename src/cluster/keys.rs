@@ -15,67 +15,67 @@ use std::time::SystemTime;
 
 use rustc_serialize::hex::ToHex;
 
-use super::{Key, KEY_FILE};
+use super::{ClusterKey, KEY_FILE};
 use crate::sys::fs::replace;
 use crate::sys::random;
 
 /// File name suffixes of the keys that are used only for verification.
-const OTHERS: [&str; 2] = [".new", ".old"];
+const ROTATION_SUFFIXES: [&str; 2] = [".new", ".old"];
 
 /// The cluster keys that a daemon accepts. The key files are reloaded when they change.
 #[derive(Debug, Clone, Default)]
-pub struct Keys {
+pub struct ClusterKeyring {
     file: Option<PathBuf>,
     /// True if the key file is optional until it has been loaded for the first time.
     may_be_missing: bool,
     /// The accepted keys. The first key is the signing key.
-    keys: Vec<Key>,
-    seen: [Option<SystemTime>; 3],
+    keys: Vec<ClusterKey>,
+    mtimes: [Option<SystemTime>; 3],
 }
 
-impl Keys {
+impl ClusterKeyring {
     /// Loads the keys of a daemon from `file`, or else from the default key file, which may be created later.
     ///
     /// Fails like `ClusterKey::read`, except that a missing default file is not an error.
-    pub fn find(file: Option<&str>) -> Result<Keys, String> {
+    pub fn load(file: Option<&str>) -> Result<ClusterKeyring, String> {
         match file {
-            Some(file) => Keys::read(file.as_ref()),
-            None => Keys::expect(KEY_FILE.as_ref()),
+            Some(file) => ClusterKeyring::read(file.as_ref()),
+            None => ClusterKeyring::read_optional(KEY_FILE.as_ref()),
         }
     }
 
-    fn expect(file: &Path) -> Result<Keys, String> {
-        let mut keys = Keys {
+    fn read_optional(file: &Path) -> Result<ClusterKeyring, String> {
+        let mut keys = ClusterKeyring {
             file: Some(file.into()),
             may_be_missing: true,
-            ..Keys::default()
+            ..ClusterKeyring::default()
         };
-        keys.renew()?;
+        keys.reload()?;
         Ok(keys)
     }
 
     /// Reads the key in `file` and its `.new` and `.old` siblings, if they exist. Fails like
     /// `ClusterKey::read`.
-    pub fn read(file: &Path) -> Result<Keys, String> {
-        let mut keys = Keys {
+    pub fn read(file: &Path) -> Result<ClusterKeyring, String> {
+        let mut keys = ClusterKeyring {
             file: Some(file.into()),
-            ..Keys::default()
+            ..ClusterKeyring::default()
         };
-        keys.renew()?;
+        keys.reload()?;
         Ok(keys)
     }
 
     /// Creates a keyring that is not backed by files. The first key is the signing key.
     #[cfg(any(test, feature = "internals"))]
-    pub fn fixed(keys: Vec<Key>) -> Keys {
-        Keys {
+    pub fn from_keys(keys: Vec<ClusterKey>) -> ClusterKeyring {
+        ClusterKeyring {
             keys,
-            ..Keys::default()
+            ..ClusterKeyring::default()
         }
     }
 
     /// Returns all accepted keys, with the signing key first. The slice is empty if the cluster has no key.
-    pub fn all(&self) -> &[Key] {
+    pub fn all(&self) -> &[ClusterKey] {
         &self.keys
     }
 
@@ -83,41 +83,41 @@ impl Keys {
     ///
     /// Fails if a file is invalid, or is missing in the middle of a rotation. The previous keys then stay in
     /// use.
-    pub fn renew(&mut self) -> Result<bool, String> {
+    pub fn reload(&mut self) -> Result<bool, String> {
         let Some(file) = &self.file else {
             return Ok(false);
         };
-        let others = beside(file);
-        let changed = |path: &Path| std::fs::metadata(path).and_then(|m| m.modified()).ok();
-        let [new, old] = &others;
-        let seen = [changed(file), changed(new), changed(old)];
-        if seen == self.seen && !self.keys.is_empty() {
+        let siblings = rotation_paths(file);
+        let mtime = |path: &Path| std::fs::metadata(path).and_then(|m| m.modified()).ok();
+        let [new, old] = &siblings;
+        let mtimes = [mtime(file), mtime(new), mtime(old)];
+        if mtimes == self.mtimes && !self.keys.is_empty() {
             return Ok(false);
         }
         if self.may_be_missing && self.keys.is_empty() && !file.exists() {
             return Ok(false);
         }
-        let mut keys = vec![Key::read(file)?];
-        for other in others.iter().filter(|path| path.exists()) {
-            keys.push(Key::read(other)?);
+        let mut keys = vec![ClusterKey::read(file)?];
+        for other in siblings.iter().filter(|path| path.exists()) {
+            keys.push(ClusterKey::read(other)?);
         }
-        (self.keys, self.seen) = (keys, seen);
+        (self.keys, self.mtimes) = (keys, mtimes);
         Ok(true)
     }
 
     /// Appends the MAC of the current contents of `packet`. Does nothing if the cluster has no key.
-    pub fn seal(&self, purpose: &str, packet: &mut Vec<u8>) {
+    pub fn append_mac(&self, purpose: &str, packet: &mut Vec<u8>) {
         if let Some(key) = self.keys.first() {
-            key.seal(purpose, packet);
+            key.append_mac(purpose, packet);
         }
     }
 
     /// Verifies `packet` against each key and returns the message without its MAC. If the cluster has no key,
     /// returns `packet` unchanged.
-    pub fn open<'a>(&self, purpose: &str, packet: &'a [u8]) -> Option<&'a [u8]> {
+    pub fn verify<'a>(&self, purpose: &str, packet: &'a [u8]) -> Option<&'a [u8]> {
         match self.keys.is_empty() {
             true => Some(packet),
-            false => self.keys.iter().find_map(|key| key.open(purpose, packet)),
+            false => self.keys.iter().find_map(|key| key.verify(purpose, packet)),
         }
     }
 }
@@ -126,103 +126,108 @@ impl Keys {
 /// `FILE`.
 ///
 /// Fails if `FILE` is not a valid key file or a rotation is already in progress.
-pub fn next_key(file: &Path) -> Result<(), String> {
-    Key::read(file)?;
-    let [new, old] = beside(file);
-    if let Some(begun) = [&new, &old]
+pub fn generate_next_key(file: &Path) -> Result<(), String> {
+    ClusterKey::read(file)?;
+    let [new, old] = rotation_paths(file);
+    if let Some(existing) = [&new, &old]
         .into_iter()
         .find(|path| path.symlink_metadata().is_ok())
     {
         return Err(format!(
             "{}: a key rotation is already in progress; run the rest of the script that `verwalter \
              rotate-key` printed, or remove this file on all nodes if no node signs with the new key yet",
-            begun.display()
+            existing.display()
         ));
     }
-    let make = || {
-        let present = std::fs::metadata(file)?;
+    let create = || {
+        let metadata = std::fs::metadata(file)?;
         let secret = random::bytes::<32>()?.to_hex() + "\n";
-        replace(&new, secret.as_bytes(), present.mode() & 0o770)?;
-        chown(&new, Some(present.uid()), Some(present.gid()))
+        replace(&new, secret.as_bytes(), metadata.mode() & 0o770)?;
+        chown(&new, Some(metadata.uid()), Some(metadata.gid()))
     };
-    make().map_err(|e: std::io::Error| format!("cannot create {}: {e}", new.display()))
+    create().map_err(|e: std::io::Error| format!("cannot create {}: {e}", new.display()))
 }
 
 /// Returns the paths `FILE.new` and `FILE.old` for the key file `FILE`.
-fn beside(file: &Path) -> [PathBuf; 2] {
-    OTHERS.map(|end| PathBuf::from([file.as_os_str(), end.as_ref()].join("".as_ref())))
+fn rotation_paths(file: &Path) -> [PathBuf; 2] {
+    ROTATION_SUFFIXES.map(|suffix| PathBuf::from([file.as_os_str(), suffix.as_ref()].join("".as_ref())))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
     use std::os::unix::fs::PermissionsExt;
 
     #[test]
-    fn a_key_is_changed_while_all_understand_one_another() {
-        let t = Temp::new();
+    fn nodes_accept_each_others_packets_during_key_rotation() {
+        let t = TestTempDir::new();
         let file = |name: &str| t.0.join(name);
         let write = |name: &str, secret: &str| {
             std::fs::write(file(name), secret).unwrap();
             std::fs::set_permissions(file(name), std::fs::Permissions::from_mode(0o600)).unwrap();
         };
-        let packet = |keys: &Keys| {
+        let packet = |keys: &ClusterKeyring| {
             let mut packet = b"hello".to_vec();
-            keys.seal("t", &mut packet);
+            keys.append_mac("t", &mut packet);
             packet
         };
-        assert!(Keys::read(&file("key")).is_err());
+        assert!(ClusterKeyring::read(&file("key")).is_err());
         write("key", "the first secret");
-        let (mut here, mut there) = (
-            Keys::read(&file("key")).unwrap(),
-            Keys::read(&file("key")).unwrap(),
+        let (mut node_a, mut node_b) = (
+            ClusterKeyring::read(&file("key")).unwrap(),
+            ClusterKeyring::read(&file("key")).unwrap(),
         );
-        let first = packet(&here);
+        let first = packet(&node_a);
         write("key.new", "the second secret");
-        assert_eq!((here.renew(), here.renew()), (Ok(true), Ok(false)));
+        assert_eq!((node_a.reload(), node_a.reload()), (Ok(true), Ok(false)));
         std::fs::rename(file("key"), file("key.old")).unwrap();
-        assert!(there.renew().is_err(), "in the middle of the change");
-        assert!(there.open("t", &first).is_some());
+        assert!(node_b.reload().is_err(), "in the middle of the change");
+        assert!(node_b.verify("t", &first).is_some());
         std::fs::rename(file("key.new"), file("key")).unwrap();
-        assert_eq!(there.renew(), Ok(true));
-        let second = packet(&there);
+        assert_eq!(node_b.reload(), Ok(true));
+        let second = packet(&node_b);
         assert_ne!(first, second);
-        assert!(here.open("t", &second).is_some() && there.open("t", &first).is_some());
+        assert!(node_a.verify("t", &second).is_some() && node_b.verify("t", &first).is_some());
         std::fs::remove_file(file("key.old")).unwrap();
-        there.renew().unwrap();
-        assert!(there.open("t", &first).is_none());
-        assert_eq!(Keys::default().open("t", b"x"), Some(&b"x"[..]));
+        node_b.reload().unwrap();
+        assert!(node_b.verify("t", &first).is_none());
+        assert_eq!(ClusterKeyring::default().verify("t", b"x"), Some(&b"x"[..]));
     }
 
     #[test]
-    fn the_file_of_the_machine_may_come_later_and_is_not_lost_again() {
-        let t = Temp::new();
+    fn default_key_file_may_appear_later_and_key_survives_its_removal() {
+        let t = TestTempDir::new();
         let file = t.0.join("key");
-        let mut keys = Keys::expect(&file).unwrap();
-        assert_eq!((keys.renew(), keys.all().len()), (Ok(false), 0));
+        let mut keys = ClusterKeyring::read_optional(&file).unwrap();
+        assert_eq!((keys.reload(), keys.all().len()), (Ok(false), 0));
         std::fs::write(&file, "the first secret").unwrap();
         std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o644)).unwrap();
-        let why = format!("chmod o= {}", file.display());
-        assert!(keys.renew().unwrap_err().contains(&why) && Keys::expect(&file).unwrap_err().contains(&why));
+        let hint = format!("chmod o= {}", file.display());
+        assert!(
+            keys.reload().unwrap_err().contains(&hint)
+                && ClusterKeyring::read_optional(&file).unwrap_err().contains(&hint)
+        );
         std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o600)).unwrap();
-        assert_eq!((keys.renew(), keys.all().len()), (Ok(true), 1));
+        assert_eq!((keys.reload(), keys.all().len()), (Ok(true), 1));
         std::fs::remove_file(&file).unwrap();
-        assert!(keys.renew().is_err());
+        assert!(keys.reload().is_err());
         assert_eq!(keys.all().len(), 1);
     }
 
     #[test]
-    fn the_next_key_is_made_once_for_the_same_readers() {
-        let t = Temp::new();
+    fn next_key_is_generated_once_with_same_permissions() {
+        let t = TestTempDir::new();
         let [file, new] = ["key", "key.new"].map(|name| t.0.join(name));
-        assert!(next_key(&file).unwrap_err().contains("key: "));
+        assert!(generate_next_key(&file).unwrap_err().contains("key: "));
         std::fs::write(&file, "the first secret").unwrap();
         std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o640)).unwrap();
-        next_key(&file).unwrap();
+        generate_next_key(&file).unwrap();
         assert_eq!(std::fs::metadata(&new).unwrap().mode() & 0o777, 0o640);
         assert_eq!(std::fs::read(&new).unwrap().len(), 65);
-        assert!(next_key(&file).unwrap_err().contains("already in progress"));
-        assert_eq!(Keys::read(&file).unwrap().all().len(), 2);
+        assert!(generate_next_key(&file)
+            .unwrap_err()
+            .contains("already in progress"));
+        assert_eq!(ClusterKeyring::read(&file).unwrap().all().len(), 2);
     }
 }

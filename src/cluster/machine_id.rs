@@ -5,12 +5,12 @@ use std::path::Path;
 use std::str::FromStr;
 
 /// Standard location of the machine ID file.
-pub const PATH: &str = "/etc/machine-id";
-const SIZE: usize = 16;
+pub const MACHINE_ID_PATH: &str = "/etc/machine-id";
+const ID_BYTES: usize = 16;
 
 /// The 16-byte identifier of a node, formatted as 32 lowercase hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct MachineId([u8; SIZE]);
+pub struct MachineId([u8; ID_BYTES]);
 
 impl MachineId {
     /// Creates an ID from the raw bytes used in packets. Returns `None` unless `bytes` is 16 bytes long.
@@ -18,7 +18,7 @@ impl MachineId {
         bytes.try_into().ok().map(MachineId)
     }
 
-    pub fn as_bytes(&self) -> &[u8; SIZE] {
+    pub fn as_bytes(&self) -> &[u8; ID_BYTES] {
         &self.0
     }
 
@@ -41,15 +41,15 @@ impl FromStr for MachineId {
     type Err = String;
 
     fn from_str(text: &str) -> Result<MachineId, String> {
-        let wrong = || format!("{text:?} is not a machine ID: expected 32 hexadecimal digits");
+        let invalid_id = || format!("{text:?} is not a machine ID: expected 32 hexadecimal digits");
         let digits = text.as_bytes();
-        if digits.len() != SIZE * 2 || !digits.iter().all(u8::is_ascii_hexdigit) {
-            return Err(wrong());
+        if digits.len() != ID_BYTES * 2 || !digits.iter().all(u8::is_ascii_hexdigit) {
+            return Err(invalid_id());
         }
-        let mut id = [0; SIZE];
+        let mut id = [0; ID_BYTES];
         for (byte, pair) in id.iter_mut().zip(text.as_bytes().chunks(2)) {
-            let pair = std::str::from_utf8(pair).map_err(|_| wrong())?;
-            *byte = u8::from_str_radix(pair, 16).map_err(|_| wrong())?;
+            let pair = std::str::from_utf8(pair).map_err(|_| invalid_id())?;
+            *byte = u8::from_str_radix(pair, 16).map_err(|_| invalid_id())?;
         }
         Ok(MachineId(id))
     }
@@ -83,11 +83,11 @@ impl<'de> serde::Deserialize<'de> for MachineId {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
-    fn identities_are_32_digits_with_or_without_a_newline() {
-        let t = Temp::new();
+    fn parses_32_hex_digits_with_optional_newline() {
+        let t = TestTempDir::new();
         let path = t.0.join("machine-id");
         let text = "0f1e2d3c4b5a69788796A5B4c3d2e1f0";
         for written in [text.to_string(), format!("{text}\n")] {
@@ -96,8 +96,8 @@ mod tests {
             assert_eq!(id.to_string(), text.to_lowercase());
             assert_eq!(MachineId::from_bytes(id.as_bytes()), Some(id));
         }
-        for wrong in ["", "0f1e", "uninitialized", "0f1e2d3c4b5a69788796a5b4c3d2e1fé"] {
-            std::fs::write(&path, wrong).unwrap();
+        for invalid in ["", "0f1e", "uninitialized", "0f1e2d3c4b5a69788796a5b4c3d2e1fé"] {
+            std::fs::write(&path, invalid).unwrap();
             let error = MachineId::read(&path).unwrap_err();
             assert!(
                 error.contains("machine-id: ") && error.contains("32 hexadecimal"),

@@ -12,9 +12,9 @@ mod random;
 pub mod remote;
 pub mod subnet;
 
-pub use challenge::Challenges;
-pub use clock::{Clock, Now};
-pub use key::{Key, CODE, FILE as KEY_FILE};
-pub use keys::{next_key, Keys};
-pub use machine_id::{MachineId, PATH as MACHINE_ID};
-pub use random::Random;
+pub use challenge::AuthChallenges;
+pub use clock::{ClockReading, DualClock};
+pub use key::{ClusterKey, DEFAULT_KEY_PATH as KEY_FILE, MAC_LEN};
+pub use keys::{generate_next_key, ClusterKeyring};
+pub use machine_id::{MachineId, MACHINE_ID_PATH as MACHINE_ID};
+pub use random::SeededRng;

@@ -7,7 +7,7 @@
 //! | `Cluster-Login: SECONDS.MAC` | the web UI | all requests, for several hours |
 //! | `Cluster-Schedule: MAC` | other daemons | one schedule |
 //!
-//! `SECONDS` is the expiry as Unix time. The login token is not a cookie, because browsers send cookies to
+//! `INTERVAL_RANGE_SECS` is the expiry as Unix time. The login token is not a cookie, because browsers send cookies to
 //! every port of a host and so to every other site on it. `/live.js` stores the token where only pages served
 //! from the same port can read it.
 
@@ -15,25 +15,25 @@ use std::net::SocketAddr;
 
 use rustc_serialize::hex::ToHex;
 
-use super::{Challenges, Key, Now, CODE};
-use crate::http::{Request, Response};
+use super::{AuthChallenges, ClockReading, ClusterKey, MAC_LEN};
+use crate::http::{HttpRequest, HttpResponse};
 
 /// MAC domain of HTTP requests and logins. Packets and schedule fetches use different domains.
-const PURPOSE: &str = "verwalter-http";
-const SCHEDULE: &str = "verwalter-fetch";
+const HTTP_MAC_PURPOSE: &str = "verwalter-http";
+const SCHEDULE_MAC_PURPOSE: &str = "verwalter-fetch";
 /// The scheme prefix in the `Authorization` and `WWW-Authenticate` headers.
-const SCHEME: &str = "Cluster ";
+const AUTH_SCHEME: &str = "Cluster ";
 /// The header in which the web UI sends its login token.
-const LOGIN: &str = "Cluster-Login";
+const LOGIN_HEADER: &str = "Cluster-Login";
 /// The header that authenticates a daemon's request to fetch a schedule.
-pub const FETCH: &str = "Cluster-Schedule";
+pub const SCHEDULE_HEADER: &str = "Cluster-Schedule";
 
 /// Lifetime of a web UI login token.
-const SESSION: u64 = 12 * 3600;
+const SESSION_LIFETIME_SECS: u64 = 12 * 3600;
 
 /// The parts of an HTTP request that its signature covers.
 #[derive(Debug, Clone, Copy)]
-pub struct Asked<'a> {
+pub struct SignedRequestParts<'a> {
     /// The HTTP method, such as `POST`.
     pub method: &'a str,
     /// The request path, without percent-encoding.
@@ -44,10 +44,11 @@ pub struct Asked<'a> {
 
 /// Returns the `Authorization` header value for one request. `validity` is either a challenge or an expiry as
 /// Unix time in seconds.
-pub fn for_request(key: &Key, asked: Asked<'_>, terms: &str) -> String {
+pub fn sign_request(key: &ClusterKey, parts: SignedRequestParts<'_>, validity: &str) -> String {
     format!(
-        "{SCHEME}{terms}.{}",
-        key.code(PURPOSE, &asked.message(terms)).to_hex()
+        "{AUTH_SCHEME}{validity}.{}",
+        key.compute_mac(HTTP_MAC_PURPOSE, &parts.signed_bytes(validity))
+            .to_hex()
     )
 }
 
@@ -55,13 +56,13 @@ pub fn for_request(key: &Key, asked: Asked<'_>, terms: &str) -> String {
 ///
 /// Rejects any value that is not shaped like a challenge. Otherwise an untrusted server could send an expiry
 /// time and obtain a signature with a lifetime of its choice.
-pub fn challenge(value: &str) -> Option<&str> {
+pub fn parse_challenge(value: &str) -> Option<&str> {
     let is_plain = |text: &&str| {
         text.bytes()
             .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
     };
     value
-        .strip_prefix(SCHEME)
+        .strip_prefix(AUTH_SCHEME)
         .filter(is_plain)
         .filter(|text| text.contains('-'))
 }
@@ -70,87 +71,108 @@ pub fn challenge(value: &str) -> Option<&str> {
 ///
 /// The token has no expiry, so it does not depend on synchronized clocks. A replay only returns a schedule
 /// that was already sent.
-pub fn for_schedule(key: &Key, hash: &str) -> String {
-    key.code(SCHEDULE, hash.as_bytes()).to_hex()
+pub fn schedule_token(key: &ClusterKey, hash: &str) -> String {
+    key.compute_mac(SCHEDULE_MAC_PURPOSE, hash.as_bytes()).to_hex()
 }
 
 /// Returns true if `request` has a valid token for the schedule with the given hash.
-pub fn fetches(keys: &[Key], request: &Request, hash: &str) -> bool {
-    let code = request.headers.get(FETCH).map(unhex).unwrap_or_default();
-    let sealed = [hash.as_bytes(), &code].concat();
-    keys.iter().any(|key| key.open(SCHEDULE, &sealed).is_some())
+pub fn is_authorized_schedule_fetch(keys: &[ClusterKey], request: &HttpRequest, hash: &str) -> bool {
+    let mac = request
+        .headers
+        .get(SCHEDULE_HEADER)
+        .map(decode_mac)
+        .unwrap_or_default();
+    let signed = [hash.as_bytes(), &mac].concat();
+    keys.iter()
+        .any(|key| key.verify(SCHEDULE_MAC_PURPOSE, &signed).is_some())
 }
 
 /// Returns the URL that logs a browser in to the web UI. `/live.js` stores the token from the URL fragment.
 /// `now` is Unix time in seconds.
-pub fn login(key: &Key, address: SocketAddr, now: u64) -> String {
-    format!("http://{address}/#pass={}", for_browser(key, now + SESSION))
+pub fn login_url(key: &ClusterKey, address: SocketAddr, now: u64) -> String {
+    format!(
+        "http://{address}/#pass={}",
+        login_token(key, now + SESSION_LIFETIME_SECS)
+    )
 }
 
 /// Returns a [`LOGIN_HEADER`] value that is valid until `expiry`, a Unix time in seconds.
-fn for_browser(key: &Key, until: u64) -> String {
-    let until = until.to_string();
-    format!("{until}.{}", key.code(PURPOSE, until.as_bytes()).to_hex())
+fn login_token(key: &ClusterKey, expiry: u64) -> String {
+    let expiry = expiry.to_string();
+    format!(
+        "{expiry}.{}",
+        key.compute_mac(HTTP_MAC_PURPOSE, expiry.as_bytes()).to_hex()
+    )
 }
 
 /// Authenticates a request that reads secrets. Every request is allowed if the cluster has no key.
 ///
 /// The error is a 401 response that explains how to authenticate.
-pub fn authenticate(keys: &[Key], request: &Request, now: Now) -> Result<(), Response> {
+pub fn authenticate(
+    keys: &[ClusterKey],
+    request: &HttpRequest,
+    now: ClockReading,
+) -> Result<(), HttpResponse> {
     if keys.is_empty() {
         return Ok(());
     }
-    let passed = check(keys, request).and_then(|terms| in_time(terms, now));
-    passed.map_err(|why| Response::error(401, why).header("WWW-Authenticate", SCHEME.trim_end()))
+    let result = verify_signature(keys, request).and_then(|validity| check_expiry(validity, now));
+    result
+        .map_err(|reason| HttpResponse::error(401, reason).header("WWW-Authenticate", AUTH_SCHEME.trim_end()))
 }
 
 /// Authenticates a request that changes state. Every request is allowed if the cluster has no key.
 ///
 /// Call this only once per request, because it consumes the request's challenge. The error is a 401 response
 /// with an explanation and a new challenge.
-pub fn admit(keys: &[Key], challenges: &mut Challenges, request: &Request, now: Now) -> Result<(), Response> {
+pub fn authenticate_write(
+    keys: &[ClusterKey],
+    challenges: &mut AuthChallenges,
+    request: &HttpRequest,
+    now: ClockReading,
+) -> Result<(), HttpResponse> {
     if keys.is_empty() {
         return Ok(());
     }
-    let passed = check(keys, request).and_then(|terms| match terms.contains('-') {
-        true => challenges.answer(terms, now),
-        false => in_time(terms, now),
+    let result = verify_signature(keys, request).and_then(|validity| match validity.contains('-') {
+        true => challenges.redeem(validity, now),
+        false => check_expiry(validity, now),
     });
-    passed.map_err(|why| {
-        let challenge = challenges.next(now);
-        Response::error(401, why).header("WWW-Authenticate", format!("{SCHEME}{challenge}"))
+    result.map_err(|reason| {
+        let challenge = challenges.issue(now);
+        HttpResponse::error(401, reason).header("WWW-Authenticate", format!("{AUTH_SCHEME}{challenge}"))
     })
 }
 
 /// Verifies the signature of `request` against `keys` and returns the challenge or expiry that was signed.
 /// The error is a message for the user.
-fn check<'a>(keys: &[Key], request: &'a Request) -> Result<&'a str, &'static str> {
+fn verify_signature<'a>(keys: &[ClusterKey], request: &'a HttpRequest) -> Result<&'a str, &'static str> {
     let authorization = request.headers.get("authorization");
-    let header = authorization.and_then(|value| value.strip_prefix(SCHEME));
-    let pass = header.or(request.headers.get(LOGIN)).ok_or(
+    let header = authorization.and_then(|value| value.strip_prefix(AUTH_SCHEME));
+    let token = header.or(request.headers.get(LOGIN_HEADER)).ok_or(
         "this request requires the cluster key; pass --cluster-key FILE to cantal or verwalter, or for a browser run cantal login or verwalter login",
     )?;
-    let (terms, code) = pass.split_once('.').unwrap_or_default();
-    let asked = Asked {
+    let (validity, mac) = token.split_once('.').unwrap_or_default();
+    let parts = SignedRequestParts {
         method: &request.method.to_string(),
         path: &request.path,
         body: &request.body,
     };
     let message = match header {
-        Some(_) => asked.message(terms),
-        None => terms.into(),
+        Some(_) => parts.signed_bytes(validity),
+        None => validity.into(),
     };
-    let sealed = [message, unhex(code)].concat();
-    match keys.iter().any(|key| key.open(PURPOSE, &sealed).is_some()) {
-        true => Ok(terms),
+    let signed = [message, decode_mac(mac)].concat();
+    match keys.iter().any(|key| key.verify(HTTP_MAC_PURPOSE, &signed).is_some()) {
+        true => Ok(validity),
         false => Err(
             "invalid request signature: the request was signed with a different cluster key or modified in transit; check --cluster-key",
         ),
     }
 }
 
-fn in_time(until: &str, now: Now) -> Result<(), &'static str> {
-    match until.parse::<u64>().is_ok_and(|until| until >= now.wall / 1000) {
+fn check_expiry(expiry: &str, now: ClockReading) -> Result<(), &'static str> {
+    match expiry.parse::<u64>().is_ok_and(|expiry| expiry >= now.wall / 1000) {
         true => Ok(()),
         false => Err(
             "the login or request has expired; log in again, and check that the clocks of the client and the node are synchronized",
@@ -158,10 +180,10 @@ fn in_time(until: &str, now: Now) -> Result<(), &'static str> {
     }
 }
 
-impl Asked<'_> {
-    fn message(&self, terms: &str) -> Vec<u8> {
+impl SignedRequestParts<'_> {
+    fn signed_bytes(&self, validity: &str) -> Vec<u8> {
         [
-            format!("{terms} {} {}\n", self.method, self.path).as_bytes(),
+            format!("{validity} {} {}\n", self.method, self.path).as_bytes(),
             self.body,
         ]
         .concat()
@@ -169,28 +191,28 @@ impl Asked<'_> {
 }
 
 /// Decodes a hexadecimal MAC. Returns an empty vector if `text` is malformed or has the wrong length.
-fn unhex(text: &str) -> Vec<u8> {
+fn decode_mac(text: &str) -> Vec<u8> {
     let digits = text.as_bytes().chunks(2).map(|pair| {
         let pair = std::str::from_utf8(pair).ok().filter(|pair| pair.len() == 2)?;
         u8::from_str_radix(pair, 16).ok()
     });
     let bytes: Option<Vec<u8>> = digits.collect();
-    bytes.filter(|bytes| bytes.len() == CODE).unwrap_or_default()
+    bytes.filter(|bytes| bytes.len() == MAC_LEN).unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const ASKED: Asked<'_> = Asked {
+    const REQUEST_PARTS: SignedRequestParts<'_> = SignedRequestParts {
         method: "POST",
         path: "/v1/action",
         body: b"5",
     };
 
-    fn request(header: (&str, &str), body: &[u8]) -> Request {
-        Request {
-            method: crate::http::Method::Post,
+    fn request(header: (&str, &str), body: &[u8]) -> HttpRequest {
+        HttpRequest {
+            method: crate::http::HttpMethod::Post,
             path: "/v1/action".into(),
             query: String::new(),
             headers: crate::http::headers(&[header]),
@@ -198,74 +220,77 @@ mod tests {
         }
     }
 
-    fn second(wall: u64) -> Now {
-        let steady = crate::sys::monotonic::millis();
-        Now {
+    fn at_second(wall: u64) -> ClockReading {
+        let monotonic_ms = crate::sys::monotonic::millis();
+        ClockReading {
             wall: wall * 1000,
-            steady,
+            monotonic: monotonic_ms,
         }
     }
 
     #[test]
-    fn a_program_may_do_what_the_key_was_used_for() {
+    fn signature_covers_path_body_and_expiry() {
         let (key, old) = (
-            Key::new(b"correct horse battery"),
-            Key::new(b"the key before that"),
+            ClusterKey::new(b"correct horse battery"),
+            ClusterKey::new(b"the key before that"),
         );
-        let pass = for_request(&old, ASKED, "100");
-        let may = |keys: &[Key], pass: &str, body: &[u8], now| {
-            authenticate(keys, &request(("Authorization", pass), body), second(now)).is_ok()
+        let token = sign_request(&old, REQUEST_PARTS, "100");
+        let is_allowed = |keys: &[ClusterKey], token: &str, body: &[u8], now| {
+            authenticate(keys, &request(("Authorization", token), body), at_second(now)).is_ok()
         };
         let keys = [key.clone(), old.clone()];
-        assert!(may(&keys, &pass, b"5", 100));
-        assert!(!may(&keys, &pass, b"6", 100), "another body");
-        let path = Asked {
+        assert!(is_allowed(&keys, &token, b"5", 100));
+        assert!(!is_allowed(&keys, &token, b"6", 100), "another body");
+        let path = SignedRequestParts {
             path: "/v1/x",
-            ..ASKED
+            ..REQUEST_PARTS
         };
         assert!(
-            !may(&keys, &for_request(&old, path, "100"), b"5", 100),
+            !is_allowed(&keys, &sign_request(&old, path, "100"), b"5", 100),
             "another path"
         );
-        assert!(!may(&keys, &pass, b"5", 101), "too late");
-        assert!(!may(&keys[..1], &pass, b"5", 100), "a key that is gone");
+        assert!(!is_allowed(&keys, &token, b"5", 101), "too late");
+        assert!(!is_allowed(&keys[..1], &token, b"5", 100), "a key that is gone");
         assert!(
-            !may(&keys, &pass.replace("100.", "200."), b"5", 100),
+            !is_allowed(&keys, &token.replace("100.", "200."), b"5", 100),
             "a longer life"
         );
-        let login = format!("Cluster {}", for_browser(&key, 100));
-        assert!(!may(&keys, &login, b"5", 100), "a login");
+        let login = format!("Cluster {}", login_token(&key, 100));
+        assert!(!is_allowed(&keys, &login, b"5", 100), "a login");
     }
 
     #[test]
-    fn a_request_with_a_challenge_counts_once_and_here() {
-        let keys = [Key::new(b"correct horse battery")];
-        let [mut here, mut there] = [(); 2].map(|()| Challenges::new().unwrap());
-        let may = |challenges: &mut Challenges, pass: &str| {
-            admit(
+    fn challenge_signature_is_single_use_and_bound_to_one_node() {
+        let keys = [ClusterKey::new(b"correct horse battery")];
+        let [mut local, mut other_node] = [(); 2].map(|()| AuthChallenges::new().unwrap());
+        let is_allowed = |challenges: &mut AuthChallenges, token: &str| {
+            authenticate_write(
                 &keys,
                 challenges,
-                &request(("Authorization", pass), b"5"),
-                second(100),
+                &request(("Authorization", token), b"5"),
+                at_second(100),
             )
             .is_ok()
         };
         // A release 0.9 client ignores challenges and signs an expiry time.
-        let older = for_request(&keys[0], ASKED, "100");
-        assert!(may(&mut here, &older) && may(&mut here, &older));
-        let challenge = here.next(second(100));
-        let pass = for_request(&keys[0], ASKED, &challenge);
-        there.next(second(100));
-        assert!(!may(&mut there, &pass));
-        assert!(may(&mut here, &pass) && !may(&mut here, &pass));
+        let older = sign_request(&keys[0], REQUEST_PARTS, "100");
+        assert!(is_allowed(&mut local, &older) && is_allowed(&mut local, &older));
+        let challenge = local.issue(at_second(100));
+        let token = sign_request(&keys[0], REQUEST_PARTS, &challenge);
+        other_node.issue(at_second(100));
+        assert!(!is_allowed(&mut other_node, &token));
+        assert!(is_allowed(&mut local, &token) && !is_allowed(&mut local, &token));
         // Removing any part of the challenge invalidates the signature.
         let (number, process) = challenge.split_once('-').unwrap();
         for shorter in [number, process, &challenge[1..]] {
-            assert!(!may(&mut here, &pass.replace(&challenge, shorter)), "{shorter}");
+            assert!(
+                !is_allowed(&mut local, &token.replace(&challenge, shorter)),
+                "{shorter}"
+            );
         }
-        assert!(authenticate(&keys, &request(("Authorization", &pass), b"5"), second(0)).is_err());
+        assert!(authenticate(&keys, &request(("Authorization", &token), b"5"), at_second(0)).is_err());
         assert_eq!(
-            super::challenge(&format!("Cluster {challenge}")),
+            super::parse_challenge(&format!("Cluster {challenge}")),
             Some(&*challenge)
         );
         for other in [
@@ -274,43 +299,43 @@ mod tests {
             "Cluster 99 POST /v1/a-b",
             "Cluster ",
         ] {
-            assert_eq!(super::challenge(other), None);
+            assert_eq!(super::parse_challenge(other), None);
         }
     }
 
     #[test]
-    fn a_browser_may_do_everything_for_some_time() {
-        let key = Key::new(b"correct horse battery");
-        let may = |login: &str, now| {
+    fn login_token_is_valid_until_expiry() {
+        let key = ClusterKey::new(b"correct horse battery");
+        let is_allowed = |login: &str, now| {
             authenticate(
                 std::slice::from_ref(&key),
-                &request((LOGIN, login), b"5"),
-                second(now),
+                &request((LOGIN_HEADER, login), b"5"),
+                at_second(now),
             )
             .is_ok()
         };
-        let login = for_browser(&key, 100);
-        assert!(may(&login, 100) && !may(&login, 101));
-        for wrong in ["", "100.", "100.é", "999.00", "."] {
-            assert!(!may(wrong, 0), "{wrong}");
+        let login = login_token(&key, 100);
+        assert!(is_allowed(&login, 100) && !is_allowed(&login, 101));
+        for invalid in ["", "100.", "100.é", "999.00", "."] {
+            assert!(!is_allowed(invalid, 0), "{invalid}");
         }
     }
 
     #[test]
-    fn a_machine_fetches_the_schedule_that_it_was_told_of() {
-        let key = Key::new(b"correct horse battery");
-        let may = |value: &str, hash| {
-            let request = Request {
-                method: crate::http::Method::Get,
+    fn schedule_token_is_valid_only_for_its_hash() {
+        let key = ClusterKey::new(b"correct horse battery");
+        let is_allowed = |value: &str, hash| {
+            let request = HttpRequest {
+                method: crate::http::HttpMethod::Get,
                 path: "/v1/schedule".into(),
                 query: String::new(),
-                headers: crate::http::headers(&[(FETCH, value)]),
+                headers: crate::http::headers(&[(SCHEDULE_HEADER, value)]),
                 body: Vec::new(),
             };
-            fetches(std::slice::from_ref(&key), &request, hash)
+            is_authorized_schedule_fetch(std::slice::from_ref(&key), &request, hash)
         };
-        let pass = for_schedule(&key, "5e1f");
-        assert!(may(&pass, "5e1f") && !may(&pass, "5e20"));
-        assert!(!may(&for_browser(&key, 100), "5e1f") && !may("", ""));
+        let token = schedule_token(&key, "5e1f");
+        assert!(is_allowed(&token, "5e1f") && !is_allowed(&token, "5e20"));
+        assert!(!is_allowed(&login_token(&key, 100), "5e1f") && !is_allowed("", ""));
     }
 }

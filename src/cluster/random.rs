@@ -3,17 +3,17 @@
 
 /// SplitMix64 (Steele, Lea, Flood: Fast Splittable Pseudorandom Number Generators, 2014).
 #[derive(Debug, Clone)]
-pub struct Random(u64);
+pub struct SeededRng(u64);
 
-impl Random {
+impl SeededRng {
     /// Creates a generator. The same seed always gives the same sequence. Daemons get their seed from
     /// `sys::random::bytes`.
-    pub fn new(seed: u64) -> Random {
-        Random(seed)
+    pub fn new(seed: u64) -> SeededRng {
+        SeededRng(seed)
     }
 
     /// Returns a uniformly distributed `u64`.
-    pub fn number(&mut self) -> u64 {
+    pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -24,26 +24,26 @@ impl Random {
     /// Returns a random number in `low..high`, or `low` if the range is empty.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         let width = high.saturating_sub(low).max(1);
-        low + self.number() % width
+        low + self.next_u64() % width
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Random;
+    use super::SeededRng;
 
     #[test]
-    fn a_seed_repeats_and_a_range_is_filled() {
+    fn is_deterministic_and_covers_the_range_evenly() {
         let draw = |seed| {
-            let mut random = Random::new(seed);
+            let mut random = SeededRng::new(seed);
             (0..1000).map(|_| random.between(5, 15)).collect::<Vec<_>>()
         };
         assert_eq!(draw(1), draw(1));
         assert_ne!(draw(1), draw(2));
-        for wanted in 5..15 {
-            let count = draw(1).iter().filter(|n| **n == wanted).count();
-            assert!((60..140).contains(&count), "{wanted} came {count} times");
+        for value in 5..15 {
+            let count = draw(1).iter().filter(|n| **n == value).count();
+            assert!((60..140).contains(&count), "{value} came {count} times");
         }
-        assert_eq!(Random::new(1).between(7, 7), 7);
+        assert_eq!(SeededRng::new(1).between(7, 7), 7);
     }
 }

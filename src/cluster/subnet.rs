@@ -6,27 +6,27 @@ use std::str::FromStr;
 
 /// An IPv4 or IPv6 subnet, such as `10.1.0.0/16`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Subnet {
+pub struct IpSubnet {
     /// The network address. Its host bits are zero.
     address: IpAddr,
     prefix_len: u32,
 }
 
-impl Subnet {
+impl IpSubnet {
     /// Parses the values of `--network`.
-    pub fn parse_options(values: &[String]) -> Result<Vec<Subnet>, String> {
+    pub fn parse_options(values: &[String]) -> Result<Vec<IpSubnet>, String> {
         let parse = |text: &String| text.parse().map_err(|reason| format!("--network {reason}"));
         values.iter().map(parse).collect()
     }
 
     /// Formats `subnets` as a comma-separated list for messages.
-    pub fn list(subnets: &[Subnet]) -> String {
-        let texts: Vec<String> = subnets.iter().map(Subnet::to_string).collect();
+    pub fn list(subnets: &[IpSubnet]) -> String {
+        let texts: Vec<String> = subnets.iter().map(IpSubnet::to_string).collect();
         texts.join(", ")
     }
 
     /// Returns true if `ip` is in one of `subnets`. An empty list does not restrict anything.
-    pub fn allow(subnets: &[Subnet], ip: IpAddr) -> bool {
+    pub fn allow(subnets: &[IpSubnet], ip: IpAddr) -> bool {
         subnets.is_empty() || subnets.iter().any(|subnet| subnet.contains(ip))
     }
 
@@ -54,21 +54,21 @@ fn network_address(ip: IpAddr, prefix_len: u32) -> Option<IpAddr> {
     })
 }
 
-impl FromStr for Subnet {
+impl FromStr for IpSubnet {
     type Err = String;
 
     /// Host bits are ignored, so an address can be copied from the output of `ip address`.
-    fn from_str(text: &str) -> Result<Subnet, String> {
+    fn from_str(text: &str) -> Result<IpSubnet, String> {
         let subnet = text.split_once('/').and_then(|(ip, prefix_len)| {
             let prefix_len = prefix_len.parse().ok()?;
             let address = network_address(ip.parse().ok()?, prefix_len)?;
-            Some(Subnet { address, prefix_len })
+            Some(IpSubnet { address, prefix_len })
         });
         subnet.ok_or_else(|| format!("{text:?}: expected CIDR notation, such as 10.1.0.0/16 or fd00:1::/64"))
     }
 }
 
-impl fmt::Display for Subnet {
+impl fmt::Display for IpSubnet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.address, self.prefix_len)
     }
@@ -108,17 +108,17 @@ mod tests {
         ] {
             let subnets = [subnet.parse().unwrap()];
             assert_eq!(
-                Subnet::allow(&subnets, ip.parse().unwrap()),
+                IpSubnet::allow(&subnets, ip.parse().unwrap()),
                 expected,
                 "{subnet} {ip}"
             );
         }
         assert_eq!(
-            "10.1.2.3/16".parse::<Subnet>().unwrap().to_string(),
+            "10.1.2.3/16".parse::<IpSubnet>().unwrap().to_string(),
             "10.1.0.0/16"
         );
         for invalid in ["", "10.1.0.0", "10.1.0.0/33", "::/129", "eth0/24", "10.1.0.0/-1"] {
-            assert!(invalid.parse::<Subnet>().is_err(), "{invalid}");
+            assert!(invalid.parse::<IpSubnet>().is_err(), "{invalid}");
         }
     }
 

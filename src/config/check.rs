@@ -8,14 +8,14 @@ use quire::Pos;
 
 use super::compose_hints;
 use super::duration;
-use super::forms::{has_tag, id_range, is_network, length, name_fault, path_fault};
-use super::hints::{as_list, kind_name, some_keys, without_mark};
+use super::forms::{duration_millis, file_name_error, has_tag, id_range, is_network, path_error};
+use super::hints::{example_keys, kind_name, missing_tag_hint, suggest_list};
 use super::number;
-use super::problem::{Problem, Stage};
-use super::schema::{Default, Key, KeyRule, Kind, Structure, Variant};
-use super::source::{Place, Sources};
+use super::problem::{ConfigDiagnostic, ConfigErrorStage};
+use super::schema::{KeyDefault, KeySchema, MapKeyConstraint, StructSchema, ValueSchema, YamlTagSchema};
+use super::source::{ConfigSourceLocation, ConfigSourceMap};
 use super::suggest::closest;
-use super::value::Value;
+use super::value::ValidatedConfigValue;
 
 /// Maximum number of errors to collect from one document. More would not help the user, and locating each one
 /// scans the source text.
@@ -23,25 +23,25 @@ const MAX_PROBLEMS: usize = 100;
 
 /// Validates a YAML document against a schema and collects the errors.
 #[derive(Debug)]
-pub struct Checker<'a> {
-    sources: &'a Sources,
-    problems: Vec<Problem>,
+pub struct SchemaValidator<'a> {
+    sources: &'a ConfigSourceMap,
+    problems: Vec<ConfigDiagnostic>,
     /// Path to the current value, for messages such as `Decode error at .commands.test`.
-    path: Vec<Step>,
+    path: Vec<YamlPathSegment>,
 }
 
 /// One component of the path to a value in a YAML document.
 #[derive(Debug)]
-enum Step {
+enum YamlPathSegment {
     Key(&'static str),
     Name(String),
     Item(usize),
 }
 
-impl<'a> Checker<'a> {
+impl<'a> SchemaValidator<'a> {
     /// Creates a validator for a document that was parsed from `sources`.
-    pub fn new(sources: &'a Sources) -> Checker<'a> {
-        Checker {
+    pub fn new(sources: &'a ConfigSourceMap) -> SchemaValidator<'a> {
+        SchemaValidator {
             sources,
             problems: Vec::new(),
             path: Vec::new(),
@@ -49,32 +49,32 @@ impl<'a> Checker<'a> {
     }
 
     /// Returns the errors found so far.
-    pub fn finish(self) -> Vec<Problem> {
+    pub fn finish(self) -> Vec<ConfigDiagnostic> {
         self.problems
     }
 
     /// Validates `ast` against `kind` and returns the typed value. An invalid value is reported and replaced
     /// with null.
-    pub fn check(&mut self, ast: Ast, kind: &Kind) -> Value {
+    pub fn check(&mut self, ast: Ast, kind: &ValueSchema) -> ValidatedConfigValue {
         match kind {
-            Kind::List(element) => self.list(ast, element, false),
-            Kind::FilledList(element) => self.list(ast, element, true),
-            Kind::Map(rule, value) => self.map(ast, *rule, value),
-            Kind::Nullable(_) if is_null(&ast) => Value::Null,
-            Kind::Nullable(inner) => self.check(ast, inner),
-            Kind::PathDefault(path) if is_null(&ast) => Value::Word(path),
-            Kind::Structure(structure) => self.structure(ast, structure),
-            Kind::Tagged { variants, default } => self.tagged(ast, variants, *default),
-            Kind::Nothing => self.nothing(ast),
-            Kind::Anything => Value::Null,
-            Kind::ShellOrCommand => self.shell_or_command(ast),
-            Kind::Or(_, variants) if has_tag(ast.tag(), variants) => self.tagged(ast, variants, None),
-            Kind::Or(inner, _) => self.check(ast, inner),
+            ValueSchema::List(element) => self.list(ast, element, false),
+            ValueSchema::NonEmptyList(element) => self.list(ast, element, true),
+            ValueSchema::Map(rule, value) => self.map(ast, *rule, value),
+            ValueSchema::Nullable(_) if is_null(&ast) => ValidatedConfigValue::Null,
+            ValueSchema::Nullable(inner) => self.check(ast, inner),
+            ValueSchema::PathDefault(path) if is_null(&ast) => ValidatedConfigValue::Word(path),
+            ValueSchema::Structure(structure) => self.structure(ast, structure),
+            ValueSchema::Tagged { variants, default } => self.tagged(ast, variants, *default),
+            ValueSchema::Nothing => self.expect_null(ast),
+            ValueSchema::Anything => ValidatedConfigValue::Null,
+            ValueSchema::ShellOrCommand => self.shell_or_command(ast),
+            ValueSchema::Or(_, variants) if has_tag(ast.tag(), variants) => self.tagged(ast, variants, None),
+            ValueSchema::Or(inner, _) => self.check(ast, inner),
             scalar => match ast {
                 Ast::Scalar(pos, _, _, text) => self.scalar(text, &pos, scalar),
                 other => {
                     let text = match scalar {
-                        Kind::Path(_) => "expected a path",
+                        ValueSchema::Path(_) => "expected a path",
                         // YAML parses `run: echo "Error: none"` as a mapping.
                         _ if matches!(other, Ast::Map(..)) => {
                             "expected a single value, not a mapping; if the value contains \": \", put \
@@ -82,47 +82,60 @@ impl<'a> Checker<'a> {
                         }
                         _ => "expected a single value, such as a string or a number",
                     };
-                    self.invalid_at(self.place_of(&other), text)
+                    self.invalid_at(self.location_of(&other), text)
                 }
             },
         }
     }
 
-    fn problem(&mut self, stage: Stage, place: Place, text: String) -> Value {
+    fn report(
+        &mut self,
+        stage: ConfigErrorStage,
+        location: ConfigSourceLocation,
+        text: String,
+    ) -> ValidatedConfigValue {
         if self.problems.len() < MAX_PROBLEMS {
-            let place = self.sources.settle(place);
-            self.problems.push(Problem::new(stage, place, text));
+            let location = self.sources.skip_whitespace(location);
+            self.problems.push(ConfigDiagnostic::new(stage, location, text));
         }
-        Value::Null
+        ValidatedConfigValue::Null
     }
 
-    fn invalid(&mut self, pos: &Pos, text: impl Into<String>) -> Value {
-        self.problem(Stage::Validation, self.sources.place(pos), text.into())
+    fn invalid(&mut self, pos: &Pos, text: impl Into<String>) -> ValidatedConfigValue {
+        self.report(
+            ConfigErrorStage::Validation,
+            self.sources.location(pos),
+            text.into(),
+        )
     }
 
     /// Returns the location of a node. For an empty value, returns the location where the value is expected.
-    fn place_of(&self, ast: &Ast) -> Place {
-        let place = self.sources.place(&ast.pos());
+    fn location_of(&self, ast: &Ast) -> ConfigSourceLocation {
+        let location = self.sources.location(&ast.pos());
         match ast {
-            Ast::Null(..) => self.sources.empty_place(place),
-            _ => place,
+            Ast::Null(..) => self.sources.missing_value_location(location),
+            _ => location,
         }
     }
 
-    fn invalid_at(&mut self, place: Place, text: impl Into<String>) -> Value {
-        self.problem(Stage::Validation, place, text.into())
+    fn invalid_at(
+        &mut self,
+        location: ConfigSourceLocation,
+        text: impl Into<String>,
+    ) -> ValidatedConfigValue {
+        self.report(ConfigErrorStage::Validation, location, text.into())
     }
 
-    fn undecodable(&mut self, pos: &Pos, text: String) -> Value {
+    fn decode_error(&mut self, pos: &Pos, text: String) -> ValidatedConfigValue {
         let path = self.path_text();
-        self.problem(Stage::Decode(path), self.sources.place(pos), text)
+        self.report(ConfigErrorStage::Decode(path), self.sources.location(pos), text)
     }
 
     fn path_text(&self) -> String {
         let steps = self.path.iter().map(|step| match step {
-            Step::Key(name) => format!(".{name}"),
-            Step::Name(name) => format!(".{name}"),
-            Step::Item(index) => format!("[{index}]"),
+            YamlPathSegment::Key(name) => format!(".{name}"),
+            YamlPathSegment::Name(name) => format!(".{name}"),
+            YamlPathSegment::Item(index) => format!("[{index}]"),
         });
         let text: String = steps.collect();
         if text.is_empty() {
@@ -132,19 +145,19 @@ impl<'a> Checker<'a> {
         }
     }
 
-    fn scalar(&mut self, text: String, pos: &Pos, kind: &Kind) -> Value {
+    fn scalar(&mut self, text: String, pos: &Pos, kind: &ValueSchema) -> ValidatedConfigValue {
         match kind {
-            Kind::Bool => match text.as_str() {
-                "true" => Value::Bool(true),
-                "false" => Value::Bool(false),
-                _ => self.undecodable(pos, format!("invalid boolean {text:?}; write true or false")),
+            ValueSchema::Bool => match text.as_str() {
+                "true" => ValidatedConfigValue::Bool(true),
+                "false" => ValidatedConfigValue::Bool(false),
+                _ => self.decode_error(pos, format!("invalid boolean {text:?}; write true or false")),
             },
-            Kind::Number { min, max } => self.number(number::parse(&text), &text, pos, (*min, *max)),
-            Kind::Mode { max } if number::parse_mode(&text).is_ok_and(|mode| mode > *max) => {
+            ValueSchema::Number { min, max } => self.number(number::parse(&text), &text, pos, (*min, *max)),
+            ValueSchema::Mode { max } if number::parse_mode(&text).is_ok_and(|mode| mode > *max) => {
                 self.invalid(pos, format!("value must be at most 0o{max:o}"))
             }
-            Kind::Mode { max } => self.number(number::parse_mode(&text), &text, pos, (0, *max)),
-            Kind::Integer { min, max } => {
+            ValueSchema::Mode { max } => self.number(number::parse_mode(&text), &text, pos, (0, *max)),
+            ValueSchema::Integer { min, max } => {
                 match text.trim_end().trim_end_matches(['i', 'B']).ends_with(['T', 't']) {
                     true => self.invalid(
                         pos,
@@ -153,197 +166,210 @@ impl<'a> Checker<'a> {
                     false => self.number(number::parse(&text), &text, pos, (*min, *max)),
                 }
             }
-            Kind::Seconds { max } => {
-                match number::parse_thousandths(&text).or_else(|why| length(&text).ok_or(why)) {
+            ValueSchema::Seconds { max } => {
+                match number::parse_thousandths(&text).or_else(|reason| duration_millis(&text).ok_or(reason))
+                {
                     Ok(n) if n > max * 1000 => self.invalid(pos, format!("value must be at most {max}")),
                     Ok(n) if n < 0 => self.invalid(pos, "value must be at least 0"),
-                    Ok(n) => Value::Number(n),
-                    Err(why) => self.invalid(pos, format!("invalid number {text:?}: {why}")),
+                    Ok(n) => ValidatedConfigValue::Number(n),
+                    Err(reason) => self.invalid(pos, format!("invalid number {text:?}: {reason}")),
                 }
             }
-            Kind::IpAddress if text.parse::<IpAddr>().is_err() => {
+            ValueSchema::IpAddress if text.parse::<IpAddr>().is_err() => {
                 self.invalid(pos, format!("{text:?} is not an IP address"))
             }
-            Kind::IpNetwork if !is_network(&text) => self.invalid(
+            ValueSchema::IpNetwork if !is_network(&text) => self.invalid(
                 pos,
                 format!("{text:?} is not a network in CIDR notation, such as 10.0.0.0/8"),
             ),
-            Kind::Digits => match text.parse::<u64>() {
-                Ok(number) if text.bytes().all(|b| b.is_ascii_digit()) => Value::Natural(number),
+            ValueSchema::Digits => match text.parse::<u64>() {
+                Ok(number) if text.bytes().all(|b| b.is_ascii_digit()) => {
+                    ValidatedConfigValue::Natural(number)
+                }
                 _ => self.invalid(
                     pos,
                     format!("invalid number {text:?}: only decimal digits are allowed"),
                 ),
             },
-            Kind::Duration { min, max } => self.duration(&text, pos, *min, *max),
-            Kind::Path(rule) => {
-                if let Some(why) = path_fault(&text, *rule) {
-                    self.invalid(pos, why);
+            ValueSchema::Duration { min, max } => self.duration(&text, pos, *min, *max),
+            ValueSchema::Path(rule) => {
+                if let Some(reason) = path_error(&text, *rule) {
+                    self.invalid(pos, reason);
                 }
-                Value::Text(text)
+                ValidatedConfigValue::Text(text)
             }
-            Kind::IdRange => match id_range(&text) {
-                Ok((start, end)) => Value::of_range(start, end),
-                Err(why) => self.undecodable(pos, format!("invalid range {text:?}: {why}")),
+            ValueSchema::IdRange => match id_range(&text) {
+                Ok((start, end)) => ValidatedConfigValue::from_range(start, end),
+                Err(reason) => self.decode_error(pos, format!("invalid range {text:?}: {reason}")),
             },
-            Kind::Choice(words) => self.choice(&text, pos, words),
-            _ => Value::Text(text),
+            ValueSchema::Choice(words) => self.choice(&text, pos, words),
+            _ => ValidatedConfigValue::Text(text),
         }
     }
 
-    fn choice(&mut self, text: &str, pos: &Pos, words: &'static [&'static str]) -> Value {
+    fn choice(&mut self, text: &str, pos: &Pos, words: &'static [&'static str]) -> ValidatedConfigValue {
         let word = text.replace('-', "_");
         if let Some(word) = words.iter().find(|w| **w == word) {
-            return Value::Word(word);
+            return ValidatedConfigValue::Word(word);
         }
         let known: Vec<String> = words.iter().map(|w| w.replace('_', "-")).collect();
         let text = format!("unknown value {text:?}, expected one of {}", known.join(", "));
-        self.undecodable(pos, text)
+        self.decode_error(pos, text)
     }
 
     fn number(
         &mut self,
-        read: Result<i64, &'static str>,
+        parsed: Result<i64, &'static str>,
         text: &str,
         pos: &Pos,
         (min, max): (i64, i64),
-    ) -> Value {
-        match read {
+    ) -> ValidatedConfigValue {
+        match parsed {
             Ok(n) if n < min => self.invalid(pos, format!("value must be at least {min}")),
             Ok(n) if n > max => self.invalid(pos, format!("value must be at most {max}")),
-            Ok(n) => Value::Number(n),
-            Err(why) => {
-                let advice = match self.is_name_of_somebody(text) {
+            Ok(n) => ValidatedConfigValue::Number(n),
+            Err(reason) => {
+                let advice = match self.is_user_or_group_name(text) {
                     true => {
                         "; user and group names are not supported, so write the numeric ID that `id` prints"
                             .into()
                     }
-                    false => number::advice(text, max),
+                    false => number::syntax_hint(text, max),
                 };
-                self.invalid(pos, format!("invalid number {text:?}: {why}{advice}"))
+                self.invalid(pos, format!("invalid number {text:?}: {reason}{advice}"))
             }
         }
     }
 
     /// Returns whether `text` looks like a user or group name given for a key that requires a numeric ID.
-    fn is_name_of_somebody(&self, text: &str) -> bool {
+    fn is_user_or_group_name(&self, text: &str) -> bool {
         let is_id = |name: &&str| {
             ["user", "group", "uid", "gid"]
                 .iter()
                 .any(|part| name.contains(part))
         };
         let key = match self.path.last() {
-            Some(Step::Key(name)) => Some(*name),
+            Some(YamlPathSegment::Key(name)) => Some(*name),
             _ => None,
         };
         key.filter(is_id).is_some() && text.starts_with(|c: char| c.is_ascii_alphabetic())
     }
 
-    fn duration(&mut self, text: &str, pos: &Pos, min: i64, max: i64) -> Value {
+    fn duration(&mut self, text: &str, pos: &Pos, min: i64, max: i64) -> ValidatedConfigValue {
         let seconds = text.parse::<u32>().map(|n| i64::from(n) * 1000);
-        let length = seconds.or_else(|_| {
+        let millis = seconds.or_else(|_| {
             let parsed = duration::parse(text)?;
             i64::try_from(parsed.as_millis())
                 .map_err(|_| format!("invalid duration {text:?}: the value is too large"))
         });
-        match length {
+        match millis {
             Ok(n) if n < min => self.invalid(pos, format!("duration must be at least {min}ms")),
             Ok(n) if n > max => self.invalid(pos, format!("duration must be at most {}s", max / 1000)),
-            Ok(n) => Value::Number(n),
-            Err(why) => self.invalid(pos, why),
+            Ok(n) => ValidatedConfigValue::Number(n),
+            Err(reason) => self.invalid(pos, reason),
         }
     }
 
-    fn list(&mut self, ast: Ast, element: &Kind, filled: bool) -> Value {
-        let place = self.place_of(&ast);
+    fn list(&mut self, ast: Ast, element: &ValueSchema, non_empty: bool) -> ValidatedConfigValue {
+        let location = self.location_of(&ast);
         let items = match ast {
             Ast::Seq(_, _, items) => items,
             Ast::Null(_, _, NullKind::Implicit) => Vec::new(),
             Ast::Scalar(_, _, _, text) => {
-                let advice = as_list(&text).map_or(String::new(), |list| format!(": write {list}"));
-                return self.invalid_at(place, format!("expected a list{advice}"));
+                let advice = suggest_list(&text).map_or(String::new(), |list| format!(": write {list}"));
+                return self.invalid_at(location, format!("expected a list{advice}"));
             }
-            _ => return self.invalid_at(place, "expected a list"),
+            _ => return self.invalid_at(location, "expected a list"),
         };
-        if filled && items.is_empty() {
-            return self.invalid_at(place, "expected a list with at least one item");
+        if non_empty && items.is_empty() {
+            return self.invalid_at(location, "expected a list with at least one item");
         }
         let mut values = Vec::with_capacity(items.len());
         for (i, item) in items.into_iter().enumerate() {
-            self.path.push(Step::Item(i));
+            self.path.push(YamlPathSegment::Item(i));
             values.push(self.check(item, element));
             self.path.pop();
         }
-        Value::List(values)
+        ValidatedConfigValue::List(values)
     }
 
-    fn shell_or_command(&mut self, ast: Ast) -> Value {
+    fn shell_or_command(&mut self, ast: Ast) -> ValidatedConfigValue {
         match ast {
-            Ast::Scalar(_, _, _, text) => Value::Tagged("Shell", Box::new(Value::Text(text))),
+            Ast::Scalar(_, _, _, text) => {
+                ValidatedConfigValue::Tagged("Shell", Box::new(ValidatedConfigValue::Text(text)))
+            }
             Ast::Seq(pos, _, items) if items.is_empty() => {
                 let text = "`run` is an empty list; it must contain at least the program to run";
                 self.invalid(&pos, text)
             }
-            Ast::Seq(..) => Value::Tagged("Command", Box::new(self.list(ast, &Kind::Text, false))),
-            other => self.invalid_at(self.place_of(&other), "expected a string or a list"),
+            Ast::Seq(..) => {
+                ValidatedConfigValue::Tagged("Command", Box::new(self.list(ast, &ValueSchema::Text, false)))
+            }
+            other => self.invalid_at(self.location_of(&other), "expected a string or a list"),
         }
     }
 
-    fn nothing(&mut self, ast: Ast) -> Value {
+    fn expect_null(&mut self, ast: Ast) -> ValidatedConfigValue {
         if !is_null(&ast) {
             return self.invalid(
                 &ast.pos(),
                 format!("expected no value, found {}", kind_name(&ast)),
             );
         }
-        Value::Null
+        ValidatedConfigValue::Null
     }
 
-    fn map(&mut self, ast: Ast, rule: KeyRule, kind: &Kind) -> Value {
+    fn map(&mut self, ast: Ast, rule: MapKeyConstraint, kind: &ValueSchema) -> ValidatedConfigValue {
         let (pos, items) = match ast {
             Ast::Map(pos, _, items) => (pos, items),
             Ast::Null(pos, _, NullKind::Implicit) => (pos, BTreeMap::new()),
-            other => return self.invalid_at(self.place_of(&other), "expected a mapping"),
+            other => return self.invalid_at(self.location_of(&other), "expected a mapping"),
         };
         let mut values = Vec::with_capacity(items.len());
         for (key, item) in items {
             let name = self.map_key(&key, rule, &pos, &item);
-            self.path.push(Step::Name(key));
+            self.path.push(YamlPathSegment::Name(key));
             let value = self.check(item, kind);
             let key = match self.path.pop() {
-                Some(Step::Name(key)) => key,
+                Some(YamlPathSegment::Name(key)) => key,
                 _ => String::new(),
             };
-            values.push((name.unwrap_or(Value::Text(key)), value));
+            values.push((name.unwrap_or(ValidatedConfigValue::Text(key)), value));
         }
-        Value::Map(values)
+        ValidatedConfigValue::Map(values)
     }
 
     /// Validates a mapping key against `rule`. Returns the typed key if it is not a string.
-    fn map_key(&mut self, key: &str, rule: KeyRule, map: &Pos, item: &Ast) -> Option<Value> {
-        let fault = match rule {
-            KeyRule::Any => None,
-            KeyRule::Path(rule) => path_fault(key, rule),
-            KeyRule::FileName(taken) => name_fault(key, taken),
-            KeyRule::Port => match number::parse(key) {
-                Ok(port @ 1..=65535) => return Some(Value::Number(port)),
+    fn map_key(
+        &mut self,
+        key: &str,
+        rule: MapKeyConstraint,
+        map: &Pos,
+        item: &Ast,
+    ) -> Option<ValidatedConfigValue> {
+        let error = match rule {
+            MapKeyConstraint::Any => None,
+            MapKeyConstraint::Path(rule) => path_error(key, rule),
+            MapKeyConstraint::FileName(taken) => file_name_error(key, taken),
+            MapKeyConstraint::Port => match number::parse(key) {
+                Ok(port @ 1..=65535) => return Some(ValidatedConfigValue::Number(port)),
                 _ => Some(format!("invalid port {key:?}: expected a number from 1 to 65535")),
             },
         };
-        if let Some(fault) = fault {
-            let place = self.key_place(key, map, item);
-            self.invalid_at(place, fault);
+        if let Some(error) = error {
+            let location = self.key_location(key, map, item);
+            self.invalid_at(location, error);
         }
         None
     }
 
-    fn key_place(&self, key: &str, map: &Pos, item: &Ast) -> Place {
-        let value = self.sources.place(&item.pos());
-        self.sources.key_place(key, self.sources.place(map), value)
+    fn key_location(&self, key: &str, map: &Pos, item: &Ast) -> ConfigSourceLocation {
+        let value = self.sources.location(&item.pos());
+        self.sources.key_location(key, self.sources.location(map), value)
     }
 
-    fn structure(&mut self, ast: Ast, structure: &Structure) -> Value {
-        let place = self.place_of(&ast);
+    fn structure(&mut self, ast: Ast, structure: &StructSchema) -> ValidatedConfigValue {
+        let location = self.location_of(&ast);
         let (pos, items) = match ast {
             Ast::Map(pos, _, items) => (pos, items),
             Ast::Null(pos, _, NullKind::Implicit) => (pos, BTreeMap::new()),
@@ -353,122 +379,136 @@ impl<'a> Checker<'a> {
                 (pos, BTreeMap::from([(name, item)]))
             }
             other => {
-                let text = format!("expected a mapping with keys such as {}", some_keys(structure));
-                return self.invalid_at(self.place_of(&other), text);
+                let text = format!("expected a mapping with keys such as {}", example_keys(structure));
+                return self.invalid_at(self.location_of(&other), text);
             }
         };
-        let mut given: Vec<&'static str> = Vec::with_capacity(items.len());
+        let mut present: Vec<&'static str> = Vec::with_capacity(items.len());
         let mut values = Vec::with_capacity(items.len() + 12);
         for (name, item) in items {
             match structure.find(&name) {
-                Some(key) if !given.contains(&key.name) => {
-                    given.push(key.name);
-                    self.path.push(Step::Key(key.name));
+                Some(key) if !present.contains(&key.name) => {
+                    present.push(key.name);
+                    self.path.push(YamlPathSegment::Key(key.name));
                     let value = self.member(item, key);
                     self.path.pop();
-                    values.push((Value::Word(key.name), value));
+                    values.push((ValidatedConfigValue::Word(key.name), value));
                 }
                 _ if name.starts_with('_') => {}
-                known => self.unexpected_key(&name, known, &item, structure, &pos),
+                duplicate_of => self.report_unexpected_key(&name, duplicate_of, &item, structure, &pos),
             }
         }
-        for key in structure.iter().filter(|key| !given.contains(&key.name)) {
-            match Value::of_default(&key.default) {
-                Some(Value::Null) => {}
-                Some(value) => values.push((Value::Word(key.name), value)),
-                None => self.missing(key, place),
+        for key in structure.iter().filter(|key| !present.contains(&key.name)) {
+            match ValidatedConfigValue::from_default(&key.default) {
+                Some(ValidatedConfigValue::Null) => {}
+                Some(value) => values.push((ValidatedConfigValue::Word(key.name), value)),
+                None => self.report_missing_key(key, location),
             }
         }
-        Value::Map(values)
+        ValidatedConfigValue::Map(values)
     }
 
-    fn member(&mut self, item: Ast, key: &Key) -> Value {
-        let nullable = matches!(key.default, Default::Null | Default::TextOrNull(_));
+    fn member(&mut self, item: Ast, key: &KeySchema) -> ValidatedConfigValue {
+        let nullable = matches!(key.default, KeyDefault::Null | KeyDefault::TextOrNull(_));
         if nullable && (is_null(&item) || is_nil(&item, &key.kind)) {
-            return Value::Null;
+            return ValidatedConfigValue::Null;
         }
         self.check(item, &key.kind)
     }
 
     /// Reports a missing required key as two lines. The second line gives the path of the mapping instead of
     /// a source excerpt.
-    fn missing(&mut self, key: &Key, place: Place) {
-        let place = self.sources.settle(place);
+    fn report_missing_key(&mut self, key: &KeySchema, location: ConfigSourceLocation) {
+        let location = self.sources.skip_whitespace(location);
         let lines = [
-            (Stage::Validation, format!("required key {} is missing", key.name)),
             (
-                Stage::Decode(self.path_text()),
+                ConfigErrorStage::Validation,
+                format!("required key {} is missing", key.name),
+            ),
+            (
+                ConfigErrorStage::Decode(self.path_text()),
                 format!("missing field `{}`", key.name),
             ),
         ];
         for (stage, text) in lines {
-            let mut problem = Problem::new(stage, place, text);
+            let mut problem = ConfigDiagnostic::new(stage, location, text);
             problem.excerpt = false;
             self.problems.push(problem);
         }
     }
 
-    fn unexpected_key(
+    fn report_unexpected_key(
         &mut self,
         name: &str,
-        known: Option<&Key>,
+        duplicate_of: Option<&KeySchema>,
         item: &Ast,
-        structure: &Structure,
+        structure: &StructSchema,
         map: &Pos,
     ) {
-        let place = self.key_place(name, map, item);
+        let location = self.key_location(name, map, item);
         let mut text = format!("unknown key {name:?}");
         let keys: Vec<String> = structure.iter().map(|k| k.name.replace('_', "-")).collect();
-        if let Some(key) = known {
+        if let Some(key) = duplicate_of {
             let other = key.name.replace('_', "-");
             text.push_str(&format!(" (it duplicates the key {other:?}; remove one of them)"));
         } else if let Some(hint) = compose_hints::for_key(name, structure) {
             text.push_str(&format!("; {hint}"));
-        } else if let Some(close) = closest(name, keys.iter().map(String::as_str)) {
-            let doc = structure.find(close).map_or("", |k| k.doc);
-            text.push_str(&format!(" (did you mean {close:?}?) {close}: {doc}"));
+        } else if let Some(suggestion) = closest(name, keys.iter().map(String::as_str)) {
+            let doc = structure.find(suggestion).map_or("", |k| k.doc);
+            text.push_str(&format!(" (did you mean {suggestion:?}?) {suggestion}: {doc}"));
         }
-        self.invalid_at(place, text);
+        self.invalid_at(location, text);
     }
 
-    fn tagged(&mut self, ast: Ast, variants: &'static [Variant], default: Option<&str>) -> Value {
+    fn tagged(
+        &mut self,
+        ast: Ast,
+        variants: &'static [YamlTagSchema],
+        default: Option<&str>,
+    ) -> ValidatedConfigValue {
         let tag = match (ast.tag(), default) {
             (Tag::LocalTag(tag), _) => tag.as_str(),
             (_, Some(default)) => default,
             _ => {
                 let tags: Vec<&str> = variants.iter().map(|v| v.tag).collect();
-                let advice = without_mark(&ast, &tags).unwrap_or_default();
+                let advice = missing_tag_hint(&ast, &tags).unwrap_or_default();
                 let text = format!("expected one of the tags {tags:?}{advice}");
-                return self.invalid_at(self.place_of(&ast), text);
+                return self.invalid_at(self.location_of(&ast), text);
             }
         };
         let Some(variant) = variants.iter().find(|v| v.tag == tag) else {
             let mut text = format!("unknown tag !{tag}");
             if let Some(hint) = compose_hints::for_tag(tag, variants) {
                 text.push_str(&format!("; {hint}"));
-            } else if let Some(close) = closest(tag, variants.iter().map(|v| v.tag)) {
-                let doc = variants.iter().find(|v| v.tag == close).map_or("", |v| v.doc);
-                text.push_str(&format!(" (did you mean !{close}?) !{close}: {doc}"));
+            } else if let Some(suggestion) = closest(tag, variants.iter().map(|v| v.tag)) {
+                let doc = variants
+                    .iter()
+                    .find(|v| v.tag == suggestion)
+                    .map_or("", |v| v.doc);
+                text.push_str(&format!(" (did you mean !{suggestion}?) !{suggestion}: {doc}"));
             }
-            let place = self.sources.tag_place(tag, self.sources.place(&ast.pos()));
-            return self.invalid_at(place, text);
+            let location = self.sources.tag_location(tag, self.sources.location(&ast.pos()));
+            return self.invalid_at(location, text);
         };
-        if matches!((&ast, &variant.kind), (Ast::Null(..), Kind::Text | Kind::Path(_))) {
+        if matches!(
+            (&ast, &variant.kind),
+            (Ast::Null(..), ValueSchema::Text | ValueSchema::Path(_))
+        ) {
             // The parser locates an empty value at the next token, so point at the tag instead.
-            let place = self.sources.tag_place(tag, self.sources.place(&ast.pos()));
-            return self.invalid_at(place, format!("!{tag} needs a value: {}", variant.doc));
+            let location = self.sources.tag_location(tag, self.sources.location(&ast.pos()));
+            return self.invalid_at(location, format!("!{tag} needs a value: {}", variant.doc));
         }
         let value = self.check(ast, &variant.kind);
         match variant.kind {
-            Kind::Nothing => Value::Word(variant.tag),
-            _ => Value::Tagged(variant.tag, Box::new(value)),
+            ValueSchema::Nothing => ValidatedConfigValue::Word(variant.tag),
+            _ => ValidatedConfigValue::Tagged(variant.tag, Box::new(value)),
         }
     }
 }
 
-/// Returns whether `ast` is null: an empty value, `~`, `null`, `Null` or `NULL`.
+/// Returns whether `ast` is null: an empty value, `~`, `null`, `Null` or `DEV_NULL_PATH`.
 ///
-/// `Null` and `NULL` only count where null is allowed. Elsewhere they remain strings, for compatibility with
+/// `Null` and `DEV_NULL_PATH` only count where null is allowed. Elsewhere they remain strings, for compatibility with
 /// older configurations.
 fn is_null(ast: &Ast) -> bool {
     match ast {
@@ -480,6 +520,6 @@ fn is_null(ast: &Ast) -> bool {
 
 /// Returns whether `ast` is `nil` where a boolean is expected. The lithos documentation uses `nil` for an
 /// unset boolean.
-fn is_nil(ast: &Ast, kind: &Kind) -> bool {
-    matches!((ast, kind), (Ast::Scalar(_, _, ScalarKind::Plain, text), Kind::Bool) if text == "nil")
+fn is_nil(ast: &Ast, kind: &ValueSchema) -> bool {
+    matches!((ast, kind), (Ast::Scalar(_, _, ScalarKind::Plain, text), ValueSchema::Bool) if text == "nil")
 }

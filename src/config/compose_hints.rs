@@ -1,11 +1,11 @@
 //! Hints for Docker Compose keys and Dockerfile instructions that users mistakenly write in `vagga.yaml`.
 
-use super::schema::{Structure, Variant};
+use super::schema::{StructSchema, YamlTagSchema};
 
 /// Hints for unknown keys. Each entry has the unknown key, a valid key that identifies the enclosing mapping,
 /// and the hint. The first match wins.
 #[rustfmt::skip]
-const KEYS: &[(&str, &str, &str)] = &[
+const KEY_HINTS: &[(&str, &str, &str)] = &[
     ("services", "containers", "vagga.yaml has `containers` and `commands`; `vagga _import` converts a Compose file"),
     ("services", "children", "list the services of a group under `children`"),
     ("image", "setup", "to use a registry image, write `setup: [!FromImage postgres:16]`"),
@@ -24,17 +24,17 @@ const KEYS: &[(&str, &str, &str)] = &[
     ("depends_on", "setup", "order commands with `prerequisites`, and the services of a !Supervise group with `after`"),
     ("healthcheck", "after", "define a readiness check with `ready: { tcp: 5432 }`"),
     ("ports", "network", "services use the host's network by default; to map ports, write `network: { ip: 172.23.0.2, ports: { 8080: 80 } }`"),
-    ("ports", "prerequisites", HOST_NETWORK),
-    ("ports", "setup", HOST_NETWORK),
+    ("ports", "prerequisites", HOST_NETWORK_HINT),
+    ("ports", "setup", HOST_NETWORK_HINT),
 ];
 
-const HOST_NETWORK: &str =
+const HOST_NETWORK_HINT: &str =
     "commands use the host's network, so their ports need no mapping; a service of a !Supervise group \
      can map ports with `network`";
 
 /// Hints for unknown tags. Each entry has the unknown tag, a tag that is valid in the same position, and the
 /// hint.
-const TAGS: &[(&str, &str, &str)] = &[
+const TAG_HINTS: &[(&str, &str, &str)] = &[
     (
         "Run",
         "Sh",
@@ -53,18 +53,18 @@ const TAGS: &[(&str, &str, &str)] = &[
 ];
 
 /// Returns the hint for the unknown key `name` in `structure`, if there is one.
-pub fn for_key(name: &str, structure: &Structure) -> Option<&'static str> {
+pub fn for_key(name: &str, structure: &StructSchema) -> Option<&'static str> {
     let name = name.replace('-', "_");
-    let found = KEYS
+    let found = KEY_HINTS
         .iter()
         .find(|(key, sibling, _)| *key == name && structure.find(sibling).is_some());
     found.map(|(_, _, hint)| *hint)
 }
 
 /// Returns the hint for the tag `name`, which is not among `variants`, if there is one.
-pub fn for_tag(name: &str, variants: &[Variant]) -> Option<&'static str> {
+pub fn for_tag(name: &str, variants: &[YamlTagSchema]) -> Option<&'static str> {
     let is_valid = |tag: &str| variants.iter().any(|variant| variant.tag == tag);
-    let found = TAGS
+    let found = TAG_HINTS
         .iter()
         .find(|(tag, sibling, _)| tag.eq_ignore_ascii_case(name) && is_valid(sibling));
     found.map(|(_, _, hint)| *hint)

@@ -3,17 +3,17 @@
 use std::time::Duration;
 
 /// Returns the length of `unit` in seconds. A year is 365.25 days and a month is a twelfth of a year.
-fn seconds(unit: &str) -> Option<f64> {
-    const DAY: f64 = 86400.0;
+fn unit_seconds(unit: &str) -> Option<f64> {
+    const SECS_PER_DAY: f64 = 86400.0;
     Some(match unit {
         "ms" | "msec" => 0.001,
         "s" | "sec" | "secs" | "second" | "seconds" => 1.0,
         "m" | "min" | "mins" | "minute" | "minutes" => 60.0,
         "h" | "hr" | "hrs" | "hour" | "hours" => 3600.0,
-        "d" | "day" | "days" => DAY,
-        "w" | "week" | "weeks" => 7.0 * DAY,
-        "M" | "month" | "months" => 30.4375 * DAY,
-        "y" | "year" | "years" => 365.25 * DAY,
+        "d" | "day" | "days" => SECS_PER_DAY,
+        "w" | "week" | "weeks" => 7.0 * SECS_PER_DAY,
+        "M" | "month" | "months" => 30.4375 * SECS_PER_DAY,
+        "y" | "year" | "years" => 365.25 * SECS_PER_DAY,
         _ => return None,
     })
 }
@@ -21,24 +21,25 @@ fn seconds(unit: &str) -> Option<f64> {
 /// Parses a duration that consists of numbers with units, optionally separated by spaces. An error names the
 /// invalid part.
 pub fn parse(text: &str) -> Result<Duration, String> {
-    let bad =
-        |why: String| format!("invalid duration {text:?}: {why}; use a value such as 10days or \"2h 30m\"");
+    let invalid = |reason: String| {
+        format!("invalid duration {text:?}: {reason}; use a value such as 10days or \"2h 30m\"")
+    };
     let mut total = Duration::ZERO;
     let mut rest = text.trim();
     if rest.is_empty() {
-        return Err(bad("the value is empty".to_string()));
+        return Err(invalid("the value is empty".to_string()));
     }
     while !rest.is_empty() {
-        let (number, after) = split(rest, |c| c.is_ascii_digit());
-        let (unit, after) = split(after.trim_start(), |c| c.is_ascii_alphabetic());
-        let too_long = || bad("the value is too large".to_string());
+        let (number, after) = split_while(rest, |c| c.is_ascii_digit());
+        let (unit, after) = split_while(after.trim_start(), |c| c.is_ascii_alphabetic());
+        let too_long = || invalid("the value is too large".to_string());
         let count: u32 = match number {
-            "" => return Err(bad(format!("expected a number at {rest:?}"))),
+            "" => return Err(invalid(format!("expected a number at {rest:?}"))),
             number => number.parse().map_err(|_| too_long())?,
         };
         let unit = match unit {
-            "" => return Err(bad(format!("{number} has no unit"))),
-            unit => seconds(unit).ok_or_else(|| bad(format!("unknown unit {unit:?}")))?,
+            "" => return Err(invalid(format!("{number} has no unit"))),
+            unit => unit_seconds(unit).ok_or_else(|| invalid(format!("unknown unit {unit:?}")))?,
         };
         let part = Duration::try_from_secs_f64(f64::from(count) * unit).map_err(|_| too_long())?;
         total = total.checked_add(part).ok_or_else(too_long)?;
@@ -48,8 +49,8 @@ pub fn parse(text: &str) -> Result<Duration, String> {
 }
 
 /// Splits `text` after the longest prefix whose characters all satisfy `predicate`.
-fn split(text: &str, wanted: impl Fn(char) -> bool) -> (&str, &str) {
-    let end = text.find(|c| !wanted(c)).unwrap_or(text.len());
+fn split_while(text: &str, predicate: impl Fn(char) -> bool) -> (&str, &str) {
+    let end = text.find(|c| !predicate(c)).unwrap_or(text.len());
     text.split_at(end)
 }
 
@@ -59,7 +60,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn documented_forms() {
+    fn parses_documented_forms() {
         let secs = |text| parse(text).unwrap().as_secs();
         assert_eq!(secs("10days"), 864_000);
         assert_eq!(secs("2h 30m"), 9000);
@@ -70,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_named() {
+    fn errors_name_the_invalid_part() {
         for bad in [
             "",
             "5",

@@ -6,18 +6,18 @@ use std::net::IpAddr;
 use quire::ast::Tag;
 
 use super::duration;
-use super::schema::{PathRule, Variant};
+use super::schema::{PathConstraint, YamlTagSchema};
 
 /// Returns an error message if the path `text` violates `rule`.
-pub fn path_fault(text: &str, rule: PathRule) -> Option<String> {
+pub fn path_error(text: &str, rule: PathConstraint) -> Option<String> {
     let absolute = text.starts_with('/');
     match rule {
-        PathRule::Absolute if !absolute => Some(format!("path must be absolute: {text:?}")),
-        PathRule::Home if !absolute && text != "~" && !text.starts_with("~/") => {
+        PathConstraint::Absolute if !absolute => Some(format!("path must be absolute: {text:?}")),
+        PathConstraint::Home if !absolute && text != "~" && !text.starts_with("~/") => {
             Some(format!("path must be absolute: {text:?}"))
         }
-        PathRule::Relative if absolute => Some(format!("path must be relative: {text:?}")),
-        PathRule::Relative if text.split('/').any(|part| part == "..") => {
+        PathConstraint::Relative if absolute => Some(format!("path must be relative: {text:?}")),
+        PathConstraint::Relative if text.split('/').any(|part| part == "..") => {
             Some(format!("path must not contain `..`: {text:?}"))
         }
         _ => None,
@@ -26,35 +26,36 @@ pub fn path_fault(text: &str, rule: PathRule) -> Option<String> {
 
 /// Returns an error message if `name` is not a valid file name or is in `reserved`. Spaces, dots and
 /// non-ASCII letters are allowed.
-pub fn name_fault(name: &str, taken: &[&str]) -> Option<String> {
-    let why = match name {
+pub fn file_name_error(name: &str, reserved: &[&str]) -> Option<String> {
+    let reason = match name {
         "" => "it is empty",
         "." | ".." => "it is a special directory name",
         _ if name.contains('/') => "it contains a slash",
         _ if name.contains(char::is_control) => "it contains a newline or another control character",
-        _ if taken.contains(&name) => "vagga reserves it for one of its own files",
+        _ if reserved.contains(&name) => "vagga reserves it for one of its own files",
         _ => return None,
     };
     Some(format!(
-        "{name:?} cannot be used as a directory name because {why}; choose another name"
+        "{name:?} cannot be used as a directory name because {reason}; choose another name"
     ))
 }
 
 /// Parses a duration and returns it in milliseconds.
-pub fn length(text: &str) -> Option<i64> {
+pub fn duration_millis(text: &str) -> Option<i64> {
     i64::try_from(duration::parse(text).ok()?.as_millis()).ok()
 }
 
 /// Returns whether `text` is an IP address with an optional CIDR prefix length.
 pub fn is_network(text: &str) -> bool {
     let (ip, prefix) = text.split_once('/').map_or((text, None), |(ip, p)| (ip, Some(p)));
-    let longest = match ip.parse() {
+    let max_prefix_len = match ip.parse() {
         Ok(IpAddr::V4(_)) => 32,
         Ok(IpAddr::V6(_)) => 128,
         Err(_) => return false,
     };
-    prefix
-        .is_none_or(|p| p.bytes().all(|b| b.is_ascii_digit()) && p.parse::<u8>().is_ok_and(|p| p <= longest))
+    prefix.is_none_or(|p| {
+        p.bytes().all(|b| b.is_ascii_digit()) && p.parse::<u8>().is_ok_and(|p| p <= max_prefix_len)
+    })
 }
 
 /// Parses `N` or the inclusive range `N-M` into a half-open range.
@@ -78,6 +79,6 @@ pub fn id_range(text: &str) -> Result<(u32, u32), &'static str> {
 }
 
 /// Returns whether `tag` is the tag of one of `variants`.
-pub fn has_tag(tag: &Tag, variants: &[Variant]) -> bool {
+pub fn has_tag(tag: &Tag, variants: &[YamlTagSchema]) -> bool {
     matches!(tag, Tag::LocalTag(tag) if variants.iter().any(|variant| variant.tag == tag))
 }

@@ -2,21 +2,21 @@
 
 use quire::ast::Ast;
 
-use super::schema::{Default, Key, Structure};
+use super::schema::{KeyDefault, KeySchema, StructSchema};
 
 /// Returns up to five keys of `structure` as a comma-separated list, with required keys first.
-pub fn some_keys(structure: &Structure) -> String {
-    const ENOUGH: usize = 5;
-    let is_required = |key: &&Key| matches!(key.default, Default::Required);
-    let (first, others): (Vec<&Key>, Vec<&Key>) = structure.iter().partition(is_required);
-    let keys = first.into_iter().chain(others).take(ENOUGH);
+pub fn example_keys(structure: &StructSchema) -> String {
+    const MAX_EXAMPLE_KEYS: usize = 5;
+    let is_required = |key: &&KeySchema| matches!(key.default, KeyDefault::Required);
+    let (first, others): (Vec<&KeySchema>, Vec<&KeySchema>) = structure.iter().partition(is_required);
+    let keys = first.into_iter().chain(others).take(MAX_EXAMPLE_KEYS);
     let names: Vec<String> = keys.map(|key| key.name.replace('_', "-")).collect();
     names.join(", ")
 }
 
 /// Suggests a YAML list made of the words in `text`. Returns `None` if `text` is empty, is long or would need
 /// quoting.
-pub fn as_list(text: &str) -> Option<String> {
+pub fn suggest_list(text: &str) -> Option<String> {
     let special = |c: char| "[]{},:#&*!|>'\"%@`".contains(c) || c.is_control();
     let words: Vec<&str> = text.split_whitespace().collect();
     (!words.is_empty() && text.len() <= 60 && !text.contains(special))
@@ -24,7 +24,7 @@ pub fn as_list(text: &str) -> Option<String> {
 }
 
 /// Returns a hint for a tag that was written without its `!`, as in `Alpine: v3.22` or `Alpine v3.22`.
-pub fn without_mark(ast: &Ast, tags: &[&str]) -> Option<String> {
+pub fn missing_tag_hint(ast: &Ast, tags: &[&str]) -> Option<String> {
     let (word, colon) = match ast {
         Ast::Scalar(_, _, _, text) => (text.split_whitespace().next()?, ""),
         Ast::Map(_, _, items) if items.len() == 1 => (items.keys().next()?.as_str(), ", without a colon"),

@@ -7,16 +7,18 @@
 
 use serde_json::{json, Map, Value as Json};
 
-use super::schema::{Default, Key, KeyRule, Kind, PathRule, Structure, Variant};
+use super::schema::{
+    KeyDefault, KeySchema, MapKeyConstraint, PathConstraint, StructSchema, ValueSchema, YamlTagSchema,
+};
 
 /// JSON types of all non-null scalars, for values that are read verbatim as strings.
-const SCALAR: [&str; 3] = ["string", "number", "boolean"];
+const SCALAR_TYPES: [&str; 3] = ["string", "number", "boolean"];
 /// Matches the file name that an editor sees in place of an `!*Include` that it does not resolve.
-const INCLUDED: &str = "\\.ya?ml$";
+const INCLUDED_FILE_PATTERN: &str = "\\.ya?ml$";
 
 /// Returns the JSON Schema for documents of type `kind`, with the URL `id` and the name `title`.
-pub fn json_schema(id: &str, title: &str, kind: &Kind) -> Json {
-    let mut writer = Writer::default();
+pub fn json_schema(id: &str, title: &str, kind: &ValueSchema) -> Json {
+    let mut writer = JsonSchemaBuilder::default();
     let mut root = match writer.kind(kind) {
         Json::Object(root) => root,
         other => Map::from_iter([("const".to_string(), other)]),
@@ -34,100 +36,115 @@ pub fn json_schema(id: &str, title: &str, kind: &Kind) -> Json {
 /// Builds a JSON Schema. Each structure and tag set is identified by its memory address, defined once in
 /// `$defs` and referenced by name.
 #[derive(Default)]
-struct Writer {
-    known: Vec<(*const (), String)>,
+struct JsonSchemaBuilder {
+    definition_names: Vec<(*const (), String)>,
     definitions: Map<String, Json>,
 }
 
-impl Writer {
-    fn kind(&mut self, kind: &Kind) -> Json {
+impl JsonSchemaBuilder {
+    fn kind(&mut self, kind: &ValueSchema) -> Json {
         match kind {
-            Kind::Text => json!({ "type": SCALAR }),
-            Kind::Bool => json!({ "enum": [true, false, "true", "false"] }),
-            Kind::Number { min, max } | Kind::Integer { min, max } => number(*min, *max),
-            Kind::IpAddress | Kind::IpNetwork => json!({ "type": "string" }),
-            Kind::Anything => json!({}),
-            Kind::Seconds { max } => {
+            ValueSchema::Text => json!({ "type": SCALAR_TYPES }),
+            ValueSchema::Bool => json!({ "enum": [true, false, "true", "false"] }),
+            ValueSchema::Number { min, max } | ValueSchema::Integer { min, max } => number(*min, *max),
+            ValueSchema::IpAddress | ValueSchema::IpNetwork => json!({ "type": "string" }),
+            ValueSchema::Anything => json!({}),
+            ValueSchema::Seconds { max } => {
                 let fraction = json!({ "type": "number", "minimum": 0, "maximum": max });
-                one_of(&[number(0, *max), fraction, text(DURATION)])
+                any_of(&[number(0, *max), fraction, string_matching(DURATION_PATTERN)])
             }
             // An editor may read `0755` as a decimal number and must not flag it as too large.
-            Kind::Mode { max } => number(0, format!("{max:o}").parse().unwrap_or(*max)),
-            Kind::Digits => one_of(&[json!({"type": "integer", "minimum": 0}), text("^[0-9]+$")]),
-            Kind::Duration { .. } => one_of(&[json!({"type": "integer", "minimum": 0}), text(DURATION)]),
-            Kind::Path(rule) => path(*rule),
-            Kind::PathDefault(default) => {
-                json!({ "type": [SCALAR[0], SCALAR[1], SCALAR[2], "null"], "default": default })
-            }
-            Kind::IdRange => one_of(&[
-                json!({"type": "integer", "minimum": 0, "maximum": u32::MAX - 1}),
-                text("^\\s*[0-9]+\\s*(-\\s*[0-9]+\\s*)?$"),
+            ValueSchema::Mode { max } => number(0, format!("{max:o}").parse().unwrap_or(*max)),
+            ValueSchema::Digits => any_of(&[
+                json!({"type": "integer", "minimum": 0}),
+                string_matching("^[0-9]+$"),
             ]),
-            Kind::Choice(words) => choice(words),
-            Kind::List(element) => self.list(element, 0),
-            Kind::FilledList(element) => self.list(element, 1),
-            Kind::Map(rule, value) => self.map(*rule, value),
-            Kind::Nullable(kind) => or_null(self.kind(kind)),
-            Kind::ShellOrCommand => {
-                let words = self.list(&Kind::Text, 1);
-                one_of(&[json!({ "type": SCALAR }), words])
+            ValueSchema::Duration { .. } => any_of(&[
+                json!({"type": "integer", "minimum": 0}),
+                string_matching(DURATION_PATTERN),
+            ]),
+            ValueSchema::Path(rule) => path(*rule),
+            ValueSchema::PathDefault(default) => {
+                json!({ "type": [SCALAR_TYPES[0], SCALAR_TYPES[1], SCALAR_TYPES[2], "null"], "default": default })
             }
-            Kind::Or(kind, variants) => one_of(&[self.kind(kind), self.tagged(variants)]),
-            Kind::Structure(structure) => self.structure(structure),
-            Kind::Tagged { variants, .. } => self.tagged(variants),
-            Kind::Nothing => json!({ "type": "null" }),
+            ValueSchema::IdRange => any_of(&[
+                json!({"type": "integer", "minimum": 0, "maximum": u32::MAX - 1}),
+                string_matching("^\\s*[0-9]+\\s*(-\\s*[0-9]+\\s*)?$"),
+            ]),
+            ValueSchema::Choice(words) => choice(words),
+            ValueSchema::List(element) => self.list(element, 0),
+            ValueSchema::NonEmptyList(element) => self.list(element, 1),
+            ValueSchema::Map(rule, value) => self.map(*rule, value),
+            ValueSchema::Nullable(kind) => or_null(self.kind(kind)),
+            ValueSchema::ShellOrCommand => {
+                let words = self.list(&ValueSchema::Text, 1);
+                any_of(&[json!({ "type": SCALAR_TYPES }), words])
+            }
+            ValueSchema::Or(kind, variants) => any_of(&[self.kind(kind), self.tagged(variants)]),
+            ValueSchema::Structure(structure) => self.structure(structure),
+            ValueSchema::Tagged { variants, .. } => self.tagged(variants),
+            ValueSchema::Nothing => json!({ "type": "null" }),
         }
     }
 
     /// Returns the schema of a list. Items may be nested lists that `!*Unpack` flattens, and null counts as
     /// an empty list.
-    fn list(&mut self, element: &Kind, least: usize) -> Json {
+    fn list(&mut self, element: &ValueSchema, min_items: usize) -> Json {
         let element = self.kind(element);
-        let items = one_of(&[element.clone(), json!({ "type": "array", "items": element })]);
+        let items = any_of(&[element.clone(), json!({ "type": "array", "items": element })]);
         let list = json!({ "type": "array", "items": items });
-        match least {
+        match min_items {
             0 => or_null(list),
-            _ => json!({ "type": "array", "items": list["items"], "minItems": least }),
+            _ => json!({ "type": "array", "items": list["items"], "minItems": min_items }),
         }
     }
 
-    fn map(&mut self, rule: KeyRule, value: &Kind) -> Json {
+    fn map(&mut self, rule: MapKeyConstraint, value: &ValueSchema) -> Json {
         let value = self.kind(value);
         let mut map = json!({ "type": "object", "additionalProperties": value });
         let names = match rule {
-            KeyRule::Any => None,
-            KeyRule::Path(rule) => path_pattern(rule).map(str::to_string),
-            KeyRule::FileName(_) => Some("^[^/]+$".to_string()),
-            KeyRule::Port => Some("^[0-9xa-fA-F_o]+$".to_string()),
+            MapKeyConstraint::Any => None,
+            MapKeyConstraint::Path(rule) => path_pattern(rule).map(str::to_string),
+            MapKeyConstraint::FileName(_) => Some("^[^/]+$".to_string()),
+            MapKeyConstraint::Port => Some("^[0-9xa-fA-F_o]+$".to_string()),
         };
         if let Some(pattern) = names {
             map["propertyNames"] = json!({ "pattern": format!("{pattern}|^<<$") });
         }
         map["properties"] = json!({ "<<": {} });
-        one_of(&[map, json!({ "type": "null" }), text(INCLUDED)])
+        any_of(&[
+            map,
+            json!({ "type": "null" }),
+            string_matching(INCLUDED_FILE_PATTERN),
+        ])
     }
 
-    fn structure(&mut self, structure: &'static Structure) -> Json {
+    fn structure(&mut self, structure: &'static StructSchema) -> Json {
         let address = std::ptr::from_ref(structure).cast();
         self.reference("structure", address, |writer| writer.definition(structure))
     }
 
-    fn tagged(&mut self, variants: &'static [Variant]) -> Json {
-        self.reference("tags", variants.as_ptr().cast(), |writer| writer.forms(variants))
+    fn tagged(&mut self, variants: &'static [YamlTagSchema]) -> Json {
+        self.reference("tags", variants.as_ptr().cast(), |writer| {
+            writer.tag_alternatives(variants)
+        })
     }
 
     fn reference(
         &mut self,
         prefix: &str,
         address: *const (),
-        define: impl FnOnce(&mut Writer) -> Json,
+        define: impl FnOnce(&mut JsonSchemaBuilder) -> Json,
     ) -> Json {
-        let known = self.known.iter().find(|(known, _)| *known == address);
-        let name = match known {
+        let existing = self
+            .definition_names
+            .iter()
+            .find(|(existing, _)| *existing == address);
+        let name = match existing {
             Some((_, name)) => name.clone(),
             None => {
-                let name = format!("{prefix}{}", self.known.len() + 1);
-                self.known.push((address, name.clone()));
+                let name = format!("{prefix}{}", self.definition_names.len() + 1);
+                self.definition_names.push((address, name.clone()));
                 let definition = define(self);
                 self.definitions.insert(name.clone(), definition);
                 name
@@ -136,13 +153,13 @@ impl Writer {
         json!({ "$ref": format!("#/$defs/{name}") })
     }
 
-    fn definition(&mut self, structure: &'static Structure) -> Json {
+    fn definition(&mut self, structure: &'static StructSchema) -> Json {
         let mut properties = Map::from_iter([("<<".to_string(), json!({}))]);
-        let mut needed = Vec::new();
+        let mut required_keys = Vec::new();
         for key in structure.iter() {
             self.property(key, &mut properties);
-            if key.default == Default::Required {
-                needed.push(spellings(key));
+            if key.default == KeyDefault::Required {
+                required_keys.push(spellings(key));
             }
         }
         let mut object = json!({
@@ -151,10 +168,10 @@ impl Writer {
             "patternProperties": { "^_": {} },
             "additionalProperties": false,
         });
-        if !needed.is_empty() {
+        if !required_keys.is_empty() {
             let either = |names: &Vec<String>| match &names[..] {
                 [name] => json!({ "required": [name] }),
-                names => one_of(
+                names => any_of(
                     &names
                         .iter()
                         .map(|n| json!({ "required": [n] }))
@@ -162,20 +179,24 @@ impl Writer {
                 ),
             };
             // Required keys may come from a `<<` merge, which the JSON Schema cannot inspect.
-            let here = json!({ "allOf": needed.iter().map(either).collect::<Vec<_>>() });
-            object["anyOf"] = json!([here, { "required": ["<<"] }]);
+            let all_required = json!({ "allOf": required_keys.iter().map(either).collect::<Vec<_>>() });
+            object["anyOf"] = json!([all_required, { "required": ["<<"] }]);
         }
-        let mut forms = vec![object, json!({ "type": "null" }), text(INCLUDED)];
+        let mut forms = vec![
+            object,
+            json!({ "type": "null" }),
+            string_matching(INCLUDED_FILE_PATTERN),
+        ];
         if structure.scalar.is_some() {
-            forms.push(json!({ "type": SCALAR }));
+            forms.push(json!({ "type": SCALAR_TYPES }));
         }
-        one_of(&forms)
+        any_of(&forms)
     }
 
     /// Adds `key` to `properties` in both spellings. Editors only suggest the spelling with dashes.
-    fn property(&mut self, key: &'static Key, properties: &mut Map<String, Json>) {
+    fn property(&mut self, key: &'static KeySchema, properties: &mut Map<String, Json>) {
         let mut schema = self.kind(&key.kind);
-        if matches!(key.default, Default::Null | Default::TextOrNull(_)) {
+        if matches!(key.default, KeyDefault::Null | KeyDefault::TextOrNull(_)) {
             schema = or_null(schema);
         }
         let mut described = match schema.get("$ref") {
@@ -197,7 +218,7 @@ impl Writer {
         }
     }
 
-    fn forms(&mut self, variants: &'static [Variant]) -> Json {
+    fn tag_alternatives(&mut self, variants: &'static [YamlTagSchema]) -> Json {
         let mut forms: Vec<Json> = Vec::new();
         for variant in variants {
             let mut form = self.kind(&variant.kind);
@@ -208,13 +229,13 @@ impl Writer {
                 forms.push(form);
             }
         }
-        forms.push(text(INCLUDED));
-        one_of(&forms)
+        forms.push(string_matching(INCLUDED_FILE_PATTERN));
+        any_of(&forms)
     }
 }
 
 /// Returns the name of `key` with dashes, followed by the name with underscores if that differs.
-fn spellings(key: &Key) -> Vec<String> {
+fn spellings(key: &KeySchema) -> Vec<String> {
     let dashed = key.name.replace('_', "-");
     match dashed == key.name {
         true => vec![dashed],
@@ -222,44 +243,44 @@ fn spellings(key: &Key) -> Vec<String> {
     }
 }
 
-fn one_of(forms: &[Json]) -> Json {
+fn any_of(forms: &[Json]) -> Json {
     json!({ "anyOf": forms })
 }
 
 fn or_null(schema: Json) -> Json {
-    one_of(&[schema, json!({ "type": "null" })])
+    any_of(&[schema, json!({ "type": "null" })])
 }
 
-fn text(pattern: &str) -> Json {
+fn string_matching(pattern: &str) -> Json {
     json!({ "type": "string", "pattern": pattern })
 }
 
 /// Matches a duration (see [`super::duration`]) or a bare number of seconds.
-const DURATION: &str = "^\\s*([0-9]+\\s*[A-Za-z]+\\s*)+$|^[0-9]+$";
+const DURATION_PATTERN: &str = "^\\s*([0-9]+\\s*[A-Za-z]+\\s*)+$|^[0-9]+$";
 
 /// Returns the schema of an integer, which may also be written as a string with a base prefix, underscores or
 /// a unit.
 fn number(min: i64, max: i64) -> Json {
-    one_of(&[
+    any_of(&[
         json!({ "type": "integer", "minimum": min, "maximum": max }),
-        text("^\\s*[-+]?(0[xob])?[0-9a-fA-F_]+\\s*([KMGT]iB?|ki|k|M|G|T)?\\s*$"),
+        string_matching("^\\s*[-+]?(0[xob])?[0-9a-fA-F_]+\\s*([KMGT]iB?|ki|k|M|G|T)?\\s*$"),
     ])
 }
 
-fn path(rule: PathRule) -> Json {
+fn path(rule: PathConstraint) -> Json {
     match path_pattern(rule) {
-        None => json!({ "type": SCALAR }),
-        Some(pattern) if rule == PathRule::Absolute => text(pattern),
-        Some(pattern) => one_of(&[text(pattern), json!({ "type": ["number", "boolean"] })]),
+        None => json!({ "type": SCALAR_TYPES }),
+        Some(pattern) if rule == PathConstraint::Absolute => string_matching(pattern),
+        Some(pattern) => any_of(&[string_matching(pattern), json!({ "type": ["number", "boolean"] })]),
     }
 }
 
-fn path_pattern(rule: PathRule) -> Option<&'static str> {
+fn path_pattern(rule: PathConstraint) -> Option<&'static str> {
     match rule {
-        PathRule::Any => None,
-        PathRule::Absolute => Some("^/"),
-        PathRule::Home => Some("^(/|~(/|$))"),
-        PathRule::Relative => Some("^(?!/)(?!(.*/)?\\.\\.(/|$))"),
+        PathConstraint::Any => None,
+        PathConstraint::Absolute => Some("^/"),
+        PathConstraint::Home => Some("^(/|~(/|$))"),
+        PathConstraint::Relative => Some("^(?!/)(?!(.*/)?\\.\\.(/|$))"),
     }
 }
 
@@ -269,17 +290,17 @@ fn choice(words: &[&str]) -> Json {
     json!({ "enum": all })
 }
 
-fn default_value(default: &Default) -> Option<Json> {
+fn default_value(default: &KeyDefault) -> Option<Json> {
     Some(match default {
-        Default::Required | Default::Null => return None,
-        Default::Bool(flag) => json!(flag),
-        Default::Number(number) => json!(number),
-        Default::Text(text) | Default::TextOrNull(text) => json!(text),
-        Default::Tag(word) => json!(word.replace('_', "-")),
-        Default::Words(words) => json!(words),
-        Default::List => json!([]),
-        Default::Map => json!({}),
-        Default::Ids(end) => json!([format!("0-{}", end.saturating_sub(1))]),
+        KeyDefault::Required | KeyDefault::Null => return None,
+        KeyDefault::Bool(flag) => json!(flag),
+        KeyDefault::Number(number) => json!(number),
+        KeyDefault::Text(text) | KeyDefault::TextOrNull(text) => json!(text),
+        KeyDefault::Tag(word) => json!(word.replace('_', "-")),
+        KeyDefault::Words(words) => json!(words),
+        KeyDefault::List => json!([]),
+        KeyDefault::Map => json!({}),
+        KeyDefault::Ids(end) => json!([format!("0-{}", end.saturating_sub(1))]),
     })
 }
 
@@ -288,25 +309,25 @@ mod tests {
     use super::*;
     use crate::config::schema::{optional, required, variant};
 
-    const INNER: Structure = Structure {
+    const INNER: StructSchema = StructSchema {
         keys: &[&[
-            required("run_it", Kind::ShellOrCommand, "What."),
-            optional("size", Kind::Number { min: 1, max: 9 }, "How large."),
+            required("run_it", ValueSchema::ShellOrCommand, "What."),
+            optional("size", ValueSchema::Number { min: 1, max: 9 }, "How large."),
         ]],
         scalar: Some("run_it"),
     };
-    const TAGGED: Kind = Kind::Tagged {
+    const TAGGED: ValueSchema = ValueSchema::Tagged {
         variants: &[
-            variant("A", Kind::Structure(&INNER), "An A."),
-            variant("B", Kind::Text, "A B."),
-            variant("C", Kind::Text, "A C."),
+            variant("A", ValueSchema::Structure(&INNER), "An A."),
+            variant("B", ValueSchema::Text, "A B."),
+            variant("C", ValueSchema::Text, "A C."),
         ],
         default: None,
     };
 
     #[test]
-    fn keys_have_both_spellings_and_their_line_of_documentation() {
-        let schema = json_schema("https://x", "X", &Kind::Structure(&INNER));
+    fn keys_have_both_spellings_and_a_description() {
+        let schema = json_schema("https://x", "X", &ValueSchema::Structure(&INNER));
         let object = &schema["$defs"]["structure1"]["anyOf"][0];
         assert_eq!(object["properties"]["run-it"]["description"], "What.");
         assert_eq!(object["properties"]["run_it"]["doNotSuggest"], true);
@@ -318,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_forms_of_tags_are_written_once() {
+    fn identical_tag_schemas_are_deduplicated() {
         let schema = json_schema("https://x", "X", &TAGGED);
         let forms = schema["$defs"]["tags1"]["anyOf"].as_array().unwrap();
         assert_eq!(forms.len(), 3, "{forms:?}");

@@ -51,14 +51,14 @@ fn plain(text: &str) -> Json {
 
 #[cfg(test)]
 mod tests {
-    use crate::config::Document;
+    use crate::config::YamlDocument;
     use serde_json::json;
 
     #[test]
-    fn scalars_have_types_and_tags_are_gone() {
+    fn scalars_are_typed_and_tags_are_removed() {
         let text =
             "a: !X {n: 0o17, f: 1.10, b: true, t: 1_000, q: \"5\", e: , v: v1.2, d: 1.2.3}\nl: [!Y z, ~]\n";
-        let view = Document::parse("t", text).json_view();
+        let view = YamlDocument::parse("t", text).json_view();
         let expected = json!({
             "a": {"n": 15, "f": 1.1, "b": true, "t": "1_000", "q": "5", "e": null, "v": "v1.2", "d": "1.2.3"},
             "l": ["z", null],

@@ -22,150 +22,155 @@ use std::path::PathBuf;
 
 use serde::de::DeserializeOwned;
 
-use super::schema::{Default, Key, KeyRule, Kind, PathRule};
-use super::value::{self, Value};
+use super::schema::{KeyDefault, KeySchema, MapKeyConstraint, PathConstraint, ValueSchema};
+use super::value::{self, ValidatedConfigValue};
 
 /// A Rust type that has a configuration schema.
-pub trait Typed {
+pub trait HasConfigSchema {
     /// The schema of values of this type.
-    const KIND: Kind;
+    const KIND: ValueSchema;
     /// The default for a key of this type whose declaration does not set one.
-    const MISSING: Default = Default::Required;
+    const MISSING: KeyDefault = KeyDefault::Required;
     /// One-sentence description of the type, for documentation.
     const ABOUT: &'static str = "";
 }
 
-impl Typed for String {
-    const KIND: Kind = Kind::Text;
+impl HasConfigSchema for String {
+    const KIND: ValueSchema = ValueSchema::Text;
 }
 
-impl Typed for PathBuf {
-    const KIND: Kind = Kind::Path(PathRule::Any);
+impl HasConfigSchema for PathBuf {
+    const KIND: ValueSchema = ValueSchema::Path(PathConstraint::Any);
 }
 
-impl Typed for bool {
-    const KIND: Kind = Kind::Bool;
-    const MISSING: Default = Default::Bool(false);
+impl HasConfigSchema for bool {
+    const KIND: ValueSchema = ValueSchema::Bool;
+    const MISSING: KeyDefault = KeyDefault::Bool(false);
 }
 
-impl Typed for u32 {
-    const KIND: Kind = number(u32::MAX as i64);
+impl HasConfigSchema for u32 {
+    const KIND: ValueSchema = number(u32::MAX as i64);
 }
 
-impl Typed for u64 {
-    const KIND: Kind = number(i64::MAX);
+impl HasConfigSchema for u64 {
+    const KIND: ValueSchema = number(i64::MAX);
 }
 
-const fn number(max: i64) -> Kind {
-    Kind::Number { min: 0, max }
+const fn number(max: i64) -> ValueSchema {
+    ValueSchema::Number { min: 0, max }
 }
 
 /// A port number.
-impl Typed for u16 {
-    const KIND: Kind = Kind::Number { min: 1, max: 65535 };
+impl HasConfigSchema for u16 {
+    const KIND: ValueSchema = ValueSchema::Number { min: 1, max: 65535 };
 }
 
-impl<T: Typed> Typed for Option<T> {
-    const KIND: Kind = T::KIND;
-    const MISSING: Default = Default::Null;
+impl<T: HasConfigSchema> HasConfigSchema for Option<T> {
+    const KIND: ValueSchema = T::KIND;
+    const MISSING: KeyDefault = KeyDefault::Null;
 }
 
-impl<T: Typed> Typed for Box<T> {
-    const KIND: Kind = T::KIND;
+impl<T: HasConfigSchema> HasConfigSchema for Box<T> {
+    const KIND: ValueSchema = T::KIND;
 }
 
-impl<T: Typed> Typed for Vec<T> {
-    const KIND: Kind = Kind::List(&T::KIND);
-    const MISSING: Default = Default::List;
+impl<T: HasConfigSchema> HasConfigSchema for Vec<T> {
+    const KIND: ValueSchema = ValueSchema::List(&T::KIND);
+    const MISSING: KeyDefault = KeyDefault::List;
 }
 
-impl<T: Typed> Typed for BTreeMap<String, T> {
-    const KIND: Kind = Kind::Map(KeyRule::Any, &T::KIND);
-    const MISSING: Default = Default::Map;
+impl<T: HasConfigSchema> HasConfigSchema for BTreeMap<String, T> {
+    const KIND: ValueSchema = ValueSchema::Map(MapKeyConstraint::Any, &T::KIND);
+    const MISSING: KeyDefault = KeyDefault::Map;
 }
 
 /// A mapping whose keys are absolute paths.
-impl<T: Typed> Typed for BTreeMap<PathBuf, T> {
-    const KIND: Kind = Kind::Map(KeyRule::Path(PathRule::Absolute), &T::KIND);
-    const MISSING: Default = Default::Map;
+impl<T: HasConfigSchema> HasConfigSchema for BTreeMap<PathBuf, T> {
+    const KIND: ValueSchema = ValueSchema::Map(MapKeyConstraint::Path(PathConstraint::Absolute), &T::KIND);
+    const MISSING: KeyDefault = KeyDefault::Map;
 }
 
 /// A mapping from one port number to another.
-impl Typed for BTreeMap<u16, u16> {
-    const KIND: Kind = Kind::Map(KeyRule::Port, &u16::KIND);
-    const MISSING: Default = Default::Map;
+impl HasConfigSchema for BTreeMap<u16, u16> {
+    const KIND: ValueSchema = ValueSchema::Map(MapKeyConstraint::Port, &u16::KIND);
+    const MISSING: KeyDefault = KeyDefault::Map;
 }
 
 /// Converts the default in a `keys!` declaration, which is a literal or a `KeyDefault`, to a `KeyDefault`.
-pub struct Given<T>(pub T);
+pub struct DeclaredKeyDefault<T>(pub T);
 
-impl Given<bool> {
+impl DeclaredKeyDefault<bool> {
     /// Returns the boolean as a key default.
-    pub const fn value(self) -> Default {
-        Default::Bool(self.0)
+    pub const fn value(self) -> KeyDefault {
+        KeyDefault::Bool(self.0)
     }
 }
 
-impl Given<i64> {
+impl DeclaredKeyDefault<i64> {
     /// Returns the number as a key default.
-    pub const fn value(self) -> Default {
-        Default::Number(self.0)
+    pub const fn value(self) -> KeyDefault {
+        KeyDefault::Number(self.0)
     }
 }
 
-impl Given<&'static str> {
+impl DeclaredKeyDefault<&'static str> {
     /// Returns the string as a key default.
-    pub const fn value(self) -> Default {
-        Default::Text(self.0)
+    pub const fn value(self) -> KeyDefault {
+        KeyDefault::Text(self.0)
     }
 }
 
-impl Given<Default> {
+impl DeclaredKeyDefault<KeyDefault> {
     /// Returns the wrapped default unchanged.
-    pub const fn value(self) -> Default {
+    pub const fn value(self) -> KeyDefault {
         self.0
     }
 }
 
 /// Returns a `T` in which every key has its default value. Fails if `T` has a required key.
-pub fn defaults<T: Typed + DeserializeOwned>() -> Result<T, value::Error> {
+pub fn defaults<T: HasConfigSchema + DeserializeOwned>() -> Result<T, value::ConfigDecodeError> {
     let keys = match T::KIND {
-        Kind::Structure(structure) => structure.iter().collect(),
+        ValueSchema::Structure(structure) => structure.iter().collect(),
         _ => Vec::new(),
     };
-    let value = |key: &&Key| Some((Value::Word(key.name), Value::of_default(&key.default)?));
-    Value::Map(keys.iter().copied().filter_map(|key| value(&key)).collect()).decode()
+    let value = |key: &&KeySchema| {
+        Some((
+            ValidatedConfigValue::Word(key.name),
+            ValidatedConfigValue::from_default(&key.default)?,
+        ))
+    };
+    ValidatedConfigValue::Map(keys.iter().copied().filter_map(|key| value(&key)).collect()).decode()
 }
 
 /// Splits `keys` just before the key `name`, for tags that accept only some of a type's keys.
-pub const fn split(keys: &'static [Key], name: &str) -> (&'static [Key], &'static [Key]) {
-    let mut at = 0;
-    while !is_same(keys[at].name.as_bytes(), name.as_bytes()) {
-        at += 1;
+pub const fn split(keys: &'static [KeySchema], name: &str) -> (&'static [KeySchema], &'static [KeySchema]) {
+    let mut index = 0;
+    while !bytes_equal(keys[index].name.as_bytes(), name.as_bytes()) {
+        index += 1;
     }
-    keys.split_at(at)
+    keys.split_at(index)
 }
 
 /// Returns a copy of `keys` in which every key is optional and has no default, for files that only extend
 /// other files.
-pub const fn unset<const N: usize>(keys: &'static [Key]) -> [Key; N] {
+pub const fn without_defaults<const N: usize>(keys: &'static [KeySchema]) -> [KeySchema; N] {
     let mut all = [keys[0]; N];
-    let mut at = 0;
-    while at < N {
-        all[at] = Key {
-            default: Default::Null,
-            ..keys[at]
+    let mut index = 0;
+    while index < N {
+        all[index] = KeySchema {
+            default: KeyDefault::Null,
+            ..keys[index]
         };
-        at += 1;
+        index += 1;
     }
     all
 }
 
 /// Compares two byte strings in a `const` context.
-const fn is_same(a: &[u8], b: &[u8]) -> bool {
+const fn bytes_equal(a: &[u8], b: &[u8]) -> bool {
     match (a, b) {
         ([], []) => true,
-        ([x, a @ ..], [y, b @ ..]) => *x == *y && is_same(a, b),
+        ([x, a @ ..], [y, b @ ..]) => *x == *y && bytes_equal(a, b),
         _ => false,
     }
 }
@@ -204,10 +209,10 @@ macro_rules! keys {
 
         impl $name {
             /// The keys declared directly in this struct, without the keys of flattened structs.
-            pub const KEYS: &'static [$crate::config::Key] = &[
-                $($crate::config::Key {
+            pub const KEYS: &'static [$crate::config::KeySchema] = &[
+                $($crate::config::KeySchema {
                     name: stringify!($key),
-                    other: None,
+                    alias: None,
                     kind: $crate::config::keys::keys!(@kind $type $(, $kind)?),
                     default: $crate::config::keys::keys!(@default $type $(, $default)?),
                     doc: concat!($($doc),+).trim_ascii(),
@@ -215,8 +220,8 @@ macro_rules! keys {
             ];
         }
 
-        impl $crate::config::keys::Typed for $name {
-            const KIND: $crate::config::Kind = $crate::config::Kind::Structure(&$crate::config::Structure {
+        impl $crate::config::keys::HasConfigSchema for $name {
+            const KIND: $crate::config::ValueSchema = $crate::config::ValueSchema::Structure(&$crate::config::StructSchema {
                 keys: &[Self::KEYS $(, <$other>::KEYS)*],
                 scalar: $crate::config::keys::keys!(@scalar $($scalar)?),
             });
@@ -231,8 +236,8 @@ macro_rules! keys {
         #[derive(Debug, Clone, PartialEq, serde_derive::Serialize, serde_derive::Deserialize)]
         pub struct $name(pub $type);
 
-        impl $crate::config::keys::Typed for $name {
-            const KIND: $crate::config::Kind = $crate::config::keys::keys!(@kind $type $(, $kind)?);
+        impl $crate::config::keys::HasConfigSchema for $name {
+            const KIND: $crate::config::ValueSchema = $crate::config::keys::keys!(@kind $type $(, $kind)?);
             const ABOUT: &'static str = concat!($($about),+).trim_ascii();
         }
     };
@@ -248,9 +253,9 @@ macro_rules! keys {
             $($(#[doc = $doc])+ $tag $(($type))?,)*
         }
 
-        impl $crate::config::keys::Typed for $name {
-            const KIND: $crate::config::Kind = $crate::config::Kind::Tagged {
-                variants: &[$($crate::config::Variant {
+        impl $crate::config::keys::HasConfigSchema for $name {
+            const KIND: $crate::config::ValueSchema = $crate::config::ValueSchema::Tagged {
+                variants: &[$($crate::config::YamlTagSchema {
                     tag: stringify!($tag),
                     kind: $crate::config::keys::keys!(@kind $($type $(, $kind)?)?),
                     doc: concat!($($doc),+).trim_ascii(),
@@ -273,17 +278,17 @@ macro_rules! keys {
             $($other),+
         }
 
-        impl $crate::config::keys::Typed for $name {
-            const KIND: $crate::config::Kind =
-                $crate::config::Kind::Choice(&[stringify!($first) $(, stringify!($other))+]);
-            const MISSING: $crate::config::Default = $crate::config::Default::Tag(stringify!($first));
+        impl $crate::config::keys::HasConfigSchema for $name {
+            const KIND: $crate::config::ValueSchema =
+                $crate::config::ValueSchema::Choice(&[stringify!($first) $(, stringify!($other))+]);
+            const MISSING: $crate::config::KeyDefault = $crate::config::KeyDefault::Tag(stringify!($first));
         }
     };
-    (@kind) => { $crate::config::Kind::Nothing };
-    (@kind $type:ty) => { <$type as $crate::config::keys::Typed>::KIND };
+    (@kind) => { $crate::config::ValueSchema::Nothing };
+    (@kind $type:ty) => { <$type as $crate::config::keys::HasConfigSchema>::KIND };
     (@kind $type:ty, $kind:ident) => { $kind };
-    (@default $type:ty) => { <$type as $crate::config::keys::Typed>::MISSING };
-    (@default $type:ty, $default:expr) => { $crate::config::keys::Given($default).value() };
+    (@default $type:ty) => { <$type as $crate::config::keys::HasConfigSchema>::MISSING };
+    (@default $type:ty, $default:expr) => { $crate::config::keys::DeclaredKeyDefault($default).value() };
     (@scalar) => { None };
     (@scalar $scalar:ident) => { Some(stringify!($scalar)) };
 }

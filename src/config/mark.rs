@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use quire::ast::{Ast, Tag};
 
 /// The 64-bit FNV-1a hash function (see draft-eastlake-fnv).
-struct Fnv(u64);
+struct Fnv1aHasher(u64);
 
-impl Fnv {
+impl Fnv1aHasher {
     fn bytes(&mut self, bytes: &[u8]) {
         for byte in bytes {
             self.0 = (self.0 ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
@@ -29,51 +29,51 @@ impl Fnv {
 }
 
 /// Returns the fingerprint of `ast`, ignoring the top-level keys in `ignored_keys` (spelled with dashes).
-pub fn mark(ast: &Ast, without: &[&str]) -> u64 {
-    let mut state = Fnv(0xcbf2_9ce4_8422_2325);
+pub fn fingerprint(ast: &Ast, ignored_keys: &[&str]) -> u64 {
+    let mut state = Fnv1aHasher(0xcbf2_9ce4_8422_2325);
     match ast {
         Ast::Map(_, _, map) => {
-            let counts = |key: &String| !without.contains(&key.replace('_', "-").as_str());
-            entries(&mut state, map, counts);
+            let is_included = |key: &String| !ignored_keys.contains(&key.replace('_', "-").as_str());
+            hash_entries(&mut state, map, is_included);
         }
-        other => node(&mut state, other),
+        other => hash_node(&mut state, other),
     }
     state.0
 }
 
 /// Hashes `ast` recursively. The recursion is bounded by the depth limit of the YAML guard.
-fn node(state: &mut Fnv, ast: &Ast) {
+fn hash_node(state: &mut Fnv1aHasher, ast: &Ast) {
     match ast {
         Ast::Map(_, t, map) => {
-            tag(state, b'm', t);
-            entries(state, map, |_| true);
+            hash_tag(state, b'm', t);
+            hash_entries(state, map, |_| true);
         }
         Ast::Seq(_, t, items) => {
-            tag(state, b's', t);
+            hash_tag(state, b's', t);
             state.number(items.len());
-            items.iter().for_each(|item| node(state, item));
+            items.iter().for_each(|item| hash_node(state, item));
         }
         Ast::Scalar(_, t, _, text) => {
-            tag(state, b't', t);
+            hash_tag(state, b't', t);
             state.text(text);
         }
-        Ast::Null(_, t, _) => tag(state, b'n', t),
+        Ast::Null(_, t, _) => hash_tag(state, b'n', t),
     }
 }
 
 /// Hashes the entries of `map` for which `is_included` returns true, in key order.
-fn entries(state: &mut Fnv, map: &BTreeMap<String, Ast>, counts: impl Fn(&String) -> bool) {
-    let counted = || map.iter().filter(|(key, _)| counts(key));
-    state.number(counted().count());
-    for (key, value) in counted() {
+fn hash_entries(state: &mut Fnv1aHasher, map: &BTreeMap<String, Ast>, is_included: impl Fn(&String) -> bool) {
+    let included = || map.iter().filter(|(key, _)| is_included(key));
+    state.number(included().count());
+    for (key, value) in included() {
         state.text(key);
-        node(state, value);
+        hash_node(state, value);
     }
 }
 
-fn tag(state: &mut Fnv, kind: u8, tag: &Tag) {
+fn hash_tag(state: &mut Fnv1aHasher, kind: u8, hash_tag: &Tag) {
     state.bytes(&[kind]);
-    match tag {
+    match hash_tag {
         Tag::NonSpecific => state.text(""),
         Tag::LocalTag(name) | Tag::GlobalTag(name) => state.text(name),
     }
@@ -81,28 +81,28 @@ fn tag(state: &mut Fnv, kind: u8, tag: &Tag) {
 
 #[cfg(test)]
 mod tests {
-    use crate::config::Document;
+    use crate::config::YamlDocument;
 
-    fn mark(text: &str) -> u64 {
-        let document = Document::parse("t", text);
+    fn fingerprint(text: &str) -> u64 {
+        let document = YamlDocument::parse("t", text);
         assert!(document.is_parsed(), "{text}");
-        document.mark(&["metadata", "log-level"])
+        document.fingerprint(&["metadata", "log-level"])
     }
 
     #[test]
-    fn what_is_said_counts_and_not_how() {
+    fn ignores_formatting_and_excluded_keys() {
         let plain = "a: x y\nb: {c: 1, d: [2, !T z]}\ne:\n";
         for same in [
             "# A comment: with 'quotes\n\na: x y  # here\nb:\n  d:\n  - 2\n  - !T z\n  c: 1\ne: \n",
             "e:\nb: {d: [\"2\", !T 'z'], c: '1'}\na: \"x\\u0020y\"\n",
             "a: x y\nb: {c: 1, d: [2, !T z]}\ne:\nmetadata: {any: 1}\nlog_level: debug\n",
         ] {
-            assert_eq!(mark(plain), mark(same), "{same}");
+            assert_eq!(fingerprint(plain), fingerprint(same), "{same}");
         }
     }
 
     #[test]
-    fn every_other_change_counts() {
+    fn changes_with_the_content() {
         let texts = [
             "",
             "a: x",
@@ -122,7 +122,8 @@ mod tests {
             "a: {metadata: 1}",
             "a: {metadata: 2}",
         ];
-        let marks: std::collections::BTreeSet<u64> = texts.iter().map(|text| mark(text)).collect();
-        assert_eq!(marks.len(), texts.len());
+        let fingerprints: std::collections::BTreeSet<u64> =
+            texts.iter().map(|text| fingerprint(text)).collect();
+        assert_eq!(fingerprints.len(), texts.len());
     }
 }

@@ -39,20 +39,24 @@ use std::path::Path;
 
 use serde::de::DeserializeOwned;
 
-pub use document::Document;
-pub use problem::{Problem, Problems};
-pub use schema::{Default, Key, Kind, PathRule, Structure, Variant};
-pub use value::Value;
+pub use document::YamlDocument;
+pub use problem::{ConfigDiagnostic, ConfigDiagnosticList};
+pub use schema::{KeyDefault, KeySchema, PathConstraint, StructSchema, ValueSchema, YamlTagSchema};
+pub use value::ValidatedConfigValue;
 
 /// Reads, validates and deserializes the YAML file at `path`.
 ///
 /// On failure, returns all errors in the file, in display order.
-pub fn load<T: DeserializeOwned>(path: &Path, kind: &Kind) -> Result<T, Problems> {
-    Document::read(path).decode(kind)
+pub fn load<T: DeserializeOwned>(path: &Path, kind: &ValueSchema) -> Result<T, ConfigDiagnosticList> {
+    YamlDocument::read(path).decode(kind)
 }
 
 /// Validates and deserializes YAML from a string. `name` is used as the file name in error messages.
 #[cfg(any(test, feature = "internals"))]
-pub fn load_text<T: DeserializeOwned>(name: &str, text: &str, kind: &Kind) -> Result<T, Problems> {
-    Document::parse(name, text).decode(kind)
+pub fn load_text<T: DeserializeOwned>(
+    name: &str,
+    text: &str,
+    kind: &ValueSchema,
+) -> Result<T, ConfigDiagnosticList> {
+    YamlDocument::parse(name, text).decode(kind)
 }

@@ -4,23 +4,23 @@
 
 use quire::ast::{Ast, ScalarKind, Tag};
 
-use super::problem::Problems;
-use super::source::{Place, Sources, START};
-use super::Document;
+use super::problem::ConfigDiagnosticList;
+use super::source::{ConfigSourceLocation, ConfigSourceMap, FILE_START};
+use super::YamlDocument;
 
 /// A YAML value with its tag and source location.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Node {
+pub struct LocatedYamlNode {
     /// Source location of the value. For a mapping entry, the location of its key.
-    pub place: Place,
+    pub location: ConfigSourceLocation,
     /// The YAML tag without the leading `!`.
     pub tag: Option<String>,
-    pub content: Content,
+    pub content: YamlNodeContent,
 }
 
 /// The content of a YAML node. Scalars, including numbers, are kept as strings.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Content {
+pub enum YamlNodeContent {
     /// A null or empty value.
     Null,
     /// A scalar.
@@ -30,39 +30,39 @@ pub enum Content {
         quoted: bool,
     },
     /// A sequence.
-    List(Vec<Node>),
+    List(Vec<LocatedYamlNode>),
     /// A mapping, with its entries in source order.
-    Map(Vec<(String, Node)>),
+    Map(Vec<(String, LocatedYamlNode)>),
 }
 
 #[cfg(test)]
-impl Node {
+impl LocatedYamlNode {
     /// Returns the text of a scalar, or `None` for other nodes.
     pub fn text(&self) -> Option<&str> {
         match &self.content {
-            Content::Text { text, .. } => Some(text),
+            YamlNodeContent::Text { text, .. } => Some(text),
             _ => None,
         }
     }
 
     /// Returns the items of a sequence, or an empty slice for other nodes.
-    pub fn list(&self) -> &[Node] {
+    pub fn list(&self) -> &[LocatedYamlNode] {
         match &self.content {
-            Content::List(items) => items,
+            YamlNodeContent::List(items) => items,
             _ => &[],
         }
     }
 
     /// Returns the entries of a mapping, or an empty slice for other nodes.
-    pub fn entries(&self) -> &[(String, Node)] {
+    pub fn entries(&self) -> &[(String, LocatedYamlNode)] {
         match &self.content {
-            Content::Map(entries) => entries,
+            YamlNodeContent::Map(entries) => entries,
             _ => &[],
         }
     }
 
     /// Returns the value of `key` in a mapping.
-    pub fn get(&self, key: &str) -> Option<&Node> {
+    pub fn get(&self, key: &str) -> Option<&LocatedYamlNode> {
         self.entries()
             .iter()
             .find(|(name, _)| name == key)
@@ -70,23 +70,23 @@ impl Node {
     }
 }
 
-impl Document {
+impl YamlDocument {
     /// Converts the document into a schema-less tree. An empty document becomes null. Fails if the document
     /// has syntax errors.
-    pub fn into_node(self) -> Result<(Node, Sources), Problems> {
+    pub fn into_node(self) -> Result<(LocatedYamlNode, ConfigSourceMap), ConfigDiagnosticList> {
         let (tree, problems) = self.into_parts();
         match tree {
             Some(tree) if problems.list.is_empty() => {
-                let place = problems.sources.place(&tree.pos());
-                Ok((node(&tree, place, &problems.sources), problems.sources))
+                let location = problems.sources.location(&tree.pos());
+                Ok((convert_node(&tree, location, &problems.sources), problems.sources))
             }
             None if problems.list.is_empty() => {
-                let nothing = Node {
-                    place: START,
+                let null_node = LocatedYamlNode {
+                    location: FILE_START,
                     tag: None,
-                    content: Content::Null,
+                    content: YamlNodeContent::Null,
                 };
-                Ok((nothing, problems.sources))
+                Ok((null_node, problems.sources))
             }
             _ => Err(problems),
         }
@@ -94,30 +94,36 @@ impl Document {
 }
 
 /// Converts `ast` recursively. The recursion is bounded by the depth limit of the YAML guard.
-fn node(ast: &Ast, place: Place, sources: &Sources) -> Node {
-    let own = sources.place(&ast.pos());
+fn convert_node(ast: &Ast, location: ConfigSourceLocation, sources: &ConfigSourceMap) -> LocatedYamlNode {
+    let node_location = sources.location(&ast.pos());
     let content = match ast {
         Ast::Map(_, _, map) => {
             let entry = |(key, value): (&String, &Ast)| {
-                let at = sources.key_place(key, own, sources.place(&value.pos()));
-                (key.clone(), node(value, at, sources))
+                let key_location = sources.key_location(key, node_location, sources.location(&value.pos()));
+                (key.clone(), convert_node(value, key_location, sources))
             };
             let mut entries: Vec<_> = map.iter().map(entry).collect();
-            entries.sort_by_key(|(_, node)| node.place);
-            Content::Map(entries)
+            entries.sort_by_key(|(_, node)| node.location);
+            YamlNodeContent::Map(entries)
         }
         Ast::Seq(_, _, items) => {
-            let item = |item: &Ast| node(item, sources.settle(sources.place(&item.pos())), sources);
-            Content::List(items.iter().map(item).collect())
+            let item = |item: &Ast| {
+                convert_node(
+                    item,
+                    sources.skip_whitespace(sources.location(&item.pos())),
+                    sources,
+                )
+            };
+            YamlNodeContent::List(items.iter().map(item).collect())
         }
-        Ast::Scalar(_, _, kind, text) => Content::Text {
+        Ast::Scalar(_, _, kind, text) => YamlNodeContent::Text {
             text: text.clone(),
             quoted: matches!(kind, ScalarKind::Quoted),
         },
-        Ast::Null(..) => Content::Null,
+        Ast::Null(..) => YamlNodeContent::Null,
     };
-    Node {
-        place,
+    LocatedYamlNode {
+        location,
         tag: match ast.tag() {
             Tag::LocalTag(tag) => Some(tag.clone()),
             _ => None,
@@ -131,28 +137,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn order_places_and_merges() {
+    fn keeps_order_and_locations_and_resolves_merges() {
         let text = "x-base: &base\n  image: a\nservices:\n  web:\n    <<: *base\n    ports: [80, \"81\"]\n  db:\n    image: b\nvolumes:\n  data:\n";
-        let (node, _) = Document::parse("c", text).into_node().unwrap();
-        let names =
-            |node: &Node| -> Vec<String> { node.entries().iter().map(|(name, _)| name.clone()).collect() };
+        let (node, _) = YamlDocument::parse("c", text).into_node().unwrap();
+        let names = |node: &LocatedYamlNode| -> Vec<String> {
+            node.entries().iter().map(|(name, _)| name.clone()).collect()
+        };
         assert_eq!(names(&node), ["x-base", "services", "volumes"]);
         let services = node.get("services").unwrap();
         assert_eq!(names(services), ["web", "db"]);
         let web = services.get("web").unwrap();
         assert_eq!(web.get("image").unwrap().text(), Some("a"));
         let ports = web.get("ports").unwrap();
-        assert_eq!((ports.place.line, ports.place.column), (6, 5));
-        let quoted = |node: &Node| matches!(node.content, Content::Text { quoted: true, .. });
+        assert_eq!((ports.location.line, ports.location.column), (6, 5));
+        let quoted =
+            |node: &LocatedYamlNode| matches!(node.content, YamlNodeContent::Text { quoted: true, .. });
         assert!(!quoted(&ports.list()[0]) && quoted(&ports.list()[1]));
         assert_eq!(
             node.get("volumes").unwrap().get("data").unwrap().content,
-            Content::Null
+            YamlNodeContent::Null
         );
-        assert!(Document::parse("c", "a: [").into_node().is_err());
+        assert!(YamlDocument::parse("c", "a: [").into_node().is_err());
         assert_eq!(
-            Document::parse("c", "").into_node().unwrap().0.content,
-            Content::Null
+            YamlDocument::parse("c", "").into_node().unwrap().0.content,
+            YamlNodeContent::Null
         );
     }
 }

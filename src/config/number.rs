@@ -20,7 +20,7 @@ const UNITS: [(&str, i64); 13] = [
 ];
 
 /// Common chmod(1) and umask(1) values, which are recognized as octal even without a leading zero.
-const MODES: [i64; 31] = [
+const COMMON_FILE_MODES: [i64; 31] = [
     0o400, 0o440, 0o444, 0o500, 0o550, 0o555, 0o600, 0o640, 0o644, 0o660, 0o664, 0o666, 0o700, 0o710, 0o711,
     0o750, 0o751, 0o755, 0o770, 0o771, 0o775, 0o777, 0o1770, 0o1777, 0o2755, 0o2770, 0o2775, 0o4755, 0o22,
     0o27, 0o77,
@@ -59,20 +59,20 @@ pub fn parse_mode(text: &str) -> Result<i64, &'static str> {
     let text = text.trim();
     let digits = !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
     match magnitude(text, 8) {
-        read if digits && text.len() > 1 && text.starts_with('0') => read,
-        Ok(mode) if digits && MODES.contains(&mode) => Ok(mode),
+        octal if digits && text.len() > 1 && text.starts_with('0') => octal,
+        Ok(mode) if digits && COMMON_FILE_MODES.contains(&mode) => Ok(mode),
         _ => parse(text),
     }
 }
 
 /// Returns a suffix for an error message that suggests how to write the invalid number `text`, or an empty
 /// string if there is no suggestion. `max` is the largest allowed value.
-pub fn advice(text: &str, most: i64) -> String {
+pub fn syntax_hint(text: &str, max: i64) -> String {
     let text = text.trim();
     let split = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (digits, unit) = text.split_at(split);
     let seconds = duration::parse(text).map(|length| length.as_secs());
-    if let (Ok(seconds), true) = (seconds, most <= i64::from(u32::MAX)) {
+    if let (Ok(seconds), true) = (seconds, max <= i64::from(u32::MAX)) {
         return format!("; write the seconds alone, {seconds}");
     }
     let unit = unit.trim_start().to_lowercase();
@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn documented_spellings() {
+    fn parses_documented_spellings() {
         let cases = [
             ("1_000 ki", 1_024_000),
             ("1M", 1_000_000),
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn modes_are_read_as_chmod_reads_them() {
+    fn parses_modes_like_chmod() {
         let cases = [
             ("0o700", 0o700),
             ("0700", 0o700),
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn people_are_told_how_to_write_it() {
+    fn suggests_the_correct_syntax() {
         let cases = [
             (
                 "512MB",
@@ -190,9 +190,9 @@ mod tests {
             ("MB", i64::MAX, ""),
             ("x", 5, ""),
         ];
-        for (text, most, advice) in cases {
+        for (text, max, advice) in cases {
             assert_eq!(
-                super::advice(text, most).trim_start_matches("; "),
+                super::syntax_hint(text, max).trim_start_matches("; "),
                 advice,
                 "{text}"
             );
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_number() {
+    fn rejects_invalid_numbers() {
         for text in [
             "",
             "k",
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn fractions_have_three_digits_that_count() {
+    fn fractions_are_truncated_to_three_digits() {
         let cases = [
             ("0.25", 250),
             ("1.0009", 1000),
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn the_smallest_number_is_refused_not_wrapped() {
+    fn rejects_underflow_instead_of_wrapping() {
         assert!(parse("-9223372036854775809").is_err());
     }
 }

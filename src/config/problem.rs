@@ -2,12 +2,12 @@
 
 use std::fmt;
 
-use super::logins::without_logins;
-use super::source::{Place, Sources};
+use super::logins::redact_url_credentials;
+use super::source::{ConfigSourceLocation, ConfigSourceMap};
 
 /// The processing stage that detected a configuration error. The stage is named in the error message.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Stage {
+pub enum ConfigErrorStage {
     /// The file could not be read.
     Reading,
     /// The file has invalid characters or quoting.
@@ -21,7 +21,7 @@ pub enum Stage {
     /// A value does not match the schema.
     Validation,
     /// Parts of the configuration are inconsistent with each other.
-    Finding {
+    Consistency {
         /// `true` for an error, `false` for a warning.
         error: bool,
     },
@@ -31,39 +31,47 @@ pub enum Stage {
 
 /// An error or warning about a configuration file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Problem {
+pub struct ConfigDiagnostic {
     /// The processing stage that detected the problem.
-    pub stage: Stage,
+    pub stage: ConfigErrorStage,
     /// Source location of the problem. For an unreadable file, the line and column may be meaningless.
-    pub place: Place,
+    pub location: ConfigSourceLocation,
     /// The single-line message.
     pub text: String,
     /// Whether to show the source line and a caret below the message.
     pub excerpt: bool,
     /// Name of the file that could not be read. Such a file has no source entry to take the name from.
-    pub subject: Option<String>,
+    pub unreadable_file: Option<String>,
 }
 
-impl Problem {
+impl ConfigDiagnostic {
     /// Creates a diagnostic at `location` that is shown with a source excerpt.
-    pub fn new(stage: Stage, place: Place, text: impl Into<String>) -> Problem {
-        Problem {
+    pub fn new(
+        stage: ConfigErrorStage,
+        location: ConfigSourceLocation,
+        text: impl Into<String>,
+    ) -> ConfigDiagnostic {
+        ConfigDiagnostic {
             stage,
-            place,
+            location,
             text: text.into(),
             excerpt: true,
-            subject: None,
+            unreadable_file: None,
         }
     }
 
     /// Creates a diagnostic for a file that cannot be read.
-    pub fn unreadable(name: impl Into<String>, place: Place, reason: impl fmt::Display) -> Problem {
-        Problem {
-            stage: Stage::Reading,
-            place,
+    pub fn unreadable(
+        name: impl Into<String>,
+        location: ConfigSourceLocation,
+        reason: impl fmt::Display,
+    ) -> ConfigDiagnostic {
+        ConfigDiagnostic {
+            stage: ConfigErrorStage::Reading,
+            location,
             text: format!("cannot read the file: {reason}"),
             excerpt: false,
-            subject: Some(name.into()),
+            unreadable_file: Some(name.into()),
         }
     }
 
@@ -71,9 +79,14 @@ impl Problem {
     /// errors.
     fn rank(&self) -> u8 {
         match self.stage {
-            Stage::Version => 0,
-            Stage::Reading | Stage::Tokenizer | Stage::Parse | Stage::Preprocess => 1,
-            Stage::Validation | Stage::Decode(_) | Stage::Finding { .. } => 2,
+            ConfigErrorStage::Version => 0,
+            ConfigErrorStage::Reading
+            | ConfigErrorStage::Tokenizer
+            | ConfigErrorStage::Parse
+            | ConfigErrorStage::Preprocess => 1,
+            ConfigErrorStage::Validation
+            | ConfigErrorStage::Decode(_)
+            | ConfigErrorStage::Consistency { .. } => 2,
         }
     }
 }
@@ -84,18 +97,18 @@ impl Problem {
 /// version error has no excerpt. A missing key has a second line with the path of its mapping instead of an
 /// excerpt.
 #[derive(Debug, Clone, Default)]
-pub struct Problems {
+pub struct ConfigDiagnosticList {
     /// The source texts that the diagnostics refer to.
-    pub sources: Sources,
-    pub list: Vec<Problem>,
+    pub sources: ConfigSourceMap,
+    pub list: Vec<ConfigDiagnostic>,
 }
 
-impl Problems {
+impl ConfigDiagnosticList {
     /// Sorts the diagnostics into display order and removes duplicates, which occur when an alias repeats an
     /// invalid node.
     pub fn sort(&mut self) {
-        self.list.sort_by_key(|p| (p.rank(), p.place));
-        let mut seen: Vec<Problem> = Vec::with_capacity(self.list.len());
+        self.list.sort_by_key(|p| (p.rank(), p.location));
+        let mut seen: Vec<ConfigDiagnostic> = Vec::with_capacity(self.list.len());
         for problem in self.list.drain(..) {
             if !seen.contains(&problem) {
                 seen.push(problem);
@@ -106,24 +119,36 @@ impl Problems {
 
     /// Returns the first line of the first diagnostic without a final period, for use inside a longer
     /// message.
-    pub fn in_short(&self) -> String {
+    pub fn first_line(&self) -> String {
         let text = self.to_string();
         let line = text.lines().next().unwrap_or_default();
         line.trim_end_matches('.').to_string()
     }
 
-    fn write_excerpt(&self, f: &mut fmt::Formatter<'_>, place: Place) -> fmt::Result {
-        let Some(line) = self.sources.get(place.source).and_then(|s| s.line(place.line)) else {
+    fn write_excerpt(&self, f: &mut fmt::Formatter<'_>, location: ConfigSourceLocation) -> fmt::Result {
+        let Some(line) = self
+            .sources
+            .get(location.source)
+            .and_then(|s| s.line(location.line))
+        else {
             return Ok(());
         };
         if line.trim().is_empty() {
             return Ok(());
         }
-        let column = place.column.saturating_sub(1);
+        let column = location.column.saturating_sub(1);
         // For a long line, show only the part around the caret.
-        let skip = if column < WIDTH { 0 } else { column - WIDTH / 2 };
-        let line = shown(line);
-        let visible: String = line.chars().skip(skip).take(WIDTH + WIDTH / 4).collect();
+        let skip = if column < MAX_EXCERPT_PREFIX_CHARS {
+            0
+        } else {
+            column - MAX_EXCERPT_PREFIX_CHARS / 2
+        };
+        let line = sanitize_for_terminal(line);
+        let visible: String = line
+            .chars()
+            .skip(skip)
+            .take(MAX_EXCERPT_PREFIX_CHARS + MAX_EXCERPT_PREFIX_CHARS / 4)
+            .collect();
         let before = visible.chars().take(column - skip);
         let indent: String = before.map(|c| if c == '\t' { '\t' } else { ' ' }).collect();
         write!(f, "\n    {}\n    {indent}^", visible)
@@ -131,42 +156,42 @@ impl Problems {
 }
 
 /// Maximum number of characters of a source line to show before the caret.
-const WIDTH: usize = 160;
+const MAX_EXCERPT_PREFIX_CHARS: usize = 160;
 
 /// Makes untrusted text safe to print. Redacts URL credentials and replaces all control characters except
 /// newlines and tabs.
-pub fn shown(text: &str) -> String {
-    let harmful = |c: char| c.is_control() && !matches!(c, '\t' | '\n');
-    without_logins(text).replace(harmful, "\u{fffd}")
+pub fn sanitize_for_terminal(text: &str) -> String {
+    let is_unsafe = |c: char| c.is_control() && !matches!(c, '\t' | '\n');
+    redact_url_credentials(text).replace(is_unsafe, "\u{fffd}")
 }
 
-impl fmt::Display for Problems {
+impl fmt::Display for ConfigDiagnosticList {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (i, p) in self.list.iter().enumerate() {
             if i > 0 {
                 writeln!(f)?;
             }
-            let label = self.sources.label(p.place);
+            let label = self.sources.label(p.location);
             match &p.stage {
-                Stage::Reading => match &p.subject {
+                ConfigErrorStage::Reading => match &p.unreadable_file {
                     Some(name) => write!(f, "{name}: {}", p.text)?,
                     None => write!(f, "{label}: {}", p.text)?,
                 },
-                Stage::Tokenizer => write!(f, "{label}: Tokenizer Error: {}", p.text)?,
-                Stage::Parse => write!(f, "{label}: Parse Error: {}", p.text)?,
-                Stage::Preprocess => write!(f, "{label}: Preprocess Error: {}", p.text)?,
-                Stage::Version => write!(f, "{label}: Version Error: {}", p.text)?,
-                Stage::Validation => write!(f, "{label}: Validation Error: {}", p.text)?,
-                Stage::Finding { error: true } => write!(f, "{label}: Error: {}", p.text)?,
-                Stage::Finding { error: false } => write!(f, "{label}: Warning: {}", p.text)?,
-                Stage::Decode(path) => write!(f, "{label}: Decode error at {path}: {}", p.text)?,
+                ConfigErrorStage::Tokenizer => write!(f, "{label}: Tokenizer Error: {}", p.text)?,
+                ConfigErrorStage::Parse => write!(f, "{label}: Parse Error: {}", p.text)?,
+                ConfigErrorStage::Preprocess => write!(f, "{label}: Preprocess Error: {}", p.text)?,
+                ConfigErrorStage::Version => write!(f, "{label}: Version Error: {}", p.text)?,
+                ConfigErrorStage::Validation => write!(f, "{label}: Validation Error: {}", p.text)?,
+                ConfigErrorStage::Consistency { error: true } => write!(f, "{label}: Error: {}", p.text)?,
+                ConfigErrorStage::Consistency { error: false } => write!(f, "{label}: Warning: {}", p.text)?,
+                ConfigErrorStage::Decode(path) => write!(f, "{label}: Decode error at {path}: {}", p.text)?,
             }
             if p.excerpt {
-                self.write_excerpt(f, p.place)?;
+                self.write_excerpt(f, p.location)?;
             }
         }
         Ok(())
     }
 }
 
-impl std::error::Error for Problems {}
+impl std::error::Error for ConfigDiagnosticList {}

@@ -1,73 +1,78 @@
 //! Describes configuration keys for users: short descriptions of types and defaults, and the Markdown tables
 //! of the reference pages.
 
-use super::schema::{Default, Key, Kind, PathRule};
+use super::schema::{KeyDefault, KeySchema, PathConstraint, ValueSchema};
 #[cfg(any(test, feature = "internals"))]
-use super::schema::{KeyRule, Variant};
+use super::schema::{MapKeyConstraint, YamlTagSchema};
 
 /// Header rows of every Markdown table of keys.
 #[cfg(any(test, feature = "internals"))]
-pub const HEAD: &str = "| Key | Type | Default | Description |\n|---|---|---|---|\n";
+pub const TABLE_HEADER: &str = "| Key | Type | Default | Description |\n|---|---|---|---|\n";
 
 /// Returns a short description of the type `kind`, such as "list of string".
-pub fn value(kind: &Kind) -> String {
+pub fn describe_type(kind: &ValueSchema) -> String {
     match kind {
-        Kind::Text => "string".into(),
-        Kind::Bool => "true or false".into(),
-        Kind::Number { .. } | Kind::Integer { .. } | Kind::Seconds { .. } | Kind::Digits => "number".into(),
-        Kind::Mode { .. } => "mode".into(),
-        Kind::IpAddress => "IP address".into(),
-        Kind::IpNetwork => "IP address with prefix".into(),
-        Kind::Anything => "anything".into(),
-        Kind::Duration { .. } => "duration".into(),
-        Kind::Path(PathRule::Absolute) => "absolute path".into(),
-        Kind::Path(PathRule::Home) => "absolute path, or path starting with ~/".into(),
-        Kind::Path(PathRule::Relative) => "relative path".into(),
-        Kind::Path(PathRule::Any) | Kind::PathDefault(_) => "path".into(),
-        Kind::IdRange => "N or N-M".into(),
-        Kind::Choice(words) => {
+        ValueSchema::Text => "string".into(),
+        ValueSchema::Bool => "true or false".into(),
+        ValueSchema::Number { .. }
+        | ValueSchema::Integer { .. }
+        | ValueSchema::Seconds { .. }
+        | ValueSchema::Digits => "number".into(),
+        ValueSchema::Mode { .. } => "mode".into(),
+        ValueSchema::IpAddress => "IP address".into(),
+        ValueSchema::IpNetwork => "IP address with prefix".into(),
+        ValueSchema::Anything => "anything".into(),
+        ValueSchema::Duration { .. } => "duration".into(),
+        ValueSchema::Path(PathConstraint::Absolute) => "absolute path".into(),
+        ValueSchema::Path(PathConstraint::Home) => "absolute path, or path starting with ~/".into(),
+        ValueSchema::Path(PathConstraint::Relative) => "relative path".into(),
+        ValueSchema::Path(PathConstraint::Any) | ValueSchema::PathDefault(_) => "path".into(),
+        ValueSchema::IdRange => "N or N-M".into(),
+        ValueSchema::Choice(words) => {
             let words: Vec<String> = words.iter().map(|word| dashed(word)).collect();
             words.join(" | ")
         }
-        Kind::List(kind) | Kind::FilledList(kind) => format!("list of {}", value(kind)),
-        Kind::Map(_, kind) => format!("mapping to {}", value(kind)),
-        Kind::Nullable(kind) => format!("{}, or null", value(kind)),
-        Kind::ShellOrCommand => "string or list of strings".into(),
-        Kind::Or(kind, variants) => {
-            let tags = variants.iter().map(|variant| format!(", or !{}", variant.tag));
-            value(kind) + &tags.collect::<String>()
+        ValueSchema::List(kind) | ValueSchema::NonEmptyList(kind) => {
+            format!("list of {}", describe_type(kind))
         }
-        Kind::Structure(structure) => match structure.scalar {
+        ValueSchema::Map(_, kind) => format!("mapping to {}", describe_type(kind)),
+        ValueSchema::Nullable(kind) => format!("{}, or null", describe_type(kind)),
+        ValueSchema::ShellOrCommand => "string or list of strings".into(),
+        ValueSchema::Or(kind, variants) => {
+            let tags = variants.iter().map(|variant| format!(", or !{}", variant.tag));
+            describe_type(kind) + &tags.collect::<String>()
+        }
+        ValueSchema::Structure(structure) => match structure.scalar {
             Some(key) => format!("mapping, or just the value of {}", dashed(key)),
             None => "mapping".into(),
         },
-        Kind::Tagged { .. } => "tag".into(),
-        Kind::Nothing => "nothing".into(),
+        ValueSchema::Tagged { .. } => "tag".into(),
+        ValueSchema::Nothing => "nothing".into(),
     }
 }
 
 /// Returns the default of `key` as a user would write it, or `None` if the default is absent or empty.
-pub fn default(key: &Key) -> Option<String> {
+pub fn describe_default(key: &KeySchema) -> Option<String> {
     Some(match &key.default {
-        Default::Number(number) => match key.kind {
-            Kind::Duration { .. } | Kind::Seconds { .. } if number % 1000 == 0 => {
+        KeyDefault::Number(number) => match key.kind {
+            ValueSchema::Duration { .. } | ValueSchema::Seconds { .. } if number % 1000 == 0 => {
                 format!("{}s", number / 1000)
             }
-            Kind::Duration { .. } | Kind::Seconds { .. } => format!("{number}ms"),
-            Kind::Mode { .. } => format!("0o{number:o}"),
+            ValueSchema::Duration { .. } | ValueSchema::Seconds { .. } => format!("{number}ms"),
+            ValueSchema::Mode { .. } => format!("0o{number:o}"),
             _ => quantity(*number),
         },
-        Default::Text("") => return None,
+        KeyDefault::Text("") => return None,
         // Join the lines so that the default fits into a table cell.
-        Default::Text(text) | Default::TextOrNull(text) => text.trim_end().replace('\n', "; "),
-        Default::Tag(word) => match key.kind {
-            Kind::Tagged { .. } => format!("!{word}"),
+        KeyDefault::Text(text) | KeyDefault::TextOrNull(text) => text.trim_end().replace('\n', "; "),
+        KeyDefault::Tag(word) => match key.kind {
+            ValueSchema::Tagged { .. } => format!("!{word}"),
             _ => dashed(word),
         },
-        Default::Bool(flag) => flag.to_string(),
-        Default::Ids(end) => format!("[0-{}]", end.saturating_sub(1)),
-        Default::Words(words) => format!("[{}]", words.join(", ")),
-        Default::Required | Default::Null | Default::List | Default::Map => return None,
+        KeyDefault::Bool(flag) => flag.to_string(),
+        KeyDefault::Ids(end) => format!("[0-{}]", end.saturating_sub(1)),
+        KeyDefault::Words(words) => format!("[{}]", words.join(", ")),
+        KeyDefault::Required | KeyDefault::Null | KeyDefault::List | KeyDefault::Map => return None,
     })
 }
 
@@ -88,31 +93,33 @@ pub fn dashed(name: &str) -> String {
 
 /// Returns the Markdown table rows for a tag and its keys.
 #[cfg(any(test, feature = "internals"))]
-pub fn tag_rows(variant: &Variant) -> String {
+pub fn tag_rows(variant: &YamlTagSchema) -> String {
     let default = match variant.kind {
-        Kind::PathDefault(path) => format!("`{path}`"),
+        ValueSchema::PathDefault(path) => format!("`{path}`"),
         _ => String::new(),
     };
     let name = format!("**`!{}`**", variant.tag);
-    let own = row(&name, &variant.kind, &default, variant.doc);
+    let tag_row = row(&name, &variant.kind, &default, variant.doc);
     match &variant.kind {
-        Kind::Structure(structure) => own + &key_rows("", structure.iter()),
-        _ => own,
+        ValueSchema::Structure(structure) => tag_row + &key_rows("", structure.iter()),
+        _ => tag_row,
     }
 }
 
 /// Returns a Markdown table row for each key and its nested keys. `prefix` is prepended to the names, as in
 /// `ready: `.
 #[cfg(any(test, feature = "internals"))]
-pub fn key_rows(above: &str, keys: impl Iterator<Item = &'static Key>) -> String {
+pub fn key_rows(prefix: &str, keys: impl Iterator<Item = &'static KeySchema>) -> String {
     keys.map(|key| {
-        let name = format!("{above}{}", dashed(key.name));
-        let default = match (&key.default, default(key)) {
-            (Default::Required, _) => "required".into(),
-            (Default::Bool(_) | Default::Number(_), Some(text)) if !text.contains(char::is_alphabetic) => {
+        let name = format!("{prefix}{}", dashed(key.name));
+        let default = match (&key.default, describe_default(key)) {
+            (KeyDefault::Required, _) => "required".into(),
+            (KeyDefault::Bool(_) | KeyDefault::Number(_), Some(text))
+                if !text.contains(char::is_alphabetic) =>
+            {
                 text
             }
-            (Default::Bool(_), Some(text)) => text,
+            (KeyDefault::Bool(_), Some(text)) => text,
             (_, Some(text)) => format!("`{text}`"),
             (_, None) => String::new(),
         };
@@ -123,13 +130,14 @@ pub fn key_rows(above: &str, keys: impl Iterator<Item = &'static Key>) -> String
 
 /// Returns the rows for the nested keys or tags of the key `name` that no other table documents.
 #[cfg(any(test, feature = "internals"))]
-fn inner_rows(name: &str, kind: &Kind) -> String {
+fn inner_rows(name: &str, kind: &ValueSchema) -> String {
     match kind {
-        Kind::Structure(structure) => key_rows(&format!("{name}: "), structure.iter()),
-        Kind::Map(KeyRule::Path(PathRule::Relative), Kind::Structure(structure)) => {
-            key_rows(&format!("{name}: NAME: "), structure.iter())
-        }
-        Kind::Tagged { variants, .. } => variants
+        ValueSchema::Structure(structure) => key_rows(&format!("{name}: "), structure.iter()),
+        ValueSchema::Map(
+            MapKeyConstraint::Path(PathConstraint::Relative),
+            ValueSchema::Structure(structure),
+        ) => key_rows(&format!("{name}: NAME: "), structure.iter()),
+        ValueSchema::Tagged { variants, .. } => variants
             .iter()
             .map(|v| row(&format!("`{name}: !{}`", v.tag), &v.kind, "", v.doc))
             .collect(),
@@ -138,7 +146,7 @@ fn inner_rows(name: &str, kind: &Kind) -> String {
 }
 
 #[cfg(any(test, feature = "internals"))]
-fn row(name: &str, kind: &Kind, default: &str, meaning: &str) -> String {
-    let value = value(kind).replace('|', "\\|");
+fn row(name: &str, kind: &ValueSchema, default: &str, meaning: &str) -> String {
+    let value = describe_type(kind).replace('|', "\\|");
     format!("| {name} | {value} | {default} | {meaning} |\n")
 }

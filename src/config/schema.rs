@@ -5,7 +5,7 @@
 
 /// A syntactic constraint on a path in a configuration file. The file system is not accessed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PathRule {
+pub enum PathConstraint {
     /// Any string is accepted.
     Any,
     /// The path must start with `/`.
@@ -18,11 +18,11 @@ pub enum PathRule {
 
 /// A constraint on the keys of a mapping with user-defined keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum KeyRule {
+pub enum MapKeyConstraint {
     /// Any string is accepted.
     Any,
     /// The key must be a path that satisfies the constraint.
-    Path(PathRule),
+    Path(PathConstraint),
     /// The key must be a valid file name and must not be one of the listed reserved names.
     FileName(&'static [&'static str]),
     /// The key must be a port number from 1 to 65535.
@@ -31,7 +31,7 @@ pub enum KeyRule {
 
 /// The expected type and constraints of a configuration value.
 #[derive(Debug, Clone, Copy)]
-pub enum Kind {
+pub enum ValueSchema {
     /// Any scalar, read verbatim as a string.
     Text,
     /// Exactly `true` or `false`.
@@ -68,7 +68,7 @@ pub enum Kind {
         max: i64,
     },
     /// A path that satisfies the constraint.
-    Path(PathRule),
+    Path(PathConstraint),
     /// An unconstrained path. A null value is replaced with the given default path.
     PathDefault(&'static str),
     /// An ID or an inclusive ID range, `N` or `N-M`. Decoded as a half-open range with `start` and `end`.
@@ -76,23 +76,23 @@ pub enum Kind {
     /// One of the given keywords. Dashes and underscores are interchangeable.
     Choice(&'static [&'static str]),
     /// A list whose items have the given schema.
-    List(&'static Kind),
+    List(&'static ValueSchema),
     /// A list with at least one item.
-    FilledList(&'static Kind),
+    NonEmptyList(&'static ValueSchema),
     /// A mapping with user-defined keys.
-    Map(KeyRule, &'static Kind),
+    Map(MapKeyConstraint, &'static ValueSchema),
     /// A value of the given schema, or null.
-    Nullable(&'static Kind),
+    Nullable(&'static ValueSchema),
     /// A string (decoded as `Shell`) or a non-empty list of strings (decoded as `Command`).
     ShellOrCommand,
     /// A value of the given schema, or a value with one of the given tags.
-    Or(&'static Kind, &'static [Variant]),
+    Or(&'static ValueSchema, &'static [YamlTagSchema]),
     /// A mapping with a fixed set of keys.
-    Structure(&'static Structure),
+    Structure(&'static StructSchema),
     /// A value with one of the tags in `variants`.
     Tagged {
         /// The allowed tags.
-        variants: &'static [Variant],
+        variants: &'static [YamlTagSchema],
         /// The tag to assume for an untagged value. If `None`, a tag is required.
         default: Option<&'static str>,
     },
@@ -101,39 +101,39 @@ pub enum Kind {
 }
 
 /// Schema of an absolute path.
-pub const ABSOLUTE: Kind = Kind::Path(PathRule::Absolute);
+pub const ABSOLUTE: ValueSchema = ValueSchema::Path(PathConstraint::Absolute);
 /// Schema of a relative path that does not contain `..`.
-pub const RELATIVE: Kind = Kind::Path(PathRule::Relative);
+pub const RELATIVE: ValueSchema = ValueSchema::Path(PathConstraint::Relative);
 /// Schema of file permission bits, including the sticky bit.
-pub const MODE: Kind = Kind::Mode { max: 0o1777 };
+pub const MODE: ValueSchema = ValueSchema::Mode { max: 0o1777 };
 
 /// The schema of a mapping with a fixed set of keys.
 #[derive(Debug)]
-pub struct Structure {
+pub struct StructSchema {
     /// The keys, in groups so that several schemas can share a group.
-    pub keys: &'static [&'static [Key]],
+    pub keys: &'static [&'static [KeySchema]],
     /// If set, a bare scalar is shorthand for a mapping that contains only this key.
     pub scalar: Option<&'static str>,
 }
 
 /// The name, type, default and description of a configuration key.
 #[derive(Debug, Clone, Copy)]
-pub struct Key {
+pub struct KeySchema {
     /// The key name with underscores. Configuration files may also use dashes.
     pub name: &'static str,
     /// An alternative name for the key, as used in older documentation.
-    pub other: Option<&'static str>,
+    pub alias: Option<&'static str>,
     /// Schema of the key's value.
-    pub kind: Kind,
+    pub kind: ValueSchema,
     /// The value to use if the key is missing.
-    pub default: Default,
+    pub default: KeyDefault,
     /// One-line description for the manual.
     pub doc: &'static str,
 }
 
 /// The default value of a configuration key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Default {
+pub enum KeyDefault {
     /// The key has no default and must be present.
     Required,
     /// The key is unset by default. An explicit null is also accepted.
@@ -157,57 +157,63 @@ pub enum Default {
 
 /// An allowed YAML tag and the schema of its value.
 #[derive(Debug)]
-pub struct Variant {
+pub struct YamlTagSchema {
     /// The tag name without the leading `!`.
     pub tag: &'static str,
     /// Schema of the tagged value.
-    pub kind: Kind,
+    pub kind: ValueSchema,
     /// One-line description for the manual.
     pub doc: &'static str,
 }
 
-impl Structure {
+impl StructSchema {
     /// Returns all keys in declaration order.
-    pub fn iter(&self) -> impl Iterator<Item = &'static Key> {
+    pub fn iter(&self) -> impl Iterator<Item = &'static KeySchema> {
         self.keys.iter().flat_map(|group| group.iter())
     }
 
     /// Returns the key whose name or alias is `name`, spelled with dashes or underscores.
-    pub fn find(&self, name: &str) -> Option<&'static Key> {
-        self.iter()
-            .find(|key| is_spelled(key.name, name) || key.other.is_some_and(|other| is_spelled(other, name)))
+    pub fn find(&self, name: &str) -> Option<&'static KeySchema> {
+        self.iter().find(|key| {
+            matches_key_name(key.name, name) || key.alias.is_some_and(|alias| matches_key_name(alias, name))
+        })
     }
 }
 
 /// Returns whether `name` matches `key`, allowing dashes in place of underscores.
-fn is_spelled(key: &str, name: &str) -> bool {
+fn matches_key_name(key: &str, name: &str) -> bool {
     let mut bytes = key.bytes().zip(name.bytes());
     key.len() == name.len() && bytes.all(|(k, n)| k == n || (k == b'_' && n == b'-'))
 }
 
-impl Key {
+impl KeySchema {
     /// Returns this key with an alternative name.
-    pub const fn also(mut self, other: &'static str) -> Key {
-        self.other = Some(other);
+    pub const fn with_alias(mut self, alias: &'static str) -> KeySchema {
+        self.alias = Some(alias);
         self
     }
 }
 
 /// Declares a required key.
-pub const fn required(name: &'static str, kind: Kind, doc: &'static str) -> Key {
-    with(name, kind, Default::Required, doc)
+pub const fn required(name: &'static str, kind: ValueSchema, doc: &'static str) -> KeySchema {
+    with_default(name, kind, KeyDefault::Required, doc)
 }
 
 /// Declares an optional key. A missing key and a null value both mean "not set".
-pub const fn optional(name: &'static str, kind: Kind, doc: &'static str) -> Key {
-    with(name, kind, Default::Null, doc)
+pub const fn optional(name: &'static str, kind: ValueSchema, doc: &'static str) -> KeySchema {
+    with_default(name, kind, KeyDefault::Null, doc)
 }
 
 /// Declares a key with a default value.
-pub const fn with(name: &'static str, kind: Kind, default: Default, doc: &'static str) -> Key {
-    Key {
+pub const fn with_default(
+    name: &'static str,
+    kind: ValueSchema,
+    default: KeyDefault,
+    doc: &'static str,
+) -> KeySchema {
+    KeySchema {
         name,
-        other: None,
+        alias: None,
         kind,
         default,
         doc,
@@ -215,16 +221,16 @@ pub const fn with(name: &'static str, kind: Kind, default: Default, doc: &'stati
 }
 
 /// Declares a boolean key that is `false` by default.
-pub const fn flag(name: &'static str, doc: &'static str) -> Key {
-    with(name, Kind::Bool, Default::Bool(false), doc)
+pub const fn flag(name: &'static str, doc: &'static str) -> KeySchema {
+    with_default(name, ValueSchema::Bool, KeyDefault::Bool(false), doc)
 }
 
 /// Declares a key with a list of strings that is empty by default.
-pub const fn strings(name: &'static str, doc: &'static str) -> Key {
-    with(name, Kind::List(&Kind::Text), Default::List, doc)
+pub const fn strings(name: &'static str, doc: &'static str) -> KeySchema {
+    with_default(name, ValueSchema::List(&ValueSchema::Text), KeyDefault::List, doc)
 }
 
 /// Declares a YAML tag and the schema of its value.
-pub const fn variant(tag: &'static str, kind: Kind, doc: &'static str) -> Variant {
-    Variant { tag, kind, doc }
+pub const fn variant(tag: &'static str, kind: ValueSchema, doc: &'static str) -> YamlTagSchema {
+    YamlTagSchema { tag, kind, doc }
 }

@@ -7,8 +7,8 @@ use std::rc::Rc;
 
 /// A file, line and column in the source text of a configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
-    /// Index of the file in [`Sources`].
+pub struct ConfigSourceLocation {
+    /// Index of the file in [`ConfigSourceMap`].
     pub source: usize,
     /// One-based line number.
     pub line: usize,
@@ -17,7 +17,7 @@ pub struct Place {
 }
 
 /// The location of the first character of the main configuration file.
-pub const START: Place = Place {
+pub const FILE_START: ConfigSourceLocation = ConfigSourceLocation {
     source: 0,
     line: 1,
     column: 1,
@@ -26,7 +26,7 @@ pub const START: Place = Place {
 /// Maps a column of a rewritten YAML line to the original column. The same offset applies to the columns that
 /// follow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Shift {
+pub struct YamlColumnShift {
     /// One-based line number.
     pub line: usize,
     /// Column in the rewritten line.
@@ -37,7 +37,7 @@ pub struct Shift {
 
 /// The text of one configuration source: a file, or a value from the environment.
 #[derive(Debug, Clone)]
-pub struct Source {
+pub struct ConfigSourceText {
     /// The name shown in error messages.
     pub name: String,
     /// The directory that includes are relative to. `None` forbids includes.
@@ -45,10 +45,10 @@ pub struct Source {
     /// The user's original text, with line endings normalized to `\n`.
     pub text: String,
     /// Column corrections, sorted by line and column.
-    pub shifts: Vec<Shift>,
+    pub shifts: Vec<YamlColumnShift>,
 }
 
-impl Source {
+impl ConfigSourceText {
     /// Returns the line with the one-based `number`, without its newline.
     pub fn line(&self, number: usize) -> Option<&str> {
         self.text.split('\n').nth(number.checked_sub(1)?)
@@ -92,58 +92,58 @@ impl Source {
 ///
 /// quire receives the index of a text instead of its file name, so that file names may contain any character.
 #[derive(Debug, Clone, Default)]
-pub struct Sources {
-    list: Vec<Source>,
+pub struct ConfigSourceMap {
+    list: Vec<ConfigSourceText>,
 }
 
-impl Sources {
+impl ConfigSourceMap {
     /// Adds `source` and returns its index.
-    pub fn add(&mut self, source: Source) -> usize {
+    pub fn add(&mut self, source: ConfigSourceText) -> usize {
         self.list.push(source);
         self.list.len() - 1
     }
 
     /// Returns the source text at `index`.
-    pub fn get(&self, index: usize) -> Option<&Source> {
+    pub fn get(&self, index: usize) -> Option<&ConfigSourceText> {
         self.list.get(index)
     }
 
     /// Returns the file name to pass to quire for the source at `index`.
-    pub fn key(index: usize) -> Rc<String> {
+    pub fn parser_file_name(index: usize) -> Rc<String> {
         Rc::new(index.to_string())
     }
 
     /// Converts a position reported by quire to a location in the original text.
-    pub fn place(&self, pos: &quire::Pos) -> Place {
+    pub fn location(&self, pos: &quire::Pos) -> ConfigSourceLocation {
         let source = pos.filename.parse().unwrap_or(0);
-        self.place_at(source, pos.line, pos.line_offset)
+        self.location_at(source, pos.line, pos.line_offset)
     }
 
     /// Converts a line and column of the rewritten text to a location in the original text.
-    pub fn place_at(&self, source: usize, line: usize, column: usize) -> Place {
+    pub fn location_at(&self, source: usize, line: usize, column: usize) -> ConfigSourceLocation {
         let column = self
             .get(source)
             .map_or(column, |s| s.original_column(line, column));
-        Place { source, line, column }
+        ConfigSourceLocation { source, line, column }
     }
 
     /// Advances `location` past whitespace and comments. quire locates a collection at the whitespace before
     /// it.
-    pub fn settle(&self, place: Place) -> Place {
-        let Some(source) = self.get(place.source) else {
-            return place;
+    pub fn skip_whitespace(&self, location: ConfigSourceLocation) -> ConfigSourceLocation {
+        let Some(source) = self.get(location.source) else {
+            return location;
         };
-        let start = source.offset(place.line, place.column);
+        let start = source.offset(location.line, location.column);
         let rest = source.text.get(start..).unwrap_or("");
         let blank = blank_length(rest);
         if blank == 0 || blank == rest.len() {
-            return place;
+            return location;
         }
         let (line, column) = source.line_column(start + blank);
-        Place {
+        ConfigSourceLocation {
             line,
             column,
-            ..place
+            ..location
         }
     }
 
@@ -151,29 +151,31 @@ impl Sources {
     ///
     /// quire reports a missing value at the end of its line or at the next token, which is the location
     /// `reported`.
-    pub fn empty_place(&self, mark: Place) -> Place {
-        let Some(source) = self.get(mark.source) else {
-            return mark;
+    pub fn missing_value_location(&self, reported: ConfigSourceLocation) -> ConfigSourceLocation {
+        let Some(source) = self.get(reported.source) else {
+            return reported;
         };
         let is_text = |line: &str| !line.trim().is_empty() && !line.trim_start().starts_with('#');
-        let (before, behind) = source.text.split_at(source.offset(mark.line, mark.column));
-        let goes_on = behind.split('\n').next().is_some_and(is_text);
+        let (before, after) = source
+            .text
+            .split_at(source.offset(reported.line, reported.column));
+        let line_continues = after.split('\n').next().is_some_and(is_text);
         let lines = before.split('\n').enumerate();
         match lines.filter(|(_, line)| is_text(line)).last() {
-            Some((number, line)) if number + 1 < mark.line || !goes_on => Place {
+            Some((number, line)) if number + 1 < reported.line || !line_continues => ConfigSourceLocation {
                 line: number + 1,
                 column: line.chars().take_while(|c| c.is_whitespace()).count() + 1,
-                ..mark
+                ..reported
             },
-            _ => mark,
+            _ => reported,
         }
     }
 
     /// Returns whether the source text at `location` starts with `text`.
-    pub fn has(&self, text: &str, place: Place) -> bool {
-        let source = self.get(place.source);
-        let line = source.and_then(|source| source.text.split('\n').nth(place.line.checked_sub(1)?));
-        let found = line.and_then(|line| line.char_indices().nth(place.column.checked_sub(1)?));
+    pub fn has_text_at(&self, text: &str, location: ConfigSourceLocation) -> bool {
+        let source = self.get(location.source);
+        let line = source.and_then(|source| source.text.split('\n').nth(location.line.checked_sub(1)?));
+        let found = line.and_then(|line| line.char_indices().nth(location.column.checked_sub(1)?));
         let rest = found.zip(line).and_then(|((at, _), line)| line.get(at..));
         rest.is_some_and(|rest| rest.starts_with(text))
     }
@@ -183,32 +185,44 @@ impl Sources {
     ///
     /// YAML does not treat such a character as whitespace. Searches the indentation and the characters after
     /// `:` and `-`, on the reported line and the previous non-empty line.
-    pub fn odd_blank(&self, mark: Place) -> Option<Place> {
-        let source = self.get(mark.source)?;
-        let is_odd = |c: char| c.is_whitespace() && !c.is_ascii();
+    pub fn find_unicode_space(&self, reported: ConfigSourceLocation) -> Option<ConfigSourceLocation> {
+        let source = self.get(reported.source)?;
+        let is_unicode_space = |c: char| c.is_whitespace() && !c.is_ascii();
         let in_line = |line: &str| {
-            let indented = line.chars().take_while(|c| c.is_whitespace()).position(is_odd);
+            let indented = line
+                .chars()
+                .take_while(|c| c.is_whitespace())
+                .position(is_unicode_space);
             let pairs = line.chars().zip(line.chars().skip(1));
-            let behind = |(a, b): (char, char)| matches!(a, ':' | '-') && is_odd(b);
-            indented.or_else(|| pairs.clone().position(behind).map(|at| at + 1))
+            let follows_indicator = |(a, b): (char, char)| matches!(a, ':' | '-') && is_unicode_space(b);
+            indented.or_else(|| pairs.clone().position(follows_indicator).map(|at| at + 1))
         };
-        let lines: Vec<&str> = source.text.split('\n').take(mark.line).collect();
-        let written = lines
+        let lines: Vec<&str> = source.text.split('\n').take(reported.line).collect();
+        let non_empty = lines
             .iter()
             .enumerate()
             .rev()
             .filter(|(_, line)| !line.trim().is_empty());
-        let (line, column) = written
+        let (line, column) = non_empty
             .take(2)
             .find_map(|(n, line)| Some((n + 1, in_line(line)? + 1)))?;
-        Some(Place { line, column, ..mark })
+        Some(ConfigSourceLocation {
+            line,
+            column,
+            ..reported
+        })
     }
 
     /// Returns the location of `key` by searching the text before its `value`.
     ///
     /// Falls back to `map`, the location of the mapping, if the value comes from an alias, an include or a
     /// merge.
-    pub fn key_place(&self, key: &str, map: Place, value: Place) -> Place {
+    pub fn key_location(
+        &self,
+        key: &str,
+        map: ConfigSourceLocation,
+        value: ConfigSourceLocation,
+    ) -> ConfigSourceLocation {
         let Some(source) = self.get(value.source) else {
             return map;
         };
@@ -223,7 +237,7 @@ impl Sources {
         match found {
             Some(start) => {
                 let (line, column) = source.line_column(start);
-                Place {
+                ConfigSourceLocation {
                     line,
                     column,
                     ..value
@@ -234,7 +248,7 @@ impl Sources {
     }
 
     /// Returns the location of the tag of the node at `value`.
-    pub fn tag_place(&self, tag: &str, value: Place) -> Place {
+    pub fn tag_location(&self, tag: &str, value: ConfigSourceLocation) -> ConfigSourceLocation {
         let Some(source) = self.get(value.source) else {
             return value;
         };
@@ -242,14 +256,14 @@ impl Sources {
         let rest = source.text.get(start..).unwrap_or("");
         let after = start + blank_length(rest);
         let before = source.text.get(..after).unwrap_or("");
-        let mark = format!("!{tag}");
+        let tag_text = format!("!{tag}");
         let found = before
-            .rfind(&mark)
-            .filter(|at| strip_properties(before.get(at + mark.len()..).unwrap_or("")).is_empty());
-        match found.or_else(|| source.text.get(after..)?.starts_with(&mark).then_some(after)) {
+            .rfind(&tag_text)
+            .filter(|at| strip_properties(before.get(at + tag_text.len()..).unwrap_or("")).is_empty());
+        match found.or_else(|| source.text.get(after..)?.starts_with(&tag_text).then_some(after)) {
             Some(at) => {
                 let (line, column) = source.line_column(at);
-                Place {
+                ConfigSourceLocation {
                     line,
                     column,
                     ..value
@@ -260,8 +274,11 @@ impl Sources {
     }
 
     /// Returns a value that displays `location` as `FILE:LINE:COLUMN`.
-    pub fn label(&self, place: Place) -> Label<'_> {
-        Label { sources: self, place }
+    pub fn label(&self, location: ConfigSourceLocation) -> SourceLocationDisplay<'_> {
+        SourceLocationDisplay {
+            sources: self,
+            location,
+        }
     }
 }
 
@@ -291,18 +308,18 @@ fn strip_properties(text: &str) -> &str {
 
 /// Displays a source location as `FILE:LINE:COLUMN`.
 #[derive(Debug)]
-pub struct Label<'a> {
-    sources: &'a Sources,
-    place: Place,
+pub struct SourceLocationDisplay<'a> {
+    sources: &'a ConfigSourceMap,
+    location: ConfigSourceLocation,
 }
 
-impl fmt::Display for Label<'_> {
+impl fmt::Display for SourceLocationDisplay<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = self
             .sources
-            .get(self.place.source)
+            .get(self.location.source)
             .map_or("?", |s| s.name.as_str());
-        write!(f, "{name}:{}:{}", self.place.line, self.place.column)
+        write!(f, "{name}:{}:{}", self.location.line, self.location.column)
     }
 }
 
@@ -310,12 +327,12 @@ impl fmt::Display for Label<'_> {
 mod tests {
     use super::*;
 
-    fn source(text: &str) -> Source {
-        Source {
+    fn source(text: &str) -> ConfigSourceText {
+        ConfigSourceText {
             name: "x.yaml".into(),
             base: None,
             text: text.into(),
-            shifts: vec![Shift {
+            shifts: vec![YamlColumnShift {
                 line: 2,
                 rewritten: 5,
                 original: 9,
@@ -324,26 +341,26 @@ mod tests {
     }
 
     #[test]
-    fn columns_behind_a_shift_are_moved_on_its_line_only() {
-        let mut sources = Sources::default();
+    fn column_shift_applies_only_to_its_line() {
+        let mut sources = ConfigSourceMap::default();
         let i = sources.add(source("a\nb\nc"));
-        assert_eq!(sources.place_at(i, 2, 4).column, 4);
-        assert_eq!(sources.place_at(i, 2, 7).column, 11);
-        assert_eq!(sources.place_at(i, 3, 7).column, 7);
+        assert_eq!(sources.location_at(i, 2, 4).column, 4);
+        assert_eq!(sources.location_at(i, 2, 7).column, 11);
+        assert_eq!(sources.location_at(i, 3, 7).column, 7);
     }
 
     #[test]
-    fn a_blank_of_a_web_page_is_found_behind_a_colon() {
-        let mut sources = Sources::default();
+    fn finds_non_breaking_space_after_colon_or_in_indentation() {
+        let mut sources = ConfigSourceMap::default();
         let i = sources.add(source("a:\n  b:\u{a0}c\n\n  d: e\n\u{a0} f: g\n  h: i\u{a0}j\n"));
         let at = |line| {
-            sources.odd_blank(Place {
+            sources.find_unicode_space(ConfigSourceLocation {
                 source: i,
                 line,
                 column: 1,
             })
         };
-        let found = |line| at(line).map(|place| (place.line, place.column));
+        let found = |line| at(line).map(|location| (location.line, location.column));
         assert_eq!(
             (found(4), found(2), found(6)),
             (Some((2, 5)), Some((2, 5)), Some((5, 1)))
@@ -352,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn offsets_and_places_agree() {
+    fn converts_between_offsets_and_locations() {
         let s = source("aя\nbcd\n");
         assert_eq!(s.offset(2, 2), 5);
         assert_eq!(s.line_column(5), (2, 2));

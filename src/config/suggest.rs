@@ -1,11 +1,11 @@
 //! Suggests corrections for misspelled words.
 
 /// Returns the candidate that is most similar to `word`, if it is close enough for `word` to be a typo.
-pub fn closest<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+pub fn closest<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let chars: Vec<char> = word.to_lowercase().chars().take(64).collect();
     let limit = 1 + chars.len() / 4;
-    known
-        .map(|k| (distance(&chars, k), k))
+    candidates
+        .map(|k| (edit_distance(&chars, k), k))
         .filter(|(d, _)| *d <= limit)
         .min_by_key(|(d, _)| *d)
         .map(|(_, k)| k)
@@ -13,15 +13,17 @@ pub fn closest<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&
 
 /// Returns the case-insensitive edit distance, counting insertions, deletions, substitutions and swaps of
 /// adjacent characters.
-fn distance(a: &[char], word: &str) -> usize {
+fn edit_distance(a: &[char], word: &str) -> usize {
     let b: Vec<char> = word.to_lowercase().chars().collect();
     let mut before: Vec<usize> = vec![0; b.len() + 1];
     let mut last: Vec<usize> = (0..=b.len()).collect();
     for i in 1..=a.len() {
         let mut row = vec![i];
         for j in 1..=b.len() {
-            let same = usize::from(a[i - 1] != b[j - 1]);
-            let mut best = (last[j] + 1).min(row[j - 1] + 1).min(last[j - 1] + same);
+            let substitution_cost = usize::from(a[i - 1] != b[j - 1]);
+            let mut best = (last[j] + 1)
+                .min(row[j - 1] + 1)
+                .min(last[j - 1] + substitution_cost);
             if i > 1 && j > 1 && a[i - 1] == b[j - 2] && a[i - 2] == b[j - 1] {
                 best = best.min(before[j - 2] + 1);
             }
@@ -37,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn typos_find_their_word_and_strangers_do_not() {
+    fn suggests_only_for_close_matches() {
         let known = ["container", "environ", "volumes", "run"];
         let find = |w| closest(w, known.iter().copied());
         assert_eq!(find("contianer"), Some("container"));

@@ -7,14 +7,14 @@ use serde::de::{
 };
 use serde::forward_to_deserialize_any;
 
-use super::schema::Default;
+use super::schema::KeyDefault;
 
 /// An error from deserializing a validated value. It indicates that the schema and the Rust type disagree.
-pub type Error = serde::de::value::Error;
+pub type ConfigDecodeError = serde::de::value::Error;
 
 /// A configuration value that has been validated against its schema.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Value {
+pub enum ValidatedConfigValue {
     /// An unset value.
     Null,
     Bool(bool),
@@ -26,81 +26,97 @@ pub enum Value {
     Text(String),
     /// A string from the schema: a key name, a default or a tag without a value.
     Word(&'static str),
-    List(Vec<Value>),
+    List(Vec<ValidatedConfigValue>),
     /// A mapping. The key names of a struct are stored as `Word` values.
-    Map(Vec<(Value, Value)>),
+    Map(Vec<(ValidatedConfigValue, ValidatedConfigValue)>),
     /// A YAML tag and its value.
-    Tagged(&'static str, Box<Value>),
+    Tagged(&'static str, Box<ValidatedConfigValue>),
 }
 
-impl Value {
+impl ValidatedConfigValue {
     /// Deserializes the value into `T`. Fails if the schema and `T` disagree.
-    pub fn decode<T: DeserializeOwned>(self) -> Result<T, Error> {
+    pub fn decode<T: DeserializeOwned>(self) -> Result<T, ConfigDecodeError> {
         T::deserialize(self)
     }
 
     /// Returns the value to use for a missing key, or `None` if the key is required.
-    pub fn of_default(default: &Default) -> Option<Value> {
+    pub fn from_default(default: &KeyDefault) -> Option<ValidatedConfigValue> {
         Some(match default {
-            Default::Required => return None,
-            Default::Null => Value::Null,
-            Default::Bool(flag) => Value::Bool(*flag),
-            Default::Number(number) => Value::Number(*number),
-            Default::Text(text) | Default::TextOrNull(text) | Default::Tag(text) => Value::Word(text),
-            Default::Words(words) => Value::List(words.iter().map(|word| Value::Word(word)).collect()),
-            Default::List => Value::List(Vec::new()),
-            Default::Map => Value::Map(Vec::new()),
-            Default::Ids(end) => Value::List(vec![Value::of_range(0, *end)]),
+            KeyDefault::Required => return None,
+            KeyDefault::Null => ValidatedConfigValue::Null,
+            KeyDefault::Bool(flag) => ValidatedConfigValue::Bool(*flag),
+            KeyDefault::Number(number) => ValidatedConfigValue::Number(*number),
+            KeyDefault::Text(text) | KeyDefault::TextOrNull(text) | KeyDefault::Tag(text) => {
+                ValidatedConfigValue::Word(text)
+            }
+            KeyDefault::Words(words) => ValidatedConfigValue::List(
+                words
+                    .iter()
+                    .map(|word| ValidatedConfigValue::Word(word))
+                    .collect(),
+            ),
+            KeyDefault::List => ValidatedConfigValue::List(Vec::new()),
+            KeyDefault::Map => ValidatedConfigValue::Map(Vec::new()),
+            KeyDefault::Ids(end) => {
+                ValidatedConfigValue::List(vec![ValidatedConfigValue::from_range(0, *end)])
+            }
         })
     }
 
     /// Creates a half-open ID range as a mapping with the keys `start` and `end`.
-    pub fn of_range(start: u32, end: u32) -> Value {
-        let field = |name, number: u32| (Value::Word(name), Value::Number(number.into()));
-        Value::Map(vec![field("start", start), field("end", end)])
+    pub fn from_range(start: u32, end: u32) -> ValidatedConfigValue {
+        let field = |name, number: u32| {
+            (
+                ValidatedConfigValue::Word(name),
+                ValidatedConfigValue::Number(number.into()),
+            )
+        };
+        ValidatedConfigValue::Map(vec![field("start", start), field("end", end)])
     }
 
     /// Returns the value as a string, or `None` if it is not a string.
     pub fn as_str(&self) -> Option<&str> {
         match self {
-            Value::Text(text) => Some(text),
-            Value::Word(word) => Some(word),
+            ValidatedConfigValue::Text(text) => Some(text),
+            ValidatedConfigValue::Word(word) => Some(word),
             _ => None,
         }
     }
 
     /// Returns the entries of a mapping, or an empty vector for other values.
-    pub fn into_entries(self) -> Vec<(Value, Value)> {
+    pub fn into_entries(self) -> Vec<(ValidatedConfigValue, ValidatedConfigValue)> {
         match self {
-            Value::Map(entries) => entries,
+            ValidatedConfigValue::Map(entries) => entries,
             _ => Vec::new(),
         }
     }
 }
 
-impl<'de> Deserializer<'de> for Value {
-    type Error = Error;
+impl<'de> Deserializer<'de> for ValidatedConfigValue {
+    type Error = ConfigDecodeError;
 
-    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ConfigDecodeError> {
         match self {
-            Value::Null => visitor.visit_unit(),
-            Value::Bool(flag) => visitor.visit_bool(flag),
-            Value::Number(number) => visitor.visit_i64(number),
-            Value::Natural(number) => visitor.visit_u64(number),
-            Value::Text(text) => visitor.visit_string(text),
-            Value::Word(word) => visitor.visit_borrowed_str(word),
-            Value::List(items) => visitor.visit_seq(SeqDeserializer::new(items.into_iter())),
-            Value::Map(entries) => visitor.visit_map(MapDeserializer::new(entries.into_iter())),
-            Value::Tagged(tag, value) => {
-                let entry = (Value::Word(tag), *value);
+            ValidatedConfigValue::Null => visitor.visit_unit(),
+            ValidatedConfigValue::Bool(flag) => visitor.visit_bool(flag),
+            ValidatedConfigValue::Number(number) => visitor.visit_i64(number),
+            ValidatedConfigValue::Natural(number) => visitor.visit_u64(number),
+            ValidatedConfigValue::Text(text) => visitor.visit_string(text),
+            ValidatedConfigValue::Word(word) => visitor.visit_borrowed_str(word),
+            ValidatedConfigValue::List(items) => visitor.visit_seq(SeqDeserializer::new(items.into_iter())),
+            ValidatedConfigValue::Map(entries) => {
+                visitor.visit_map(MapDeserializer::new(entries.into_iter()))
+            }
+            ValidatedConfigValue::Tagged(tag, value) => {
+                let entry = (ValidatedConfigValue::Word(tag), *value);
                 visitor.visit_map(MapDeserializer::new(std::iter::once(entry)))
             }
         }
     }
 
-    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ConfigDecodeError> {
         match self {
-            Value::Null => visitor.visit_none(),
+            ValidatedConfigValue::Null => visitor.visit_none(),
             other => visitor.visit_some(other),
         }
     }
@@ -109,7 +125,7 @@ impl<'de> Deserializer<'de> for Value {
         self,
         _: &'static str,
         visitor: V,
-    ) -> Result<V::Value, Error> {
+    ) -> Result<V::Value, ConfigDecodeError> {
         visitor.visit_newtype_struct(self)
     }
 
@@ -118,12 +134,14 @@ impl<'de> Deserializer<'de> for Value {
         _: &'static str,
         _: &'static [&'static str],
         visitor: V,
-    ) -> Result<V::Value, Error> {
+    ) -> Result<V::Value, ConfigDecodeError> {
         match self {
-            Value::Tagged(tag, value) => visitor.visit_enum(Tagged { tag, value: *value }),
-            Value::Text(tag) => visitor.visit_enum(tag.into_deserializer()),
-            Value::Word(tag) => visitor.visit_enum(tag.into_deserializer()),
-            other => Err(Error::custom(format!(
+            ValidatedConfigValue::Tagged(tag, value) => {
+                visitor.visit_enum(YamlTagEnumAccess { tag, value: *value })
+            }
+            ValidatedConfigValue::Text(tag) => visitor.visit_enum(tag.into_deserializer()),
+            ValidatedConfigValue::Word(tag) => visitor.visit_enum(tag.into_deserializer()),
+            other => Err(ConfigDecodeError::custom(format!(
                 "expected a keyword or a YAML tag (`!Name`), found {other:?}"
             ))),
         }
@@ -135,41 +153,50 @@ impl<'de> Deserializer<'de> for Value {
     }
 }
 
-impl IntoDeserializer<'_, Error> for Value {
-    type Deserializer = Value;
+impl IntoDeserializer<'_, ConfigDecodeError> for ValidatedConfigValue {
+    type Deserializer = ValidatedConfigValue;
 
-    fn into_deserializer(self) -> Value {
+    fn into_deserializer(self) -> ValidatedConfigValue {
         self
     }
 }
 
 /// Presents a YAML tag and its value to serde as an enum variant.
-struct Tagged {
+struct YamlTagEnumAccess {
     tag: &'static str,
-    value: Value,
+    value: ValidatedConfigValue,
 }
 
-impl<'de> EnumAccess<'de> for Tagged {
-    type Error = Error;
-    type Variant = Value;
+impl<'de> EnumAccess<'de> for YamlTagEnumAccess {
+    type Error = ConfigDecodeError;
+    type Variant = ValidatedConfigValue;
 
-    fn variant_seed<S: serde::de::DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Value), Error> {
-        Ok((seed.deserialize(Value::Word(self.tag))?, self.value))
+    fn variant_seed<S: serde::de::DeserializeSeed<'de>>(
+        self,
+        seed: S,
+    ) -> Result<(S::Value, ValidatedConfigValue), ConfigDecodeError> {
+        Ok((
+            seed.deserialize(ValidatedConfigValue::Word(self.tag))?,
+            self.value,
+        ))
     }
 }
 
-impl<'de> VariantAccess<'de> for Value {
-    type Error = Error;
+impl<'de> VariantAccess<'de> for ValidatedConfigValue {
+    type Error = ConfigDecodeError;
 
-    fn unit_variant(self) -> Result<(), Error> {
+    fn unit_variant(self) -> Result<(), ConfigDecodeError> {
         Ok(())
     }
 
-    fn newtype_variant_seed<S: serde::de::DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Error> {
+    fn newtype_variant_seed<S: serde::de::DeserializeSeed<'de>>(
+        self,
+        seed: S,
+    ) -> Result<S::Value, ConfigDecodeError> {
         seed.deserialize(self)
     }
 
-    fn tuple_variant<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, Error> {
+    fn tuple_variant<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, ConfigDecodeError> {
         self.deserialize_any(visitor)
     }
 
@@ -177,7 +204,7 @@ impl<'de> VariantAccess<'de> for Value {
         self,
         _: &'static [&'static str],
         visitor: V,
-    ) -> Result<V::Value, Error> {
+    ) -> Result<V::Value, ConfigDecodeError> {
         self.deserialize_any(visitor)
     }
 }

@@ -3,19 +3,19 @@
 
 use std::path::PathBuf;
 
-use super::plan::{Op, Owner};
+use super::plan::{MountOp, OwnerOverride};
 
 /// Directory for files that vagga generates for a container. It is under `/dev` because every container has
 /// that directory.
-pub const MADE: &str = "/dev/.vagga";
+pub const GENERATED_FILES_DIR: &str = "/dev/.vagga";
 
 /// Devices that ordinary programs require.
-const NEEDED: [&str; 6] = ["null", "zero", "full", "random", "urandom", "tty"];
+const REQUIRED_DEVICES: [&str; 6] = ["null", "zero", "full", "random", "urandom", "tty"];
 /// Devices for virtual machines and FUSE, which development tools use and unprivileged host users may open.
-const OPTIONAL: [&str; 2] = ["kvm", "fuse"];
+const OPTIONAL_DEVICES: [&str; 2] = ["kvm", "fuse"];
 /// Symlinks in `/dev` and their targets: procfs entries (see proc(5)) and the multiplexer of the container's
 /// own devpts.
-const LINKS: [(&str, &str); 5] = [
+const DEV_SYMLINKS: [(&str, &str); 5] = [
     ("fd", "/proc/self/fd"),
     ("stdin", "/proc/self/fd/0"),
     ("stdout", "/proc/self/fd/1"),
@@ -24,34 +24,34 @@ const LINKS: [(&str, &str); 5] = [
 ];
 
 /// Returns the operations that create a minimal `/dev`. The image must already contain the directory.
-pub fn minimal() -> Vec<Op> {
+pub fn minimal() -> Vec<MountOp> {
     let dev = PathBuf::from("/dev");
-    let dir = |path: &str, mode| Op::Dir {
+    let dir = |path: &str, mode| MountOp::Dir {
         path: dev.join(path),
         mode,
-        owner: Owner::default(),
+        owner: OwnerOverride::default(),
     };
-    let device = |name: &str, optional| Op::Device {
+    let device = |name: &str, optional| MountOp::Device {
         path: dev.join(name),
         source: None,
         optional,
     };
-    let mut ops = vec![Op::Tmpfs {
+    let mut ops = vec![MountOp::Tmpfs {
         target: dev.clone(),
         size: None,
         mode: 0o755,
-        owner: Owner::default(),
+        owner: OwnerOverride::default(),
     }];
-    ops.extend(NEEDED.map(|name| device(name, false)));
-    ops.extend(OPTIONAL.map(|name| device(name, true)));
+    ops.extend(REQUIRED_DEVICES.map(|name| device(name, false)));
+    ops.extend(OPTIONAL_DEVICES.map(|name| device(name, true)));
     ops.extend([dir("net", 0o755), dir("shm", 0o1777), dir("pts", 0o755)]);
-    ops.extend(LINKS.map(|(name, to)| Op::Symlink {
+    ops.extend(DEV_SYMLINKS.map(|(name, to)| MountOp::Symlink {
         path: dev.join(name),
         to: to.into(),
     }));
     // Keep entries of the same directory adjacent, so that the directory is opened only once.
     ops.push(device("net/tun", true));
-    ops.push(Op::Devpts {
+    ops.push(MountOp::Devpts {
         target: dev.join("pts"),
         tty: true,
     });

@@ -1,5 +1,5 @@
-//! Declarative container root file systems. A [`plan::Plan`] lists mounts, devices and files, and
-//! [`plan::Plan::enter`] applies it and makes the result the root of the process.
+//! Declarative container root file systems. A [`plan::MountPlan`] lists mounts, devices and files, and
+//! [`plan::MountPlan::enter`] applies it and makes the result the root of the process.
 //!
 //! This module does not depend on the tools that create plans. Every target is resolved through file
 //! descriptors beneath the new root, so that symlinks in an image cannot redirect a mount outside it.
@@ -8,5 +8,5 @@ pub mod dev;
 pub mod enter;
 pub mod plan;
 
-pub use enter::{OpError, Prepared};
-pub use plan::{Base, Op, Plan, Source};
+pub use enter::{MountOpError, PreparedMountPlan};
+pub use plan::{MountOp, MountOpSource, MountPlan, RootfsBase};

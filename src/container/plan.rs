@@ -4,35 +4,35 @@ use std::fmt;
 use std::os::fd::RawFd;
 use std::path::{Path, PathBuf};
 
-use crate::sys::mount::Flags;
+use crate::sys::mount::MountFlags;
 
 /// A description of a container's root: a base file system and an ordered list of operations on it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Plan {
+pub struct MountPlan {
     /// The file system mounted at `/`.
-    pub base: Base,
+    pub base: RootfsBase,
     /// The operations, in execution order. Targets are paths in the new root, and parents come before their
     /// children.
-    pub ops: Vec<Op>,
+    pub ops: Vec<MountOp>,
 }
 
 /// The file system mounted at `/` of the new root.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Base {
+pub enum RootfsBase {
     /// A recursive bind mount of a host directory.
     Bind {
-        source: Source,
+        source: MountOpSource,
         /// If false, the mount is read-only. Existing mount flags such as `nodev` are always preserved.
         write: bool,
     },
     /// An overlay file system. Writes go to `upper`, and `lower` is never modified.
     Overlay {
         /// The read-only lower directory on the host.
-        lower: Source,
+        lower: MountOpSource,
         /// The directory that receives all changes.
-        upper: Source,
+        upper: MountOpSource,
         /// An empty directory on the same file system as `upper`.
-        work: Source,
+        work: MountOpSource,
     },
     /// An empty tmpfs with mode 755, limited to half of the host's memory.
     Tmpfs,
@@ -40,7 +40,7 @@ pub enum Base {
 
 /// The source of a bind mount.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Source {
+pub enum MountOpSource {
     /// A trusted host path. Symlinks in the path are followed.
     Host(PathBuf),
     /// `path` inside the host directory `dir`. Symlinks in `path` cannot escape `dir`.
@@ -62,7 +62,7 @@ pub enum Source {
 /// The owner of a new file or of all files in a copy. `None` keeps the kernel's default or the ID of the
 /// original file.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Owner {
+pub struct OwnerOverride {
     /// User ID inside the user namespace.
     pub uid: Option<u32>,
     /// Group ID inside the user namespace.
@@ -74,21 +74,21 @@ pub struct Owner {
 ///
 /// A missing mount point is created as an empty file or directory if its file system is writable.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Op {
+pub enum MountOp {
     /// A recursive bind mount of a directory or file.
     Bind {
-        source: Source,
+        source: MountOpSource,
         target: PathBuf,
         /// If false, the mount and all its submounts are read-only.
         write: bool,
     },
     /// A recursive bind mount of a directory or file, with restrictive mount flags.
     Volume {
-        source: Source,
+        source: MountOpSource,
         /// The mount point, which must exist.
         target: PathBuf,
         /// Restrictions that apply to the mount and all its submounts.
-        flags: Flags,
+        flags: MountFlags,
     },
     /// A read-only sysfs.
     Sysfs {
@@ -108,7 +108,7 @@ pub enum Op {
         /// The mode of the root directory of the tmpfs.
         mode: u32,
         /// The owner of the root directory of the tmpfs.
-        owner: Owner,
+        owner: OwnerOverride,
     },
     /// A procfs for the current PID namespace.
     Proc {
@@ -129,7 +129,7 @@ pub enum Op {
         path: PathBuf,
         /// The exact mode. The umask is not applied.
         mode: u32,
-        owner: Owner,
+        owner: OwnerOverride,
     },
     /// Creates a file, replacing any existing regular file.
     File {
@@ -157,11 +157,11 @@ pub enum Op {
         /// The mount point. It gets the mode and owner of the copied directory.
         target: PathBuf,
         /// The root to copy from, or `None` for the new root itself.
-        from: Option<Source>,
+        from: Option<MountOpSource>,
         /// The size limit in bytes, including the copied files.
         size: u64,
         /// The owner of every copied entry and of the top directory of the copy.
-        owner: Owner,
+        owner: OwnerOverride,
     },
     /// A host device, bind-mounted on a new file with the same name. See [`super::dev`].
     Device {
@@ -174,39 +174,39 @@ pub enum Op {
     },
 }
 
-impl Op {
+impl MountOp {
     /// Returns the path in the new root that the operation mounts on or creates.
     pub fn target(&self) -> &Path {
         match self {
-            Op::Bind { target, .. }
-            | Op::Volume { target, .. }
-            | Op::Sysfs { target, .. }
-            | Op::Mask { target }
-            | Op::Tmpfs { target, .. }
-            | Op::Proc { target, .. }
-            | Op::Devpts { target, .. }
-            | Op::Empty { target, .. }
-            | Op::Snapshot { target, .. } => target,
-            Op::Dir { path, .. }
-            | Op::File { path, .. }
-            | Op::Symlink { path, .. }
-            | Op::Device { path, .. } => path,
+            MountOp::Bind { target, .. }
+            | MountOp::Volume { target, .. }
+            | MountOp::Sysfs { target, .. }
+            | MountOp::Mask { target }
+            | MountOp::Tmpfs { target, .. }
+            | MountOp::Proc { target, .. }
+            | MountOp::Devpts { target, .. }
+            | MountOp::Empty { target, .. }
+            | MountOp::Snapshot { target, .. } => target,
+            MountOp::Dir { path, .. }
+            | MountOp::File { path, .. }
+            | MountOp::Symlink { path, .. }
+            | MountOp::Device { path, .. } => path,
         }
     }
 
     /// Returns a read-only bind mount of a host path.
-    pub fn read_only(source: impl Into<PathBuf>, target: impl Into<PathBuf>) -> Op {
-        Op::Bind {
-            source: Source::Host(source.into()),
+    pub fn read_only(source: impl Into<PathBuf>, target: impl Into<PathBuf>) -> MountOp {
+        MountOp::Bind {
+            source: MountOpSource::Host(source.into()),
             target: target.into(),
             write: false,
         }
     }
 
     /// Returns a writable bind mount of a host path.
-    pub fn writable(source: impl Into<PathBuf>, target: impl Into<PathBuf>) -> Op {
-        Op::Bind {
-            source: Source::Host(source.into()),
+    pub fn writable(source: impl Into<PathBuf>, target: impl Into<PathBuf>) -> MountOp {
+        MountOp::Bind {
+            source: MountOpSource::Host(source.into()),
             target: target.into(),
             write: true,
         }
@@ -214,37 +214,39 @@ impl Op {
 }
 
 /// Prints one line per operation, in execution order.
-impl fmt::Display for Plan {
+impl fmt::Display for MountPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.base)?;
         self.ops.iter().try_for_each(|op| writeln!(f, "{op}"))
     }
 }
 
-impl fmt::Display for Base {
+impl fmt::Display for RootfsBase {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Base::Bind { source, write } => write!(f, "bind {source} / {}", access(*write)),
-            Base::Overlay { lower, upper, work } => {
+            RootfsBase::Bind { source, write } => write!(f, "bind {source} / {}", access_label(*write)),
+            RootfsBase::Overlay { lower, upper, work } => {
                 write!(f, "overlay / lower={lower} upper={upper} work={work}")
             }
-            Base::Tmpfs => write!(f, "tmpfs / mode=755"),
+            RootfsBase::Tmpfs => write!(f, "tmpfs / mode=755"),
         }
     }
 }
 
-impl fmt::Display for Source {
+impl fmt::Display for MountOpSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Source::Host(path) => write!(f, "{}", path.display()),
-            Source::Beneath { dir, path } => write!(f, "{}//{}", dir.display(), relative(path).display()),
-            Source::Detached(_) => write!(f, "(memory)"),
-            Source::Root(path) => write!(f, "(root)/{}", relative(path).display()),
+            MountOpSource::Host(path) => write!(f, "{}", path.display()),
+            MountOpSource::Beneath { dir, path } => {
+                write!(f, "{}//{}", dir.display(), relative(path).display())
+            }
+            MountOpSource::Detached(_) => write!(f, "(memory)"),
+            MountOpSource::Root(path) => write!(f, "(root)/{}", relative(path).display()),
         }
     }
 }
 
-impl fmt::Display for Owner {
+impl fmt::Display for OwnerOverride {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(uid) = self.uid {
             write!(f, " uid={uid}")?;
@@ -256,15 +258,15 @@ impl fmt::Display for Owner {
     }
 }
 
-impl fmt::Display for Op {
+impl fmt::Display for MountOp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let at = self.target().display();
         match self {
-            Op::Bind { source, write, .. } => write!(f, "bind {source} {at} {}", access(*write)),
-            Op::Volume { source, flags, .. } => write!(f, "bind {source} {at} {flags}"),
-            Op::Sysfs { .. } => write!(f, "sysfs {at} ro"),
-            Op::Mask { .. } => write!(f, "mask {at}"),
-            Op::Tmpfs {
+            MountOp::Bind { source, write, .. } => write!(f, "bind {source} {at} {}", access_label(*write)),
+            MountOp::Volume { source, flags, .. } => write!(f, "bind {source} {at} {flags}"),
+            MountOp::Sysfs { .. } => write!(f, "sysfs {at} ro"),
+            MountOp::Mask { .. } => write!(f, "mask {at}"),
+            MountOp::Tmpfs {
                 size, mode, owner, ..
             } => {
                 write!(f, "tmpfs {at}")?;
@@ -273,13 +275,15 @@ impl fmt::Display for Op {
                 }
                 write!(f, " mode={mode:o}{owner}")
             }
-            Op::Proc { guard, .. } => write!(f, "proc {at}{}", if *guard { " guarded" } else { "" }),
-            Op::Devpts { .. } => write!(f, "devpts {at}"),
-            Op::Dir { mode, owner, .. } => write!(f, "dir {at} mode={mode:o}{owner}"),
-            Op::File { mode, content, .. } => write!(f, "file {at} mode={mode:o} bytes={}", content.len()),
-            Op::Symlink { to, .. } => write!(f, "symlink {at} -> {}", to.display()),
-            Op::Empty { .. } => write!(f, "empty {at}"),
-            Op::Snapshot {
+            MountOp::Proc { guard, .. } => write!(f, "proc {at}{}", if *guard { " guarded" } else { "" }),
+            MountOp::Devpts { .. } => write!(f, "devpts {at}"),
+            MountOp::Dir { mode, owner, .. } => write!(f, "dir {at} mode={mode:o}{owner}"),
+            MountOp::File { mode, content, .. } => {
+                write!(f, "file {at} mode={mode:o} bytes={}", content.len())
+            }
+            MountOp::Symlink { to, .. } => write!(f, "symlink {at} -> {}", to.display()),
+            MountOp::Empty { .. } => write!(f, "empty {at}"),
+            MountOp::Snapshot {
                 from, size, owner, ..
             } => {
                 write!(f, "snapshot {at} size={size}{owner}")?;
@@ -288,14 +292,14 @@ impl fmt::Display for Op {
                     None => Ok(()),
                 }
             }
-            Op::Device { optional, .. } => {
+            MountOp::Device { optional, .. } => {
                 write!(f, "device {at}{}", if *optional { " optional" } else { "" })
             }
         }
     }
 }
 
-fn access(write: bool) -> &'static str {
+fn access_label(write: bool) -> &'static str {
     if write {
         "rw"
     } else {
@@ -313,31 +317,31 @@ mod tests {
 
     #[test]
     fn plan_prints_one_line_per_operation() {
-        let plan = Plan {
-            base: Base::Bind {
-                source: Source::Host("/p/root".into()),
+        let plan = MountPlan {
+            base: RootfsBase::Bind {
+                source: MountOpSource::Host("/p/root".into()),
                 write: false,
             },
             ops: vec![
-                Op::Proc {
+                MountOp::Proc {
                     target: "/proc".into(),
                     guard: false,
                 },
-                Op::Tmpfs {
+                MountOp::Tmpfs {
                     target: "/tmp".into(),
                     size: Some(1024),
                     mode: 0o1777,
-                    owner: Owner::default(),
+                    owner: OwnerOverride::default(),
                 },
-                Op::Bind {
-                    source: Source::Beneath {
+                MountOp::Bind {
+                    source: MountOpSource::Beneath {
                         dir: "/p".into(),
                         path: "/a/b".into(),
                     },
                     target: "/mnt".into(),
                     write: true,
                 },
-                Op::read_only("/etc/hosts", "/etc/hosts"),
+                MountOp::read_only("/etc/hosts", "/etc/hosts"),
             ],
         };
         assert_eq!(

@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use crate::sys::{handover, process};
 
-const LARGEST: u64 = 256 << 20;
+const MAX_STATE_BYTES: u64 = 256 << 20;
 
 /// Reads the handed-over state from the memfd whose descriptor number is in the environment variable
 /// `variable`. Returns `None` if no state was handed over, or an error message if the state cannot be read.
@@ -20,7 +20,7 @@ pub fn receive<T: DeserializeOwned>(variable: &str) -> Result<Option<T>, String>
     let Some(number) = std::env::var(variable).ok().and_then(|text| text.parse().ok()) else {
         return Ok(None);
     };
-    let read = handover::claim(number).and_then(|fd| handover::read_text(fd, LARGEST));
+    let read = handover::claim(number).and_then(|fd| handover::read_memfd(fd, MAX_STATE_BYTES));
     let state = read.and_then(|text| Ok(serde_json::from_slice(&text)?));
     state.map(Some).map_err(|e| {
         format!("cannot read the state saved before the reload: {e}; continuing as after a fresh start")
@@ -32,20 +32,22 @@ pub fn receive<T: DeserializeOwned>(variable: &str) -> Result<Option<T>, String>
 ///
 /// The arguments and environment are preserved, except for the environment variables in `removed_vars`.
 /// Descriptors that must stay open have to be marked with [`set_inheritable`] first.
-pub fn replace(
+pub fn reexec(
     program: &Path,
     variable: &str,
     name: &CStr,
     state: &impl Serialize,
-    without: &[&str],
+    removed_vars: &[&str],
 ) -> String {
     let text = serde_json::to_vec(state).map_err(std::io::Error::from);
-    let file = match text.and_then(|text| handover::text(name, &text)) {
+    let file = match text.and_then(|text| handover::data(name, &text)) {
         Ok(file) => file,
         Err(e) => return e.to_string(),
     };
-    let stays = |name: &OsString| name != variable && without.iter().all(|other| name != other);
-    let mut env: Vec<(OsString, OsString)> = std::env::vars_os().filter(|(name, _)| stays(name)).collect();
+    let is_preserved = |name: &OsString| name != variable && removed_vars.iter().all(|other| name != other);
+    let mut env: Vec<(OsString, OsString)> = std::env::vars_os()
+        .filter(|(name, _)| is_preserved(name))
+        .collect();
     env.push((variable.into(), file.as_raw_fd().to_string().into()));
     let argv: Vec<OsString> = std::env::args_os().collect();
     process::exec(program, &argv, &env).to_string()
@@ -57,7 +59,7 @@ pub fn claim(number: Option<i32>) -> Option<OwnedFd> {
 }
 
 /// Sets whether `fd` stays open across `exec`. Returns the descriptor number, or `None` on failure.
-pub fn pass(fd: BorrowedFd<'_>, on: bool) -> Option<i32> {
-    handover::keep(fd, on).ok()?;
+pub fn set_inheritable(fd: BorrowedFd<'_>, inheritable: bool) -> Option<i32> {
+    handover::inheritable(fd, inheritable).ok()?;
     Some(fd.as_raw_fd())
 }

@@ -11,52 +11,52 @@ use nix::fcntl::{fcntl, FcntlArg, OFlag};
 use nix::sys::signal::{SigSet, Signal};
 
 use crate::sys::descriptors::close_all_but;
-use crate::sys::process::{self, Child, Fork, Namespaces, WaitOptions};
+use crate::sys::process::{self, ChildProcess, ForkOutcome, NamespaceFlags, WaitOptions};
 use crate::sys::{pidfd, poll};
 
 /// Maximum time to wait for a worker to exit after SIGKILL.
-const END: Duration = Duration::from_millis(100);
+const KILL_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// A forked child process that runs a closure and sends its output through a pipe.
 #[derive(Debug)]
-pub struct Isolated {
-    child: Child,
+pub struct ForkedWorker {
+    child: ChildProcess,
     output: File,
     /// The output received from the worker so far.
-    pub text: Vec<u8>,
+    pub received: Vec<u8>,
 }
 
-impl Isolated {
+impl ForkedWorker {
     /// Forks a worker that runs `work`. The worker keeps only the standard descriptors and its output pipe
     /// open.
     ///
     /// `name` becomes the worker's process name (at most 15 bytes), so that the worker is not mistaken for
     /// the daemon. Fails if the process or file descriptor limit is reached.
-    pub fn start(name: &CStr, work: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<Isolated> {
-        Isolated::sharing(None, name, work)
+    pub fn start(name: &CStr, work: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<ForkedWorker> {
+        ForkedWorker::start_with_fd(None, name, work)
     }
 
     /// Forks a worker like `start`, but also keeps `fd` open in the worker.
-    pub fn sharing(
+    pub fn start_with_fd(
         fd: Option<BorrowedFd<'_>>,
         name: &CStr,
         work: impl FnOnce(&mut File) -> io::Result<()>,
-    ) -> io::Result<Isolated> {
+    ) -> io::Result<ForkedWorker> {
         let (read, write) = process::pipe()?;
-        let Fork::Parent(child) = process::fork(Namespaces::empty())? else {
+        let ForkOutcome::Parent(child) = process::fork(NamespaceFlags::empty())? else {
             let _ = nix::sys::prctl::set_name(name);
-            hold_signals();
+            block_signals();
             // It is especially important to close the daemon's lock file, because the worker may outlive the
             // daemon.
-            let kept: Vec<_> = fd.into_iter().chain([write.as_fd()]).collect();
-            let done = close_all_but(3, &kept).and_then(|()| work(&mut File::from(write)));
-            process::exit_now(i32::from(done.is_err()));
+            let keep_open: Vec<_> = fd.into_iter().chain([write.as_fd()]).collect();
+            let result = close_all_but(3, &keep_open).and_then(|()| work(&mut File::from(write)));
+            process::exit_now(i32::from(result.is_err()));
         };
         fcntl(&read, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
-        Ok(Isolated {
+        Ok(ForkedWorker {
             child,
             output: read.into(),
-            text: Vec::new(),
+            received: Vec::new(),
         })
     }
 
@@ -72,8 +72,8 @@ impl Isolated {
 
     /// Appends the worker's available output to `received` without blocking. Returns `true` if the output is
     /// complete.
-    pub fn take(&mut self) -> bool {
-        match self.output.read_to_end(&mut self.text) {
+    pub fn read_output(&mut self) -> bool {
+        match self.output.read_to_end(&mut self.received) {
             Err(e) => e.kind() != io::ErrorKind::WouldBlock,
             Ok(_) => true,
         }
@@ -81,18 +81,18 @@ impl Isolated {
 
     /// Returns whether the worker has exited and is waiting to be reaped.
     #[cfg(test)]
-    pub fn is_over(&self) -> bool {
+    pub fn has_exited(&self) -> bool {
         let fd = self.child.pidfd.as_ref().map(AsFd::as_fd);
         fd.is_none_or(|fd| poll::wait(&[fd], Some(Instant::now())).is_ok_and(|ready| ready == [true]))
     }
 
     /// Kills the worker. A worker that is stuck in the kernel is reaped later.
-    pub fn end(self) {
+    pub fn kill(self) {
         // Without a pidfd, the worker may already have been reaped and its PID reused, so no signal is sent.
         // The worker then exits on its next write to the closed pipe.
         if let Some(fd) = &self.child.pidfd {
             let _ = pidfd::send_signal(fd.as_fd(), libc::SIGKILL);
-            let _ = poll::wait(&[fd.as_fd()], Some(Instant::now() + END));
+            let _ = poll::wait(&[fd.as_fd()], Some(Instant::now() + KILL_TIMEOUT));
         }
         let nohang = WaitOptions {
             nohang: true,
@@ -104,8 +104,8 @@ impl Isolated {
 
 /// Blocks all signals except faults, which still terminate the worker. The daemon's signal handlers write to
 /// descriptors that the worker has closed or reused.
-fn hold_signals() {
-    let mut held = SigSet::all();
+fn block_signals() {
+    let mut blocked = SigSet::all();
     let faults = [
         Signal::SIGSEGV,
         Signal::SIGBUS,
@@ -113,12 +113,12 @@ fn hold_signals() {
         Signal::SIGFPE,
         Signal::SIGABRT,
     ];
-    faults.into_iter().for_each(|fault| held.remove(fault));
-    let _ = held.thread_block();
+    faults.into_iter().for_each(|fault| blocked.remove(fault));
+    let _ = blocked.thread_block();
 }
 
 /// Writes `value` as one line of JSON.
-pub fn say(output: &mut File, value: &impl serde::Serialize) -> io::Result<()> {
+pub fn write_json_line(output: &mut File, value: &impl serde::Serialize) -> io::Result<()> {
     let mut line = serde_json::to_vec(value)?;
     line.push(b'\n');
     output.write_all(&line)
@@ -129,25 +129,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_arrives_and_nothing_is_waited_for() {
-        let mut all = Isolated::start(c"a_helper", |output| say(output, &"word")).unwrap();
-        while !all.take() {
-            poll::wait(&[all.fd()], None).unwrap();
+    fn receives_output_without_blocking_on_hung_worker() {
+        let mut completing =
+            ForkedWorker::start(c"a_helper", |output| write_json_line(output, &"word")).unwrap();
+        while !completing.read_output() {
+            poll::wait(&[completing.fd()], None).unwrap();
         }
-        assert_eq!(all.text, b"\"word\"\n");
+        assert_eq!(completing.received, b"\"word\"\n");
         let _file = File::open("/dev/null").unwrap();
-        let held = |pid: i32| std::fs::read_dir(format!("/proc/{pid}/fd")).unwrap().count();
-        let mut hangs = Isolated::start(c"a_helper", |output| {
-            say(output, &1)?;
+        let open_fd_count = |pid: i32| std::fs::read_dir(format!("/proc/{pid}/fd")).unwrap().count();
+        let mut hanging = ForkedWorker::start(c"a_helper", |output| {
+            write_json_line(output, &1)?;
             std::thread::sleep(Duration::from_secs(1000));
             Ok(())
         })
         .unwrap();
-        poll::wait(&[hangs.fd()], None).unwrap();
-        assert!(!hangs.take() && hangs.text == b"1\n");
-        assert_eq!(held(hangs.pid()), 4, "the standard ones and the result");
-        let pid = hangs.pid();
-        hangs.end();
+        poll::wait(&[hanging.fd()], None).unwrap();
+        assert!(!hanging.read_output() && hanging.received == b"1\n");
+        assert_eq!(
+            open_fd_count(hanging.pid()),
+            4,
+            "the standard ones and the result"
+        );
+        let pid = hanging.pid();
+        hanging.kill();
         assert!(crate::sys::proc::running_name(pid).is_none());
     }
 }

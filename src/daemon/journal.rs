@@ -9,62 +9,62 @@ use std::path::Path;
 
 use log::{Level, LevelFilter};
 
-use super::syslog::Syslog;
-use crate::cli::output::complain;
-use crate::sys::calendar::Date;
+use super::syslog::SyslogClient;
+use crate::cli::output::print_stderr;
+use crate::sys::calendar::UtcDateTime;
 use crate::sys::poll;
 
 /// Number of bytes that a writable pipe accepts without blocking (`PIPE_BUF` in pipe(7)).
-const AT_ONCE: usize = 4096;
+const PIPE_BUF_BYTES: usize = 4096;
 
 /// A logger that writes to a file or to syslog, and optionally to stderr.
 #[derive(Debug)]
-pub struct Journal {
+pub struct DaemonLogger {
     file: Option<File>,
     level: LevelFilter,
     stderr: bool,
-    syslog: Option<Syslog>,
+    syslog: Option<SyslogClient>,
     /// True if the last message could not be sent to syslog.
-    unheard: Cell<bool>,
+    syslog_failed: Cell<bool>,
 }
 
-impl Journal {
+impl DaemonLogger {
     /// Opens the log file for appending and creates it if necessary. An unknown `level` is treated as `warn`,
     /// as the user documentation specifies.
-    pub fn open(path: &Path, level: &str, stderr: bool) -> io::Result<Journal> {
+    pub fn open(path: &Path, level: &str, stderr: bool) -> io::Result<DaemonLogger> {
         let file = OpenOptions::new().append(true).create(true).open(path)?;
-        Ok(Journal {
+        Ok(DaemonLogger {
             file: Some(file),
-            ..Journal::stderr(level, stderr)
+            ..DaemonLogger::stderr(level, stderr)
         })
     }
 
     /// Opens the log file like `open`, but falls back to stderr if the file cannot be opened.
-    pub fn open_or_stderr(path: &Path, level: &str, stderr: bool) -> Journal {
-        Journal::open(path, level, stderr).unwrap_or_else(|_| Journal::stderr(level, true))
+    pub fn open_or_stderr(path: &Path, level: &str, stderr: bool) -> DaemonLogger {
+        DaemonLogger::open(path, level, stderr).unwrap_or_else(|_| DaemonLogger::stderr(level, true))
     }
 
     /// Creates a logger without a log file.
-    pub fn stderr(level: &str, stderr: bool) -> Journal {
-        Journal {
+    pub fn stderr(level: &str, stderr: bool) -> DaemonLogger {
+        DaemonLogger {
             file: None,
             level: level.parse().unwrap_or(LevelFilter::Warn),
             stderr,
             syslog: None,
-            unheard: Cell::new(false),
+            syslog_failed: Cell::new(false),
         }
     }
 
     /// Logs to syslog instead of the file. The file still receives the messages that syslog does not accept.
     /// If `syslog` is an error, it is logged as a warning.
-    pub fn with_syslog(mut self, syslog: Result<Option<Syslog>, String>) -> Journal {
+    pub fn with_syslog(mut self, syslog: Result<Option<SyslogClient>, String>) -> DaemonLogger {
         match syslog {
             Ok(syslog) => self.syslog = syslog,
-            Err(why) => {
+            Err(reason) => {
                 if !self.stderr {
-                    complain(&format!("Warning: {why}\n"));
+                    print_stderr(&format!("Warning: {reason}\n"));
                 }
-                self.warn(&why);
+                self.warn(&reason);
             }
         }
         self
@@ -77,39 +77,43 @@ impl Journal {
     }
 
     /// Writes all further messages to `file`.
-    pub fn replace(&mut self, file: File) {
+    pub fn set_file(&mut self, file: File) {
         self.file = Some(file);
     }
 
     /// Disables syslog unless it is already connected. Call this when the process leaves the host's root,
     /// because the path of the syslog socket would then resolve inside a container.
-    pub fn leave_root(&mut self) {
+    pub fn leave_host_root(&mut self) {
         if let Some(lost) = self.syslog.take_if(|syslog| !syslog.is_connected()) {
             drop(lost);
         }
     }
 
     /// Logs `text` as a single line if `level` is enabled.
-    pub fn say(&self, level: Level, text: &str) {
+    pub fn log(&self, level: Level, text: &str) {
         if level > self.level {
             return;
         }
-        let text = one_line(text);
-        if self.syslog.is_none() || !self.heard(level, &text) {
+        let text = sanitize(text);
+        if self.syslog.is_none() || !self.send_to_syslog(level, &text) {
             self.append(level, &text);
         }
         if self.stderr {
-            say_aloud(&format!("{}{}", priority(level), line(level, &text)));
+            write_stderr_nonblocking(&format!(
+                "{}{}",
+                journald_prefix(level),
+                format_line(level, &text)
+            ));
         }
     }
 
     /// Sends `text` to syslog and returns whether that succeeded. The first of several consecutive failures
     /// is logged to the file.
-    fn heard(&self, level: Level, text: &str) -> bool {
+    fn send_to_syslog(&self, level: Level, text: &str) -> bool {
         let sent = self.syslog.as_ref().map(|syslog| syslog.send(level, text));
         match sent {
-            Some(Ok(())) => self.unheard.set(false),
-            Some(Err(e)) if !self.unheard.replace(true) => {
+            Some(Ok(())) => self.syslog_failed.set(false),
+            Some(Err(e)) if !self.syslog_failed.replace(true) => {
                 self.append(
                     Level::Warn,
                     &format!("cannot connect to syslog ({e}); logging to this file instead"),
@@ -117,36 +121,36 @@ impl Journal {
             }
             _ => {}
         }
-        !self.unheard.get()
+        !self.syslog_failed.get()
     }
 
     fn append(&self, level: Level, text: &str) {
         if let Some(mut file) = self.file.as_ref() {
-            let _ = file.write_all(line(level, text).as_bytes());
+            let _ = file.write_all(format_line(level, text).as_bytes());
         }
     }
 
     /// Logs a problem that needs an operator's attention.
     pub fn error(&self, text: &str) {
-        self.say(Level::Error, text);
+        self.log(Level::Error, text);
     }
 
     /// Logs an unexpected condition.
     pub fn warn(&self, text: &str) {
-        self.say(Level::Warn, text);
+        self.log(Level::Warn, text);
     }
 
     /// Logs a routine event.
     pub fn info(&self, text: &str) {
-        self.say(Level::Info, text);
+        self.log(Level::Info, text);
     }
 }
 
 /// Writes as much of `line` to stderr as possible without blocking. The reader of stderr may have stalled,
 /// and the daemon must not wait for it.
-fn say_aloud(line: &str) {
+fn write_stderr_nonblocking(line: &str) {
     let mut stderr = io::stderr().lock();
-    for part in line.as_bytes().chunks(AT_ONCE) {
+    for part in line.as_bytes().chunks(PIPE_BUF_BYTES) {
         if !poll::is_writable(stderr.as_fd()) || stderr.write_all(part).is_err() {
             return;
         }
@@ -155,10 +159,10 @@ fn say_aloud(line: &str) {
 
 /// Returns the line prefix from which journald reads the log level (see sd-daemon(3)). The prefix is empty if
 /// stderr is not connected to journald.
-pub fn priority(level: Level) -> &'static str {
-    let is_journal = |named: String| {
+pub fn journald_prefix(level: Level) -> &'static str {
+    let is_journal = |journal_stream: String| {
         let stderr = crate::sys::at::fstat(io::stderr().as_fd());
-        stderr.is_ok_and(|stat| named == format!("{}:{}", stat.dev, stat.ino))
+        stderr.is_ok_and(|stat| journal_stream == format!("{}:{}", stat.dev, stat.ino))
     };
     match level {
         _ if !std::env::var("JOURNAL_STREAM").is_ok_and(is_journal) => "",
@@ -169,13 +173,13 @@ pub fn priority(level: Level) -> &'static str {
     }
 }
 
-fn line(level: Level, text: &str) -> String {
-    format!("[{}][{level}] {text}\n", Date::now())
+fn format_line(level: Level, text: &str) -> String {
+    format!("[{}][{level}] {text}\n", UtcDateTime::now())
 }
 
 /// Replaces newlines and control characters, so that text from configurations and images cannot forge log
 /// lines or control a terminal.
-fn one_line(text: &str) -> String {
+fn sanitize(text: &str) -> String {
     let clean = |c: char| if c.is_control() { ' ' } else { c };
     text.trim_end().replace('\n', "; ").chars().map(clean).collect()
 }
@@ -183,13 +187,13 @@ fn one_line(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
-    fn lines_have_their_form_and_level() {
-        let t = Temp::new();
+    fn formats_lines_and_filters_by_level() {
+        let t = TestTempDir::new();
         let path = t.0.join("log");
-        let journal = Journal::open(&path, "warn", false).unwrap();
+        let journal = DaemonLogger::open(&path, "warn", false).unwrap();
         journal.info("not shown");
         journal.error("two\nlines\x1b");
         let text = std::fs::read_to_string(&path).unwrap();
@@ -197,6 +201,6 @@ mod tests {
             text.ends_with("Z][ERROR] two; lines \n") && text.lines().count() == 1,
             "{text}"
         );
-        assert!(Journal::open(&t.0.join("no/log"), "warn", false).is_err());
+        assert!(DaemonLogger::open(&t.0.join("no/log"), "warn", false).is_err());
     }
 }

@@ -35,8 +35,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_one_is_read_back_and_a_broken_one_is_an_error() {
-        let t = crate::sys::fs::tests::Temp::new();
+    fn reads_last_written_value_and_rejects_corrupt_file() {
+        let t = crate::sys::fs::tests::TestTempDir::new();
         let path = t.0.join("good.json");
         assert_eq!(read::<Vec<u8>>(&path).unwrap(), None);
         write(&path, &[1, 2]).unwrap();

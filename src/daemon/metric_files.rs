@@ -4,7 +4,7 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use crate::cli::output::complain;
+use crate::cli::output::print_stderr;
 use crate::sys::process;
 
 /// The environment variable that holds the path of the metric files, without the `.meta` or `.values`
@@ -16,17 +16,17 @@ pub const CANTAL_PATH: &str = "CANTAL_PATH";
 /// In the second case, if `may_reexec` is true, `program` is re-executed with `CANTAL_PATH` set to `default`
 /// so that cantal can see it. Call this function at startup, while there is no state to lose. Pass
 /// `may_reexec = false` after a [handover](super::handover).
-pub fn place(program: &Path, default: &Path, executes: bool) -> PathBuf {
+pub fn resolve_base_path(program: &Path, default: &Path, may_reexec: bool) -> PathBuf {
     if let Some(path) = std::env::var_os(CANTAL_PATH).filter(|path| Path::new(path).is_absolute()) {
         return path.into();
     }
-    if executes {
+    if may_reexec {
         let argv: Vec<OsString> = std::env::args_os().collect();
-        let kept = std::env::vars_os().filter(|(name, _)| name != CANTAL_PATH);
-        let env: Vec<_> = kept.chain([(CANTAL_PATH.into(), default.into())]).collect();
-        let why = process::exec(program, &argv, &env);
-        complain(&format!(
-            "Warning: cannot re-execute {} to set CANTAL_PATH: {why}; cantal will not find the metrics \
+        let other_vars = std::env::vars_os().filter(|(name, _)| name != CANTAL_PATH);
+        let env: Vec<_> = other_vars.chain([(CANTAL_PATH.into(), default.into())]).collect();
+        let error = process::exec(program, &argv, &env);
+        print_stderr(&format!(
+            "Warning: cannot re-execute {} to set CANTAL_PATH: {error}; cantal will not find the metrics \
              unless you start the program with CANTAL_PATH={}\n",
             program.display(),
             default.display()

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 /// version.
 ///
 /// Fails if `/proc` is not mounted or if the path is not valid UTF-8.
-pub fn own() -> Result<PathBuf, String> {
+pub fn current_path() -> Result<PathBuf, String> {
     let link = "/proc/self/exe";
     let path = std::fs::read_link(link).map_err(|e| {
         format!("cannot find this program's executable: {link}: {e}; check that /proc is mounted")
@@ -27,7 +27,7 @@ pub fn own() -> Result<PathBuf, String> {
 /// If the file is missing, the error suggests reinstalling the tool that `name` starts with, such as `lithos`
 /// for `lithos_knot`.
 pub fn sibling(name: &str) -> Result<PathBuf, String> {
-    let path = own()?.with_file_name(name);
+    let path = current_path()?.with_file_name(name);
     match path.is_file() {
         true => Ok(path),
         false => Err(format!(

@@ -5,62 +5,64 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
-use crate::sys::listeners::{self, Holder};
-use crate::sys::path::Root;
-use crate::sys::proc::Proc;
+use crate::sys::listeners::{self, ListenerOwner};
+use crate::sys::path::ConfinedRoot;
+use crate::sys::proc::ProcReader;
 
 /// Returns whether any of `addresses` accepts a TCP connection. `timeout` applies to each address.
-pub fn accepts(addresses: &[SocketAddr], patience: Duration) -> bool {
+pub fn accepts_connection(addresses: &[SocketAddr], timeout: Duration) -> bool {
     let mut addresses = addresses.iter();
-    addresses.any(|address| TcpStream::connect_timeout(address, patience).is_ok())
+    addresses.any(|address| TcpStream::connect_timeout(address, timeout).is_ok())
 }
 
 /// Determines the owner of the socket that listens on `address`. All visible processes are assumed to belong
 /// to the container.
-pub fn holder(address: &SocketAddr) -> Holder {
-    let look = || -> io::Result<Holder> {
-        let mut proc = Proc::open(Path::new("/proc"))?;
+pub fn listener_owner(address: &SocketAddr) -> ListenerOwner {
+    let find_owner = || -> io::Result<ListenerOwner> {
+        let mut proc = ProcReader::open(Path::new("/proc"))?;
         // A container that cannot mount its own procfs also sees processes outside the container.
-        let own = std::fs::read_link("/proc/self")? == Path::new(&std::process::id().to_string());
-        let ours = proc.pids()?;
-        if own {
-            listeners::holder(&mut proc, address, &ours)
+        let has_own_procfs = std::fs::read_link("/proc/self")? == Path::new(&std::process::id().to_string());
+        let container_pids = proc.pids()?;
+        if has_own_procfs {
+            listeners::listener_owner(&mut proc, address, &container_pids)
         } else {
-            Ok(Holder::Unknown)
+            Ok(ListenerOwner::Unknown)
         }
     };
-    look().unwrap_or(Holder::Unknown)
+    find_owner().unwrap_or(ListenerOwner::Unknown)
 }
 
 /// Returns the inodes of the sockets of any process that listen on `address`. The list is empty if they
 /// cannot be read.
-pub fn sockets(address: &SocketAddr) -> Vec<u64> {
-    let sockets = Proc::open(Path::new("/proc")).and_then(|proc| listeners::sockets(&proc, address));
+pub fn listening_sockets(address: &SocketAddr) -> Vec<u64> {
+    let sockets =
+        ProcReader::open(Path::new("/proc")).and_then(|proc| listeners::listener_inodes(&proc, address));
     sockets.unwrap_or_default()
 }
 
 /// Returns the addresses on which any process listens on `port`. The list is empty if they cannot be read.
-pub fn places(port: u16) -> Vec<SocketAddr> {
-    let places = Proc::open(Path::new("/proc")).and_then(|proc| listeners::places(&proc, port));
-    places.unwrap_or_default()
+pub fn listening_addresses(port: u16) -> Vec<SocketAddr> {
+    let addresses =
+        ProcReader::open(Path::new("/proc")).and_then(|proc| listeners::addresses_on_port(&proc, port));
+    addresses.unwrap_or_default()
 }
 
 /// Returns the inodes of the sockets that listen on `address`, except for sockets that this process has open
 /// and may pass to the service.
-pub fn strangers(address: &SocketAddr) -> Vec<u64> {
-    let mut sockets = sockets(address);
-    let proc = Proc::open(Path::new("/proc"));
-    let own = |socket: &u64| {
+pub fn foreign_sockets(address: &SocketAddr) -> Vec<u64> {
+    let mut sockets = listening_sockets(address);
+    let proc = ProcReader::open(Path::new("/proc"));
+    let is_held_by_self = |socket: &u64| {
         let proc = proc.as_ref().ok()?;
-        listeners::holds(proc, std::process::id(), &[*socket]).ok()
+        listeners::has_socket_open(proc, std::process::id(), &[*socket]).ok()
     };
-    sockets.retain(|socket| own(socket) != Some(true));
+    sockets.retain(|socket| is_held_by_self(socket) != Some(true));
     sockets
 }
 
 /// Returns whether `path` exists. Symlinks cannot escape the root of this process.
 pub fn exists(path: &Path) -> bool {
-    Root::open("/").and_then(|root| root.stat(path)).is_ok()
+    ConfinedRoot::open("/").and_then(|root| root.stat(path)).is_ok()
 }
 
 #[cfg(test)]
@@ -68,14 +70,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_and_files_are_seen() {
+    fn detects_listening_ports_and_existing_files() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let addresses = ["[::1]:1".parse().unwrap(), listener.local_addr().unwrap()];
-        assert!(accepts(&addresses, Duration::from_secs(1)));
-        assert_eq!(places(addresses[1].port()), addresses[1..]);
-        assert!(sockets(&addresses[1]).len() == 1 && strangers(&addresses[1]).is_empty());
+        assert!(accepts_connection(&addresses, Duration::from_secs(1)));
+        assert_eq!(listening_addresses(addresses[1].port()), addresses[1..]);
+        assert!(listening_sockets(&addresses[1]).len() == 1 && foreign_sockets(&addresses[1]).is_empty());
         drop(listener);
-        assert!(!accepts(&addresses, Duration::from_secs(1)));
+        assert!(!accepts_connection(&addresses, Duration::from_secs(1)));
         assert!(exists(Path::new("/proc/self/status")) && !exists(Path::new("/no/such/file")));
     }
 }

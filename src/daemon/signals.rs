@@ -1,7 +1,7 @@
 //! Signal handling for the poll loop of a daemon that forks only to call `exec`. The handlers set a flag and
 //! make a descriptor readable.
 //!
-//! Programs that keep running after a fork, such as vagga and lithos, use [`crate::sys::poll::Signals`]
+//! Programs that keep running after a fork, such as vagga and lithos, use [`crate::sys::poll::SignalPipe`]
 //! instead.
 
 use std::io::{self, Read};
@@ -14,33 +14,36 @@ use signal_hook::{flag, low_level::pipe};
 
 /// Reports signals through a pollable socket. The handlers stay installed until the process exits.
 #[derive(Debug)]
-pub struct Signals {
-    wakes: UnixStream,
-    seen: Vec<(i32, Arc<AtomicBool>)>,
+pub struct SignalPipe {
+    wakeup_socket: UnixStream,
+    pending_flags: Vec<(i32, Arc<AtomicBool>)>,
 }
 
-impl Signals {
+impl SignalPipe {
     /// Installs handlers for `signals`. From then on, these signals have no effect other than being reported
     /// by `drain`.
     ///
     /// Fails if no file descriptors are available. Panics if a signal cannot be caught, such as SIGKILL.
-    pub fn new(signals: &[i32]) -> io::Result<Signals> {
-        let (wakes, handler) = UnixStream::pair()?;
-        wakes.set_nonblocking(true)?;
-        let mut seen = Vec::new();
+    pub fn new(signals: &[i32]) -> io::Result<SignalPipe> {
+        let (wakeup_socket, handler) = UnixStream::pair()?;
+        wakeup_socket.set_nonblocking(true)?;
+        let mut pending_flags = Vec::new();
         for signal in signals {
-            let came = Arc::new(AtomicBool::new(false));
+            let pending = Arc::new(AtomicBool::new(false));
             // Register the flag first, so that it is already set when the poll loop wakes up.
-            flag::register(*signal, Arc::clone(&came))?;
+            flag::register(*signal, Arc::clone(&pending))?;
             pipe::register(*signal, handler.try_clone()?)?;
-            seen.push((*signal, came));
+            pending_flags.push((*signal, pending));
         }
-        Ok(Signals { wakes, seen })
+        Ok(SignalPipe {
+            wakeup_socket,
+            pending_flags,
+        })
     }
 
     /// Returns a descriptor that becomes readable when a signal arrives.
     pub fn fd(&self) -> BorrowedFd<'_> {
-        self.wakes.as_fd()
+        self.wakeup_socket.as_fd()
     }
 
     /// Returns and clears the pending signals. Each signal appears at most once, in the order passed to
@@ -49,12 +52,12 @@ impl Signals {
         // Drain the socket before reading the flags. A signal that arrives in between then causes an extra
         // wakeup instead of being lost.
         let mut bytes = [0; 64];
-        while matches!((&self.wakes).read(&mut bytes), Ok(n) if n == bytes.len()) {}
-        let came = self
-            .seen
+        while matches!((&self.wakeup_socket).read(&mut bytes), Ok(n) if n == bytes.len()) {}
+        let received = self
+            .pending_flags
             .iter()
-            .filter(|(_, came)| came.swap(false, Ordering::SeqCst));
-        came.map(|(signal, _)| *signal).collect()
+            .filter(|(_, pending)| pending.swap(false, Ordering::SeqCst));
+        received.map(|(signal, _)| *signal).collect()
     }
 }
 
@@ -64,8 +67,8 @@ mod tests {
     use crate::sys::{poll, process};
 
     #[test]
-    fn each_signal_is_heard_of_once() {
-        let signals = Signals::new(&[libc::SIGUSR1, libc::SIGWINCH]).unwrap();
+    fn reports_each_pending_signal_once() {
+        let signals = SignalPipe::new(&[libc::SIGUSR1, libc::SIGWINCH]).unwrap();
         assert!(signals.drain().is_empty());
         let me = std::process::id() as i32;
         for _ in 0..3 {

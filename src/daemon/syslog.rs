@@ -14,9 +14,9 @@ use log::Level;
 
 use crate::sys::clock;
 
-const SOCKETS: [&str; 2] = ["/dev/log", "/var/run/syslog"];
+const SYSLOG_SOCKET_PATHS: [&str; 2] = ["/dev/log", "/var/run/syslog"];
 /// Maximum datagram size. Syslog daemons accept at least this many bytes.
-const LONGEST: usize = 8192;
+const MAX_DATAGRAM_BYTES: usize = 8192;
 
 /// Facility names, indexed by their number in `syslog.h`. Unused numbers have an empty name.
 const FACILITIES: [&str; 24] = [
@@ -36,30 +36,30 @@ pub fn facility(name: &str) -> Option<u8> {
 }
 
 #[derive(Debug)]
-enum Socket {
+enum SyslogSocket {
     Datagrams(UnixDatagram),
     /// A connected stream socket.
     Stream(UnixStream),
 }
 
-impl Socket {
-    fn datagrams() -> io::Result<Socket> {
+impl SyslogSocket {
+    fn datagrams() -> io::Result<SyslogSocket> {
         let socket = UnixDatagram::unbound()?;
         socket.set_nonblocking(true)?;
-        Ok(Socket::Datagrams(socket))
+        Ok(SyslogSocket::Datagrams(socket))
     }
 
     /// Connects to `path` with a datagram or stream socket, depending on the type of the listening socket.
-    fn connect(path: &Path) -> io::Result<Socket> {
-        let datagrams = Socket::datagrams()?;
-        let Socket::Datagrams(socket) = &datagrams else {
+    fn connect(path: &Path) -> io::Result<SyslogSocket> {
+        let datagrams = SyslogSocket::datagrams()?;
+        let SyslogSocket::Datagrams(socket) = &datagrams else {
             return Ok(datagrams);
         };
         match socket.connect(path) {
             Err(e) if e.raw_os_error() == Some(libc::EPROTOTYPE) => {
                 let stream = UnixStream::connect(path)?;
                 stream.set_nonblocking(true)?;
-                Ok(Socket::Stream(stream))
+                Ok(SyslogSocket::Stream(stream))
             }
             connected => connected.map(|()| datagrams),
         }
@@ -68,37 +68,37 @@ impl Socket {
     /// Sends one message to the connected peer.
     fn send(&self, bytes: &[u8]) -> io::Result<()> {
         match self {
-            Socket::Datagrams(socket) => socket.send(bytes).map(drop),
+            SyslogSocket::Datagrams(socket) => socket.send(bytes).map(drop),
             // Messages on a stream are NUL-terminated. Send the message and its terminator in a single write.
-            Socket::Stream(stream) => (&mut &*stream).write_all(&[bytes, b"\0"].concat()),
+            SyslogSocket::Stream(stream) => (&mut &*stream).write_all(&[bytes, b"\0"].concat()),
         }
     }
 }
 
 /// A client that sends messages to the local syslog daemon.
 #[derive(Debug)]
-pub struct Syslog {
-    socket: Socket,
+pub struct SyslogClient {
+    socket: SyslogSocket,
     /// If true, the socket path is resolved for every message, so that a restarted daemon is found.
-    by_path: bool,
+    sends_by_path: bool,
     facility: u8,
     tag: String,
 }
 
-impl Syslog {
+impl SyslogClient {
     /// Creates a client that logs to the facility `name`. Each message starts with `tag`, conventionally
     /// `NAME[PID]`.
     ///
     /// If the facility is unknown, the error message refers to the `syslog-facility` key.
-    pub fn new(name: &str, tag: String) -> Result<Syslog, String> {
+    pub fn new(name: &str, tag: String) -> Result<SyslogClient, String> {
         let facility = facility(name).ok_or_else(|| {
             format!("unknown syslog-facility {name:?}, expected a facility such as daemon, user or local0 to local7; \
              logging to files instead")
         })?;
-        Ok(Syslog {
-            socket: Socket::datagrams()
+        Ok(SyslogClient {
+            socket: SyslogSocket::datagrams()
                 .map_err(|e| format!("cannot create a socket for syslog: {e}; logging to files instead"))?,
-            by_path: true,
+            sends_by_path: true,
             facility,
             tag,
         })
@@ -106,37 +106,37 @@ impl Syslog {
 
     /// Connects to the syslog daemon and loads the time zone. A process must call this before it leaves the
     /// host's root, because neither is reachable afterwards.
-    pub fn connected(mut self) -> Syslog {
-        let found = SOCKETS
+    pub fn connected(mut self) -> SyslogClient {
+        let found = SYSLOG_SOCKET_PATHS
             .iter()
-            .find_map(|path| Socket::connect(Path::new(path)).ok());
+            .find_map(|path| SyslogSocket::connect(Path::new(path)).ok());
         if let Some(socket) = found {
             self.socket = socket;
-            self.by_path = false;
+            self.sends_by_path = false;
         }
-        clock::look_up_place();
+        clock::preload_time_zone();
         self
     }
 
     /// Returns whether the socket is connected, so that sending does not need to resolve a host path.
     pub fn is_connected(&self) -> bool {
-        !self.by_path
+        !self.sends_by_path
     }
 
     /// Sends one line. Fails if no daemon is listening or if its queue is full.
     pub fn send(&self, level: Level, line: &str) -> io::Result<()> {
-        let bytes = packet(self.facility, level, &self.tag, line, SystemTime::now());
+        let bytes = format_packet(self.facility, level, &self.tag, line, SystemTime::now());
         let socket = match &self.socket {
-            Socket::Datagrams(socket) if self.by_path => socket,
+            SyslogSocket::Datagrams(socket) if self.sends_by_path => socket,
             connected => return connected.send(&bytes),
         };
-        let mut last = io::Error::from_raw_os_error(libc::ENOENT);
-        for path in SOCKETS {
+        let mut last_error = io::Error::from_raw_os_error(libc::ENOENT);
+        for path in SYSLOG_SOCKET_PATHS {
             let sent = match socket.send_to(&bytes, path) {
                 // Open a new connection for each message, because the daemon may be restarted between
                 // messages.
                 Err(e) if e.raw_os_error() == Some(libc::EPROTOTYPE) => {
-                    Socket::connect(Path::new(path)).and_then(|stream| stream.send(&bytes))
+                    SyslogSocket::connect(Path::new(path)).and_then(|stream| stream.send(&bytes))
                 }
                 sent => sent.map(drop),
             };
@@ -144,24 +144,24 @@ impl Syslog {
                 Ok(()) => return Ok(()),
                 // An error from an existing socket is more informative than `ENOENT` from another path.
                 Err(e) if e.kind() == io::ErrorKind::NotFound => {}
-                Err(e) => last = e,
+                Err(e) => last_error = e,
             }
         }
-        Err(last)
+        Err(last_error)
     }
 }
 
-impl AsFd for Syslog {
+impl AsFd for SyslogClient {
     fn as_fd(&self) -> BorrowedFd<'_> {
         match &self.socket {
-            Socket::Datagrams(socket) => socket.as_fd(),
-            Socket::Stream(stream) => stream.as_fd(),
+            SyslogSocket::Datagrams(socket) => socket.as_fd(),
+            SyslogSocket::Stream(stream) => stream.as_fd(),
         }
     }
 }
 
 /// Formats a message as `<PRIORITY>Mmm dd hh:mm:ss TAG: LINE`, in local time.
-fn packet(facility: u8, level: Level, tag: &str, line: &str, now: SystemTime) -> Vec<u8> {
+fn format_packet(facility: u8, level: Level, tag: &str, line: &str, now: SystemTime) -> Vec<u8> {
     const MONTHS: [&str; 12] = [
         "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
     ];
@@ -180,7 +180,7 @@ fn packet(facility: u8, level: Level, tag: &str, line: &str, now: SystemTime) ->
         )
     });
     let mut text = format!("<{priority}>{time}{tag}: {line}");
-    while text.len() > LONGEST {
+    while text.len() > MAX_DATAGRAM_BYTES {
         text.pop();
     }
     text.into_bytes()
@@ -192,7 +192,7 @@ mod tests {
     use std::time::{Duration, UNIX_EPOCH};
 
     #[test]
-    fn facilities_have_the_numbers_of_syslog_h() {
+    fn facility_numbers_match_syslog_h() {
         let number =
             |name: &str, number: libc::c_int| assert_eq!(facility(name), Some((number >> 3) as u8), "{name}");
         number("daemon", libc::LOG_DAEMON);
@@ -207,21 +207,21 @@ mod tests {
     }
 
     #[test]
-    fn a_daemon_with_a_stream_hears_the_same_with_a_nul_behind_it() {
+    fn terminates_messages_with_nul_on_stream_socket() {
         use std::io::Read;
-        let t = crate::sys::fs::tests::Temp::new();
+        let t = crate::sys::fs::tests::TestTempDir::new();
         let path = t.0.join("log");
         let daemon = std::os::unix::net::UnixListener::bind(&path).unwrap();
-        Socket::connect(&path).unwrap().send(b"<28>one").unwrap();
-        let mut heard = String::new();
-        daemon.accept().unwrap().0.read_to_string(&mut heard).unwrap();
-        assert_eq!(heard, "<28>one\0");
+        SyslogSocket::connect(&path).unwrap().send(b"<28>one").unwrap();
+        let mut received = String::new();
+        daemon.accept().unwrap().0.read_to_string(&mut received).unwrap();
+        assert_eq!(received, "<28>one\0");
     }
 
     #[test]
-    fn packets_are_those_of_syslog() {
+    fn formats_packets_like_syslog() {
         let at = UNIX_EPOCH + Duration::from_secs(1_700_000_000);
-        let text = String::from_utf8(packet(3, Level::Warn, "lithos[7]", "a text", at)).unwrap();
+        let text = String::from_utf8(format_packet(3, Level::Warn, "lithos[7]", "a text", at)).unwrap();
         let (head, rest) = text.split_at(5);
         assert_eq!(
             (head, text.len()),
@@ -231,7 +231,7 @@ mod tests {
             rest.starts_with("ov 1") && rest.ends_with(" lithos[7]: a text"),
             "{text}"
         );
-        let early = packet(
+        let early = format_packet(
             16,
             Level::Info,
             "x",
@@ -239,7 +239,7 @@ mod tests {
             UNIX_EPOCH + Duration::from_secs(40 * 86_400),
         );
         assert!(early.starts_with(b"<134>Feb "), "{early:?}");
-        let long = packet(3, Level::Error, "x", &"é".repeat(LONGEST), at);
-        assert!(long.len() <= LONGEST && String::from_utf8(long).is_ok());
+        let long = format_packet(3, Level::Error, "x", &"é".repeat(MAX_DATAGRAM_BYTES), at);
+        assert!(long.len() <= MAX_DATAGRAM_BYTES && String::from_utf8(long).is_ok());
     }
 }

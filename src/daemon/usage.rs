@@ -9,23 +9,25 @@ use nix::unistd::Pid;
 use serde_json::{json, Value};
 
 use crate::sys::monotonic;
-use crate::sys::proc::{field, kilobytes, number, numbers, Proc, Served, Stat};
+use crate::sys::proc::{
+    find_field, parse_number, parse_numbers, size_field_bytes, ProcFuseMounts, ProcReader, ProcessStat,
+};
 
 /// Minimum time between samples. Rates over a shorter period are unreliable, so the previous report is
 /// reused.
-const PAUSE: u64 = 1000;
+const MIN_SAMPLE_INTERVAL_MS: u64 = 1000;
 
 /// Measures the resource usage of this process. Each report contains the rates since the previous report, or
 /// since the start of the process for the first report.
 #[derive(Debug, Default)]
-pub struct Usage {
-    last: RefCell<Option<(Sample, Rc<Report>)>>,
-    served: OnceCell<Served>,
+pub struct ResourceUsageMonitor {
+    last: RefCell<Option<(ResourceUsageSample, Rc<ResourceUsageReport>)>>,
+    emulated_proc_files: OnceCell<ProcFuseMounts>,
 }
 
 /// The CPU, memory and I/O usage of this process.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Report {
+pub struct ResourceUsageReport {
     /// Metrics of the process. Times are in milliseconds, sizes are in bytes, and rates are per second. The
     /// CPU usage of the process is a percentage of one CPU. The CPU usage of the system is a percentage of
     /// all CPUs.
@@ -36,21 +38,21 @@ pub struct Report {
 
 /// The values of the resource counters at one point in time.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-struct Sample {
+struct ResourceUsageSample {
     /// The time of the sample and the start time of the process, both in milliseconds since boot.
     uptime: u64,
     start: u64,
     /// User and system CPU time of the process, and CPU time of its exited children, in milliseconds.
-    own: [u64; 2],
-    children: u64,
+    process_cpu: [u64; 2],
+    children_cpu: u64,
     /// Busy and total time summed over all CPUs. Both values have the same unit.
-    machine: [u64; 2],
+    system_cpu: [u64; 2],
     /// The counters from `/proc/self/io`, in the order of `IO_FIELDS`.
     io: [u64; 7],
 }
 
 /// Pairs of a field name in the report and the matching name in `/proc/self/io`.
-const IO: [(&str, &str); 7] = [
+const IO_FIELDS: [(&str, &str); 7] = [
     ("disk_read", "read_bytes"),
     ("disk_write", "write_bytes"),
     ("disk_cancelled", "cancelled_write_bytes"),
@@ -60,7 +62,7 @@ const IO: [(&str, &str); 7] = [
     ("io_write_ops", "syscw"),
 ];
 /// Pairs of a field name in the report and the matching name in `/proc/self/status`.
-const MEMORY: [(&str, &str); 5] = [
+const MEMORY_FIELDS: [(&str, &str); 5] = [
     ("memory_rss", "VmRSS"),
     ("memory_rss_peak", "VmHWM"),
     ("memory_virtual", "VmSize"),
@@ -68,18 +70,18 @@ const MEMORY: [(&str, &str); 5] = [
     ("memory_swap", "VmSwap"),
 ];
 
-impl Usage {
+impl ResourceUsageMonitor {
     /// Returns the resource usage since the previous report. `time` is the current time in milliseconds since
     /// the Unix epoch.
-    pub fn report(&self, time: u64) -> Rc<Report> {
+    pub fn report(&self, time: u64) -> Rc<ResourceUsageReport> {
         let mut last = self.last.borrow_mut();
         if let Some((_, report)) = &*last {
             let before = report.process["timestamp"].as_u64().unwrap_or_default();
-            if time.abs_diff(before) < PAUSE {
+            if time.abs_diff(before) < MIN_SAMPLE_INTERVAL_MS {
                 return report.clone();
             }
         }
-        let Some((sample, memory)) = measure(&self.served) else {
+        let Some((sample, memory)) = measure(&self.emulated_proc_files) else {
             return last
                 .as_ref()
                 .map(|(_, report)| report.clone())
@@ -87,12 +89,12 @@ impl Usage {
         };
         let before = match &*last {
             Some((before, _)) => *before,
-            None => Sample {
+            None => ResourceUsageSample {
                 uptime: sample.start,
-                ..Sample::default()
+                ..ResourceUsageSample::default()
             },
         };
-        let report = Rc::new(compare(&before, &sample, memory, time));
+        let report = Rc::new(build_report(&before, &sample, memory, time));
         *last = Some((sample, report.clone()));
         report
     }
@@ -100,72 +102,81 @@ impl Usage {
 
 /// Samples the counters and the memory usage. Returns `None` if `/proc` is unavailable. Values from files
 /// that cannot be read are 0.
-fn measure(served: &OnceCell<Served>) -> Option<(Sample, Value)> {
-    let mut proc = Proc::open(Path::new("/proc")).ok()?;
+fn measure(emulated_proc_files: &OnceCell<ProcFuseMounts>) -> Option<(ResourceUsageSample, Value)> {
+    let mut proc = ProcReader::open(Path::new("/proc")).ok()?;
     let ticks = nix::unistd::sysconf(nix::unistd::SysconfVar::CLK_TCK);
     let ticks = u64::try_from(ticks.ok().flatten().unwrap_or(100))
         .unwrap_or(100)
         .max(1);
-    let mut sample = Sample {
+    let mut sample = ResourceUsageSample {
         // Avoid `/proc/uptime`. Under lxcfs it may hang, and it has a different origin than process start
         // times.
-        uptime: monotonic::millis_with_sleep(),
-        ..Sample::default()
+        uptime: monotonic::boot_time_millis(),
+        ..ResourceUsageSample::default()
     };
-    let stat = Stat::parse(proc.read_all("self/stat").ok()?)?;
+    let stat = ProcessStat::parse(proc.read_all("self/stat").ok()?)?;
     let millis = |count: u64| count.saturating_mul(1000) / ticks;
-    sample.start = millis(stat.start);
-    sample.own = stat.times.map(millis);
-    sample.children = millis(stat.child_times.iter().sum());
-    let served = served.get_or_init(|| Served::new(proc.read_all("self/mountinfo").unwrap_or_default()));
-    let machine = match served.has("/proc/stat") {
-        true => of_container(sample.uptime),
-        false => of_machine(&mut proc),
+    sample.start = millis(stat.start_ticks);
+    sample.process_cpu = stat.cpu_ticks.map(millis);
+    sample.children_cpu = millis(stat.child_cpu_ticks.iter().sum());
+    let emulated = emulated_proc_files
+        .get_or_init(|| ProcFuseMounts::new(proc.read_all("self/mountinfo").unwrap_or_default()));
+    let system_cpu = match emulated.contains("/proc/stat") {
+        true => cgroup_cpu_times(sample.uptime),
+        false => host_cpu_times(&mut proc),
     };
-    sample.machine = machine.unwrap_or_default();
+    sample.system_cpu = system_cpu.unwrap_or_default();
     if let Ok(text) = proc.read_all("self/io") {
-        sample.io = IO.map(|(_, name)| field(text, name).and_then(number).unwrap_or_default());
+        sample.io =
+            IO_FIELDS.map(|(_, name)| find_field(text, name).and_then(parse_number).unwrap_or_default());
     }
     let status = proc.read_all("self/status").unwrap_or_default();
-    let memory = MEMORY.map(|(name, line)| {
+    let memory = MEMORY_FIELDS.map(|(name, line)| {
         (
             name.to_string(),
-            kilobytes(status, line).unwrap_or_default().into(),
+            size_field_bytes(status, line).unwrap_or_default().into(),
         )
     });
     Some((sample, Value::Object(memory.into_iter().collect())))
 }
 
 /// Returns the busy and total time of all CPUs, read from `/proc/stat`.
-fn of_machine(proc: &mut Proc) -> Option<[u64; 2]> {
+fn host_cpu_times(proc: &mut ProcReader) -> Option<[u64; 2]> {
     // user nice system idle iowait irq softirq steal
-    let all: Vec<u64> = numbers(field(proc.read_all("stat").ok()?, "cpu")?)
+    let cpu_times: Vec<u64> = parse_numbers(find_field(proc.read_all("stat").ok()?, "cpu")?)
         .take(8)
         .collect();
-    let idle: u64 = all.iter().skip(3).take(2).sum();
-    let sum: u64 = all.iter().sum();
+    let idle: u64 = cpu_times.iter().skip(3).take(2).sum();
+    let sum: u64 = cpu_times.iter().sum();
     Some([sum - idle, sum])
 }
 
 /// Returns the busy and total CPU time from the cgroup of a container, where reading `/proc/stat` may hang.
 /// `uptime` is in milliseconds.
-fn of_container(uptime: u64) -> Option<[u64; 2]> {
+fn cgroup_cpu_times(uptime: u64) -> Option<[u64; 2]> {
     let read = |name| std::fs::read(Path::new("/sys/fs/cgroup").join(name)).ok();
     let micros: u64 = match read("cpu.stat") {
-        Some(text) => number(field(&text, "usage_usec")?)?,
-        None => numbers(&read("cpuacct/cpuacct.usage")?).next()? / 1000,
+        Some(text) => parse_number(find_field(&text, "usage_usec")?)?,
+        None => parse_numbers(&read("cpuacct/cpuacct.usage")?).next()? / 1000,
     };
     let allowed = sched_getaffinity(Pid::from_raw(0)).ok()?;
-    let processors = (0..CpuSet::count()).filter(|n| allowed.is_set(*n) == Ok(true));
-    Some([micros / 1000, uptime.saturating_mul(processors.count() as u64)])
+    let cpus = (0..CpuSet::count()).filter(|n| allowed.is_set(*n) == Ok(true));
+    Some([micros / 1000, uptime.saturating_mul(cpus.count() as u64)])
 }
 
-fn compare(before: &Sample, after: &Sample, memory: Value, time: u64) -> Report {
+fn build_report(
+    before: &ResourceUsageSample,
+    after: &ResourceUsageSample,
+    memory: Value,
+    time: u64,
+) -> ResourceUsageReport {
     let duration = after.uptime.saturating_sub(before.uptime).max(1);
-    let of = |part: u64, whole: u64| (part as f64 * 1000.0 / whole.max(1) as f64).round() / 10.0;
-    let [user, system] = [0, 1].map(|which: usize| after.own[which].saturating_sub(before.own[which]));
-    let children = after.children.saturating_sub(before.children);
-    let [busy, all] = [0, 1].map(|which: usize| after.machine[which].saturating_sub(before.machine[which]));
+    let percent = |part: u64, whole: u64| (part as f64 * 1000.0 / whole.max(1) as f64).round() / 10.0;
+    let [user, system] =
+        [0, 1].map(|index: usize| after.process_cpu[index].saturating_sub(before.process_cpu[index]));
+    let children = after.children_cpu.saturating_sub(before.children_cpu);
+    let [busy, total] =
+        [0, 1].map(|index: usize| after.system_cpu[index].saturating_sub(before.system_cpu[index]));
     let mut process = memory;
     // The kernel does not track peak swap usage.
     process["memory_swap_peak"] = process["memory_swap"].clone();
@@ -175,20 +186,20 @@ fn compare(before: &Sample, after: &Sample, memory: Value, time: u64) -> Report 
         .saturating_sub(after.uptime.saturating_sub(after.start))
         .into();
     process["system_uptime"] = after.uptime.into();
-    process["global_cpu_usage"] = of(busy, all).into();
-    process["process_cpu_usage"] = of(user + system, duration).into();
-    process["gross_cpu_usage"] = of(user + system + children, duration).into();
-    for ((name, _), (before, after)) in IO.iter().zip(before.io.iter().zip(after.io)) {
+    process["global_cpu_usage"] = percent(busy, total).into();
+    process["process_cpu_usage"] = percent(user + system, duration).into();
+    process["gross_cpu_usage"] = percent(user + system + children, duration).into();
+    for ((name, _), (before, after)) in IO_FIELDS.iter().zip(before.io.iter().zip(after.io)) {
         process[*name] = (after.saturating_sub(*before) as f64 * 1000.0 / duration as f64)
             .round()
             .into();
     }
     let main = json!({
-        "cpu_usage": of(user + system, duration),
-        "user_cpu": of(user, duration),
-        "system_cpu": of(system, duration),
+        "cpu_usage": percent(user + system, duration),
+        "user_cpu": percent(user, duration),
+        "system_cpu": percent(system, duration),
     });
-    Report {
+    ResourceUsageReport {
         process,
         threads: json!({ "main": main }),
     }
@@ -199,24 +210,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_are_those_since_the_last_question() {
-        let before = Sample {
+    fn computes_rates_since_previous_sample() {
+        let before = ResourceUsageSample {
             uptime: 10_000,
             start: 4000,
-            own: [100, 100],
-            children: 0,
-            machine: [50, 100],
+            process_cpu: [100, 100],
+            children_cpu: 0,
+            system_cpu: [50, 100],
             io: [0, 0, 0, 1000, 0, 0, 0],
         };
-        let after = Sample {
+        let after = ResourceUsageSample {
             uptime: 12_000,
-            own: [140, 110],
-            children: 50,
-            machine: [100, 500],
+            process_cpu: [140, 110],
+            children_cpu: 50,
+            system_cpu: [100, 500],
             io: [0, 4096, 0, 5000, 0, 0, 0],
             ..before
         };
-        let report = compare(&before, &after, json!({"memory_swap": 7}), 1_900_000_000_000);
+        let report = build_report(&before, &after, json!({"memory_swap": 7}), 1_900_000_000_000);
         assert_eq!(
             report.threads,
             json!({"main": {"cpu_usage": 2.5, "user_cpu": 2.0, "system_cpu": 0.5}})
@@ -235,8 +246,8 @@ mod tests {
     }
 
     #[test]
-    fn this_process_takes_something() {
-        let usage = Usage::default();
+    fn reports_memory_usage_and_reuses_recent_report() {
+        let usage = ResourceUsageMonitor::default();
         let first = usage.report(1_900_000_000_000);
         assert!(
             first.process["memory_rss"].as_u64().unwrap() > 1 << 20,

@@ -4,87 +4,94 @@ use std::fmt::Write;
 
 use serde_json::Value as Json;
 
-use super::plan::{Asked, Plan};
-use super::schema::Schema;
-use super::{Problem, Source};
+use super::plan::{QueryPlan, SelectedField};
+use super::schema::GraphqlSchema;
+use super::{FieldResolver, GraphqlError};
 
 /// Maximum response size. This is several times the size of the process list of a large host.
-const LONGEST: usize = 32 << 20;
+const MAX_RESPONSE_BYTES: usize = 32 << 20;
 
 /// Returns the JSON text of the response's `data` member. Fails if the response is too large.
-pub fn answer(schema: &Schema, plan: &Plan, source: &dyn Source) -> Result<String, Problem> {
-    let mut writer = Writer {
+pub fn execute_plan(
+    schema: &GraphqlSchema,
+    plan: &QueryPlan,
+    source: &dyn FieldResolver,
+) -> Result<String, GraphqlError> {
+    let mut writer = GraphqlResponseWriter {
         schema,
         source,
         out: String::new(),
     };
-    writer.parts(&plan.fields, plan.root, |writer, asked| {
-        let argument = || asked.arguments["name"].as_str().unwrap_or_default();
-        match &*asked.name {
-            "__schema" => writer.value(asked, schema.description()),
-            "__type" => writer.value(asked, schema.described(argument()).unwrap_or(&Json::Null)),
-            _ => writer.value(asked, &source.field(asked)),
+    writer.write_object(&plan.fields, plan.root, |writer, selected| {
+        let argument = || selected.arguments["name"].as_str().unwrap_or_default();
+        match &*selected.name {
+            "__schema" => writer.write_value(selected, schema.description()),
+            "__type" => writer.write_value(
+                selected,
+                schema.type_description(argument()).unwrap_or(&Json::Null),
+            ),
+            _ => writer.write_value(selected, &source.resolve(selected)),
         }
     })?;
     Ok(writer.out)
 }
 
-struct Writer<'a> {
-    schema: &'a Schema,
-    source: &'a dyn Source,
+struct GraphqlResponseWriter<'a> {
+    schema: &'a GraphqlSchema,
+    source: &'a dyn FieldResolver,
     out: String,
 }
 
-impl Writer<'_> {
-    fn parts(
+impl GraphqlResponseWriter<'_> {
+    fn write_object(
         &mut self,
-        parts: &[Asked],
-        kind: &str,
-        mut value: impl FnMut(&mut Self, &Asked) -> Result<(), Problem>,
-    ) -> Result<(), Problem> {
-        for (index, part) in parts.iter().enumerate() {
+        fields: &[SelectedField],
+        type_name: &str,
+        mut write_field: impl FnMut(&mut Self, &SelectedField) -> Result<(), GraphqlError>,
+    ) -> Result<(), GraphqlError> {
+        for (index, field) in fields.iter().enumerate() {
             // GraphQL names never need JSON escaping.
-            let before = if index == 0 { '{' } else { ',' };
-            let _ = write!(self.out, "{before}\"{}\":", part.key);
-            match &*part.name {
-                "__typename" => drop(write!(self.out, "\"{kind}\"")),
-                _ => value(self, part)?,
+            let separator = if index == 0 { '{' } else { ',' };
+            let _ = write!(self.out, "{separator}\"{}\":", field.key);
+            match &*field.name {
+                "__typename" => drop(write!(self.out, "\"{type_name}\"")),
+                _ => write_field(self, field)?,
             }
         }
-        self.out.push_str(if parts.is_empty() { "{}" } else { "}" });
+        self.out.push_str(if fields.is_empty() { "{}" } else { "}" });
         Ok(())
     }
 
-    fn value(&mut self, asked: &Asked, value: &Json) -> Result<(), Problem> {
-        if self.out.len() > LONGEST {
-            let limit = LONGEST >> 20;
+    fn write_value(&mut self, selected: &SelectedField, write_value: &Json) -> Result<(), GraphqlError> {
+        if self.out.len() > MAX_RESPONSE_BYTES {
+            let limit = MAX_RESPONSE_BYTES >> 20;
             return Err(format!("the response is larger than {limit} MiB; request fewer fields").into());
         }
-        match value {
-            Json::Array(all) if !asked.parts.is_empty() || !asked.arguments.is_null() => {
-                let is_ours = asked.kind.starts_with("__");
-                let filtered = !asked.arguments.is_null() && !is_ours;
+        match write_value {
+            Json::Array(items) if !selected.subfields.is_empty() || !selected.arguments.is_null() => {
+                let is_introspection = selected.type_name.starts_with("__");
+                let filtered = !selected.arguments.is_null() && !is_introspection;
                 self.out.push('[');
-                let mut before = "";
-                for one in all {
-                    if filtered && !self.source.keeps(one, &asked.arguments) {
+                let mut separator = "";
+                for item in items {
+                    if filtered && !self.source.matches_filter(item, &selected.arguments) {
                         continue;
                     }
-                    self.out.push_str(before);
-                    before = ",";
-                    self.value(asked, one)?;
+                    self.out.push_str(separator);
+                    separator = ",";
+                    self.write_value(selected, item)?;
                 }
                 self.out.push(']');
                 Ok(())
             }
-            Json::Object(_) if !asked.parts.is_empty() => {
-                let value = self.whole(asked, value);
-                self.parts(&asked.parts, asked.kind, |writer, part| {
-                    writer.value(part, value.get(&part.name).unwrap_or(&Json::Null))
+            Json::Object(_) if !selected.subfields.is_empty() => {
+                let write_value = self.expand_type_reference(selected, write_value);
+                self.write_object(&selected.subfields, selected.type_name, |writer, field| {
+                    writer.write_value(field, write_value.get(&field.name).unwrap_or(&Json::Null))
                 })
             }
-            value => {
-                let _ = write!(self.out, "{value}");
+            write_value => {
+                let _ = write!(self.out, "{write_value}");
                 Ok(())
             }
         }
@@ -92,14 +99,14 @@ impl Writer<'_> {
 
     /// Replaces a reference to a `__Type` with its full description. Types refer to each other cyclically, so
     /// each type is looked up only when the query reaches it.
-    fn whole<'b>(&self, asked: &Asked, value: &'b Json) -> &'b Json
+    fn expand_type_reference<'b>(&self, selected: &SelectedField, value: &'b Json) -> &'b Json
     where
         Self: 'b,
     {
-        match asked.kind {
+        match selected.type_name {
             "__Type" => value["name"]
                 .as_str()
-                .and_then(|name| self.schema.described(name))
+                .and_then(|name| self.schema.type_description(name))
                 .unwrap_or(value),
             _ => value,
         }

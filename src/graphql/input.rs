@@ -4,14 +4,14 @@ use graphql_parser::query::{Type, Value};
 use graphql_parser::schema::{InputValue, TypeDefinition};
 use serde_json::{json, Map, Value as Json};
 
-use super::schema::Schema;
+use super::schema::GraphqlSchema;
 
 /// The variables of an operation, by name. A variable with neither a value nor a default is null.
-pub type Variables = Map<String, Json>;
+pub type GraphqlVariables = Map<String, Json>;
 
 /// Converts a value in a query to JSON and substitutes variables. Fails if a variable is not declared by the
 /// operation.
-pub fn literal<'a>(value: &Value<'a, &'a str>, variables: &Variables) -> Result<Json, String> {
+pub fn value_to_json<'a>(value: &Value<'a, &'a str>, variables: &GraphqlVariables) -> Result<Json, String> {
     Ok(match value {
         Value::Variable(name) => variables.get(*name).cloned().ok_or_else(|| {
             format!(
@@ -25,81 +25,89 @@ pub fn literal<'a>(value: &Value<'a, &'a str>, variables: &Variables) -> Result<
         Value::Boolean(value) => json!(value),
         Value::Null => Json::Null,
         Value::Enum(name) => json!(name),
-        Value::List(all) => Json::Array(
-            all.iter()
-                .map(|one| literal(one, variables))
+        Value::List(items) => Json::Array(
+            items
+                .iter()
+                .map(|item| value_to_json(item, variables))
                 .collect::<Result<_, _>>()?,
         ),
-        Value::Object(all) => {
-            let one = |(name, one): (&&'a str, &Value<'a, &'a str>)| {
-                Ok((name.to_string(), literal(one, variables)?))
+        Value::Object(items) => {
+            let item = |(name, item): (&&'a str, &Value<'a, &'a str>)| {
+                Ok((name.to_string(), value_to_json(item, variables)?))
             };
-            Json::Object(all.iter().map(one).collect::<Result<_, String>>()?)
+            Json::Object(items.iter().map(item).collect::<Result<_, String>>()?)
         }
     })
 }
 
 /// Coerces `value` to `expected_type`. `subject` describes the value in error messages.
 pub fn coerce<'a>(
-    schema: &Schema,
-    kind: &Type<'a, &'a str>,
+    schema: &GraphqlSchema,
+    expected_type: &Type<'a, &'a str>,
     value: Json,
-    what: &str,
+    subject: &str,
 ) -> Result<Json, String> {
-    match (kind, value) {
-        (Type::NonNullType(_), Json::Null) => Err(format!("{what} is missing: expected {kind}")),
-        (Type::NonNullType(kind), value) => coerce(schema, kind, value, what),
+    match (expected_type, value) {
+        (Type::NonNullType(_), Json::Null) => Err(format!("{subject} is missing: expected {expected_type}")),
+        (Type::NonNullType(expected_type), value) => coerce(schema, expected_type, value, subject),
         (_, Json::Null) => Ok(Json::Null),
-        (Type::ListType(kind), Json::Array(all)) => {
-            let all = all.into_iter().map(|one| coerce(schema, kind, one, what));
-            Ok(Json::Array(all.collect::<Result<_, _>>()?))
+        (Type::ListType(expected_type), Json::Array(items)) => {
+            let items = items
+                .into_iter()
+                .map(|item| coerce(schema, expected_type, item, subject));
+            Ok(Json::Array(items.collect::<Result<_, _>>()?))
         }
-        (Type::ListType(kind), value) => Ok(json!([coerce(schema, kind, value, what)?])),
+        (Type::ListType(expected_type), value) => Ok(json!([coerce(schema, expected_type, value, subject)?])),
         (Type::NamedType(name), value) => match schema.find(name) {
-            Some(TypeDefinition::InputObject(kind)) => match value {
-                Json::Object(given) => inputs(schema, &kind.fields, given, what),
-                value => Err(format!("{what} is {value}: expected {name}")),
+            Some(TypeDefinition::InputObject(expected_type)) => match value {
+                Json::Object(provided) => coerce_inputs(schema, &expected_type.fields, provided, subject),
+                value => Err(format!("{subject} is {value}: expected {name}")),
             },
-            Some(TypeDefinition::Enum(kind)) if kind.values.iter().any(|one| value == one.name) => Ok(value),
+            Some(TypeDefinition::Enum(expected_type))
+                if expected_type.values.iter().any(|item| value == item.name) =>
+            {
+                Ok(value)
+            }
             Some(TypeDefinition::Scalar(_)) if is_scalar(name, &value) => Ok(value),
-            _ => Err(format!("{what} is {value}: expected {name}")),
+            _ => Err(format!("{subject} is {value}: expected {name}")),
         },
     }
 }
 
 /// Coerces the arguments of a field, or the fields of an input object. Fails if an entry is unknown or a
 /// required entry is missing. Returns null if no entry has a value.
-pub fn inputs(
-    schema: &Schema,
-    known: &[InputValue<'static, &'static str>],
-    mut given: Map<String, Json>,
-    what: &str,
+pub fn coerce_inputs(
+    schema: &GraphqlSchema,
+    definitions: &[InputValue<'static, &'static str>],
+    mut provided: Map<String, Json>,
+    subject: &str,
 ) -> Result<Json, String> {
-    let mut taken = Map::new();
-    for one in known {
+    let mut coerced = Map::new();
+    for definition in definitions {
         let default = || {
-            one.default_value
+            definition
+                .default_value
                 .as_ref()
-                .map(|value| literal(value, &Map::new()))
+                .map(|value| value_to_json(value, &Map::new()))
         };
-        let value = match given.remove(one.name) {
+        let value = match provided.remove(definition.name) {
             Some(value) => value,
             None => default().transpose()?.unwrap_or_default(),
         };
         let value = coerce(
             schema,
-            &one.value_type,
+            &definition.value_type,
             value,
-            &format!("\"{}\" of {what}", one.name),
+            &format!("\"{}\" of {subject}", definition.name),
         )?;
         if !value.is_null() {
-            taken.insert(one.name.to_string(), value);
+            coerced.insert(definition.name.to_string(), value);
         }
     }
-    match given.keys().next() {
-        Some(name) => Err(format!("unknown argument \"{name}\" of {what}")),
-        None if taken.is_empty() => Ok(Json::Null),
-        None => Ok(Json::Object(taken)),
+    match provided.keys().next() {
+        Some(name) => Err(format!("unknown argument \"{name}\" of {subject}")),
+        None if coerced.is_empty() => Ok(Json::Null),
+        None => Ok(Json::Object(coerced)),
     }
 }
 

@@ -39,37 +39,37 @@ mod tests;
 use graphql_parser::Pos;
 use serde_json::{json, Value as Json};
 
-use crate::http::{Request, Response};
+use crate::http::{HttpRequest, HttpResponse};
 
-pub use plan::Asked;
-pub use schema::Schema;
-pub use subscriptions::{News, Subscriptions};
+pub use plan::SelectedField;
+pub use schema::GraphqlSchema;
+pub use subscriptions::{GraphqlSubscriptions, SubscriptionUpdatePolicy};
 
 /// Provides the values of the top-level fields of a GraphQL schema.
-pub trait Source {
+pub trait FieldResolver {
     /// Returns the value of a top-level field. Subfields that the client did not select may be omitted (see
     /// `SelectedField::selects`).
-    fn field(&self, asked: &Asked) -> Json;
+    fn resolve(&self, selected: &SelectedField) -> Json;
 
     /// Returns whether a list item matches the filter arguments of its field.
-    fn keeps(&self, _item: &Json, _arguments: &Json) -> bool {
+    fn matches_filter(&self, _item: &Json, _arguments: &Json) -> bool {
         true
     }
 }
 
 /// An error message and, if known, the position of the error in the query.
 #[derive(Debug)]
-struct Problem(String, Option<Pos>);
+struct GraphqlError(String, Option<Pos>);
 
-impl<T: Into<String>> From<T> for Problem {
-    fn from(why: T) -> Problem {
-        Problem(why.into(), None)
+impl<T: Into<String>> From<T> for GraphqlError {
+    fn from(message: T) -> GraphqlError {
+        GraphqlError(message.into(), None)
     }
 }
 
-impl Problem {
+impl GraphqlError {
     /// Returns the error object in the format of the GraphQL specification.
-    fn json(&self) -> Json {
+    fn to_json(&self) -> Json {
         let mut error = json!({ "message": self.0 });
         if let Some(at) = self.1 {
             error["locations"] = json!([{ "line": at.line, "column": at.column }]);
@@ -78,33 +78,44 @@ impl Problem {
     }
 
     /// Returns a response body that contains this error and no data.
-    fn errors(&self) -> String {
-        json!({ "errors": [self.json()] }).to_string()
+    fn to_response_body(&self) -> String {
+        json!({ "errors": [self.to_json()] }).to_string()
     }
 }
 
-impl Schema {
+impl GraphqlSchema {
     /// Executes the request `{"query": TEXT, "variables": …, "operationName": …}`. Returns `{"data": …}` on
     /// success and `{"errors": […]}` on failure.
-    pub fn answer(&self, question: &Json, source: &dyn Source) -> Result<String, String> {
-        let data = plan::plan(self, question).and_then(|plan| answer::answer(self, &plan, source));
+    pub fn execute(&self, query_request: &Json, source: &dyn FieldResolver) -> Result<String, String> {
+        let data = plan::plan(self, query_request).and_then(|plan| answer::execute_plan(self, &plan, source));
         match data {
             Ok(data) => Ok(format!("{{\"data\":{data}}}")),
-            Err(problem) => Err(problem.errors()),
+            Err(error) => Err(error.to_response_body()),
         }
     }
 
     /// Handles a POST request. An invalid query always gets status 400, even where the "GraphQL over HTTP"
     /// specification asks for 200, because scripts rely on the status.
-    pub fn respond(&self, request: &Request, source: &dyn Source) -> Response {
-        let question = serde_json::from_slice(&request.body).unwrap_or_default();
-        let (status, text) = match self.answer(&question, source) {
+    pub fn respond(&self, request: &HttpRequest, source: &dyn FieldResolver) -> HttpResponse {
+        let query_request = serde_json::from_slice(&request.body).unwrap_or_default();
+        let (status, text) = match self.execute(&query_request, source) {
             Ok(text) => (200, text),
             Err(text) => (400, text),
         };
         // Clients read the errors in a 400 response only if it has this media type.
-        const OWN: &str = "application/graphql-response+json";
-        let is_taken = request.headers.all("accept").any(|types| types.contains(OWN));
-        Response::bytes(status, if is_taken { OWN } else { "application/json" }, text)
+        const GRAPHQL_MEDIA_TYPE: &str = "application/graphql-response+json";
+        let is_accepted = request
+            .headers
+            .get_all("accept")
+            .any(|types| types.contains(GRAPHQL_MEDIA_TYPE));
+        HttpResponse::bytes(
+            status,
+            if is_accepted {
+                GRAPHQL_MEDIA_TYPE
+            } else {
+                "application/json"
+            },
+            text,
+        )
     }
 }

@@ -9,21 +9,21 @@ use graphql_parser::schema::ObjectType;
 use graphql_parser::Pos;
 use serde_json::{Map, Value as Json};
 
-use super::input::{coerce, inputs, literal, Variables};
-use super::schema::{named, Schema, ABOUT, MUTATION, QUERY, SUBSCRIPTION};
-use super::Problem;
+use super::input::{coerce, coerce_inputs, value_to_json, GraphqlVariables};
+use super::schema::{base_type_name, GraphqlSchema, INTROSPECTION_ROOT, MUTATION, QUERY, SUBSCRIPTION};
+use super::GraphqlError;
 
 /// Maximum nesting depth of a query. The limit is checked before parsing, and it also rejects recursive
 /// fragments. Introspection queries are about half as deep.
-const DEEPEST: usize = 30;
+const MAX_QUERY_DEPTH: usize = 30;
 /// Limits on the number of fields in a query. The fields of a fragment count once per use. Top-level fields
 /// have a lower limit because each one calls the resolver.
-const MOST: usize = 5000;
-const MOST_AT_TOP: usize = 100;
+const MAX_FIELDS: usize = 5000;
+const MAX_TOP_LEVEL_FIELDS: usize = 100;
 
 /// A field that a GraphQL query selects.
 #[derive(Debug)]
-pub struct Asked {
+pub struct SelectedField {
     /// The key in the response: the field's alias, or its name if there is no alias.
     pub key: String,
     /// The name of the field in the schema.
@@ -31,75 +31,77 @@ pub struct Asked {
     /// The field's arguments as a JSON object, or null if there are none.
     pub arguments: Json,
     /// The name of the field's type, without list and non-null wrappers.
-    pub kind: &'static str,
+    pub type_name: &'static str,
     /// The selected subfields. An empty list selects the whole value.
-    pub parts: Vec<Asked>,
+    pub subfields: Vec<SelectedField>,
 }
 
-impl Asked {
+impl SelectedField {
     /// Returns whether the subfield `subfield` is selected.
-    pub fn wants(&self, part: &str) -> bool {
-        self.parts.is_empty() || self.parts.iter().any(|one| one.name == part)
+    pub fn selects(&self, subfield: &str) -> bool {
+        self.subfields.is_empty() || self.subfields.iter().any(|field| field.name == subfield)
     }
 }
 
 /// A validated GraphQL operation that is ready to be executed.
 #[derive(Debug)]
-pub struct Plan {
+pub struct QueryPlan {
     /// The name of the root type: `Query`, `Mutation` or `Subscription`.
     pub root: &'static str,
     /// The selected top-level fields.
-    pub fields: Vec<Asked>,
+    pub fields: Vec<SelectedField>,
 }
 
-impl Plan {
+impl QueryPlan {
     pub fn is_subscription(&self) -> bool {
         self.root == SUBSCRIPTION
     }
 }
 
-type Query<'a> = Document<'a, &'a str>;
-type Fields<'a> = SelectionSet<'a, &'a str>;
+type QueryDocument<'a> = Document<'a, &'a str>;
+type QuerySelectionSet<'a> = SelectionSet<'a, &'a str>;
 
 /// Parses and validates the request `{"query": TEXT, "variables": …, "operationName": …}`.
-pub fn plan(schema: &Schema, question: &Json) -> Result<Plan, Problem> {
-    let text = question["query"]
+pub fn plan(schema: &GraphqlSchema, query_request: &Json) -> Result<QueryPlan, GraphqlError> {
+    let text = query_request["query"]
         .as_str()
         .ok_or("the request must have the form {\"query\": TEXT}")?;
     let document = parse(text)?;
-    let name = question["operationName"].as_str().filter(|name| !name.is_empty());
+    let name = query_request["operationName"]
+        .as_str()
+        .filter(|name| !name.is_empty());
     let operations = document
         .definitions
         .iter()
         .filter_map(|definition| match definition {
-            Definition::Operation(operation) => Some(parts(operation)),
+            Definition::Operation(operation) => Some(operation_parts(operation)),
             Definition::Fragment(_) => None,
         });
     let (root, _, declared, fields) = operations
         .into_iter()
-        .find(|(_, own, ..)| name.is_none() || *own == name)
+        .find(|(_, operation_name, ..)| name.is_none() || *operation_name == name)
         .ok_or_else(|| match name {
             Some(name) => format!("unknown operation \"{name}\""),
             None => "the query has no operation; add a query, mutation or subscription".into(),
         })?;
-    let mut planner = Planner {
+    let mut planner = QueryPlanner {
         schema,
         document: &document,
-        variables: variables(schema, declared, &question["variables"])?,
-        steps: 0,
+        variables: coerce_variables(schema, declared, &query_request["variables"])?,
+        selection_count: 0,
     };
     let fields = planner.select(root, &[fields], 0)?;
-    if fields.len() > MOST_AT_TOP {
+    if fields.len() > MAX_TOP_LEVEL_FIELDS {
         return Err(format!(
-            "the query has more than {MOST_AT_TOP} top-level fields; split it into several requests"
+            "the query has more than {MAX_TOP_LEVEL_FIELDS} top-level fields; split it into several requests"
         )
         .into());
     }
-    Ok(Plan { root, fields })
+    Ok(QueryPlan { root, fields })
 }
 
-fn parse(text: &str) -> Result<Query<'_>, Problem> {
-    if depth(text) > DEEPEST {
+fn parse(text: &str) -> Result<QueryDocument<'_>, GraphqlError> {
+    if max_nesting_depth(text) > MAX_QUERY_DEPTH {
         return Err(too_deep());
     }
     // The parser panics on multi-byte whitespace, because it splits the character when it strips the
@@ -115,159 +117,170 @@ fn parse(text: &str) -> Result<Query<'_>, Problem> {
     graphql_parser::parse_query(text).map_err(|e| {
         let text = e.to_string();
         let text = text.trim().trim_start_matches("query parse error: ");
-        let (place, what) = text.split_once('\n').unwrap_or(("", text));
-        let place = place.rsplit(' ').next().and_then(|place| place.split_once(':'));
-        let place = place.and_then(|(line, column)| {
+        let (position, message) = text.split_once('\n').unwrap_or(("", text));
+        let position = position
+            .rsplit(' ')
+            .next()
+            .and_then(|position| position.split_once(':'));
+        let position = position.and_then(|(line, column)| {
             Some(Pos {
                 line: line.parse().ok()?,
                 column: column.parse().ok()?,
             })
         });
-        Problem(what.replace('\n', ", "), place)
+        GraphqlError(message.replace('\n', ", "), position)
     })
 }
 
-fn too_deep() -> Problem {
-    format!("the query is nested deeper than {DEEPEST} levels").into()
+fn too_deep() -> GraphqlError {
+    format!("the query is nested deeper than {MAX_QUERY_DEPTH} levels").into()
 }
 
 /// Returns the maximum nesting depth of brackets in `text`. Brackets inside strings are counted too, but no
 /// real query has enough of them to matter.
-fn depth(text: &str) -> usize {
-    let (mut now, mut most) = (0usize, 0);
+fn max_nesting_depth(text: &str) -> usize {
+    let (mut current, mut max_depth) = (0usize, 0);
     for byte in text.bytes() {
         match byte {
-            b'{' | b'[' | b'(' => now += 1,
-            b'}' | b']' | b')' => now = now.saturating_sub(1),
+            b'{' | b'[' | b'(' => current += 1,
+            b'}' | b']' | b')' => current = current.saturating_sub(1),
             _ => {}
         }
-        most = most.max(now);
+        max_depth = max_depth.max(current);
     }
-    most
+    max_depth
 }
 
-type Parts<'a> = (
+type GraphqlOperationParts<'a> = (
     &'static str,
     Option<&'a str>,
     &'a [VariableDefinition<'a, &'a str>],
-    &'a Fields<'a>,
+    &'a QuerySelectionSet<'a>,
 );
 
 /// Returns the root type, name, variable definitions and selection set of `operation`.
-fn parts<'a>(operation: &'a OperationDefinition<'a, &'a str>) -> Parts<'a> {
+fn operation_parts<'a>(operation: &'a OperationDefinition<'a, &'a str>) -> GraphqlOperationParts<'a> {
     match operation {
         OperationDefinition::SelectionSet(fields) => (QUERY, None, &[], fields),
-        OperationDefinition::Query(one) => (QUERY, one.name, &one.variable_definitions, &one.selection_set),
-        OperationDefinition::Mutation(one) => {
-            (MUTATION, one.name, &one.variable_definitions, &one.selection_set)
-        }
-        OperationDefinition::Subscription(one) => (
+        OperationDefinition::Query(query) => (
+            QUERY,
+            query.name,
+            &query.variable_definitions,
+            &query.selection_set,
+        ),
+        OperationDefinition::Mutation(mutation) => (
+            MUTATION,
+            mutation.name,
+            &mutation.variable_definitions,
+            &mutation.selection_set,
+        ),
+        OperationDefinition::Subscription(subscription) => (
             SUBSCRIPTION,
-            one.name,
-            &one.variable_definitions,
-            &one.selection_set,
+            subscription.name,
+            &subscription.variable_definitions,
+            &subscription.selection_set,
         ),
     }
 }
 
-fn variables<'a>(
-    schema: &Schema,
+fn coerce_variables<'a>(
+    schema: &GraphqlSchema,
     declared: &[VariableDefinition<'a, &'a str>],
-    given: &Json,
-) -> Result<Variables, Problem> {
-    let mut all = Map::new();
-    for one in declared {
-        let at = |why: String| Problem(why, Some(one.position));
-        let value = match (given.get(one.name), &one.default_value) {
+    provided: &Json,
+) -> Result<GraphqlVariables, GraphqlError> {
+    let mut values = Map::new();
+    for definition in declared {
+        let error_at = |message: String| GraphqlError(message, Some(definition.position));
+        let value = match (provided.get(definition.name), &definition.default_value) {
             (Some(value), _) => value.clone(),
-            (None, Some(value)) => literal(value, &Map::new()).map_err(at)?,
+            (None, Some(value)) => value_to_json(value, &Map::new()).map_err(error_at)?,
             (None, None) => Json::Null,
         };
-        let what = format!("variable \"${}\"", one.name);
-        let value = coerce(schema, &one.var_type, value, &what).map_err(at)?;
-        all.insert(one.name.to_string(), value);
+        let subject = format!("variable \"${}\"", definition.name);
+        let value = coerce(schema, &definition.var_type, value, &subject).map_err(error_at)?;
+        values.insert(definition.name.to_string(), value);
     }
-    Ok(all)
+    Ok(values)
 }
 
-struct Planner<'a> {
-    schema: &'a Schema,
-    document: &'a Query<'a>,
-    variables: Variables,
+struct QueryPlanner<'a> {
+    schema: &'a GraphqlSchema,
+    document: &'a QueryDocument<'a>,
+    variables: GraphqlVariables,
     /// The number of fields and fragments visited so far.
-    steps: usize,
+    selection_count: usize,
 }
 
 /// Fields grouped by their key in the response.
-type Groups<'a> = Vec<(&'a str, Vec<&'a Field<'a, &'a str>>)>;
+type FieldsByResponseKey<'a> = Vec<(&'a str, Vec<&'a Field<'a, &'a str>>)>;
 
-impl<'a> Planner<'a> {
+impl<'a> QueryPlanner<'a> {
     /// Resolves the selection sets `sets` on the type `type_name`. Fields with the same response key are
     /// merged.
     fn select(
         &mut self,
-        kind: &'static str,
-        sets: &[&'a Fields<'a>],
+        type_name: &'static str,
+        sets: &[&'a QuerySelectionSet<'a>],
         depth: usize,
-    ) -> Result<Vec<Asked>, Problem> {
+    ) -> Result<Vec<SelectedField>, GraphqlError> {
         let mut groups = Vec::new();
         for set in sets {
-            self.collect(kind, set, depth, &mut groups)?;
+            self.collect_fields(type_name, set, depth, &mut groups)?;
         }
-        let asked = groups
+        let selected = groups
             .into_iter()
-            .map(|(key, fields)| self.ask(kind, key, &fields, depth));
-        asked.collect()
+            .map(|(key, fields)| self.plan_field(type_name, key, &fields, depth));
+        selected.collect()
     }
 
     /// Adds all fields of `set` to `groups`, including the fields of fragments.
-    fn collect(
+    fn collect_fields(
         &mut self,
-        kind: &'static str,
-        set: &'a Fields<'a>,
+        type_name: &'static str,
+        set: &'a QuerySelectionSet<'a>,
         depth: usize,
-        groups: &mut Groups<'a>,
-    ) -> Result<(), Problem> {
-        if depth > DEEPEST {
+        groups: &mut FieldsByResponseKey<'a>,
+    ) -> Result<(), GraphqlError> {
+        if depth > MAX_QUERY_DEPTH {
             return Err(too_deep());
         }
         for item in &set.items {
-            self.steps += 1;
-            if self.steps > MOST {
+            self.selection_count += 1;
+            if self.selection_count > MAX_FIELDS {
                 return Err(format!(
-                    "the query selects more than {MOST} fields; split it into several requests"
+                    "the query selects more than {MAX_FIELDS} fields; split it into several requests"
                 )
                 .into());
             }
             match item {
-                Selection::Field(field) if self.includes(&field.directives)? => {
+                Selection::Field(field) if self.is_included(&field.directives)? => {
                     let key = field.alias.unwrap_or(field.name);
-                    match groups.iter_mut().find(|(known, _)| *known == key) {
+                    match groups.iter_mut().find(|(group_key, _)| *group_key == key) {
                         Some((_, same)) => same.push(field),
                         None => groups.push((key, vec![field])),
                     }
                 }
-                Selection::InlineFragment(part) if self.includes(&part.directives)? => {
-                    if let Some(TypeCondition::On(name)) = part.type_condition {
-                        fits(kind, name, part.position)?;
+                Selection::InlineFragment(fragment) if self.is_included(&fragment.directives)? => {
+                    if let Some(TypeCondition::On(name)) = fragment.type_condition {
+                        check_type_condition(type_name, name, fragment.position)?;
                     }
-                    self.collect(kind, &part.selection_set, depth + 1, groups)?;
+                    self.collect_fields(type_name, &fragment.selection_set, depth + 1, groups)?;
                 }
-                Selection::FragmentSpread(spread) if self.includes(&spread.directives)? => {
+                Selection::FragmentSpread(spread) if self.is_included(&spread.directives)? => {
                     let definitions = self.document.definitions.iter();
-                    let part = definitions
+                    let fragment = definitions
                         .filter_map(|definition| match definition {
-                            Definition::Fragment(part) => Some(part),
+                            Definition::Fragment(fragment) => Some(fragment),
                             Definition::Operation(_) => None,
                         })
-                        .find(|part| part.name == spread.fragment_name);
-                    let part = part.ok_or_else(|| {
-                        let why = format!("unknown fragment \"{}\"", spread.fragment_name);
-                        Problem(why, Some(spread.position))
+                        .find(|fragment| fragment.name == spread.fragment_name);
+                    let fragment = fragment.ok_or_else(|| {
+                        let message = format!("unknown fragment \"{}\"", spread.fragment_name);
+                        GraphqlError(message, Some(spread.position))
                     })?;
-                    let TypeCondition::On(name) = part.type_condition;
-                    fits(kind, name, spread.position)?;
-                    self.collect(kind, &part.selection_set, depth + 1, groups)?;
+                    let TypeCondition::On(name) = fragment.type_condition;
+                    check_type_condition(type_name, name, spread.position)?;
+                    self.collect_fields(type_name, &fragment.selection_set, depth + 1, groups)?;
                 }
                 _ => {}
             }
@@ -276,92 +289,108 @@ impl<'a> Planner<'a> {
     }
 
     /// Evaluates the `@skip` and `@include` directives and returns whether the selection is included.
-    fn includes(&self, directives: &[Directive<'a, &'a str>]) -> Result<bool, Problem> {
+    fn is_included(&self, directives: &[Directive<'a, &'a str>]) -> Result<bool, GraphqlError> {
         let mut includes = true;
-        for one in directives {
-            let at = |why: String| Problem(why, Some(one.position));
-            let wanted = match one.name {
+        for directive in directives {
+            let error_at = |message: String| GraphqlError(message, Some(directive.position));
+            let include_if = match directive.name {
                 "include" => true,
                 "skip" => false,
-                name => return Err(at(format!("unknown directive \"@{name}\""))),
+                name => return Err(error_at(format!("unknown directive \"@{name}\""))),
             };
-            let condition = one.arguments.iter().find(|(name, _)| *name == "if");
+            let condition = directive.arguments.iter().find(|(name, _)| *name == "if");
             let condition = condition
-                .map(|(_, value)| literal(value, &self.variables))
+                .map(|(_, value)| value_to_json(value, &self.variables))
                 .transpose();
-            let condition = condition.map_err(at)?.and_then(|value| value.as_bool());
-            let expected = || at(format!("expected @{}(if: Boolean!)", one.name));
-            includes &= condition.ok_or_else(expected)? == wanted;
+            let condition = condition.map_err(error_at)?.and_then(|value| value.as_bool());
+            let expected = || error_at(format!("expected @{}(if: Boolean!)", directive.name));
+            includes &= condition.ok_or_else(expected)? == include_if;
         }
         Ok(includes)
     }
 
-    fn ask(
+    fn plan_field(
         &mut self,
-        kind: &'static str,
+        type_name: &'static str,
         key: &str,
         fields: &[&'a Field<'a, &'a str>],
         depth: usize,
-    ) -> Result<Asked, Problem> {
+    ) -> Result<SelectedField, GraphqlError> {
         let Some(field) = fields.first() else {
             return Err("the selection has no fields; list at least one field between the braces".into());
         };
-        let at = |why: String| Problem(why, Some(field.position));
+        let error_at = |message: String| GraphqlError(message, Some(field.position));
         if fields
             .iter()
             .any(|other| (other.name, &other.arguments) != (field.name, &field.arguments))
         {
-            return Err(at(format!(
+            return Err(error_at(format!(
                 "the fields named \"{key}\" conflict; give one of them an alias"
             )));
         }
-        let asked = |arguments, kind, parts| Asked {
+        let selected = |arguments, type_name, subfields| SelectedField {
             key: key.to_string(),
             name: field.name.to_string(),
             arguments,
-            kind,
-            parts,
+            type_name,
+            subfields,
         };
         if field.name == "__typename" {
-            return Ok(asked(Json::Null, kind, Vec::new()));
+            return Ok(selected(Json::Null, type_name, Vec::new()));
         }
-        let known = |object: &'a ObjectType<'static, &'static str>| {
-            object.fields.iter().find(|known| known.name == field.name)
+        let find_field = |object: &'a ObjectType<'static, &'static str>| {
+            object
+                .fields
+                .iter()
+                .find(|candidate| candidate.name == field.name)
         };
-        let about = self
+        let introspection_field = self
             .schema
-            .object(ABOUT)
-            .filter(|_| kind == QUERY)
-            .and_then(known);
-        let definition = (self.schema.object(kind).and_then(known).or(about))
-            .ok_or_else(|| at(format!("unknown field \"{}\" on type \"{kind}\"", field.name)))?;
-        let given = field
+            .object(INTROSPECTION_ROOT)
+            .filter(|_| type_name == QUERY)
+            .and_then(find_field);
+        let definition = (self
+            .schema
+            .object(type_name)
+            .and_then(find_field)
+            .or(introspection_field))
+        .ok_or_else(|| {
+            error_at(format!(
+                "unknown field \"{}\" on type \"{type_name}\"",
+                field.name
+            ))
+        })?;
+        let provided = field
             .arguments
             .iter()
-            .map(|(name, value)| Ok((name.to_string(), literal(value, &self.variables)?)));
-        let what = format!("field \"{}\"", field.name);
-        let arguments = given
+            .map(|(name, value)| Ok((name.to_string(), value_to_json(value, &self.variables)?)));
+        let subject = format!("field \"{}\"", field.name);
+        let arguments = provided
             .collect::<Result<_, String>>()
-            .and_then(|given| inputs(self.schema, &definition.arguments, given, &what))
-            .map_err(at)?;
-        let kind = named(&definition.field_type);
+            .and_then(|provided| coerce_inputs(self.schema, &definition.arguments, provided, &subject))
+            .map_err(error_at)?;
+        let type_name = base_type_name(&definition.field_type);
         let sets = fields.iter().map(|field| &field.selection_set);
-        let sets: Vec<&Fields<'_>> = sets.filter(|set| !set.items.is_empty()).collect();
-        if !sets.is_empty() && self.schema.object(kind).is_none() {
-            return Err(at(format!(
+        let sets: Vec<&QuerySelectionSet<'_>> = sets.filter(|set| !set.items.is_empty()).collect();
+        if !sets.is_empty() && self.schema.object(type_name).is_none() {
+            return Err(error_at(format!(
                 "field \"{}\" has no subfields; remove the braces after it",
                 field.name
             )));
         }
-        Ok(asked(arguments, kind, self.select(kind, &sets, depth + 1)?))
+        Ok(selected(
+            arguments,
+            type_name,
+            self.select(type_name, &sets, depth + 1)?,
+        ))
     }
 }
 
-fn fits(kind: &str, name: &str, at: Pos) -> Result<(), Problem> {
-    match name == kind {
+fn check_type_condition(type_name: &str, name: &str, at: Pos) -> Result<(), GraphqlError> {
+    match name == type_name {
         true => Ok(()),
-        false => Err(Problem(
-            format!("a fragment on \"{name}\" cannot be used in \"{kind}\""),
+        false => Err(GraphqlError(
+            format!("a fragment on \"{name}\" cannot be used in \"{type_name}\""),
             Some(at),
         )),
     }

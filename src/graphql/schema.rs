@@ -8,69 +8,69 @@ use graphql_parser::schema::{
 use serde_json::{json, Value as Json};
 
 /// Definitions of the built-in types and directives of GraphQL.
-const OWN: &str = include_str!("introspection.graphql");
+const BUILTIN_DEFINITIONS: &str = include_str!("introspection.graphql");
 
-type Text = &'static str;
+type StaticStr = &'static str;
 /// Names of the root operation types.
-pub const QUERY: Text = "Query";
-pub const MUTATION: Text = "Mutation";
-pub const SUBSCRIPTION: Text = "Subscription";
+pub const QUERY: StaticStr = "Query";
+pub const MUTATION: StaticStr = "Mutation";
+pub const SUBSCRIPTION: StaticStr = "Subscription";
 /// The name of the type that holds the introspection fields available in every query.
-pub const ABOUT: Text = "__Query";
+pub const INTROSPECTION_ROOT: StaticStr = "__Query";
 
 /// A parsed GraphQL schema with its introspection data.
 #[derive(Debug)]
-pub struct Schema {
-    types: BTreeMap<Text, TypeDefinition<'static, Text>>,
+pub struct GraphqlSchema {
+    types: BTreeMap<StaticStr, TypeDefinition<'static, StaticStr>>,
     /// The introspection data of each type, by type name.
-    described: BTreeMap<Text, Json>,
+    type_descriptions: BTreeMap<StaticStr, Json>,
     description: Json,
 }
 
-impl Schema {
+impl GraphqlSchema {
     /// Parses a schema whose root types are `Query`, `Mutation` and `Subscription`. The text is compiled into
     /// the program and is assumed to be valid. Invalid text results in a schema without fields.
-    pub fn new(text: Text) -> Schema {
-        let document = |text| graphql_parser::parse_schema::<Text>(text).unwrap_or_default();
+    pub fn new(text: StaticStr) -> GraphqlSchema {
+        let document = |text| graphql_parser::parse_schema::<StaticStr>(text).unwrap_or_default();
         let (mut types, mut directives) = (BTreeMap::new(), Vec::new());
-        for definition in [document(text), document(OWN)]
+        for definition in [document(text), document(BUILTIN_DEFINITIONS)]
             .into_iter()
-            .flat_map(|d: Document<'_, Text>| d.definitions)
+            .flat_map(|d: Document<'_, StaticStr>| d.definitions)
         {
             match definition {
-                Definition::TypeDefinition(one) => drop(types.insert(name(&one), one)),
-                Definition::DirectiveDefinition(one) => directives.push(one),
+                Definition::TypeDefinition(definition) => drop(types.insert(name(&definition), definition)),
+                Definition::DirectiveDefinition(definition) => directives.push(definition),
                 _ => {}
             }
         }
-        let mut schema = Schema {
+        let mut schema = GraphqlSchema {
             types,
-            described: BTreeMap::new(),
+            type_descriptions: BTreeMap::new(),
             description: Json::Null,
         };
         let described = schema
             .types
             .iter()
-            .map(|(name, one)| (*name, schema.describe(one)));
-        schema.described = described.collect();
+            .map(|(name, definition)| (*name, schema.describe(definition)));
+        schema.type_descriptions = described.collect();
         let root = |name| schema.types.contains_key(name).then(|| json!({ "name": name }));
         schema.description = json!({
-            "types": schema.described.iter().filter(|(name, _)| **name != ABOUT).map(|(_, one)| one).collect::<Vec<_>>(),
+            "types": schema.type_descriptions.iter().filter(|(name, _)| **name != INTROSPECTION_ROOT).map(|(_, definition)| definition).collect::<Vec<_>>(),
             "queryType": root(QUERY),
             "mutationType": root(MUTATION),
             "subscriptionType": root(SUBSCRIPTION),
-            "directives": directives.iter().map(|one| schema.directive(one)).collect::<Vec<_>>(),
+            "directives": directives.iter().map(|definition| schema.describe_directive(definition)).collect::<Vec<_>>(),
         });
         schema
     }
 
     /// Returns the definition of the type `name`.
-    pub fn find(&self, name: &str) -> Option<&TypeDefinition<'static, Text>> {
+    pub fn find(&self, name: &str) -> Option<&TypeDefinition<'static, StaticStr>> {
         self.types.get(name)
     }
 
     /// Returns the definition of `name` if it is an object type.
-    pub fn object(&self, name: &str) -> Option<&ObjectType<'static, Text>> {
+    pub fn object(&self, name: &str) -> Option<&ObjectType<'static, StaticStr>> {
         match self.find(name)? {
             TypeDefinition::Object(object) => Some(object),
             _ => None,
@@ -84,100 +84,106 @@ impl Schema {
 
     /// Returns the full `__Type` introspection object of the type `name`. References to other types contain
     /// only their name and kind.
-    pub fn described(&self, name: &str) -> Option<&Json> {
-        self.described.get(name)
+    pub fn type_description(&self, name: &str) -> Option<&Json> {
+        self.type_descriptions.get(name)
     }
 
-    fn describe(&self, one: &TypeDefinition<'static, Text>) -> Json {
-        let mut all = json!({ "kind": kind(one), "name": name(one), "interfaces": null });
-        let about = match one {
-            TypeDefinition::Scalar(one) => &one.description,
-            TypeDefinition::Interface(one) => &one.description,
-            TypeDefinition::Union(one) => &one.description,
-            TypeDefinition::Object(one) => {
-                all["fields"] = one.fields.iter().map(|field| self.field(field)).collect();
-                all["interfaces"] = json!([]);
-                &one.description
+    fn describe(&self, definition: &TypeDefinition<'static, StaticStr>) -> Json {
+        let mut type_json = json!({ "kind": kind(definition), "name": name(definition), "interfaces": null });
+        let description = match definition {
+            TypeDefinition::Scalar(definition) => &definition.description,
+            TypeDefinition::Interface(definition) => &definition.description,
+            TypeDefinition::Union(definition) => &definition.description,
+            TypeDefinition::Object(definition) => {
+                type_json["fields"] = definition
+                    .fields
+                    .iter()
+                    .map(|field| self.describe_field(field))
+                    .collect();
+                type_json["interfaces"] = json!([]);
+                &definition.description
             }
-            TypeDefinition::Enum(one) => {
-                let value = |value: &EnumValue<'static, Text>| json!({ "name": value.name, "description": value.description, "isDeprecated": false });
-                all["enumValues"] = one.values.iter().map(value).collect();
-                &one.description
+            TypeDefinition::Enum(definition) => {
+                let value = |value: &EnumValue<'static, StaticStr>| json!({ "name": value.name, "description": value.description, "isDeprecated": false });
+                type_json["enumValues"] = definition.values.iter().map(value).collect();
+                &definition.description
             }
-            TypeDefinition::InputObject(one) => {
-                all["inputFields"] = self.inputs(&one.fields);
-                all["isOneOf"] = json!(false);
-                &one.description
+            TypeDefinition::InputObject(definition) => {
+                type_json["inputFields"] = self.describe_inputs(&definition.fields);
+                type_json["isOneOf"] = json!(false);
+                &definition.description
             }
         };
-        all["description"] = json!(about);
-        all
+        type_json["description"] = json!(description);
+        type_json
     }
 
-    fn field(&self, field: &Field<'static, Text>) -> Json {
+    fn describe_field(&self, describe_field: &Field<'static, StaticStr>) -> Json {
         json!({
-            "name": field.name,
-            "description": field.description,
-            "args": self.inputs(&field.arguments),
-            "type": self.reference(&field.field_type),
+            "name": describe_field.name,
+            "description": describe_field.description,
+            "args": self.describe_inputs(&describe_field.arguments),
+            "type": self.describe_type_reference(&describe_field.field_type),
             "isDeprecated": false,
         })
     }
 
-    fn inputs(&self, all: &[InputValue<'static, Text>]) -> Json {
-        let input = |one: &InputValue<'static, Text>| {
+    fn describe_inputs(&self, definitions: &[InputValue<'static, StaticStr>]) -> Json {
+        let input = |definition: &InputValue<'static, StaticStr>| {
             json!({
-                "name": one.name,
-                "description": one.description,
-                "type": self.reference(&one.value_type),
-                "defaultValue": one.default_value.as_ref().map(|value| value.to_string()),
+                "name": definition.name,
+                "description": definition.description,
+                "type": self.describe_type_reference(&definition.value_type),
+                "defaultValue": definition.default_value.as_ref().map(|value| value.to_string()),
                 "isDeprecated": false,
             })
         };
-        all.iter().map(input).collect()
+        definitions.iter().map(input).collect()
     }
 
-    fn directive(&self, one: &DirectiveDefinition<'static, Text>) -> Json {
+    fn describe_directive(&self, definition: &DirectiveDefinition<'static, StaticStr>) -> Json {
         json!({
-            "name": one.name,
-            "description": one.description,
-            "isRepeatable": one.repeatable,
-            "locations": one.locations.iter().map(|place| place.as_str()).collect::<Vec<_>>(),
-            "args": self.inputs(&one.arguments),
+            "name": definition.name,
+            "description": definition.description,
+            "isRepeatable": definition.repeatable,
+            "locations": definition.locations.iter().map(|location| location.as_str()).collect::<Vec<_>>(),
+            "args": self.describe_inputs(&definition.arguments),
         })
     }
 
     /// Returns the introspection object for a type reference, including its list and non-null wrappers.
-    fn reference(&self, one: &Type<'static, Text>) -> Json {
-        match one {
+    fn describe_type_reference(&self, field_type: &Type<'static, StaticStr>) -> Json {
+        match field_type {
             Type::NamedType(name) => json!({ "kind": self.find(name).map(kind), "name": name }),
-            Type::ListType(of) => json!({ "kind": "LIST", "ofType": self.reference(of) }),
-            Type::NonNullType(of) => json!({ "kind": "NON_NULL", "ofType": self.reference(of) }),
+            Type::ListType(inner) => json!({ "kind": "LIST", "ofType": self.describe_type_reference(inner) }),
+            Type::NonNullType(inner) => {
+                json!({ "kind": "NON_NULL", "ofType": self.describe_type_reference(inner) })
+            }
         }
     }
 }
 
 /// Returns the name of a type without its list and non-null wrappers.
-pub fn named(one: &Type<'static, Text>) -> Text {
-    match one {
+pub fn base_type_name(field_type: &Type<'static, StaticStr>) -> StaticStr {
+    match field_type {
         Type::NamedType(name) => name,
-        Type::ListType(of) | Type::NonNullType(of) => named(of),
+        Type::ListType(inner) | Type::NonNullType(inner) => base_type_name(inner),
     }
 }
 
-fn name(one: &TypeDefinition<'static, Text>) -> Text {
-    match one {
-        TypeDefinition::Scalar(one) => one.name,
-        TypeDefinition::Object(one) => one.name,
-        TypeDefinition::Interface(one) => one.name,
-        TypeDefinition::Union(one) => one.name,
-        TypeDefinition::Enum(one) => one.name,
-        TypeDefinition::InputObject(one) => one.name,
+fn name(definition: &TypeDefinition<'static, StaticStr>) -> StaticStr {
+    match definition {
+        TypeDefinition::Scalar(definition) => definition.name,
+        TypeDefinition::Object(definition) => definition.name,
+        TypeDefinition::Interface(definition) => definition.name,
+        TypeDefinition::Union(definition) => definition.name,
+        TypeDefinition::Enum(definition) => definition.name,
+        TypeDefinition::InputObject(definition) => definition.name,
     }
 }
 
-fn kind(one: &TypeDefinition<'static, Text>) -> Text {
-    match one {
+fn kind(definition: &TypeDefinition<'static, StaticStr>) -> StaticStr {
+    match definition {
         TypeDefinition::Scalar(_) => "SCALAR",
         TypeDefinition::Object(_) => "OBJECT",
         TypeDefinition::Interface(_) => "INTERFACE",

@@ -13,64 +13,71 @@ use std::collections::BTreeMap;
 
 use serde_json::{json, Value as Json};
 
-use super::answer::answer;
-use super::plan::{plan, Plan};
-use super::{Problem, Schema, Source};
-use crate::http::{Id, Message, Request, Server};
+use super::answer::execute_plan;
+use super::plan::{plan, QueryPlan};
+use super::{FieldResolver, GraphqlError, GraphqlSchema};
+use crate::http::{HttpConnectionId, HttpRequest, HttpServer, WebSocketMessage};
 
 /// Limits on the number of active subscriptions, per connection and in total.
-const MOST: usize = 100;
-const ALL: usize = 1000;
+const MAX_SUBSCRIPTIONS_PER_CLIENT: usize = 100;
+const MAX_TOTAL_SUBSCRIPTIONS: usize = 1000;
 
 /// Close codes defined by the WebSocket and `graphql-transport-ws` protocols.
 mod code {
     pub const NORMAL: u16 = 1000;
-    pub const NO_DATA: u16 = 1003;
-    pub const INVALID: u16 = 4400;
+    pub const UNSUPPORTED_DATA: u16 = 1003;
+    pub const INVALID_MESSAGE: u16 = 4400;
     pub const UNAUTHORIZED: u16 = 4401;
-    pub const SAME_ID: u16 = 4409;
-    pub const TWICE: u16 = 4429;
+    pub const DUPLICATE_ID: u16 = 4409;
+    pub const DUPLICATE_INIT: u16 = 4429;
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Protocol {
+enum SubscriptionProtocol {
     /// The `graphql-ws` protocol from 2018.
-    Old,
-    New,
+    Legacy,
+    TransportWs,
 }
 
-impl Protocol {
-    const ALL: [(&'static str, Protocol); 2] = [
-        ("graphql-transport-ws", Protocol::New),
-        ("graphql-ws", Protocol::Old),
+impl SubscriptionProtocol {
+    const ALL: [(&'static str, SubscriptionProtocol); 2] = [
+        ("graphql-transport-ws", SubscriptionProtocol::TransportWs),
+        ("graphql-ws", SubscriptionProtocol::Legacy),
     ];
 
     /// Selects the first supported protocol that the client offers. Defaults to the legacy protocol.
-    fn choose(offered: &str) -> (&'static str, Protocol) {
-        let known = |offer: &str| Protocol::ALL.into_iter().find(|(name, _)| *name == offer.trim());
-        offered.split(',').find_map(known).unwrap_or(Protocol::ALL[1])
+    fn negotiate(offered: &str) -> (&'static str, SubscriptionProtocol) {
+        let find_supported = |offer: &str| {
+            SubscriptionProtocol::ALL
+                .into_iter()
+                .find(|(name, _)| *name == offer.trim())
+        };
+        offered
+            .split(',')
+            .find_map(find_supported)
+            .unwrap_or(SubscriptionProtocol::ALL[1])
     }
 }
 
 /// Determines when subscribers are sent an update.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum News {
+pub enum SubscriptionUpdatePolicy {
     /// Send the result even if it is unchanged.
-    All,
+    Always,
     /// Send the result only if it differs from the previous one.
-    Changes,
+    OnChange,
 }
 
 /// The GraphQL subscriptions of all WebSocket clients.
 #[derive(Debug)]
-pub struct Subscriptions {
-    schema: &'static Schema,
-    clients: BTreeMap<Id, Client>,
+pub struct GraphqlSubscriptions {
+    schema: &'static GraphqlSchema,
+    clients: BTreeMap<HttpConnectionId, SubscriptionClient>,
 }
 
-impl Subscriptions {
-    pub fn new(schema: &'static Schema) -> Subscriptions {
-        Subscriptions {
+impl GraphqlSubscriptions {
+    pub fn new(schema: &'static GraphqlSchema) -> GraphqlSubscriptions {
+        GraphqlSubscriptions {
             schema,
             clients: BTreeMap::new(),
         }
@@ -78,314 +85,387 @@ impl Subscriptions {
 
     /// Returns whether no client has an active subscription.
     pub fn is_empty(&self) -> bool {
-        self.clients.values().all(|client| client.running.is_empty())
+        self.clients
+            .values()
+            .all(|client| client.subscriptions.is_empty())
     }
 
     /// Upgrades the connection to a WebSocket and registers the client. The caller must first check the
     /// request with [`crate::http::protect`].
-    pub fn welcome(&mut self, server: &mut Server, id: Id, request: &Request) {
-        let offered = request.headers.list("sec-websocket-protocol").unwrap_or_default();
-        let (name, protocol) = Protocol::choose(&offered);
+    pub fn accept_client(&mut self, server: &mut HttpServer, id: HttpConnectionId, request: &HttpRequest) {
+        let offered = request
+            .headers
+            .get_joined("sec-websocket-protocol")
+            .unwrap_or_default();
+        let (name, protocol) = SubscriptionProtocol::negotiate(&offered);
         if server.upgrade(id, Some(name)) {
-            self.clients.insert(id, Client::new(protocol));
+            self.clients.insert(id, SubscriptionClient::new(protocol));
         }
     }
 
     /// Removes a disconnected client and its subscriptions.
-    pub fn forget(&mut self, id: Id) {
+    pub fn remove_client(&mut self, id: HttpConnectionId) {
         self.clients.remove(&id);
     }
 
     /// Handles a WebSocket message from the client `id` and sends the replies.
-    pub fn hear(&mut self, server: &mut Server, id: Id, message: &Message, source: &dyn Source) {
-        let all: usize = self.clients.values().map(|client| client.running.len()).sum();
+    pub fn handle_message(
+        &mut self,
+        server: &mut HttpServer,
+        id: HttpConnectionId,
+        message: &WebSocketMessage,
+        source: &dyn FieldResolver,
+    ) {
+        let total: usize = self
+            .clients
+            .values()
+            .map(|client| client.subscriptions.len())
+            .sum();
         let Some(client) = self.clients.get_mut(&id) else {
             return;
         };
-        let said = match message {
-            Message::Text(text) => client.hear(text, self.schema, source, ALL - all.min(ALL)),
-            Message::Binary(_) => Err(code::NO_DATA),
+        let replies = match message {
+            WebSocketMessage::Text(text) => client.handle_message(
+                text,
+                self.schema,
+                source,
+                MAX_TOTAL_SUBSCRIPTIONS - total.min(MAX_TOTAL_SUBSCRIPTIONS),
+            ),
+            WebSocketMessage::Binary(_) => Err(code::UNSUPPORTED_DATA),
         };
-        match said {
+        match replies {
             Ok(texts) => texts.into_iter().for_each(|text| send(server, id, text)),
             Err(code) => {
                 server.close(id, code);
-                self.forget(id);
+                self.remove_client(id);
             }
         }
     }
 
     /// Executes all subscriptions again and sends the results according to `policy`. A client that has not
     /// read its previous update is skipped and gets the current state with a later update.
-    pub fn tell(&mut self, server: &mut Server, which: News, source: &dyn Source) {
+    pub fn publish_updates(
+        &mut self,
+        server: &mut HttpServer,
+        policy: SubscriptionUpdatePolicy,
+        source: &dyn FieldResolver,
+    ) {
         for (id, client) in &mut self.clients {
-            if !server.is_behind(*id) {
-                let texts = client.news(self.schema, source, which);
+            if !server.has_pending_output(*id) {
+                let texts = client.collect_updates(self.schema, source, policy);
                 texts.into_iter().for_each(|text| send(server, *id, text));
             }
         }
     }
 }
 
-fn send(server: &mut Server, id: Id, text: String) {
-    server.send(id, &Message::Text(text));
+fn send(server: &mut HttpServer, id: HttpConnectionId, text: String) {
+    server.send(id, &WebSocketMessage::Text(text));
 }
 
 /// The protocol state of one WebSocket connection. It performs no I/O.
 #[derive(Debug)]
-struct Client {
-    protocol: Protocol,
+struct SubscriptionClient {
+    protocol: SubscriptionProtocol,
     /// True once the client has sent `connection_init`.
-    is_ready: bool,
-    running: Vec<Running>,
+    is_initialized: bool,
+    subscriptions: Vec<ActiveSubscription>,
 }
 
 #[derive(Debug)]
-struct Running {
+struct ActiveSubscription {
     id: Json,
-    plan: Plan,
+    plan: QueryPlan,
     /// The most recently sent result, used to detect changes.
-    last: String,
+    last_result: String,
 }
 
-impl Client {
-    fn new(protocol: Protocol) -> Client {
-        Client {
+impl SubscriptionClient {
+    fn new(protocol: SubscriptionProtocol) -> SubscriptionClient {
+        SubscriptionClient {
             protocol,
-            is_ready: false,
-            running: Vec::new(),
+            is_initialized: false,
+            subscriptions: Vec::new(),
         }
     }
 
     /// Handles a client message and returns the replies. `remaining_capacity` is the number of subscriptions
     /// that the server still accepts. An error is the code with which the connection must be closed.
-    fn hear(
+    fn handle_message(
         &mut self,
         text: &str,
-        schema: &Schema,
-        source: &dyn Source,
-        room: usize,
+        schema: &GraphqlSchema,
+        source: &dyn FieldResolver,
+        remaining_capacity: usize,
     ) -> Result<Vec<String>, u16> {
         let message: Json = serde_json::from_str(text).unwrap_or_default();
         let kind = message["type"].as_str().unwrap_or_default();
         match (self.protocol, kind) {
-            (Protocol::New, "connection_init") if self.is_ready => Err(code::TWICE),
+            (SubscriptionProtocol::TransportWs, "connection_init") if self.is_initialized => {
+                Err(code::DUPLICATE_INIT)
+            }
             (_, "connection_init") => {
-                self.is_ready = true;
+                self.is_initialized = true;
                 Ok(vec![json!({"type": "connection_ack"}).to_string()])
             }
-            (Protocol::Old, "start") => {
+            (SubscriptionProtocol::Legacy, "start") => {
                 // In the legacy protocol, reusing an ID replaces the earlier subscription.
                 self.stop(&message["id"]);
-                Ok(self.start(&message, schema, source, room))
+                Ok(self.start(&message, schema, source, remaining_capacity))
             }
-            (Protocol::New, "subscribe") => {
-                let is_known = self.running.iter().any(|one| one.id == message["id"]);
+            (SubscriptionProtocol::TransportWs, "subscribe") => {
+                let is_duplicate = self
+                    .subscriptions
+                    .iter()
+                    .any(|subscription| subscription.id == message["id"]);
                 match message["id"].is_string() && message["payload"]["query"].is_string() {
-                    _ if !self.is_ready => Err(code::UNAUTHORIZED),
-                    false => Err(code::INVALID),
-                    true if is_known => Err(code::SAME_ID),
-                    true => Ok(self.start(&message, schema, source, room)),
+                    _ if !self.is_initialized => Err(code::UNAUTHORIZED),
+                    false => Err(code::INVALID_MESSAGE),
+                    true if is_duplicate => Err(code::DUPLICATE_ID),
+                    true => Ok(self.start(&message, schema, source, remaining_capacity)),
                 }
             }
-            (Protocol::Old, "stop") | (Protocol::New, "complete") => {
+            (SubscriptionProtocol::Legacy, "stop") | (SubscriptionProtocol::TransportWs, "complete") => {
                 self.stop(&message["id"]);
                 Ok(Vec::new())
             }
-            (Protocol::Old, "connection_terminate") => Err(code::NORMAL),
-            (Protocol::New, "ping") => Ok(vec![json!({"type": "pong"}).to_string()]),
-            (Protocol::New, "pong") => Ok(Vec::new()),
-            (Protocol::New, _) => Err(code::INVALID),
-            (Protocol::Old, _) => {
-                let why = "unexpected message type; expected connection_init, start or stop";
-                let said = json!({"type": "connection_error", "payload": {"message": why}});
-                Ok(vec![said.to_string()])
+            (SubscriptionProtocol::Legacy, "connection_terminate") => Err(code::NORMAL),
+            (SubscriptionProtocol::TransportWs, "ping") => Ok(vec![json!({"type": "pong"}).to_string()]),
+            (SubscriptionProtocol::TransportWs, "pong") => Ok(Vec::new()),
+            (SubscriptionProtocol::TransportWs, _) => Err(code::INVALID_MESSAGE),
+            (SubscriptionProtocol::Legacy, _) => {
+                let reason = "unexpected message type; expected connection_init, start or stop";
+                let reply = json!({"type": "connection_error", "payload": {"message": reason}});
+                Ok(vec![reply.to_string()])
             }
         }
     }
 
     fn stop(&mut self, id: &Json) {
-        self.running.retain(|one| one.id != *id);
+        self.subscriptions.retain(|subscription| subscription.id != *id);
     }
 
-    fn start(&mut self, message: &Json, schema: &Schema, source: &dyn Source, room: usize) -> Vec<String> {
+    fn start(
+        &mut self,
+        message: &Json,
+        schema: &GraphqlSchema,
+        source: &dyn FieldResolver,
+        remaining_capacity: usize,
+    ) -> Vec<String> {
         let id = &message["id"];
         let begin = || {
             let plan = plan(schema, &message["payload"])?;
-            if plan.is_subscription() && (room == 0 || self.running.len() >= MOST) {
+            if plan.is_subscription()
+                && (remaining_capacity == 0 || self.subscriptions.len() >= MAX_SUBSCRIPTIONS_PER_CLIENT)
+            {
                 return Err("too many active subscriptions; stop one and try again".into());
             }
-            let data = answer(schema, &plan, source)?;
+            let data = execute_plan(schema, &plan, source)?;
             Ok((plan, data))
         };
         match begin() {
-            Err(problem) => self.refuse(id, &problem),
-            Ok((plan, last)) => {
-                let data = self.data(id, &last);
+            Err(error) => self.error_messages(id, &error),
+            Ok((plan, last_result)) => {
+                let data = self.data_message(id, &last_result);
                 if !plan.is_subscription() {
-                    return vec![data, complete(id)];
+                    return vec![data, complete_message(id)];
                 }
                 let id = id.clone();
-                self.running.push(Running { id, plan, last });
+                self.subscriptions.push(ActiveSubscription {
+                    id,
+                    plan,
+                    last_result,
+                });
                 vec![data]
             }
         }
     }
 
-    fn news(&mut self, schema: &Schema, source: &dyn Source, which: News) -> Vec<String> {
-        let mut said = Vec::new();
-        for mut one in std::mem::take(&mut self.running) {
-            match answer(schema, &one.plan, source) {
+    fn collect_updates(
+        &mut self,
+        schema: &GraphqlSchema,
+        source: &dyn FieldResolver,
+        policy: SubscriptionUpdatePolicy,
+    ) -> Vec<String> {
+        let mut messages = Vec::new();
+        for mut subscription in std::mem::take(&mut self.subscriptions) {
+            match execute_plan(schema, &subscription.plan, source) {
                 // The response has grown beyond the size limit.
-                Err(problem) => {
-                    said.extend(self.refuse(&one.id, &problem));
+                Err(error) => {
+                    messages.extend(self.error_messages(&subscription.id, &error));
                     continue;
                 }
-                Ok(data) if which == News::Changes && data == one.last => {}
+                Ok(data)
+                    if policy == SubscriptionUpdatePolicy::OnChange && data == subscription.last_result => {}
                 Ok(data) => {
-                    said.push(self.data(&one.id, &data));
-                    one.last = data;
+                    messages.push(self.data_message(&subscription.id, &data));
+                    subscription.last_result = data;
                 }
             }
-            self.running.push(one);
+            self.subscriptions.push(subscription);
         }
-        said
+        messages
     }
 
-    fn data(&self, id: &Json, data: &str) -> String {
+    fn data_message(&self, id: &Json, data_message: &str) -> String {
         let kind = match self.protocol {
-            Protocol::Old => "data",
-            Protocol::New => "next",
+            SubscriptionProtocol::Legacy => "data",
+            SubscriptionProtocol::TransportWs => "next",
         };
-        format!("{{\"type\":\"{kind}\",\"id\":{id},\"payload\":{{\"data\":{data}}}}}")
+        format!("{{\"type\":\"{kind}\",\"id\":{id},\"payload\":{{\"data\":{data_message}}}}}")
     }
 
-    fn refuse(&self, id: &Json, problem: &Problem) -> Vec<String> {
+    fn error_messages(&self, id: &Json, problem: &GraphqlError) -> Vec<String> {
         match self.protocol {
-            Protocol::Old => {
-                let errors = json!({"type": "data", "id": id, "payload": {"errors": [problem.json()]}});
-                vec![errors.to_string(), complete(id)]
+            SubscriptionProtocol::Legacy => {
+                let errors = json!({"type": "data", "id": id, "payload": {"errors": [problem.to_json()]}});
+                vec![errors.to_string(), complete_message(id)]
             }
-            Protocol::New => {
-                let error = json!({"type": "error", "id": id, "payload": [problem.json()]});
+            SubscriptionProtocol::TransportWs => {
+                let error = json!({"type": "error", "id": id, "payload": [problem.to_json()]});
                 vec![error.to_string()]
             }
         }
     }
 }
 
-fn complete(id: &Json) -> String {
+fn complete_message(id: &Json) -> String {
     json!({"type": "complete", "id": id}).to_string()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{schema, Machine};
+    use super::super::tests::{schema, FakeClusterResolver};
     use super::*;
 
-    fn say(client: &mut Client, message: Json) -> Result<Vec<Json>, u16> {
-        let said = client.hear(&message.to_string(), schema(), &Machine, 2)?;
-        Ok(said
+    fn send_json(client: &mut SubscriptionClient, message: Json) -> Result<Vec<Json>, u16> {
+        let replies = client.handle_message(&message.to_string(), schema(), &FakeClusterResolver, 2)?;
+        Ok(replies
             .iter()
             .map(|text| serde_json::from_str(text).unwrap())
             .collect())
     }
 
     #[test]
-    fn the_protocol_of_2018_is_spoken() {
-        let mut client = Client::new(Protocol::Old);
-        let mut say = |message| say(&mut client, message).unwrap();
+    fn supports_legacy_protocol() {
+        let mut client = SubscriptionClient::new(SubscriptionProtocol::Legacy);
+        let mut exchange = |message| send_json(&mut client, message).unwrap();
         assert_eq!(
-            say(json!({"type": "connection_init", "payload": {}})),
+            exchange(json!({"type": "connection_init", "payload": {}})),
             [json!({"type": "connection_ack"})]
         );
         let time = json!({"query": "subscription { status { name } peers { name } }"});
         let data = json!({"status": {"name": "alpha"}, "peers": [{"name": "beta"}, {"name": "gamma"}]});
         let expected = json!({"type": "data", "id": "7", "payload": {"data": data}});
         assert_eq!(
-            say(json!({"type": "start", "id": "7", "payload": time})),
+            exchange(json!({"type": "start", "id": "7", "payload": time})),
             [expected]
         );
-        let once = say(json!({"type": "start", "id": 8, "payload": {"query": "{ status { name } }"}}));
+        let once = exchange(json!({"type": "start", "id": 8, "payload": {"query": "{ status { name } }"}}));
         assert_eq!(once[1], json!({"type": "complete", "id": 8}));
-        let wrong = say(json!({"type": "start", "id": "9", "payload": {"query": "{"}}));
-        assert!(wrong[0]["payload"]["errors"][0]["message"].is_string() && wrong[1]["type"] == "complete");
-        assert_eq!(say(json!({"type": "else"}))[0]["type"], "connection_error");
-        assert_eq!(say(json!({"type": "stop", "id": "7"})), [] as [Json; 0]);
+        let invalid = exchange(json!({"type": "start", "id": "9", "payload": {"query": "{"}}));
         assert!(
-            client.news(schema(), &Machine, News::All).is_empty(),
+            invalid[0]["payload"]["errors"][0]["message"].is_string() && invalid[1]["type"] == "complete"
+        );
+        assert_eq!(exchange(json!({"type": "else"}))[0]["type"], "connection_error");
+        assert_eq!(exchange(json!({"type": "stop", "id": "7"})), [] as [Json; 0]);
+        assert!(
+            client
+                .collect_updates(schema(), &FakeClusterResolver, SubscriptionUpdatePolicy::Always)
+                .is_empty(),
             "nothing more is said after stop"
         );
         assert_eq!(
-            client.hear(r#"{"type": "connection_terminate"}"#, schema(), &Machine, 2),
+            client.handle_message(
+                r#"{"type": "connection_terminate"}"#,
+                schema(),
+                &FakeClusterResolver,
+                2
+            ),
             Err(1000)
         );
     }
 
     #[test]
-    fn its_successor_is_spoken() {
-        let mut client = Client::new(Protocol::New);
+    fn supports_graphql_transport_ws_protocol() {
+        let mut client = SubscriptionClient::new(SubscriptionProtocol::TransportWs);
         let subscribe =
             |id: Json, query: &str| json!({"type": "subscribe", "id": id, "payload": {"query": query}});
         let names = "subscription { status { name } }";
         assert_eq!(
-            say(&mut client, subscribe(json!("1"), names)),
+            send_json(&mut client, subscribe(json!("1"), names)),
             Err(code::UNAUTHORIZED)
         );
         let init = json!({"type": "connection_init"});
         assert_eq!(
-            say(&mut client, init.clone()),
+            send_json(&mut client, init.clone()),
             Ok(vec![json!({"type": "connection_ack"})])
         );
-        assert_eq!(say(&mut client, init), Err(code::TWICE));
+        assert_eq!(send_json(&mut client, init), Err(code::DUPLICATE_INIT));
         assert_eq!(
-            say(&mut client, json!({"type": "ping"})),
+            send_json(&mut client, json!({"type": "ping"})),
             Ok(vec![json!({"type": "pong"})])
         );
         let next = json!({"type": "next", "id": "1", "payload": {"data": {"status": {"name": "alpha"}}}});
         assert_eq!(
-            say(&mut client, subscribe(json!("1"), names)),
+            send_json(&mut client, subscribe(json!("1"), names)),
             Ok(vec![next.clone()])
         );
-        assert_eq!(say(&mut client, subscribe(json!("1"), names)), Err(code::SAME_ID));
-        assert_eq!(say(&mut client, subscribe(json!(1), names)), Err(code::INVALID));
-        let wrong = say(&mut client, subscribe(json!("2"), "{ bad }")).unwrap();
-        assert_eq!((&wrong[0]["type"], wrong.len()), (&json!("error"), 1));
         assert_eq!(
-            wrong[0]["payload"][0]["message"],
+            send_json(&mut client, subscribe(json!("1"), names)),
+            Err(code::DUPLICATE_ID)
+        );
+        assert_eq!(
+            send_json(&mut client, subscribe(json!(1), names)),
+            Err(code::INVALID_MESSAGE)
+        );
+        let invalid = send_json(&mut client, subscribe(json!("2"), "{ bad }")).unwrap();
+        assert_eq!((&invalid[0]["type"], invalid.len()), (&json!("error"), 1));
+        assert_eq!(
+            invalid[0]["payload"][0]["message"],
             "unknown field \"bad\" on type \"Query\""
         );
-        let news = client.news(schema(), &Machine, News::All);
-        assert_eq!(news.len(), 1);
-        assert_eq!(serde_json::from_str::<Json>(&news[0]).unwrap(), next);
+        let updates =
+            client.collect_updates(schema(), &FakeClusterResolver, SubscriptionUpdatePolicy::Always);
+        assert_eq!(updates.len(), 1);
+        assert_eq!(serde_json::from_str::<Json>(&updates[0]).unwrap(), next);
         assert!(
-            client.news(schema(), &Machine, News::Changes).is_empty(),
+            client
+                .collect_updates(schema(), &FakeClusterResolver, SubscriptionUpdatePolicy::OnChange)
+                .is_empty(),
             "it is the same"
         );
         assert_eq!(
-            say(&mut client, json!({"type": "complete", "id": "1"})),
+            send_json(&mut client, json!({"type": "complete", "id": "1"})),
             Ok(Vec::new())
         );
-        assert!(client.running.is_empty());
+        assert!(client.subscriptions.is_empty());
     }
 
     #[test]
-    fn there_are_not_too_many() {
-        let mut client = Client::new(Protocol::Old);
+    fn limits_number_of_subscriptions() {
+        let mut client = SubscriptionClient::new(SubscriptionProtocol::Legacy);
         let start =
             json!({"type": "start", "id": "1", "payload": {"query": "subscription { status { name } }"}});
-        let said = client.hear(&start.to_string(), schema(), &Machine, 0).unwrap();
-        assert!(said[0].contains("too many active subscriptions"), "{said:?}");
-        for id in 0..=MOST {
+        let replies = client
+            .handle_message(&start.to_string(), schema(), &FakeClusterResolver, 0)
+            .unwrap();
+        assert!(
+            replies[0].contains("too many active subscriptions"),
+            "{replies:?}"
+        );
+        for id in 0..=MAX_SUBSCRIPTIONS_PER_CLIENT {
             let start = json!({"type": "start", "id": id, "payload": start["payload"]});
-            client.hear(&start.to_string(), schema(), &Machine, 2).unwrap();
+            client
+                .handle_message(&start.to_string(), schema(), &FakeClusterResolver, 2)
+                .unwrap();
         }
-        assert_eq!(client.running.len(), MOST);
+        assert_eq!(client.subscriptions.len(), MAX_SUBSCRIPTIONS_PER_CLIENT);
     }
 
     #[test]
-    fn a_client_chooses_the_protocol() {
-        let choose = |offered| Protocol::choose(offered).0;
+    fn selects_first_supported_protocol() {
+        let choose = |offered| SubscriptionProtocol::negotiate(offered).0;
         assert_eq!(choose("graphql-ws"), "graphql-ws");
         assert_eq!(
             choose("other, graphql-transport-ws,graphql-ws"),

@@ -6,14 +6,14 @@ use std::sync::LazyLock;
 
 use serde_json::{json, Value as Json};
 
-use super::{Asked, News, Schema, Source, Subscriptions};
-use crate::http::{Event, Limits, Server};
-use crate::sys::poller::{Events, Poller};
+use super::{FieldResolver, GraphqlSchema, GraphqlSubscriptions, SelectedField, SubscriptionUpdatePolicy};
+use crate::http::{HttpLimits, HttpServer, HttpServerEvent};
+use crate::sys::poller::{EpollEventBuffer, EpollPoller};
 
 /// A resolver that returns fixed data about a three-node cluster.
-pub struct Machine;
+pub struct FakeClusterResolver;
 
-const TEXT: &str = r#"
+const SCHEMA_TEXT: &str = r#"
 "What there is."
 type Query { status: Status! peers(filter: Filter, most: Int = 9): [Peer!]! }
 type Subscription { status: Status! peers(filter: Filter): [Peer!]! }
@@ -26,52 +26,52 @@ scalar Anything
 input Filter { prefix: String! }
 "#;
 
-pub fn schema() -> &'static Schema {
-    static SCHEMA: LazyLock<Schema> = LazyLock::new(|| Schema::new(TEXT));
+pub fn schema() -> &'static GraphqlSchema {
+    static SCHEMA: LazyLock<GraphqlSchema> = LazyLock::new(|| GraphqlSchema::new(SCHEMA_TEXT));
     &SCHEMA
 }
 
-impl Source for Machine {
-    fn field(&self, asked: &Asked) -> Json {
-        match &*asked.name {
+impl FieldResolver for FakeClusterResolver {
+    fn resolve(&self, selected: &SelectedField) -> Json {
+        match &*selected.name {
             "status" => {
-                json!({"name": "alpha", "state": "GOOD", "more": asked.wants("more").then(|| json!([{"a": 1}]))})
+                json!({"name": "alpha", "state": "GOOD", "more": selected.selects("more").then(|| json!([{"a": 1}]))})
             }
             "peers" => json!([{"name": "beta", "errors": 1}, {"name": "gamma", "errors": 0}]),
             _ => json!({"ok": true}),
         }
     }
 
-    fn keeps(&self, item: &Json, arguments: &Json) -> bool {
+    fn matches_filter(&self, item: &Json, arguments: &Json) -> bool {
         let prefix = arguments["filter"]["prefix"].as_str().unwrap_or_default();
         item["name"].as_str().is_some_and(|name| name.starts_with(prefix))
     }
 }
 
-fn ask(question: Json) -> Json {
-    let (Ok(text) | Err(text)) = schema().answer(&question, &Machine);
+fn execute(request: Json) -> Json {
+    let (Ok(text) | Err(text)) = schema().execute(&request, &FakeClusterResolver);
     serde_json::from_str(&text).unwrap()
 }
 
 fn data(query: &str) -> String {
-    let answer = schema().answer(&json!({"query": query}), &Machine);
-    let answer = answer.unwrap_or_else(|e| panic!("{query}: {e}"));
-    answer
+    let response = schema().execute(&json!({"query": query}), &FakeClusterResolver);
+    let response = response.unwrap_or_else(|e| panic!("{query}: {e}"));
+    response
         .trim_start_matches("{\"data\":")
         .trim_end_matches('}')
         .to_string()
 }
 
 fn error(query: &str) -> String {
-    let answer = ask(json!({"query": query}));
-    answer["errors"][0]["message"]
+    let response = execute(json!({"query": query}));
+    response["errors"][0]["message"]
         .as_str()
-        .unwrap_or_else(|| panic!("{query}: {answer}"))
+        .unwrap_or_else(|| panic!("{query}: {response}"))
         .to_string()
 }
 
 #[test]
-fn queries_choose_parts_in_their_order() {
+fn returns_selected_fields_in_query_order() {
     for (query, expected) in [
         (
             "{ it: status { state name } }",
@@ -114,17 +114,18 @@ fn queries_choose_parts_in_their_order() {
 
 /// The GraphQL specification rejects both queries, but existing scripts rely on them.
 #[test]
-fn the_first_operation_is_taken_and_an_object_without_parts_is_whole() {
-    let first = ask(json!({"query": "query a { status { name } } query b { peers { name } }"}));
+fn defaults_to_first_operation_and_to_all_subfields() {
+    let first = execute(json!({"query": "query a { status { name } } query b { peers { name } }"}));
     assert_eq!(first, json!({"data": {"status": {"name": "alpha"}}}));
-    let whole = ask(json!({"query": "{ status }"}));
+    let whole = execute(json!({"query": "{ status }"}));
     assert_eq!(whole["data"]["status"]["state"], "GOOD");
 }
 
 #[test]
-fn variables_are_filled_in_and_looked_at() {
+fn substitutes_and_validates_variables() {
     let query = "query A($f: Filter = {prefix: \"g\"}, $no: Boolean!) { peers(filter: $f) { name errors @skip(if: $no) } }";
-    let with = |variables: Json| ask(json!({"query": query, "variables": variables, "operationName": "A"}));
+    let with =
+        |variables: Json| execute(json!({"query": query, "variables": variables, "operationName": "A"}));
     assert_eq!(
         with(json!({"no": true}))["data"],
         json!({"peers": [{"name": "gamma"}]})
@@ -148,12 +149,12 @@ fn variables_are_filled_in_and_looked_at() {
 }
 
 #[test]
-fn mistakes_are_told_with_their_place() {
+fn errors_include_message_and_location() {
     assert_eq!(
-        ask(json!({"query": "{status{bad}}"})),
+        execute(json!({"query": "{status{bad}}"})),
         json!({"errors": [{"message": "unknown field \"bad\" on type \"Status\"", "locations": [{"line": 1, "column": 9}]}]})
     );
-    let syntax = ask(json!({"query": "{\n status ( }"}));
+    let syntax = execute(json!({"query": "{\n status ( }"}));
     assert_eq!(syntax["errors"][0]["locations"][0]["line"], 2, "{syntax}");
     for (query, expected) in [
         ("{ status { name { x } } }", "has no subfields"),
@@ -177,18 +178,18 @@ fn mistakes_are_told_with_their_place() {
         assert!(error.contains(expected), "{query}: {error}");
     }
     assert_eq!(
-        ask(json!({"query": "{ status { name } }", "operationName": "x"}))["errors"][0]["message"],
+        execute(json!({"query": "{ status { name } }", "operationName": "x"}))["errors"][0]["message"],
         "unknown operation \"x\""
     );
     assert_eq!(
-        ask(json!(5))["errors"][0]["message"],
+        execute(json!(5))["errors"][0]["message"],
         "the request must have the form {\"query\": TEXT}"
     );
 }
 
 #[test]
-fn hostile_queries_are_refused_at_once() {
-    let round = "{ status { ...a } } fragment a on Status { ...a }";
+fn rejects_malicious_queries() {
+    let recursive = "{ status { ...a } } fragment a on Status { ...a }";
     // A chain of fragments that each include the next one twice, so the expansion is exponential.
     let fragment = |n: usize| format!("fragment f{n} on Status {{ ...f{0} ...f{0} }} ", n + 1);
     let double = format!(
@@ -203,7 +204,7 @@ fn hostile_queries_are_refused_at_once() {
             .collect::<String>()
     );
     for (query, expected) in [
-        (round, "deeper than"),
+        (recursive, "deeper than"),
         (&double, "more than 5000 fields"),
         (&deep, "deeper than"),
         (&many, "more than 100 top-level fields"),
@@ -225,16 +226,16 @@ fn hostile_queries_are_refused_at_once() {
 const INTROSPECTION: &str = include_str!("../../fuzz/corpus/graphql/introspection");
 
 #[test]
-fn clients_learn_what_can_be_asked() {
-    let answer = ask(json!({"query": INTROSPECTION, "operationName": "IntrospectionQuery"}));
-    let schema = &answer["data"]["__schema"];
+fn supports_introspection() {
+    let response = execute(json!({"query": INTROSPECTION, "operationName": "IntrospectionQuery"}));
+    let schema = &response["data"]["__schema"];
     assert_eq!(
         schema["subscriptionType"],
         json!({"name": "Subscription", "kind": "OBJECT"}),
-        "{answer}"
+        "{response}"
     );
     let types = schema["types"].as_array().unwrap();
-    let find = |name: &str| types.iter().find(|one| one["name"] == name).unwrap();
+    let find = |name: &str| types.iter().find(|type_json| type_json["name"] == name).unwrap();
     let peers = &find("Query")["fields"][1];
     assert_eq!(peers["type"]["kind"], "NON_NULL");
     assert_eq!(
@@ -255,7 +256,7 @@ fn clients_learn_what_can_be_asked() {
     );
     assert_eq!(find("Query")["description"], "What there is.");
     assert_eq!(find("__Type")["kind"], "OBJECT");
-    assert!(types.iter().all(|one| one["name"] != "__Query"));
+    assert!(types.iter().all(|type_json| type_json["name"] != "__Query"));
     // Check that the response contains a plausible number of names.
     let named = |text: &str| {
         text.split("\"name\":\"")
@@ -263,24 +264,24 @@ fn clients_learn_what_can_be_asked() {
             .filter_map(|rest| rest.split('"').next().map(str::to_string))
             .collect::<Vec<_>>()
     };
-    assert!(named(&answer.to_string()).len() > 100);
+    assert!(named(&response.to_string()).len() > 100);
     let directives: Vec<&Json> = schema["directives"]
         .as_array()
         .unwrap()
         .iter()
-        .map(|one| &one["name"])
+        .map(|directive| &directive["name"])
         .collect();
     assert_eq!(directives, ["skip", "include"]);
-    let one = ask(
+    let single_type = execute(
         json!({"query": "{ __type(name: \"Peer\") { fields { name type { ofType { name fields { name } } } } } none: __type(name: \"x\") { name } }"}),
     );
-    assert_eq!(one["data"]["__type"]["fields"][2]["name"], "status");
-    assert_eq!(one["data"]["none"], Json::Null);
+    assert_eq!(single_type["data"]["__type"]["fields"][2]["name"], "status");
+    assert_eq!(single_type["data"]["none"], Json::Null);
 }
 
 /// Runs the fuzzer corpus and a few thousand random mutations of it.
 #[test]
-fn no_text_is_too_strange() {
+fn handles_mutated_fuzz_corpus() {
     const PIECES: [&str; 16] = [
         "\"\"\"",
         "\"",
@@ -305,20 +306,20 @@ fn no_text_is_too_strange() {
         .map(|file| file.unwrap().path());
     let texts: Vec<String> = files.map(|path| std::fs::read_to_string(path).unwrap()).collect();
     assert!(texts.len() > 5);
-    let mut random = crate::cluster::Random::new(7);
-    let mut below = |limit: usize| random.number() as usize % limit.max(1);
+    let mut random = crate::cluster::SeededRng::new(7);
+    let mut below = |limit: usize| random.next_u64() as usize % limit.max(1);
     for round in 0..4000 {
-        let mut signs: Vec<char> = texts[round % texts.len()].chars().collect();
+        let mut chars: Vec<char> = texts[round % texts.len()].chars().collect();
         for _ in 0..round / texts.len() % 5 {
-            let from = below(signs.len());
-            let to = (from + below(9)).min(signs.len());
+            let from = below(chars.len());
+            let to = (from + below(9)).min(chars.len());
             let piece = PIECES[below(PIECES.len())].chars();
-            signs.splice(from..to, piece);
+            chars.splice(from..to, piece);
         }
-        let text: String = signs.into_iter().collect();
-        let answer = ask(json!({"query": text, "variables": {"no": true}}));
+        let text: String = chars.into_iter().collect();
+        let response = execute(json!({"query": text, "variables": {"no": true}}));
         assert!(
-            answer["data"].is_object() || answer["errors"][0]["message"].is_string(),
+            response["data"].is_object() || response["errors"][0]["message"].is_string(),
             "{text}"
         );
     }
@@ -326,15 +327,15 @@ fn no_text_is_too_strange() {
 
 /// Updates of 200 kB would overflow any queue if they were sent to a client that does not read them.
 #[test]
-fn who_does_not_read_is_left_out_until_then() {
-    struct Large;
-    impl Source for Large {
-        fn field(&self, _: &Asked) -> Json {
+fn skips_updates_for_slow_client() {
+    struct LargeResponseResolver;
+    impl FieldResolver for LargeResponseResolver {
+        fn resolve(&self, _: &SelectedField) -> Json {
             json!({ "name": "x".repeat(200_000) })
         }
     }
-    let poller = Poller::new().unwrap();
-    let mut server = Server::new(&poller, 1, Limits::default());
+    let poller = EpollPoller::new().unwrap();
+    let mut server = HttpServer::new(&poller, 1, HttpLimits::default());
     let address = server.listen("127.0.0.1:0".parse().unwrap()).unwrap();
     let mut client = TcpStream::connect(address).unwrap();
     let handshake = "GET / HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
@@ -344,30 +345,37 @@ fn who_does_not_read_is_left_out_until_then() {
     client
         .write_all(&[handshake.as_bytes(), &frame].concat())
         .unwrap();
-    let (mut subscriptions, mut events, mut id) = (Subscriptions::new(schema()), Events::new(), None);
+    let (mut subscriptions, mut events, mut id) =
+        (GraphqlSubscriptions::new(schema()), EpollEventBuffer::new(), None);
     while subscriptions.is_empty() {
         poller.wait(&mut events, server.deadline()).unwrap();
-        server.turn(&events);
-        while let Some((from, event)) = server.event() {
+        server.process_events(&events);
+        while let Some((from, event)) = server.next_event() {
             id = Some(from);
             match event {
-                Event::Request(request) => subscriptions.welcome(&mut server, from, &request),
-                Event::Message(message) => subscriptions.hear(&mut server, from, &message, &Large),
-                Event::Closed => panic!("the client is there"),
+                HttpServerEvent::Request(request) => subscriptions.accept_client(&mut server, from, &request),
+                HttpServerEvent::Message(message) => {
+                    subscriptions.handle_message(&mut server, from, &message, &LargeResponseResolver)
+                }
+                HttpServerEvent::Closed => panic!("the client is there"),
             }
         }
     }
     for _ in 0..200 {
-        subscriptions.tell(&mut server, News::All, &Large);
+        subscriptions.publish_updates(
+            &mut server,
+            SubscriptionUpdatePolicy::Always,
+            &LargeResponseResolver,
+        );
     }
     let id = id.unwrap();
-    assert!(server.is_behind(id) && server.connections() == 1);
+    assert!(server.has_pending_output(id) && server.connection_count() == 1);
     let mut buffer = vec![0; 1 << 20];
     let mut read = 0;
-    while server.is_behind(id) {
+    while server.has_pending_output(id) {
         read += client.read(&mut buffer).unwrap();
         poller.wait(&mut events, Some(0)).unwrap();
-        server.turn(&events);
+        server.process_events(&events);
     }
     assert!((200_000..30_000_000).contains(&read), "{read}");
 }

@@ -1,32 +1,32 @@
 //! Decodes a message body that is delimited by `Content-Length`, by chunked encoding (RFC 9112 §7.1), or by
 //! the end of the connection.
 
-use super::headers::Framing;
-use super::Refusal;
+use super::headers::HttpBodyFraming;
+use super::HttpRejection;
 
 /// Maximum total size of the chunk extensions and trailers of a body. Their contents are discarded.
-const EXTRA: usize = 16 << 10;
+const MAX_CHUNK_METADATA_BYTES: usize = 16 << 10;
 
 /// An incremental decoder that collects an HTTP message body.
 #[derive(Debug)]
-pub(super) struct Body {
-    place: Place,
+pub(super) struct HttpBodyDecoder {
+    state: BodyDecoderState,
     bytes: Vec<u8>,
     limit: usize,
-    extra: usize,
+    metadata_budget: usize,
 }
 
 /// The input that the body decoder expects next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum BodyDecoderState {
     /// The given number of remaining bytes of a body with a `Content-Length`.
-    Plain(u64),
+    FixedLength(u64),
     /// Body bytes until the connection is closed.
-    Open,
+    UntilClose,
     /// The hexadecimal chunk size. Holds the value and the number of digits read so far.
     Size(u64, u8),
     /// Whitespace between the chunk size and a `;`.
-    Blank(u64),
+    Whitespace(u64),
     /// A chunk extension, from the `;` to the end of the line.
     Extension(u64),
     /// The `\n` that ends the chunk size line.
@@ -38,7 +38,7 @@ enum Place {
     /// The `\n` after the chunk data.
     ChunkNewline,
     /// The first byte of a line after the last chunk.
-    Line,
+    TrailerStart,
     /// The rest of a trailer line.
     Trailer,
     /// The `\n` that ends a trailer line (`false`) or the whole body (`true`).
@@ -46,33 +46,33 @@ enum Place {
     Done,
 }
 
-impl Body {
+impl HttpBodyDecoder {
     /// Creates a decoder for a body of at most `limit` bytes. A larger declared length is rejected with
     /// status 413 before any memory is allocated.
-    pub fn new(framing: Framing, limit: usize) -> Result<Body, Refusal> {
-        let place = match framing {
-            Framing::Length(0) => Place::Done,
-            Framing::Length(length) if length > limit as u64 => return Err(too_long()),
-            Framing::Length(length) => Place::Plain(length),
-            Framing::Chunked => Place::Size(0, 0),
-            Framing::Unsaid => Place::Open,
+    pub fn new(framing: HttpBodyFraming, limit: usize) -> Result<HttpBodyDecoder, HttpRejection> {
+        let state = match framing {
+            HttpBodyFraming::Length(0) => BodyDecoderState::Done,
+            HttpBodyFraming::Length(length) if length > limit as u64 => return Err(body_too_large()),
+            HttpBodyFraming::Length(length) => BodyDecoderState::FixedLength(length),
+            HttpBodyFraming::Chunked => BodyDecoderState::Size(0, 0),
+            HttpBodyFraming::Unspecified => BodyDecoderState::UntilClose,
         };
-        Ok(Body {
-            place,
+        Ok(HttpBodyDecoder {
+            state,
             bytes: Vec::new(),
             limit,
-            extra: EXTRA,
+            metadata_budget: MAX_CHUNK_METADATA_BYTES,
         })
     }
 
     /// Returns whether the whole body has been received.
     pub fn is_complete(&self) -> bool {
-        self.place == Place::Done
+        self.state == BodyDecoderState::Done
     }
 
     /// Returns whether the body is complete if the peer closes the connection at this point.
-    pub fn ends_here(&self) -> bool {
-        matches!(self.place, Place::Done | Place::Open)
+    pub fn is_complete_at_eof(&self) -> bool {
+        matches!(self.state, BodyDecoderState::Done | BodyDecoderState::UntilClose)
     }
 
     pub fn into_bytes(self) -> Vec<u8> {
@@ -83,15 +83,30 @@ impl Body {
     ///
     /// Fails with status 413 if the body exceeds the limit, and with status 400 if the chunked encoding is
     /// malformed.
-    pub fn take(&mut self, input: &[u8]) -> Result<usize, Refusal> {
+    pub fn decode(&mut self, input: &[u8]) -> Result<usize, HttpRejection> {
         let mut rest = input;
         while let (Some((&byte, after)), false) = (rest.split_first(), self.is_complete()) {
-            rest = match self.place {
-                Place::Plain(left) => self.copy(rest, left, Place::Plain, Place::Done)?,
-                Place::Chunk(left) => self.copy(rest, left, Place::Chunk, Place::ChunkEnd)?,
-                Place::Open => self.copy(rest, u64::MAX, |_| Place::Open, Place::Open)?,
-                place => {
-                    self.place = self.step(place, byte)?;
+            rest = match self.state {
+                BodyDecoderState::FixedLength(remaining) => self.copy(
+                    rest,
+                    remaining,
+                    BodyDecoderState::FixedLength,
+                    BodyDecoderState::Done,
+                )?,
+                BodyDecoderState::Chunk(remaining) => self.copy(
+                    rest,
+                    remaining,
+                    BodyDecoderState::Chunk,
+                    BodyDecoderState::ChunkEnd,
+                )?,
+                BodyDecoderState::UntilClose => self.copy(
+                    rest,
+                    u64::MAX,
+                    |_| BodyDecoderState::UntilClose,
+                    BodyDecoderState::UntilClose,
+                )?,
+                state => {
+                    self.state = self.step(state, byte)?;
                     after
                 }
             };
@@ -103,54 +118,65 @@ impl Body {
     fn copy<'a>(
         &mut self,
         input: &'a [u8],
-        left: u64,
-        more: fn(u64) -> Place,
-        then: Place,
-    ) -> Result<&'a [u8], Refusal> {
-        let count = usize::try_from(left).map_or(input.len(), |left| left.min(input.len()));
-        let (ours, rest) = input.split_at(count);
-        if self.bytes.len() + ours.len() > self.limit {
-            return Err(too_long());
+        remaining: u64,
+        partial_state: fn(u64) -> BodyDecoderState,
+        next_state: BodyDecoderState,
+    ) -> Result<&'a [u8], HttpRejection> {
+        let count = usize::try_from(remaining).map_or(input.len(), |remaining| remaining.min(input.len()));
+        let (data, rest) = input.split_at(count);
+        if self.bytes.len() + data.len() > self.limit {
+            return Err(body_too_large());
         }
-        self.bytes.extend_from_slice(ours);
-        let left = left - ours.len() as u64;
-        self.place = if left == 0 { then } else { more(left) };
+        self.bytes.extend_from_slice(data);
+        let remaining = remaining - data.len() as u64;
+        self.state = if remaining == 0 {
+            next_state
+        } else {
+            partial_state(remaining)
+        };
         Ok(rest)
     }
 
     /// Processes one byte of chunk framing and returns the next state.
-    fn step(&mut self, place: Place, byte: u8) -> Result<Place, Refusal> {
-        Ok(match (place, byte) {
-            (Place::Size(size, digits @ 0..=14), b'0'..=b'9' | b'a'..=b'f' | b'A'..=b'F') => {
+    fn step(&mut self, state: BodyDecoderState, byte: u8) -> Result<BodyDecoderState, HttpRejection> {
+        Ok(match (state, byte) {
+            (BodyDecoderState::Size(size, digits @ 0..=14), b'0'..=b'9' | b'a'..=b'f' | b'A'..=b'F') => {
                 let digit = (byte as char).to_digit(16).unwrap_or_default();
-                Place::Size(size << 4 | u64::from(digit), digits + 1)
+                BodyDecoderState::Size(size << 4 | u64::from(digit), digits + 1)
             }
-            (Place::Size(size, 1..), b'\r') | (Place::Extension(size), b'\r') => Place::SizeEnd(size),
-            (Place::Size(size, 1..) | Place::Blank(size), b';') => Place::Extension(size),
-            (Place::Size(size, 1..) | Place::Blank(size), b' ' | b'\t') => {
-                self.extra = self.extra.checked_sub(1).ok_or_else(too_long)?;
-                Place::Blank(size)
+            (BodyDecoderState::Size(size, 1..), b'\r') | (BodyDecoderState::Extension(size), b'\r') => {
+                BodyDecoderState::SizeEnd(size)
             }
-            (Place::SizeEnd(0), b'\n') => Place::Line,
-            (Place::SizeEnd(size), b'\n') if size > (self.limit - self.bytes.len()) as u64 => {
-                return Err(too_long())
+            (BodyDecoderState::Size(size, 1..) | BodyDecoderState::Whitespace(size), b';') => {
+                BodyDecoderState::Extension(size)
             }
-            (Place::SizeEnd(size), b'\n') => Place::Chunk(size),
-            (Place::ChunkEnd, b'\r') => Place::ChunkNewline,
-            (Place::ChunkNewline, b'\n') => Place::Size(0, 0),
-            (Place::Line, b'\r') => Place::Newline(true),
-            (Place::Newline(true), b'\n') => Place::Done,
-            (Place::Newline(false), b'\n') => Place::Line,
-            (Place::Trailer, b'\r') => Place::Newline(false),
-            (Place::Extension(_) | Place::Line | Place::Trailer, b'\t' | b' '..=b'~' | 0x80..) => {
-                self.extra = self.extra.checked_sub(1).ok_or_else(too_long)?;
-                match place {
-                    Place::Extension(size) => Place::Extension(size),
-                    _ => Place::Trailer,
+            (BodyDecoderState::Size(size, 1..) | BodyDecoderState::Whitespace(size), b' ' | b'\t') => {
+                self.metadata_budget = self.metadata_budget.checked_sub(1).ok_or_else(body_too_large)?;
+                BodyDecoderState::Whitespace(size)
+            }
+            (BodyDecoderState::SizeEnd(0), b'\n') => BodyDecoderState::TrailerStart,
+            (BodyDecoderState::SizeEnd(size), b'\n') if size > (self.limit - self.bytes.len()) as u64 => {
+                return Err(body_too_large())
+            }
+            (BodyDecoderState::SizeEnd(size), b'\n') => BodyDecoderState::Chunk(size),
+            (BodyDecoderState::ChunkEnd, b'\r') => BodyDecoderState::ChunkNewline,
+            (BodyDecoderState::ChunkNewline, b'\n') => BodyDecoderState::Size(0, 0),
+            (BodyDecoderState::TrailerStart, b'\r') => BodyDecoderState::Newline(true),
+            (BodyDecoderState::Newline(true), b'\n') => BodyDecoderState::Done,
+            (BodyDecoderState::Newline(false), b'\n') => BodyDecoderState::TrailerStart,
+            (BodyDecoderState::Trailer, b'\r') => BodyDecoderState::Newline(false),
+            (
+                BodyDecoderState::Extension(_) | BodyDecoderState::TrailerStart | BodyDecoderState::Trailer,
+                b'\t' | b' '..=b'~' | 0x80..,
+            ) => {
+                self.metadata_budget = self.metadata_budget.checked_sub(1).ok_or_else(body_too_large)?;
+                match state {
+                    BodyDecoderState::Extension(size) => BodyDecoderState::Extension(size),
+                    _ => BodyDecoderState::Trailer,
                 }
             }
             _ => {
-                return Err(Refusal(
+                return Err(HttpRejection(
                     400,
                     "the request body has a malformed chunk; check the chunked encoding of the client, or \
                  send Content-Length instead",
@@ -160,8 +186,8 @@ impl Body {
     }
 }
 
-fn too_long() -> Refusal {
-    Refusal(413, "the body is too large")
+fn body_too_large() -> HttpRejection {
+    HttpRejection(413, "the body is too large")
 }
 
 #[cfg(test)]
@@ -170,30 +196,39 @@ mod tests {
     use proptest::prelude::*;
 
     /// Decodes `text` in pieces of `piece` bytes. Returns the body and the number of unused bytes.
-    fn read(framing: Framing, text: &[u8], piece: usize) -> Result<(Vec<u8>, usize), u16> {
-        let mut body = Body::new(framing, 100).map_err(|r| r.0)?;
+    fn read(framing: HttpBodyFraming, text: &[u8], piece: usize) -> Result<(Vec<u8>, usize), u16> {
+        let mut body = HttpBodyDecoder::new(framing, 100).map_err(|r| r.0)?;
         let mut used = 0;
         for piece in text.chunks(piece) {
-            used += body.take(piece).map_err(|r| r.0)?;
+            used += body.decode(piece).map_err(|r| r.0)?;
         }
-        assert!(body.ends_here(), "{:?}", body.place);
+        assert!(body.is_complete_at_eof(), "{:?}", body.state);
         Ok((body.into_bytes(), text.len() - used))
     }
 
     #[test]
-    fn bodies_end_where_they_should() {
+    fn finds_end_of_body_for_each_framing() {
         for piece in 1..20 {
             let read = |framing, text: &str| read(framing, text.as_bytes(), piece);
-            assert_eq!(read(Framing::Length(3), "abcGET"), Ok((b"abc".to_vec(), 3)));
-            assert_eq!(read(Framing::Length(0), "GET"), Ok((vec![], 3)));
-            assert_eq!(read(Framing::Unsaid, "abc"), Ok((b"abc".to_vec(), 0)));
+            assert_eq!(
+                read(HttpBodyFraming::Length(3), "abcGET"),
+                Ok((b"abc".to_vec(), 3))
+            );
+            assert_eq!(read(HttpBodyFraming::Length(0), "GET"), Ok((vec![], 3)));
+            assert_eq!(
+                read(HttpBodyFraming::Unspecified, "abc"),
+                Ok((b"abc".to_vec(), 0))
+            );
             let chunks = "3;a=\"b\"\r\nabc\r\n00A \t; c\r\n0123456789\r\n0\r\nX: y\r\nZ:\r\n\r\nGET";
-            assert_eq!(read(Framing::Chunked, chunks), Ok((b"abc0123456789".to_vec(), 3)));
+            assert_eq!(
+                read(HttpBodyFraming::Chunked, chunks),
+                Ok((b"abc0123456789".to_vec(), 3))
+            );
         }
     }
 
     #[test]
-    fn what_is_no_chunk_is_refused() {
+    fn rejects_malformed_chunks() {
         for text in [
             "\r\n",
             "g\r\n",
@@ -210,23 +245,30 @@ mod tests {
             "0\r\n\n",
             "0\r\nX: y\n\r\n",
         ] {
-            assert_eq!(read(Framing::Chunked, text.as_bytes(), 1), Err(400), "{text:?}");
+            assert_eq!(
+                read(HttpBodyFraming::Chunked, text.as_bytes(), 1),
+                Err(400),
+                "{text:?}"
+            );
         }
     }
 
     #[test]
-    fn limits_hold_before_anything_is_kept() {
-        assert_eq!(read(Framing::Length(101), b"", 1), Err(413));
-        assert_eq!(read(Framing::Unsaid, &[0; 101], 50), Err(413));
-        assert_eq!(read(Framing::Chunked, b"65\r\n", 9), Err(413));
-        assert_eq!(read(Framing::Chunked, b"fffffffffffffff\r\n", 9), Err(413));
-        let endless = format!("1;{}", "x".repeat(EXTRA + 1));
-        assert_eq!(read(Framing::Chunked, endless.as_bytes(), 99), Err(413));
+    fn rejects_oversized_body_before_buffering() {
+        assert_eq!(read(HttpBodyFraming::Length(101), b"", 1), Err(413));
+        assert_eq!(read(HttpBodyFraming::Unspecified, &[0; 101], 50), Err(413));
+        assert_eq!(read(HttpBodyFraming::Chunked, b"65\r\n", 9), Err(413));
+        assert_eq!(
+            read(HttpBodyFraming::Chunked, b"fffffffffffffff\r\n", 9),
+            Err(413)
+        );
+        let endless = format!("1;{}", "x".repeat(MAX_CHUNK_METADATA_BYTES + 1));
+        assert_eq!(read(HttpBodyFraming::Chunked, endless.as_bytes(), 99), Err(413));
     }
 
     proptest! {
         #[test]
-        fn chunks_of_any_size_give_the_body_back(
+        fn decodes_chunks_of_any_size(
             parts in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 1..9), 0..9), piece in 1..99usize,
         ) {
             let mut text = Vec::new();
@@ -236,7 +278,7 @@ mod tests {
                 text.extend(b"\r\n");
             }
             text.extend(b"0\r\n\r\n");
-            prop_assert_eq!(read(Framing::Chunked, &text, piece), Ok((parts.concat(), 0)));
+            prop_assert_eq!(read(HttpBodyFraming::Chunked, &text, piece), Ok((parts.concat(), 0)));
         }
     }
 }

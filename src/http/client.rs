@@ -4,148 +4,155 @@ use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
-use super::exchange::{Answer, Exchange};
-use super::server::is_nothing;
-use super::Method;
-use crate::sys::poller::{self, Interest, Poller};
+use super::exchange::{HttpResponseParser, ReceivedHttpResponse};
+use super::server::is_retryable;
+use super::HttpMethod;
+use crate::sys::poller::{self, EpollPoller, PollInterest};
 use crate::sys::{connect, monotonic};
 
-const IDLE: usize = 64;
+const MAX_IDLE_CONNECTIONS: usize = 64;
 /// Maximum number of bytes read from one connection per poll iteration.
-const READ: usize = 64 << 10;
+const READ_BUFFER_BYTES: usize = 64 << 10;
 /// Bit position of the component ID within a poll token.
-const PART: u32 = 56;
+const TOKEN_COMPONENT_SHIFT: u32 = 56;
 
 /// Identifies a request from `HttpClient::send` until its result is returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct CallId(u64);
+pub struct HttpRequestId(u64);
 
 /// An outgoing HTTP request with its server address, size limit and timeout.
 #[derive(Debug, Clone)]
-pub struct Call {
+pub struct OutgoingHttpRequest {
     address: SocketAddr,
-    method: Method,
+    method: HttpMethod,
     /// The serialized request line and headers. `HttpClient::send` appends the blank line and the body.
     request: Vec<u8>,
     body: Vec<u8>,
-    limit: usize,
-    time: u64,
+    max_response_bytes: usize,
+    timeout_ms: u64,
     /// If true, the timeout restarts whenever response data arrives.
-    renews: bool,
+    is_idle_timeout: bool,
 }
 
-impl Call {
+impl OutgoingHttpRequest {
     /// Creates a request. `path` must already be percent-encoded and may include a query string. By default,
     /// the response is limited to 10 MiB and the timeout is 3 s.
-    pub fn new(method: Method, address: SocketAddr, path: &str) -> Call {
+    pub fn new(method: HttpMethod, address: SocketAddr, path: &str) -> OutgoingHttpRequest {
         let path: String = path.chars().filter(char::is_ascii_graphic).collect();
-        Call {
+        OutgoingHttpRequest {
             address,
             method,
             request: format!("{method} {path} HTTP/1.1\r\nHost: {address}\r\n").into_bytes(),
             body: Vec::new(),
-            limit: 10 << 20,
-            time: 3000,
-            renews: false,
+            max_response_bytes: 10 << 20,
+            timeout_ms: 3000,
+            is_idle_timeout: false,
         }
     }
 
     /// Adds a header. Control characters in `value` are replaced with spaces.
-    pub fn header(mut self, name: &str, value: &str) -> Call {
+    pub fn header(mut self, name: &str, value: &str) -> OutgoingHttpRequest {
         let value = value.replace(|c: char| c.is_control(), " ");
         self.request.extend([name, ": ", &value, "\r\n"].concat().bytes());
         self
     }
 
     /// Sets the request body and its content type.
-    pub fn body(self, kind: &str, body: impl Into<Vec<u8>>) -> Call {
+    pub fn body(self, content_type: &str, body: impl Into<Vec<u8>>) -> OutgoingHttpRequest {
         let body = body.into();
-        let call = self.header("Content-Type", kind);
+        let call = self.header("Content-Type", content_type);
         let call = call.header("Content-Length", &body.len().to_string());
-        Call { body, ..call }
+        OutgoingHttpRequest { body, ..call }
     }
 
     /// Sets the maximum size of the response body.
-    pub fn limit(self, limit: usize) -> Call {
-        Call { limit, ..self }
+    pub fn max_response_bytes(self, max_response_bytes: usize) -> OutgoingHttpRequest {
+        OutgoingHttpRequest {
+            max_response_bytes,
+            ..self
+        }
     }
 
     /// Sets the maximum time from `HttpClient::send` until the response is complete.
-    pub fn time(self, time: u64) -> Call {
-        Call { time, ..self }
+    pub fn timeout_ms(self, timeout_ms: u64) -> OutgoingHttpRequest {
+        OutgoingHttpRequest { timeout_ms, ..self }
     }
 
     /// Sets the maximum time without data from the server, instead of a total timeout. Use this for large or
     /// slow responses.
-    pub fn silence(self, time: u64) -> Call {
-        let renews = true;
-        Call { time, renews, ..self }
+    pub fn idle_timeout_ms(self, timeout_ms: u64) -> OutgoingHttpRequest {
+        let is_idle_timeout = true;
+        OutgoingHttpRequest {
+            timeout_ms,
+            is_idle_timeout,
+            ..self
+        }
     }
 }
 
-struct Question {
-    id: CallId,
-    call: Call,
+struct InFlightHttpRequest {
+    id: HttpRequestId,
+    call: OutgoingHttpRequest,
     written: usize,
-    exchange: Exchange,
+    parser: HttpResponseParser,
     deadline: u64,
     /// True if the request uses a keep-alive connection, which the server may have just closed.
-    used: bool,
+    reuses_connection: bool,
     /// True once part of the response has arrived.
-    begun: bool,
+    response_started: bool,
 }
 
-struct Link {
+struct HttpClientConnection {
     token: u64,
     address: SocketAddr,
     stream: TcpStream,
-    interest: Interest,
+    interest: PollInterest,
     /// The request in progress, or `None` if the connection is idle.
-    question: Option<Question>,
+    pending: Option<InFlightHttpRequest>,
 }
 
 /// A non-blocking HTTP client that is driven by a poller. See [`crate::http`] for usage.
 ///
 /// Each connection carries one request at a time and is reused for later requests to the same address.
-pub struct Client {
-    poller: Poller,
-    part: u64,
-    links: Vec<Link>,
-    count: u64,
-    results: VecDeque<(CallId, io::Result<Answer>)>,
+pub struct HttpClient {
+    poller: EpollPoller,
+    token_prefix: u64,
+    connections: Vec<HttpClientConnection>,
+    last_id: u64,
+    results: VecDeque<(HttpRequestId, io::Result<ReceivedHttpResponse>)>,
     buffer: Vec<u8>,
 }
 
-impl Client {
+impl HttpClient {
     /// Creates a client. `component_id` must be at least 1 and unique among the servers and clients on
     /// `poller`.
-    pub fn new(poller: &Poller, part: u8) -> Client {
-        Client {
+    pub fn new(poller: &EpollPoller, component_id: u8) -> HttpClient {
+        HttpClient {
             poller: poller.clone(),
-            part: u64::from(part) << PART,
-            links: Vec::new(),
-            count: 0,
+            token_prefix: u64::from(component_id) << TOKEN_COMPONENT_SHIFT,
+            connections: Vec::new(),
+            last_id: 0,
             results: VecDeque::new(),
-            buffer: vec![0; READ],
+            buffer: vec![0; READ_BUFFER_BYTES],
         }
     }
 
     /// Starts a request without blocking. The response or error is returned later by `next_result`.
-    pub fn send(&mut self, mut call: Call) -> CallId {
+    pub fn send(&mut self, mut call: OutgoingHttpRequest) -> HttpRequestId {
         call.request.extend(b"\r\n");
         call.request.append(&mut call.body);
-        self.count += 1;
-        let id = CallId(self.count);
-        let question = Question {
+        self.last_id += 1;
+        let id = HttpRequestId(self.last_id);
+        let pending = InFlightHttpRequest {
             id,
             written: 0,
-            exchange: Exchange::new(call.method == Method::Head, call.limit),
-            deadline: monotonic::millis() + call.time,
-            used: false,
-            begun: false,
+            parser: HttpResponseParser::new(call.method == HttpMethod::Head, call.max_response_bytes),
+            deadline: monotonic::millis() + call.timeout_ms,
+            reuses_connection: false,
+            response_started: false,
             call,
         };
-        self.ask(question);
+        self.dispatch(pending);
         id
     }
 
@@ -154,26 +161,38 @@ impl Client {
     pub fn deadline(&self) -> Option<u64> {
         // If a result is already available, the poller must not block.
         let waiting = self.results.front().map(|_| 0);
-        let questions = self.links.iter().filter_map(|link| link.question.as_ref());
-        questions.map(|q| q.deadline).chain(waiting).min()
+        let pending_requests = self
+            .connections
+            .iter()
+            .filter_map(|connection| connection.pending.as_ref());
+        pending_requests.map(|q| q.deadline).chain(waiting).min()
     }
 
     /// Handles the poller's events and any expired timeouts. Afterwards, call `next_result` until it returns
     /// `None`.
-    pub fn turn(&mut self, events: &poller::Events) {
-        let part = self.part;
-        for event in events.iter().filter(|e| e.token >> PART == part >> PART) {
-            if let Some(index) = self.links.iter().position(|link| link.token == event.token) {
-                let link = self.links.swap_remove(index);
-                self.advance(link, event.readable);
+    pub fn process_events(&mut self, events: &poller::EpollEventBuffer) {
+        let token_prefix = self.token_prefix;
+        for event in events
+            .iter()
+            .filter(|e| e.token >> TOKEN_COMPONENT_SHIFT == token_prefix >> TOKEN_COMPONENT_SHIFT)
+        {
+            if let Some(index) = self
+                .connections
+                .iter()
+                .position(|connection| connection.token == event.token)
+            {
+                let connection = self.connections.swap_remove(index);
+                self.advance(connection, event.readable);
             }
         }
         let now = monotonic::millis();
-        let late = |link: &mut Link| link.question.as_ref().is_some_and(|q| q.deadline <= now);
-        while let Some(index) = self.links.iter_mut().position(late) {
-            if let Some(question) = self.links.swap_remove(index).question {
-                let why = format!("no response within {} ms", question.call.time);
-                self.fail(&question, &io::Error::new(io::ErrorKind::TimedOut, why));
+        let is_expired = |connection: &mut HttpClientConnection| {
+            connection.pending.as_ref().is_some_and(|q| q.deadline <= now)
+        };
+        while let Some(index) = self.connections.iter_mut().position(is_expired) {
+            if let Some(pending) = self.connections.swap_remove(index).pending {
+                let reason = format!("no response within {} ms", pending.call.timeout_ms);
+                self.fail(&pending, &io::Error::new(io::ErrorKind::TimedOut, reason));
             }
         }
     }
@@ -182,118 +201,127 @@ impl Client {
     ///
     /// An error includes the server address. Typical errors are `ECONNREFUSED`, `TimedOut`, and `InvalidData`
     /// for a malformed, oversized or truncated response.
-    pub fn result(&mut self) -> Option<(CallId, io::Result<Answer>)> {
+    pub fn next_result(&mut self) -> Option<(HttpRequestId, io::Result<ReceivedHttpResponse>)> {
         self.results.pop_front()
     }
 
-    fn ask(&mut self, mut question: Question) {
-        let address = question.call.address;
-        let idle = |link: &Link| link.address == address && link.question.is_none();
-        if let Some(index) = self.links.iter().position(idle) {
-            let mut link = self.links.swap_remove(index);
-            question.used = true;
-            link.question = Some(question);
-            return self.advance(link, false);
+    fn dispatch(&mut self, mut pending: InFlightHttpRequest) {
+        let address = pending.call.address;
+        let idle =
+            |connection: &HttpClientConnection| connection.address == address && connection.pending.is_none();
+        if let Some(index) = self.connections.iter().position(idle) {
+            let mut connection = self.connections.swap_remove(index);
+            pending.reuses_connection = true;
+            connection.pending = Some(pending);
+            return self.advance(connection, false);
         }
-        self.count += 1;
-        let token = self.part | self.count;
+        self.last_id += 1;
+        let token = self.token_prefix | self.last_id;
         let added = connect::begin(address).and_then(|stream| {
             stream.set_nodelay(true)?;
-            self.poller.add(&stream, token, Interest::Both)?;
+            self.poller.add(&stream, token, PollInterest::Both)?;
             Ok(stream)
         });
         match added {
-            Err(e) => self.fail(&question, &e),
-            Ok(stream) => self.links.push(Link {
+            Err(e) => self.fail(&pending, &e),
+            Ok(stream) => self.connections.push(HttpClientConnection {
                 token,
                 address,
                 stream,
-                interest: Interest::Both,
-                question: Some(question),
+                interest: PollInterest::Both,
+                pending: Some(pending),
             }),
         }
     }
 
     /// Performs all I/O on `connection` that is possible without blocking. The connection is dropped unless
     /// it is still in use or reusable.
-    fn advance(&mut self, mut link: Link, readable: bool) {
+    fn advance(&mut self, mut connection: HttpClientConnection, readable: bool) {
         // An event on an idle connection means that the server closed it or sent unsolicited data, so drop
         // it.
-        let Some(mut question) = link.question.take() else {
+        let Some(mut pending) = connection.pending.take() else {
             return;
         };
-        match question.advance(&mut link.stream, readable.then_some(&mut self.buffer)) {
+        match pending.advance(&mut connection.stream, readable.then_some(&mut self.buffer)) {
             Ok(None) => {
-                let writes = question.written < question.call.request.len();
-                link.question = Some(question);
-                self.keep(link, writes);
+                let wants_write = pending.written < pending.call.request.len();
+                connection.pending = Some(pending);
+                self.retain_connection(connection, wants_write);
             }
-            Ok(Some(answer)) => {
-                self.results.push_back((question.id, Ok(answer)));
-                let idle = self.links.iter().filter(|link| link.question.is_none()).count();
-                if question.exchange.keeps() && idle < IDLE {
-                    self.keep(link, false);
+            Ok(Some(response)) => {
+                self.results.push_back((pending.id, Ok(response)));
+                let idle = self
+                    .connections
+                    .iter()
+                    .filter(|connection| connection.pending.is_none())
+                    .count();
+                if pending.parser.is_reusable() && idle < MAX_IDLE_CONNECTIONS {
+                    self.retain_connection(connection, false);
                 }
             }
             // The server closed the idle connection before it saw the request, so retry on another
             // connection.
-            Err(_) if question.used && !question.begun && question.call.method.is_safe() => {
-                drop(link);
-                question.written = 0;
-                question.used = false;
-                self.ask(question);
+            Err(_)
+                if pending.reuses_connection
+                    && !pending.response_started
+                    && pending.call.method.is_safe() =>
+            {
+                drop(connection);
+                pending.written = 0;
+                pending.reuses_connection = false;
+                self.dispatch(pending);
             }
-            Err(e) => self.fail(&question, &e),
+            Err(e) => self.fail(&pending, &e),
         }
     }
 
-    fn keep(&mut self, mut link: Link, writes: bool) {
-        let interest = Interest::of(true, writes);
-        if interest != link.interest {
+    fn retain_connection(&mut self, mut connection: HttpClientConnection, wants_write: bool) {
+        let interest = PollInterest::from_flags(true, wants_write);
+        if interest != connection.interest {
             // This cannot fail, because the socket is already registered with the poller.
-            let _ = self.poller.change(&link.stream, link.token, interest);
-            link.interest = interest;
+            let _ = self.poller.modify(&connection.stream, connection.token, interest);
+            connection.interest = interest;
         }
-        self.links.push(link);
+        self.connections.push(connection);
     }
 
-    fn fail(&mut self, question: &Question, e: &io::Error) {
-        let text = format!("{}: {e}", question.call.address);
+    fn fail(&mut self, pending: &InFlightHttpRequest, e: &io::Error) {
+        let text = format!("{}: {e}", pending.call.address);
         self.results
-            .push_back((question.id, Err(io::Error::new(e.kind(), text))));
+            .push_back((pending.id, Err(io::Error::new(e.kind(), text))));
     }
 }
 
-impl Question {
+impl InFlightHttpRequest {
     /// Writes the rest of the request, then reads once if `buffer` is given. Returns the response when it is
     /// complete.
     fn advance(
         &mut self,
         stream: &mut TcpStream,
         buffer: Option<&mut Vec<u8>>,
-    ) -> io::Result<Option<Answer>> {
+    ) -> io::Result<Option<ReceivedHttpResponse>> {
         while let Some(rest) = self.call.request.get(self.written..).filter(|r| !r.is_empty()) {
             match stream.write(rest) {
                 Ok(count) => self.written += count,
-                Err(e) if is_nothing(&e) => break,
+                Err(e) if is_retryable(&e) => break,
                 Err(e) => return Err(e),
             }
         }
         let Some(buffer) = buffer else {
             return Ok(None);
         };
-        let wrong = |why| io::Error::new(io::ErrorKind::InvalidData, why);
+        let invalid_data = |reason| io::Error::new(io::ErrorKind::InvalidData, reason);
         match stream.read(buffer) {
-            Ok(0) => self.exchange.end().map(Some).map_err(wrong),
+            Ok(0) => self.parser.handle_eof().map(Some).map_err(invalid_data),
             Ok(count) => {
-                self.begun = true;
-                if self.call.renews {
-                    self.deadline = monotonic::millis() + self.call.time;
+                self.response_started = true;
+                if self.call.is_idle_timeout {
+                    self.deadline = monotonic::millis() + self.call.timeout_ms;
                 }
                 let bytes = buffer.get(..count).unwrap_or_default();
-                self.exchange.receive(bytes).map_err(wrong)
+                self.parser.receive(bytes).map_err(invalid_data)
             }
-            Err(e) if is_nothing(&e) => Ok(None),
+            Err(e) if is_retryable(&e) => Ok(None),
             Err(e) => Err(e),
         }
     }

@@ -1,59 +1,59 @@
 //! An incremental parser for the responses that the HTTP client receives.
 
-use super::body::Body;
-use super::headers::Framing;
-use super::input::Input;
-use super::Headers;
+use super::body::HttpBodyDecoder;
+use super::headers::HttpBodyFraming;
+use super::input::HttpInputBuffer;
+use super::HttpHeaders;
 
 /// Limits on the number of headers and on the size of a response head.
-const LINES: usize = 100;
-const HEAD: usize = 16 << 10;
+const MAX_HEADERS: usize = 100;
+const MAX_HEAD_BYTES: usize = 16 << 10;
 
 /// A complete response received by the HTTP client.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Answer {
+pub struct ReceivedHttpResponse {
     /// The status code, from 200 to 599.
     pub status: u16,
-    pub headers: Headers,
+    pub headers: HttpHeaders,
     /// The complete body. Chunked encoding is removed, but compressed content stays compressed.
     pub body: Vec<u8>,
 }
 
 /// Parses the response to a single request.
 #[derive(Debug)]
-pub struct Exchange {
+pub struct HttpResponseParser {
     limit: usize,
     /// True for a response to a HEAD request, which has no body regardless of its headers.
     head_only: bool,
-    input: Input,
-    answer: Option<(Answer, Body)>,
-    keep: bool,
+    input: HttpInputBuffer,
+    response: Option<(ReceivedHttpResponse, HttpBodyDecoder)>,
+    keep_alive: bool,
 }
 
-impl Exchange {
+impl HttpResponseParser {
     /// Creates a parser that accepts a body of at most `limit` bytes.
-    pub fn new(head_only: bool, limit: usize) -> Exchange {
-        Exchange {
+    pub fn new(head_only: bool, limit: usize) -> HttpResponseParser {
+        HttpResponseParser {
             limit,
             head_only,
-            input: Input::default(),
-            answer: None,
-            keep: false,
+            input: HttpInputBuffer::default(),
+            response: None,
+            keep_alive: false,
         }
     }
 
     /// Parses bytes received from the server and returns the response once it is complete. After an error,
     /// the connection cannot be reused.
-    pub fn receive(&mut self, bytes: &[u8]) -> Result<Option<Answer>, &'static str> {
+    pub fn receive(&mut self, bytes: &[u8]) -> Result<Option<ReceivedHttpResponse>, &'static str> {
         self.input.push(bytes);
-        while self.answer.is_none() {
-            if !self.head()? {
+        while self.response.is_none() {
+            if !self.parse_head()? {
                 return Ok(None);
             }
         }
-        if let Some((_, body)) = &mut self.answer {
-            let used = body.take(self.input.rest()).map_err(|r| r.1)?;
-            self.input.take(used);
+        if let Some((_, body)) = &mut self.response {
+            let used = body.decode(self.input.remaining()).map_err(|r| r.1)?;
+            self.input.consume(used);
             if body.is_complete() {
                 return Ok(self.finish());
             }
@@ -62,9 +62,9 @@ impl Exchange {
     }
 
     /// Handles the server closing the connection. Returns the response if EOF marks the end of its body.
-    pub fn end(&mut self) -> Result<Answer, &'static str> {
-        match &self.answer {
-            Some((_, body)) if body.ends_here() => self.finish().ok_or("no response was received"),
+    pub fn handle_eof(&mut self) -> Result<ReceivedHttpResponse, &'static str> {
+        match &self.response {
+            Some((_, body)) if body.is_complete_at_eof() => self.finish().ok_or("no response was received"),
             Some(_) => Err("the response is truncated: the connection was closed early; try again"),
             None => Err(
                 "the connection was closed without a response; check that the server is still \
@@ -75,24 +75,26 @@ impl Exchange {
 
     /// Returns whether the connection can be reused. The result is only meaningful once the response is
     /// complete.
-    pub fn keeps(&self) -> bool {
-        self.keep && self.input.is_empty()
+    pub fn is_reusable(&self) -> bool {
+        self.keep_alive && self.input.is_empty()
     }
 
-    fn finish(&mut self) -> Option<Answer> {
-        let (answer, body) = self.answer.take()?;
+    fn finish(&mut self) -> Option<ReceivedHttpResponse> {
+        let (response, body) = self.response.take()?;
         let body = body.into_bytes();
-        Some(Answer { body, ..answer })
+        Some(ReceivedHttpResponse { body, ..response })
     }
 
     /// Parses the response head, or returns `false` if more input is needed. Interim (1xx) responses are
     /// skipped.
-    fn head(&mut self) -> Result<bool, &'static str> {
-        let mut lines = [httparse::EMPTY_HEADER; LINES];
+    fn parse_head(&mut self) -> Result<bool, &'static str> {
+        let mut lines = [httparse::EMPTY_HEADER; MAX_HEADERS];
         let mut parsed = httparse::Response::new(&mut lines);
-        let end = match parsed.parse(self.input.rest()) {
-            Ok(httparse::Status::Complete(end)) if end <= HEAD => end,
-            Ok(httparse::Status::Partial) if self.input.rest().len() <= HEAD => return Ok(false),
+        let end = match parsed.parse(self.input.remaining()) {
+            Ok(httparse::Status::Complete(end)) if end <= MAX_HEAD_BYTES => end,
+            Ok(httparse::Status::Partial) if self.input.remaining().len() <= MAX_HEAD_BYTES => {
+                return Ok(false)
+            }
             Ok(_) => {
                 return Err(
                     "the response headers are too large (the limit is 16 KiB); check that the address and \
@@ -107,8 +109,8 @@ impl Exchange {
             parsed.code.unwrap_or_default(),
             parsed.version.unwrap_or_default(),
         );
-        let headers = Headers::new(parsed.headers);
-        self.input.take(end);
+        let headers = HttpHeaders::new(parsed.headers);
+        self.input.consume(end);
         match status {
             100 | 102..=199 => return Ok(true),
             200..=599 => {}
@@ -119,17 +121,19 @@ impl Exchange {
             }
         }
         let framing = match headers.framing(version).map_err(|r| r.1)? {
-            _ if self.head_only || matches!(status, 204 | 304) => Framing::Length(0),
+            _ if self.head_only || matches!(status, 204 | 304) => HttpBodyFraming::Length(0),
             framing => framing,
         };
-        self.keep = version == 1 && framing != Framing::Unsaid && !headers.has_word("connection", "close");
-        let body = Body::new(framing, self.limit).map_err(|r| r.1)?;
-        let answer = Answer {
+        self.keep_alive = version == 1
+            && framing != HttpBodyFraming::Unspecified
+            && !headers.has_token("connection", "close");
+        let body = HttpBodyDecoder::new(framing, self.limit).map_err(|r| r.1)?;
+        let response = ReceivedHttpResponse {
             status,
             headers,
             body: Vec::new(),
         };
-        self.answer = Some((answer, body));
+        self.response = Some((response, body));
         Ok(true)
     }
 }
@@ -139,24 +143,29 @@ mod tests {
     use super::*;
 
     /// Parses `text` in pieces of `piece` bytes. Returns the response and whether the connection is reusable.
-    fn read(text: &str, piece: usize, head_only: bool) -> Result<(Answer, bool), &'static str> {
-        let mut exchange = Exchange::new(head_only, 100);
+    fn read(text: &str, piece: usize, head_only: bool) -> Result<(ReceivedHttpResponse, bool), &'static str> {
+        let mut exchange = HttpResponseParser::new(head_only, 100);
         for piece in text.as_bytes().chunks(piece) {
-            if let Some(answer) = exchange.receive(piece)? {
-                return Ok((answer, exchange.keeps()));
+            if let Some(response) = exchange.receive(piece)? {
+                return Ok((response, exchange.is_reusable()));
             }
         }
-        exchange.end().map(|answer| (answer, false))
+        exchange.handle_eof().map(|response| (response, false))
     }
 
     #[test]
-    fn answers_end_in_three_ways() {
+    fn parses_length_delimited_chunked_and_eof_delimited_responses() {
         for piece in [1, 2, 7, 1000] {
             let read = |text: &str| {
-                read(text, piece, false)
-                    .map(|(answer, keeps)| (answer.status, String::from_utf8(answer.body).unwrap(), keeps))
+                read(text, piece, false).map(|(response, keep_alive)| {
+                    (
+                        response.status,
+                        String::from_utf8(response.body).unwrap(),
+                        keep_alive,
+                    )
+                })
             };
-            let ok = |text: &str, keeps| Ok((200, text.to_string(), keeps));
+            let ok = |text: &str, keep_alive| Ok((200, text.to_string(), keep_alive));
             assert_eq!(
                 read("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nab"),
                 ok("ab", true)
@@ -180,7 +189,7 @@ mod tests {
             assert!(error("SSH-2.0-OpenSSH\r\n").contains("did not send a valid HTTP response"));
             assert!(error("").contains("closed"));
         }
-        let (answer, keeps) = read("HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n", 5, true).unwrap();
-        assert!(answer.body.is_empty() && keeps);
+        let (response, keep_alive) = read("HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n", 5, true).unwrap();
+        assert!(response.body.is_empty() && keep_alive);
     }
 }

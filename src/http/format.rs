@@ -6,9 +6,9 @@ use std::fmt::Write;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::Response;
+use super::HttpResponse;
 
-impl Response {
+impl HttpResponse {
     /// Returns a 200 response with `value` in the format that the path extension selects:
     ///
     /// * `json` or no extension: compact JSON.
@@ -16,43 +16,43 @@ impl Response {
     /// * `gron`: one line per value with its path, such as `json.peers[0].name = "beta"`.
     ///
     /// Any other extension results in status 406.
-    pub fn value(value: &impl Serialize, ending: &str) -> Response {
-        let response = match ending {
-            "" | "json" => return Response::json(value),
-            "pretty" => serde_json::to_string_pretty(value).map(|text| {
+    pub fn formatted(formatted: &impl Serialize, extension: &str) -> HttpResponse {
+        let response = match extension {
+            "" | "json" => return HttpResponse::json(formatted),
+            "pretty" => serde_json::to_string_pretty(formatted).map(|text| {
                 let text = text + "\n";
-                Response::bytes(200, "application/json", text)
+                HttpResponse::bytes(200, "application/json", text)
             }),
-            "gron" => serde_json::to_value(value).map(|value| {
+            "gron" => serde_json::to_value(formatted).map(|value| {
                 let mut text = String::new();
-                lines(&value, &mut String::from("json"), &mut text);
-                Response::bytes(200, "text/x-gron; charset=utf-8", text)
+                write_gron_lines(&value, &mut String::from("json"), &mut text);
+                HttpResponse::bytes(200, "text/x-gron; charset=utf-8", text)
             }),
-            _ => return Response::error(406, "unknown format: json, pretty and gron are supported"),
+            _ => return HttpResponse::error(406, "unknown format: json, pretty and gron are supported"),
         };
-        response.unwrap_or_else(|e| unwritable(&e))
+        response.unwrap_or_else(|e| serialization_error(&e))
     }
 }
 
 /// Returns the 500 response for a value that cannot be serialized as JSON, such as a map with non-string
 /// keys.
-pub(super) fn unwritable(e: &serde_json::Error) -> Response {
-    Response::error(500, &format!("cannot encode the response as JSON: {e}"))
+pub(super) fn serialization_error(e: &serde_json::Error) -> HttpResponse {
+    HttpResponse::error(500, &format!("cannot encode the response as JSON: {e}"))
 }
 
 /// Appends one gron line for `value` and one for each nested value to `text`.
-fn lines(value: &Value, path: &mut String, text: &mut String) {
-    let own = match value {
+fn write_gron_lines(value: &Value, path: &mut String, text: &mut String) {
+    let rendered = match value {
         Value::Object(_) => "{}".to_owned(),
         Value::Array(_) => "[]".to_owned(),
         plain => plain.to_string(),
     };
-    text.extend([path, " = ", &own, "\n"]);
+    text.extend([path, " = ", &rendered, "\n"]);
     let length = path.len();
     let mut inner = |name: std::fmt::Arguments<'_>, value| {
         // Writing to a `String` cannot fail.
         let _ = path.write_fmt(name);
-        lines(value, path, text);
+        write_gron_lines(value, path, text);
         path.truncate(length);
     };
     match value {
@@ -74,10 +74,10 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn endings_choose_the_format() {
+    fn path_extension_selects_format() {
         let value = json!({"a": [1, {"b c": "d\ne"}], "x": null, "y": {}});
-        let text = |ending| {
-            let response = Response::value(&value, ending);
+        let text = |extension| {
+            let response = HttpResponse::formatted(&value, extension);
             String::from_utf8(response.body().to_vec()).unwrap()
         };
         assert_eq!(text(""), value.to_string());
@@ -89,6 +89,6 @@ mod tests {
             "json = {}\njson.a = []\njson.a[0] = 1\njson.a[1] = {}\njson.a[1].b c = \"d\\ne\"\n\
              json.x = null\njson.y = {}\n"
         );
-        assert_eq!(Response::value(&value, "cbor").status(), 406);
+        assert_eq!(HttpResponse::formatted(&value, "cbor").status(), 406);
     }
 }

@@ -1,26 +1,26 @@
 //! HTTP headers, and the rules that derive the length of a body from them (RFC 9112 §6).
 
-use super::Refusal;
+use super::HttpRejection;
 
 /// HTTP headers in their original order. Names are case-insensitive.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Headers(Vec<(String, String)>);
+pub struct HttpHeaders(Vec<(String, String)>);
 
 /// The way in which the end of an HTTP message body is determined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Framing {
+pub(super) enum HttpBodyFraming {
     /// The body has a `Content-Length` of this many bytes.
     Length(u64),
     /// `Transfer-Encoding: chunked`.
     Chunked,
     /// Neither `Content-Length` nor `Transfer-Encoding` is present.
-    Unsaid,
+    Unspecified,
 }
 
-impl Headers {
-    pub(super) fn new(lines: &[httparse::Header<'_>]) -> Headers {
+impl HttpHeaders {
+    pub(super) fn new(lines: &[httparse::Header<'_>]) -> HttpHeaders {
         let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
-        Headers(
+        HttpHeaders(
             lines
                 .iter()
                 .map(|line| (line.name.to_owned(), text(line.value)))
@@ -36,14 +36,14 @@ impl Headers {
     }
 
     /// Returns the values of all headers called `name`.
-    pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+    pub fn get_all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         let same = move |line: &&(String, String)| line.0.eq_ignore_ascii_case(name);
         self.0.iter().filter(same).map(|line| line.1.as_str())
     }
 
     /// Joins the values of all headers called `name` into one comma-separated list (RFC 9110 §5.3).
-    pub fn list(&self, name: &str) -> Option<String> {
-        let lines: Vec<&str> = self.all(name).collect();
+    pub fn get_joined(&self, name: &str) -> Option<String> {
+        let lines: Vec<&str> = self.get_all(name).collect();
         (!lines.is_empty()).then(|| lines.join(", "))
     }
 
@@ -55,30 +55,30 @@ impl Headers {
 
     /// Returns whether a comma-separated header such as `Connection: keep-alive, Upgrade` contains `token`,
     /// ignoring case.
-    pub fn has_word(&self, name: &str, word: &str) -> bool {
-        self.all(name)
+    pub fn has_token(&self, name: &str, token: &str) -> bool {
+        self.get_all(name)
             .flat_map(|value| value.split(','))
-            .any(|item| item.trim().eq_ignore_ascii_case(word))
+            .any(|item| item.trim().eq_ignore_ascii_case(token))
     }
 
     /// Determines the body framing. Ambiguous headers are rejected, because they allow request smuggling
     /// through a proxy.
-    pub(super) fn framing(&self, version: u8) -> Result<Framing, Refusal> {
-        let (mut lengths, mut codings) = (self.all("content-length"), self.all("transfer-encoding"));
+    pub(super) fn framing(&self, version: u8) -> Result<HttpBodyFraming, HttpRejection> {
+        let (mut lengths, mut codings) = (self.get_all("content-length"), self.get_all("transfer-encoding"));
         match (lengths.next(), codings.next()) {
-            (None, None) => Ok(Framing::Unsaid),
-            (Some(length), None) if lengths.next().is_none() => match number(length) {
-                Some(length) => Ok(Framing::Length(length)),
-                None => Err(Refusal(400, "Content-Length is not a number")),
+            (None, None) => Ok(HttpBodyFraming::Unspecified),
+            (Some(length), None) if lengths.next().is_none() => match parse_decimal(length) {
+                Some(length) => Ok(HttpBodyFraming::Length(length)),
+                None => Err(HttpRejection(400, "Content-Length is not a number")),
             },
             (None, Some(coding)) if codings.next().is_none() && version == 1 => {
                 if coding.eq_ignore_ascii_case("chunked") {
-                    Ok(Framing::Chunked)
+                    Ok(HttpBodyFraming::Chunked)
                 } else {
-                    Err(Refusal(501, "Transfer-Encoding: only chunked is supported"))
+                    Err(HttpRejection(501, "Transfer-Encoding: only chunked is supported"))
                 }
             }
-            _ => Err(Refusal(
+            _ => Err(HttpRejection(
                 400,
                 "the length of the body is ambiguous: check Content-Length and Transfer-Encoding",
             )),
@@ -87,7 +87,7 @@ impl Headers {
 }
 
 /// Parses a number that consists only of decimal digits. `str::parse` alone would also accept a sign.
-pub(super) fn number(text: &str) -> Option<u64> {
+pub(super) fn parse_decimal(text: &str) -> Option<u64> {
     if text.bytes().all(|b| b.is_ascii_digit()) {
         text.parse().ok()
     } else {
@@ -99,8 +99,8 @@ pub(super) fn number(text: &str) -> Option<u64> {
 pub(super) mod tests {
     use super::*;
 
-    pub fn headers(lines: &[(&str, &str)]) -> Headers {
-        Headers(
+    pub fn headers(lines: &[(&str, &str)]) -> HttpHeaders {
+        HttpHeaders(
             lines
                 .iter()
                 .map(|(n, v)| (n.to_string(), v.to_string()))
@@ -109,23 +109,23 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn lists_have_words() {
+    fn finds_tokens_in_list_headers() {
         let all = headers(&[("Connection", "keep-alive, Upgrade"), ("connection", "x")]);
-        assert!(all.has_word("CONNECTION", "upgrade") && all.has_word("connection", "x"));
-        assert!(!all.has_word("connection", "keep"));
+        assert!(all.has_token("CONNECTION", "upgrade") && all.has_token("connection", "x"));
+        assert!(!all.has_token("connection", "keep"));
         assert_eq!(all.get("connection"), Some("keep-alive, Upgrade"));
     }
 
     #[test]
-    fn a_length_is_told_once() {
+    fn rejects_ambiguous_body_length() {
         let (cl, te) = ("Content-Length", "Transfer-Encoding");
         let framing = |lines: &[(&str, &str)], version| headers(lines).framing(version).map_err(|r| r.0);
-        assert_eq!(framing(&[], 1), Ok(Framing::Unsaid));
-        assert_eq!(framing(&[(cl, "12")], 1), Ok(Framing::Length(12)));
-        assert_eq!(framing(&[(te, "Chunked")], 1), Ok(Framing::Chunked));
+        assert_eq!(framing(&[], 1), Ok(HttpBodyFraming::Unspecified));
+        assert_eq!(framing(&[(cl, "12")], 1), Ok(HttpBodyFraming::Length(12)));
+        assert_eq!(framing(&[(te, "Chunked")], 1), Ok(HttpBodyFraming::Chunked));
         assert_eq!(framing(&[(te, "gzip, chunked")], 1), Err(501));
-        for wrong in ["+1", "-1", "1, 1", "0x1", "", " ", "99999999999999999999", "1 "] {
-            assert_eq!(framing(&[(cl, wrong)], 1), Err(400), "{wrong:?}");
+        for invalid in ["+1", "-1", "1, 1", "0x1", "", " ", "99999999999999999999", "1 "] {
+            assert_eq!(framing(&[(cl, invalid)], 1), Err(400), "{invalid:?}");
         }
         assert_eq!(framing(&[(cl, "1"), (cl, "1")], 1), Err(400));
         assert_eq!(framing(&[(cl, "1"), (te, "chunked")], 1), Err(400));

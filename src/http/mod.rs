@@ -57,22 +57,22 @@ mod server;
 mod tests;
 mod websocket;
 
-pub use client::{Call, CallId, Client};
-pub use connection::Event;
-pub use exchange::Answer;
+pub use client::{HttpClient, HttpRequestId, OutgoingHttpRequest};
+pub use connection::HttpServerEvent;
+pub use exchange::ReceivedHttpResponse;
 #[cfg(test)]
 pub use headers::tests::headers;
-pub use headers::Headers;
-pub use limits::Limits;
+pub use headers::HttpHeaders;
+pub use limits::HttpLimits;
 pub use protect::{is_forwarded, protect};
-pub use request::{Method, Request};
-pub use response::{Ready, Response};
-pub use routes::{Found, Route, Routes};
-pub use server::{Id, Server};
-pub use websocket::Message;
+pub use request::{HttpMethod, HttpRequest};
+pub use response::{CachedHttpBody, HttpResponse};
+pub use routes::{HttpRoute, RouteMatch, RouteTable};
+pub use server::{HttpConnectionId, HttpServer};
+pub use websocket::WebSocketMessage;
 #[cfg(feature = "internals")]
-pub use {connection::Connection, connection::Wish, exchange::Exchange};
+pub use {connection::ConnectionInterest, connection::HttpServerConnection, exchange::HttpResponseParser};
 
 /// The status code and error message with which an invalid HTTP message is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Refusal(u16, &'static str);
+struct HttpRejection(u16, &'static str);

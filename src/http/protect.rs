@@ -3,11 +3,11 @@
 
 use std::net::IpAddr;
 
-use super::{Request, Response};
+use super::{HttpRequest, HttpResponse};
 
 /// Rejects cross-site requests with a 403 response. Call this before handling any request.
 ///
-/// `names` lists the [host names](crate::sys::names::of_this_machine) of this host. IP addresses and
+/// `names` lists the [host names](crate::sys::names::host_aliases) of this host. IP addresses and
 /// `localhost` are always allowed.
 ///
 /// * The `Host` header must name this host, because a foreign name that resolves to it indicates DNS
@@ -19,17 +19,17 @@ use super::{Request, Response};
 ///
 /// Non-browser clients send neither `Sec-Fetch-Site` nor `Origin` and pass the second check. This function
 /// does not authenticate clients.
-pub fn protect(request: &Request, names: &[String]) -> Result<(), Response> {
+pub fn protect(request: &HttpRequest, names: &[String]) -> Result<(), HttpResponse> {
     let headers = &request.headers;
     let only_reads = request.method.is_safe() && !request.wants_websocket();
     if only_reads && headers.get("accept-language").is_none() {
         return Ok(());
     }
-    let refuse = |why: &str| Err(Response::error(403, why));
+    let forbid = |message: &str| Err(HttpResponse::error(403, message));
     let host = headers.get("host").unwrap_or_default();
-    if !host.is_empty() && !is_here(host, names) {
+    if !host.is_empty() && !is_allowed_host(host, names) {
         let host = host.split_once(':').map_or(host, |(name, _)| name);
-        return refuse(&format!(
+        return forbid(&format!(
             "{host:?} is not an allowed host name for this server; use its IP address, or allow the name with --node-name (cantal agent) \
              or --name (verwalter)"
         ));
@@ -42,7 +42,7 @@ pub fn protect(request: &Request, names: &[String]) -> Result<(), Response> {
         Some("same-origin") => return Ok(()),
         None | Some("none") => {}
         Some(_) => {
-            return refuse(
+            return forbid(
                 "cross-site requests are not allowed; open the web UI of this server directly, or use a \
              client such as curl",
             )
@@ -55,7 +55,7 @@ pub fn protect(request: &Request, names: &[String]) -> Result<(), Response> {
     // request first.
     let hosts = [Some(host), headers.get("x-forwarded-host")];
     match origin {
-        Some(origin) if origin.is_empty() || !hosts.iter().flatten().any(|host| origin.eq_ignore_ascii_case(host)) => refuse(
+        Some(origin) if origin.is_empty() || !hosts.iter().flatten().any(|host| origin.eq_ignore_ascii_case(host)) => forbid(
             "cross-site requests are not allowed; a reverse proxy must forward the Host header or set X-Forwarded-Host",
         ),
         _ => Ok(()),
@@ -64,8 +64,8 @@ pub fn protect(request: &Request, names: &[String]) -> Result<(), Response> {
 
 /// Returns whether a proxy forwarded the request. In that case, the peer of the connection is not the
 /// original client.
-pub fn is_forwarded(request: &Request) -> bool {
-    let lines = [
+pub fn is_forwarded(request: &HttpRequest) -> bool {
+    let proxy_headers = [
         "forwarded",
         "via",
         "x-forwarded-for",
@@ -74,28 +74,30 @@ pub fn is_forwarded(request: &Request) -> bool {
         "x-forwarded-proto",
         "x-real-ip",
     ];
-    lines.iter().any(|name| request.headers.get(name).is_some())
+    proxy_headers
+        .iter()
+        .any(|name| request.headers.get(name).is_some())
 }
 
 /// Returns whether the `Host` header value `host` is an IP address, `localhost` or one of `names`. The
 /// accepted forms are `name`, `name:port`, `1.2.3.4:port` and `[::1]:port`.
-fn is_here(host: &str, names: &[String]) -> bool {
+fn is_allowed_host(host: &str, names: &[String]) -> bool {
     if let Some((address, _)) = host.strip_prefix('[').and_then(|h| h.split_once(']')) {
         return address.parse::<IpAddr>().is_ok();
     }
     let name = host.split_once(':').map_or(host, |(name, _)| name);
-    let same = |known: &str| known.eq_ignore_ascii_case(name.trim_end_matches('.'));
-    name.parse::<IpAddr>().is_ok() || same("localhost") || names.iter().any(|known| same(known))
+    let same = |allowed: &str| allowed.eq_ignore_ascii_case(name.trim_end_matches('.'));
+    name.parse::<IpAddr>().is_ok() || same("localhost") || names.iter().any(|allowed| same(allowed))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::http::headers::tests::headers;
-    use crate::http::Method;
+    use crate::http::HttpMethod;
 
-    fn allows(method: Method, lines: &[(&str, &str)]) -> bool {
-        let request = Request {
+    fn allows(method: HttpMethod, lines: &[(&str, &str)]) -> bool {
+        let request = HttpRequest {
             method,
             path: "/".into(),
             query: String::new(),
@@ -108,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn only_this_machine_is_asked() {
+    fn rejects_unknown_host_names() {
         for host in [
             "alpha",
             "Alpha:22682",
@@ -118,7 +120,7 @@ mod tests {
             "[::1]:5",
             "localhost:1",
         ] {
-            assert!(allows(Method::Post, &[("Host", host)]), "{host}");
+            assert!(allows(HttpMethod::Post, &[("Host", host)]), "{host}");
         }
         for host in [
             "evil:22682",
@@ -127,23 +129,26 @@ mod tests {
             "10.1.0.2.evil",
             "evil:@alpha",
         ] {
-            assert!(!allows(Method::Post, &[("Host", host)]), "{host}");
-            assert!(allows(Method::Get, &[("Host", host)]), "a program reads {host}");
+            assert!(!allows(HttpMethod::Post, &[("Host", host)]), "{host}");
+            assert!(
+                allows(HttpMethod::Get, &[("Host", host)]),
+                "a program reads {host}"
+            );
             let browser = [("Host", host), ("Accept-Language", "")];
-            assert!(!allows(Method::Get, &browser), "a browser reads {host}");
+            assert!(!allows(HttpMethod::Get, &browser), "a browser reads {host}");
         }
-        assert!(allows(Method::Post, &[]), "a program without Host");
+        assert!(allows(HttpMethod::Post, &[]), "a program without Host");
         let link = [
             ("Host", "alpha"),
             ("Accept-Language", "de"),
             ("Sec-Fetch-Site", "cross-site"),
         ];
-        assert!(allows(Method::Get, &link), "a link on another site");
+        assert!(allows(HttpMethod::Get, &link), "a link on another site");
     }
 
     #[test]
-    fn only_our_own_pages_change_anything() {
-        let post = |name, value| allows(Method::Post, &[("Host", "alpha:1"), (name, value)]);
+    fn rejects_cross_origin_writes() {
+        let post = |name, value| allows(HttpMethod::Post, &[("Host", "alpha:1"), (name, value)]);
         assert!(post("Origin", "http://alpha:1") && post("Origin", "https://ALPHA:1"));
         for origin in [
             "http://evil",
@@ -161,7 +166,7 @@ mod tests {
                 ("Origin", "https://tools.example"),
                 (name, value),
             ];
-            allows(Method::Post, &lines)
+            allows(HttpMethod::Post, &lines)
         };
         assert!(proxied("Sec-Fetch-Site", "same-origin") && proxied("X-Forwarded-Host", "tools.example"));
         assert!(!proxied("Sec-Fetch-Site", "none") && !proxied("X-Forwarded-Host", "evil"));
@@ -172,6 +177,6 @@ mod tests {
             ("Upgrade", "websocket"),
             ("Origin", "http://evil"),
         ];
-        assert!(!allows(Method::Get, &socket));
+        assert!(!allows(HttpMethod::Get, &socket));
     }
 }

@@ -2,15 +2,15 @@
 
 use std::fmt;
 
-use super::headers::Framing;
-use super::{Headers, Refusal, Response};
+use super::headers::HttpBodyFraming;
+use super::{HttpHeaders, HttpRejection, HttpResponse};
 
-const LINES: usize = 100;
+const MAX_HEADERS: usize = 100;
 
 /// The HTTP methods that the server supports. Any other method gets status 501.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs)]
-pub enum Method {
+pub enum HttpMethod {
     Get,
     Head,
     Post,
@@ -20,81 +20,81 @@ pub enum Method {
     Options,
 }
 
-impl Method {
-    const ALL: [(&'static str, Method); 7] = [
-        ("GET", Method::Get),
-        ("HEAD", Method::Head),
-        ("POST", Method::Post),
-        ("PUT", Method::Put),
-        ("PATCH", Method::Patch),
-        ("DELETE", Method::Delete),
-        ("OPTIONS", Method::Options),
+impl HttpMethod {
+    const ALL: [(&'static str, HttpMethod); 7] = [
+        ("GET", HttpMethod::Get),
+        ("HEAD", HttpMethod::Head),
+        ("POST", HttpMethod::Post),
+        ("PUT", HttpMethod::Put),
+        ("PATCH", HttpMethod::Patch),
+        ("DELETE", HttpMethod::Delete),
+        ("OPTIONS", HttpMethod::Options),
     ];
 
     /// Returns whether the method is read-only: GET, HEAD or OPTIONS.
     pub fn is_safe(self) -> bool {
-        matches!(self, Method::Get | Method::Head | Method::Options)
+        matches!(self, HttpMethod::Get | HttpMethod::Head | HttpMethod::Options)
     }
 }
 
-impl fmt::Display for Method {
+impl fmt::Display for HttpMethod {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = Method::ALL.iter().find(|(_, method)| method == self);
+        let name = HttpMethod::ALL.iter().find(|(_, method)| method == self);
         f.pad(name.map_or("", |(name, _)| name))
     }
 }
 
 /// A complete HTTP request received by the server.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Request {
-    pub method: Method,
+pub struct HttpRequest {
+    pub method: HttpMethod,
     /// The percent-decoded path, which starts with `/`. No segment is `.` or `..`, or contains a slash or a
     /// control character.
     pub path: String,
     /// The query string after the `?`, without percent-decoding.
     pub query: String,
-    pub headers: Headers,
+    pub headers: HttpHeaders,
     /// The complete body, or empty if the request has none.
     pub body: Vec<u8>,
 }
 
-impl Request {
+impl HttpRequest {
     /// Parses the body as JSON. The error is a 400 response that describes the problem and its position.
-    pub fn json<'a, T: serde::Deserialize<'a>>(&'a self) -> Result<T, Response> {
+    pub fn json<'a, T: serde::Deserialize<'a>>(&'a self) -> Result<T, HttpResponse> {
         serde_json::from_slice(&self.body)
-            .map_err(|e| Response::error(400, &format!("invalid JSON request body: {e}")))
+            .map_err(|e| HttpResponse::error(400, &format!("invalid JSON request body: {e}")))
     }
 
     /// Returns whether the client requests an upgrade to a WebSocket.
     pub fn wants_websocket(&self) -> bool {
-        self.headers.has_word("upgrade", "websocket")
+        self.headers.has_token("upgrade", "websocket")
     }
 }
 
 /// The properties of a request that determine how its response is sent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Asked {
+pub(super) struct ResponseNegotiation {
     /// True for a HEAD request, whose response has no body.
     pub head_only: bool,
     /// True if the connection stays open for another request.
-    pub keep: bool,
-    pub is_old: bool,
+    pub keep_alive: bool,
+    pub is_http_1_0: bool,
     /// True if `Accept-Encoding` allows gzip.
-    pub gzip: bool,
+    pub accepts_gzip: bool,
     /// The value of the `If-None-Match` header.
-    pub none_match: Option<String>,
+    pub if_none_match: Option<String>,
     /// The value of the `Range` header of a GET request.
     pub range: Option<String>,
     /// The value of the `If-Range` header.
     pub if_range: Option<String>,
     /// The value of `Sec-WebSocket-Key` if the request is a valid WebSocket handshake.
-    pub websocket: Option<String>,
+    pub websocket_key: Option<String>,
     /// The subprotocols offered in `Sec-WebSocket-Protocol`.
     pub protocols: Option<String>,
 }
 
-impl Asked {
-    fn new(request: &Request, version: u8) -> Asked {
+impl ResponseNegotiation {
+    fn new(request: &HttpRequest, version: u8) -> ResponseNegotiation {
         let headers = &request.headers;
         let get = |name| headers.get(name).map(str::to_owned);
         let accepts = |item: &str| {
@@ -102,24 +102,24 @@ impl Asked {
             let refused = ["q=0", "q=0.0", "q=0.00", "q=0.000"].contains(&quality.trim());
             name.trim().eq_ignore_ascii_case("gzip") && !refused
         };
-        Asked {
-            head_only: request.method == Method::Head,
-            keep: version == 1 && !headers.has_word("connection", "close"),
-            is_old: version == 0,
-            gzip: headers
-                .all("accept-encoding")
+        ResponseNegotiation {
+            head_only: request.method == HttpMethod::Head,
+            keep_alive: version == 1 && !headers.has_token("connection", "close"),
+            is_http_1_0: version == 0,
+            accepts_gzip: headers
+                .get_all("accept-encoding")
                 .flat_map(|v| v.split(','))
                 .any(accepts),
-            none_match: headers.list("if-none-match"),
-            range: get("range").filter(|_| request.method == Method::Get),
+            if_none_match: headers.get_joined("if-none-match"),
+            range: get("range").filter(|_| request.method == HttpMethod::Get),
             if_range: get("if-range"),
-            protocols: headers.list("sec-websocket-protocol"),
-            websocket: get("sec-websocket-key").filter(|key| {
-                request.method == Method::Get
+            protocols: headers.get_joined("sec-websocket-protocol"),
+            websocket_key: get("sec-websocket-key").filter(|key| {
+                request.method == HttpMethod::Get
                     && version == 1
                     && key.len() == 24
                     && request.wants_websocket()
-                    && headers.has_word("connection", "upgrade")
+                    && headers.has_token("connection", "upgrade")
                     && headers.get("sec-websocket-version") == Some("13")
             }),
         }
@@ -131,13 +131,16 @@ impl Asked {
 ///
 /// Every line must end with CR LF. Accepting a bare LF would let this server and a proxy disagree about where
 /// requests end.
-pub(super) fn end_of_head(input: &[u8], seen: &mut usize) -> Result<Option<usize>, Refusal> {
-    let from = *seen;
-    *seen = input.len();
+pub(super) fn find_end_of_head(
+    input: &[u8],
+    scanned_bytes: &mut usize,
+) -> Result<Option<usize>, HttpRejection> {
+    let from = *scanned_bytes;
+    *scanned_bytes = input.len();
     for (at, _) in input.iter().enumerate().skip(from).filter(|(_, b)| **b == b'\n') {
         let before = input.get(..at).unwrap_or_default();
         if !before.ends_with(b"\r") {
-            return Err(Refusal(400, "a header line does not end with CR LF"));
+            return Err(HttpRejection(400, "a header line does not end with CR LF"));
         }
         if before.ends_with(b"\r\n\r") {
             return Ok(Some(at + 1));
@@ -147,20 +150,24 @@ pub(super) fn end_of_head(input: &[u8], seen: &mut usize) -> Result<Option<usize
 }
 
 /// Parses a complete request head.
-pub(super) fn parse(head: &[u8]) -> Result<(Request, Framing, Asked), Refusal> {
-    let mut lines = [httparse::EMPTY_HEADER; LINES];
+pub(super) fn parse(
+    head: &[u8],
+) -> Result<(HttpRequest, HttpBodyFraming, ResponseNegotiation), HttpRejection> {
+    let mut lines = [httparse::EMPTY_HEADER; MAX_HEADERS];
     let mut parsed = httparse::Request::new(&mut lines);
     match parsed.parse(head) {
         Ok(httparse::Status::Complete(_)) => {}
         Err(httparse::Error::TooManyHeaders) => {
-            return Err(Refusal(
+            return Err(HttpRejection(
                 431,
                 "the request has too many headers (the limit is 100)",
             ))
         }
-        Err(httparse::Error::Version) => return Err(Refusal(505, "only HTTP/1.1 and 1.0 are supported")),
+        Err(httparse::Error::Version) => {
+            return Err(HttpRejection(505, "only HTTP/1.1 and 1.0 are supported"))
+        }
         _ => {
-            return Err(Refusal(
+            return Err(HttpRejection(
                 400,
                 "the request line or the headers are malformed; check that the client uses plain HTTP \
              and not HTTPS",
@@ -169,31 +176,34 @@ pub(super) fn parse(head: &[u8]) -> Result<(Request, Framing, Asked), Refusal> {
     }
     let version = parsed.version.unwrap_or_default();
     let name = parsed.method.unwrap_or_default();
-    let Some((_, method)) = Method::ALL.iter().find(|(known, _)| *known == name) else {
-        return Err(Refusal(
+    let Some((_, method)) = HttpMethod::ALL
+        .iter()
+        .find(|(method_name, _)| *method_name == name)
+    else {
+        return Err(HttpRejection(
             501,
             "the HTTP method is not supported; use a standard method such as GET or POST",
         ));
     };
-    let mut headers = Headers::new(parsed.headers);
+    let mut headers = HttpHeaders::new(parsed.headers);
     // A request without `Host` is accepted, contrary to RFC 9112 §3.2, because hand-written health checks
     // often omit it.
-    if headers.all("host").count() > 1 {
-        return Err(Refusal(400, "the request has more than one Host header"));
+    if headers.get_all("host").count() > 1 {
+        return Err(HttpRejection(400, "the request has more than one Host header"));
     }
     let framing = headers.framing(version)?;
     let target = parsed.path.unwrap_or_default();
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    let path = match absolute(path) {
+    let path = match split_absolute_target(path) {
         Some((host, path)) => {
             headers.set("Host", host);
             path
         }
         None => path,
     };
-    let request = Request {
+    let request = HttpRequest {
         method: *method,
-        path: decoded_path(path).ok_or(Refusal(
+        path: decoded_path(path).ok_or(HttpRejection(
             400,
             "the request path is malformed; it must start with /, use valid percent-encoding, and \
              contain no . or .. segments, encoded slashes or control characters",
@@ -202,13 +212,13 @@ pub(super) fn parse(head: &[u8]) -> Result<(Request, Framing, Asked), Refusal> {
         headers,
         body: Vec::new(),
     };
-    let asked = Asked::new(&request, version);
-    Ok((request, framing, asked))
+    let negotiation = ResponseNegotiation::new(&request, version);
+    Ok((request, framing, negotiation))
 }
 
 /// Splits an absolute-form target (`http://HOST/PATH`) into host and path. This host overrides the `Host`
 /// header (RFC 9112 §3.2.2).
-fn absolute(target: &str) -> Option<(&str, &str)> {
+fn split_absolute_target(target: &str) -> Option<(&str, &str)> {
     let (scheme, rest) = target.split_once("://")?;
     let (host, path) = rest.find('/').map_or((rest, "/"), |at| rest.split_at(at));
     let is_http = scheme.eq_ignore_ascii_case("http") || scheme.eq_ignore_ascii_case("https");
@@ -249,19 +259,19 @@ fn percent_decoded(text: &str) -> Option<Vec<u8>> {
 mod tests {
     use super::*;
 
-    fn read(text: &str) -> Result<(Request, Framing, Asked), u16> {
-        let end = end_of_head(text.as_bytes(), &mut 0).map_err(|r| r.0)?;
+    fn read(text: &str) -> Result<(HttpRequest, HttpBodyFraming, ResponseNegotiation), u16> {
+        let end = find_end_of_head(text.as_bytes(), &mut 0).map_err(|r| r.0)?;
         assert_eq!(end, Some(text.len()));
         parse(text.as_bytes()).map_err(|r| r.0)
     }
 
     #[test]
-    fn targets_are_decoded_once() {
+    fn decodes_path_once_and_rejects_unsafe_paths() {
         let path = |target: &str| read(&format!("GET {target} HTTP/1.1\r\n\r\n")).map(|(r, ..)| r.path);
         assert_eq!(path("/a%20b/%c3%a9?x=%2F"), Ok("/a b/é".into()));
         assert_eq!(path("/a%252e"), Ok("/a%2e".into()));
         assert_eq!(path("//a/"), Ok("//a/".into()));
-        for wrong in [
+        for invalid in [
             "a",
             "*",
             "ftp://a/",
@@ -279,21 +289,21 @@ mod tests {
             "/%ff",
             "/%+f",
         ] {
-            assert_eq!(path(wrong), Err(400), "{wrong}");
+            assert_eq!(path(invalid), Err(400), "{invalid}");
         }
     }
 
     #[test]
-    fn a_whole_address_names_the_host() {
+    fn absolute_target_overrides_host_header() {
         for (target, path) in [("http://a:1/b%20c?d", "/b c"), ("HTTPS://a:1?d", "/")] {
             let (request, ..) = read(&format!("GET {target} HTTP/1.1\r\nhost: other\r\n\r\n")).unwrap();
             assert_eq!((&*request.path, &*request.query), (path, "d"));
-            assert_eq!(request.headers.list("host").as_deref(), Some("a:1"));
+            assert_eq!(request.headers.get_joined("host").as_deref(), Some("a:1"));
         }
     }
 
     #[test]
-    fn heads_that_can_be_read_in_two_ways_are_refused() {
+    fn rejects_ambiguous_request_heads() {
         for (text, status) in [
             ("GET / HTTP/1.1\nHost: a\r\n\r\n", 400),
             ("GET / HTTP/1.1\r\nHost: a\n\r\n", 400),
@@ -308,23 +318,23 @@ mod tests {
         ] {
             assert_eq!(read(text).map(|_| ()), Err(status), "{text:?}");
         }
-        let many = format!("GET / HTTP/1.1\r\n{}\r\n", "a: b\r\n".repeat(LINES + 1));
+        let many = format!("GET / HTTP/1.1\r\n{}\r\n", "a: b\r\n".repeat(MAX_HEADERS + 1));
         assert_eq!(read(&many).map(|_| ()), Err(431));
     }
 
     #[test]
-    fn what_the_answer_depends_on() {
-        let asked = |lines: &str| read(&format!("GET / HTTP/1.1\r\n{lines}\r\n")).unwrap().2;
-        assert!(asked("").keep && !asked("Connection: Close\r\n").keep);
-        let tags = asked("If-None-Match: a\r\nIf-None-Match: b\r\n").none_match;
+    fn parses_response_negotiation_headers() {
+        let negotiation = |lines: &str| read(&format!("GET / HTTP/1.1\r\n{lines}\r\n")).unwrap().2;
+        assert!(negotiation("").keep_alive && !negotiation("Connection: Close\r\n").keep_alive);
+        let tags = negotiation("If-None-Match: a\r\nIf-None-Match: b\r\n").if_none_match;
         assert_eq!(tags.as_deref(), Some("a, b"));
-        assert!(asked("Accept-Encoding: br, GZIP;q=0.5\r\n").gzip);
-        assert!(!asked("Accept-Encoding: gzip;q=0, x\r\n").gzip);
+        assert!(negotiation("Accept-Encoding: br, GZIP;q=0.5\r\n").accepts_gzip);
+        assert!(!negotiation("Accept-Encoding: gzip;q=0, x\r\n").accepts_gzip);
         assert!(
             !read("GET / HTTP/1.0\r\nConnection: keep-alive\r\n\r\n")
                 .unwrap()
                 .2
-                .keep
+                .keep_alive
         );
     }
 }

@@ -7,148 +7,152 @@ use std::sync::Arc;
 
 use serde::Serialize;
 
-use super::headers::number;
-use super::output::{Output, Piece, Source};
-use super::request::Asked;
+use super::headers::parse_decimal;
+use super::output::{HttpOutputQueue, HttpOutputSegment, OutputSegmentSource};
+use super::request::ResponseNegotiation;
 
 /// The Content Security Policy for HTML responses that do not set their own. It allows only same-origin
 /// resources and no inline code.
-const POLICY: &str =
+const DEFAULT_CONTENT_SECURITY_POLICY: &str =
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; \
                       base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
 
 /// A response body that is built, hashed and compressed once and then served many times. Cloning it is cheap.
 #[derive(Debug, Clone)]
-pub struct Ready(Arc<Inner>);
+pub struct CachedHttpBody(Arc<CachedHttpBodyInner>);
 
 #[derive(Debug)]
-struct Inner {
-    kind: &'static str,
-    tag: String,
-    plain: Arc<[u8]>,
-    packed: Option<Arc<[u8]>>,
+struct CachedHttpBodyInner {
+    content_type: &'static str,
+    etag: String,
+    uncompressed: Arc<[u8]>,
+    compressed: Option<Arc<[u8]>>,
 }
 
-impl Ready {
+impl CachedHttpBody {
     /// Creates a cached body whose ETag is a digest of `bytes`.
-    pub fn new(kind: &'static str, bytes: impl Into<Arc<[u8]>>) -> Ready {
+    pub fn new(content_type: &'static str, bytes: impl Into<Arc<[u8]>>) -> CachedHttpBody {
         use rustc_serialize::hex::ToHex;
         use sha1::{Digest, Sha1};
-        let plain = bytes.into();
-        let tag = Sha1::digest(&plain).as_slice().to_hex();
-        Ready(Arc::new(Inner {
-            kind,
-            tag,
-            plain,
-            packed: None,
+        let uncompressed = bytes.into();
+        let etag = Sha1::digest(&uncompressed).as_slice().to_hex();
+        CachedHttpBody(Arc::new(CachedHttpBodyInner {
+            content_type,
+            etag,
+            uncompressed,
+            compressed: None,
         }))
     }
 
     /// Returns the uncompressed body.
     pub fn bytes(&self) -> &[u8] {
-        &self.0.plain
+        &self.0.uncompressed
     }
 
     /// Adds a gzip-compressed variant for clients that accept it, if that variant is smaller. Compression
     /// takes about 10 ms per MiB.
-    pub fn packed(self) -> Ready {
-        let mut packer = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
-        let packed = packer.write_all(&self.0.plain).and_then(|()| packer.finish());
-        let packed = packed.ok().filter(|packed| packed.len() < self.0.plain.len());
-        Ready(Arc::new(Inner {
-            kind: self.0.kind,
-            tag: self.0.tag.clone(),
-            plain: Arc::clone(&self.0.plain),
-            packed: packed.map(Arc::from),
+    pub fn with_gzip(self) -> CachedHttpBody {
+        let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+        let compressed = encoder
+            .write_all(&self.0.uncompressed)
+            .and_then(|()| encoder.finish());
+        let compressed = compressed
+            .ok()
+            .filter(|compressed| compressed.len() < self.0.uncompressed.len());
+        CachedHttpBody(Arc::new(CachedHttpBodyInner {
+            content_type: self.0.content_type,
+            etag: self.0.etag.clone(),
+            uncompressed: Arc::clone(&self.0.uncompressed),
+            compressed: compressed.map(Arc::from),
         }))
     }
 }
 
-/// A response to an HTTP request. The `Content-Length` and `Connection` headers are added when the response
+/// A response to an HTTP request. The `Content-Length` and `HttpServerConnection` headers are added when the response
 /// is sent.
 #[derive(Debug)]
-pub struct Response {
+pub struct HttpResponse {
     status: u16,
     headers: Vec<(&'static str, String)>,
-    body: Body,
+    body: HttpResponseBody,
 }
 
 #[derive(Debug)]
-enum Body {
+enum HttpResponseBody {
     Bytes(Vec<u8>),
-    Ready(Ready),
+    Cached(CachedHttpBody),
     File(File, u64),
 }
 
-impl Response {
+impl HttpResponse {
     /// Creates a response without a body.
-    pub fn new(status: u16) -> Response {
-        Response {
+    pub fn new(status: u16) -> HttpResponse {
+        HttpResponse {
             status,
             headers: Vec::new(),
-            body: Body::Bytes(Vec::new()),
+            body: HttpResponseBody::Bytes(Vec::new()),
         }
     }
 
     /// Creates a response with the given content type and body.
-    pub fn bytes(status: u16, kind: &str, body: impl Into<Vec<u8>>) -> Response {
-        Response {
-            body: Body::Bytes(body.into()),
-            ..Response::new(status).header("Content-Type", kind)
+    pub fn bytes(status: u16, content_type: &str, body: impl Into<Vec<u8>>) -> HttpResponse {
+        HttpResponse {
+            body: HttpResponseBody::Bytes(body.into()),
+            ..HttpResponse::new(status).header("Content-Type", content_type)
         }
     }
 
     /// Creates a `text/plain` response.
-    pub fn text(status: u16, text: impl Into<String>) -> Response {
-        Response::bytes(status, "text/plain; charset=utf-8", text.into())
+    pub fn text(status: u16, text: impl Into<String>) -> HttpResponse {
+        HttpResponse::bytes(status, "text/plain; charset=utf-8", text.into())
     }
 
     /// Creates a 200 response with `value` as compact JSON. Returns a 500 response if `value` cannot be
     /// serialized, such as a map with non-string keys.
-    pub fn json(value: &impl Serialize) -> Response {
+    pub fn json(value: &impl Serialize) -> HttpResponse {
         match serde_json::to_vec(value) {
-            Ok(body) => Response::bytes(200, "application/json", body),
-            Err(e) => super::format::unwritable(&e),
+            Ok(body) => HttpResponse::bytes(200, "application/json", body),
+            Err(e) => super::format::serialization_error(&e),
         }
     }
 
     /// Creates an error response with the JSON body `{"error": message}`.
-    pub fn error(status: u16, sentence: &str) -> Response {
-        let body = serde_json::json!({ "error": sentence }).to_string();
-        Response::bytes(status, "application/json", body)
+    pub fn error(status: u16, message: &str) -> HttpResponse {
+        let body = serde_json::json!({ "error": message }).to_string();
+        HttpResponse::bytes(status, "application/json", body)
     }
 
     /// Creates a 200 response with a cached body. Clients may store the response but must revalidate it with
     /// its ETag.
-    pub fn ready(ready: &Ready) -> Response {
-        Response {
-            body: Body::Ready(ready.clone()),
-            ..Response::new(200)
-                .header("Content-Type", ready.0.kind)
+    pub fn from_cached(from_cached: &CachedHttpBody) -> HttpResponse {
+        HttpResponse {
+            body: HttpResponseBody::Cached(from_cached.clone()),
+            ..HttpResponse::new(200)
+                .header("Content-Type", from_cached.0.content_type)
                 .header("Cache-Control", "no-cache")
         }
     }
 
     /// Creates a 200 response that sends `file` up to its current length and supports range requests. Fails
     /// if fstat(2) fails.
-    pub fn file(kind: &str, file: File) -> io::Result<Response> {
+    pub fn file(content_type: &str, file: File) -> io::Result<HttpResponse> {
         let length = file.metadata()?.len();
-        Ok(Response {
-            body: Body::File(file, length),
-            ..Response::new(200).header("Content-Type", kind)
+        Ok(HttpResponse {
+            body: HttpResponseBody::File(file, length),
+            ..HttpResponse::new(200).header("Content-Type", content_type)
         })
     }
 
     /// Creates a 308 redirect, which preserves the method and body. Clients are instructed not to reuse it
     /// from their cache.
-    pub fn redirect(to: &str) -> Response {
-        Response::new(308)
+    pub fn redirect(to: &str) -> HttpResponse {
+        HttpResponse::new(308)
             .header("Location", to)
             .header("Cache-Control", "no-cache")
     }
 
     /// Adds a header. Control characters in `value` are replaced with spaces.
-    pub fn header(mut self, name: &'static str, value: impl Into<String>) -> Response {
+    pub fn header(mut self, name: &'static str, value: impl Into<String>) -> HttpResponse {
         let value = value.into().replace(|c: char| c.is_control(), " ");
         self.headers.push((name, value));
         self
@@ -158,9 +162,9 @@ impl Response {
     /// request handlers.
     pub fn body(&self) -> &[u8] {
         match &self.body {
-            Body::Bytes(bytes) => bytes,
-            Body::Ready(ready) => ready.bytes(),
-            Body::File(..) => &[],
+            HttpResponseBody::Bytes(bytes) => bytes,
+            HttpResponseBody::Cached(cached) => cached.bytes(),
+            HttpResponseBody::File(..) => &[],
         }
     }
 
@@ -169,18 +173,20 @@ impl Response {
     }
 
     /// Serializes the response and appends it to the output queue.
-    pub(super) fn send(mut self, asked: &Asked, out: &mut Output) {
-        let body = std::mem::replace(&mut self.body, Body::Bytes(Vec::new()));
-        let mut piece = match body {
-            Body::Bytes(bytes) => whole(bytes.len() as u64, Source::Bytes(bytes)),
-            Body::File(file, length) => {
-                let piece = whole(length, Source::File(file));
-                self.part(asked, piece, None)
+    pub(super) fn write_to(mut self, negotiation: &ResponseNegotiation, out: &mut HttpOutputQueue) {
+        let body = std::mem::replace(&mut self.body, HttpResponseBody::Bytes(Vec::new()));
+        let mut segment = match body {
+            HttpResponseBody::Bytes(bytes) => {
+                whole_segment(bytes.len() as u64, OutputSegmentSource::Bytes(bytes))
             }
-            Body::Ready(ready) => self.ready_body(asked, &ready.0),
+            HttpResponseBody::File(file, length) => {
+                let segment = whole_segment(length, OutputSegmentSource::File(file));
+                self.apply_range(negotiation, segment, None)
+            }
+            HttpResponseBody::Cached(cached) => self.negotiate_cached_body(negotiation, &cached.0),
         };
-        let length = piece.to - piece.from;
-        let mut head = format!("HTTP/1.1 {} {}\r\n", self.status, reason(self.status));
+        let length = segment.to - segment.from;
+        let mut head = format!("HTTP/1.1 {} {}\r\n", self.status, reason_phrase(self.status));
         let mut line = |name: &str, value: &str| head.extend([name, ": ", value, "\r\n"]);
         self.headers.iter().for_each(|(name, value)| line(name, value));
         if !matches!(self.status, 100..=199 | 204 | 304) {
@@ -190,81 +196,90 @@ impl Response {
         let headers = || self.headers.iter();
         let is_page = headers().any(|(_, value)| value.starts_with("text/html"));
         if is_page && headers().all(|(name, _)| *name != "Content-Security-Policy") {
-            line("Content-Security-Policy", POLICY);
+            line("Content-Security-Policy", DEFAULT_CONTENT_SECURITY_POLICY);
         }
-        if self.status != 101 && !asked.keep {
+        if self.status != 101 && !negotiation.keep_alive {
             line("Connection", "close");
         }
         head.push_str("\r\n");
         out.push_bytes(head.into_bytes());
-        if asked.head_only || matches!(self.status, 204 | 304) {
-            piece.to = piece.from;
+        if negotiation.head_only || matches!(self.status, 204 | 304) {
+            segment.to = segment.from;
         }
-        out.push(piece);
+        out.push(segment);
     }
 
     /// Selects the compressed or uncompressed body, and applies `If-None-Match` and `Range`. Ranges always
     /// refer to the uncompressed body, so that a resumed download gets the same bytes.
-    fn ready_body(&mut self, asked: &Asked, ready: &Inner) -> Piece {
-        let packed = ready
-            .packed
+    fn negotiate_cached_body(
+        &mut self,
+        negotiation: &ResponseNegotiation,
+        cached: &CachedHttpBodyInner,
+    ) -> HttpOutputSegment {
+        let compressed = cached
+            .compressed
             .as_ref()
-            .filter(|_| asked.gzip && asked.range.is_none());
-        let suffix = if packed.is_some() { "-gzip" } else { "" };
-        let tag = format!("\"{}{suffix}\"", ready.tag);
-        self.headers.push(("ETag", tag.clone()));
-        if ready.packed.is_some() {
+            .filter(|_| negotiation.accepts_gzip && negotiation.range.is_none());
+        let suffix = if compressed.is_some() { "-gzip" } else { "" };
+        let etag = format!("\"{}{suffix}\"", cached.etag);
+        self.headers.push(("ETag", etag.clone()));
+        if cached.compressed.is_some() {
             self.headers.push(("Vary", "Accept-Encoding".into()));
         }
-        let known = |tags: &String| {
+        let matches_etag = |tags: &String| {
             let mut tags = tags.split(',').map(|t| t.trim().trim_start_matches("W/"));
-            tags.any(|known| known == tag || known == "*")
+            tags.any(|candidate| candidate == etag || candidate == "*")
         };
-        let bytes = packed.unwrap_or(&ready.plain);
-        let piece = whole(bytes.len() as u64, Source::Shared(Arc::clone(bytes)));
-        if asked.none_match.as_ref().is_some_and(known) {
+        let bytes = compressed.unwrap_or(&cached.uncompressed);
+        let segment = whole_segment(bytes.len() as u64, OutputSegmentSource::Shared(Arc::clone(bytes)));
+        if negotiation.if_none_match.as_ref().is_some_and(matches_etag) {
             self.status = 304;
-            return piece;
+            return segment;
         }
-        match packed {
+        match compressed {
             Some(_) => {
                 self.headers.push(("Content-Encoding", "gzip".into()));
-                piece
+                segment
             }
-            None => self.part(asked, piece, Some(&tag)),
+            None => self.apply_range(negotiation, segment, Some(&etag)),
         }
     }
 
     /// Applies the request's `Range` header to the body. The header is ignored if it is malformed, has
     /// multiple ranges, or refers to another version of the body (RFC 9110 §14.2).
-    fn part(&mut self, asked: &Asked, mut piece: Piece, tag: Option<&str>) -> Piece {
+    fn apply_range(
+        &mut self,
+        negotiation: &ResponseNegotiation,
+        mut segment: HttpOutputSegment,
+        etag: Option<&str>,
+    ) -> HttpOutputSegment {
         self.headers.push(("Accept-Ranges", "bytes".into()));
-        let same = asked.if_range.is_none() || asked.if_range.as_deref() == tag;
+        let is_same_version = negotiation.if_range.is_none() || negotiation.if_range.as_deref() == etag;
         // Ignore ranges for an empty body. A client that requests the tail of an empty log should not get an
         // error.
-        let possible = same && self.status == 200 && piece.to > 0;
-        let range = asked.range.as_deref().filter(|_| possible);
-        let length = piece.to;
+        let range_applies = is_same_version && self.status == 200 && segment.to > 0;
+        let range = negotiation.range.as_deref().filter(|_| range_applies);
+        let length = segment.to;
         match range.and_then(|range| parse_range(range, length)) {
             None => {}
             Some(Some((from, to))) => {
                 self.status = 206;
                 let value = format!("bytes {from}-{}/{length}", to - 1);
                 self.headers.push(("Content-Range", value));
-                (piece.from, piece.to) = (from, to);
+                (segment.from, segment.to) = (from, to);
             }
             Some(None) => {
                 self.status = 416;
                 self.headers.push(("Content-Range", format!("bytes */{length}")));
-                piece.to = 0;
+                segment.to = 0;
             }
         }
-        piece
+        segment
     }
 }
 
-fn whole(length: u64, source: Source) -> Piece {
-    Piece {
+fn whole_segment(length: u64, source: OutputSegmentSource) -> HttpOutputSegment {
+    HttpOutputSegment {
         source,
         from: 0,
         to: length,
@@ -276,7 +291,7 @@ fn whole(length: u64, source: Source) -> Piece {
 #[allow(clippy::option_option)]
 fn parse_range(range: &str, length: u64) -> Option<Option<(u64, u64)>> {
     let (first, last) = range.strip_prefix("bytes=")?.split_once('-')?;
-    let part = match (number(first.trim()), number(last.trim())) {
+    let part = match (parse_decimal(first.trim()), parse_decimal(last.trim())) {
         (Some(from), Some(last)) if from > last => return None,
         (Some(from), Some(last)) => (from, last.saturating_add(1).min(length)),
         (Some(from), None) if last.is_empty() => (from, length),
@@ -287,7 +302,7 @@ fn parse_range(range: &str, length: u64) -> Option<Option<(u64, u64)>> {
 }
 
 /// Returns the reason phrase for a status code.
-fn reason(status: u16) -> &'static str {
+fn reason_phrase(status: u16) -> &'static str {
     match status {
         100 => "Continue",
         101 => "Switching Protocols",
@@ -330,13 +345,13 @@ mod tests {
     use super::*;
 
     /// Returns the serialized head and body of `response`.
-    fn sent(response: Response, asked: &Asked) -> (String, Vec<u8>) {
-        let mut out = Output::default();
-        response.send(asked, &mut out);
+    fn serialize(response: HttpResponse, negotiation: &ResponseNegotiation) -> (String, Vec<u8>) {
+        let mut out = HttpOutputQueue::default();
+        response.write_to(negotiation, &mut out);
         let mut all = Vec::new();
-        while let Some(bytes) = out.front().and_then(Piece::bytes) {
+        while let Some(bytes) = out.front().and_then(HttpOutputSegment::bytes) {
             all.extend_from_slice(bytes);
-            out.sent(bytes.len() as u64);
+            out.mark_sent(bytes.len() as u64);
         }
         assert!(out.is_empty());
         let end = all.windows(4).position(|w| w == b"\r\n\r\n").unwrap() + 4;
@@ -344,102 +359,112 @@ mod tests {
         (String::from_utf8(all).unwrap(), body)
     }
 
-    fn line<'a>(head: &'a str, name: &str) -> Option<&'a str> {
+    fn header_value<'a>(head: &'a str, name: &str) -> Option<&'a str> {
         let mut lines = head.lines().filter_map(|line| line.split_once(": "));
-        lines.find(|(known, _)| *known == name).map(|(_, value)| value)
+        lines
+            .find(|(header_name, _)| *header_name == name)
+            .map(|(_, value)| value)
     }
 
     #[test]
-    fn values_cannot_add_lines() {
-        let response = Response::text(200, "a").header("X", "b\r\nSet-Cookie: c");
-        let (head, _) = sent(response, &Asked::default());
-        assert_eq!(line(&head, "X"), Some("b  Set-Cookie: c"));
-        assert_eq!(line(&head, "Connection"), Some("close"));
+    fn prevents_header_injection() {
+        let response = HttpResponse::text(200, "a").header("X", "b\r\nSet-Cookie: c");
+        let (head, _) = serialize(response, &ResponseNegotiation::default());
+        assert_eq!(header_value(&head, "X"), Some("b  Set-Cookie: c"));
+        assert_eq!(header_value(&head, "Connection"), Some("close"));
     }
 
     #[test]
-    fn errors_are_one_object() {
-        let (head, body) = sent(Response::error(404, "no \"x\""), &Asked::default());
+    fn error_body_is_json_object() {
+        let (head, body) = serialize(
+            HttpResponse::error(404, "no \"x\""),
+            &ResponseNegotiation::default(),
+        );
         assert!(head.starts_with("HTTP/1.1 404 Not Found\r\n"));
         assert_eq!(body, br#"{"error":"no \"x\""}"#);
     }
 
     #[test]
-    fn ready_answers_are_packed_for_who_takes_that_and_not_sent_twice() {
+    fn cached_body_supports_gzip_etag_and_head() {
         let text = "abc".repeat(1000);
-        let ready = Ready::new("text/html", text.clone().into_bytes()).packed();
-        let mut asked = Asked {
-            gzip: true,
-            ..Asked::default()
+        let cached = CachedHttpBody::new("text/html", text.clone().into_bytes()).with_gzip();
+        let mut negotiation = ResponseNegotiation {
+            accepts_gzip: true,
+            ..ResponseNegotiation::default()
         };
-        let (head, body) = sent(Response::ready(&ready), &asked);
-        assert_eq!(line(&head, "Content-Encoding"), Some("gzip"));
+        let (head, body) = serialize(HttpResponse::from_cached(&cached), &negotiation);
+        assert_eq!(header_value(&head, "Content-Encoding"), Some("gzip"));
         assert_eq!(
-            line(&head, "Content-Length"),
+            header_value(&head, "Content-Length"),
             Some(body.len().to_string().as_str())
         );
-        assert!(line(&head, "Content-Security-Policy").is_some());
-        let mut unpacked = String::new();
-        io::Read::read_to_string(&mut flate2::read::GzDecoder::new(&body[..]), &mut unpacked).unwrap();
-        assert_eq!(unpacked, text);
+        assert!(header_value(&head, "Content-Security-Policy").is_some());
+        let mut decompressed = String::new();
+        io::Read::read_to_string(&mut flate2::read::GzDecoder::new(&body[..]), &mut decompressed).unwrap();
+        assert_eq!(decompressed, text);
 
-        asked.none_match = Some(format!("\"x\", W/{}", line(&head, "ETag").unwrap()));
-        let (head, body) = sent(Response::ready(&ready), &asked);
+        negotiation.if_none_match = Some(format!("\"x\", W/{}", header_value(&head, "ETag").unwrap()));
+        let (head, body) = serialize(HttpResponse::from_cached(&cached), &negotiation);
         assert!(head.starts_with("HTTP/1.1 304 ") && body.is_empty(), "{head}");
-        assert_eq!(line(&head, "Content-Length"), None);
+        assert_eq!(header_value(&head, "Content-Length"), None);
 
-        asked.gzip = false;
-        let (head, body) = sent(Response::ready(&ready), &asked);
+        negotiation.accepts_gzip = false;
+        let (head, body) = serialize(HttpResponse::from_cached(&cached), &negotiation);
         assert!(
             head.starts_with("HTTP/1.1 200 ") && body == text.as_bytes(),
             "another form"
         );
 
-        asked.head_only = true;
-        let (head, body) = sent(Response::ready(&ready), &asked);
-        assert!(line(&head, "Content-Length") == Some("3000") && body.is_empty());
+        negotiation.head_only = true;
+        let (head, body) = serialize(HttpResponse::from_cached(&cached), &negotiation);
+        assert!(header_value(&head, "Content-Length") == Some("3000") && body.is_empty());
 
-        let short = Ready::new("text/plain", &b"a"[..]).packed();
-        let gzip = Asked {
-            gzip: true,
-            ..Asked::default()
+        let short = CachedHttpBody::new("text/plain", &b"a"[..]).with_gzip();
+        let gzip = ResponseNegotiation {
+            accepts_gzip: true,
+            ..ResponseNegotiation::default()
         };
         assert_eq!(
-            sent(Response::ready(&short), &gzip).1,
+            serialize(HttpResponse::from_cached(&short), &gzip).1,
             b"a",
             "packing makes it longer"
         );
     }
 
     #[test]
-    fn parts_are_cut_out() {
-        let ready = Ready::new("text/plain", &b"0123456789"[..]);
+    fn serves_byte_ranges() {
+        let cached = CachedHttpBody::new("text/plain", &b"0123456789"[..]);
         let part = |range: &str, if_range: Option<&str>| {
-            let asked = Asked {
+            let negotiation = ResponseNegotiation {
                 range: Some(range.into()),
                 if_range: if_range.map(str::to_owned),
-                ..Asked::default()
+                ..ResponseNegotiation::default()
             };
-            let (head, body) = sent(Response::ready(&ready), &asked);
-            let range = line(&head, "Content-Range").unwrap_or_default().to_owned();
+            let (head, body) = serialize(HttpResponse::from_cached(&cached), &negotiation);
+            let range = header_value(&head, "Content-Range")
+                .unwrap_or_default()
+                .to_owned();
             (head[9..12].to_owned(), range, String::from_utf8(body).unwrap())
         };
-        let answer = |a: &str, b: &str, c: &str| (a.to_owned(), b.to_owned(), c.to_owned());
-        assert_eq!(part("bytes=2-4", None), answer("206", "bytes 2-4/10", "234"));
-        assert_eq!(part("bytes=8-99", None), answer("206", "bytes 8-9/10", "89"));
-        assert_eq!(part("bytes=7-", None), answer("206", "bytes 7-9/10", "789"));
-        assert_eq!(part("bytes=-1", None), answer("206", "bytes 9-9/10", "9"));
+        let expected = |a: &str, b: &str, c: &str| (a.to_owned(), b.to_owned(), c.to_owned());
+        assert_eq!(part("bytes=2-4", None), expected("206", "bytes 2-4/10", "234"));
+        assert_eq!(part("bytes=8-99", None), expected("206", "bytes 8-9/10", "89"));
+        assert_eq!(part("bytes=7-", None), expected("206", "bytes 7-9/10", "789"));
+        assert_eq!(part("bytes=-1", None), expected("206", "bytes 9-9/10", "9"));
         assert_eq!(
             part("bytes=-99", None),
-            answer("206", "bytes 0-9/10", "0123456789")
+            expected("206", "bytes 0-9/10", "0123456789")
         );
-        assert_eq!(part("bytes=10-", None), answer("416", "bytes */10", ""));
-        assert_eq!(part("bytes=-0", None), answer("416", "bytes */10", ""));
+        assert_eq!(part("bytes=10-", None), expected("416", "bytes */10", ""));
+        assert_eq!(part("bytes=-0", None), expected("416", "bytes */10", ""));
         for whole in ["bytes=4-2", "bytes=0-1,3-4", "lines=1-2", "bytes=-", "bytes=a-"] {
-            assert_eq!(part(whole, None), answer("200", "", "0123456789"), "{whole}");
+            assert_eq!(part(whole, None), expected("200", "", "0123456789"), "{whole}");
         }
         assert_eq!(part("bytes=0-0", Some("\"old\"")).0, "200");
-        let (head, _) = sent(Response::ready(&ready), &Asked::default());
-        assert_eq!(part("bytes=0-0", line(&head, "ETag")).0, "206");
+        let (head, _) = serialize(
+            HttpResponse::from_cached(&cached),
+            &ResponseNegotiation::default(),
+        );
+        assert_eq!(part("bytes=0-0", header_value(&head, "ETag")).0, "206");
     }
 }

@@ -6,25 +6,25 @@ use std::time::Duration;
 
 use super::*;
 use crate::sys::monotonic;
-use crate::sys::poller::{Events, Poller};
+use crate::sys::poller::{EpollEventBuffer, EpollPoller};
 
 /// An HTTP server and an HTTP client that share one poller.
-struct World {
-    poller: Poller,
-    events: Events,
-    server: Server,
-    client: Client,
+struct HttpTestHarness {
+    poller: EpollPoller,
+    events: EpollEventBuffer,
+    server: HttpServer,
+    client: HttpClient,
     address: SocketAddr,
 }
 
-impl World {
-    fn new(limits: Limits) -> World {
-        let poller = Poller::new().unwrap();
-        let mut server = Server::new(&poller, 1, limits);
+impl HttpTestHarness {
+    fn new(limits: HttpLimits) -> HttpTestHarness {
+        let poller = EpollPoller::new().unwrap();
+        let mut server = HttpServer::new(&poller, 1, limits);
         let address = server.listen("127.0.0.1:0".parse().unwrap()).unwrap();
-        World {
-            client: Client::new(&poller, 2),
-            events: Events::new(),
+        HttpTestHarness {
+            client: HttpClient::new(&poller, 2),
+            events: EpollEventBuffer::new(),
             poller,
             server,
             address,
@@ -32,43 +32,43 @@ impl World {
     }
 
     /// Runs one iteration of the event loop, blocking for at most `timeout_ms`.
-    fn turn(&mut self, time: u64) {
-        let all = [
+    fn poll_once(&mut self, timeout_ms: u64) {
+        let deadlines = [
             self.server.deadline(),
             self.client.deadline(),
-            Some(monotonic::millis() + time),
+            Some(monotonic::millis() + timeout_ms),
         ];
-        let deadline = all.into_iter().flatten().min();
+        let deadline = deadlines.into_iter().flatten().min();
         self.poller.wait(&mut self.events, deadline).unwrap();
-        self.server.turn(&self.events);
-        self.client.turn(&self.events);
+        self.server.process_events(&self.events);
+        self.client.process_events(&self.events);
     }
 
     /// Runs the event loop until the server has an event.
-    fn event(&mut self) -> (Id, Event) {
+    fn wait_for_event(&mut self) -> (HttpConnectionId, HttpServerEvent) {
         for _ in 0..1000 {
-            if let Some(event) = self.server.event() {
+            if let Some(event) = self.server.next_event() {
                 return event;
             }
-            self.turn(5000);
+            self.poll_once(5000);
         }
         panic!("nothing happens");
     }
 
-    fn request(&mut self) -> (Id, Request) {
-        match self.event() {
-            (id, Event::Request(request)) => (id, request),
+    fn wait_for_request(&mut self) -> (HttpConnectionId, HttpRequest) {
+        match self.wait_for_event() {
+            (id, HttpServerEvent::Request(request)) => (id, request),
             other => panic!("{other:?}"),
         }
     }
 
     /// Runs the event loop until the client has a result.
-    fn answer(&mut self) -> std::io::Result<Answer> {
+    fn wait_for_response(&mut self) -> std::io::Result<ReceivedHttpResponse> {
         for _ in 0..1000 {
-            if let Some((_, answer)) = self.client.result() {
-                return answer;
+            if let Some((_, response)) = self.client.next_result() {
+                return response;
             }
-            self.turn(5000);
+            self.poll_once(5000);
         }
         panic!("nothing happens");
     }
@@ -81,111 +81,120 @@ impl World {
 }
 
 #[test]
-fn a_client_asks_again_over_the_same_connection() {
-    let mut world = World::new(Limits::default());
+fn client_reuses_keep_alive_connection() {
+    let mut harness = HttpTestHarness::new(HttpLimits::default());
     let mut first = None;
     for n in 0..3 {
-        let call = Call::new(Method::Post, world.address, "/a%20b?c=d").body("text/plain", format!("{n}"));
-        world.client.send(call);
-        let (id, request) = world.request();
+        let outgoing = OutgoingHttpRequest::new(HttpMethod::Post, harness.address, "/a%20b?c=d")
+            .body("text/plain", format!("{n}"));
+        harness.client.send(outgoing);
+        let (id, request) = harness.wait_for_request();
         assert_eq!((request.path.as_str(), request.query.as_str()), ("/a b", "c=d"));
         assert_eq!(*first.get_or_insert(id), id);
-        assert!(world.server.answer(id, Response::bytes(200, "x/y", request.body)));
-        assert!(!world.server.answer(id, Response::new(200)), "once only");
-        let answer = world.answer().unwrap();
-        assert_eq!((answer.status, answer.body), (200, format!("{n}").into_bytes()));
-        assert_eq!(answer.headers.get("content-type"), Some("x/y"));
+        assert!(harness
+            .server
+            .respond(id, HttpResponse::bytes(200, "x/y", request.body)));
+        assert!(!harness.server.respond(id, HttpResponse::new(200)), "once only");
+        let response = harness.wait_for_response().unwrap();
+        assert_eq!(
+            (response.status, response.body),
+            (200, format!("{n}").into_bytes())
+        );
+        assert_eq!(response.headers.get("content-type"), Some("x/y"));
     }
-    assert_eq!(world.server.connections(), 1);
+    assert_eq!(harness.server.connection_count(), 1);
 }
 
 #[test]
-fn answers_of_ten_megabytes_arrive() {
-    let mut world = World::new(Limits::default());
+fn transfers_10_mib_response_and_enforces_size_limit() {
+    let mut harness = HttpTestHarness::new(HttpLimits::default());
     let body: Vec<u8> = (0..10 << 20).map(|n: u32| (n >> 8) as u8).collect();
-    let ready = Ready::new("application/json", body.clone());
+    let cached = CachedHttpBody::new("application/json", body.clone());
     for limit in [10 << 20, (10 << 20) - 1] {
-        world
+        harness
             .client
-            .send(Call::new(Method::Get, world.address, "/").limit(limit));
-        let (id, _) = world.request();
-        world.server.answer(id, Response::ready(&ready));
-        match world.answer() {
-            Ok(answer) => assert!(limit == body.len() && answer.body == body),
+            .send(OutgoingHttpRequest::new(HttpMethod::Get, harness.address, "/").max_response_bytes(limit));
+        let (id, _) = harness.wait_for_request();
+        harness.server.respond(id, HttpResponse::from_cached(&cached));
+        match harness.wait_for_response() {
+            Ok(response) => assert!(limit == body.len() && response.body == body),
             Err(e) => assert!(limit < body.len() && e.to_string().contains("too large"), "{e}"),
         }
     }
 }
 
 #[test]
-fn answers_that_nobody_reads_have_a_limit() {
-    let limits = Limits {
-        waiting: 60 << 20,
-        ..Limits::default()
+fn limits_memory_of_unread_responses() {
+    let limits = HttpLimits {
+        max_buffered_response_bytes: 60 << 20,
+        ..HttpLimits::default()
     };
-    let mut world = World::new(limits);
-    let mut silent = Vec::new();
+    let mut harness = HttpTestHarness::new(limits);
+    let mut stalled_clients = Vec::new();
     for _ in 0..4 {
-        let mut client = world.connect();
+        let mut client = harness.connect();
         client.write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
-        let (id, _) = world.request();
-        world
+        let (id, _) = harness.wait_for_request();
+        harness
             .server
-            .answer(id, Response::bytes(200, "x/y", vec![b'x'; 20 << 20]));
-        silent.push(client);
+            .respond(id, HttpResponse::bytes(200, "x/y", vec![b'x'; 20 << 20]));
+        stalled_clients.push(client);
     }
     let mut status = |client: &mut TcpStream| {
         let mut head = [0; 12];
         client.read_exact(&mut head).unwrap();
         String::from_utf8_lossy(&head[9..]).into_owned()
     };
-    let all: Vec<String> = silent.iter_mut().map(&mut status).collect();
-    assert_eq!(all, ["200", "200", "200", "503"]);
+    let statuses: Vec<String> = stalled_clients.iter_mut().map(&mut status).collect();
+    assert_eq!(statuses, ["200", "200", "200", "503"]);
     // Small responses are still sent. Large responses are sent again once the stalled clients have
     // disconnected.
     for size in [1000, 20 << 20] {
-        let mut client = world.connect();
+        let mut client = harness.connect();
         client.write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
-        let (id, _) = world.request();
-        world
+        let (id, _) = harness.wait_for_request();
+        harness
             .server
-            .answer(id, Response::bytes(200, "x/y", vec![b'x'; size]));
+            .respond(id, HttpResponse::bytes(200, "x/y", vec![b'x'; size]));
         assert_eq!(status(&mut client), "200");
-        silent.clear();
-        while world.server.connections() > 1 {
-            world.turn(1000);
+        stalled_clients.clear();
+        while harness.server.connection_count() > 1 {
+            harness.poll_once(1000);
         }
     }
 }
 
 #[test]
-fn what_goes_wrong_for_a_client_is_told() {
-    let mut world = World::new(Limits::default());
-    world
+fn client_reports_timeout_and_refused_connection() {
+    let mut harness = HttpTestHarness::new(HttpLimits::default());
+    harness
         .client
-        .send(Call::new(Method::Get, world.address, "/").time(30));
-    let (id, _) = world.request();
-    let late = world.answer().unwrap_err();
-    assert_eq!(late.kind(), std::io::ErrorKind::TimedOut);
-    assert!(late.to_string().starts_with("127.0.0.1:"), "{late}");
-    assert!(!world.server.answer(id, Response::new(200)) || world.server.connections() == 1);
+        .send(OutgoingHttpRequest::new(HttpMethod::Get, harness.address, "/").timeout_ms(30));
+    let (id, _) = harness.wait_for_request();
+    let error = harness.wait_for_response().unwrap_err();
+    assert_eq!(error.kind(), std::io::ErrorKind::TimedOut);
+    assert!(error.to_string().starts_with("127.0.0.1:"), "{error}");
+    assert!(!harness.server.respond(id, HttpResponse::new(200)) || harness.server.connection_count() == 1);
 
     let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = free.local_addr().unwrap();
     drop(free);
-    world.client.send(Call::new(Method::Get, address, "/"));
+    harness
+        .client
+        .send(OutgoingHttpRequest::new(HttpMethod::Get, address, "/"));
     assert_eq!(
-        world.answer().unwrap_err().kind(),
+        harness.wait_for_response().unwrap_err().kind(),
         std::io::ErrorKind::ConnectionRefused
     );
 }
 
 /// The response takes longer than the idle timeout in total, but no single gap exceeds the timeout.
 #[test]
-fn slow_answers_arrive() {
-    let mut world = World::new(Limits::default());
+fn idle_timeout_allows_slow_response() {
+    let mut harness = HttpTestHarness::new(HttpLimits::default());
     let slow = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let call = Call::new(Method::Get, slow.local_addr().unwrap(), "/").silence(2500);
+    let outgoing =
+        OutgoingHttpRequest::new(HttpMethod::Get, slow.local_addr().unwrap(), "/").idle_timeout_ms(2500);
     let server = std::thread::spawn(move || {
         let (mut stream, _) = slow.accept().unwrap();
         for piece in ["HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\n", "a", "b", "c"] {
@@ -193,23 +202,23 @@ fn slow_answers_arrive() {
             std::thread::sleep(Duration::from_secs(1));
         }
     });
-    world.client.send(call);
-    assert_eq!(world.answer().unwrap().body, b"abc");
+    harness.client.send(outgoing);
+    assert_eq!(harness.wait_for_response().unwrap().body, b"abc");
     server.join().unwrap();
 }
 
 #[test]
 fn pipelined_requests_are_answered_in_order() {
-    let mut world = World::new(Limits::default());
-    let mut client = world.connect();
+    let mut harness = HttpTestHarness::new(HttpLimits::default());
+    let mut client = harness.connect();
     client
         .write_all(b"GET /1 HTTP/1.1\r\n\r\nGET /2 HTTP/1.1\r\nConnection: close\r\n\r\n")
         .unwrap();
     for path in ["/1", "/2"] {
-        let (id, request) = world.request();
+        let (id, request) = harness.wait_for_request();
         assert_eq!(request.path, path);
-        assert!(world.server.event().is_none(), "one at a time");
-        world.server.answer(id, Response::text(200, path));
+        assert!(harness.server.next_event().is_none(), "one at a time");
+        harness.server.respond(id, HttpResponse::text(200, path));
     }
     let mut text = String::new();
     client.read_to_string(&mut text).unwrap();
@@ -217,66 +226,66 @@ fn pipelined_requests_are_answered_in_order() {
         text.find("/1") < text.find("/2") && text.ends_with("/2"),
         "{text}"
     );
-    assert_eq!(world.server.connections(), 0);
+    assert_eq!(harness.server.connection_count(), 0);
 }
 
 #[test]
-fn a_program_that_answers_later_sleeps_until_then() {
-    let mut world = World::new(Limits::default());
-    let mut client = world.connect();
+fn deferred_response_does_not_cause_busy_loop() {
+    let mut harness = HttpTestHarness::new(HttpLimits::default());
+    let mut client = harness.connect();
     client.write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
-    let (id, _) = world.request();
+    let (id, _) = harness.wait_for_request();
     // More input from the client, or even EOF, must cause at most one wakeup.
     client.write_all(b"GET /next HTTP/1.1\r\n\r\n").unwrap();
     client.shutdown(std::net::Shutdown::Write).unwrap();
-    world.turn(1000);
+    harness.poll_once(1000);
     let before = monotonic::millis();
-    world.turn(50);
-    assert!(world.events.is_empty() && monotonic::millis() >= before + 50);
-    assert!(world.server.answer(id, Response::text(200, "first")));
-    let (id, request) = world.request();
+    harness.poll_once(50);
+    assert!(harness.events.is_empty() && monotonic::millis() >= before + 50);
+    assert!(harness.server.respond(id, HttpResponse::text(200, "first")));
+    let (id, request) = harness.wait_for_request();
     assert_eq!(request.path, "/next");
-    world.server.answer(id, Response::text(200, "second"));
+    harness.server.respond(id, HttpResponse::text(200, "second"));
     let mut text = String::new();
-    while world.server.connections() > 0 {
-        world.turn(1000);
+    while harness.server.connection_count() > 0 {
+        harness.poll_once(1000);
     }
     client.read_to_string(&mut text).unwrap();
     assert!(text.contains("first") && text.ends_with("second"), "{text}");
 }
 
 #[test]
-fn who_leaves_without_an_answer_is_told_of_at_a_reset() {
-    let mut world = World::new(Limits::default());
-    let client = world.connect();
+fn closes_connection_reset_before_response() {
+    let mut harness = HttpTestHarness::new(HttpLimits::default());
+    let client = harness.connect();
     (&client).write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
-    let (id, _) = world.request();
+    let (id, _) = harness.wait_for_request();
     (&client).write_all(b"x").unwrap();
-    world.turn(1000);
+    harness.poll_once(1000);
     // The unread byte turns the close into a TCP reset.
     drop(client);
-    world.server.answer(id, Response::text(200, "x"));
-    while world.server.connections() > 0 {
-        world.turn(1000);
+    harness.server.respond(id, HttpResponse::text(200, "x"));
+    while harness.server.connection_count() > 0 {
+        harness.poll_once(1000);
     }
-    assert!(!world.server.answer(id, Response::new(200)));
+    assert!(!harness.server.respond(id, HttpResponse::new(200)));
 }
 
 #[test]
-fn the_oldest_idle_connection_makes_room() {
-    let limits = Limits {
-        connections: 2,
-        ..Limits::default()
+fn evicts_oldest_idle_connection_at_limit() {
+    let limits = HttpLimits {
+        max_connections: 2,
+        ..HttpLimits::default()
     };
-    let mut world = World::new(limits);
+    let mut harness = HttpTestHarness::new(limits);
     let mut clients: Vec<TcpStream> = Vec::new();
     for _ in 0..3 {
-        let mut client = world.connect();
+        let mut client = harness.connect();
         client.write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
-        let (id, _) = world.request();
-        world.server.answer(id, Response::new(204));
+        let (id, _) = harness.wait_for_request();
+        harness.server.respond(id, HttpResponse::new(204));
         clients.push(client);
-        assert!(world.server.connections() <= 2);
+        assert!(harness.server.connection_count() <= 2);
         std::thread::sleep(Duration::from_millis(2));
     }
     let mut text = String::new();
@@ -287,75 +296,89 @@ fn the_oldest_idle_connection_makes_room() {
     let mut ids = Vec::new();
     for client in &mut clients[1..] {
         client.write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
-        ids.push(world.request().0);
+        ids.push(harness.wait_for_request().0);
     }
-    let mut late = world.connect();
+    let mut late = harness.connect();
     late.write_all(b"GET /late HTTP/1.1\r\n\r\n").unwrap();
-    let (until, mut turns) = (monotonic::millis() + 250, 0);
+    let (until, mut iterations) = (monotonic::millis() + 250, 0);
     while monotonic::millis() < until {
-        world.turn(250);
-        turns += 1;
+        harness.poll_once(250);
+        iterations += 1;
     }
-    assert!(turns < 9 && world.server.event().is_none(), "{turns}");
-    world.server.answer(ids[0], Response::new(204));
-    assert_eq!(world.request().1.path, "/late");
+    assert!(
+        iterations < 9 && harness.server.next_event().is_none(),
+        "{iterations}"
+    );
+    harness.server.respond(ids[0], HttpResponse::new(204));
+    assert_eq!(harness.wait_for_request().1.path, "/late");
 }
 
 #[test]
-fn files_are_sent_from_the_disk_whole_or_in_parts() {
-    let dir = crate::sys::fs::tests::Temp::new();
+fn serves_whole_files_and_ranges() {
+    let dir = crate::sys::fs::tests::TestTempDir::new();
     let path = dir.0.join("log");
     let text: Vec<u8> = (0..3 << 20).map(|n: u32| (n >> 9) as u8).collect();
     std::fs::write(&path, &text).unwrap();
-    let mut world = World::new(Limits::default());
+    let mut harness = HttpTestHarness::new(HttpLimits::default());
     for (range, expected) in [("", &text[..]), ("bytes=-70000", &text[text.len() - 70000..])] {
-        let call = Call::new(Method::Get, world.address, "/").header("Range", range);
-        world.client.send(call);
-        let (id, _) = world.request();
+        let outgoing = OutgoingHttpRequest::new(HttpMethod::Get, harness.address, "/").header("Range", range);
+        harness.client.send(outgoing);
+        let (id, _) = harness.wait_for_request();
         let file = std::fs::File::open(&path).unwrap();
-        world
+        harness
             .server
-            .answer(id, Response::file("text/plain", file).unwrap());
-        assert!(world.answer().unwrap().body == expected);
+            .respond(id, HttpResponse::file("text/plain", file).unwrap());
+        assert!(harness.wait_for_response().unwrap().body == expected);
     }
     // If a file is truncated while it is being sent, the connection is closed because `Content-Length` cannot
     // be met.
-    world.client.send(Call::new(Method::Get, world.address, "/"));
-    let (id, _) = world.request();
-    let response = Response::file("text/plain", std::fs::File::open(&path).unwrap()).unwrap();
+    harness
+        .client
+        .send(OutgoingHttpRequest::new(HttpMethod::Get, harness.address, "/"));
+    let (id, _) = harness.wait_for_request();
+    let response = HttpResponse::file("text/plain", std::fs::File::open(&path).unwrap()).unwrap();
     std::fs::write(&path, "short").unwrap();
-    world.server.answer(id, response);
-    assert!(world.answer().unwrap_err().to_string().contains("truncated"));
+    harness.server.respond(id, response);
+    assert!(harness
+        .wait_for_response()
+        .unwrap_err()
+        .to_string()
+        .contains("truncated"));
 }
 
 #[test]
-fn messages_go_both_ways() {
-    let mut world = World::new(Limits::default());
-    let mut client = world.connect();
+fn exchanges_websocket_messages() {
+    let mut harness = HttpTestHarness::new(HttpLimits::default());
+    let mut client = harness.connect();
     let handshake = "GET /live HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
                      Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n\r\n";
     client.write_all(handshake.as_bytes()).unwrap();
-    let (id, request) = world.request();
+    let (id, request) = harness.wait_for_request();
     assert!(request.wants_websocket() && protect(&request, &[]).is_ok());
-    assert!(world.server.upgrade(id, None));
+    assert!(harness.server.upgrade(id, None));
     let mut head = [0; 300];
     let count = client.read(&mut head).unwrap();
     assert!(head[..count].starts_with(b"HTTP/1.1 101 ") && head[..count].ends_with(b"\r\n\r\n"));
 
     client.write_all(b"\x81\x82\x01\x02\x03\x04ik").unwrap();
-    assert_eq!(world.event(), (id, Event::Message(Message::Text("hi".into()))));
-    assert!(world.server.send(id, &Message::Text("x".repeat(70_000))));
+    assert_eq!(
+        harness.wait_for_event(),
+        (id, HttpServerEvent::Message(WebSocketMessage::Text("hi".into())))
+    );
+    assert!(harness
+        .server
+        .send(id, &WebSocketMessage::Text("x".repeat(70_000))));
     let mut frame = vec![0; 70_010];
     client.read_exact(&mut frame).unwrap();
     assert!(frame.starts_with(&[0x81, 127, 0, 0, 0, 0, 0, 1, 0x11, 0x70]) && frame.ends_with(b"x"));
     drop(client);
-    assert_eq!(world.event(), (id, Event::Closed));
-    assert!(!world.server.send(id, &Message::Text("x".into())));
+    assert_eq!(harness.wait_for_event(), (id, HttpServerEvent::Closed));
+    assert!(!harness.server.send(id, &WebSocketMessage::Text("x".into())));
 }
 
 /// Runs `program` against an echo server and returns its stdout and stderr. Returns `None` if the program is
 /// not installed.
-fn said(world: &mut World, program: &str, arguments: &[&str]) -> Option<String> {
+fn run_external_client(harness: &mut HttpTestHarness, program: &str, arguments: &[&str]) -> Option<String> {
     let child = std::process::Command::new(program)
         .args(arguments)
         .stdin(std::process::Stdio::null())
@@ -366,21 +389,23 @@ fn said(world: &mut World, program: &str, arguments: &[&str]) -> Option<String> 
         crate::skip::skip(&format!("{program} is not installed"));
         return None;
     };
-    let ready = Ready::new("text/plain", "abc".repeat(999).into_bytes()).packed();
+    let cached = CachedHttpBody::new("text/plain", "abc".repeat(999).into_bytes()).with_gzip();
     while child.try_wait().unwrap().is_none() {
-        world.turn(10);
-        while let Some((id, event)) = world.server.event() {
+        harness.poll_once(10);
+        while let Some((id, event)) = harness.server.next_event() {
             match event {
-                Event::Request(request) if request.wants_websocket() => {
-                    assert!(world.server.upgrade(id, Some("echo")));
+                HttpServerEvent::Request(request) if request.wants_websocket() => {
+                    assert!(harness.server.upgrade(id, Some("echo")));
                 }
-                Event::Request(request) if request.method == Method::Post => {
+                HttpServerEvent::Request(request) if request.method == HttpMethod::Post => {
                     let text = format!("{} bytes", request.body.len());
-                    world.server.answer(id, Response::text(200, text));
+                    harness.server.respond(id, HttpResponse::text(200, text));
                 }
-                Event::Request(_) => assert!(world.server.answer(id, Response::ready(&ready))),
-                Event::Message(message) => assert!(world.server.send(id, &message)),
-                Event::Closed => {}
+                HttpServerEvent::Request(_) => {
+                    assert!(harness.server.respond(id, HttpResponse::from_cached(&cached)))
+                }
+                HttpServerEvent::Message(message) => assert!(harness.server.send(id, &message)),
+                HttpServerEvent::Closed => {}
             }
         }
     }
@@ -388,18 +413,18 @@ fn said(world: &mut World, program: &str, arguments: &[&str]) -> Option<String> 
     Some(String::from_utf8_lossy(&[out.stdout, out.stderr].concat()).into_owned())
 }
 
-fn curl(world: &mut World, arguments: &[&str]) -> Option<String> {
-    let url = format!("http://{}/a", world.address);
-    let all = [
+fn curl(harness: &mut HttpTestHarness, arguments: &[&str]) -> Option<String> {
+    let url = format!("http://{}/a", harness.address);
+    let argument_groups = [
         &["-sS", "--noproxy", "*", "--max-time", "9", url.as_str()],
         arguments,
     ];
-    said(world, "curl", &all.concat())
+    run_external_client(harness, "curl", &argument_groups.concat())
 }
 
 /// Uses the Node.js implementation of the browser WebSocket API as the client.
 #[test]
-fn browsers_get_their_messages_back() {
+fn echoes_messages_to_browser_websocket_client() {
     const SCRIPT: &str = r#"
         const socket = new WebSocket(process.argv[1], ["other", "echo"]);
         const messages = ["", "é".repeat(30000), "x".repeat(200)];
@@ -409,26 +434,26 @@ fn browsers_get_their_messages_back() {
             if (!messages.length) socket.close(3001, "enough");
         };
         socket.onclose = ({ code, wasClean }) => console.log(socket.protocol, code, wasClean);"#;
-    let mut world = World::new(Limits::default());
-    let url = format!("ws://{}/", world.address);
-    let Some(said) = said(
-        &mut world,
+    let mut harness = HttpTestHarness::new(HttpLimits::default());
+    let url = format!("ws://{}/", harness.address);
+    let Some(output) = run_external_client(
+        &mut harness,
         "node",
         &["--experimental-websocket", "-e", SCRIPT, &url],
     ) else {
         return;
     };
-    if said.contains("bad option") || said.contains("WebSocket is not defined") {
+    if output.contains("bad option") || output.contains("WebSocket is not defined") {
         return crate::skip::skip("needs Node.js 20.10 or newer for WebSocket");
     }
-    assert!(said.starts_with("echo 3001 true"), "{said}");
+    assert!(output.starts_with("echo 3001 true"), "{output}");
 }
 
 #[test]
-fn curl_is_content() {
-    let mut world = World::new(Limits::default());
+fn interoperates_with_curl() {
+    let mut harness = HttpTestHarness::new(HttpLimits::default());
     let whole = "abc".repeat(999);
-    let dir = crate::sys::fs::tests::Temp::new();
+    let dir = crate::sys::fs::tests::TestTempDir::new();
     let big = dir.0.join("big");
     std::fs::write(&big, vec![b'x'; 200_000]).unwrap();
     let big = format!("@{}", big.display());
@@ -450,12 +475,12 @@ fn curl_is_content() {
         ),
         (&["-I", "-o", "/dev/null", "-w", "%{http_code}"], "200"),
     ] {
-        let Some(said) = curl(&mut world, arguments) else {
+        let Some(output) = curl(&mut harness, arguments) else {
             return;
         };
-        assert_eq!(said, expected, "{arguments:?}");
+        assert_eq!(output, expected, "{arguments:?}");
     }
-    let url = format!("http://{}/b", world.address);
+    let url = format!("http://{}/b", harness.address);
     let count = [
         "-o",
         "/dev/null",
@@ -465,5 +490,9 @@ fn curl_is_content() {
         "%{num_connects}",
         &url,
     ];
-    assert_eq!(curl(&mut world, &count).unwrap(), "10", "one connection for two");
+    assert_eq!(
+        curl(&mut harness, &count).unwrap(),
+        "10",
+        "one connection for two"
+    );
 }

@@ -10,7 +10,7 @@ const IV: [u32; 8] = [
 /// The permutation of the message words between rounds.
 const PERMUTATION: [usize; 16] = [2, 6, 3, 10, 7, 0, 4, 13, 1, 11, 12, 5, 9, 14, 15, 8];
 /// The state indexes for the quarter-rounds of one round: four columns, then four diagonals.
-const MIXES: [[usize; 4]; 8] = [
+const QUARTER_ROUND_INDEXES: [[usize; 4]; 8] = [
     [0, 4, 8, 12],
     [1, 5, 9, 13],
     [2, 6, 10, 14],
@@ -21,35 +21,35 @@ const MIXES: [[usize; 4]; 8] = [
     [3, 4, 9, 14],
 ];
 const ROUNDS: usize = 7;
-const BLOCK: usize = 64;
-const CHUNK: usize = 1024;
+const BLOCK_BYTES: usize = 64;
+const CHUNK_BYTES: usize = 1024;
 
 const CHUNK_START: u32 = 1;
 const CHUNK_END: u32 = 2;
 const PARENT: u32 = 4;
 const ROOT: u32 = 8;
 
-type Chaining = [u32; 8];
+type Blake3ChainingValue = [u32; 8];
 
 /// The input to one call of the BLAKE3 compression function.
 #[derive(Debug, Clone, Copy)]
-struct Node {
-    chaining: Chaining,
+struct Blake3Node {
+    chaining: Blake3ChainingValue,
     words: [u32; 16],
     counter: u64,
     length: u32,
     flags: u32,
 }
 
-impl Node {
-    fn of_block(chaining: Chaining, block: &[u8], counter: u64, flags: u32) -> Node {
+impl Blake3Node {
+    fn from_block(chaining: Blake3ChainingValue, block: &[u8], counter: u64, flags: u32) -> Blake3Node {
         let mut words = [0; 16];
         for (word, bytes) in words.iter_mut().zip(block.chunks(4)) {
             for (at, byte) in bytes.iter().enumerate() {
                 *word |= u32::from(*byte) << (8 * at);
             }
         }
-        Node {
+        Blake3Node {
             chaining,
             words,
             counter,
@@ -58,21 +58,21 @@ impl Node {
         }
     }
 
-    fn of_children(left: &Chaining, right: &Chaining) -> Node {
+    fn from_children(left: &Blake3ChainingValue, right: &Blake3ChainingValue) -> Blake3Node {
         let mut words = [0; 16];
         for (word, value) in words.iter_mut().zip(left.iter().chain(right)) {
             *word = *value;
         }
-        Node {
+        Blake3Node {
             chaining: IV,
             words,
             counter: 0,
-            length: BLOCK as u32,
+            length: BLOCK_BYTES as u32,
             flags: PARENT,
         }
     }
 
-    fn compress(&self, more_flags: u32) -> Chaining {
+    fn compress(&self, more_flags: u32) -> Blake3ChainingValue {
         let (low, high) = (self.counter as u32, (self.counter >> 32) as u32);
         let mut state = [0; 16];
         let tail = [
@@ -90,8 +90,8 @@ impl Node {
         }
         let mut words = self.words;
         for _ in 0..ROUNDS {
-            for (mix, pair) in MIXES.iter().zip(words.chunks_exact(2)) {
-                quarter(&mut state, *mix, pair[0], pair[1]);
+            for (mix, pair) in QUARTER_ROUND_INDEXES.iter().zip(words.chunks_exact(2)) {
+                quarter_round(&mut state, *mix, pair[0], pair[1]);
             }
             words = PERMUTATION.map(|at| words[at]);
         }
@@ -104,44 +104,44 @@ impl Node {
     }
 }
 
-fn quarter(v: &mut [u32; 16], [a, b, c, d]: [usize; 4], x: u32, y: u32) {
-    for (word, (turn_d, turn_b)) in [(x, (16, 12)), (y, (8, 7))] {
+fn quarter_round(v: &mut [u32; 16], [a, b, c, d]: [usize; 4], x: u32, y: u32) {
+    for (word, (rotate_d, rotate_b)) in [(x, (16, 12)), (y, (8, 7))] {
         v[a] = v[a].wrapping_add(v[b]).wrapping_add(word);
-        v[d] = (v[d] ^ v[a]).rotate_right(turn_d);
+        v[d] = (v[d] ^ v[a]).rotate_right(rotate_d);
         v[c] = v[c].wrapping_add(v[d]);
-        v[b] = (v[b] ^ v[c]).rotate_right(turn_b);
+        v[b] = (v[b] ^ v[c]).rotate_right(rotate_b);
     }
 }
 
 /// An incremental BLAKE3 hasher.
 #[derive(Debug, Clone)]
-pub struct Blake3 {
+pub struct Blake3Hasher {
     /// The chaining values of the complete subtrees, largest first.
-    subtrees: Vec<Chaining>,
+    subtrees: Vec<Blake3ChainingValue>,
     /// The bytes of the current chunk. A full chunk stays here until more input arrives.
     chunk: Vec<u8>,
     /// The number of chunks before the current chunk.
-    chunks: u64,
+    completed_chunks: u64,
 }
 
-impl Blake3 {
-    pub fn new() -> Blake3 {
-        Blake3 {
+impl Blake3Hasher {
+    pub fn new() -> Blake3Hasher {
+        Blake3Hasher {
             subtrees: Vec::new(),
             chunk: Vec::new(),
-            chunks: 0,
+            completed_chunks: 0,
         }
     }
 
     /// Adds `bytes` to the hashed input.
     pub fn update(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
-            if self.chunk.len() == CHUNK {
+            if self.chunk.len() == CHUNK_BYTES {
                 self.close_chunk();
             }
-            let (now, later) = bytes.split_at(bytes.len().min(CHUNK - self.chunk.len()));
-            self.chunk.extend_from_slice(now);
-            bytes = later;
+            let (head, rest) = bytes.split_at(bytes.len().min(CHUNK_BYTES - self.chunk.len()));
+            self.chunk.extend_from_slice(head);
+            bytes = rest;
         }
     }
 
@@ -149,7 +149,7 @@ impl Blake3 {
     pub fn digest(&self) -> [u8; 32] {
         let mut node = self.last_chunk();
         for left in self.subtrees.iter().rev() {
-            node = Node::of_children(left, &node.compress(0));
+            node = Blake3Node::from_children(left, &node.compress(0));
         }
         let mut out = [0; 32];
         for (bytes, word) in out.chunks_exact_mut(4).zip(node.compress(ROOT)) {
@@ -159,18 +159,18 @@ impl Blake3 {
     }
 
     /// Compresses all but the last block of the current chunk and returns the node for that last block.
-    fn last_chunk(&self) -> Node {
+    fn last_chunk(&self) -> Blake3Node {
         let mut chaining = IV;
-        let mut blocks = self.chunk.chunks(BLOCK).peekable();
+        let mut blocks = self.chunk.chunks(BLOCK_BYTES).peekable();
         let mut flags = CHUNK_START;
         while let Some(block) = blocks.next() {
             if blocks.peek().is_none() {
-                return Node::of_block(chaining, block, self.chunks, flags | CHUNK_END);
+                return Blake3Node::from_block(chaining, block, self.completed_chunks, flags | CHUNK_END);
             }
-            chaining = Node::of_block(chaining, block, self.chunks, flags).compress(0);
+            chaining = Blake3Node::from_block(chaining, block, self.completed_chunks, flags).compress(0);
             flags = 0;
         }
-        Node::of_block(chaining, &[], self.chunks, flags | CHUNK_END)
+        Blake3Node::from_block(chaining, &[], self.completed_chunks, flags | CHUNK_END)
     }
 
     /// Pushes the full chunk onto the subtree stack and merges subtrees of equal size. The number of merges
@@ -178,10 +178,10 @@ impl Blake3 {
     fn close_chunk(&mut self) {
         let mut chaining = self.last_chunk().compress(0);
         self.chunk.clear();
-        self.chunks += 1;
-        for _ in 0..self.chunks.trailing_zeros() {
+        self.completed_chunks += 1;
+        for _ in 0..self.completed_chunks.trailing_zeros() {
             if let Some(left) = self.subtrees.pop() {
-                chaining = Node::of_children(&left, &chaining).compress(0);
+                chaining = Blake3Node::from_children(&left, &chaining).compress(0);
             }
         }
         self.subtrees.push(chaining);
@@ -194,21 +194,21 @@ mod tests {
     use rustc_serialize::hex::ToHex;
 
     #[test]
-    fn pieces_make_no_difference() {
+    fn digest_is_independent_of_input_splitting() {
         let data: Vec<u8> = (0..9000u32).map(|n| (n % 251) as u8).collect();
-        let mut whole = Blake3::new();
+        let mut whole = Blake3Hasher::new();
         whole.update(&data);
         for piece in [1, 63, 64, 65, 1023, 1024, 1025] {
-            let mut hash = Blake3::new();
+            let mut hash = Blake3Hasher::new();
             data.chunks(piece).for_each(|bytes| hash.update(bytes));
             assert_eq!(hash.digest(), whole.digest(), "{piece}");
         }
     }
 
     #[test]
-    fn empty_text() {
+    fn hashes_empty_input() {
         assert_eq!(
-            Blake3::new().digest().to_hex(),
+            Blake3Hasher::new().digest().to_hex(),
             "af1349b9f5f9a1a6a0404dea36dcc9499bcb25c9adc112b7cc9a93cae41f3262"
         );
     }

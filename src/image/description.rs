@@ -26,65 +26,65 @@ use blake2::digest::consts::U32;
 use blake2::{Blake2b, Digest as _};
 use rustc_serialize::hex::ToHex;
 
-use super::digest::{HashKind, DIGEST};
-use super::index::{IndexWriter, BLOCK_SIZE};
+use super::digest::{IndexHashAlgorithm, DIGEST_BYTES};
+use super::index::{ImageIndexWriter, BLOCK_SIZE_BYTES};
 
 /// The first line of the attribute list.
-pub(super) const MAGIC: &str = "ATTRIBUTES.v1\n";
+pub(super) const ATTRIBUTES_HEADER: &str = "ATTRIBUTES.v1\n";
 /// The number of hex digits of the image ID that appear in an image name.
-pub const SHORT: usize = 12;
+pub const SHORT_ID_LEN: usize = 12;
 
 /// Maximum combined size of the index and the attribute list.
-pub const LONGEST: usize = 32 << 20;
+pub const MAX_DESCRIPTION_BYTES: usize = 32 << 20;
 /// Maximum number of entries in an index.
-pub(super) const MOST_ENTRIES: usize = 1_000_000;
-pub(super) const LONGEST_PATH: usize = 4095;
-pub(super) const LARGEST_FILE: u64 = 1 << 40;
+pub(super) const MAX_ENTRIES: usize = 1_000_000;
+pub(super) const MAX_PATH_BYTES: usize = 4095;
+pub(super) const MAX_FILE_BYTES: u64 = 1 << 40;
 
 /// The metadata of an image entry that the index format cannot store.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub struct Attributes {
+pub struct ImageEntryAttributes {
     /// The 12 permission bits.
     pub mode: u32,
     pub uid: u32,
     pub gid: u32,
     /// The modification time in seconds since the Unix epoch.
-    pub seconds: i64,
+    pub mtime: i64,
     /// The names and values of the extended attributes, sorted by name.
-    pub more: Vec<(Vec<u8>, Vec<u8>)>,
+    pub xattrs: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
 /// Builds the index and the attribute list of an image. Entries must be added in the order of
 /// [`crate::sys::fs::walk`].
 #[derive(Debug)]
-pub struct Writer {
-    index: IndexWriter,
+pub struct ImageDescriptionWriter {
+    index: ImageIndexWriter,
     attributes: String,
     entries: usize,
-    excess: Option<&'static str>,
+    exceeded_limit: Option<&'static str>,
 }
 
-impl Default for Writer {
-    fn default() -> Writer {
-        Writer::new(BLOCK_SIZE)
+impl Default for ImageDescriptionWriter {
+    fn default() -> ImageDescriptionWriter {
+        ImageDescriptionWriter::new(BLOCK_SIZE_BYTES)
     }
 }
 
-impl Writer {
+impl ImageDescriptionWriter {
     /// Creates a writer for blocks of `block_size` bytes.
-    pub fn new(block_size: u64) -> Writer {
-        Writer {
-            index: IndexWriter::new(HashKind::Blake2b, block_size),
-            attributes: MAGIC.to_string(),
+    pub fn new(block_size: u64) -> ImageDescriptionWriter {
+        ImageDescriptionWriter {
+            index: ImageIndexWriter::new(IndexHashAlgorithm::Blake2b, block_size),
+            attributes: ATTRIBUTES_HEADER.to_string(),
             entries: 0,
-            excess: None,
+            exceeded_limit: None,
         }
     }
 
     /// Adds a directory. `path` is relative to the image root.
-    pub fn dir(&mut self, path: &Path, attributes: &Attributes) {
+    pub fn dir(&mut self, path: &Path, attributes: &ImageEntryAttributes) {
         self.index.dir(path);
-        self.line(path, attributes, None);
+        self.write_attribute_line(path, attributes, None);
     }
 
     /// Adds a regular file. `blocks` holds the digests of its blocks, and `content` is the SHA-256 of the
@@ -93,94 +93,99 @@ impl Writer {
         &mut self,
         path: &Path,
         size: u64,
-        blocks: &[[u8; DIGEST]],
+        blocks: &[[u8; DIGEST_BYTES]],
         content: &[u8],
-        attributes: &Attributes,
+        attributes: &ImageEntryAttributes,
     ) {
-        if size > LARGEST_FILE {
-            self.excess = Some("a file is larger than 1 TiB");
+        if size > MAX_FILE_BYTES {
+            self.exceeded_limit = Some("a file is larger than 1 TiB");
         }
         let exec = attributes.mode & 0o100 != 0;
-        self.index.file(name(path), exec, size, blocks);
-        self.line(path, attributes, Some(content));
+        self.index.file(file_name(path), exec, size, blocks);
+        self.write_attribute_line(path, attributes, Some(content));
     }
 
     /// Adds a symlink.
-    pub fn link(&mut self, path: &Path, target: &OsStr, attributes: &Attributes) {
-        self.index.link(name(path), target);
-        let attributes = Attributes {
+    pub fn link(&mut self, path: &Path, target: &OsStr, attributes: &ImageEntryAttributes) {
+        self.index.link(file_name(path), target);
+        let attributes = ImageEntryAttributes {
             mode: 0o777,
             ..attributes.clone()
         };
-        self.line(path, &attributes, None);
+        self.write_attribute_line(path, &attributes, None);
     }
 
-    fn line(&mut self, path: &Path, a: &Attributes, content: Option<&[u8]>) {
+    fn write_attribute_line(
+        &mut self,
+        path: &Path,
+        attributes: &ImageEntryAttributes,
+        content: Option<&[u8]>,
+    ) {
         self.entries += 1;
-        if path.as_os_str().len() > LONGEST_PATH {
-            self.excess = Some("a path is longer than 4095 bytes");
+        if path.as_os_str().len() > MAX_PATH_BYTES {
+            self.exceeded_limit = Some("a path is longer than 4095 bytes");
         }
         let content = content.map_or("-".to_string(), ToHex::to_hex);
         // Writing to a `String` cannot fail.
         let _ = write!(
             self.attributes,
             "{:o} {} {} {} {content}",
-            a.mode, a.uid, a.gid, a.seconds
+            attributes.mode, attributes.uid, attributes.gid, attributes.mtime
         );
-        for (name, value) in &a.more {
+        for (name, value) in &attributes.xattrs {
             let _ = write!(self.attributes, " {}={}", name.to_hex(), value.to_hex());
         }
         self.attributes.push('\n');
     }
 
     /// Returns the finished description.
-    pub fn finish(self) -> Description {
-        let mut all = Description {
+    pub fn finish(self) -> ImageDescription {
+        let mut description = ImageDescription {
             index: self.index.finish(None),
             attributes: self.attributes,
-            excess: self.excess,
+            exceeded_limit: self.exceeded_limit,
         };
-        if self.entries > MOST_ENTRIES {
-            all.excess = Some(
+        if self.entries > MAX_ENTRIES {
+            description.exceeded_limit = Some(
                 "the image has more than 1,000,000 entries; remove files, or use a squashfs or erofs image",
             );
         }
-        if all.index.len() + all.attributes.len() > LONGEST {
-            all.excess = Some(
+        if description.index.len() + description.attributes.len() > MAX_DESCRIPTION_BYTES {
+            description.exceeded_limit = Some(
                 "the image's file index is larger than 32 MiB; remove files, or use a squashfs or \
                  erofs image",
             );
         }
-        all
+        description
     }
 }
 
-fn name(path: &Path) -> &OsStr {
+fn file_name(path: &Path) -> &OsStr {
     path.file_name().unwrap_or_default()
 }
 
 /// The index and the attribute list that together describe an image.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Description {
+pub struct ImageDescription {
     /// The index, in the format of an `index.ds1` file.
     pub index: String,
     /// The attribute list, in the `ATTRIBUTES.v1` format.
     pub attributes: String,
     /// A message that names the format limit that the image exceeds, if any. Readers reject such a
     /// description, but its ID is still valid.
-    pub excess: Option<&'static str>,
+    pub exceeded_limit: Option<&'static str>,
 }
 
-impl Description {
+impl ImageDescription {
     /// Returns the image ID: 64 hex digits that uniquely identify the contents.
     pub fn id(&self) -> String {
-        let all = Blake2b::<U32>::new_with_prefix(&self.index).chain_update(&self.attributes);
-        all.finalize().to_hex()
+        let hasher = Blake2b::<U32>::new_with_prefix(&self.index).chain_update(&self.attributes);
+        hasher.finalize().to_hex()
     }
 
     /// Returns the prefix of the image ID that image names end with.
     pub fn short_id(&self) -> String {
-        self.id().chars().take(SHORT).collect()
+        self.id().chars().take(SHORT_ID_LEN).collect()
     }
 }
 
@@ -188,29 +193,29 @@ impl Description {
 mod tests {
     use super::*;
 
-    fn attributes(mode: u32) -> Attributes {
-        Attributes {
+    fn attributes(mode: u32) -> ImageEntryAttributes {
+        ImageEntryAttributes {
             mode,
-            seconds: 1_767_225_600,
-            ..Attributes::default()
+            mtime: 1_767_225_600,
+            ..ImageEntryAttributes::default()
         }
     }
 
-    fn sample(change: impl FnOnce(&mut Attributes)) -> Description {
-        let mut writer = Writer::default();
+    fn sample(change: impl FnOnce(&mut ImageEntryAttributes)) -> ImageDescription {
+        let mut writer = ImageDescriptionWriter::default();
         writer.dir(Path::new(""), &attributes(0o755));
-        let mut of_file = attributes(0o755);
-        change(&mut of_file);
-        let block = HashKind::Blake2b.of(b"#!/bin/sh\n");
-        writer.file(Path::new("run"), 10, &[block], &[0x77; 32], &of_file);
+        let mut file_attributes = attributes(0o755);
+        change(&mut file_attributes);
+        let block = IndexHashAlgorithm::Blake2b.digest(b"#!/bin/sh\n");
+        writer.file(Path::new("run"), 10, &[block], &[0x77; 32], &file_attributes);
         writer.link(Path::new("sh"), OsStr::new("bin/busybox"), &attributes(0));
         writer.finish()
     }
 
     #[test]
-    fn the_form_is_the_documented_one() {
-        let all = sample(|_| ());
-        let lines: Vec<&str> = all.index.lines().collect();
+    fn output_matches_documented_format() {
+        let description = sample(|_| ());
+        let lines: Vec<&str> = description.index.lines().collect();
         assert_eq!(lines[0], "DIRSIGNATURE.v1 blake2b/256 block_size=32768");
         assert_eq!((lines[1], lines[3]), ("/", "  sh s bin/busybox"));
         assert!(lines[2].starts_with("  run x 10 "));
@@ -218,32 +223,38 @@ mod tests {
         let expected = format!(
             "ATTRIBUTES.v1\n755 0 0 1767225600 -\n755 0 0 1767225600 {content}\n777 0 0 1767225600 -\n"
         );
-        assert_eq!(all.attributes, expected);
-        let both = all.index.clone() + &all.attributes;
-        assert_eq!(all.id(), HashKind::Blake2b.of(both.as_bytes()).to_hex());
-        assert!(all.id().starts_with(&all.short_id()) && all.short_id().len() == 12);
-        assert_eq!(all.excess, None);
+        assert_eq!(description.attributes, expected);
+        let both = description.index.clone() + &description.attributes;
+        assert_eq!(
+            description.id(),
+            IndexHashAlgorithm::Blake2b.digest(both.as_bytes()).to_hex()
+        );
+        assert!(description.id().starts_with(&description.short_id()) && description.short_id().len() == 12);
+        assert_eq!(description.exceeded_limit, None);
     }
 
     #[test]
     fn every_attribute_changes_the_id() {
-        let changes: [fn(&mut Attributes); 6] = [
+        let changes: [fn(&mut ImageEntryAttributes); 6] = [
             |_| (),
             |a| a.mode = 0o4755,
             |a| a.uid = 1,
             |a| a.gid = 1,
-            |a| a.seconds = 0,
-            |a| a.more = vec![(b"user.x".to_vec(), b"1".to_vec())],
+            |a| a.mtime = 0,
+            |a| a.xattrs = vec![(b"user.x".to_vec(), b"1".to_vec())],
         ];
         let ids: std::collections::BTreeSet<String> = changes.map(|change| sample(change).id()).into();
         assert_eq!(ids.len(), changes.len());
     }
 
     #[test]
-    fn limits_are_told() {
-        let mut writer = Writer::default();
+    fn reports_exceeded_file_size_limit() {
+        let mut writer = ImageDescriptionWriter::default();
         writer.dir(Path::new(""), &attributes(0o755));
-        writer.file(Path::new("x"), LARGEST_FILE + 1, &[], &[], &attributes(0o644));
-        assert_eq!(writer.finish().excess, Some("a file is larger than 1 TiB"));
+        writer.file(Path::new("x"), MAX_FILE_BYTES + 1, &[], &[], &attributes(0o644));
+        assert_eq!(
+            writer.finish().exceeded_limit,
+            Some("a file is larger than 1 TiB")
+        );
     }
 }

@@ -7,13 +7,13 @@ use blake2::digest::consts::U32;
 use blake2::{Blake2b, Digest as _};
 use sha2::Sha512_256;
 
-use super::blake3::Blake3;
+use super::blake3::Blake3Hasher;
 
-pub const DIGEST: usize = 32;
+pub const DIGEST_BYTES: usize = 32;
 
 /// A hash function that can be named in the header of an image index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum HashKind {
+pub enum IndexHashAlgorithm {
     /// `blake2b/256`, which is used for new indexes.
     Blake2b,
     /// `sha512/256`.
@@ -23,53 +23,53 @@ pub enum HashKind {
     Blake3,
 }
 
-impl HashKind {
-    const NAMES: [(HashKind, &'static str); 3] = [
-        (HashKind::Blake2b, "blake2b/256"),
-        (HashKind::Sha512, "sha512/256"),
-        (HashKind::Blake3, "blake3/256"),
+impl IndexHashAlgorithm {
+    const NAMES: [(IndexHashAlgorithm, &'static str); 3] = [
+        (IndexHashAlgorithm::Blake2b, "blake2b/256"),
+        (IndexHashAlgorithm::Sha512, "sha512/256"),
+        (IndexHashAlgorithm::Blake3, "blake3/256"),
     ];
 
     /// Returns the hash function that `name` denotes in an index header.
-    pub fn find(name: &str) -> Option<HashKind> {
-        let found = HashKind::NAMES.iter().find(|(_, n)| *n == name);
+    pub fn from_name(name: &str) -> Option<IndexHashAlgorithm> {
+        let found = IndexHashAlgorithm::NAMES.iter().find(|(_, n)| *n == name);
         found.map(|(kind, _)| *kind)
     }
 
     /// Returns the name that an index header uses for this hash function.
     pub fn name(self) -> &'static str {
-        let found = HashKind::NAMES.iter().find(|(kind, _)| *kind == self);
+        let found = IndexHashAlgorithm::NAMES.iter().find(|(kind, _)| *kind == self);
         found.map_or("", |(_, name)| name)
     }
 
     /// Returns the digest of `bytes`.
-    pub fn of(self, bytes: &[u8]) -> [u8; DIGEST] {
-        Blocks::new(self).add(bytes)
+    pub fn digest(self, bytes: &[u8]) -> [u8; DIGEST_BYTES] {
+        FileBlockHasher::new(self).hash_block(bytes)
     }
 }
 
 /// Computes the digests of the consecutive blocks of one file.
 #[derive(Debug)]
-pub struct Blocks {
-    kind: HashKind,
-    cumulative: Blake3,
+pub struct FileBlockHasher {
+    kind: IndexHashAlgorithm,
+    cumulative: Blake3Hasher,
 }
 
-impl Blocks {
+impl FileBlockHasher {
     /// Creates a hasher for the first block of a file.
-    pub fn new(kind: HashKind) -> Blocks {
-        Blocks {
+    pub fn new(kind: IndexHashAlgorithm) -> FileBlockHasher {
+        FileBlockHasher {
             kind,
-            cumulative: Blake3::new(),
+            cumulative: Blake3Hasher::new(),
         }
     }
 
     /// Hashes the next block and returns its digest as it appears in the index.
-    pub fn add(&mut self, block: &[u8]) -> [u8; DIGEST] {
+    pub fn hash_block(&mut self, block: &[u8]) -> [u8; DIGEST_BYTES] {
         match self.kind {
-            HashKind::Blake2b => Blake2b::<U32>::digest(block).into(),
-            HashKind::Sha512 => Sha512_256::digest(block).into(),
-            HashKind::Blake3 => {
+            IndexHashAlgorithm::Blake2b => Blake2b::<U32>::digest(block).into(),
+            IndexHashAlgorithm::Sha512 => Sha512_256::digest(block).into(),
+            IndexHashAlgorithm::Blake3 => {
                 self.cumulative.update(block);
                 self.cumulative.digest()
             }
@@ -79,23 +79,23 @@ impl Blocks {
 
 /// Returns the digests of the blocks of `file`. The length of the buffer `block` is the block size, and
 /// `on_block` is called with every block. Fails if the file is no longer `size` bytes long.
-pub fn of_file(
+pub fn hash_file_blocks(
     file: &mut File,
     size: u64,
-    hash: HashKind,
+    hash: IndexHashAlgorithm,
     block: &mut [u8],
-    also: &mut dyn FnMut(&[u8]),
-) -> io::Result<Vec<[u8; DIGEST]>> {
-    let mut blocks = Blocks::new(hash);
+    on_block: &mut dyn FnMut(&[u8]),
+) -> io::Result<Vec<[u8; DIGEST_BYTES]>> {
+    let mut blocks = FileBlockHasher::new(hash);
     let mut out = Vec::new();
-    let mut left = size;
-    while left > 0 {
-        let length = usize::try_from(left).map_or(block.len(), |left| left.min(block.len()));
+    let mut remaining = size;
+    while remaining > 0 {
+        let length = usize::try_from(remaining).map_or(block.len(), |remaining| remaining.min(block.len()));
         let part = block.get_mut(..length).unwrap_or_default();
         file.read_exact(part)?;
-        out.push(blocks.add(part));
-        also(part);
-        left -= length as u64;
+        out.push(blocks.hash_block(part));
+        on_block(part);
+        remaining -= length as u64;
     }
     match file.read(&mut [0])? {
         0 => Ok(out),
@@ -115,42 +115,45 @@ mod tests {
     }
 
     #[test]
-    fn digests_of_known_texts() {
+    fn matches_known_digests() {
         let text = b"hello world\n";
         for (kind, digest) in [
             (
-                HashKind::Sha512,
+                IndexHashAlgorithm::Sha512,
                 "bf73ee1fb7e8bf8fcdd5da06dd547052cd0f929a88f4aead68b218d3bde91134",
             ),
             (
-                HashKind::Blake3,
+                IndexHashAlgorithm::Blake3,
                 "dc5a4edb8240b018124052c330270696f96771a63b45250a5c17d3000e823355",
             ),
         ] {
-            assert_eq!(hex(&kind.of(text)), digest);
-            assert_eq!(HashKind::find(kind.name()), Some(kind));
+            assert_eq!(hex(&kind.digest(text)), digest);
+            assert_eq!(IndexHashAlgorithm::from_name(kind.name()), Some(kind));
         }
-        assert_eq!(HashKind::find("md5"), None);
+        assert_eq!(IndexHashAlgorithm::from_name("md5"), None);
     }
 
     #[test]
-    fn only_blake3_runs_on_from_block_to_block() {
+    fn only_blake3_digests_are_cumulative() {
         let (first, second) = (vec![0; 32768], b"x");
-        let mut blocks = Blocks::new(HashKind::Blake3);
+        let mut blocks = FileBlockHasher::new(IndexHashAlgorithm::Blake3);
         assert_eq!(
-            hex(&blocks.add(&first)),
+            hex(&blocks.hash_block(&first)),
             "ac169ead597dac88b2d7223edd85c9895392532cfc7a3c5c29a3fbe3ccba37f2"
         );
         assert_eq!(
-            hex(&blocks.add(second)),
+            hex(&blocks.hash_block(second)),
             "8e890228f732ca1827d694860ecd0366f13dcaa6f4ebfa421d836356a56382d5"
         );
         assert_eq!(
-            hex(&HashKind::Blake3.of(second)),
+            hex(&IndexHashAlgorithm::Blake3.digest(second)),
             "3ae7d805f6789a6402acb70ad4096a85a56bf6804eaf25c0493ac697548d30b5"
         );
-        let mut blocks = Blocks::new(HashKind::Sha512);
-        blocks.add(&first);
-        assert_eq!(blocks.add(second), HashKind::Sha512.of(second));
+        let mut blocks = FileBlockHasher::new(IndexHashAlgorithm::Sha512);
+        blocks.hash_block(&first);
+        assert_eq!(
+            blocks.hash_block(second),
+            IndexHashAlgorithm::Sha512.digest(second)
+        );
     }
 }

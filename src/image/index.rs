@@ -13,20 +13,20 @@ use std::path::{Path, PathBuf};
 
 use rustc_serialize::hex::ToHex;
 
-use super::digest::{HashKind, DIGEST};
+use super::digest::{IndexHashAlgorithm, DIGEST_BYTES};
 
 /// The first word of the index header.
 const MAGIC: &str = "DIRSIGNATURE.v1";
 /// The block size in bytes that new indexes of directory images use.
-pub const BLOCK_SIZE: u64 = 32768;
+pub const BLOCK_SIZE_BYTES: u64 = 32768;
 /// The largest block size that the parser accepts.
-const BLOCK_MAX: u64 = 1 << 24;
+const MAX_BLOCK_BYTES: u64 = 1 << 24;
 /// The header key for `ImageIndex::attributes`. The format requires other readers to ignore unknown keys.
-const ATTRIBUTES: &str = "attributes=";
+const ATTRIBUTES_KEY: &str = "attributes=";
 
 /// A directory, file or symlink in an image index.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Node {
+pub enum ImageIndexNode {
     Dir,
     /// A regular file.
     File {
@@ -43,30 +43,30 @@ pub enum Node {
 
 /// A parsed `index.ds1` file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Index {
+pub struct ImageIndex {
     /// The hash function of all digests in the index.
-    pub hash: HashKind,
+    pub hash: IndexHashAlgorithm,
     /// The number of bytes that each block digest covers.
     pub block_size: u64,
     /// A hex digest of the metadata that the index format omits: modes, owners, times and extended
     /// attributes. Indexes written by the original tools do not have it.
     pub attributes: Option<String>,
     /// All entries, by absolute path.
-    pub nodes: BTreeMap<PathBuf, Node>,
+    pub nodes: BTreeMap<PathBuf, ImageIndexNode>,
     /// The last line of the index, which is the digest of all lines between the header and the footer.
     pub footer: String,
 }
 
-impl Index {
+impl ImageIndex {
     /// Parses the text of an index. The error for an invalid entry includes its line number.
-    pub fn parse(text: &str) -> Result<Index, String> {
+    pub fn parse(text: &str) -> Result<ImageIndex, String> {
         let mut nodes = BTreeMap::new();
         let (hash, block_size, attributes, footer) =
-            read(text, &mut |path, node| match nodes.insert(path, node) {
+            parse_with(text, &mut |path, node| match nodes.insert(path, node) {
                 None => Ok(()),
                 Some(_) => Err("duplicate path"),
             })?;
-        Ok(Index {
+        Ok(ImageIndex {
             hash,
             block_size,
             attributes,
@@ -77,14 +77,14 @@ impl Index {
 }
 
 /// The hash function, block size and attribute digest from the header of an index, followed by its footer.
-pub(super) type Frame<'a> = (HashKind, u64, Option<String>, &'a str);
+pub(super) type IndexHeaderAndFooter<'a> = (IndexHashAlgorithm, u64, Option<String>, &'a str);
 
 /// Parses an index and calls `on_entry` for each entry, in order. The error for an invalid entry includes its
 /// line number.
-pub(super) fn read<'a>(
+pub(super) fn parse_with<'a>(
     text: &'a str,
-    take: &mut dyn FnMut(PathBuf, Node) -> Result<(), &'static str>,
-) -> Result<Frame<'a>, String> {
+    on_entry: &mut dyn FnMut(PathBuf, ImageIndexNode) -> Result<(), &'static str>,
+) -> Result<IndexHeaderAndFooter<'a>, String> {
     let (header, rest) = text.split_once('\n').ok_or("the index is empty")?;
     let (hash, block_size, attributes) = parse_header(header)?;
     let body_end = rest.strip_suffix('\n').and_then(|t| t.rfind('\n'));
@@ -92,55 +92,56 @@ pub(super) fn read<'a>(
         Some((body, footer)) => (body, footer.trim_end_matches('\n')),
         None => return Err("the index is truncated".into()),
     };
-    if hash.of(body.as_bytes()).to_hex() != footer {
+    if hash.digest(body.as_bytes()).to_hex() != footer {
         return Err("checksum mismatch: the index was modified or truncated".into());
     }
     let mut dir: Option<PathBuf> = None;
     for (n, line) in body.lines().enumerate() {
-        let found = match line.strip_prefix("  ") {
-            None => parse_dir(line).map(|path| (path, Node::Dir)),
+        let parsed = match line.strip_prefix("  ") {
+            None => parse_dir(line).map(|path| (path, ImageIndexNode::Dir)),
             Some(line) => dir
                 .as_deref()
                 .ok_or("file entry before any directory entry")
                 .and_then(|dir| parse_entry(line, dir, block_size)),
         };
-        let taken = found.and_then(|(path, node)| {
-            if node == Node::Dir {
+        let result = parsed.and_then(|(path, node)| {
+            if node == ImageIndexNode::Dir {
                 dir = Some(path.clone());
             }
-            take(path, node)
+            on_entry(path, node)
         });
-        taken.map_err(|e| format!("line {}: {e}", n + 2))?;
+        result.map_err(|e| format!("line {}: {e}", n + 2))?;
     }
     Ok((hash, block_size, attributes, footer))
 }
 
-impl Index {
+impl ImageIndex {
     /// Appends a valid footer to `text`, using the hash function from its header. This lets tests get past
     /// the checksum verification.
     #[cfg(any(test, feature = "internals"))]
     #[doc(hidden)]
-    pub fn sealed(text: &str) -> String {
+    pub fn with_valid_footer(text: &str) -> String {
         let (header, body) = text.split_once('\n').unwrap_or((text, ""));
-        let hash = parse_header(header).map_or(HashKind::Blake2b, |(hash, ..)| hash);
-        format!("{header}\n{body}{}\n", hash.of(body.as_bytes()).to_hex())
+        let hash = parse_header(header).map_or(IndexHashAlgorithm::Blake2b, |(hash, ..)| hash);
+        format!("{header}\n{body}{}\n", hash.digest(body.as_bytes()).to_hex())
     }
 }
 
-type Header = (HashKind, u64, Option<String>);
+type IndexHeaderFields = (IndexHashAlgorithm, u64, Option<String>);
 
-fn parse_header(line: &str) -> Result<Header, String> {
+fn parse_header(line: &str) -> Result<IndexHeaderFields, String> {
     let mut words = line.split(' ');
     if words.next() != Some(MAGIC) {
         return Err(format!("the index does not start with {MAGIC}"));
     }
     let name = words.next().unwrap_or_default();
-    let hash = HashKind::find(name).ok_or_else(|| format!("unknown hash function {name:?}"))?;
+    let hash =
+        IndexHashAlgorithm::from_name(name).ok_or_else(|| format!("unknown hash function {name:?}"))?;
     let (mut block_size, mut attributes) = (None, None);
     for word in words {
         if let Some(number) = word.strip_prefix("block_size=") {
-            block_size = number.parse().ok().filter(|n| (1..=BLOCK_MAX).contains(n));
-        } else if let Some(digest) = word.strip_prefix(ATTRIBUTES) {
+            block_size = number.parse().ok().filter(|n| (1..=MAX_BLOCK_BYTES).contains(n));
+        } else if let Some(digest) = word.strip_prefix(ATTRIBUTES_KEY) {
             attributes = Some(digest.to_string());
         }
     }
@@ -150,15 +151,15 @@ fn parse_header(line: &str) -> Result<Header, String> {
 
 fn parse_dir(line: &str) -> Result<PathBuf, &'static str> {
     let path = PathBuf::from(unescape(line).ok_or("invalid escape sequence")?);
-    let plain = |part: &[u8]| !matches!(part, b"" | b"." | b"..");
+    let is_normal_component = |part: &[u8]| !matches!(part, b"" | b"." | b"..");
     match path.as_os_str().as_bytes().strip_prefix(b"/") {
         Some(b"") => Ok(path),
-        Some(rest) if rest.split(|b| *b == b'/').all(plain) => Ok(path),
+        Some(rest) if rest.split(|b| *b == b'/').all(is_normal_component) => Ok(path),
         _ => Err("not a normalized absolute path"),
     }
 }
 
-fn parse_entry(line: &str, dir: &Path, block_size: u64) -> Result<(PathBuf, Node), &'static str> {
+fn parse_entry(line: &str, dir: &Path, block_size: u64) -> Result<(PathBuf, ImageIndexNode), &'static str> {
     let mut words = line.split(' ');
     let name = unescape(words.next().unwrap_or_default()).ok_or("invalid escape sequence")?;
     if matches!(name.as_bytes(), b"" | b"." | b"..") || name.as_bytes().contains(&b'/') {
@@ -166,7 +167,7 @@ fn parse_entry(line: &str, dir: &Path, block_size: u64) -> Result<(PathBuf, Node
     }
     let path = dir.join(&name);
     let node = match words.next() {
-        Some("s") => Node::Link(
+        Some("s") => ImageIndexNode::Link(
             words
                 .next()
                 .and_then(unescape)
@@ -179,12 +180,12 @@ fn parse_entry(line: &str, dir: &Path, block_size: u64) -> Result<(PathBuf, Node
                 .ok_or("missing or invalid file size")?;
             let mut digests = Vec::new();
             for word in words.by_ref() {
-                digests.extend(digest(word).ok_or("invalid block digest")?);
+                digests.extend(parse_digest(word).ok_or("invalid block digest")?);
             }
-            if digests.len() as u64 / DIGEST as u64 != size.div_ceil(block_size) {
+            if digests.len() as u64 / DIGEST_BYTES as u64 != size.div_ceil(block_size) {
                 return Err("the number of block digests does not match the file size");
             }
-            Node::File {
+            ImageIndexNode::File {
                 exec: kind == "x",
                 size,
                 digests,
@@ -198,9 +199,9 @@ fn parse_entry(line: &str, dir: &Path, block_size: u64) -> Result<(PathBuf, Node
     }
 }
 
-fn digest(word: &str) -> Option<[u8; DIGEST]> {
-    let mut out = [0; DIGEST];
-    if word.len() != 2 * DIGEST {
+fn parse_digest(word: &str) -> Option<[u8; DIGEST_BYTES]> {
+    let mut out = [0; DIGEST_BYTES];
+    if word.len() != 2 * DIGEST_BYTES {
         return None;
     }
     for (byte, digits) in out.iter_mut().zip(word.as_bytes().chunks(2)) {
@@ -254,15 +255,15 @@ fn escape(name: &OsStr) -> String {
 
 /// Builds the text of an image index. Entries must be added in the order of [`crate::sys::fs::walk`].
 #[derive(Debug)]
-pub struct IndexWriter {
-    hash: HashKind,
+pub struct ImageIndexWriter {
+    hash: IndexHashAlgorithm,
     block_size: u64,
     body: String,
 }
 
-impl IndexWriter {
-    pub fn new(hash: HashKind, block_size: u64) -> IndexWriter {
-        IndexWriter {
+impl ImageIndexWriter {
+    pub fn new(hash: IndexHashAlgorithm, block_size: u64) -> ImageIndexWriter {
+        ImageIndexWriter {
             hash,
             block_size,
             body: String::new(),
@@ -277,7 +278,7 @@ impl IndexWriter {
     }
 
     /// Adds a file to the most recently added directory.
-    pub fn file(&mut self, name: &OsStr, exec: bool, size: u64, digests: &[[u8; DIGEST]]) {
+    pub fn file(&mut self, name: &OsStr, exec: bool, size: u64, digests: &[[u8; DIGEST_BYTES]]) {
         let kind = if exec { 'x' } else { 'f' };
         let _ = write!(self.body, "  {} {kind} {size}", escape(name));
         for digest in digests {
@@ -297,9 +298,9 @@ impl IndexWriter {
     pub fn finish(self, attributes: Option<&str>) -> String {
         let mut text = format!("{MAGIC} {} block_size={}", self.hash.name(), self.block_size);
         if let Some(digest) = attributes {
-            let _ = write!(text, " {ATTRIBUTES}{digest}");
+            let _ = write!(text, " {ATTRIBUTES_KEY}{digest}");
         }
-        let footer = self.hash.of(self.body.as_bytes()).to_hex();
+        let footer = self.hash.digest(self.body.as_bytes()).to_hex();
         text + "\n" + &self.body + &footer + "\n"
     }
 }
@@ -324,36 +325,42 @@ d4f37240cd6826b0b1e5e49644db6cc0d81527d72b59736bcb986ff7d6033794
 ";
 
     #[test]
-    fn index_of_the_original_is_read() {
-        let index = Index::parse(EXAMPLE).unwrap();
-        assert_eq!((index.hash, index.block_size), (HashKind::Blake3, 32768));
+    fn parses_index_written_by_original_vagga() {
+        let index = ImageIndex::parse(EXAMPLE).unwrap();
+        assert_eq!(
+            (index.hash, index.block_size),
+            (IndexHashAlgorithm::Blake3, 32768)
+        );
         assert_eq!(index.nodes.len(), 9);
         assert_eq!(
             index.nodes.get(Path::new("/bin/my link")),
-            Some(&Node::Link("../notes.txt".into()))
+            Some(&ImageIndexNode::Link("../notes.txt".into()))
         );
         assert!(matches!(
             index.nodes.get(Path::new("/data/big")),
-            Some(Node::File { exec: false, size: 32769, digests }) if digests.len() == 64
+            Some(ImageIndexNode::File { exec: false, size: 32769, digests }) if digests.len() == 64
         ));
-        let more = EXAMPLE.replacen("32768", "32768 attributes=abc future=1", 1);
-        assert_eq!(Index::parse(&more).unwrap().attributes.as_deref(), Some("abc"));
+        let with_extra_keys = EXAMPLE.replacen("32768", "32768 attributes=abc future=1", 1);
+        assert_eq!(
+            ImageIndex::parse(&with_extra_keys).unwrap().attributes.as_deref(),
+            Some("abc")
+        );
     }
 
     /// Wraps `body` in a valid header and footer.
-    fn signed(body: &str) -> String {
-        Index::sealed(&format!("{MAGIC} sha512/256 block_size=32768\n{body}"))
+    fn index_with_body(body: &str) -> String {
+        ImageIndex::with_valid_footer(&format!("{MAGIC} sha512/256 block_size=32768\n{body}"))
     }
 
     #[test]
-    fn corpus_of_the_fuzzer() {
+    fn parses_only_valid_fuzz_corpus_entries() {
         let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus/image_index");
         let mut good = Vec::new();
         for entry in std::fs::read_dir(dir).unwrap() {
             let path = entry.unwrap().path();
             let text = std::fs::read_to_string(&path).unwrap();
-            assert!(Index::parse(&text).is_err(), "{path:?} has no last line");
-            if Index::parse(&Index::sealed(&text)).is_ok() {
+            assert!(ImageIndex::parse(&text).is_err(), "{path:?} has no last line");
+            if ImageIndex::parse(&ImageIndex::with_valid_footer(&text)).is_ok() {
                 good.push(path.file_name().unwrap().to_owned());
             }
         }
@@ -363,17 +370,17 @@ d4f37240cd6826b0b1e5e49644db6cc0d81527d72b59736bcb986ff7d6033794
 
     proptest::proptest! {
         #[test]
-        fn any_lines_are_read_or_refused(body in "([/a.\\\\x20fsx 1-]{0,12}\n){0,6}") {
-            let _ = Index::parse(&signed(&body));
+        fn parser_never_panics(body in "([/a.\\\\x20fsx 1-]{0,12}\n){0,6}") {
+            let _ = ImageIndex::parse(&index_with_body(&body));
         }
     }
 
     #[test]
-    fn bad_indexes_are_refused() {
-        assert!(Index::parse(&EXAMPLE.replace("zero", "nero"))
+    fn rejects_invalid_indexes() {
+        assert!(ImageIndex::parse(&EXAMPLE.replace("zero", "nero"))
             .unwrap_err()
             .contains("modified"));
-        assert!(Index::parse(&EXAMPLE.replace("blake3", "crc"))
+        assert!(ImageIndex::parse(&EXAMPLE.replace("blake3", "crc"))
             .unwrap_err()
             .contains("unknown hash"));
         for text in [
@@ -382,7 +389,7 @@ d4f37240cd6826b0b1e5e49644db6cc0d81527d72b59736bcb986ff7d6033794
             "DIRSIGNATURE.v1 sha512/256 block_size=0\n/\nx\n",
             &EXAMPLE[..60],
         ] {
-            assert!(Index::parse(text).is_err(), "{text:?}");
+            assert!(ImageIndex::parse(text).is_err(), "{text:?}");
         }
         for (body, part) in [
             ("  a f 0\n", "before any directory"),
@@ -398,20 +405,20 @@ d4f37240cd6826b0b1e5e49644db6cc0d81527d72b59736bcb986ff7d6033794
             ("etc\n", "normalized absolute"),
             ("/\n  a p 0\n", "unknown entry type"),
         ] {
-            let e = Index::parse(&signed(body)).unwrap_err();
+            let e = ImageIndex::parse(&index_with_body(body)).unwrap_err();
             assert!(e.contains(part), "{body:?}: {e}");
         }
     }
 
     #[test]
-    fn names_are_escaped_and_come_back() {
+    fn escaped_names_round_trip() {
         let name = OsStr::new("a b\\ü\n");
         assert_eq!(escape(name), "a\\x20b\\x5c\\xc3\\xbc\\x0a");
         assert_eq!(unescape(&escape(name)).unwrap(), name);
-        let mut w = IndexWriter::new(HashKind::Blake2b, BLOCK_SIZE);
+        let mut w = ImageIndexWriter::new(IndexHashAlgorithm::Blake2b, BLOCK_SIZE_BYTES);
         w.dir(Path::new(""));
         w.file(name, true, 0, &[]);
-        let index = Index::parse(&w.finish(None)).unwrap();
+        let index = ImageIndex::parse(&w.finish(None)).unwrap();
         assert!(index.nodes.contains_key(&Path::new("/").join(name)));
     }
 }

@@ -13,66 +13,67 @@ use rustc_serialize::hex::{FromHex, ToHex};
 use sha2::{Digest as _, Sha256};
 
 use super::description::{
-    Attributes, Description, Writer, LARGEST_FILE, LONGEST, LONGEST_PATH, MAGIC, MOST_ENTRIES,
+    ImageDescription, ImageDescriptionWriter, ImageEntryAttributes, ATTRIBUTES_HEADER, MAX_DESCRIPTION_BYTES,
+    MAX_ENTRIES, MAX_FILE_BYTES, MAX_PATH_BYTES,
 };
-use super::digest::{HashKind, DIGEST};
-use super::index::{self, Node, BLOCK_SIZE};
+use super::digest::{IndexHashAlgorithm, DIGEST_BYTES};
+use super::index::{self, ImageIndexNode, BLOCK_SIZE_BYTES};
 
-const MOST_ATTRIBUTES: usize = 100;
+const MAX_XATTRS_PER_FILE: usize = 100;
 /// The allowed block sizes of a single-file image, in bytes. The smallest is the erofs block size, so that
 /// unchanged blocks can be deduplicated. The larger sizes keep the description of a large image short.
-pub(super) const BLOCKS_OF_FILES: [u64; 5] = [4 << 10, 16 << 10, 64 << 10, 256 << 10, 1 << 20];
+pub(super) const SINGLE_FILE_BLOCK_SIZES: [u64; 5] = [4 << 10, 16 << 10, 64 << 10, 256 << 10, 1 << 20];
 /// The name under which the file of a single-file image appears in its description.
-pub const ONLY_FILE: &str = "image";
+pub const SINGLE_FILE_ENTRY_NAME: &str = "image";
 
 /// The entries and blocks of an image, in index order.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Layout {
+pub struct ImageLayout {
     /// The image ID, as 64 hex digits.
     pub id: String,
     /// All entries of the image. The first is the root directory, which has an empty path.
-    pub entries: Vec<Entry>,
+    pub entries: Vec<ImageLayoutEntry>,
     /// The blocks of all files, in order. A block's index in this list is its block number.
-    blocks: Vec<Block>,
+    blocks: Vec<ImageBlockRecord>,
     block_size: u64,
 }
 
 /// A file, directory or symlink in an image.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Entry {
+pub struct ImageLayoutEntry {
     /// The path relative to the image root.
     pub path: PathBuf,
-    pub what: What,
+    pub kind: ImageEntryKind,
     /// The mode, owner, modification time and extended attributes.
-    pub attributes: Attributes,
+    pub attributes: ImageEntryAttributes,
 }
 
 /// The type of an image entry, with the data specific to that type.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum What {
+pub enum ImageEntryKind {
     Dir,
     /// A regular file.
     File {
         /// The file size in bytes.
         size: u64,
         /// The SHA-256 digest of the whole file.
-        content: [u8; DIGEST],
+        content: [u8; DIGEST_BYTES],
         /// The block number of the file's first block.
-        first: usize,
+        first_block: usize,
     },
     /// A symlink with its target.
     Link(OsString),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Block {
+struct ImageBlockRecord {
     entry: u32,
-    digest: [u8; DIGEST],
+    digest: [u8; DIGEST_BYTES],
 }
 
 /// The location and digest of one block of an image.
 #[derive(Debug, Clone, Copy)]
-pub struct Place<'a> {
+pub struct ImageBlockLocation<'a> {
     /// The path of the file that contains the block.
     pub path: &'a Path,
     /// The byte offset of the block in the file.
@@ -80,14 +81,14 @@ pub struct Place<'a> {
     /// The length of the block in bytes.
     pub length: usize,
     /// The BLAKE2b-256 digest of the block.
-    pub digest: [u8; DIGEST],
+    pub digest: [u8; DIGEST_BYTES],
 }
 
-impl Layout {
+impl ImageLayout {
     /// Parses an image description, given as the index followed by the attribute list. An error names the
     /// section and line that is invalid.
-    pub fn read(texts: &str) -> Result<Layout, String> {
-        if texts.len() > LONGEST {
+    pub fn parse(texts: &str) -> Result<ImageLayout, String> {
+        if texts.len() > MAX_DESCRIPTION_BYTES {
             return Err(
                 "the image's file index is larger than 32 MiB; remove files, or use a squashfs or erofs \
                  image"
@@ -97,51 +98,51 @@ impl Layout {
         // No index line can start with the attribute header, because names are escaped and follow a slash or
         // two spaces.
         let at = texts
-            .find(&format!("\n{MAGIC}"))
+            .find(&format!("\n{ATTRIBUTES_HEADER}"))
             .ok_or("the attributes section is missing")?;
         let (index, attributes) = texts.split_at(at + 1);
         let mut lines = attributes.lines().skip(1);
-        let mut layout = Layout {
+        let mut layout = ImageLayout {
             id: String::new(),
             entries: Vec::new(),
             blocks: Vec::new(),
-            block_size: BLOCK_SIZE,
+            block_size: BLOCK_SIZE_BYTES,
         };
         let mut seen = HashMap::new();
-        let mut bad = None;
-        let (_, block_size, ..) = index::read(index, &mut |path, node| {
+        let mut invalid_attribute_line = None;
+        let (_, block_size, ..) = index::parse_with(index, &mut |path, node| {
             let line = lines
                 .next()
                 .ok_or("the entry has no line in the attributes section")?;
             let path = path.strip_prefix("/").map_err(|_| "not an absolute path")?;
-            let told = attributes_of(line).inspect_err(|_| {
-                bad = Some(layout.entries.len() + 2);
+            let parsed_attributes = parse_attribute_line(line).inspect_err(|_| {
+                invalid_attribute_line = Some(layout.entries.len() + 2);
             })?;
-            layout.add(path, node, told, &mut seen)
+            layout.add(path, node, parsed_attributes, &mut seen)
         })
-        .map_err(|why| match bad {
+        .map_err(|reason| match invalid_attribute_line {
             Some(line) => format!(
                 "attributes: line {line}: {}",
-                why.split_once(": ").map_or(&*why, |(_, why)| why)
+                reason.split_once(": ").map_or(&*reason, |(_, reason)| reason)
             ),
-            None => format!("index: {why}"),
+            None => format!("index: {reason}"),
         })?;
         layout.block_size = block_size;
-        let is_one_file = matches!(&layout.entries[..], [_, only] if only.path == Path::new(ONLY_FILE) && matches!(only.what, What::File { .. }));
-        if layout.is_file() && !(is_one_file && BLOCKS_OF_FILES.contains(&block_size)) {
+        let is_one_file = matches!(&layout.entries[..], [_, only] if only.path == Path::new(SINGLE_FILE_ENTRY_NAME) && matches!(only.kind, ImageEntryKind::File { .. }));
+        if layout.is_single_file() && !(is_one_file && SINGLE_FILE_BLOCK_SIZES.contains(&block_size)) {
             return Err(format!(
                 "index: line 1: unsupported block size of {block_size} bytes"
             ));
         }
         let written = layout.description();
-        for (what, ours, theirs) in [
+        for (section, canonical, actual) in [
             ("index", &*written.index, index),
             ("attributes", &*written.attributes, attributes),
         ] {
-            if ours != theirs {
-                let same = ours.lines().zip(theirs.lines()).take_while(|(a, b)| a == b);
+            if canonical != actual {
+                let same = canonical.lines().zip(actual.lines()).take_while(|(a, b)| a == b);
                 return Err(format!(
-                    "{what}: line {}: not in canonical form",
+                    "{section}: line {}: not in canonical form",
                     same.count() + 1
                 ));
             }
@@ -154,22 +155,22 @@ impl Layout {
     fn add(
         &mut self,
         path: &Path,
-        node: Node,
-        (attributes, content): (Attributes, Option<[u8; DIGEST]>),
+        node: ImageIndexNode,
+        (attributes, content): (ImageEntryAttributes, Option<[u8; DIGEST_BYTES]>),
         seen: &mut HashMap<PathBuf, bool>,
     ) -> Result<(), &'static str> {
-        let is_dir = node == Node::Dir;
-        if self.entries.len() >= MOST_ENTRIES {
+        let is_dir = node == ImageIndexNode::Dir;
+        if self.entries.len() >= MAX_ENTRIES {
             return Err("the image has more than 1,000,000 entries");
         }
-        if path.as_os_str().len() > LONGEST_PATH {
+        if path.as_os_str().len() > MAX_PATH_BYTES {
             return Err("the path is longer than 4095 bytes");
         }
         match self.entries.last() {
             None if !is_dir || !path.as_os_str().is_empty() => {
                 return Err("the first entry must be the root directory, /")
             }
-            Some(last) if order(last, path, is_dir) != Ordering::Less => {
+            Some(last) if compare_walk_order(last, path, is_dir) != Ordering::Less => {
                 return Err("the path is a duplicate or out of order")
             }
             _ => {}
@@ -181,43 +182,54 @@ impl Layout {
         if seen.insert(path.into(), is_dir).is_some() {
             return Err("duplicate path");
         }
-        let what = match (node, content) {
-            (Node::Dir, None) => What::Dir,
-            (Node::Link(text), None) => What::Link(text),
-            (Node::File { size, digests, .. }, Some(content)) => {
-                if size > LARGEST_FILE {
+        let kind = match (node, content) {
+            (ImageIndexNode::Dir, None) => ImageEntryKind::Dir,
+            (ImageIndexNode::Link(text), None) => ImageEntryKind::Link(text),
+            (ImageIndexNode::File { size, digests, .. }, Some(content)) => {
+                if size > MAX_FILE_BYTES {
                     return Err("the file is larger than 1 TiB");
                 }
-                let first = self.blocks.len();
+                let first_block = self.blocks.len();
                 let entry = self.entries.len() as u32;
-                let digests = digests.chunks_exact(DIGEST).filter_map(|d| d.try_into().ok());
-                self.blocks.extend(digests.map(|digest| Block { entry, digest }));
-                What::File { size, content, first }
+                let digests = digests
+                    .chunks_exact(DIGEST_BYTES)
+                    .filter_map(|d| d.try_into().ok());
+                self.blocks
+                    .extend(digests.map(|digest| ImageBlockRecord { entry, digest }));
+                ImageEntryKind::File {
+                    size,
+                    content,
+                    first_block,
+                }
             }
             _ => return Err("the entry has two conflicting file types, so the list of files is corrupt"),
         };
-        self.entries.push(Entry {
+        self.entries.push(ImageLayoutEntry {
             path: path.into(),
-            what,
+            kind,
             attributes,
         });
         Ok(())
     }
 
     /// Returns the description of the image, which is identical to the text that was parsed.
-    pub fn description(&self) -> Description {
-        let mut writer = Writer::new(self.block_size);
+    pub fn description(&self) -> ImageDescription {
+        let mut writer = ImageDescriptionWriter::new(self.block_size);
         for entry in &self.entries {
             let (path, attributes) = (&entry.path, &entry.attributes);
-            match &entry.what {
-                What::Dir => writer.dir(path, attributes),
-                What::Link(text) => writer.link(path, text, attributes),
-                What::File { size, content, first } => {
+            match &entry.kind {
+                ImageEntryKind::Dir => writer.dir(path, attributes),
+                ImageEntryKind::Link(text) => writer.link(path, text, attributes),
+                ImageEntryKind::File {
+                    size,
+                    content,
+                    first_block,
+                } => {
                     let blocks: Vec<_> = self
                         .blocks
                         .iter()
-                        .skip(*first)
-                        .take(self.count(*size))
+                        .skip(*first_block)
+                        .take(self.blocks_for_size(*size))
                         .map(|block| block.digest)
                         .collect();
                     writer.file(path, *size, &blocks, content, attributes);
@@ -228,7 +240,7 @@ impl Layout {
     }
 
     /// Applies `change` to the attributes of every entry and recomputes the image ID.
-    pub fn with_attributes(mut self, change: impl Fn(&mut Attributes)) -> Layout {
+    pub fn with_attributes(mut self, change: impl Fn(&mut ImageEntryAttributes)) -> ImageLayout {
         for entry in &mut self.entries {
             change(&mut entry.attributes);
         }
@@ -237,64 +249,71 @@ impl Layout {
     }
 
     /// Returns a copy of the layout with an additional empty top-level directory.
-    pub fn with_empty_directory(&self, name: &Path, attributes: Attributes) -> Result<Layout, String> {
+    pub fn with_empty_directory(
+        &self,
+        name: &Path,
+        attributes: ImageEntryAttributes,
+    ) -> Result<ImageLayout, String> {
         let mut layout = self.clone();
         let position = layout
             .entries
-            .partition_point(|entry| order(entry, name, true) == Ordering::Less);
+            .partition_point(|entry| compare_walk_order(entry, name, true) == Ordering::Less);
         layout.entries.insert(
             position,
-            Entry {
+            ImageLayoutEntry {
                 path: name.into(),
-                what: What::Dir,
+                kind: ImageEntryKind::Dir,
                 attributes,
             },
         );
         // Blocks refer to entries by position, so they have to be numbered again.
         let description = layout.description();
-        Layout::read(&(description.index + &description.attributes))
+        ImageLayout::parse(&(description.index + &description.attributes))
     }
 
     /// Returns whether the image is a single file that contains a file system (squashfs or erofs).
-    pub fn is_file(&self) -> bool {
-        self.block_size != BLOCK_SIZE
+    pub fn is_single_file(&self) -> bool {
+        self.block_size != BLOCK_SIZE_BYTES
     }
 
-    fn count(&self, size: u64) -> usize {
+    fn blocks_for_size(&self, size: u64) -> usize {
         size.div_ceil(self.block_size) as usize
     }
 
     /// Returns the total number of blocks in all files.
-    pub fn blocks(&self) -> usize {
+    pub fn block_count(&self) -> usize {
         self.blocks.len()
     }
 
     /// Returns the total size of all files in bytes.
     pub fn size(&self) -> u64 {
-        let sizes = self.entries.iter().map(|entry| match entry.what {
-            What::File { size, .. } => size,
+        let sizes = self.entries.iter().map(|entry| match entry.kind {
+            ImageEntryKind::File { size, .. } => size,
             _ => 0,
         });
         sizes.fold(0, u64::saturating_add)
     }
 
     /// Returns the number of regular files.
-    pub fn files(&self) -> usize {
+    pub fn file_count(&self) -> usize {
         let files = self.entries.iter();
         files
-            .filter(|entry| matches!(entry.what, What::File { .. }))
+            .filter(|entry| matches!(entry.kind, ImageEntryKind::File { .. }))
             .count()
     }
 
     /// Returns the location of the block `number`, or `None` if there is no such block.
-    pub fn place(&self, number: usize) -> Option<Place<'_>> {
+    pub fn block_location(&self, number: usize) -> Option<ImageBlockLocation<'_>> {
         let block = self.blocks.get(number)?;
         let entry = self.entries.get(block.entry as usize)?;
-        let What::File { size, first, .. } = entry.what else {
+        let ImageEntryKind::File {
+            size, first_block, ..
+        } = entry.kind
+        else {
             return None;
         };
-        let offset = (number - first) as u64 * self.block_size;
-        Some(Place {
+        let offset = (number - first_block) as u64 * self.block_size;
+        Some(ImageBlockLocation {
             path: &entry.path,
             offset,
             length: (size - offset).min(self.block_size) as usize,
@@ -303,32 +322,34 @@ impl Layout {
     }
 
     /// Returns the range of block numbers that belong to `entry`.
-    pub fn blocks_of(&self, entry: &Entry) -> std::ops::Range<usize> {
-        match entry.what {
-            What::File { size, first, .. } => first..first + self.count(size),
+    pub fn blocks_of(&self, entry: &ImageLayoutEntry) -> std::ops::Range<usize> {
+        match entry.kind {
+            ImageEntryKind::File {
+                size, first_block, ..
+            } => first_block..first_block + self.blocks_for_size(size),
             _ => 0..0,
         }
     }
 
     /// Returns the content digest that image signatures cover. The result equals the digest that
     /// [`super::seal::of_tree`] computes from the files on disk.
-    pub fn seal(&self) -> String {
-        if let (true, Some(What::File { content, .. })) =
-            (self.is_file(), self.entries.last().map(|last| &last.what))
+    pub fn content_digest(&self) -> String {
+        if let (true, Some(ImageEntryKind::File { content, .. })) =
+            (self.is_single_file(), self.entries.last().map(|last| &last.kind))
         {
             return content.to_hex();
         }
         let mut hasher = Sha256::new_with_prefix("lithos-image-v1 tree\n");
         for entry in &self.entries {
-            let (kind, content) = match &entry.what {
-                What::Dir => ("dir", "-".into()),
-                What::File { content, .. } => ("file", content.to_hex()),
-                What::Link(text) => ("link", Sha256::digest(text.as_bytes()).to_hex()),
+            let (kind, content) = match &entry.kind {
+                ImageEntryKind::Dir => ("dir", "-".into()),
+                ImageEntryKind::File { content, .. } => ("file", content.to_hex()),
+                ImageEntryKind::Link(text) => ("link", Sha256::digest(text.as_bytes()).to_hex()),
             };
             let a = &entry.attributes;
             hasher.update(entry.path.as_os_str().as_bytes());
             hasher.update(format!("\0{kind} {:o} {} {} {content}", a.mode, a.uid, a.gid));
-            for (name, value) in &a.more {
+            for (name, value) in &a.xattrs {
                 hasher.update(format!(" {}={}", name.to_hex(), value.to_hex()));
             }
             hasher.update("\n");
@@ -338,19 +359,22 @@ impl Layout {
 }
 
 /// Returns the digest of a block as it appears in the index.
-pub fn digest(block: &[u8]) -> [u8; DIGEST] {
-    HashKind::Blake2b.of(block)
+pub fn block_digest(block: &[u8]) -> [u8; DIGEST_BYTES] {
+    IndexHashAlgorithm::Blake2b.digest(block)
 }
 
 /// Compares the entry `last` with `path` in the order of [`crate::sys::fs::walk`]. Within each directory,
 /// non-directories come before subdirectories.
-fn order(last: &Entry, path: &Path, is_dir: bool) -> Ordering {
-    let was_dir = last.what == What::Dir;
-    let (mut before, mut now) = (last.path.iter().peekable(), path.iter().peekable());
+fn compare_walk_order(last: &ImageLayoutEntry, path: &Path, is_dir: bool) -> Ordering {
+    let was_dir = last.kind == ImageEntryKind::Dir;
+    let (mut last_components, mut components) = (last.path.iter().peekable(), path.iter().peekable());
     loop {
-        match (before.next(), now.next()) {
+        match (last_components.next(), components.next()) {
             (Some(a), Some(b)) => {
-                let kinds = (before.peek().is_some() || was_dir, now.peek().is_some() || is_dir);
+                let kinds = (
+                    last_components.peek().is_some() || was_dir,
+                    components.peek().is_some() || is_dir,
+                );
                 match kinds.0.cmp(&kinds.1).then_with(|| a.as_bytes().cmp(b.as_bytes())) {
                     Ordering::Equal => {}
                     other => return other,
@@ -363,7 +387,9 @@ fn order(last: &Entry, path: &Path, is_dir: bool) -> Ordering {
 
 /// Parses one line of the attribute list. Returns the attributes and, for a regular file, the SHA-256 of its
 /// contents.
-fn attributes_of(line: &str) -> Result<(Attributes, Option<[u8; DIGEST]>), &'static str> {
+fn parse_attribute_line(
+    line: &str,
+) -> Result<(ImageEntryAttributes, Option<[u8; DIGEST_BYTES]>), &'static str> {
     let mut words = line.split(' ');
     let mut number = || words.next().and_then(|word| word.parse::<i64>().ok());
     let octal = number().and_then(|digits| u32::from_str_radix(&digits.to_string(), 8).ok());
@@ -372,7 +398,7 @@ fn attributes_of(line: &str) -> Result<(Attributes, Option<[u8; DIGEST]>), &'sta
         .ok_or("missing or invalid mode")?;
     let mut id = || number().and_then(|id| u32::try_from(id).ok());
     let (uid, gid) = id().zip(id()).ok_or("missing or invalid owner")?;
-    let seconds = number().ok_or("missing or invalid modification time")?;
+    let mtime = number().ok_or("missing or invalid modification time")?;
     let content = match words.next() {
         Some("-") => None,
         word => {
@@ -381,26 +407,26 @@ fn attributes_of(line: &str) -> Result<(Attributes, Option<[u8; DIGEST]>), &'sta
             Some(digest.ok_or("missing or invalid content digest")?)
         }
     };
-    let mut more: Vec<(Vec<u8>, Vec<u8>)> = Vec::new();
+    let mut xattrs: Vec<(Vec<u8>, Vec<u8>)> = Vec::new();
     for word in words {
         let (name, value) = word.split_once('=').ok_or("extended attribute without a value")?;
         let name = name.from_hex().map_err(|_| "invalid extended attribute name")?;
         let value = value.from_hex().map_err(|_| "invalid extended attribute value")?;
-        let users = name.starts_with(b"user.") && !name.starts_with(b"user.overlay.");
-        if !(users || name == b"security.capability") || name.contains(&0) {
+        let is_user_xattr = name.starts_with(b"user.") && !name.starts_with(b"user.overlay.");
+        if !(is_user_xattr || name == b"security.capability") || name.contains(&0) {
             return Err("an image may only contain the extended attributes user.* and security.capability");
         }
-        if more.last().is_some_and(|(last, _)| *last >= name) || more.len() >= MOST_ATTRIBUTES {
+        if xattrs.last().is_some_and(|(last, _)| *last >= name) || xattrs.len() >= MAX_XATTRS_PER_FILE {
             return Err("extended attributes must be unique, sorted, and at most 100 per file");
         }
-        more.push((name, value));
+        xattrs.push((name, value));
     }
-    let attributes = Attributes {
+    let attributes = ImageEntryAttributes {
         mode,
         uid,
         gid,
-        seconds,
-        more,
+        mtime,
+        xattrs,
     };
     Ok((attributes, content))
 }

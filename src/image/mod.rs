@@ -19,4 +19,4 @@ pub mod signature;
 /// The name of the file in an image directory that lists the images the cluster needs, one per line.
 /// verwalter writes the file, and `lithos_clean` does not delete the listed images.
 #[cfg(any(feature = "lithos", feature = "verwalter"))]
-pub const NEEDED: &str = ".needed";
+pub const NEEDED_IMAGES_FILE: &str = ".needed";

@@ -29,22 +29,22 @@ use rustc_serialize::hex::ToHex;
 use sha2::{Digest, Sha256};
 
 use crate::sys::at;
-use crate::sys::fs::{walk, xattr, Kind, Moment, Visit};
-use crate::sys::path::Root;
+use crate::sys::fs::{walk, xattr, FileKind, WalkEntry, WalkEvent};
+use crate::sys::path::ConfinedRoot;
 
-const PIECE: usize = 128 << 10;
+const READ_BUFFER_BYTES: usize = 128 << 10;
 /// The prefix that is hashed before the contents of a single-file image.
-pub(super) const OF_FILE: &str = "lithos-image-v1 file\n";
+pub(super) const FILE_DIGEST_PREFIX: &str = "lithos-image-v1 file\n";
 
 /// Returns the content digest of a directory tree as 64 hex digits. An error includes the affected path.
-pub fn of_tree(root: &Root) -> io::Result<String> {
+pub fn digest_tree(root: &ConfinedRoot) -> io::Result<String> {
     let mut hasher = Sha256::new_with_prefix("lithos-image-v1 tree\n");
-    let mut piece = vec![0; PIECE];
+    let mut buffer = vec![0; READ_BUFFER_BYTES];
     walk(root, &mut |visit| {
-        if visit.moment == Moment::Leave {
+        if visit.event == WalkEvent::LeaveDir {
             return Ok(());
         }
-        let record = record(visit, &mut piece)
+        let record = entry_record(visit, &mut buffer)
             .map_err(|e| io::Error::new(e.kind(), format!("{}: {e}", visit.path.display())))?;
         hasher.update(visit.path.as_os_str().as_bytes());
         hasher.update(record);
@@ -54,35 +54,35 @@ pub fn of_tree(root: &Root) -> io::Result<String> {
 }
 
 /// Returns the content digest of a single-file image as 64 hex digits.
-pub fn of_file(file: &File) -> io::Result<String> {
-    let hasher = Sha256::new_with_prefix(OF_FILE);
-    content(hasher, file, &mut vec![0; PIECE])
+pub fn digest_file(file: &File) -> io::Result<String> {
+    let hasher = Sha256::new_with_prefix(FILE_DIGEST_PREFIX);
+    hash_contents(hasher, file, &mut vec![0; READ_BUFFER_BYTES])
 }
 
 /// Returns the part of an entry's record that follows the path.
-fn record(visit: &Visit<'_>, piece: &mut [u8]) -> io::Result<String> {
+fn entry_record(visit: &WalkEntry<'_>, buffer: &mut [u8]) -> io::Result<String> {
     let stat = &visit.stat;
     let mut attributes = Vec::new();
     let device = || format!("{}:{}", libc::major(stat.rdev), libc::minor(stat.rdev));
     let (kind, content) = match stat.kind() {
-        Kind::Dir => {
+        FileKind::Dir => {
             attributes = xattr::portable(visit.open()?.as_fd())?;
             ("dir", "-".into())
         }
-        Kind::File => {
+        FileKind::File => {
             let file = File::from(visit.open()?);
             attributes = xattr::portable(file.as_fd())?;
-            ("file", content(Sha256::new(), &file, piece)?)
+            ("file", hash_contents(Sha256::new(), &file, buffer)?)
         }
-        Kind::Symlink => {
+        FileKind::Symlink => {
             let text = at::read_link(visit.dir, visit.name)?;
             ("link", Sha256::digest(text.as_bytes()).to_hex())
         }
-        Kind::CharDevice => ("char", device()),
-        Kind::BlockDevice => ("block", device()),
-        Kind::Fifo => ("fifo", "-".into()),
-        Kind::Socket => ("socket", "-".into()),
-        Kind::Unknown => return Err(io::Error::other("unknown file type")),
+        FileKind::CharDevice => ("char", device()),
+        FileKind::BlockDevice => ("block", device()),
+        FileKind::Fifo => ("fifo", "-".into()),
+        FileKind::Socket => ("socket", "-".into()),
+        FileKind::Unknown => return Err(io::Error::other("unknown file type")),
     };
     let mode = match kind {
         "link" => 0o777,
@@ -97,11 +97,11 @@ fn record(visit: &Visit<'_>, piece: &mut [u8]) -> io::Result<String> {
     Ok(record)
 }
 
-fn content(mut hasher: Sha256, mut file: &File, piece: &mut [u8]) -> io::Result<String> {
+fn hash_contents(mut hasher: Sha256, mut file: &File, buffer: &mut [u8]) -> io::Result<String> {
     loop {
-        match file.read(piece) {
+        match file.read(buffer) {
             Ok(0) => return Ok(hasher.finalize().to_hex()),
-            Ok(n) => hasher.update(piece.get(..n).unwrap_or_default()),
+            Ok(n) => hasher.update(buffer.get(..n).unwrap_or_default()),
             Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
             Err(e) => return Err(e),
         }
@@ -111,17 +111,17 @@ fn content(mut hasher: Sha256, mut file: &File, piece: &mut [u8]) -> io::Result<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
     use std::fs::{self, Permissions};
     use std::os::unix::fs::{symlink, MetadataExt, PermissionsExt};
 
-    fn of(t: &Temp) -> String {
-        of_tree(&Root::open(&t.0).unwrap()).unwrap()
+    fn tree_digest(t: &TestTempDir) -> String {
+        digest_tree(&ConfinedRoot::open(&t.0).unwrap()).unwrap()
     }
 
     /// Creates a tree with a directory, a file and a symlink. Their modes do not depend on the umask.
-    fn sample() -> Temp {
-        let t = Temp::new();
+    fn sample() -> TestTempDir {
+        let t = TestTempDir::new();
         fs::create_dir(t.0.join("bin")).unwrap();
         fs::write(t.0.join("bin/x"), "abc").unwrap();
         symlink("bin/x", t.0.join("a link")).unwrap();
@@ -132,10 +132,10 @@ mod tests {
     }
 
     #[test]
-    fn the_form_is_the_documented_one() {
+    fn digest_matches_documented_format() {
         let t = sample();
-        let top = fs::metadata(&t.0).unwrap();
-        let (uid, gid) = (top.uid(), top.gid());
+        let root_metadata = fs::metadata(&t.0).unwrap();
+        let (uid, gid) = (root_metadata.uid(), root_metadata.gid());
         let hash = |text: &str| Sha256::digest(text).to_hex();
         let expected = format!(
             "lithos-image-v1 tree\n\0dir 755 {uid} {gid} -\na link\0link 777 {uid} {gid} {}\nbin\0dir 750 {uid} {gid} -\n\
@@ -143,25 +143,25 @@ mod tests {
             hash("bin/x"),
             hash("abc")
         );
-        assert_eq!(of(&t), hash(&expected));
+        assert_eq!(tree_digest(&t), hash(&expected));
         let file = File::open(t.0.join("bin/x")).unwrap();
-        assert_eq!(of_file(&file).unwrap(), hash("lithos-image-v1 file\nabc"));
+        assert_eq!(digest_file(&file).unwrap(), hash("lithos-image-v1 file\nabc"));
     }
 
     #[test]
-    fn whatever_a_container_sees_counts_and_times_do_not() {
+    fn digest_covers_contents_and_metadata_but_not_timestamps() {
         let t = sample();
-        let before = of(&t);
-        assert_eq!(of(&sample()), before);
+        let before = tree_digest(&t);
+        assert_eq!(tree_digest(&sample()), before);
         fs::write(t.0.join("bin/x"), "abd").unwrap();
-        assert_ne!(of(&t), before);
+        assert_ne!(tree_digest(&t), before);
         fs::write(t.0.join("bin/x"), "abc").unwrap();
-        assert_eq!(of(&t), before);
+        assert_eq!(tree_digest(&t), before);
         let mut seen = vec![before];
-        let mut changed = |what: &str| {
-            let now = of(&t);
-            assert!(!seen.contains(&now), "{what}");
-            seen.push(now);
+        let mut changed = |change: &str| {
+            let digest = tree_digest(&t);
+            assert!(!seen.contains(&digest), "{change}");
+            seen.push(digest);
         };
         fs::set_permissions(t.0.join("bin/x"), Permissions::from_mode(0o4640)).unwrap();
         changed("mode");
@@ -172,7 +172,7 @@ mod tests {
         changed("directory");
         fs::rename(t.0.join("bin/x"), t.0.join("empty/x")).unwrap();
         changed("place");
-        let root = Root::open(&t.0).unwrap();
+        let root = ConfinedRoot::open(&t.0).unwrap();
         if root.set_xattr("bin", "user.x".as_ref(), b"1").is_ok() {
             changed("attribute");
         }

@@ -7,61 +7,61 @@ use std::io;
 use std::path::Path;
 
 use crate::cli::output::print;
-use crate::cli::subcommand::Subcommand;
-use crate::cli::{Flag, Manual, Tool};
+use crate::cli::subcommand::MulticallSubcommand;
+use crate::cli::{CliDefinition, CliOption, ManPageContent};
 use crate::daemon::program;
 
 /// The subcommand `NAME` is the program `lithos_NAME`.
-const SUBCOMMANDS: &[Subcommand] = &[
-    Subcommand {
+const SUBCOMMANDS: &[MulticallSubcommand] = &[
+    MulticallSubcommand {
         name: "ps",
         about: "List the running containers",
         tool: || super::ps::flags::TOOL.untyped(),
         main: super::ps::main,
     },
-    Subcommand {
+    MulticallSubcommand {
         name: "check",
         about: "Validate the configuration and images",
         tool: || super::check::flags::TOOL.untyped(),
         main: super::check::main,
     },
-    Subcommand {
+    MulticallSubcommand {
         name: "switch",
         about: "Replace a sandbox's processes file and apply it",
         tool: || super::switch::flags::TOOL.untyped(),
         main: super::switch::main,
     },
-    Subcommand {
+    MulticallSubcommand {
         name: "cmd",
         about: "Run a one-off command in a sandbox",
         tool: || super::cmd::flags::TOOL.untyped(),
         main: super::cmd::main,
     },
-    Subcommand {
+    MulticallSubcommand {
         name: "clean",
         about: "List or delete unused images",
         tool: || super::clean::flags::TOOL.untyped(),
         main: super::clean::main,
     },
-    Subcommand {
+    MulticallSubcommand {
         name: "crypt",
         about: "Encrypt or decrypt secrets",
         tool: || super::crypt::flags::TOOL.untyped(),
         main: super::crypt::main,
     },
-    Subcommand {
+    MulticallSubcommand {
         name: "mkdev",
         about: "Create the device nodes that containers see in /dev",
         tool: || super::mkdev::flags::TOOL.untyped(),
         main: super::mkdev::main,
     },
-    Subcommand {
+    MulticallSubcommand {
         name: "tree",
         about: "Run the supervisor daemon",
         tool: || super::tree::options::TOOL.untyped(),
         main: super::tree::main,
     },
-    Subcommand {
+    MulticallSubcommand {
         name: "knot",
         about: "Run a single container (normally started by the supervisor)",
         tool: || super::knot::options::TOOL.untyped(),
@@ -72,13 +72,13 @@ const SUBCOMMANDS: &[Subcommand] = &[
 /// Subcommands that re-execute themselves, and that other programs find by their command line.
 const DAEMONS: [&str; 2] = ["tree", "knot"];
 
-const TOOL: Tool<()> = Tool {
-    flags: &[Flag::new(
+const TOOL: CliDefinition<()> = CliDefinition {
+    flags: &[CliOption::new(
         (),
         &["--link"],
         "Create the program names lithos_ps, lithos_tree and so on as hard links beside this executable",
     )],
-    manual: Manual {
+    manual: ManPageContent {
         section: 8,
         description: &[
             "lithos runs containers from images on the local disk, restarts them when they fail, and enforces the limits that the \
@@ -92,15 +92,15 @@ const TOOL: Tool<()> = Tool {
             "lithos_mkdev(8)", "lithos_tree(8)", "lithos_knot(8)",
         ],
     },
-    ..Tool::new("lithos", "runs and supervises containers in production")
+    ..CliDefinition::new("lithos", "runs and supervises containers in production")
 };
 
 /// Runs the selected lithos program and returns its exit code.
 pub fn main() -> i32 {
     let mut args = std::env::args_os();
-    let called = args.next().unwrap_or_default();
+    let argv0 = args.next().unwrap_or_default();
     let find = |name: &str| SUBCOMMANDS.iter().find(|subcommand| subcommand.name == name);
-    let file_name = Path::new(&called).file_name().and_then(|name| name.to_str());
+    let file_name = Path::new(&argv0).file_name().and_then(|name| name.to_str());
     if let Some(program) = file_name.and_then(|name| find(name.strip_prefix("lithos_")?)) {
         return (program.main)();
     }
@@ -110,8 +110,8 @@ pub fn main() -> i32 {
         Some(daemon) if DAEMONS.contains(&first) => daemon.exec(TOOL.name, &args[1..]),
         Some(subcommand) => subcommand.run(TOOL.name, &args[1..]),
         None if first == "--link" => link_all().map_or_else(|e| TOOL.fatal(&e), |()| 0),
-        None => match TOOL.with_subcommands(SUBCOMMANDS).read(args) {
-            Ok(_) => TOOL.wrong("the command must be the first argument"),
+        None => match TOOL.with_subcommands(SUBCOMMANDS).parse_args(args) {
+            Ok(_) => TOOL.usage_error("the command must be the first argument"),
             Err(exit) => exit,
         },
     }
@@ -124,21 +124,21 @@ fn link_all() -> Result<(), String> {
         .map(|subcommand| (subcommand.tool)().name)
         .collect();
     names.sort_unstable();
-    link(&program::own()?, &names)?;
+    link(&program::current_path()?, &names)?;
     print(&format!("{}\n", names.join("\n"))).map_err(|e| e.to_string())
 }
 
 /// Creates hard links to `executable` in its directory, replacing older versions even if they are running.
 ///
 /// Symlinks would not work, because processes are identified by the name of their executable file.
-fn link(own: &Path, names: &[&str]) -> Result<(), String> {
+fn link(executable: &Path, names: &[&str]) -> Result<(), String> {
     for name in names {
         let (path, new) = (
-            own.with_file_name(name),
-            own.with_file_name(format!(".{name}.new")),
+            executable.with_file_name(name),
+            executable.with_file_name(format!(".{name}.new")),
         );
         let _ = fs::remove_file(&new);
-        let linked = fs::hard_link(own, &new).and_then(|()| fs::rename(&new, &path));
+        let linked = fs::hard_link(executable, &new).and_then(|()| fs::rename(&new, &path));
         linked.map_err(|e: io::Error| format!("{}: {e}", path.display()))?;
         // rename(2) keeps both names if they already refer to the same file.
         let _ = fs::remove_file(&new);
@@ -149,22 +149,24 @@ fn link(own: &Path, names: &[&str]) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
     use std::os::unix::fs::MetadataExt;
 
     #[test]
-    fn names_are_made_and_renewed() {
-        let t = Temp::new();
-        let own = t.0.join("lithos");
-        fs::write(&own, "new").unwrap();
+    fn creates_and_replaces_hard_links() {
+        let t = TestTempDir::new();
+        let executable = t.0.join("lithos");
+        fs::write(&executable, "new").unwrap();
         fs::write(t.0.join("lithos_ps"), "old").unwrap();
         for _ in 0..2 {
-            link(&own, &["lithos_ps", "lithos_tree"]).unwrap();
+            link(&executable, &["lithos_ps", "lithos_tree"]).unwrap();
             assert_eq!(fs::read(t.0.join("lithos_ps")).unwrap(), b"new");
-            assert_eq!(fs::metadata(&own).unwrap().nlink(), 3);
+            assert_eq!(fs::metadata(&executable).unwrap().nlink(), 3);
             assert_eq!(fs::read_dir(&t.0).unwrap().count(), 3);
         }
-        fs::remove_file(&own).unwrap();
-        assert!(link(&own, &["lithos_ps"]).unwrap_err().contains("lithos_ps"));
+        fs::remove_file(&executable).unwrap();
+        assert!(link(&executable, &["lithos_ps"])
+            .unwrap_err()
+            .contains("lithos_ps"));
     }
 }

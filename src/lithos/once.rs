@@ -13,21 +13,21 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use super::config::Processes;
+use super::config::ProcessesConfig;
 use crate::sys::fs::replace;
 use crate::sys::proc::boot_id;
 
 /// The files that record a sandbox's singleton daemons and the boot ID of its last `lithos_switch` run.
 #[derive(Debug)]
-pub struct OnceFiles {
+pub struct SingletonStateFiles {
     list: PathBuf,
     confirmation: PathBuf,
 }
 
-impl OnceFiles {
+impl SingletonStateFiles {
     /// Computes the file paths for `sandbox` without reading the files.
-    pub fn new(sandbox: &str, processes_file: &Path, runtime_dir: &Path) -> OnceFiles {
-        OnceFiles {
+    pub fn new(sandbox: &str, processes_file: &Path, runtime_dir: &Path) -> SingletonStateFiles {
+        SingletonStateFiles {
             list: processes_file.with_file_name(format!(".{sandbox}.once")),
             confirmation: runtime_dir.join("switched").join(sandbox),
         }
@@ -37,43 +37,45 @@ impl OnceFiles {
     ///
     /// `names` is the comma-separated list of entries that must not start after the next boot. `None` keeps
     /// the previous list, so that a manual switch does not remove the protection.
-    pub fn record_switch(&self, names: Option<&str>, processes: &Processes) -> Result<(), String> {
+    pub fn record_switch(&self, names: Option<&str>, processes: &ProcessesConfig) -> Result<(), String> {
         let entries: BTreeSet<String> = match names {
             Some(names) => {
                 let known = names.split(',').filter(|name| processes.contains_key(*name));
                 known.map(String::from).collect()
             }
-            None => self.listed()?,
+            None => self.read_list()?,
         };
         if entries.is_empty() {
             return match fs::remove_file(&self.list) {
-                Err(e) if e.kind() != io::ErrorKind::NotFound => Err(error("remove", &self.list, &e)),
+                Err(e) if e.kind() != io::ErrorKind::NotFound => {
+                    Err(format_io_error("remove", &self.list, &e))
+                }
                 _ => Ok(()),
             };
         }
         // Write the boot ID first. A list without a matching boot ID would stop the listed daemons at the
         // next reload.
-        self.confirm()
-            .map_err(|e| error("write", &self.confirmation, &e))?;
+        self.write_boot_id()
+            .map_err(|e| format_io_error("write", &self.confirmation, &e))?;
         let text: String = entries.iter().map(|name| format!("{name}\n")).collect();
-        replace(&self.list, text.as_bytes(), 0o644).map_err(|e| error("write", &self.list, &e))
+        replace(&self.list, text.as_bytes(), 0o644).map_err(|e| format_io_error("write", &self.list, &e))
     }
 
     /// Returns the singleton entries that must not start, because `lithos_switch` has not run since the boot.
     pub fn held_entries(&self) -> Result<BTreeSet<String>, String> {
-        let mut entries = self.listed()?;
-        if !entries.is_empty() && read(&self.confirmation)? == Some(boot_id()) {
+        let mut entries = self.read_list()?;
+        if !entries.is_empty() && read_if_exists(&self.confirmation)? == Some(boot_id()) {
             entries.clear();
         }
         Ok(entries)
     }
 
-    fn listed(&self) -> Result<BTreeSet<String>, String> {
-        let text = read(&self.list)?.unwrap_or_default();
+    fn read_list(&self) -> Result<BTreeSet<String>, String> {
+        let text = read_if_exists(&self.list)?.unwrap_or_default();
         Ok(text.lines().map(String::from).collect())
     }
 
-    fn confirm(&self) -> io::Result<()> {
+    fn write_boot_id(&self) -> io::Result<()> {
         if let Some(directory) = self.confirmation.parent() {
             fs::DirBuilder::new()
                 .recursive(true)
@@ -84,29 +86,29 @@ impl OnceFiles {
     }
 }
 
-fn read(path: &Path) -> Result<Option<String>, String> {
+fn read_if_exists(path: &Path) -> Result<Option<String>, String> {
     match fs::read_to_string(path) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
-        result => result.map(Some).map_err(|e| error("read", path, &e)),
+        result => result.map(Some).map_err(|e| format_io_error("read", path, &e)),
     }
 }
 
-fn error(verb: &str, path: &Path, error: &io::Error) -> String {
-    format!("cannot {verb} {}: {error}", path.display())
+fn format_io_error(verb: &str, path: &Path, format_io_error: &io::Error) -> String {
+    format!("cannot {verb} {}: {format_io_error}", path.display())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::lithos::config::parse;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn listed_entries_are_held_from_a_boot_until_the_next_switch() {
-        let temp = Temp::new();
-        let files = OnceFiles::new("shop", &temp.0.join("shop.yaml"), &temp.0.join("run"));
+        let temp = TestTempDir::new();
+        let files = SingletonStateFiles::new("shop", &temp.0.join("shop.yaml"), &temp.0.join("run"));
         let text = "{web: {image: a, config: /c}, mailer: {image: a, config: /c}}";
-        let processes: Processes = parse("p", text.as_bytes()).unwrap();
+        let processes: ProcessesConfig = parse("p", text.as_bytes()).unwrap();
         let held = || Vec::from_iter(files.held_entries().unwrap());
 
         files.record_switch(Some("mailer,unknown"), &processes).unwrap();

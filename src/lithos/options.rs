@@ -2,55 +2,55 @@
 //!
 //! Each tool passes its own key to identify the option in the parse result.
 
-use crate::cli::Arity;
-use crate::cli::{Flag, Offer, Positional};
+use crate::cli::PositionalArity;
+use crate::cli::{CliOption, CompletionSource, PositionalArg};
 
-const MASTER: &str = "Master configuration file (default: /etc/lithos/master.yaml)";
+const MASTER_FILE_HELP: &str = "Master configuration file (default: /etc/lithos/master.yaml)";
 
 /// Defines `-C`/`--config`, the master file option of `lithos_tree`, `lithos_check` and `lithos_clean`.
-pub const fn config<K: Copy>(key: K) -> Flag<K> {
-    Flag::new(key, &["-C", "--config"], MASTER).takes("FILE")
+pub const fn config<K: Copy>(key: K) -> CliOption<K> {
+    CliOption::new(key, &["-C", "--config"], MASTER_FILE_HELP).takes("FILE")
 }
 
 /// Defines `--master`, the master file option of the tools that do not use `--config` for it.
-pub const fn master<K: Copy>(key: K) -> Flag<K> {
-    Flag::new(key, &["--master"], MASTER).takes("FILE")
+pub const fn master<K: Copy>(key: K) -> CliOption<K> {
+    CliOption::new(key, &["--master"], MASTER_FILE_HELP).takes("FILE")
 }
 
 /// Defines `--log-stderr`, which copies the log to standard error.
-pub const fn log_stderr<K: Copy>(key: K) -> Flag<K> {
-    Flag::new(key, &["--log-stderr"], "Also write the log to standard error")
+pub const fn log_stderr<K: Copy>(key: K) -> CliOption<K> {
+    CliOption::new(key, &["--log-stderr"], "Also write the log to standard error")
 }
 
 /// Defines `--log-level`, which overrides the configured log level.
-pub const fn log_level<K: Copy>(key: K) -> Flag<K> {
-    Flag::new(key, &["--log-level"], "Override the configured log level").takes("LEVEL")
+pub const fn log_level<K: Copy>(key: K) -> CliOption<K> {
+    CliOption::new(key, &["--log-level"], "Override the configured log level").takes("LEVEL")
 }
 
 /// Defines `-v`/`--verbose` with a tool-specific help text.
-pub const fn verbose<K: Copy>(key: K, help: &'static str) -> Flag<K> {
-    Flag::new(key, &["-v", "--verbose"], help)
+pub const fn verbose<K: Copy>(key: K, help: &'static str) -> CliOption<K> {
+    CliOption::new(key, &["-v", "--verbose"], help)
 }
 
 /// Defines the sandbox name, which is the first positional argument.
-pub const fn sandbox(help: &'static str) -> Positional {
-    Positional {
+pub const fn sandbox(help: &'static str) -> PositionalArg {
+    PositionalArg {
         name: "sandbox",
-        arity: Arity::Required,
+        arity: PositionalArity::Required,
         help,
-        offer: SANDBOXES,
+        completion: SANDBOX_COMPLETIONS,
     }
 }
 
 /// Shell completion for sandbox names, taken from the default sandbox directory.
-pub const SANDBOXES: Offer = Offer::NamesIn("/etc/lithos/sandboxes", ".yaml");
+pub const SANDBOX_COMPLETIONS: CompletionSource = CompletionSource::NamesIn("/etc/lithos/sandboxes", ".yaml");
 
 /// Shell completions for option values, keyed by the value's placeholder.
-pub const VALUES: &[(&str, Offer)] = &[
-    ("FILE", Offer::Files),
+pub const VALUE_COMPLETIONS: &[(&str, CompletionSource)] = &[
+    ("FILE", CompletionSource::Files),
     (
         "LEVEL",
-        Offer::Words(&["error", "warn", "info", "debug", "trace"]),
+        CompletionSource::Words(&["error", "warn", "info", "debug", "trace"]),
     ),
-    ("NAME", SANDBOXES),
+    ("NAME", SANDBOX_COMPLETIONS),
 ];

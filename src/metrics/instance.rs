@@ -16,18 +16,18 @@ use std::fmt;
 use serde_derive::{Deserialize, Serialize};
 
 /// Two exits that are further apart than this do not count as a crash loop.
-const ROW: u32 = 300;
+const CRASH_LOOP_WINDOW_SECS: u32 = 300;
 /// The minimum time that an instance must stay up before its crash loop is considered over.
-const LEAST: u32 = 5;
+const MIN_RECOVERY_SECS: u32 = 5;
 
 /// The published restart count is capped at this value so that the text fits in the metric.
-pub const MOST_RESTARTS: u32 = 999_999;
+pub const MAX_REPORTED_RESTARTS: u32 = 999_999;
 /// The published interval between exits is capped at this value so that the text fits in the metric.
-pub const LONGEST_PACE: u32 = 999;
+pub const MAX_REPORTED_EXIT_INTERVAL_SECS: u32 = 999;
 
 /// The lifecycle phase of a service instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Phase {
+pub enum InstancePhase {
     /// The instance is waiting for its first start or for a new start.
     Waiting,
     /// The instance is being set up or has not reported readiness yet.
@@ -43,19 +43,19 @@ pub enum Phase {
 }
 
 /// The published name of each phase.
-const PHASES: [(Phase, &str); 6] = [
-    (Phase::Waiting, "waiting"),
-    (Phase::Starting, "starting"),
-    (Phase::Ready, "ready"),
-    (Phase::Unready, "not ready"),
-    (Phase::Stopping, "stopping"),
-    (Phase::Restarting, "restarting"),
+const PHASE_NAMES: [(InstancePhase, &str); 6] = [
+    (InstancePhase::Waiting, "waiting"),
+    (InstancePhase::Starting, "starting"),
+    (InstancePhase::Ready, "ready"),
+    (InstancePhase::Unready, "not ready"),
+    (InstancePhase::Stopping, "stopping"),
+    (InstancePhase::Restarting, "restarting"),
 ];
 
 /// The reason why a service instance exited without being asked to stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Cause {
+pub enum InstanceExitCause {
     /// The process exited with this exit code.
     Code(u8),
     /// The process was killed by this signal.
@@ -72,75 +72,82 @@ pub enum Cause {
 
 /// The current status of a service instance, as published in its `state` metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Instance {
-    pub phase: Phase,
+pub struct InstanceStateMetric {
+    pub phase: InstancePhase,
     /// Restarts after a failure since the instance got its current configuration.
     pub restarts: u32,
     /// The cause of the most recent exit.
-    pub cause: Option<Cause>,
+    pub cause: Option<InstanceExitCause>,
     /// The time between the last two exits in seconds, or 0 if the instance has exited fewer than two times.
-    pub pace: u32,
+    pub exit_interval_secs: u32,
 }
 
-impl Instance {
+impl InstanceStateMetric {
     /// Returns whether the instance is in a crash loop. `age` is the number of seconds since its last start
     /// or exit.
-    pub fn crashes(&self, age: u64) -> bool {
-        let is_row = self.restarts > 1 && (1..=ROW).contains(&self.pace);
-        let is_over = self.phase == Phase::Ready && age > u64::from(self.pace.saturating_mul(2).max(LEAST));
-        is_row && !is_over
+    pub fn is_crash_looping(&self, age: u64) -> bool {
+        let exits_repeatedly =
+            self.restarts > 1 && (1..=CRASH_LOOP_WINDOW_SECS).contains(&self.exit_interval_secs);
+        let has_recovered = self.phase == InstancePhase::Ready
+            && age > u64::from(self.exit_interval_secs.saturating_mul(2).max(MIN_RECOVERY_SECS));
+        exits_repeatedly && !has_recovered
     }
 
     /// Returns whether the instance has completed at least one run with its current configuration and has
     /// never failed.
     pub fn has_completed_run(&self) -> bool {
-        self.phase == Phase::Ready && self.restarts == 0 && self.cause.is_some()
+        self.phase == InstancePhase::Ready && self.restarts == 0 && self.cause.is_some()
     }
 }
 
-impl Phase {
+impl InstancePhase {
     /// Parses the output of `Display`.
-    pub fn parse(text: &str) -> Option<Phase> {
-        PHASES
+    pub fn parse(text: &str) -> Option<InstancePhase> {
+        PHASE_NAMES
             .iter()
             .find(|(_, word)| *word == text)
             .map(|(phase, _)| *phase)
     }
 }
 
-impl Cause {
+impl InstanceExitCause {
     /// Parses the output of `Display`.
-    pub fn parse(text: &str) -> Option<Cause> {
+    pub fn parse(text: &str) -> Option<InstanceExitCause> {
         let number = |prefix: &str| text.strip_prefix(prefix)?.parse().ok();
-        let words = [Cause::Memory, Cause::Unhealthy, Cause::Setup, Cause::Unknown];
+        let words = [
+            InstanceExitCause::Memory,
+            InstanceExitCause::Unhealthy,
+            InstanceExitCause::Setup,
+            InstanceExitCause::Unknown,
+        ];
         let word = || words.into_iter().find(|cause| cause.to_string() == text);
-        let code = number("exit code ").map(Cause::Code);
-        code.or_else(|| number("signal ").map(Cause::Signal))
+        let code = number("exit code ").map(InstanceExitCause::Code);
+        code.or_else(|| number("signal ").map(InstanceExitCause::Signal))
             .or_else(word)
     }
 }
 
-impl fmt::Display for Phase {
+impl fmt::Display for InstancePhase {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let word = PHASES.iter().find(|(phase, _)| phase == self);
+        let word = PHASE_NAMES.iter().find(|(phase, _)| phase == self);
         f.write_str(word.map_or("", |(_, word)| word))
     }
 }
 
-impl fmt::Display for Cause {
+impl fmt::Display for InstanceExitCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Cause::Code(code) => write!(f, "exit code {code}"),
-            Cause::Signal(signal) => write!(f, "signal {signal}"),
-            Cause::Memory => f.write_str("out of memory"),
-            Cause::Unhealthy => f.write_str("unhealthy"),
-            Cause::Setup => f.write_str("cannot start"),
-            Cause::Unknown => f.write_str("unknown end"),
+            InstanceExitCause::Code(code) => write!(f, "exit code {code}"),
+            InstanceExitCause::Signal(signal) => write!(f, "signal {signal}"),
+            InstanceExitCause::Memory => f.write_str("out of memory"),
+            InstanceExitCause::Unhealthy => f.write_str("unhealthy"),
+            InstanceExitCause::Setup => f.write_str("cannot start"),
+            InstanceExitCause::Unknown => f.write_str("unknown end"),
         }
     }
 }
 
-impl fmt::Display for Instance {
+impl fmt::Display for InstanceStateMetric {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.phase)?;
         if let Some(cause) = self.cause {
@@ -149,31 +156,31 @@ impl fmt::Display for Instance {
         match self.restarts {
             0 => {}
             1 => write!(f, ", 1 restart")?,
-            more => write!(f, ", {more} restarts")?,
+            count => write!(f, ", {count} restarts")?,
         }
-        match self.pace {
+        match self.exit_interval_secs {
             0 => Ok(()),
-            pace => write!(f, ", every {pace} s"),
+            exit_interval_secs => write!(f, ", every {exit_interval_secs} s"),
         }
     }
 }
 
 /// Parses the text of a `state` metric. Returns `None` if the text is not an instance status, or if a
 /// concurrent write left parts of two texts.
-pub fn parse(text: &str) -> Option<Instance> {
+pub fn parse(text: &str) -> Option<InstanceStateMetric> {
     let mut parts = text.split(", ").peekable();
     let word = parts.next()?;
-    let mut instance = Instance {
-        phase: Phase::parse(word)?,
+    let mut instance = InstanceStateMetric {
+        phase: InstancePhase::parse(word)?,
         restarts: 0,
-        cause: parts.peek().and_then(|part| Cause::parse(part)),
-        pace: 0,
+        cause: parts.peek().and_then(|part| InstanceExitCause::parse(part)),
+        exit_interval_secs: 0,
     };
     if instance.cause.is_some() {
         parts.next();
     }
     for part in parts {
-        let (number, is_pace) = match part.strip_prefix("every ") {
+        let (number, is_interval) = match part.strip_prefix("every ") {
             Some(rest) => (rest.strip_suffix(" s")?, true),
             None => (
                 part.strip_suffix(" restarts").or(part.strip_suffix(" restart"))?,
@@ -181,8 +188,8 @@ pub fn parse(text: &str) -> Option<Instance> {
             ),
         };
         let number = number.parse().ok()?;
-        if is_pace {
-            instance.pace = number;
+        if is_interval {
+            instance.exit_interval_secs = number;
         } else {
             instance.restarts = number;
         }
@@ -192,39 +199,44 @@ pub fn parse(text: &str) -> Option<Instance> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::writer::STATE_TEXT;
+    use super::super::writer::STATE_TEXT_BYTES;
     use super::*;
 
     #[test]
-    fn every_text_is_read_as_it_was_written_and_fits() {
+    fn status_text_round_trips_and_fits_in_metric() {
         let causes = [
             None,
-            Some(Cause::Code(255)),
-            Some(Cause::Signal(64)),
-            Some(Cause::Memory),
-            Some(Cause::Unhealthy),
-            Some(Cause::Setup),
-            Some(Cause::Unknown),
+            Some(InstanceExitCause::Code(255)),
+            Some(InstanceExitCause::Signal(64)),
+            Some(InstanceExitCause::Memory),
+            Some(InstanceExitCause::Unhealthy),
+            Some(InstanceExitCause::Setup),
+            Some(InstanceExitCause::Unknown),
         ];
-        for (phase, _) in PHASES {
+        for (phase, _) in PHASE_NAMES {
             for cause in causes {
-                for (restarts, pace) in [(0, 0), (1, 0), (27, 3), (MOST_RESTARTS, LONGEST_PACE)] {
-                    let instance = Instance {
+                for (restarts, exit_interval_secs) in [
+                    (0, 0),
+                    (1, 0),
+                    (27, 3),
+                    (MAX_REPORTED_RESTARTS, MAX_REPORTED_EXIT_INTERVAL_SECS),
+                ] {
+                    let instance = InstanceStateMetric {
                         phase,
                         restarts,
                         cause,
-                        pace,
+                        exit_interval_secs,
                     };
                     let text = instance.to_string();
                     assert_eq!(parse(&text), Some(instance), "{text}");
-                    assert!(text.len() < STATE_TEXT, "{text}");
+                    assert!(text.len() < STATE_TEXT_BYTES, "{text}");
                 }
             }
         }
     }
 
     #[test]
-    fn other_texts_say_nothing() {
+    fn rejects_unrelated_and_partial_text() {
         for text in [
             "",
             "sql",
@@ -240,13 +252,19 @@ mod tests {
     }
 
     #[test]
-    fn one_end_is_no_crash_loop_and_a_loop_ends_when_it_lives_longer_than_before() {
-        let crashes = |text: &str, age| parse(text).unwrap().crashes(age);
-        assert!(!crashes("restarting, exit code 1, 1 restart", 0));
-        assert!(crashes("restarting, exit code 1, 2 restarts, every 1 s", 900));
-        assert!(crashes("ready, exit code 1, 2 restarts, every 1 s", 4));
-        assert!(!crashes("ready, exit code 1, 2 restarts, every 1 s", 6));
-        assert!(crashes("ready, exit code 1, 9 restarts, every 40 s", 79));
-        assert!(!crashes("ready, exit code 1, 9 restarts, every 900 s", 1));
+    fn crash_loop_needs_repeated_exits_and_ends_after_stable_uptime() {
+        let is_crash_looping = |text: &str, age| parse(text).unwrap().is_crash_looping(age);
+        assert!(!is_crash_looping("restarting, exit code 1, 1 restart", 0));
+        assert!(is_crash_looping(
+            "restarting, exit code 1, 2 restarts, every 1 s",
+            900
+        ));
+        assert!(is_crash_looping("ready, exit code 1, 2 restarts, every 1 s", 4));
+        assert!(!is_crash_looping("ready, exit code 1, 2 restarts, every 1 s", 6));
+        assert!(is_crash_looping("ready, exit code 1, 9 restarts, every 40 s", 79));
+        assert!(!is_crash_looping(
+            "ready, exit code 1, 9 restarts, every 900 s",
+            1
+        ));
     }
 }

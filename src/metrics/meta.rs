@@ -15,22 +15,22 @@ use std::fmt;
 use serde_json::Value as Json;
 
 /// Maximum size of the metadata text that is parsed.
-pub const MAX_TEXT: usize = 1 << 20;
+pub const MAX_METADATA_BYTES: usize = 1 << 20;
 /// Maximum number of fields in a metrics file.
 pub const MAX_FIELDS: usize = 10_000;
 /// Limits on the number of bucket bounds of a histogram and on the size of its description. The description
 /// is limited because every bucket gets a copy.
-const MAX_BOUNDS: usize = 100;
-const MAX_DESCRIPTION: usize = 1000;
+const MAX_HISTOGRAM_BOUNDS: usize = 100;
+const MAX_HISTOGRAM_DESCRIPTION_BYTES: usize = 1000;
 /// The label that distinguishes the fields of a histogram. Its value is the upper bound of a bucket, as in
 /// Prometheus, or `SUM_LABEL_VALUE`.
-pub const BOUND: &str = "le";
+pub const BUCKET_LABEL: &str = "le";
 /// The value of `BUCKET_LABEL` for the field that holds the sum of all observations of a histogram.
-pub const SUM: &str = "sum";
+pub const SUM_LABEL_VALUE: &str = "sum";
 
 /// The type of a field in a metrics file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum MetricFieldKind {
     /// A monotonically increasing counter, usually a `u64`.
     Counter,
     /// A signed gauge, usually an `i64`.
@@ -49,54 +49,56 @@ pub enum Kind {
 
 /// The definition of one field of a metrics file.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Field {
-    pub kind: Kind,
+pub struct MetricField {
+    pub kind: MetricFieldKind,
     /// The size of the field in the values file, in bytes.
     pub length: usize,
     /// The field's JSON description exactly as it appears in the file. Empty for padding.
     pub json: String,
 }
 
-impl Field {
+impl MetricField {
     /// Returns whether [`super::values::decode`] can decode this field.
     pub fn is_readable(&self) -> bool {
         match self.kind {
-            Kind::Counter | Kind::Signed | Kind::Unsigned => matches!(self.length, 1 | 2 | 4 | 8),
-            Kind::Float => matches!(self.length, 4 | 8),
-            Kind::State => self.length >= 9,
-            Kind::Pad | Kind::Unknown => false,
+            MetricFieldKind::Counter | MetricFieldKind::Signed | MetricFieldKind::Unsigned => {
+                matches!(self.length, 1 | 2 | 4 | 8)
+            }
+            MetricFieldKind::Float => matches!(self.length, 4 | 8),
+            MetricFieldKind::State => self.length >= 9,
+            MetricFieldKind::Pad | MetricFieldKind::Unknown => false,
         }
     }
 }
 
 /// The error returned when a metrics metadata file is invalid. The whole file is rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MetaError {
+pub struct MetricsMetadataError {
     /// The 1-based line number, or 0 if the error applies to the whole file.
     pub line: usize,
-    pub why: &'static str,
+    pub reason: &'static str,
 }
 
-impl fmt::Display for MetaError {
+impl fmt::Display for MetricsMetadataError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.line {
-            0 => f.write_str(self.why),
-            line => write!(f, "line {line}: {}", self.why),
+            0 => f.write_str(self.reason),
+            line => write!(f, "line {line}: {}", self.reason),
         }
     }
 }
 
-impl std::error::Error for MetaError {}
+impl std::error::Error for MetricsMetadataError {}
 
 /// The labels that identify a metric, as name-value pairs. All client libraries write them sorted by name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Description(pub Vec<(String, String)>);
+pub struct MetricLabels(pub Vec<(String, String)>);
 
-impl Description {
+impl MetricLabels {
     /// Creates the `group` and `metric` labels that nearly all metrics have.
-    pub fn new(group: &str, metric: &str) -> Description {
+    pub fn new(group: &str, metric: &str) -> MetricLabels {
         let pair = |k: &str, v: &str| (k.to_string(), v.to_string());
-        Description(vec![pair("group", group), pair("metric", metric)])
+        MetricLabels(vec![pair("group", group), pair("metric", metric)])
     }
 
     /// Returns the labels as a compact JSON object with sorted keys.
@@ -114,33 +116,38 @@ impl Description {
 
 /// Parses a metadata file. One invalid line rejects the whole file, because the offsets of all later fields
 /// would be unknown.
-pub fn parse(text: &str) -> Result<Vec<Field>, MetaError> {
-    let whole = |why| MetaError { line: 0, why };
-    if text.len() > MAX_TEXT {
-        return Err(whole(
+pub fn parse(text: &str) -> Result<Vec<MetricField>, MetricsMetadataError> {
+    let file_error = |reason| MetricsMetadataError { line: 0, reason };
+    if text.len() > MAX_METADATA_BYTES {
+        return Err(file_error(
             "the metrics metadata is larger than 1 MiB; publish fewer metrics or use shorter names",
         ));
     }
-    match parse_first(text)? {
+    match parse_truncating(text)? {
         (fields, false) => Ok(fields),
-        (_, true) => Err(whole("more than 10000 fields")),
+        (_, true) => Err(file_error("more than 10000 fields")),
     }
 }
 
 /// Parses a metadata file like [`parse`], but truncates oversized input instead of failing. Returns at most
 /// `MAX_FIELDS` fields and whether any were dropped. Text longer than `MAX_METADATA_BYTES` is cut after the
 /// last complete line within the limit.
-pub fn parse_first(text: &str) -> Result<(Vec<Field>, bool), MetaError> {
-    let whole = text.get(..MAX_TEXT).filter(|_| text.len() > MAX_TEXT);
-    let (text, is_cut) = match whole.and_then(|text| text.rsplit_once('\n')) {
+pub fn parse_truncating(text: &str) -> Result<(Vec<MetricField>, bool), MetricsMetadataError> {
+    let head = text
+        .get(..MAX_METADATA_BYTES)
+        .filter(|_| text.len() > MAX_METADATA_BYTES);
+    let (text, is_truncated) = match head.and_then(|text| text.rsplit_once('\n')) {
         Some((lines, _)) => (lines, true),
         None => (text, false),
     };
     let mut fields = Vec::new();
     for (index, line) in text.lines().enumerate() {
-        let line_error = |why| MetaError { line: index + 1, why };
+        let line_error = |reason| MetricsMetadataError {
+            line: index + 1,
+            reason,
+        };
         let (field, parameter) = parse_line(line.trim()).map_err(line_error)?;
-        match buckets(&field, parameter) {
+        match expand_histogram(&field, parameter) {
             Some(buckets) => fields.extend(buckets),
             None => fields.push(field),
         }
@@ -149,11 +156,11 @@ pub fn parse_first(text: &str) -> Result<(Vec<Field>, bool), MetaError> {
             return Ok((fields, true));
         }
     }
-    Ok((fields, is_cut))
+    Ok((fields, is_truncated))
 }
 
 /// Parses one metadata line. Returns the field and, for a histogram, its comma-separated bucket bounds.
-fn parse_line(line: &str) -> Result<(Field, &str), &'static str> {
+fn parse_line(line: &str) -> Result<(MetricField, &str), &'static str> {
     let (left, right) = match line.split_once(':') {
         Some((left, right)) => (left, Some(right)),
         None => (line, None),
@@ -171,60 +178,70 @@ fn parse_line(line: &str) -> Result<(Field, &str), &'static str> {
         .filter(|n| *n <= limit)
         .ok_or("invalid field length")?;
     let parameter = words.next();
-    let kind = kind(word, parameter)?;
+    let kind = parse_kind(word, parameter)?;
     let json = match (kind, right) {
-        (Kind::Pad, _) => String::new(),
+        (MetricFieldKind::Pad, _) => String::new(),
         (_, None) => return Err("missing field description"),
-        (_, Some(json)) => description(json.trim())?,
+        (_, Some(json)) => validate_description(json.trim())?,
     };
     let bounds = parameter.filter(|_| word == "histogram").unwrap_or_default();
-    Ok((Field { kind, length, json }, bounds))
+    Ok((MetricField { kind, length, json }, bounds))
 }
 
 /// Expands a histogram into one counter per bucket and one field for the sum of all observations. Buckets are
 /// not cumulative, and the last bucket counts the observations above the highest bound.
 ///
 /// Returns `None` if the field is not a histogram in a supported format.
-fn buckets(whole: &Field, bounds: &str) -> Option<Vec<Field>> {
+fn expand_histogram(histogram: &MetricField, bounds: &str) -> Option<Vec<MetricField>> {
     let bounds: Option<Vec<f64>> = bounds.split(',').map(|bound| bound.parse().ok()).collect();
     let bounds = bounds?;
     let are_sorted = bounds.is_sorted_by(|a, b| a < b) && bounds.iter().all(|bound| bound.is_finite());
-    let fits = bounds.len() <= MAX_BOUNDS && whole.json.len() <= MAX_DESCRIPTION;
-    if !are_sorted || !fits || whole.length != 8 * (bounds.len() + 2) {
+    let fits =
+        bounds.len() <= MAX_HISTOGRAM_BOUNDS && histogram.json.len() <= MAX_HISTOGRAM_DESCRIPTION_BYTES;
+    if !are_sorted || !fits || histogram.length != 8 * (bounds.len() + 2) {
         return None;
     }
-    let about: BTreeMap<String, String> = serde_json::from_str(&whole.json).ok()?;
+    let labels: BTreeMap<String, String> = serde_json::from_str(&histogram.json).ok()?;
     let field = |bound: String| {
-        let kind = if bound == SUM { Kind::Float } else { Kind::Counter };
-        let mut about = about.clone();
-        about.insert(BOUND.into(), bound);
-        let json = Description(about.into_iter().collect()).to_json();
-        Field {
+        let kind = if bound == SUM_LABEL_VALUE {
+            MetricFieldKind::Float
+        } else {
+            MetricFieldKind::Counter
+        };
+        let mut labels = labels.clone();
+        labels.insert(BUCKET_LABEL.into(), bound);
+        let json = MetricLabels(labels.into_iter().collect()).to_json();
+        MetricField {
             kind,
             length: 8,
             json,
         }
     };
     let names = bounds.iter().map(f64::to_string);
-    Some(names.chain(["+Inf".into(), SUM.into()]).map(field).collect())
+    Some(
+        names
+            .chain(["+Inf".into(), SUM_LABEL_VALUE.into()])
+            .map(field)
+            .collect(),
+    )
 }
 
-fn kind(word: &str, parameter: Option<&str>) -> Result<Kind, &'static str> {
+fn parse_kind(word: &str, parameter: Option<&str>) -> Result<MetricFieldKind, &'static str> {
     Ok(match (word, parameter) {
-        ("counter", _) => Kind::Counter,
-        ("level", Some("signed")) => Kind::Signed,
-        ("level", Some("unsigned")) => Kind::Unsigned,
-        ("level", Some("float")) => Kind::Float,
+        ("counter", _) => MetricFieldKind::Counter,
+        ("level", Some("signed")) => MetricFieldKind::Signed,
+        ("level", Some("unsigned")) => MetricFieldKind::Unsigned,
+        ("level", Some("float")) => MetricFieldKind::Float,
         ("level", _) => return Err("a level must be signed, unsigned or float"),
-        ("state", _) => Kind::State,
-        ("pad", _) => Kind::Pad,
-        _ => Kind::Unknown,
+        ("state", _) => MetricFieldKind::State,
+        ("pad", _) => MetricFieldKind::Pad,
+        _ => MetricFieldKind::Unknown,
     })
 }
 
 /// Checks that a field description is valid JSON. Any JSON value is accepted, and serde_json limits the
 /// nesting depth to 128.
-fn description(json: &str) -> Result<String, &'static str> {
+fn validate_description(json: &str) -> Result<String, &'static str> {
     serde_json::from_str::<serde::de::IgnoredAny>(json)
         .map(|_| json.to_string())
         .map_err(|_| "the field description is not valid JSON")
@@ -235,21 +252,21 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn kinds(text: &str) -> Vec<(Kind, usize)> {
+    fn kinds(text: &str) -> Vec<(MetricFieldKind, usize)> {
         parse(text).unwrap().iter().map(|f| (f.kind, f.length)).collect()
     }
 
     #[test]
-    fn the_worked_example_is_read() {
+    fn parses_example_metadata() {
         let text = "counter 8: {\"group\": \"web\", \"metric\": \"requests\"}\r\n  level 8 signed: {}\nlevel 8 float : 5\npad 40 x\nstate 64: {\"state\":\"a:b\"}";
         assert_eq!(
             kinds(text),
             [
-                (Kind::Counter, 8),
-                (Kind::Signed, 8),
-                (Kind::Float, 8),
-                (Kind::Pad, 40),
-                (Kind::State, 64)
+                (MetricFieldKind::Counter, 8),
+                (MetricFieldKind::Signed, 8),
+                (MetricFieldKind::Float, 8),
+                (MetricFieldKind::Pad, 40),
+                (MetricFieldKind::State, 64)
             ]
         );
         assert_eq!(parse(text).unwrap()[4].json, "{\"state\":\"a:b\"}");
@@ -257,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn one_wrong_line_rejects_the_file() {
+    fn invalid_line_rejects_whole_file() {
         for (text, line) in [
             ("counter 8: {}\n\ncounter 8: {}", 2),
             ("counter  8: {}", 1),
@@ -271,21 +288,21 @@ mod tests {
         ] {
             assert_eq!(parse(text).unwrap_err().line, line, "{text:?}");
         }
-        assert_eq!(kinds("histo 16: {}"), [(Kind::Unknown, 16)]);
+        assert_eq!(kinds("histo 16: {}"), [(MetricFieldKind::Unknown, 16)]);
     }
 
     #[test]
-    fn a_histogram_is_a_count_for_each_bucket_and_a_sum() {
+    fn expands_histogram_into_buckets_and_sum() {
         let fields = parse("histogram 32 0.5,10: {\"metric\":\"x\"}\ncounter 8: {}").unwrap();
-        let all: Vec<_> = fields.iter().map(|field| (field.kind, &*field.json)).collect();
+        let expanded: Vec<_> = fields.iter().map(|field| (field.kind, &*field.json)).collect();
         assert_eq!(
-            all,
+            expanded,
             [
-                (Kind::Counter, r#"{"le":"0.5","metric":"x"}"#),
-                (Kind::Counter, r#"{"le":"10","metric":"x"}"#),
-                (Kind::Counter, r#"{"le":"+Inf","metric":"x"}"#),
-                (Kind::Float, r#"{"le":"sum","metric":"x"}"#),
-                (Kind::Counter, "{}"),
+                (MetricFieldKind::Counter, r#"{"le":"0.5","metric":"x"}"#),
+                (MetricFieldKind::Counter, r#"{"le":"10","metric":"x"}"#),
+                (MetricFieldKind::Counter, r#"{"le":"+Inf","metric":"x"}"#),
+                (MetricFieldKind::Float, r#"{"le":"sum","metric":"x"}"#),
+                (MetricFieldKind::Counter, "{}"),
             ]
         );
         // A malformed histogram is skipped like a field of an unknown type.
@@ -296,15 +313,16 @@ mod tests {
             "histogram 32 1,inf: {}",
         ] {
             assert_eq!(kinds(line).len(), 1, "{line}");
-            assert_eq!(kinds(line)[0].0, Kind::Unknown, "{line}");
+            assert_eq!(kinds(line)[0].0, MetricFieldKind::Unknown, "{line}");
         }
     }
 
     #[test]
-    fn enormous_files_are_refused() {
+    fn rejects_or_truncates_oversized_metadata() {
         assert!(parse(&"pad 8\n".repeat(MAX_FIELDS + 1)).is_err());
-        assert!(parse(&" ".repeat(MAX_TEXT + 1)).is_err());
-        let first = |text: &str| parse_first(text).map(|(fields, is_cut)| (fields.len(), is_cut));
+        assert!(parse(&" ".repeat(MAX_METADATA_BYTES + 1)).is_err());
+        let first =
+            |text: &str| parse_truncating(text).map(|(fields, is_truncated)| (fields.len(), is_truncated));
         assert_eq!(first(&"pad 8\n".repeat(MAX_FIELDS)), Ok((MAX_FIELDS, false)));
         assert_eq!(first(&"pad 8\n".repeat(MAX_FIELDS + 1)), Ok((MAX_FIELDS, true)));
         let long = format!("pad 8 {}\n", "x".repeat(1017));
@@ -313,7 +331,7 @@ mod tests {
 
     #[test]
     fn descriptions_are_sorted_and_quoted() {
-        let description = Description::new("processes.a.\"b\"", "started");
+        let description = MetricLabels::new("processes.a.\"b\"", "started");
         assert_eq!(
             description.to_json(),
             r#"{"group":"processes.a.\"b\"","metric":"started"}"#
@@ -322,7 +340,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_text_panics(text in "(counter|level|state|pad|x| |:|8|64|signed|\\{\\}|\"|\n|\\PC){0,40}") {
+        fn parser_never_panics(text in "(counter|level|state|pad|x| |:|8|64|signed|\\{\\}|\"|\n|\\PC){0,40}") {
             let _ = parse(&text);
         }
     }

@@ -3,7 +3,7 @@
 //!
 //! [`meta`] parses the metadata format, and [`values`] decodes the values. [`reader`] reads both files with
 //! strict limits, because the metric files of other processes are untrusted. A program publishes its own
-//! metrics with [`Writer`].
+//! metrics with [`MetricsWriter`].
 //!
 //! This module opens only the files that it is given. It does not use the network or timers.
 
@@ -17,11 +17,11 @@ pub mod schedule;
 pub mod values;
 mod writer;
 
-pub use meta::{Description, Kind};
-pub use writer::{Metric, Writer};
+pub use meta::{MetricFieldKind, MetricLabels};
+pub use writer::{MetricDefinition, MetricsWriter};
 
 /// Returns `PREFIX.EXTENSION`. Any dots in `prefix` are preserved.
-fn with(prefix: &Path, extension: &str) -> PathBuf {
+fn append_extension(prefix: &Path, extension: &str) -> PathBuf {
     let mut name = prefix.as_os_str().to_os_string();
     name.push(".");
     name.push(extension);

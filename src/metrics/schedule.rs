@@ -3,13 +3,13 @@
 
 /// Name of the state metric that is unset while the schedule is applied. Otherwise its text gives the reason
 /// why the schedule is not applied.
-pub const NAME: &str = "verwalter.schedule";
+pub const STATE_METRIC: &str = "verwalter.schedule";
 /// Text of the schedule state metric while applying is in progress and nothing has failed. Any other text
 /// describes a failure.
-pub const UNDER_WAY: &str = "still at work";
+pub const IN_PROGRESS_TEXT: &str = "still at work";
 /// Name of the state metric that lists the roles that are scheduled on this node but have no instances under
 /// lithos.
 pub const MISSING_INSTANCES: &str = "verwalter.missing_instances";
 /// Name of the state metric in which the leader publishes the scheduler's first problem, such as instances
 /// that fit on no node.
-pub const PROBLEM: &str = "verwalter.scheduling_problem";
+pub const SCHEDULING_PROBLEM: &str = "verwalter.scheduling_problem";

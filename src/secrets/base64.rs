@@ -7,8 +7,8 @@ use zeroize::Zeroizing;
 /// Decodes `text`. Returns `None` unless `text` is canonical base64.
 pub fn decode(text: &str) -> Option<Zeroizing<Vec<u8>>> {
     let bytes = Zeroizing::new(text.from_base64().ok()?);
-    let again = Zeroizing::new(bytes.to_base64(STANDARD));
-    (again.as_str() == text).then_some(bytes)
+    let reencoded = Zeroizing::new(bytes.to_base64(STANDARD));
+    (reencoded.as_str() == text).then_some(bytes)
 }
 
 /// Encodes `bytes` as standard base64 with padding.
@@ -22,7 +22,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn only_what_an_encoder_writes() {
+    fn accepts_only_canonical_encoding() {
         assert_eq!(decode("YQ==").unwrap().as_slice(), b"a");
         assert_eq!(decode("").unwrap().as_slice(), b"");
         for bad in ["YQ", "YQ=", "YR==", "YQ==\n", "Y Q==", "-_8=", "YQ===", "=", "é"] {
@@ -33,8 +33,8 @@ mod tests {
     proptest! {
         #[test]
         fn round_trip(bytes: Vec<u8>) {
-            let again = decode(&encode(&bytes)).unwrap();
-            prop_assert_eq!(again.as_slice(), bytes);
+            let decoded = decode(&encode(&bytes)).unwrap();
+            prop_assert_eq!(decoded.as_slice(), bytes);
         }
 
         #[test]

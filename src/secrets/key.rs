@@ -10,22 +10,22 @@ use zeroize::Zeroizing;
 
 /// An ed25519 public key, used to encrypt secrets and verify signatures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct PublicKey {
+pub struct Ed25519PublicKey {
     /// The ed25519 encoding, as stored in the key file.
     ed25519: [u8; 32],
     /// The same point converted to curve25519 (Montgomery form).
     montgomery: [u8; 32],
 }
 
-impl PublicKey {
+impl Ed25519PublicKey {
     /// Parses the 32 bytes of an ed25519 public key. Returns `None` if they do not encode a point on the
     /// curve.
-    pub fn new(ed25519: [u8; 32]) -> Option<PublicKey> {
+    pub fn new(ed25519: [u8; 32]) -> Option<Ed25519PublicKey> {
         let mut y = ed25519;
         // The sign of x does not matter: u = (1 + y) / (1 - y).
         y[31] &= 0x7f;
         let point = CompressedEdwardsY(y).decompress()?;
-        Some(PublicKey {
+        Some(Ed25519PublicKey {
             ed25519,
             montgomery: point.to_montgomery().to_bytes(),
         })
@@ -37,7 +37,7 @@ impl PublicKey {
     }
 
     /// Returns whether `signature` is a valid signature of `message` for this key.
-    pub fn has_signed(&self, message: &[u8], signature: &[u8; 64]) -> bool {
+    pub fn verify_signature(&self, message: &[u8], signature: &[u8; 64]) -> bool {
         UnparsedPublicKey::new(&ED25519, &self.ed25519)
             .verify(message, signature)
             .is_ok()
@@ -50,15 +50,15 @@ impl PublicKey {
 
 /// An ed25519 private key and its public key, used to decrypt secrets and to sign. Zeroed when dropped.
 #[derive(Clone)]
-pub struct PrivateKey {
-    public: PublicKey,
+pub struct Ed25519PrivateKey {
+    public: Ed25519PublicKey,
     montgomery: Zeroizing<[u8; 32]>,
     seed: Zeroizing<[u8; 32]>,
 }
 
-impl PrivateKey {
+impl Ed25519PrivateKey {
     /// Derives the key pair from an ed25519 seed.
-    pub fn from_seed(seed: &[u8; 32]) -> Option<PrivateKey> {
+    pub fn from_seed(seed: &[u8; 32]) -> Option<Ed25519PrivateKey> {
         let mut hash = Zeroizing::new([0; 64]);
         Sha512::new_with_prefix(seed).finalize_into((&mut *hash).into());
         let mut scalar = Zeroizing::new([0; 32]);
@@ -70,15 +70,15 @@ impl PrivateKey {
         scalar[31] &= 63;
         scalar[31] |= 64;
         let point = EdwardsPoint::mul_base_clamped(*scalar);
-        Some(PrivateKey {
-            public: PublicKey::new(point.compress().to_bytes())?,
+        Some(Ed25519PrivateKey {
+            public: Ed25519PublicKey::new(point.compress().to_bytes())?,
             montgomery: scalar,
             seed: Zeroizing::new(*seed),
         })
     }
 
     /// Returns the corresponding public key.
-    pub fn public(&self) -> &PublicKey {
+    pub fn public(&self) -> &Ed25519PublicKey {
         &self.public
     }
 
@@ -94,7 +94,7 @@ impl PrivateKey {
 }
 
 /// Prints only the public key.
-impl fmt::Debug for PrivateKey {
+impl fmt::Debug for Ed25519PrivateKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PrivateKey")
             .field("public", &self.public)
@@ -109,8 +109,8 @@ mod tests {
     use rustc_serialize::hex::FromHex;
 
     #[test]
-    fn the_vector_of_the_format() {
-        let key = PrivateKey::from_seed(&seed()).unwrap();
+    fn matches_format_test_vector() {
+        let key = Ed25519PrivateKey::from_seed(&seed()).unwrap();
         let public = "03a107bff3ce10be1d70dd18e74bc09967e4d6309ba50d5f1ddc8664125531b8";
         assert_eq!(hex(key.public().ed25519()), public);
         assert_eq!(
@@ -125,27 +125,30 @@ mod tests {
     }
 
     #[test]
-    fn the_first_vector_of_rfc_8032() {
+    fn matches_first_rfc_8032_test_vector() {
         let seed: Vec<u8> = "9d61b19deffd5a60ba844af492ec2cc44449c5697b326919703bac031cae7f60"
             .from_hex()
             .unwrap();
-        let key = PrivateKey::from_seed(&seed.try_into().unwrap()).unwrap();
+        let key = Ed25519PrivateKey::from_seed(&seed.try_into().unwrap()).unwrap();
         let signature = key.sign(b"").unwrap();
         assert_eq!(
             hex(&signature),
             "e5564300c360ac729086e2cc806e828a84877f1eb8e5d974d873e065224901555fb8821590a33bacc61e39701cf9b46bd25bf5f0595bbe24655141438e7a100b"
         );
-        assert!(key.public().has_signed(b"", &signature) && !key.public().has_signed(b"x", &signature));
+        assert!(
+            key.public().verify_signature(b"", &signature)
+                && !key.public().verify_signature(b"x", &signature)
+        );
     }
 
     #[test]
-    fn the_sign_bit_is_ignored() {
-        let mut bytes = *PrivateKey::from_seed(&seed()).unwrap().public().ed25519();
-        let plain = PublicKey::new(bytes).unwrap();
+    fn curve25519_conversion_ignores_sign_bit() {
+        let mut bytes = *Ed25519PrivateKey::from_seed(&seed()).unwrap().public().ed25519();
+        let plain = Ed25519PublicKey::new(bytes).unwrap();
         bytes[31] ^= 0x80;
-        assert_eq!(PublicKey::new(bytes).unwrap().montgomery, plain.montgomery);
+        assert_eq!(Ed25519PublicKey::new(bytes).unwrap().montgomery, plain.montgomery);
         assert_eq!(
-            PublicKey::new([2; 32]).is_some(),
+            Ed25519PublicKey::new([2; 32]).is_some(),
             CompressedEdwardsY([2; 32]).decompress().is_some()
         );
     }

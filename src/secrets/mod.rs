@@ -14,21 +14,32 @@ pub mod sealed;
 
 use zeroize::Zeroizing;
 
-pub use key::{PrivateKey, PublicKey};
-pub use sealed::{seal, Opened, Reason, Sealed};
+pub use key::{Ed25519PrivateKey, Ed25519PublicKey};
+pub use sealed::{encrypt, DecryptedSecret, EncryptedSecret, SecretDecryptError};
 
 /// Decrypts `value` with the first matching key. The secret's namespace must exactly equal one of
 /// `namespaces`.
 ///
 /// On failure, an error from a matching key takes precedence over key mismatch errors.
-pub fn open_all(keys: &[PrivateKey], value: &str, namespaces: &[&str]) -> Result<Zeroizing<String>, Reason> {
-    let sealed = Sealed::parse(value)?;
-    let mut reason = Reason::Nothing;
+pub fn decrypt_value(
+    keys: &[Ed25519PrivateKey],
+    value: &str,
+    namespaces: &[&str],
+) -> Result<Zeroizing<String>, SecretDecryptError> {
+    let sealed = EncryptedSecret::parse(value)?;
+    let mut reason = SecretDecryptError::MissingInput;
     for key in keys {
-        match sealed.open(key) {
+        match sealed.decrypt(key) {
             Ok(opened) if namespaces.contains(&opened.namespace.as_str()) => return Ok(opened.secret),
-            Ok(opened) => return Err(Reason::Namespace(opened.namespace)),
-            Err(e) if matches!(reason, Reason::Nothing | Reason::OtherKey(_)) => reason = e,
+            Ok(opened) => return Err(SecretDecryptError::NamespaceNotAllowed(opened.namespace)),
+            Err(e)
+                if matches!(
+                    reason,
+                    SecretDecryptError::MissingInput | SecretDecryptError::KeyMismatch(_)
+                ) =>
+            {
+                reason = e
+            }
             Err(_) => {}
         }
     }
@@ -38,14 +49,14 @@ pub fn open_all(keys: &[PrivateKey], value: &str, namespaces: &[&str]) -> Result
 /// Decrypts the first of `values` that can be decrypted. Each value may be for a different key or namespace.
 ///
 /// On failure, returns one error per value, in order.
-pub fn open_any(
-    keys: &[PrivateKey],
+pub fn decrypt_first_valid(
+    keys: &[Ed25519PrivateKey],
     values: &[&str],
     namespaces: &[&str],
-) -> Result<Zeroizing<String>, Vec<Reason>> {
+) -> Result<Zeroizing<String>, Vec<SecretDecryptError>> {
     let mut reasons = Vec::new();
     for value in values {
-        match open_all(keys, value, namespaces) {
+        match decrypt_value(keys, value, namespaces) {
             Ok(secret) => return Ok(secret),
             Err(reason) => reasons.push(reason),
         }
@@ -55,51 +66,64 @@ pub fn open_any(
 
 #[cfg(test)]
 mod tests {
-    use super::samples::{OTHER_PRIVATE, PRIVATE, SECRET};
+    use super::samples::{ENCRYPTED_SECRET, OTHER_PRIVATE_KEY, PRIVATE_KEY};
     use super::*;
 
-    fn keys() -> Vec<PrivateKey> {
-        openssh::private(&[OTHER_PRIVATE, PRIVATE].concat()).unwrap()
+    fn keys() -> Vec<Ed25519PrivateKey> {
+        openssh::parse_private_keys(&[OTHER_PRIVATE_KEY, PRIVATE_KEY].concat()).unwrap()
     }
 
     #[test]
-    fn every_key_is_tried() {
+    fn tries_every_key() {
         assert_eq!(
-            open_all(&keys(), SECRET, &["", "myapp"]).unwrap().as_str(),
+            decrypt_value(&keys(), ENCRYPTED_SECRET, &["", "myapp"])
+                .unwrap()
+                .as_str(),
             "the_secret"
         );
         assert!(matches!(
-            open_all(&keys()[..1], SECRET, &["myapp"]),
-            Err(Reason::OtherKey(_))
+            decrypt_value(&keys()[..1], ENCRYPTED_SECRET, &["myapp"]),
+            Err(SecretDecryptError::KeyMismatch(_))
         ));
-        assert_eq!(open_all(&[], SECRET, &["myapp"]), Err(Reason::Nothing));
-    }
-
-    #[test]
-    fn the_namespace_must_be_allowed() {
         assert_eq!(
-            open_all(&keys(), SECRET, &["", "my"]),
-            Err(Reason::Namespace("myapp".into()))
-        );
-        assert_eq!(
-            open_all(&keys(), SECRET, &[]),
-            Err(Reason::Namespace("myapp".into()))
+            decrypt_value(&[], ENCRYPTED_SECRET, &["myapp"]),
+            Err(SecretDecryptError::MissingInput)
         );
     }
 
     #[test]
-    fn the_first_value_that_opens_is_used() {
-        let other = seal(keys()[0].public(), "myapp", "old").unwrap();
-        let mine = &keys()[1..];
+    fn rejects_disallowed_namespace() {
         assert_eq!(
-            open_any(mine, &[&other, SECRET], &["myapp"]).unwrap().as_str(),
+            decrypt_value(&keys(), ENCRYPTED_SECRET, &["", "my"]),
+            Err(SecretDecryptError::NamespaceNotAllowed("myapp".into()))
+        );
+        assert_eq!(
+            decrypt_value(&keys(), ENCRYPTED_SECRET, &[]),
+            Err(SecretDecryptError::NamespaceNotAllowed("myapp".into()))
+        );
+    }
+
+    #[test]
+    fn uses_first_value_that_decrypts() {
+        let other = encrypt(keys()[0].public(), "myapp", "old").unwrap();
+        let second_key = &keys()[1..];
+        assert_eq!(
+            decrypt_first_valid(second_key, &[&other, ENCRYPTED_SECRET], &["myapp"])
+                .unwrap()
+                .as_str(),
             "the_secret"
         );
-        let reasons = open_any(mine, &[&other, "v1:x"], &["myapp"]).unwrap_err();
+        let reasons = decrypt_first_valid(second_key, &[&other, "v1:x"], &["myapp"]).unwrap_err();
         assert!(
-            matches!(&reasons[..], [Reason::OtherKey(_), Reason::Version(_)]),
+            matches!(
+                &reasons[..],
+                [
+                    SecretDecryptError::KeyMismatch(_),
+                    SecretDecryptError::UnsupportedVersion(_)
+                ]
+            ),
             "{reasons:?}"
         );
-        assert_eq!(open_any(mine, &[], &["myapp"]).unwrap_err(), []);
+        assert_eq!(decrypt_first_valid(second_key, &[], &["myapp"]).unwrap_err(), []);
     }
 }

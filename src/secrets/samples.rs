@@ -13,15 +13,15 @@ pub fn hex(bytes: &[u8]) -> String {
 
 /// The string `the_secret` in namespace `myapp`, encrypted for `PUBLIC_KEY`. Every byte of the ephemeral
 /// private key was 0x42.
-pub const SECRET: &str = "v2:i4+dWTpg:KqWSX0BY:8MtOoWUX:\
+pub const ENCRYPTED_SECRET: &str = "v2:i4+dWTpg:KqWSX0BY:8MtOoWUX:\
     EyxEK+AQ+9V+cmAzKKp25x/MwVA6riGTJ9FNnJmT9HLomKMXBeuQbrqP8GbPcBNMh8Sb7Gfv0G3k5GWaMogvjg==";
 
 /// The public key that corresponds to `PRIVATE_KEY`.
-pub const PUBLIC: &str =
+pub const PUBLIC_KEY: &str =
     "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAOhB7/zzhC+HXDdGOdLwJln5NYwm6UNXx3chmQSVTG4 test-key\n";
 
 /// The private key derived from `seed`, in the format written by ssh-keygen.
-pub const PRIVATE: &str = "-----BEGIN OPENSSH PRIVATE KEY-----
+pub const PRIVATE_KEY: &str = "-----BEGIN OPENSSH PRIVATE KEY-----
 b3BlbnNzaC1rZXktdjEAAAAABG5vbmUAAAAEbm9uZQAAAAAAAAABAAAAMwAAAAtzc2gtZW
 QyNTUxOQAAACADoQe/884Qvh1w3RjnS8CZZ+TWMJulDV8d3IZkElUxuAAAAJABAgMEAQID
 BAAAAAtzc2gtZWQyNTUxOQAAACADoQe/884Qvh1w3RjnS8CZZ+TWMJulDV8d3IZkElUxuA
@@ -31,7 +31,7 @@ AAAEAAAQIDBAUGBwgJCgsMDQ4PEBESExQVFhcYGRobHB0eHwOhB7/zzhC+HXDdGOdLwJln
 ";
 
 /// A second private key, unrelated to `PRIVATE_KEY`.
-pub const OTHER_PRIVATE: &str = "-----BEGIN OPENSSH PRIVATE KEY-----
+pub const OTHER_PRIVATE_KEY: &str = "-----BEGIN OPENSSH PRIVATE KEY-----
 b3BlbnNzaC1rZXktdjEAAAAABG5vbmUAAAAEbm9uZQAAAAAAAAABAAAAMwAAAAtzc2gtZW
 QyNTUxOQAAACBIFJMo+R2svy0kgO2IoxBoNcqMTb1ef/uerAhrb8eJCAAAAJDSuTlp0rk5
 aQAAAAtzc2gtZWQyNTUxOQAAACBIFJMo+R2svy0kgO2IoxBoNcqMTb1ef/uerAhrb8eJCA

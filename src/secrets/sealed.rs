@@ -18,80 +18,86 @@ use crypto_box::SalsaBox;
 use zeroize::Zeroizing;
 
 use super::base64;
-use super::key::{PrivateKey, PublicKey};
+use super::key::{Ed25519PrivateKey, Ed25519PublicKey};
 use crate::sys::random;
 
-const VERSION: &str = "v2";
+const FORMAT_VERSION: &str = "v2";
 
 /// An error from decrypting a secret. It never contains the secret itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Reason {
+pub enum SecretDecryptError {
     /// The value does not consist of five colon-separated fields.
-    Form,
+    InvalidFormat,
     /// The value has this format version instead of `v2`.
-    Version(String),
-    Base64,
+    UnsupportedVersion(String),
+    InvalidBase64,
     /// The payload is too short to hold even an empty secret.
-    Short,
+    PayloadTooShort,
     /// The secret was encrypted for a different key, which has this hash.
-    OtherKey(String),
+    KeyMismatch(String),
     /// The payload failed authentication, so it is corrupt or was modified.
     Tampered,
     /// The plaintext has no namespace prefix.
     NoNamespace,
     /// A hash does not match the plaintext. The string is `"namespace"` or `"secret"`.
-    Hash(&'static str),
-    Namespace(String),
+    HashMismatch(&'static str),
+    NamespaceNotAllowed(String),
     /// The plaintext contains a NUL byte or is not valid UTF-8.
-    Text,
+    InvalidText,
     /// No private key or no encrypted value was given.
-    Nothing,
+    MissingInput,
 }
 
-impl fmt::Display for Reason {
+impl fmt::Display for SecretDecryptError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Reason::Form => write!(
+            SecretDecryptError::InvalidFormat => write!(
                 f,
                 "expected the format v2:KEYHASH:NSHASH:SECRETHASH:PAYLOAD; use the complete \
                  output of `lithos crypt encrypt`"
             ),
-            Reason::Version(version) => {
+            SecretDecryptError::UnsupportedVersion(version) => {
                 write!(f, "unsupported format version {version:?}; only v2 is supported")
             }
-            Reason::Base64 => write!(
+            SecretDecryptError::InvalidBase64 => write!(
                 f,
                 "the payload is not valid base64; copy the whole output of lithos crypt encrypt"
             ),
-            Reason::Short => write!(
+            SecretDecryptError::PayloadTooShort => write!(
                 f,
                 "the payload is too short; copy the whole output of lithos crypt encrypt"
             ),
-            Reason::OtherKey(hash) => write!(f, "it was encrypted for a different key (key hash {hash})"),
-            Reason::Tampered => write!(
+            SecretDecryptError::KeyMismatch(hash) => {
+                write!(f, "it was encrypted for a different key (key hash {hash})")
+            }
+            SecretDecryptError::Tampered => write!(
                 f,
                 "the payload is corrupt or was modified; encrypt the secret again"
             ),
-            Reason::NoNamespace => write!(
+            SecretDecryptError::NoNamespace => write!(
                 f,
                 "the decrypted payload contains no namespace; encrypt the secret again"
             ),
-            Reason::Hash(of) => write!(f, "the {of} hash does not match; encrypt the secret again"),
-            Reason::Namespace(name) => write!(
+            SecretDecryptError::HashMismatch(field) => {
+                write!(f, "the {field} hash does not match; encrypt the secret again")
+            }
+            SecretDecryptError::NamespaceNotAllowed(name) => write!(
                 f,
                 "its namespace {name:?} is not allowed; add it to secrets-namespaces in the sandbox"
             ),
-            Reason::Text => write!(f, "the value contains a NUL byte or is not valid UTF-8"),
-            Reason::Nothing => write!(f, "no encrypted value or no private key was given"),
+            SecretDecryptError::InvalidText => {
+                write!(f, "the value contains a NUL byte or is not valid UTF-8")
+            }
+            SecretDecryptError::MissingInput => write!(f, "no encrypted value or no private key was given"),
         }
     }
 }
 
-impl std::error::Error for Reason {}
+impl std::error::Error for SecretDecryptError {}
 
 /// A decrypted secret and its namespace.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Opened {
+pub struct DecryptedSecret {
     /// The namespace that the secret was encrypted for.
     pub namespace: String,
     pub secret: Zeroizing<String>,
@@ -99,16 +105,16 @@ pub struct Opened {
 
 /// The fields of an encrypted secret, parsed but not yet decrypted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Sealed<'a> {
+pub struct EncryptedSecret<'a> {
     key_hash: &'a str,
     namespace_hash: &'a str,
     secret_hash: &'a str,
     payload: &'a str,
 }
 
-impl<'a> Sealed<'a> {
+impl<'a> EncryptedSecret<'a> {
     /// Splits `text` into its colon-separated fields and checks the format version.
-    pub fn parse(text: &'a str) -> Result<Sealed<'a>, Reason> {
+    pub fn parse(text: &'a str) -> Result<EncryptedSecret<'a>, SecretDecryptError> {
         let mut fields = text.split(':');
         let version = fields.next().unwrap_or_default();
         let parts = [
@@ -119,52 +125,57 @@ impl<'a> Sealed<'a> {
             fields.next(),
         ];
         match parts {
-            _ if version != VERSION && parts.iter().any(Option::is_some) => {
-                Err(Reason::Version(version.to_string()))
+            _ if version != FORMAT_VERSION && parts.iter().any(Option::is_some) => {
+                Err(SecretDecryptError::UnsupportedVersion(version.to_string()))
             }
-            [Some(key_hash), Some(namespace_hash), Some(secret_hash), Some(payload), None] => Ok(Sealed {
-                key_hash,
-                namespace_hash,
-                secret_hash,
-                payload,
-            }),
-            _ => Err(Reason::Form),
+            [Some(key_hash), Some(namespace_hash), Some(secret_hash), Some(payload), None] => {
+                Ok(EncryptedSecret {
+                    key_hash,
+                    namespace_hash,
+                    secret_hash,
+                    payload,
+                })
+            }
+            _ => Err(SecretDecryptError::InvalidFormat),
         }
     }
 
     /// Returns whether the secret's key hash matches `key`.
-    pub fn is_for(&self, key: &PublicKey) -> bool {
+    pub fn matches_key(&self, key: &Ed25519PublicKey) -> bool {
         self.key_hash == hash(key.ed25519())
     }
 
     /// Decrypts the secret and verifies the key, namespace and secret hashes.
-    pub fn open(&self, key: &PrivateKey) -> Result<Opened, Reason> {
-        if !self.is_for(key.public()) {
-            return Err(Reason::OtherKey(self.key_hash.to_string()));
+    pub fn decrypt(&self, key: &Ed25519PrivateKey) -> Result<DecryptedSecret, SecretDecryptError> {
+        if !self.matches_key(key.public()) {
+            return Err(SecretDecryptError::KeyMismatch(self.key_hash.to_string()));
         }
-        let payload = base64::decode(self.payload).ok_or(Reason::Base64)?;
-        let plain = unseal(key, &payload)?;
-        let colon = plain.iter().position(|b| *b == b':').ok_or(Reason::NoNamespace)?;
+        let payload = base64::decode(self.payload).ok_or(SecretDecryptError::InvalidBase64)?;
+        let plain = open_sealed_box(key, &payload)?;
+        let colon = plain
+            .iter()
+            .position(|b| *b == b':')
+            .ok_or(SecretDecryptError::NoNamespace)?;
         let (namespace, rest) = plain.split_at(colon);
         let secret = rest.strip_prefix(b":").unwrap_or_default();
         if hash(namespace) != self.namespace_hash {
-            return Err(Reason::Hash("namespace"));
+            return Err(SecretDecryptError::HashMismatch("namespace"));
         }
         if hash(secret) != self.secret_hash {
-            return Err(Reason::Hash("secret"));
+            return Err(SecretDecryptError::HashMismatch("secret"));
         }
-        Ok(Opened {
-            namespace: text(namespace)?,
-            secret: Zeroizing::new(text(secret)?),
+        Ok(DecryptedSecret {
+            namespace: to_env_string(namespace)?,
+            secret: Zeroizing::new(to_env_string(secret)?),
         })
     }
 }
 
 /// Converts `bytes` to a string that is valid in an environment variable: UTF-8 without NUL bytes.
-fn text(bytes: &[u8]) -> Result<String, Reason> {
-    let text = std::str::from_utf8(bytes).map_err(|_| Reason::Text)?;
+fn to_env_string(bytes: &[u8]) -> Result<String, SecretDecryptError> {
+    let text = std::str::from_utf8(bytes).map_err(|_| SecretDecryptError::InvalidText)?;
     match text.contains('\0') {
-        true => Err(Reason::Text),
+        true => Err(SecretDecryptError::InvalidText),
         false => Ok(text.to_string()),
     }
 }
@@ -172,12 +183,17 @@ fn text(bytes: &[u8]) -> Result<String, Reason> {
 /// Encrypts `secret` for the owner of `key`. `namespace` must not contain a colon.
 ///
 /// Fails if the kernel cannot provide random bytes.
-pub fn seal(key: &PublicKey, namespace: &str, secret: &str) -> io::Result<String> {
+pub fn encrypt(key: &Ed25519PublicKey, namespace: &str, secret: &str) -> io::Result<String> {
     let ephemeral = Zeroizing::new(random::bytes()?);
-    seal_with(&ephemeral, key, namespace, secret)
+    encrypt_with_ephemeral_key(&ephemeral, key, namespace, secret)
 }
 
-fn seal_with(ephemeral: &[u8; 32], key: &PublicKey, namespace: &str, secret: &str) -> io::Result<String> {
+fn encrypt_with_ephemeral_key(
+    ephemeral: &[u8; 32],
+    key: &Ed25519PublicKey,
+    namespace: &str,
+    secret: &str,
+) -> io::Result<String> {
     let plain = Zeroizing::new([namespace, ":", secret].concat());
     let ephemeral = crypto_box::SecretKey::from_bytes(*ephemeral);
     let sender = ephemeral.public_key();
@@ -192,22 +208,29 @@ fn seal_with(ephemeral: &[u8; 32], key: &PublicKey, namespace: &str, secret: &st
         hash(secret.as_bytes()),
     ];
     Ok(format!(
-        "{VERSION}:{}:{}",
+        "{FORMAT_VERSION}:{}:{}",
         hashes.join(":"),
         base64::encode(&payload)
     ))
 }
 
-fn unseal(key: &PrivateKey, payload: &[u8]) -> Result<Zeroizing<Vec<u8>>, Reason> {
-    let (sender, boxed) = payload.split_first_chunk::<32>().ok_or(Reason::Short)?;
+fn open_sealed_box(
+    key: &Ed25519PrivateKey,
+    payload: &[u8],
+) -> Result<Zeroizing<Vec<u8>>, SecretDecryptError> {
+    let (sender, boxed) = payload
+        .split_first_chunk::<32>()
+        .ok_or(SecretDecryptError::PayloadTooShort)?;
     if boxed.len() < 16 {
-        return Err(Reason::Short);
+        return Err(SecretDecryptError::PayloadTooShort);
     }
     let sender = crypto_box::PublicKey::from(*sender);
     let secret = key.montgomery();
     let nonce = nonce(&sender, &key.public().montgomery());
     let plain = SalsaBox::new(&sender, &secret).decrypt(&nonce, boxed);
-    plain.map(Zeroizing::new).map_err(|_| Reason::Tampered)
+    plain
+        .map(Zeroizing::new)
+        .map_err(|_| SecretDecryptError::Tampered)
 }
 
 fn nonce(sender: &crypto_box::PublicKey, recipient: &crypto_box::PublicKey) -> crypto_box::Nonce {
@@ -222,26 +245,26 @@ pub fn hash(bytes: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::samples::{seed, SECRET};
+    use super::super::samples::{seed, ENCRYPTED_SECRET};
     use super::*;
     use proptest::prelude::*;
 
-    fn key() -> PrivateKey {
-        PrivateKey::from_seed(&seed()).unwrap()
+    fn key() -> Ed25519PrivateKey {
+        Ed25519PrivateKey::from_seed(&seed()).unwrap()
     }
 
-    fn open(text: &str) -> Result<String, Reason> {
-        let opened = Sealed::parse(text)?.open(&key())?;
+    fn open(text: &str) -> Result<String, SecretDecryptError> {
+        let opened = EncryptedSecret::parse(text)?.decrypt(&key())?;
         Ok(format!("{}:{}", opened.namespace, *opened.secret))
     }
 
     #[test]
-    fn the_vector_of_the_format() {
+    fn matches_format_test_vector() {
         assert_eq!(
-            seal_with(&[0x42; 32], key().public(), "myapp", "the_secret").unwrap(),
-            SECRET
+            encrypt_with_ephemeral_key(&[0x42; 32], key().public(), "myapp", "the_secret").unwrap(),
+            ENCRYPTED_SECRET
         );
-        assert_eq!(open(SECRET).unwrap(), "myapp:the_secret");
+        assert_eq!(open(ENCRYPTED_SECRET).unwrap(), "myapp:the_secret");
         let sender = crypto_box::SecretKey::from_bytes([0x42; 32]).public_key();
         let nonce = nonce(&sender, &key().public().montgomery());
         assert_eq!(
@@ -251,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn hashes_of_the_format() {
+    fn hashes_match_format_test_vectors() {
         for (text, expected) in [
             ("", "3dnEB2f5"),
             ("secret", "sqwiyZzP"),
@@ -263,49 +286,70 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said() {
-        let fields: Vec<&str> = SECRET.split(':').collect();
-        let with = |at: usize, text: &str| {
+    fn reports_specific_error_for_each_invalid_field() {
+        let fields: Vec<&str> = ENCRYPTED_SECRET.split(':').collect();
+        let error_with_field = |index: usize, text: &str| {
             let mut fields = fields.clone();
-            fields[at] = text;
+            fields[index] = text;
             open(&fields.join(":")).unwrap_err()
         };
-        assert_eq!(with(0, "v1"), Reason::Version("v1".into()));
-        assert_eq!(with(1, "AAAAAAAA"), Reason::OtherKey("AAAAAAAA".into()));
-        assert_eq!(with(2, "AAAAAAAA"), Reason::Hash("namespace"));
-        assert_eq!(with(3, "AAAAAAAA"), Reason::Hash("secret"));
-        assert_eq!(with(4, "AAAA"), Reason::Short);
-        assert_eq!(with(4, "A"), Reason::Base64);
-        assert_eq!(with(4, &base64::encode(&[7; 60])), Reason::Tampered);
-        assert_eq!(open(&fields[..4].join(":")).unwrap_err(), Reason::Form);
-        assert_eq!(open(&format!("{SECRET}:x")).unwrap_err(), Reason::Form);
-        assert_eq!(open("").unwrap_err(), Reason::Form);
+        assert_eq!(
+            error_with_field(0, "v1"),
+            SecretDecryptError::UnsupportedVersion("v1".into())
+        );
+        assert_eq!(
+            error_with_field(1, "AAAAAAAA"),
+            SecretDecryptError::KeyMismatch("AAAAAAAA".into())
+        );
+        assert_eq!(
+            error_with_field(2, "AAAAAAAA"),
+            SecretDecryptError::HashMismatch("namespace")
+        );
+        assert_eq!(
+            error_with_field(3, "AAAAAAAA"),
+            SecretDecryptError::HashMismatch("secret")
+        );
+        assert_eq!(error_with_field(4, "AAAA"), SecretDecryptError::PayloadTooShort);
+        assert_eq!(error_with_field(4, "A"), SecretDecryptError::InvalidBase64);
+        assert_eq!(
+            error_with_field(4, &base64::encode(&[7; 60])),
+            SecretDecryptError::Tampered
+        );
+        assert_eq!(
+            open(&fields[..4].join(":")).unwrap_err(),
+            SecretDecryptError::InvalidFormat
+        );
+        assert_eq!(
+            open(&format!("{ENCRYPTED_SECRET}:x")).unwrap_err(),
+            SecretDecryptError::InvalidFormat
+        );
+        assert_eq!(open("").unwrap_err(), SecretDecryptError::InvalidFormat);
     }
 
     #[test]
-    fn secrets_that_no_environment_can_hold_are_refused() {
-        let text = seal_with(&[1; 32], key().public(), "a", "b\0c").unwrap();
-        assert_eq!(open(&text).unwrap_err(), Reason::Text);
+    fn rejects_secret_containing_nul() {
+        let text = encrypt_with_ephemeral_key(&[1; 32], key().public(), "a", "b\0c").unwrap();
+        assert_eq!(open(&text).unwrap_err(), SecretDecryptError::InvalidText);
     }
 
     #[test]
-    fn a_secret_may_hold_colons() {
-        let text = seal(key().public(), "", "a:b").unwrap();
+    fn secret_may_contain_colons() {
+        let text = encrypt(key().public(), "", "a:b").unwrap();
         assert_eq!(open(&text).unwrap(), ":a:b");
     }
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(16))]
         #[test]
-        fn a_changed_payload_never_opens(at in 0usize..91, bit in 0u8..8) {
-            let fields: Vec<&str> = SECRET.split(':').collect();
+        fn modified_payload_never_decrypts(at in 0usize..91, bit in 0u8..8) {
+            let fields: Vec<&str> = ENCRYPTED_SECRET.split(':').collect();
             let mut payload = base64::decode(fields[4]).unwrap().to_vec();
             let at = at % payload.len();
             payload[at] ^= 1 << bit;
             let text = [&fields[..4].join(":"), ":", &base64::encode(&payload)].concat();
             // curve25519 ignores the highest bit of a key (RFC 7748 §5), but flipping that bit still changes
             // the nonce.
-            prop_assert_eq!(open(&text).unwrap_err(), Reason::Tampered);
+            prop_assert_eq!(open(&text).unwrap_err(), SecretDecryptError::Tampered);
         }
 
         #[test]

@@ -16,24 +16,24 @@ use nix::sys::stat::{Mode, SFlag, UtimensatFlags};
 use nix::sys::time::TimeSpec;
 use nix::unistd::{Gid, Uid, UnlinkatFlags};
 
-use super::fs::{Kind, Stat, Time};
+use super::fs::{FileKind, FileStatus, FileTimestamp};
 
 /// System call number of `fchmodat2` (Linux 6.6), which is the same on every architecture.
 const SYS_FCHMODAT2: libc::c_long = 452;
 
 /// The name and file type of a directory entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DirEntry {
+pub struct TypedDirEntry {
     /// The file name, a single path component.
     pub name: OsString,
     /// The type of the entry itself. Symlinks are not followed.
-    pub kind: Kind,
+    pub kind: FileKind,
 }
 
 /// Opens `name` with `flags` plus `O_NOFOLLOW | O_CLOEXEC`. `mode` is used only with `O_CREAT`.
 pub fn open(dir: BorrowedFd<'_>, name: &OsStr, flags: OFlag, mode: u32) -> io::Result<OwnedFd> {
     let flags = flags | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-    Ok(nix::fcntl::openat(dir, name, flags, bits(mode))?)
+    Ok(nix::fcntl::openat(dir, name, flags, permission_bits(mode))?)
 }
 
 /// Opens a subdirectory for reading its entries.
@@ -42,26 +42,32 @@ pub fn open_dir(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<OwnedFd> {
 }
 
 /// Returns the metadata of `name` without following a symlink.
-pub fn stat(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<Stat> {
+pub fn stat(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<FileStatus> {
     let stat = nix::sys::stat::fstatat(dir, name, AtFlags::AT_SYMLINK_NOFOLLOW)?;
-    Ok(Stat::from(stat))
+    Ok(FileStatus::from(stat))
 }
 
 /// Returns the metadata of an open file. An `O_PATH` descriptor is sufficient.
-pub fn fstat(fd: BorrowedFd<'_>) -> io::Result<Stat> {
-    Ok(Stat::from(nix::sys::stat::fstat(fd)?))
+pub fn fstat(fd: BorrowedFd<'_>) -> io::Result<FileStatus> {
+    Ok(FileStatus::from(nix::sys::stat::fstat(fd)?))
 }
 
 /// Creates a directory. The process's umask applies to `mode`.
 pub fn mkdir(dir: BorrowedFd<'_>, name: &OsStr, mode: u32) -> io::Result<()> {
-    Ok(nix::sys::stat::mkdirat(dir, name, bits(mode))?)
+    Ok(nix::sys::stat::mkdirat(dir, name, permission_bits(mode))?)
 }
 
 /// Creates a FIFO, socket, device or empty file. `mode` includes the file type bits (`S_IFMT`), and the umask
 /// applies.
 pub fn mknod(dir: BorrowedFd<'_>, name: &OsStr, mode: u32, dev: u64) -> io::Result<()> {
     let kind = SFlag::from_bits_truncate(mode & libc::S_IFMT);
-    Ok(nix::sys::stat::mknodat(dir, name, kind, bits(mode), dev)?)
+    Ok(nix::sys::stat::mknodat(
+        dir,
+        name,
+        kind,
+        permission_bits(mode),
+        dev,
+    )?)
 }
 
 /// Creates a symlink that points to `target`.
@@ -113,7 +119,12 @@ pub fn chown(dir: BorrowedFd<'_>, name: &OsStr, uid: Option<u32>, gid: Option<u3
 }
 
 /// Sets the access and modification times.
-pub fn set_times(dir: BorrowedFd<'_>, name: &OsStr, atime: Time, mtime: Time) -> io::Result<()> {
+pub fn set_times(
+    dir: BorrowedFd<'_>,
+    name: &OsStr,
+    atime: FileTimestamp,
+    mtime: FileTimestamp,
+) -> io::Result<()> {
     Ok(nix::sys::stat::utimensat(
         dir,
         name,
@@ -125,30 +136,32 @@ pub fn set_times(dir: BorrowedFd<'_>, name: &OsStr, atime: Time, mtime: Time) ->
 
 /// Sets the 12 permission bits. Fails with `EOPNOTSUPP` for a symlink.
 pub fn chmod(dir: BorrowedFd<'_>, name: &OsStr, mode: u32) -> io::Result<()> {
-    static MISSING: AtomicBool = AtomicBool::new(false);
-    if !MISSING.load(Ordering::Relaxed) {
+    static FCHMODAT2_UNSUPPORTED: AtomicBool = AtomicBool::new(false);
+    if !FCHMODAT2_UNSUPPORTED.load(Ordering::Relaxed) {
         match fchmodat2(dir, name, mode) {
-            Err(e) if e.raw_os_error() == Some(libc::ENOSYS) => MISSING.store(true, Ordering::Relaxed),
+            Err(e) if e.raw_os_error() == Some(libc::ENOSYS) => {
+                FCHMODAT2_UNSUPPORTED.store(true, Ordering::Relaxed)
+            }
             // Older container runtimes return `EPERM` for unknown system calls, so fall back to `fchmodat`.
             Err(e) if e.raw_os_error() == Some(libc::EPERM) => {}
-            done => return done,
+            result => return result,
         }
     }
     let file = open(dir, name, OFlag::O_PATH, 0)?;
-    if fstat(file.as_fd())?.kind() == Kind::Symlink {
+    if fstat(file.as_fd())?.kind() == FileKind::Symlink {
         return Err(Errno::EOPNOTSUPP.into());
     }
     Ok(nix::sys::stat::fchmodat(
         nix::fcntl::AT_FDCWD,
-        &*handle(file.as_fd()),
-        bits(mode),
+        &*proc_fd_path(file.as_fd()),
+        permission_bits(mode),
         nix::sys::stat::FchmodatFlags::FollowSymlink,
     )?)
 }
 
 /// Returns the entries of `dir` in file system order, excluding `.` and `..`. The descriptor must be open for
 /// reading and positioned at the start.
-pub fn list(dir: BorrowedFd<'_>) -> io::Result<Vec<DirEntry>> {
+pub fn list(dir: BorrowedFd<'_>) -> io::Result<Vec<TypedDirEntry>> {
     let mut entries = Vec::new();
     let mut buffer = vec![0u8; 32 * 1024];
     loop {
@@ -163,7 +176,7 @@ pub fn list(dir: BorrowedFd<'_>) -> io::Result<Vec<DirEntry>> {
                     Some(kind) => kind,
                     None => stat(dir, name)?.kind(),
                 };
-                entries.push(DirEntry {
+                entries.push(TypedDirEntry {
                     name: name.to_os_string(),
                     kind,
                 });
@@ -175,15 +188,15 @@ pub fn list(dir: BorrowedFd<'_>) -> io::Result<Vec<DirEntry>> {
 
 /// Calls `visit` with every file name in `dir`, including `.` and `..`. The caller supplies `buffer` so that
 /// it can be reused. The descriptor must be open for reading and positioned at the start (see [`rewind`]).
-pub fn each_name(dir: BorrowedFd<'_>, buffer: &mut [u8], mut name: impl FnMut(&[u8])) -> io::Result<()> {
+pub fn for_each_name(dir: BorrowedFd<'_>, buffer: &mut [u8], mut visit: impl FnMut(&[u8])) -> io::Result<()> {
     loop {
         let size = getdents(dir, buffer)?;
         if size == 0 {
             return Ok(());
         }
         let mut rest = buffer.get(..size).unwrap_or_default();
-        while let Some((found, _, length)) = parse_entry(rest) {
-            name(found.as_bytes());
+        while let Some((entry_name, _, length)) = parse_entry(rest) {
+            visit(entry_name.as_bytes());
             rest = rest.get(length..).unwrap_or_default();
         }
     }
@@ -196,7 +209,7 @@ pub fn rewind(dir: BorrowedFd<'_>) -> io::Result<()> {
 }
 
 /// Returns the path `/proc/self/fd/N`, for passing an open file to system calls that only accept paths.
-pub fn handle(fd: BorrowedFd<'_>) -> OsString {
+pub fn proc_fd_path(fd: BorrowedFd<'_>) -> OsString {
     OsString::from(format!("/proc/self/fd/{}", fd.as_raw_fd()))
 }
 
@@ -204,9 +217,9 @@ pub fn handle(fd: BorrowedFd<'_>) -> OsString {
 /// record length.
 ///
 /// The layout is: u64 inode, u64 offset, u16 length, u8 type, name, NUL, padding.
-fn parse_entry(buffer: &[u8]) -> Option<(&OsStr, Option<Kind>, usize)> {
+fn parse_entry(buffer: &[u8]) -> Option<(&OsStr, Option<FileKind>, usize)> {
     let length = usize::from(u16::from_ne_bytes([*buffer.get(16)?, *buffer.get(17)?]));
-    let kind = Kind::from_dirent(*buffer.get(18)?);
+    let kind = FileKind::from_dirent(*buffer.get(18)?);
     let name = buffer.get(19..length)?;
     let end = name.iter().position(|b| *b == 0)?;
     Some((OsStr::from_bytes(name.get(..end)?), kind, length))
@@ -243,6 +256,6 @@ fn fchmodat2(dir: BorrowedFd<'_>, name: &OsStr, mode: u32) -> io::Result<()> {
     }
 }
 
-fn bits(mode: u32) -> Mode {
+fn permission_bits(mode: u32) -> Mode {
     Mode::from_bits_truncate(mode & 0o7777)
 }

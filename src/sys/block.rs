@@ -8,32 +8,32 @@ use std::path::Path;
 use nix::fcntl::OFlag;
 use nix::sys::stat::{fstat, major, minor, stat, FileStat, SFlag};
 
-use super::path::Root;
+use super::path::ConfinedRoot;
 
 /// The major and minor number of a block device.
-pub type Device = (u32, u32);
+pub type DeviceNumber = (u32, u32);
 
 /// The sysfs directory that lists block devices by device number.
-const BLOCK: &str = "/sys/dev/block";
+const SYS_DEV_BLOCK_DIR: &str = "/sys/dev/block";
 
 /// Returns the whole disk that stores the host path `path`. If `path` is a block device, returns the disk
 /// that the device belongs to.
 ///
 /// Fails if the path does not exist, or if its file system is not directly on a block device (tmpfs, network,
 /// overlay, btrfs).
-pub fn disk(path: &Path) -> io::Result<Device> {
-    whole(device(&stat(path)?)?, Path::new(BLOCK))
+pub fn disk(path: &Path) -> io::Result<DeviceNumber> {
+    whole_disk(device_number(&stat(path)?)?, Path::new(SYS_DEV_BLOCK_DIR))
 }
 
 /// Returns the whole disk that stores `path`, resolved inside `dir`. Symlinks cannot escape `dir`. An empty
 /// path means `dir` itself.
-pub fn disk_beneath(dir: &Path, path: &Path) -> io::Result<Device> {
-    let root = Root::open(dir)?;
+pub fn disk_beneath(dir: &Path, path: &Path) -> io::Result<DeviceNumber> {
+    let root = ConfinedRoot::open(dir)?;
     let stat = match path.as_os_str().is_empty() {
         true => fstat(root.as_fd())?,
         false => fstat(root.open_with(path, OFlag::O_PATH, 0)?.as_fd())?,
     };
-    whole(device(&stat)?, Path::new(BLOCK))
+    whole_disk(device_number(&stat)?, Path::new(SYS_DEV_BLOCK_DIR))
 }
 
 /// Returns whether any disk on this host uses the I/O scheduler `name`.
@@ -44,28 +44,28 @@ pub fn has_scheduler(name: &str) -> bool {
     schedulers.any(|text| text.contains(&format!("[{name}]")))
 }
 
-fn device(stat: &FileStat) -> io::Result<Device> {
+fn device_number(stat: &FileStat) -> io::Result<DeviceNumber> {
     let is_block = SFlag::from_bits_truncate(stat.st_mode) & SFlag::S_IFMT == SFlag::S_IFBLK;
     let number = if is_block { stat.st_rdev } else { stat.st_dev };
-    let none = || {
+    let no_device_error = || {
         io::Error::other("is not directly on a block device (tmpfs, network, overlay or btrfs); give the path of the block \
          device instead")
     };
     // The kernel uses major number 0 for file systems without a backing device.
     match (u32::try_from(major(number)), u32::try_from(minor(number))) {
         (Ok(major), Ok(minor)) if major != 0 => Ok((major, minor)),
-        _ => Err(none()),
+        _ => Err(no_device_error()),
     }
 }
 
 /// Maps a partition to its disk and returns any other device unchanged. In the sysfs directory `block_dir`, a
 /// partition is a symlink to a subdirectory of its disk's directory.
-fn whole((major, minor): Device, block: &Path) -> io::Result<Device> {
-    let own = block.join(format!("{major}:{minor}"));
-    if !own.join("partition").exists() {
+fn whole_disk((major, minor): DeviceNumber, block_dir: &Path) -> io::Result<DeviceNumber> {
+    let device_dir = block_dir.join(format!("{major}:{minor}"));
+    if !device_dir.join("partition").exists() {
         return Ok((major, minor));
     }
-    let text = fs::read_to_string(own.join("../dev"))?;
+    let text = fs::read_to_string(device_dir.join("../dev"))?;
     let parsed = text.trim().split_once(':');
     parsed
         .and_then(|(major, minor)| Some((major.parse().ok()?, minor.parse().ok()?)))
@@ -73,7 +73,7 @@ fn whole((major, minor): Device, block: &Path) -> io::Result<Device> {
             io::Error::other(format!(
                 "{}/../dev contains no device number, so the disk of this partition is unknown; give the \
              path of the whole disk (such as /dev/sda) instead",
-                own.display()
+                device_dir.display()
             ))
         })
 }
@@ -81,11 +81,11 @@ fn whole((major, minor): Device, block: &Path) -> io::Result<Device> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
-    fn a_partition_leads_to_its_disk() {
-        let sys = Temp::new();
+    fn maps_partition_to_its_disk() {
+        let sys = TestTempDir::new();
         let disk = sys.0.join("devices/sda");
         fs::create_dir_all(disk.join("sda1")).unwrap();
         let block = sys.0.join("block");
@@ -94,13 +94,17 @@ mod tests {
         fs::write(disk.join("sda1/partition"), "1\n").unwrap();
         std::os::unix::fs::symlink(&disk, block.join("8:0")).unwrap();
         std::os::unix::fs::symlink(disk.join("sda1"), block.join("8:1")).unwrap();
-        assert_eq!(whole((8, 1), &block).unwrap(), (8, 0));
-        assert_eq!(whole((8, 0), &block).unwrap(), (8, 0));
-        assert_eq!(whole((253, 7), &block).unwrap(), (253, 7), "unknown: as it is");
+        assert_eq!(whole_disk((8, 1), &block).unwrap(), (8, 0));
+        assert_eq!(whole_disk((8, 0), &block).unwrap(), (8, 0));
+        assert_eq!(
+            whole_disk((253, 7), &block).unwrap(),
+            (253, 7),
+            "unknown: as it is"
+        );
     }
 
     #[test]
-    fn what_is_on_no_disk_is_said() {
+    fn reports_path_without_block_device() {
         let error = disk(Path::new("/proc/self")).unwrap_err().to_string();
         assert!(error.contains("not directly on a block device"), "{error}");
         assert!(disk(Path::new("/no/such/path")).is_err());

@@ -5,14 +5,14 @@ use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Days from 0000-03-01 to 1970-01-01.
-const EPOCH: i64 = 719_468;
+const UNIX_EPOCH_DAYS: i64 = 719_468;
 /// Number of days in an era, the 400-year cycle of the Gregorian calendar.
-const ERA: i64 = 146_097;
-const DAY: i64 = 86_400;
+const DAYS_PER_ERA: i64 = 146_097;
+const SECONDS_PER_DAY: i64 = 86_400;
 
 /// A date and time in UTC. Displayed in RFC 3339 format, such as `2026-09-12T07:55:41Z`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Date {
+pub struct UtcDateTime {
     /// The year, which may be negative.
     pub year: i64,
     /// The month, from 1 to 12.
@@ -31,7 +31,7 @@ pub struct Date {
 /// zone is unknown.
 // The C integer types are narrower on 32-bit targets.
 #[allow(clippy::useless_conversion)]
-pub fn zone() -> Option<(String, i64)> {
+pub fn local_time_zone() -> Option<(String, i64)> {
     let time = now() as libc::time_t;
     // SAFETY: `tm` is a plain C struct for which all zeros is a valid value.
     let mut local: libc::tm = unsafe { std::mem::zeroed() };
@@ -42,39 +42,43 @@ pub fn zone() -> Option<(String, i64)> {
     // SAFETY: `tm_zone` is non-null and points to a NUL-terminated string owned by the C library.
     let name = unsafe { std::ffi::CStr::from_ptr(local.tm_zone) };
     #[allow(clippy::useless_conversion)] // `tm_gmtoff` is 32 bits wide on some architectures.
-    let ahead = i64::from(local.tm_gmtoff);
-    Some((name.to_string_lossy().into_owned(), ahead))
+    let utc_offset = i64::from(local.tm_gmtoff);
+    Some((name.to_string_lossy().into_owned(), utc_offset))
 }
 
-impl Date {
+impl UtcDateTime {
     /// Converts a Unix time in seconds to a date and time.
-    pub fn from_seconds(seconds: i64) -> Date {
-        let days = seconds.div_euclid(DAY) + EPOCH;
-        let clock = seconds.rem_euclid(DAY);
-        let (era, of_era) = (days.div_euclid(ERA), days.rem_euclid(ERA));
-        let year_of_era = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
-        let of_year = of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-        let shifted = (5 * of_year + 2) / 153;
-        let month = if shifted < 10 { shifted + 3 } else { shifted - 9 };
-        Date {
+    pub fn from_seconds(seconds: i64) -> UtcDateTime {
+        let days = seconds.div_euclid(SECONDS_PER_DAY) + UNIX_EPOCH_DAYS;
+        let second_of_day = seconds.rem_euclid(SECONDS_PER_DAY);
+        let (era, day_of_era) = (days.div_euclid(DAYS_PER_ERA), days.rem_euclid(DAYS_PER_ERA));
+        let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
+        let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
+        let month_from_march = (5 * day_of_year + 2) / 153;
+        let month = if month_from_march < 10 {
+            month_from_march + 3
+        } else {
+            month_from_march - 9
+        };
+        UtcDateTime {
             year: year_of_era + era * 400 + i64::from(month <= 2),
             month: month as u8,
-            day: (of_year - (153 * shifted + 2) / 5 + 1) as u8,
-            hour: (clock / 3600) as u8,
-            minute: (clock / 60 % 60) as u8,
-            second: (clock % 60) as u8,
+            day: (day_of_year - (153 * month_from_march + 2) / 5 + 1) as u8,
+            hour: (second_of_day / 3600) as u8,
+            minute: (second_of_day / 60 % 60) as u8,
+            second: (second_of_day % 60) as u8,
         }
     }
 
     /// Returns the current time from the system clock.
-    pub fn now() -> Date {
-        Date::from_seconds(now())
+    pub fn now() -> UtcDateTime {
+        UtcDateTime::from_seconds(now())
     }
 
     /// Returns the current time in RFC 3339 format with microsecond precision.
-    pub fn now_exactly() -> String {
+    pub fn now_rfc3339_micros() -> String {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let whole = Date::from_seconds(since.as_secs() as i64).to_string();
+        let whole = UtcDateTime::from_seconds(since.as_secs() as i64).to_string();
         format!("{}.{:06}Z", whole.trim_end_matches('Z'), since.subsec_micros())
     }
 
@@ -82,17 +86,21 @@ impl Date {
     pub fn to_seconds(self) -> i64 {
         let (month, day) = (i64::from(self.month), i64::from(self.day));
         let year = self.year - i64::from(month <= 2);
-        let (era, of_era) = (year.div_euclid(400), year.rem_euclid(400));
-        let of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-        let days = era * ERA + of_era * 365 + of_era / 4 - of_era / 100 + of_year - EPOCH;
-        days * DAY + i64::from(self.hour) * 3600 + i64::from(self.minute) * 60 + i64::from(self.second)
+        let (era, year_of_era) = (year.div_euclid(400), year.rem_euclid(400));
+        let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
+        let days = era * DAYS_PER_ERA + year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year
+            - UNIX_EPOCH_DAYS;
+        days * SECONDS_PER_DAY
+            + i64::from(self.hour) * 3600
+            + i64::from(self.minute) * 60
+            + i64::from(self.second)
     }
 
     /// Parses an RFC 3339 timestamp. The date and time may be separated by `T` or a space, and must be
     /// followed by `Z` or a UTC offset. Fractional seconds are discarded.
     ///
     /// Returns `None` for any other input, including dates that do not exist.
-    pub fn parse(text: &str) -> Option<Date> {
+    pub fn parse(text: &str) -> Option<UtcDateTime> {
         let (date, rest) = (text.get(..10)?, text.get(10..)?);
         let time = rest.strip_prefix(['T', 't', ' '])?;
         let (clock, mut zone) = (time.get(..8)?, time.get(8..)?);
@@ -102,9 +110,9 @@ impl Date {
                 return None;
             }
         }
-        let [year, month, day] = numbers(date, '-', [4, 2, 2])?;
-        let [hour, minute, second] = numbers(clock, ':', [2, 2, 2])?;
-        let parsed = Date {
+        let [year, month, day] = parse_three_numbers(date, '-', [4, 2, 2])?;
+        let [hour, minute, second] = parse_three_numbers(clock, ':', [2, 2, 2])?;
+        let parsed = UtcDateTime {
             year,
             month: month as u8,
             day: day as u8,
@@ -113,16 +121,18 @@ impl Date {
             // Treat a leap second as the preceding second.
             second: second.min(59) as u8,
         };
-        let exists =
-            hour < 24 && minute < 60 && second <= 60 && Date::from_seconds(parsed.to_seconds()) == parsed;
-        let shifted = parsed.to_seconds() - offset(zone)?;
-        exists.then(|| Date::from_seconds(shifted))
+        let exists = hour < 24
+            && minute < 60
+            && second <= 60
+            && UtcDateTime::from_seconds(parsed.to_seconds()) == parsed;
+        let utc_seconds = parsed.to_seconds() - parse_utc_offset(zone)?;
+        exists.then(|| UtcDateTime::from_seconds(utc_seconds))
     }
 }
 
-impl fmt::Display for Date {
+impl fmt::Display for UtcDateTime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Date {
+        let UtcDateTime {
             year,
             month,
             day,
@@ -142,11 +152,11 @@ const MONTHS: [&str; 12] = [
 ];
 
 /// Formats a Unix time in seconds as an HTTP date, such as `Sat, 12 Sep 2026 07:55:41 GMT`.
-pub fn mail_date(seconds: i64) -> String {
+pub fn format_http_date(seconds: i64) -> String {
     const DAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
-    let date = Date::from_seconds(seconds);
+    let date = UtcDateTime::from_seconds(seconds);
     let day = DAYS
-        .get(seconds.div_euclid(DAY).rem_euclid(7) as usize)
+        .get(seconds.div_euclid(SECONDS_PER_DAY).rem_euclid(7) as usize)
         .unwrap_or(&"");
     let month = MONTHS.get(usize::from(date.month) - 1).unwrap_or(&"");
     format!(
@@ -157,7 +167,7 @@ pub fn mail_date(seconds: i64) -> String {
 
 /// Parses a date such as `Sat, 12 Sep 2026 07:55:41 GMT`, as used in email, HTTP and Debian archives, into
 /// Unix time in seconds. Returns `None` for other formats and for time zones other than UTC.
-pub fn parse_mail_date(text: &str) -> Option<i64> {
+pub fn parse_http_date(text: &str) -> Option<i64> {
     let text = text.split_once(',').map_or(text, |(_, rest)| rest);
     let mut words = text.split_whitespace();
     let day: u8 = words.next()?.parse().ok().filter(|d| (1..=31).contains(d))?;
@@ -173,7 +183,7 @@ pub fn parse_mail_date(text: &str) -> Option<i64> {
         None | Some("UTC" | "GMT" | "Z" | "+0000") => {}
         Some(_) => return None,
     }
-    let date = Date {
+    let date = UtcDateTime {
         year,
         month,
         day,
@@ -193,19 +203,19 @@ pub fn now() -> i64 {
 }
 
 /// Parses exactly three fixed-width decimal numbers separated by `separator`.
-fn numbers(text: &str, separator: char, widths: [usize; 3]) -> Option<[i64; 3]> {
+fn parse_three_numbers(text: &str, separator: char, widths: [usize; 3]) -> Option<[i64; 3]> {
     let mut parts = text.split(separator);
     let mut read = |width: usize| -> Option<i64> {
         let part = parts.next()?;
         let digits = part.len() == width && part.bytes().all(|b| b.is_ascii_digit());
         digits.then(|| part.parse().ok()).flatten()
     };
-    let found = [read(widths[0])?, read(widths[1])?, read(widths[2])?];
-    parts.next().is_none().then_some(found)
+    let values = [read(widths[0])?, read(widths[1])?, read(widths[2])?];
+    parts.next().is_none().then_some(values)
 }
 
 /// Parses an RFC 3339 offset (`Z` or `±HH:MM`) into seconds east of UTC.
-fn offset(zone: &str) -> Option<i64> {
+fn parse_utc_offset(zone: &str) -> Option<i64> {
     if matches!(zone, "Z" | "z") {
         return Some(0);
     }
@@ -215,7 +225,7 @@ fn offset(zone: &str) -> Option<i64> {
         _ => return None,
     };
     let clock = format!("{}:00", zone.get(1..)?);
-    let [hours, minutes, _] = numbers(&clock, ':', [2, 2, 2])?;
+    let [hours, minutes, _] = parse_three_numbers(&clock, ':', [2, 2, 2])?;
     (hours < 24 && minutes < 60).then_some(sign * (hours * 3600 + minutes * 60))
 }
 
@@ -225,7 +235,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn known_dates() {
+    fn formats_and_parses_known_dates() {
         for (seconds, text) in [
             (0, "1970-01-01T00:00:00Z"),
             (-1, "1969-12-31T23:59:59Z"),
@@ -233,21 +243,21 @@ mod tests {
             (1_735_607_045, "2024-12-31T01:04:05Z"),
             (4_107_542_400, "2100-03-01T00:00:00Z"),
         ] {
-            assert_eq!(Date::from_seconds(seconds).to_string(), text);
-            assert_eq!(Date::parse(text).unwrap().to_seconds(), seconds);
+            assert_eq!(UtcDateTime::from_seconds(seconds).to_string(), text);
+            assert_eq!(UtcDateTime::parse(text).unwrap().to_seconds(), seconds);
         }
     }
 
     #[test]
-    fn offsets_and_fractions() {
-        let parse = |text| Date::parse(text).map(Date::to_seconds);
+    fn parses_offsets_fractions_and_leap_seconds() {
+        let parse = |text| UtcDateTime::parse(text).map(UtcDateTime::to_seconds);
         assert_eq!(parse("1970-01-01T01:00:00+01:00"), Some(0));
         assert_eq!(parse("1969-12-31 19:30:00.123-04:30"), Some(0));
         assert_eq!(parse("2016-12-31T23:59:60Z"), parse("2016-12-31T23:59:59Z"));
     }
 
     #[test]
-    fn what_is_no_date() {
+    fn rejects_invalid_dates() {
         for text in [
             "",
             "2026-02-29T00:00:00Z",
@@ -260,32 +270,32 @@ mod tests {
             "+026-01-01T00:00:00Z",
             "2026-01-01T00:00:0éZ",
         ] {
-            assert_eq!(Date::parse(text), None, "{text:?}");
+            assert_eq!(UtcDateTime::parse(text), None, "{text:?}");
         }
     }
 
     proptest! {
         #[test]
-        fn dates_of_mail(seconds in 0i64..253_000_000_000, garbage in "[A-Za-z0-9:, \n]{0,200}") {
-            let Date { year, month, day, hour, minute, second } = Date::from_seconds(seconds);
+        fn parses_http_dates(seconds in 0i64..253_000_000_000, garbage in "[A-Za-z0-9:, \n]{0,200}") {
+            let UtcDateTime { year, month, day, hour, minute, second } = UtcDateTime::from_seconds(seconds);
             let name = MONTHS[usize::from(month) - 1];
             let text = format!("Sat, {day:02} {name} {year} {hour:02}:{minute:02}:{second:02} GMT");
-            prop_assert_eq!(parse_mail_date(&text), Some(seconds));
-            let _ = parse_mail_date(&garbage);
+            prop_assert_eq!(parse_http_date(&text), Some(seconds));
+            let _ = parse_http_date(&garbage);
         }
 
         #[test]
-        fn there_and_back(seconds in -62_135_596_800i64..253_402_300_799) {
-            let date = Date::from_seconds(seconds);
+        fn conversions_round_trip(seconds in -62_135_596_800i64..253_402_300_799) {
+            let date = UtcDateTime::from_seconds(seconds);
             prop_assert_eq!(date.to_seconds(), seconds);
             if date.year >= 0 {
-                prop_assert_eq!(Date::parse(&date.to_string()), Some(date));
+                prop_assert_eq!(UtcDateTime::parse(&date.to_string()), Some(date));
             }
         }
 
         #[test]
-        fn no_text_panics(text in "[-0-9TZ:. é+]{0,30}") {
-            let _ = Date::parse(&text);
+        fn parse_never_panics(text in "[-0-9TZ:. é+]{0,30}") {
+            let _ = UtcDateTime::parse(&text);
         }
     }
 }

@@ -4,14 +4,14 @@ use std::io;
 
 use caps::{CapSet, Capability};
 
-use super::process::check;
+use super::process::check_errno;
 
 /// Version 3 of the capset(2) interface, which uses two 32-bit words per capability set.
-const VERSION_3: u32 = 0x2008_0522;
+const LINUX_CAPABILITY_VERSION_3: u32 = 0x2008_0522;
 /// Number of capabilities that the capset(2) interface can represent.
-const MOST: u32 = 64;
+const MAX_CAPABILITIES: u32 = 64;
 /// The number and display name of each `CapabilitySet` constant.
-const NAMES: [(u32, &str); 10] = [
+const CAPABILITY_NAMES: [(u32, &str); 10] = [
     (0, "chown"),
     (1, "dac_override"),
     (3, "fowner"),
@@ -26,38 +26,38 @@ const NAMES: [(u32, &str); 10] = [
 
 /// A set of Linux capabilities, stored as a bit mask.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Capabilities(u64);
+pub struct CapabilitySet(u64);
 
-impl Capabilities {
+impl CapabilitySet {
     /// Allows changing file ownership.
-    pub const CHOWN: Capabilities = Capabilities(1);
+    pub const CHOWN: CapabilitySet = CapabilitySet(1);
     /// Allows bypassing file permission checks.
-    pub const DAC_OVERRIDE: Capabilities = Capabilities(1 << 1);
+    pub const DAC_OVERRIDE: CapabilitySet = CapabilitySet(1 << 1);
     /// Allows operations that normally require owning the file.
-    pub const FOWNER: Capabilities = Capabilities(1 << 3);
+    pub const FOWNER: CapabilitySet = CapabilitySet(1 << 3);
     /// Keeps the setgid bit when a file is modified.
-    pub const FSETID: Capabilities = Capabilities(1 << 4);
+    pub const FSETID: CapabilitySet = CapabilitySet(1 << 4);
     /// Allows sending signals to processes of other users.
-    pub const KILL: Capabilities = Capabilities(1 << 5);
+    pub const KILL: CapabilitySet = CapabilitySet(1 << 5);
     /// Allows changing to any GID and setting supplementary groups.
-    pub const SETGID: Capabilities = Capabilities(1 << 6);
+    pub const SETGID: CapabilitySet = CapabilitySet(1 << 6);
     /// Allows changing to any UID.
-    pub const SETUID: Capabilities = Capabilities(1 << 7);
+    pub const SETUID: CapabilitySet = CapabilitySet(1 << 7);
     /// Allows dropping capabilities from the bounding set.
-    pub const SETPCAP: Capabilities = Capabilities(1 << 8);
+    pub const SETPCAP: CapabilitySet = CapabilitySet(1 << 8);
     /// Allows binding to ports below 1024.
-    pub const NET_BIND_SERVICE: Capabilities = Capabilities(1 << 10);
+    pub const NET_BIND_SERVICE: CapabilitySet = CapabilitySet(1 << 10);
     /// Allows calling chroot(2).
-    pub const SYS_CHROOT: Capabilities = Capabilities(1 << 18);
+    pub const SYS_CHROOT: CapabilitySet = CapabilitySet(1 << 18);
 
     /// Returns the empty set.
-    pub const fn empty() -> Capabilities {
-        Capabilities(0)
+    pub const fn empty() -> CapabilitySet {
+        CapabilitySet(0)
     }
 
     /// Returns the union of the two sets.
-    pub const fn and(self, other: Capabilities) -> Capabilities {
-        Capabilities(self.0 | other.0)
+    pub const fn union(self, other: CapabilitySet) -> CapabilitySet {
+        CapabilitySet(self.0 | other.0)
     }
 
     fn has(self, number: u32) -> bool {
@@ -66,9 +66,12 @@ impl Capabilities {
 }
 
 /// Formats the set as a comma-separated list such as `chown,kill`, or as `none` if it is empty.
-impl std::fmt::Display for Capabilities {
+impl std::fmt::Display for CapabilitySet {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let names = NAMES.iter().filter(|(n, _)| self.has(*n)).map(|(_, name)| *name);
+        let names = CAPABILITY_NAMES
+            .iter()
+            .filter(|(n, _)| self.has(*n))
+            .map(|(_, name)| *name);
         let names: Vec<&str> = names.collect();
         f.write_str(if names.is_empty() { "none" } else { "" })?;
         f.write_str(&names.join(","))
@@ -79,14 +82,14 @@ impl std::fmt::Display for Capabilities {
 /// its descendants can gain them.
 ///
 /// Fails with `EPERM` without `CAP_SETPCAP` in the current user namespace.
-pub fn limit_bounding(keep: Capabilities) -> io::Result<()> {
-    for number in (0..MOST).filter(|n| !keep.has(*n)) {
+pub fn limit_bounding_set(keep: CapabilitySet) -> io::Result<()> {
+    for number in (0..MAX_CAPABILITIES).filter(|n| !keep.has(*n)) {
         // SAFETY: the call takes only integer arguments.
-        let done = unsafe { libc::prctl(libc::PR_CAPBSET_DROP, number as libc::c_ulong, 0, 0, 0) };
-        match check(done) {
+        let result = unsafe { libc::prctl(libc::PR_CAPBSET_DROP, number as libc::c_ulong, 0, 0, 0) };
+        match check_errno(result) {
             // `EINVAL` means that `number` is past the last capability that this kernel supports.
             Err(e) if e.raw_os_error() == Some(libc::EINVAL) => return Ok(()),
-            done => done?,
+            result => result?,
         }
     }
     Ok(())
@@ -98,27 +101,27 @@ pub fn limit_bounding(keep: Capabilities) -> io::Result<()> {
 /// If `ambient` is true, `set` also becomes inheritable and ambient, so that a non-root user keeps it across
 /// exec. Otherwise the inheritable set is emptied, so that inheritable file capabilities grant nothing
 /// (CVE-2022-29162).
-pub fn reduce(set: Capabilities, pass_on: bool) -> io::Result<()> {
-    let inheritable = if pass_on { set.0 } else { 0 };
-    let header: [u32; 2] = [VERSION_3, 0];
+pub fn restrict_to(set: CapabilitySet, ambient: bool) -> io::Result<()> {
+    let inheritable = if ambient { set.0 } else { 0 };
+    let header: [u32; 2] = [LINUX_CAPABILITY_VERSION_3, 0];
     let low_high = |word: u32| [set.0, set.0, inheritable].map(|bits| (bits >> (32 * word)) as u32);
     let data: [[u32; 3]; 2] = [low_high(0), low_high(1)];
     // SAFETY: both arrays have the layout that version 3 requires. `data` holds the low words and then the
     // high words, each in the order effective, permitted, inheritable.
-    check(unsafe { libc::syscall(libc::SYS_capset, header.as_ptr(), data.as_ptr()) } as i32)?;
-    for number in (0..MOST).filter(|n| pass_on && set.has(*n)) {
+    check_errno(unsafe { libc::syscall(libc::SYS_capset, header.as_ptr(), data.as_ptr()) } as i32)?;
+    for number in (0..MAX_CAPABILITIES).filter(|n| ambient && set.has(*n)) {
         let raise = libc::PR_CAP_AMBIENT_RAISE as libc::c_ulong;
         // SAFETY: the call takes only integer arguments.
-        check(unsafe { libc::prctl(libc::PR_CAP_AMBIENT, raise, number as libc::c_ulong, 0, 0) })?;
+        check_errno(unsafe { libc::prctl(libc::PR_CAP_AMBIENT, raise, number as libc::c_ulong, 0, 0) })?;
     }
     Ok(())
 }
 
 /// Keeps the permitted capabilities when the process next switches from root to another user
 /// (`PR_SET_KEEPCAPS`).
-pub fn keep_over_user_change() -> io::Result<()> {
+pub fn keep_across_setuid() -> io::Result<()> {
     // SAFETY: the call takes only integer arguments.
-    check(unsafe { libc::prctl(libc::PR_SET_KEEPCAPS, 1, 0, 0, 0) })
+    check_errno(unsafe { libc::prctl(libc::PR_SET_KEEPCAPS, 1, 0, 0, 0) })
 }
 
 /// Copies the permitted capabilities to the effective set, which the kernel clears when the UID changes.
@@ -129,15 +132,15 @@ pub fn raise_permitted() -> io::Result<()> {
 
 /// Returns whether this process has `CAP_SETUID` and `CAP_SETGID`, and can therefore switch to any user and
 /// group.
-pub fn can_become_others() -> bool {
-    let own = caps::read(None, CapSet::Effective).unwrap_or_default();
-    own.contains(&Capability::CAP_SETUID) && own.contains(&Capability::CAP_SETGID)
+pub fn can_set_uid_and_gid() -> bool {
+    let effective = caps::read(None, CapSet::Effective).unwrap_or_default();
+    effective.contains(&Capability::CAP_SETUID) && effective.contains(&Capability::CAP_SETGID)
 }
 
 /// Sets `no_new_privs`, so that exec ignores setuid and setgid bits and file capabilities.
 pub fn no_new_privileges() -> io::Result<()> {
     // SAFETY: the call takes only integer arguments.
-    check(unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) })
+    check_errno(unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) })
 }
 
 /// Drops `CAP_SYS_ADMIN` from the bounding set. After the next exec, this process and its descendants cannot
@@ -153,35 +156,41 @@ pub fn forbid_mounting() -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::process::{exit_now, fork, wait, Fork, Namespaces, Status, WaitOptions};
+    use crate::sys::process::{
+        exit_now, fork, wait, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions,
+    };
 
     #[test]
-    fn what_is_not_kept_is_gone_for_good() {
-        let keep = Capabilities::KILL.and(Capabilities::NET_BIND_SERVICE);
+    fn dropped_capabilities_cannot_be_regained() {
+        let keep = CapabilitySet::KILL.union(CapabilitySet::NET_BIND_SERVICE);
         assert_eq!(keep.to_string(), "kill,net_bind_service");
-        assert_eq!(Capabilities::empty().to_string(), "none");
-        let Fork::Parent(child) = fork(Namespaces::USER).unwrap() else {
-            let done = limit_bounding(keep).and_then(|()| reduce(keep, true));
+        assert_eq!(CapabilitySet::empty().to_string(), "none");
+        let ForkOutcome::Parent(child) = fork(NamespaceFlags::USER).unwrap() else {
+            let result = limit_bounding_set(keep).and_then(|()| restrict_to(keep, true));
             let sets = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-            let is = |name: &str| sets.contains(&format!("{name}:\t0000000000000420\n"));
+            let has_expected_mask = |name: &str| sets.contains(&format!("{name}:\t0000000000000420\n"));
             let all = ["CapInh", "CapPrm", "CapEff", "CapBnd", "CapAmb"]
                 .iter()
-                .all(|name| is(name));
-            let back = reduce(Capabilities::CHOWN, false).is_err();
-            exit_now(if done.is_ok() && all && back { 0 } else { 1 });
+                .all(|name| has_expected_mask(name));
+            let cannot_regain = restrict_to(CapabilitySet::CHOWN, false).is_err();
+            exit_now(if result.is_ok() && all && cannot_regain {
+                0
+            } else {
+                1
+            });
         };
         let (_, status) = wait(Some(child.pid), WaitOptions::default()).unwrap().unwrap();
-        assert_eq!(status, Status::Exited(0));
+        assert_eq!(status, ChildWaitStatus::Exited(0));
     }
 
     #[test]
-    fn the_bounding_set_shrinks() {
-        let Fork::Parent(child) = fork(Namespaces::USER).unwrap() else {
+    fn forbid_mounting_drops_sys_admin_from_bounding_set() {
+        let ForkOutcome::Parent(child) = fork(NamespaceFlags::USER).unwrap() else {
             let has = || caps::has_cap(None, CapSet::Bounding, Capability::CAP_SYS_ADMIN);
-            let right = matches!(has(), Ok(true)) && forbid_mounting().is_ok() && matches!(has(), Ok(false));
-            exit_now(if right { 0 } else { 1 });
+            let ok = matches!(has(), Ok(true)) && forbid_mounting().is_ok() && matches!(has(), Ok(false));
+            exit_now(if ok { 0 } else { 1 });
         };
         let (_, status) = wait(Some(child.pid), WaitOptions::default()).unwrap().unwrap();
-        assert_eq!(status, Status::Exited(0));
+        assert_eq!(status, ChildWaitStatus::Exited(0));
     }
 }

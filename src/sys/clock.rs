@@ -3,7 +3,7 @@
 use std::mem;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use super::calendar::Date;
+use super::calendar::UtcDateTime;
 
 /// Formats `at` as a local time such as `14:03:12`, or as `--:--:--` if the time is out of range.
 pub fn time_of_day(at: SystemTime) -> String {
@@ -14,13 +14,13 @@ pub fn time_of_day(at: SystemTime) -> String {
 }
 
 /// Loads the time zone in advance, for a process that will lose access to `/etc/localtime`.
-pub fn look_up_place() {
+pub fn preload_time_zone() {
     let _ = local(SystemTime::now());
 }
 
 /// Converts `at` to the local date and time. Returns `None` if it is out of range. The time zone is loaded on
 /// the first call.
-pub fn local(at: SystemTime) -> Option<Date> {
+pub fn local(at: SystemTime) -> Option<UtcDateTime> {
     let seconds = at.duration_since(UNIX_EPOCH).map_or(0, |d| d.as_secs());
     let seconds = libc::time_t::try_from(seconds).unwrap_or_default();
     // SAFETY: all zeros is a valid `tm`, because its only pointer field may be null.
@@ -28,14 +28,14 @@ pub fn local(at: SystemTime) -> Option<Date> {
     // SAFETY: both pointers are valid for the duration of the call. The process is single-threaded, so the
     // environment is not modified concurrently.
     let ok = unsafe { !libc::localtime_r(&seconds, &mut parts).is_null() };
-    let small = |n: libc::c_int| u8::try_from(n).ok();
-    Some(Date {
+    let to_u8 = |n: libc::c_int| u8::try_from(n).ok();
+    Some(UtcDateTime {
         year: i64::from(ok.then_some(parts.tm_year)?) + 1900,
-        month: small(parts.tm_mon + 1)?,
-        day: small(parts.tm_mday)?,
-        hour: small(parts.tm_hour)?,
-        minute: small(parts.tm_min)?,
-        second: small(parts.tm_sec)?,
+        month: to_u8(parts.tm_mon + 1)?,
+        day: to_u8(parts.tm_mday)?,
+        hour: to_u8(parts.tm_hour)?,
+        minute: to_u8(parts.tm_min)?,
+        second: to_u8(parts.tm_sec)?,
     })
 }
 
@@ -45,7 +45,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn minutes_and_seconds_do_not_depend_on_the_place() {
+    fn seconds_are_independent_of_time_zone() {
         let text = time_of_day(UNIX_EPOCH + Duration::from_secs(86400 * 365 * 30 + 59));
         assert_eq!(text.len(), 8);
         assert!(text.ends_with(":59"), "{text}");

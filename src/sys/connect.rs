@@ -8,7 +8,7 @@ use nix::errno::Errno;
 use nix::sys::socket::{connect, socket, AddressFamily, SockFlag, SockType, SockaddrStorage};
 
 /// Starts connecting to `address` without blocking. The socket becomes writable when the attempt completes
-/// (see `poll::wait_also`).
+/// (see `poll::wait_with_conditions`).
 ///
 /// Fails with `ECONNREFUSED`, `EADDRNOTAVAIL` (no free local port), `ENETUNREACH` or `EMFILE`.
 pub fn begin(address: SocketAddr) -> io::Result<TcpStream> {
@@ -43,12 +43,12 @@ pub fn is_connected(stream: &TcpStream) -> io::Result<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::poll::{wait_also, Sign};
+    use crate::sys::poll::{wait_with_conditions, PollCondition};
     use std::os::fd::AsFd;
     use std::time::{Duration, Instant};
 
     #[test]
-    fn who_reaches_himself_has_reached_nobody() {
+    fn treats_self_connection_as_refused() {
         let fd = socket(
             AddressFamily::Inet,
             SockType::Stream,
@@ -59,8 +59,8 @@ mod tests {
         let any: SocketAddr = "127.0.0.1:0".parse().unwrap();
         nix::sys::socket::bind(fd.as_raw_fd(), &SockaddrStorage::from(any)).unwrap();
         let stream = TcpStream::from(fd);
-        let own = stream.local_addr().unwrap();
-        connect(stream.as_raw_fd(), &SockaddrStorage::from(own)).unwrap();
+        let local_address = stream.local_addr().unwrap();
+        connect(stream.as_raw_fd(), &SockaddrStorage::from(local_address)).unwrap();
         assert_eq!(
             is_connected(&stream).unwrap_err().kind(),
             io::ErrorKind::ConnectionRefused
@@ -68,19 +68,19 @@ mod tests {
     }
 
     #[test]
-    fn the_answer_comes_later() {
+    fn reports_connection_result_after_polling() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
-        let soon = || Some(Instant::now() + Duration::from_secs(5));
+        let deadline = || Some(Instant::now() + Duration::from_secs(5));
         let stream = begin(address).unwrap();
         assert_eq!(
-            wait_also(&[], [Sign::Connected(stream.as_fd())], soon()).unwrap(),
+            wait_with_conditions(&[], [PollCondition::Connected(stream.as_fd())], deadline()).unwrap(),
             [true]
         );
         assert!(is_connected(&stream).unwrap());
         drop(listener);
         let refused = begin(address).and_then(|stream| {
-            wait_also(&[], [Sign::Connected(stream.as_fd())], soon())?;
+            wait_with_conditions(&[], [PollCondition::Connected(stream.as_fd())], deadline())?;
             is_connected(&stream)
         });
         assert_eq!(refused.unwrap_err().kind(), io::ErrorKind::ConnectionRefused);

@@ -8,10 +8,10 @@ use std::path::Path;
 use std::ptr;
 use std::sync::atomic::{AtomicPtr, AtomicU32, Ordering};
 
-use super::process::check;
+use super::process::check_errno;
 
 /// Signals raised by CPU faults and by abort(3).
-const FATAL: [i32; 5] = [
+const FATAL_SIGNALS: [i32; 5] = [
     libc::SIGSEGV,
     libc::SIGBUS,
     libc::SIGILL,
@@ -20,11 +20,11 @@ const FATAL: [i32; 5] = [
 ];
 /// Size of the signal handler's alternate stack. It is needed because the crash may be an overflow of the
 /// main stack.
-const STACK: usize = 64 << 10;
+const SIGNAL_STACK_BYTES: usize = 64 << 10;
 /// Delay before re-executing, so that a crash at startup does not become a busy loop.
-const PAUSE: libc::c_long = 200_000_000;
+const RESTART_DELAY_NS: libc::c_long = 200_000_000;
 
-static OWNER: AtomicU32 = AtomicU32::new(0);
+static HANDLER_PID: AtomicU32 = AtomicU32::new(0);
 static PROGRAM: AtomicPtr<libc::c_char> = AtomicPtr::new(ptr::null_mut());
 static ARGV: AtomicPtr<*const libc::c_char> = AtomicPtr::new(ptr::null_mut());
 static ENV: AtomicPtr<*const libc::c_char> = AtomicPtr::new(ptr::null_mut());
@@ -35,24 +35,30 @@ static ENV: AtomicPtr<*const libc::c_char> = AtomicPtr::new(ptr::null_mut());
 ///
 /// Fails if a string contains a NUL byte, or if sigaction(2) or sigaltstack(2) fails.
 pub fn restart_on_fatal_signals(program: &Path, argv: &[OsString], env: &[OsString]) -> io::Result<()> {
-    PROGRAM.store(c_string(program.as_os_str())?, Ordering::Relaxed);
-    ARGV.store(array(argv)?, Ordering::Relaxed);
-    ENV.store(array(env)?, Ordering::Relaxed);
-    OWNER.store(std::process::id(), Ordering::SeqCst);
-    own_stack()?;
-    FATAL.iter().try_for_each(|signal| install(*signal))?;
+    PROGRAM.store(leak_c_string(program.as_os_str())?, Ordering::Relaxed);
+    ARGV.store(leak_c_string_array(argv)?, Ordering::Relaxed);
+    ENV.store(leak_c_string_array(env)?, Ordering::Relaxed);
+    HANDLER_PID.store(std::process::id(), Ordering::SeqCst);
+    install_signal_stack()?;
+    FATAL_SIGNALS
+        .iter()
+        .try_for_each(|signal| install_handler(*signal))?;
     // The previous program image blocked these signals before it called exec.
-    hold(false)
+    set_fatal_signals_blocked(false)
 }
 
 /// Blocks or unblocks the fatal signals. Blocking keeps a signal from another process pending between
 /// execve(2) and the installation of the new handlers, so that it is neither lost nor fatal. A CPU fault
 /// still terminates the process.
-pub fn hold(on: bool) -> io::Result<()> {
-    let how = if on { libc::SIG_BLOCK } else { libc::SIG_UNBLOCK };
+pub fn set_fatal_signals_blocked(blocked: bool) -> io::Result<()> {
+    let how = if blocked {
+        libc::SIG_BLOCK
+    } else {
+        libc::SIG_UNBLOCK
+    };
     let set = fatal_set();
     // SAFETY: `set` is a valid signal set, and the pointer for the old set may be null.
-    check(unsafe { libc::sigprocmask(how, &set, ptr::null_mut()) })
+    check_errno(unsafe { libc::sigprocmask(how, &set, ptr::null_mut()) })
 }
 
 fn fatal_set() -> libc::sigset_t {
@@ -60,38 +66,38 @@ fn fatal_set() -> libc::sigset_t {
     unsafe {
         let mut set: libc::sigset_t = std::mem::zeroed();
         libc::sigemptyset(&mut set);
-        for signal in FATAL {
+        for signal in FATAL_SIGNALS {
             libc::sigaddset(&mut set, signal);
         }
         set
     }
 }
 
-fn c_string(text: &OsStr) -> io::Result<*mut libc::c_char> {
+fn leak_c_string(text: &OsStr) -> io::Result<*mut libc::c_char> {
     Ok(CString::new(text.as_bytes()).map_err(io::Error::from)?.into_raw())
 }
 
-fn array(texts: &[OsString]) -> io::Result<*mut *const libc::c_char> {
-    let mut pointers: Vec<*const libc::c_char> = Vec::with_capacity(texts.len() + 1);
-    for text in texts {
-        pointers.push(c_string(text)?);
+fn leak_c_string_array(strings: &[OsString]) -> io::Result<*mut *const libc::c_char> {
+    let mut pointers: Vec<*const libc::c_char> = Vec::with_capacity(strings.len() + 1);
+    for text in strings {
+        pointers.push(leak_c_string(text)?);
     }
     pointers.push(ptr::null());
     Ok(Box::leak(pointers.into_boxed_slice()).as_mut_ptr())
 }
 
-fn own_stack() -> io::Result<()> {
-    let memory = Box::leak(vec![0u8; STACK].into_boxed_slice());
+fn install_signal_stack() -> io::Result<()> {
+    let memory = Box::leak(vec![0u8; SIGNAL_STACK_BYTES].into_boxed_slice());
     let stack = libc::stack_t {
         ss_sp: memory.as_mut_ptr().cast(),
         ss_flags: 0,
-        ss_size: STACK,
+        ss_size: SIGNAL_STACK_BYTES,
     };
     // SAFETY: the buffer is `ss_size` bytes long and is never freed.
-    check(unsafe { libc::sigaltstack(&stack, ptr::null_mut()) })
+    check_errno(unsafe { libc::sigaltstack(&stack, ptr::null_mut()) })
 }
 
-fn install(signal: i32) -> io::Result<()> {
+fn install_handler(signal: i32) -> io::Result<()> {
     let handler: extern "C" fn(libc::c_int) = restart;
     // SAFETY: all zeros is a valid `sigaction`. The handler only makes calls that signal-safety(7) allows.
     unsafe {
@@ -101,21 +107,21 @@ fn install(signal: i32) -> io::Result<()> {
         // installs its handlers.
         action.sa_mask = fatal_set();
         action.sa_flags = libc::SA_ONSTACK | libc::SA_RESETHAND;
-        check(libc::sigaction(signal, &action, ptr::null_mut()))
+        check_errno(libc::sigaction(signal, &action, ptr::null_mut()))
     }
 }
 
 extern "C" fn restart(signal: libc::c_int) {
-    let pause = libc::timespec {
+    let delay = libc::timespec {
         tv_sec: 0,
-        tv_nsec: PAUSE,
+        tv_nsec: RESTART_DELAY_NS,
     };
     // SAFETY: all calls are async-signal-safe, and the strings and arrays are never freed. In a forked child,
     // or if `execve` fails, the signal's default action, restored by `SA_RESETHAND`, runs when the handler
     // returns.
     unsafe {
-        if libc::getpid() as u32 == OWNER.load(Ordering::SeqCst) {
-            libc::nanosleep(&pause, ptr::null_mut());
+        if libc::getpid() as u32 == HANDLER_PID.load(Ordering::SeqCst) {
+            libc::nanosleep(&delay, ptr::null_mut());
             libc::execve(
                 PROGRAM.load(Ordering::Relaxed),
                 ARGV.load(Ordering::Relaxed),

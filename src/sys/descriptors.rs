@@ -7,7 +7,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use nix::sys::stat::{fchmod, Mode};
 use nix::sys::statfs;
 
-use super::process::check;
+use super::process::check_errno;
 
 /// Closes all descriptors numbered `first` or higher, except those in `keep`.
 ///
@@ -29,16 +29,16 @@ pub fn close_all_but(first: i32, keep: &[BorrowedFd<'_>]) -> io::Result<()> {
 }
 
 /// Duplicates `fd` as a close-on-exec descriptor numbered `min_number` or higher.
-pub fn copy_above(fd: BorrowedFd<'_>, least: i32) -> io::Result<OwnedFd> {
+pub fn dup_at_least(fd: BorrowedFd<'_>, min_number: i32) -> io::Result<OwnedFd> {
     // SAFETY: the call takes only integer arguments.
-    let copy = unsafe { libc::fcntl(fd.as_raw_fd(), libc::F_DUPFD_CLOEXEC, least) };
-    check(copy)?;
+    let copy = unsafe { libc::fcntl(fd.as_raw_fd(), libc::F_DUPFD_CLOEXEC, min_number) };
+    check_errno(copy)?;
     // SAFETY: `fcntl` just returned this descriptor, so nothing else owns it.
     Ok(unsafe { OwnedFd::from_raw_fd(copy) })
 }
 
 /// Takes ownership of the inherited descriptor `number`. Returns `None` if it is not open.
-pub fn inherited(number: i32) -> Option<OwnedFd> {
+pub fn take_inherited(number: i32) -> Option<OwnedFd> {
     // SAFETY: the call takes only integer arguments.
     if number < 0 || unsafe { libc::fcntl(number, libc::F_GETFD) } == -1 {
         return None;
@@ -51,20 +51,20 @@ pub fn inherited(number: i32) -> Option<OwnedFd> {
 /// descriptors from 3 up. Sources and targets may overlap, as in `[(5, 6), (6, 5)]`.
 ///
 /// As with [`close_all_but`], values that own other descriptors must not be used or dropped afterwards.
-pub fn arrange(wanted: &[(BorrowedFd<'_>, i32)]) -> io::Result<()> {
+pub fn remap_for_exec(mappings: &[(BorrowedFd<'_>, i32)]) -> io::Result<()> {
     // Put the temporary copies above all target numbers, so that no copy is overwritten.
-    let above = wanted.iter().map(|(_, number)| number + 1).fold(3, i32::max);
-    let copies: Vec<OwnedFd> = wanted
+    let first_free = mappings.iter().map(|(_, number)| number + 1).fold(3, i32::max);
+    let copies: Vec<OwnedFd> = mappings
         .iter()
-        .map(|(fd, _)| copy_above(*fd, above))
+        .map(|(fd, _)| dup_at_least(*fd, first_free))
         .collect::<io::Result<_>>()?;
-    let mut stay = Vec::new();
-    for (copy, (_, number)) in copies.iter().zip(wanted) {
+    let mut keep = Vec::new();
+    for (copy, (_, number)) in copies.iter().zip(mappings) {
         super::process::dup_to(copy.as_fd(), *number)?;
         // SAFETY: `dup_to` just opened this descriptor, and it stays open until this function returns.
-        stay.push(unsafe { BorrowedFd::borrow_raw(*number) });
+        keep.push(unsafe { BorrowedFd::borrow_raw(*number) });
     }
-    close_all_but(3, &stay)?;
+    close_all_but(3, &keep)?;
     // `close_all_but` has already closed the copies.
     copies.into_iter().for_each(std::mem::forget);
     Ok(())
@@ -73,9 +73,9 @@ pub fn arrange(wanted: &[(BorrowedFd<'_>, i32)]) -> io::Result<()> {
 /// Marks all descriptors numbered `first` or higher as close-on-exec, including inherited ones.
 pub fn close_at_exec(first: i32) {
     /// Upper bound for the fallback loop. Programs do not normally pass on higher descriptors.
-    const MANY: i32 = 4096;
+    const FALLBACK_FD_LIMIT: i32 = 4096;
     // SAFETY: the call takes only integer arguments and closes no descriptor yet.
-    let done = unsafe {
+    let result = unsafe {
         let flags = libc::CLOSE_RANGE_CLOEXEC;
         libc::syscall(
             libc::SYS_close_range,
@@ -84,8 +84,8 @@ pub fn close_at_exec(first: i32) {
             flags,
         )
     };
-    if done != 0 {
-        for fd in first..MANY {
+    if result != 0 {
+        for fd in first..FALLBACK_FD_LIMIT {
             // SAFETY: the call takes only integer arguments. `EBADF` for an unused number is harmless.
             unsafe { libc::fcntl(fd, libc::F_SETFD, libc::FD_CLOEXEC) };
         }
@@ -96,8 +96,8 @@ pub fn close_at_exec(first: i32) {
 /// reopen it through `/dev/stdout`. By default only the pipe's creator can. The pipe is still reachable only
 /// by processes that hold it or can inspect a process that does. Other file types are left unchanged.
 pub fn share_pipe(fd: BorrowedFd<'_>) -> io::Result<()> {
-    const PIPES: statfs::FsType = statfs::FsType(0x5049_5045);
-    if statfs::fstatfs(fd)?.filesystem_type() == PIPES {
+    const PIPEFS_MAGIC: statfs::FsType = statfs::FsType(0x5049_5045);
+    if statfs::fstatfs(fd)?.filesystem_type() == PIPEFS_MAGIC {
         fchmod(fd, Mode::from_bits_truncate(0o666))?;
     }
     Ok(())
@@ -129,53 +129,55 @@ fn close_between(from: i32, to: i32) -> io::Result<()> {
 /// Marks this process as non-dumpable until the next exec. Other processes then need `CAP_SYS_PTRACE`, in the
 /// user namespace in which this program was executed, to use ptrace or to access `/proc/PID/fd`, `root`,
 /// `exe` and `mem`. Does not fail in practice.
-pub fn hide() -> io::Result<()> {
+pub fn set_non_dumpable() -> io::Result<()> {
     // SAFETY: the call takes only integer arguments.
-    check(unsafe { libc::prctl(libc::PR_SET_DUMPABLE, 0, 0, 0, 0) })
+    check_errno(unsafe { libc::prctl(libc::PR_SET_DUMPABLE, 0, 0, 0, 0) })
 }
 
 /// Marks this process as dumpable again. This is required while another process writes to the `/proc` files
 /// of this process or its children. Does not fail in practice.
-pub fn show() -> io::Result<()> {
+pub fn set_dumpable() -> io::Result<()> {
     // SAFETY: the call takes only integer arguments.
-    check(unsafe { libc::prctl(libc::PR_SET_DUMPABLE, 1, 0, 0, 0) })
+    check_errno(unsafe { libc::prctl(libc::PR_SET_DUMPABLE, 1, 0, 0, 0) })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::process::{exit_now, fork, wait, Fork, Namespaces, Status, WaitOptions};
+    use crate::sys::process::{
+        exit_now, fork, wait, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions,
+    };
 
     #[test]
-    fn numbers_may_be_crossed() {
-        let Fork::Parent(child) = fork(Namespaces::empty()).unwrap() else {
+    fn remap_can_swap_descriptors() {
+        let ForkOutcome::Parent(child) = fork(NamespaceFlags::empty()).unwrap() else {
             let (read, write) = crate::sys::process::pipe().unwrap();
             let (r, w) = (read.as_raw_fd(), write.as_raw_fd());
             let extra = std::fs::File::open("/dev/null").unwrap();
-            let done = arrange(&[(write.as_fd(), r), (read.as_fd(), w)]);
-            let (Some(write), Some(read)) = (inherited(r), inherited(w)) else {
+            let result = remap_for_exec(&[(write.as_fd(), r), (read.as_fd(), w)]);
+            let (Some(write), Some(read)) = (take_inherited(r), take_inherited(w)) else {
                 exit_now(2)
             };
             let written = nix::unistd::write(&write, b"x") == Ok(1);
             let got = nix::unistd::read(&read, &mut [0; 4]) == Ok(1);
-            let closed = inherited(extra.as_raw_fd()).is_none();
-            exit_now(if done.is_ok() && written && got && closed {
+            let closed = take_inherited(extra.as_raw_fd()).is_none();
+            exit_now(if result.is_ok() && written && got && closed {
                 0
             } else {
                 1
             });
         };
         let (_, status) = wait(Some(child.pid), WaitOptions::default()).unwrap().unwrap();
-        assert_eq!(status, Status::Exited(0));
+        assert_eq!(status, ChildWaitStatus::Exited(0));
     }
 
     #[test]
-    fn a_shared_pipe_is_open_to_all_and_a_file_stays() {
+    fn share_pipe_changes_mode_of_pipes_only() {
         let mode = |fd: BorrowedFd<'_>| nix::sys::stat::fstat(fd).unwrap().st_mode & 0o777;
         let (_read, write) = crate::sys::process::pipe().unwrap();
         share_pipe(write.as_fd()).unwrap();
         assert_eq!(mode(write.as_fd()), 0o666);
-        let dir = crate::sys::fs::tests::Temp::new();
+        let dir = crate::sys::fs::tests::TestTempDir::new();
         let file = std::fs::File::create(dir.0.join("f")).unwrap();
         let before = mode(file.as_fd());
         share_pipe(file.as_fd()).unwrap();
@@ -183,8 +185,8 @@ mod tests {
     }
 
     #[test]
-    fn only_the_kept_descriptors_survive() {
-        let Fork::Parent(child) = fork(Namespaces::empty()).unwrap() else {
+    fn close_all_but_keeps_only_listed_descriptors() {
+        let ForkOutcome::Parent(child) = fork(NamespaceFlags::empty()).unwrap() else {
             let files: Vec<_> = (0..4).map(|_| std::fs::File::open("/dev/null")).collect();
             let open = |f: &io::Result<std::fs::File>| f.as_ref().is_ok_and(|f| f.metadata().is_ok());
             let kept = [
@@ -192,10 +194,11 @@ mod tests {
                 files[3].as_ref().unwrap().as_fd(),
             ];
             let done = close_all_but(3, &kept).is_ok();
-            let right = !open(&files[0]) && open(&files[1]) && !open(&files[2]) && open(&files[3]);
-            exit_now(if done && right { 0 } else { 1 });
+            let only_kept_are_open =
+                !open(&files[0]) && open(&files[1]) && !open(&files[2]) && open(&files[3]);
+            exit_now(if done && only_kept_are_open { 0 } else { 1 });
         };
         let (_, status) = wait(Some(child.pid), WaitOptions::default()).unwrap().unwrap();
-        assert_eq!(status, Status::Exited(0));
+        assert_eq!(status, ChildWaitStatus::Exited(0));
     }
 }

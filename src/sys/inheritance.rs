@@ -7,143 +7,144 @@ use std::ptr;
 use nix::sched::{sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
-use super::process::check;
+use super::process::check_errno;
 
 /// The `which` argument of ioprio_set(2) that selects a single process.
 const IOPRIO_WHO_PROCESS: libc::c_int = 1;
 /// The default I/O scheduling class, whose priority is derived from the nice value.
 const IOPRIO_NONE: libc::c_int = 0;
-const USUAL: libc::c_int = 0;
+const DEFAULT_NICE: libc::c_int = 0;
 
 /// Resets this process to default scheduling: nice value 0, the default CPU and I/O scheduling classes, and
 /// the CPU affinity of PID 1. Changes that the process lacks permission for are skipped.
-pub fn schedule_as_usual() {
+pub fn reset_scheduling() {
     // SAFETY: `sched_param` is a plain C struct for which all zeros is a valid value.
     let parameters: libc::sched_param = unsafe { std::mem::zeroed() };
     // SAFETY: the arguments are integers and a valid pointer to `parameters`.
     unsafe {
         libc::sched_setscheduler(0, libc::SCHED_OTHER, &parameters);
-        libc::setpriority(libc::PRIO_PROCESS, 0, USUAL);
+        libc::setpriority(libc::PRIO_PROCESS, 0, DEFAULT_NICE);
         libc::syscall(libc::SYS_ioprio_set, IOPRIO_WHO_PROCESS, 0, IOPRIO_NONE);
     }
-    if let Ok(processors) = sched_getaffinity(Pid::from_raw(1)) {
-        let _ = sched_setaffinity(Pid::from_raw(0), &processors);
+    if let Ok(cpus) = sched_getaffinity(Pid::from_raw(1)) {
+        let _ = sched_setaffinity(Pid::from_raw(0), &cpus);
     }
 }
 
 /// Lowers this process's priority to nice value 10 and the idle I/O class. Failures are ignored.
-pub fn schedule_behind_others() {
-    const BEHIND: libc::c_int = 10;
-    const IDLE: libc::c_int = 3 << 13;
+pub fn lower_priority() {
+    const BACKGROUND_NICE: libc::c_int = 10;
+    const IOPRIO_IDLE: libc::c_int = 3 << 13;
     // SAFETY: the calls take only integer arguments.
     unsafe {
-        libc::setpriority(libc::PRIO_PROCESS, 0, BEHIND);
-        libc::syscall(libc::SYS_ioprio_set, IOPRIO_WHO_PROCESS, 0, IDLE);
+        libc::setpriority(libc::PRIO_PROCESS, 0, BACKGROUND_NICE);
+        libc::syscall(libc::SYS_ioprio_set, IOPRIO_WHO_PROCESS, 0, IOPRIO_IDLE);
     }
 }
 
 /// Resets the personality(2), so that executed programs get address space randomization and see the real
 /// architecture (see setarch(8)).
-pub fn usual_personality() {
+pub fn reset_personality() {
     // SAFETY: the call takes only an integer argument.
     unsafe { libc::personality(0) };
 }
 
 /// The resource argument of getrlimit(2).
 #[cfg(target_env = "gnu")]
-pub type Resource = libc::__rlimit_resource_t;
+pub type RlimitResource = libc::__rlimit_resource_t;
 /// The resource argument of getrlimit(2).
 #[cfg(not(target_env = "gnu"))]
 pub type Resource = libc::c_int;
 
 /// Raises this process's limits for `resources` to at least those of PID 1. If a hard limit cannot be raised,
 /// the soft limit is raised as far as the hard limit allows.
-pub fn limits_as_usual(resources: &[Resource]) {
+pub fn raise_limits_to_init(resources: &[RlimitResource]) {
     for resource in resources {
-        let (Ok(usual), Ok(own)) = (limit(1, *resource), limit(0, *resource)) else {
+        let (Ok(init_limit), Ok(current)) = (get_limit(1, *resource), get_limit(0, *resource)) else {
             continue;
         };
         // `RLIM_INFINITY` is the largest value, so `max` handles it correctly.
-        let wanted = libc::rlimit {
-            rlim_cur: usual.rlim_cur.max(own.rlim_cur),
-            rlim_max: usual.rlim_max.max(own.rlim_max),
+        let target = libc::rlimit {
+            rlim_cur: init_limit.rlim_cur.max(current.rlim_cur),
+            rlim_max: init_limit.rlim_max.max(current.rlim_max),
         };
-        if set_limit(*resource, &wanted).is_err() {
-            let within = libc::rlimit {
-                rlim_cur: wanted.rlim_cur.min(own.rlim_max),
-                rlim_max: own.rlim_max,
+        if set_limit(*resource, &target).is_err() {
+            let capped = libc::rlimit {
+                rlim_cur: target.rlim_cur.min(current.rlim_max),
+                rlim_max: current.rlim_max,
             };
-            let _ = set_limit(*resource, &within);
+            let _ = set_limit(*resource, &capped);
         }
     }
 }
 
-fn limit(pid: libc::pid_t, resource: Resource) -> io::Result<libc::rlimit> {
-    let mut found = libc::rlimit {
+fn get_limit(pid: libc::pid_t, resource: RlimitResource) -> io::Result<libc::rlimit> {
+    let mut value = libc::rlimit {
         rlim_cur: 0,
         rlim_max: 0,
     };
     // SAFETY: the new limit is null, so nothing is set, and `value` is valid for writes.
-    check(unsafe { libc::prlimit(pid, resource, ptr::null(), &mut found) })?;
-    Ok(found)
+    check_errno(unsafe { libc::prlimit(pid, resource, ptr::null(), &mut value) })?;
+    Ok(value)
 }
 
-fn set_limit(resource: Resource, limit: &libc::rlimit) -> io::Result<()> {
+fn set_limit(resource: RlimitResource, limit: &libc::rlimit) -> io::Result<()> {
     // SAFETY: `limit` is a valid reference.
-    check(unsafe { libc::setrlimit(resource, limit) })
+    check_errno(unsafe { libc::setrlimit(resource, limit) })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::process::{self, Fork, Namespaces, Status, WaitOptions};
+    use crate::sys::process::{self, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
 
     /// Returns whether this process has the scheduling settings that `reset_scheduling` applies.
-    fn is_scheduled_as_usual() -> bool {
+    fn has_default_scheduling() -> bool {
         // SAFETY: the calls take only integer arguments.
-        let (policy, nice, disks) = unsafe {
+        let (policy, nice, io_priority) = unsafe {
             (
                 libc::sched_getscheduler(0),
                 libc::getpriority(libc::PRIO_PROCESS, 0),
                 libc::syscall(libc::SYS_ioprio_get, IOPRIO_WHO_PROCESS, 0),
             )
         };
-        let processors = |pid| sched_getaffinity(Pid::from_raw(pid)).ok();
-        let ordinary =
-            policy == libc::SCHED_OTHER && nice == USUAL && disks == libc::c_long::from(IOPRIO_NONE);
-        ordinary && processors(0) == processors(1)
+        let affinity = |pid| sched_getaffinity(Pid::from_raw(pid)).ok();
+        let ordinary = policy == libc::SCHED_OTHER
+            && nice == DEFAULT_NICE
+            && io_priority == libc::c_long::from(IOPRIO_NONE);
+        ordinary && affinity(0) == affinity(1)
     }
 
     /// Runs in a child process, so that the limits of the test process do not change.
     #[test]
-    fn what_was_lowered_is_as_usual_again() {
-        let Fork::Parent(child) = process::fork(Namespaces::empty()).unwrap() else {
+    fn restores_lowered_limits_and_priority() {
+        let ForkOutcome::Parent(child) = process::fork(NamespaceFlags::empty()).unwrap() else {
             let lowered = |resource| {
-                let own = limit(0, resource).unwrap();
+                let previous = get_limit(0, resource).unwrap();
                 let low = libc::rlimit {
                     rlim_cur: 1 << 20,
-                    ..own
+                    ..previous
                 };
                 set_limit(resource, &low).unwrap();
-                own
+                previous
             };
-            let own = lowered(libc::RLIMIT_STACK);
+            let original = lowered(libc::RLIMIT_STACK);
             // SAFETY: the call takes only integer arguments.
             unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, 5) };
-            limits_as_usual(&[libc::RLIMIT_STACK]);
-            schedule_as_usual();
+            raise_limits_to_init(&[libc::RLIMIT_STACK]);
+            reset_scheduling();
             // SAFETY: the call takes only integer arguments.
             let nice = unsafe { libc::getpriority(libc::PRIO_PROCESS, 0) };
-            let usual =
-                limit(1, libc::RLIMIT_STACK).map_or(1 << 20, |usual| usual.rlim_cur.min(own.rlim_max));
-            let raised = limit(0, libc::RLIMIT_STACK).unwrap().rlim_cur >= usual;
-            let usual = nice == 0 && is_scheduled_as_usual();
-            let may = nix::unistd::geteuid().is_root();
-            process::exit_now(i32::from(!(raised && (usual || !may))));
+            let usual = get_limit(1, libc::RLIMIT_STACK)
+                .map_or(1 << 20, |usual| usual.rlim_cur.min(original.rlim_max));
+            let raised = get_limit(0, libc::RLIMIT_STACK).unwrap().rlim_cur >= usual;
+            let usual = nice == 0 && has_default_scheduling();
+            let is_root = nix::unistd::geteuid().is_root();
+            process::exit_now(i32::from(!(raised && (usual || !is_root))));
         };
         let (_, status) = process::wait(Some(child.pid), WaitOptions::default())
             .unwrap()
             .unwrap();
-        assert_eq!(status, Status::Exited(0));
+        assert_eq!(status, ChildWaitStatus::Exited(0));
     }
 }

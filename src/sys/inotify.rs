@@ -9,48 +9,55 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use super::process::check;
+use super::process::check_errno;
 
 /// Events for an entry being created or moved in, and for the watched directory being deleted or moved.
-const EVENTS: u32 =
+const NEW_ENTRY_EVENTS: u32 =
     libc::IN_CREATE | libc::IN_MOVED_TO | libc::IN_DELETE_SELF | libc::IN_MOVE_SELF | libc::IN_ONLYDIR;
 /// Events for any change to a directory's entries, their metadata or their contents.
-const CHANGES: u32 = EVENTS | libc::IN_ATTRIB | libc::IN_CLOSE_WRITE | libc::IN_MOVED_FROM | libc::IN_DELETE;
+const ALL_CHANGE_EVENTS: u32 =
+    NEW_ENTRY_EVENTS | libc::IN_ATTRIB | libc::IN_CLOSE_WRITE | libc::IN_MOVED_FROM | libc::IN_DELETE;
 /// Size of the event read buffer. Events that do not fit are returned by the next read.
-const BUFFER: usize = 16 << 10;
+const EVENT_BUFFER_BYTES: usize = 16 << 10;
 
 /// An inotify instance that watches a set of directories.
 #[derive(Debug)]
-pub struct Watch {
+pub struct InotifyWatcher {
     fd: OwnedFd,
     events: u32,
 }
 
 /// Wraps an existing inotify descriptor. Directories added afterwards are watched for all changes to their
 /// entries, including a file being closed after writing.
-impl From<OwnedFd> for Watch {
-    fn from(fd: OwnedFd) -> Watch {
-        Watch { fd, events: CHANGES }
+impl From<OwnedFd> for InotifyWatcher {
+    fn from(fd: OwnedFd) -> InotifyWatcher {
+        InotifyWatcher {
+            fd,
+            events: ALL_CHANGE_EVENTS,
+        }
     }
 }
 
-impl Watch {
+impl InotifyWatcher {
     /// Creates a watcher without any directories. Fails with `EMFILE` if `fs.inotify.max_user_instances` is
     /// reached.
-    pub fn new() -> io::Result<Watch> {
+    pub fn new() -> io::Result<InotifyWatcher> {
         // SAFETY: the call takes only an integer argument.
         let fd = unsafe { libc::inotify_init1(libc::IN_CLOEXEC | libc::IN_NONBLOCK) };
-        check(fd)?;
+        check_errno(fd)?;
         // SAFETY: `inotify_init1` just returned this descriptor, so nothing else owns it.
         let fd = unsafe { OwnedFd::from_raw_fd(fd) };
-        Ok(Watch { fd, events: EVENTS })
+        Ok(InotifyWatcher {
+            fd,
+            events: NEW_ENTRY_EVENTS,
+        })
     }
 
     /// Switches to one-shot mode. Each directory added afterwards reports only the next write to one of its
     /// files, and must then be added again.
-    pub fn for_next_write(self) -> Watch {
+    pub fn for_next_write(self) -> InotifyWatcher {
         let events = libc::IN_MODIFY | libc::IN_ONESHOT | libc::IN_ONLYDIR;
-        Watch { events, ..self }
+        InotifyWatcher { events, ..self }
     }
 
     /// Starts watching `dir`, following symlinks. Fails with `ENOENT`, `ENOTDIR` or `EACCES`, or with
@@ -58,26 +65,26 @@ impl Watch {
     pub fn add(&self, dir: &Path) -> io::Result<()> {
         let path = CString::new(dir.as_os_str().as_bytes())?;
         // SAFETY: `path` is NUL-terminated and outlives the call.
-        check(unsafe { libc::inotify_add_watch(self.fd.as_raw_fd(), path.as_ptr(), self.events) })
+        check_errno(unsafe { libc::inotify_add_watch(self.fd.as_raw_fd(), path.as_ptr(), self.events) })
     }
 
     /// Discards all pending events without blocking. Returns whether there were any.
     pub fn drain(&mut self) -> io::Result<bool> {
-        let mut buffer = [0u8; BUFFER];
-        let mut told = false;
+        let mut buffer = [0u8; EVENT_BUFFER_BYTES];
+        let mut had_events = false;
         loop {
             // SAFETY: `buffer` is valid for writes of `buffer.len()` bytes.
             let n = unsafe { libc::read(self.fd.as_raw_fd(), buffer.as_mut_ptr().cast(), buffer.len()) };
             let e = match n {
-                0 => return Ok(told),
+                0 => return Ok(had_events),
                 -1 => io::Error::last_os_error(),
                 _ => {
-                    told = true;
+                    had_events = true;
                     continue;
                 }
             };
             match e.kind() {
-                io::ErrorKind::WouldBlock => return Ok(told),
+                io::ErrorKind::WouldBlock => return Ok(had_events),
                 io::ErrorKind::Interrupted => {}
                 _ => return Err(e),
             }
@@ -86,7 +93,7 @@ impl Watch {
 }
 
 /// The descriptor is readable while events are pending.
-impl AsFd for Watch {
+impl AsFd for InotifyWatcher {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.fd.as_fd()
     }
@@ -100,38 +107,39 @@ mod tests {
     use std::time::Instant;
 
     #[test]
-    fn new_names_are_told_once() {
+    fn reports_new_entries_once() {
         let dir = std::env::temp_dir().join(format!("vagga-inotify-{}", std::process::id()));
         fs::create_dir(&dir).unwrap();
-        let mut watch = Watch::new().unwrap();
+        let mut watch = InotifyWatcher::new().unwrap();
         watch.add(&dir).unwrap();
-        let told = |watch: &Watch| poll::wait(&[watch.as_fd()], Some(Instant::now())).unwrap() == [true];
-        assert!(!told(&watch));
+        let has_events =
+            |watch: &InotifyWatcher| poll::wait(&[watch.as_fd()], Some(Instant::now())).unwrap() == [true];
+        assert!(!has_events(&watch));
         fs::write(dir.join("x"), "").unwrap();
-        assert!(told(&watch));
+        assert!(has_events(&watch));
         watch.drain().unwrap();
         fs::remove_file(dir.join("x")).unwrap();
-        assert!(!told(&watch), "who goes is of no interest");
+        assert!(!has_events(&watch), "who goes is of no interest");
         fs::remove_dir(&dir).unwrap();
-        assert!(told(&watch), "except the directory itself");
+        assert!(has_events(&watch), "except the directory itself");
         assert_eq!(watch.add(&dir).unwrap_err().kind(), io::ErrorKind::NotFound);
     }
 
     #[test]
-    fn changes_are_told_through_a_copy_of_the_descriptor() {
-        let t = crate::sys::fs::tests::Temp::new();
-        let mut watch = Watch::new().unwrap();
+    fn reports_changes_for_watch_added_via_duplicate_fd() {
+        let t = crate::sys::fs::tests::TestTempDir::new();
+        let mut watch = InotifyWatcher::new().unwrap();
         let copy = watch.as_fd().try_clone_to_owned().unwrap();
-        Watch::from(copy).add(&t.0).unwrap();
-        let mut told = || watch.drain().unwrap();
+        InotifyWatcher::from(copy).add(&t.0).unwrap();
+        let mut had_events = || watch.drain().unwrap();
         let file = t.0.join("x");
         fs::write(&file, "1").unwrap();
-        assert!(told());
+        assert!(had_events());
         fs::read(&file).unwrap();
-        assert!(!told(), "who reads changes nothing");
+        assert!(!had_events(), "who reads changes nothing");
         fs::write(&file, "2").unwrap();
-        assert!(told());
+        assert!(had_events());
         fs::remove_file(&file).unwrap();
-        assert!(told());
+        assert!(had_events());
     }
 }

@@ -9,9 +9,9 @@ const JOIN_SESSION_KEYRING: libc::c_ulong = 1;
 /// session's keys, such as Kerberos tickets and directory encryption keys.
 ///
 /// Fails with `ENOSYS` if the kernel has no keyring support, or with `EDQUOT`.
-pub fn forget_session() -> io::Result<()> {
-    let none: *const libc::c_char = std::ptr::null();
+pub fn join_new_session_keyring() -> io::Result<()> {
+    let null_name: *const libc::c_char = std::ptr::null();
     // SAFETY: a null name requests an anonymous keyring, and all other arguments are integers.
-    let serial = unsafe { libc::syscall(libc::SYS_keyctl, JOIN_SESSION_KEYRING, none, 0, 0, 0) };
-    super::process::check(if serial == -1 { -1 } else { 0 })
+    let serial = unsafe { libc::syscall(libc::SYS_keyctl, JOIN_SESSION_KEYRING, null_name, 0, 0, 0) };
+    super::process::check_errno(if serial == -1 { -1 } else { 0 })
 }

@@ -7,11 +7,11 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use nix::fcntl::{fcntl, FcntlArg, OFlag};
 use nix::sys::socket::{bind, getsockname, getsockopt, sockopt, SockaddrStorage};
 
-use super::process::check;
+use super::process::check_errno;
 
 /// Socket options for a listening TCP socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Options {
+pub struct TcpListenOptions {
     /// Sets `SO_REUSEADDR`, so that connections left over from a previous listener do not block the bind.
     pub reuse_addr: bool,
     /// Sets `SO_REUSEPORT`, so that several sockets of the same user can bind the address.
@@ -28,40 +28,40 @@ pub struct Options {
 /// no effect.
 ///
 /// Fails with `EADDRINUSE`, `EACCES` (ports below 1024) or `EADDRNOTAVAIL`.
-pub fn tcp(address: SocketAddr, options: &Options) -> io::Result<OwnedFd> {
+pub fn tcp(address: SocketAddr, options: &TcpListenOptions) -> io::Result<OwnedFd> {
     let family = match address {
         SocketAddr::V4(_) => libc::AF_INET,
         SocketAddr::V6(_) => libc::AF_INET6,
     };
-    let block = if options.non_block { libc::SOCK_NONBLOCK } else { 0 };
+    let non_block_flag = if options.non_block { libc::SOCK_NONBLOCK } else { 0 };
     // SAFETY: the call takes only integer arguments.
-    let fd = unsafe { libc::socket(family, libc::SOCK_STREAM | libc::SOCK_CLOEXEC | block, 0) };
-    check(fd)?;
+    let fd = unsafe { libc::socket(family, libc::SOCK_STREAM | libc::SOCK_CLOEXEC | non_block_flag, 0) };
+    check_errno(fd)?;
     // SAFETY: `socket` just returned this descriptor, so nothing else owns it.
     let fd = unsafe { OwnedFd::from_raw_fd(fd) };
     if address.is_ipv6() {
-        set(&fd, libc::IPPROTO_IPV6, libc::IPV6_V6ONLY, !options.dual_stack)?;
+        set_bool_option(&fd, libc::IPPROTO_IPV6, libc::IPV6_V6ONLY, !options.dual_stack)?;
     }
     if options.reuse_addr {
-        set(&fd, libc::SOL_SOCKET, libc::SO_REUSEADDR, true)?;
+        set_bool_option(&fd, libc::SOL_SOCKET, libc::SO_REUSEADDR, true)?;
     }
     if options.reuse_port {
-        set(&fd, libc::SOL_SOCKET, libc::SO_REUSEPORT, true)?;
+        set_bool_option(&fd, libc::SOL_SOCKET, libc::SO_REUSEPORT, true)?;
     }
     bind(fd.as_raw_fd(), &SockaddrStorage::from(address))?;
     // SAFETY: the call takes only integer arguments.
-    check(unsafe { libc::listen(fd.as_raw_fd(), options.backlog) })?;
+    check_errno(unsafe { libc::listen(fd.as_raw_fd(), options.backlog) })?;
     Ok(fd)
 }
 
 /// Takes ownership of the inherited descriptor `number` if it is a socket bound to `address`. Otherwise
 /// returns `None` and leaves the descriptor open. Calls listen(2) again, in case another process that shared
 /// the socket shut it down.
-pub fn inherited(number: i32, address: SocketAddr, options: &Options) -> Option<OwnedFd> {
-    let fd = super::descriptors::inherited(number)?;
+pub fn take_inherited(number: i32, address: SocketAddr, options: &TcpListenOptions) -> Option<OwnedFd> {
+    let fd = super::descriptors::take_inherited(number)?;
     // SAFETY: the call takes only integer arguments. It fails harmlessly if the descriptor is not a socket.
     unsafe { libc::listen(number, options.backlog) };
-    if listens_at(fd.as_fd()) == Some(address) {
+    if listening_address(fd.as_fd()) == Some(address) {
         return Some(fd);
     }
     std::mem::forget(fd);
@@ -70,15 +70,19 @@ pub fn inherited(number: i32, address: SocketAddr, options: &Options) -> Option<
 
 /// Sets or clears `O_NONBLOCK` on `socket`. All processes that share a socket also share this flag, so a
 /// previous user may have changed it (fcntl(2)). Fails with `EBADF`.
-pub fn set_non_block(socket: BorrowedFd<'_>, on: bool) -> io::Result<()> {
-    let flags = if on { OFlag::O_NONBLOCK } else { OFlag::empty() };
+pub fn set_non_block(socket: BorrowedFd<'_>, enabled: bool) -> io::Result<()> {
+    let flags = if enabled {
+        OFlag::O_NONBLOCK
+    } else {
+        OFlag::empty()
+    };
     fcntl(socket, FcntlArg::F_SETFL(flags))?;
     Ok(())
 }
 
 /// Returns the address that `fd` listens on, or `None` if it is not a listening TCP socket.
-pub fn listens_at(fd: BorrowedFd<'_>) -> Option<SocketAddr> {
-    let listens = getsockopt(&fd.as_fd(), sockopt::AcceptConn).ok()?;
+pub fn listening_address(fd: BorrowedFd<'_>) -> Option<SocketAddr> {
+    let is_listening = getsockopt(&fd.as_fd(), sockopt::AcceptConn).ok()?;
     let address: SockaddrStorage = getsockname(fd.as_raw_fd()).ok()?;
     let v4 = address
         .as_sockaddr_in()
@@ -86,7 +90,7 @@ pub fn listens_at(fd: BorrowedFd<'_>) -> Option<SocketAddr> {
     let v6 = address
         .as_sockaddr_in6()
         .map(|a| SocketAddr::from((a.ip(), a.port())));
-    if listens {
+    if is_listening {
         v4.or(v6)
     } else {
         None
@@ -94,35 +98,35 @@ pub fn listens_at(fd: BorrowedFd<'_>) -> Option<SocketAddr> {
 }
 
 /// Creates a listening socket like [`tcp`], with its inode owned by the host IDs `uid` and `gid`.
-pub fn tcp_owned(address: SocketAddr, options: &Options, uid: u32, gid: u32) -> io::Result<OwnedFd> {
-    let (user, group) = (filesystem_user(uid), filesystem_group(gid));
+pub fn tcp_owned(address: SocketAddr, options: &TcpListenOptions, uid: u32, gid: u32) -> io::Result<OwnedFd> {
+    let (user, group) = (set_fsuid(uid), set_fsgid(gid));
     let result = tcp(address, options);
-    filesystem_user(user);
-    filesystem_group(group);
+    set_fsuid(user);
+    set_fsgid(group);
     result
 }
 
 /// Sets this thread's file system UID with setfsuid(2) and returns the previous value.
-fn filesystem_user(uid: u32) -> u32 {
+fn set_fsuid(uid: u32) -> u32 {
     // SAFETY: the call takes only an integer argument. Without permission it has no effect.
     unsafe { libc::syscall(libc::SYS_setfsuid, uid) as u32 }
 }
 
 /// Sets this thread's file system GID with setfsgid(2) and returns the previous value.
-fn filesystem_group(gid: u32) -> u32 {
+fn set_fsgid(gid: u32) -> u32 {
     // SAFETY: the call takes only an integer argument. Without permission it has no effect.
     unsafe { libc::syscall(libc::SYS_setfsgid, gid) as u32 }
 }
 
-fn set(fd: &OwnedFd, level: i32, option: i32, on: bool) -> io::Result<()> {
-    set_option(fd.as_fd(), level, option, on.into())
+fn set_bool_option(fd: &OwnedFd, level: i32, option: i32, enabled: bool) -> io::Result<()> {
+    set_option(fd.as_fd(), level, option, enabled.into())
 }
 
 /// Sets an integer socket option with setsockopt(2).
 pub(super) fn set_option(fd: BorrowedFd<'_>, level: i32, option: i32, value: libc::c_int) -> io::Result<()> {
     let size = size_of_val(&value) as libc::socklen_t;
     // SAFETY: the pointer refers to `value`, which is `size` bytes long.
-    check(unsafe { libc::setsockopt(fd.as_raw_fd(), level, option, (&raw const value).cast(), size) })
+    check_errno(unsafe { libc::setsockopt(fd.as_raw_fd(), level, option, (&raw const value).cast(), size) })
 }
 
 #[cfg(test)]
@@ -131,8 +135,8 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
 
     #[test]
-    fn a_listener_is_reached_and_can_share_its_port() {
-        let options = Options {
+    fn listener_accepts_connections_and_shares_port() {
+        let options = TcpListenOptions {
             reuse_addr: true,
             reuse_port: true,
             non_block: false,
@@ -154,8 +158,8 @@ mod tests {
     }
 
     #[test]
-    fn only_the_socket_itself_is_taken_over_and_it_listens_again() {
-        let options = Options {
+    fn takes_over_only_matching_socket_and_listens_again() {
+        let options = TcpListenOptions {
             reuse_addr: true,
             reuse_port: false,
             non_block: false,
@@ -163,45 +167,49 @@ mod tests {
             backlog: 5,
         };
         let free = tcp("127.0.0.1:0".parse().unwrap(), &options).unwrap();
-        let address = listens_at(free.as_fd()).unwrap();
+        let address = listening_address(free.as_fd()).unwrap();
         drop(free);
         // Bind to an explicit port, because the kernel keeps such a port after a shutdown.
         let fd = tcp(address, &options).unwrap();
         let number = fd.as_raw_fd();
         let other = "127.0.0.1:1".parse().unwrap();
-        assert!(inherited(number, other, &options).is_none());
+        assert!(take_inherited(number, other, &options).is_none());
         // A descriptor that was not taken over stays open for its original owner.
         nix::sys::socket::shutdown(number, nix::sys::socket::Shutdown::Both).unwrap();
         assert!(TcpStream::connect(address).is_err());
         std::mem::forget(fd);
-        let again = inherited(number, address, &options).unwrap();
+        let taken_over = take_inherited(number, address, &options).unwrap();
         assert!(TcpStream::connect(address).is_ok());
-        drop(again);
+        drop(taken_over);
         let file = std::fs::File::open("/dev/null").unwrap();
-        assert!(inherited(file.as_raw_fd(), address, &options).is_none());
+        assert!(take_inherited(file.as_raw_fd(), address, &options).is_none());
         assert!(file.metadata().is_ok());
     }
 
     #[test]
-    fn listening_sockets_tell_their_address_and_belong_to_their_user() {
-        let options = Options {
+    fn listener_reports_address_and_has_requested_owner() {
+        let options = TcpListenOptions {
             reuse_addr: true,
             reuse_port: false,
             non_block: false,
             dual_stack: false,
             backlog: 7,
         };
-        let mine = nix::unistd::getuid();
-        let uid = if mine.is_root() { 4711 } else { mine.as_raw() };
+        let current_uid = nix::unistd::getuid();
+        let uid = if current_uid.is_root() {
+            4711
+        } else {
+            current_uid.as_raw()
+        };
         let gid = nix::unistd::getgid().as_raw();
         let fd = tcp_owned("127.0.0.1:0".parse().unwrap(), &options, uid, gid).unwrap();
         assert_eq!(nix::sys::stat::fstat(&fd).unwrap().st_uid, uid);
-        let address = listens_at(fd.as_fd()).unwrap();
+        let address = listening_address(fd.as_fd()).unwrap();
         assert!(address.port() != 0 && address.ip().is_loopback());
         let client = std::net::TcpStream::connect(address).unwrap();
-        assert_eq!(listens_at(client.as_fd()), None);
+        assert_eq!(listening_address(client.as_fd()), None);
         assert_eq!(
-            listens_at(std::fs::File::open("/dev/null").unwrap().as_fd()),
+            listening_address(std::fs::File::open("/dev/null").unwrap().as_fd()),
             None
         );
         assert_eq!(

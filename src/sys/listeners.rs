@@ -8,20 +8,20 @@ use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 
 use super::at;
-use super::proc::{number, Proc, Stat};
+use super::proc::{parse_number, ProcReader, ProcessStat};
 
 /// Values of the state column in `/proc/net/tcp`.
-const LISTENS: &[u8] = b"0A";
-const ESTABLISHED: &[u8] = b"01";
+const TCP_LISTEN: &[u8] = b"0A";
+const TCP_ESTABLISHED: &[u8] = b"01";
 
 /// The result of checking whether a set of processes owns the socket that listens on an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Holder {
+pub enum ListenerOwner {
     /// No socket in this network namespace listens on the address. If connections still succeed, the server
     /// is on another host or a packet filter redirects them.
-    Nobody,
+    NoListener,
     /// One of the candidate processes owns the socket.
-    Ours,
+    Candidate,
     /// None of the candidate processes owns the socket.
     Other,
     /// Some candidate processes cannot be inspected, and none of the rest owns the socket.
@@ -32,95 +32,107 @@ pub enum Holder {
 /// must be those used by `proc`.
 ///
 /// If several sockets match, the most specific bind address wins, as in the kernel.
-pub fn holder(proc: &mut Proc, address: &SocketAddr, ours: &[u32]) -> io::Result<Holder> {
-    let sockets = sockets(proc, address)?;
+pub fn listener_owner(
+    proc: &mut ProcReader,
+    address: &SocketAddr,
+    candidate_pids: &[u32],
+) -> io::Result<ListenerOwner> {
+    let sockets = listener_inodes(proc, address)?;
     if sockets.is_empty() {
-        return Ok(Holder::Nobody);
+        return Ok(ListenerOwner::NoListener);
     }
-    let mut hidden = false;
-    for pid in ours {
-        match holds(proc, *pid, &sockets) {
-            Ok(true) => return Ok(Holder::Ours),
+    let mut any_uninspectable = false;
+    for pid in candidate_pids {
+        match has_socket_open(proc, *pid, &sockets) {
+            Ok(true) => return Ok(ListenerOwner::Candidate),
             Ok(false) => {}
-            Err(_) => hidden |= has_program(proc, *pid),
+            Err(_) => any_uninspectable |= may_own_sockets(proc, *pid),
         }
     }
-    Ok(if hidden { Holder::Unknown } else { Holder::Other })
+    Ok(if any_uninspectable {
+        ListenerOwner::Unknown
+    } else {
+        ListenerOwner::Other
+    })
 }
 
 /// Returns the inodes of the listening sockets that would receive connections to `address`.
-pub fn sockets(proc: &Proc, address: &SocketAddr) -> io::Result<Vec<u64>> {
-    let mut found = Vec::new();
+pub fn listener_inodes(proc: &ProcReader, address: &SocketAddr) -> io::Result<Vec<u64>> {
+    let mut matching = Vec::new();
     for table in ["net/tcp", "net/tcp6"] {
-        match proc.keep(table) {
-            Ok(file) => listening(file.into(), address, &mut found)?,
+        match proc.open_file(table) {
+            Ok(file) => collect_matching_listeners(file.into(), address, &mut matching)?,
             // The kernel was built without IPv6.
             Err(e) if e.kind() == io::ErrorKind::NotFound && table == "net/tcp6" => {}
             Err(e) => return Err(e),
         }
     }
-    let nearest = found.iter().map(|(distance, _)| *distance).min();
-    found.retain(|(distance, _)| Some(*distance) == nearest);
-    Ok(found.into_iter().map(|(_, inode)| inode).collect())
+    let nearest = matching.iter().map(|(distance, _)| *distance).min();
+    matching.retain(|(distance, _)| Some(*distance) == nearest);
+    Ok(matching.into_iter().map(|(_, inode)| inode).collect())
 }
 
 /// Returns the addresses that the processes `pids` listen on. All of them must be in the network namespace of
 /// the first. Processes that cannot be inspected are skipped.
-pub fn of_processes(proc: &Proc, pids: &[u32]) -> io::Result<Vec<SocketAddr>> {
+pub fn addresses_of_processes(proc: &ProcReader, pids: &[u32]) -> io::Result<Vec<SocketAddr>> {
     let Some(first) = pids.first() else {
         return Ok(Vec::new());
     };
-    let mut found = Vec::new();
+    let mut listeners = Vec::new();
     for table in ["net/tcp", "net/tcp6"] {
-        if let Ok(file) = proc.keep(&format!("{first}/{table}")) {
-            each(file.into(), |local, inode| {
-                found.extend(inode.map(|inode| (local, inode)))
+        if let Ok(file) = proc.open_file(&format!("{first}/{table}")) {
+            for_each_listener(file.into(), |local, inode| {
+                listeners.extend(inode.map(|inode| (local, inode)))
             })?;
         }
     }
     let held = |inode: u64| {
         pids.iter()
-            .any(|pid| holds(proc, *pid, &[inode]).unwrap_or(false))
+            .any(|pid| has_socket_open(proc, *pid, &[inode]).unwrap_or(false))
     };
-    found.retain(|(_, inode)| held(*inode));
-    Ok(found.into_iter().map(|(address, _)| address).collect())
+    listeners.retain(|(_, inode)| held(*inode));
+    Ok(listeners.into_iter().map(|(address, _)| address).collect())
 }
 
 /// Returns the bind addresses of all sockets that listen on `port` in the current network namespace.
-pub fn places(proc: &Proc, port: u16) -> io::Result<Vec<SocketAddr>> {
-    let mut found = Vec::new();
+pub fn addresses_on_port(proc: &ProcReader, port: u16) -> io::Result<Vec<SocketAddr>> {
+    let mut addresses = Vec::new();
     for table in ["net/tcp", "net/tcp6"] {
-        match proc.keep(table) {
-            Ok(file) => each(file.into(), |local, _| found.push(local))?,
+        match proc.open_file(table) {
+            Ok(file) => for_each_listener(file.into(), |local, _| addresses.push(local))?,
             Err(e) if e.kind() == io::ErrorKind::NotFound && table == "net/tcp6" => {}
             Err(e) => return Err(e),
         }
     }
-    found.retain(|place| place.port() == port);
-    Ok(found)
+    addresses.retain(|address| address.port() == port);
+    Ok(addresses)
 }
 
 /// Appends the match rank and inode of each socket in `table` that listens on `address`.
-fn listening(table: File, address: &SocketAddr, found: &mut Vec<(u8, u64)>) -> io::Result<()> {
-    each(table, |local, inode| {
-        let distance = distance(local.ip(), address.ip()).filter(|_| local.port() == address.port());
-        found.extend(distance.zip(inode));
+fn collect_matching_listeners(
+    table: File,
+    address: &SocketAddr,
+    matching: &mut Vec<(u8, u64)>,
+) -> io::Result<()> {
+    for_each_listener(table, |local, inode| {
+        let rank = match_rank(local.ip(), address.ip()).filter(|_| local.port() == address.port());
+        matching.extend(rank.zip(inode));
     })
 }
 
 /// Calls `visit` with the address and inode of each listening socket in `table`. The kernel lists these
 /// sockets first, so reading stops before the possibly thousands of connections.
-fn each(table: File, mut tell: impl FnMut(SocketAddr, Option<u64>)) -> io::Result<()> {
+fn for_each_listener(table: File, mut visit: impl FnMut(SocketAddr, Option<u64>)) -> io::Result<()> {
     for line in BufReader::new(table).split(b'\n').skip(1) {
         let line = line?;
         let mut words = line.split(u8::is_ascii_whitespace).filter(|w| !w.is_empty());
         // Columns: `sl local_address rem_address st queues timer retransmits uid timeout inode`.
         let (local, state, inode) = (words.nth(1), words.nth(1), words.nth(5));
-        if state != Some(LISTENS) {
+        if state != Some(TCP_LISTEN) {
             break;
         }
-        if let Some(local) = local.and_then(socket_address) {
-            tell(local, inode.and_then(number));
+        if let Some(local) = local.and_then(parse_socket_address) {
+            visit(local, inode.and_then(parse_number));
         }
     }
     Ok(())
@@ -129,7 +141,7 @@ fn each(table: File, mut tell: impl FnMut(SocketAddr, Option<u64>)) -> io::Resul
 /// Returns the UID that owns the established local TCP connection from `from` to `to`. Returns `None` if the
 /// connection is in another network namespace or has been closed. The kernel would show root as the owner of
 /// a closed connection.
-pub fn user(from: SocketAddr, to: SocketAddr) -> Option<u32> {
+pub fn connection_uid(from: SocketAddr, to: SocketAddr) -> Option<u32> {
     let canonical = |address: SocketAddr| SocketAddr::new(address.ip().to_canonical(), address.port());
     let ends = [from, to].map(canonical);
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"]
@@ -141,28 +153,28 @@ pub fn user(from: SocketAddr, to: SocketAddr) -> Option<u32> {
             .split(u8::is_ascii_whitespace)
             .filter(|w| !w.is_empty())
             .skip(1);
-        let both = [words.next()?, words.next()?].map(|word| socket_address(word).map(canonical));
+        let endpoints = [words.next()?, words.next()?].map(|word| parse_socket_address(word).map(canonical));
         let (state, user) = (words.next()?, words.nth(3)?);
-        let is_it = both == ends.map(Some) && state == ESTABLISHED;
-        std::str::from_utf8(user).ok().filter(|_| is_it)?.parse().ok()
+        let is_match = endpoints == ends.map(Some) && state == TCP_ESTABLISHED;
+        std::str::from_utf8(user).ok().filter(|_| is_match)?.parse().ok()
     })
 }
 
 /// Ranks how specifically a socket bound to `bound` matches `target`. The kernel picks the socket with the
 /// lowest rank. Returns `None` if the socket does not receive connections to `target`.
-fn distance(listens: IpAddr, asked: IpAddr) -> Option<u8> {
-    let (listens, asked) = (listens.to_canonical(), asked.to_canonical());
-    match listens.is_unspecified() {
-        _ if listens == asked => Some(0),
-        true if listens.is_ipv4() == asked.is_ipv4() => Some(1),
-        true if listens.is_ipv6() => Some(2),
+fn match_rank(bound: IpAddr, target: IpAddr) -> Option<u8> {
+    let (bound, target) = (bound.to_canonical(), target.to_canonical());
+    match bound.is_unspecified() {
+        _ if bound == target => Some(0),
+        true if bound.is_ipv4() == target.is_ipv4() => Some(1),
+        true if bound.is_ipv6() => Some(2),
         _ => None,
     }
 }
 
 /// Parses an address such as `0100007F:1F90` from `/proc/net/tcp`. It consists of hexadecimal 32-bit words in
 /// host byte order, followed by the port.
-fn socket_address(word: &[u8]) -> Option<SocketAddr> {
+fn parse_socket_address(word: &[u8]) -> Option<SocketAddr> {
     let (address, port) = std::str::from_utf8(word).ok()?.split_once(':')?;
     let part = |n: usize| u32::from_str_radix(address.get(8 * n..8 * n + 8)?, 16).ok();
     let ip: IpAddr = match address.len() {
@@ -181,17 +193,17 @@ fn socket_address(word: &[u8]) -> Option<SocketAddr> {
 
 /// Returns whether process `pid` has one of the socket inodes in `sockets` open. Fails with `EACCES`, or with
 /// `ENOENT` if the process has exited.
-pub fn holds(proc: &Proc, pid: u32, sockets: &[u64]) -> io::Result<bool> {
-    let dir = proc.keep(&format!("{pid}/fd"))?;
-    let is_one = |link: &[u8]| {
+pub fn has_socket_open(proc: &ProcReader, pid: u32, sockets: &[u64]) -> io::Result<bool> {
+    let dir = proc.open_file(&format!("{pid}/fd"))?;
+    let is_match = |link: &[u8]| {
         let inode = link.strip_prefix(b"socket:[").and_then(|l| l.strip_suffix(b"]"));
         inode
-            .and_then(number)
+            .and_then(parse_number)
             .is_some_and(|inode| sockets.contains(&inode))
     };
     for fd in at::list(dir.as_fd())? {
         match at::read_link(dir.as_fd(), &fd.name) {
-            Ok(link) if is_one(link.as_bytes()) => return Ok(true),
+            Ok(link) if is_match(link.as_bytes()) => return Ok(true),
             // Listing the directory only requires the same user. Reading a link also requires all
             // capabilities that the process has.
             Err(e) if e.kind() == io::ErrorKind::PermissionDenied => return Err(e),
@@ -205,9 +217,9 @@ pub fn holds(proc: &Proc, pid: u32, sockets: &[u64]) -> io::Result<bool> {
 /// Returns whether process `pid` could own a socket. This is false for a process that has exited or is
 /// exiting, which can take long if it has much memory. It is also false for a forked child that has not
 /// called exec yet, which opens no sockets but inherits its parent's non-dumpable flag.
-fn has_program(proc: &mut Proc, pid: u32) -> bool {
-    let stat = proc.read(pid, "stat").ok().and_then(Stat::parse);
-    stat.is_some_and(|stat| stat.is_alive() && !stat.is_ending && stat.has_executed)
+fn may_own_sockets(proc: &mut ProcReader, pid: u32) -> bool {
+    let stat = proc.read(pid, "stat").ok().and_then(ProcessStat::parse);
+    stat.is_some_and(|stat| stat.is_alive() && !stat.is_exiting && stat.has_executed)
 }
 
 #[cfg(test)]
@@ -217,15 +229,15 @@ mod tests {
     use std::path::Path;
     use std::process::Command;
 
-    fn ask(address: &str, ours: &[u32]) -> Holder {
-        let mut proc = Proc::open(Path::new("/proc")).unwrap();
-        holder(&mut proc, &address.parse().unwrap(), ours).unwrap()
+    fn owner_of(address: &str, candidate_pids: &[u32]) -> ListenerOwner {
+        let mut proc = ProcReader::open(Path::new("/proc")).unwrap();
+        listener_owner(&mut proc, &address.parse().unwrap(), candidate_pids).unwrap()
     }
 
     #[test]
-    fn a_port_belongs_to_the_process_that_listens_there() {
+    fn finds_process_that_listens_on_port() {
         let mut other = Command::new("sleep").arg("60").spawn().unwrap();
-        let me = std::process::id();
+        let self_pid = std::process::id();
         for bound in ["127.0.0.1:0", "0.0.0.0:0", "[::]:0", "[::1]:0"] {
             let Ok(listener) = TcpListener::bind(bound) else {
                 assert!(bound.starts_with('['), "only IPv6 may be missing");
@@ -234,24 +246,31 @@ mod tests {
             let port = listener.local_addr().unwrap().port();
             let host = if bound == "[::1]:0" { "[::1]" } else { "127.0.0.1" };
             let address = format!("{host}:{port}");
-            assert_eq!(ask(&address, &[other.id(), me]), Holder::Ours, "{bound}");
-            assert_eq!(ask(&address, &[other.id()]), Holder::Other, "{bound}");
+            assert_eq!(
+                owner_of(&address, &[other.id(), self_pid]),
+                ListenerOwner::Candidate,
+                "{bound}"
+            );
+            assert_eq!(owner_of(&address, &[other.id()]), ListenerOwner::Other, "{bound}");
         }
-        assert_eq!(ask("127.0.0.1:1", &[me]), Holder::Nobody);
+        assert_eq!(owner_of("127.0.0.1:1", &[self_pid]), ListenerOwner::NoListener);
         other.kill().unwrap();
         other.wait().unwrap();
     }
 
     #[test]
-    fn a_connection_is_no_listener() {
+    fn ignores_connected_sockets() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let address = client.local_addr().unwrap().to_string();
-        assert_eq!(ask(&address, &[std::process::id()]), Holder::Nobody);
+        assert_eq!(
+            owner_of(&address, &[std::process::id()]),
+            ListenerOwner::NoListener
+        );
     }
 
     #[test]
-    fn a_connection_belongs_to_who_opened_it_while_it_is_open() {
+    fn reports_uid_of_connection_until_closed() {
         for bound in ["127.0.0.1:0", "[::1]:0"] {
             let Ok(listener) = TcpListener::bind(bound) else {
                 continue;
@@ -259,17 +278,21 @@ mod tests {
             let client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
             let (_server, from) = listener.accept().unwrap();
             let to = listener.local_addr().unwrap();
-            let me = nix::unistd::geteuid().as_raw();
-            assert_eq!((user(from, to), user(from, from)), (Some(me), None), "{bound}");
+            let uid = nix::unistd::geteuid().as_raw();
+            assert_eq!(
+                (connection_uid(from, to), connection_uid(from, from)),
+                (Some(uid), None),
+                "{bound}"
+            );
             drop(client);
-            assert_eq!(user(from, to), None);
+            assert_eq!(connection_uid(from, to), None);
         }
     }
 
     #[test]
-    fn of_several_sockets_the_nearest_counts() {
+    fn ranks_specific_addresses_before_wildcards() {
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
-        for (listens, asked, expected) in [
+        for (bound, target, expected) in [
             ("127.0.0.1", "127.0.0.1", Some(0)),
             ("::ffff:127.0.0.1", "127.0.0.1", Some(0)),
             ("0.0.0.0", "127.0.0.1", Some(1)),
@@ -278,7 +301,7 @@ mod tests {
             ("0.0.0.0", "::1", None),
             ("127.0.0.2", "127.0.0.1", None),
         ] {
-            assert_eq!(distance(ip(listens), ip(asked)), expected, "{listens} {asked}");
+            assert_eq!(match_rank(ip(bound), ip(target)), expected, "{bound} {target}");
         }
     }
 }

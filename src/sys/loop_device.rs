@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use nix::fcntl::{Flock, FlockArg};
 
 use super::at::fstat;
-use super::process::check;
+use super::process::check_errno;
 
 // Constants from `linux/loop.h`, which are the same on all architectures.
 const LOOP_GET_STATUS64: u32 = 0x4C05;
@@ -19,12 +19,12 @@ const LOOP_CTL_GET_FREE: u32 = 0x4C82;
 const LO_FLAGS_READ_ONLY: u32 = 1;
 const LO_FLAGS_AUTOCLEAR: u32 = 4;
 /// Number of attempts to configure a free device, which another process may take first.
-const ATTEMPTS: u32 = 100;
+const MAX_ATTACH_ATTEMPTS: u32 = 100;
 
 /// The kernel's `struct loop_info64`.
 #[repr(C)]
 #[derive(Clone, Copy)]
-struct Info {
+struct LoopInfo64 {
     device: u64,
     inode: u64,
     rdevice: u64,
@@ -33,20 +33,20 @@ struct Info {
     number: u32,
     encrypt: [u32; 2],
     flags: u32,
-    texts: [u8; 64 + 64 + 32],
+    names_and_key: [u8; 64 + 64 + 32],
     init: [u64; 2],
 }
 
 /// The kernel's `struct loop_config`.
 #[repr(C)]
-struct Config {
+struct LoopDeviceConfig {
     fd: u32,
     block_size: u32,
-    info: Info,
+    info: LoopInfo64,
     reserved: [u64; 8],
 }
 
-const NOTHING: Info = Info {
+const EMPTY_LOOP_INFO: LoopInfo64 = LoopInfo64 {
     device: 0,
     inode: 0,
     rdevice: 0,
@@ -55,7 +55,7 @@ const NOTHING: Info = Info {
     number: 0,
     encrypt: [0; 2],
     flags: 0,
-    texts: [0; 160],
+    names_and_key: [0; 160],
     init: [0; 2],
 };
 
@@ -71,21 +71,21 @@ impl LoopDevice {
     /// the same file is reused, so that mounts of the file also share the kernel's caches.
     ///
     /// Fails with `EACCES` or `EPERM` for non-root users, and with `ENOENT` if loop devices are unavailable.
-    pub fn of(file: &File) -> io::Result<LoopDevice> {
+    pub fn attach(file: &File) -> io::Result<LoopDevice> {
         let control = open(Path::new("/dev/loop-control"))?;
         // Serialize callers. Otherwise two processes that attach the same file could each create a device.
         let control = Flock::lock(control, FlockArg::LockExclusive).map_err(|(_, e)| e)?;
-        if let Some(shared) = existing(file)? {
+        if let Some(shared) = find_existing(file)? {
             return Ok(shared);
         }
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ATTACH_ATTEMPTS {
             // SAFETY: the call takes only an open descriptor and an integer.
             let number = unsafe { libc::ioctl(control.as_raw_fd(), LOOP_CTL_GET_FREE as _) };
-            check(number)?;
+            check_errno(number)?;
             let device = LoopDevice::open(format!("/dev/loop{number}").into())?;
             match device.configure(file) {
                 Err(e) if e.raw_os_error() == Some(libc::EBUSY) => {}
-                done => return done.map(|()| device),
+                result => return result.map(|()| device),
             }
         }
         Err(io::Error::from_raw_os_error(libc::EBUSY))
@@ -104,22 +104,22 @@ impl LoopDevice {
     }
 
     fn configure(&self, file: &File) -> io::Result<()> {
-        let config = Config {
+        let config = LoopDeviceConfig {
             fd: file.as_raw_fd() as u32,
             block_size: 0,
-            info: Info {
+            info: LoopInfo64 {
                 flags: LO_FLAGS_READ_ONLY | LO_FLAGS_AUTOCLEAR,
-                ..NOTHING
+                ..EMPTY_LOOP_INFO
             },
             reserved: [0; 8],
         };
         // SAFETY: `config` has the layout of `struct loop_config` and outlives the call.
-        check(unsafe { libc::ioctl(self.file.as_raw_fd(), LOOP_CONFIGURE as _, &config) }).map(drop)
+        check_errno(unsafe { libc::ioctl(self.file.as_raw_fd(), LOOP_CONFIGURE as _, &config) }).map(drop)
     }
 
     /// Returns the device's status, or `None` if no file is attached.
-    fn info(&self) -> Option<Info> {
-        let mut info = NOTHING;
+    fn info(&self) -> Option<LoopInfo64> {
+        let mut info = EMPTY_LOOP_INFO;
         // SAFETY: `info` has the layout of `struct loop_info64` and outlives the call.
         let n = unsafe { libc::ioctl(self.file.as_raw_fd(), LOOP_GET_STATUS64 as _, &mut info) };
         (n == 0).then_some(info)
@@ -136,7 +136,7 @@ fn open(path: &Path) -> io::Result<File> {
 
 /// Finds and opens a read-only, auto-clearing loop device that covers all of `file`. The device cannot be
 /// freed while it is open.
-fn existing(file: &File) -> io::Result<Option<LoopDevice>> {
+fn find_existing(file: &File) -> io::Result<Option<LoopDevice>> {
     let stat = fstat(file.as_fd())?;
     let flags = LO_FLAGS_READ_ONLY | LO_FLAGS_AUTOCLEAR;
     for entry in fs::read_dir("/sys/block").into_iter().flatten().flatten() {
@@ -147,12 +147,12 @@ fn existing(file: &File) -> io::Result<Option<LoopDevice>> {
         let Ok(device) = LoopDevice::open(Path::new("/dev").join(entry.file_name())) else {
             continue;
         };
-        let fits = |info: Info| {
+        let is_match = |info: LoopInfo64| {
             (info.device, info.inode) == (stat.dev, stat.ino)
                 && (info.offset, info.size_limit) == (0, 0)
                 && info.flags & flags == flags
         };
-        if device.info().is_some_and(fits) {
+        if device.info().is_some_and(is_match) {
             return Ok(Some(device));
         }
     }
@@ -162,34 +162,34 @@ fn existing(file: &File) -> io::Result<Option<LoopDevice>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
     use std::io::Read;
 
     #[test]
-    fn structures_have_the_size_of_the_kernels() {
-        assert_eq!(std::mem::size_of::<Info>(), 232);
-        assert_eq!(std::mem::size_of::<Config>(), 304);
+    fn struct_sizes_match_kernel() {
+        assert_eq!(std::mem::size_of::<LoopInfo64>(), 232);
+        assert_eq!(std::mem::size_of::<LoopDeviceConfig>(), 304);
     }
 
     #[test]
-    fn one_device_for_one_file_and_none_for_longer_than_needed() {
-        let t = Temp::new();
+    fn shares_device_per_file_and_frees_it_on_drop() {
+        let t = TestTempDir::new();
         let path = t.0.join("file");
         fs::write(&path, [b'x'; 4096]).unwrap();
         let file = File::open(&path).unwrap();
-        let Ok(first) = LoopDevice::of(&file) else {
+        let Ok(first) = LoopDevice::attach(&file) else {
             return crate::skip::skip("needs root and loop devices");
         };
-        let second = LoopDevice::of(&file).unwrap();
+        let second = LoopDevice::attach(&file).unwrap();
         assert_eq!(first.path(), second.path());
         let mut read = [0; 8];
         File::open(first.path()).unwrap().read_exact(&mut read).unwrap();
         assert_eq!(&read, b"xxxxxxxx");
         drop((first, second));
         // Child processes of other tests hold copies of the descriptors until they exit.
-        let until = std::time::Instant::now() + std::time::Duration::from_secs(20);
-        while existing(&file).unwrap().is_some() {
-            assert!(std::time::Instant::now() < until, "it is still there");
+        let deadline = std::time::Instant::now() + std::time::Duration::from_secs(20);
+        while find_existing(&file).unwrap().is_some() {
+            assert!(std::time::Instant::now() < deadline, "it is still there");
             std::thread::sleep(std::time::Duration::from_millis(10));
         }
     }

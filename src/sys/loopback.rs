@@ -3,7 +3,7 @@
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 
-use super::process::check;
+use super::process::check_errno;
 
 /// Brings `lo` up in the current network namespace. The kernel assigns 127.0.0.1 and ::1 automatically.
 ///
@@ -11,7 +11,7 @@ use super::process::check;
 pub fn up() -> io::Result<()> {
     // SAFETY: the call takes only integer arguments.
     let fd = unsafe { libc::socket(libc::AF_INET, libc::SOCK_DGRAM | libc::SOCK_CLOEXEC, 0) };
-    check(fd)?;
+    check_errno(fd)?;
     // SAFETY: `socket` just returned this descriptor, so nothing else owns it.
     let socket = unsafe { OwnedFd::from_raw_fd(fd) };
     // SAFETY: `ifreq` is a plain C struct for which all zeros is a valid value.
@@ -21,17 +21,19 @@ pub fn up() -> io::Result<()> {
     }
     request.ifr_ifru.ifru_flags = (libc::IFF_UP | libc::IFF_RUNNING) as i16;
     // SAFETY: `SIOCSIFFLAGS` only reads the name and flags from `request`.
-    check(unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCSIFFLAGS as _, &request) })
+    check_errno(unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCSIFFLAGS as _, &request) })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::process::{exit_now, fork, wait, Fork, Namespaces, Status, WaitOptions};
+    use crate::sys::process::{
+        exit_now, fork, wait, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions,
+    };
 
     #[test]
-    fn fresh_namespace_reaches_itself() {
-        let Fork::Parent(child) = fork(Namespaces::USER | Namespaces::NET).unwrap() else {
+    fn loopback_works_in_new_network_namespace() {
+        let ForkOutcome::Parent(child) = fork(NamespaceFlags::USER | NamespaceFlags::NET).unwrap() else {
             let ok = up().is_ok()
                 && std::net::TcpListener::bind("127.0.0.1:0")
                     .and_then(|l| std::net::TcpStream::connect(l.local_addr()?))
@@ -39,6 +41,6 @@ mod tests {
             exit_now(if ok { 0 } else { 1 });
         };
         let (_, status) = wait(Some(child.pid), WaitOptions::default()).unwrap().unwrap();
-        assert_eq!(status, Status::Exited(0));
+        assert_eq!(status, ChildWaitStatus::Exited(0));
     }
 }

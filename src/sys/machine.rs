@@ -2,11 +2,11 @@
 
 use std::io;
 
-use super::process::check;
+use super::process::check_errno;
 
 /// A choice between powering off and rebooting the host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Power {
+pub enum PowerAction {
     /// Powers the host off.
     Off,
     /// Reboots the host.
@@ -23,10 +23,10 @@ pub fn sync() {
 /// a child PID namespace, this only terminates the namespace.
 ///
 /// Returns only on failure, with `EPERM` if the process lacks `CAP_SYS_BOOT`.
-pub fn set_power(power: Power) -> io::Error {
+pub fn set_power(power: PowerAction) -> io::Error {
     let command = match power {
-        Power::Off => libc::RB_POWER_OFF,
-        Power::Restart => libc::RB_AUTOBOOT,
+        PowerAction::Off => libc::RB_POWER_OFF,
+        PowerAction::Restart => libc::RB_AUTOBOOT,
     };
     // SAFETY: the call takes only an integer argument.
     unsafe { libc::reboot(command) };
@@ -36,7 +36,7 @@ pub fn set_power(power: Power) -> io::Error {
 /// Makes Ctrl-Alt-Delete send SIGINT to PID 1 instead of rebooting immediately.
 ///
 /// Fails with `EPERM`, or with `EINVAL` in a child PID namespace.
-pub fn keyboard_asks() -> io::Result<()> {
+pub fn send_sigint_on_ctrl_alt_del() -> io::Result<()> {
     // SAFETY: the call takes only an integer argument.
-    check(unsafe { libc::reboot(libc::RB_DISABLE_CAD) })
+    check_errno(unsafe { libc::reboot(libc::RB_DISABLE_CAD) })
 }

@@ -9,9 +9,9 @@ use std::ptr;
 ///
 /// Long-running programs call this after infrequent work. It costs a few microseconds when they next become
 /// active. Fails if madvise(2) fails.
-pub fn give_back() -> io::Result<()> {
+pub fn release_unused() -> io::Result<()> {
     trim_heap();
-    let (start, length) = code();
+    let (start, length) = code_range();
     // SAFETY: the range consists of read-only private mappings of the executable. Their pages are identical
     // to the file and are reloaded from it.
     match unsafe { libc::madvise(start as *mut libc::c_void, length, libc::MADV_DONTNEED) } {
@@ -24,7 +24,7 @@ pub fn give_back() -> io::Result<()> {
 /// programs that constantly allocate and free large buffers, whose pages the kernel would otherwise reclaim
 /// and zero each time.
 #[cfg(feature = "verwalter")]
-pub fn keep_freed(bytes: i32) {
+pub fn retain_freed(bytes: i32) {
     #[cfg(target_env = "gnu")]
     // SAFETY: the calls take only integers. An out-of-range value is rejected without effect.
     unsafe {
@@ -37,18 +37,18 @@ pub fn keep_freed(bytes: i32) {
 
 /// Returns the start address and length of the executable's constants and code, rounded down to whole pages.
 /// The range runs from the ELF header to the linker symbol `etext` (see end(3)).
-fn code() -> (usize, usize) {
+fn code_range() -> (usize, usize) {
     extern "C" {
         static __executable_start: u8;
         static etext: u8;
     }
     let start = &raw const __executable_start as usize;
-    let end = &raw const etext as usize & !(PAGE - 1);
+    let end = &raw const etext as usize & !(MAX_PAGE_BYTES - 1);
     (start, end.saturating_sub(start))
 }
 
 /// The largest page size of the supported architectures. It is also a valid alignment for smaller pages.
-const PAGE: usize = 64 << 10;
+const MAX_PAGE_BYTES: usize = 64 << 10;
 
 /// Releases free heap memory with malloc_trim(3), which only glibc provides.
 #[cfg(target_env = "gnu")]
@@ -62,19 +62,19 @@ fn trim_heap() {}
 
 /// Size of the stack range below the current frame that `trim_stack` releases. It is smaller than the gap
 /// that the kernel keeps free below the main stack (`stack_guard_gap`, 1 MiB).
-const DEPTH: usize = 256 << 10;
+const STACK_TRIM_BYTES: usize = 256 << 10;
 
 /// Releases the main thread's stack pages that earlier, deeper calls have used. Does nothing in other
 /// threads.
 pub fn trim_stack() {
     /// Stack space that is kept for this function and its callees.
-    const OURS: usize = 4 << 10;
-    let here = 0u8;
-    let end = (ptr::from_ref(&here) as usize & !4095) - OURS;
-    let start = end - DEPTH;
+    const RESERVED_BYTES: usize = 4 << 10;
+    let stack_marker = 0u8;
+    let end = (ptr::from_ref(&stack_marker) as usize & !4095) - RESERVED_BYTES;
+    let start = end - STACK_TRIM_BYTES;
     // SAFETY: both calls take no arguments and cannot fail.
-    let first = unsafe { libc::gettid() == libc::getpid() };
-    if first {
+    let is_main_thread = unsafe { libc::gettid() == libc::getpid() };
+    if is_main_thread {
         // SAFETY: in the main thread, this range contains only stack memory and ends below all live frames.
         // If part of it is unmapped, `madvise` handles the rest and then returns `ENOMEM`.
         unsafe { libc::madvise(start as *mut libc::c_void, end - start, libc::MADV_DONTNEED) };
@@ -86,17 +86,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn code_is_that_of_this_program() {
-        let (start, length) = code();
-        let this = code_is_that_of_this_program as fn() as usize;
-        assert!(start % 4096 == 0 && (start..start + length + PAGE).contains(&this));
+    fn code_range_covers_only_read_only_executable_mappings() {
+        let (start, length) = code_range();
+        let this = code_range_covers_only_read_only_executable_mappings as fn() as usize;
+        assert!(start % 4096 == 0 && (start..start + length + MAX_PAGE_BYTES).contains(&this));
         let maps = std::fs::read_to_string("/proc/self/maps").unwrap();
         let mut within = 0;
         for line in maps.lines() {
-            let (range, rights) = line.split_once(' ').unwrap();
+            let (range, permissions) = line.split_once(' ').unwrap();
             let from = usize::from_str_radix(range.split_once('-').unwrap().0, 16).unwrap();
             if (start..start + length).contains(&from) {
-                assert!(!rights.starts_with("rw") && !line.contains(" 00:00 0"), "{line}");
+                assert!(
+                    !permissions.starts_with("rw") && !line.contains(" 00:00 0"),
+                    "{line}"
+                );
                 within += 1;
             }
         }
@@ -104,10 +107,10 @@ mod tests {
     }
 
     #[test]
-    fn code_and_data_are_the_same_afterwards() {
-        let kept: Vec<u64> = (0..10_000).collect();
+    fn releasing_memory_preserves_code_and_data() {
+        let live_data: Vec<u64> = (0..10_000).collect();
         drop(vec![1u8; 1 << 20]);
-        give_back().unwrap();
-        assert!(kept.iter().copied().eq(0..10_000));
+        release_unused().unwrap();
+        assert!(live_data.iter().copied().eq(0..10_000));
     }
 }

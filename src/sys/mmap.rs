@@ -10,33 +10,33 @@ use std::os::fd::AsRawFd;
 use std::ptr::NonNull;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-pub const WORD: usize = 8;
+pub const WORD_BYTES: usize = 8;
 
 /// An array of atomic 64-bit words mapped from the start of a file. It is shared with every process that maps
 /// or reads the file.
 #[derive(Debug)]
-pub struct SharedWords {
+pub struct MappedAtomicWords {
     start: NonNull<AtomicU64>,
     words: usize,
 }
 
-impl SharedWords {
+impl MappedAtomicWords {
     /// Maps the first `words` words of `file`, which must be open for reading and writing.
     ///
     /// Fails with `UnexpectedEof` if the file is too short, or with the error from mmap(2).
-    pub fn map(file: &File, words: usize) -> io::Result<SharedWords> {
-        let bytes = words.checked_mul(WORD).ok_or(io::ErrorKind::InvalidInput)?;
+    pub fn map(file: &File, words: usize) -> io::Result<MappedAtomicWords> {
+        let bytes = words.checked_mul(WORD_BYTES).ok_or(io::ErrorKind::InvalidInput)?;
         if file.metadata()?.len() < bytes as u64 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         if words == 0 {
             let start = NonNull::dangling();
-            return Ok(SharedWords { start, words });
+            return Ok(MappedAtomicWords { start, words });
         }
         let protection = libc::PROT_READ | libc::PROT_WRITE;
         // SAFETY: the descriptor is open, and the kernel chooses the address, so no existing mapping is
         // replaced.
-        let at = unsafe {
+        let address = unsafe {
             libc::mmap(
                 std::ptr::null_mut(),
                 bytes,
@@ -46,11 +46,11 @@ impl SharedWords {
                 0,
             )
         };
-        if at == libc::MAP_FAILED {
+        if address == libc::MAP_FAILED {
             return Err(io::Error::last_os_error());
         }
-        let start = NonNull::new(at.cast()).ok_or(io::ErrorKind::OutOfMemory)?;
-        Ok(SharedWords { start, words })
+        let start = NonNull::new(address.cast()).ok_or(io::ErrorKind::OutOfMemory)?;
+        Ok(MappedAtomicWords { start, words })
     }
 
     fn word(&self, index: usize) -> Option<&AtomicU64> {
@@ -71,11 +71,11 @@ impl SharedWords {
     }
 }
 
-impl Drop for SharedWords {
+impl Drop for MappedAtomicWords {
     fn drop(&mut self) {
         if self.words > 0 {
             // SAFETY: this is exactly the mapping created in `map`, and no references to it remain.
-            unsafe { libc::munmap(self.start.as_ptr().cast(), self.words * WORD) };
+            unsafe { libc::munmap(self.start.as_ptr().cast(), self.words * WORD_BYTES) };
         }
     }
 }
@@ -101,9 +101,9 @@ mod tests {
     }
 
     #[test]
-    fn others_see_what_is_stored() {
+    fn stores_are_visible_in_file() {
         let mut file = file(&[0; 24]);
-        let words = SharedWords::map(&file, 3).unwrap();
+        let words = MappedAtomicWords::map(&file, 3).unwrap();
         words.store(1, 0x0102_0304_0506_0708);
         words.store(3, 9);
         let mut bytes = Vec::new();
@@ -114,8 +114,8 @@ mod tests {
     }
 
     #[test]
-    fn short_files_are_refused() {
-        let short = SharedWords::map(&file(&[0; 23]), 3).unwrap_err();
+    fn rejects_short_file() {
+        let short = MappedAtomicWords::map(&file(&[0; 23]), 3).unwrap_err();
         assert_eq!(short.kind(), io::ErrorKind::UnexpectedEof);
     }
 }

@@ -11,7 +11,7 @@ static CLOCK: AtomicI32 = AtomicI32::new(libc::CLOCK_MONOTONIC);
 ///
 /// This suits programs that report the age of events or whose peers keep running during a suspend. It does
 /// not suit timeouts for local processes, which are suspended too.
-pub fn count_sleep() {
+pub fn include_suspend_time() {
     CLOCK.store(libc::CLOCK_BOOTTIME, Relaxed);
 }
 
@@ -23,22 +23,22 @@ pub fn millis() -> u64 {
 
 /// Returns the monotonic time in microseconds, from the same clock as [`millis`].
 pub fn micros() -> u64 {
-    read(CLOCK.load(Relaxed))
+    read_micros(CLOCK.load(Relaxed))
 }
 
 /// Returns the milliseconds since boot, including suspend. The kernel uses this clock for process start
 /// times.
-pub fn millis_with_sleep() -> u64 {
-    read(libc::CLOCK_BOOTTIME) / 1000
+pub fn boot_time_millis() -> u64 {
+    read_micros(libc::CLOCK_BOOTTIME) / 1000
 }
 
 /// Returns the CPU time used by the current thread in milliseconds.
-pub fn processor_millis() -> u64 {
-    read(libc::CLOCK_THREAD_CPUTIME_ID) / 1000
+pub fn thread_cpu_millis() -> u64 {
+    read_micros(libc::CLOCK_THREAD_CPUTIME_ID) / 1000
 }
 
 /// Returns the value of `clock` in microseconds, or 0 on failure.
-fn read(clock: libc::clockid_t) -> u64 {
+fn read_micros(clock: libc::clockid_t) -> u64 {
     let mut time = libc::timespec {
         tv_sec: 0,
         tv_nsec: 0,
@@ -65,23 +65,23 @@ mod tests {
 
     /// Simulates a suspend with a time namespace, which advances `CLOCK_BOOTTIME` but not `CLOCK_MONOTONIC`.
     #[test]
-    fn sleep_counts_for_those_who_want_it() {
-        use crate::sys::process::{exit_now, fork, wait, Fork, Namespaces, WaitOptions};
+    fn suspend_time_counts_only_when_enabled() {
+        use crate::sys::process::{exit_now, fork, wait, ForkOutcome, NamespaceFlags, WaitOptions};
         use nix::sched::{setns, unshare, CloneFlags};
-        let sleep = || {
+        let simulate_suspend = || {
             let time = CloneFlags::from_bits_retain(libc::CLONE_NEWTIME);
             unshare(time | CloneFlags::CLONE_NEWUSER).ok()?;
             std::fs::write("/proc/self/timens_offsets", "boottime 36000 0").ok()?;
             setns(std::fs::File::open("/proc/self/ns/time_for_children").ok()?, time).ok()
         };
         let (read, write) = crate::sys::process::pipe().unwrap();
-        let Fork::Parent(child) = fork(Namespaces::empty()).unwrap() else {
-            let before = (super::millis(), super::millis_with_sleep());
-            if sleep().is_some() {
-                let usual = super::millis() - before.0;
-                super::count_sleep();
-                let hours =
-                    [usual, super::millis().saturating_sub(before.1)].map(|time| (time / 3_600_000) as u8);
+        let ForkOutcome::Parent(child) = fork(NamespaceFlags::empty()).unwrap() else {
+            let before = (super::millis(), super::boot_time_millis());
+            if simulate_suspend().is_some() {
+                let without_suspend = super::millis() - before.0;
+                super::include_suspend_time();
+                let hours = [without_suspend, super::millis().saturating_sub(before.1)]
+                    .map(|time| (time / 3_600_000) as u8);
                 let _ = nix::unistd::write(&write, &hours);
             }
             exit_now(0)
@@ -97,13 +97,13 @@ mod tests {
     }
 
     #[test]
-    fn waiting_uses_no_processor() {
-        let before = super::processor_millis();
+    fn thread_cpu_time_advances_while_busy() {
+        let before = super::thread_cpu_millis();
         std::thread::sleep(std::time::Duration::from_millis(20));
         let start = super::millis();
-        while super::processor_millis() < before + 10 {
+        while super::thread_cpu_millis() < before + 10 {
             assert!(super::millis() < start + 60_000);
         }
-        assert!(super::processor_millis() >= before + 10);
+        assert!(super::thread_cpu_millis() >= before + 10);
     }
 }

@@ -13,20 +13,20 @@ use std::process::{Command, Stdio};
 use std::sync::Once;
 
 /// The host's name service configuration.
-const SWITCH: &str = "/etc/nsswitch.conf";
+const NSSWITCH_PATH: &str = "/etc/nsswitch.conf";
 
 /// Resolves `host`, a name or an IP address, to a non-empty list of addresses in the order in which to try
 /// them.
 ///
 /// Fails if the name is unknown or no name server is reachable.
-pub fn addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-    ask_built_in_sources();
+pub fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    use_built_in_nss_services();
     #[allow(clippy::disallowed_methods)]
-    let found = (host, port).to_socket_addrs().map(Vec::from_iter);
-    match found {
-        Ok(found) if !found.is_empty() => Ok(found),
-        failed => match by_getent(host) {
-            found if !found.is_empty() => Ok(found.into_iter().map(|ip| (ip, port).into()).collect()),
+    let result = (host, port).to_socket_addrs().map(Vec::from_iter);
+    match result {
+        Ok(resolved) if !resolved.is_empty() => Ok(resolved),
+        failed => match resolve_with_getent(host) {
+            ips if !ips.is_empty() => Ok(ips.into_iter().map(|ip| (ip, port).into()).collect()),
             _ => failed.and(Err(io::Error::new(
                 io::ErrorKind::NotFound,
                 "the name does not resolve to any address; check its spelling, DNS and /etc/hosts",
@@ -36,7 +36,7 @@ pub fn addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
 }
 
 #[cfg(target_env = "gnu")]
-fn ask_built_in_sources() {
+fn use_built_in_nss_services() {
     extern "C" {
         fn __nss_configure_lookup(database: *const c_char, sources: *const c_char) -> c_int;
     }
@@ -53,20 +53,20 @@ fn ask_built_in_sources() {}
 
 /// Resolves `host` with getent(1). Returns an empty list if the host has no name services other than `files`
 /// and `dns`.
-fn by_getent(host: &str) -> Vec<IpAddr> {
-    let others = sources("hosts")
+fn resolve_with_getent(host: &str) -> Vec<IpAddr> {
+    let has_other_services = nss_services("hosts")
         .iter()
         .any(|name| name != "files" && name != "dns");
-    if !others || host.starts_with('-') {
+    if !has_other_services || host.starts_with('-') {
         return Vec::new();
     }
-    let said = getent(host).output().map(|output| output.stdout);
-    listed(&String::from_utf8_lossy(&said.unwrap_or_default()))
+    let stdout = getent_command(host).output().map(|output| output.stdout);
+    parse_getent_output(&String::from_utf8_lossy(&stdout.unwrap_or_default()))
 }
 
 /// Builds the `getent ahosts` command for `host`, for callers that cannot block on the lookup.
 /// `parse_getent_output` parses its output.
-pub fn getent(host: &str) -> Command {
+pub fn getent_command(host: &str) -> Command {
     let mut command = Command::new("getent");
     command
         .args(["ahosts", host])
@@ -77,7 +77,7 @@ pub fn getent(host: &str) -> Command {
 
 /// Parses the addresses from `getent ahosts` lines such as `192.0.2.1  STREAM name`. Each address is listed
 /// once per socket type, so only `STREAM` lines are used.
-pub fn listed(text: &str) -> Vec<IpAddr> {
+pub fn parse_getent_output(text: &str) -> Vec<IpAddr> {
     let address = |line: &str| {
         let mut words = line.split_whitespace();
         let address = words.next()?.parse().ok()?;
@@ -88,12 +88,12 @@ pub fn listed(text: &str) -> Vec<IpAddr> {
 
 /// Returns the names under which this host may be reached, given its host name `host`: the name itself, its
 /// short form, `SHORT.local`, and its aliases in `/etc/hosts`.
-pub fn of_this_machine(host: &str) -> Vec<String> {
+pub fn host_aliases(host: &str) -> Vec<String> {
     let hosts = fs::read_to_string("/etc/hosts").unwrap_or_default();
-    beside(host, &hosts)
+    aliases_from_hosts_file(host, &hosts)
 }
 
-fn beside(host: &str, hosts: &str) -> Vec<String> {
+fn aliases_from_hosts_file(host: &str, hosts: &str) -> Vec<String> {
     let short = host.split('.').next().unwrap_or_default();
     let mut names = vec![host.to_string(), short.to_string(), format!("{short}.local")];
     for line in hosts.lines() {
@@ -111,12 +111,12 @@ fn beside(host: &str, hosts: &str) -> Vec<String> {
 
 /// Returns the name services, such as `files`, that `nsswitch.conf` lists for `database`. The list is empty
 /// if there is no entry.
-pub fn sources(database: &str) -> Vec<String> {
-    let text = fs::read_to_string(SWITCH).unwrap_or_default();
-    named(&text, database)
+pub fn nss_services(database: &str) -> Vec<String> {
+    let text = fs::read_to_string(NSSWITCH_PATH).unwrap_or_default();
+    parse_nss_services(&text, database)
 }
 
-fn named(text: &str, database: &str) -> Vec<String> {
+fn parse_nss_services(text: &str, database: &str) -> Vec<String> {
     let line = text.lines().find_map(|line| {
         let (name, rest) = line.split('#').next()?.split_once(':')?;
         name.trim().eq_ignore_ascii_case(database).then_some(rest)
@@ -138,41 +138,44 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_and_names_of_this_machine() {
-        let found = addresses("192.0.2.7", 80).unwrap();
+    fn resolves_ip_literal_and_localhost() {
+        let found = resolve("192.0.2.7", 80).unwrap();
         assert_eq!(found, ["192.0.2.7:80".parse().unwrap()]);
-        assert!(addresses("localhost", 80)
+        assert!(resolve("localhost", 80)
             .unwrap()
             .iter()
             .all(|a| a.ip().is_loopback() && a.port() == 80));
     }
 
     #[test]
-    fn what_getent_lists() {
+    fn parses_getent_output() {
         let text = "192.0.2.1      STREAM nas.local\n192.0.2.1      DGRAM\n192.0.2.1      RAW\n2001:db8::1     STREAM\nx STREAM\n";
         let expected: Vec<IpAddr> = ["192.0.2.1", "2001:db8::1"].map(|ip| ip.parse().unwrap()).into();
-        assert_eq!(listed(text), expected);
+        assert_eq!(parse_getent_output(text), expected);
     }
 
     #[test]
-    fn names_of_a_machine() {
+    fn finds_host_aliases() {
         let hosts = "127.0.0.1 localhost\n127.0.1.1\tvm.corp.example vm # vm.evil\n10.1.0.9 other db\n";
         assert_eq!(
-            beside("vm", hosts),
+            aliases_from_hosts_file("vm", hosts),
             ["vm", "vm", "vm.local", "vm.corp.example", "vm"]
         );
         assert_eq!(
-            beside("web.shop.example", hosts),
+            aliases_from_hosts_file("web.shop.example", hosts),
             ["web.shop.example", "web", "web.local"]
         );
     }
 
     #[test]
-    fn sources_of_a_database() {
+    fn parses_nsswitch_services() {
         let text = "# hosts: x\npasswd: files systemd\n\
             hosts:\tfiles mdns4_minimal [NOTFOUND=return] resolve [!UNAVAIL=return]dns # no: more\nsubid: sss\n";
-        assert_eq!(named(text, "hosts"), ["files", "mdns4_minimal", "resolve", "dns"]);
-        assert_eq!(named(text, "subid"), ["sss"]);
-        assert!(named(text, "networks").is_empty());
+        assert_eq!(
+            parse_nss_services(text, "hosts"),
+            ["files", "mdns4_minimal", "resolve", "dns"]
+        );
+        assert_eq!(parse_nss_services(text, "subid"), ["sss"]);
+        assert!(parse_nss_services(text, "networks").is_empty());
     }
 }

@@ -6,10 +6,10 @@ use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use super::process::{self, Child, Namespaces, Status, WaitOptions};
+use super::process::{self, ChildProcess, ChildWaitStatus, NamespaceFlags, WaitOptions};
 
 /// Maximum amount of error output that is read from `newuidmap` and `newgidmap`.
-const MAX_MESSAGE: u64 = 4096;
+const MAX_HELPER_OUTPUT_BYTES: u64 = 4096;
 
 /// One line of a UID or GID map, which maps `count` consecutive IDs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -31,14 +31,14 @@ impl IdMap {
     pub fn to_inside(&self, outside: u32) -> Option<u32> {
         self.0
             .iter()
-            .find_map(|m| shift(outside, m.outside, m.inside, m.count))
+            .find_map(|m| translate_id(outside, m.outside, m.inside, m.count))
     }
 
     /// Translates an ID in this namespace to the parent namespace. Returns `None` if it is unmapped.
     pub fn to_outside(&self, inside: u32) -> Option<u32> {
         self.0
             .iter()
-            .find_map(|m| shift(inside, m.inside, m.outside, m.count))
+            .find_map(|m| translate_id(inside, m.inside, m.outside, m.count))
     }
 
     /// Returns the map for a nested namespace in which every ID of this namespace maps to itself.
@@ -52,7 +52,7 @@ impl IdMap {
 
     /// Returns whether the map is within the kernel's limits of 340 lines and less than one page of text
     /// (user_namespaces(7)).
-    pub fn fits(&self) -> bool {
+    pub fn fits_kernel_limits(&self) -> bool {
         let page = nix::unistd::sysconf(nix::unistd::SysconfVar::PAGE_SIZE)
             .ok()
             .flatten();
@@ -68,11 +68,11 @@ impl IdMap {
         for m in &self.0 {
             let mut rest = *m;
             while rest.count > 0 {
-                let room = parent.0.iter().find_map(|p| {
+                let remaining = parent.0.iter().find_map(|p| {
                     let offset = rest.outside.checked_sub(p.inside)?;
-                    p.count.checked_sub(offset).filter(|room| *room > 0)
+                    p.count.checked_sub(offset).filter(|remaining| *remaining > 0)
                 });
-                let count = rest.count.min(room.unwrap_or(rest.count));
+                let count = rest.count.min(remaining.unwrap_or(rest.count));
                 lines.push(IdMapping { count, ..rest });
                 rest.inside = rest.inside.wrapping_add(count);
                 rest.outside = rest.outside.wrapping_add(count);
@@ -90,7 +90,9 @@ impl IdMap {
             let numbers: Option<Vec<u32>> = words.iter().map(|w| w.parse().ok()).collect();
             match numbers.as_deref() {
                 Some([]) => {}
-                Some(&[inside, outside, count]) if fits(inside, count) && fits(outside, count) => {
+                Some(&[inside, outside, count])
+                    if is_valid_range(inside, count) && is_valid_range(outside, count) =>
+                {
                     map.push(IdMapping {
                         inside,
                         outside,
@@ -114,11 +116,11 @@ impl IdMap {
 }
 
 /// Returns whether the ID range is non-empty and does not overflow `u32`.
-fn fits(start: u32, count: u32) -> bool {
+fn is_valid_range(start: u32, count: u32) -> bool {
     count > 0 && start.checked_add(count - 1).is_some()
 }
 
-fn shift(id: u32, from: u32, to: u32, count: u32) -> Option<u32> {
+fn translate_id(id: u32, from: u32, to: u32, count: u32) -> Option<u32> {
     let offset = id.checked_sub(from)?;
     (offset < count).then(|| to.wrapping_add(offset))
 }
@@ -135,7 +137,7 @@ impl fmt::Display for IdMap {
 
 /// The method used to write the ID maps of a user namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum MapMethod {
+pub enum IdMapMethod {
     /// This process writes the maps, which requires `CAP_SETUID` and `CAP_SETGID` in its namespace.
     Direct,
     /// The setuid programs from the `uidmap` package write the maps.
@@ -151,16 +153,16 @@ pub enum MapMethod {
 }
 
 /// Moves this process into new namespaces (unshare(2)).
-pub fn unshare(ns: Namespaces) -> io::Result<()> {
+pub fn unshare(ns: NamespaceFlags) -> io::Result<()> {
     // SAFETY: the call takes only an integer argument, and the process is single-threaded.
-    process::check(unsafe { libc::unshare(ns.bits() as libc::c_int) })
+    process::check_errno(unsafe { libc::unshare(ns.bits() as libc::c_int) })
 }
 
 /// Moves this process into the namespace `fd` (setns(2)). `ns` is the expected namespace type, or empty to
 /// accept any type.
-pub fn setns(fd: BorrowedFd<'_>, ns: Namespaces) -> io::Result<()> {
+pub fn setns(fd: BorrowedFd<'_>, ns: NamespaceFlags) -> io::Result<()> {
     // SAFETY: the call takes only integer arguments, and the process is single-threaded.
-    process::check(unsafe { libc::setns(fd.as_raw_fd(), ns.bits() as libc::c_int) })
+    process::check_errno(unsafe { libc::setns(fd.as_raw_fd(), ns.bits() as libc::c_int) })
 }
 
 /// Returns the user namespace that owns the namespace `ns` (`NS_GET_USERNS` in ioctl_nsfs(2), Linux 4.9).
@@ -170,17 +172,17 @@ pub fn owner(ns: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     const NS_GET_USERNS: libc::c_ulong = 0xb701;
     // SAFETY: the request takes no argument and returns a new descriptor.
     let fd = unsafe { libc::ioctl(ns.as_raw_fd(), NS_GET_USERNS as _) };
-    process::check(fd)?;
+    process::check_errno(fd)?;
     // SAFETY: the ioctl just returned this descriptor, so nothing else owns it.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
 /// Writes the UID and GID maps of the user namespace of `pid`. Each map can only be written once. Errors name
 /// the file or program that failed.
-pub fn write_maps(pid: i32, uid: &IdMap, gid: &IdMap, how: &MapMethod) -> io::Result<()> {
-    match how {
-        MapMethod::Direct => write_both(pid, uid, gid),
-        MapMethod::SingleId => {
+pub fn write_maps(pid: i32, uid: &IdMap, gid: &IdMap, method: &IdMapMethod) -> io::Result<()> {
+    match method {
+        IdMapMethod::Direct => write_both(pid, uid, gid),
+        IdMapMethod::SingleId => {
             match write_proc(pid, "setgroups", "deny") {
                 // Kernels before 3.19 have no `setgroups` file and do not require this step.
                 Err(e) if e.kind() == io::ErrorKind::NotFound => {}
@@ -188,14 +190,16 @@ pub fn write_maps(pid: i32, uid: &IdMap, gid: &IdMap, how: &MapMethod) -> io::Re
             }
             write_both(pid, uid, gid)
         }
-        MapMethod::Helpers { newuidmap, newgidmap } => {
+        IdMapMethod::Helpers { newuidmap, newgidmap } => {
             let (read, write) = process::pipe()?;
             // Run both helpers in parallel, because each takes longer than all the rest of the setup.
             let first = start_helper(newuidmap, pid, uid, write.as_fd())?;
             let second = start_helper(newgidmap, pid, gid, write.as_fd());
             drop(write);
             let mut messages = String::new();
-            let _ = File::from(read).take(MAX_MESSAGE).read_to_string(&mut messages);
+            let _ = File::from(read)
+                .take(MAX_HELPER_OUTPUT_BYTES)
+                .read_to_string(&mut messages);
             let first = finish_helper(newuidmap, &first, &messages);
             let second = second.and_then(|child| finish_helper(newgidmap, &child, &messages));
             first.and(second)
@@ -219,25 +223,25 @@ fn write_proc(pid: i32, name: &str, content: &str) -> io::Result<()> {
 }
 
 /// Starts `PROGRAM PID INSIDE OUTSIDE COUNT …` with its standard error redirected to `messages`.
-fn start_helper(program: &Path, pid: i32, map: &IdMap, messages: BorrowedFd<'_>) -> io::Result<Child> {
+fn start_helper(program: &Path, pid: i32, map: &IdMap, messages: BorrowedFd<'_>) -> io::Result<ChildProcess> {
     let mut argv = vec![program.as_os_str().to_owned(), pid.to_string().into()];
     for m in &map.0 {
         argv.extend([m.inside, m.outside, m.count].map(|n| n.to_string().into()));
     }
-    let start = process::Start {
+    let start = process::SpawnOptions {
         program,
         argv: &argv,
         env: &[],
         descriptors: &[(messages, 2)],
-        ignored: 0,
+        signals_to_reset: 0,
     };
     process::spawn(&start)
         .map_err(|e| io::Error::new(e.kind(), format!("cannot start {}: {e}", program.display())))
 }
 
-fn finish_helper(program: &Path, child: &Child, messages: &str) -> io::Result<()> {
+fn finish_helper(program: &Path, child: &ChildProcess, messages: &str) -> io::Result<()> {
     match process::wait(Some(child.pid), WaitOptions::default())? {
-        Some((_, Status::Exited(0))) => Ok(()),
+        Some((_, ChildWaitStatus::Exited(0))) => Ok(()),
         other => {
             let messages: Vec<&str> = messages
                 .lines()
@@ -260,7 +264,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn map_prints_and_parses_as_the_kernel_does() {
+    fn formats_and_parses_kernel_map_format() {
         let map =
             IdMap::parse("         0       1000          1\n         1     100000      65535\n").unwrap();
         assert_eq!(map.to_string(), "0 1000 1\n1 100000 65535\n");
@@ -276,21 +280,21 @@ mod tests {
     }
 
     #[test]
-    fn the_kernel_takes_340_lines_in_a_page() {
-        let map = |lines: u32, far: u32| {
+    fn enforces_kernel_limit_of_340_lines() {
+        let map = |lines: u32, first_id: u32| {
             let line = |n| IdMapping {
-                inside: far + n * 2,
-                outside: far + n * 2,
+                inside: first_id + n * 2,
+                outside: first_id + n * 2,
                 count: 1,
             };
             IdMap((0..lines).map(line).collect())
         };
-        assert!(map(340, 0).fits() && !map(341, 0).fits());
-        assert!(map(100, 4_000_000_000).fits());
+        assert!(map(340, 0).fits_kernel_limits() && !map(341, 0).fits_kernel_limits());
+        assert!(map(100, 4_000_000_000).fits_kernel_limits());
     }
 
     #[test]
-    fn garbage_is_refused_with_its_line() {
+    fn rejects_invalid_map_with_line_number() {
         for bad in ["0 0", "0 0 0", "a b c", "0 4294967295 2", "0 0 1 1", "-1 0 1"] {
             let e = IdMap::parse(&format!("0 0 1\n{bad}\n")).unwrap_err();
             assert!(e.to_string().contains("line 2"), "{bad}: {e}");
@@ -298,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_split_where_the_parent_has_another_line() {
+    fn splits_ranges_at_parent_boundaries() {
         let map = |text| IdMap::parse(text).unwrap();
         let parent = map("0 1000 1\n1 200000 65535\n");
         assert_eq!(map("0 0 65536").split_by(&parent), map("0 0 1\n1 1 65535\n"));

@@ -7,38 +7,38 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 
 use nix::sys::socket::{recv, send, socket, AddressFamily, MsgFlags, SockFlag, SockType};
 
-use super::process::check;
+use super::process::check_errno;
 
 /// An `AF_PACKET` socket in one network namespace. It receives nothing until `bind` is called.
 #[derive(Debug)]
-pub struct Wire {
+pub struct RawPacketSocket {
     fd: OwnedFd,
 }
 
-impl Wire {
+impl RawPacketSocket {
     /// Opens a socket in the current network namespace. The socket stays there even if the process later
     /// changes namespaces.
     ///
     /// Fails with `EPERM` without `CAP_NET_RAW` in that namespace, or with `EAFNOSUPPORT`.
-    pub fn open() -> io::Result<Wire> {
+    pub fn open() -> io::Result<RawPacketSocket> {
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
         let fd = socket(AddressFamily::Packet, SockType::Raw, flags, None)?;
-        Ok(Wire { fd })
+        Ok(RawPacketSocket { fd })
     }
 
     /// Binds the socket to the device with index `device`. The socket then receives all frames of type
     /// `ether_type` that arrive on that device, regardless of their destination.
     ///
     /// Fails with `ENODEV` or `ENETDOWN`.
-    pub fn bind(&self, device: u32, kind: u16) -> io::Result<()> {
+    pub fn bind(&self, device: u32, ether_type: u16) -> io::Result<()> {
         // SAFETY: sockaddr_ll is plain data; zero is a valid value.
         let mut address: libc::sockaddr_ll = unsafe { mem::zeroed() };
         address.sll_family = libc::AF_PACKET as u16;
-        address.sll_protocol = kind.to_be();
+        address.sll_protocol = ether_type.to_be();
         address.sll_ifindex = device as i32;
         let size = mem::size_of_val(&address) as libc::socklen_t;
         // SAFETY: `address` is valid for the given size.
-        check(unsafe { libc::bind(self.fd.as_raw_fd(), std::ptr::from_ref(&address).cast(), size) })
+        check_errno(unsafe { libc::bind(self.fd.as_raw_fd(), std::ptr::from_ref(&address).cast(), size) })
     }
 
     /// Sends a complete frame, including its Ethernet header. Fails with `ENETDOWN` or `ENOBUFS`.
@@ -55,7 +55,7 @@ impl Wire {
     }
 }
 
-impl AsFd for Wire {
+impl AsFd for RawPacketSocket {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.fd.as_fd()
     }

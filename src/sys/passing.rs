@@ -6,41 +6,41 @@ use std::mem;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::ptr;
 
-use super::process::check;
+use super::process::check_errno;
 
 /// Maximum number of descriptors in one message. The kernel's own limit is 253.
-const MOST: usize = 16;
+const MAX_FDS_PER_MESSAGE: usize = 16;
 /// Maximum payload size of one message.
-pub const LONGEST: usize = 4096;
+pub const MAX_PAYLOAD_BYTES: usize = 4096;
 /// Buffer for a control message with `MAX_FDS_PER_MESSAGE` descriptors, aligned for `cmsghdr`.
-type Control = [u64; 16];
+type ControlMessageBuffer = [u64; 16];
 
 /// One end of a Unix socket pair that carries messages and file descriptors.
 #[derive(Debug)]
-pub struct Passage(OwnedFd);
+pub struct FdPassingSocket(OwnedFd);
 
-impl Passage {
+impl FdPassingSocket {
     /// Creates a connected pair of close-on-exec sockets.
-    pub fn pair() -> io::Result<(Passage, Passage)> {
+    pub fn pair() -> io::Result<(FdPassingSocket, FdPassingSocket)> {
         let mut fds = [-1; 2];
         let kind = libc::SOCK_SEQPACKET | libc::SOCK_CLOEXEC;
         // SAFETY: `fds` has space for two descriptors.
-        check(unsafe { libc::socketpair(libc::AF_UNIX, kind, 0, fds.as_mut_ptr()) })?;
+        check_errno(unsafe { libc::socketpair(libc::AF_UNIX, kind, 0, fds.as_mut_ptr()) })?;
         // SAFETY: `socketpair` has just created both descriptors, so nothing else owns them.
         let [a, b] = fds.map(|fd| unsafe { OwnedFd::from_raw_fd(fd) });
-        Ok((Passage(a), Passage(b)))
+        Ok((FdPassingSocket(a), FdPassingSocket(b)))
     }
 
     /// Wraps a socket inherited from the parent process and makes it close-on-exec and non-blocking. Sending
     /// to a full socket then fails with `EAGAIN`.
-    pub fn inherited(fd: OwnedFd) -> io::Result<Passage> {
+    pub fn inherited(fd: OwnedFd) -> io::Result<FdPassingSocket> {
         let flags = nix::fcntl::FdFlag::FD_CLOEXEC;
         nix::fcntl::fcntl(&fd, nix::fcntl::FcntlArg::F_SETFD(flags))?;
-        Passage(fd).impatient()
+        FdPassingSocket(fd).into_nonblocking()
     }
 
     /// Makes the socket non-blocking. Operations that would block fail with `EAGAIN`.
-    pub fn impatient(self) -> io::Result<Passage> {
+    pub fn into_nonblocking(self) -> io::Result<FdPassingSocket> {
         let flags = nix::fcntl::OFlag::O_NONBLOCK;
         nix::fcntl::fcntl(&self.0, nix::fcntl::FcntlArg::F_SETFL(flags))?;
         Ok(self)
@@ -50,20 +50,20 @@ impl Passage {
     ///
     /// Fails with `InvalidInput` outside these limits, and with `EPIPE` if the peer has closed its end.
     /// `SIGPIPE` must be ignored, which is the default in Rust programs.
-    pub fn send(&self, text: &[u8], fds: &[BorrowedFd<'_>]) -> io::Result<()> {
-        if text.is_empty() || text.len() > LONGEST || fds.len() > MOST {
+    pub fn send(&self, payload: &[u8], fds: &[BorrowedFd<'_>]) -> io::Result<()> {
+        if payload.is_empty() || payload.len() > MAX_PAYLOAD_BYTES || fds.len() > MAX_FDS_PER_MESSAGE {
             return Err(io::ErrorKind::InvalidInput.into());
         }
         let fds: Vec<i32> = fds.iter().map(AsRawFd::as_raw_fd).collect();
-        let mut part = libc::iovec {
-            iov_base: text.as_ptr().cast_mut().cast(),
-            iov_len: text.len(),
+        let mut iov = libc::iovec {
+            iov_base: payload.as_ptr().cast_mut().cast(),
+            iov_len: payload.len(),
         };
-        let mut control: Control = [0; 16];
+        let mut control: ControlMessageBuffer = [0; 16];
         let bytes = mem::size_of_val(fds.as_slice());
         // SAFETY: msghdr is plain data.
         let mut message: libc::msghdr = unsafe { mem::zeroed() };
-        message.msg_iov = &mut part;
+        message.msg_iov = &mut iov;
         message.msg_iovlen = 1;
         if !fds.is_empty() {
             message.msg_control = control.as_mut_ptr().cast();
@@ -88,15 +88,15 @@ impl Passage {
     /// Waits for the next message. Received descriptors are close-on-exec. Returns `None` if the peer has
     /// closed its end.
     pub fn receive(&self) -> io::Result<Option<(Vec<u8>, Vec<OwnedFd>)>> {
-        let mut text = vec![0; LONGEST];
-        let mut part = libc::iovec {
-            iov_base: text.as_mut_ptr().cast(),
-            iov_len: text.len(),
+        let mut payload = vec![0; MAX_PAYLOAD_BYTES];
+        let mut iov = libc::iovec {
+            iov_base: payload.as_mut_ptr().cast(),
+            iov_len: payload.len(),
         };
-        let mut control: Control = [0; 16];
+        let mut control: ControlMessageBuffer = [0; 16];
         // SAFETY: msghdr is plain data.
         let mut message: libc::msghdr = unsafe { mem::zeroed() };
-        message.msg_iov = &mut part;
+        message.msg_iov = &mut iov;
         message.msg_iovlen = 1;
         message.msg_control = control.as_mut_ptr().cast();
         message.msg_controllen = mem::size_of_val(&control) as _;
@@ -112,25 +112,25 @@ impl Passage {
             }
         };
         let fds = take_descriptors(&message);
-        text.truncate(n);
-        Ok((n > 0).then_some((text, fds)))
+        payload.truncate(n);
+        Ok((n > 0).then_some((payload, fds)))
     }
 }
 
 /// Wraps an inherited socket without making it non-blocking.
-impl From<OwnedFd> for Passage {
-    fn from(fd: OwnedFd) -> Passage {
-        Passage(fd)
+impl From<OwnedFd> for FdPassingSocket {
+    fn from(fd: OwnedFd) -> FdPassingSocket {
+        FdPassingSocket(fd)
     }
 }
 
-impl From<Passage> for OwnedFd {
-    fn from(passage: Passage) -> OwnedFd {
-        passage.0
+impl From<FdPassingSocket> for OwnedFd {
+    fn from(socket: FdPassingSocket) -> OwnedFd {
+        socket.0
     }
 }
 
-impl AsFd for Passage {
+impl AsFd for FdPassingSocket {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.0.as_fd()
     }
@@ -164,33 +164,33 @@ mod tests {
     use std::io::{Read, Write};
 
     #[test]
-    fn descriptors_arrive_and_work() {
-        let (a, b) = Passage::pair().unwrap();
+    fn passed_descriptors_are_usable() {
+        let (a, b) = FdPassingSocket::pair().unwrap();
         let (read, write) = crate::sys::process::pipe().unwrap();
         a.send(b"two", &[read.as_fd(), write.as_fd()]).unwrap();
         a.send(b"none", &[]).unwrap();
         drop((read, write));
-        let (text, mut fds) = b.receive().unwrap().unwrap();
-        assert_eq!((text.as_slice(), fds.len()), (b"two".as_slice(), 2));
+        let (payload, mut fds) = b.receive().unwrap().unwrap();
+        assert_eq!((payload.as_slice(), fds.len()), (b"two".as_slice(), 2));
         let mut write = File::from(fds.pop().unwrap());
         write.write_all(b"x").unwrap();
         drop(write);
         let mut got = String::new();
         File::from(fds.pop().unwrap()).read_to_string(&mut got).unwrap();
         assert_eq!(got, "x");
-        let (text, fds) = b.receive().unwrap().unwrap();
-        assert_eq!((text.as_slice(), fds.len()), (b"none".as_slice(), 0));
+        let (payload, fds) = b.receive().unwrap().unwrap();
+        assert_eq!((payload.as_slice(), fds.len()), (b"none".as_slice(), 0));
         drop(a);
         assert!(b.receive().unwrap().is_none());
     }
 
     #[test]
-    fn limits_are_errors() {
-        let (a, _b) = Passage::pair().unwrap();
+    fn send_rejects_messages_outside_limits() {
+        let (a, _b) = FdPassingSocket::pair().unwrap();
         let fd = a.as_fd();
         assert!(a.send(b"", &[]).is_err());
-        assert!(a.send(&[0; LONGEST + 1], &[]).is_err());
-        assert!(a.send(b"x", &[fd; MOST + 1]).is_err());
-        assert!(a.send(b"x", &[fd; MOST]).is_ok());
+        assert!(a.send(&[0; MAX_PAYLOAD_BYTES + 1], &[]).is_err());
+        assert!(a.send(b"x", &[fd; MAX_FDS_PER_MESSAGE + 1]).is_err());
+        assert!(a.send(b"x", &[fd; MAX_FDS_PER_MESSAGE]).is_ok());
     }
 }

@@ -11,17 +11,17 @@ use std::ptr;
 pub fn open(pid: i32) -> io::Result<OwnedFd> {
     // SAFETY: integer arguments only.
     let fd = unsafe { libc::syscall(libc::SYS_pidfd_open, pid, 0) };
-    owned(fd)
+    syscall_result_to_fd(fd)
 }
 
 /// Duplicates the descriptor `fd` of another process. The copy is close-on-exec.
 ///
 /// Fails with `EPERM` without ptrace permission, `EBADF` if the process has no such descriptor, `ESRCH`, or
 /// `ENOSYS` before Linux 5.6.
-pub fn take(process: BorrowedFd<'_>, fd: i32) -> io::Result<OwnedFd> {
+pub fn get_fd(process: BorrowedFd<'_>, fd: i32) -> io::Result<OwnedFd> {
     // SAFETY: integer arguments only.
     let fd = unsafe { libc::syscall(libc::SYS_pidfd_getfd, process.as_raw_fd(), fd, 0) };
-    owned(fd)
+    syscall_result_to_fd(fd)
 }
 
 /// Sends a signal through a pidfd. Unlike `kill`, this cannot reach another process that has reused the PID.
@@ -36,10 +36,10 @@ pub fn send_signal(pidfd: BorrowedFd<'_>, signal: i32) -> io::Result<()> {
             0,
         )
     };
-    super::process::check(r as i32)
+    super::process::check_errno(r as i32)
 }
 
-fn owned(fd: libc::c_long) -> io::Result<OwnedFd> {
+fn syscall_result_to_fd(fd: libc::c_long) -> io::Result<OwnedFd> {
     if fd < 0 {
         return Err(io::Error::last_os_error());
     }
@@ -51,20 +51,20 @@ fn owned(fd: libc::c_long) -> io::Result<OwnedFd> {
 mod tests {
     use super::*;
     use crate::sys::poll;
-    use crate::sys::process::{self, Fork, Namespaces, WaitOptions};
+    use crate::sys::process::{self, ForkOutcome, NamespaceFlags, WaitOptions};
     use std::io::Read;
     use std::os::fd::AsFd;
 
     #[test]
-    fn descriptors_of_another_process_can_be_taken_and_its_end_seen() {
+    fn duplicates_remote_fd_and_detects_process_exit() {
         let (release, hold) = process::pipe().unwrap();
-        let Fork::Parent(child) = process::fork(Namespaces::empty()).unwrap() else {
+        let ForkOutcome::Parent(child) = process::fork(NamespaceFlags::empty()).unwrap() else {
             drop(hold);
             let _ = std::fs::File::from(release).read(&mut [0]);
             process::exit_now(0);
         };
         let process = open(child.pid).unwrap();
-        match take(process.as_fd(), release.as_raw_fd()) {
+        match get_fd(process.as_fd(), release.as_raw_fd()) {
             Ok(copy) => assert_ne!(copy.as_raw_fd(), release.as_raw_fd()),
             // Some outer sandboxes block `pidfd_getfd`.
             Err(e) => assert!(
@@ -72,7 +72,7 @@ mod tests {
                 "{e}"
             ),
         }
-        assert!(take(process.as_fd(), 987_654).is_err());
+        assert!(get_fd(process.as_fd(), 987_654).is_err());
         drop(hold);
         assert_eq!(poll::wait(&[process.as_fd()], None).unwrap(), [true]);
         process::wait(Some(child.pid), WaitOptions::default()).unwrap();

@@ -9,7 +9,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::ptr;
 use std::time::Instant;
 
-use super::process::{change_mask, check, default_action};
+use super::process::{change_mask, check_errno, set_default_action};
 
 /// Receives a set of signals through a signalfd. The signals stay blocked after this value is dropped, so
 /// none is lost between two event loops of one process. Children created with [`super::process::fork()`]
@@ -18,26 +18,26 @@ use super::process::{change_mask, check, default_action};
 /// A program started through `std::process::Command` inherits the blocked signals. Use
 /// [`super::process::fork()`] and [`super::process::exec`] if that matters.
 #[derive(Debug)]
-pub struct Signals {
+pub struct SignalReceiver {
     fd: OwnedFd,
     mask: u64,
 }
 
-impl Signals {
+impl SignalReceiver {
     /// Like `new`, but receives `SIGHUP` even if the parent process set it to be ignored, as `nohup` does.
     /// This is for programs that treat `SIGHUP` as a command.
-    pub fn with_hangup(signals: &[i32]) -> io::Result<Signals> {
+    pub fn with_hangup(signals: &[i32]) -> io::Result<SignalReceiver> {
         // Block `SIGHUP` before restoring its default action, so that a signal arriving in between stays
         // pending.
         change_mask(libc::SIG_BLOCK, 1 << (libc::SIGHUP - 1))?;
-        default_action(libc::SIGHUP)?;
-        Signals::new(signals)
+        set_default_action(libc::SIGHUP)?;
+        SignalReceiver::new(signals)
     }
 
     /// Blocks `signals` and starts receiving them through a signalfd.
     ///
     /// `SIGHUP` is skipped if it is currently ignored, as under `nohup`. Fails with `EINVAL` or `EMFILE`.
-    pub fn new(signals: &[i32]) -> io::Result<Signals> {
+    pub fn new(signals: &[i32]) -> io::Result<SignalReceiver> {
         let mut mask = 0u64;
         for &signal in signals {
             if !(1..=64).contains(&signal) {
@@ -47,7 +47,7 @@ impl Signals {
                 continue;
             }
             if signal == libc::SIGCHLD {
-                default_action(signal)?;
+                set_default_action(signal)?;
             }
             mask |= 1 << (signal - 1);
         }
@@ -62,10 +62,10 @@ impl Signals {
                 libc::SFD_CLOEXEC | libc::SFD_NONBLOCK,
             )
         };
-        check(fd as i32)?;
+        check_errno(fd as i32)?;
         // SAFETY: `signalfd4` has just returned this descriptor, so nothing else owns it.
         let fd = unsafe { OwnedFd::from_raw_fd(fd as i32) };
-        Ok(Signals { fd, mask })
+        Ok(SignalReceiver { fd, mask })
     }
 
     /// Unblocks the signals, which restores their normal delivery. Pending signals that were not drained are
@@ -134,12 +134,12 @@ pub fn is_ignored(signal: i32) -> bool {
 ///
 /// Returns one readiness flag per descriptor. All flags are `false` on timeout.
 pub fn wait(fds: &[BorrowedFd<'_>], deadline: Option<Instant>) -> io::Result<Vec<bool>> {
-    wait_also(fds, None, deadline)
+    wait_with_conditions(fds, None, deadline)
 }
 
 /// A readiness condition on a file descriptor that `wait_with_conditions` can wait for.
 #[derive(Debug, Clone, Copy)]
-pub enum Sign<'a> {
+pub enum PollCondition<'a> {
     /// Data is available to read (`POLLIN`).
     Readable(BorrowedFd<'a>),
     /// A non-blocking `connect` has succeeded or failed (`POLLOUT`).
@@ -149,19 +149,19 @@ pub enum Sign<'a> {
 }
 
 /// Like [`wait`], but also waits for `conditions`. Their flags follow the flags of `fds` in the result.
-pub fn wait_also<'a>(
+pub fn wait_with_conditions<'a>(
     fds: &[BorrowedFd<'_>],
-    signs: impl IntoIterator<Item = Sign<'a>>,
+    conditions: impl IntoIterator<Item = PollCondition<'a>>,
     deadline: Option<Instant>,
 ) -> io::Result<Vec<bool>> {
     let readable = fds.iter().map(|fd| (fd.as_raw_fd(), libc::POLLIN));
-    let signs = signs.into_iter().map(|sign| match sign {
-        Sign::Readable(fd) => (fd.as_raw_fd(), libc::POLLIN),
-        Sign::Connected(fd) => (fd.as_raw_fd(), libc::POLLOUT),
-        Sign::Changed(fd) => (fd.as_raw_fd(), libc::POLLPRI),
+    let conditions = conditions.into_iter().map(|condition| match condition {
+        PollCondition::Readable(fd) => (fd.as_raw_fd(), libc::POLLIN),
+        PollCondition::Connected(fd) => (fd.as_raw_fd(), libc::POLLOUT),
+        PollCondition::Changed(fd) => (fd.as_raw_fd(), libc::POLLPRI),
     });
     let mut polls: Vec<libc::pollfd> = readable
-        .chain(signs)
+        .chain(conditions)
         .map(|(fd, events)| libc::pollfd {
             fd,
             events,
@@ -208,10 +208,10 @@ pub fn wait_change(fd: BorrowedFd<'_>, deadline: Option<Instant>) -> io::Result<
 fn poll(polls: &mut [libc::pollfd], deadline: Option<Instant>) -> io::Result<bool> {
     loop {
         let timeout = deadline.map(|at| {
-            let left = at.saturating_duration_since(Instant::now());
+            let remaining = at.saturating_duration_since(Instant::now());
             libc::timespec {
-                tv_sec: left.as_secs().min(i32::MAX as u64) as libc::time_t,
-                tv_nsec: left.subsec_nanos() as _,
+                tv_sec: remaining.as_secs().min(i32::MAX as u64) as libc::time_t,
+                tv_nsec: remaining.subsec_nanos() as _,
             }
         });
         let timeout = timeout.as_ref().map_or(ptr::null(), ptr::from_ref);
@@ -238,12 +238,12 @@ fn poll(polls: &mut [libc::pollfd], deadline: Option<Instant>) -> io::Result<boo
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::process::{self, pipe, Fork, Namespaces, WaitOptions};
+    use crate::sys::process::{self, pipe, ForkOutcome, NamespaceFlags, WaitOptions};
     use std::io::Write;
     use std::time::Duration;
 
     #[test]
-    fn wait_tells_which_descriptor_is_ready() {
+    fn wait_reports_which_descriptor_is_ready() {
         let (a, _keep) = pipe().unwrap();
         let (b, w) = pipe().unwrap();
         let soon = Instant::now() + Duration::from_millis(20);
@@ -265,10 +265,10 @@ mod tests {
 
     /// Runs in a child process because the test harness is multithreaded and the signal mask is per thread.
     #[test]
-    fn signals_of_this_process_are_collected() {
-        let Fork::Parent(child) = process::fork(Namespaces::empty()).unwrap() else {
+    fn receives_signals_sent_to_this_process() {
+        let ForkOutcome::Parent(child) = process::fork(NamespaceFlags::empty()).unwrap() else {
             let ok = (|| -> io::Result<bool> {
-                let signals = Signals::new(&[libc::SIGTERM, libc::SIGINT])?;
+                let signals = SignalReceiver::new(&[libc::SIGTERM, libc::SIGINT])?;
                 let me = std::process::id() as i32;
                 process::kill(me, libc::SIGTERM)?;
                 process::kill(me, libc::SIGINT)?;
@@ -282,6 +282,6 @@ mod tests {
         let (_, status) = process::wait(Some(child.pid), WaitOptions::default())
             .unwrap()
             .unwrap();
-        assert_eq!(status, process::Status::Exited(0));
+        assert_eq!(status, process::ChildWaitStatus::Exited(0));
     }
 }

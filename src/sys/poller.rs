@@ -8,14 +8,14 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::rc::Rc;
 
 use super::monotonic;
-use super::process::check;
+use super::process::check_errno;
 
 /// Maximum number of events returned by one `wait` call. Further events are returned by the next call.
-const EVENTS: usize = 256;
+const MAX_EVENTS_PER_WAIT: usize = 256;
 
 /// The readiness events to watch a descriptor for. Errors and hang-ups are always reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Interest {
+pub enum PollInterest {
     /// Only errors and hang-ups.
     Nothing,
     /// Data or end of file is available to read.
@@ -26,37 +26,37 @@ pub enum Interest {
     Both,
 }
 
-impl Interest {
-    pub fn of(read: bool, write: bool) -> Interest {
+impl PollInterest {
+    pub fn from_flags(read: bool, write: bool) -> PollInterest {
         match (read, write) {
-            (false, false) => Interest::Nothing,
-            (true, false) => Interest::Read,
-            (false, true) => Interest::Write,
-            (true, true) => Interest::Both,
+            (false, false) => PollInterest::Nothing,
+            (true, false) => PollInterest::Read,
+            (false, true) => PollInterest::Write,
+            (true, true) => PollInterest::Both,
         }
     }
 
-    pub fn reads(self) -> bool {
-        matches!(self, Interest::Read | Interest::Both)
+    pub fn includes_read(self) -> bool {
+        matches!(self, PollInterest::Read | PollInterest::Both)
     }
 
-    pub fn writes(self) -> bool {
-        matches!(self, Interest::Write | Interest::Both)
+    pub fn includes_write(self) -> bool {
+        matches!(self, PollInterest::Write | PollInterest::Both)
     }
 
     fn bits(self) -> u32 {
         (match self {
-            Interest::Nothing => 0,
-            Interest::Read => libc::EPOLLIN,
-            Interest::Write => libc::EPOLLOUT,
-            Interest::Both => libc::EPOLLIN | libc::EPOLLOUT,
+            PollInterest::Nothing => 0,
+            PollInterest::Read => libc::EPOLLIN,
+            PollInterest::Write => libc::EPOLLOUT,
+            PollInterest::Both => libc::EPOLLIN | libc::EPOLLOUT,
         }) as u32
     }
 }
 
 /// The readiness of one descriptor, as reported by epoll.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Event {
+pub struct ReadinessEvent {
     /// The token that the descriptor was registered with.
     pub token: u64,
     /// A read will not block. It may return data, end of file or an error.
@@ -69,22 +69,22 @@ pub struct Event {
 }
 
 /// A reusable buffer for the events of one event loop iteration.
-pub struct Events {
+pub struct EpollEventBuffer {
     buffer: Vec<libc::epoll_event>,
     count: usize,
 }
 
-impl Default for Events {
-    fn default() -> Events {
-        Events::new()
+impl Default for EpollEventBuffer {
+    fn default() -> EpollEventBuffer {
+        EpollEventBuffer::new()
     }
 }
 
-impl Events {
+impl EpollEventBuffer {
     /// Creates an empty buffer.
-    pub fn new() -> Events {
-        Events {
-            buffer: vec![libc::epoll_event { events: 0, u64: 0 }; EVENTS],
+    pub fn new() -> EpollEventBuffer {
+        EpollEventBuffer {
+            buffer: vec![libc::epoll_event { events: 0, u64: 0 }; MAX_EVENTS_PER_WAIT],
             count: 0,
         }
     }
@@ -96,11 +96,11 @@ impl Events {
     }
 
     /// Iterates over the events returned by the last `wait`.
-    pub fn iter(&self) -> impl Iterator<Item = Event> + '_ {
+    pub fn iter(&self) -> impl Iterator<Item = ReadinessEvent> + '_ {
         self.buffer.iter().take(self.count).map(|event| {
             let bits = event.events as i32;
             let hung_up = bits & (libc::EPOLLERR | libc::EPOLLHUP) != 0;
-            Event {
+            ReadinessEvent {
                 token: event.u64,
                 readable: hung_up || bits & libc::EPOLLIN != 0,
                 writable: hung_up || bits & libc::EPOLLOUT != 0,
@@ -113,21 +113,21 @@ impl Events {
 /// An epoll instance. Clones share the same instance, so each part of a program can register its own
 /// descriptors.
 ///
-/// The caller chooses the tokens. `http::Server` and `http::Client` use tokens from 2⁵⁶ upwards.
+/// The caller chooses the tokens. `http::HttpServer` and `http::Client` use tokens from 2⁵⁶ upwards.
 #[derive(Debug, Clone)]
-pub struct Poller {
+pub struct EpollPoller {
     fd: Rc<OwnedFd>,
 }
 
-impl Poller {
+impl EpollPoller {
     /// Creates an epoll instance with no descriptors. Fails with `EMFILE` or `ENOMEM`.
-    pub fn new() -> io::Result<Poller> {
+    pub fn new() -> io::Result<EpollPoller> {
         // SAFETY: an integer argument only.
         let fd = unsafe { libc::epoll_create1(libc::EPOLL_CLOEXEC) };
-        check(fd)?;
+        check_errno(fd)?;
         // SAFETY: `epoll_create1` has just returned this descriptor, so nothing else owns it.
         let fd = Rc::new(unsafe { OwnedFd::from_raw_fd(fd) });
-        Ok(Poller { fd })
+        Ok(EpollPoller { fd })
     }
 
     /// Registers a descriptor. Closing the descriptor unregisters it, unless a duplicate is still open, for
@@ -135,42 +135,49 @@ impl Poller {
     ///
     /// Fails with `EEXIST`, `EPERM` (regular files cannot be polled) or `ENOSPC` (see
     /// `/proc/sys/fs/epoll/max_user_watches`).
-    pub fn add(&self, fd: impl AsFd, token: u64, interest: Interest) -> io::Result<()> {
+    pub fn add(&self, fd: impl AsFd, token: u64, interest: PollInterest) -> io::Result<()> {
         self.control(libc::EPOLL_CTL_ADD, fd.as_fd(), token, interest)
     }
 
     /// Changes the token and interest of a registered descriptor. Fails with `ENOENT` if it is not
     /// registered.
-    pub fn change(&self, fd: impl AsFd, token: u64, interest: Interest) -> io::Result<()> {
+    pub fn modify(&self, fd: impl AsFd, token: u64, interest: PollInterest) -> io::Result<()> {
         self.control(libc::EPOLL_CTL_MOD, fd.as_fd(), token, interest)
     }
 
     /// Unregisters a descriptor without closing it. Fails with `ENOENT` if it is not registered.
     pub fn remove(&self, fd: impl AsFd) -> io::Result<()> {
-        self.control(libc::EPOLL_CTL_DEL, fd.as_fd(), 0, Interest::Nothing)
+        self.control(libc::EPOLL_CTL_DEL, fd.as_fd(), 0, PollInterest::Nothing)
     }
 
-    fn control(&self, what: i32, fd: BorrowedFd<'_>, token: u64, interest: Interest) -> io::Result<()> {
+    fn control(
+        &self,
+        operation: i32,
+        fd: BorrowedFd<'_>,
+        token: u64,
+        interest: PollInterest,
+    ) -> io::Result<()> {
         let mut event = libc::epoll_event {
             events: interest.bits(),
             u64: token,
         };
         // SAFETY: both descriptors are open, and `event` is valid during the call.
-        check(unsafe { libc::epoll_ctl(self.fd.as_raw_fd(), what, fd.as_raw_fd(), &mut event) })
+        check_errno(unsafe { libc::epoll_ctl(self.fd.as_raw_fd(), operation, fd.as_raw_fd(), &mut event) })
     }
 
     /// Waits for events until `deadline`, which is a [`monotonic::millis`] timestamp. `events` is empty on
     /// timeout. `None` waits forever, and a deadline in the past does not block.
-    pub fn wait(&self, events: &mut Events, deadline: Option<u64>) -> io::Result<()> {
+    pub fn wait(&self, events: &mut EpollEventBuffer, deadline: Option<u64>) -> io::Result<()> {
         events.count = 0;
         loop {
             let timeout = deadline.map_or(-1, |at| {
                 i32::try_from(at.saturating_sub(monotonic::millis())).unwrap_or(i32::MAX)
             });
-            let room = events.buffer.len() as i32;
+            let capacity = events.buffer.len() as i32;
             // SAFETY: the buffer has space for `capacity` events.
-            let n =
-                unsafe { libc::epoll_wait(self.fd.as_raw_fd(), events.buffer.as_mut_ptr(), room, timeout) };
+            let n = unsafe {
+                libc::epoll_wait(self.fd.as_raw_fd(), events.buffer.as_mut_ptr(), capacity, timeout)
+            };
             if let Ok(count) = usize::try_from(n) {
                 events.count = count;
                 return Ok(());
@@ -191,15 +198,15 @@ mod tests {
     use std::os::unix::net::UnixStream;
 
     #[test]
-    fn only_what_happened_is_told_and_again_until_it_is_dealt_with() {
-        let poller = Poller::new().unwrap();
-        let mut events = Events::default();
+    fn reports_only_ready_descriptors_and_is_level_triggered() {
+        let poller = EpollPoller::new().unwrap();
+        let mut events = EpollEventBuffer::default();
         let (mut ours, mut theirs) = UnixStream::pair().unwrap();
         let (quiet, _keep) = pipe().unwrap();
-        poller.add(&ours, 7, Interest::Read).unwrap();
-        poller.add(&quiet, 8, Interest::Read).unwrap();
+        poller.add(&ours, 7, PollInterest::Read).unwrap();
+        poller.add(&quiet, 8, PollInterest::Read).unwrap();
         assert_eq!(
-            poller.add(&ours, 7, Interest::Read).unwrap_err().kind(),
+            poller.add(&ours, 7, PollInterest::Read).unwrap_err().kind(),
             io::ErrorKind::AlreadyExists
         );
 
@@ -208,7 +215,7 @@ mod tests {
         assert!(events.is_empty() && monotonic::millis() >= soon);
 
         theirs.write_all(b"x").unwrap();
-        let readable = Event {
+        let readable = ReadinessEvent {
             token: 7,
             readable: true,
             writable: false,
@@ -222,9 +229,9 @@ mod tests {
         poller.wait(&mut events, Some(0)).unwrap();
         assert!(events.is_empty());
 
-        poller.change(&ours, 9, Interest::Both).unwrap();
+        poller.modify(&ours, 9, PollInterest::Both).unwrap();
         poller.wait(&mut events, None).unwrap();
-        let writable = Event {
+        let writable = ReadinessEvent {
             token: 9,
             readable: false,
             writable: true,
@@ -232,7 +239,7 @@ mod tests {
         };
         assert_eq!(events.iter().collect::<Vec<_>>(), [writable]);
 
-        poller.change(&ours, 9, Interest::Nothing).unwrap();
+        poller.modify(&ours, 9, PollInterest::Nothing).unwrap();
         drop(theirs);
         poller.wait(&mut events, None).unwrap();
         assert!(events.iter().all(|e| e.hung_up) && !events.is_empty());

@@ -7,15 +7,15 @@
 use std::io;
 
 /// Amount of freed memory that the allocator keeps instead of returning it to the kernel.
-const KEPT: libc::c_int = 1 << 20;
+const MALLOC_TRIM_THRESHOLD_BYTES: libc::c_int = 1 << 20;
 /// Extra memory that the allocator requests from the kernel whenever the heap grows.
-const AHEAD: libc::c_int = 256 << 10;
+const MALLOC_TOP_PAD_BYTES: libc::c_int = 256 << 10;
 
 /// Ensures that the standard descriptors are open, ignores `SIGPIPE` so that writes fail with `EPIPE`, and
 /// tunes the allocator to resize the heap less often. Call this once, before anything else.
 ///
 /// Fails if a standard descriptor is closed and `/dev/null` cannot be opened in its place.
-pub fn begin() -> io::Result<()> {
+pub fn init_process() -> io::Result<()> {
     fill_standard_descriptors()?;
     // SAFETY: `SIG_IGN` is a valid action, and no handler is installed.
     unsafe { libc::signal(libc::SIGPIPE, libc::SIG_IGN) };
@@ -49,8 +49,8 @@ fn fill_standard_descriptors() -> io::Result<()> {
 fn keep_memory() {
     // SAFETY: integer arguments only. `mallopt` rejects unknown parameters without side effects.
     unsafe {
-        libc::mallopt(libc::M_TRIM_THRESHOLD, KEPT);
-        libc::mallopt(libc::M_TOP_PAD, AHEAD);
+        libc::mallopt(libc::M_TRIM_THRESHOLD, MALLOC_TRIM_THRESHOLD_BYTES);
+        libc::mallopt(libc::M_TOP_PAD, MALLOC_TOP_PAD_BYTES);
     }
 }
 

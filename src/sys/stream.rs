@@ -7,11 +7,11 @@ use std::os::fd::{AsRawFd, FromRawFd};
 
 use nix::sys::socket::{setsockopt, sockopt};
 
-use super::process::check;
+use super::process::check_errno;
 
 /// Sets `TCP_NODELAY` so that small responses are sent immediately. Connections accepted afterwards inherit
 /// the option.
-pub fn send_at_once(listener: &TcpListener) -> io::Result<()> {
+pub fn set_nodelay(listener: &TcpListener) -> io::Result<()> {
     Ok(setsockopt(listener, sockopt::TcpNoDelay, &true)?)
 }
 
@@ -19,14 +19,17 @@ pub fn send_at_once(listener: &TcpListener) -> io::Result<()> {
 /// QoS-aware queues let other traffic go first. The kernel buffers little unsent data, so the program can see
 /// which transfers are still in progress.
 #[cfg(feature = "verwalter")]
-pub fn carry_bulk(listener: &TcpListener) -> io::Result<()> {
+pub fn configure_bulk_transfer(listener: &TcpListener) -> io::Result<()> {
     const AF11: i32 = 0x28;
-    const UNSENT: i32 = 64 << 10;
+    const MAX_UNSENT_BYTES: i32 = 64 << 10;
     let class = match listener.local_addr()?.is_ipv6() {
         true => (libc::IPPROTO_IPV6, libc::IPV6_TCLASS, AF11),
         false => (libc::IPPROTO_IP, libc::IP_TOS, AF11),
     };
-    for (level, name, value) in [class, (libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, UNSENT)] {
+    for (level, name, value) in [
+        class,
+        (libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, MAX_UNSENT_BYTES),
+    ] {
         super::listen::set_option(std::os::fd::AsFd::as_fd(listener), level, name, value)?;
     }
     Ok(())
@@ -46,7 +49,7 @@ pub fn accept(listener: &TcpListener) -> io::Result<TcpStream> {
             libc::SOCK_NONBLOCK | libc::SOCK_CLOEXEC,
         )
     };
-    check(fd)?;
+    check_errno(fd)?;
     // SAFETY: `accept4` has just returned this descriptor, so nothing else owns it.
     Ok(unsafe { TcpStream::from_raw_fd(fd) })
 }
@@ -70,24 +73,27 @@ mod tests {
     use std::io::{Read, Write};
 
     #[test]
-    fn connections_are_taken_without_waiting_and_carry_files() {
+    fn accepts_without_blocking_and_sends_files() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         listener.set_nonblocking(true).unwrap();
-        send_at_once(&listener).unwrap();
+        set_nodelay(&listener).unwrap();
         assert_eq!(accept(&listener).unwrap_err().kind(), io::ErrorKind::WouldBlock);
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        let mut ours = accept(&listener).unwrap();
-        assert!(ours.nodelay().unwrap(), "inherited");
-        assert_eq!(ours.read(&mut [0]).unwrap_err().kind(), io::ErrorKind::WouldBlock);
+        let mut server = accept(&listener).unwrap();
+        assert!(server.nodelay().unwrap(), "inherited");
+        assert_eq!(
+            server.read(&mut [0]).unwrap_err().kind(),
+            io::ErrorKind::WouldBlock
+        );
 
-        let dir = crate::sys::fs::tests::Temp::new();
+        let dir = crate::sys::fs::tests::TestTempDir::new();
         let path = dir.0.join("file");
         std::fs::write(&path, "0123456789").unwrap();
         let file = File::open(path).unwrap();
-        assert_eq!(send_file(&ours, &file, 2, 3).unwrap(), 3);
-        assert_eq!(send_file(&ours, &file, 10, 3).unwrap(), 0);
-        ours.write_all(b"x").unwrap();
-        drop(ours);
+        assert_eq!(send_file(&server, &file, 2, 3).unwrap(), 3);
+        assert_eq!(send_file(&server, &file, 10, 3).unwrap(), 0);
+        server.write_all(b"x").unwrap();
+        drop(server);
         let mut text = String::new();
         client.read_to_string(&mut text).unwrap();
         assert_eq!(text, "234x");

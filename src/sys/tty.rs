@@ -6,7 +6,7 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 
 use nix::sys::termios::{tcgetattr, tcsetattr, LocalFlags, OutputFlags, SetArg};
 
-use super::process::{change_mask, check, set_mask};
+use super::process::{change_mask, check_errno, set_mask};
 
 /// Returns `true` if `fd` refers to a terminal.
 pub fn is_terminal(fd: BorrowedFd<'_>) -> bool {
@@ -15,17 +15,17 @@ pub fn is_terminal(fd: BorrowedFd<'_>) -> bool {
 }
 
 /// Returns `true` if stdin, stdout or stderr is a terminal.
-pub fn any_standard() -> bool {
+pub fn any_stdio_is_terminal() -> bool {
     // SAFETY: integer argument only.
     (0..=2).any(|fd| unsafe { libc::isatty(fd) == 1 })
 }
 
 /// Returns the terminal's foreground process group. Fails with `ENOTTY` if `fd` is not the controlling
 /// terminal.
-pub fn foreground(fd: BorrowedFd<'_>) -> io::Result<i32> {
+pub fn foreground_group(fd: BorrowedFd<'_>) -> io::Result<i32> {
     // SAFETY: integer argument only.
     let group = unsafe { libc::tcgetpgrp(fd.as_raw_fd()) };
-    check(group)?;
+    check_errno(group)?;
     Ok(group)
 }
 
@@ -34,10 +34,10 @@ pub fn foreground(fd: BorrowedFd<'_>) -> io::Result<i32> {
 /// `SIGTTOU` is blocked during the call, because a background process that reclaims the terminal would
 /// otherwise be stopped. Fails with `ENOTTY`, with `EPERM` if the group is in another session, or with
 /// `ESRCH`.
-pub fn set_foreground(fd: BorrowedFd<'_>, group: i32) -> io::Result<()> {
+pub fn set_foreground_group(fd: BorrowedFd<'_>, group: i32) -> io::Result<()> {
     let old = change_mask(libc::SIG_BLOCK, 1 << (libc::SIGTTOU - 1))?;
     // SAFETY: integer arguments only.
-    let result = check(unsafe { libc::tcsetpgrp(fd.as_raw_fd(), group) });
+    let result = check_errno(unsafe { libc::tcsetpgrp(fd.as_raw_fd(), group) });
     set_mask(old)?;
     result
 }
@@ -66,24 +66,24 @@ pub fn watch_settings(master: BorrowedFd<'_>) -> io::Result<()> {
     tcsetattr(master, SetArg::TCSANOW, &settings)?;
     let on: libc::c_int = 1;
     // SAFETY: TIOCPKT reads an integer.
-    check(unsafe { libc::ioctl(master.as_raw_fd(), libc::TIOCPKT, &on) })
+    check_errno(unsafe { libc::ioctl(master.as_raw_fd(), libc::TIOCPKT, &on) })
 }
 
 /// Bit in the packet mode status byte that signals changed terminal settings.
-pub const SETTINGS: u8 = 64;
+pub const TIOCPKT_IOCTL: u8 = 64;
 
 /// Copies the settings of the pseudo-terminal `from` to the real terminal `to` that it stands in for. `to`
 /// keeps its output processing (`OPOST`), because the pseudo-terminal passes output through unchanged.
-pub fn adopt_settings(from: BorrowedFd<'_>, to: BorrowedFd<'_>) -> io::Result<()> {
-    let processes = tcgetattr(to)?.output_flags & OutputFlags::OPOST;
+pub fn copy_settings(from: BorrowedFd<'_>, to: BorrowedFd<'_>) -> io::Result<()> {
+    let output_processing = tcgetattr(to)?.output_flags & OutputFlags::OPOST;
     let mut settings = tcgetattr(from)?;
     settings.local_flags.remove(LocalFlags::EXTPROC);
-    settings.output_flags |= processes;
+    settings.output_flags |= output_processing;
     // Block `SIGTTOU`, which would stop this process if it is in the background.
     let old = change_mask(libc::SIG_BLOCK, 1 << (libc::SIGTTOU - 1))?;
-    let done = tcsetattr(to, SetArg::TCSANOW, &settings);
+    let result = tcsetattr(to, SetArg::TCSANOW, &settings);
     set_mask(old)?;
-    Ok(done?)
+    Ok(result?)
 }
 
 /// Sets the terminal's window size. Fails with `ENOTTY` if `fd` is not a terminal.
@@ -95,7 +95,7 @@ pub fn set_size(fd: BorrowedFd<'_>, (columns, rows): (u16, u16)) -> io::Result<(
         ws_ypixel: 0,
     };
     // SAFETY: TIOCSWINSZ reads a winsize.
-    check(unsafe { libc::ioctl(fd.as_raw_fd(), libc::TIOCSWINSZ, &size) })
+    check_errno(unsafe { libc::ioctl(fd.as_raw_fd(), libc::TIOCSWINSZ, &size) })
 }
 
 /// Stops this process with a job control signal, as the terminal would, and returns once it is continued.
@@ -103,9 +103,9 @@ pub fn set_size(fd: BorrowedFd<'_>, (columns, rows): (u16, u16)) -> io::Result<(
 ///
 /// Returns immediately if the process group is orphaned, because the kernel then ignores the stop (see
 /// setpgid(2)).
-pub fn suspend(signal: i32, group: bool) -> io::Result<()> {
-    super::process::default_action(signal)?;
-    match group {
+pub fn suspend(signal: i32, whole_group: bool) -> io::Result<()> {
+    super::process::set_default_action(signal)?;
+    match whole_group {
         true => super::process::kill_own_group(signal)?,
         false => super::process::kill(std::process::id() as i32, signal)?,
     }
@@ -114,7 +114,7 @@ pub fn suspend(signal: i32, group: bool) -> io::Result<()> {
 }
 
 /// Returns the process group ID of the current process.
-pub fn own_group() -> i32 {
+pub fn current_process_group() -> i32 {
     // SAFETY: no arguments, cannot fail.
     unsafe { libc::getpgrp() }
 }
@@ -125,15 +125,15 @@ mod tests {
     use std::os::fd::AsFd;
 
     #[test]
-    fn a_pipe_is_no_terminal() {
+    fn pipe_is_not_a_terminal() {
         let (read, _write) = crate::sys::process::pipe().unwrap();
         assert!(!is_terminal(read.as_fd()));
         assert_eq!(width(read.as_fd()), None);
         assert_eq!(
-            foreground(read.as_fd()).unwrap_err().raw_os_error(),
+            foreground_group(read.as_fd()).unwrap_err().raw_os_error(),
             Some(libc::ENOTTY)
         );
-        let e = set_foreground(read.as_fd(), own_group()).unwrap_err();
+        let e = set_foreground_group(read.as_fd(), current_process_group()).unwrap_err();
         assert_eq!(e.raw_os_error(), Some(libc::ENOTTY));
     }
 }

@@ -9,7 +9,7 @@ use std::fmt;
 
 /// A user account from a passwd(5) file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct User {
+pub struct PasswdEntry {
     /// Login name.
     pub name: String,
     pub uid: u32,
@@ -23,7 +23,7 @@ pub struct User {
 
 /// A group from a group(5) file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Group {
+pub struct GroupFileEntry {
     pub name: String,
     pub gid: u32,
     /// Login names of the group's members.
@@ -32,7 +32,7 @@ pub struct Group {
 
 /// A range of subordinate IDs from subuid(5) or subgid(5).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SubId {
+pub struct SubordinateIdRange {
     /// First subordinate ID in the range.
     pub start: u32,
     /// Number of IDs, at least 1. The last ID is at most `u32::MAX - 1`, which is the highest ID that the
@@ -43,30 +43,30 @@ pub struct SubId {
 /// Error for a subuid or subgid line that belongs to the requested user but is not in the `name:start:count`
 /// format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct BadLine {
+pub struct SubIdSyntaxError {
     /// Line number, starting at 1.
     pub line: usize,
 }
 
-impl fmt::Display for BadLine {
+impl fmt::Display for SubIdSyntaxError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "line {}: invalid syntax", self.line)
     }
 }
 
-impl std::error::Error for BadLine {}
+impl std::error::Error for SubIdSyntaxError {}
 
 /// Parses a passwd(5) file. Invalid UTF-8 is replaced.
-pub fn parse_passwd(content: &[u8]) -> Vec<User> {
+pub fn parse_passwd(content: &[u8]) -> Vec<PasswdEntry> {
     let text = String::from_utf8_lossy(content);
-    text.lines().filter_map(passwd_line).collect()
+    text.lines().filter_map(parse_passwd_line).collect()
 }
 
-fn passwd_line(line: &str) -> Option<User> {
+fn parse_passwd_line(line: &str) -> Option<PasswdEntry> {
     let mut fields = line.split(':');
-    let name = fields.next().filter(|n| is_name(n))?;
+    let name = fields.next().filter(|n| is_valid_name(n))?;
     let _password = fields.next()?;
-    Some(User {
+    Some(PasswdEntry {
         name: name.to_string(),
         uid: fields.next()?.parse().ok()?,
         gid: fields.next()?.parse().ok()?,
@@ -76,18 +76,18 @@ fn passwd_line(line: &str) -> Option<User> {
 }
 
 /// Parses a group(5) file. Invalid UTF-8 is replaced.
-pub fn parse_group(content: &[u8]) -> Vec<Group> {
+pub fn parse_group(content: &[u8]) -> Vec<GroupFileEntry> {
     let text = String::from_utf8_lossy(content);
-    text.lines().filter_map(group_line).collect()
+    text.lines().filter_map(parse_group_line).collect()
 }
 
-fn group_line(line: &str) -> Option<Group> {
+fn parse_group_line(line: &str) -> Option<GroupFileEntry> {
     let mut fields = line.split(':');
-    let name = fields.next().filter(|n| is_name(n))?;
+    let name = fields.next().filter(|n| is_valid_name(n))?;
     let _password = fields.next()?;
     let gid = fields.next()?.parse().ok()?;
     let members = fields.next().unwrap_or_default().split(',');
-    Some(Group {
+    Some(GroupFileEntry {
         name: name.to_string(),
         gid,
         members: members.filter(|m| !m.is_empty()).map(String::from).collect(),
@@ -95,46 +95,46 @@ fn group_line(line: &str) -> Option<Group> {
 }
 
 /// Returns `false` for empty names, comments and NIS entries (`+` or `-`).
-fn is_name(name: &str) -> bool {
+fn is_valid_name(name: &str) -> bool {
     !name.is_empty() && !name.starts_with(['#', '+', '-'])
 }
 
 /// Returns the ranges that a subuid or subgid file assigns to a user. `names` holds the user's login name and
 /// numeric ID.
-pub fn parse_subids(content: &[u8], names: &[&str]) -> Result<Vec<SubId>, BadLine> {
+pub fn parse_subids(content: &[u8], names: &[&str]) -> Result<Vec<SubordinateIdRange>, SubIdSyntaxError> {
     let text = String::from_utf8_lossy(content);
     let mut out = Vec::new();
     for (n, line) in text.lines().enumerate() {
         let (owner, range) = line.trim().split_once(':').unwrap_or((line.trim(), ""));
         if names.contains(&owner) {
-            out.push(subid(range).ok_or(BadLine { line: n + 1 })?);
+            out.push(parse_subid_range(range).ok_or(SubIdSyntaxError { line: n + 1 })?);
         }
     }
     Ok(out)
 }
 
 /// Parses the output of getsubids(1), whose lines look like `0: alice 100000 65536`.
-pub fn parse_getsubids(text: &str) -> Vec<SubId> {
+pub fn parse_getsubids(text: &str) -> Vec<SubordinateIdRange> {
     let range = |line: &str| {
         let mut numbers = line.rsplit(' ');
         let (count, start) = (numbers.next()?, numbers.next()?);
-        subid(&format!("{start}:{count}"))
+        parse_subid_range(&format!("{start}:{count}"))
     };
     text.lines().filter_map(range).collect()
 }
 
 /// Parses a range in the `START:COUNT` format.
-fn subid(text: &str) -> Option<SubId> {
+fn parse_subid_range(text: &str) -> Option<SubordinateIdRange> {
     let (start, count) = text.split_once(':')?;
-    let (start, count): (u32, u32) = (number(start)?, number(count)?);
+    let (start, count): (u32, u32) = (parse_digits(start)?, parse_digits(count)?);
     // The kernel reserves ID 2^32-1 for "no ID". Clamp the range, because administrators who delegate all IDs
     // include that one.
     let count = count.min(u32::MAX - start);
-    (count > 0).then_some(SubId { start, count })
+    (count > 0).then_some(SubordinateIdRange { start, count })
 }
 
 /// Parses a decimal number without a sign or whitespace.
-fn number(text: &str) -> Option<u32> {
+fn parse_digits(text: &str) -> Option<u32> {
     if !text.bytes().all(|b| b.is_ascii_digit()) {
         return None;
     }
@@ -147,7 +147,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn passwd_and_group_lines() {
+    fn parses_passwd_and_group_files() {
         let users = parse_passwd(
             b"root:x:0:0:root:/root:/bin/sh\n# no\n\nbad:x:y\n+::::::\nalice:x:1000:1001::/h\n\xff:\n",
         );
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn subids_add_up_and_errors_have_lines() {
+    fn collects_subid_ranges_and_reports_error_line() {
         let alice = |text: &str| parse_subids(text.as_bytes(), &["alice", "1000"]);
         let ranges = |text| {
             alice(text)
@@ -189,23 +189,24 @@ mod tests {
             "::1",
         ] {
             let text = format!("bob:5:5\nalice{bad}\n");
-            assert_eq!(alice(&text), Err(BadLine { line: 2 }), "{bad}");
+            assert_eq!(alice(&text), Err(SubIdSyntaxError { line: 2 }), "{bad}");
         }
     }
 
     #[test]
-    fn lines_of_others_do_no_harm() {
+    fn ignores_malformed_lines_of_other_users() {
         let text = b"ci:1:4294967295\nbob\nbob:x:1\n:1:1\nalice:5:5\n\xff:::\n";
         assert_eq!(
             parse_subids(text, &["alice"]),
-            Ok(vec![SubId { start: 5, count: 5 }])
+            Ok(vec![SubordinateIdRange { start: 5, count: 5 }])
         );
     }
 
     #[test]
-    fn answers_of_getsubids() {
+    fn parses_getsubids_output() {
         let text = "0: alice 100000 65536\n1: alice 300000 1\nError fetching ranges\n";
-        let expected = [(100_000, 65_536), (300_000, 1)].map(|(start, count)| SubId { start, count });
+        let expected =
+            [(100_000, 65_536), (300_000, 1)].map(|(start, count)| SubordinateIdRange { start, count });
         assert_eq!(parse_getsubids(text), expected);
     }
 

@@ -5,7 +5,7 @@ use std::mem;
 
 /// A state change of a child process, as reported by waitid(2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Status {
+pub enum ChildWaitStatus {
     /// The child exited with this exit code.
     Exited(u8),
     /// The child was killed by this signal.
@@ -16,14 +16,16 @@ pub enum Status {
     Continued,
 }
 
-impl Status {
+impl ChildWaitStatus {
     /// Returns the exit code that a shell would report. This is 128 plus the signal number for a killed or
     /// stopped process, and 0 for a resumed one.
     pub fn exit_code(self) -> u8 {
         match self {
-            Status::Exited(code) => code,
-            Status::Signaled(signal) | Status::Stopped(signal) => 128u8.saturating_add(signal as u8),
-            Status::Continued => 0,
+            ChildWaitStatus::Exited(code) => code,
+            ChildWaitStatus::Signaled(signal) | ChildWaitStatus::Stopped(signal) => {
+                128u8.saturating_add(signal as u8)
+            }
+            ChildWaitStatus::Continued => 0,
         }
     }
 }
@@ -43,18 +45,18 @@ pub struct WaitOptions {
 /// `Ok(None)` only with `nohang`.
 ///
 /// Retries on `EINTR`. Fails with `ECHILD` if there is no such child.
-pub fn wait(pid: Option<i32>, o: WaitOptions) -> io::Result<Option<(i32, Status)>> {
+pub fn wait(pid: Option<i32>, options: WaitOptions) -> io::Result<Option<(i32, ChildWaitStatus)>> {
     let (kind, id) = match pid {
         Some(pid) => (libc::P_PID, pid as libc::id_t),
         None => (libc::P_ALL, 0),
     };
     let mut flags = libc::WEXITED;
-    for (wanted, flag) in [
-        (o.nohang, libc::WNOHANG),
-        (o.stopped, libc::WSTOPPED),
-        (o.continued, libc::WCONTINUED),
+    for (enabled, flag) in [
+        (options.nohang, libc::WNOHANG),
+        (options.stopped, libc::WSTOPPED),
+        (options.continued, libc::WCONTINUED),
     ] {
-        if wanted {
+        if enabled {
             flags |= flag;
         }
     }
@@ -76,10 +78,10 @@ pub fn wait(pid: Option<i32>, o: WaitOptions) -> io::Result<Option<(i32, Status)
         return Ok(None);
     }
     let status = match info.si_code {
-        libc::CLD_EXITED => Status::Exited(status as u8),
-        libc::CLD_STOPPED | libc::CLD_TRAPPED => Status::Stopped(status),
-        libc::CLD_CONTINUED => Status::Continued,
-        _ => Status::Signaled(status),
+        libc::CLD_EXITED => ChildWaitStatus::Exited(status as u8),
+        libc::CLD_STOPPED | libc::CLD_TRAPPED => ChildWaitStatus::Stopped(status),
+        libc::CLD_CONTINUED => ChildWaitStatus::Continued,
+        _ => ChildWaitStatus::Signaled(status),
     };
     Ok(Some((pid, status)))
 }

@@ -2,15 +2,15 @@
 
 use std::io::Read;
 
-use crate::sys::path::Root;
-use crate::sys::user::{parse_group, parse_passwd, Group, User};
+use crate::sys::path::ConfinedRoot;
+use crate::sys::user::{parse_group, parse_passwd, GroupFileEntry, PasswdEntry};
 
 /// Maximum number of bytes read from `/etc/passwd` or `/etc/group`.
-const MAX: u64 = 1 << 20;
+const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// The IDs and home directory of a user in an image.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Account {
+pub struct ImageUserAccount {
     pub uid: u32,
     /// ID of the primary group.
     pub gid: u32,
@@ -20,61 +20,66 @@ pub struct Account {
     pub home: Option<String>,
 }
 
-impl Account {
+impl ImageUserAccount {
     /// Looks up `USER[:GROUP]` in the image `root`. Each part is a name or a numeric ID, and an empty string
     /// means root.
     ///
     /// Returns an error message if the user or group does not exist.
-    pub fn find(root: &Root, text: &str) -> Result<Account, String> {
-        let text = if text.is_empty() { "0" } else { text };
+    pub fn find(root: &ConfinedRoot, spec: &str) -> Result<ImageUserAccount, String> {
+        let spec = if spec.is_empty() { "0" } else { spec };
         // A missing file is treated as empty, so only numeric IDs resolve.
         let read = |path: &str| {
             let mut text = Vec::new();
             let file = root.open_read(path);
-            let _ = file.and_then(|file| file.take(MAX).read_to_end(&mut text));
+            let _ = file.and_then(|file| file.take(MAX_FILE_BYTES).read_to_end(&mut text));
             text
         };
         let (users, groups) = (
             parse_passwd(&read("/etc/passwd")),
             parse_group(&read("/etc/group")),
         );
-        account(text, &users, &groups).map_err(|what| {
-            format!("the image has no {what}; create it in an earlier build step, or use a numeric ID")
+        resolve_account(spec, &users, &groups).map_err(|missing| {
+            format!("the image has no {missing}; create it in an earlier build step, or use a numeric ID")
         })
     }
 }
 
 /// Resolves `USER[:GROUP]` against the given users and groups. Without `GROUP`, the user gets its primary and
 /// supplementary groups. An unknown numeric UID gets group 0.
-fn account(text: &str, users: &[User], groups: &[Group]) -> Result<Account, String> {
-    let (name, group) = match text.split_once(':') {
+fn resolve_account(
+    spec: &str,
+    users: &[PasswdEntry],
+    groups: &[GroupFileEntry],
+) -> Result<ImageUserAccount, String> {
+    let (name, group) = match spec.split_once(':') {
         Some((name, group)) => (name, Some(group)),
-        None => (text, None),
+        None => (spec, None),
     };
-    let number = name.parse::<u32>().ok();
-    let known = users
+    let numeric_id = name.parse::<u32>().ok();
+    let passwd_entry = users
         .iter()
         .find(|user| user.name == name)
-        .or_else(|| users.iter().find(|user| Some(user.uid) == number));
-    let uid = known.map(|user| user.uid).or(number);
+        .or_else(|| users.iter().find(|user| Some(user.uid) == numeric_id));
+    let uid = passwd_entry.map(|user| user.uid).or(numeric_id);
     let uid = uid.ok_or_else(|| format!("user {name:?}"))?;
-    let home = known
+    let home = passwd_entry
         .map(|user| user.home.clone())
         .filter(|home| !home.is_empty());
     if let Some(group) = group {
         let named = groups.iter().find(|g| g.name == group).map(|g| g.gid);
         let gid = named.or_else(|| group.parse().ok());
-        return Ok(Account {
+        return Ok(ImageUserAccount {
             uid,
             gid: gid.ok_or_else(|| format!("group {group:?}"))?,
             groups: Vec::new(),
             home,
         });
     }
-    let is_member = |group: &&Group| known.is_some_and(|user| group.members.contains(&user.name));
-    Ok(Account {
+    let is_member =
+        |group: &&GroupFileEntry| passwd_entry.is_some_and(|user| group.members.contains(&user.name));
+    Ok(ImageUserAccount {
         uid,
-        gid: known.map_or(0, |user| user.gid),
+        gid: passwd_entry.map_or(0, |user| user.gid),
         groups: groups.iter().filter(is_member).map(|group| group.gid).collect(),
         home,
     })
@@ -85,11 +90,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn users_by_name_and_number() {
+    fn resolves_users_by_name_and_id() {
         let users = parse_passwd(b"root:x:0:0::/root:/bin/sh\nnode:x:1000:1001::/home/node:/bin/sh\n");
         let groups = parse_group(b"node:x:1001:\naudio:x:29:node,other\n");
-        let account = |text| account(text, &users, &groups);
-        let node = Account {
+        let account = |text| resolve_account(text, &users, &groups);
+        let node = ImageUserAccount {
             uid: 1000,
             gid: 1001,
             groups: vec![29],

@@ -10,43 +10,43 @@ use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
-use super::config::Project;
+use super::config::VaggaProject;
 use super::storage::{shared, IGNORE_FILES};
-use crate::container::plan::Owner;
-use crate::container::{Op, Source};
+use crate::container::plan::OwnerOverride;
+use crate::container::{MountOp, MountOpSource};
 
 /// Cache directories whose contents vagga trusts in later builds.
-const BELIEVED: [&str; 5] = ["debian", "downloads", "git", "git-config", "oci"];
+const TRUSTED_CACHES: [&str; 5] = ["debian", "downloads", "git", "git-config", "oci"];
 /// Name prefix of the trusted apt list caches. The release name follows it.
-const BELIEVED_LISTS: &str = "apt-lists-";
+const TRUSTED_APT_LISTS_PREFIX: &str = "apt-lists-";
 /// Directory of the persistent volumes, which containers are allowed to write.
-const VOLUMES: &str = ".volumes";
+const VOLUMES_DIR: &str = ".volumes";
 
 /// The directories of a project that are hidden from containers or mounted read-only.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Cover {
+pub struct MaskedDirs {
     /// Path of `PROJECT/.vagga`, or `None` if nothing is masked.
     vagga_dir: Option<PathBuf>,
     /// Storage and cache directories inside the project. They contain no user files.
-    others: Vec<PathBuf>,
+    storage_dirs: Vec<PathBuf>,
     /// Entries that the user keeps in `.vagga`.
-    own: Vec<Own>,
+    user_entries: Vec<VaggaDirUserEntry>,
 }
 
 /// A file, directory or symlink that the user keeps in `.vagga`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Own {
+struct VaggaDirUserEntry {
     name: PathBuf,
     is_dir: bool,
     link: Option<PathBuf>,
 }
 
-impl Cover {
+impl MaskedDirs {
     /// Determines the directories to mask and scans `.vagga` for user files. Unreadable entries are masked.
-    pub fn of(project: &Project) -> Cover {
+    pub fn for_project(project: &VaggaProject) -> MaskedDirs {
         let vagga_dir = project.root.join(".vagga");
         let settings = &project.settings;
-        let shared = shared::of_user(settings, &|name| std::env::var(name).ok());
+        let shared = shared::user_cache_dir(settings, &|name| std::env::var(name).ok());
         let others = [&settings.storage_dir, &settings.cache_dir, &shared]
             .into_iter()
             .flatten();
@@ -57,18 +57,21 @@ impl Cover {
             name.is_some_and(|name| project.config.containers.contains_key(name))
         };
         let entries = fs::read_dir(&vagga_dir).into_iter().flatten().flatten();
-        let mut own: Vec<Own> = entries.filter_map(|entry| own(&entry, &is_image)).collect();
+        let mut user_entries: Vec<VaggaDirUserEntry> = entries
+            .filter_map(|entry| user_entry(&entry, &is_image))
+            .collect();
         // The ignore files for Git and search tools are needed only if `.vagga` also contains user files.
-        if own
-            .iter()
-            .all(|own| IGNORE_FILES.iter().any(|sign| own.name == Path::new(sign)))
-        {
-            own.clear();
+        if user_entries.iter().all(|entry| {
+            IGNORE_FILES
+                .iter()
+                .any(|ignore_file| entry.name == Path::new(ignore_file))
+        }) {
+            user_entries.clear();
         }
-        Cover {
-            others: others.collect(),
+        MaskedDirs {
+            storage_dirs: others.collect(),
             vagga_dir: Some(vagga_dir),
-            own,
+            user_entries,
         }
     }
 
@@ -76,65 +79,71 @@ impl Cover {
     /// mounted writable at `target`.
     ///
     /// If `readable` is set, images, layers and caches are read-only instead of hidden.
-    pub fn ops(&self, source: &Path, target: &Path, read: bool) -> Vec<Op> {
+    pub fn mount_ops(&self, source: &Path, target: &Path, readable: bool) -> Vec<MountOp> {
         let mut ops = Vec::new();
-        let others = self.others.iter().map(|dir| (dir, [].as_slice()));
-        for (dir, own) in others.chain(self.vagga_dir.iter().map(|dir| (dir, self.own.as_slice()))) {
-            let Ok(below) = dir.strip_prefix(source) else {
+        let others = self.storage_dirs.iter().map(|dir| (dir, [].as_slice()));
+        for (dir, user_entries) in others.chain(
+            self.vagga_dir
+                .iter()
+                .map(|dir| (dir, self.user_entries.as_slice())),
+        ) {
+            let Ok(relative) = dir.strip_prefix(source) else {
                 continue;
             };
-            let at = match below.as_os_str().is_empty() {
+            let mount_point = match relative.as_os_str().is_empty() {
                 true => target.to_path_buf(),
-                false => target.join(below),
+                false => target.join(relative),
             };
-            match read {
+            match readable {
                 true => {
-                    ops.push(bind(dir, "".as_ref(), &at, false));
-                    let volumes = Path::new(VOLUMES);
+                    ops.push(bind(dir, "".as_ref(), &mount_point, false));
+                    let volumes = Path::new(VOLUMES_DIR);
                     if dir.join(volumes).is_dir() {
-                        ops.push(bind(dir, volumes, &at.join(volumes), true));
+                        ops.push(bind(dir, volumes, &mount_point.join(volumes), true));
                     }
                 }
-                false => ops.extend(empty(&at, own)),
+                false => ops.extend(placeholder_dir_ops(&mount_point, user_entries)),
             }
-            let mounted = own.iter().filter(|own| own.link.is_none());
-            ops.extend(mounted.map(|own| bind(dir, &own.name, &at.join(&own.name), true)));
+            let mounted = user_entries.iter().filter(|entry| entry.link.is_none());
+            ops.extend(mounted.map(|entry| bind(dir, &entry.name, &mount_point.join(&entry.name), true)));
         }
         ops
     }
 
     /// Returns `true` if vagga allows containers to write to the host path `source`.
-    pub fn allows(&self, source: &Path) -> bool {
-        let others = self.others.iter().any(|dir| source.starts_with(dir));
-        let own = |below: &Path| {
-            let first = below.components().next().map(Component::as_os_str);
+    pub fn allows_writes(&self, source: &Path) -> bool {
+        let in_storage_dir = self.storage_dirs.iter().any(|dir| source.starts_with(dir));
+        let is_writable = |relative: &Path| {
+            let first = relative.components().next().map(Component::as_os_str);
             // Mounting all of `.vagga` is allowed, because the mask is applied to that mount.
-            first.is_none_or(|first| first == VOLUMES || self.own.iter().any(|own| own.name == first))
+            first.is_none_or(|first| {
+                first == VOLUMES_DIR || self.user_entries.iter().any(|entry| entry.name == first)
+            })
         };
-        let below = self
+        let relative = self
             .vagga_dir
             .as_ref()
             .and_then(|dir| source.strip_prefix(dir).ok());
-        !others && below.is_none_or(own)
+        !in_storage_dir && relative.is_none_or(is_writable)
     }
 }
 
 /// Returns `true` if vagga trusts the contents of this cache directory in later builds.
-pub fn is_believed(cache: &Path) -> bool {
+pub fn is_trusted_cache(cache: &Path) -> bool {
     let first = cache.components().next().map(Component::as_os_str);
     let first = first.map(OsStr::to_string_lossy).unwrap_or_default();
-    BELIEVED.contains(&first.as_ref()) || first.starts_with(BELIEVED_LISTS)
+    TRUSTED_CACHES.contains(&first.as_ref()) || first.starts_with(TRUSTED_APT_LISTS_PREFIX)
 }
 
 /// Returns `true` if `text`, such as a command line, contains `.vagga`.
-pub fn is_named(text: &OsStr) -> bool {
+pub fn mentions_vagga_dir(text: &OsStr) -> bool {
     let name = b".vagga";
     text.as_bytes().windows(name.len()).any(|part| part == name)
 }
 
-fn own(entry: &fs::DirEntry, is_image: &dyn Fn(&OsStr) -> bool) -> Option<Own> {
+fn user_entry(entry: &fs::DirEntry, is_image: &dyn Fn(&OsStr) -> bool) -> Option<VaggaDirUserEntry> {
     let name = entry.file_name();
-    if name.as_bytes().starts_with(b".") && !IGNORE_FILES.iter().any(|sign| name == *sign) {
+    if name.as_bytes().starts_with(b".") && !IGNORE_FILES.iter().any(|ignore_file| name == *ignore_file) {
         return None;
     }
     let kind = entry.file_type().ok()?;
@@ -143,11 +152,11 @@ fn own(entry: &fs::DirEntry, is_image: &dyn Fn(&OsStr) -> bool) -> Option<Own> {
         true => Some(fs::read_link(entry.path()).ok()?),
         false => None,
     };
-    let leads_to_image = |link: &PathBuf| link.components().any(|c| c.as_os_str() == ".roots");
-    if link.as_ref().is_some_and(leads_to_image) {
+    let points_to_image = |link: &PathBuf| link.components().any(|c| c.as_os_str() == ".roots");
+    if link.as_ref().is_some_and(points_to_image) {
         return None;
     }
-    Some(Own {
+    Some(VaggaDirUserEntry {
         name: name.into(),
         is_dir: kind.is_dir(),
         link,
@@ -156,35 +165,39 @@ fn own(entry: &fs::DirEntry, is_image: &dyn Fn(&OsStr) -> bool) -> Option<Own> {
 
 /// Returns the mount operations for a directory that contains only mount points and symlinks for
 /// `user_entries`. The directory is read-only, because files written to it would be lost.
-fn empty(at: &Path, own: &[Own]) -> Vec<Op> {
-    let target = at.to_path_buf();
-    if own.is_empty() {
-        return vec![Op::Empty { target, mode: 0o755 }];
+fn placeholder_dir_ops(mount_point: &Path, user_entries: &[VaggaDirUserEntry]) -> Vec<MountOp> {
+    let target = mount_point.to_path_buf();
+    if user_entries.is_empty() {
+        return vec![MountOp::Empty { target, mode: 0o755 }];
     }
-    let mut ops = vec![Op::Tmpfs {
+    let mut ops = vec![MountOp::Tmpfs {
         target,
         size: Some(1 << 20),
         mode: 0o755,
-        owner: Owner::default(),
+        owner: OwnerOverride::default(),
     }];
-    ops.extend(own.iter().map(|own| place(at.join(&own.name), own)));
-    ops.push(Op::Bind {
-        source: Source::Root(at.into()),
-        target: at.into(),
+    ops.extend(
+        user_entries
+            .iter()
+            .map(|entry| placeholder_op(mount_point.join(&entry.name), entry)),
+    );
+    ops.push(MountOp::Bind {
+        source: MountOpSource::Root(mount_point.into()),
+        target: mount_point.into(),
         write: false,
     });
     ops
 }
 
-fn place(path: PathBuf, own: &Own) -> Op {
-    match &own.link {
-        Some(to) => Op::Symlink { path, to: to.clone() },
-        None if own.is_dir => Op::Dir {
+fn placeholder_op(path: PathBuf, entry: &VaggaDirUserEntry) -> MountOp {
+    match &entry.link {
+        Some(to) => MountOp::Symlink { path, to: to.clone() },
+        None if entry.is_dir => MountOp::Dir {
             path,
             mode: 0o755,
-            owner: Owner::default(),
+            owner: OwnerOverride::default(),
         },
-        None => Op::File {
+        None => MountOp::File {
             path,
             mode: 0o644,
             content: Vec::new(),
@@ -192,9 +205,9 @@ fn place(path: PathBuf, own: &Own) -> Op {
     }
 }
 
-fn bind(dir: &Path, path: &Path, target: &Path, write: bool) -> Op {
-    Op::Bind {
-        source: Source::Beneath {
+fn bind(dir: &Path, path: &Path, target: &Path, write: bool) -> MountOp {
+    MountOp::Bind {
+        source: MountOpSource::Beneath {
             dir: dir.into(),
             path: path.into(),
         },
@@ -207,11 +220,11 @@ fn bind(dir: &Path, path: &Path, target: &Path, write: bool) -> Op {
 mod tests {
     use super::*;
 
-    fn cover() -> Cover {
-        Cover {
+    fn sample_mask() -> MaskedDirs {
+        MaskedDirs {
             vagga_dir: Some("/p/.vagga".into()),
-            others: vec!["/p/store".into()],
-            own: vec![Own {
+            storage_dirs: vec!["/p/store".into()],
+            user_entries: vec![VaggaDirUserEntry {
                 name: "notes".into(),
                 is_dir: false,
                 link: None,
@@ -219,13 +232,13 @@ mod tests {
         }
     }
 
-    fn lines(source: &str, target: &str, read: bool) -> Vec<String> {
-        let ops = cover().ops(source.as_ref(), target.as_ref(), read);
-        ops.iter().map(Op::to_string).collect()
+    fn lines(source: &str, target: &str, readable: bool) -> Vec<String> {
+        let ops = sample_mask().mount_ops(source.as_ref(), target.as_ref(), readable);
+        ops.iter().map(MountOp::to_string).collect()
     }
 
     #[test]
-    fn what_people_keep_is_seen_and_nothing_else() {
+    fn only_user_files_are_visible() {
         assert_eq!(
             lines("/p", "/work", false),
             [
@@ -240,16 +253,18 @@ mod tests {
     }
 
     #[test]
-    fn who_names_it_can_read() {
+    fn command_that_mentions_vagga_dir_can_read_it() {
         assert_eq!(
             lines("/p/.vagga", "/x", true),
             ["bind /p/.vagga// /x ro", "bind /p/.vagga//notes /x/notes rw"]
         );
-        assert!(is_named(OsStr::new("ls /work/.vagga/py")) && !is_named(OsStr::new("vagga")));
+        assert!(
+            mentions_vagga_dir(OsStr::new("ls /work/.vagga/py")) && !mentions_vagga_dir(OsStr::new("vagga"))
+        );
     }
 
     #[test]
-    fn volumes_cannot_write_there_either() {
+    fn volumes_cannot_write_to_masked_dirs() {
         for path in [
             "/p/src",
             "/p/.vagga",
@@ -257,13 +272,13 @@ mod tests {
             "/p/.vagga/.volumes/db",
             "/q",
         ] {
-            assert!(cover().allows(path.as_ref()), "{path}");
+            assert!(sample_mask().allows_writes(path.as_ref()), "{path}");
         }
         for path in ["/p/.vagga/.cache/git", "/p/.vagga/py", "/p/store/.roots"] {
-            assert!(!cover().allows(path.as_ref()), "{path}");
-            assert!(Cover::default().allows(path.as_ref()), "{path}");
+            assert!(!sample_mask().allows_writes(path.as_ref()), "{path}");
+            assert!(MaskedDirs::default().allows_writes(path.as_ref()), "{path}");
         }
-        assert!(is_believed("git/x".as_ref()) && !is_believed("gitlab".as_ref()));
-        assert!(is_believed("apt-lists-sid".as_ref()) && !is_believed("apt-cache".as_ref()));
+        assert!(is_trusted_cache("git/x".as_ref()) && !is_trusted_cache("gitlab".as_ref()));
+        assert!(is_trusted_cache("apt-lists-sid".as_ref()) && !is_trusted_cache("apt-cache".as_ref()));
     }
 }

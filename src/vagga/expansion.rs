@@ -11,11 +11,11 @@ const MAX_NESTING: u32 = 64;
 
 /// Counts the bytes that the expansion of one input has produced.
 #[derive(Debug, Default)]
-pub struct Budget {
+pub struct ExpansionBudget {
     spent: Cell<usize>,
 }
 
-impl Budget {
+impl ExpansionBudget {
     /// Adds `bytes` to the total. Fails once the total exceeds the limit.
     pub fn spend(&self, bytes: usize) -> Result<(), String> {
         self.spent.set(self.spent.get().saturating_add(bytes));

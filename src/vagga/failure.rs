@@ -4,7 +4,7 @@ use std::fmt;
 use std::io;
 use std::path::Path;
 
-use crate::config::problem::shown;
+use crate::config::problem::sanitize_for_terminal;
 
 /// Exit codes of vagga's own errors. The exit status of the user's program is passed through unchanged.
 pub mod exit {
@@ -32,7 +32,7 @@ pub mod exit {
 /// An error with a message, an optional hint and an exit code. Unless a caller recovers, vagga prints the
 /// error and exits.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Failure {
+pub struct VaggaError {
     /// Message of the form `context: reason`, without a trailing newline. It is a single line unless a
     /// multi-line format is documented.
     pub message: String,
@@ -42,10 +42,10 @@ pub struct Failure {
     pub exit: u8,
 }
 
-impl Failure {
+impl VaggaError {
     /// Creates an error with exit code [`exit::LAUNCHER`] and no hint.
-    pub fn new(message: impl Into<String>) -> Failure {
-        Failure {
+    pub fn new(message: impl Into<String>) -> VaggaError {
+        VaggaError {
             message: message.into(),
             hint: None,
             exit: exit::LAUNCHER,
@@ -53,27 +53,27 @@ impl Failure {
     }
 
     /// Creates an error for a failed operation on a path, formatted as `cannot VERB "PATH": reason`.
-    pub fn io(verb: &str, path: impl AsRef<Path>, error: &io::Error) -> Failure {
-        Failure {
+    pub fn io(verb: &str, path: impl AsRef<Path>, error: &io::Error) -> VaggaError {
+        VaggaError {
             hint: hint_for(error),
-            ..Failure::new(format!("cannot {verb} {:?}: {error}", path.as_ref()))
+            ..VaggaError::new(format!("cannot {verb} {:?}: {error}", path.as_ref()))
         }
     }
 
     /// Sets the exit code.
-    pub fn with_exit(mut self, exit: u8) -> Failure {
+    pub fn with_exit(mut self, exit: u8) -> VaggaError {
         self.exit = exit;
         self
     }
 
     /// Sets the hint.
-    pub fn with_hint(mut self, hint: impl Into<String>) -> Failure {
+    pub fn with_hint(mut self, hint: impl Into<String>) -> VaggaError {
         self.hint = Some(hint.into());
         self
     }
 
     /// Sets the hint, unless the error already has one.
-    pub fn or_hint(self, hint: &str) -> Failure {
+    pub fn or_hint(self, hint: &str) -> VaggaError {
         match self.hint {
             Some(_) => self,
             None => self.with_hint(hint),
@@ -81,8 +81,8 @@ impl Failure {
     }
 
     /// Prefixes the message with `context`, as in `CONTEXT: MESSAGE`.
-    pub fn about(mut self, what: impl fmt::Display) -> Failure {
-        self.message = format!("{what}: {}", self.message);
+    pub fn with_context(mut self, context: impl fmt::Display) -> VaggaError {
+        self.message = format!("{context}: {}", self.message);
         self
     }
 
@@ -90,26 +90,26 @@ impl Failure {
     pub fn report(&self) -> String {
         // The message and the hint may quote untrusted project content, so sanitize both.
         match &self.hint {
-            Some(hint) => shown(&format!("{}\nhint: {hint}", self.message)),
-            None => shown(&self.message),
+            Some(hint) => sanitize_for_terminal(&format!("{}\nhint: {hint}", self.message)),
+            None => sanitize_for_terminal(&self.message),
         }
     }
 }
 
 /// Formats only the message, so that it can be embedded in another error.
-impl fmt::Display for Failure {
+impl fmt::Display for VaggaError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)
     }
 }
 
-impl std::error::Error for Failure {}
+impl std::error::Error for VaggaError {}
 
-impl From<io::Error> for Failure {
-    fn from(error: io::Error) -> Failure {
-        Failure {
+impl From<io::Error> for VaggaError {
+    fn from(error: io::Error) -> VaggaError {
+        VaggaError {
             hint: hint_for(&error),
-            ..Failure::new(error.to_string())
+            ..VaggaError::new(error.to_string())
         }
     }
 }
@@ -127,12 +127,12 @@ fn hint_for(error: &io::Error) -> Option<String> {
 /// Extension trait that adds the operation and the path to an I/O error.
 pub trait IoContext<T> {
     /// Converts an error to the form `cannot VERB "PATH": reason`.
-    fn at(self, verb: &str, path: impl AsRef<Path>) -> Result<T, Failure>;
+    fn with_path(self, verb: &str, path: impl AsRef<Path>) -> Result<T, VaggaError>;
 }
 
 impl<T> IoContext<T> for io::Result<T> {
-    fn at(self, verb: &str, path: impl AsRef<Path>) -> Result<T, Failure> {
-        self.map_err(|e| Failure::io(verb, path, &e))
+    fn with_path(self, verb: &str, path: impl AsRef<Path>) -> Result<T, VaggaError> {
+        self.map_err(|e| VaggaError::io(verb, path, &e))
     }
 }
 
@@ -143,7 +143,7 @@ mod tests {
     #[test]
     fn message_names_verb_path_and_reason() {
         let e = Err::<(), _>(io::Error::from_raw_os_error(28))
-            .at("write", "/a b")
+            .with_path("write", "/a b")
             .unwrap_err();
         assert!(
             e.message.starts_with("cannot write \"/a b\": No space left"),

@@ -5,25 +5,25 @@ use std::os::fd::AsFd;
 
 use log::{Level, LevelFilter, Log, Metadata, Record};
 
-use crate::cli::output::complain_in_colour;
-use crate::config::problem::shown;
+use crate::cli::output::print_stderr_colored;
+use crate::config::problem::sanitize_for_terminal;
 use crate::sys::tty;
 
 /// The crate's prefix in log targets. Users may omit it in `RUST_LOG`.
-const CRATE: &str = "orchestration::";
+const CRATE_PREFIX: &str = "orchestration::";
 
-/// A log filter parsed from `RUST_LOG`, which is a comma-separated list of `LEVEL`, `TARGET` or
+/// A log filter parsed from `RUST_LOG`, which is a comma-separated list of `ZSTD_LEVEL`, `TARGET` or
 /// `TARGET=LEVEL`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Filter {
+struct LogFilter {
     default: LevelFilter,
     /// Target prefixes with their levels, longest prefix first.
     targets: Vec<(String, LevelFilter)>,
 }
 
-impl Filter {
-    fn parse(text: &str) -> Filter {
-        let mut filter = Filter {
+impl LogFilter {
+    fn parse(text: &str) -> LogFilter {
+        let mut filter = LogFilter {
             default: LevelFilter::Warn,
             targets: Vec::new(),
         };
@@ -47,7 +47,7 @@ impl Filter {
     }
 
     fn level_for(&self, target: &str) -> LevelFilter {
-        let short = target.strip_prefix(CRATE).unwrap_or(target);
+        let short = target.strip_prefix(CRATE_PREFIX).unwrap_or(target);
         let within = |prefix: &str| {
             [target, short].iter().any(|t| {
                 t.strip_prefix(prefix)
@@ -60,7 +60,7 @@ impl Filter {
             .map_or(self.default, |(_, level)| *level)
     }
 
-    fn highest(&self) -> LevelFilter {
+    fn max_level(&self) -> LevelFilter {
         self.targets
             .iter()
             .map(|(_, level)| *level)
@@ -68,14 +68,14 @@ impl Filter {
     }
 }
 
-struct Writer {
-    filter: Filter,
-    style: Style,
+struct StderrLogger {
+    filter: LogFilter,
+    style: LogColourMode,
 }
 
 /// Controls whether the level name in a log line is coloured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Style {
+enum LogColourMode {
     /// Use colour if standard error is a terminal. This is checked per line, so a run that logs nothing needs
     /// no system call.
     Auto,
@@ -83,25 +83,29 @@ enum Style {
     Never,
 }
 
-impl Style {
-    fn colour(self) -> bool {
+impl LogColourMode {
+    fn use_colour(self) -> bool {
         match self {
-            Style::Auto => tty::is_terminal(io::stderr().as_fd()),
-            Style::Always => true,
-            Style::Never => false,
+            LogColourMode::Auto => tty::is_terminal(io::stderr().as_fd()),
+            LogColourMode::Always => true,
+            LogColourMode::Never => false,
         }
     }
 }
 
-impl Log for Writer {
+impl Log for StderrLogger {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         metadata.level() <= self.filter.level_for(metadata.target())
     }
 
     fn log(&self, record: &Record<'_>) {
         if self.enabled(record.metadata()) {
-            let line = format_line(record.level(), &record.args().to_string(), self.style.colour());
-            complain_in_colour(&line);
+            let line = format_line(
+                record.level(),
+                &record.args().to_string(),
+                self.style.use_colour(),
+            );
+            print_stderr_colored(&line);
         }
     }
 
@@ -111,7 +115,7 @@ impl Log for Writer {
 /// Formats a complete log line. Each record is written with one call, so that lines from several processes do
 /// not interleave.
 fn format_line(level: Level, message: &str, colour: bool) -> String {
-    let message = shown(message);
+    let message = sanitize_for_terminal(message);
     let (name, code) = match level {
         Level::Error => ("error", 31),
         Level::Warn => ("warning", 33),
@@ -128,14 +132,14 @@ fn format_line(level: Level, message: &str, colour: bool) -> String {
 
 /// Installs the logger. Later calls have no effect. `env` looks up `RUST_LOG` and `RUST_LOG_STYLE`.
 pub fn start(env: &dyn Fn(&str) -> Option<String>) {
-    let filter = Filter::parse(&env("RUST_LOG").unwrap_or_default());
-    let highest = filter.highest();
+    let filter = LogFilter::parse(&env("RUST_LOG").unwrap_or_default());
+    let highest = filter.max_level();
     let style = match env("RUST_LOG_STYLE").as_deref() {
-        Some("always") => Style::Always,
-        Some("never") => Style::Never,
-        _ => Style::Auto,
+        Some("always") => LogColourMode::Always,
+        Some("never") => LogColourMode::Never,
+        _ => LogColourMode::Auto,
     };
-    if log::set_logger(Box::leak(Box::new(Writer { filter, style }))).is_ok() {
+    if log::set_logger(Box::leak(Box::new(StderrLogger { filter, style }))).is_ok() {
         log::set_max_level(highest);
     }
 }
@@ -147,7 +151,7 @@ mod tests {
     #[test]
     fn warnings_are_the_default() {
         for text in ["", "nonsense=x", ",,", "warn", "WARN"] {
-            let f = Filter::parse(text);
+            let f = LogFilter::parse(text);
             assert_eq!(
                 f.level_for("orchestration::vagga::build"),
                 LevelFilter::Warn,
@@ -158,7 +162,7 @@ mod tests {
 
     #[test]
     fn targets_may_leave_out_the_crate() {
-        let f = Filter::parse("error,vagga::build=debug,orchestration::vagga::run=off,vagga=info");
+        let f = LogFilter::parse("error,vagga::build=debug,orchestration::vagga::run=off,vagga=info");
         for (target, level) in [
             ("orchestration::vagga::build::step", LevelFilter::Debug),
             ("orchestration::vagga::run", LevelFilter::Off),
@@ -167,15 +171,15 @@ mod tests {
         ] {
             assert_eq!(f.level_for(target), level, "{target}");
         }
-        assert_eq!(f.highest(), LevelFilter::Debug);
+        assert_eq!(f.max_level(), LevelFilter::Debug);
         assert_eq!(
-            Filter::parse("vagga").level_for("orchestration::vagga"),
+            LogFilter::parse("vagga").level_for("orchestration::vagga"),
             LevelFilter::Trace
         );
     }
 
     #[test]
-    fn lines() {
+    fn formats_lines_with_and_without_colour() {
         assert_eq!(format_line(Level::Warn, "x: y", false), "vagga: warning: x: y\n");
         assert_eq!(
             format_line(Level::Error, "x", true),

@@ -43,7 +43,7 @@ pub mod version;
 
 /// Entry point of the `vagga` executable; returns the process exit code.
 pub fn main() -> i32 {
-    if let Err(e) = crate::sys::start::begin() {
+    if let Err(e) = crate::sys::start::init_process() {
         crate::tell!("vagga: cannot open /dev/null: {e}");
         return failure::exit::LAUNCHER.into();
     }

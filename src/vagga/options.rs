@@ -17,7 +17,7 @@ pub enum BuildMode {
 
 /// The parsed global command-line options of vagga.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Globals {
+pub struct VaggaGlobalOptions {
     /// Environment variables from `-E NAME=VALUE` (`Some`) and `-E NAME` (`None`), in command-line order.
     pub environ: Vec<(String, Option<String>)>,
     /// Names of the host's environment variables to pass on, from `-e NAME`.

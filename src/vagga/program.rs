@@ -8,52 +8,52 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use crate::sys::process;
-use crate::vagga::config::Run;
-use crate::vagga::failure::{exit, Failure};
+use crate::vagga::config::RunSpec;
+use crate::vagga::failure::{exit, VaggaError};
 
 /// Environment variables, keyed by name.
-pub type Variables = BTreeMap<OsString, OsString>;
+pub type OsEnvironment = BTreeMap<OsString, OsString>;
 
 /// The `default-shell` for containers that do not set one. `$cmdline` is replaced by the text of `run`.
-const DEFAULT_SHELL: [&str; 4] = ["/bin/sh", "-c", CMDLINE, "--"];
+const DEFAULT_SHELL: [&str; 4] = ["/bin/sh", "-c", CMDLINE_PLACEHOLDER, "--"];
 /// Shells that understand POSIX `sh` syntax.
-const SHELLS: [&str; 8] = ["sh", "bash", "dash", "ash", "busybox", "ksh", "mksh", "zsh"];
+const POSIX_SHELLS: [&str; 8] = ["sh", "bash", "dash", "ash", "busybox", "ksh", "mksh", "zsh"];
 /// The placeholder in `default-shell` that is replaced by the text of `run`.
-pub const CMDLINE: &str = "$cmdline";
+pub const CMDLINE_PLACEHOLDER: &str = "$cmdline";
 
 /// A command line to execute in a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Program {
+pub struct ProgramInvocation {
     /// The program, followed by its arguments.
     pub argv: Vec<OsString>,
     /// Whether to look the program up in `PATH`.
     pub search: bool,
     /// The index of the argument in `argv` that holds a shell script, if any.
-    pub script: Option<usize>,
+    pub script_index: Option<usize>,
 }
 
-impl Program {
+impl ProgramInvocation {
     /// Builds the command line from `run` and the user's `arguments`. `shell` is the container's
     /// `default-shell`.
-    pub fn new(run: &Run, shell: &[String], arguments: &[String]) -> Program {
+    pub fn new(run: &RunSpec, shell: &[String], arguments: &[String]) -> ProgramInvocation {
         let default = DEFAULT_SHELL.map(String::from);
         let shell = if shell.is_empty() { &default } else { shell };
         let mut program = match run {
-            Run::Command(words) => Program {
-                argv: words.iter().map(OsString::from).collect(),
-                search: words.first().is_some_and(|w| !w.contains('/')),
-                script: None,
+            RunSpec::Command(args) => ProgramInvocation {
+                argv: args.iter().map(OsString::from).collect(),
+                search: args.first().is_some_and(|w| !w.contains('/')),
+                script_index: None,
             },
             // The image's own command line is resolved earlier, while the run is planned.
-            Run::Image(_) => Program {
+            RunSpec::Image(_) => ProgramInvocation {
                 argv: Vec::new(),
                 search: false,
-                script: None,
+                script_index: None,
             },
-            Run::Shell(text) => Program {
-                argv: in_shell(shell, text),
+            RunSpec::Shell(text) => ProgramInvocation {
+                argv: shell_argv(shell, text),
                 search: false,
-                script: shell.iter().position(|word| word == CMDLINE),
+                script_index: shell.iter().position(|word| word == CMDLINE_PLACEHOLDER),
             },
         };
         program.argv.extend(arguments.iter().map(OsString::from));
@@ -62,30 +62,30 @@ impl Program {
 
     /// Returns a copy whose shell script first sources `file`, a list of variable assignments. Returns `None`
     /// unless the program is a script for a POSIX shell.
-    pub fn after_reading(&self, file: &Path) -> Option<Program> {
+    pub fn with_sourced_file(&self, file: &Path) -> Option<ProgramInvocation> {
         let shell = Path::new(self.argv.first()?).file_name()?;
         let mut program = self.clone();
-        let script = program.argv.get_mut(self.script?)?;
+        let script = program.argv.get_mut(self.script_index?)?;
         let mut text = OsString::from(format!(". {}; ", file.display()));
         text.push(&*script);
         *script = text;
-        SHELLS.iter().any(|name| shell == *name).then_some(program)
+        POSIX_SHELLS.iter().any(|name| shell == *name).then_some(program)
     }
 
     /// Replaces the current process with the program. Returns only on failure, with exit code 124.
-    pub fn exec(&self, environ: &Variables) -> Failure {
+    pub fn exec(&self, environ: &OsEnvironment) -> VaggaError {
         let Some(name) = self.argv.first() else {
-            return Failure::new("the command is empty; specify a program to run").with_exit(exit::SETUP);
+            return VaggaError::new("the command is empty; specify a program to run").with_exit(exit::SETUP);
         };
         let variables: Vec<_> = environ.iter().map(|(n, v)| (n.clone(), v.clone())).collect();
         if !self.search {
             let path = Path::new(name);
-            return explain(path, &process::exec(path, &self.argv, &variables));
+            return exec_failure(path, &process::exec(path, &self.argv, &variables));
         }
         let path = environ
             .get(OsStr::new("PATH"))
             .map_or("".as_ref(), OsString::as_os_str);
-        let (dirs, skipped) = search_path(path);
+        let (dirs, skipped) = split_search_path(path);
         for dir in skipped {
             log::warn!(
                 "ignoring the relative path {dir:?} in PATH; only absolute directories are searched \
@@ -98,18 +98,18 @@ impl Program {
             let e = process::exec(&candidate, &self.argv, &variables);
             match e.raw_os_error() {
                 Some(libc::ENOENT | libc::ENOTDIR | libc::EACCES) => failed.push((candidate, e)),
-                _ => return explain(&candidate, &e),
+                _ => return exec_failure(&candidate, &e),
             }
         }
         // If the file exists but `execve` reports that it was not found, its interpreter is missing.
         match failed.iter().find(|(candidate, _)| candidate.exists()) {
-            Some((candidate, e)) => explain(candidate, e),
+            Some((candidate, e)) => exec_failure(candidate, e),
             None => {
-                let failure = Failure::new(format!(
+                let failure = VaggaError::new(format!(
                     "program {name:?} not found in the container's PATH {path:?}"
                 ))
                 .with_exit(exit::SETUP);
-                match elsewhere(name, environ.get(OsStr::new("HOME"))) {
+                match find_outside_path(name, environ.get(OsStr::new("HOME"))) {
                     Some(dir) => failure.with_hint(format!(
                         "the program is in {}; add that directory to PATH in the container's `environ`",
                         dir.display()
@@ -121,14 +121,20 @@ impl Program {
     }
 }
 
-fn in_shell(shell: &[String], text: &str) -> Vec<OsString> {
-    let word = |word: &String| if word == CMDLINE { text.into() } else { word.into() };
+fn shell_argv(shell: &[String], text: &str) -> Vec<OsString> {
+    let word = |word: &String| {
+        if word == CMDLINE_PLACEHOLDER {
+            text.into()
+        } else {
+            word.into()
+        }
+    };
     shell.iter().map(word).collect()
 }
 
 /// Splits `PATH` into absolute and relative directories. Relative ones are not searched, because they depend
 /// on the working directory.
-fn search_path(path: &OsStr) -> (Vec<PathBuf>, Vec<PathBuf>) {
+fn split_search_path(path: &OsStr) -> (Vec<PathBuf>, Vec<PathBuf>) {
     path.as_bytes()
         .split(|&c| c == b':')
         .map(|dir| PathBuf::from(OsStr::from_bytes(dir)))
@@ -136,17 +142,17 @@ fn search_path(path: &OsStr) -> (Vec<PathBuf>, Vec<PathBuf>) {
 }
 
 /// Converts an execve(2) error into a failure, with a hint about the likely cause.
-fn explain(path: &Path, e: &io::Error) -> Failure {
-    let failure = Failure::new(format!("cannot execute {path:?}: {e}")).with_exit(exit::SETUP);
+fn exec_failure(path: &Path, e: &io::Error) -> VaggaError {
+    let failure = VaggaError::new(format!("cannot execute {path:?}: {e}")).with_exit(exit::SETUP);
     match e.raw_os_error() {
-        Some(libc::ENOENT) if is_of_windows(path) => failure.with_hint(
+        Some(libc::ENOENT) if has_crlf_shebang(path) => failure.with_hint(
             "the script has Windows line endings (CRLF), which break its `#!` line; save it with \
                  Unix line endings (LF)",
         ),
         Some(libc::ENOENT) if path.exists() => failure
             .with_hint("the program exists, but its interpreter (`#!` line or dynamic loader) does not"),
         Some(libc::ENOENT) => {
-            Failure::new(format!("program {path:?} not found in the container")).with_exit(exit::SETUP)
+            VaggaError::new(format!("program {path:?} not found in the container")).with_exit(exit::SETUP)
         }
         Some(libc::E2BIG) => failure.with_hint(
             "the arguments and environment variables exceed the kernel's size limit; pass fewer at once, \
@@ -163,26 +169,26 @@ fn explain(path: &Path, e: &io::Error) -> Failure {
 }
 
 /// Returns `true` for a script whose `#!` line ends with a carriage return.
-fn is_of_windows(path: &Path) -> bool {
-    let mut begin = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(256).read_to_end(&mut begin));
-    let line = begin.split(|&c| c == b'\n').next().unwrap_or_default();
+fn has_crlf_shebang(path: &Path) -> bool {
+    let mut head = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(256).read_to_end(&mut head));
+    let line = head.split(|&c| c == b'\n').next().unwrap_or_default();
     read.is_ok() && line.starts_with(b"#!") && line.ends_with(b"\r")
 }
 
 /// Looks for the program `name` in common install locations that are usually not in `PATH`, both in home
 /// directories and in per-package directories.
-fn elsewhere(name: &OsStr, home: Option<&OsString>) -> Option<PathBuf> {
+fn find_outside_path(name: &OsStr, home: Option<&OsString>) -> Option<PathBuf> {
     let homes = [Some(OsStr::new("/root")), home.map(OsString::as_os_str)];
-    let of_user = homes.into_iter().flatten().flat_map(|home| {
-        let below = |dir| Path::new(home).join(dir);
-        [".local/bin", ".cargo/bin", "go/bin", "bin"].map(below)
+    let user_dirs = homes.into_iter().flatten().flat_map(|home| {
+        let in_home = |dir| Path::new(home).join(dir);
+        [".local/bin", ".cargo/bin", "go/bin", "bin"].map(in_home)
     });
-    let own = ["/opt", "/usr/local", "/usr/lib/postgresql"]
+    let package_dirs = ["/opt", "/usr/local", "/usr/lib/postgresql"]
         .into_iter()
         .filter_map(|dir| fs::read_dir(dir).ok())
         .flat_map(|entries| entries.flatten().map(|entry| entry.path().join("bin")));
-    of_user.chain(own).find(|dir| dir.join(name).is_file())
+    user_dirs.chain(package_dirs).find(|dir| dir.join(name).is_file())
 }
 
 /// Returns `true` if `path` is on a file system mounted with `noexec`.
@@ -195,61 +201,66 @@ fn is_noexec(path: &Path) -> bool {
 mod tests {
     use super::*;
 
-    fn words(p: &Program) -> Vec<&str> {
+    fn args(p: &ProgramInvocation) -> Vec<&str> {
         p.argv.iter().map(|w| w.to_str().unwrap()).collect()
     }
 
     #[test]
-    fn lists_are_programs_and_strings_are_for_the_shell() {
-        let run = Run::Command(vec!["echo".into(), "-n".into()]);
-        let p = Program::new(&run, &[], &["x".into()]);
-        assert_eq!(words(&p), ["echo", "-n", "x"]);
+    fn lists_run_directly_and_strings_run_in_shell() {
+        let run = RunSpec::Command(vec!["echo".into(), "-n".into()]);
+        let p = ProgramInvocation::new(&run, &[], &["x".into()]);
+        assert_eq!(args(&p), ["echo", "-n", "x"]);
         assert!(p.search);
-        let p = Program::new(&Run::Command(vec!["./x".into()]), &[], &[]);
+        let p = ProgramInvocation::new(&RunSpec::Command(vec!["./x".into()]), &[], &[]);
         assert!(!p.search);
-        let p = Program::new(&Run::Shell("echo $1".into()), &[], &["a".into()]);
-        assert_eq!(words(&p), ["/bin/sh", "-c", "echo $1", "--", "a"]);
+        let p = ProgramInvocation::new(&RunSpec::Shell("echo $1".into()), &[], &["a".into()]);
+        assert_eq!(args(&p), ["/bin/sh", "-c", "echo $1", "--", "a"]);
         assert!(!p.search);
         let shell = ["/bin/bash", "-ec", "$cmdline", "me"].map(String::from);
-        let p = Program::new(&Run::Shell("x".into()), &shell, &["a".into()]);
-        assert_eq!(words(&p), ["/bin/bash", "-ec", "x", "me", "a"]);
+        let p = ProgramInvocation::new(&RunSpec::Shell("x".into()), &shell, &["a".into()]);
+        assert_eq!(args(&p), ["/bin/bash", "-ec", "x", "me", "a"]);
     }
 
     #[test]
-    fn a_shell_reads_a_file_before_its_text() {
-        let run = Run::Shell("echo $A".into());
-        let read = |shell: &[String]| Program::new(&run, shell, &["x".into()]).after_reading("/v".as_ref());
+    fn sources_file_only_in_posix_shells() {
+        let run = RunSpec::Shell("echo $A".into());
+        let read = |shell: &[String]| {
+            ProgramInvocation::new(&run, shell, &["x".into()]).with_sourced_file("/v".as_ref())
+        };
         assert_eq!(
-            words(&read(&[]).unwrap()),
+            args(&read(&[]).unwrap()),
             ["/bin/sh", "-c", ". /v; echo $A", "--", "x"]
         );
-        assert_eq!(read(&["/usr/bin/fish".into(), "-c".into(), CMDLINE.into()]), None);
+        assert_eq!(
+            read(&["/usr/bin/fish".into(), "-c".into(), CMDLINE_PLACEHOLDER.into()]),
+            None
+        );
     }
 
     #[test]
     fn relative_directories_are_not_searched() {
-        let (dirs, skipped) = search_path("/a::b:/c".as_ref());
+        let (dirs, skipped) = split_search_path("/a::b:/c".as_ref());
         assert_eq!(dirs, [Path::new("/a"), Path::new("/c")]);
         assert_eq!(skipped, [Path::new(""), Path::new("b")]);
     }
 
     #[test]
-    fn line_ends_of_windows_are_named() {
-        let t = crate::vagga::storage::tests::Temp::new("program");
+    fn detects_crlf_in_shebang_line() {
+        let t = crate::vagga::storage::tests::StorageTestDir::new("program");
         for (text, expected) in [
             ("#!/bin/sh\r\nx", true),
             ("#!/bin/sh\nx\r\n", false),
             ("x\r\n", false),
         ] {
             std::fs::write(t.0.join("s"), text).unwrap();
-            assert_eq!(is_of_windows(&t.0.join("s")), expected, "{text:?}");
+            assert_eq!(has_crlf_shebang(&t.0.join("s")), expected, "{text:?}");
         }
     }
 
     #[test]
     fn missing_program_is_a_set_up_error() {
-        let p = Program::new(&Run::Command(vec!["no-such-program".into()]), &[], &[]);
-        let environ = Variables::from([("PATH".into(), "/nowhere:/nosuch".into())]);
+        let p = ProgramInvocation::new(&RunSpec::Command(vec!["no-such-program".into()]), &[], &[]);
+        let environ = OsEnvironment::from([("PATH".into(), "/nowhere:/nosuch".into())]);
         let e = p.exec(&environ);
         assert_eq!(e.exit, exit::SETUP);
         assert!(e.message.contains("\"no-such-program\" not found in"), "{e}");

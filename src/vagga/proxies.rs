@@ -4,7 +4,7 @@
 //! case, which all programs read.
 
 /// Names of the proxy environment variables, in lower case.
-pub const NAMES: [&str; 5] = ["http_proxy", "https_proxy", "ftp_proxy", "all_proxy", "no_proxy"];
+pub const PROXY_VARIABLES: [&str; 5] = ["http_proxy", "https_proxy", "ftp_proxy", "all_proxy", "no_proxy"];
 
 /// Returns the value of the proxy variable `name`, falling back to its upper-case form. An empty value counts
 /// as unset. `get` reads the environment.
@@ -12,24 +12,24 @@ pub const NAMES: [&str; 5] = ["http_proxy", "https_proxy", "ftp_proxy", "all_pro
 /// `HTTP_PROXY` is ignored in a CGI environment, where it comes from a request header (httpoxy).
 pub fn value(name: &str, get: &dyn Fn(&str) -> Option<String>) -> Option<String> {
     let get = |name: &str| get(name).filter(|value| !value.is_empty());
-    let capitals = || match name {
+    let upper_case = || match name {
         "http_proxy" if get("REQUEST_METHOD").is_some() => None,
         _ => get(&name.to_ascii_uppercase()),
     };
-    get(name).or_else(capitals)
+    get(name).or_else(upper_case)
 }
 
 /// Returns all proxy variables that are set, with their lower-case names.
 pub fn all(get: &dyn Fn(&str) -> Option<String>) -> Vec<(&'static str, String)> {
     let set = |name: &'static str| Some((name, value(name, get)?));
-    NAMES.into_iter().filter_map(set).collect()
+    PROXY_VARIABLES.into_iter().filter_map(set).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn found(environment: &[(&str, &str)]) -> Vec<String> {
+    fn proxy_variables(environment: &[(&str, &str)]) -> Vec<String> {
         let get = |name: &str| {
             let entry = environment.iter().find(|(n, _)| *n == name);
             entry.map(|(_, value)| value.to_string())
@@ -38,26 +38,29 @@ mod tests {
     }
 
     #[test]
-    fn capitals_are_read_and_small_letters_count_more() {
+    fn reads_upper_case_but_prefers_lower_case() {
         assert_eq!(
-            found(&[("HTTPS_PROXY", "a"), ("NO_PROXY", "b"), ("HTTP_PROXY", "c")]),
+            proxy_variables(&[("HTTPS_PROXY", "a"), ("NO_PROXY", "b"), ("HTTP_PROXY", "c")]),
             ["http_proxy=c", "https_proxy=a", "no_proxy=b"]
         );
-        assert_eq!(found(&[("ALL_PROXY", "a"), ("all_proxy", "b")]), ["all_proxy=b"]);
         assert_eq!(
-            found(&[("HTTPS_PROXY", "a"), ("https_proxy", "")]),
+            proxy_variables(&[("ALL_PROXY", "a"), ("all_proxy", "b")]),
+            ["all_proxy=b"]
+        );
+        assert_eq!(
+            proxy_variables(&[("HTTPS_PROXY", "a"), ("https_proxy", "")]),
             ["https_proxy=a"]
         );
-        assert!(found(&[("https_proxy", ""), ("PROXY", "x")]).is_empty());
+        assert!(proxy_variables(&[("https_proxy", ""), ("PROXY", "x")]).is_empty());
     }
 
     #[test]
-    fn a_header_of_a_request_is_no_proxy() {
+    fn ignores_http_proxy_under_cgi() {
         let cgi = [
             ("REQUEST_METHOD", "GET"),
             ("HTTP_PROXY", "evil"),
             ("HTTPS_PROXY", "a"),
         ];
-        assert_eq!(found(&cgi), ["https_proxy=a"]);
+        assert_eq!(proxy_variables(&cgi), ["https_proxy=a"]);
     }
 }

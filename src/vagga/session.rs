@@ -17,20 +17,20 @@ use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use super::config::Settings;
+use super::config::VaggaSettings;
 use super::fetch;
-use super::program::Variables;
+use super::program::OsEnvironment;
 use super::proxies;
-use crate::container::dev::MADE;
-use crate::container::plan::Owner;
-use crate::container::{Op, Source};
+use crate::container::dev::GENERATED_FILES_DIR;
+use crate::container::plan::OwnerOverride;
+use crate::container::{MountOp, MountOpSource};
 
 /// Path of the host's CA bundle inside a container. It is under `/dev`, so it never ends up in an image.
-pub const CERTIFICATES: &str = "/dev/.ca-certificates.crt";
+pub const CA_BUNDLE_PATH: &str = "/dev/.ca-certificates.crt";
 /// Path of the SSH agent's socket inside a container.
-const AGENT: &str = "/dev/.vagga/ssh-agent";
+const SSH_AGENT_SOCKET: &str = "/dev/.vagga/ssh-agent";
 /// The environment variable that holds the path of the SSH agent's socket.
-const AGENT_VARIABLE: &str = "SSH_AUTH_SOCK";
+const SSH_AGENT_VARIABLE: &str = "SSH_AUTH_SOCK";
 /// Environment variables from which OpenSSL, curl, Requests, pip, Node.js, Git and Cargo read the path of the
 /// CA bundle.
 const CERTIFICATE_VARIABLES: [&str; 7] = [
@@ -43,7 +43,7 @@ const CERTIFICATE_VARIABLES: [&str; 7] = [
     "CARGO_HTTP_CAINFO",
 ];
 /// Directories in which distributions expect locally added CA certificates.
-const ADDED: [&str; 2] = [
+const LOCAL_CA_DIRS: [&str; 2] = [
     "/usr/local/share/ca-certificates",
     "/etc/pki/ca-trust/source/anchors",
 ];
@@ -65,8 +65,8 @@ pub fn variables(
 }
 
 /// Adds the host's CA bundle, if it has one, to a mount plan that already contains `/dev`.
-pub fn add_certificates(ops: &mut Vec<Op>) {
-    let Some((bundle, file)) = fetch::ca_file() else {
+pub fn add_certificates(ops: &mut Vec<MountOp>) {
+    let Some((bundle, file)) = fetch::ca_bundle_with_metadata() else {
         return;
     };
     // Copy a bundle that is not world-readable, such as one in the user's home directory. Otherwise other
@@ -76,49 +76,51 @@ pub fn add_certificates(ops: &mut Vec<Op>) {
         _ => None,
     };
     let op = match text {
-        Some(content) => Op::File {
-            path: CERTIFICATES.into(),
+        Some(content) => MountOp::File {
+            path: CA_BUNDLE_PATH.into(),
             mode: 0o644,
             content,
         },
-        None => Op::Device {
-            path: CERTIFICATES.into(),
+        None => MountOp::Device {
+            path: CA_BUNDLE_PATH.into(),
             source: Some(bundle),
             optional: true,
         },
     };
     // Insert next to the symlinks of `/dev`, so that the entries of one directory stay together.
-    let place = ops.iter().position(|op| matches!(op, Op::Symlink { .. }));
-    ops.insert(place.unwrap_or(ops.len()), op);
+    let position = ops.iter().position(|op| matches!(op, MountOp::Symlink { .. }));
+    ops.insert(position.unwrap_or(ops.len()), op);
 }
 
 /// Removes vagga's CA bundle variables if one of them is set to another value, or if the image has locally
 /// added certificates. In both cases the user manages certificates. The image must already be the root
 /// directory.
-pub fn defer(all: &mut Variables) {
-    let ours = |value: &OsString| value == CERTIFICATES;
+pub fn yield_to_custom_certificates(variables: &mut OsEnvironment) {
+    let is_default = |value: &OsString| value == CA_BUNDLE_PATH;
     let mut set = CERTIFICATE_VARIABLES
         .iter()
-        .filter_map(|name| all.get(OsStr::new(name)));
-    let (mut any, mut others) = (false, false);
+        .filter_map(|name| variables.get(OsStr::new(name)));
+    let (mut has_default, mut has_custom) = (false, false);
     set.by_ref().for_each(|value| {
-        any |= ours(value);
-        others |= !ours(value);
+        has_default |= is_default(value);
+        has_custom |= !is_default(value);
     });
-    let has_added = || {
-        ADDED
+    let has_local_certificates = || {
+        LOCAL_CA_DIRS
             .iter()
             .any(|dir| fs::read_dir(dir).is_ok_and(|mut dir| dir.next().is_some()))
     };
-    if any && (others || has_added()) {
-        all.retain(|name, value| !ours(value) || !CERTIFICATE_VARIABLES.iter().any(|known| name == known));
+    if has_default && (has_custom || has_local_certificates()) {
+        variables.retain(|name, value| {
+            !is_default(value) || !CERTIFICATE_VARIABLES.iter().any(|variable| name == variable)
+        });
     }
 }
 
 /// Returns the operations that mount the SSH agent's socket, if `passed` contains `SSH_AUTH_SOCK` with the
 /// caller's value. The variable is then changed to point to the mounted socket.
-pub fn agent(passed: &mut Variables, caller: Option<&OsStr>) -> Vec<Op> {
-    let socket = passed.get_mut(OsStr::new(AGENT_VARIABLE));
+pub fn forward_ssh_agent(passed: &mut OsEnvironment, caller: Option<&OsStr>) -> Vec<MountOp> {
+    let socket = passed.get_mut(OsStr::new(SSH_AGENT_VARIABLE));
     let Some(socket) = socket.filter(|socket| Some(socket.as_os_str()) == caller) else {
         return Vec::new();
     };
@@ -126,37 +128,37 @@ pub fn agent(passed: &mut Variables, caller: Option<&OsStr>) -> Vec<Op> {
     if !path.is_absolute() || !fs::metadata(&path).is_ok_and(|file| file.file_type().is_socket()) {
         return Vec::new();
     }
-    *socket = AGENT.into();
-    vec![made(), bind(path, AGENT)]
+    *socket = SSH_AGENT_SOCKET.into();
+    vec![create_runtime_dir(), bind(path, SSH_AGENT_SOCKET)]
 }
 
 /// Forwards the SSH agent to a build step if the settings pass `SSH_AUTH_SOCK` on to commands.
-pub fn agent_for_builds(settings: &Settings, variables: &mut Variables) -> Vec<Op> {
-    let name = OsStr::new(AGENT_VARIABLE);
+pub fn forward_ssh_agent_to_build(settings: &VaggaSettings, variables: &mut OsEnvironment) -> Vec<MountOp> {
+    let name = OsStr::new(SSH_AGENT_VARIABLE);
     let caller = std::env::var_os(name).filter(|_| settings.propagates(name));
     if let Some(socket) = &caller {
         variables.entry(name.into()).or_insert_with(|| socket.clone());
     }
-    agent(variables, caller.as_deref())
+    forward_ssh_agent(variables, caller.as_deref())
 }
 
 /// Returns the value of `SSH_AUTH_SOCK` in the caller's environment, for use with `forward_ssh_agent`.
-pub fn agent_of(caller: &[(OsString, OsString)]) -> Option<&OsStr> {
-    let entry = caller.iter().find(|(name, _)| name == AGENT_VARIABLE);
+pub fn ssh_agent_socket(caller: &[(OsString, OsString)]) -> Option<&OsStr> {
+    let entry = caller.iter().find(|(name, _)| name == SSH_AGENT_VARIABLE);
     entry.map(|(_, value)| value.as_os_str())
 }
 
-fn made() -> Op {
-    Op::Dir {
-        path: MADE.into(),
+fn create_runtime_dir() -> MountOp {
+    MountOp::Dir {
+        path: GENERATED_FILES_DIR.into(),
         mode: 0o755,
-        owner: Owner::default(),
+        owner: OwnerOverride::default(),
     }
 }
 
-fn bind(from: PathBuf, to: &str) -> Op {
-    Op::Bind {
-        source: Source::Host(from),
+fn bind(from: PathBuf, to: &str) -> MountOp {
+    MountOp::Bind {
+        source: MountOpSource::Host(from),
         target: Path::new(to).into(),
         write: false,
     }
@@ -166,46 +168,51 @@ fn bind(from: PathBuf, to: &str) -> Op {
 mod tests {
     use super::*;
 
-    fn with(own: &[(&str, &str)]) -> Variables {
-        let ours = variables(false, Some(CERTIFICATES), &|_| None).into_iter();
-        let mut all: Variables = ours.map(|(name, value)| (name.into(), value.into())).collect();
-        all.extend(own.iter().map(|(name, value)| (name.into(), value.into())));
-        defer(&mut all);
+    fn resolve_variables(custom: &[(&str, &str)]) -> OsEnvironment {
+        let defaults = variables(false, Some(CA_BUNDLE_PATH), &|_| None).into_iter();
+        let mut all: OsEnvironment = defaults
+            .map(|(name, value)| (name.into(), value.into()))
+            .collect();
+        all.extend(custom.iter().map(|(name, value)| (name.into(), value.into())));
+        yield_to_custom_certificates(&mut all);
         all
     }
 
     #[test]
-    fn who_sets_one_variable_for_certificates_sets_them_all() {
-        let added = ADDED
+    fn custom_certificate_variable_disables_all_defaults() {
+        let added = LOCAL_CA_DIRS
             .iter()
             .any(|dir| fs::read_dir(dir).is_ok_and(|mut dir| dir.next().is_some()));
         if !added {
-            assert_eq!(with(&[("PATH", "/bin")]).len(), CERTIFICATE_VARIABLES.len() + 1);
+            assert_eq!(
+                resolve_variables(&[("PATH", "/bin")]).len(),
+                CERTIFICATE_VARIABLES.len() + 1
+            );
         }
-        let own = with(&[("CURL_CA_BUNDLE", "/work/own.pem"), ("A", CERTIFICATES)]);
-        let names: Vec<_> = own.keys().collect();
+        let resolved = resolve_variables(&[("CURL_CA_BUNDLE", "/work/own.pem"), ("A", CA_BUNDLE_PATH)]);
+        let names: Vec<_> = resolved.keys().collect();
         assert_eq!(names, ["A", "CURL_CA_BUNDLE"]);
     }
 
     #[test]
-    fn an_agent_is_there_for_who_passes_it_on() {
-        let dir = crate::sys::fs::tests::Temp::new();
+    fn ssh_agent_is_mounted_only_if_passed_on() {
+        let dir = crate::sys::fs::tests::TestTempDir::new();
         let path = dir.0.join("agent");
         let _socket = std::os::unix::net::UnixListener::bind(&path).unwrap();
-        let passed = |value: &Path| Variables::from([(AGENT_VARIABLE.into(), value.into())]);
+        let passed = |value: &Path| OsEnvironment::from([(SSH_AGENT_VARIABLE.into(), value.into())]);
         let mut variables = passed(&path);
-        let ops = agent(&mut variables, Some(path.as_os_str()));
-        assert_eq!(ops.last().map(Op::target), Some(Path::new(AGENT)));
-        assert_eq!(variables, passed(Path::new(AGENT)));
+        let ops = forward_ssh_agent(&mut variables, Some(path.as_os_str()));
+        assert_eq!(ops.last().map(MountOp::target), Some(Path::new(SSH_AGENT_SOCKET)));
+        assert_eq!(variables, passed(Path::new(SSH_AGENT_SOCKET)));
         // The variable is left alone if it points to a socket that the user mounted, or to a regular file.
         for (value, caller) in [
             ("/run/agent", Some(path.as_os_str())),
             ("/etc/passwd", Some("/etc/passwd".as_ref())),
         ] {
             let mut variables = passed(Path::new(value));
-            assert!(agent(&mut variables, caller).is_empty());
+            assert!(forward_ssh_agent(&mut variables, caller).is_empty());
             assert_eq!(variables, passed(Path::new(value)));
         }
-        assert!(agent(&mut Variables::new(), Some(path.as_os_str())).is_empty());
+        assert!(forward_ssh_agent(&mut OsEnvironment::new(), Some(path.as_os_str())).is_empty());
     }
 }

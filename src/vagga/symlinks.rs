@@ -7,14 +7,14 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::config::Project;
-use super::failure::Failure;
-use crate::sys::fs::Kind;
-use crate::sys::path::Root;
+use super::config::VaggaProject;
+use super::failure::VaggaError;
+use crate::sys::fs::FileKind;
+use crate::sys::path::ConfinedRoot;
 
 /// The directories in which to create command symlinks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Places {
+pub struct SymlinkLocations {
     /// Whether to update `PROJECT/.vagga/.cmd`. Stale symlinks in this directory are removed.
     pub project: bool,
     /// Whether to update `$HOME/.vagga/cmd`. All projects share this directory, so nothing is removed from
@@ -26,44 +26,48 @@ pub struct Places {
 ///
 /// Fails with exit code 121 if a name is not a plain file name, `HOME` is not set, or a directory is not
 /// writable.
-pub fn update(project: &Project, places: Places, home: Option<&str>) -> Result<(), Failure> {
+pub fn update(
+    project: &VaggaProject,
+    locations: SymlinkLocations,
+    home: Option<&str>,
+) -> Result<(), VaggaError> {
     if !project.settings.run_symlinks_as_commands {
         log::warn!(
             "the run-symlinks-as-commands setting is off, so the symlinks will run vagga itself instead \
              of their commands"
         );
     }
-    let names = names(project)?;
-    let binary = binary()?;
-    if places.project {
+    let names = symlink_names(project)?;
+    let binary = vagga_executable()?;
+    if locations.project {
         let dir = project.root.join(".vagga/.cmd");
-        let root = open(&project.root, Path::new(".vagga/.cmd"), &dir)?;
-        link(&root, &names, &binary, &dir)?;
+        let root = open_or_create_dir(&project.root, Path::new(".vagga/.cmd"), &dir)?;
+        create_symlinks(&root, &names, &binary, &dir)?;
         remove_stale(&root, &names, &dir)?;
     }
-    if places.home {
+    if locations.home {
         let home = home.filter(|home| Path::new(home).is_absolute()).ok_or_else(|| {
-            Failure::new("HOME is not set to an absolute path").with_hint(
+            VaggaError::new("HOME is not set to an absolute path").with_hint(
                 "to create symlinks for this project only, run `vagga _update_symlinks --local-only`",
             )
         })?;
         let dir = Path::new(home).join(".vagga/cmd");
-        let root = open(Path::new(home), Path::new(".vagga/cmd"), &dir)?;
-        link(&root, &names, &binary, &dir)?;
+        let root = open_or_create_dir(Path::new(home), Path::new(".vagga/cmd"), &dir)?;
+        create_symlinks(&root, &names, &binary, &dir)?;
     }
     Ok(())
 }
 
 /// Returns the `symlink-name` of every command. Validates all names before any symlink is created.
-fn names(project: &Project) -> Result<BTreeSet<&str>, Failure> {
+fn symlink_names(project: &VaggaProject) -> Result<BTreeSet<&str>, VaggaError> {
     let mut names = BTreeSet::new();
     for (command, info) in &project.config.commands {
         let Some(name) = info.common().symlink_name.as_deref() else {
             continue;
         };
-        if let Some(why) = fault(name) {
-            let text = format!("symlink-name {name:?} of command {command:?} {why}");
-            return Err(Failure::new(text));
+        if let Some(reason) = invalid_name_reason(name) {
+            let text = format!("symlink-name {name:?} of command {command:?} {reason}");
+            return Err(VaggaError::new(text));
         }
         if !names.insert(name) {
             log::warn!(
@@ -76,7 +80,7 @@ fn names(project: &Project) -> Result<BTreeSet<&str>, Failure> {
 }
 
 /// Returns the reason why `name` is not a valid symlink name, or `None` if it is valid.
-fn fault(name: &str) -> Option<&'static str> {
+fn invalid_name_reason(name: &str) -> Option<&'static str> {
     let plain = !name.is_empty() && name != "." && name != ".." && !name.contains(['/', '\0']);
     match plain {
         false => Some("is not a plain file name"),
@@ -87,28 +91,34 @@ fn fault(name: &str) -> Option<&'static str> {
     }
 }
 
-fn binary() -> Result<PathBuf, Failure> {
+fn vagga_executable() -> Result<PathBuf, VaggaError> {
     std::env::current_exe()
-        .map_err(|e| Failure::new(format!("cannot locate the vagga executable through /proc: {e}")))
+        .map_err(|e| VaggaError::new(format!("cannot locate the vagga executable through /proc: {e}")))
 }
 
 /// Opens the directory `relative` under `base`, creating it if necessary.
-fn open(base: &Path, relative: &Path, dir: &Path) -> Result<Root, Failure> {
-    let root = Root::open(base).map_err(|e| fail(base, &e))?;
-    root.mkdir_all(relative, 0o755).map_err(|e| fail(dir, &e))?;
-    root.sub(relative).map_err(|e| fail(dir, &e))
+fn open_or_create_dir(base: &Path, relative: &Path, dir: &Path) -> Result<ConfinedRoot, VaggaError> {
+    let root = ConfinedRoot::open(base).map_err(|e| symlink_error(base, &e))?;
+    root.mkdir_all(relative, 0o755)
+        .map_err(|e| symlink_error(dir, &e))?;
+    root.subroot(relative).map_err(|e| symlink_error(dir, &e))
 }
 
-fn link(root: &Root, names: &BTreeSet<&str>, binary: &Path, dir: &Path) -> Result<(), Failure> {
+fn create_symlinks(
+    root: &ConfinedRoot,
+    names: &BTreeSet<&str>,
+    binary: &Path,
+    dir: &Path,
+) -> Result<(), VaggaError> {
     for name in names {
-        replace(root, name, binary).map_err(|e| fail(&dir.join(name), &e))?;
+        replace_symlink(root, name, binary).map_err(|e| symlink_error(&dir.join(name), &e))?;
     }
     Ok(())
 }
 
 /// Atomically replaces the symlink `name`. Works relative to the open directory `root`, even if its path has
 /// changed.
-fn replace(root: &Root, name: &str, binary: &Path) -> io::Result<()> {
+fn replace_symlink(root: &ConfinedRoot, name: &str, binary: &Path) -> io::Result<()> {
     let temporary = format!(".tmp.{}.{name}", std::process::id());
     match root.unlink(&temporary) {
         Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
@@ -119,20 +129,21 @@ fn replace(root: &Root, name: &str, binary: &Path) -> io::Result<()> {
 }
 
 /// Removes symlinks that no longer belong to a command. Leaves other files alone.
-fn remove_stale(root: &Root, names: &BTreeSet<&str>, dir: &Path) -> Result<(), Failure> {
-    for entry in root.read_dir(".").map_err(|e| fail(dir, &e))? {
-        let wanted = entry.name.to_str().is_some_and(|name| names.contains(name));
-        if entry.kind == Kind::Symlink && !wanted {
+fn remove_stale(root: &ConfinedRoot, names: &BTreeSet<&str>, dir: &Path) -> Result<(), VaggaError> {
+    for entry in root.read_dir(".").map_err(|e| symlink_error(dir, &e))? {
+        let is_current = entry.name.to_str().is_some_and(|name| names.contains(name));
+        if entry.kind == FileKind::Symlink && !is_current {
             let path = Path::new(&entry.name);
-            root.unlink(path).map_err(|e| fail(&dir.join(path), &e))?;
+            root.unlink(path)
+                .map_err(|e| symlink_error(&dir.join(path), &e))?;
             log::info!("removed {:?}: no command has this symlink-name", dir.join(path));
         }
     }
     Ok(())
 }
 
-fn fail(path: &Path, e: &io::Error) -> Failure {
-    Failure::new(format!("cannot create symlinks in {path:?}: {e}"))
+fn symlink_error(path: &Path, e: &io::Error) -> VaggaError {
+    VaggaError::new(format!("cannot create symlinks in {path:?}: {e}"))
 }
 
 #[cfg(test)]
@@ -140,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_stay_names() {
+    fn accepts_only_plain_unreserved_file_names() {
         for bad in [
             "",
             ".",
@@ -152,10 +163,10 @@ mod tests {
             "vagga_x",
             "a\0b",
         ] {
-            assert!(fault(bad).is_some(), "{bad:?}");
+            assert!(invalid_name_reason(bad).is_some(), "{bad:?}");
         }
         for good in ["tool", ".tool", "...", "a b", "vagga2"] {
-            assert_eq!(fault(good), None, "{good}");
+            assert_eq!(invalid_name_reason(good), None, "{good}");
         }
     }
 }

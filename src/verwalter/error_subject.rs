@@ -2,9 +2,9 @@
 
 /// The part of the daemon that an error is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ErrorSubject {
+pub enum DaemonErrorSubject {
     /// No cantal agent responds at the addresses of the other nodes.
-    Alone,
+    Isolated,
     /// The local cantal agent is unreachable.
     Cantal,
     /// Image distribution has failed or is misconfigured.
@@ -28,16 +28,16 @@ pub enum ErrorSubject {
     /// The schedule cannot be saved.
     Storage,
     /// A daemon runs on this node although it is scheduled only on others.
-    Unwanted,
+    MisplacedDaemon,
     /// The election vote cannot be saved.
     Vote,
 }
 
-impl ErrorSubject {
+impl DaemonErrorSubject {
     /// Returns the subject's key in the `errors` of `/v1/status`.
     pub fn name(self) -> &'static str {
         match self {
-            Self::Alone => "alone",
+            Self::Isolated => "alone",
             Self::Cantal => "cantal",
             Self::Distribution => "carrier",
             Self::ClusterKey => "cluster-key",
@@ -49,7 +49,7 @@ impl ErrorSubject {
             Self::Scheduler => "scheduler",
             Self::SchedulerLoad => "scheduler_load",
             Self::Storage => "storage",
-            Self::Unwanted => "unwanted",
+            Self::MisplacedDaemon => "unwanted",
             Self::Vote => "vote",
         }
     }
@@ -63,9 +63,9 @@ impl ErrorSubject {
             | Self::Metrics
             | Self::Query
             | Self::Storage
-            | Self::Unwanted
+            | Self::MisplacedDaemon
             | Self::Vote => true,
-            Self::Alone
+            Self::Isolated
             | Self::Distribution
             | Self::Hostname
             | Self::Logs
@@ -83,12 +83,12 @@ impl ErrorSubject {
 
 #[cfg(test)]
 mod tests {
-    use super::ErrorSubject::{self, *};
+    use super::DaemonErrorSubject::{self, *};
 
     #[test]
-    fn names_and_their_effect_on_rollouts_are_those_of_release_0_10() {
+    fn names_and_rollout_effects_match_release_0_10() {
         let harmless = [
-            Alone,
+            Isolated,
             Distribution,
             Hostname,
             Logs,
@@ -96,16 +96,19 @@ mod tests {
             Scheduler,
             SchedulerLoad,
         ];
-        let counted = [Cantal, ClusterKey, Metrics, Query, Storage, Unwanted, Vote];
+        let counted = [Cantal, ClusterKey, Metrics, Query, Storage, MisplacedDaemon, Vote];
         assert_eq!(
-            harmless.map(ErrorSubject::name).join(" "),
+            harmless.map(DaemonErrorSubject::name).join(" "),
             "alone carrier hostname logs runtime scheduler scheduler_load"
         );
         assert_eq!(
-            counted.map(ErrorSubject::name).join(" "),
+            counted.map(DaemonErrorSubject::name).join(" "),
             "cantal cluster-key metrics query storage unwanted vote"
         );
-        assert_eq!(harmless.map(ErrorSubject::counts_against_rollout), [false; 7]);
-        assert_eq!(counted.map(ErrorSubject::counts_against_rollout), [true; 7]);
+        assert_eq!(
+            harmless.map(DaemonErrorSubject::counts_against_rollout),
+            [false; 7]
+        );
+        assert_eq!(counted.map(DaemonErrorSubject::counts_against_rollout), [true; 7]);
     }
 }

@@ -11,15 +11,15 @@ use std::path::{Path, PathBuf};
 use serde_derive::{Deserialize, Serialize};
 
 /// Size at which the log file is rotated. This holds a few thousand events, or several weeks of history.
-const LARGEST: u64 = 512 << 10;
+const MAX_FILE_BYTES: u64 = 512 << 10;
 /// Maximum length of an event's text.
-const LONGEST: usize = 500;
+const MAX_TEXT_CHARS: usize = 500;
 /// Number of recent events against which a new event is deduplicated.
-const REMEMBERED: usize = 300;
+const DEDUP_WINDOW_EVENTS: usize = 300;
 
 /// An entry in the cluster's event history.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Event {
+pub struct ClusterEvent {
     /// The time of the event, in milliseconds since the Unix epoch.
     pub time: u64,
     /// A one-line description of the event.
@@ -28,22 +28,22 @@ pub struct Event {
 
 /// The on-disk log of cluster events.
 #[derive(Debug)]
-pub struct Events {
+pub struct ClusterEventLog {
     path: PathBuf,
-    last: Vec<Event>,
+    recent: Vec<ClusterEvent>,
     /// Whether the file may end with an incomplete line.
     is_torn: bool,
 }
 
-impl Events {
+impl ClusterEventLog {
     /// Opens the event log in `dir`.
-    pub fn new(dir: &Path) -> Events {
+    pub fn new(dir: &Path) -> ClusterEventLog {
         let path = dir.join("events.json");
-        let mut last = read(&path);
-        last.drain(..last.len().saturating_sub(REMEMBERED));
-        Events {
+        let mut recent = read(&path);
+        recent.drain(..recent.len().saturating_sub(DEDUP_WINDOW_EVENTS));
+        ClusterEventLog {
             path,
-            last,
+            recent,
             is_torn: true,
         }
     }
@@ -52,30 +52,31 @@ impl Events {
     pub fn add(&mut self, time: u64, text: &str) -> Result<(), String> {
         let text = text
             .chars()
-            .take(LONGEST)
+            .take(MAX_TEXT_CHARS)
             .map(|c| if c.is_control() { ' ' } else { c });
-        let event = Event {
+        let event = ClusterEvent {
             time,
             text: text.collect(),
         };
-        if self.last.contains(&event) {
+        if self.recent.contains(&event) {
             return Ok(());
         }
         let written = self.append(&event);
         self.is_torn = written.is_err();
-        self.last.push(event);
-        self.last.drain(..self.last.len().saturating_sub(REMEMBERED));
+        self.recent.push(event);
+        self.recent
+            .drain(..self.recent.len().saturating_sub(DEDUP_WINDOW_EVENTS));
         written.map_err(|e| format!("{}: {e}", self.path.display()))
     }
 
-    fn append(&self, event: &Event) -> io::Result<()> {
+    fn append(&self, event: &ClusterEvent) -> io::Result<()> {
         let mut file = self.open()?;
-        if file.metadata()?.len() >= LARGEST {
-            std::fs::rename(&self.path, older(&self.path))?;
+        if file.metadata()?.len() >= MAX_FILE_BYTES {
+            std::fs::rename(&self.path, rotated_path(&self.path))?;
             file = self.open()?;
         }
-        let end = if self.is_torn { "\n" } else { "" };
-        file.write_all(format!("{end}{}\n", serde_json::to_string(event)?).as_bytes())
+        let separator = if self.is_torn { "\n" } else { "" };
+        file.write_all(format!("{separator}{}\n", serde_json::to_string(event)?).as_bytes())
     }
 
     fn open(&self) -> io::Result<File> {
@@ -90,8 +91,8 @@ impl Events {
     }
 
     /// Returns all events, oldest first.
-    pub fn all(&self) -> Vec<Event> {
-        let mut all = read(&older(&self.path));
+    pub fn all(&self) -> Vec<ClusterEvent> {
+        let mut all = read(&rotated_path(&self.path));
         all.extend(read(&self.path));
         // Timestamps come from the clocks of different nodes, so the file order may not be chronological.
         all.sort();
@@ -99,16 +100,16 @@ impl Events {
     }
 }
 
-fn older(path: &Path) -> PathBuf {
+fn rotated_path(path: &Path) -> PathBuf {
     path.with_extension("old.json")
 }
 
 /// Reads the events in a file, skipping corrupt lines.
-fn read(path: &Path) -> Vec<Event> {
+fn read(path: &Path) -> Vec<ClusterEvent> {
     let Ok(file) = File::open(path) else {
         return Vec::new();
     };
-    let lines = BufReader::new(file.take(2 * LARGEST))
+    let lines = BufReader::new(file.take(2 * MAX_FILE_BYTES))
         .split(b'\n')
         .map_while(Result::ok);
     lines
@@ -119,12 +120,12 @@ fn read(path: &Path) -> Vec<Event> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
-    fn events_are_kept_once_and_over_restarts_and_damage() {
-        let t = Temp::new();
-        let mut events = Events::new(&t.0);
+    fn events_are_deduplicated_and_survive_restart_and_corruption() {
+        let t = TestTempDir::new();
+        let mut events = ClusterEventLog::new(&t.0);
         events.add(5, "beta\nleads").unwrap();
         events.add(5, "beta\nleads").unwrap();
         std::fs::write(
@@ -132,7 +133,7 @@ mod tests {
             std::fs::read_to_string(t.0.join("events.json")).unwrap() + "{\"ti",
         )
         .unwrap();
-        let mut events = Events::new(&t.0);
+        let mut events = ClusterEventLog::new(&t.0);
         events.add(5, "beta leads").unwrap();
         events.add(3, "alpha leads").unwrap();
         let texts: Vec<_> = events.all().into_iter().map(|event| event.text).collect();
@@ -140,16 +141,16 @@ mod tests {
     }
 
     #[test]
-    fn the_disk_does_not_fill() {
-        let t = Temp::new();
-        let mut events = Events::new(&t.0);
+    fn rotation_limits_disk_usage() {
+        let t = TestTempDir::new();
+        let mut events = ClusterEventLog::new(&t.0);
         for time in 0..5000 {
             events.add(time, &"x".repeat(1000)).unwrap();
         }
         let sizes = std::fs::read_dir(&t.0)
             .unwrap()
             .map(|file| file.unwrap().metadata().unwrap().len());
-        assert!(sizes.sum::<u64>() < 2 * LARGEST + 2000);
+        assert!(sizes.sum::<u64>() < 2 * MAX_FILE_BYTES + 2000);
         let all = events.all();
         assert!(all.len() > 900 && all.last().unwrap().time == 4999);
     }

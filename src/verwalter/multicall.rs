@@ -4,26 +4,26 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use super::{ctl, daemon, plan, render, scheduler, simulate};
-use crate::cli::subcommand::{asks_for_documentation, run_as, Subcommand};
-use crate::cli::{Flag, Tool, Value};
+use crate::cli::subcommand::{requests_documentation, run_as, MulticallSubcommand};
+use crate::cli::{CliDefinition, CliOption, OptionValueKind};
 
 const NAME: &str = "verwalter";
 
 /// Programs that run as a dedicated subcommand. Each command of `verwalter_ctl` is also a subcommand.
-const SUBCOMMANDS: &[Subcommand] = &[
-    Subcommand {
+const SUBCOMMANDS: &[MulticallSubcommand] = &[
+    MulticallSubcommand {
         name: "plan",
         about: "Show what a scheduler would change, without applying it",
         tool: || plan::flags::TOOL.untyped(),
         main: plan::main,
     },
-    Subcommand {
+    MulticallSubcommand {
         name: "simulate",
         about: "Run a scheduler against a simulated cluster",
         tool: || simulate::flags::TOOL.untyped(),
         main: simulate::main,
     },
-    Subcommand {
+    MulticallSubcommand {
         name: "render",
         about: "Render a role again on a node (render ROLE), or render templates locally from JSON variables",
         tool: || render::flags::TOOL.untyped(),
@@ -34,14 +34,17 @@ const SUBCOMMANDS: &[Subcommand] = &[
 /// Runs the selected program and returns its exit code.
 pub fn main() -> i32 {
     let mut args = std::env::args_os();
-    let called = args.next().unwrap_or_default();
-    if called == scheduler::worker::NAME {
+    let program_name = args.next().unwrap_or_default();
+    if program_name == scheduler::worker::WORKER_PROCESS_NAME {
         return scheduler::worker::main();
     }
-    if called == crate::carrier::process::NAME {
-        return daemon::carry();
+    if program_name == crate::carrier::process::PROCESS_NAME {
+        return daemon::distribution_main();
     }
-    match Path::new(&called).file_name().and_then(|name| name.to_str()) {
+    match Path::new(&program_name)
+        .file_name()
+        .and_then(|name| name.to_str())
+    {
         Some("verwalter_render") => render::main(),
         Some("verwalter_ctl") => ctl::main(),
         Some("verwalter_plan") => plan::main(),
@@ -58,20 +61,20 @@ fn dispatch(mut args: Vec<OsString>) -> i32 {
         return run_command(&args);
     }
     let is_unknown_command = args.first().is_some_and(|first| !is_option(first));
-    if is_unknown_command || asks_for_documentation(&args) {
-        return overview.read(args).err().unwrap_or_default();
+    if is_unknown_command || requests_documentation(&args) {
+        return overview.parse_args(args).err().unwrap_or_default();
     }
     daemon::main()
 }
 
 /// Returns a command line definition that combines the daemon's options with all subcommands.
-fn overview() -> Tool<()> {
+fn overview() -> CliDefinition<()> {
     let ctl = ctl::flags::TOOL.untyped();
     let daemon = daemon::flags::TOOL.untyped();
-    let overview = Tool {
+    let overview = CliDefinition {
         about: "schedules and deploys services on a cluster. Without a command, it runs the daemon",
         commands: ctl.commands,
-        values: [daemon.values, ctl.values].concat().leak(),
+        value_completions: [daemon.value_completions, ctl.value_completions].concat().leak(),
         ..daemon
     };
     overview.with_subcommands(SUBCOMMANDS)
@@ -79,7 +82,7 @@ fn overview() -> Tool<()> {
 
 /// Returns the position of the subcommand in `args`. Option values are skipped, so `--hostname status` starts
 /// the daemon.
-fn command_index(overview: &Tool<()>, args: &[OsString]) -> Option<usize> {
+fn command_index(overview: &CliDefinition<()>, args: &[OsString]) -> Option<usize> {
     let command_flags = overview.commands.iter().flat_map(|command| command.flags);
     let flags: Vec<_> = overview.flags.iter().chain(command_flags).collect();
     let mut words = args.iter().enumerate();
@@ -90,7 +93,8 @@ fn command_index(overview: &Tool<()>, args: &[OsString]) -> Option<usize> {
         }
         // `-n` takes a value only in subcommands. For the daemon it is --dry-run, and an option may follow.
         let has_value = args.get(index + 1).is_some_and(|next| !is_option(next));
-        let takes_value = |flag: &&Flag<()>| matches!(flag.value, Value::One(_)) && is_flag(flag, word);
+        let takes_value =
+            |flag: &&CliOption<()>| matches!(flag.value, OptionValueKind::One(_)) && is_flag(flag, word);
         if has_value && flags.iter().any(takes_value) {
             words.next();
         }
@@ -104,18 +108,18 @@ fn run_command(args: &[OsString]) -> i32 {
     let Some((name, rest)) = args.split_first() else {
         return run_ctl();
     };
-    if name == "render" && names_a_role(rest) {
+    if name == "render" && has_role_argument(rest) {
         return run_ctl();
     }
-    if name == "render" && asks_for_documentation(rest) {
+    if name == "render" && requests_documentation(rest) {
         // `render` has two forms. Print the help for `render ROLE` here. The renderer then prints the help
         // for its own form.
-        let ctl = Tool {
+        let ctl = CliDefinition {
             name: NAME,
-            manual: Tool::<()>::new("", "").manual,
+            manual: CliDefinition::<()>::new("", "").manual,
             ..ctl::flags::TOOL
         };
-        let _ = ctl.read(vec![name.clone(), "--help".into()]);
+        let _ = ctl.parse_args(vec![name.clone(), "--help".into()]);
         let _ = crate::cli::output::print("\n");
     }
     match SUBCOMMANDS.iter().find(|subcommand| name == subcommand.name) {
@@ -126,7 +130,7 @@ fn run_command(args: &[OsString]) -> i32 {
 
 /// Distinguishes `verwalter_ctl render ROLE` from `verwalter_render`, which takes a JSON object and shares no
 /// option with it.
-fn names_a_role(args: &[OsString]) -> bool {
+fn has_role_argument(args: &[OsString]) -> bool {
     let is_for_renderer = |word: &OsString| {
         word.to_string_lossy().trim_start().starts_with('{')
             || render::flags::TOOL.flags.iter().any(|flag| is_flag(flag, word))
@@ -138,7 +142,7 @@ fn is_option(word: &OsString) -> bool {
     word.as_encoded_bytes().starts_with(b"-")
 }
 
-fn is_flag<K>(flag: &Flag<K>, word: &OsString) -> bool {
+fn is_flag<K>(flag: &CliOption<K>, word: &OsString) -> bool {
     flag.names.iter().any(|name| word == name)
 }
 
@@ -171,7 +175,7 @@ mod tests {
     #[test]
     fn render_takes_a_role_or_variables() {
         for line in ["web", "--all web", "web --node beta"] {
-            assert!(names_a_role(&words(line)), "{line}");
+            assert!(has_role_argument(&words(line)), "{line}");
         }
         for line in [
             "",
@@ -181,7 +185,7 @@ mod tests {
             "--vars-file=v.json",
             "-C web {}",
         ] {
-            assert!(!names_a_role(&words(line)), "{line}");
+            assert!(!has_role_argument(&words(line)), "{line}");
         }
     }
 }

@@ -3,18 +3,18 @@
 use std::net::{IpAddr, SocketAddr};
 
 /// The default port of the verwalter daemon.
-pub const PORT: u16 = 8379;
+pub const DEFAULT_PORT: u16 = 8379;
 /// The request timeout, which is long enough for a scheduler run to complete.
-pub const PATIENCE: u64 = 60_000;
+pub const REQUEST_TIMEOUT_MS: u64 = 60_000;
 
 /// Parses `IP:PORT`, or an IP address with the default port.
-pub fn address(text: &str) -> Option<SocketAddr> {
-    let ip = || text.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, PORT));
+pub fn parse_address(text: &str) -> Option<SocketAddr> {
+    let ip = || text.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, DEFAULT_PORT));
     text.parse().or_else(|_| ip()).ok()
 }
 
 /// Appends a troubleshooting hint to a "connection refused" error.
-pub fn explained(error: String) -> String {
+pub fn add_connection_hint(error: String) -> String {
     match error.contains("Connection refused") {
         true => error + "; check that verwalter is running at that address",
         false => error,
@@ -26,9 +26,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_have_the_usual_port() {
-        assert_eq!(address("10.1.0.2").unwrap().to_string(), "10.1.0.2:8379");
-        assert_eq!(address("[::1]:80").unwrap().port(), 80);
-        assert_eq!(address("alpha"), None);
+    fn address_without_port_uses_default_port() {
+        assert_eq!(parse_address("10.1.0.2").unwrap().to_string(), "10.1.0.2:8379");
+        assert_eq!(parse_address("[::1]:80").unwrap().port(), 80);
+        assert_eq!(parse_address("alpha"), None);
     }
 }

@@ -19,20 +19,20 @@ use crate::config::suggest::closest;
 ///
 /// A value that should be an object but is not counts as an empty object, because an empty Lua table is
 /// serialized as `[]`.
-pub fn of_node(
+pub fn roles_for_node(
     data: &Map<String, Value>,
     hostname: &str,
     time: &str,
 ) -> BTreeMap<String, Map<String, Value>> {
-    let node = object(object(Some(data), "nodes"), hostname);
-    let names = object(node, "roles").into_iter().flat_map(Map::keys);
+    let node = child_object(child_object(Some(data), "nodes"), hostname);
+    let names = child_object(node, "roles").into_iter().flat_map(Map::keys);
     names
         .map(|name| {
             let sources = [
-                object(object(node, "roles"), name),
-                object(node, "vars"),
-                object(object(Some(data), "roles"), name),
-                object(Some(data), "vars"),
+                child_object(child_object(node, "roles"), name),
+                child_object(node, "vars"),
+                child_object(child_object(Some(data), "roles"), name),
+                child_object(Some(data), "vars"),
             ];
             let mut vars = merge(sources.into_iter().flatten());
             vars.insert("role".into(), name.as_str().into());
@@ -45,11 +45,13 @@ pub fn of_node(
 
 /// Returns the sorted names of all roles in the schedule, both cluster-wide and per node.
 pub fn names(data: &Map<String, Value>) -> Vec<String> {
-    let nodes = object(Some(data), "nodes").into_iter().flat_map(Map::values);
-    let placed = nodes.filter_map(|node| object(node.as_object(), "roles"));
-    let names: BTreeSet<&String> = object(Some(data), "roles")
+    let nodes = child_object(Some(data), "nodes")
         .into_iter()
-        .chain(placed)
+        .flat_map(Map::values);
+    let node_roles = nodes.filter_map(|node| child_object(node.as_object(), "roles"));
+    let names: BTreeSet<&String> = child_object(Some(data), "roles")
+        .into_iter()
+        .chain(node_roles)
         .flat_map(Map::keys)
         .collect();
     names.into_iter().cloned().collect()
@@ -57,10 +59,12 @@ pub fn names(data: &Map<String, Value>) -> Vec<String> {
 
 /// Returns a warning if a malformed schedule leaves a node without roles. This happens if `nodes`, a node or
 /// its `roles` is not an object, or if one of those keys is misspelled.
-pub fn misfit(data: &Map<String, Value>) -> Option<String> {
-    place_of_misfit(data)
-        .map(|place| format!("ignoring `{place}` in the schedule: it must be a table with names as keys"))
-        .or_else(|| misspelt(data))
+pub fn structure_warning(data: &Map<String, Value>) -> Option<String> {
+    find_non_object_path(data)
+        .map(|key_path| {
+            format!("ignoring `{key_path}` in the schedule: it must be a table with names as keys")
+        })
+        .or_else(|| find_misspelled_key(data))
 }
 
 /// Returns a warning for each template that a scheduled role uses but that is missing from the configuration
@@ -69,11 +73,11 @@ pub fn misfit(data: &Map<String, Value>) -> Option<String> {
 /// A directory without `templates/` contains only a scheduler, so it produces no warnings.
 pub fn missing_templates(data: &Map<String, Value>, config: &Path) -> BTreeSet<String> {
     let templates = config.join("templates");
-    let nodes = object(Some(data), "nodes").filter(|_| templates.is_dir());
+    let nodes = child_object(Some(data), "nodes").filter(|_| templates.is_dir());
     let roles = nodes
         .into_iter()
         .flat_map(Map::keys)
-        .flat_map(|node| of_node(data, node, ""));
+        .flat_map(|node| roles_for_node(data, node, ""));
     let used: BTreeSet<(String, String)> = roles
         .filter_map(|(role, variables)| Some((role, variables.get("template")?.as_str()?.to_string())))
         .collect();
@@ -94,51 +98,62 @@ pub fn missing_templates(data: &Map<String, Value>, config: &Path) -> BTreeSet<S
 /// the schedule, so every node can report them while that schedule is active.
 pub fn problems(schedule: &Map<String, Value>) -> impl Iterator<Item = (String, String)> + '_ {
     let problems = schedule.get("problems").and_then(Value::as_object);
-    let all = problems.into_iter().flatten();
-    all.filter_map(|(subject, why)| Some((subject.clone(), why.as_str()?.to_string())))
+    let entries = problems.into_iter().flatten();
+    entries.filter_map(|(subject, reason)| Some((subject.clone(), reason.as_str()?.to_string())))
 }
 
 /// Detects a misspelled `nodes` or `roles` key. Such a schedule is valid, but runs nothing on the affected
 /// nodes.
-fn misspelt(schedule: &Map<String, Value>) -> Option<String> {
-    let near = |all: &Map<String, Value>, key: &str| {
-        let names = all.keys().map(String::as_str);
-        if all.contains_key(key) {
+fn find_misspelled_key(schedule: &Map<String, Value>) -> Option<String> {
+    let describe_typo = |table: &Map<String, Value>, key: &str| {
+        let names = table.keys().map(String::as_str);
+        if table.contains_key(key) {
             return None;
         }
-        let found = closest(key, names.filter(|name| *name != "roles"))?;
-        Some(format!("{found} instead of {key}, so nothing is scheduled there"))
+        let typo = closest(key, names.filter(|name| *name != "roles"))?;
+        Some(format!("{typo} instead of {key}, so nothing is scheduled there"))
     };
     let mut nodes = schedule
         .get("nodes")
         .and_then(Value::as_object)
         .into_iter()
         .flatten();
-    let below = nodes
-        .find_map(|(host, node)| Some(format!("nodes.{host} has {}", near(node.as_object()?, "roles")?)));
-    below.or_else(|| Some(format!("the scheduler returns {}", near(schedule, "nodes")?)))
+    let node_typo = nodes.find_map(|(host, node)| {
+        Some(format!(
+            "nodes.{host} has {}",
+            describe_typo(node.as_object()?, "roles")?
+        ))
+    });
+    node_typo.or_else(|| {
+        Some(format!(
+            "the scheduler returns {}",
+            describe_typo(schedule, "nodes")?
+        ))
+    })
 }
 
-fn place_of_misfit(data: &Map<String, Value>) -> Option<String> {
-    let is_misfit = |value: &&Value| match value {
+fn find_non_object_path(data: &Map<String, Value>) -> Option<String> {
+    let is_non_object = |value: &&Value| match value {
         Value::Null | Value::Object(_) => false,
         Value::Array(items) => !items.is_empty(),
         _ => true,
     };
-    if data.get("nodes").filter(is_misfit).is_some() {
+    if data.get("nodes").filter(is_non_object).is_some() {
         return Some("nodes".into());
     }
-    object(Some(data), "nodes")?.iter().find_map(|(name, node)| {
-        let place = format!("nodes.{name}");
-        let roles = node
-            .get("roles")
-            .filter(is_misfit)
-            .map(|_| format!("{place}.roles"));
-        Some(node).filter(is_misfit).map(|_| place).or(roles)
-    })
+    child_object(Some(data), "nodes")?
+        .iter()
+        .find_map(|(name, node)| {
+            let key_path = format!("nodes.{name}");
+            let roles = node
+                .get("roles")
+                .filter(is_non_object)
+                .map(|_| format!("{key_path}.roles"));
+            Some(node).filter(is_non_object).map(|_| key_path).or(roles)
+        })
 }
 
-fn object<'a>(parent: Option<&'a Map<String, Value>>, key: &str) -> Option<&'a Map<String, Value>> {
+fn child_object<'a>(parent: Option<&'a Map<String, Value>>, key: &str) -> Option<&'a Map<String, Value>> {
     parent?.get(key)?.as_object()
 }
 
@@ -164,8 +179,12 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn of_h(data: &Value) -> Value {
-        json!(of_node(data.as_object().unwrap(), "h", "2031-04-05T06:07:08Z"))
+    fn roles_for_test_node(data: &Value) -> Value {
+        json!(roles_for_node(
+            data.as_object().unwrap(),
+            "h",
+            "2031-04-05T06:07:08Z"
+        ))
     }
 
     #[test]
@@ -179,7 +198,7 @@ mod tests {
             }},
         });
         assert_eq!(
-            of_h(&data),
+            roles_for_test_node(&data),
             json!({"web": {
                 "dns": {"a": 1, "b": {"y": 2}, "c": 9}, "tier": {"n": 1}, "template": "web/v1", "zone": "z1",
                 "daemons": {}, "role": "web", "node": "h", "timestamp": "2031-04-05T06:07:08Z",
@@ -188,13 +207,13 @@ mod tests {
     }
 
     #[test]
-    fn the_higher_priority_wins_whatever_the_other_keys_are() {
+    fn higher_priority_variable_wins() {
         let data = json!({
             "vars": {"x": {"deep": 0}, "node": "other", "role": "other"},
             "roles": {"r": {"d": 2, "e": 2, "x": 7}},
             "nodes": {"h": {"roles": {"r": {"a": 1, "e": 1, "x": {"own": 1}}}}},
         });
-        let role = &of_h(&data)["r"];
+        let role = &roles_for_test_node(&data)["r"];
         assert_eq!(
             (&role["e"], &role["d"], &role["a"]),
             (&json!(1), &json!(2), &json!(1))
@@ -209,7 +228,7 @@ mod tests {
 
     #[test]
     fn missing_templates_are_reported_once_per_role() {
-        let config = crate::sys::fs::tests::Temp::new();
+        let config = crate::sys::fs::tests::TestTempDir::new();
         let node = json!({"roles": {"shop": {}, "blog": {"template": "blog/v1"}}});
         let data = json!({"roles": {"shop": {"template": "shop/v2"}}, "nodes": {"a": node, "b": node}});
         let warnings = || Vec::from_iter(missing_templates(data.as_object().unwrap(), &config.0));
@@ -226,22 +245,22 @@ mod tests {
             "vars": [], "roles": {"z": []},
             "nodes": {"h": {"vars": [], "roles": {"a": [], "b": null, "c": "x"}}, "g": [], "i": {"roles": {"y": {}}}},
         });
-        let roles = of_h(&data);
+        let roles = roles_for_test_node(&data);
         assert_eq!(roles.as_object().unwrap().len(), 3);
         assert_eq!(roles["b"]["role"], json!("b"));
         assert_eq!(names(data.as_object().unwrap()), ["a", "b", "c", "y", "z"]);
-        for nothing in [
+        for empty_schedule in [
             json!({}),
             json!({"nodes": []}),
             json!({"nodes": {"h": {"roles": []}}}),
         ] {
-            assert_eq!(of_h(&nothing), json!({}));
+            assert_eq!(roles_for_test_node(&empty_schedule), json!({}));
         }
     }
 
     #[test]
-    fn what_gives_nobody_a_role_is_named() {
-        for (data, place) in [
+    fn reports_path_of_non_object_value() {
+        for (data, key_path) in [
             (
                 json!({"nodes": {"a": {"roles": {"web": []}}, "b": {"roles": []}, "c": []}}),
                 None,
@@ -253,29 +272,29 @@ mod tests {
             (json!({"nodes": {"a": {"roles": ["web"]}}}), Some("nodes.a.roles")),
         ] {
             assert_eq!(
-                place_of_misfit(data.as_object().unwrap()).as_deref(),
-                place,
+                find_non_object_path(data.as_object().unwrap()).as_deref(),
+                key_path,
                 "{data}"
             );
         }
     }
 
     #[test]
-    fn a_slip_of_the_pen_that_stops_everything_is_told() {
-        let found = |schedule: Value| misfit(schedule.as_object().unwrap());
-        let why = found(json!({"nodes": {"a": {"roles": {}}, "b": {"rolls": {}}}}));
+    fn reports_misspelled_nodes_or_roles_key() {
+        let warning_for = |schedule: Value| structure_warning(schedule.as_object().unwrap());
+        let reason = warning_for(json!({"nodes": {"a": {"roles": {}}, "b": {"rolls": {}}}}));
         assert_eq!(
-            why.unwrap(),
+            reason.unwrap(),
             "nodes.b has rolls instead of roles, so nothing is scheduled there"
         );
-        assert!(found(json!({"node": {}}))
+        assert!(warning_for(json!({"node": {}}))
             .unwrap()
             .starts_with("the scheduler returns node instead of nodes,"));
-        for well in [
+        for valid_schedule in [
             json!({"roles": {}}),
             json!({"nodes": {"a": [], "b": {"vars": {}}}}),
         ] {
-            assert_eq!(found(well), None);
+            assert_eq!(warning_for(valid_schedule), None);
         }
     }
 }

@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
-use super::election::Durable;
-use super::events::Events;
+use super::election::DurableElectionState;
+use super::events::ClusterEventLog;
 use super::schedule::disk;
 use super::schedule::rollout::RolloutState;
-use crate::carrier::record::Record;
-use crate::image::layout::Layout;
+use crate::carrier::record::SignedRelease;
+use crate::image::layout::ImageLayout;
 use crate::secrets::openssh;
 
 /// The storage directory of a 0.10.0 node.
@@ -23,32 +23,32 @@ fn read(name: &str) -> String {
 }
 
 #[test]
-fn a_schedule_of_release_0_10_loads_with_its_hash_and_rollout() {
+fn loads_release_0_10_schedule_with_hash_and_rollout() {
     let schedule = disk::load(&storage_0_10()).unwrap().unwrap();
     assert_eq!(schedule.stamp().hash, "d77ebf682da06412034927f42d3c7c409eb4051e");
-    let rollout = RolloutState::of_role(schedule.data(), "shop").unwrap().unwrap();
+    let rollout = RolloutState::for_role(schedule.data(), "shop").unwrap().unwrap();
     assert_eq!((&*rollout.from, &*rollout.to), ("v1", "v2"));
     assert_eq!(json!(rollout.unknown_fields), json!({}));
     assert_eq!(json!(rollout), schedule.data()["upgrades"]["shop"]);
 }
 
 #[test]
-fn the_vote_and_events_of_release_0_10_load() {
-    let vote: Durable = serde_json::from_str(&read("election.json")).unwrap();
+fn loads_release_0_10_vote_and_events() {
+    let vote: DurableElectionState = serde_json::from_str(&read("election.json")).unwrap();
     assert_eq!((vote.epoch, vote.known), (1, 1));
     assert_eq!(vote.vote.unwrap().to_string(), format!("{:032x}", 1));
-    let events = Events::new(&storage_0_10()).all();
+    let events = ClusterEventLog::new(&storage_0_10()).all();
     let texts: Vec<&str> = events.iter().map(|event| &*event.text).collect();
     assert_eq!(texts, ["alpha leads", "shop: v2 on alpha"]);
 }
 
 #[test]
 fn a_manifest_of_release_0_10_has_a_valid_signature_and_image_id() {
-    let manifest = Record::read(&read("release-manifest")).unwrap();
-    assert!(manifest.is_by(&openssh::public(&read("release-signer.pub")).unwrap()));
+    let manifest = SignedRelease::parse(&read("release-manifest")).unwrap();
+    assert!(manifest.is_signed_by(&openssh::parse_public_key(&read("release-signer.pub")).unwrap()));
     assert_eq!(manifest.name(), "_configuration/v20261226.092230");
     assert_eq!(
-        Layout::read(&read("image-description")).unwrap().id,
+        ImageLayout::parse(&read("image-description")).unwrap().id,
         manifest.image().id
     );
 }

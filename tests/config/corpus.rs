@@ -6,11 +6,11 @@
 
 use std::path::{Path, PathBuf};
 
-use orchestration::vagga::config::{load_project, Config};
+use orchestration::vagga::config::{load_project, ProjectConfig};
 use serde_json::Value;
 
 /// Returns the corpus directory, or marks the test as skipped and returns `None`.
-fn corpus() -> Option<PathBuf> {
+fn corpus_dir() -> Option<PathBuf> {
     let manifest = Path::new(env!("CARGO_MANIFEST_DIR"));
     let shared = match std::env::var_os("SHARED_DIR") {
         Some(dir) => PathBuf::from(dir),
@@ -26,7 +26,7 @@ fn corpus() -> Option<PathBuf> {
 
 /// Copies the configuration's repository to `into` and renames the configuration to `vagga.yaml`, as was done
 /// when `oracle.json` was recorded. Returns the project directory.
-fn lay_out(corpus: &Path, key: &str, config: &str, into: &Path) -> PathBuf {
+fn copy_project(corpus: &Path, key: &str, config: &str, into: &Path) -> PathBuf {
     let repository = key.split('/').next().unwrap_or(key);
     copy_tree(&corpus.join("vagga-yaml").join(repository), into);
     let config = into.join(config);
@@ -56,7 +56,7 @@ fn copy_tree(from: &Path, to: &Path) {
 
 /// Returns the names that `vagga _list` prints: each command that does not start with an underscore, followed
 /// by its aliases.
-fn listed(config: &Config) -> Vec<String> {
+fn listed_command_names(config: &ProjectConfig) -> Vec<String> {
     let mut names = Vec::new();
     for (name, command) in config.commands.iter().filter(|(name, _)| !name.starts_with('_')) {
         names.push(name.clone());
@@ -70,7 +70,7 @@ fn listed(config: &Config) -> Vec<String> {
     names
 }
 
-fn names_of(list: &str) -> Vec<String> {
+fn parse_list_output(list: &str) -> Vec<String> {
     let lines = list.lines().filter(|line| !line.starts_with(' '));
     lines
         .filter_map(|line| Some(line.split_whitespace().next()?.to_string()))
@@ -78,26 +78,28 @@ fn names_of(list: &str) -> Vec<String> {
 }
 
 #[test]
-fn every_accepted_configuration_is_accepted_and_lists_the_same() {
-    let Some(corpus) = corpus() else { return };
+fn matches_vagga_0_8_on_public_configurations() {
+    let Some(corpus) = corpus_dir() else { return };
     let text = std::fs::read_to_string(corpus.join("oracle.json")).expect("read the oracle");
     let oracle: Value = serde_json::from_str(&text).expect("the oracle is JSON");
     let scratch = std::env::temp_dir().join(format!("vagga-corpus-{}", std::process::id()));
-    let mut wrong = Vec::new();
-    for (i, (key, answer)) in oracle.as_object().expect("a mapping").iter().enumerate() {
-        let config = answer["config"].as_str().expect("the name of the configuration");
-        let dir = lay_out(&corpus, key, config, &scratch.join(i.to_string()));
+    let mut mismatches = Vec::new();
+    for (i, (key, recorded)) in oracle.as_object().expect("a mapping").iter().enumerate() {
+        let config = recorded["config"]
+            .as_str()
+            .expect("the name of the configuration");
+        let dir = copy_project(&corpus, key, config, &scratch.join(i.to_string()));
         let loaded = load_project(&dir, &|_| None);
-        match (answer["accepted"].as_bool(), loaded) {
+        match (recorded["accepted"].as_bool(), loaded) {
             (Some(true), Ok(project)) => {
-                let expected = names_of(answer["list"].as_str().unwrap_or(""));
-                let found = listed(&project.config);
-                if expected != found {
-                    wrong.push(format!("{key}: expected {expected:?}, found {found:?}"));
+                let expected = parse_list_output(recorded["list"].as_str().unwrap_or(""));
+                let actual = listed_command_names(&project.config);
+                if expected != actual {
+                    mismatches.push(format!("{key}: expected {expected:?}, found {actual:?}"));
                 }
             }
-            (Some(true), Err(failure)) => wrong.push(format!("{key}: {failure}")),
-            (_, Ok(_)) => wrong.push(format!("{key}: should have been refused")),
+            (Some(true), Err(failure)) => mismatches.push(format!("{key}: {failure}")),
+            (_, Ok(_)) => mismatches.push(format!("{key}: should have been refused")),
             (_, Err(failure)) => {
                 assert_eq!(failure.exit, 126, "{key}");
                 println!("{key} is refused, as it should be:\n{failure}");
@@ -105,5 +107,5 @@ fn every_accepted_configuration_is_accepted_and_lists_the_same() {
         }
     }
     std::fs::remove_dir_all(&scratch).expect("clean up");
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
 }

@@ -5,20 +5,20 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use orchestration::config::Document;
+use orchestration::config::YamlDocument;
 use orchestration::vagga::config::schema::CONFIG;
 use proptest::prelude::*;
 
 /// Parses and validates `bytes` as a configuration, and returns any errors as a string.
-fn read(bytes: &[u8]) -> Result<(), String> {
-    let document = Document::parse_bytes("hostile.yaml", bytes);
+fn validate(bytes: &[u8]) -> Result<(), String> {
+    let document = YamlDocument::parse_bytes("hostile.yaml", bytes);
     document
         .check(&CONFIG)
         .map(drop)
         .map_err(|problems| problems.to_string())
 }
 
-fn cases() -> ProptestConfig {
+fn proptest_settings() -> ProptestConfig {
     let number = std::env::var("HOSTILE_CASES").ok().and_then(|n| n.parse().ok());
     ProptestConfig {
         failure_persistence: None,
@@ -27,7 +27,7 @@ fn cases() -> ProptestConfig {
 }
 
 /// Fragments that are syntactically significant to the YAML parser.
-const PIECES: [&str; 64] = [
+const YAML_FRAGMENTS: [&str; 64] = [
     "a",
     "b: ",
     "c:",
@@ -94,68 +94,68 @@ const PIECES: [&str; 64] = [
     "!Command ",
 ];
 
-fn soup() -> impl Strategy<Value = String> {
-    let piece = (0..PIECES.len()).prop_map(|i| PIECES[i]);
+fn random_yaml_fragments() -> impl Strategy<Value = String> {
+    let piece = (0..YAML_FRAGMENTS.len()).prop_map(|i| YAML_FRAGMENTS[i]);
     proptest::collection::vec(piece, 0..40).prop_map(|pieces| pieces.concat())
 }
 
 /// A valid configuration that the tests mutate.
-const SOUND: &str = include_str!("../../fuzz/corpus/config_load/sound.yaml");
+const VALID_CONFIG: &str = include_str!("../../fuzz/corpus/config_load/sound.yaml");
 
-fn broken() -> impl Strategy<Value = String> {
-    let edit = (0..SOUND.len(), 0..6usize, 0..PIECES.len());
+fn mutated_valid_config() -> impl Strategy<Value = String> {
+    let edit = (0..VALID_CONFIG.len(), 0..6usize, 0..YAML_FRAGMENTS.len());
     proptest::collection::vec(edit, 1..6).prop_map(|edits| {
-        let mut text: Vec<char> = SOUND.chars().collect();
+        let mut text: Vec<char> = VALID_CONFIG.chars().collect();
         for (at, remove, piece) in edits {
             let at = at.min(text.len());
             let end = (at + remove).min(text.len());
-            text.splice(at..end, PIECES[piece].chars());
+            text.splice(at..end, YAML_FRAGMENTS[piece].chars());
         }
         text.into_iter().collect()
     })
 }
 
 proptest! {
-    #![proptest_config(cases())]
+    #![proptest_config(proptest_settings())]
 
     #[test]
-    fn random_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
-        let _ = read(&bytes);
+    fn random_bytes_do_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+        let _ = validate(&bytes);
     }
 
     #[test]
-    fn random_pieces(text in soup()) {
-        let _ = read(text.as_bytes());
+    fn random_yaml_fragments_do_not_panic(text in random_yaml_fragments()) {
+        let _ = validate(text.as_bytes());
     }
 
     #[test]
-    fn sound_files_broken_in_places(text in broken()) {
-        let _ = read(text.as_bytes());
+    fn mutated_valid_config_does_not_panic(text in mutated_valid_config()) {
+        let _ = validate(text.as_bytes());
     }
 }
 
 #[test]
-fn the_corpus_of_the_fuzzer() {
+fn replays_fuzz_corpus() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus/config_load");
-    let mut number = 0;
+    let mut file_count = 0;
     for entry in std::fs::read_dir(&dir).expect("the corpus is in the repository") {
         let path = entry.expect("read the corpus").path();
         let bytes = std::fs::read(&path).expect("read the corpus");
-        let _ = read(&bytes);
-        number += 1;
+        let _ = validate(&bytes);
+        file_count += 1;
     }
-    assert!(number > 10);
+    assert!(file_count > 10);
 }
 
 #[test]
-fn the_sound_file_is_sound() {
-    assert_eq!(read(SOUND.as_bytes()), Ok(()));
+fn unmutated_config_is_valid() {
+    assert_eq!(validate(VALID_CONFIG.as_bytes()), Ok(()));
 }
 
 /// Asserts that `text` is rejected within ten seconds and returns the start of the error message.
-fn refused(text: &str) -> String {
+fn expect_fast_error(text: &str) -> String {
     let start = Instant::now();
-    let error = read(text.as_bytes()).expect_err("a hostile text is refused");
+    let error = validate(text.as_bytes()).expect_err("a hostile text is refused");
     assert!(
         start.elapsed() < Duration::from_secs(10),
         "took {:?}",
@@ -165,7 +165,7 @@ fn refused(text: &str) -> String {
 }
 
 #[test]
-fn deep_nesting_is_refused() {
+fn rejects_deep_nesting() {
     let n = 100_000;
     let blocks: String = (0..1000).map(|i| format!("{}a:\n", " ".repeat(i))).collect();
     let texts = [
@@ -177,13 +177,13 @@ fn deep_nesting_is_refused() {
         blocks,
     ];
     for text in texts {
-        let error = refused(&text);
+        let error = expect_fast_error(&text);
         assert!(error.contains("is nested more than"), "{error}");
     }
 }
 
 #[test]
-fn alias_bombs_are_refused() {
+fn rejects_alias_bombs() {
     let mut bomb = "a0: &a0 [x, x, x, x, x, x, x, x, x, x]\n".to_string();
     let mut chain = "a0: &a0 [x]\n".to_string();
     for i in 1..60 {
@@ -199,10 +199,10 @@ fn alias_bombs_are_refused() {
         "]".repeat(90)
     );
     for (text, fragment) in [(bomb, "nodes"), (chain, "is nested more than")] {
-        let error = refused(&text);
+        let error = expect_fast_error(&text);
         assert!(error.contains(fragment), "{error}");
     }
-    let error = refused(&nested);
+    let error = expect_fast_error(&nested);
     assert!(error.contains("unknown key \"x\""), "{error}");
     let wide = format!(
         "x: {}{}{}",
@@ -210,22 +210,22 @@ fn alias_bombs_are_refused() {
         "y, ".repeat(20_000),
         "]".repeat(50)
     );
-    assert!(refused(&wide).contains("nodes"));
+    assert!(expect_fast_error(&wide).contains("nodes"));
     let long = format!("x: &a {}\ny: [{}]", "text".repeat(100_000), "*a, ".repeat(20_000));
-    assert!(refused(&long).contains("nodes"));
+    assert!(expect_fast_error(&long).contains("nodes"));
 }
 
 #[test]
-fn large_files_are_refused() {
-    assert!(refused(&"#".repeat((1 << 20) + 1)).contains("larger than 1024 KiB"));
-    assert!(refused(&format!("x: [{}]", "a, ".repeat(300_000))).contains("nodes"));
-    let _ = read("'it''s' ".repeat(100_000).as_bytes());
-    let _ = read("# comment\n".repeat(100_000).as_bytes());
-    let _ = read(format!("_x: {}", "word ".repeat(200_000)).as_bytes());
+fn rejects_large_files() {
+    assert!(expect_fast_error(&"#".repeat((1 << 20) + 1)).contains("larger than 1024 KiB"));
+    assert!(expect_fast_error(&format!("x: [{}]", "a, ".repeat(300_000))).contains("nodes"));
+    let _ = validate("'it''s' ".repeat(100_000).as_bytes());
+    let _ = validate("# comment\n".repeat(100_000).as_bytes());
+    let _ = validate(format!("_x: {}", "word ".repeat(200_000)).as_bytes());
 }
 
 #[test]
-fn broken_texts_are_ordinary_errors() {
+fn malformed_yaml_produces_regular_errors() {
     let texts: [(&[u8], &str); 12] = [
         (b"a: {", "unclosed"),
         (b"a: [1, {b: 2]", "expected '}' before ']'"),
@@ -241,7 +241,7 @@ fn broken_texts_are_ordinary_errors() {
         (b"a: 1\nb:\na:", "Duplicate key"),
     ];
     for (text, fragment) in texts {
-        let error = read(text).expect_err("an error");
+        let error = validate(text).expect_err("an error");
         assert!(error.contains(fragment), "{error:?} has no {fragment:?}");
     }
 }

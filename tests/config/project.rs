@@ -7,17 +7,17 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::Once;
 
 use orchestration::vagga::config::load_project;
-use orchestration::vagga::config::Project;
-use orchestration::vagga::failure::Failure;
+use orchestration::vagga::config::VaggaProject;
+use orchestration::vagga::failure::VaggaError;
 
 thread_local! {
     static LOGGED: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 
 /// A logger that collects warnings per thread, and therefore per test.
-struct Log;
+struct WarningCollector;
 
-impl log::Log for Log {
+impl log::Log for WarningCollector {
     fn enabled(&self, metadata: &log::Metadata<'_>) -> bool {
         metadata.level() <= log::Level::Warn
     }
@@ -32,20 +32,20 @@ impl log::Log for Log {
 }
 
 /// A temporary project directory that is removed on drop.
-struct Dir(PathBuf);
+struct TempProjectDir(PathBuf);
 
-impl Dir {
-    fn new(files: &[(&str, &str)]) -> Dir {
-        static NUMBER: AtomicUsize = AtomicUsize::new(0);
+impl TempProjectDir {
+    fn new(files: &[(&str, &str)]) -> TempProjectDir {
+        static NEXT_DIR_ID: AtomicUsize = AtomicUsize::new(0);
         static LOGGER: Once = Once::new();
         LOGGER.call_once(|| {
-            log::set_logger(&Log).expect("the first logger");
+            log::set_logger(&WarningCollector).expect("the first logger");
             log::set_max_level(log::LevelFilter::Warn);
         });
-        let number = NUMBER.fetch_add(1, Ordering::Relaxed);
+        let number = NEXT_DIR_ID.fetch_add(1, Ordering::Relaxed);
         let path = std::env::temp_dir().join(format!("vagga-config-{}-{number}", std::process::id()));
         std::fs::create_dir_all(&path).expect("create a directory");
-        let dir = Dir(path);
+        let dir = TempProjectDir(path);
         for (name, text) in files {
             let file = dir.0.join(name);
             std::fs::create_dir_all(file.parent().expect("a parent")).expect("create a directory");
@@ -54,11 +54,11 @@ impl Dir {
         dir
     }
 
-    fn load(&self) -> Result<Project, Failure> {
+    fn load(&self) -> Result<VaggaProject, VaggaError> {
         load_project(&self.0, &|_| None)
     }
 
-    fn load_at(&self, sub: &str) -> Result<Project, Failure> {
+    fn load_at(&self, sub: &str) -> Result<VaggaProject, VaggaError> {
         load_project(&self.0.join(sub), &|_| None)
     }
 
@@ -70,49 +70,53 @@ impl Dir {
     }
 }
 
-impl Drop for Dir {
+impl Drop for TempProjectDir {
     fn drop(&mut self) {
         let _ = std::fs::remove_dir_all(&self.0);
     }
 }
 
-fn error_of(text: &str) -> String {
-    Dir::new(&[("vagga.yaml", text)]).error()
+fn load_error(text: &str) -> String {
+    TempProjectDir::new(&[("vagga.yaml", text)]).error()
 }
 
-fn project_of(text: &str) -> Project {
-    Dir::new(&[("vagga.yaml", text)])
+fn load_valid_project(text: &str) -> VaggaProject {
+    TempProjectDir::new(&[("vagga.yaml", text)])
         .load()
         .expect("the project is sound")
 }
 
-fn commands(project: &Project) -> Vec<&str> {
+fn command_names(project: &VaggaProject) -> Vec<&str> {
     project.config.commands.keys().map(String::as_str).collect()
 }
 
-fn logged() -> Vec<String> {
+fn take_warnings() -> Vec<String> {
     LOGGED.with(|logged| logged.take())
 }
 
-fn command(name: &str) -> String {
+fn config_with_command(name: &str) -> String {
     format!("commands:\n  {name}: !Command {{ container: c, run: x }}\ncontainers:\n  c: {{}}\n")
 }
 
 #[test]
-fn without_a_configuration() {
-    let dir = Dir::new(&[("vagga.yml", "")]);
+fn missing_config_fails_with_hint() {
+    let dir = TempProjectDir::new(&[("vagga.yml", "")]);
     let failure = dir.load().expect_err("nothing is there");
     assert_eq!(failure.exit, 126);
     assert!(failure.message.contains("no vagga.yaml found in"));
     assert!(failure.hint.is_some());
-    assert!(logged()
+    assert!(take_warnings()
         .iter()
         .any(|line| line.contains("rename it to") && line.contains("vagga.yaml")));
 }
 
 #[test]
-fn the_nearest_directory_is_the_project() {
-    let (a, b, m) = (command("a"), command("b"), command("m"));
+fn nearest_directory_with_config_is_project_root() {
+    let (a, b, m) = (
+        config_with_command("a"),
+        config_with_command("b"),
+        config_with_command("m"),
+    );
     let b = format!("mixins: [m.yaml]\n{b}");
     let files = [
         ("vagga.yaml", a.as_str()),
@@ -120,22 +124,25 @@ fn the_nearest_directory_is_the_project() {
         (".vagga/m.yaml", &m),
         ("sub/dir/x", ""),
     ];
-    let dir = Dir::new(&files);
+    let dir = TempProjectDir::new(&files);
     let project = dir.load_at("sub/dir").expect("found upwards");
     assert_eq!(project.root, dir.0);
     assert_eq!(project.work_dir, Path::new("sub/dir"));
-    assert_eq!(commands(&project), ["b", "m"]);
+    assert_eq!(command_names(&project), ["b", "m"]);
     assert_eq!(project.origins.commands["m"], dir.0.join(".vagga/m.yaml"));
 
-    let dir = Dir::new(&[("vagga.yaml", &a), ("sub/vagga.local.yaml", &command("l"))]);
+    let dir = TempProjectDir::new(&[
+        ("vagga.yaml", &a),
+        ("sub/vagga.local.yaml", &config_with_command("l")),
+    ]);
     let project = dir.load_at("sub").expect("a local file is enough");
     assert_eq!(project.root, dir.0.join("sub"));
-    assert_eq!(commands(&project), ["l"]);
+    assert_eq!(command_names(&project), ["l"]);
 }
 
 #[test]
-fn a_missing_key_is_told_in_the_last_two_lines() {
-    let error = error_of("containers:\n  c: {}\ncommands:\n  test: !Command\n    container: c\n");
+fn missing_key_is_reported_in_last_two_lines() {
+    let error = load_error("containers:\n  c: {}\ncommands:\n  test: !Command\n    container: c\n");
     let lines: Vec<&str> = error.lines().filter(|line| !line.is_empty()).collect();
     assert_eq!(
         lines,
@@ -147,15 +154,15 @@ fn a_missing_key_is_told_in_the_last_two_lines() {
 }
 
 #[test]
-fn messages_show_the_place() {
+fn errors_show_source_location() {
     let text = "commands:\n  test: !Command\n    contianer: c\n    container: c\n    run: x\n";
     let expected = "vagga.yaml:3:5: Validation Error: unknown key \"contianer\" (did you mean \
                     \"container\"?) container: Container to run in. It is built first if necessary.\n        contianer: c\n        ^\n";
-    assert_eq!(error_of(text), expected);
+    assert_eq!(load_error(text), expected);
 }
 
 #[test]
-fn what_is_refused() {
+fn rejects_invalid_configurations() {
     let c = "containers: {c: {}}\ncommands:\n  x: ";
     let cases = [
         ("commands: {x: !Comand {container: c, run: y}}", "unknown tag !Comand (did you mean !Command?)"),
@@ -190,21 +197,21 @@ fn what_is_refused() {
         ("commands: {", "unclosed"),
     ];
     for (text, fragment) in cases {
-        let error = error_of(text);
+        let error = load_error(text);
         assert!(
             error.contains(fragment),
             "{text:?} gives\n{error}\nwithout {fragment:?}"
         );
     }
-    let error = error_of(&format!(
+    let error = load_error(&format!(
         "{c}!Command {{container: c, run: y, network: {{ip: 172.23.0.1}}}}"
     ));
     assert!(error.contains("unknown key \"network\""), "{error}");
 }
 
 #[test]
-fn all_violations_are_told() {
-    let error = error_of(
+fn reports_all_validation_errors() {
+    let error = load_error(
         "containers: {c: {volumes: {/x: !Tmpfs {mode: 99999}}}}\ncommands: {x: !Command {container: c, run: y, user-id: -1}}",
     );
     assert!(error.contains("value must be at most 0o1777"), "{error}");
@@ -212,8 +219,8 @@ fn all_violations_are_told() {
 }
 
 #[test]
-fn the_version_comes_first() {
-    let error = error_of("minimum-vagga: 9999.0.0\ncontainers: {a: {setup: [!Frobnicate x]}}");
+fn version_error_is_reported_first() {
+    let error = load_error("minimum-vagga: 9999.0.0\ncontainers: {a: {setup: [!Frobnicate x]}}");
     let mut lines = error.lines();
     let first = lines.next().expect("a line");
     assert!(
@@ -222,15 +229,19 @@ fn the_version_comes_first() {
     );
     let second = lines.next().expect("a second line");
     assert!(second.contains("unknown tag !Frobnicate"), "{second}");
-    let own = env!("CARGO_PKG_VERSION");
-    for version in [own.to_string(), format!("v{own}"), "v0.8.1".into()] {
-        project_of(&format!("minimum-vagga: {version}"));
+    let current_version = env!("CARGO_PKG_VERSION");
+    for version in [
+        current_version.to_string(),
+        format!("v{current_version}"),
+        "v0.8.1".into(),
+    ] {
+        load_valid_project(&format!("minimum-vagga: {version}"));
     }
 }
 
 #[test]
-fn a_cycle_is_the_last_line() {
-    let error = error_of("containers: {crash: {setup: [!Container crash]}}");
+fn circular_dependency_is_reported_on_last_line() {
+    let error = load_error("containers: {crash: {setup: [!Container crash]}}");
     assert_eq!(
         error.lines().last(),
         Some("container \"crash\" has a circular dependency")
@@ -238,8 +249,8 @@ fn a_cycle_is_the_last_line() {
 }
 
 #[test]
-fn numbers_and_texts() {
-    let project = project_of(
+fn parses_numbers_strings_and_nulls() {
+    let project = load_valid_project(
         "containers:\n  c:\n    environ: {V: 1.10, N: NULL}\n    resolv-conf-path: Null\n    hosts-file-path: ~\n    volumes:\n      \
          /a: !Tmpfs {size: 1_000 ki, mode: 0o755}\n      /b: !Tmpfs {size: 1M}\n      /c: !Tmpfs\n      /d: !Persistent d\n",
     );
@@ -259,7 +270,7 @@ fn numbers_and_texts() {
 }
 
 #[test]
-fn includes_merges_and_unpacking() {
+fn supports_includes_merges_and_unpacking() {
     let files = [
         (
             "vagga.yaml",
@@ -271,7 +282,7 @@ fn includes_merges_and_unpacking() {
         ("steps.yaml", "- !Sh |\n  echo \"it's\"\n- !EnsureDir /x\n"),
         ("hello.yaml", "!Command\ncontainer: a\nrun: >-\n  one\n  two\n"),
     ];
-    let project = Dir::new(&files).load().expect("sound");
+    let project = TempProjectDir::new(&files).load().expect("sound");
     let dump = serde_json::to_value(&project.config).expect("JSON");
     assert_eq!(dump["containers"]["a"]["setup"][1]["Sh"], "echo \"it's\"\n");
     assert_eq!(dump["containers"]["a"]["setup"][2]["EnsureDir"], "/x");
@@ -281,29 +292,29 @@ fn includes_merges_and_unpacking() {
 }
 
 #[test]
-fn problems_in_included_files_name_them() {
+fn errors_in_included_files_name_the_file() {
     let files = [
         ("vagga.yaml", "containers:\n  a: !*Include sub/x.yaml\n"),
         ("sub/x.yaml", "setup:\n- !Shh x\n"),
     ];
-    let error = Dir::new(&files).error();
+    let error = TempProjectDir::new(&files).error();
     assert!(
         error.contains("sub/x.yaml:2:3: Validation Error: unknown tag !Shh"),
         "{error}"
     );
-    let error = Dir::new(&[("vagga.yaml", "containers: !*Include vagga.yaml\n")]).error();
+    let error = TempProjectDir::new(&[("vagga.yaml", "containers: !*Include vagga.yaml\n")]).error();
     assert!(error.contains("includes itself"), "{error}");
 }
 
 #[test]
-fn columns_are_those_of_the_file() {
+fn error_columns_match_the_source() {
     let error =
-        error_of("commands: {'it''s a long name of a command': !Command {container: c, run: x, bad: 1}}");
+        load_error("commands: {'it''s a long name of a command': !Command {container: c, run: x, bad: 1}}");
     assert!(
         error.starts_with("vagga.yaml:1:78: Validation Error: unknown key \"bad\""),
         "{error}"
     );
-    let error = error_of("containers: {a: {setup: [!UbuntuUniverse, !Sh \"\\x41\", !Bad x]}}");
+    let error = load_error("containers: {a: {setup: [!UbuntuUniverse, !Sh \"\\x41\", !Bad x]}}");
     assert!(
         error.starts_with("vagga.yaml:1:55: Validation Error: unknown tag !Bad"),
         "{error}"
@@ -311,10 +322,10 @@ fn columns_are_those_of_the_file() {
 }
 
 #[test]
-fn mixins_by_rank() {
+fn mixins_apply_by_precedence_and_invalid_ones_are_skipped() {
     let main = format!(
         "mixins: [1.yaml, 2.yaml, sub/n.yaml, nope.yaml, ../up.yaml, bad.yaml, new.yaml]\n{}",
-        command("o")
+        config_with_command("o")
     );
     let named = |name: &str, description: &str| {
         format!("commands:\n  {name}: !Command {{ container: c, run: x, description: {description} }}\n")
@@ -336,12 +347,14 @@ fn mixins_by_rank() {
             "minimum-vagga: 9999\ncontainers: {x: {setup: [!Future x]}}",
         ),
     ];
-    let project = Dir::new(&files).load().expect("mixins cannot spoil a project");
-    assert_eq!(commands(&project), ["deep", "m", "n", "o"]);
+    let project = TempProjectDir::new(&files)
+        .load()
+        .expect("mixins cannot spoil a project");
+    assert_eq!(command_names(&project), ["deep", "m", "n", "o"]);
     let description = |name: &str| project.config.commands[name].common().description.clone();
     assert_eq!(description("m").as_deref(), Some("second"));
     assert_eq!(description("n").as_deref(), Some("outer"));
-    let warnings = logged();
+    let warnings = take_warnings();
     let skipped = warnings.iter().filter(|line| line.contains("skipping mixin"));
     assert_eq!(skipped.count(), 4, "{warnings:#?}");
     let upgrade: Vec<_> = warnings
@@ -353,7 +366,7 @@ fn mixins_by_rank() {
 }
 
 #[test]
-fn local_files_win() {
+fn local_files_override_main_config() {
     let described =
         |d: &str| format!("commands:\n  x: !Command {{ container: c, run: x, description: {d} }}\n");
     let main = format!("{}containers: {{c: {{}}}}\n", described("main"));
@@ -364,7 +377,7 @@ fn local_files_win() {
         (".vagga/local.yaml", &described("first")),
     ];
     for (count, expected) in [(4, "first"), (3, "second"), (2, "third"), (1, "main")] {
-        let project = Dir::new(&all[..count]).load().expect("sound");
+        let project = TempProjectDir::new(&all[..count]).load().expect("sound");
         assert_eq!(
             project.config.commands["x"].common().description.as_deref(),
             Some(expected)
@@ -373,25 +386,25 @@ fn local_files_win() {
 }
 
 #[test]
-fn circles_of_mixins_end() {
+fn circular_mixins_terminate() {
     let files = [
         ("vagga.yaml", "mixins: [a.yaml]"),
         ("a.yaml", "mixins: [b.yaml]"),
         ("b.yaml", "mixins: [a.yaml, vagga.yaml]"),
     ];
-    Dir::new(&files).load().expect("a circle adds nothing");
+    TempProjectDir::new(&files).load().expect("a circle adds nothing");
 }
 
 #[test]
-fn settings_override_each_other() {
-    let home = Dir::new(&[
+fn settings_files_apply_by_precedence() {
+    let home = TempProjectDir::new(&[
         (
             ".config/vagga/settings.yaml",
             "cache-dir: ~/c1\nenviron: {A: 1, B: 1}\nubuntu-mirror: one\n",
         ),
         (".vagga/settings.yaml", "cache-dir: ~/c2\nenviron: {B: 2}\n"),
     ]);
-    let dir = Dir::new(&[
+    let dir = TempProjectDir::new(&[
         ("vagga.yaml", ""),
         (
             ".vagga.settings.yaml",
@@ -423,22 +436,22 @@ fn settings_override_each_other() {
 }
 
 #[test]
-fn project_settings_stay_in_the_project() {
-    let refused = [
+fn project_settings_cannot_set_user_level_keys() {
+    let forbidden = [
         "storage-dir: /x",
         "cache_dir: /x",
         "push-image-script: x",
         "auto-apply-sysctl: true",
         "site-settings: {}",
     ];
-    for text in refused {
-        let error = Dir::new(&[("vagga.yaml", ""), (".vagga/settings.yaml", text)]).error();
+    for text in forbidden {
+        let error = TempProjectDir::new(&[("vagga.yaml", ""), (".vagga/settings.yaml", text)]).error();
         let key = text.split(':').next().unwrap().replace('_', "-");
         let expected =
             format!("settings.yaml:1:1: Validation Error: {key:?} is not allowed in project settings");
         assert!(error.contains(&expected), "{error}");
     }
-    let dir = Dir::new(&[
+    let dir = TempProjectDir::new(&[
         ("vagga.yaml", ""),
         (".vagga/settings.yaml", "shared-cache: false"),
     ]);
@@ -456,13 +469,13 @@ fn project_settings_stay_in_the_project() {
 }
 
 #[test]
-fn what_fails_later_is_announced() {
-    project_of(
+fn warns_about_problems_that_would_fail_at_run_time() {
+    load_valid_project(
         "containers: {c: {volumes: {/d: !Persistent {name: d, init-command: nope}, /e: !Container nope2}}}\ncommands:\n  \
          a: !Command {container: nope3, run: x, prerequisites: [nope4], aliases: [z]}\n  \
          b: !Supervise {pass-tcp-socket: 80, aliases: [z], children: {}}\n",
     );
-    let warnings = logged().join("\n");
+    let warnings = take_warnings().join("\n");
     for fragment in [
         "\"nope\"",
         "\"nope2\"",

@@ -10,12 +10,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use orchestration::config::json_schema::json_schema;
-use orchestration::config::{load_text, Document};
+use orchestration::config::{load_text, YamlDocument};
 use orchestration::vagga::config::schema::CONFIG;
-use orchestration::vagga::config::Config;
+use orchestration::vagga::config::ProjectConfig;
 use serde_json::{json, Value};
 
-const JUDGE: &str = r#"
+const VALIDATOR_SCRIPT: &str = r#"
 import json, sys
 from jsonschema import Draft202012Validator as Validator
 given = json.load(sys.stdin)
@@ -28,7 +28,7 @@ for name, view in given["views"].items():
 
 /// Validates each JSON document against the schema and returns the paths of its errors. Returns `None` if
 /// `jsonschema` is not installed.
-fn judge(views: &[(String, Value)]) -> Option<Vec<(String, Value)>> {
+fn validate_with_jsonschema(views: &[(String, Value)]) -> Option<Vec<(String, Value)>> {
     // Also try the system Python, because one from a version manager cannot import the distribution's
     // packages.
     let has_jsonschema = |python: &&str| {
@@ -41,16 +41,16 @@ fn judge(views: &[(String, Value)]) -> Option<Vec<(String, Value)>> {
         return None;
     };
     let views: serde_json::Map<String, Value> = views.iter().cloned().collect();
-    let given = json!({ "schema": json_schema("urn:test", "vagga.yaml", &CONFIG), "views": views });
+    let input = json!({ "schema": json_schema("urn:test", "vagga.yaml", &CONFIG), "views": views });
     let mut child = Command::new(python)
-        .args(["-W", "ignore", "-c", JUDGE])
+        .args(["-W", "ignore", "-c", VALIDATOR_SCRIPT])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
         .expect("start python3");
     let mut stdin = child.stdin.take().expect("a pipe");
     stdin
-        .write_all(given.to_string().as_bytes())
+        .write_all(input.to_string().as_bytes())
         .expect("write to python3");
     drop(stdin);
     let output = child.wait_with_output().expect("wait for python3");
@@ -78,7 +78,7 @@ fn yaml_files(dir: &Path, into: &mut Vec<PathBuf>) {
 }
 
 #[test]
-fn what_vagga_built_is_not_read() {
+fn yaml_search_skips_hidden_directories_and_symlinks() {
     let dir = std::env::temp_dir().join(format!("config-schema-{}", std::process::id()));
     fs::create_dir_all(dir.join("project/.vagga/root")).expect("create directories");
     for file in ["project/vagga.yaml", "project/.vagga/root/vagga.yaml"] {
@@ -94,7 +94,7 @@ fn what_vagga_built_is_not_read() {
 }
 
 #[test]
-fn what_the_reader_accepts_fits_the_schema() {
+fn schema_accepts_every_config_that_the_parser_accepts() {
     let manifest = Path::new(env!("CARGO_MANIFEST_DIR"));
     let shared = std::env::var_os("SHARED_DIR").map_or_else(|| manifest.join("../shared"), PathBuf::from);
     let mut files = vec![manifest.join("vagga.yaml")];
@@ -103,24 +103,26 @@ fn what_the_reader_accepts_fits_the_schema() {
     }
     let mut views = Vec::new();
     for path in files {
-        let accepted = Document::read(&path).decode::<Config>(&CONFIG).is_ok();
+        let accepted = YamlDocument::read(&path).decode::<ProjectConfig>(&CONFIG).is_ok();
         if accepted {
-            views.push((path.display().to_string(), Document::read(&path).json_view()));
+            views.push((path.display().to_string(), YamlDocument::read(&path).json_view()));
         }
     }
     assert!(views.len() >= 2, "the examples at least");
     println!("{} files", views.len());
-    let Some(verdicts) = judge(&views) else { return };
-    let wrong: Vec<_> = verdicts
+    let Some(results) = validate_with_jsonschema(&views) else {
+        return;
+    };
+    let rejected: Vec<_> = results
         .iter()
         .filter(|(_, errors)| *errors != json!([]))
         .collect();
-    assert!(wrong.is_empty(), "{wrong:#?}");
+    assert!(rejected.is_empty(), "{rejected:#?}");
 }
 
 #[test]
-fn what_the_view_shows_to_be_wrong_does_not_fit() {
-    let wrong = [
+fn schema_and_parser_agree_on_valid_and_invalid_configs() {
+    let invalid = [
         "foo: 1",
         "commands: 5",
         "commands: {a: !Command {container: c}}",
@@ -135,7 +137,7 @@ fn what_the_view_shows_to_be_wrong_does_not_fit() {
         "containers: {c: {setup: 5}}",
         "containers: {c: {auto-clean: 1}}",
     ];
-    let right = [
+    let valid = [
         "",
         "_anything: [1, {a: b}]",
         "commands: {a: !Command {container: c, run: x, _note: 1, user-id: 0x10, environ: {V: 1.10}}}",
@@ -144,15 +146,15 @@ fn what_the_view_shows_to_be_wrong_does_not_fit() {
         "containers: {c: {setup: , hosts-file-path: ~, volumes: {/x: !Tmpfs {size: 1 Mi}}}}",
     ];
     let mut views = Vec::new();
-    for text in wrong.iter().chain(&right) {
-        let accepted = load_text::<Config>("t", text, &CONFIG);
-        assert_eq!(accepted.is_ok(), right.contains(text), "{text}: {accepted:?}");
-        views.push((text.to_string(), Document::parse("t", text).json_view()));
+    for text in invalid.iter().chain(&valid) {
+        let accepted = load_text::<ProjectConfig>("t", text, &CONFIG);
+        assert_eq!(accepted.is_ok(), valid.contains(text), "{text}: {accepted:?}");
+        views.push((text.to_string(), YamlDocument::parse("t", text).json_view()));
     }
-    for (text, errors) in judge(&views).into_iter().flatten() {
+    for (text, errors) in validate_with_jsonschema(&views).into_iter().flatten() {
         assert_eq!(
             errors == json!([]),
-            right.contains(&text.as_str()),
+            valid.contains(&text.as_str()),
             "{text}: {errors}"
         );
     }

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::tokens::Token::{self, Group, Literal, Punct, Word};
+use crate::tokens::SourceToken::{self, Group, Literal, Punct, Word};
 use crate::tokens::{split_at_commas, tokenize, walk};
-use crate::{serde_types, sources, NameSet};
+use crate::{serde_types, sources, ExposedNameSet};
 
 /// String literals in these directories belong to the interfaces of other software, so they are not recorded.
 const FOREIGN_INTERFACES: [&str; 9] = [
@@ -22,7 +22,7 @@ const FOREIGN_INTERFACES: [&str; 9] = [
 ];
 
 /// Attribute options whose string value is not a serialized name.
-const NAMES_RUST_ITEM: [&str; 6] = [
+const NON_SERIALIZED_OPTIONS: [&str; 6] = [
     "default",
     "deserialize_with",
     "feature",
@@ -33,18 +33,18 @@ const NAMES_RUST_ITEM: [&str; 6] = [
 
 /// The externally visible names and string literals found in the source tree.
 #[derive(Default)]
-pub struct Names {
+pub struct ExtractedNames {
     /// Names that belong together, such as the fields of a struct.
-    pub sets: Vec<NameSet>,
+    pub sets: Vec<ExposedNameSet>,
     /// All string literals, each paired with the [`tool`] that contains it.
     pub literals: BTreeSet<(&'static str, String)>,
     /// The subset of `literals` that look like identifiers. Only these are recorded for a release.
     pub identifiers: BTreeSet<(&'static str, String)>,
 }
 
-pub fn current() -> Names {
+pub fn current() -> ExtractedNames {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let mut names = Names::default();
+    let mut names = ExtractedNames::default();
     for file in sources::files("") {
         let lines: Vec<String> = sources::code(&file).into_iter().map(|(_, line)| line).collect();
         names.add_rust(
@@ -86,8 +86,8 @@ fn tool(file: &Path) -> &'static str {
     tools.find(|tool| file.starts_with(tool)).unwrap_or("shared")
 }
 
-impl Names {
-    fn add_rust(&mut self, file: &Path, tokens: &[Token]) {
+impl ExtractedNames {
+    fn add_rust(&mut self, file: &Path, tokens: &[SourceToken]) {
         let label = file.with_extension("").display().to_string();
         walk(' ', tokens, &mut |bracket, tokens| {
             self.sets.extend(serde_types::derived(tokens));
@@ -100,7 +100,7 @@ impl Names {
             for at in 0..tokens.len() {
                 match &tokens[..=at] {
                     [.., Word(option), Punct('='), Literal(_)]
-                        if NAMES_RUST_ITEM.contains(&option.as_str()) => {}
+                        if NON_SERIALIZED_OPTIONS.contains(&option.as_str()) => {}
                     [.., Literal(text)] => self.add_literal(file, &without_arguments(text)),
                     _ => {}
                 }
@@ -108,7 +108,7 @@ impl Names {
         });
     }
 
-    fn add_macro_call(&mut self, label: &str, name: &str, input: &[Token]) {
+    fn add_macro_call(&mut self, label: &str, name: &str, input: &[SourceToken]) {
         match name {
             "keys" => self.sets.extend(serde_types::configuration(input)),
             "steps" => walk(' ', input, &mut |_, paths| {
@@ -116,14 +116,14 @@ impl Names {
                     [.., Word(tag)] => Some(tag.clone()),
                     _ => None,
                 });
-                self.sets.push(NameSet::new("config", "Step", tags));
+                self.sets.push(ExposedNameSet::new("config", "Step", tags));
             }),
             "json" => walk(' ', input, &mut |_, object| {
                 let keys = object.windows(2).filter_map(|pair| match pair {
                     [Literal(key), Punct(':')] if !key.contains(' ') => Some(key.clone()),
                     _ => None,
                 });
-                self.sets.push(NameSet::new("json", label, keys));
+                self.sets.push(ExposedNameSet::new("json", label, keys));
             }),
             _ => {}
         }
@@ -174,7 +174,7 @@ fn without_arguments(text: &str) -> String {
 }
 
 /// Recognizes the spellings of a flag, `["-f", "--follow"]`, and a route pattern, `["v1", "index", image]`.
-fn literal_list(label: &str, bracket: char, tokens: &[Token]) -> Option<NameSet> {
+fn literal_list(label: &str, bracket: char, tokens: &[SourceToken]) -> Option<ExposedNameSet> {
     let literals = tokens.iter().filter_map(|token| match token {
         Literal(text) => Some(text.clone()),
         _ => None,
@@ -185,23 +185,23 @@ fn literal_list(label: &str, bracket: char, tokens: &[Token]) -> Option<NameSet>
     if bracket != '[' || is_foreign {
         None
     } else if literals.first()? == "v1" {
-        Some(NameSet::new("route", label, literals))
+        Some(ExposedNameSet::new("route", label, literals))
     } else if literals.iter().all(is_flag) && literals.len() == split_at_commas(tokens).len() {
-        Some(NameSet::new("flag", label, literals))
+        Some(ExposedNameSet::new("flag", label, literals))
     } else {
         None
     }
 }
 
 /// Reads a table whose first `columns` columns are metric names.
-fn metric_table(text: &str, columns: usize) -> NameSet {
+fn metric_table(text: &str, columns: usize) -> ExposedNameSet {
     let row = |line: &str| {
         line.split_whitespace()
             .take(columns)
             .collect::<Vec<_>>()
             .join("=")
     };
-    NameSet::new(
+    ExposedNameSet::new(
         "metrics",
         "cantal",
         text.lines().map(row).filter(|name| !name.is_empty()),
@@ -210,7 +210,7 @@ fn metric_table(text: &str, columns: usize) -> NameSet {
 
 /// Returns the exported functions of a Lua module and the keys of its table constructors, which include the
 /// schedule's keys.
-fn lua(module: &str, source: &str) -> [NameSet; 2] {
+fn lua(module: &str, source: &str) -> [ExposedNameSet; 2] {
     let (mut functions, mut keys) = (Vec::new(), Vec::new());
     walk(' ', &tokenize(source, "--"), &mut |bracket, tokens| {
         for window in tokens.windows(4) {
@@ -230,13 +230,13 @@ fn lua(module: &str, source: &str) -> [NameSet; 2] {
         }
     });
     [
-        NameSet::new("lua-functions", module, functions),
-        NameSet::new("lua-keys", module, keys),
+        ExposedNameSet::new("lua-functions", module, functions),
+        ExposedNameSet::new("lua-keys", module, keys),
     ]
 }
 
 /// Returns the fields of each GraphQL type and the values of each GraphQL enum.
-fn graphql(source: &str) -> Vec<NameSet> {
+fn graphql(source: &str) -> Vec<ExposedNameSet> {
     let tokens = tokenize(source, "#");
     let definitions = tokens.windows(3).filter_map(|window| {
         let [keyword, Word(name), Group('{', body)] = window else {
@@ -247,7 +247,11 @@ fn graphql(source: &str) -> Vec<NameSet> {
             [Word(member), ..] if keyword.is_word("enum") => Some(member),
             _ => None,
         });
-        Some(NameSet::new("graphql", name, members.chain([name]).cloned()))
+        Some(ExposedNameSet::new(
+            "graphql",
+            name,
+            members.chain([name]).cloned(),
+        ))
     });
     definitions.collect()
 }

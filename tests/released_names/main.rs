@@ -27,7 +27,7 @@ use std::sync::LazyLock;
 use std::{fmt, fs};
 
 /// The `kind` of a line that records a single string literal. The label of such a line is the tool name.
-const LITERAL: &str = "literal";
+const LITERAL_KIND: &str = "literal";
 
 /// Phrases that another program or an older node parses. Format arguments are written as `{}`, and a trailing
 /// `*` matches any suffix.
@@ -50,33 +50,33 @@ const PARSED_PHRASES: [(&str, &str); 12] = [
     ("shared", ", every {} s"),
 ];
 
-static CURRENT: LazyLock<extract::Names> = LazyLock::new(extract::current);
+static CURRENT_NAMES: LazyLock<extract::ExtractedNames> = LazyLock::new(extract::current);
 
 /// A group of externally visible names that belong together, such as the fields of a struct or the spellings
 /// of a flag.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct NameSet {
+pub struct ExposedNameSet {
     kind: String,
     label: String,
     names: BTreeSet<String>,
 }
 
-impl NameSet {
-    fn new(kind: &str, label: &str, names: impl IntoIterator<Item = String>) -> NameSet {
-        NameSet {
+impl ExposedNameSet {
+    fn new(kind: &str, label: &str, names: impl IntoIterator<Item = String>) -> ExposedNameSet {
+        ExposedNameSet {
             kind: kind.into(),
             label: label.into(),
             names: names.into_iter().collect(),
         }
     }
 
-    fn parse(line: &str) -> NameSet {
+    fn parse(line: &str) -> ExposedNameSet {
         let (head, names) = line.split_once(": ").expect(line);
         let (kind, label) = head.split_once(' ').expect(line);
-        NameSet::new(kind, label, names.split(' ').map(String::from))
+        ExposedNameSet::new(kind, label, names.split(' ').map(String::from))
     }
 
-    fn covers(&self, released: &NameSet) -> bool {
+    fn covers(&self, released: &ExposedNameSet) -> bool {
         // A `json!` object may be replaced by a struct.
         let has_kind = self.kind == released.kind || (self.kind == "struct" && released.kind == "json");
         has_kind && self.names.is_superset(&released.names)
@@ -85,12 +85,12 @@ impl NameSet {
     /// Returns `true` if each released set of this kind must match a distinct current set. Without this rule,
     /// a renamed field would go unnoticed whenever another type has the same fields. Repeated `json!` objects
     /// may be merged.
-    fn needs_own_match(&self) -> bool {
+    fn needs_distinct_match(&self) -> bool {
         ["struct", "enum", "config", "flag", "graphql"].contains(&self.kind.as_str())
     }
 }
 
-impl fmt::Display for NameSet {
+impl fmt::Display for ExposedNameSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names = Vec::from_iter(self.names.iter().map(String::as_str));
         write!(f, "{} {}: {}", self.kind, self.label, names.join(" "))
@@ -104,18 +104,18 @@ fn directory() -> PathBuf {
 /// Returns `true` if `tool` still has a matching string literal. Code may move between a tool and the shared
 /// modules.
 fn has_literal(tool: &str, matches: impl Fn(&str) -> bool) -> bool {
-    let mut literals = CURRENT.literals.iter();
+    let mut literals = CURRENT_NAMES.literals.iter();
     literals.any(|(owner, text)| matches(text) && (*owner == tool || *owner == "shared" || tool == "shared"))
 }
 
 /// Assigns distinct current sets to released sets, by maximum bipartite matching.
-struct Matching<'a> {
-    current: &'a [NameSet],
-    owners: Vec<Option<&'a NameSet>>,
+struct NameSetMatcher<'a> {
+    current: &'a [ExposedNameSet],
+    owners: Vec<Option<&'a ExposedNameSet>>,
 }
 
-impl<'a> Matching<'a> {
-    fn assign(&mut self, released: &'a NameSet, visited: &mut BTreeSet<usize>) -> bool {
+impl<'a> NameSetMatcher<'a> {
+    fn assign(&mut self, released: &'a ExposedNameSet, visited: &mut BTreeSet<usize>) -> bool {
         for index in 0..self.current.len() {
             if self.current[index].covers(released)
                 && visited.insert(index)
@@ -130,8 +130,8 @@ impl<'a> Matching<'a> {
 }
 
 /// Describes each released set that `current` does not provide.
-fn missing_sets(released: &[NameSet], current: &[NameSet]) -> Vec<String> {
-    let mut matching = Matching {
+fn missing_sets(released: &[ExposedNameSet], current: &[ExposedNameSet]) -> Vec<String> {
+    let mut matching = NameSetMatcher {
         current,
         owners: vec![None; current.len()],
     };
@@ -140,7 +140,7 @@ fn missing_sets(released: &[NameSet], current: &[NameSet]) -> Vec<String> {
     ordered.sort_by_cached_key(|set| !current.contains(set));
     let mut missing = Vec::new();
     for set in ordered {
-        let is_present = if set.needs_own_match() {
+        let is_present = if set.needs_distinct_match() {
             matching.assign(set, &mut BTreeSet::new())
         } else {
             current.iter().any(|candidate| candidate.covers(set))
@@ -172,12 +172,12 @@ fn missing_sets(released: &[NameSet], current: &[NameSet]) -> Vec<String> {
 }
 
 fn record(version: &str) {
-    let mut sets = CURRENT.sets.clone();
+    let mut sets = CURRENT_NAMES.sets.clone();
     sets.sort();
     let mut seen = BTreeSet::new();
-    sets.retain(|set| set.needs_own_match() || seen.insert((set.kind.clone(), set.names.clone())));
-    let literals = CURRENT.identifiers.iter();
-    sets.extend(literals.map(|(tool, text)| NameSet::new(LITERAL, tool, [text.clone()])));
+    sets.retain(|set| set.needs_distinct_match() || seen.insert((set.kind.clone(), set.names.clone())));
+    let literals = CURRENT_NAMES.identifiers.iter();
+    sets.extend(literals.map(|(tool, text)| ExposedNameSet::new(LITERAL_KIND, tool, [text.clone()])));
     let text: String = sets.iter().map(|set| format!("{set}\n")).collect();
     fs::write(directory().join(format!("{version}.txt")), text).unwrap();
 }
@@ -191,16 +191,16 @@ fn every_released_name_still_exists() {
         .unwrap()
         .map(|entry| entry.unwrap().path());
     let lists: Vec<PathBuf> = files
-        .filter(|path| path.extension().is_some_and(|end| end == "txt"))
+        .filter(|path| path.extension().is_some_and(|extension| extension == "txt"))
         .collect();
     assert!(!lists.is_empty(), "no release is recorded");
     for list in lists {
         let text = fs::read_to_string(&list).unwrap();
         let (literals, sets): (Vec<_>, Vec<_>) = text
             .lines()
-            .map(NameSet::parse)
-            .partition(|set| set.kind == LITERAL);
-        let mut missing = missing_sets(&sets, &CURRENT.sets);
+            .map(ExposedNameSet::parse)
+            .partition(|set| set.kind == LITERAL_KIND);
+        let mut missing = missing_sets(&sets, &CURRENT_NAMES.sets);
         let lost = literals.iter().filter(|set| {
             let name = set.names.first().unwrap();
             !has_literal(&set.label, |text| text == name)
@@ -230,9 +230,9 @@ fn phrases_that_other_programs_parse_are_unchanged() {
 }
 
 #[test]
-fn only_the_loss_of_a_name_is_reported() {
-    let released = ["struct A: id", "struct B: id name"].map(NameSet::parse);
-    let check = |current: [&str; 2]| missing_sets(&released, &current.map(NameSet::parse));
+fn only_removed_names_are_reported() {
+    let released = ["struct A: id", "struct B: id name"].map(ExposedNameSet::parse);
+    let check = |current: [&str; 2]| missing_sets(&released, &current.map(ExposedNameSet::parse));
     assert_eq!(check(["struct Y: id name zone", "struct X: id"]), [""; 0]);
     assert_eq!(
         check(["struct A: id", "struct B: id title"]),

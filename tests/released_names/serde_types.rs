@@ -1,25 +1,26 @@
 //! Computes the serialized names of types that derive serde's traits or are declared by `keys!`.
 
-use crate::tokens::Token::{self, Group, Literal, Punct, Word};
+use crate::tokens::SourceToken::{self, Group, Literal, Punct, Word};
 use crate::tokens::{split_at_commas, tokenize};
-use crate::NameSet;
+use crate::ExposedNameSet;
 
 /// The serde-related attributes of a type, field or variant.
 #[derive(Default)]
-struct Attributes {
+struct SerdeAttributes {
     derives_serde: bool,
     /// The key-value options of `#[serde(...)]`. An option without a value is stored with an empty string.
     options: Vec<(String, String)>,
 }
 
-impl Attributes {
+impl SerdeAttributes {
     /// Parses the attributes at the start of `tokens`. Also returns the tokens after the visibility.
-    fn parse(mut tokens: &[Token]) -> (Attributes, &[Token]) {
-        let mut attributes = Attributes::default();
+    fn parse(mut tokens: &[SourceToken]) -> (SerdeAttributes, &[SourceToken]) {
+        let mut attributes = SerdeAttributes::default();
         while let [Punct('#'), Group('[', attribute), rest @ ..] = tokens {
             match &attribute[..] {
                 [name, Group(_, traits)] if name.is_word("derive") => {
-                    let is_serde = |name: &Token| name.is_word("Serialize") || name.is_word("Deserialize");
+                    let is_serde =
+                        |name: &SourceToken| name.is_word("Serialize") || name.is_word("Deserialize");
                     attributes.derives_serde |= traits.iter().any(is_serde);
                 }
                 [name, Group(_, options)] if name.is_word("serde") => {
@@ -80,10 +81,10 @@ fn apply_case(name: &str, rule: Option<&str>) -> String {
     }
 }
 
-fn field_names(body: &[Token], rule: Option<&str>) -> Vec<String> {
+fn field_names(body: &[SourceToken], rule: Option<&str>) -> Vec<String> {
     let mut names = Vec::new();
     for field in split_at_commas(body) {
-        let (attributes, field) = Attributes::parse(field);
+        let (attributes, field) = SerdeAttributes::parse(field);
         if attributes.has_any(&["skip", "flatten"]) {
             continue;
         }
@@ -95,10 +96,10 @@ fn field_names(body: &[Token], rule: Option<&str>) -> Vec<String> {
 }
 
 /// Returns the serialized names of an enum's variants, and of their fields as `VARIANT.FIELD`.
-fn variant_names(body: &[Token], container: &Attributes) -> Vec<String> {
+fn variant_names(body: &[SourceToken], container: &SerdeAttributes) -> Vec<String> {
     let mut names = Vec::new();
     for variant in split_at_commas(body) {
-        let (attributes, variant) = Attributes::parse(variant);
+        let (attributes, variant) = SerdeAttributes::parse(variant);
         let [Word(name), payload @ ..] = variant else {
             continue;
         };
@@ -119,11 +120,11 @@ fn variant_names(body: &[Token], container: &Attributes) -> Vec<String> {
 }
 
 /// Finds the serde types that are declared directly in `tokens`.
-pub fn derived(tokens: &[Token]) -> Vec<NameSet> {
+pub fn derived(tokens: &[SourceToken]) -> Vec<ExposedNameSet> {
     let mut found = Vec::new();
     let mut rest = tokens;
     while !rest.is_empty() {
-        let (attributes, item) = Attributes::parse(rest);
+        let (attributes, item) = SerdeAttributes::parse(rest);
         rest = item.get(1..).unwrap_or_default();
         let [keyword, Word(name), after @ ..] = item else {
             continue;
@@ -145,19 +146,19 @@ pub fn derived(tokens: &[Token]) -> Vec<NameSet> {
         for option in ["tag", "content"] {
             names.extend(attributes.get(option).map(|key| format!("{option}={key}")));
         }
-        found.push(NameSet::new(kind, name, names));
+        found.push(ExposedNameSet::new(kind, name, names));
     }
     found
 }
 
 /// Extracts the configuration keys from the input of one `keys!` call. These keys are the Rust names,
 /// regardless of serde attributes.
-pub fn configuration(tokens: &[Token]) -> Option<NameSet> {
-    let first_word = |item: &[Token]| match Attributes::parse(item).1 {
+pub fn configuration(tokens: &[SourceToken]) -> Option<ExposedNameSet> {
+    let first_word = |item: &[SourceToken]| match SerdeAttributes::parse(item).1 {
         [Word(name), ..] => Some(name.clone()),
         _ => None,
     };
-    let (name, names) = match Attributes::parse(tokens).1 {
+    let (name, names) = match SerdeAttributes::parse(tokens).1 {
         [_, Word(name), Group('{', body)] => (
             name,
             split_at_commas(body).into_iter().filter_map(first_word).collect(),
@@ -167,7 +168,7 @@ pub fn configuration(tokens: &[Token]) -> Option<NameSet> {
         }
         _ => return None,
     };
-    Some(NameSet::new("config", name, names))
+    Some(ExposedNameSet::new("config", name, names))
 }
 
 #[test]
@@ -184,7 +185,7 @@ fn serde_attributes_are_applied() {
     "#;
     let found: Vec<String> = derived(&tokenize(source, "//"))
         .iter()
-        .map(NameSet::to_string)
+        .map(ExposedNameSet::to_string)
         .collect();
     assert_eq!(
         found,

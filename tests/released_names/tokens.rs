@@ -2,23 +2,23 @@
 
 /// A source code token. Tokens inside brackets are nested in a `Group`.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Token {
+pub enum SourceToken {
     Word(String),
     /// The source text between the quotes, with its escapes.
     Literal(String),
     Punct(char),
     /// The opening bracket and the tokens inside.
-    Group(char, Vec<Token>),
+    Group(char, Vec<SourceToken>),
 }
 
-impl Token {
+impl SourceToken {
     pub fn is_word(&self, expected: &str) -> bool {
-        matches!(self, Token::Word(word) if word == expected)
+        matches!(self, SourceToken::Word(word) if word == expected)
     }
 }
 
 /// Tokenizes `source`. `comment` is the marker of a line comment.
-pub fn tokenize(source: &str, comment: &str) -> Vec<Token> {
+pub fn tokenize(source: &str, comment: &str) -> Vec<SourceToken> {
     let mut stack = vec![(' ', Vec::new())];
     let mut rest = source;
     while let Some(first) = rest.chars().next() {
@@ -28,23 +28,25 @@ pub fn tokenize(source: &str, comment: &str) -> Vec<Token> {
             None
         } else if let Some((text, whole)) = string_literal(rest) {
             length = whole;
-            Some(Token::Literal(text.into()))
+            Some(SourceToken::Literal(text.into()))
         } else if let Some(whole) = char_literal_length(rest) {
             length = whole;
             None
         } else if is_word_char(first) {
             length = rest.find(|c| !is_word_char(c)).unwrap_or(rest.len());
-            Some(Token::Word(rest[..length].into()))
+            Some(SourceToken::Word(rest[..length].into()))
         } else if "([{".contains(first) {
             stack.push((first, Vec::new()));
             None
         } else if ")]}".contains(first) {
-            stack.pop().map(|(bracket, tokens)| Token::Group(bracket, tokens))
+            stack
+                .pop()
+                .map(|(bracket, tokens)| SourceToken::Group(bracket, tokens))
         } else {
             if first.is_whitespace() {
                 None
             } else {
-                Some(Token::Punct(first))
+                Some(SourceToken::Punct(first))
             }
         };
         let (_, tokens) = stack
@@ -93,25 +95,25 @@ fn char_literal_length(source: &str) -> Option<usize> {
 }
 
 /// Calls `visit` for `tokens` and for the content of every group in them.
-pub fn walk(bracket: char, tokens: &[Token], visit: &mut impl FnMut(char, &[Token])) {
+pub fn walk(bracket: char, tokens: &[SourceToken], visit: &mut impl FnMut(char, &[SourceToken])) {
     visit(bracket, tokens);
     for token in tokens {
-        if let Token::Group(bracket, inner) = token {
+        if let SourceToken::Group(bracket, inner) = token {
             walk(*bracket, inner, visit);
         }
     }
 }
 
 /// Splits at commas, except those between generic arguments.
-pub fn split_at_commas(tokens: &[Token]) -> Vec<&[Token]> {
+pub fn split_at_commas(tokens: &[SourceToken]) -> Vec<&[SourceToken]> {
     let mut depth = 0usize;
     let parts = tokens.split(|token| {
         match token {
-            Token::Punct('<') => depth += 1,
-            Token::Punct('>') => depth = depth.saturating_sub(1),
+            SourceToken::Punct('<') => depth += 1,
+            SourceToken::Punct('>') => depth = depth.saturating_sub(1),
             _ => {}
         }
-        depth == 0 && *token == Token::Punct(',')
+        depth == 0 && *token == SourceToken::Punct(',')
     });
     parts.filter(|part| !part.is_empty()).collect()
 }

@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-const TESTS: &str = "\n#[cfg(test)]\n";
+const CFG_TEST_MARKER: &str = "\n#[cfg(test)]\n";
 
 /// Returns the non-test Rust files under `src/DIR`.
 pub fn files(dir: &str) -> Vec<PathBuf> {
@@ -36,25 +36,31 @@ fn collect(dir: &Path, all: &mut Vec<PathBuf>) {
 /// name;`.
 fn test_modules(file: &Path) -> Vec<PathBuf> {
     let text = fs::read_to_string(file).unwrap();
-    let below = match file.file_stem().unwrap().to_str() {
+    let module_dir = match file.file_stem().unwrap().to_str() {
         Some("mod" | "lib") => file.parent().unwrap().to_path_buf(),
         _ => file.with_extension(""),
     };
-    let after = text.split(TESTS).skip(1).filter_map(|rest| rest.lines().next());
+    let after = text
+        .split(CFG_TEST_MARKER)
+        .skip(1)
+        .filter_map(|rest| rest.lines().next());
     let names = after.filter_map(|line| line.split_once("mod ")?.1.strip_suffix(';'));
-    names.map(|name| below.join(name)).collect()
+    names.map(|name| module_dir.join(name)).collect()
 }
 
 /// Returns the numbered lines of `file`, without comment lines and without the inline test module at its end.
 pub fn code(file: &Path) -> Vec<(usize, String)> {
     let text = fs::read_to_string(file).unwrap();
-    let begins = |(at, _): &(usize, &str)| {
-        let next = text[at + TESTS.len()..].lines().next().unwrap_or_default();
+    let starts_test_module = |(at, _): &(usize, &str)| {
+        let next = text[at + CFG_TEST_MARKER.len()..]
+            .lines()
+            .next()
+            .unwrap_or_default();
         next.contains("mod ") && next.ends_with('{')
     };
     let end = text
-        .match_indices(TESTS)
-        .find(begins)
+        .match_indices(CFG_TEST_MARKER)
+        .find(starts_test_module)
         .map_or(text.len(), |(at, _)| at);
     let lines = text[..end].lines().enumerate();
     let code = lines.filter(|(_, line)| !line.trim_start().starts_with("//"));

@@ -2,21 +2,24 @@
 //!
 //! The result of parsing a stream must not depend on how the stream is split into chunks.
 
-use orchestration::http::{Answer, Connection, Event, Exchange, Limits, Message, Response, Wish};
+use orchestration::http::{
+    ConnectionInterest, HttpLimits, HttpResponse, HttpResponseParser, HttpServerConnection, HttpServerEvent,
+    ReceivedHttpResponse, WebSocketMessage,
+};
 
 /// Small limits, so that short inputs can reach them.
-const LIMITS: Limits = Limits {
-    connections: 1,
-    head: 256,
-    body: 64,
-    queue: 1024,
-    waiting: 1 << 20,
-    head_time: 10,
-    body_time: 10,
-    answer_time: 10,
-    write_time: 10,
-    idle_time: 10,
-    ping_time: 10,
+const LIMITS: HttpLimits = HttpLimits {
+    max_connections: 1,
+    max_head_bytes: 256,
+    max_body_bytes: 64,
+    max_websocket_queue_bytes: 1024,
+    max_buffered_response_bytes: 1 << 20,
+    head_timeout_ms: 10,
+    body_timeout_ms: 10,
+    response_timeout_ms: 10,
+    write_timeout_ms: 10,
+    idle_timeout_ms: 10,
+    ping_interval_ms: 10,
 };
 
 /// The example WebSocket handshake from RFC 6455 §1.3.
@@ -24,34 +27,34 @@ const HANDSHAKE: &[u8] = b"GET / HTTP/1.1\r\nUpgrade: websocket\r\nConnection: U
     Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n\r\n";
 
 /// Drains the connection's pending output into `out`.
-fn written(machine: &mut Connection, out: &mut Vec<u8>) {
+fn written(machine: &mut HttpServerConnection, out: &mut Vec<u8>) {
     while let Some(bytes) = machine.output().and_then(|piece| piece.bytes()) {
         assert!(!bytes.is_empty());
         let count = bytes.len() as u64;
         out.extend_from_slice(bytes);
-        machine.sent(count, 1);
+        machine.mark_sent(count, 1);
     }
 }
 
 /// Feeds `bytes` to a server connection in chunks of `piece` bytes. Returns the events that the application
 /// receives, the output sent to the client and the connection's final state.
-pub fn serve(bytes: &[u8], piece: usize) -> (Vec<Event>, String, Wish) {
-    let mut machine = Connection::new(LIMITS, 0);
+pub fn serve(bytes: &[u8], piece: usize) -> (Vec<HttpServerEvent>, String, ConnectionInterest) {
+    let mut machine = HttpServerConnection::new(LIMITS, 0);
     let (mut events, mut out) = (Vec::new(), Vec::new());
     for piece in bytes.chunks(piece.max(1)) {
         machine.receive(piece, 1);
         loop {
-            let event = machine.next(1);
+            let event = machine.next_event(1);
             match &event {
-                Some(Event::Request(request)) if request.path == "/socket" => {
+                Some(HttpServerEvent::Request(request)) if request.path == "/socket" => {
                     machine.upgrade(None, 1);
                 }
-                Some(Event::Request(request)) => {
-                    assert!(request.path.starts_with('/') && request.body.len() <= LIMITS.body);
+                Some(HttpServerEvent::Request(request)) => {
+                    assert!(request.path.starts_with('/') && request.body.len() <= LIMITS.max_body_bytes);
                     assert!(!request.path.split('/').any(|part| part == ".."));
-                    assert!(machine.answer(Response::text(200, "yes"), 1));
+                    assert!(machine.respond(HttpResponse::text(200, "yes"), 1));
                 }
-                Some(Event::Message(message)) => {
+                Some(HttpServerEvent::Message(message)) => {
                     machine.send(message);
                 }
                 _ => {}
@@ -66,8 +69,8 @@ pub fn serve(bytes: &[u8], piece: usize) -> (Vec<Event>, String, Wish) {
     // Ignore `100 Continue`, which is sent or not depending on how much of the body arrives at once.
     let out = String::from_utf8_lossy(&out).replace("HTTP/1.1 100 Continue\r\n\r\n", "");
     // Treat lingering as closing, because the amount of input left to discard also depends on the chunk size.
-    let end = match machine.wish() {
-        Wish::Linger => Wish::Close,
+    let end = match machine.interest() {
+        ConnectionInterest::Linger => ConnectionInterest::Close,
         wish => wish,
     };
     (events, out, end)
@@ -92,8 +95,12 @@ pub fn websocket(bytes: &[u8]) {
     assert!(whole.1.starts_with("HTTP/1.1 101 "));
     for event in &whole.0 {
         match event {
-            Event::Message(Message::Text(text)) => assert!(text.len() <= LIMITS.body),
-            Event::Message(Message::Binary(bytes)) => assert!(bytes.len() <= LIMITS.body),
+            HttpServerEvent::Message(WebSocketMessage::Text(text)) => {
+                assert!(text.len() <= LIMITS.max_body_bytes)
+            }
+            HttpServerEvent::Message(WebSocketMessage::Binary(bytes)) => {
+                assert!(bytes.len() <= LIMITS.max_body_bytes)
+            }
             _ => {}
         }
     }
@@ -103,14 +110,14 @@ pub fn websocket(bytes: &[u8]) {
 }
 
 /// Parses an HTTP response from `bytes`, delivered in chunks of `piece` bytes.
-fn ask(bytes: &[u8], piece: usize) -> Option<Answer> {
-    let mut exchange = Exchange::new(false, LIMITS.body);
+fn ask(bytes: &[u8], piece: usize) -> Option<ReceivedHttpResponse> {
+    let mut exchange = HttpResponseParser::new(false, LIMITS.max_body_bytes);
     for piece in bytes.chunks(piece.max(1)) {
         if let Some(answer) = exchange.receive(piece).ok()? {
             return Some(answer);
         }
     }
-    exchange.end().ok()
+    exchange.handle_eof().ok()
 }
 
 /// Parses `bytes` as an HTTP response and checks that the chunk size does not affect the result.
@@ -118,7 +125,7 @@ pub fn client(bytes: &[u8]) {
     let whole = ask(bytes, bytes.len());
     assert!(whole
         .as_ref()
-        .is_none_or(|answer| answer.body.len() <= LIMITS.body));
+        .is_none_or(|answer| answer.body.len() <= LIMITS.max_body_bytes));
     for piece in [1, 2, 7] {
         assert_eq!(ask(bytes, piece), whole, "in pieces of {piece}");
     }

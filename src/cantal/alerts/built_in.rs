@@ -3,18 +3,18 @@
 
 use std::collections::BTreeMap;
 
-use super::config::Severity::{self, Critical, Warning};
-use super::{Alert, Findings};
-use crate::cantal::history::{History, Key, State};
-use crate::cantal::scan::Disk;
+use super::config::AlertSeverity::{self, Critical, Warning};
+use super::{AlertEvaluation, MonitoringAlert};
+use crate::cantal::history::{ApplicationStateSample, MetricHistory, SeriesKey};
+use crate::cantal::scan::FilesystemUsage;
 use crate::cli::units::{self, size};
-use crate::cluster::Now;
-use crate::metrics::instance::{self, Instance, Phase};
+use crate::cluster::ClockReading;
+use crate::metrics::instance::{self, InstancePhase, InstanceStateMetric};
 use crate::metrics::schedule;
 
 const CRASH_LOOP: &str = "crash-loop";
 const NOT_READY: &str = "not-ready";
-const SCHEDULE: &str = "schedule-not-applied";
+const SCHEDULE_NOT_APPLIED: &str = "schedule-not-applied";
 const INSTANCES_MISSING: &str = "instances-missing";
 const SCHEDULING_PROBLEM: &str = "scheduling-problem";
 const LITHOS_DOWN: &str = "lithos-down";
@@ -24,12 +24,12 @@ const RAID_DEGRADED: &str = "raid-degraded";
 const MEMORY_LOW: &str = "memory-low";
 const OUT_OF_MEMORY: &str = "out-of-memory";
 const CLOCK_OFF: &str = "clock-off";
-const RULES_REFUSED: &str = "rules-refused";
-pub const MACHINE_SILENT: &str = "machine-silent";
-pub const NAMES: [&str; 14] = [
+const RULES_LOAD_FAILED: &str = "rules-refused";
+pub const NODE_UNREACHABLE: &str = "machine-silent";
+pub const RULE_NAMES: [&str; 14] = [
     CRASH_LOOP,
     NOT_READY,
-    SCHEDULE,
+    SCHEDULE_NOT_APPLIED,
     INSTANCES_MISSING,
     SCHEDULING_PROBLEM,
     LITHOS_DOWN,
@@ -39,68 +39,70 @@ pub const NAMES: [&str; 14] = [
     MEMORY_LOW,
     OUT_OF_MEMORY,
     CLOCK_OFF,
-    MACHINE_SILENT,
-    RULES_REFUSED,
+    NODE_UNREACHABLE,
+    RULES_LOAD_FAILED,
 ];
 
-const VERWALTER: [(&str, &str); 1] = [("program", "verwalter")];
-const MINUTE: u64 = 60_000;
+const VERWALTER_LABELS: [(&str, &str); 1] = [("program", "verwalter")];
+const MINUTE_MS: u64 = 60_000;
 const GIB: u64 = 1 << 30;
 /// Free space thresholds as `(severity, percent, bytes)`. Free space must be below both values, because 10%
 /// of a large disk is still plenty.
-const DISK: [(Severity, f64, u64); 2] = [(Critical, 3.0, 20 * GIB), (Warning, 10.0, 100 * GIB)];
-const FILES: [(Severity, f64, u64); 2] = [(Critical, 1.0, u64::MAX), (Warning, 5.0, u64::MAX)];
-const MEMORY: [(Severity, f64, u64); 2] = [(Critical, 2.0, GIB), (Warning, 5.0, 4 * GIB)];
+const DISK_THRESHOLDS: [(AlertSeverity, f64, u64); 2] =
+    [(Critical, 3.0, 20 * GIB), (Warning, 10.0, 100 * GIB)];
+const INODE_THRESHOLDS: [(AlertSeverity, f64, u64); 2] =
+    [(Critical, 1.0, u64::MAX), (Warning, 5.0, u64::MAX)];
+const MEMORY_THRESHOLDS: [(AlertSeverity, f64, u64); 2] = [(Critical, 2.0, GIB), (Warning, 5.0, 4 * GIB)];
 /// Maximum tolerated difference between this node's clock and the rest of the cluster.
-const CLOCKS: u64 = 2000;
+const MAX_CLOCK_SKEW_MS: u64 = 2000;
 /// The maximum error that the kernel reports for an unsynchronized clock, in microseconds. See
 /// `NTP_PHASE_LIMIT` and adjtimex(2).
-const UNCORRECTED: u64 = 16_000_000;
+const UNSYNCHRONIZED_CLOCK_ERROR_US: u64 = 16_000_000;
 
 /// The scan results that the alert checks examine.
-pub struct Facts<'a> {
-    pub history: &'a History,
-    pub disks: &'a [Disk],
+pub struct AlertInputs<'a> {
+    pub history: &'a MetricHistory,
+    pub disks: &'a [FilesystemUsage],
     /// The device name and number of missing disks of each degraded RAID array.
-    pub degraded: &'a [(String, i64)],
+    pub degraded_arrays: &'a [(String, i64)],
     /// Offset of this node's clock from the rest of the cluster. A positive value means that this node is
     /// ahead.
-    pub clock: Option<i64>,
+    pub clock_offset_ms: Option<i64>,
     /// Returns true if a process with the given PID exists.
-    pub runs: &'a dyn Fn(u32) -> bool,
+    pub process_exists: &'a dyn Fn(u32) -> bool,
     /// Returns true if there is a `lithos_tree` process.
     pub is_lithos_running: &'a dyn Fn() -> bool,
 }
 
 /// State that the built-in alert checks carry from one scan to the next.
 #[derive(Debug, Default)]
-pub struct BuiltIn {
+pub struct BuiltInAlertChecks {
     /// The kernel's OOM kill counter at the previous scan.
-    kills: Option<u64>,
+    oom_kills: Option<u64>,
     /// True if the clock has been synchronized at some point. A virtual machine that never ran NTP may get
     /// its time from the hypervisor, so it raises no alert.
-    was_corrected: bool,
+    was_synchronized: bool,
     /// For each unhealthy service, the PID of the supervisor that reported the problem.
-    supervisors: BTreeMap<Key, u32>,
+    supervisors: BTreeMap<SeriesKey, u32>,
     /// True if lithos has reported instances since this agent started.
     has_seen_instances: bool,
 }
 
 /// Creates a built-in alert. `delays` holds the minutes for which the condition must be true before the alert
 /// fires, and false before it is resolved.
-fn alert(
+fn built_in_alert(
     rule: &str,
     key: &[(&str, &str)],
-    severity: Severity,
+    severity: AlertSeverity,
     value: f64,
-    waits: (u64, u64),
+    delays: (u64, u64),
     text: String,
-) -> Alert {
-    Alert {
+) -> MonitoringAlert {
+    MonitoringAlert {
         is_built_in: true,
-        after: waits.0 * MINUTE,
-        calm: waits.1 * MINUTE,
-        ..Alert::new(rule, Key::new(key), severity, value, text)
+        fire_after_ms: delays.0 * MINUTE_MS,
+        resolve_after_ms: delays.1 * MINUTE_MS,
+        ..MonitoringAlert::new(rule, SeriesKey::new(key), severity, value, text)
     }
 }
 
@@ -108,71 +110,82 @@ fn alert(
 /// healthy while its rules are not checked.
 ///
 /// The parse error appears only in the log, because it may quote a secret from the `run` command.
-pub(super) fn refused(rules: usize) -> Alert {
-    let file = super::config::FILE;
-    let text = format!("cannot load {file}, so {rules} rules are active; see the agent's log for the error");
-    alert(RULES_REFUSED, &[("file", file)], Warning, 1.0, (0, 0), text)
+pub(super) fn rules_load_failed_alert(rule_count: usize) -> MonitoringAlert {
+    let file = super::config::FILE_NAME;
+    let text =
+        format!("cannot load {file}, so {rule_count} rules are active; see the agent's log for the error");
+    built_in_alert(RULES_LOAD_FAILED, &[("file", file)], Warning, 1.0, (0, 0), text)
 }
 
 /// Returns true if a restarted agent can detect `alert` again.
 ///
 /// Some checks detect a change from an earlier state. Restoring their alerts would resolve them by mistake.
-pub(super) fn is_found_anew(alert: &Alert) -> bool {
+pub(super) fn is_detectable_after_restart(alert: &MonitoringAlert) -> bool {
     !alert.is_built_in
         || (![DISK_READ_ONLY, LITHOS_DOWN].contains(&&*alert.rule) && alert.key.get("clock") != Some("ntp"))
 }
 
 /// Returns the severity and the free percentage if `free` out of `total` is below one of the `limits`, or
 /// `None` if enough is free.
-fn shortage(left: u64, all: u64, limits: &[(Severity, f64, u64)]) -> Option<(Severity, f64)> {
-    if all == 0 {
+fn shortage(free: u64, total: u64, limits: &[(AlertSeverity, f64, u64)]) -> Option<(AlertSeverity, f64)> {
+    if total == 0 {
         return None;
     }
-    let percent = 100.0 * left as f64 / all as f64;
+    let percent = 100.0 * free as f64 / total as f64;
     let limit = limits
         .iter()
-        .find(|(_, share, most)| percent < *share && left < *most)?;
+        .find(|(_, min_percent, min_free)| percent < *min_percent && free < *min_free)?;
     Some((limit.0, percent))
 }
 
-impl BuiltIn {
+impl BuiltInAlertChecks {
     /// Runs all built-in checks against the latest scan.
-    pub(super) fn find(&mut self, facts: &Facts<'_>, now: Now) -> Findings {
-        let mut found = self.programs(facts, now);
-        found.wrong.extend(facts.disks.iter().flat_map(disk).flatten());
-        found.wrong.extend(facts.degraded.iter().map(array));
+    pub(super) fn evaluate(&mut self, inputs: &AlertInputs<'_>, now: ClockReading) -> AlertEvaluation {
+        let mut evaluation = self.check_services(inputs, now);
+        evaluation
+            .triggered
+            .extend(inputs.disks.iter().flat_map(check_disk).flatten());
+        evaluation
+            .triggered
+            .extend(inputs.degraded_arrays.iter().map(degraded_raid_alert));
         let others = [
-            memory(facts.history),
-            self.killed(facts.history),
-            self.clock(facts),
+            check_memory(inputs.history),
+            self.check_oom_kills(inputs.history),
+            self.check_clock(inputs),
         ];
-        found.wrong.extend(others.into_iter().flatten());
-        found
+        evaluation.triggered.extend(others.into_iter().flatten());
+        evaluation
     }
 
     /// Checks the instance states that lithos reports and the schedule status that verwalter reports.
-    fn programs(&mut self, facts: &Facts<'_>, now: Now) -> Findings {
-        let mut found = Findings::default();
-        let mut services: BTreeMap<String, (u32, Vec<(Instance, u64)>)> = BTreeMap::new();
-        let pass = facts.history.times().next().and_then(|at| u64::try_from(at).ok());
-        for (key, state) in facts
+    fn check_services(&mut self, inputs: &AlertInputs<'_>, now: ClockReading) -> AlertEvaluation {
+        let mut evaluation = AlertEvaluation::default();
+        let mut services: BTreeMap<String, (u32, Vec<(InstanceStateMetric, u64)>)> = BTreeMap::new();
+        let latest_scan = inputs
+            .history
+            .times()
+            .next()
+            .and_then(|at| u64::try_from(at).ok());
+        for (key, state) in inputs
             .history
             .states()
-            .filter(|(_, state)| Some(state.seen) == pass)
+            .filter(|(_, state)| Some(state.last_seen) == latest_scan)
         {
             let (Some(name), Some(pid)) = (key.get("state"), key.get("pid").and_then(|pid| pid.parse().ok()))
             else {
                 continue;
             };
-            let of_verwalter = match name {
-                schedule::NAME => Some((SCHEDULE, not_applied(state))),
-                schedule::MISSING_INSTANCES => Some((INSTANCES_MISSING, instances_missing(state))),
-                schedule::PROBLEM => Some((SCHEDULING_PROBLEM, scheduling_problem(state))),
+            let verwalter_check = match name {
+                schedule::STATE_METRIC => Some((SCHEDULE_NOT_APPLIED, check_schedule_applied(state))),
+                schedule::MISSING_INSTANCES => Some((INSTANCES_MISSING, check_missing_instances(state))),
+                schedule::SCHEDULING_PROBLEM => Some((SCHEDULING_PROBLEM, check_scheduling_problem(state))),
                 _ => None,
             };
-            if let Some((rule, alert)) = of_verwalter {
-                found.known.insert((rule.into(), Key::new(&VERWALTER)));
-                found.wrong.extend(alert);
+            if let Some((rule, alert)) = verwalter_check {
+                evaluation
+                    .reported
+                    .insert((rule.into(), SeriesKey::new(&VERWALTER_LABELS)));
+                evaluation.triggered.extend(alert);
                 continue;
             }
             let service = name.rsplit_once('.').filter(|(service, _)| service.contains('/'));
@@ -189,34 +202,37 @@ impl BuiltIn {
         }
         // If a supervisor is still running but no longer reports a service, the service was stopped on
         // purpose.
-        self.supervisors.retain(|_, pid| (facts.runs)(*pid));
+        self.supervisors.retain(|_, pid| (inputs.process_exists)(*pid));
         for (service, (pid, instances)) in &services {
-            let key = Key::new(&[("service", service)]);
-            let wrong = troubles(service, instances);
-            if wrong.iter().any(Option::is_some) {
+            let key = SeriesKey::new(&[("service", service)]);
+            let alerts = check_instances(service, instances);
+            if alerts.iter().any(Option::is_some) {
                 self.supervisors.insert(key.clone(), *pid);
             }
-            found.wrong.extend(wrong.into_iter().flatten());
-            found
-                .known
+            evaluation.triggered.extend(alerts.into_iter().flatten());
+            evaluation
+                .reported
                 .extend([CRASH_LOOP, NOT_READY].map(|rule| (rule.into(), key.clone())));
         }
         for key in self.supervisors.keys() {
-            found
-                .known
+            evaluation
+                .reported
                 .extend([CRASH_LOOP, NOT_READY].map(|rule| (rule.into(), key.clone())));
         }
-        found
-            .wrong
+        evaluation
+            .triggered
             .iter_mut()
-            .for_each(|alert| alert.program = Some(alert.key.clone()));
+            .for_each(|alert| alert.program_key = Some(alert.key.clone()));
         self.has_seen_instances |= !services.is_empty();
         // The `instances-missing` alert also names the affected roles, so it suppresses `lithos-down` for the
         // same incident.
-        let is_reported = found.wrong.iter().any(|alert| alert.rule == INSTANCES_MISSING);
-        if self.has_seen_instances && services.is_empty() && !is_reported && !(facts.is_lithos_running)() {
+        let is_reported = evaluation
+            .triggered
+            .iter()
+            .any(|alert| alert.rule == INSTANCES_MISSING);
+        if self.has_seen_instances && services.is_empty() && !is_reported && !(inputs.is_lithos_running)() {
             let text = "lithos_tree has exited, so its containers are stopped or unsupervised; see systemctl status lithos";
-            found.wrong.push(alert(
+            evaluation.triggered.push(built_in_alert(
                 LITHOS_DOWN,
                 &[("program", "lithos")],
                 Critical,
@@ -225,40 +241,45 @@ impl BuiltIn {
                 text.into(),
             ));
         }
-        found
+        evaluation
     }
 
-    fn killed(&mut self, history: &History) -> Option<Alert> {
-        let all = history.latest("vmstat.oom_kill")?;
-        let new = all.checked_sub(self.kills.replace(all)?).filter(|new| *new > 0)?;
+    fn check_oom_kills(&mut self, history: &MetricHistory) -> Option<MonitoringAlert> {
+        let total = history.latest("vmstat.oom_kill")?;
+        let new_kills = total
+            .checked_sub(self.oom_kills.replace(total)?)
+            .filter(|new_kills| *new_kills > 0)?;
         let text =
             "the kernel killed a process because the host or its cgroup ran out of memory (OOM); see dmesg";
-        Some(alert(
+        Some(built_in_alert(
             OUT_OF_MEMORY,
             &[("metric", "vmstat.oom_kill")],
             Warning,
-            new as f64,
+            new_kills as f64,
             (0, 10),
             text.into(),
         ))
     }
 
-    fn clock(&mut self, facts: &Facts<'_>) -> Option<Alert> {
-        let is_corrected = facts
+    fn check_clock(&mut self, inputs: &AlertInputs<'_>) -> Option<MonitoringAlert> {
+        let is_synchronized = inputs
             .history
             .latest("clock.largest_error")
-            .map(|error| error < UNCORRECTED);
-        self.was_corrected |= is_corrected == Some(true);
-        if let Some(error) = facts.clock.filter(|error| error.unsigned_abs() > CLOCKS) {
-            let (seconds, way) = (
+            .map(|error| error < UNSYNCHRONIZED_CLOCK_ERROR_US);
+        self.was_synchronized |= is_synchronized == Some(true);
+        if let Some(error) = inputs
+            .clock_offset_ms
+            .filter(|error| error.unsigned_abs() > MAX_CLOCK_SKEW_MS)
+        {
+            let (seconds, direction) = (
                 error as f64 / 1000.0,
                 if error > 0 { "ahead of" } else { "behind" },
             );
             let text = format!(
-                "the clock is {} {way} the other nodes; check the NTP service",
+                "the clock is {} {direction} the other nodes; check the NTP service",
                 units::seconds(seconds.abs().round() as u64)
             );
-            return Some(alert(
+            return Some(built_in_alert(
                 CLOCK_OFF,
                 &[("clock", "cluster")],
                 Warning,
@@ -268,8 +289,8 @@ impl BuiltIn {
             ));
         }
         let text = || "the clock is no longer synchronized; check the NTP service".into();
-        (self.was_corrected && is_corrected == Some(false))
-            .then(|| alert(CLOCK_OFF, &[("clock", "ntp")], Warning, 1.0, (60, 1), text()))
+        (self.was_synchronized && is_synchronized == Some(false))
+            .then(|| built_in_alert(CLOCK_OFF, &[("clock", "ntp")], Warning, 1.0, (60, 1), text()))
     }
 }
 
@@ -277,43 +298,53 @@ impl BuiltIn {
 /// status`.
 ///
 /// Each instance is paired with the number of seconds since it last started or exited.
-fn troubles(service: &str, instances: &[(Instance, u64)]) -> [Option<Alert>; 2] {
-    let part = |count: usize| match count == instances.len() {
+fn check_instances(service: &str, instances: &[(InstanceStateMetric, u64)]) -> [Option<MonitoringAlert>; 2] {
+    let count_suffix = |count: usize| match count == instances.len() {
         true => String::new(),
         false => format!(" ({count} of {} instances)", instances.len()),
     };
     let key = [("service", service)];
-    let (crashing, others): (Vec<_>, Vec<_>) = instances.iter().partition(|(one, age)| one.crashes(*age));
+    let (crashing, others): (Vec<_>, Vec<_>) = instances
+        .iter()
+        .partition(|(instance, age)| instance.is_crash_looping(*age));
     let crash_loop = crashing.iter().min_by_key(|(_, age)| *age).map(|(last, _)| {
-        let restarts: u64 = crashing.iter().map(|(one, _)| u64::from(one.restarts)).sum();
+        let restarts: u64 = crashing
+            .iter()
+            .map(|(instance, _)| u64::from(instance.restarts))
+            .sum();
         let text = match last.cause {
-            Some(instance::Cause::Setup) => format!("cannot start, {restarts} attempts"),
+            Some(instance::InstanceExitCause::Setup) => format!("cannot start, {restarts} attempts"),
             Some(cause) => format!("is in a crash loop: {cause}, {restarts} restarts"),
             None => format!("is in a crash loop: {restarts} restarts"),
         };
-        alert(
+        built_in_alert(
             CRASH_LOOP,
             &key,
             Critical,
             restarts as f64,
             (0, 1),
-            format!("{service} {text}{}", part(crashing.len())),
+            format!("{service} {text}{}", count_suffix(crashing.len())),
         )
     });
-    let late = others
+    let unready = others
         .iter()
-        .filter(|(one, _)| one.phase == Phase::Unready)
+        .filter(|(instance, _)| instance.phase == InstancePhase::Unready)
         .count();
-    let text = || format!("{service} did not pass its readiness check in time{}", part(late));
+    let text = || {
+        format!(
+            "{service} did not pass its readiness check in time{}",
+            count_suffix(unready)
+        )
+    };
     [
         crash_loop,
-        (late > 0).then(|| alert(NOT_READY, &key, Warning, late as f64, (0, 1), text())),
+        (unready > 0).then(|| built_in_alert(NOT_READY, &key, Warning, unready as f64, (0, 1), text())),
     ]
 }
 
-fn not_applied(state: &State) -> Option<Alert> {
+fn check_schedule_applied(state: &ApplicationStateSample) -> Option<MonitoringAlert> {
     // Image transfers can take a long time, whereas a failed attempt is retried soon.
-    let (severity, after) = if state.text == schedule::UNDER_WAY {
+    let (severity, delay_minutes) = if state.text == schedule::IN_PROGRESS_TEXT {
         (Warning, 15)
     } else {
         (Critical, 1)
@@ -324,10 +355,19 @@ fn not_applied(state: &State) -> Option<Alert> {
             state.text
         )
     };
-    (state.since > 0).then(|| alert(SCHEDULE, &VERWALTER, severity, 1.0, (after, 1), text()))
+    (state.since > 0).then(|| {
+        built_in_alert(
+            SCHEDULE_NOT_APPLIED,
+            &VERWALTER_LABELS,
+            severity,
+            1.0,
+            (delay_minutes, 1),
+            text(),
+        )
+    })
 }
 
-fn instances_missing(state: &State) -> Option<Alert> {
+fn check_missing_instances(state: &ApplicationStateSample) -> Option<MonitoringAlert> {
     if state.since == 0 {
         return None;
     }
@@ -335,10 +375,17 @@ fn instances_missing(state: &State) -> Option<Alert> {
         "lithos reports no instances of {}, although they are scheduled on this node; see systemctl status lithos",
         state.text
         );
-    Some(alert(INSTANCES_MISSING, &VERWALTER, Critical, 1.0, (1, 1), text))
+    Some(built_in_alert(
+        INSTANCES_MISSING,
+        &VERWALTER_LABELS,
+        Critical,
+        1.0,
+        (1, 1),
+        text,
+    ))
 }
 
-fn scheduling_problem(state: &State) -> Option<Alert> {
+fn check_scheduling_problem(state: &ApplicationStateSample) -> Option<MonitoringAlert> {
     if state.since == 0 {
         return None;
     }
@@ -346,16 +393,23 @@ fn scheduling_problem(state: &State) -> Option<Alert> {
         "the scheduler reports a problem ({}); see verwalter status",
         state.text
     );
-    Some(alert(SCHEDULING_PROBLEM, &VERWALTER, Warning, 1.0, (1, 1), text))
+    Some(built_in_alert(
+        SCHEDULING_PROBLEM,
+        &VERWALTER_LABELS,
+        Warning,
+        1.0,
+        (1, 1),
+        text,
+    ))
 }
 
-fn disk(disk: &Disk) -> [Option<Alert>; 2] {
-    let place = &*disk.place;
-    let key = |metric| [("metric", metric), ("mountpoint", place)];
-    if disk.is_readonly {
-        let text = || format!("{place} has become read-only; check dmesg for disk errors");
+fn check_disk(check_disk: &FilesystemUsage) -> [Option<MonitoringAlert>; 2] {
+    let mount_point = &*check_disk.mount_point;
+    let key = |metric| [("metric", metric), ("mountpoint", mount_point)];
+    if check_disk.is_readonly {
+        let text = || format!("{mount_point} has become read-only; check dmesg for disk errors");
         let failed = || {
-            alert(
+            built_in_alert(
                 DISK_READ_ONLY,
                 &key("filesystem.readonly"),
                 Critical,
@@ -364,43 +418,52 @@ fn disk(disk: &Disk) -> [Option<Alert>; 2] {
                 text(),
             )
         };
-        return [disk.is_for_writing.then(failed), None];
+        return [check_disk.should_be_writable.then(failed), None];
     }
     // Match `df`: blocks reserved for root count as neither used nor available.
-    let room =
-        shortage(disk.available, disk.used.saturating_add(disk.available), &DISK).map(|(severity, left)| {
-            let text = format!(
-                "{place} is {:.0} % full, {} left",
-                100.0 - left,
-                size(disk.available)
-            );
-            alert(
-                DISK_FULL,
-                &key("filesystem.available"),
-                severity,
-                left,
-                (if severity == Critical { 0 } else { 5 }, 2),
-                text,
-            )
-        });
-    let files = shortage(disk.files_free, disk.files, &FILES).map(|(severity, left)| {
-        let text = format!("{place} has only {} free inodes left", disk.files_free);
-        alert(
+    let space_alert = shortage(
+        check_disk.available,
+        check_disk.used.saturating_add(check_disk.available),
+        &DISK_THRESHOLDS,
+    )
+    .map(|(severity, free_percent)| {
+        let text = format!(
+            "{mount_point} is {:.0} % full, {} left",
+            100.0 - free_percent,
+            size(check_disk.available)
+        );
+        built_in_alert(
             DISK_FULL,
-            &key("filesystem.files_free"),
+            &key("filesystem.available"),
             severity,
-            left,
+            free_percent,
             (if severity == Critical { 0 } else { 5 }, 2),
             text,
         )
     });
-    [room, files]
+    let inode_alert = shortage(check_disk.files_free, check_disk.files, &INODE_THRESHOLDS).map(
+        |(severity, free_percent)| {
+            let text = format!(
+                "{mount_point} has only {} free inodes left",
+                check_disk.files_free
+            );
+            built_in_alert(
+                DISK_FULL,
+                &key("filesystem.files_free"),
+                severity,
+                free_percent,
+                (if severity == Critical { 0 } else { 5 }, 2),
+                text,
+            )
+        },
+    );
+    [space_alert, inode_alert]
 }
 
-fn array((device, missing): &(String, i64)) -> Alert {
+fn degraded_raid_alert((device, missing): &(String, i64)) -> MonitoringAlert {
     let text =
         format!("RAID array {device} is missing {missing} of its disks; see mdadm --detail /dev/{device}");
-    alert(
+    built_in_alert(
         RAID_DEGRADED,
         &[("device", device)],
         Warning,
@@ -410,14 +473,14 @@ fn array((device, missing): &(String, i64)) -> Alert {
     )
 }
 
-fn memory(history: &History) -> Option<Alert> {
-    let (left, all) = (
+fn check_memory(history: &MetricHistory) -> Option<MonitoringAlert> {
+    let (available, total) = (
         history.latest("memory.available")?,
         history.latest("memory.MemTotal")?,
     );
-    let (severity, percent) = shortage(left, all, &MEMORY)?;
-    let text = format!("memory is low: {} of {} available", size(left), size(all));
-    Some(alert(
+    let (severity, percent) = shortage(available, total, &MEMORY_THRESHOLDS)?;
+    let text = format!("memory is low: {} of {} available", size(available), size(total));
+    Some(built_in_alert(
         MEMORY_LOW,
         &[("metric", "memory.available")],
         severity,

@@ -10,31 +10,31 @@ use std::process::{Child, Command, Stdio};
 use nix::sys::signal::{killpg, Signal};
 use nix::unistd::Pid;
 
-use super::Alert;
-use crate::cantal::history::Key;
+use super::MonitoringAlert;
+use crate::cantal::history::SeriesKey;
 
 /// Maximum number of notification commands that run concurrently.
-const AT_ONCE: usize = 20;
-const WAITING: usize = 1000;
+const MAX_RUNNING_COMMANDS: usize = 20;
+const MAX_QUEUED_COMMANDS: usize = 1000;
 /// Time after which a notification command is killed, so that hung commands cannot occupy every slot.
-const PATIENCE: u64 = 300_000;
+const COMMAND_TIMEOUT_MS: u64 = 300_000;
 
 /// Queues and runs the shell commands that notify the operator about alerts.
 #[derive(Debug, Default)]
-pub struct Commands {
+pub struct AlertNotifier {
     /// Commands that have not started yet, each with the rule name and key of its alert.
-    waiting: VecDeque<((String, Key), Command)>,
+    queued: VecDeque<((String, SeriesKey), Command)>,
     /// Running commands, each with the rule name and key of its alert and its monotonic start time.
-    running: Vec<((String, Key), Child, u64)>,
+    running: Vec<((String, SeriesKey), Child, u64)>,
     /// Number of commands dropped since the last tick because the queue was full.
-    lost: usize,
+    dropped: usize,
 }
 
-impl Commands {
+impl AlertNotifier {
     /// Queues the shell command `line` for `alert`. A later call to `tick` starts the command.
-    pub fn push(&mut self, line: &str, alert: &Alert, text: String) {
-        if self.waiting.len() >= WAITING {
-            self.lost += 1;
+    pub fn push(&mut self, line: &str, alert: &MonitoringAlert, text: String) {
+        if self.queued.len() >= MAX_QUEUED_COMMANDS {
+            self.dropped += 1;
             return;
         }
         let mut command = Command::new("/bin/sh");
@@ -43,30 +43,34 @@ impl Commands {
             .env("CANTAL_ALERT", &alert.rule)
             .env(
                 "CANTAL_STATE",
-                if alert.is_on { alert.severity.word() } else { "ok" },
+                if alert.is_firing {
+                    alert.severity.as_str()
+                } else {
+                    "ok"
+                },
             )
             .env("CANTAL_VALUE", alert.value.to_string())
             .env("CANTAL_TEXT", text)
             .stdin(Stdio::null())
             .process_group(0);
-        self.waiting
+        self.queued
             .push_back(((alert.rule.clone(), alert.key.clone()), command));
     }
 
     /// Reaps finished commands, kills timed-out commands and starts queued commands. Returns warnings for the
     /// log.
-    pub fn turn(&mut self, now: u64) -> Vec<String> {
+    pub fn tick(&mut self, now: u64) -> Vec<String> {
         let mut lines = Vec::new();
-        let mut say = |rule: &str, what: String| {
-            lines.push(format!("the notification command for alert {rule} {what}"))
+        let mut warn = |rule: &str, problem: String| {
+            lines.push(format!("the notification command for alert {rule} {problem}"))
         };
         self.running
             .retain_mut(|((rule, _), child, started)| match child.try_wait() {
                 Ok(None) => {
-                    if now.saturating_sub(*started) >= PATIENCE {
-                        say(
+                    if now.saturating_sub(*started) >= COMMAND_TIMEOUT_MS {
+                        warn(
                             rule,
-                            format!("timed out after {} s and was killed", PATIENCE / 1000),
+                            format!("timed out after {} s and was killed", COMMAND_TIMEOUT_MS / 1000),
                         );
                         let _ = killpg(Pid::from_raw(child.id() as i32), Signal::SIGKILL);
                         *started = now;
@@ -74,28 +78,28 @@ impl Commands {
                     true
                 }
                 Ok(Some(status)) if !status.success() => {
-                    say(rule, format!("failed ({status}); check `run` in alerts.yaml"));
+                    warn(rule, format!("failed ({status}); check `run` in alerts.yaml"));
                     false
                 }
                 _ => false,
             });
-        while self.running.len() < AT_ONCE {
-            let is_free = |(id, _): &(_, _)| self.running.iter().all(|(other, ..)| other != id);
-            let next = self.waiting.iter().position(is_free);
-            let Some((id, mut command)) = next.and_then(|at| self.waiting.remove(at)) else {
+        while self.running.len() < MAX_RUNNING_COMMANDS {
+            let can_start = |(id, _): &(_, _)| self.running.iter().all(|(other, ..)| other != id);
+            let next = self.queued.iter().position(can_start);
+            let Some((id, mut command)) = next.and_then(|at| self.queued.remove(at)) else {
                 break;
             };
             match command.spawn() {
                 Ok(child) => self.running.push((id, child, now)),
-                Err(e) => say(
+                Err(e) => warn(
                     &id.0,
                     format!("cannot be started: {e}; check `run` in alerts.yaml"),
                 ),
             }
         }
-        if let lost @ 1.. = std::mem::take(&mut self.lost) {
+        if let dropped @ 1.. = std::mem::take(&mut self.dropped) {
             lines.push(format!(
-                "skipped {lost} alert notification commands because {WAITING} are already queued; \
+                "skipped {dropped} alert notification commands because {MAX_QUEUED_COMMANDS} are already queued; \
                      check why the `run` command in alerts.yaml is slow"
             ));
         }
@@ -105,30 +109,30 @@ impl Commands {
 
 #[cfg(test)]
 mod tests {
-    use super::super::config::Severity;
+    use super::super::config::AlertSeverity;
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
     use crate::sys::monotonic;
 
     /// Ticks until all commands have exited, and returns the warnings.
-    fn finish(commands: &mut Commands, now: u64) -> Vec<String> {
-        let (limit, mut said) = (monotonic::millis() + 60_000, Vec::new());
-        while !commands.running.is_empty() || !commands.waiting.is_empty() {
-            assert!(monotonic::millis() < limit, "{said:?}");
-            said.extend(commands.turn(now));
+    fn run_to_completion(commands: &mut AlertNotifier, now: u64) -> Vec<String> {
+        let (deadline, mut warnings) = (monotonic::millis() + 60_000, Vec::new());
+        while !commands.running.is_empty() || !commands.queued.is_empty() {
+            assert!(monotonic::millis() < deadline, "{warnings:?}");
+            warnings.extend(commands.tick(now));
             std::thread::sleep(std::time::Duration::from_millis(10));
         }
-        said
+        warnings
     }
 
-    fn alert(disk: usize) -> Alert {
-        let key = Key::new(&[("disk", &disk.to_string())]);
-        Alert::new("full", key, Severity::Warning, 1.0, String::new())
+    fn alert(disk: usize) -> MonitoringAlert {
+        let key = SeriesKey::new(&[("disk", &disk.to_string())]);
+        MonitoringAlert::new("full", key, AlertSeverity::Warning, 1.0, String::new())
     }
 
     #[test]
-    fn the_end_of_an_alert_waits_for_its_beginning_and_other_alerts_do_not() {
-        let (dir, mut commands) = (Temp::new(), Commands::default());
+    fn commands_are_serialized_per_alert() {
+        let (dir, mut commands) = (TestTempDir::new(), AlertNotifier::default());
         let line = |before: &str| format!("cd {}; {before}; echo $CANTAL_TEXT >> told", dir.0.display());
         commands.push(
             &line("until test -s told; do sleep 0.05; done"),
@@ -137,7 +141,7 @@ mod tests {
         );
         commands.push(&line("true"), &alert(0), "end".into());
         commands.push(&line("true"), &alert(1), "other".into());
-        assert!(finish(&mut commands, 0).is_empty());
+        assert!(run_to_completion(&mut commands, 0).is_empty());
         assert_eq!(
             std::fs::read_to_string(dir.0.join("told")).unwrap(),
             "other\nbegin\nend\n"
@@ -145,15 +149,16 @@ mod tests {
     }
 
     #[test]
-    fn all_of_many_get_their_turn_also_behind_some_that_hang() {
-        let (dir, mut commands) = (Temp::new(), Commands::default());
-        (0..AT_ONCE).for_each(|number| commands.push("sleep 1000; true", &alert(number), String::new()));
+    fn queued_commands_run_after_hung_commands_time_out() {
+        let (dir, mut commands) = (TestTempDir::new(), AlertNotifier::default());
+        (0..MAX_RUNNING_COMMANDS)
+            .for_each(|number| commands.push("sleep 1000; true", &alert(number), String::new()));
         let line = format!("echo $CANTAL_TEXT >> {}/told", dir.0.display());
         (0..30).for_each(|number| commands.push(&line, &alert(number), number.to_string()));
-        assert_eq!((commands.turn(0), commands.waiting.len()), (vec![], 30));
-        let said = finish(&mut commands, PATIENCE);
+        assert_eq!((commands.tick(0), commands.queued.len()), (vec![], 30));
+        let warnings = run_to_completion(&mut commands, COMMAND_TIMEOUT_MS);
         assert_eq!(
-            said[0],
+            warnings[0],
             "the notification command for alert full timed out after 300 s and was killed"
         );
         assert_eq!(
@@ -166,6 +171,6 @@ mod tests {
         commands.push("exit 3", &alert(0), String::new());
         let failed =
             "the notification command for alert full failed (exit status: 3); check `run` in alerts.yaml";
-        assert_eq!(finish(&mut commands, 0), [failed]);
+        assert_eq!(run_to_completion(&mut commands, 0), [failed]);
     }
 }

@@ -6,25 +6,25 @@ use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::{built_in, Alert};
-use crate::config::keys::{keys, Typed};
-use crate::config::schema::{Default, Kind};
+use super::{built_in, MonitoringAlert};
+use crate::config::keys::{keys, HasConfigSchema};
+use crate::config::schema::{KeyDefault, ValueSchema};
 use crate::config::suggest::closest;
-use crate::config::Document;
+use crate::config::YamlDocument;
 
-pub const FILE: &str = "alerts.yaml";
-const DURATION: Kind = Kind::Duration {
+pub const FILE_NAME: &str = "alerts.yaml";
+const DURATION: ValueSchema = ValueSchema::Duration {
     min: 0,
     max: 40 * 86_400_000,
 };
 
 keys! {
     /// Alert rules and the notification command.
-    pub struct Config {
+    pub struct AlertsConfig {
         /// Shell command to run when an alert fires or is resolved.
         run: Option<String>,
         /// Alert rules, by name.
-        rules: BTreeMap<String, Rule>,
+        rules: BTreeMap<String, AlertRule>,
         /// Enable the built-in alerts, such as crash loops and full disks.
         built_in: bool = true,
         /// Alerts to suppress. Each entry names a `rule`, and may list labels that the alert must also match.
@@ -32,9 +32,9 @@ keys! {
     }
 }
 
-impl std::default::Default for Config {
-    fn default() -> Config {
-        Config {
+impl std::default::Default for AlertsConfig {
+    fn default() -> AlertsConfig {
+        AlertsConfig {
             run: None,
             rules: BTreeMap::new(),
             built_in: true,
@@ -43,28 +43,28 @@ impl std::default::Default for Config {
     }
 }
 
-impl Config {
+impl AlertsConfig {
     /// Returns true if the configuration enables `alert` and does not ignore it. A configured rule replaces
     /// the built-in alert of the same name.
-    pub fn wants(&self, alert: &Alert) -> bool {
-        let is_written = self.rules.contains_key(&alert.rule);
-        let fits = |(name, value): (&String, &String)| match name.as_str() {
+    pub fn is_enabled(&self, alert: &MonitoringAlert) -> bool {
+        let is_configured = self.rules.contains_key(&alert.rule);
+        let label_matches = |(name, value): (&String, &String)| match name.as_str() {
             "rule" => alert.rule == *value,
             name => alert.key.get(name) == Some(value),
         };
-        let is_ignored = self.ignore.iter().any(|entry| entry.iter().all(fits));
+        let is_ignored = self.ignore.iter().any(|entry| entry.iter().all(label_matches));
         !is_ignored
             && if alert.is_built_in {
-                self.built_in && !is_written
+                self.built_in && !is_configured
             } else {
-                is_written
+                is_configured
             }
     }
 }
 
 keys! {
     /// A condition on a metric that fires an alert.
-    pub struct Rule {
+    pub struct AlertRule {
         /// Metric to check. For a counter, the rule checks its rate per second.
         metric: String,
         /// Check `metric` as a percentage of this metric.
@@ -72,41 +72,41 @@ keys! {
         /// Check only the series that have these labels.
         with: BTreeMap<String, String>,
         /// Fire when the value is above this threshold.
-        above: Option<Limit>,
+        above: Option<AlertThreshold>,
         /// Fire when the value is below this threshold.
-        below: Option<Limit>,
+        below: Option<AlertThreshold>,
         /// Fire when no series matches.
         missing: bool,
         /// How long the condition must hold before the alert fires.
         after: u64 as DURATION = 0,
         /// Severity of the alert: `warning` or `critical`.
-        severity: Severity,
+        severity: AlertSeverity,
     }
 }
 
 /// The severity of an alert.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Severity {
+pub enum AlertSeverity {
     /// Corresponds to exit code 1 of a monitoring check.
     Warning,
     /// Corresponds to exit code 2 of a monitoring check.
     Critical,
 }
 
-impl Severity {
+impl AlertSeverity {
     /// Returns the severity as it is spelled in `alerts.yaml`.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
-            Severity::Warning => "warning",
-            Severity::Critical => "critical",
+            AlertSeverity::Warning => "warning",
+            AlertSeverity::Critical => "critical",
         }
     }
 }
 
-impl Typed for Severity {
-    const KIND: Kind = Kind::Choice(&["warning", "critical"]);
-    const MISSING: Default = Default::Text("critical");
+impl HasConfigSchema for AlertSeverity {
+    const KIND: ValueSchema = ValueSchema::Choice(&["warning", "critical"]);
+    const MISSING: KeyDefault = KeyDefault::Text("critical");
 }
 
 /// The `above` or `below` threshold of an alert rule.
@@ -114,45 +114,51 @@ impl Typed for Severity {
 /// Invalid text is parsed as NaN and rejected later by `decode`, which can name the rule in its error.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(from = "String")]
-pub struct Limit(pub f64);
+pub struct AlertThreshold(pub f64);
 
-impl Typed for Limit {
-    const KIND: Kind = Kind::Text;
+impl HasConfigSchema for AlertThreshold {
+    const KIND: ValueSchema = ValueSchema::Text;
 }
 
-impl From<String> for Limit {
-    fn from(text: String) -> Limit {
-        Limit(text.parse().unwrap_or(f64::NAN))
+impl From<String> for AlertThreshold {
+    fn from(text: String) -> AlertThreshold {
+        AlertThreshold(text.parse().unwrap_or(f64::NAN))
     }
 }
 
 /// Loads the alert configuration from `dir`, or returns the defaults if the file does not exist. The error is
 /// a message for the log.
-pub fn load(folder: &Path) -> Result<Config, String> {
+pub fn load(dir: &Path) -> Result<AlertsConfig, String> {
     // A dangling symlink or an inaccessible directory is an error and must not be treated as a missing file.
-    let is_there = |path: &PathBuf| {
+    let exists = |path: &PathBuf| {
         !path
             .symlink_metadata()
             .is_err_and(|e| matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory))
     };
-    match [FILE, "alerts.yml"]
-        .map(|name| folder.join(name))
+    match [FILE_NAME, "alerts.yml"]
+        .map(|name| dir.join(name))
         .into_iter()
-        .find(is_there)
+        .find(exists)
     {
-        Some(path) => check(&path.display().to_string(), Document::read(&path)),
-        None => Ok(Config::default()),
+        Some(path) => decode(&path.display().to_string(), YamlDocument::read(&path)),
+        None => Ok(AlertsConfig::default()),
     }
 }
 
 /// Decodes and validates an alert configuration. `name` identifies the file in error messages.
-pub fn check(name: &str, file: Document) -> Result<Config, String> {
-    let config: Config = file.decode(&Config::KIND).map_err(|e| e.in_short())?;
+pub fn decode(name: &str, file: YamlDocument) -> Result<AlertsConfig, String> {
+    let config: AlertsConfig = file.decode(&AlertsConfig::KIND).map_err(|e| e.first_line())?;
     for entry in &config.ignore {
         let rule = entry
             .get("rule")
             .ok_or(format!("{name}: each entry of `ignore` needs `rule`"))?;
-        let known = || config.rules.keys().map(String::as_str).chain(built_in::NAMES);
+        let known = || {
+            config
+                .rules
+                .keys()
+                .map(String::as_str)
+                .chain(built_in::RULE_NAMES)
+        };
         if !known().any(|known| known == rule) {
             let hint =
                 closest(rule, known()).map_or(String::new(), |near| format!(" (did you mean {near}?)"));
@@ -162,15 +168,15 @@ pub fn check(name: &str, file: Document) -> Result<Config, String> {
             ));
         }
     }
-    for (called, rule) in &config.rules {
-        let why = match (rule.above, rule.below) {
+    for (rule_name, rule) in &config.rules {
+        let problem = match (rule.above, rule.below) {
             (None, None) if !rule.missing => " needs `above` or `below`, or `missing`",
             (above, below) if above.iter().chain(&below).any(|limit| !limit.0.is_finite()) => {
                 ": `above` and `below` must be numbers without a unit, such as 0.5 or 2e9; with `of`, they are percentages"
             }
             _ => continue,
         };
-        return Err(format!("{name}: rule {}{why}", called.escape_debug()));
+        return Err(format!("{name}: rule {}{problem}", rule_name.escape_debug()));
     }
     Ok(config)
 }

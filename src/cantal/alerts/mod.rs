@@ -27,29 +27,29 @@ use std::path::Path;
 
 use serde_derive::Serialize;
 
-use super::events::Event;
-use super::gossip::Change;
-use super::history::{History, Key};
-use crate::cluster::Now;
-use built_in::{BuiltIn, Facts};
-use commands::Commands;
-use config::{Config, Severity};
-use machines::Machines;
-pub use rules::Unmatched;
+use super::events::MonitoringEvent;
+use super::gossip::PeerStatusChange;
+use super::history::{MetricHistory, SeriesKey};
+use crate::cluster::ClockReading;
+use built_in::{AlertInputs, BuiltInAlertChecks};
+use commands::AlertNotifier;
+use config::{AlertSeverity, AlertsConfig};
+use machines::UnreachableNodeAlerts;
+pub use rules::UnmatchedAlertRule;
 
 /// Interval between evaluations of the rules in `alerts.yaml`. Each evaluation iterates over all series.
-const PAUSE: u64 = 10_000;
+const RULE_EVALUATION_INTERVAL_MS: u64 = 10_000;
 /// Time for which an alert keeps firing after the program that caused it has exited.
-const KEPT: u64 = 86_400_000;
+const EXITED_PROGRAM_RETENTION_MS: u64 = 86_400_000;
 
 /// A problem detected by an alert rule or a built-in check.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Alert {
+pub struct MonitoringAlert {
     /// Name of the rule that raised the alert.
     pub rule: String,
     /// Labels that identify the affected series, disk, service or node.
-    pub key: Key,
-    pub severity: Severity,
+    pub key: SeriesKey,
+    pub severity: AlertSeverity,
     /// The measured value. Depending on the rule, this is an absolute value, a rate per second or a
     /// percentage.
     pub value: f64,
@@ -61,27 +61,28 @@ pub struct Alert {
     /// selects.
     pub is_missing: bool,
     /// True if the alert is firing, and false if it is pending or resolved.
-    pub is_on: bool,
+    #[serde(rename = "is_on")]
+    pub is_firing: bool,
     /// Monotonic time at which the condition became true, in milliseconds.
     #[serde(skip)]
     pub since: u64,
     /// Monotonic time at which the condition was last true, in milliseconds.
     #[serde(skip)]
-    seen: u64,
+    last_seen: u64,
     /// Time for which the condition must be true before the alert fires.
     #[serde(skip)]
-    after: u64,
+    fire_after_ms: u64,
     #[serde(skip)]
-    calm: u64,
+    resolve_after_ms: u64,
     /// For an alert about an application, the key that a process must report again before the alert can be
     /// resolved.
     #[serde(skip)]
-    program: Option<Key>,
+    program_key: Option<SeriesKey>,
 }
 
-impl Alert {
-    fn new(rule: &str, key: Key, severity: Severity, value: f64, text: String) -> Alert {
-        Alert {
+impl MonitoringAlert {
+    fn new(rule: &str, key: SeriesKey, severity: AlertSeverity, value: f64, text: String) -> MonitoringAlert {
+        MonitoringAlert {
             rule: rule.into(),
             key,
             severity,
@@ -89,12 +90,12 @@ impl Alert {
             text,
             is_built_in: false,
             is_missing: false,
-            is_on: false,
+            is_firing: false,
             since: 0,
-            seen: 0,
-            after: 0,
-            calm: 0,
-            program: None,
+            last_seen: 0,
+            fire_after_ms: 0,
+            resolve_after_ms: 0,
+            program_key: None,
         }
     }
 
@@ -108,61 +109,79 @@ impl Alert {
     }
 
     /// Returns the "firing" or "resolved" message for the log and the notification command.
-    fn sentence(&self) -> String {
-        match self.is_on {
+    fn status_message(&self) -> String {
+        match self.is_firing {
             true => format!("alert {} is firing: {}", self.rule, self.text),
-            false => format!("alert {} is resolved: {}", self.rule, rules::names(&self.key)),
+            false => format!(
+                "alert {} is resolved: {}",
+                self.rule,
+                rules::format_labels(&self.key)
+            ),
         }
     }
 }
 
 /// The result of one evaluation of the alert rules or built-in checks.
 #[derive(Debug, Default)]
-struct Findings {
-    wrong: Vec<Alert>,
+struct AlertEvaluation {
+    triggered: Vec<MonitoringAlert>,
     /// The rule and program key of every value that a program reported, whether or not the value triggered an
     /// alert.
-    known: BTreeSet<(String, Key)>,
+    reported: BTreeSet<(String, SeriesKey)>,
 }
 
 /// The pending and firing alerts, indexed by rule name and key.
 #[derive(Debug, Default)]
-struct Open(BTreeMap<(String, Key), Alert>);
+struct ActiveAlerts(BTreeMap<(String, SeriesKey), MonitoringAlert>);
 
-impl Open {
+impl ActiveAlerts {
     /// Merges the result of an evaluation. Returns the alerts that fired, increased in severity or were
     /// resolved.
     ///
     /// `is_enabled` returns true if the configuration still enables an alert.
-    fn update(&mut self, found: Findings, is_wanted: impl Fn(&Alert) -> bool, now: u64) -> Vec<Alert> {
-        let Findings { wrong, mut known } = found;
-        let (mut before, mut changes) = (std::mem::take(&mut self.0), Vec::new());
-        for mut alert in wrong.into_iter().filter(&is_wanted) {
+    fn update(
+        &mut self,
+        evaluation: AlertEvaluation,
+        is_enabled: impl Fn(&MonitoringAlert) -> bool,
+        now: u64,
+    ) -> Vec<MonitoringAlert> {
+        let AlertEvaluation {
+            triggered,
+            mut reported,
+        } = evaluation;
+        let (mut previous_alerts, mut changes) = (std::mem::take(&mut self.0), Vec::new());
+        for mut alert in triggered.into_iter().filter(&is_enabled) {
             let id = (alert.rule.clone(), alert.key.clone());
-            let former = before.remove(&id);
-            (alert.since, alert.seen) = (former.as_ref().map_or(now, |former| former.since), now);
-            let told = former.filter(|former| former.is_on).map(|former| former.severity);
-            alert.is_on = told.is_some() || now - alert.since >= alert.after;
+            let former = previous_alerts.remove(&id);
+            (alert.since, alert.last_seen) = (former.as_ref().map_or(now, |former| former.since), now);
+            let notified_severity = former
+                .filter(|former| former.is_firing)
+                .map(|former| former.severity);
+            alert.is_firing = notified_severity.is_some() || now - alert.since >= alert.fire_after_ms;
             // Never lower the severity, so that a value that flaps around the critical threshold notifies
             // only once.
             if alert.is_built_in {
-                alert.severity = alert.severity.max(told.unwrap_or(alert.severity));
+                alert.severity = alert.severity.max(notified_severity.unwrap_or(alert.severity));
             }
-            if alert.is_on && told < Some(alert.severity) {
+            if alert.is_firing && notified_severity < Some(alert.severity) {
                 changes.push(alert.clone());
             }
             self.0.insert(id, alert);
         }
-        for (id, alert) in before.into_iter().filter(|(_, alert)| alert.is_on) {
+        for (id, alert) in previous_alerts.into_iter().filter(|(_, alert)| alert.is_firing) {
             // If several exited processes of one program had this alert, retain only one of the alerts.
-            let program = alert.program.clone();
-            let is_unknown = program.is_some_and(|program| known.insert((alert.rule.clone(), program)));
-            let stays = if is_unknown { KEPT } else { alert.calm };
-            if is_wanted(&alert) && now < alert.seen + stays {
+            let program = alert.program_key.clone();
+            let is_unreported = program.is_some_and(|program| reported.insert((alert.rule.clone(), program)));
+            let retention_ms = if is_unreported {
+                EXITED_PROGRAM_RETENTION_MS
+            } else {
+                alert.resolve_after_ms
+            };
+            if is_enabled(&alert) && now < alert.last_seen + retention_ms {
                 self.0.insert(id, alert);
             } else {
-                changes.push(Alert {
-                    is_on: false,
+                changes.push(MonitoringAlert {
+                    is_firing: false,
                     ..alert
                 });
             }
@@ -173,131 +192,152 @@ impl Open {
 
 /// Evaluates the built-in checks and the configured rules, tracks active alerts and triggers notifications.
 #[derive(Debug, Default)]
-pub struct Alerts {
-    config: Config,
+pub struct AlertManager {
+    config: AlertsConfig,
     /// True if the last attempt to load `alerts.yaml` failed.
-    is_refused: bool,
-    built_in: BuiltIn,
-    of_built_in: Open,
-    of_rules: Open,
-    machines: Machines,
-    commands: Commands,
+    config_load_failed: bool,
+    built_in: BuiltInAlertChecks,
+    built_in_alerts: ActiveAlerts,
+    rule_alerts: ActiveAlerts,
+    unreachable_nodes: UnreachableNodeAlerts,
+    notifier: AlertNotifier,
     /// Monotonic time of the next rule evaluation. Zero means that the rules have just been loaded.
-    next: u64,
+    next_evaluation: u64,
     /// Number of times that an alert about this node fired, increased in severity or was resolved.
-    changes: u64,
+    change_count: u64,
     /// Warnings that have not been logged yet.
-    remarks: Vec<String>,
+    warnings: Vec<String>,
 }
 
-impl Alerts {
+impl AlertManager {
     /// Loads `alerts.yaml` from `dir`. If the file is invalid, keeps the previous rules and returns a warning
     /// for the log.
-    pub fn load(&mut self, folder: &Path) -> Option<String> {
-        self.next = 0;
-        let loaded = config::load(folder);
-        self.is_refused = loaded.is_err();
+    pub fn load(&mut self, dir: &Path) -> Option<String> {
+        self.next_evaluation = 0;
+        let loaded = config::load(dir);
+        self.config_load_failed = loaded.is_err();
         match loaded {
             Ok(config) => self.config = config,
-            Err(why) => return Some(format!("{why}; {} alert rules are active", self.rules())),
+            Err(reason) => return Some(format!("{reason}; {} alert rules are active", self.rule_count())),
         }
         None
     }
 
     /// Returns the number of rules loaded from `alerts.yaml`.
-    pub fn rules(&self) -> usize {
+    pub fn rule_count(&self) -> usize {
         self.config.rules.len()
     }
 
     /// Returns the rules that match no series in `history`.
-    pub fn unmatched(&self, history: &History) -> Vec<Unmatched> {
+    pub fn unmatched_rules(&self, history: &MetricHistory) -> Vec<UnmatchedAlertRule> {
         rules::unmatched(&self.config.rules, history)
     }
 
     /// Iterates over all pending and firing alerts, including the alerts about unreachable nodes.
-    pub fn iter(&self) -> impl Iterator<Item = &Alert> {
-        let machines = self.machines.iter().filter(|alert| self.config.wants(alert));
-        machines.chain(self.own())
+    pub fn iter(&self) -> impl Iterator<Item = &MonitoringAlert> {
+        let node_alerts = self
+            .unreachable_nodes
+            .iter()
+            .filter(|alert| self.config.is_enabled(alert));
+        node_alerts.chain(self.local_alerts())
     }
 
     /// Iterates over the pending and firing alerts about this node.
-    pub fn own(&self) -> impl Iterator<Item = &Alert> {
-        self.of_built_in.0.values().chain(self.of_rules.0.values())
+    pub fn local_alerts(&self) -> impl Iterator<Item = &MonitoringAlert> {
+        self.built_in_alerts.0.values().chain(self.rule_alerts.0.values())
     }
 
     /// Updates the alerts about unreachable nodes from changes in peer status.
     ///
     /// `is_notifier` returns true if this node is responsible for sending cluster-wide notifications.
-    pub fn hear(&mut self, changes: &[(String, Change)], speaks: impl Fn() -> bool, now: Now) {
-        for alert in self.machines.update(changes, speaks, now.steady) {
-            if let Some(command) = self.config.run.as_ref().filter(|_| self.config.wants(&alert)) {
-                self.commands.push(command, &alert, alert.text.clone());
+    pub fn handle_peer_changes(
+        &mut self,
+        changes: &[(String, PeerStatusChange)],
+        is_notifier: impl Fn() -> bool,
+        now: ClockReading,
+    ) {
+        for alert in self.unreachable_nodes.update(changes, is_notifier, now.monotonic) {
+            if let Some(command) = self
+                .config
+                .run
+                .as_ref()
+                .filter(|_| self.config.is_enabled(&alert))
+            {
+                self.notifier.push(command, &alert, alert.text.clone());
             }
         }
     }
 
     /// Removes an unreachable-node alert that was restored from the previous run. Returns false if there is
     /// no such alert for `name`.
-    pub fn forget_machine(&mut self, name: &str) -> bool {
-        self.machines.forget(name)
+    pub fn forget_node(&mut self, name: &str) -> bool {
+        self.unreachable_nodes.forget(name)
     }
 
     /// Evaluates the alerts after a scan and starts notification commands. Returns an event for each alert
     /// that fired or was resolved.
-    pub fn turn(&mut self, facts: &Facts<'_>, now: Now) -> Vec<Event> {
+    pub fn tick(&mut self, inputs: &AlertInputs<'_>, now: ClockReading) -> Vec<MonitoringEvent> {
         let mut events = Vec::new();
-        for alert in self.check(facts, now) {
-            self.changes += 1;
-            let text = alert.sentence();
+        for alert in self.evaluate(inputs, now) {
+            self.change_count += 1;
+            let text = alert.status_message();
             if let Some(command) = &self.config.run {
-                self.commands.push(command, &alert, text.clone());
+                self.notifier.push(command, &alert, text.clone());
             }
-            events.push(Event {
+            events.push(MonitoringEvent {
                 time: now.wall,
                 subject: alert.rule,
-                is_wrong: alert.is_on,
+                is_problem: alert.is_firing,
                 text,
             });
         }
-        self.remarks.extend(self.commands.turn(now.steady));
+        self.warnings.extend(self.notifier.tick(now.monotonic));
         events
     }
 
     /// Removes and returns the warnings that have not been logged yet.
-    pub fn remarks(&mut self) -> Vec<String> {
-        std::mem::take(&mut self.remarks)
+    pub fn take_warnings(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.warnings)
     }
 
     /// Runs the built-in checks, and the configured rules if they are due. Returns the alerts that fired or
     /// were resolved.
-    fn check(&mut self, facts: &Facts<'_>, now: Now) -> Vec<Alert> {
+    fn evaluate(&mut self, inputs: &AlertInputs<'_>, now: ClockReading) -> Vec<MonitoringAlert> {
         let config = &self.config;
-        let is_wanted = |alert: &Alert| config.wants(alert);
-        let mut found = self.built_in.find(facts, now);
-        found
-            .wrong
-            .extend(self.is_refused.then(|| built_in::refused(config.rules.len())));
-        let mut changes = self.of_built_in.update(found, is_wanted, now.steady);
-        if now.steady < self.next {
+        let is_enabled = |alert: &MonitoringAlert| config.is_enabled(alert);
+        let mut evaluation = self.built_in.evaluate(inputs, now);
+        evaluation.triggered.extend(
+            self.config_load_failed
+                .then(|| built_in::rules_load_failed_alert(config.rules.len())),
+        );
+        let mut changes = self.built_in_alerts.update(evaluation, is_enabled, now.monotonic);
+        if now.monotonic < self.next_evaluation {
             return changes;
         }
-        if self.next == 0 {
-            let line = |one: Unmatched| format!("{}: rule {}: {}", config::FILE, one.rule, one.text);
-            let unmatched = rules::unmatched(&config.rules, facts.history);
-            self.remarks.extend(unmatched.into_iter().map(line));
+        if self.next_evaluation == 0 {
+            let line = |unmatched_rule: UnmatchedAlertRule| {
+                format!(
+                    "{}: rule {}: {}",
+                    config::FILE_NAME,
+                    unmatched_rule.rule,
+                    unmatched_rule.text
+                )
+            };
+            let unmatched = rules::unmatched(&config.rules, inputs.history);
+            self.warnings.extend(unmatched.into_iter().map(line));
         }
-        self.next = now.steady + PAUSE;
-        let found = match config.rules.is_empty() {
-            true => Findings::default(),
-            false => rules::find(&config.rules, facts.history, now),
+        self.next_evaluation = now.monotonic + RULE_EVALUATION_INTERVAL_MS;
+        let evaluation = match config.rules.is_empty() {
+            true => AlertEvaluation::default(),
+            false => rules::evaluate(&config.rules, inputs.history, now),
         };
-        changes.extend(self.of_rules.update(found, is_wanted, now.steady));
+        changes.extend(self.rule_alerts.update(evaluation, is_enabled, now.monotonic));
         changes
     }
 }
 
 /// Formats `value` with four significant digits, or as an integer if its magnitude is at least 1000.
-fn rounded(value: f64) -> String {
+fn format_rounded(value: f64) -> String {
     let text = format!("{value:.3e}");
     match value.abs() < 1000.0 {
         true => text.parse().unwrap_or(value).to_string(),

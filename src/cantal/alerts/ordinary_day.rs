@@ -3,31 +3,31 @@
 //! Routine events on a healthy node must not fire any alert. Each injected fault must fire exactly once and
 //! be resolved exactly once.
 
-use super::built_in::Facts;
-use super::tests::alerts;
-use crate::cantal::history::{tests::LIMITS, History, Limits};
-use crate::cantal::scan::Disk;
-use crate::cluster::Now;
+use super::built_in::AlertInputs;
+use super::tests::load_alerts;
+use crate::cantal::history::{tests::LIMITS, HistoryLimits, MetricHistory};
+use crate::cantal::scan::FilesystemUsage;
+use crate::cluster::ClockReading;
 use crate::metrics::schedule;
-use crate::metrics::values::Value;
+use crate::metrics::values::MetricValue;
 
 const GIB: u64 = 1 << 30;
-const MINUTE: u64 = 60;
-const HOUR: u64 = 3600;
-const MIDNIGHT: u64 = 1_900_000_000;
-const SCAN: u64 = 2;
+const MINUTE_SECS: u64 = 60;
+const HOUR_SECS: u64 = 3600;
+const MIDNIGHT_UNIX_SECS: u64 = 1_900_000_000;
+const SCAN_INTERVAL_SECS: u64 = 2;
 
 /// The state of the simulated node at one second of the day.
-struct Machine {
-    disks: Vec<Disk>,
+struct SimulatedNodeSnapshot {
+    disks: Vec<FilesystemUsage>,
     /// Available memory in bytes, out of 16 GiB.
-    available: u64,
-    kills: u64,
+    available_memory: u64,
+    oom_kills: u64,
     /// The kernel's maximum clock error in microseconds, and the clock offset from the cluster in
     /// milliseconds.
     clock: (u64, i64),
     /// PID of `lithos_tree`, or `None` if it is not running.
-    lithos: Option<u32>,
+    lithos_pid: Option<u32>,
     /// The name, state and state start time (second of the day) of each instance that lithos reports.
     instances: Vec<(&'static str, &'static str, u64)>,
     schedule: Option<&'static str>,
@@ -35,45 +35,45 @@ struct Machine {
     scheduling_problem: Option<&'static str>,
 }
 
-fn disk(place: &str, used: u64, available: u64) -> Disk {
-    Disk {
-        place: place.into(),
+fn disk(mount_point: &str, used: u64, available: u64) -> FilesystemUsage {
+    FilesystemUsage {
+        mount_point: mount_point.into(),
         used,
         available,
         files: 1_000_000,
         files_free: 600_000,
         is_readonly: false,
-        is_for_writing: true,
+        should_be_writable: true,
     }
 }
 
-fn ordinary(second: u64) -> Machine {
-    let during = |hour: u64, seconds: u64| (hour * HOUR..hour * HOUR + seconds).contains(&second);
+fn healthy_node(second: u64) -> SimulatedNodeSnapshot {
+    let during = |hour: u64, seconds: u64| (hour * HOUR_SECS..hour * HOUR_SECS + seconds).contains(&second);
     // Logs grow until they are rotated, and a backup uses extra space for three minutes.
-    let used = 30 * GIB + second * 100_000 + if during(3, 3 * MINUTE) { 16 * GIB } else { 0 };
+    let used = 30 * GIB + second * 100_000 + if during(3, 3 * MINUTE_SECS) { 16 * GIB } else { 0 };
     let mut disks = vec![
         disk("/", used, 50 * GIB - used),
         disk("/archive", 19_000 * GIB, 1000 * GIB),
-        Disk {
+        FilesystemUsage {
             files: 0,
             files_free: 0,
             ..disk("/boot/efi", 1 << 20, 500 << 20)
         },
     ];
     // A completely full disk image is mounted read-only for an hour.
-    disks.extend(during(11, HOUR).then(|| Disk {
+    disks.extend(during(11, HOUR_SECS).then(|| FilesystemUsage {
         is_readonly: true,
-        is_for_writing: false,
+        should_be_writable: false,
         ..disk("/mnt", GIB, 0)
     }));
     // The day includes a release every two hours, a worker that exits normally once an hour, one crash, and a
     // restart of lithos.
-    let (release, hour) = (second % (2 * HOUR), second - second % HOUR);
+    let (release, hour) = (second % (2 * HOUR_SECS), second - second % HOUR_SECS);
     let web = match release {
         0..10 => "stopping",
         10..50 => "starting",
         _ if during(15, 4) => "restarting, signal 11, 1 restart",
-        _ if during(15, HOUR) => "ready, signal 11, 1 restart",
+        _ if during(15, HOUR_SECS) => "ready, signal 11, 1 restart",
         _ => "ready",
     };
     let worker = if second - hour < 4 {
@@ -81,19 +81,19 @@ fn ordinary(second: u64) -> Machine {
     } else {
         "ready, exit code 0, 9 restarts, every 999 s"
     };
-    Machine {
+    SimulatedNodeSnapshot {
         disks,
         // A build uses almost all memory for one minute every hour.
-        available: if second % HOUR / MINUTE == 20 {
+        available_memory: if second % HOUR_SECS / MINUTE_SECS == 20 {
             200 << 20
         } else {
             6 * GIB
         },
         // These OOM kills happened before the simulated day.
-        kills: 3,
+        oom_kills: 3,
         // NTP synchronizes every 1024 s and is down for ten minutes. The clock is also briefly 9 s off.
         clock: (
-            if during(4, 10 * MINUTE) {
+            if during(4, 10 * MINUTE_SECS) {
                 16_000_000
             } else {
                 second % 1024 * 500
@@ -104,7 +104,7 @@ fn ordinary(second: u64) -> Machine {
                 (second % 600) as i64 - 300
             },
         ),
-        lithos: (!during(6, 6)).then_some(if second < 6 * HOUR { 70 } else { 71 }),
+        lithos_pid: (!during(6, 6)).then_some(if second < 6 * HOUR_SECS { 70 } else { 71 }),
         instances: vec![
             ("shop/web.0", web, hour),
             ("shop/web.1", "ready", 0),
@@ -115,34 +115,37 @@ fn ordinary(second: u64) -> Machine {
         schedule: match release {
             // Applying the schedule fails once and succeeds on the retry.
             0..20 if during(8, 20) => Some("failed: shop"),
-            0..240 => Some(schedule::UNDER_WAY),
+            0..240 => Some(schedule::IN_PROGRESS_TEXT),
             _ => None,
         },
     }
 }
 
-fn record(machine: &Machine, history: &mut History) {
+fn record(node: &SimulatedNodeSnapshot, history: &mut MetricHistory) {
     let levels = [
         ("memory.MemTotal", 16 * GIB),
-        ("memory.available", machine.available),
-        ("clock.largest_error", machine.clock.0),
+        ("memory.available", node.available_memory),
+        ("clock.largest_error", node.clock.0),
     ];
     for (metric, value) in levels {
-        history.record(&[("metric", metric)], Value::Integer(value as i64));
+        history.record(&[("metric", metric)], MetricValue::Integer(value as i64));
     }
-    history.record(&[("metric", "vmstat.oom_kill")], Value::Counter(machine.kills));
-    if let Some(pid) = machine.lithos {
-        for (name, text, since) in &machine.instances {
-            let state = Value::State((MIDNIGHT + since) * 1000, text.to_string());
+    history.record(
+        &[("metric", "vmstat.oom_kill")],
+        MetricValue::Counter(node.oom_kills),
+    );
+    if let Some(pid) = node.lithos_pid {
+        for (name, text, since) in &node.instances {
+            let state = MetricValue::State((MIDNIGHT_UNIX_SECS + since) * 1000, text.to_string());
             history.record(&[("pid", &pid.to_string()), ("state", name)], state);
         }
     }
     for (name, text) in [
-        (schedule::NAME, machine.schedule),
-        (schedule::MISSING_INSTANCES, machine.missing_instances),
-        (schedule::PROBLEM, machine.scheduling_problem),
+        (schedule::STATE_METRIC, node.schedule),
+        (schedule::MISSING_INSTANCES, node.missing_instances),
+        (schedule::SCHEDULING_PROBLEM, node.scheduling_problem),
     ] {
-        let state = Value::State(u64::from(text.is_some()), text.unwrap_or_default().into());
+        let state = MetricValue::State(u64::from(text.is_some()), text.unwrap_or_default().into());
         history.record(&[("pid", "80"), ("state", name)], state);
     }
 }
@@ -151,100 +154,100 @@ fn record(machine: &Machine, history: &mut History) {
 ///
 /// From 12:30 on, `fault` modifies the node before each scan. Its second argument is the number of seconds
 /// since 12:30.
-fn told(config: &str, hours: (u64, u64), fault: impl Fn(&mut Machine, u64)) -> Vec<String> {
-    let (mut alerts, wrong) = alerts(config);
-    assert_eq!(wrong, None);
-    let (mut history, mut told) = (
-        History::new(Limits {
-            age: 60_000,
+fn simulate(config: &str, hours: (u64, u64), fault: impl Fn(&mut SimulatedNodeSnapshot, u64)) -> Vec<String> {
+    let (mut alerts, load_error) = load_alerts(config);
+    assert_eq!(load_error, None);
+    let (mut history, mut notifications) = (
+        MetricHistory::new(HistoryLimits {
+            max_age_ms: 60_000,
             ..LIMITS
         }),
         Vec::new(),
     );
-    for second in (hours.0 * HOUR..hours.1 * HOUR).step_by(SCAN as usize) {
-        let mut machine = ordinary(second);
-        if let Some(since) = second.checked_sub(12 * HOUR + 30 * MINUTE) {
-            fault(&mut machine, since);
+    for second in (hours.0 * HOUR_SECS..hours.1 * HOUR_SECS).step_by(SCAN_INTERVAL_SECS as usize) {
+        let mut node = healthy_node(second);
+        if let Some(since) = second.checked_sub(12 * HOUR_SECS + 30 * MINUTE_SECS) {
+            fault(&mut node, since);
         }
-        let now = Now {
-            wall: (MIDNIGHT + second) * 1000,
-            steady: 1000 + second * 1000,
+        let now = ClockReading {
+            wall: (MIDNIGHT_UNIX_SECS + second) * 1000,
+            monotonic: 1000 + second * 1000,
         };
-        history.begin(now.steady);
-        record(&machine, &mut history);
-        let facts = Facts {
+        history.begin_scan(now.monotonic);
+        record(&node, &mut history);
+        let inputs = AlertInputs {
             history: &history,
-            disks: &machine.disks,
-            degraded: &[],
-            clock: Some(machine.clock.1),
-            runs: &|pid| machine.lithos == Some(pid),
-            is_lithos_running: &|| machine.lithos.is_some(),
+            disks: &node.disks,
+            degraded_arrays: &[],
+            clock_offset_ms: Some(node.clock.1),
+            process_exists: &|pid| node.lithos_pid == Some(pid),
+            is_lithos_running: &|| node.lithos_pid.is_some(),
         };
-        for alert in alerts.check(&facts, now) {
-            let what = if alert.is_on {
-                format!("{} {}", alert.severity.word(), alert.text)
+        for alert in alerts.evaluate(&inputs, now) {
+            let status = if alert.is_firing {
+                format!("{} {}", alert.severity.as_str(), alert.text)
             } else {
                 "ok".into()
             };
-            told.push(format!(
-                "{}:{:02} {} {what}",
-                second / HOUR,
-                second % HOUR / MINUTE,
+            notifications.push(format!(
+                "{}:{:02} {} {status}",
+                second / HOUR_SECS,
+                second % HOUR_SECS / MINUTE_SECS,
                 alert.rule
             ));
         }
     }
-    told
+    notifications
 }
 
 /// Simulates 12:00 to 13:00 with a ten-minute `fault` at 12:30, and returns the notifications.
-fn told_of(fault: impl Fn(&mut Machine, u64)) -> Vec<String> {
-    told("{}", (12, 13), |machine, since| {
-        if since < 10 * MINUTE {
-            fault(machine, since)
+fn simulate_fault(fault: impl Fn(&mut SimulatedNodeSnapshot, u64)) -> Vec<String> {
+    simulate("{}", (12, 13), |node, since| {
+        if since < 10 * MINUTE_SECS {
+            fault(node, since)
         }
     })
 }
 
-fn crash(machine: &mut Machine, since: u64) {
-    machine.instances[0] = (
+fn crash(node: &mut SimulatedNodeSnapshot, since: u64) {
+    node.instances[0] = (
         "shop/web.0",
         "restarting, exit code 1, 27 restarts, every 3 s",
-        12 * HOUR + 30 * MINUTE + since,
+        12 * HOUR_SECS + 30 * MINUTE_SECS + since,
     );
 }
 
 #[test]
-fn an_ordinary_day_is_quiet() {
-    assert_eq!(told("{}", (0, 24), |_, _| ()), [""; 0]);
+fn healthy_day_fires_no_alerts() {
+    assert_eq!(simulate("{}", (0, 24), |_, _| ()), [""; 0]);
 }
 
 #[test]
-fn a_crash_loop_is_over_when_lithos_says_so() {
-    let begin =
+fn crash_loop_is_resolved_only_by_running_lithos() {
+    let firing =
         "12:30 crash-loop critical shop/web is in a crash loop: exit code 1, 27 restarts (1 of 2 instances)";
-    assert_eq!(told_of(crash), [begin, "12:40 crash-loop ok"]);
-    let without_lithos = told_of(|machine, since| {
-        if since < MINUTE {
-            crash(machine, since)
+    assert_eq!(simulate_fault(crash), [firing, "12:40 crash-loop ok"]);
+    let without_lithos = simulate_fault(|node, since| {
+        if since < MINUTE_SECS {
+            crash(node, since)
         } else {
-            machine.lithos = None
+            node.lithos_pid = None
         }
     });
     let down = "12:32 lithos-down critical lithos_tree has exited, so its containers are stopped or unsupervised; see systemctl status lithos";
     assert_eq!(
         without_lithos,
-        [begin, down, "12:40 crash-loop ok", "12:40 lithos-down ok"]
+        [firing, down, "12:40 crash-loop ok", "12:40 lithos-down ok"]
     );
-    let removed = told_of(|machine, since| {
-        if since < MINUTE {
-            crash(machine, since)
+    let removed = simulate_fault(|node, since| {
+        if since < MINUTE_SECS {
+            crash(node, since)
         } else {
-            machine.instances.clear()
+            node.instances.clear()
         }
     });
-    assert_eq!(removed, [begin, "12:31 crash-loop ok"]);
-    let late = told_of(|machine, _| machine.instances[2].1 = "not ready");
+    assert_eq!(removed, [firing, "12:31 crash-loop ok"]);
+    let late = simulate_fault(|node, _| node.instances[2].1 = "not ready");
     assert_eq!(
         late,
         [
@@ -255,13 +258,13 @@ fn a_crash_loop_is_over_when_lithos_says_so() {
 }
 
 #[test]
-fn disks_fill_up_and_fail() {
+fn alerts_on_full_and_read_only_disks() {
     // In the last minutes, free space flaps around the critical threshold.
-    let fills = told_of(|machine, since| {
-        machine.disks[0] = disk(
+    let fills = simulate_fault(|node, since| {
+        node.disks[0] = disk(
             "/",
             46 * GIB,
-            if since > 7 * MINUTE && since % 20 < 10 {
+            if since > 7 * MINUTE_SECS && since % 20 < 10 {
                 GIB
             } else {
                 4 * GIB
@@ -274,7 +277,7 @@ fn disks_fill_up_and_fail() {
         "12:41 disk-full ok",
     ];
     assert_eq!(fills, expected);
-    let files = told_of(|machine, _| machine.disks[0].files_free = 12);
+    let files = simulate_fault(|node, _| node.disks[0].files_free = 12);
     assert_eq!(
         files,
         [
@@ -282,7 +285,7 @@ fn disks_fill_up_and_fail() {
             "12:41 disk-full ok"
         ]
     );
-    let failed = told_of(|machine, _| machine.disks[1].is_readonly = true);
+    let failed = simulate_fault(|node, _| node.disks[1].is_readonly = true);
     assert_eq!(
         failed,
         [
@@ -293,8 +296,8 @@ fn disks_fill_up_and_fail() {
 }
 
 #[test]
-fn memory_runs_out() {
-    let low = told_of(|machine, _| machine.available = 600 << 20);
+fn alerts_on_low_memory_and_oom_kills() {
+    let low = simulate_fault(|node, _| node.available_memory = 600 << 20);
     assert_eq!(
         low,
         [
@@ -302,8 +305,8 @@ fn memory_runs_out() {
             "12:41 memory-low ok"
         ]
     );
-    let killed = told("{}", (12, 13), |machine, since| {
-        machine.kills = 4 + since.min(5 * MINUTE) / MINUTE
+    let killed = simulate("{}", (12, 13), |node, since| {
+        node.oom_kills = 4 + since.min(5 * MINUTE_SECS) / MINUTE_SECS
     });
     assert!(
         killed[0].starts_with("12:30 out-of-memory warning the kernel killed a process"),
@@ -313,8 +316,8 @@ fn memory_runs_out() {
 }
 
 #[test]
-fn clocks_go_wrong() {
-    let behind = told_of(|machine, _| machine.clock.1 = -42_000);
+fn alerts_on_clock_skew_and_lost_synchronization() {
+    let behind = simulate_fault(|node, _| node.clock.1 = -42_000);
     assert_eq!(
         behind,
         [
@@ -322,23 +325,23 @@ fn clocks_go_wrong() {
             "12:40 clock-off ok"
         ]
     );
-    let uncorrected = |machine: &mut Machine, _| machine.clock.0 = 16_000_000;
+    let uncorrected = |node: &mut SimulatedNodeSnapshot, _| node.clock.0 = 16_000_000;
     let stopped = "13:30 clock-off warning the clock is no longer synchronized; check the NTP service";
-    assert_eq!(told("{}", (12, 14), uncorrected), [stopped]);
+    assert_eq!(simulate("{}", (12, 14), uncorrected), [stopped]);
     assert_eq!(
-        told("{}", (13, 15), uncorrected),
+        simulate("{}", (13, 15), uncorrected),
         [""; 0],
         "a virtual machine that never had NTP"
     );
 }
 
 #[test]
-fn a_schedule_is_not_applied() {
-    let failed = told_of(|machine, _| machine.schedule = Some("failed: shop"));
-    let begin = "12:31 schedule-not-applied critical verwalter has not applied the schedule (failed: shop); see verwalter status";
-    assert_eq!(failed, [begin, "12:40 schedule-not-applied ok"]);
-    let stuck = told("{}", (12, 13), |machine, _| {
-        machine.schedule = Some(schedule::UNDER_WAY)
+fn alerts_on_unapplied_schedule() {
+    let failed = simulate_fault(|node, _| node.schedule = Some("failed: shop"));
+    let firing = "12:31 schedule-not-applied critical verwalter has not applied the schedule (failed: shop); see verwalter status";
+    assert_eq!(failed, [firing, "12:40 schedule-not-applied ok"]);
+    let stuck = simulate("{}", (12, 13), |node, _| {
+        node.schedule = Some(schedule::IN_PROGRESS_TEXT)
     });
     assert!(
         stuck.len() == 1 && stuck[0].starts_with("12:45 schedule-not-applied warning"),
@@ -348,20 +351,21 @@ fn a_schedule_is_not_applied() {
 
 #[test]
 fn missing_and_unplaced_instances_raise_one_alert_each() {
-    let stopped = told_of(|machine, _| (machine.lithos, machine.missing_instances) = (None, Some("shop")));
-    let begin = "12:31 instances-missing critical lithos reports no instances of shop, although they are scheduled on this node; see systemctl status lithos";
-    assert_eq!(stopped, [begin, "12:40 instances-missing ok"]);
+    let stopped = simulate_fault(|node, _| (node.lithos_pid, node.missing_instances) = (None, Some("shop")));
+    let firing = "12:31 instances-missing critical lithos reports no instances of shop, although they are scheduled on this node; see systemctl status lithos";
+    assert_eq!(stopped, [firing, "12:40 instances-missing ok"]);
     let unplaced =
-        told_of(|machine, _| machine.scheduling_problem = Some("shop/web: no place for 2 of 5 instances"));
-    let begin = "12:31 scheduling-problem warning the scheduler reports a problem (shop/web: no place for 2 of 5 instances); see verwalter status";
-    assert_eq!(unplaced, [begin, "12:40 scheduling-problem ok"]);
+        simulate_fault(|node, _| node.scheduling_problem = Some("shop/web: no place for 2 of 5 instances"));
+    let firing = "12:31 scheduling-problem warning the scheduler reports a problem (shop/web: no place for 2 of 5 instances); see verwalter status";
+    assert_eq!(unplaced, [firing, "12:40 scheduling-problem ok"]);
 }
 
 #[test]
-fn operators_replace_and_ignore_them() {
+fn built_in_alerts_can_be_ignored_disabled_or_replaced() {
     let count = |config| {
-        let full = |machine: &mut Machine, _| machine.disks = vec![disk("/", GIB, 0), disk("/srv", GIB, 0)];
-        told(config, (12, 13), full).len()
+        let full =
+            |node: &mut SimulatedNodeSnapshot, _| node.disks = vec![disk("/", GIB, 0), disk("/srv", GIB, 0)];
+        simulate(config, (12, 13), full).len()
     };
     assert_eq!(count("{}"), 2);
     assert_eq!(count("ignore: [{rule: disk-full, mountpoint: /srv}]"), 1);

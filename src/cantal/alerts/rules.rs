@@ -4,71 +4,80 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_derive::Serialize;
 
-use super::config::Rule;
-use super::{rounded, Alert, Findings};
-use crate::cantal::history::{History, Key, View};
-use crate::cantal::query::{described, Number};
-use crate::cluster::Now;
+use super::config::AlertRule;
+use super::{format_rounded, AlertEvaluation, MonitoringAlert};
+use crate::cantal::history::{MetricHistory, SeriesKey, SeriesView};
+use crate::cantal::query::{described_metrics, SampleValue};
+use crate::cluster::ClockReading;
 use crate::config::suggest::closest;
 
 /// Number of recent scans over which the rate of a counter is computed.
-const SAMPLES: usize = 6;
+const RATE_WINDOW_SCANS: usize = 6;
 /// A series whose latest sample is more than this many scans old is considered gone.
-const FRESH: u64 = 5;
+const MAX_SAMPLE_AGE_SCANS: u64 = 5;
 /// Upper limit on the time for which a value must be healthy before its alert is resolved. Below this limit,
 /// the rule's `after` duration is used.
-const CALM: u64 = 300_000;
+const MAX_RESOLVE_DELAY_MS: u64 = 300_000;
 
 /// Minimum time for which a series must be missing before an alert fires. The agent needs several scans to
 /// discover all series.
-const FINDING: u64 = 20_000;
+const MIN_MISSING_DURATION_MS: u64 = 20_000;
 
 /// An alert rule that matches no series in the history.
 #[derive(Debug, PartialEq, Eq, Serialize)]
-pub struct Unmatched {
+pub struct UnmatchedAlertRule {
     pub rule: String,
     /// An explanation of why no series matches.
     pub text: String,
 }
 
 /// Evaluates `rules` against the latest values in `history`.
-pub fn find(rules: &BTreeMap<String, Rule>, history: &History, now: Now) -> Findings {
-    let mut found = Findings::default();
+pub fn evaluate(
+    rules: &BTreeMap<String, AlertRule>,
+    history: &MetricHistory,
+    now: ClockReading,
+) -> AlertEvaluation {
+    let mut evaluation = AlertEvaluation::default();
     let mut missing: BTreeMap<_, _> = rules.iter().filter(|(_, rule)| rule.missing).collect();
-    for view in history.series().filter(|view| view.last().1 <= FRESH) {
+    for view in history
+        .series()
+        .filter(|view| view.last().1 <= MAX_SAMPLE_AGE_SCANS)
+    {
         let key = view.key();
         let Some(metric) = key.get("metric") else { continue };
-        let fitting = rules
+        let matching = rules
             .iter()
-            .filter(|(_, rule)| rule.metric == metric && rule.fits(key));
-        for (name, rule) in fitting {
+            .filter(|(_, rule)| rule.metric == metric && rule.matches_labels(key));
+        for (name, rule) in matching {
             missing.remove(name);
             let Some(value) = rule.value(&view, history, now) else {
                 continue;
             };
-            let program = program(key);
-            found
-                .known
+            let program = program_key(key);
+            evaluation
+                .reported
                 .extend(program.clone().map(|program| (name.clone(), program)));
-            if rule.is_wrong(value) {
-                let text = format!("{} is {}", names(key), rounded(value));
-                found.wrong.push(Alert {
-                    after: rule.after,
-                    calm: rule.after.min(CALM),
-                    program,
-                    ..Alert::new(name, key.clone(), rule.severity, value, text)
+            if rule.is_violated_by(value) {
+                let text = format!("{} is {}", format_labels(key), format_rounded(value));
+                evaluation.triggered.push(MonitoringAlert {
+                    fire_after_ms: rule.after,
+                    resolve_after_ms: rule.after.min(MAX_RESOLVE_DELAY_MS),
+                    program_key: program,
+                    ..MonitoringAlert::new(name, key.clone(), rule.severity, value, text)
                 });
             }
         }
     }
-    found
-        .wrong
-        .extend(missing.into_iter().map(|(name, rule)| rule.misses(name)));
-    found
+    evaluation.triggered.extend(
+        missing
+            .into_iter()
+            .map(|(name, rule)| rule.missing_series_alert(name)),
+    );
+    evaluation
 }
 
 /// Formats the labels of `key`, for example `group=web metric=queue`.
-pub fn names(key: &Key) -> String {
+pub fn format_labels(key: &SeriesKey) -> String {
     let names: Vec<_> = key
         .pairs()
         .map(|(name, value)| format!("{name}={value}"))
@@ -78,13 +87,13 @@ pub fn names(key: &Key) -> String {
 
 /// Returns `key` without its `pid` label, which identifies an application metric across restarts. Returns
 /// `None` if no application publishes the series.
-fn program(key: &Key) -> Option<Key> {
+fn program_key(key: &SeriesKey) -> Option<SeriesKey> {
     let is_published = key.get("pid").is_some() && (key.get("group").or(key.get("state"))).is_some();
-    is_published.then(|| Key::new(&key.pairs().filter(|pair| pair.0 != "pid").collect::<Vec<_>>()))
+    is_published.then(|| SeriesKey::new(&key.pairs().filter(|pair| pair.0 != "pid").collect::<Vec<_>>()))
 }
 
 /// Returns the rules that match no series from the last hour.
-pub fn unmatched(rules: &BTreeMap<String, Rule>, history: &History) -> Vec<Unmatched> {
+pub fn unmatched(rules: &BTreeMap<String, AlertRule>, history: &MetricHistory) -> Vec<UnmatchedAlertRule> {
     if rules.is_empty() {
         return Vec::new();
     }
@@ -92,14 +101,14 @@ pub fn unmatched(rules: &BTreeMap<String, Rule>, history: &History) -> Vec<Unmat
     for key in history.series().map(|view| view.key()) {
         let Some(metric) = key.get("metric") else { continue };
         metrics.insert(metric);
-        let fitting = rules
+        let matching = rules
             .iter()
-            .filter(|(_, rule)| rule.metric == metric && rule.fits(key));
-        matched.extend(fitting.map(|(name, _)| name));
+            .filter(|(_, rule)| rule.metric == metric && rule.matches_labels(key));
+        matched.extend(matching.map(|(name, _)| name));
     }
-    let why = |name: &String, rule: &Rule| {
-        let mut wanted = std::iter::once(&rule.metric).chain(&rule.of);
-        let Some(missing) = wanted.find(|metric| !metrics.contains(metric.as_str())) else {
+    let explain = |name: &String, rule: &AlertRule| {
+        let mut required = std::iter::once(&rule.metric).chain(&rule.of);
+        let Some(missing) = required.find(|metric| !metrics.contains(metric.as_str())) else {
             let with: Vec<_> = rule
                 .with
                 .iter()
@@ -108,12 +117,12 @@ pub fn unmatched(rules: &BTreeMap<String, Rule>, history: &History) -> Vec<Unmat
             let text = format!(
                 "no series of metric {} has the labels {}",
                 rule.metric,
-                names(&Key::new(&with))
+                format_labels(&SeriesKey::new(&with))
             );
             return (!matched.contains(name)).then_some(text);
         };
         Some(
-            match closest(missing, described().chain(metrics.iter().copied())) {
+            match closest(missing, described_metrics().chain(metrics.iter().copied())) {
                 Some(near) if near != missing => {
                     format!("unknown metric {missing}; did you mean {near}?")
                 }
@@ -121,69 +130,71 @@ pub fn unmatched(rules: &BTreeMap<String, Rule>, history: &History) -> Vec<Unmat
             },
         )
     };
-    let one = |(name, rule)| {
-        why(name, rule).map(|text| Unmatched {
+    let to_unmatched = |(name, rule)| {
+        explain(name, rule).map(|text| UnmatchedAlertRule {
             rule: name.clone(),
             text,
         })
     };
-    rules.iter().filter_map(one).collect()
+    rules.iter().filter_map(to_unmatched).collect()
 }
 
-impl Rule {
+impl AlertRule {
     /// Creates the alert for a rule that matches no series. The alert is resolved as soon as a series
     /// appears, because a job may run for only a few seconds a day.
-    fn misses(&self, name: &str) -> Alert {
+    fn missing_series_alert(&self, name: &str) -> MonitoringAlert {
         let with = self.with.iter().map(|(name, value)| (&**name, &**value));
-        let key = Key::new(&with.chain([("metric", &*self.metric)]).collect::<Vec<_>>());
-        let text = format!("{} is missing", names(&key));
-        Alert {
+        let key = SeriesKey::new(&with.chain([("metric", &*self.metric)]).collect::<Vec<_>>());
+        let text = format!("{} is missing", format_labels(&key));
+        MonitoringAlert {
             is_missing: true,
-            after: self.after.max(FINDING),
-            ..Alert::new(name, key, self.severity, 0.0, text)
+            fire_after_ms: self.after.max(MIN_MISSING_DURATION_MS),
+            ..MonitoringAlert::new(name, key, self.severity, 0.0, text)
         }
     }
 
-    fn fits(&self, key: &Key) -> bool {
+    fn matches_labels(&self, key: &SeriesKey) -> bool {
         self.with.iter().all(|(name, value)| key.get(name) == Some(value))
     }
 
-    fn is_wrong(&self, value: f64) -> bool {
-        self.above.is_some_and(|most| value > most.0) || self.below.is_some_and(|least| value < least.0)
+    fn is_violated_by(&self, value: f64) -> bool {
+        self.above.is_some_and(|max| value > max.0) || self.below.is_some_and(|min| value < min.0)
     }
 
     /// Returns the value to compare with the thresholds, or `None` if it cannot be computed yet.
-    fn value(&self, view: &View<'_>, history: &History, now: Now) -> Option<f64> {
-        let value = current(view, history, now)?;
-        let Some(of) = &self.of else { return Some(value) };
+    fn value(&self, view: &SeriesView<'_>, history: &MetricHistory, now: ClockReading) -> Option<f64> {
+        let value = current_value(view, history, now)?;
+        let Some(total_metric) = &self.of else {
+            return Some(value);
+        };
         let key = view.key();
         let pairs: Vec<_> = key
             .pairs()
-            .map(|(name, value)| (name, if name == "metric" { of } else { value }))
+            .map(|(name, value)| (name, if name == "metric" { total_metric } else { value }))
             .collect();
-        let whole = current(&history.get(&pairs)?, history, now)?;
-        (whole != 0.0).then(|| 100.0 * value / whole)
+        let total = current_value(&history.get(&pairs)?, history, now)?;
+        (total != 0.0).then(|| 100.0 * value / total)
     }
 }
 
 /// Returns the latest value of a gauge, or the rate per second of a counter.
-fn current(view: &View<'_>, history: &History, now: Now) -> Option<f64> {
-    let number = |bits| Number::new(view.kind(), bits);
+fn current_value(view: &SeriesView<'_>, history: &MetricHistory, now: ClockReading) -> Option<f64> {
+    let number = |bits| SampleValue::new(view.kind(), bits);
     let newest = number(view.last().0);
-    if !matches!(newest, Number::Counter(_)) {
-        return Some(newest.float());
+    if !matches!(newest, SampleValue::Counter(_)) {
+        return Some(newest.to_f64());
     }
-    let dates = history.times().map(|at| now.past(at));
-    let there = view
-        .samples(SAMPLES)
+    let timestamps = history.times().map(|at| now.signed_to_wall_time(at));
+    let samples = view
+        .samples(RATE_WINDOW_SCANS)
         .into_iter()
-        .zip(dates)
-        .filter_map(|(bits, date)| Some((number(bits?), date)));
-    let there: Vec<(Number, u64)> = there.collect();
-    let growth: f64 = there
+        .zip(timestamps)
+        .filter_map(|(bits, timestamp)| Some((number(bits?), timestamp)));
+    let samples: Vec<(SampleValue, u64)> = samples.collect();
+    let growth: f64 = samples
         .windows(2)
-        .filter_map(|pair| Some(pair.first()?.0.change(pair.get(1)?.0).float()))
+        .filter_map(|pair| Some(pair.first()?.0.change_since(pair.get(1)?.0).to_f64()))
         .sum();
-    let time = there.first()?.1.saturating_sub(there.last()?.1);
-    (time > 0).then(|| growth * 1000.0 / time as f64)
+    let elapsed_ms = samples.first()?.1.saturating_sub(samples.last()?.1);
+    (elapsed_ms > 0).then(|| growth * 1000.0 / elapsed_ms as f64)
 }

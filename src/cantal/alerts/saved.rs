@@ -5,23 +5,23 @@ use std::collections::BTreeMap;
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::built_in::is_found_anew;
-use super::config::Severity;
-use super::{Alert, Alerts};
-use crate::cantal::history::Key;
-use crate::cluster::Now;
+use super::built_in::is_detectable_after_restart;
+use super::config::AlertSeverity;
+use super::{AlertManager, MonitoringAlert};
+use crate::cantal::history::SeriesKey;
+use crate::cluster::ClockReading;
 
 /// Time after a restart during which restored alerts are not resolved. The agent needs several scans to
 /// detect the problems again.
-const FINDING: u64 = 30_000;
+const RESTART_GRACE_PERIOD_MS: u64 = 30_000;
 
-type Names = BTreeMap<String, String>;
+type SavedAlertLabels = BTreeMap<String, String>;
 
 #[derive(Serialize, Deserialize)]
-struct Saved {
+struct SavedAlert {
     rule: String,
-    key: Names,
-    severity: Severity,
+    key: SavedAlertLabels,
+    severity: AlertSeverity,
     /// `None` stands for infinity, which JSON cannot represent.
     value: Option<f64>,
     text: String,
@@ -29,81 +29,84 @@ struct Saved {
     is_missing: bool,
     /// Start time of the alert, in milliseconds since the Unix epoch.
     since: u64,
-    calm: u64,
-    program: Option<Names>,
+    #[serde(rename = "calm")]
+    resolve_after_ms: u64,
+    program: Option<SavedAlertLabels>,
     /// For an unreachable-node alert, true if this node sent the notification. `None` for all other alerts.
-    is_told: Option<bool>,
+    #[serde(rename = "is_told")]
+    is_notified: Option<bool>,
 }
 
-fn names(key: &Key) -> Names {
+fn to_labels(key: &SeriesKey) -> SavedAlertLabels {
     key.pairs()
         .map(|(name, value)| (name.into(), value.into()))
         .collect()
 }
 
-fn key(names: &Names) -> Key {
-    let pairs = names.iter().map(|(name, value)| (&**name, &**value));
-    Key::new(&pairs.collect::<Vec<_>>())
+fn to_key(labels: &SavedAlertLabels) -> SeriesKey {
+    let pairs = labels.iter().map(|(name, value)| (&**name, &**value));
+    SeriesKey::new(&pairs.collect::<Vec<_>>())
 }
 
-impl Alerts {
+impl AlertManager {
     /// Serializes the firing alerts as JSON for `restore`.
-    pub fn saved(&self, now: Now) -> Vec<u8> {
-        let own = self
-            .own()
-            .filter(|alert| alert.is_on && is_found_anew(alert))
+    pub fn to_saved_json(&self, now: ClockReading) -> Vec<u8> {
+        let local = self
+            .local_alerts()
+            .filter(|alert| alert.is_firing && is_detectable_after_restart(alert))
             .map(|alert| (alert, None));
-        let machines = self
-            .machines
-            .told()
-            .map(|(alert, is_told)| (alert, Some(is_told)));
-        let one = |(alert, is_told): (&Alert, _)| Saved {
+        let node_alerts = self
+            .unreachable_nodes
+            .iter_with_notified()
+            .map(|(alert, is_notified)| (alert, Some(is_notified)));
+        let to_saved = |(alert, is_notified): (&MonitoringAlert, _)| SavedAlert {
             rule: alert.rule.clone(),
-            key: names(&alert.key),
+            key: to_labels(&alert.key),
             severity: alert.severity,
             value: Some(alert.value),
             text: alert.text.clone(),
             is_built_in: alert.is_built_in,
             is_missing: alert.is_missing,
-            since: now.date(alert.since),
-            calm: alert.calm,
-            program: alert.program.as_ref().map(names),
-            is_told,
+            since: now.to_wall_time(alert.since),
+            resolve_after_ms: alert.resolve_after_ms,
+            program: alert.program_key.as_ref().map(to_labels),
+            is_notified,
         };
-        serde_json::to_vec(&own.chain(machines).map(one).collect::<Vec<_>>()).unwrap_or_default()
+        serde_json::to_vec(&local.chain(node_alerts).map(to_saved).collect::<Vec<_>>()).unwrap_or_default()
     }
 
     /// Returns a counter that increases whenever the alerts need to be saved again.
-    pub fn changes(&self) -> u64 {
-        self.changes + self.machines.changes
+    pub fn revision(&self) -> u64 {
+        self.change_count + self.unreachable_nodes.change_count
     }
 
     /// Restores saved alerts. Call this before the first evaluation. Invalid JSON is ignored.
-    pub fn restore(&mut self, text: &[u8], now: Now) {
-        for saved in serde_json::from_slice::<Vec<Saved>>(text).unwrap_or_default() {
+    pub fn restore(&mut self, text: &[u8], now: ClockReading) {
+        for saved in serde_json::from_slice::<Vec<SavedAlert>>(text).unwrap_or_default() {
             let (age, value) = (
                 now.wall.saturating_sub(saved.since),
                 saved.value.unwrap_or(f64::INFINITY),
             );
-            let alert = Alert {
+            let alert = MonitoringAlert {
                 is_built_in: saved.is_built_in,
                 is_missing: saved.is_missing,
-                is_on: true,
-                since: now.steady.saturating_sub(age),
-                seen: now.steady + FINDING,
-                calm: saved.calm,
-                program: saved.program.as_ref().map(key),
-                ..Alert::new(&saved.rule, key(&saved.key), saved.severity, value, saved.text)
+                is_firing: true,
+                since: now.monotonic.saturating_sub(age),
+                last_seen: now.monotonic + RESTART_GRACE_PERIOD_MS,
+                resolve_after_ms: saved.resolve_after_ms,
+                program_key: saved.program.as_ref().map(to_key),
+                ..MonitoringAlert::new(&saved.rule, to_key(&saved.key), saved.severity, value, saved.text)
             };
-            let open = match saved.is_told {
-                Some(is_told) => {
-                    self.machines.restore(alert, is_told, age, now.steady);
+            let active = match saved.is_notified {
+                Some(is_notified) => {
+                    self.unreachable_nodes
+                        .restore(alert, is_notified, age, now.monotonic);
                     continue;
                 }
-                None if alert.is_built_in => &mut self.of_built_in,
-                None => &mut self.of_rules,
+                None if alert.is_built_in => &mut self.built_in_alerts,
+                None => &mut self.rule_alerts,
             };
-            open.0.insert((saved.rule, alert.key.clone()), alert);
+            active.0.insert((saved.rule, alert.key.clone()), alert);
         }
     }
 }

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::cantal::history::tests::LIMITS;
-use crate::metrics::values::Value;
-use crate::sys::fs::tests::Temp;
+use crate::metrics::values::MetricValue;
+use crate::sys::fs::tests::TestTempDir;
 
 const RULES: &str = "
 rules:
@@ -11,46 +11,46 @@ rules:
   errors: {metric: errors, with: {group: web}, above: 2.5, severity: warning}
 ";
 
-fn facts(history: &History) -> Facts<'_> {
-    Facts {
+fn alert_inputs(history: &MetricHistory) -> AlertInputs<'_> {
+    AlertInputs {
         history,
         disks: &[],
-        degraded: &[],
-        clock: None,
-        runs: &|_| true,
+        degraded_arrays: &[],
+        clock_offset_ms: None,
+        process_exists: &|_| true,
         is_lithos_running: &|| true,
     }
 }
 
-pub fn alerts(text: &str) -> (Alerts, Option<String>) {
-    let dir = Temp::new();
-    std::fs::write(dir.0.join(config::FILE), text).unwrap();
-    let mut alerts = Alerts::default();
-    let wrong = alerts.load(&dir.0);
-    (alerts, wrong)
+pub fn load_alerts(text: &str) -> (AlertManager, Option<String>) {
+    let dir = TestTempDir::new();
+    std::fs::write(dir.0.join(config::FILE_NAME), text).unwrap();
+    let mut alerts = AlertManager::default();
+    let load_error = alerts.load(&dir.0);
+    (alerts, load_error)
 }
 
 #[test]
-fn alerts_begin_after_their_time_and_end() {
-    let (mut alerts, wrong) = alerts(RULES);
-    assert_eq!((wrong, alerts.rules()), (None, 2));
-    let mut history = History::new(LIMITS);
-    let mut said = Vec::new();
-    for pass in 0..100u64 {
-        let now = Now {
-            wall: 1_000_000 + pass * 2000,
-            steady: pass * 2000,
+fn alert_fires_after_its_delay_and_is_resolved() {
+    let (mut alerts, load_error) = load_alerts(RULES);
+    assert_eq!((load_error, alerts.rule_count()), (None, 2));
+    let mut history = MetricHistory::new(LIMITS);
+    let mut notifications = Vec::new();
+    for scan in 0..100u64 {
+        let now = ClockReading {
+            wall: 1_000_000 + scan * 2000,
+            monotonic: scan * 2000,
         };
-        history.begin(now.steady);
+        history.begin_scan(now.monotonic);
         // Only one of the two disks fills up, for 90 seconds.
-        for (place, free) in [
+        for (label, free) in [
             ("/", 500),
-            ("/srv", if (20..65).contains(&pass) { 50 } else { 500 }),
+            ("/srv", if (20..65).contains(&scan) { 50 } else { 500 }),
         ] {
             let mut record = |metric, value| {
                 history.record(
-                    &[("metric", metric), ("mountpoint", place)],
-                    Value::Integer(value),
+                    &[("metric", metric), ("mountpoint", label)],
+                    MetricValue::Integer(value),
                 )
             };
             record("filesystem.available", free);
@@ -60,19 +60,19 @@ fn alerts_begin_after_their_time_and_end() {
         for group in ["web", "mail"] {
             history.record(
                 &[("group", group), ("metric", "errors"), ("pid", "7")],
-                Value::Counter(pass * 6),
+                MetricValue::Counter(scan * 6),
             );
         }
-        for alert in alerts.check(&facts(&history), now) {
-            let place = alert.key.get("mountpoint").or(alert.key.get("group")).unwrap();
-            said.push(format!(
-                "{pass} {} {place} {} {}",
-                alert.rule, alert.is_on, alert.value
+        for alert in alerts.evaluate(&alert_inputs(&history), now) {
+            let label = alert.key.get("mountpoint").or(alert.key.get("group")).unwrap();
+            notifications.push(format!(
+                "{scan} {} {label} {} {}",
+                alert.rule, alert.is_firing, alert.value
             ));
         }
     }
     assert_eq!(
-        said,
+        notifications,
         [
             "5 errors web true 3",
             "35 disk-full /srv true 5",
@@ -81,57 +81,61 @@ fn alerts_begin_after_their_time_and_end() {
     );
     assert_eq!(
         alerts.iter().map(|alert| alert.severity).collect::<Vec<_>>(),
-        [Severity::Warning]
+        [AlertSeverity::Warning]
     );
 }
 
 #[test]
-fn a_program_that_has_crashed_is_not_well() {
-    let (mut alerts, _) = alerts("rules:\n  queue: {metric: queue, above: 100}\n");
-    let mut history = History::new(LIMITS);
-    let mut said = Vec::new();
-    for pass in 0..60u64 {
-        let now = Now {
-            wall: 1_000_000 + pass * 2000,
-            steady: pass * 2000,
+fn alert_keeps_firing_after_program_exits() {
+    let (mut alerts, _) = load_alerts("rules:\n  queue: {metric: queue, above: 100}\n");
+    let mut history = MetricHistory::new(LIMITS);
+    let mut notifications = Vec::new();
+    for scan in 0..60u64 {
+        let now = ClockReading {
+            wall: 1_000_000 + scan * 2000,
+            monotonic: scan * 2000,
         };
-        history.begin(now.steady);
+        history.begin_scan(now.monotonic);
         // The first process exits while its alert is firing. A healthy process replaces it later.
-        let number = match pass {
+        let number = match scan {
             0..20 => Some(("7", 500)),
             40.. => Some(("8", 5)),
             _ => None,
         };
         if let Some((pid, length)) = number {
             let key = [("group", "web"), ("metric", "queue"), ("pid", pid)];
-            history.record(&key, Value::Integer(length));
+            history.record(&key, MetricValue::Integer(length));
         }
-        let changes = alerts.check(&facts(&history), now).into_iter();
-        said.extend(changes.map(|alert| (pass, alert.is_on)));
+        let changes = alerts.evaluate(&alert_inputs(&history), now).into_iter();
+        notifications.extend(changes.map(|alert| (scan, alert.is_firing)));
     }
-    assert_eq!(said, [(0, true), (40, false)]);
+    assert_eq!(notifications, [(0, true), (40, false)]);
 }
 
 #[test]
-fn a_number_that_swings_around_its_limit_is_told_once() {
-    let (mut alerts, _) = alerts("rules:\n  hot: {metric: heat, above: 90, after: 1m}\n");
-    let (mut history, mut said) = (History::new(LIMITS), Vec::new());
-    for pass in 0..60u64 {
-        let now = Now {
-            wall: 1_000_000 + pass * 10_000,
-            steady: pass * 10_000,
+fn flapping_value_notifies_once() {
+    let (mut alerts, _) = load_alerts("rules:\n  hot: {metric: heat, above: 90, after: 1m}\n");
+    let (mut history, mut notifications) = (MetricHistory::new(LIMITS), Vec::new());
+    for scan in 0..60u64 {
+        let now = ClockReading {
+            wall: 1_000_000 + scan * 10_000,
+            monotonic: scan * 10_000,
         };
-        history.begin(now.steady);
-        let is_hot = pass < 10 || pass < 40 && pass % 3 == 0;
+        history.begin_scan(now.monotonic);
+        let is_hot = scan < 10 || scan < 40 && scan % 3 == 0;
         history.record(
             &[("metric", "heat")],
-            Value::Float(if is_hot { 95.853486701 } else { 89.0 }),
+            MetricValue::Float(if is_hot { 95.853486701 } else { 89.0 }),
         );
-        let changes = alerts.check(&facts(&history), now);
-        said.extend(changes.iter().map(|alert| format!("{pass} {}", alert.sentence())));
+        let changes = alerts.evaluate(&alert_inputs(&history), now);
+        notifications.extend(
+            changes
+                .iter()
+                .map(|alert| format!("{scan} {}", alert.status_message())),
+        );
     }
     assert_eq!(
-        said,
+        notifications,
         [
             "6 alert hot is firing: metric=heat is 95.85",
             "45 alert hot is resolved: metric=heat"
@@ -140,8 +144,8 @@ fn a_number_that_swings_around_its_limit_is_told_once() {
 }
 
 #[test]
-fn rules_without_a_series_are_told_at_the_first_look() {
-    let (mut alerts, _) = alerts(
+fn unmatched_rules_are_logged_on_first_evaluation() {
+    let (mut alerts, _) = load_alerts(
         "rules:
   a: {metric: filesystem.availabel, below: 1}
   b: {metric: queue, of: qeueu, above: 1}
@@ -149,13 +153,19 @@ fn rules_without_a_series_are_told_at_the_first_look() {
   d: {metric: raid.disks, below: 1}
   e: {metric: queue, with: {group: web}, above: 1}",
     );
-    let mut history = History::new(LIMITS);
-    history.begin(1);
+    let mut history = MetricHistory::new(LIMITS);
+    history.begin_scan(1);
     history.record(
         &[("group", "web"), ("metric", "queue"), ("pid", "7")],
-        Value::Integer(0),
+        MetricValue::Integer(0),
     );
-    alerts.check(&facts(&history), Now { wall: 9, steady: 1 });
+    alerts.evaluate(
+        &alert_inputs(&history),
+        ClockReading {
+            wall: 9,
+            monotonic: 1,
+        },
+    );
     let expected = [
         "a: unknown metric filesystem.availabel; did you mean filesystem.available?",
         "b: unknown metric qeueu; did you mean queue?",
@@ -163,13 +173,13 @@ fn rules_without_a_series_are_told_at_the_first_look() {
         "d: the metric raid.disks has not been reported on this node yet",
     ];
     assert_eq!(
-        alerts.remarks(),
+        alerts.take_warnings(),
         expected.map(|text| format!("alerts.yaml: rule {text}"))
     );
 }
 
 #[test]
-fn wrong_rules_are_told_with_their_place() {
+fn invalid_rules_are_reported_with_their_location() {
     for (text, part) in [
         ("rules:\n  a: {metric: x}\n", "rule a needs `above`"),
         (
@@ -180,109 +190,133 @@ fn wrong_rules_are_told_with_their_place() {
         ("ignore: [{mountpoint: /srv}]\n", "needs `rule`"),
         ("rules:\n  a: {metrik: x, above: 1}\n", "alerts.yaml:2:"),
     ] {
-        let (alerts, wrong) = alerts(text);
-        let wrong = wrong.unwrap();
-        assert!(wrong.contains(part) && alerts.rules() == 0, "{wrong}");
+        let (alerts, load_error) = load_alerts(text);
+        let load_error = load_error.unwrap();
+        assert!(
+            load_error.contains(part) && alerts.rule_count() == 0,
+            "{load_error}"
+        );
     }
-    assert_eq!(Alerts::default().load(Path::new("/nowhere")), None);
-    assert_eq!(Alerts::default().load(Path::new("/dev/null")), None);
+    assert_eq!(AlertManager::default().load(Path::new("/nowhere")), None);
+    assert_eq!(AlertManager::default().load(Path::new("/dev/null")), None);
 }
 
 #[test]
-fn what_is_missing_is_an_alert_where_a_rule_says_so() {
-    let (mut alerts, _) = alerts(
+fn missing_series_fires_alert_if_rule_sets_missing() {
+    let (mut alerts, _) = load_alerts(
         "rules:
   radio: {metric: cgroup.pids.current, with: {cgroup: system.radio}, missing: true}
   backup: {metric: status, missing: true, after: 26h}",
     );
-    let (mut history, mut said) = (History::new(LIMITS), Vec::new());
-    for pass in 0..60u64 {
-        let steady = pass * 2000;
-        history.begin(steady);
+    let (mut history, mut notifications) = (MetricHistory::new(LIMITS), Vec::new());
+    for scan in 0..60u64 {
+        let monotonic_ms = scan * 2000;
+        history.begin_scan(monotonic_ms);
         // The series appears only after a few scans, as it does after every agent start.
-        if (3..20).contains(&pass) || pass >= 50 {
+        if (3..20).contains(&scan) || scan >= 50 {
             let key = [("cgroup", "system.radio"), ("metric", "cgroup.pids.current")];
-            history.record(&key, Value::Integer(1));
+            history.record(&key, MetricValue::Integer(1));
         }
-        let changes = alerts.check(&facts(&history), Now { wall: steady, steady });
-        said.extend(changes.iter().map(|alert| format!("{pass} {}", alert.sentence())));
+        let changes = alerts.evaluate(
+            &alert_inputs(&history),
+            ClockReading {
+                wall: monotonic_ms,
+                monotonic: monotonic_ms,
+            },
+        );
+        notifications.extend(
+            changes
+                .iter()
+                .map(|alert| format!("{scan} {}", alert.status_message())),
+        );
     }
     let expected = [
         "35 alert radio is firing: cgroup=system.radio metric=cgroup.pids.current is missing",
         "50 alert radio is resolved: cgroup=system.radio metric=cgroup.pids.current",
     ];
-    assert_eq!(said, expected);
+    assert_eq!(notifications, expected);
 }
 
 #[test]
-fn a_file_that_cannot_be_used_is_an_alert_until_it_can() {
-    let (dir, mut alerts, history) = (Temp::new(), Alerts::default(), History::new(LIMITS));
+fn unloadable_config_fires_alert_until_fixed() {
+    let (dir, mut alerts, history) = (
+        TestTempDir::new(),
+        AlertManager::default(),
+        MetricHistory::new(LIMITS),
+    );
     let mut load = || {
         alerts.load(&dir.0);
-        let changes = alerts.check(&facts(&history), Now { wall: 9, steady: 1 });
-        let changes = changes.into_iter().map(|alert| (alert.rule, alert.is_on));
-        (changes.collect::<Vec<_>>(), alerts.rules())
+        let changes = alerts.evaluate(
+            &alert_inputs(&history),
+            ClockReading {
+                wall: 9,
+                monotonic: 1,
+            },
+        );
+        let changes = changes.into_iter().map(|alert| (alert.rule, alert.is_firing));
+        (changes.collect::<Vec<_>>(), alerts.rule_count())
     };
-    std::os::unix::fs::symlink("nowhere", dir.0.join(config::FILE)).unwrap();
+    std::os::unix::fs::symlink("nowhere", dir.0.join(config::FILE_NAME)).unwrap();
     assert_eq!(load(), (vec![("rules-refused".into(), true)], 0));
-    std::fs::remove_file(dir.0.join(config::FILE)).unwrap();
+    std::fs::remove_file(dir.0.join(config::FILE_NAME)).unwrap();
     std::fs::write(dir.0.join("alerts.yml"), RULES).unwrap();
     assert_eq!(load(), (vec![("rules-refused".into(), false)], 2));
 }
 
 #[test]
-fn after_a_restart_an_alert_is_not_told_again_and_its_end_is() {
+fn restored_alert_does_not_fire_again_but_is_resolved() {
     let rules = "rules: {hot: {metric: heat, above: 90}}";
     // Runs an agent for one minute and returns its events and saved alerts. The metric first appears in the
     // third scan.
-    let life = |saved: &[u8], heat| {
-        let ((mut alerts, _), mut history, mut said) = (alerts(rules), History::new(LIMITS), Vec::new());
-        let now = |steady| Now {
-            wall: 1_000_000 + steady,
-            steady,
+    let run_agent = |saved: &[u8], heat| {
+        let ((mut alerts, _), mut history, mut notifications) =
+            (load_alerts(rules), MetricHistory::new(LIMITS), Vec::new());
+        let now = |monotonic_ms| ClockReading {
+            wall: 1_000_000 + monotonic_ms,
+            monotonic: monotonic_ms,
         };
         alerts.restore(saved, now(0));
-        for steady in (0..60_000).step_by(2000) {
-            history.begin(steady);
-            if steady >= 4000 {
-                history.record(&[("metric", "heat")], Value::Float(heat));
+        for monotonic_ms in (0..60_000).step_by(2000) {
+            history.begin_scan(monotonic_ms);
+            if monotonic_ms >= 4000 {
+                history.record(&[("metric", "heat")], MetricValue::Float(heat));
             }
-            let events = alerts.turn(&facts(&history), now(steady));
-            said.extend(events.into_iter().map(|event| event.is_wrong));
+            let events = alerts.tick(&alert_inputs(&history), now(monotonic_ms));
+            notifications.extend(events.into_iter().map(|event| event.is_problem));
         }
-        assert_eq!(alerts.changes(), said.len() as u64);
-        (said, alerts.saved(now(60_000)))
+        assert_eq!(alerts.revision(), notifications.len() as u64);
+        (notifications, alerts.to_saved_json(now(60_000)))
     };
-    let (said, saved) = life(b"[{", f64::INFINITY);
-    assert_eq!(said, [true]);
-    let (said, saved) = life(&saved, 95.0);
-    assert!(said.is_empty());
-    assert_eq!(life(&saved, 20.0), (vec![false], b"[]".to_vec()));
+    let (notifications, saved) = run_agent(b"[{", f64::INFINITY);
+    assert_eq!(notifications, [true]);
+    let (notifications, saved) = run_agent(&saved, 95.0);
+    assert!(notifications.is_empty());
+    assert_eq!(run_agent(&saved, 20.0), (vec![false], b"[]".to_vec()));
 }
 
 #[test]
-fn a_machine_stays_silent_over_a_restart_until_it_answers_is_removed_or_forgotten() {
-    let now = |steady| Now {
-        wall: 1_000_000 + steady,
-        steady,
+fn unreachable_node_alert_survives_restart_until_node_is_up_removed_or_expired() {
+    let now = |monotonic_ms| ClockReading {
+        wall: 1_000_000 + monotonic_ms,
+        monotonic: monotonic_ms,
     };
-    let mut before = Alerts::default();
-    before.hear(
-        &["a", "b", "c"].map(|name| (name.into(), Change::Silent)),
+    let mut before = AlertManager::default();
+    before.handle_peer_changes(
+        &["a", "b", "c"].map(|name| (name.into(), PeerStatusChange::Unreachable)),
         || true,
         now(0),
     );
-    let mut alerts = Alerts::default();
-    alerts.restore(&before.saved(now(0)), now(5000));
-    let told = alerts
-        .machines
-        .update(&[("a".into(), Change::Answers)], || true, 6000);
+    let mut alerts = AlertManager::default();
+    alerts.restore(&before.to_saved_json(now(0)), now(5000));
+    let notifications = alerts
+        .unreachable_nodes
+        .update(&[("a".into(), PeerStatusChange::Up)], || true, 6000);
     assert_eq!(
-        told.iter().map(|one| &*one.text).collect::<Vec<_>>(),
+        notifications.iter().map(|alert| &*alert.text).collect::<Vec<_>>(),
         ["node a is up"]
     );
-    assert!(alerts.forget_machine("b") && !alerts.forget_machine("a") && !before.forget_machine("c"));
+    assert!(alerts.forget_node("b") && !alerts.forget_node("a") && !before.forget_node("c"));
     assert_eq!(alerts.iter().count(), 1);
-    alerts.hear(&[], || true, now(2 * KEPT));
+    alerts.handle_peer_changes(&[], || true, now(2 * EXITED_PROGRAM_RETENTION_MS));
     assert_eq!(alerts.iter().count(), 0);
 }

@@ -3,23 +3,23 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::config::keys::{keys, Typed};
-use crate::config::schema::Kind;
+use crate::config::keys::{keys, HasConfigSchema};
+use crate::config::schema::ValueSchema;
 
-const PORT: Kind = Kind::Integer { min: 1, max: 65535 };
-const SECONDS: Kind = Kind::Integer { min: 1, max: 86400 };
+const PORT_RANGE: ValueSchema = ValueSchema::Integer { min: 1, max: 65535 };
+const INTERVAL_RANGE_SECS: ValueSchema = ValueSchema::Integer { min: 1, max: 86400 };
 
 keys! {
     /// Settings for exporting metrics to a carbon (Graphite) server.
-    pub struct Config {
+    pub struct CarbonConfig {
         /// IP address or host name of the carbon server.
         host: String,
         /// Carbon protocol to use.
-        protocol: Protocol,
+        protocol: CarbonProtocol,
         /// Port of the server. The default is 2003 for `plaintext` and 2004 for `pickle`.
-        port: Option<u16> as PORT,
+        port: Option<u16> as PORT_RANGE,
         /// Interval between exports, in seconds.
-        interval: u64 as SECONDS = 10,
+        interval: u64 as INTERVAL_RANGE_SECS = 10,
         /// Export the CPU, memory, disk and network metrics of the host.
         enable_machine_metrics: bool = true,
         /// Export totals for each cgroup.
@@ -33,46 +33,46 @@ keys! {
 
 keys! {
     /// Wire protocol of the carbon server.
-    pub enum Protocol = plaintext | pickle;
+    pub enum CarbonProtocol = plaintext | pickle;
 }
 
-impl Config {
+impl CarbonConfig {
     /// Returns true if the metric `name` matches one of the `only` patterns, or if there are no patterns.
-    pub fn wants(&self, name: &str) -> bool {
-        let fits = |pattern: &String| {
-            let Some((pattern, end)) = pattern.rsplit_once('*') else {
+    pub fn includes_metric(&self, name: &str) -> bool {
+        let pattern_matches = |pattern: &String| {
+            let Some((pattern, suffix)) = pattern.rsplit_once('*') else {
                 return pattern == name;
             };
             let mut parts = pattern.split('*');
-            let rest = parts.next().and_then(|begin| name.strip_prefix(begin));
+            let rest = parts.next().and_then(|prefix| name.strip_prefix(prefix));
             let rest = parts.fold(rest, |rest, part| Some(rest?.split_once(part)?.1));
-            rest.is_some_and(|rest| rest.ends_with(end))
+            rest.is_some_and(|rest| rest.ends_with(suffix))
         };
-        self.only.is_empty() || self.only.iter().any(fits)
+        self.only.is_empty() || self.only.iter().any(pattern_matches)
     }
 
     /// Returns the configured port, or the default port of the protocol.
     pub fn port(&self) -> u16 {
         self.port.unwrap_or(match self.protocol {
-            Protocol::plaintext => 2003,
-            Protocol::pickle => 2004,
+            CarbonProtocol::plaintext => 2003,
+            CarbonProtocol::pickle => 2004,
         })
     }
 }
 
 /// The path of a carbon configuration file, with its parsed settings or an error message.
-pub type Entry = (PathBuf, Result<Config, String>);
+pub type LoadedCarbonConfig = (PathBuf, Result<CarbonConfig, String>);
 
 /// Loads all carbon configuration files in `dir`, sorted by name. Returns an empty list if the directory does
 /// not exist, and fails if it cannot be read.
-pub fn load(folder: &Path) -> Result<Vec<Entry>, String> {
-    let entries = match std::fs::read_dir(folder) {
+pub fn load(dir: &Path) -> Result<Vec<LoadedCarbonConfig>, String> {
+    let entries = match std::fs::read_dir(dir) {
         Ok(entries) => entries,
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
         Err(e) => {
             return Err(format!(
                 "cannot read {}: {e}; check that it is a directory that the agent can read",
-                folder.display()
+                dir.display()
             ))
         }
     };
@@ -83,7 +83,7 @@ pub fn load(folder: &Path) -> Result<Vec<Entry>, String> {
     });
     files.sort();
     let read = |file: PathBuf| {
-        let config = crate::config::load(&file, &Config::KIND).map_err(|e| e.in_short());
+        let config = crate::config::load(&file, &CarbonConfig::KIND).map_err(|e| e.first_line());
         (file, config)
     };
     Ok(files.into_iter().map(read).collect())
@@ -94,8 +94,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_file_is_a_destination_and_a_wrong_one_stops_no_other() {
-        let dir = crate::sys::fs::Scratch::new(&std::env::temp_dir(), "carbon").unwrap();
+    fn loads_each_file_independently_of_invalid_files() {
+        let dir = crate::sys::fs::LockedTempDir::new(&std::env::temp_dir(), "carbon").unwrap();
         let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
         write(
             "graphite.carbon.yaml",
@@ -114,11 +114,11 @@ mod tests {
             write(name, text);
         }
         let all = load(dir.path()).unwrap();
-        let known: Vec<_> = all
+        let valid: Vec<_> = all
             .iter()
             .filter_map(|(_, config)| config.as_ref().ok())
             .collect();
-        let values: Vec<_> = known.iter().map(|c| (&*c.host, c.port(), c.interval)).collect();
+        let values: Vec<_> = valid.iter().map(|c| (&*c.host, c.port(), c.interval)).collect();
         assert_eq!(
             values,
             [
@@ -127,14 +127,14 @@ mod tests {
                 ("10.1.0.9", 2003, 30)
             ]
         );
-        assert!(known[2].enable_cgroup_stats && known[2].enable_machine_metrics);
-        assert!(!known[0].enable_cgroup_stats);
-        let wrong: Vec<_> = all
+        assert!(valid[2].enable_cgroup_stats && valid[2].enable_machine_metrics);
+        assert!(!valid[0].enable_cgroup_stats);
+        let errors: Vec<_> = all
             .iter()
             .filter_map(|(_, config)| config.as_ref().err())
             .collect();
-        assert_eq!(wrong.len(), 4, "{wrong:?}");
-        assert!(wrong[1].contains("d.carbon.yaml:2"), "{wrong:?}");
+        assert_eq!(errors.len(), 4, "{errors:?}");
+        assert!(errors[1].contains("d.carbon.yaml:2"), "{errors:?}");
         assert_eq!(load(&dir.path().join("nowhere")), Ok(vec![]));
     }
 }

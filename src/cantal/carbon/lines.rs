@@ -10,13 +10,13 @@
 
 use std::collections::BTreeMap;
 
-use super::config::Config;
-use crate::cantal::history::{History, Key, Kind, View};
-use crate::cantal::query::Number;
-use crate::metrics::meta::{BOUND, SUM};
+use super::config::CarbonConfig;
+use crate::cantal::history::{MetricHistory, SampleKind, SeriesKey, SeriesView};
+use crate::cantal::query::SampleValue;
+use crate::metrics::meta::{BUCKET_LABEL, SUM_LABEL_VALUE};
 
 /// The process metrics that are summed per cgroup, as pairs of cantal name and carbon name.
-const PROCESSES: [(&str, &str); 8] = [
+const PROCESS_METRICS: [(&str, &str); 8] = [
     ("vsize", "vsize"),
     ("rss", "rss"),
     ("swap", "swap"),
@@ -29,7 +29,7 @@ const PROCESSES: [(&str, &str); 8] = [
 
 /// Labels whose values are appended to the carbon name of a node metric. The CPU number is not among them, so
 /// per-CPU series are summed.
-const PARTS: [&str; 10] = [
+const NAME_SUFFIX_LABELS: [&str; 10] = [
     "device",
     "interface",
     "chip",
@@ -45,69 +45,79 @@ const PARTS: [&str; 10] = [
 /// The range of scans that covers one export interval. Scans are indexed backwards from the latest, which is
 /// 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Window {
+pub struct CarbonExportWindow {
     /// Index of the scan whose values are exported.
     pub newest: usize,
     /// Index of the earlier scan that is the baseline for counter rates.
     pub oldest: usize,
     /// Time between the two scans.
-    pub ms: u64,
+    pub duration_ms: u64,
 }
 
 /// Returns the metric names and values to export for `window`.
-pub fn points(history: &History, window: Window, config: &Config) -> Vec<(String, f64)> {
+pub fn collect_points(
+    history: &MetricHistory,
+    window: CarbonExportWindow,
+    config: &CarbonConfig,
+) -> Vec<(String, f64)> {
     let mut sums: BTreeMap<String, f64> = BTreeMap::new();
     for view in history.series() {
         let key = view.key();
-        let Some(place) = Place::of(key, config) else {
+        let Some(target) = CarbonMetricTarget::for_series(key, config) else {
             continue;
         };
-        if let Place::Process(group, _) = &place {
-            for name in PROCESSES.iter().map(|(_, name)| *name).chain(["num_processes"]) {
+        if let CarbonMetricTarget::Process(group, _) = &target {
+            for name in PROCESS_METRICS
+                .iter()
+                .map(|(_, name)| *name)
+                .chain(["num_processes"])
+            {
                 sums.entry(format!("cgroups.{group}.{name}")).or_default();
             }
         }
-        let Some(value) = value(&view, window) else {
+        let Some(value) = window_value(&view, window) else {
             continue;
         };
-        match place {
-            Place::Process(group, name) => {
+        match target {
+            CarbonMetricTarget::Process(group, name) => {
                 if name == "rss" {
                     *sums.entry(format!("cgroups.{group}.num_processes")).or_default() += 1.0;
                 }
                 *sums.entry(format!("cgroups.{group}.{name}")).or_default() += value;
             }
-            Place::Other(name) => *sums.entry(name).or_default() += value,
+            CarbonMetricTarget::Other(name) => *sums.entry(name).or_default() += value,
         }
     }
     sums.into_iter()
-        .filter(|(name, value)| value.is_finite() && config.wants(name))
+        .filter(|(name, value)| value.is_finite() && config.includes_metric(name))
         .collect()
 }
 
 /// The carbon metric to which a series is added.
-enum Place {
+enum CarbonMetricTarget {
     /// A process metric that is summed per cgroup. Holds the cgroup name and the carbon metric name.
     Process(String, &'static str),
     Other(String),
 }
 
-impl Place {
+impl CarbonMetricTarget {
     /// Maps the series `key` to its carbon metric. Returns `None` if the series is not exported.
-    fn of(key: &Key, config: &Config) -> Option<Place> {
+    fn for_series(key: &SeriesKey, config: &CarbonConfig) -> Option<CarbonMetricTarget> {
         let metric = key.get("metric")?;
         let published = ["state", "group"]
             .into_iter()
             .find_map(|kind| Some((kind, key.get(kind)?)));
-        let cgroup = key.get("cgroup").map(group);
+        let cgroup = key.get("cgroup").map(cgroup_path);
         if let Some((kind, name)) = published {
             // For a histogram, export only the number of observations, which is the sum of its buckets.
-            if key.get(BOUND) == Some(SUM) {
+            if key.get(BUCKET_LABEL) == Some(SUM_LABEL_VALUE) {
                 return None;
             }
             let owner = match (cgroup, key.get("appname")) {
                 (Some(cgroup), _) if config.enable_cgroup_stats => format!("cgroups.{cgroup}"),
-                (None, Some(app)) if config.enable_application_metrics => format!("apps.{}", word(app)),
+                (None, Some(app)) if config.enable_application_metrics => {
+                    format!("apps.{}", sanitize_component(app))
+                }
                 // These are the agent's own metrics.
                 (None, None) if config.enable_application_metrics && name == "cantal" => {
                     let name = if metric.starts_with("num_") {
@@ -115,88 +125,95 @@ impl Place {
                     } else {
                         "agent"
                     };
-                    return Some(Place::Other(format!(
+                    return Some(CarbonMetricTarget::Other(format!(
                         "apps.cantal.groups.{name}.{}",
-                        path(metric)
+                        sanitize_path(metric)
                     )));
                 }
                 _ => return None,
             };
-            return Some(Place::Other(format!(
+            return Some(CarbonMetricTarget::Other(format!(
                 "{owner}.{kind}s.{}.{}",
-                path(name),
-                path(metric)
+                sanitize_path(name),
+                sanitize_path(metric)
             )));
         }
         if key.get("pid").is_some() {
-            let (_, name) = PROCESSES.into_iter().find(|(from, _)| *from == metric)?;
+            let (_, name) = PROCESS_METRICS.into_iter().find(|(from, _)| *from == metric)?;
             if !config.enable_cgroup_stats {
                 return None;
             }
-            return Some(Place::Process(cgroup?, name));
+            return Some(CarbonMetricTarget::Process(cgroup?, name));
         }
         // Skip info metrics, which only carry the names of sensors, disks and interfaces.
-        let is_name = matches!(metric, "sensor.chip" | "sensor.label")
+        let is_info_metric = matches!(metric, "sensor.chip" | "sensor.label")
             || metric.ends_with(".info")
             || metric.ends_with(".physical");
-        if cgroup.is_some() || is_name || !config.enable_machine_metrics {
+        if cgroup.is_some() || is_info_metric || !config.enable_machine_metrics {
             return None;
         }
-        let of = PARTS.iter().filter_map(|name| key.get(name));
-        let of = of.chain(key.get("type").filter(|_| metric == "interrupts"));
+        let suffixes = NAME_SUFFIX_LABELS.iter().filter_map(|name| key.get(name));
+        let suffixes = suffixes.chain(key.get("type").filter(|_| metric == "interrupts"));
         // All tmpfs mounts have the same device name, so append the mount point to distinguish them.
-        let of = of.chain(
+        let suffixes = suffixes.chain(
             key.get("mountpoint")
                 .filter(|_| key.get("fstype") == Some("tmpfs")),
         );
-        let of: String = of.map(|name| format!(".{}", word(name))).collect();
-        Some(Place::Other(format!("machine.{}{of}", path(metric))))
+        let suffixes: String = suffixes
+            .map(|name| format!(".{}", sanitize_component(name)))
+            .collect();
+        Some(CarbonMetricTarget::Other(format!(
+            "machine.{}{suffixes}",
+            sanitize_path(metric)
+        )))
     }
 }
 
 /// Returns the value of a gauge at the end of `window`, or the rate per second of a counter over `window`.
-fn value(view: &View<'_>, window: Window) -> Option<f64> {
+fn window_value(view: &SeriesView<'_>, window: CarbonExportWindow) -> Option<f64> {
     let samples = view.samples(window.oldest + 1);
     let kind = view.kind();
-    if kind != Kind::Counter {
+    if kind != SampleKind::Counter {
         let bits = samples.get(window.newest).copied().flatten()?;
         return Some(match kind {
-            Kind::Float => f64::from_bits(bits),
+            SampleKind::Float => f64::from_bits(bits),
             _ => bits as i64 as f64,
         });
     }
-    let mut known = samples.get(window.newest..)?.iter().rev().flatten();
-    let mut before = *known.next()?;
-    let mut grown = 0.0;
-    for now in known {
-        grown += Number::Counter(*now).change(Number::Counter(before)).float();
-        before = *now;
+    let mut present = samples.get(window.newest..)?.iter().rev().flatten();
+    let mut previous = *present.next()?;
+    let mut increase = 0.0;
+    for current in present {
+        increase += SampleValue::Counter(*current)
+            .change_since(SampleValue::Counter(previous))
+            .to_f64();
+        previous = *current;
     }
-    Some(grown * 1000.0 / window.ms.max(1) as f64)
+    Some(increase * 1000.0 / window.duration_ms.max(1) as f64)
 }
 
 /// Converts a cgroup name to a carbon path. The PID is removed from the cgroups of one-off lithos commands,
 /// so that all runs share one name.
-fn group(name: &str) -> String {
+fn cgroup_path(name: &str) -> String {
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
-    let once = name
+    let one_off_command = name
         .rsplit_once('.')
         .filter(|(rest, pid)| rest.starts_with("lithos.") && rest.contains(":cmd.") && is_number(pid));
-    path(once.map_or(name, |(rest, _)| rest))
+    sanitize_path(one_off_command.map_or(name, |(rest, _)| rest))
 }
 
 /// Converts `text` to a single component of a carbon path by replacing dots and special characters with
 /// underscores.
-pub fn word(text: &str) -> String {
-    path(&text.replace('.', "_"))
+pub fn sanitize_component(text: &str) -> String {
+    sanitize_path(&text.replace('.', "_"))
 }
 
 /// Replaces special characters in a dot-separated carbon path with underscores. An empty component becomes
 /// `_`.
-fn path(text: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "_-:@+=".contains(c);
+fn sanitize_path(text: &str) -> String {
+    let is_safe = |c: char| c.is_ascii_alphanumeric() || "_-:@+=".contains(c);
     let level = |level: &str| -> String {
-        let clean: String = level.chars().map(|c| if plain(c) { c } else { '_' }).collect();
+        let clean: String = level.chars().map(|c| if is_safe(c) { c } else { '_' }).collect();
         if clean.is_empty() {
             "_".into()
         } else {
@@ -208,25 +225,25 @@ fn path(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::config::Protocol;
+    use super::super::config::CarbonProtocol;
     use super::*;
     use crate::cantal::history::tests::LIMITS;
-    use crate::metrics::values::Value;
+    use crate::metrics::values::MetricValue;
 
     #[test]
-    fn names_can_be_chosen_and_file_systems_in_memory_are_not_added_up() {
-        let history = history(|history, _| {
+    fn only_patterns_filter_names_and_tmpfs_mounts_stay_separate() {
+        let history = build_history(|history, _| {
             for metric in ["cpu.user", "cpu.idle", "load_avg_1min", "load_avg_5min"] {
-                history.record(&[("metric", metric)], Value::Integer(1));
+                history.record(&[("metric", metric)], MetricValue::Integer(1));
             }
-            for place in ["/run", "/tmp"] {
+            for mount_point in ["/run", "/tmp"] {
                 let key = [
                     ("device", "tmpfs"),
                     ("fstype", "tmpfs"),
                     ("metric", "filesystem.free"),
-                    ("mountpoint", place),
+                    ("mountpoint", mount_point),
                 ];
-                history.record(&key, Value::Integer(1));
+                history.record(&key, MetricValue::Integer(1));
             }
         });
         let only = [
@@ -237,12 +254,12 @@ mod tests {
         ]
         .map(String::from)
         .into();
-        let window = Window {
+        let window = CarbonExportWindow {
             newest: 0,
             oldest: 5,
-            ms: 10_000,
+            duration_ms: 10_000,
         };
-        let names: Vec<_> = points(&history, window, &Config { only, ..ALL })
+        let names: Vec<_> = collect_points(&history, window, &CarbonConfig { only, ..EXPORT_ALL })
             .into_iter()
             .map(|point| point.0)
             .collect();
@@ -256,10 +273,10 @@ mod tests {
         );
     }
 
-    const ALL: Config = Config {
+    const EXPORT_ALL: CarbonConfig = CarbonConfig {
         only: Vec::new(),
         host: String::new(),
-        protocol: Protocol::plaintext,
+        protocol: CarbonProtocol::plaintext,
         port: None,
         interval: 10,
         enable_machine_metrics: true,
@@ -268,28 +285,28 @@ mod tests {
     };
 
     /// Builds a history of six scans, 2 s apart, by calling `record` for each scan.
-    fn history(record: impl Fn(&mut History, u64)) -> History {
-        let mut history = History::new(LIMITS);
-        for pass in 0..6 {
-            history.begin(1000 + pass * 2000);
-            record(&mut history, pass);
+    fn build_history(record: impl Fn(&mut MetricHistory, u64)) -> MetricHistory {
+        let mut history = MetricHistory::new(LIMITS);
+        for scan in 0..6 {
+            history.begin_scan(1000 + scan * 2000);
+            record(&mut history, scan);
         }
         history
     }
 
-    fn told(history: &History, config: &Config) -> Vec<String> {
-        let window = Window {
+    fn exported_lines(history: &MetricHistory, config: &CarbonConfig) -> Vec<String> {
+        let window = CarbonExportWindow {
             newest: 0,
             oldest: 5,
-            ms: 10_000,
+            duration_ms: 10_000,
         };
-        let points = points(history, window, config).into_iter();
+        let points = collect_points(history, window, config).into_iter();
         points.map(|(name, value)| format!("{name} {value}")).collect()
     }
 
     #[test]
-    fn a_group_has_nine_lines_also_when_its_processes_are_gone() {
-        let history = history(|history, pass| {
+    fn cgroup_has_nine_metrics_even_after_a_process_exits() {
+        let history = build_history(|history, scan| {
             for (pid, last) in [("7", 6), ("8", 6), ("9", 3)] {
                 let mut record = |metric, value| {
                     let key = [
@@ -299,13 +316,13 @@ mod tests {
                     ];
                     history.record(&key, value);
                 };
-                if pass < last {
-                    record("rss", Value::Integer(1000));
-                    record("user_time", Value::Counter(pass * 100));
+                if scan < last {
+                    record("rss", MetricValue::Integer(1000));
+                    record("user_time", MetricValue::Counter(scan * 100));
                 }
             }
         });
-        let lines = told(&history, &ALL);
+        let lines = exported_lines(&history, &EXPORT_ALL);
         let group = "cgroups.lithos.shop:cmd.dump";
         assert_eq!(lines.len(), 9, "{lines:?}");
         for (name, value) in [
@@ -319,16 +336,16 @@ mod tests {
                 "{name}: {lines:?}"
             );
         }
-        let none = Config {
+        let none = CarbonConfig {
             enable_cgroup_stats: false,
-            ..ALL
+            ..EXPORT_ALL
         };
-        assert_eq!(told(&history, &none), Vec::<String>::new());
+        assert_eq!(exported_lines(&history, &none), Vec::<String>::new());
     }
 
     #[test]
-    fn what_programs_publish_is_summed_by_name() {
-        let history = history(|history, pass| {
+    fn application_metrics_are_summed_by_name() {
+        let history = build_history(|history, scan| {
             for pid in ["7", "8"] {
                 let key = |name, metric| {
                     [
@@ -341,12 +358,15 @@ mod tests {
                 // The counter is reset after the fourth scan.
                 history.record(
                     &key("group", "requests"),
-                    Value::Counter(if pass < 4 { 1000 + pass * 10 } else { pass }),
+                    MetricValue::Counter(if scan < 4 { 1000 + scan * 10 } else { scan }),
                 );
-                history.record(&key("group", "load"), Value::Float(0.25));
-                history.record(&key("state", "sql.count"), Value::Counter(0));
+                history.record(&key("group", "load"), MetricValue::Float(0.25));
+                history.record(&key("state", "sql.count"), MetricValue::Counter(0));
             }
-            history.record(&[("group", "cantal"), ("metric", "num_peers")], Value::Integer(2));
+            history.record(
+                &[("group", "cantal"), ("metric", "num_peers")],
+                MetricValue::Integer(2),
+            );
         });
         let expected = [
             "apps.cantal.groups.gossip.num_peers 2",
@@ -355,20 +375,26 @@ mod tests {
             "apps.shop.groups.web.requests 7",
             "apps.shop.states.web.sql.count 0",
         ];
-        assert_eq!(told(&history, &ALL), expected);
+        assert_eq!(exported_lines(&history, &EXPORT_ALL), expected);
     }
 
     #[test]
-    fn the_machine_has_names_without_surprises() {
-        let history = history(|history, pass| {
-            history.record(&[("metric", "cpu.user")], Value::Counter(pass * 50));
-            history.record(&[("metric", "memory.Active(anon)")], Value::Integer(4096));
+    fn node_metric_names_are_sanitized() {
+        let history = build_history(|history, scan| {
+            history.record(&[("metric", "cpu.user")], MetricValue::Counter(scan * 50));
+            history.record(&[("metric", "memory.Active(anon)")], MetricValue::Integer(4096));
             history.record(
                 &[("metric", "disk.read.bytes"), ("device", "sd a\n1")],
-                Value::Counter(5),
+                MetricValue::Counter(5),
             );
-            history.record(&[("metric", ".x"), ("interface", "")], Value::Float(f64::NAN));
-            history.record(&[("metric", "gone"), ("interface", "é/")], Value::Integer(1));
+            history.record(
+                &[("metric", ".x"), ("interface", "")],
+                MetricValue::Float(f64::NAN),
+            );
+            history.record(
+                &[("metric", "gone"), ("interface", "é/")],
+                MetricValue::Integer(1),
+            );
         });
         let expected = [
             "machine.cpu.user 25",
@@ -376,6 +402,6 @@ mod tests {
             "machine.gone.__ 1",
             "machine.memory.Active_anon_ 4096",
         ];
-        assert_eq!(told(&history, &ALL), expected);
+        assert_eq!(exported_lines(&history, &EXPORT_ALL), expected);
     }
 }

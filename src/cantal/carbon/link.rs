@@ -6,87 +6,91 @@ use std::process::{Child, Stdio};
 
 use nix::sys::socket::{setsockopt, sockopt::TcpUserTimeout};
 
-use crate::sys::poller::{Events, Interest, Poller};
+use crate::sys::poller::{EpollEventBuffer, EpollPoller, PollInterest};
 use crate::sys::{connect, names};
 
 /// Initial and maximum delay before a reconnection attempt.
-const PAUSE: (u64, u64) = (100, 30_000);
+const BACKOFF_RANGE_MS: (u64, u64) = (100, 30_000);
 /// Timeout for resolving the host name, for connecting, and for a write that makes no progress.
-const PATIENCE: u64 = 30_000;
+const IO_TIMEOUT_MS: u64 = 30_000;
 
 /// Interval at which the host name of an open connection is resolved again to detect an address change.
-const RECHECK: u64 = 60_000;
+const DNS_RECHECK_INTERVAL_MS: u64 = 60_000;
 
 /// A non-blocking TCP connection to a carbon server that reconnects with exponential backoff.
-pub struct Link {
+pub struct CarbonConnection {
     host: String,
     port: u16,
-    poller: Poller,
+    poller: EpollPoller,
     token: u64,
-    state: State,
+    state: CarbonConnectionState,
     /// Resolved addresses that have not been tried yet. The last element is tried next.
-    untried: Vec<IpAddr>,
+    untried_addresses: Vec<IpAddr>,
     /// Data that has not been written to the socket yet.
-    rest: Vec<u8>,
+    send_buffer: Vec<u8>,
     /// Delay before the next connection attempt.
-    pause: u64,
+    backoff_ms: u64,
     /// The `getent` process, if any, that is resolving the host name again for an open connection.
     recheck: Option<Child>,
     next_recheck: u64,
 }
 
 /// The state of a connection to a carbon server. Each variant holds a monotonic time in milliseconds.
-enum State {
+enum CarbonConnectionState {
     /// Waiting until the given time before the next connection attempt.
-    Pausing(u64),
+    Backoff(u64),
     /// Resolving the host name, until the given deadline. The `getent` child process follows the system's
     /// resolver configuration and may be slow.
-    Asking(Child, u64),
+    Resolving(Child, u64),
     Connecting(TcpStream, u64),
     /// Connected. Holds the time at which a write last made progress.
     Open(TcpStream, u64),
 }
 
-impl Link {
+impl CarbonConnection {
     /// Creates a connection that starts to connect on the first call to `tick`.
-    pub fn new(host: &str, port: u16, poller: &Poller, token: u64, now: u64) -> Link {
-        Link {
+    pub fn new(host: &str, port: u16, poller: &EpollPoller, token: u64, now: u64) -> CarbonConnection {
+        CarbonConnection {
             host: host.to_string(),
             port,
             poller: poller.clone(),
             token,
-            state: State::Pausing(now),
-            untried: Vec::new(),
-            rest: Vec::new(),
-            pause: PAUSE.0,
+            state: CarbonConnectionState::Backoff(now),
+            untried_addresses: Vec::new(),
+            send_buffer: Vec::new(),
+            backoff_ms: BACKOFF_RANGE_MS.0,
             recheck: None,
-            next_recheck: now + RECHECK,
+            next_recheck: now + DNS_RECHECK_INTERVAL_MS,
         }
     }
 
     /// Returns true if the connection is established.
     pub fn is_open(&self) -> bool {
-        matches!(self.state, State::Open(..))
+        matches!(self.state, CarbonConnectionState::Open(..))
     }
 
     /// Returns true if the connection is open and all buffered data has been written.
-    pub fn wants_more(&self) -> bool {
-        self.is_open() && self.rest.is_empty()
+    pub fn is_ready_to_write(&self) -> bool {
+        self.is_open() && self.send_buffer.is_empty()
     }
 
     /// Returns the monotonic time at which `tick` must be called even if there are no I/O events.
     pub fn deadline(&self) -> Option<u64> {
         match self.state {
-            State::Pausing(until) | State::Asking(_, until) | State::Connecting(_, until) => Some(until),
-            State::Open(_, moved) => (!self.rest.is_empty()).then_some(moved + PATIENCE),
+            CarbonConnectionState::Backoff(until)
+            | CarbonConnectionState::Resolving(_, until)
+            | CarbonConnectionState::Connecting(_, until) => Some(until),
+            CarbonConnectionState::Open(_, last_progress) => {
+                (!self.send_buffer.is_empty()).then_some(last_progress + IO_TIMEOUT_MS)
+            }
         }
     }
 
     /// Starts sending `data`. Call this only if `is_ready_to_write` returns true.
-    pub fn write(&mut self, text: Vec<u8>, now: u64) {
-        self.rest = text;
-        if let State::Open(_, moved) = &mut self.state {
-            *moved = now;
+    pub fn write(&mut self, data: Vec<u8>, now: u64) {
+        self.send_buffer = data;
+        if let CarbonConnectionState::Open(_, last_progress) = &mut self.state {
+            *last_progress = now;
         }
         // A write error recurs in the next tick and is handled there.
         let _ = self.flush(now);
@@ -94,121 +98,144 @@ impl Link {
 
     /// Advances the connection state machine. If the connection failed and must be reopened, returns the
     /// reason.
-    pub fn turn(&mut self, events: &Events, now: u64) -> Option<String> {
+    pub fn tick(&mut self, events: &EpollEventBuffer, now: u64) -> Option<String> {
         let event = events.iter().find(|event| event.token == self.token);
         let result = match &self.state {
-            State::Pausing(until) if now >= *until => self.look_up(now),
-            State::Asking(..) | State::Connecting(..) if event.is_some() => self.go_on(now),
-            State::Asking(_, until) | State::Connecting(_, until) if now >= *until => Err(
-                "the connection attempt timed out; check `host`, `port` and any firewall between \
+            CarbonConnectionState::Backoff(until) if now >= *until => self.resolve(now),
+            CarbonConnectionState::Resolving(..) | CarbonConnectionState::Connecting(..)
+                if event.is_some() =>
+            {
+                self.continue_connecting(now)
+            }
+            CarbonConnectionState::Resolving(_, until) | CarbonConnectionState::Connecting(_, until)
+                if now >= *until =>
+            {
+                Err(
+                    "the connection attempt timed out; check `host`, `port` and any firewall between \
                      this node and the server"
-                    .into(),
-            ),
-            State::Open(..) if event.is_some_and(|event| event.readable) => self.heard(),
-            State::Open(_, moved) if !self.rest.is_empty() && now >= moved + PATIENCE => Err(
-                "timed out while sending: the server is not reading data; check its load and its log".into(),
-            ),
-            State::Open(..) => self.flush(now).map_err(|e| e.to_string()),
+                        .into(),
+                )
+            }
+            CarbonConnectionState::Open(..) if event.is_some_and(|event| event.readable) => {
+                self.handle_readable()
+            }
+            CarbonConnectionState::Open(_, last_progress)
+                if !self.send_buffer.is_empty() && now >= last_progress + IO_TIMEOUT_MS =>
+            {
+                Err(
+                    "timed out while sending: the server is not reading data; check its load and its log"
+                        .into(),
+                )
+            }
+            CarbonConnectionState::Open(..) => self.flush(now).map_err(|e| e.to_string()),
             _ => Ok(()),
         };
-        let moved = || "the host name now resolves to a different address".to_string();
-        let mut why = result.err().or_else(|| self.has_moved(now).then(moved))?;
-        while let Some(address) = self.untried.pop() {
-            why = self.connect(address, now).err()?;
+        let address_changed = || "the host name now resolves to a different address".to_string();
+        let mut reason = result
+            .err()
+            .or_else(|| self.has_address_changed(now).then(address_changed))?;
+        while let Some(address) = self.untried_addresses.pop() {
+            reason = self.connect(address, now).err()?;
         }
-        self.rest.clear();
-        self.stop_asking();
-        self.state = State::Pausing(now + self.pause);
-        self.pause = (self.pause * 2).min(PAUSE.1);
-        Some(why)
+        self.send_buffer.clear();
+        self.kill_resolvers();
+        self.state = CarbonConnectionState::Backoff(now + self.backoff_ms);
+        self.backoff_ms = (self.backoff_ms * 2).min(BACKOFF_RANGE_MS.1);
+        Some(reason)
     }
 
     /// Returns true if the host name no longer resolves to the connected address.
     ///
     /// This check is needed because the old server may keep accepting data. A failed lookup does not count as
     /// a change.
-    fn has_moved(&mut self, now: u64) -> bool {
-        let State::Open(stream, _) = &self.state else {
+    fn has_address_changed(&mut self, now: u64) -> bool {
+        let CarbonConnectionState::Open(stream, _) = &self.state else {
             return false;
         };
         let done = self
             .recheck
             .take_if(|child| !matches!(child.try_wait(), Ok(None)));
         if let Some(output) = done.and_then(|child| child.wait_with_output().ok()) {
-            let all = names::listed(&String::from_utf8_lossy(&output.stdout));
-            return !all.is_empty() && stream.peer_addr().is_ok_and(|peer| !all.contains(&peer.ip()));
+            let addresses = names::parse_getent_output(&String::from_utf8_lossy(&output.stdout));
+            return !addresses.is_empty()
+                && stream
+                    .peer_addr()
+                    .is_ok_and(|peer| !addresses.contains(&peer.ip()));
         }
         if now >= self.next_recheck && self.host.parse::<IpAddr>().is_err() {
-            self.stop_asking();
-            self.next_recheck = now + RECHECK;
-            self.recheck = names::getent(&self.host).stdout(Stdio::piped()).spawn().ok();
+            self.kill_resolvers();
+            self.next_recheck = now + DNS_RECHECK_INTERVAL_MS;
+            self.recheck = names::getent_command(&self.host)
+                .stdout(Stdio::piped())
+                .spawn()
+                .ok();
         }
         false
     }
 
-    fn stop_asking(&mut self) {
+    fn kill_resolvers(&mut self) {
         let mut recheck = self.recheck.take();
-        let asking = match &mut self.state {
-            State::Asking(child, _) => Some(child),
+        let resolver = match &mut self.state {
+            CarbonConnectionState::Resolving(child, _) => Some(child),
             _ => None,
         };
-        for child in asking.into_iter().chain(&mut recheck) {
+        for child in resolver.into_iter().chain(&mut recheck) {
             // The process may already have exited.
             let _ = child.kill();
             let _ = child.wait();
         }
     }
 
-    fn look_up(&mut self, now: u64) -> Result<(), String> {
+    fn resolve(&mut self, now: u64) -> Result<(), String> {
         if let Ok(address) = self.host.parse() {
             return self.connect(address, now);
         }
-        let child = names::getent(&self.host).stdout(Stdio::piped()).spawn();
+        let child = names::getent_command(&self.host).stdout(Stdio::piped()).spawn();
         let child = child.map_err(|e| {
             format!("cannot run getent to resolve the host name: {e}; use an IP address instead")
         })?;
         let added = child
             .stdout
             .as_ref()
-            .map(|output| self.poller.add(output, self.token, Interest::Read));
-        self.state = State::Asking(child, now + PATIENCE);
+            .map(|output| self.poller.add(output, self.token, PollInterest::Read));
+        self.state = CarbonConnectionState::Resolving(child, now + IO_TIMEOUT_MS);
         added.transpose().map(drop).map_err(|e| e.to_string())
     }
 
     fn connect(&mut self, address: IpAddr, now: u64) -> Result<(), String> {
         let stream = connect::begin(SocketAddr::new(address, self.port)).map_err(|e| e.to_string())?;
         // Without this timeout, the kernel retransmits to a dead server for about 15 minutes.
-        let _ = setsockopt(&stream, TcpUserTimeout, &(PATIENCE as u32));
-        let added = self.poller.add(&stream, self.token, Interest::Write);
-        self.state = State::Connecting(stream, now + PATIENCE);
+        let _ = setsockopt(&stream, TcpUserTimeout, &(IO_TIMEOUT_MS as u32));
+        let added = self.poller.add(&stream, self.token, PollInterest::Write);
+        self.state = CarbonConnectionState::Connecting(stream, now + IO_TIMEOUT_MS);
         added.map_err(|e| e.to_string())
     }
 
     /// Handles an I/O event while the host name is being resolved or the connection is being established.
-    fn go_on(&mut self, now: u64) -> Result<(), String> {
-        match std::mem::replace(&mut self.state, State::Pausing(now)) {
-            State::Asking(child, _) => {
+    fn continue_connecting(&mut self, now: u64) -> Result<(), String> {
+        match std::mem::replace(&mut self.state, CarbonConnectionState::Backoff(now)) {
+            CarbonConnectionState::Resolving(child, _) => {
                 // `getent` writes all of its output just before it exits, so this wait is short.
                 let output = child.wait_with_output().map_err(|e| e.to_string())?;
                 let text = String::from_utf8_lossy(&output.stdout);
-                self.untried = names::listed(&text).into_iter().rev().collect();
-                let address = self.untried.pop().ok_or(
+                self.untried_addresses = names::parse_getent_output(&text).into_iter().rev().collect();
+                let address = self.untried_addresses.pop().ok_or(
                     "cannot resolve the host name; check `host` in the carbon configuration and the DNS \
                      settings of this node",
                 )?;
                 self.connect(address, now)
             }
-            State::Connecting(stream, until) => match connect::is_connected(&stream) {
+            CarbonConnectionState::Connecting(stream, until) => match connect::is_connected(&stream) {
                 Ok(true) => {
                     self.poller
-                        .change(&stream, self.token, Interest::Read)
+                        .modify(&stream, self.token, PollInterest::Read)
                         .map_err(|e| e.to_string())?;
-                    self.state = State::Open(stream, now);
-                    self.untried.clear();
+                    self.state = CarbonConnectionState::Open(stream, now);
+                    self.untried_addresses.clear();
                     Ok(())
                 }
                 Ok(false) => {
-                    self.state = State::Connecting(stream, until);
+                    self.state = CarbonConnectionState::Connecting(stream, until);
                     Ok(())
                 }
                 Err(e) => Err(e.to_string()),
@@ -221,8 +248,8 @@ impl Link {
     }
 
     /// Handles a readable socket. carbon never sends data, so both data and end of file are errors.
-    fn heard(&mut self) -> Result<(), String> {
-        let State::Open(stream, _) = &mut self.state else {
+    fn handle_readable(&mut self) -> Result<(), String> {
+        let CarbonConnectionState::Open(stream, _) = &mut self.state else {
             return Ok(());
         };
         match stream.read(&mut [0; 512]) {
@@ -240,31 +267,31 @@ impl Link {
     }
 
     fn flush(&mut self, now: u64) -> io::Result<()> {
-        let State::Open(stream, moved) = &mut self.state else {
+        let CarbonConnectionState::Open(stream, last_progress) = &mut self.state else {
             return Ok(());
         };
-        let waited = !self.rest.is_empty();
-        while !self.rest.is_empty() {
-            match stream.write(&self.rest) {
+        let had_data = !self.send_buffer.is_empty();
+        while !self.send_buffer.is_empty() {
+            match stream.write(&self.send_buffer) {
                 Ok(count) => {
-                    self.rest.drain(..count);
-                    (*moved, self.pause) = (now, PAUSE.0);
+                    self.send_buffer.drain(..count);
+                    (*last_progress, self.backoff_ms) = (now, BACKOFF_RANGE_MS.0);
                 }
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => break,
                 Err(e) => return Err(e),
             }
         }
-        if waited {
-            let wish = Interest::of(true, !self.rest.is_empty());
-            self.poller.change(&*stream, self.token, wish)?;
+        if had_data {
+            let interest = PollInterest::from_flags(true, !self.send_buffer.is_empty());
+            self.poller.modify(&*stream, self.token, interest)?;
         }
         Ok(())
     }
 }
 
-impl Drop for Link {
+impl Drop for CarbonConnection {
     fn drop(&mut self) {
-        self.stop_asking();
+        self.kill_resolvers();
     }
 }
 
@@ -274,17 +301,25 @@ mod tests {
     use std::net::TcpListener;
 
     #[test]
-    fn a_connection_is_left_when_its_name_has_another_address() {
-        let poller = Poller::new().unwrap();
+    fn disconnects_when_host_name_resolves_to_another_address() {
+        let poller = EpollPoller::new().unwrap();
         for (address, moved) in [("127.0.0.1:0", false), ("127.0.0.2:0", true)] {
             let server = TcpListener::bind(address).unwrap();
             let address = server.local_addr().unwrap();
-            let mut link = Link::new("localhost", address.port(), &poller, 1, 0);
-            link.state = State::Open(TcpStream::connect(address).unwrap(), 0);
-            assert!(link.turn(&Events::new(), RECHECK - 1).is_none() && link.recheck.is_none());
-            assert_eq!(link.turn(&Events::new(), RECHECK), None);
+            let mut link = CarbonConnection::new("localhost", address.port(), &poller, 1, 0);
+            link.state = CarbonConnectionState::Open(TcpStream::connect(address).unwrap(), 0);
+            assert!(
+                link.tick(&EpollEventBuffer::new(), DNS_RECHECK_INTERVAL_MS - 1)
+                    .is_none()
+                    && link.recheck.is_none()
+            );
+            assert_eq!(link.tick(&EpollEventBuffer::new(), DNS_RECHECK_INTERVAL_MS), None);
             link.recheck.as_mut().unwrap().wait().unwrap();
-            assert_eq!(link.turn(&Events::new(), RECHECK).is_some(), moved);
+            assert_eq!(
+                link.tick(&EpollEventBuffer::new(), DNS_RECHECK_INTERVAL_MS)
+                    .is_some(),
+                moved
+            );
             assert_eq!(link.is_open(), !moved);
         }
     }

@@ -14,46 +14,50 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{json, Value as Json};
 
-use config::Config;
-use lines::{word, Window};
-use link::Link;
+use config::CarbonConfig;
+use lines::{sanitize_component, CarbonExportWindow};
+use link::CarbonConnection;
 
-use super::history::History;
-use crate::cluster::Now;
-use crate::sys::poller::{Events, Poller};
+use super::history::MetricHistory;
+use crate::cluster::ClockReading;
+use crate::sys::poller::{EpollEventBuffer, EpollPoller};
 
 /// Data written within this time before a connection broke may have been lost, so it is sent again. carbon
 /// tolerates duplicate values.
-const UNSURE: u64 = 40_000;
+const RESEND_WINDOW_MS: u64 = 40_000;
 
 /// Exports metrics to all configured carbon servers.
-pub struct Carbon {
-    destinations: Vec<Destination>,
+pub struct CarbonExporter {
+    destinations: Vec<CarbonDestination>,
     /// The prefix of all exported metric names.
     prefix: String,
-    poller: Poller,
+    poller: EpollPoller,
     /// The poller token that was last assigned to a destination.
     token: u64,
 }
 
-struct Destination {
+struct CarbonDestination {
     file: PathBuf,
-    config: Config,
-    link: Link,
+    config: CarbonConfig,
+    connection: CarbonConnection,
     /// Index of the last interval that was written, counted from the Unix epoch.
-    written: u64,
+    last_written: u64,
     /// The monotonic time of each recent write, with the value of `last_written` before that write.
-    recent: VecDeque<(u64, u64)>,
+    recent_writes: VecDeque<(u64, u64)>,
     /// True if more intervals may be ready to send, so that the next tick should run without delay.
-    more: bool,
+    has_backlog: bool,
 }
 
-impl Carbon {
+impl CarbonExporter {
     /// Creates an exporter with no destinations. Its connections use the poller tokens above `token`.
-    pub fn new(cluster: Option<&str>, host: &str, poller: &Poller, token: u64) -> Carbon {
-        Carbon {
+    pub fn new(cluster: Option<&str>, host: &str, poller: &EpollPoller, token: u64) -> CarbonExporter {
+        CarbonExporter {
             destinations: Vec::new(),
-            prefix: format!("cantal.{}.{}", word(cluster.unwrap_or("no-cluster")), word(host)),
+            prefix: format!(
+                "cantal.{}.{}",
+                sanitize_component(cluster.unwrap_or("no-cluster")),
+                sanitize_component(host)
+            ),
             poller: poller.clone(),
             token,
         }
@@ -63,49 +67,55 @@ impl Carbon {
     ///
     /// An unchanged destination keeps its connection. A destination with an invalid file keeps its previous
     /// settings.
-    pub fn load(&mut self, folder: &Path, now: Now) -> Vec<String> {
-        let files = match config::load(folder) {
+    pub fn load(&mut self, dir: &Path, now: ClockReading) -> Vec<String> {
+        let files = match config::load(dir) {
             Ok(files) => files,
-            Err(why) => return vec![format!("{why}; keeping the previous carbon configuration")],
+            Err(reason) => return vec![format!("{reason}; keeping the previous carbon configuration")],
         };
-        let (mut former, mut wrong) = (std::mem::take(&mut self.destinations), Vec::new());
-        for (file, read) in files {
-            let old = former.iter().position(|old| old.file == file);
-            let old = old.map(|index| former.swap_remove(index));
-            let destination = match (read, old) {
+        let (mut previous, mut warnings) = (std::mem::take(&mut self.destinations), Vec::new());
+        for (file, loaded) in files {
+            let old = previous.iter().position(|old| old.file == file);
+            let old = old.map(|index| previous.swap_remove(index));
+            let destination = match (loaded, old) {
                 (Ok(config), Some(old)) if old.config == config => old,
-                (Ok(config), old) => self.destination(file, config, old.as_ref(), now),
-                (Err(why), Some(old)) => {
-                    wrong.push(format!(
-                        "{why}; keeping the previous settings for this carbon server"
+                (Ok(config), old) => self.create_destination(file, config, old.as_ref(), now),
+                (Err(reason), Some(old)) => {
+                    warnings.push(format!(
+                        "{reason}; keeping the previous settings for this carbon server"
                     ));
                     old
                 }
-                (Err(why), None) => {
-                    wrong.push(format!("{why}; no metrics are sent to this carbon server"));
+                (Err(reason), None) => {
+                    warnings.push(format!("{reason}; no metrics are sent to this carbon server"));
                     continue;
                 }
             };
             self.destinations.push(destination);
         }
-        wrong
+        warnings
     }
 
     /// Creates a destination that starts at the current interval, or resumes where `old` stopped.
-    fn destination(
+    fn create_destination(
         &mut self,
         file: PathBuf,
-        config: Config,
-        old: Option<&Destination>,
-        now: Now,
-    ) -> Destination {
+        config: CarbonConfig,
+        old: Option<&CarbonDestination>,
+        now: ClockReading,
+    ) -> CarbonDestination {
         self.token += 1;
-        let until = old.map_or(now.wall / 1000, |old| old.sure() * old.config.interval);
-        Destination {
-            link: Link::new(&config.host, config.port(), &self.poller, self.token, now.steady),
-            written: until / config.interval,
-            recent: VecDeque::new(),
-            more: false,
+        let until = old.map_or(now.wall / 1000, |old| old.last_delivered() * old.config.interval);
+        CarbonDestination {
+            connection: CarbonConnection::new(
+                &config.host,
+                config.port(),
+                &self.poller,
+                self.token,
+                now.monotonic,
+            ),
+            last_written: until / config.interval,
+            recent_writes: VecDeque::new(),
+            has_backlog: false,
             file,
             config,
         }
@@ -113,88 +123,116 @@ impl Carbon {
 
     /// Returns the monotonic time at which `tick` must be called even if there are no I/O events.
     pub fn deadline(&self) -> Option<u64> {
-        let deadline = |to: &Destination| match to.more && to.link.wants_more() {
+        let deadline = |destination: &CarbonDestination| match destination.has_backlog
+            && destination.connection.is_ready_to_write()
+        {
             true => Some(0),
-            false => to.link.deadline(),
+            false => destination.connection.deadline(),
         };
         self.destinations.iter().filter_map(deadline).min()
     }
 
     /// Sends as much data as possible without blocking. Returns warnings for the log.
-    pub fn turn(&mut self, events: &Events, history: &History, now: Now) -> Vec<String> {
+    pub fn tick(
+        &mut self,
+        events: &EpollEventBuffer,
+        history: &MetricHistory,
+        now: ClockReading,
+    ) -> Vec<String> {
         let prefix = &self.prefix;
-        let turns = self
+        let warnings = self
             .destinations
             .iter_mut()
-            .filter_map(|to| to.turn(events, history, prefix, now));
-        turns.collect()
+            .filter_map(|destination| destination.tick(events, history, prefix, now));
+        warnings.collect()
     }
 
     /// Returns the state of each destination for the `/status` response.
-    pub fn status(&self, now: Now) -> Json {
-        let one = |to: &Destination| {
+    pub fn status(&self, now: ClockReading) -> Json {
+        let to_json = |destination: &CarbonDestination| {
             json!({
-                "host": to.config.host,
-                "port": to.config.port(),
-                "connected": to.link.is_open(),
-                "sent_until": to.written * to.config.interval * 1000,
-                "behind": (now.wall / 1000 / to.config.interval).saturating_sub(to.written) * to.config.interval,
+                "host": destination.config.host,
+                "port": destination.config.port(),
+                "connected": destination.connection.is_open(),
+                "sent_until": destination.last_written * destination.config.interval * 1000,
+                "behind": (now.wall / 1000 / destination.config.interval).saturating_sub(destination.last_written) * destination.config.interval,
             })
         };
-        self.destinations.iter().map(one).collect()
+        self.destinations.iter().map(to_json).collect()
     }
 }
 
-impl Destination {
+impl CarbonDestination {
     /// Returns the index of the last interval that is assumed to have reached the server.
-    fn sure(&self) -> u64 {
-        self.recent.front().map_or(self.written, |(_, before)| *before)
+    fn last_delivered(&self) -> u64 {
+        self.recent_writes
+            .front()
+            .map_or(self.last_written, |(_, before)| *before)
     }
 
-    fn turn(&mut self, events: &Events, history: &History, prefix: &str, now: Now) -> Option<String> {
-        let broken = self.link.turn(events, now.steady);
-        if broken.is_some() {
-            self.written = self.sure();
-            self.recent.clear();
+    fn tick(
+        &mut self,
+        events: &EpollEventBuffer,
+        history: &MetricHistory,
+        prefix: &str,
+        now: ClockReading,
+    ) -> Option<String> {
+        let error = self.connection.tick(events, now.monotonic);
+        if error.is_some() {
+            self.last_written = self.last_delivered();
+            self.recent_writes.clear();
         }
-        if self.link.wants_more() {
-            let next = self.next(history, now);
-            self.more = next.is_some();
-            if let Some((interval, window, date)) = next {
-                self.recent.retain(|(at, _)| now.steady < at + UNSURE);
-                self.recent.push_back((now.steady, self.written));
-                self.written = interval;
-                let points = lines::points(history, window, &self.config);
-                let bytes = wire::bytes(&points, prefix, date, self.config.protocol);
-                self.link.write(bytes, now.steady);
+        if self.connection.is_ready_to_write() {
+            let next = self.next_interval(history, now);
+            self.has_backlog = next.is_some();
+            if let Some((interval, window, timestamp)) = next {
+                self.recent_writes
+                    .retain(|(at, _)| now.monotonic < at + RESEND_WINDOW_MS);
+                self.recent_writes.push_back((now.monotonic, self.last_written));
+                self.last_written = interval;
+                let points = lines::collect_points(history, window, &self.config);
+                let bytes = wire::encode(&points, prefix, timestamp, self.config.protocol);
+                self.connection.write(bytes, now.monotonic);
             }
         }
-        broken.map(|why| format!("carbon server {}:{}: {why}", self.config.host, self.config.port()))
+        error.map(|reason| {
+            format!(
+                "carbon server {}:{}: {reason}",
+                self.config.host,
+                self.config.port()
+            )
+        })
     }
 
     /// Finds the first interval after `last_written` that has samples. Returns its index, its range of scans
     /// and its Unix time in seconds.
-    fn next(&self, history: &History, now: Now) -> Option<(u64, Window, u64)> {
+    fn next_interval(
+        &self,
+        history: &MetricHistory,
+        now: ClockReading,
+    ) -> Option<(u64, CarbonExportWindow, u64)> {
         let interval = self.config.interval * 1000;
-        let number = |at| now.past(at) / interval;
+        let interval_index = |at| now.signed_to_wall_time(at) / interval;
         // Skip the oldest scan, which has no earlier scan to compute rates from.
-        let known = history.times().len();
+        let scan_count = history.times().len();
         let (newest, at) = history
             .times()
             .enumerate()
-            .take(known.saturating_sub(1))
-            .take_while(|(_, at)| number(*at) > self.written)
+            .take(scan_count.saturating_sub(1))
+            .take_while(|(_, at)| interval_index(*at) > self.last_written)
             .last()?;
         // Shorten the interval by 10% to allow for jitter in the scan times.
-        let begun = at.saturating_sub_unsigned(interval - interval / 10);
+        let window_start = at.saturating_sub_unsigned(interval - interval / 10);
         let older = || history.times().enumerate().skip(newest + 1);
-        let (oldest, before) = older().find(|(_, at)| *at <= begun).or_else(|| older().last())?;
-        let window = Window {
+        let (oldest, before) = older()
+            .find(|(_, at)| *at <= window_start)
+            .or_else(|| older().last())?;
+        let window = CarbonExportWindow {
             newest,
             oldest,
-            ms: at.abs_diff(before),
+            duration_ms: at.abs_diff(before),
         };
-        Some((number(at), window, now.past(at) / 1000))
+        Some((interval_index(at), window, now.signed_to_wall_time(at) / 1000))
     }
 }
 
@@ -202,120 +240,120 @@ impl Destination {
 mod tests {
     use super::*;
     use crate::cantal::history::tests::LIMITS;
-    use crate::metrics::values::Value;
+    use crate::metrics::values::MetricValue;
     use crate::sys::monotonic;
     use std::io::Read;
     use std::net::{TcpListener, TcpStream};
 
     /// A carbon exporter with a simulated clock that can skip ahead, so that tests do not have to sleep.
-    struct World {
-        carbon: Carbon,
-        history: History,
-        poller: Poller,
-        skipped: u64,
+    struct CarbonExportFixture {
+        carbon: CarbonExporter,
+        history: MetricHistory,
+        poller: EpollPoller,
+        skipped_ms: u64,
         /// Number of additional series with long names to record in each scan.
-        others: usize,
+        extra_series: usize,
     }
 
-    impl World {
-        fn now(&self) -> Now {
-            let steady = monotonic::millis() + self.skipped;
-            Now {
-                wall: 1_900_000_000_000 + steady,
-                steady,
+    impl CarbonExportFixture {
+        fn now(&self) -> ClockReading {
+            let monotonic_ms = monotonic::millis() + self.skipped_ms;
+            ClockReading {
+                wall: 1_900_000_000_000 + monotonic_ms,
+                monotonic: monotonic_ms,
             }
         }
 
         /// Simulates `count` scans two seconds apart, and sends the pending data after each scan. Returns the
         /// warnings.
-        fn pass(&mut self, passes: u64) -> Vec<String> {
-            let mut said = Vec::new();
-            for _ in 0..passes {
-                self.skipped += 2000;
+        fn run_scans(&mut self, count: u64) -> Vec<String> {
+            let mut warnings = Vec::new();
+            for _ in 0..count {
+                self.skipped_ms += 2000;
                 let now = self.now();
-                self.history.begin(now.steady);
+                self.history.begin_scan(now.monotonic);
                 self.history
-                    .record(&[("metric", "load_avg_1min")], Value::Float(0.5));
-                for other in 0..self.others {
+                    .record(&[("metric", "load_avg_1min")], MetricValue::Float(0.5));
+                for other in 0..self.extra_series {
                     let name = format!("{other}{}", "x".repeat(100));
-                    self.history.record(&[("metric", &name)], Value::Integer(1));
+                    self.history.record(&[("metric", &name)], MetricValue::Integer(1));
                 }
-                said.extend(self.turn());
+                warnings.extend(self.pump());
             }
-            said
+            warnings
         }
 
-        fn turn(&mut self) -> Vec<String> {
-            let mut events = Events::new();
-            let mut said = Vec::new();
+        fn pump(&mut self) -> Vec<String> {
+            let mut events = EpollEventBuffer::new();
+            let mut warnings = Vec::new();
             for _ in 0..50 {
                 self.poller.wait(&mut events, Some(0)).unwrap();
-                said.extend(self.carbon.turn(&events, &self.history, self.now()));
+                warnings.extend(self.carbon.tick(&events, &self.history, self.now()));
             }
-            said
+            warnings
         }
     }
 
-    fn world(port: u16) -> World {
-        let dir = crate::sys::fs::Scratch::new(&std::env::temp_dir(), "carbon").unwrap();
+    fn fixture(port: u16) -> CarbonExportFixture {
+        let dir = crate::sys::fs::LockedTempDir::new(&std::env::temp_dir(), "carbon").unwrap();
         let text = format!("host: 127.0.0.1\nport: {port}\n");
         std::fs::write(dir.path().join("a.carbon.yaml"), text).unwrap();
-        let poller = Poller::new().unwrap();
-        let steady = monotonic::millis();
-        let now = Now {
-            wall: 1_900_000_000_000 + steady,
-            steady,
+        let poller = EpollPoller::new().unwrap();
+        let monotonic_ms = monotonic::millis();
+        let now = ClockReading {
+            wall: 1_900_000_000_000 + monotonic_ms,
+            monotonic: monotonic_ms,
         };
-        let mut carbon = Carbon::new(Some("prod"), "vm.example", &poller, 100);
+        let mut carbon = CarbonExporter::new(Some("prod"), "vm.example", &poller, 100);
         assert_eq!(carbon.load(dir.path(), now), Vec::<String>::new());
-        World {
+        CarbonExportFixture {
             carbon,
-            history: History::new(LIMITS),
+            history: MetricHistory::new(LIMITS),
             poller,
-            skipped: 0,
-            others: 0,
+            skipped_ms: 0,
+            extra_series: 0,
         }
     }
 
     /// Returns the timestamps of the plaintext lines received so far on `stream`.
-    fn dates(stream: &mut TcpStream) -> Vec<u64> {
+    fn received_timestamps(stream: &mut TcpStream) -> Vec<u64> {
         stream.set_nonblocking(true).unwrap();
         let mut text = Vec::new();
         let _ = stream.read_to_end(&mut text);
         let text = String::from_utf8(text).unwrap();
-        let date = |line: &str| {
+        let parse_timestamp = |line: &str| {
             let rest = line
                 .strip_prefix("cantal.prod.vm_example.machine.load_avg_1min 0.5 ")
                 .unwrap();
             rest.parse().unwrap()
         };
-        text.lines().map(date).collect()
+        text.lines().map(parse_timestamp).collect()
     }
 
     #[test]
-    fn what_a_server_missed_is_sent_when_it_is_back() {
+    fn missed_intervals_are_sent_after_reconnect() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
-        let mut world = world(address.port());
-        world.pass(11);
+        let mut world = fixture(address.port());
+        world.run_scans(11);
         let (mut server, _) = listener.accept().unwrap();
-        let first = dates(&mut server);
+        let first = received_timestamps(&mut server);
         // 22 seconds cover two or three intervals, depending on their alignment.
         assert!((2..=3).contains(&first.len()), "{first:?}");
         // The server goes down for five minutes.
         drop((server, listener));
-        let said = world.pass(150);
+        let warnings = world.run_scans(150);
         assert!(
-            said.iter().any(|line| line.contains("Connection refused")),
-            "{said:?}"
+            warnings.iter().any(|line| line.contains("Connection refused")),
+            "{warnings:?}"
         );
-        assert!(said.len() < 30, "{} attempts", said.len());
+        assert!(warnings.len() < 30, "{} attempts", warnings.len());
         let listener = TcpListener::bind(address).unwrap();
-        world.pass(20);
+        world.run_scans(20);
         let (mut server, _) = listener.accept().unwrap();
-        world.turn();
+        world.pump();
         let mut all = first;
-        all.extend(dates(&mut server));
+        all.extend(received_timestamps(&mut server));
         all.sort_unstable();
         all.dedup();
         assert!(all.len() >= 34, "{all:?}");
@@ -327,44 +365,48 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_does_not_read_is_left_and_takes_no_memory() {
+    fn disconnects_from_server_that_does_not_read() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let mut world = world(listener.local_addr().unwrap().port());
+        let mut world = fixture(listener.local_addr().unwrap().port());
         // This produces 1.5 MB per interval. The kernel's socket buffers absorb the first few intervals.
-        world.others = 10_000;
-        let said = world.pass(100);
+        world.extra_series = 10_000;
+        let warnings = world.run_scans(100);
         assert!(
-            said.iter().any(|line| line.contains("is not reading data")),
-            "{said:?}"
+            warnings.iter().any(|line| line.contains("is not reading data")),
+            "{warnings:?}"
         );
     }
 
     #[test]
-    fn the_configuration_is_read_again_and_wrong_files_change_nothing() {
-        let dir = crate::sys::fs::Scratch::new(&std::env::temp_dir(), "carbon").unwrap();
+    fn reload_keeps_previous_settings_for_invalid_files() {
+        let dir = crate::sys::fs::LockedTempDir::new(&std::env::temp_dir(), "carbon").unwrap();
         let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
-        let mut carbon = Carbon::new(None, "vm", &Poller::new().unwrap(), 100);
-        let now = |wall| Now { wall, steady: wall };
+        let mut carbon = CarbonExporter::new(None, "vm", &EpollPoller::new().unwrap(), 100);
+        let now = |wall| ClockReading {
+            wall,
+            monotonic: wall,
+        };
         write("a.carbon.yaml", "host: 10.1.0.1\n");
         write("b.carbon.yaml", "host: 10.1.0.2\ninterval: 5\n");
         assert_eq!(carbon.load(dir.path(), now(1_000_000)), Vec::<String>::new());
         write("a.carbon.yaml", "hosst: 10.1.0.1\n");
         write("b.carbon.yaml", "host: 10.1.0.2\ninterval: 2\n");
         write("c.carbon.yaml", "interval: 2\n");
-        let wrong = carbon.load(dir.path(), now(1_060_000));
-        assert_eq!(wrong.len(), 2, "{wrong:?}");
-        assert!(wrong[0].contains("a.carbon.yaml:1"), "{}", wrong[0]);
+        let warnings = carbon.load(dir.path(), now(1_060_000));
+        assert_eq!(warnings.len(), 2, "{warnings:?}");
+        assert!(warnings[0].contains("a.carbon.yaml:1"), "{}", warnings[0]);
         assert!(
-            wrong[0].ends_with(" of the carbon server; keeping the previous settings for this carbon server"),
+            warnings[0]
+                .ends_with(" of the carbon server; keeping the previous settings for this carbon server"),
             "{}",
-            wrong[0]
+            warnings[0]
         );
-        assert!(wrong[1].contains("c.carbon.yaml:1") && wrong[1].contains("no metrics are sent"));
+        assert!(warnings[1].contains("c.carbon.yaml:1") && warnings[1].contains("no metrics are sent"));
         // The reconfigured destination resumes at the same point in time.
         let all: Vec<_> = carbon
             .destinations
             .iter()
-            .map(|to| (&*to.config.host, to.written))
+            .map(|destination| (&*destination.config.host, destination.last_written))
             .collect();
         assert_eq!(all, [("10.1.0.1", 100), ("10.1.0.2", 500)]);
         std::fs::remove_file(dir.path().join("a.carbon.yaml")).unwrap();

@@ -12,19 +12,19 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use super::peers::MAX_PEERS;
-use crate::cluster::subnet::{is_public, Subnet};
+use crate::cluster::subnet::{is_public, IpSubnet};
 use crate::cluster::MachineId;
 
 /// The configured subnets and the peers that are pinned to private addresses.
 #[derive(Debug, Default)]
-pub struct AddressPolicy {
-    pub networks: Vec<Subnet>,
+pub struct PeerAddressPolicy {
+    pub networks: Vec<IpSubnet>,
     pub pinned: BTreeSet<MachineId>,
 }
 
-impl AddressPolicy {
+impl PeerAddressPolicy {
     pub fn is_in_networks(&self, address: &SocketAddr) -> bool {
-        Subnet::allow(&self.networks, address.ip())
+        IpSubnet::allow(&self.networks, address.ip())
     }
 
     /// Returns true if packets may be exchanged with `peer` at `address`.
@@ -47,7 +47,7 @@ impl AddressPolicy {
     pub fn rejection_reason(&self) -> String {
         match self.networks.is_empty() {
             true => "this node has reached that peer at a private address, and does not fall back to a public one unless --network includes it".into(),
-            false => format!("the address is outside the cluster network {}", Subnet::list(&self.networks)),
+            false => format!("the address is outside the cluster network {}", IpSubnet::list(&self.networks)),
         }
     }
 }

@@ -6,14 +6,17 @@ use std::net::SocketAddr;
 use minicbor::data::Type;
 use minicbor::Decoder;
 
-use super::packet::{Friend, Kind, Node, Packet, Report, MAX_ADDRESSES, MAX_FRIENDS, MAX_NAME};
+use super::packet::{
+    GossipPacket, GossipPacketKind, GossipSender, GossipStatusReport, RelayedPeerInfo, MAX_ADDRESSES,
+    MAX_LIST_ENTRIES, MAX_NAME_BYTES,
+};
 use crate::cluster::MachineId;
 
-type Error = minicbor::decode::Error;
+type CborDecodeError = minicbor::decode::Error;
 
-impl Packet {
+impl GossipPacket {
     /// Decodes a packet. The error describes why the packet is malformed.
-    pub fn decode(bytes: &[u8]) -> Result<Packet, String> {
+    pub fn decode(bytes: &[u8]) -> Result<GossipPacket, String> {
         let mut d = Decoder::new(bytes);
         let packet = decode_packet(&mut d).map_err(|e| e.to_string())?;
         match d.position() == bytes.len() {
@@ -27,29 +30,32 @@ impl Packet {
     #[cfg(any(test, feature = "internals"))]
     #[doc(hidden)]
     pub fn check(bytes: &[u8]) {
-        let Ok(packet) = Packet::decode(bytes) else { return };
-        let mut again = Packet::decode(&packet.encode()).unwrap_or_else(|e| panic!("{e}: {packet:?}"));
-        assert!(packet.friends.starts_with(&again.friends));
-        again.friends.clone_from(&packet.friends);
-        assert_eq!(again, packet);
+        let Ok(packet) = GossipPacket::decode(bytes) else {
+            return;
+        };
+        let mut round_tripped =
+            GossipPacket::decode(&packet.encode()).unwrap_or_else(|e| panic!("{e}: {packet:?}"));
+        assert!(packet.shared_peers.starts_with(&round_tripped.shared_peers));
+        round_tripped.shared_peers.clone_from(&packet.shared_peers);
+        assert_eq!(round_tripped, packet);
     }
 }
 
-fn decode_packet(d: &mut Decoder<'_>) -> Result<Packet, Error> {
-    let (mut cluster, mut me, mut friends) = (None, None, None);
-    let (mut now, mut ping_time, mut peer_time, mut gone) = (None, None, None, Vec::new());
+fn decode_packet(d: &mut Decoder<'_>) -> Result<GossipPacket, CborDecodeError> {
+    let (mut cluster, mut sender, mut shared_peers) = (None, None, None);
+    let (mut now, mut ping_time, mut peer_time, mut departed) = (None, None, None, Vec::new());
     skip_tags(d)?;
     let length = d.array()?;
-    let kind = text(d, 16)?;
-    each_member(d, |name, d| {
+    let kind = decode_string(d, 16)?;
+    for_each_map_entry(d, |name, d| {
         match name {
-            "cluster" => cluster = Some(text(d, MAX_NAME)?),
-            "me" => me = Some(decode_node(d)?),
-            "now" => now = Some(unsigned(d)?),
-            "ping_time" => ping_time = Some(unsigned(d)?),
-            "peer_time" => peer_time = Some(unsigned(d)?),
-            "gone" => gone = list(d, MAX_FRIENDS, decode_id)?,
-            "friends" => friends = Some(list(d, MAX_FRIENDS, decode_friend)?),
+            "cluster" => cluster = Some(decode_string(d, MAX_NAME_BYTES)?),
+            "me" => sender = Some(decode_node(d)?),
+            "now" => now = Some(decode_u64(d)?),
+            "ping_time" => ping_time = Some(decode_u64(d)?),
+            "peer_time" => peer_time = Some(decode_u64(d)?),
+            "gone" => departed = decode_list(d, MAX_LIST_ENTRIES, decode_id)?,
+            "friends" => shared_peers = Some(decode_list(d, MAX_LIST_ENTRIES, decode_relayed_peer)?),
             _ => d.skip()?,
         }
         Ok(())
@@ -57,41 +63,49 @@ fn decode_packet(d: &mut Decoder<'_>) -> Result<Packet, Error> {
     match length {
         Some(2) => {}
         None if d.datatype()? == Type::Break => d.skip()?,
-        _ => return Err(Error::message("expected a packet with exactly two elements")),
+        _ => {
+            return Err(CborDecodeError::message(
+                "expected a packet with exactly two elements",
+            ))
+        }
     }
     let kind = match kind.as_str() {
-        "Ping" => Kind::Ping {
+        "Ping" => GossipPacketKind::Ping {
             now: required(now, "now")?,
         },
-        "Pong" => Kind::Pong {
+        "Pong" => GossipPacketKind::Pong {
             ping_time: required(ping_time, "ping_time")?,
             peer_time: required(peer_time, "peer_time")?,
         },
-        _ => return Err(Error::message("unknown packet type, expected Ping or Pong")),
+        _ => {
+            return Err(CborDecodeError::message(
+                "unknown packet type, expected Ping or Pong",
+            ))
+        }
     };
-    Ok(Packet {
+    Ok(GossipPacket {
         cluster: required(cluster, "cluster")?,
-        me: required(me, "me")?,
+        sender: required(sender, "me")?,
         kind,
-        gone,
-        friends: required(friends, "friends")?,
+        departed,
+        shared_peers: required(shared_peers, "friends")?,
     })
 }
 
-fn decode_node(d: &mut Decoder<'_>) -> Result<Node, Error> {
+fn decode_node(d: &mut Decoder<'_>) -> Result<GossipSender, CborDecodeError> {
     let (mut id, mut addresses, mut host, mut name, mut report) = (None, None, None, None, None);
-    each_member(d, |member, d| {
+    for_each_map_entry(d, |member, d| {
         match member {
             "id" => id = Some(decode_id(d)?),
             "addresses" => addresses = Some(decode_addresses(d)?),
-            "host" => host = Some(text(d, MAX_NAME)?),
-            "name" => name = Some(text(d, MAX_NAME)?),
+            "host" => host = Some(decode_string(d, MAX_NAME_BYTES)?),
+            "name" => name = Some(decode_string(d, MAX_NAME_BYTES)?),
             "report" => report = Some(decode_report(d)?),
             _ => d.skip()?,
         }
         Ok(())
     })?;
-    Ok(Node {
+    Ok(GossipSender {
         id: required(id, "id")?,
         addresses: required(addresses, "addresses")?,
         host: required(host, "host")?,
@@ -100,25 +114,26 @@ fn decode_node(d: &mut Decoder<'_>) -> Result<Node, Error> {
     })
 }
 
-fn decode_friend(d: &mut Decoder<'_>) -> Result<Friend, Error> {
+fn decode_relayed_peer(d: &mut Decoder<'_>) -> Result<RelayedPeerInfo, CborDecodeError> {
     let (mut id, mut primary, mut addresses) = (None, None, None);
     let (mut host, mut name, mut report, mut roundtrip) = (None, None, None, None);
-    each_member(d, |member, d| {
+    for_each_map_entry(d, |member, d| {
         match member {
             "id" => id = Some(decode_id(d)?),
             "my_primary_addr" => {
-                primary = optional(d, |d| text(d, MAX_NAME))?.and_then(|text| text.parse().ok());
+                primary = decode_optional(d, |d| decode_string(d, MAX_NAME_BYTES))?
+                    .and_then(|text| text.parse().ok());
             }
             "addresses" => addresses = Some(decode_addresses(d)?),
-            "host" => host = optional(d, |d| text(d, MAX_NAME))?,
-            "name" => name = optional(d, |d| text(d, MAX_NAME))?,
-            "report" => report = optional(d, |d| pair(d, decode_report))?,
-            "roundtrip" => roundtrip = optional(d, |d| pair(d, unsigned))?,
+            "host" => host = decode_optional(d, |d| decode_string(d, MAX_NAME_BYTES))?,
+            "name" => name = decode_optional(d, |d| decode_string(d, MAX_NAME_BYTES))?,
+            "report" => report = decode_optional(d, |d| decode_timestamped(d, decode_report))?,
+            "roundtrip" => roundtrip = decode_optional(d, |d| decode_timestamped(d, decode_u64))?,
             _ => d.skip()?,
         }
         Ok(())
     })?;
-    Ok(Friend {
+    Ok(RelayedPeerInfo {
         id: required(id, "id")?,
         primary,
         addresses: required(addresses, "addresses")?,
@@ -129,59 +144,60 @@ fn decode_friend(d: &mut Decoder<'_>) -> Result<Friend, Error> {
     })
 }
 
-fn decode_report(d: &mut Decoder<'_>) -> Result<Report, Error> {
+fn decode_report(d: &mut Decoder<'_>) -> Result<GossipStatusReport, CborDecodeError> {
     let (mut peers, mut has_remote) = (None, None);
-    each_member(d, |member, d| {
+    for_each_map_entry(d, |member, d| {
         match member {
-            "peers" => peers = Some(unsigned(d)?),
+            "peers" => peers = Some(decode_u64(d)?),
             "has_remote" => has_remote = Some(d.bool()?),
             _ => d.skip()?,
         }
         Ok(())
     })?;
-    Ok(Report {
-        peers: u32::try_from(required(peers, "peers")?).map_err(|_| Error::message("too many peers"))?,
+    Ok(GossipStatusReport {
+        peers: u32::try_from(required(peers, "peers")?)
+            .map_err(|_| CborDecodeError::message("too many peers"))?,
         has_remote: required(has_remote, "has_remote")?,
     })
 }
 
 /// Decodes a machine ID from either a hexadecimal string or a byte string.
-fn decode_id(d: &mut Decoder<'_>) -> Result<MachineId, Error> {
+fn decode_id(d: &mut Decoder<'_>) -> Result<MachineId, CborDecodeError> {
     skip_tags(d)?;
     if d.datatype()? == Type::Bytes {
         return MachineId::from_bytes(d.bytes()?)
-            .ok_or_else(|| Error::message("a machine ID must be 16 bytes long"));
+            .ok_or_else(|| CborDecodeError::message("a machine ID must be 16 bytes long"));
     }
-    text(d, 64)?.parse().map_err(Error::message)
+    decode_string(d, 64)?.parse().map_err(CborDecodeError::message)
 }
 
 /// Decodes a list of socket addresses, skipping strings that are not valid addresses.
-fn decode_addresses(d: &mut Decoder<'_>) -> Result<Vec<SocketAddr>, Error> {
-    let texts = list(d, MAX_FRIENDS, |d| text(d, MAX_NAME))?;
+fn decode_addresses(d: &mut Decoder<'_>) -> Result<Vec<SocketAddr>, CborDecodeError> {
+    let texts = decode_list(d, MAX_LIST_ENTRIES, |d| decode_string(d, MAX_NAME_BYTES))?;
     let addresses = texts.iter().filter_map(|text| text.parse().ok());
     Ok(addresses.take(MAX_ADDRESSES).collect())
 }
 
-fn required<T>(value: Option<T>, name: &str) -> Result<T, Error> {
-    value.ok_or_else(|| Error::message(format!("{name} is missing")))
+fn required<T>(value: Option<T>, name: &str) -> Result<T, CborDecodeError> {
+    value.ok_or_else(|| CborDecodeError::message(format!("{name} is missing")))
 }
 
-fn skip_tags(d: &mut Decoder<'_>) -> Result<(), Error> {
+fn skip_tags(d: &mut Decoder<'_>) -> Result<(), CborDecodeError> {
     while d.datatype()? == Type::Tag {
         d.tag()?;
     }
     Ok(())
 }
 
-fn unsigned(d: &mut Decoder<'_>) -> Result<u64, Error> {
+fn decode_u64(d: &mut Decoder<'_>) -> Result<u64, CborDecodeError> {
     skip_tags(d)?;
     d.u64()
 }
 
-fn optional<T>(
+fn decode_optional<T>(
     d: &mut Decoder<'_>,
-    value: impl FnOnce(&mut Decoder<'_>) -> Result<T, Error>,
-) -> Result<Option<T>, Error> {
+    value: impl FnOnce(&mut Decoder<'_>) -> Result<T, CborDecodeError>,
+) -> Result<Option<T>, CborDecodeError> {
     match d.datatype()? {
         Type::Null | Type::Undefined => d.skip().map(|()| None),
         _ => value(d).map(Some),
@@ -189,44 +205,48 @@ fn optional<T>(
 }
 
 /// Decodes a definite-length or chunked string of at most `max_len` bytes.
-fn text(d: &mut Decoder<'_>, most: usize) -> Result<String, Error> {
+fn decode_string(d: &mut Decoder<'_>, max_len: usize) -> Result<String, CborDecodeError> {
     skip_tags(d)?;
-    let mut whole = String::new();
+    let mut joined = String::new();
     for part in d.str_iter()? {
-        whole.push_str(part?);
-        if whole.len() > most {
-            return Err(Error::message(format!("a string is longer than {most} bytes")));
+        joined.push_str(part?);
+        if joined.len() > max_len {
+            return Err(CborDecodeError::message(format!(
+                "a string is longer than {max_len} bytes"
+            )));
         }
     }
-    Ok(whole)
+    Ok(joined)
 }
 
 /// Decodes a `[time, value]` pair.
-fn pair<T>(
+fn decode_timestamped<T>(
     d: &mut Decoder<'_>,
-    value: impl FnOnce(&mut Decoder<'_>) -> Result<T, Error>,
-) -> Result<(u64, T), Error> {
+    value: impl FnOnce(&mut Decoder<'_>) -> Result<T, CborDecodeError>,
+) -> Result<(u64, T), CborDecodeError> {
     skip_tags(d)?;
     let length = d.array()?;
-    let pair = (unsigned(d)?, value(d)?);
+    let pair = (decode_u64(d)?, value(d)?);
     match length {
         Some(2) => Ok(pair),
         None if d.datatype()? == Type::Break => d.skip().map(|()| pair),
-        _ => Err(Error::message("expected a pair with exactly two elements")),
+        _ => Err(CborDecodeError::message(
+            "expected a pair with exactly two elements",
+        )),
     }
 }
 
 /// Decodes the first `max_len` elements of an array and skips the rest.
-fn list<T>(
+fn decode_list<T>(
     d: &mut Decoder<'_>,
-    most: usize,
-    mut element: impl FnMut(&mut Decoder<'_>) -> Result<T, Error>,
-) -> Result<Vec<T>, Error> {
+    max_len: usize,
+    mut element: impl FnMut(&mut Decoder<'_>) -> Result<T, CborDecodeError>,
+) -> Result<Vec<T>, CborDecodeError> {
     skip_tags(d)?;
-    let mut left = d.array()?;
+    let mut remaining = d.array()?;
     let mut elements = Vec::new();
-    while more(d, &mut left)? {
-        match elements.len() < most {
+    while has_next(d, &mut remaining)? {
+        match elements.len() < max_len {
             true => elements.push(element(d)?),
             false => d.skip()?,
         }
@@ -234,14 +254,14 @@ fn list<T>(
     Ok(elements)
 }
 
-fn each_member(
+fn for_each_map_entry(
     d: &mut Decoder<'_>,
-    mut member: impl FnMut(&str, &mut Decoder<'_>) -> Result<(), Error>,
-) -> Result<(), Error> {
+    mut member: impl FnMut(&str, &mut Decoder<'_>) -> Result<(), CborDecodeError>,
+) -> Result<(), CborDecodeError> {
     skip_tags(d)?;
-    let mut left = d.map()?;
-    while more(d, &mut left)? {
-        let name = text(d, MAX_NAME)?;
+    let mut remaining = d.map()?;
+    while has_next(d, &mut remaining)? {
+        let name = decode_string(d, MAX_NAME_BYTES)?;
         member(&name, d)?;
     }
     Ok(())
@@ -249,8 +269,8 @@ fn each_member(
 
 /// Returns true if an array or map has another element. `remaining` counts down the elements, and is `None`
 /// for an indefinite length.
-fn more(d: &mut Decoder<'_>, left: &mut Option<u64>) -> Result<bool, Error> {
-    match left {
+fn has_next(d: &mut Decoder<'_>, remaining: &mut Option<u64>) -> Result<bool, CborDecodeError> {
+    match remaining {
         Some(0) => Ok(false),
         Some(count) => {
             *count -= 1;

@@ -2,23 +2,28 @@
 
 use std::net::SocketAddr;
 
-use super::packet::Kind;
-use super::peers::{Peer, DOUBT};
-use super::Gossip;
+use super::packet::GossipPacketKind;
+use super::peers::{GossipPeer, LIVENESS_TIMEOUT_MS};
+use super::GossipProtocol;
 use crate::cli::units;
-use crate::cluster::{MachineId, Now};
+use crate::cluster::{ClockReading, MachineId};
 
 /// Maximum number of removed peers that one packet announces.
-const MOST: usize = 10;
+const MAX_REMOVALS_PER_PACKET: usize = 10;
 
-impl Gossip {
+impl GossipProtocol {
     /// Announces this node's departure to all live peers. Call this twice, because a packet may be lost.
-    pub fn leave(&mut self, now: Now) {
-        let alive = self.peers.iter().filter(|(_, peer)| peer.is_alive(now.steady));
-        let all: Vec<SocketAddr> = alive.filter_map(|(_, peer)| peer.primary).collect();
-        let me = self.me.id;
-        for to in all {
-            self.push(to, Kind::Ping { now: now.wall }, vec![me], Vec::new());
+    pub fn leave(&mut self, now: ClockReading) {
+        let alive = self.peers.iter().filter(|(_, peer)| peer.is_alive(now.monotonic));
+        let destinations: Vec<SocketAddr> = alive.filter_map(|(_, peer)| peer.primary).collect();
+        let own_id = self.identity.id;
+        for to in destinations {
+            self.enqueue_packet(
+                to,
+                GossipPacketKind::Ping { now: now.wall },
+                vec![own_id],
+                Vec::new(),
+            );
         }
     }
 
@@ -26,38 +31,42 @@ impl Gossip {
     /// The peer stays removed until it sends a packet itself.
     ///
     /// Returns the peer's name. The error is a message for the user.
-    pub fn remove_host(&mut self, host: &str, now: Now) -> Result<String, String> {
+    pub fn remove_host(&mut self, host: &str, now: ClockReading) -> Result<String, String> {
         let address = host.parse::<SocketAddr>().ok();
-        let is_it = |id: &MachineId, peer: &Peer| {
+        let is_match = |id: &MachineId, peer: &GossipPeer| {
             let names = [&*id.to_string(), &peer.name, &peer.host];
             names.contains(&host) || address.is_some_and(|address| peer.addresses.contains(&address))
         };
-        let mut found: Vec<_> = self.peers.iter().filter(|(id, peer)| is_it(id, peer)).collect();
+        let mut candidates: Vec<_> = self
+            .peers
+            .iter()
+            .filter(|(id, peer)| is_match(id, peer))
+            .collect();
         // A reinstalled node has the same name and address as its old entry, so prefer entries that are not
         // alive.
-        if found.iter().any(|(_, peer)| !peer.is_alive(now.steady)) {
-            found.retain(|(_, peer)| !peer.is_alive(now.steady));
+        if candidates.iter().any(|(_, peer)| !peer.is_alive(now.monotonic)) {
+            candidates.retain(|(_, peer)| !peer.is_alive(now.monotonic));
         }
-        match found[..] {
-            [] if address.is_some_and(|address| self.hosts.remove(&address)) => Ok(host.into()),
+        match candidates[..] {
+            [] if address.is_some_and(|address| self.pending_addresses.remove(&address)) => Ok(host.into()),
             [] => Err(format!("no node has the name, machine ID or address {host:?}; list the nodes with cantal peers")),
-            [(_, peer)] if peer.is_alive(now.steady) => Err(format!(
+            [(_, peer)] if peer.is_alive(now.monotonic) => Err(format!(
                 "cannot remove {:?}: the node is alive (last seen {} ago); stop its cantal agent, or wait until it has been unreachable for {}",
                 peer.name,
-                units::seconds(peer.silence(now.steady) / 1000),
-                units::seconds(DOUBT / 1000)
+                units::seconds(peer.time_since_seen(now.monotonic) / 1000),
+                units::seconds(LIVENESS_TIMEOUT_MS / 1000)
             )),
             [(id, peer)] => {
                 let (id, name) = (*id, peer.name.clone());
                 for address in &peer.addresses {
-                    self.hosts.remove(address);
+                    self.pending_addresses.remove(address);
                 }
                 self.remove_peer(&id, now);
-                self.removed.push((id, now.steady + DOUBT));
+                self.removed.push((id, now.monotonic + LIVENESS_TIMEOUT_MS));
                 Ok(name)
             }
             _ => {
-                let ids: Vec<_> = found.iter().map(|(id, _)| id.to_string()).collect();
+                let ids: Vec<_> = candidates.iter().map(|(id, _)| id.to_string()).collect();
                 Err(format!(
                     "{host:?} matches {} nodes; use one of their machine IDs: {}",
                     ids.len(),
@@ -69,8 +78,8 @@ impl Gossip {
 
     /// Removes a peer that is down and clears its private-address pin, because the peer may rejoin from
     /// another site.
-    pub(super) fn remove_peer(&mut self, id: &MachineId, now: Now) {
-        self.peers.remove(id, now.steady);
+    pub(super) fn remove_peer(&mut self, id: &MachineId, now: ClockReading) {
+        self.peers.remove(id, now.monotonic);
         if self.peers.get_mut(id).is_none() {
             self.policy.pinned.remove(id);
         }
@@ -78,10 +87,15 @@ impl Gossip {
 
     /// Returns the recently removed peers to announce in a packet. A removal is announced long enough for
     /// every live peer to receive more than one packet.
-    pub(super) fn removed_lately(&mut self, now: Now) -> Vec<MachineId> {
+    pub(super) fn recent_removals(&mut self, now: ClockReading) -> Vec<MachineId> {
         let peers = &mut self.peers;
         self.removed
-            .retain(|(id, until)| now.steady < *until && peers.get_mut(id).is_none());
-        self.removed.iter().rev().take(MOST).map(|(id, _)| *id).collect()
+            .retain(|(id, until)| now.monotonic < *until && peers.get_mut(id).is_none());
+        self.removed
+            .iter()
+            .rev()
+            .take(MAX_REMOVALS_PER_PACKET)
+            .map(|(id, _)| *id)
+            .collect()
     }
 }

@@ -4,41 +4,41 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-const MAX_HOSTS: usize = 1000;
+const MAX_PENDING_ADDRESSES: usize = 1000;
 /// Number of unanswered pings after which a non-persistent address is dropped.
-const ATTEMPTS: u32 = 8;
+const MAX_ATTEMPTS: u32 = 8;
 /// Maximum delay between two pings to a persistent address.
-const LONGEST: u64 = 30_000;
+const MAX_PERSISTENT_BACKOFF_MS: u64 = 30_000;
 
 /// The retry state of an address that has not responded yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Host {
+struct PendingAddressRetry {
     attempts: u32,
-    next: u64,
+    next_attempt: u64,
     /// True if the address is retried indefinitely.
-    lasts: bool,
+    is_persistent: bool,
 }
 
 /// The addresses that were added as possible peers and have not responded yet.
 #[derive(Debug, Default)]
-pub struct Hosts(BTreeMap<SocketAddr, Host>);
+pub struct PendingPeerAddresses(BTreeMap<SocketAddr, PendingAddressRetry>);
 
-impl Hosts {
+impl PendingPeerAddresses {
     /// Adds `address` or resets its retry state. A persistent address is pinged until it responds. Returns
     /// false if there are too many pending addresses.
-    pub fn add(&mut self, address: SocketAddr, lasts: bool, now: u64) -> bool {
-        let has_room = self.0.len() < MAX_HOSTS || self.0.contains_key(&address);
-        if has_room {
+    pub fn add(&mut self, address: SocketAddr, is_persistent: bool, now: u64) -> bool {
+        let has_capacity = self.0.len() < MAX_PENDING_ADDRESSES || self.0.contains_key(&address);
+        if has_capacity {
             self.0.insert(
                 address,
-                Host {
+                PendingAddressRetry {
                     attempts: 0,
-                    next: now,
-                    lasts,
+                    next_attempt: now,
+                    is_persistent,
                 },
             );
         }
-        has_room
+        has_capacity
     }
 
     /// Stops pinging `address`. Returns false if the address was not pending.
@@ -48,27 +48,32 @@ impl Hosts {
 
     /// Iterates over the addresses, each with the number of pings sent to it so far.
     pub fn iter(&self) -> impl Iterator<Item = (SocketAddr, u32)> + '_ {
-        self.0.iter().map(|(address, host)| (*address, host.attempts))
+        self.0.iter().map(|(address, retry)| (*address, retry.attempts))
     }
 
     /// Returns the addresses to ping now and the addresses that have run out of attempts. The delay doubles
     /// after each ping.
-    pub fn due(&mut self, now: u64) -> (Vec<SocketAddr>, Vec<SocketAddr>) {
-        let (mut ask, mut given_up) = (Vec::new(), Vec::new());
-        self.0.retain(|address, host| {
-            if host.next > now {
+    pub fn take_due(&mut self, now: u64) -> (Vec<SocketAddr>, Vec<SocketAddr>) {
+        let (mut to_ping, mut expired) = (Vec::new(), Vec::new());
+        self.0.retain(|address, retry| {
+            if retry.next_attempt > now {
                 return true;
             }
-            if host.attempts >= ATTEMPTS && !host.lasts {
-                given_up.push(*address);
+            if retry.attempts >= MAX_ATTEMPTS && !retry.is_persistent {
+                expired.push(*address);
                 return false;
             }
-            let pause = 1000u64 << host.attempts.min(ATTEMPTS);
-            host.next = now + if host.lasts { pause.min(LONGEST) } else { pause };
-            host.attempts += 1;
-            ask.push(*address);
+            let delay_ms = 1000u64 << retry.attempts.min(MAX_ATTEMPTS);
+            retry.next_attempt = now
+                + if retry.is_persistent {
+                    delay_ms.min(MAX_PERSISTENT_BACKOFF_MS)
+                } else {
+                    delay_ms
+                };
+            retry.attempts += 1;
+            to_ping.push(*address);
             true
         });
-        (ask, given_up)
+        (to_ping, expired)
     }
 }

@@ -31,29 +31,29 @@ use std::net::{IpAddr, SocketAddr};
 
 use serde_derive::{Deserialize, Serialize};
 
-use address_policy::AddressPolicy;
-use hosts::Hosts;
-use packet::{Friend, Kind, Node, Report};
-use peers::{Peers, Roundtrip};
+use address_policy::PeerAddressPolicy;
+use hosts::PendingPeerAddresses;
+use packet::{GossipPacketKind, GossipSender, GossipStatusReport, RelayedPeerInfo};
+use peers::{GossipPeerTable, RoundTripSample};
 
-pub use packet::{Packet, LARGEST, MAX_NAME};
-pub use peers::{Change, DOUBT};
-pub use view::PeerView;
+pub use packet::{GossipPacket, MAX_NAME_BYTES, MAX_PACKET_BYTES};
+pub use peers::{PeerStatusChange, LIVENESS_TIMEOUT_MS};
+pub use view::GossipPeerView;
 
-use crate::cluster::subnet::{is_public, Subnet};
-use crate::cluster::Now;
-use crate::cluster::{MachineId, Random};
+use crate::cluster::subnet::{is_public, IpSubnet};
+use crate::cluster::ClockReading;
+use crate::cluster::{MachineId, SeededRng};
 
 /// Maximum number of pongs to send between two ticks.
-const ANSWERS: u32 = 2000;
+const MAX_PONGS_PER_TICK: u32 = 2000;
 /// Maximum number of other peers that an outgoing packet describes.
-const FRIENDS: usize = 10;
+const MAX_SHARED_PEERS: usize = 10;
 /// A peer counts as stale if no node has had a report from it for this long.
-const STALE: u64 = 600_000;
+const STALE_AFTER_MS: u64 = 600_000;
 
 /// The identity and addresses that this node announces to its peers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Identity {
+pub struct GossipIdentity {
     pub id: MachineId,
     /// The cluster name. Packets from other clusters are ignored.
     pub cluster: String,
@@ -67,7 +67,7 @@ pub struct Identity {
 
 /// The contents of `peers.json` in the storage directory.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SavedPeers {
+pub struct SavedGossipPeers {
     /// The addresses at which peers have responded.
     pub ip_addresses: Vec<SocketAddr>,
     /// The peers whose public addresses must not be used.
@@ -77,7 +77,7 @@ pub struct SavedPeers {
 
 /// An encoded gossip packet and its destination.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Datagram {
+pub struct GossipDatagram {
     /// The destination address.
     pub to: SocketAddr,
     /// The encoded packet, at most 1400 bytes long.
@@ -85,67 +85,69 @@ pub struct Datagram {
 }
 
 /// A log message from the gossip protocol, as `(subject, text)`. Messages are rate-limited per subject.
-pub type Remark = (&'static str, String);
+pub type GossipWarning = (&'static str, String);
 
 /// The state of the gossip protocol on one node, including its peer table and outgoing packets.
 #[derive(Debug)]
-pub struct Gossip {
-    me: Identity,
-    peers: Peers,
-    hosts: Hosts,
-    policy: AddressPolicy,
-    random: Random,
+pub struct GossipProtocol {
+    identity: GossipIdentity,
+    peers: GossipPeerTable,
+    pending_addresses: PendingPeerAddresses,
+    policy: PeerAddressPolicy,
+    random: SeededRng,
     next_tick: u64,
     ticks: u64,
-    answers: u32,
+    pong_budget: u32,
     /// Peers that were removed on this node, each with the monotonic time until which the removal is
     /// announced.
     removed: Vec<(MachineId, u64)>,
-    out: Vec<Datagram>,
-    log: Vec<Remark>,
+    outbox: Vec<GossipDatagram>,
+    warnings: Vec<GossipWarning>,
 }
 
-impl Gossip {
+impl GossipProtocol {
     /// Creates the protocol state with no known peers. `seed` determines which peers are shared in each
     /// packet.
-    pub fn new(me: Identity, seed: u64, now: Now) -> Gossip {
-        Gossip {
-            me,
-            peers: Peers::default(),
-            hosts: Hosts::default(),
-            policy: AddressPolicy::default(),
-            random: Random::new(seed),
-            next_tick: now.steady,
+    pub fn new(identity: GossipIdentity, seed: u64, now: ClockReading) -> GossipProtocol {
+        GossipProtocol {
+            identity,
+            peers: GossipPeerTable::default(),
+            pending_addresses: PendingPeerAddresses::default(),
+            policy: PeerAddressPolicy::default(),
+            random: SeededRng::new(seed),
+            next_tick: now.monotonic,
             ticks: 0,
-            answers: ANSWERS,
+            pong_budget: MAX_PONGS_PER_TICK,
             removed: Vec::new(),
-            out: Vec::new(),
-            log: Vec::new(),
+            outbox: Vec::new(),
+            warnings: Vec::new(),
         }
     }
 
     /// Restricts all gossip to `networks`. An empty list means no restriction.
-    pub fn with_networks(mut self, networks: Vec<Subnet>) -> Gossip {
+    pub fn with_networks(mut self, networks: Vec<IpSubnet>) -> GossipProtocol {
         self.policy.networks = networks;
-        self.me.addresses.retain(|own| self.policy.is_in_networks(own));
+        self.identity
+            .addresses
+            .retain(|address| self.policy.is_in_networks(address));
         self
     }
 
     /// Returns the subnets given with `--network`.
-    pub fn networks(&self) -> &[Subnet] {
+    pub fn networks(&self) -> &[IpSubnet] {
         &self.policy.networks
     }
 
     /// Returns the state that must survive a restart.
-    pub fn saved_peers(&self) -> SavedPeers {
-        SavedPeers {
-            ip_addresses: self.addresses(),
+    pub fn saved_peers(&self) -> SavedGossipPeers {
+        SavedGossipPeers {
+            ip_addresses: self.responded_peer_addresses(),
             pinned_to_private: self.policy.pinned.clone(),
         }
     }
 
     /// Contacts the peers that were known before a restart.
-    pub fn restore(&mut self, saved: &SavedPeers, now: Now) {
+    pub fn restore(&mut self, saved: &SavedGossipPeers, now: ClockReading) {
         self.policy.pinned.extend(&saved.pinned_to_private);
         for address in &saved.ip_addresses {
             self.join(*address, now);
@@ -153,42 +155,46 @@ impl Gossip {
     }
 
     /// Removes and returns the queued outgoing packets and warnings.
-    pub fn take(&mut self) -> (Vec<Datagram>, Vec<Remark>) {
-        (std::mem::take(&mut self.out), std::mem::take(&mut self.log))
+    pub fn take_output(&mut self) -> (Vec<GossipDatagram>, Vec<GossipWarning>) {
+        (
+            std::mem::take(&mut self.outbox),
+            std::mem::take(&mut self.warnings),
+        )
     }
 
     /// Queues a warning for the log.
-    pub fn remark(&mut self, subject: &'static str, text: String) {
-        self.log.push((subject, text));
+    pub fn warn(&mut self, subject: &'static str, text: String) {
+        self.warnings.push((subject, text));
     }
 
     /// Returns the primary addresses of the peers that have ever responded to a ping.
-    fn addresses(&self) -> Vec<SocketAddr> {
-        let known = self.peers.iter().filter(|(_, peer)| peer.has_answered());
-        known.filter_map(|(_, peer)| peer.primary).collect()
+    fn responded_peer_addresses(&self) -> Vec<SocketAddr> {
+        let responded = self.peers.iter().filter(|(_, peer)| peer.has_responded());
+        responded.filter_map(|(_, peer)| peer.primary).collect()
     }
 
     /// Returns the name and new status of each peer whose status has changed since the last call.
-    pub fn changes(&mut self, now: Now) -> Vec<(String, Change)> {
-        self.peers.changes(now.steady)
+    pub fn take_status_changes(&mut self, now: ClockReading) -> Vec<(String, PeerStatusChange)> {
+        self.peers.take_status_changes(now.monotonic)
     }
 
     /// Returns true if this node is responsible for cluster-wide notifications. The live node with the
     /// smallest machine ID has this role.
-    pub fn speaks_for_all(&self, now: Now) -> bool {
-        let mut others = self.peers.iter().filter(|(_, peer)| peer.is_alive(now.steady));
-        others.all(|(id, _)| self.me.id < *id)
+    pub fn is_notifier(&self, now: ClockReading) -> bool {
+        let mut others = self.peers.iter().filter(|(_, peer)| peer.is_alive(now.monotonic));
+        others.all(|(id, _)| self.identity.id < *id)
     }
 
     /// Returns the offset of this node's clock from the majority of live peers, in milliseconds. A positive
     /// offset means that this node is ahead.
     ///
     /// Returns `None` if no live peer has reported its time.
-    pub fn clock_error(&self, now: Now) -> Option<i64> {
-        let alive = self.peers.iter().filter(|(_, peer)| peer.is_alive(now.steady));
-        let mut ahead: Vec<i64> = alive.filter_map(|(_, peer)| peer.ahead).collect();
-        ahead.sort_unstable();
-        let middle = [ahead.len().checked_sub(1)? / 2, ahead.len() / 2].map(|at| ahead.get(at).copied());
+    pub fn clock_offset(&self, now: ClockReading) -> Option<i64> {
+        let alive = self.peers.iter().filter(|(_, peer)| peer.is_alive(now.monotonic));
+        let mut offsets: Vec<i64> = alive.filter_map(|(_, peer)| peer.clock_offset_ms).collect();
+        offsets.sort_unstable();
+        let middle =
+            [offsets.len().checked_sub(1)? / 2, offsets.len() / 2].map(|at| offsets.get(at).copied());
         Some(0.clamp(middle[0]?, middle[1]?).saturating_neg())
     }
 
@@ -198,81 +204,88 @@ impl Gossip {
     }
 
     /// Returns the identity that this node announces.
-    pub fn me(&self) -> &Identity {
-        &self.me
+    pub fn identity(&self) -> &GossipIdentity {
+        &self.identity
     }
 
     /// Replaces the addresses that this node announces, omitting any outside the configured subnets.
     pub fn set_addresses(&mut self, addresses: Vec<SocketAddr>) {
-        self.me.addresses = addresses;
-        self.me.addresses.retain(|own| self.policy.is_in_networks(own));
+        self.identity.addresses = addresses;
+        self.identity
+            .addresses
+            .retain(|address| self.policy.is_in_networks(address));
     }
 
     /// Returns the number of known peers and the number of stale peers. A peer is stale if no node has had a
     /// report from it for ten minutes.
-    pub fn count(&self, now: Now) -> (usize, usize) {
-        let is_stale = |at: u64| now.steady.saturating_sub(at) > STALE;
-        let reported = |peer: &peers::Peer| peer.report.map_or(peer.known_since, |(at, _)| at);
-        let missed = self.peers.iter().filter(|(_, peer)| !peer.has_left);
-        let stale = missed.filter(|(_, peer)| is_stale(reported(peer)));
+    pub fn peer_counts(&self, now: ClockReading) -> (usize, usize) {
+        let is_stale = |at: u64| now.monotonic.saturating_sub(at) > STALE_AFTER_MS;
+        let last_report_time = |peer: &peers::GossipPeer| peer.report.map_or(peer.known_since, |(at, _)| at);
+        let members = self.peers.iter().filter(|(_, peer)| !peer.has_left);
+        let stale = members.filter(|(_, peer)| is_stale(last_report_time(peer)));
         (self.peers.count(), stale.count())
     }
 
     /// Handles a packet received from `from`.
-    pub fn receive(&mut self, from: SocketAddr, bytes: &[u8], now: Now) {
-        let packet = match Packet::decode(bytes) {
+    pub fn receive(&mut self, from: SocketAddr, bytes: &[u8], now: ClockReading) {
+        let packet = match GossipPacket::decode(bytes) {
             Ok(packet) => packet,
-            Err(why) => {
+            Err(reason) => {
                 let text = format!(
-                    "ignoring a malformed gossip packet from {from}: {why}; check that the sender is \
+                    "ignoring a malformed gossip packet from {from}: {reason}; check that the sender is \
                      a cantal agent of a compatible version"
                 );
-                return self.log.push(("malformed packets", text));
+                return self.warnings.push(("malformed packets", text));
             }
         };
-        if packet.cluster != self.me.cluster {
+        if packet.cluster != self.identity.cluster {
             let text = format!(
                 "ignoring {from}: it belongs to another cluster, {:?}; check --cluster-name",
                 packet.cluster
             );
-            return self.log.push(("nodes of other clusters", text));
+            return self.warnings.push(("nodes of other clusters", text));
         }
-        if packet.me.id == self.me.id {
-            return self.hear_own_id(from, &packet.me);
+        if packet.sender.id == self.identity.id {
+            return self.handle_own_id(from, &packet.sender);
         }
-        let was_requested = self.hosts.remove(&from);
-        if !self.policy.allows(&packet.me.id, &from) {
+        let was_requested = self.pending_addresses.remove(&from);
+        if !self.policy.allows(&packet.sender.id, &from) {
             let reason = self.policy.rejection_reason();
-            let text = format!("ignoring packets from {:?} at {from}: {reason}", packet.me.name);
-            return self.log.push(("packets from outside the cluster network", text));
+            let text = format!(
+                "ignoring packets from {:?} at {from}: {reason}",
+                packet.sender.name
+            );
+            return self
+                .warnings
+                .push(("packets from outside the cluster network", text));
         }
-        if was_requested && matches!(packet.kind, Kind::Pong { .. }) {
-            self.policy.record_response(packet.me.id, from);
+        if was_requested && matches!(packet.kind, GossipPacketKind::Pong { .. }) {
+            self.policy.record_response(packet.sender.id, from);
         }
-        let is_confirmed = self.hear(from, &packet, now);
+        let is_confirmed = self.update_sender(from, &packet, now);
         // Drop any public address that an earlier release saved for a pinned peer, because it would be
         // retried forever.
-        for address in &packet.me.addresses {
-            if !self.policy.allows(&packet.me.id, address) {
-                self.hosts.remove(address);
+        for address in &packet.sender.addresses {
+            if !self.policy.allows(&packet.sender.id, address) {
+                self.pending_addresses.remove(address);
             }
         }
-        if packet.gone.contains(&packet.me.id) {
+        if packet.departed.contains(&packet.sender.id) {
             // The sender is leaving the cluster and would not read a pong.
             return;
         }
         if is_confirmed {
-            for id in packet.gone.iter() {
+            for id in packet.departed.iter() {
                 self.remove_peer(id, now);
             }
         }
-        for friend in &packet.friends {
-            self.hear_of(friend, from, packet.time(), now);
+        for relayed in &packet.shared_peers {
+            self.merge_relayed_peer(relayed, from, packet.sent_at(), now);
         }
-        if let Kind::Ping { now: ping_time } = packet.kind {
-            if let Some(left) = self.answers.checked_sub(1) {
-                self.answers = left;
-                let pong = Kind::Pong {
+        if let GossipPacketKind::Ping { now: ping_time } = packet.kind {
+            if let Some(remaining) = self.pong_budget.checked_sub(1) {
+                self.pong_budget = remaining;
+                let pong = GossipPacketKind::Pong {
                     ping_time,
                     peer_time: now.wall,
                 };
@@ -283,71 +296,75 @@ impl Gossip {
 
     /// Handles a packet that carries this node's machine ID. Either the node has pinged itself, or another
     /// node has a duplicate ID.
-    fn hear_own_id(&mut self, from: SocketAddr, node: &Node) {
-        self.hosts.remove(&from);
-        if (&node.host, &node.name) != (&self.me.host, &self.me.name) || node.addresses != self.me.addresses {
+    fn handle_own_id(&mut self, from: SocketAddr, node: &GossipSender) {
+        self.pending_addresses.remove(&from);
+        if (&node.host, &node.name) != (&self.identity.host, &self.identity.name)
+            || node.addresses != self.identity.addresses
+        {
             let text = format!(
                 "{:?} at {from} has the same machine ID as this node, {}; regenerate {} on one of them",
                 node.name,
-                self.me.id,
+                self.identity.id,
                 crate::cluster::MACHINE_ID
             );
-            self.log.push(("duplicate machine IDs", text));
+            self.warnings.push(("duplicate machine IDs", text));
         }
     }
 
     /// Updates the peer table with the sender of `packet`. Returns true if the sender is confirmed, which
     /// means that it has responded to a ping at the address `from`.
-    fn hear(&mut self, from: SocketAddr, packet: &Packet, now: Now) -> bool {
-        let Some(peer) = self.peers.known_or_new(packet.me.id, true, now.steady) else {
+    fn update_sender(&mut self, from: SocketAddr, packet: &GossipPacket, now: ClockReading) -> bool {
+        let Some(peer) = self.peers.get_or_insert(packet.sender.id, true, now.monotonic) else {
             let text = format!(
                 "ignoring {from}: the limit of {} known nodes has been reached; remove nodes that \
                      no longer exist with cantal remove-host",
                 peers::MAX_PEERS
             );
-            self.log.push(("the node limit", text));
+            self.warnings.push(("the node limit", text));
             return false;
         };
         match packet.kind {
-            Kind::Ping { .. } => peer.pings += 1,
-            Kind::Pong { ping_time, peer_time } => {
-                peer.pongs += 1;
+            GossipPacketKind::Ping { .. } => peer.pings_received += 1,
+            GossipPacketKind::Pong { ping_time, peer_time } => {
+                peer.pongs_received += 1;
                 let probe = peer
-                    .probe
+                    .last_probe
                     .filter(|probe| probe.to == from && probe.token == ping_time);
                 if let Some(probe) = probe {
-                    let took = now.steady.saturating_sub(probe.at);
-                    peer.roundtrip = Some(Roundtrip {
+                    let rtt_ms = now.monotonic.saturating_sub(probe.at);
+                    peer.roundtrip = Some(RoundTripSample {
                         address: from,
-                        at: now.steady,
-                        took,
+                        at: now.monotonic,
+                        rtt_ms,
                     });
                     // The peer read its clock at some time between the ping and the pong.
-                    let ours = peer_time.clamp(now.wall.saturating_sub(took), now.wall);
-                    peer.ahead = i64::try_from(i128::from(peer_time) - i128::from(ours)).ok();
+                    let local_time = peer_time.clamp(now.wall.saturating_sub(rtt_ms), now.wall);
+                    peer.clock_offset_ms = i64::try_from(i128::from(peer_time) - i128::from(local_time)).ok();
                     (peer.primary, peer.is_confirmed) = (Some(from), true);
-                    self.policy.record_response(packet.me.id, from);
+                    self.policy.record_response(packet.sender.id, from);
                 }
             }
         }
-        if !peer.name.is_empty() && (&peer.name, &peer.host) != (&packet.me.name, &packet.me.host) {
+        if !peer.name.is_empty() && (&peer.name, &peer.host) != (&packet.sender.name, &packet.sender.host) {
             let text = format!(
                 "node {} changed its name from {:?} to {:?} at {from}; if these are two running nodes, give one of them a new machine ID",
-                packet.me.id, peer.name, packet.me.name
+                packet.sender.id, peer.name, packet.sender.name
             );
-            self.log.push(("renamed nodes", text));
+            self.warnings.push(("renamed nodes", text));
         }
         if peer.is_confirmed && peer.primary != Some(from) {
             // Keep the peer's confirmed address until the peer stops responding there.
-            let is_allowed = |primary| self.policy.allows(&packet.me.id, &primary);
-            if peer.silence(now.steady) < DOUBT && peer.primary.is_some_and(is_allowed) {
+            let is_allowed = |primary| self.policy.allows(&packet.sender.id, &primary);
+            if peer.time_since_seen(now.monotonic) < LIVENESS_TIMEOUT_MS
+                && peer.primary.is_some_and(is_allowed)
+            {
                 return false;
             }
             peer.is_confirmed = false;
         }
-        peer.host.clone_from(&packet.me.host);
-        peer.name.clone_from(&packet.me.name);
-        peer.addresses = usable(&packet.me.addresses, &self.me.addresses);
+        peer.host.clone_from(&packet.sender.host);
+        peer.name.clone_from(&packet.sender.name);
+        peer.addresses = filter_remote_addresses(&packet.sender.addresses, &self.identity.addresses);
         peer.addresses
             .retain(|address| self.policy.is_in_networks(address));
         peer.uses_public_address |= is_public(from.ip());
@@ -355,101 +372,120 @@ impl Gossip {
             peer.addresses.insert(0, from);
         }
         peer.primary = Some(from);
-        peer.heard = Some(now.steady);
-        peer.has_left = packet.gone.contains(&packet.me.id);
-        peer.report = Some((now.steady, packet.me.report));
+        peer.last_seen = Some(now.monotonic);
+        peer.has_left = packet.departed.contains(&packet.sender.id);
+        peer.report = Some((now.monotonic, packet.sender.report));
         peer.is_confirmed
     }
 
     /// Merges the information that `reporter` sent about another peer. `sent_at` is the packet's send time by
     /// the reporter's clock.
-    fn hear_of(&mut self, friend: &Friend, teller: SocketAddr, told: u64, now: Now) {
-        let mine = &self.me.addresses;
-        let is_allowed = |address: &SocketAddr| self.policy.allows(&friend.id, address);
-        let mut addresses = usable(&friend.addresses, mine);
+    fn merge_relayed_peer(
+        &mut self,
+        relayed: &RelayedPeerInfo,
+        reporter: SocketAddr,
+        sent_at: u64,
+        now: ClockReading,
+    ) {
+        let local_addresses = &self.identity.addresses;
+        let is_allowed = |address: &SocketAddr| self.policy.allows(&relayed.id, address);
+        let mut addresses = filter_remote_addresses(&relayed.addresses, local_addresses);
         addresses.retain(is_allowed);
-        let primary = match friend.primary.filter(|address| can_lead(address, mine)) {
+        let primary = match relayed
+            .primary
+            .filter(|address| is_remote_address(address, local_addresses))
+        {
             // Without a primary address, verwalter would reply to whichever address the peer sends from.
             Some(primary) if !is_allowed(&primary) => addresses.first().copied(),
             primary => primary,
         };
-        let friend = Friend {
+        let relayed = RelayedPeerInfo {
             addresses,
             primary,
-            ..friend.clone()
+            ..relayed.clone()
         };
-        if friend.id == self.me.id || (friend.addresses.is_empty() && friend.primary.is_none()) {
+        if relayed.id == self.identity.id || (relayed.addresses.is_empty() && relayed.primary.is_none()) {
             return;
         }
-        if let Some(peer) = self.peers.known_or_new(friend.id, false, now.steady) {
-            peer.hear_from(&friend, teller, now.steady, |time| told.checked_sub(time));
+        if let Some(peer) = self.peers.get_or_insert(relayed.id, false, now.monotonic) {
+            peer.merge_relayed(&relayed, reporter, now.monotonic, |time| {
+                sent_at.checked_sub(time)
+            });
         }
     }
 
-    fn send(&mut self, to: SocketAddr, kind: Kind, with_friends: bool, now: Now) {
-        let (mut friends, mut gone) = (Vec::new(), Vec::new());
-        if with_friends {
-            friends = self.friends(to, now);
-            gone = self.removed_lately(now);
+    fn send(&mut self, to: SocketAddr, kind: GossipPacketKind, share_peers: bool, now: ClockReading) {
+        let (mut shared_peers, mut departed) = (Vec::new(), Vec::new());
+        if share_peers {
+            shared_peers = self.select_shared_peers(to, now);
+            departed = self.recent_removals(now);
         }
-        self.push(to, kind, gone, friends);
+        self.enqueue_packet(to, kind, departed, shared_peers);
     }
 
-    fn push(&mut self, to: SocketAddr, kind: Kind, gone: Vec<MachineId>, friends: Vec<Friend>) {
+    fn enqueue_packet(
+        &mut self,
+        to: SocketAddr,
+        kind: GossipPacketKind,
+        departed: Vec<MachineId>,
+        shared_peers: Vec<RelayedPeerInfo>,
+    ) {
         let peers = u32::try_from(self.peers.count()).unwrap_or(u32::MAX);
-        let packet = Packet {
-            cluster: self.me.cluster.clone(),
-            me: Node {
-                id: self.me.id,
-                addresses: self.me.addresses.clone(),
-                host: self.me.host.clone(),
-                name: self.me.name.clone(),
-                report: Report {
+        let packet = GossipPacket {
+            cluster: self.identity.cluster.clone(),
+            sender: GossipSender {
+                id: self.identity.id,
+                addresses: self.identity.addresses.clone(),
+                host: self.identity.host.clone(),
+                name: self.identity.name.clone(),
+                report: GossipStatusReport {
                     peers,
                     has_remote: false,
                 },
             },
             kind,
-            gone,
-            friends,
+            departed,
+            shared_peers,
         };
         let bytes = packet.encode();
-        self.out.push(Datagram { to, bytes });
+        self.outbox.push(GossipDatagram { to, bytes });
     }
 
     /// Selects the peers to describe in a packet to `to`. They are consecutive entries of the peer table,
     /// starting at a random position.
-    fn friends(&mut self, to: SocketAddr, now: Now) -> Vec<Friend> {
+    fn select_shared_peers(&mut self, to: SocketAddr, now: ClockReading) -> Vec<RelayedPeerInfo> {
         let start = self.random.between(0, self.peers.count() as u64) as usize;
-        let worth = |(_, peer): &(&MachineId, &peers::Peer)| {
-            peer.is_known_alive(now.steady) && peer.primary != Some(to) && !peer.addresses.contains(&to)
+        let is_shareable = |(_, peer): &(&MachineId, &peers::GossipPeer)| {
+            peer.is_shareable(now.monotonic) && peer.primary != Some(to) && !peer.addresses.contains(&to)
         };
-        let round = self.peers.iter().skip(start).chain(self.peers.iter().take(start));
-        let chosen = round.filter(worth).take(FRIENDS);
-        let friend = |(id, peer): (&MachineId, &peers::Peer)| Friend {
+        let rotated = self.peers.iter().skip(start).chain(self.peers.iter().take(start));
+        let chosen = rotated.filter(is_shareable).take(MAX_SHARED_PEERS);
+        let to_relayed = |(id, peer): (&MachineId, &peers::GossipPeer)| RelayedPeerInfo {
             id: *id,
             primary: peer.primary,
             addresses: peer.addresses.clone(),
             host: Some(peer.host.clone()).filter(|name| !name.is_empty()),
             name: Some(peer.name.clone()).filter(|name| !name.is_empty()),
-            report: peer.report.map(|(at, report)| (now.date(at), report)),
-            roundtrip: peer.roundtrip.map(|r| (now.date(r.at), r.took)),
+            report: peer.report.map(|(at, report)| (now.to_wall_time(at), report)),
+            roundtrip: peer.roundtrip.map(|r| (now.to_wall_time(r.at), r.rtt_ms)),
         };
-        chosen.map(friend).collect()
+        chosen.map(to_relayed).collect()
     }
 }
 
-fn usable(addresses: &[SocketAddr], mine: &[SocketAddr]) -> Vec<SocketAddr> {
-    let usable = addresses.iter().filter(|address| can_lead(address, mine));
+fn filter_remote_addresses(addresses: &[SocketAddr], local_addresses: &[SocketAddr]) -> Vec<SocketAddr> {
+    let usable = addresses
+        .iter()
+        .filter(|address| is_remote_address(address, local_addresses));
     usable.copied().collect()
 }
 
 /// Returns true if `address`, as announced for another node, can reach that node and is not one of this
 /// node's addresses.
-fn can_lead(address: &SocketAddr, mine: &[SocketAddr]) -> bool {
+fn is_remote_address(address: &SocketAddr, local_addresses: &[SocketAddr]) -> bool {
     // Another node's loopback address would reach this node, unless the whole cluster runs on this host.
-    let is_local = mine.iter().any(|address| address.ip().is_loopback());
-    is_usable(address) && (is_local || !address.ip().is_loopback()) && !mine.contains(address)
+    let is_local = local_addresses.iter().any(|address| address.ip().is_loopback());
+    is_usable(address) && (is_local || !address.ip().is_loopback()) && !local_addresses.contains(address)
 }
 
 fn is_usable(address: &SocketAddr) -> bool {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use super::packet::{Friend, Report, MAX_ADDRESSES};
+use super::packet::{GossipStatusReport, RelayedPeerInfo, MAX_ADDRESSES};
 use crate::cluster::subnet::is_public;
 use crate::cluster::MachineId;
 
@@ -12,30 +12,30 @@ use crate::cluster::MachineId;
 pub const MAX_PEERS: usize = 5000;
 /// Time without a direct packet after which a peer no longer counts as alive and its other addresses are
 /// tried.
-pub const DOUBT: u64 = 20_000;
+pub const LIVENESS_TIMEOUT_MS: u64 = 20_000;
 /// Time without a direct packet after which a peer that other nodes still reach counts as partitioned from
 /// this node.
-const CUT: u64 = 60_000;
+const PARTITION_TIMEOUT_MS: u64 = 60_000;
 /// Time without any report after which a peer is no longer shared with other nodes.
-const FAILED: u64 = 3_600_000;
+const SHARE_EXPIRY_MS: u64 = 3_600_000;
 /// Time without any report after which a peer is removed from the table.
-const FORGOTTEN: u64 = 48 * 3_600_000;
+const PEER_EXPIRY_MS: u64 = 48 * 3_600_000;
 /// Interval between pings to a responsive peer. It leaves a margin below the guaranteed interval of 10 s.
-const PROBE_INTERVAL: u64 = 8_000;
+const PROBE_INTERVAL_MS: u64 = 8_000;
 /// Minimum and maximum interval between pings to an unresponsive peer.
-const SILENT_INTERVAL: (u64, u64) = (2_000, 60_000);
+const UNRESPONSIVE_PROBE_INTERVAL_MS: (u64, u64) = (2_000, 60_000);
 /// Minimum and maximum interval between pings to a peer that has left. A returning peer is rediscovered
 /// within half the time that it was away.
-const LEFT_INTERVAL: (u64, u64) = (2_000, 600_000);
+const DEPARTED_PROBE_INTERVAL_MS: (u64, u64) = (2_000, 600_000);
 /// While a peer is reached at a public address, one probe in this many tries its private route instead.
 const PRIVATE_ROUTE_PERIOD: u64 = 8;
 /// A relayed report replaces the stored report only if it is newer by this margin. Otherwise, network latency
 /// would make an old report look newer with each hop.
-const NEWS: u64 = 2_000;
+const RELAYED_REPORT_MARGIN_MS: u64 = 2_000;
 
 /// A ping that this node has sent to a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Probe {
+pub struct GossipProbe {
     /// Monotonic time at which the ping was sent.
     pub at: u64,
     /// The value that the pong must echo: the Unix time of the ping in milliseconds.
@@ -46,17 +46,17 @@ pub struct Probe {
 
 /// A measurement of the round-trip time to a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Roundtrip {
+pub struct RoundTripSample {
     /// The address that sent the pong or, for a relayed measurement, the address of the reporting node.
     pub address: SocketAddr,
     /// Monotonic time of the measurement.
     pub at: u64,
-    pub took: u64,
+    pub rtt_ms: u64,
 }
 
 /// The addresses, liveness and probe statistics that this node tracks for one peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Peer {
+pub struct GossipPeer {
     /// Monotonic time at which this node first learned of the peer.
     pub known_since: u64,
     /// All known addresses of the peer.
@@ -76,46 +76,46 @@ pub struct Peer {
     /// The name under which browsers reach the peer.
     pub name: String,
     /// The time and contents of the peer's latest status report, whether received directly or relayed.
-    pub report: Option<(u64, Report)>,
+    pub report: Option<(u64, GossipStatusReport)>,
     /// Monotonic time of the last packet received directly from the peer.
-    pub heard: Option<u64>,
+    pub last_seen: Option<u64>,
     /// The most recent ping to the peer.
-    pub probe: Option<Probe>,
-    pub probes: u64,
-    pub pings: u64,
-    pub pongs: u64,
+    pub last_probe: Option<GossipProbe>,
+    pub probes_sent: u64,
+    pub pings_received: u64,
+    pub pongs_received: u64,
     /// The latest round-trip time that this node measured to the peer.
-    pub roundtrip: Option<Roundtrip>,
+    pub roundtrip: Option<RoundTripSample>,
     /// The latest round-trip time that another node measured to the peer.
-    pub friends_roundtrip: Option<Roundtrip>,
+    pub relayed_roundtrip: Option<RoundTripSample>,
     /// The smallest offset of the peer's clock that is consistent with its last pong. A positive value means
     /// that the peer is ahead.
-    pub ahead: Option<i64>,
+    pub clock_offset_ms: Option<i64>,
     /// True if the peer's last packet announced its departure.
     pub has_left: bool,
     /// The status that `take_status_changes` last returned for the peer.
-    pub told: Option<Change>,
+    pub reported_status: Option<PeerStatusChange>,
 }
 
 /// The new status of a peer after a change in its reachability or membership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Change {
+pub enum PeerStatusChange {
     /// The peer has responded for the first time or has recovered.
-    Answers,
+    Up,
     /// Neither this node nor any other node receives packets from the peer.
-    Silent,
+    Unreachable,
     /// This node cannot reach the peer, but other nodes can.
-    Cut,
+    Partitioned,
     /// The peer has announced its departure.
     Left,
     /// An operator has removed the peer.
     Removed,
 }
 
-impl Peer {
+impl GossipPeer {
     /// Creates the entry for a newly discovered peer.
-    pub fn new(now: u64) -> Peer {
-        Peer {
+    pub fn new(now: u64) -> GossipPeer {
+        GossipPeer {
             known_since: now,
             addresses: Vec::new(),
             primary: None,
@@ -125,32 +125,32 @@ impl Peer {
             host: String::new(),
             name: String::new(),
             report: None,
-            heard: None,
-            probe: None,
-            probes: 0,
-            pings: 0,
-            pongs: 0,
+            last_seen: None,
+            last_probe: None,
+            probes_sent: 0,
+            pings_received: 0,
+            pongs_received: 0,
             roundtrip: None,
-            friends_roundtrip: None,
-            ahead: None,
+            relayed_roundtrip: None,
+            clock_offset_ms: None,
             has_left: false,
-            told: None,
+            reported_status: None,
         }
     }
 
     /// Returns true if the peer has sent a packet in the last 20 seconds and has not left.
     pub fn is_alive(&self, now: u64) -> bool {
-        self.heard.is_some() && !self.has_left && self.silence(now) < DOUBT
+        self.last_seen.is_some() && !self.has_left && self.time_since_seen(now) < LIVENESS_TIMEOUT_MS
     }
 
     /// Returns the time since the last direct packet from the peer, or since its discovery if it has never
     /// sent one.
-    pub fn silence(&self, now: u64) -> u64 {
-        now.saturating_sub(self.heard.unwrap_or(self.known_since))
+    pub fn time_since_seen(&self, now: u64) -> u64 {
+        now.saturating_sub(self.last_seen.unwrap_or(self.known_since))
     }
 
     /// Returns true if the peer has ever responded to a ping, which proves that it exists.
-    pub fn has_answered(&self) -> bool {
+    pub fn has_responded(&self) -> bool {
         self.roundtrip.is_some()
     }
 
@@ -159,38 +159,40 @@ impl Peer {
     ///
     /// Packets can be lost, so a peer counts as unreachable only if no other node reports it either. That is
     /// stronger evidence than an indirect probe.
-    fn becomes(&self, now: u64) -> Option<Change> {
-        match self.heard {
+    fn status(&self, now: u64) -> Option<PeerStatusChange> {
+        match self.last_seen {
             None => None,
-            _ if self.has_left => Some(Change::Left),
-            _ if self.is_alive(now) => Some(Change::Answers),
-            _ if self.age(now) >= DOUBT => Some(Change::Silent),
-            _ => (self.silence(now) >= CUT).then_some(Change::Cut),
+            _ if self.has_left => Some(PeerStatusChange::Left),
+            _ if self.is_alive(now) => Some(PeerStatusChange::Up),
+            _ if self.report_age(now) >= LIVENESS_TIMEOUT_MS => Some(PeerStatusChange::Unreachable),
+            _ => (self.time_since_seen(now) >= PARTITION_TIMEOUT_MS).then_some(PeerStatusChange::Partitioned),
         }
     }
 
     /// Returns the time since any node last received a report from the peer.
-    fn age(&self, now: u64) -> u64 {
+    fn report_age(&self, now: u64) -> u64 {
         now.saturating_sub(self.report.map_or(self.known_since, |(at, _)| at))
     }
 
     /// Returns true if the peer has a recent report and has not left, so that it should be shared with other
     /// nodes.
-    pub fn is_known_alive(&self, now: u64) -> bool {
-        self.age(now) < FAILED && !self.has_left
+    pub fn is_shareable(&self, now: u64) -> bool {
+        self.report_age(now) < SHARE_EXPIRY_MS && !self.has_left
     }
 
     /// Returns true if the next ping to the peer is due.
-    pub fn is_due(&self, now: u64) -> bool {
-        let Some(probe) = self.probe else { return true };
-        let silence = self.silence(now);
-        let interval = match silence < DOUBT / 2 {
-            _ if self.has_left => (silence / 2).clamp(LEFT_INTERVAL.0, LEFT_INTERVAL.1),
-            true => PROBE_INTERVAL,
+    pub fn is_probe_due(&self, now: u64) -> bool {
+        let Some(probe) = self.last_probe else { return true };
+        let idle_ms = self.time_since_seen(now);
+        let interval = match idle_ms < LIVENESS_TIMEOUT_MS / 2 {
+            _ if self.has_left => {
+                (idle_ms / 2).clamp(DEPARTED_PROBE_INTERVAL_MS.0, DEPARTED_PROBE_INTERVAL_MS.1)
+            }
+            true => PROBE_INTERVAL_MS,
             // A spoofed source address makes this node ping a third party, so back off faster for peers that
             // have never responded.
-            false => (silence / if self.has_answered() { 8 } else { 2 })
-                .clamp(SILENT_INTERVAL.0, SILENT_INTERVAL.1),
+            false => (idle_ms / if self.has_responded() { 8 } else { 2 })
+                .clamp(UNRESPONSIVE_PROBE_INTERVAL_MS.0, UNRESPONSIVE_PROBE_INTERVAL_MS.1),
         };
         now.saturating_sub(probe.at) >= interval
     }
@@ -198,97 +200,102 @@ impl Peer {
     /// Returns the address for the next ping. This is normally the primary address. After the liveness
     /// timeout, the peer's candidate addresses are tried in rotation.
     pub fn next_address(&self, now: u64, is_candidate: impl Fn(&SocketAddr) -> bool) -> Option<SocketAddr> {
-        let others = || {
-            let last = self.probe.map(|probe| probe.to);
+        let next_in_rotation = || {
+            let last = self.last_probe.map(|probe| probe.to);
             let at = self.addresses.iter().position(|a| Some(*a) == last);
             let following = self.addresses.iter().skip(at.map_or(0, |at| at + 1));
             following.chain(&self.addresses).copied().find(is_candidate)
         };
         let is_public_route = self.primary.is_some_and(|primary| is_public(primary.ip()));
-        if is_public_route && self.private_route.is_some() && self.probes % PRIVATE_ROUTE_PERIOD == 2 {
+        if is_public_route && self.private_route.is_some() && self.probes_sent % PRIVATE_ROUTE_PERIOD == 2 {
             return self.private_route;
         }
         match self.primary {
-            Some(primary) if self.silence(now) < DOUBT || self.addresses.is_empty() => Some(primary),
-            primary => others().or(primary),
+            Some(primary) if self.time_since_seen(now) < LIVENESS_TIMEOUT_MS || self.addresses.is_empty() => {
+                Some(primary)
+            }
+            primary => next_in_rotation().or(primary),
         }
     }
 
     /// Merges the information that `reporter` relayed about this peer. `age` converts a timestamp of the
     /// reporter's clock to an age in milliseconds.
-    pub fn hear_from(
+    pub fn merge_relayed(
         &mut self,
-        friend: &Friend,
-        teller: SocketAddr,
+        relayed: &RelayedPeerInfo,
+        reporter: SocketAddr,
         now: u64,
         age: impl Fn(u64) -> Option<u64>,
     ) {
-        for address in &friend.addresses {
+        for address in &relayed.addresses {
             if self.addresses.len() < MAX_ADDRESSES && !self.addresses.contains(address) {
                 self.addresses.push(*address);
             }
         }
-        let moment = |time| age(time).map(|age| now.saturating_sub(age));
-        let report = friend
+        let to_local_time = |time| age(time).map(|age| now.saturating_sub(age));
+        let report = relayed
             .report
-            .and_then(|(time, report)| Some((moment(time)?, report)));
+            .and_then(|(time, report)| Some((to_local_time(time)?, report)));
         if let Some((at, report)) = report {
-            if self.report.is_none_or(|(known, _)| at > known + NEWS) {
+            if self
+                .report
+                .is_none_or(|(stored_at, _)| at > stored_at + RELAYED_REPORT_MARGIN_MS)
+            {
                 self.report = Some((at, report));
             }
         }
-        let fill = |name: &mut String, told: &Option<String>| {
+        let fill = |name: &mut String, relayed_name: &Option<String>| {
             if name.is_empty() {
-                told.iter().for_each(|told| name.clone_from(told));
+                relayed_name.iter().for_each(|value| name.clone_from(value));
             }
         };
-        fill(&mut self.host, &friend.host);
-        fill(&mut self.name, &friend.name);
-        let roundtrip = friend
+        fill(&mut self.host, &relayed.host);
+        fill(&mut self.name, &relayed.name);
+        let roundtrip = relayed
             .roundtrip
-            .and_then(|(time, took)| Some((moment(time)?, took)));
-        if let Some((at, took)) = roundtrip {
-            if self.friends_roundtrip.is_none_or(|known| at > known.at) {
-                self.friends_roundtrip = Some(Roundtrip {
-                    address: teller,
+            .and_then(|(time, rtt_ms)| Some((to_local_time(time)?, rtt_ms)));
+        if let Some((at, rtt_ms)) = roundtrip {
+            if self.relayed_roundtrip.is_none_or(|stored| at > stored.at) {
+                self.relayed_roundtrip = Some(RoundTripSample {
+                    address: reporter,
                     at,
-                    took,
+                    rtt_ms,
                 });
             }
         }
-        match friend.primary {
+        match relayed.primary {
             Some(address) if is_public(address.ip()) => self.uses_public_address = true,
             Some(address) => self.private_route = Some(address),
             None => {}
         }
-        self.primary = self.primary.or(friend.primary);
+        self.primary = self.primary.or(relayed.primary);
     }
 }
 
 /// The table of all known nodes except this node.
 #[derive(Debug, Default)]
-pub struct Peers {
-    all: BTreeMap<MachineId, Peer>,
+pub struct GossipPeerTable {
+    entries: BTreeMap<MachineId, GossipPeer>,
     /// Tombstones of removed peers, with the time of removal. Relayed information about such a peer is
     /// ignored until the peer sends a packet itself.
     removed: BTreeMap<MachineId, u64>,
     /// Names of the peers removed since the last call to `take_status_changes`.
-    news: Vec<String>,
+    newly_removed: Vec<String>,
 }
 
-impl Peers {
+impl GossipPeerTable {
     /// Iterates over all peers in order of machine ID.
-    pub fn iter(&self) -> impl Iterator<Item = (&MachineId, &Peer)> {
-        self.all.iter()
+    pub fn iter(&self) -> impl Iterator<Item = (&MachineId, &GossipPeer)> {
+        self.entries.iter()
     }
 
     /// Returns the number of known peers.
     pub fn count(&self) -> usize {
-        self.all.len()
+        self.entries.len()
     }
 
-    pub fn get_mut(&mut self, id: &MachineId) -> Option<&mut Peer> {
-        self.all.get_mut(id)
+    pub fn get_mut(&mut self, id: &MachineId) -> Option<&mut GossipPeer> {
+        self.entries.get_mut(id)
     }
 
     /// Returns the entry for `id`, creating it if necessary. `is_direct` is true if the peer itself has sent
@@ -296,58 +303,71 @@ impl Peers {
     ///
     /// A direct packet clears the peer's tombstone and, if the table is full, evicts a peer that has never
     /// responded. Returns `None` if the peer stays removed or the table stays full.
-    pub fn known_or_new(&mut self, id: MachineId, is_here: bool, now: u64) -> Option<&mut Peer> {
-        if is_here {
+    pub fn get_or_insert(&mut self, id: MachineId, is_direct: bool, now: u64) -> Option<&mut GossipPeer> {
+        if is_direct {
             self.removed.remove(&id);
         } else if self.removed.contains_key(&id) {
             return None;
         }
-        if self.all.len() >= MAX_PEERS && !self.all.contains_key(&id) {
-            let victim = self.all.iter().find(|(_, peer)| is_here && !peer.has_answered());
+        if self.entries.len() >= MAX_PEERS && !self.entries.contains_key(&id) {
+            let victim = self
+                .entries
+                .iter()
+                .find(|(_, peer)| is_direct && !peer.has_responded());
             let victim = *victim?.0;
-            self.all.remove(&victim);
+            self.entries.remove(&victim);
         }
-        Some(self.all.entry(id).or_insert_with(|| Peer::new(now)))
+        Some(self.entries.entry(id).or_insert_with(|| GossipPeer::new(now)))
     }
 
     /// Removes a peer until it sends a packet itself. A live peer is not removed, because it would reappear
     /// immediately.
     pub fn remove(&mut self, id: &MachineId, now: u64) {
-        if self.all.get(id).is_some_and(|peer| peer.is_alive(now)) {
+        if self.entries.get(id).is_some_and(|peer| peer.is_alive(now)) {
             return;
         }
         if self.removed.len() < MAX_PEERS {
             self.removed.insert(*id, now);
         }
-        self.news.extend(self.all.remove(id).map(|peer| peer.name));
+        self.newly_removed
+            .extend(self.entries.remove(id).map(|peer| peer.name));
     }
 
     /// Returns the name and new status of each peer whose status has changed since the last call.
-    pub fn changes(&mut self, now: u64) -> Vec<(String, Change)> {
-        let removed = std::mem::take(&mut self.news).into_iter();
-        let mut changes: Vec<_> = removed.map(|name| (name, Change::Removed)).collect();
-        for peer in self.all.values_mut() {
-            let becomes = peer.becomes(now).filter(|change| peer.told != Some(*change));
-            peer.told = becomes.or(peer.told);
-            changes.extend(becomes.map(|change| (peer.name.clone(), change)));
+    pub fn take_status_changes(&mut self, now: u64) -> Vec<(String, PeerStatusChange)> {
+        let removed = std::mem::take(&mut self.newly_removed).into_iter();
+        let mut changes: Vec<_> = removed.map(|name| (name, PeerStatusChange::Removed)).collect();
+        for peer in self.entries.values_mut() {
+            let new_status = peer
+                .status(now)
+                .filter(|change| peer.reported_status != Some(*change));
+            peer.reported_status = new_status.or(peer.reported_status);
+            changes.extend(new_status.map(|change| (peer.name.clone(), change)));
         }
         changes
     }
 
     /// Returns up to `max_count` peers that are due for a ping, least recently pinged first.
-    pub fn due(&self, now: u64, most: usize) -> Vec<MachineId> {
-        let due = self.all.iter().filter(|(_, peer)| peer.is_due(now));
-        let mut due: Vec<_> = due.map(|(id, peer)| (peer.probe.map(|p| p.at), *id)).collect();
+    pub fn due_for_probe(&self, now: u64, max_count: usize) -> Vec<MachineId> {
+        let due = self.entries.iter().filter(|(_, peer)| peer.is_probe_due(now));
+        let mut due: Vec<_> = due
+            .map(|(id, peer)| (peer.last_probe.map(|p| p.at), *id))
+            .collect();
         due.sort_unstable();
-        due.into_iter().take(most).map(|(_, id)| id).collect()
+        due.into_iter().take(max_count).map(|(_, id)| id).collect()
     }
 
     /// Drops old tombstones and peers without a recent report. Peers that have never responded expire sooner.
-    pub fn forget(&mut self, now: u64) {
-        self.removed.retain(|_, at| now.saturating_sub(*at) < FORGOTTEN);
-        self.all.retain(|_, peer| {
-            let most = if peer.has_answered() { FORGOTTEN } else { FAILED };
-            peer.age(now) < most
+    pub fn remove_expired(&mut self, now: u64) {
+        self.removed
+            .retain(|_, at| now.saturating_sub(*at) < PEER_EXPIRY_MS);
+        self.entries.retain(|_, peer| {
+            let max_age = if peer.has_responded() {
+                PEER_EXPIRY_MS
+            } else {
+                SHARE_EXPIRY_MS
+            };
+            peer.report_age(now) < max_age
         });
     }
 }

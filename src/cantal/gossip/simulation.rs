@@ -14,8 +14,8 @@ fn address(number: usize) -> SocketAddr {
     SocketAddr::from(([10, 1, high, low], PORT))
 }
 
-fn identity(number: usize) -> Identity {
-    Identity {
+fn identity(number: usize) -> GossipIdentity {
+    GossipIdentity {
         id: format!("{:032x}", (number as u128 + 1) << 64).parse().unwrap(),
         cluster: "sim".into(),
         host: format!("n{number}"),
@@ -26,67 +26,67 @@ fn identity(number: usize) -> Identity {
 
 /// A cluster of gossip nodes on a simulated network. All times are milliseconds since the start of the
 /// simulation.
-struct Cluster {
-    nodes: Vec<Gossip>,
+struct SimulatedGossipCluster {
+    nodes: Vec<GossipProtocol>,
     /// The wall clock offset of each node, in milliseconds.
     skew: Vec<i64>,
     down: Vec<bool>,
     /// The packets in transit, each with its delivery time and source address.
-    on_the_way: Vec<(u64, SocketAddr, Datagram)>,
+    in_flight: Vec<(u64, SocketAddr, GossipDatagram)>,
     time: u64,
     /// On average, one in this many packets is dropped.
-    loses: u64,
-    lot: Random,
+    drop_one_in: u64,
+    rng: SeededRng,
     /// The argument to `address` that gives each node's current address.
-    places: Vec<usize>,
+    address_indexes: Vec<usize>,
     /// Pairs of nodes that cannot reach each other.
-    broken: Vec<(usize, usize)>,
-    sent: u64,
-    longest: usize,
-    log: Vec<Remark>,
+    broken_links: Vec<(usize, usize)>,
+    packets_sent: u64,
+    max_packet_len: usize,
+    log: Vec<GossipWarning>,
 }
 
-impl Cluster {
-    fn new(size: usize) -> Cluster {
-        let start = Now {
+impl SimulatedGossipCluster {
+    fn new(size: usize) -> SimulatedGossipCluster {
+        let start = ClockReading {
             wall: 1_900_000_000_000,
-            steady: 5_000_000,
+            monotonic: 5_000_000,
         };
-        Cluster {
+        SimulatedGossipCluster {
             nodes: (0..size)
-                .map(|n| Gossip::new(identity(n), n as u64 + 7, start))
+                .map(|n| GossipProtocol::new(identity(n), n as u64 + 7, start))
                 .collect(),
             skew: vec![0; size],
             down: vec![false; size],
-            on_the_way: Vec::new(),
+            in_flight: Vec::new(),
             time: 0,
-            loses: u64::MAX,
-            lot: Random::new(5),
-            places: (0..size).collect(),
-            broken: Vec::new(),
-            sent: 0,
-            longest: 0,
+            drop_one_in: u64::MAX,
+            rng: SeededRng::new(5),
+            address_indexes: (0..size).collect(),
+            broken_links: Vec::new(),
+            packets_sent: 0,
+            max_packet_len: 0,
             log: Vec::new(),
         }
     }
 
-    fn now(&self, node: usize) -> Now {
-        Now {
+    fn now(&self, node: usize) -> ClockReading {
+        ClockReading {
             wall: (1_900_000_000_000 + self.time).saturating_add_signed(self.skew[node]),
-            steady: 5_000_000 + self.time,
+            monotonic: 5_000_000 + self.time,
         }
     }
 
     fn run(&mut self, millis: u64) {
         for _ in 0..millis / 100 {
             self.time += 100;
-            let (now, later) = std::mem::take(&mut self.on_the_way)
+            let (now, later) = std::mem::take(&mut self.in_flight)
                 .into_iter()
                 .partition(|(at, _, _)| *at <= self.time);
-            self.on_the_way = later;
-            let arrived: Vec<(u64, SocketAddr, Datagram)> = now;
+            self.in_flight = later;
+            let arrived: Vec<(u64, SocketAddr, GossipDatagram)> = now;
             for (_, from, datagram) in arrived {
-                let to = (0..self.nodes.len()).find(|n| address(self.places[*n]) == datagram.to);
+                let to = (0..self.nodes.len()).find(|n| address(self.address_indexes[*n]) == datagram.to);
                 if let Some(to) = to.filter(|to| !self.down[*to]) {
                     let now = self.now(to);
                     self.nodes[to].receive(from, &datagram.bytes, now);
@@ -97,18 +97,18 @@ impl Cluster {
                 if !self.down[node] {
                     self.nodes[node].tick(now);
                 }
-                let (out, remarks) = self.nodes[node].take();
-                self.log.extend(remarks);
+                let (out, warnings) = self.nodes[node].take_output();
+                self.log.extend(warnings);
                 for datagram in out {
-                    self.sent += 1;
-                    self.longest = self.longest.max(datagram.bytes.len());
+                    self.packets_sent += 1;
+                    self.max_packet_len = self.max_packet_len.max(datagram.bytes.len());
                     let is_cut = |(a, b): &(usize, usize)| {
                         let ends = (address(node), datagram.to);
                         ends == (address(*a), address(*b)) || ends == (address(*b), address(*a))
                     };
-                    if self.lot.between(0, self.loses) != 1 && !self.broken.iter().any(is_cut) {
-                        let from = address(self.places[node]);
-                        self.on_the_way.push((self.time + 100, from, datagram));
+                    if self.rng.between(0, self.drop_one_in) != 1 && !self.broken_links.iter().any(is_cut) {
+                        let from = address(self.address_indexes[node]);
+                        self.in_flight.push((self.time + 100, from, datagram));
                     }
                 }
             }
@@ -123,10 +123,10 @@ impl Cluster {
     }
 
     /// Returns the number of live peers that each node sees.
-    fn alive(&self) -> Vec<usize> {
+    fn alive_counts(&self) -> Vec<usize> {
         let alive = |n: usize| {
             self.nodes[n]
-                .view(self.now(n))
+                .peer_views(self.now(n))
                 .iter()
                 .filter(|p| p.is_alive)
                 .count()
@@ -135,11 +135,11 @@ impl Cluster {
     }
 
     /// Returns the longest time for which any node has received no direct packet from one of its peers.
-    fn oldest_contact(&self) -> u64 {
+    fn max_contact_age(&self) -> u64 {
         let contacts = |n: usize| {
             let now = self.now(n);
             let ages = self.nodes[n]
-                .view(now)
+                .peer_views(now)
                 .into_iter()
                 .map(move |p| now.wall - p.last_report_direct.unwrap());
             ages.max().unwrap()
@@ -149,71 +149,75 @@ impl Cluster {
 }
 
 #[test]
-fn a_cluster_forms_after_one_host_was_added_to_each() {
-    let mut cluster = Cluster::new(25);
-    cluster.loses = 10;
+fn cluster_converges_from_one_seed_despite_packet_loss() {
+    let mut cluster = SimulatedGossipCluster::new(25);
+    cluster.drop_one_in = 10;
     cluster.join_all();
     cluster.run(40_000);
-    assert_eq!(cluster.alive(), [24; 25]);
-    let before = cluster.sent;
+    assert_eq!(cluster.alive_counts(), [24; 25]);
+    let before = cluster.packets_sent;
     for _ in 0..20 {
         cluster.run(1000);
-        assert!(cluster.oldest_contact() <= 20_000);
+        assert!(cluster.max_contact_age() <= 20_000);
     }
-    assert!(cluster.longest <= 1400);
+    assert!(cluster.max_packet_len <= 1400);
     // Each node pings every peer every 8 s, and each ping gets a pong.
-    let per_node_and_second = (cluster.sent - before) / 20 / 25;
+    let per_node_and_second = (cluster.packets_sent - before) / 20 / 25;
     assert!((5..=8).contains(&per_node_and_second), "{per_node_and_second}");
     assert!(cluster.log.is_empty(), "{:?}", cluster.log);
 }
 
 #[test]
-fn without_loss_every_machine_is_heard_of_every_ten_seconds() {
-    let mut cluster = Cluster::new(5);
+fn every_peer_is_seen_every_ten_seconds_without_packet_loss() {
+    let mut cluster = SimulatedGossipCluster::new(5);
     cluster.join_all();
     cluster.run(30_000);
     for _ in 0..600 {
         cluster.run(100);
-        assert!(cluster.oldest_contact() <= 10_000, "{}", cluster.oldest_contact());
+        assert!(
+            cluster.max_contact_age() <= 10_000,
+            "{}",
+            cluster.max_contact_age()
+        );
     }
 }
 
 #[test]
-fn the_dead_are_seen_within_20_seconds_and_found_again() {
-    let mut cluster = Cluster::new(5);
+fn dead_node_is_detected_within_20_seconds_and_rediscovered() {
+    let mut cluster = SimulatedGossipCluster::new(5);
     cluster.join_all();
     cluster.run(20_000);
     cluster.down[3] = true;
-    cluster.run(DOUBT + 1000);
-    assert_eq!(cluster.alive(), [3, 3, 3, 0, 3]);
+    cluster.run(LIVENESS_TIMEOUT_MS + 1000);
+    assert_eq!(cluster.alive_counts(), [3, 3, 3, 0, 3]);
     // Relaying a report about the dead node must not make the report look newer.
     cluster.run(1_000_000);
     let now = cluster.now(0);
-    let view = cluster.nodes[0].view(now);
+    let view = cluster.nodes[0].peer_views(now);
     let dead = view.iter().find(|p| p.hostname == "n3").unwrap();
     assert!(now.wall - dead.last_report.unwrap() > 1_000_000);
-    assert_eq!(cluster.nodes[0].count(now), (4, 1));
+    assert_eq!(cluster.nodes[0].peer_counts(now), (4, 1));
     // The node restarts with an empty peer table.
     let now = cluster.now(3);
-    cluster.nodes[3] = Gossip::new(identity(3), 1, now);
+    cluster.nodes[3] = GossipProtocol::new(identity(3), 1, now);
     cluster.down[3] = false;
     cluster.run(70_000);
-    assert_eq!(cluster.alive(), [4; 5]);
+    assert_eq!(cluster.alive_counts(), [4; 5]);
 }
 
 #[test]
-fn only_the_clock_that_differs_from_most_is_off() {
+fn only_clock_that_differs_from_majority_has_an_offset() {
     for (skew, expected) in [
         (vec![0, 0, 90_000], vec![0, 0, 90]),
         (vec![-5000, 0, 0, 0], vec![-5, 0, 0, 0]),
         (vec![0, 7000], vec![-7, 7]),
         (vec![3000; 3], vec![0; 3]),
     ] {
-        let mut cluster = Cluster::new(skew.len());
+        let mut cluster = SimulatedGossipCluster::new(skew.len());
         cluster.skew = skew;
         cluster.join_all();
         cluster.run(30_000);
-        let error = |node: usize| cluster.nodes[node].clock_error(cluster.now(node)).unwrap();
+        let error = |node: usize| cluster.nodes[node].clock_offset(cluster.now(node)).unwrap();
         let seconds: Vec<i64> = (0..expected.len())
             .map(|node| (error(node) as f64 / 1000.0).round() as i64)
             .collect();
@@ -222,32 +226,32 @@ fn only_the_clock_that_differs_from_most_is_off() {
 }
 
 #[test]
-fn clocks_that_disagree_and_jump_change_nothing() {
-    let mut cluster = Cluster::new(4);
+fn clock_skew_and_jumps_do_not_affect_liveness() {
+    let mut cluster = SimulatedGossipCluster::new(4);
     cluster.skew = vec![0, -86_400_000, 86_400_000, 5000];
     cluster.join_all();
     cluster.run(20_000);
-    assert_eq!(cluster.alive(), [3; 4]);
+    assert_eq!(cluster.alive_counts(), [3; 4]);
     cluster.skew = vec![-3_600_000, 3_600_000, 0, 0];
     cluster.run(200);
-    assert_eq!(cluster.alive(), [3; 4]);
-    assert!(cluster.oldest_contact() <= 10_000);
+    assert_eq!(cluster.alive_counts(), [3; 4]);
+    assert!(cluster.max_contact_age() <= 10_000);
     let now = cluster.now(0);
-    let view = cluster.nodes[0].view(now);
+    let view = cluster.nodes[0].peer_views(now);
     assert!(view
         .iter()
         .all(|p| p.roundtrip == Some(200) && p.known_since <= now.wall));
 }
 
 #[test]
-fn a_host_that_does_not_answer_is_given_up_and_can_be_added_again() {
-    let mut cluster = Cluster::new(2);
+fn unresponsive_address_is_dropped_and_can_be_added_again() {
+    let mut cluster = SimulatedGossipCluster::new(2);
     cluster.down[1] = true;
     let now = cluster.now(0);
     cluster.nodes[0].add_host(address(1), now).unwrap();
     assert_eq!(cluster.nodes[0].pending(), [(address(1), 1)]);
     cluster.run(300_000);
-    assert_eq!(cluster.sent, 8);
+    assert_eq!(cluster.packets_sent, 8);
     let [(_, text)] = &cluster.log[..] else {
         panic!("{:?}", cluster.log)
     };
@@ -257,7 +261,7 @@ fn a_host_that_does_not_answer_is_given_up_and_can_be_added_again() {
     cluster.nodes[0].add_host(address(1), now).unwrap();
     cluster.run(300);
     assert_eq!(
-        (cluster.alive(), cluster.nodes[0].pending().len()),
+        (cluster.alive_counts(), cluster.nodes[0].pending().len()),
         (vec![1, 1], 0)
     );
     cluster.nodes[0].add_host(address(0), now).unwrap();
@@ -274,8 +278,8 @@ fn a_host_that_does_not_answer_is_given_up_and_can_be_added_again() {
 }
 
 #[test]
-fn a_cluster_comes_back_after_all_machines_were_off() {
-    let mut cluster = Cluster::new(4);
+fn cluster_reforms_after_all_nodes_were_down() {
+    let mut cluster = SimulatedGossipCluster::new(4);
     cluster.down = vec![false, true, true, true];
     for node in 0..4 {
         let now = cluster.now(node);
@@ -285,79 +289,79 @@ fn a_cluster_comes_back_after_all_machines_were_off() {
     assert_eq!(cluster.nodes[0].pending().len(), 2);
     cluster.down = vec![false; 4];
     cluster.run(35_000);
-    assert_eq!(cluster.alive(), [3; 4]);
+    assert_eq!(cluster.alive_counts(), [3; 4]);
     assert!(cluster.log.is_empty());
 }
 
 #[test]
-fn forged_packets_move_nobody_and_get_no_list() {
-    let mut cluster = Cluster::new(3);
+fn spoofed_ping_neither_changes_peer_address_nor_gets_peer_list() {
+    let mut cluster = SimulatedGossipCluster::new(3);
     cluster.join_all();
     cluster.run(20_000);
     let forger: SocketAddr = "10.9.9.9:1".parse().unwrap();
     let now = cluster.now(0);
     let node = &mut cluster.nodes[0];
-    let mut me = Gossip::new(identity(1), 1, now);
-    me.tick(now);
-    me.add_host(address(0), now).unwrap();
-    let question = me.take().0.remove(0).bytes;
-    node.receive(forger, &question, now);
-    let (answers, _) = node.take();
-    assert_eq!(answers.len(), 1);
+    let mut impostor = GossipProtocol::new(identity(1), 1, now);
+    impostor.tick(now);
+    impostor.add_host(address(0), now).unwrap();
+    let ping = impostor.take_output().0.remove(0).bytes;
+    node.receive(forger, &ping, now);
+    let (pongs, _) = node.take_output();
+    assert_eq!(pongs.len(), 1);
     assert!(
-        answers[0].bytes.len() <= question.len() + 25,
+        pongs[0].bytes.len() <= ping.len() + 25,
         "no more than was sent, and two times"
     );
-    let view = node.view(now);
+    let view = node.peer_views(now);
     let victim = view.iter().find(|p| p.hostname == "n1").unwrap();
     assert_eq!(victim.primary_addr, Some(address(1)));
     assert!(!victim.addresses.contains(&forger));
 }
 
 #[test]
-fn a_flood_of_invented_machines_leaves_the_real_ones() {
-    let mut cluster = Cluster::new(3);
+fn flood_of_fake_nodes_does_not_evict_real_peers() {
+    let mut cluster = SimulatedGossipCluster::new(3);
     cluster.join_all();
     cluster.run(20_000);
     let now = cluster.now(0);
     for number in 0..peers::MAX_PEERS + 500 {
-        let mut invented = Gossip::new(identity(number + 1000), 1, now);
-        invented.add_host(address(0), now).unwrap();
-        let packet = invented.take().0.remove(0).bytes;
+        let mut fake = GossipProtocol::new(identity(number + 1000), 1, now);
+        fake.add_host(address(0), now).unwrap();
+        let packet = fake.take_output().0.remove(0).bytes;
         cluster.nodes[0].receive(address(number + 1000), &packet, now);
     }
-    cluster.nodes[0].take();
-    assert_eq!(cluster.nodes[0].count(now).0, peers::MAX_PEERS);
+    cluster.nodes[0].take_output();
+    assert_eq!(cluster.nodes[0].peer_counts(now).0, peers::MAX_PEERS);
     cluster.run(40_000);
     assert_eq!(
-        cluster.alive()[1..],
+        cluster.alive_counts()[1..],
         [2, 2],
         "those that do not exist spread only as far as they are told of"
     );
-    let view = cluster.nodes[0].view(cluster.now(0));
+    let view = cluster.nodes[0].peer_views(cluster.now(0));
     let real: Vec<_> = view.iter().filter(|p| p.is_alive).map(|p| p.hostname).collect();
     assert_eq!(real, ["n1", "n2"]);
 }
 
 #[test]
-fn one_machine_id_for_two_machines_is_remarked_and_other_clusters_are_ignored() {
-    let mut cluster = Cluster::new(2);
+fn logs_duplicate_machine_id_and_ignores_other_clusters() {
+    let mut cluster = SimulatedGossipCluster::new(2);
     let now = cluster.now(0);
-    let twin = Identity {
+    let twin = GossipIdentity {
         id: identity(0).id,
         ..identity(1)
     };
-    cluster.nodes[1] = Gossip::new(twin, 1, now);
+    cluster.nodes[1] = GossipProtocol::new(twin, 1, now);
     cluster.join_all();
     cluster.run(3000);
     let text = &cluster.log.first().unwrap().1;
     assert!(text.contains("has the same machine ID as this node"), "{text}");
-    assert_eq!(cluster.alive(), [0, 0]);
-    let other = Identity {
+    assert_eq!(cluster.alive_counts(), [0, 0]);
+    let other = GossipIdentity {
         cluster: "other\n".into(),
         ..identity(1)
     };
-    cluster.nodes[1] = Gossip::new(other, 1, now);
+    cluster.nodes[1] = GossipProtocol::new(other, 1, now);
     cluster.log.clear();
     cluster.join_all();
     cluster.run(3000);
@@ -366,18 +370,18 @@ fn one_machine_id_for_two_machines_is_remarked_and_other_clusters_are_ignored() 
         text.contains("belongs to another cluster, \"other\\n\""),
         "{text}"
     );
-    assert_eq!(cluster.alive(), [0, 0]);
+    assert_eq!(cluster.alive_counts(), [0, 0]);
 }
 
 #[test]
-fn nonsense_is_remarked_and_changes_nothing() {
-    let mut cluster = Cluster::new(1);
+fn malformed_packets_are_logged_and_ignored() {
+    let mut cluster = SimulatedGossipCluster::new(1);
     let now = cluster.now(0);
     for bytes in [&b""[..], b"hello", &[0x82; 9000]] {
         cluster.nodes[0].receive(address(5), bytes, now);
-        let (out, remarks) = cluster.nodes[0].take();
-        assert_eq!((out.len(), remarks.len()), (0, 1));
-        assert!(remarks[0].1.contains("10.1.0.6:22682"), "{remarks:?}");
+        let (out, warnings) = cluster.nodes[0].take_output();
+        assert_eq!((out.len(), warnings.len()), (0, 1));
+        assert!(warnings[0].1.contains("10.1.0.6:22682"), "{warnings:?}");
     }
-    assert_eq!(cluster.nodes[0].count(now), (0, 0));
+    assert_eq!(cluster.nodes[0].peer_counts(now), (0, 0));
 }

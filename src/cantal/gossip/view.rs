@@ -5,16 +5,16 @@ use std::net::SocketAddr;
 
 use serde_derive::Serialize;
 
-use super::packet::Report;
-use super::peers::{Peer, Roundtrip};
-use super::Gossip;
+use super::packet::GossipStatusReport;
+use super::peers::{GossipPeer, RoundTripSample};
+use super::GossipProtocol;
+use crate::cluster::ClockReading;
 use crate::cluster::MachineId;
-use crate::cluster::Now;
 
 /// A peer as the HTTP API reports it. All times are Unix milliseconds, converted with this node's current
 /// clock.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct PeerView<'a> {
+pub struct GossipPeerView<'a> {
     pub id: MachineId,
     /// The time at which this node first learned of the peer.
     pub known_since: u64,
@@ -41,7 +41,7 @@ pub struct PeerView<'a> {
     /// round-trip time in milliseconds.
     pub random_peer_roundtrip: Option<(SocketAddr, u64, u64)>,
     /// The time and contents of the peer's latest status report, whether received directly or relayed.
-    pub report: Option<(u64, ReportView)>,
+    pub report: Option<(u64, GossipReportView)>,
     /// The time of the last packet received directly from the peer.
     pub last_report_direct: Option<u64>,
     /// The time from `report`, for cantal 0.5 clients.
@@ -60,58 +60,60 @@ pub struct PeerView<'a> {
 
 /// A peer's gossip status report as the HTTP API shows it.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
-pub struct ReportView {
+pub struct GossipReportView {
     peers: u32,
     has_remote: bool,
 }
 
-impl Gossip {
+impl GossipProtocol {
     /// Returns the peers for the HTTP API. Peers whose names are still unknown are omitted, because clients
     /// require a name.
-    pub fn view(&self, now: Now) -> Vec<PeerView<'_>> {
+    pub fn peer_views(&self, now: ClockReading) -> Vec<GossipPeerView<'_>> {
         let named = self
             .peers
             .iter()
             .filter(|(_, peer)| !peer.name.is_empty() && !peer.host.is_empty());
-        named.map(|(id, peer)| view(*id, peer, now)).collect()
+        named.map(|(id, peer)| peer_view(*id, peer, now)).collect()
     }
 
     /// Returns the added addresses that have not responded yet, each with the number of pings sent to it.
     pub fn pending(&self) -> Vec<(SocketAddr, u32)> {
-        self.hosts.iter().collect()
+        self.pending_addresses.iter().collect()
     }
 }
 
-fn view(id: MachineId, peer: &Peer, now: Now) -> PeerView<'_> {
-    let roundtrip = |r: &Roundtrip| (r.address, now.date(r.at), r.took);
-    let report = |(at, report): (u64, Report)| {
-        let Report { peers, has_remote } = report;
-        (now.date(at), ReportView { peers, has_remote })
+fn peer_view(id: MachineId, peer: &GossipPeer, now: ClockReading) -> GossipPeerView<'_> {
+    let roundtrip = |r: &RoundTripSample| (r.address, now.to_wall_time(r.at), r.rtt_ms);
+    let report = |(at, report): (u64, GossipStatusReport)| {
+        let GossipStatusReport { peers, has_remote } = report;
+        (now.to_wall_time(at), GossipReportView { peers, has_remote })
     };
     let report = peer.report.map(report);
-    let probe = peer.probe.map(|probe| (now.date(probe.at), probe.to));
-    PeerView {
+    let probe = peer
+        .last_probe
+        .map(|probe| (now.to_wall_time(probe.at), probe.to));
+    GossipPeerView {
         id,
-        known_since: now.date(peer.known_since),
+        known_since: now.to_wall_time(peer.known_since),
         primary_addr: peer.primary,
         addresses: &peer.addresses,
         hostname: &peer.host,
         name: &peer.name,
-        is_alive: peer.is_alive(now.steady),
+        is_alive: peer.is_alive(now.monotonic),
         has_left: peer.has_left,
         last_probe: probe,
-        probes_sent: peer.probes,
-        pings_received: peer.pings,
-        pongs_received: peer.pongs,
+        probes_sent: peer.probes_sent,
+        pings_received: peer.pings_received,
+        pongs_received: peer.pongs_received,
         last_roundtrip: peer.roundtrip.as_ref().map(roundtrip),
-        random_peer_roundtrip: peer.friends_roundtrip.as_ref().map(roundtrip),
+        random_peer_roundtrip: peer.relayed_roundtrip.as_ref().map(roundtrip),
         report,
-        last_report_direct: peer.heard.map(|at| now.date(at)),
+        last_report_direct: peer.last_seen.map(|at| now.to_wall_time(at)),
         last_report: report.map(|(at, _)| at),
         peers: report.map(|(_, report)| report.peers),
         has_remote: report.is_some_and(|(_, report)| report.has_remote),
         probe_time: probe.map(|(at, _)| at),
         probe_addr: probe.map(|(_, to)| to),
-        roundtrip: peer.roundtrip.map(|r| r.took),
+        roundtrip: peer.roundtrip.map(|r| r.rtt_ms),
     }
 }

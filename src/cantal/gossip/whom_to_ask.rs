@@ -3,29 +3,29 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-use super::packet::Kind;
-use super::peers::Probe;
-use super::{is_usable, Gossip, ANSWERS};
+use super::packet::GossipPacketKind;
+use super::peers::GossipProbe;
+use super::{is_usable, GossipProtocol, MAX_PONGS_PER_TICK};
 use crate::cluster::subnet::is_public;
-use crate::cluster::Now;
+use crate::cluster::ClockReading;
 
 /// Interval between two rounds of pings.
-const TICK: u64 = 1000;
+const TICK_INTERVAL_MS: u64 = 1000;
 /// Maximum number of pings per tick. This allows 800 peers to be pinged every 8 s. In a larger cluster, each
 /// peer is pinged less often.
-const QUESTIONS: usize = 100;
+const MAX_PROBES_PER_TICK: usize = 100;
 /// Maximum number of pings per tick and IP address to peers that have never responded. This stops an attacker
 /// from using fake peers to flood a third party.
-const UNPROVEN: usize = 2;
+const MAX_UNVERIFIED_PROBES_PER_IP: usize = 2;
 /// Number of ticks between two sweeps for expired peers.
-const FORGET_EVERY: u64 = 300;
+const EXPIRY_INTERVAL_TICKS: u64 = 300;
 
-impl Gossip {
+impl GossipProtocol {
     /// Pings `address` immediately, and retries a limited number of times until it responds.
     ///
     /// This node's own addresses are ignored, so all nodes can be given the same list. Fails if the address
     /// is unusable or too many addresses are pending.
-    pub fn add_host(&mut self, address: SocketAddr, now: Now) -> Result<(), String> {
+    pub fn add_host(&mut self, address: SocketAddr, now: ClockReading) -> Result<(), String> {
         if !is_usable(&address) {
             return Err(format!(
                 "{address} is not a usable node address; specify the IP address and port of another agent"
@@ -37,77 +37,77 @@ impl Gossip {
                 self.policy.rejection_reason()
             ));
         }
-        if self.me.addresses.contains(&address) {
+        if self.identity.addresses.contains(&address) {
             return Ok(());
         }
-        if !self.hosts.add(address, false, now.steady) {
+        if !self.pending_addresses.add(address, false, now.monotonic) {
             return Err("too many added nodes have not responded yet; try again later".into());
         }
-        self.ask_hosts(now);
+        self.ping_pending_addresses(now);
         Ok(())
     }
 
     /// Adds a seed address, which is pinged indefinitely until it responds. Unusable addresses and this
     /// node's own addresses are ignored.
-    pub fn join(&mut self, address: SocketAddr, now: Now) {
+    pub fn join(&mut self, address: SocketAddr, now: ClockReading) {
         if is_usable(&address)
             && self.policy.is_in_networks(&address)
-            && !self.me.addresses.contains(&address)
+            && !self.identity.addresses.contains(&address)
         {
-            self.hosts.add(address, true, now.steady);
+            self.pending_addresses.add(address, true, now.monotonic);
         }
     }
 
     /// Pings the peers and pending addresses that are due. Does nothing before the next tick time.
-    pub fn tick(&mut self, now: Now) {
-        if now.steady < self.next_tick {
+    pub fn tick(&mut self, now: ClockReading) {
+        if now.monotonic < self.next_tick {
             return;
         }
-        self.next_tick = now.steady + TICK;
+        self.next_tick = now.monotonic + TICK_INTERVAL_MS;
         self.ticks += 1;
-        self.answers = ANSWERS;
-        if self.ticks % FORGET_EVERY == 0 {
-            self.peers.forget(now.steady);
+        self.pong_budget = MAX_PONGS_PER_TICK;
+        if self.ticks % EXPIRY_INTERVAL_TICKS == 0 {
+            self.peers.remove_expired(now.monotonic);
         }
-        let mut unproven: BTreeMap<IpAddr, usize> = BTreeMap::new();
-        for id in self.peers.due(now.steady, QUESTIONS) {
+        let mut unverified_probes: BTreeMap<IpAddr, usize> = BTreeMap::new();
+        for id in self.peers.due_for_probe(now.monotonic, MAX_PROBES_PER_TICK) {
             let peer = self.peers.get_mut(&id);
             let to = peer.as_ref().and_then(|peer| {
                 // A node that has just joined has no pins yet, so it tries a public address only if the cluster already uses one.
                 let may_try_public = peer.uses_public_address || !self.policy.networks.is_empty();
-                peer.next_address(now.steady, |address| {
+                peer.next_address(now.monotonic, |address| {
                     self.policy.allows(&id, address) && (may_try_public || !is_public(address.ip()))
                 })
             });
             let (Some(peer), Some(to)) = (peer, to) else {
                 continue;
             };
-            let (at, token) = (now.steady, now.wall);
-            peer.probe = Some(Probe { at, token, to });
-            if !peer.has_answered() {
-                let asked = unproven.entry(to.ip()).or_default();
-                *asked += 1;
-                if *asked > UNPROVEN {
+            let (at, token) = (now.monotonic, now.wall);
+            peer.last_probe = Some(GossipProbe { at, token, to });
+            if !peer.has_responded() {
+                let count = unverified_probes.entry(to.ip()).or_default();
+                *count += 1;
+                if *count > MAX_UNVERIFIED_PROBES_PER_IP {
                     continue;
                 }
             }
-            peer.probes += 1;
-            let with_friends = peer.is_confirmed;
-            self.send(to, Kind::Ping { now: now.wall }, with_friends, now);
+            peer.probes_sent += 1;
+            let share_peers = peer.is_confirmed;
+            self.send(to, GossipPacketKind::Ping { now: now.wall }, share_peers, now);
         }
-        self.ask_hosts(now);
+        self.ping_pending_addresses(now);
     }
 
-    fn ask_hosts(&mut self, now: Now) {
-        let (ask, given_up) = self.hosts.due(now.steady);
-        for to in ask {
-            self.send(to, Kind::Ping { now: now.wall }, false, now);
+    fn ping_pending_addresses(&mut self, now: ClockReading) {
+        let (to_ping, expired) = self.pending_addresses.take_due(now.monotonic);
+        for to in to_ping {
+            self.send(to, GossipPacketKind::Ping { now: now.wall }, false, now);
         }
-        for address in given_up {
+        for address in expired {
             let text = format!(
                 "no response from {address}; check that cantal agent is running there with the same --cluster-name"
             );
-            self.log.push(("added nodes", text));
+            self.warnings.push(("added nodes", text));
         }
     }
 }

@@ -6,34 +6,35 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::{json, Value as Json};
 
-use super::access::Access;
-use super::gossip::{Gossip, PeerView};
-use super::known::Known;
-use super::scan::Process;
-use crate::cluster::Now;
-use crate::graphql::{Asked, Schema, Source};
+use super::access::ProcessListAccess;
+use super::gossip::{GossipPeerView, GossipProtocol};
+use super::known::AgentState;
+use super::scan::ProcessSnapshot;
+use crate::cluster::ClockReading;
+use crate::graphql::{FieldResolver, GraphqlSchema, SelectedField};
 
 /// The GraphQL schema of the agent.
-pub static SCHEMA: LazyLock<Schema> = LazyLock::new(|| Schema::new(include_str!("schema.graphql")));
+pub static SCHEMA: LazyLock<GraphqlSchema> =
+    LazyLock::new(|| GraphqlSchema::new(include_str!("schema.graphql")));
 
 /// Resolves GraphQL queries against the agent's current state.
-pub struct Answers<'a> {
-    pub known: &'a Known,
+pub struct CantalGraphqlResolver<'a> {
+    pub state: &'a AgentState,
     /// The client's access level, which determines whether it may read command lines.
-    pub access: Access,
+    pub access: ProcessListAccess,
     /// The time of the query.
-    pub now: Now,
+    pub now: ClockReading,
 }
 
-impl Source for Answers<'_> {
-    fn field(&self, asked: &Asked) -> Json {
-        let Answers { known, access, now } = *self;
-        match &*asked.name {
-            "status" => status(known, now, asked),
-            "local" => local(known, access, asked),
-            "peers" => (known.gossip.iter())
-                .flat_map(|gossip| gossip.view(now))
-                .map(peer)
+impl FieldResolver for CantalGraphqlResolver<'_> {
+    fn resolve(&self, selection: &SelectedField) -> Json {
+        let CantalGraphqlResolver { state, access, now } = *self;
+        match &*selection.name {
+            "status" => resolve_status(state, now, selection),
+            "local" => resolve_local(state, access, selection),
+            "peers" => (state.gossip.iter())
+                .flat_map(|gossip| gossip.peer_views(now))
+                .map(peer_json)
                 .collect(),
             "noop" => json!({ "ok": true }),
             _ => Json::Null,
@@ -42,42 +43,45 @@ impl Source for Answers<'_> {
 
     /// Applies the `filter` argument. `namePrefix` selects cgroups by name, and `maximumUptime` selects
     /// processes by age in milliseconds.
-    fn keeps(&self, item: &Json, arguments: &Json) -> bool {
+    fn matches_filter(&self, item: &Json, arguments: &Json) -> bool {
         let filter = &arguments["filter"];
         let has_prefix = filter["namePrefix"].as_str().is_none_or(|prefix| {
             let name = item["name"].as_str().unwrap_or_default();
             name.starts_with(prefix)
         });
-        let is_young = filter["maximumUptime"].as_i64().is_none_or(|age| {
+        let is_within_uptime = filter["maximumUptime"].as_i64().is_none_or(|age| {
             let start = item["startTimestamp"].as_i64().unwrap_or_default();
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             now.as_millis() as i64 - start <= age
         });
-        has_prefix && is_young
+        has_prefix && is_within_uptime
     }
 }
 
-fn status(known: &Known, now: Now, asked: &Asked) -> Json {
-    let (peers, stale) = known.gossip.as_ref().map_or((0, 0), |gossip| gossip.count(now));
-    let me = known.gossip.as_ref().map(Gossip::me);
-    let states = known.history.states().count();
-    let wants_usage = asked.wants("selfReport") || asked.wants("threadsReport");
+fn resolve_status(state: &AgentState, now: ClockReading, selection: &SelectedField) -> Json {
+    let (peers, stale) = state
+        .gossip
+        .as_ref()
+        .map_or((0, 0), |gossip| gossip.peer_counts(now));
+    let identity = state.gossip.as_ref().map(GossipProtocol::identity);
+    let states = state.history.states().count();
+    let wants_usage = selection.selects("selfReport") || selection.selects("threadsReport");
     let usage = match wants_usage {
-        true => known.usage.report(now.wall),
+        true => state.usage.report(now.wall),
         false => Default::default(),
     };
     json!({
-        "id": known.id(),
-        "hostname": known.names[0],
-        "name": known.names[1],
+        "id": state.id(),
+        "hostname": state.names[0],
+        "name": state.names[1],
         "version": env!("CARGO_PKG_VERSION"),
-        "clusterName": me.map(|me| &me.cluster),
-        "startupTime": now.date(known.started),
+        "clusterName": identity.map(|identity| &identity.cluster),
+        "startupTime": now.to_wall_time(state.started),
         "currentTime": now.wall,
-        "bootTime": known.scan.boot_time(),
-        "scanDuration": known.scan_duration,
-        "processes": known.scan.processes().count(),
-        "fineValues": known.history.count() - states,
+        "bootTime": state.scan.boot_time(),
+        "scanDuration": state.scan_duration,
+        "processes": state.scan.processes().count(),
+        "fineValues": state.history.count() - states,
         "tipValues": states,
         "numPeers": peers,
         "numStale": stale,
@@ -86,54 +90,54 @@ fn status(known: &Known, now: Now, asked: &Asked) -> Json {
     })
 }
 
-fn local(known: &Known, access: Access, asked: &Asked) -> Json {
-    let process = |one| process(&access.view(one));
+fn resolve_local(state: &AgentState, access: ProcessListAccess, selection: &SelectedField) -> Json {
+    let to_json = |info| process_json(&access.view(info));
     let mut groups: BTreeMap<&str, Vec<Json>> = BTreeMap::new();
-    if asked.wants("cgroups") {
-        for one in known.scan.processes() {
-            if let Some(group) = &one.cgroup {
-                groups.entry(group).or_default().push(process(one));
+    if selection.selects("cgroups") {
+        for info in state.scan.processes() {
+            if let Some(group) = &info.cgroup {
+                groups.entry(group).or_default().push(to_json(info));
             }
         }
     }
-    let all = known.scan.processes().filter(|_| asked.wants("processes"));
+    let all = state.scan.processes().filter(|_| selection.selects("processes"));
     let group = |(name, processes)| json!({ "name": name, "processes": processes });
     json!({
         "cgroups": groups.into_iter().map(group).collect::<Vec<_>>(),
-        "processes": all.map(process).collect::<Vec<_>>(),
+        "processes": all.map(to_json).collect::<Vec<_>>(),
     })
 }
 
-fn process(one: &Process) -> Json {
-    let time = one.user_time + one.system_time;
+fn process_json(process: &ProcessSnapshot) -> Json {
+    let time = process.user_time + process.system_time;
     json!({
-        "pid": one.pid,
-        "ppid": one.ppid,
-        "numThreads": one.num_threads,
-        "uid": one.uid,
-        "gid": one.gid,
-        "rss": one.rss,
-        "vsize": one.vsize,
-        "swap": one.swap,
-        "readBytes": one.read_bytes.unwrap_or(0),
-        "writeBytes": one.write_bytes.unwrap_or(0),
+        "pid": process.pid,
+        "ppid": process.ppid,
+        "numThreads": process.num_threads,
+        "uid": process.uid,
+        "gid": process.gid,
+        "rss": process.rss,
+        "vsize": process.vsize,
+        "swap": process.swap,
+        "readBytes": process.read_bytes.unwrap_or(0),
+        "writeBytes": process.write_bytes.unwrap_or(0),
         "cpuTime": time,
-        "accumCpuTime": time + one.child_user_time + one.child_system_time,
-        "startTimestamp": one.start_timestamp,
-        "name": one.name,
-        "command": one.cmdline.split('\0').next(),
-        "cgroup": one.cgroup,
+        "accumCpuTime": time + process.child_user_time + process.child_system_time,
+        "startTimestamp": process.start_timestamp,
+        "name": process.name,
+        "command": process.cmdline.split('\0').next(),
+        "cgroup": process.cgroup,
     })
 }
 
-fn peer(one: PeerView<'_>) -> Json {
+fn peer_json(peer: GossipPeerView<'_>) -> Json {
     json!({
-        "id": one.id,
-        "name": one.name,
-        "hostname": one.hostname,
-        "primaryAddr": one.primary_addr,
-        "addresses": one.addresses,
-        "knownSince": one.known_since,
-        "lastReportDirect": one.last_report_direct,
+        "id": peer.id,
+        "name": peer.name,
+        "hostname": peer.hostname,
+        "primaryAddr": peer.primary_addr,
+        "addresses": peer.addresses,
+        "knownSince": peer.known_since,
+        "lastReportDirect": peer.last_report_direct,
     })
 }

@@ -9,14 +9,14 @@ use minicbor::{Decoder, Encoder};
 
 /// The set of labels that identifies a time series, stored in canonical CBOR form.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Key(pub(super) Rc<[u8]>);
+pub struct SeriesKey(pub(super) Rc<[u8]>);
 
-impl Key {
+impl SeriesKey {
     /// Creates a key from labels in any order. If a label name is repeated, the last value wins.
-    pub fn new(pairs: &[(&str, &str)]) -> Key {
+    pub fn new(pairs: &[(&str, &str)]) -> SeriesKey {
         let mut bytes = Vec::new();
         write(pairs, &mut bytes);
-        Key(bytes.into())
+        SeriesKey(bytes.into())
     }
 
     /// Returns the canonical CBOR encoding.
@@ -26,18 +26,18 @@ impl Key {
 
     /// Returns all labels as name-value pairs, sorted by name.
     pub fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
-        let mut rest = self.texts();
+        let mut rest = self.encoded_labels();
         std::iter::from_fn(move || {
-            let (name, value) = (text(&mut rest)?, text(&mut rest)?);
+            let (name, value) = (take_string(&mut rest)?, take_string(&mut rest)?);
             Some((std::str::from_utf8(name).ok()?, std::str::from_utf8(value).ok()?))
         })
     }
 
     /// Returns the value of the label `name`.
     pub fn get(&self, name: &str) -> Option<&str> {
-        let mut rest = self.texts();
-        while let (Some(known), Some(value)) = (text(&mut rest), text(&mut rest)) {
-            if known == name.as_bytes() {
+        let mut rest = self.encoded_labels();
+        while let (Some(label), Some(value)) = (take_string(&mut rest), take_string(&mut rest)) {
+            if label == name.as_bytes() {
                 return std::str::from_utf8(value).ok();
             }
         }
@@ -45,7 +45,7 @@ impl Key {
     }
 
     /// Returns the encoded label names and values that follow the CBOR map header.
-    fn texts(&self) -> &[u8] {
+    fn encoded_labels(&self) -> &[u8] {
         if let Some((0xa0..0xb8, texts)) = self.0.split_first() {
             return texts;
         }
@@ -59,7 +59,7 @@ impl Key {
 
 /// Consumes one CBOR string from the front of `rest`. Queries scan the keys of all series and nearly all
 /// strings are short, so short strings have a fast path.
-fn text<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+fn take_string<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let (text, after) = match rest.split_first()? {
         (head @ 0x60..0x78, after) => after.split_at_checked(usize::from(head - 0x60))?,
         _ => {
@@ -71,7 +71,7 @@ fn text<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     Some(text)
 }
 
-impl serde::Serialize for Key {
+impl serde::Serialize for SeriesKey {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_map(self.pairs())
     }
@@ -107,25 +107,25 @@ mod tests {
 
     #[test]
     fn keys_are_sorted_cbor() {
-        let key = Key::new(&[("pid", "42"), ("metric", "x"), ("metric", "rss")]);
+        let key = SeriesKey::new(&[("pid", "42"), ("metric", "x"), ("metric", "rss")]);
         assert_eq!(key.as_bytes(), b"\xa2\x66metric\x63rss\x63pid\x6242");
-        assert_eq!(key, Key::new(&[("metric", "rss"), ("pid", "42")]));
+        assert_eq!(key, SeriesKey::new(&[("metric", "rss"), ("pid", "42")]));
         assert_eq!((key.get("pid"), key.get("cgroup")), (Some("42"), None));
         assert_eq!(
             serde_json::to_string(&key).unwrap(),
             r#"{"metric":"rss","pid":"42"}"#
         );
-        assert_eq!(Key::new(&[]).as_bytes(), b"");
-        assert_eq!(Key::new(&[]).pairs().count(), 0);
+        assert_eq!(SeriesKey::new(&[]).as_bytes(), b"");
+        assert_eq!(SeriesKey::new(&[]).pairs().count(), 0);
     }
 
     #[test]
-    fn long_texts_are_texts_too() {
+    fn supports_long_label_names_and_values() {
         let long = "x".repeat(300);
         for length in [0, 1, 23, 24, 255, 256, 300] {
             let value = &long[..length];
             let pairs = [("a", value), (value, "ä"), ("z", "")];
-            let key = Key::new(&pairs);
+            let key = SeriesKey::new(&pairs);
             assert_eq!((key.get("a"), key.get("z")), (Some(value), Some("")), "{length}");
             let mut sorted = pairs;
             sorted.sort_unstable();
@@ -140,7 +140,7 @@ mod tests {
             b"\xa1\x61a\x61\xff",
             b"a",
         ] {
-            let key = Key(damaged.into());
+            let key = SeriesKey(damaged.into());
             assert_eq!((key.get("a"), key.pairs().count()), (None, 0), "{damaged:?}");
         }
     }

@@ -1,5 +1,5 @@
 //! The in-memory time series store. It keeps one hour of every metric, and one day of long-lived metrics (see
-//! `Day`).
+//! `DayHistory`).
 //!
 //! All series share one list of *scans*, the times at which metrics were collected. A series has at most one
 //! sample per scan. Expired scans are dropped immediately, but each scan trims the samples of only one 64th
@@ -18,171 +18,173 @@ pub mod tests;
 use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
 
-use day::Fold;
-pub use day::{Day, Of};
-pub use key::Key;
-pub use samples::Kind;
-use samples::Samples;
+use day::BucketAccumulator;
+pub use day::{BucketStatistic, DayHistory};
+pub use key::SeriesKey;
+use samples::CompressedSamples;
+pub use samples::SampleKind;
 
-use crate::metrics::values::Value;
+use crate::metrics::values::MetricValue;
 
 /// Number of shards into which the series are divided. Each scan trims the expired samples of one shard.
-const PARTS: u64 = 64;
+const TRIM_SHARDS: u64 = 64;
 /// Number of scans without a sample after which a series counts as inactive.
-const ENDED: u64 = 5;
+const INACTIVE_AFTER_SCANS: u64 = 5;
 /// Memory overhead per series: allocator metadata for the key and samples, plus the key's reference counts.
-const OVERHEAD: usize = 48;
+const SERIES_OVERHEAD_BYTES: usize = 48;
 /// Time after which an application state that is no longer reported is dropped.
-const STATE_AGE: u64 = 60_000;
+const STATE_EXPIRY_MS: u64 = 60_000;
 
 /// Retention and memory limits of the metric history.
 #[derive(Debug, Clone, Copy)]
-pub struct Limits {
-    pub age: u64,
+pub struct HistoryLimits {
+    pub max_age_ms: u64,
     /// Maximum number of series. Node and cgroup metrics may exceed this limit by one eighth.
-    pub series: usize,
+    pub max_series: usize,
     /// Memory limit for all series. Above this limit, old samples are evicted early, starting with
     /// per-process metrics.
-    pub bytes: usize,
+    pub max_bytes: usize,
     /// Memory limit for the one-day history.
-    pub day: usize,
+    pub max_day_bytes: usize,
 }
 
 /// The category of a series, which determines its eviction order when the history is full. Earlier variants
 /// are evicted first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Class {
+pub enum SeriesEvictionClass {
     /// A metric that the kernel tracks for a single process.
     Process,
     /// A metric that an application publishes.
-    Published,
+    Application,
     /// A metric of the node or of one of its cgroups.
-    Machine,
+    Node,
 }
 
-impl Class {
-    fn of(key: &Key) -> Class {
+impl SeriesEvictionClass {
+    fn for_key(key: &SeriesKey) -> SeriesEvictionClass {
         match (key.get("pid"), key.get("group").or(key.get("state"))) {
-            (Some(_), None) => Class::Process,
-            (Some(_), Some(_)) => Class::Published,
-            (None, _) => Class::Machine,
+            (Some(_), None) => SeriesEvictionClass::Process,
+            (Some(_), Some(_)) => SeriesEvictionClass::Application,
+            (None, _) => SeriesEvictionClass::Node,
         }
     }
 }
 
 #[derive(Debug)]
-struct Series {
-    key: Key,
-    samples: Samples,
+struct StoredSeries {
+    key: SeriesKey,
+    samples: CompressedSamples,
     /// Number of the scan that produced the latest sample.
-    last: u64,
-    class: Class,
+    last_scan: u64,
+    class: SeriesEvictionClass,
     /// The aggregate of the samples that have not been added to the one-day history yet.
-    fold: Fold,
+    day_aggregate: BucketAccumulator,
 }
 
-impl Series {
+impl StoredSeries {
     /// Returns the heap memory of the series in bytes, excluding its entry in the series table.
-    fn size(&self) -> usize {
-        OVERHEAD + self.key.0.len() + self.samples.size()
+    fn heap_size(&self) -> usize {
+        SERIES_OVERHEAD_BYTES + self.key.0.len() + self.samples.size()
     }
 }
 
 /// Caches the table index of a series, which avoids a lookup by key in each scan.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Slot(Option<(u32, u64)>);
+pub struct CachedSeriesIndex(Option<(u32, u64)>);
 
 /// The current value of a state metric that an application publishes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct State {
+pub struct ApplicationStateSample {
     /// Unix time in milliseconds at which the state was entered, or 0 if the application is in no state.
     pub since: u64,
     /// The state description that the application published.
     pub text: String,
     /// Monotonic time of the last scan that saw this state, in milliseconds.
-    pub seen: u64,
+    pub last_seen: u64,
 }
 
 /// The in-memory store of all metric series and application states.
 #[derive(Debug)]
-pub struct History {
-    limits: Limits,
+pub struct MetricHistory {
+    limits: HistoryLimits,
     /// Monotonic start time of each retained scan, oldest first. Times from before the last boot are
     /// negative.
-    passes: VecDeque<i64>,
+    scan_times: VecDeque<i64>,
     /// Number of the current scan, starting at 1.
-    pass: u64,
+    scan_number: u64,
     /// The series table. Each entry holds the number of the scan in which it was allocated, so that reuse can
     /// be detected.
-    series: Vec<(u64, Option<Series>)>,
-    free: Vec<u32>,
-    places: HashMap<Rc<[u8]>, u32>,
-    states: HashMap<Rc<[u8]>, State>,
+    series: Vec<(u64, Option<StoredSeries>)>,
+    free_indexes: Vec<u32>,
+    index_by_key: HashMap<Rc<[u8]>, u32>,
+    states: HashMap<Rc<[u8]>, ApplicationStateSample>,
     /// The predicted table index of the next series to be recorded.
-    guess: u32,
-    buffer: Vec<u8>,
+    predicted_index: u32,
+    key_buffer: Vec<u8>,
     /// Total heap memory of the keys and samples of all series.
-    bytes: usize,
-    refused: u64,
-    day: Day,
+    series_bytes: usize,
+    rejected: u64,
+    day: DayHistory,
 }
 
 /// A read-only view of one series in the metric history.
 #[derive(Debug, Clone, Copy)]
-pub struct View<'a> {
-    series: &'a Series,
-    history: &'a History,
+pub struct SeriesView<'a> {
+    series: &'a StoredSeries,
+    history: &'a MetricHistory,
 }
 
-impl History {
+impl MetricHistory {
     /// Creates an empty history.
-    pub fn new(limits: Limits) -> History {
-        History {
+    pub fn new(limits: HistoryLimits) -> MetricHistory {
+        MetricHistory {
             limits,
-            passes: VecDeque::new(),
-            pass: 0,
+            scan_times: VecDeque::new(),
+            scan_number: 0,
             series: Vec::new(),
-            free: Vec::new(),
-            places: HashMap::new(),
+            free_indexes: Vec::new(),
+            index_by_key: HashMap::new(),
             states: HashMap::new(),
-            guess: 0,
-            buffer: Vec::new(),
-            bytes: 0,
-            refused: 0,
-            day: Day::new(limits.day),
+            predicted_index: 0,
+            key_buffer: Vec::new(),
+            series_bytes: 0,
+            rejected: 0,
+            day: DayHistory::new(limits.max_day_bytes),
         }
     }
 
     /// Starts a new scan at the monotonic time `at`. All values recorded from now on belong to this scan.
-    pub fn begin(&mut self, at: u64) {
+    pub fn begin_scan(&mut self, at: u64) {
         let now = i64::try_from(at).unwrap_or(i64::MAX);
-        let last = self.passes.back().copied();
+        let last = self.scan_times.back().copied();
         let now = last.map_or(now, |last| now.max(last + 1));
-        if last.is_some_and(|last| Day::ends_between(last, now)) {
-            self.tell_day(last.unwrap_or(now));
+        if last.is_some_and(|last| DayHistory::crosses_bucket_boundary(last, now)) {
+            self.flush_to_day(last.unwrap_or(now));
         }
-        self.pass += 1;
-        self.passes.push_back(now);
-        let age = i64::try_from(self.limits.age).unwrap_or(i64::MAX);
-        while self.passes.front().is_some_and(|at| now - at > age) {
-            self.passes.pop_front();
+        self.scan_number += 1;
+        self.scan_times.push_back(now);
+        let age = i64::try_from(self.limits.max_age_ms).unwrap_or(i64::MAX);
+        while self.scan_times.front().is_some_and(|at| now - at > age) {
+            self.scan_times.pop_front();
         }
-        self.tidy();
+        self.trim_expired();
         // Check the series count only every fourth scan, because eviction frees nothing if all series are
         // active.
-        if self.bytes() > self.limits.bytes || (self.pass % 4 == 0 && !self.has_places()) {
-            self.shed();
+        if self.memory_bytes() > self.limits.max_bytes
+            || (self.scan_number % 4 == 0 && !self.has_spare_capacity())
+        {
+            self.evict();
         }
         self.states
-            .retain(|_, state| at.saturating_sub(state.seen) <= STATE_AGE);
+            .retain(|_, state| at.saturating_sub(state.last_seen) <= STATE_EXPIRY_MS);
     }
 
     /// Adds the aggregates collected since the last flush to the one-day history.
-    fn tell_day(&mut self, at: i64) {
-        self.day.begin(at);
+    fn flush_to_day(&mut self, at: i64) {
+        self.day.push_bucket(at);
         for series in self.series.iter_mut().filter_map(|(_, series)| series.as_mut()) {
-            let fold = std::mem::take(&mut series.fold);
-            if series.class != Class::Process && !fold.is_empty() {
+            let fold = std::mem::take(&mut series.day_aggregate);
+            if series.class != SeriesEvictionClass::Process && !fold.is_empty() {
                 self.day
                     .add(&series.key.0, series.class, series.samples.kind(), fold);
             }
@@ -190,8 +192,8 @@ impl History {
     }
 
     /// Returns true if at least one eighth of the series limit is still unused.
-    fn has_places(&self) -> bool {
-        self.places.len() <= self.limits.series / 8 * 7
+    fn has_spare_capacity(&self) -> bool {
+        self.index_by_key.len() <= self.limits.max_series / 8 * 7
     }
 
     /// Evicts data until the history is within its limits, one class at a time and starting with per-process
@@ -200,228 +202,259 @@ impl History {
     /// Inactive series are removed first, if their last sample lies in the older half of the period since the
     /// oldest one ended. If memory is still over the limit, the remaining series lose the older half of their
     /// samples.
-    fn shed(&mut self) {
-        for class in [Class::Process, Class::Published, Class::Machine] {
-            let has_ended = |series: &&Series| series.class == class && series.last + ENDED < self.pass;
+    fn evict(&mut self) {
+        for class in [
+            SeriesEvictionClass::Process,
+            SeriesEvictionClass::Application,
+            SeriesEvictionClass::Node,
+        ] {
+            let is_inactive = |series: &&StoredSeries| {
+                series.class == class && series.last_scan + INACTIVE_AFTER_SCANS < self.scan_number
+            };
             let all = self.series.iter().filter_map(|(_, series)| series.as_ref());
-            let first = all.filter(has_ended).map(|series| series.last).min();
-            let middle = first.map_or(0, |first| (first + self.pass - ENDED) / 2);
-            for place in 0..self.series.len() {
-                let series = self.series.get(place).and_then(|(_, series)| series.as_ref());
-                if series.is_some_and(|series| series.class == class && series.last <= middle) {
-                    self.remove(place);
+            let first = all.filter(is_inactive).map(|series| series.last_scan).min();
+            let middle = first.map_or(0, |first| (first + self.scan_number - INACTIVE_AFTER_SCANS) / 2);
+            for index in 0..self.series.len() {
+                let series = self.series.get(index).and_then(|(_, series)| series.as_ref());
+                if series.is_some_and(|series| series.class == class && series.last_scan <= middle) {
+                    self.remove(index);
                 }
             }
-            if self.bytes() > self.limits.bytes {
+            if self.memory_bytes() > self.limits.max_bytes {
                 let all = self.series.iter_mut().filter_map(|(_, series)| series.as_mut());
                 for series in all.filter(|series| series.class == class) {
                     let before = series.samples.size();
-                    series.samples.forget(series.samples.count() / 2);
-                    self.bytes = self.bytes - before + series.samples.size();
+                    series.samples.drop_oldest(series.samples.count() / 2);
+                    self.series_bytes = self.series_bytes - before + series.samples.size();
                 }
             }
-            if self.bytes() <= self.limits.bytes && self.has_places() {
+            if self.memory_bytes() <= self.limits.max_bytes && self.has_spare_capacity() {
                 return;
             }
         }
     }
 
     /// Removes the series at `index` and frees its table entry.
-    fn remove(&mut self, place: usize) {
-        let series = self.series.get_mut(place).and_then(|(_, series)| series.take());
+    fn remove(&mut self, index: usize) {
+        let series = self.series.get_mut(index).and_then(|(_, series)| series.take());
         let Some(series) = series else { return };
-        self.places.remove(&series.key.0);
-        self.free.push(place as u32);
-        self.bytes -= series.size();
+        self.index_by_key.remove(&series.key.0);
+        self.free_indexes.push(index as u32);
+        self.series_bytes -= series.heap_size();
     }
 
     /// Drops expired samples from one shard of the series, and removes series that have no samples left.
-    fn tidy(&mut self) {
-        let oldest = self.oldest();
-        let part = (self.pass % PARTS) as usize;
-        for place in (part..self.series.len()).step_by(PARTS as usize) {
-            let Some((_, entry)) = self.series.get_mut(place) else {
+    fn trim_expired(&mut self) {
+        let oldest = self.oldest_scan();
+        let shard = (self.scan_number % TRIM_SHARDS) as usize;
+        for index in (shard..self.series.len()).step_by(TRIM_SHARDS as usize) {
+            let Some((_, entry)) = self.series.get_mut(index) else {
                 continue;
             };
             let Some(series) = entry else { continue };
-            if series.last < oldest {
-                self.remove(place);
+            if series.last_scan < oldest {
+                self.remove(index);
                 continue;
             }
             let before = series.samples.size();
-            let first = series.last + 1 - series.samples.count();
-            series.samples.forget(oldest.saturating_sub(first));
-            self.bytes = self.bytes - before + series.samples.size();
+            let first = series.last_scan + 1 - series.samples.count();
+            series.samples.drop_oldest(oldest.saturating_sub(first));
+            self.series_bytes = self.series_bytes - before + series.samples.size();
         }
     }
 
     /// Returns the number of the oldest retained scan.
-    fn oldest(&self) -> u64 {
-        self.pass + 1 - self.passes.len() as u64
+    fn oldest_scan(&self) -> u64 {
+        self.scan_number + 1 - self.scan_times.len() as u64
     }
 
     /// Records a value for the current scan. If a numeric series is recorded twice in one scan, the first
     /// value is kept.
-    pub fn record(&mut self, pairs: &[(&str, &str)], value: Value) {
-        let mut buffer = std::mem::take(&mut self.buffer);
+    pub fn record(&mut self, pairs: &[(&str, &str)], value: MetricValue) {
+        let mut buffer = std::mem::take(&mut self.key_buffer);
         key::write(pairs, &mut buffer);
-        match number(&value) {
+        match to_raw_sample(&value) {
             Some((kind, bits)) => {
-                if let Some(place) = self.place(&buffer[..], kind, bits) {
-                    self.push(place, kind, bits);
+                if let Some(index) = self.find_or_create(&buffer[..], kind, bits) {
+                    self.push(index, kind, bits);
                 }
             }
             None => self.record_state(&buffer, value),
         }
-        self.buffer = buffer;
+        self.key_buffer = buffer;
     }
 
     /// Records a value like `record`, but calls `key` only if `slot` does not point to an existing series. A
     /// slot must always be used with the same key.
-    pub fn record_at(&mut self, slot: &mut Slot, key: impl FnOnce() -> Key, value: Value) {
-        let Some((kind, bits)) = number(&value) else {
+    pub fn record_cached(
+        &mut self,
+        slot: &mut CachedSeriesIndex,
+        key: impl FnOnce() -> SeriesKey,
+        value: MetricValue,
+    ) {
+        let Some((kind, bits)) = to_raw_sample(&value) else {
             return self.record_state(key().as_bytes(), value);
         };
-        let known = slot.0.filter(|slot| self.is_there(*slot));
-        let place = known
-            .map(|(place, _)| place)
-            .or_else(|| self.place(key().0, kind, bits));
-        let Some(place) = place else { return };
-        if known.is_none() {
-            slot.0 = self.series.get(place as usize).map(|(birth, _)| (place, *birth));
+        let cached = slot.0.filter(|slot| self.is_valid_slot(*slot));
+        let index = cached
+            .map(|(index, _)| index)
+            .or_else(|| self.find_or_create(key().0, kind, bits));
+        let Some(index) = index else { return };
+        if cached.is_none() {
+            slot.0 = self
+                .series
+                .get(index as usize)
+                .map(|(generation, _)| (index, *generation));
         }
-        self.push(place, kind, bits);
+        self.push(index, kind, bits);
     }
 
     /// Creates a counter series with the value 0 in the previous scan, so that its first real value counts as
     /// an increase. Does nothing if the series exists.
-    pub fn begin_at_zero(&mut self, key: &Key, kind: Kind) {
-        if self.passes.len() < 2 || self.places.contains_key(key.as_bytes()) {
+    pub fn start_at_zero(&mut self, key: &SeriesKey, kind: SampleKind) {
+        if self.scan_times.len() < 2 || self.index_by_key.contains_key(key.as_bytes()) {
             return;
         }
-        let place = self.place(key.0.clone(), kind, 0);
-        if let Some((_, Some(series))) = place.and_then(|place| self.series.get_mut(place as usize)) {
-            series.last -= 1;
+        let index = self.find_or_create(key.0.clone(), kind, 0);
+        if let Some((_, Some(series))) = index.and_then(|index| self.series.get_mut(index as usize)) {
+            series.last_scan -= 1;
         }
     }
 
     /// Appends a sample to the series at `index`, unless the series already has a sample for this scan.
-    fn push(&mut self, place: u32, kind: Kind, bits: u64) {
-        let Some((_, Some(series))) = self.series.get_mut(place as usize) else {
+    fn push(&mut self, index: u32, kind: SampleKind, bits: u64) {
+        let Some((_, Some(series))) = self.series.get_mut(index as usize) else {
             return;
         };
-        let Some(missing) = (self.pass - series.last).checked_sub(1) else {
+        let Some(missing) = (self.scan_number - series.last_scan).checked_sub(1) else {
             return;
         };
         let before = series.samples.size();
         match series.samples.kind() == kind {
             true => series.samples.push(bits, missing),
-            false => (series.samples, series.fold) = (Samples::new(kind, bits), Fold::default()),
+            false => {
+                (series.samples, series.day_aggregate) =
+                    (CompressedSamples::new(kind, bits), BucketAccumulator::default())
+            }
         }
-        series.last = self.pass;
-        series.fold.add(kind, bits);
-        self.bytes = self.bytes - before + series.samples.size();
+        series.last_scan = self.scan_number;
+        series.day_aggregate.add(kind, bits);
+        self.series_bytes = self.series_bytes - before + series.samples.size();
     }
 
-    fn is_there(&self, (place, birth): (u32, u64)) -> bool {
-        matches!(self.series.get(place as usize), Some((born, Some(_))) if *born == birth)
+    fn is_valid_slot(&self, (index, generation): (u32, u64)) -> bool {
+        matches!(self.series.get(index as usize), Some((current_generation, Some(_))) if *current_generation == generation)
     }
 
     /// Returns the table index of the series `key`, or `None` if the series limit has been reached.
     ///
     /// A new series starts with the given value and shares the allocation of `key` if possible.
-    fn place(&mut self, key: impl AsRef<[u8]> + Into<Rc<[u8]>>, kind: Kind, bits: u64) -> Option<u32> {
+    fn find_or_create(
+        &mut self,
+        key: impl AsRef<[u8]> + Into<Rc<[u8]>>,
+        kind: SampleKind,
+        bits: u64,
+    ) -> Option<u32> {
         // Series are usually recorded in the same order in every scan.
-        let guess = self.guess;
-        self.guess += 1;
-        let at_guess = self
+        let predicted = self.predicted_index;
+        self.predicted_index += 1;
+        let predicted_series = self
             .series
-            .get(guess as usize)
+            .get(predicted as usize)
             .and_then(|(_, series)| series.as_ref());
-        if at_guess.is_some_and(|series| *series.key.0 == *key.as_ref()) {
-            return Some(guess);
+        if predicted_series.is_some_and(|series| *series.key.0 == *key.as_ref()) {
+            return Some(predicted);
         }
-        if let Some(place) = self.places.get(key.as_ref()) {
-            self.guess = *place + 1;
-            return Some(*place);
+        if let Some(index) = self.index_by_key.get(key.as_ref()) {
+            self.predicted_index = *index + 1;
+            return Some(*index);
         }
         // Reserve extra capacity for node metrics, so that processes and applications cannot crowd them out.
-        let reserve = self.limits.series / 8;
-        if self.places.len() >= self.limits.series + reserve {
-            self.refused += 1;
+        let reserve = self.limits.max_series / 8;
+        if self.index_by_key.len() >= self.limits.max_series + reserve {
+            self.rejected += 1;
             return None;
         }
-        let key = Key(key.into());
-        let class = Class::of(&key);
-        if self.places.len() >= self.limits.series && class != Class::Machine {
-            self.refused += 1;
+        let key = SeriesKey(key.into());
+        let class = SeriesEvictionClass::for_key(&key);
+        if self.index_by_key.len() >= self.limits.max_series && class != SeriesEvictionClass::Node {
+            self.rejected += 1;
             return None;
         }
-        let samples = Samples::new(kind, bits);
-        let mut fold = Fold::default();
+        let samples = CompressedSamples::new(kind, bits);
+        let mut fold = BucketAccumulator::default();
         fold.add(kind, bits);
-        let series = Series {
+        let series = StoredSeries {
             class,
             key: key.clone(),
             samples,
-            last: self.pass,
-            fold,
+            last_scan: self.scan_number,
+            day_aggregate: fold,
         };
-        self.bytes += series.size();
-        let entry = (self.pass, Some(series));
-        let place = match self.free.pop() {
-            Some(place) => {
-                *self.series.get_mut(place as usize)? = entry;
-                place
+        self.series_bytes += series.heap_size();
+        let entry = (self.scan_number, Some(series));
+        let index = match self.free_indexes.pop() {
+            Some(index) => {
+                *self.series.get_mut(index as usize)? = entry;
+                index
             }
             None => {
                 self.series.push(entry);
                 self.series.len() as u32 - 1
             }
         };
-        self.places.insert(key.0, place);
-        Some(place)
+        self.index_by_key.insert(key.0, index);
+        Some(index)
     }
 
-    fn record_state(&mut self, key: &[u8], value: Value) {
-        let Value::State(since, text) = value else { return };
-        let seen = self.passes.back().map_or(0, |at| u64::try_from(*at).unwrap_or(0));
-        let state = State { since, text, seen };
-        let has_room = self.states.len() < self.limits.series;
+    fn record_state(&mut self, key: &[u8], value: MetricValue) {
+        let MetricValue::State(since, text) = value else {
+            return;
+        };
+        let seen = self
+            .scan_times
+            .back()
+            .map_or(0, |at| u64::try_from(*at).unwrap_or(0));
+        let state = ApplicationStateSample {
+            since,
+            text,
+            last_seen: seen,
+        };
+        let has_capacity = self.states.len() < self.limits.max_series;
         match self.states.get_mut(key) {
-            Some(known) => *known = state,
-            None if has_room => drop(self.states.insert(key.into(), state)),
-            None => self.refused += 1,
+            Some(existing) => *existing = state,
+            None if has_capacity => drop(self.states.insert(key.into(), state)),
+            None => self.rejected += 1,
         }
     }
 
     /// Iterates over the monotonic start times of the scans, newest first. Times from before the last boot
     /// are negative.
     pub fn times(&self) -> impl ExactSizeIterator<Item = i64> + '_ {
-        self.passes.iter().rev().copied()
+        self.scan_times.iter().rev().copied()
     }
 
     /// Returns the one-day history.
-    pub fn day(&self) -> &Day {
+    pub fn day(&self) -> &DayHistory {
         &self.day
     }
 
     /// Iterates over all numeric series in arbitrary order.
-    pub fn series(&self) -> impl Iterator<Item = View<'_>> {
-        let there = self.series.iter().filter_map(|(_, series)| series.as_ref());
-        let oldest = self.oldest();
-        let alive = there.filter(move |series| series.last >= oldest);
-        alive.map(|series| View {
+    pub fn series(&self) -> impl Iterator<Item = SeriesView<'_>> {
+        let stored = self.series.iter().filter_map(|(_, series)| series.as_ref());
+        let oldest = self.oldest_scan();
+        let unexpired = stored.filter(move |series| series.last_scan >= oldest);
+        unexpired.map(|series| SeriesView {
             series,
             history: self,
         })
     }
 
     /// Returns the series with exactly the given labels.
-    pub fn get(&self, pairs: &[(&str, &str)]) -> Option<View<'_>> {
-        let place = self.places.get(Key::new(pairs).as_bytes())?;
-        let series = self.series.get(*place as usize)?.1.as_ref()?;
-        Some(View {
+    pub fn get(&self, pairs: &[(&str, &str)]) -> Option<SeriesView<'_>> {
+        let index = self.index_by_key.get(SeriesKey::new(pairs).as_bytes())?;
+        let series = self.series.get(*index as usize)?.1.as_ref()?;
+        Some(SeriesView {
             series,
             history: self,
         })
@@ -434,62 +467,67 @@ impl History {
     }
 
     /// Iterates over all application states and their keys.
-    pub fn states(&self) -> impl Iterator<Item = (Key, &State)> {
-        self.states.iter().map(|(key, state)| (Key(key.clone()), state))
+    pub fn states(&self) -> impl Iterator<Item = (SeriesKey, &ApplicationStateSample)> {
+        self.states
+            .iter()
+            .map(|(key, state)| (SeriesKey(key.clone()), state))
     }
 
     /// Returns the total number of numeric series and application states.
     pub fn count(&self) -> usize {
-        self.places.len() + self.states.len()
+        self.index_by_key.len() + self.states.len()
     }
 
     /// Returns the estimated memory use in bytes, excluding the one-day history.
-    pub fn bytes(&self) -> usize {
-        let places = self.series.len() * size_of::<(u64, Option<Series>)>();
+    pub fn memory_bytes(&self) -> usize {
+        let table_bytes = self.series.len() * size_of::<(u64, Option<StoredSeries>)>();
         // One eighth of a hash table is always empty. While the table grows, a second table of twice the size
         // also exists.
-        let index = 3 * self.places.capacity() * 8 / 7 * size_of::<(Rc<[u8]>, u32)>();
-        self.bytes + places + index
+        let index_bytes = 3 * self.index_by_key.capacity() * 8 / 7 * size_of::<(Rc<[u8]>, u32)>();
+        self.series_bytes + table_bytes + index_bytes
     }
 
     /// Returns the number of values that were dropped because the series limit had been reached.
-    pub fn refused(&self) -> u64 {
-        self.refused
+    pub fn rejected_count(&self) -> u64 {
+        self.rejected
     }
 }
 
 /// Returns the type and raw bits of a numeric value, or `None` for a state.
-fn number(value: &Value) -> Option<(Kind, u64)> {
+fn to_raw_sample(value: &MetricValue) -> Option<(SampleKind, u64)> {
     match value {
-        Value::Counter(value) => Some((Kind::Counter, *value)),
-        Value::Integer(value) => Some((Kind::Integer, *value as u64)),
-        Value::Float(value) => Some((Kind::Float, value.to_bits())),
-        Value::State(..) => None,
+        MetricValue::Counter(value) => Some((SampleKind::Counter, *value)),
+        MetricValue::Integer(value) => Some((SampleKind::Integer, *value as u64)),
+        MetricValue::Float(value) => Some((SampleKind::Float, value.to_bits())),
+        MetricValue::State(..) => None,
     }
 }
 
-impl<'a> View<'a> {
+impl<'a> SeriesView<'a> {
     /// Returns the labels that identify the series.
-    pub fn key(&self) -> &'a Key {
+    pub fn key(&self) -> &'a SeriesKey {
         &self.series.key
     }
 
     /// Returns the value type of the series.
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> SampleKind {
         self.series.samples.kind()
     }
 
     /// Returns the raw bits of the latest sample and its age in scans.
     pub fn last(&self) -> (u64, u64) {
-        (self.series.samples.last(), self.history.pass - self.series.last)
+        (
+            self.series.samples.last(),
+            self.history.scan_number - self.series.last_scan,
+        )
     }
 
     /// Returns the samples of the last `max_count` scans, newest first, with `None` for each gap. The result
     /// is shorter if the series is younger.
-    pub fn samples(&self, most: usize) -> Vec<Option<u64>> {
+    pub fn samples(&self, max_count: usize) -> Vec<Option<u64>> {
         let (_, age) = self.last();
         self.series
             .samples
-            .newest(most.min(self.history.passes.len()), age)
+            .newest(max_count.min(self.history.scan_times.len()), age)
     }
 }

@@ -18,11 +18,11 @@ use std::convert::Infallible;
 use minicbor::encode::Error;
 use minicbor::{Decoder, Encoder};
 
-use super::bytes::Bytes;
+use super::bytes::BlockByteQueue;
 
 /// The numeric type that the 64 bits of a sample represent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Kind {
+pub enum SampleKind {
     /// A monotonically increasing `u64`.
     Counter,
     /// An `i64` gauge.
@@ -31,55 +31,55 @@ pub enum Kind {
     Float,
 }
 
-const MISSING: u8 = 0x40;
-const WHOLE: u8 = 0x78;
-const STEP: u8 = 0x80;
-const LONGEST_RUN: u64 = 64;
-const LONGEST_GAP: u64 = 56;
+const GAP_TAG: u8 = 0x40;
+const RAW_TAG: u8 = 0x78;
+const DELTA_TAG: u8 = 0x80;
+const MAX_RUN_LENGTH: u64 = 64;
+const MAX_GAP_LENGTH: u64 = 56;
 /// Magnitude above which an `f64` cannot resolve thousandths.
-const LARGEST_DECIMAL: f64 = 9e12;
+const MAX_SCALABLE_FLOAT: f64 = 9e12;
 
 /// State of the delta codec at one sample: the raw bits, and the integer that the next delta is relative to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Place {
+struct DeltaCodecState {
     bits: u64,
-    whole: i64,
+    delta_base: i64,
 }
 
-impl Place {
-    fn new(kind: Kind, bits: u64) -> Place {
-        let whole = whole(kind, bits).unwrap_or(0);
-        Place { bits, whole }
+impl DeltaCodecState {
+    fn new(kind: SampleKind, bits: u64) -> DeltaCodecState {
+        let delta_base = to_integer(kind, bits).unwrap_or(0);
+        DeltaCodecState { bits, delta_base }
     }
 }
 
 /// The samples of one series, compressed with delta and run-length encoding.
 #[derive(Debug, Clone)]
-pub struct Samples {
-    bytes: Bytes,
-    first: Place,
-    last: Place,
+pub struct CompressedSamples {
+    bytes: BlockByteQueue,
+    first: DeltaCodecState,
+    last: DeltaCodecState,
     count: u32,
-    kind: Kind,
+    kind: SampleKind,
     /// Whether the last byte is a run of repeated samples that can still be extended.
-    runs: bool,
+    ends_with_run: bool,
 }
 
-impl Samples {
+impl CompressedSamples {
     /// Creates a series whose first sample is `bits`.
-    pub fn new(kind: Kind, bits: u64) -> Samples {
-        let place = Place::new(kind, bits);
-        Samples {
-            bytes: Bytes::default(),
-            first: place,
-            last: place,
+    pub fn new(kind: SampleKind, bits: u64) -> CompressedSamples {
+        let position = DeltaCodecState::new(kind, bits);
+        CompressedSamples {
+            bytes: BlockByteQueue::default(),
+            first: position,
+            last: position,
             count: 1,
             kind,
-            runs: false,
+            ends_with_run: false,
         }
     }
 
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> SampleKind {
         self.kind
     }
 
@@ -95,16 +95,16 @@ impl Samples {
 
     /// Returns the heap memory usage in bytes.
     pub fn size(&self) -> usize {
-        self.bytes.size()
+        self.bytes.heap_size()
     }
 
     /// Appends a gap of `missing` samples, followed by the sample `bits`.
     pub fn push(&mut self, bits: u64, missing: u64) {
         let mut left = missing;
         while left > 0 {
-            let run = left.min(LONGEST_GAP);
-            self.bytes.push(MISSING | (run - 1) as u8);
-            self.runs = false;
+            let run = left.min(MAX_GAP_LENGTH);
+            self.bytes.push(GAP_TAG | (run - 1) as u8);
+            self.ends_with_run = false;
             left -= run;
         }
         self.count = self
@@ -112,21 +112,24 @@ impl Samples {
             .saturating_add(1 + u32::try_from(missing).unwrap_or(u32::MAX));
         if bits == self.last.bits {
             match self.bytes.last_mut() {
-                Some(run) if self.runs && u64::from(*run) + 1 < LONGEST_RUN => *run += 1,
+                Some(run) if self.ends_with_run && u64::from(*run) + 1 < MAX_RUN_LENGTH => *run += 1,
                 _ => self.bytes.push(0),
             }
-            self.runs = true;
+            self.ends_with_run = true;
             return;
         }
-        self.runs = false;
-        match whole(self.kind, bits) {
-            Some(whole) => {
-                write_step(&mut self.bytes, whole.wrapping_sub(self.last.whole));
-                self.last = Place { bits, whole };
+        self.ends_with_run = false;
+        match to_integer(self.kind, bits) {
+            Some(integer) => {
+                write_delta(&mut self.bytes, integer.wrapping_sub(self.last.delta_base));
+                self.last = DeltaCodecState {
+                    bits,
+                    delta_base: integer,
+                };
             }
             None => {
                 let length = 8 - (bits.trailing_zeros() / 8).min(7) as usize;
-                self.bytes.push(WHOLE | (length - 1) as u8);
+                self.bytes.push(RAW_TAG | (length - 1) as u8);
                 self.bytes.extend(bits.to_be_bytes().into_iter().take(length));
                 self.last.bits = bits;
             }
@@ -134,9 +137,9 @@ impl Samples {
     }
 
     /// Decodes all but the first `skipped` samples, oldest first. `None` marks a missing sample.
-    fn after(&self, skipped: usize) -> Vec<Option<u64>> {
+    fn decode_from(&self, skipped: usize) -> Vec<Option<u64>> {
         let bytes = self.bytes.to_vec();
-        let mut reader = Reader::new(self.kind, self.first, &bytes);
+        let mut reader = SampleDecoder::new(self.kind, self.first, &bytes);
         let mut samples = Vec::with_capacity((self.count as usize).saturating_sub(skipped));
         let mut skipped = skipped as u64;
         let mut next = Some((Some(self.first.bits), 1));
@@ -154,10 +157,10 @@ impl Samples {
 
     /// Returns up to `max_count` samples, newest first. The newest stored sample is `age` scans old, so the
     /// result starts with `age` missing samples.
-    pub fn newest(&self, most: usize, age: u64) -> Vec<Option<u64>> {
-        let age = usize::try_from(age).unwrap_or(usize::MAX).min(most);
-        let skipped = (self.count as usize).saturating_sub(most - age);
-        let mut samples = self.after(skipped);
+    pub fn newest(&self, max_count: usize, age: u64) -> Vec<Option<u64>> {
+        let age = usize::try_from(age).unwrap_or(usize::MAX).min(max_count);
+        let skipped = (self.count as usize).saturating_sub(max_count - age);
+        let mut samples = self.decode_from(skipped);
         samples.extend((0..age).map(|_| None));
         samples.reverse();
         samples
@@ -167,142 +170,142 @@ impl Samples {
     pub fn save(&self, e: &mut Encoder<&mut Vec<u8>>) -> Result<(), Error<Infallible>> {
         e.array(5)?.u8(self.kind as u8)?.u32(self.count)?;
         e.u64(self.first.bits)?
-            .i64(self.first.whole)?
+            .i64(self.first.delta_base)?
             .bytes(&self.bytes.to_vec())?;
         Ok(())
     }
 
     /// Decodes an item written by `save`. Returns `None` if the item is malformed or has more than
     /// `max_count` samples.
-    pub fn load(d: &mut Decoder<'_>, most: u64) -> Option<Samples> {
+    pub fn load(d: &mut Decoder<'_>, max_count: u64) -> Option<CompressedSamples> {
         d.array().ok()?.filter(|length| *length == 5)?;
-        let kind = [Kind::Counter, Kind::Integer, Kind::Float]
+        let kind = [SampleKind::Counter, SampleKind::Integer, SampleKind::Float]
             .into_iter()
             .nth(d.u8().ok()?.into())?;
-        let count = d.u32().ok().filter(|count| u64::from(*count) <= most)?;
-        let first = Place {
+        let count = d.u32().ok().filter(|count| u64::from(*count) <= max_count)?;
+        let first = DeltaCodecState {
             bits: d.u64().ok()?,
-            whole: d.i64().ok()?,
+            delta_base: d.i64().ok()?,
         };
         let bytes = d.bytes().ok()?;
-        let mut reader = Reader::new(kind, first, bytes);
-        let (mut found, mut is_there) = (1, true);
+        let mut reader = SampleDecoder::new(kind, first, bytes);
+        let (mut decoded_count, mut is_present) = (1, true);
         while let Some((value, run)) = reader.next() {
-            (found, is_there) = (found + run, value.is_some());
+            (decoded_count, is_present) = (decoded_count + run, value.is_some());
         }
-        let is_whole = reader.used == bytes.len() && is_there && found == u64::from(count);
-        let mut own = Bytes::default();
-        own.extend(bytes.iter().copied());
-        if !is_whole {
+        let is_valid = reader.offset == bytes.len() && is_present && decoded_count == u64::from(count);
+        let mut buffer = BlockByteQueue::default();
+        buffer.extend(bytes.iter().copied());
+        if !is_valid {
             return None;
         }
-        Some(Samples {
-            bytes: own,
+        Some(CompressedSamples {
+            bytes: buffer,
             first,
-            last: reader.place,
+            last: reader.position,
             count,
             kind,
-            runs: false,
+            ends_with_run: false,
         })
     }
 
     /// Drops the `count` oldest samples and any gap that follows them. The newest sample is always kept.
-    pub fn forget(&mut self, count: u64) {
+    pub fn drop_oldest(&mut self, count: u64) {
         let count = count.min(self.count().saturating_sub(1));
         let bytes = self.bytes.to_vec();
-        let mut reader = Reader::new(self.kind, self.first, &bytes);
+        let mut reader = SampleDecoder::new(self.kind, self.first, &bytes);
         // `at` is the index of the decoder's current sample. `left` is the remaining length of a partly
         // dropped run.
-        let (mut at, mut is_there, mut left) = (0, true, None);
-        while at < count || !is_there {
-            let before = reader.used;
+        let (mut at, mut is_present, mut left) = (0, true, None);
+        while at < count || !is_present {
+            let before = reader.offset;
             let Some((value, run)) = reader.next() else { break };
-            is_there = value.is_some();
+            is_present = value.is_some();
             let taken = count.saturating_sub(at).max(1);
-            if is_there && run > taken {
+            if is_present && run > taken {
                 left = Some(run - taken);
-                reader.used = before;
+                reader.offset = before;
                 at += taken;
                 break;
             }
             at += run;
         }
-        self.first = reader.place;
-        self.bytes.forget(reader.used);
+        self.first = reader.position;
+        self.bytes.drop_front(reader.offset);
         if let (Some(left), Some(run)) = (left, self.bytes.first_mut()) {
             *run = (left - 1) as u8;
         }
-        self.runs &= self.bytes.last_mut().is_some();
+        self.ends_with_run &= self.bytes.last_mut().is_some();
         self.count -= at as u32;
     }
 }
 
-struct Reader<'a> {
-    kind: Kind,
-    place: Place,
+struct SampleDecoder<'a> {
+    kind: SampleKind,
+    position: DeltaCodecState,
     bytes: &'a [u8],
     /// Number of bytes consumed so far.
-    used: usize,
+    offset: usize,
 }
 
-impl Reader<'_> {
+impl SampleDecoder<'_> {
     /// Creates a decoder positioned on the first sample.
-    fn new(kind: Kind, first: Place, bytes: &[u8]) -> Reader<'_> {
-        Reader {
+    fn new(kind: SampleKind, first: DeltaCodecState, bytes: &[u8]) -> SampleDecoder<'_> {
+        SampleDecoder {
             kind,
-            place: first,
+            position: first,
             bytes,
-            used: 0,
+            offset: 0,
         }
     }
 
     /// Decodes the next value (`None` for a gap) and its repeat count.
     #[inline]
     fn next(&mut self) -> Option<(Option<u64>, u64)> {
-        let token = self.take()?;
+        let token = self.read_byte()?;
         match token {
-            0..MISSING => return Some((Some(self.place.bits), u64::from(token) + 1)),
-            MISSING..WHOLE => return Some((None, u64::from(token - MISSING) + 1)),
-            WHOLE..STEP => {
+            0..GAP_TAG => return Some((Some(self.position.bits), u64::from(token) + 1)),
+            GAP_TAG..RAW_TAG => return Some((None, u64::from(token - GAP_TAG) + 1)),
+            RAW_TAG..DELTA_TAG => {
                 let mut bytes = [0; 8];
-                for byte in bytes.iter_mut().take(usize::from(token - WHOLE) + 1) {
-                    *byte = self.take()?;
+                for byte in bytes.iter_mut().take(usize::from(token - RAW_TAG) + 1) {
+                    *byte = self.read_byte()?;
                 }
-                self.place.bits = u64::from_be_bytes(bytes);
+                self.position.bits = u64::from_be_bytes(bytes);
             }
-            STEP.. => {
+            DELTA_TAG.. => {
                 let mut value = u64::from(token & 0x3f);
                 let (mut more, mut shift) = (token & 0x40 != 0, 6);
                 while more {
-                    let byte = self.take()?;
+                    let byte = self.read_byte()?;
                     value |= u64::from(byte & 0x7f).checked_shl(shift).unwrap_or(0);
                     (more, shift) = (byte & 0x80 != 0, shift + 7);
                 }
-                let step = (value >> 1) as i64 ^ -((value & 1) as i64);
-                let whole = self.place.whole.wrapping_add(step);
-                self.place = Place {
-                    bits: bits(self.kind, whole),
-                    whole,
+                let delta = (value >> 1) as i64 ^ -((value & 1) as i64);
+                let integer = self.position.delta_base.wrapping_add(delta);
+                self.position = DeltaCodecState {
+                    bits: from_integer(self.kind, integer),
+                    delta_base: integer,
                 };
             }
         }
-        Some((Some(self.place.bits), 1))
+        Some((Some(self.position.bits), 1))
     }
 
     #[inline]
-    fn take(&mut self) -> Option<u8> {
-        let byte = self.bytes.get(self.used)?;
-        self.used += 1;
+    fn read_byte(&mut self) -> Option<u8> {
+        let byte = self.bytes.get(self.offset)?;
+        self.offset += 1;
         Some(*byte)
     }
 }
 
-fn write_step(bytes: &mut Bytes, step: i64) {
-    let mut value = ((step << 1) ^ (step >> 63)) as u64;
+fn write_delta(bytes: &mut BlockByteQueue, delta: i64) {
+    let mut value = ((delta << 1) ^ (delta >> 63)) as u64;
     let more = |value: u64, bit: u8| if value > 0 { bit } else { 0 };
     let low = (value & 0x3f) as u8;
     value >>= 6;
-    bytes.push(STEP | more(value, 0x40) | low);
+    bytes.push(DELTA_TAG | more(value, 0x40) | low);
     while value > 0 {
         let low = (value & 0x7f) as u8;
         value >>= 7;
@@ -312,19 +315,19 @@ fn write_step(bytes: &mut Bytes, step: i64) {
 
 /// Converts a sample to the integer used for delta encoding. Returns `None` if the conversion would lose
 /// precision.
-fn whole(kind: Kind, value: u64) -> Option<i64> {
-    if kind != Kind::Float {
+fn to_integer(kind: SampleKind, value: u64) -> Option<i64> {
+    if kind != SampleKind::Float {
         return Some(value as i64);
     }
     let thousandths = (f64::from_bits(value) * 1000.0).round();
-    let whole = thousandths as i64;
-    (thousandths.abs() < LARGEST_DECIMAL && bits(kind, whole) == value).then_some(whole)
+    let integer = thousandths as i64;
+    (thousandths.abs() < MAX_SCALABLE_FLOAT && from_integer(kind, integer) == value).then_some(integer)
 }
 
-fn bits(kind: Kind, whole: i64) -> u64 {
+fn from_integer(kind: SampleKind, integer: i64) -> u64 {
     match kind {
-        Kind::Float => (whole as f64 / 1000.0).to_bits(),
-        Kind::Counter | Kind::Integer => whole as u64,
+        SampleKind::Float => (integer as f64 / 1000.0).to_bits(),
+        SampleKind::Counter | SampleKind::Integer => integer as u64,
     }
 }
 
@@ -333,8 +336,8 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn pushed(kind: Kind, values: &[Option<u64>]) -> Samples {
-        let mut samples = Samples::new(kind, values[0].unwrap());
+    fn compress(kind: SampleKind, values: &[Option<u64>]) -> CompressedSamples {
+        let mut samples = CompressedSamples::new(kind, values[0].unwrap());
         let mut missing = 0;
         for value in &values[1..] {
             match value {
@@ -349,38 +352,46 @@ mod tests {
     }
 
     /// Returns the compressed size in bytes of one hour of samples.
-    fn hour(kind: Kind, value: impl Fn(u64) -> u64) -> usize {
+    fn bytes_per_hour(kind: SampleKind, value: impl Fn(u64) -> u64) -> usize {
         let values: Vec<_> = (0..1800).map(|n| Some(value(n))).collect();
-        let samples = pushed(kind, &values);
-        assert!(samples.after(0) == values);
+        let samples = compress(kind, &values);
+        assert!(samples.decode_from(0) == values);
         samples.bytes.to_vec().len()
     }
 
     #[test]
-    fn what_an_hour_costs() {
-        assert_eq!(hour(Kind::Integer, |_| 5), 29, "idle: a bit for eight samples");
-        assert_eq!(hour(Kind::Counter, |n| n * 31), 1799, "small steps: a byte");
-        assert_eq!(hour(Kind::Counter, |n| n * 4000), 2 * 1799);
+    fn one_hour_compresses_to_expected_size() {
         assert_eq!(
-            hour(Kind::Integer, |n| (n % 7).wrapping_neg()),
+            bytes_per_hour(SampleKind::Integer, |_| 5),
+            29,
+            "idle: a bit for eight samples"
+        );
+        assert_eq!(
+            bytes_per_hour(SampleKind::Counter, |n| n * 31),
+            1799,
+            "small steps: a byte"
+        );
+        assert_eq!(bytes_per_hour(SampleKind::Counter, |n| n * 4000), 2 * 1799);
+        assert_eq!(
+            bytes_per_hour(SampleKind::Integer, |n| (n % 7).wrapping_neg()),
             1799,
             "down as well as up"
         );
         let load = |n| ((n % 20) as f64 / 100.0).to_bits();
-        assert!(hour(Kind::Float, load) < 2000, "two decimals");
+        assert!(bytes_per_hour(SampleKind::Float, load) < 2000, "two decimals");
         let third = |n| (n as f64 / 3.0).to_bits();
-        assert!(hour(Kind::Float, third) < 9 * 1800);
+        assert!(bytes_per_hour(SampleKind::Float, third) < 9 * 1800);
     }
 
     #[test]
-    fn gaps_are_where_they_were() {
+    fn preserves_gaps_when_dropping_old_samples() {
         let values = [Some(100), Some(107), Some(107), None, None, Some(1000), Some(40)];
-        let samples = pushed(Kind::Integer, &values);
-        assert!(samples.after(0) == values);
-        for (forgotten, left) in [(1, 6), (2, 5), (3, 2), (4, 2), (5, 2), (6, 1), (99, 1)] {
+        let samples = compress(SampleKind::Integer, &values);
+        assert!(samples.decode_from(0) == values);
+        for (dropped, left) in [(1, 6), (2, 5), (3, 2), (4, 2), (5, 2), (6, 1), (99, 1)] {
             let mut shorter = samples.clone();
-            shorter.forget(forgotten);
-            assert_eq!(shorter.after(0), values[7 - left..], "{forgotten}");
+            shorter.drop_oldest(dropped);
+            assert_eq!(shorter.decode_from(0), values[7 - left..], "{dropped}");
             assert_eq!((shorter.count(), shorter.last()), (left as u64, 40));
         }
     }
@@ -398,7 +409,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn everything_comes_back(
+        fn compression_round_trips(
             first in any::<u64>(),
             rest in proptest::collection::vec((value(), 1usize..150), 0..40),
             forgotten in 0u64..1000,
@@ -411,16 +422,16 @@ mod tests {
             while values.last() == Some(&None) {
                 values.pop();
             }
-            for kind in [Kind::Counter, Kind::Integer, Kind::Float] {
-                let mut samples = pushed(kind, &values);
-                prop_assert!(samples.after(0) == values);
-                samples.forget(forgotten);
+            for kind in [SampleKind::Counter, SampleKind::Integer, SampleKind::Float] {
+                let mut samples = compress(kind, &values);
+                prop_assert!(samples.decode_from(0) == values);
+                samples.drop_oldest(forgotten);
                 samples.push(more, 3);
                 let mut expected = values.clone();
                 expected.extend([None, None, None, Some(more)]);
                 let start = (forgotten as usize).min(values.len() - 1);
                 let start = (start..).find(|at| expected[*at].is_some()).unwrap();
-                prop_assert!(samples.after(0) == expected[start..]);
+                prop_assert!(samples.decode_from(0) == expected[start..]);
                 prop_assert_eq!(samples.count() as usize, expected.len() - start);
             }
         }

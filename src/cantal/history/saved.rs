@@ -18,70 +18,73 @@ use std::rc::Rc;
 use blake2::{Blake2b512, Digest};
 use minicbor::{Decoder, Encoder};
 
-use super::day::Coarse;
-use super::samples::Samples;
-use super::{Class, History, Key, Limits, Series};
-use crate::cluster::Now;
+use super::day::DownsampledSeries;
+use super::samples::CompressedSamples;
+use super::{HistoryLimits, MetricHistory, SeriesEvictionClass, SeriesKey, StoredSeries};
+use crate::cluster::ClockReading;
 
-const HEAD: &[u8] = b"cantal history 1\n";
-const DIGEST: usize = 64;
+const FILE_MAGIC: &[u8] = b"cantal history 1\n";
+const DIGEST_BYTES: usize = 64;
 /// Size limit when loading. The agent never writes a history file this large.
-const LARGEST: u64 = 1 << 30;
+const MAX_FILE_BYTES: u64 = 1 << 30;
 /// Upper bound on scan and bucket numbers in a valid file. No agent runs long enough to reach it.
-const LAST: u64 = 1 << 48;
+const MAX_SEQUENCE_NUMBER: u64 = 1 << 48;
 
-type Encoded = Result<(), minicbor::encode::Error<std::convert::Infallible>>;
+type CborEncodeResult = Result<(), minicbor::encode::Error<std::convert::Infallible>>;
 
 /// Writes the history file and computes its digest at the same time.
-struct Out {
+struct HistoryFileWriter {
     file: BufWriter<File>,
     digest: Blake2b512,
     buffer: Vec<u8>,
 }
 
-impl Out {
-    fn put(&mut self, bytes: &[u8]) -> io::Result<()> {
+impl HistoryFileWriter {
+    fn write_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.digest.update(bytes);
         self.file.write_all(bytes)
     }
 
     /// Writes one CBOR item. The item is encoded into a memory buffer first, so encoding cannot fail.
-    fn item(&mut self, write: impl FnOnce(&mut Encoder<&mut Vec<u8>>) -> Encoded) -> io::Result<()> {
+    fn write_item(
+        &mut self,
+        write: impl FnOnce(&mut Encoder<&mut Vec<u8>>) -> CborEncodeResult,
+    ) -> io::Result<()> {
         let mut buffer = std::mem::take(&mut self.buffer);
         buffer.clear();
         write(&mut Encoder::new(&mut buffer)).map_err(io::Error::other)?;
-        let done = self.put(&buffer);
+        let result = self.write_bytes(&buffer);
         self.buffer = buffer;
-        done
+        result
     }
 
-    fn head(
+    fn write_section_header(
         &mut self,
         number: u64,
-        dates: impl ExactSizeIterator<Item = u64>,
+        timestamps: impl ExactSizeIterator<Item = u64>,
         count: usize,
     ) -> io::Result<()> {
-        self.item(|e| {
-            e.array(3)?.u64(number)?.array(dates.len() as u64)?;
-            for date in dates {
-                e.u64(date)?;
+        self.write_item(|e| {
+            e.array(3)?.u64(number)?.array(timestamps.len() as u64)?;
+            for timestamp in timestamps {
+                e.u64(timestamp)?;
             }
             e.u64(count as u64)?;
             Ok(())
         })
     }
 
-    fn series(&mut self, key: &[u8], last: u64, samples: &[Samples]) -> io::Result<()> {
-        self.item(|e| {
+    fn write_series(&mut self, key: &[u8], last: u64, samples: &[CompressedSamples]) -> io::Result<()> {
+        self.write_item(|e| {
             e.array(3)?.bytes(key)?.u64(last)?.array(samples.len() as u64)?;
             samples.iter().try_for_each(|samples| samples.save(e))
         })
     }
 }
 
-impl History {
+impl MetricHistory {
     /// Saves the history to `path`, replacing the previous file atomically. Returns the file size in bytes.
-    pub fn save(&self, path: &Path, now: Now) -> io::Result<u64> {
+    pub fn save(&self, path: &Path, now: ClockReading) -> io::Result<u64> {
         let temporary = path.with_extension("tmp");
         let written = self.write(&temporary, now);
         let saved = written.and_then(|size| fs::rename(&temporary, path).map(|()| size));
@@ -93,34 +96,38 @@ impl History {
         saved
     }
 
-    fn write(&self, path: &Path, now: Now) -> io::Result<u64> {
+    fn write(&self, path: &Path, now: ClockReading) -> io::Result<u64> {
         let file = BufWriter::with_capacity(1 << 16, File::create(path)?);
-        let mut out = Out {
+        let mut out = HistoryFileWriter {
             file,
             digest: Blake2b512::new(),
             buffer: Vec::new(),
         };
-        out.put(HEAD)?;
-        let series: Vec<&Series> = self
+        out.write_bytes(FILE_MAGIC)?;
+        let series: Vec<&StoredSeries> = self
             .series
             .iter()
             .filter_map(|(_, series)| series.as_ref())
             .collect();
-        out.head(
-            self.pass,
-            self.passes.iter().map(|at| now.past(*at)),
+        out.write_section_header(
+            self.scan_number,
+            self.scan_times.iter().map(|at| now.signed_to_wall_time(*at)),
             series.len(),
         )?;
-        for one in series {
-            out.series(&one.key.0, one.last, std::slice::from_ref(&one.samples))?;
+        for entry in series {
+            out.write_series(
+                &entry.key.0,
+                entry.last_scan,
+                std::slice::from_ref(&entry.samples),
+            )?;
         }
-        out.head(
-            self.day.part,
-            self.day.times.iter().map(|at| now.past(*at)),
+        out.write_section_header(
+            self.day.bucket,
+            self.day.times.iter().map(|at| now.signed_to_wall_time(*at)),
             self.day.series.len(),
         )?;
-        for (key, one) in &self.day.series {
-            out.series(key, one.last, &one.samples)?;
+        for (key, entry) in &self.day.series {
+            out.write_series(key, entry.last_bucket, &entry.samples)?;
         }
         let digest = out.digest.finalize();
         out.file.write_all(&digest)?;
@@ -131,68 +138,79 @@ impl History {
 
     /// Loads a saved history into this empty history. If the file is missing or invalid, returns an error and
     /// leaves `self` unchanged.
-    pub fn load(&mut self, path: &Path, now: Now) -> io::Result<()> {
-        let wrong = |why| io::Error::new(io::ErrorKind::InvalidData, why);
+    pub fn load(&mut self, path: &Path, now: ClockReading) -> io::Result<()> {
+        let invalid_data = |reason| io::Error::new(io::ErrorKind::InvalidData, reason);
         let (mut file, mut bytes) = (File::open(path)?, Vec::new());
-        (&mut file).take(HEAD.len() as u64).read_to_end(&mut bytes)?;
+        (&mut file)
+            .take(FILE_MAGIC.len() as u64)
+            .read_to_end(&mut bytes)?;
         // Check the header before reading the rest, because an unrelated file may be arbitrarily large.
-        if bytes != HEAD || file.metadata()?.len() > LARGEST {
-            return Err(wrong(
+        if bytes != FILE_MAGIC || file.metadata()?.len() > MAX_FILE_BYTES {
+            return Err(invalid_data(
                 "not a cantal history file, or written by an incompatible version",
             ));
         }
-        file.take(LARGEST).read_to_end(&mut bytes)?;
+        file.take(MAX_FILE_BYTES).read_to_end(&mut bytes)?;
         let (content, digest) = bytes
             .len()
-            .checked_sub(DIGEST)
+            .checked_sub(DIGEST_BYTES)
             .and_then(|at| bytes.split_at_checked(at))
-            .ok_or(wrong("the file is truncated"))?;
+            .ok_or(invalid_data("the file is truncated"))?;
         if Blake2b512::digest(content)[..] != *digest {
-            return Err(wrong("the file is corrupt (checksum mismatch)"));
+            return Err(invalid_data("the file is corrupt (checksum mismatch)"));
         }
-        let items = content.get(HEAD.len()..).ok_or(wrong("the file is truncated"))?;
-        *self = History::decode(items, self.limits, now).ok_or(wrong("the file is corrupt"))?;
+        let items = content
+            .get(FILE_MAGIC.len()..)
+            .ok_or(invalid_data("the file is truncated"))?;
+        *self = MetricHistory::decode(items, self.limits, now).ok_or(invalid_data("the file is corrupt"))?;
         Ok(())
     }
 
     /// Decodes the CBOR items that follow the first line of a history file. Returns `None` if they are
     /// malformed.
-    pub fn decode(items: &[u8], limits: Limits, now: Now) -> Option<History> {
-        let mut new = History::new(limits);
+    pub fn decode(items: &[u8], limits: HistoryLimits, now: ClockReading) -> Option<MetricHistory> {
+        let mut new = MetricHistory::new(limits);
         new.read(&mut Decoder::new(items), now).map(|()| new)
     }
 
     /// Reads the hour and day sections into `self`. Returns `None` if the data is malformed.
-    fn read(&mut self, d: &mut Decoder<'_>, now: Now) -> Option<()> {
-        let (pass, passes, count) = head(d, now)?;
-        (self.pass, self.passes) = (pass, passes);
+    fn read(&mut self, d: &mut Decoder<'_>, now: ClockReading) -> Option<()> {
+        let (pass, passes, count) = read_section_header(d, now)?;
+        (self.scan_number, self.scan_times) = (pass, passes);
         for _ in 0..count {
-            let (key, last, mut samples) = series(d, self.pass)?;
+            let (key, last, mut samples) = read_series(d, self.scan_number)?;
             let samples = samples.pop().filter(|_| samples.is_empty())?;
-            if self.series.len() >= self.limits.series {
+            if self.series.len() >= self.limits.max_series {
                 continue;
             }
-            let key = Key(key);
-            let class = Class::of(&key);
-            self.places
+            let key = SeriesKey(key);
+            let class = SeriesEvictionClass::for_key(&key);
+            self.index_by_key
                 .insert(key.0.clone(), u32::try_from(self.series.len()).ok()?);
-            let series = Series {
+            let series = StoredSeries {
                 key,
                 samples,
-                last,
+                last_scan: last,
                 class,
-                fold: Default::default(),
+                day_aggregate: Default::default(),
             };
-            self.bytes += series.size();
+            self.series_bytes += series.heap_size();
             self.series.push((pass, Some(series)));
         }
-        let (part, times, count) = head(d, now)?;
-        (self.day.part, self.day.times) = (part, times);
+        let (part, times, count) = read_section_header(d, now)?;
+        (self.day.bucket, self.day.times) = (part, times);
         for _ in 0..count {
-            let (key, last, samples) = series(d, part)?;
-            let key = Key(key);
-            let class = Class::of(&key);
-            self.day.series.insert(key.0, Coarse { samples, last, class });
+            let (key, last, samples) = read_series(d, part)?;
+            let key = SeriesKey(key);
+            let class = SeriesEvictionClass::for_key(&key);
+            self.day.series.insert(
+                key.0,
+                DownsampledSeries {
+                    samples,
+                    last_bucket: last,
+                    class,
+                },
+            );
         }
         Some(())
     }
@@ -200,30 +218,31 @@ impl History {
 
 /// Reads a section header. Returns the newest scan or bucket number, the timestamps converted to monotonic
 /// time, and the number of series that follow.
-fn head(d: &mut Decoder<'_>, now: Now) -> Option<(u64, VecDeque<i64>, u64)> {
+fn read_section_header(d: &mut Decoder<'_>, now: ClockReading) -> Option<(u64, VecDeque<i64>, u64)> {
     d.array().ok()?;
-    let number = d.u64().ok().filter(|number| *number < LAST)?;
-    let dates = d.array().ok()?.filter(|dates| *dates <= number)?;
+    let number = d.u64().ok().filter(|number| *number < MAX_SEQUENCE_NUMBER)?;
+    let timestamps = d.array().ok()?.filter(|timestamps| *timestamps <= number)?;
     let mut times = VecDeque::new();
-    for _ in 0..dates {
-        let date = i64::try_from(d.u64().ok()?).ok()?;
-        let at = now.steady as i64 - (now.wall as i64).checked_sub(date)?;
+    for _ in 0..timestamps {
+        let timestamp = i64::try_from(d.u64().ok()?).ok()?;
+        let at = now.monotonic as i64 - (now.wall as i64).checked_sub(timestamp)?;
         // Keep timestamps in the past and strictly increasing, even if the wall clock was set back since the
         // save.
-        let latest = now.steady as i64 - (dates - times.len() as u64) as i64;
+        let latest = now.monotonic as i64 - (timestamps - times.len() as u64) as i64;
         let after = times.back().map_or(i64::MIN, |last| last + 1);
         times.push_back(at.min(latest).max(after));
     }
-    (dates..LAST)
+    (timestamps..MAX_SEQUENCE_NUMBER)
         .contains(&number)
         .then_some((number, times, d.u64().ok()?))
 }
 
-fn series(d: &mut Decoder<'_>, newest: u64) -> Option<(Rc<[u8]>, u64, Vec<Samples>)> {
+fn read_series(d: &mut Decoder<'_>, newest: u64) -> Option<(Rc<[u8]>, u64, Vec<CompressedSamples>)> {
     d.array().ok()?;
     let key = d.bytes().ok()?.into();
     let last = d.u64().ok().filter(|last| (1..=newest).contains(last))?;
     let count = d.array().ok()?.filter(|count| *count <= 4)?;
-    let samples: Option<Vec<Samples>> = (0..count).map(|_| Samples::load(d, last)).collect();
+    let samples: Option<Vec<CompressedSamples>> =
+        (0..count).map(|_| CompressedSamples::load(d, last)).collect();
     Some((key, last, samples?))
 }

@@ -4,10 +4,10 @@
 use std::sync::OnceLock;
 
 use super::routes::ROUTES;
-use crate::http::page::{asset, Frame};
-use crate::http::{Method, Ready, Request, Response};
+use crate::http::page::{asset, WebPageLayout};
+use crate::http::{CachedHttpBody, HttpMethod, HttpRequest, HttpResponse};
 
-const FRAME: Frame<'_> = Frame {
+const FRAME: WebPageLayout<'_> = WebPageLayout {
     tool: "cantal",
     menu: &[
         ("/", "Overview"),
@@ -40,28 +40,31 @@ const SCRIPTS: [(&str, Option<&str>, &str); 10] = [
     ("/verdict.js", None, include_str!("verdict.js")),
 ];
 
-const WAITING: &str = "<p class=\"quiet\">Loading… If this page does not load behind a reverse proxy, add a trailing slash to the URL.</p><noscript>This page requires JavaScript. /api works without it.</noscript>";
+const LOADING_HTML: &str = "<p class=\"quiet\">Loading… If this page does not load behind a reverse proxy, add a trailing slash to the URL.</p><noscript>This page requires JavaScript. /api works without it.</noscript>";
 
 /// Serves a page or static asset of the web UI. Returns `None` if the request is for anything else.
-pub fn page(request: &Request) -> Option<Response> {
-    static PAGES: [OnceLock<Ready>; SCRIPTS.len()] = [const { OnceLock::new() }; SCRIPTS.len()];
-    static TEXTS: [OnceLock<Ready>; SCRIPTS.len()] = [const { OnceLock::new() }; SCRIPTS.len()];
-    static API: OnceLock<Ready> = OnceLock::new();
-    if !matches!(request.method, Method::Get | Method::Head) {
+pub fn serve_web_ui(request: &HttpRequest) -> Option<HttpResponse> {
+    static PAGES: [OnceLock<CachedHttpBody>; SCRIPTS.len()] = [const { OnceLock::new() }; SCRIPTS.len()];
+    static SCRIPT_RESPONSES: [OnceLock<CachedHttpBody>; SCRIPTS.len()] =
+        [const { OnceLock::new() }; SCRIPTS.len()];
+    static API: OnceLock<CachedHttpBody> = OnceLock::new();
+    if !matches!(request.method, HttpMethod::Get | HttpMethod::Head) {
         return None;
     }
     let path = request.path.as_str();
     if path == "/api" {
-        return Some(Response::ready(API.get_or_init(|| FRAME.api("/api", &ROUTES))));
+        return Some(HttpResponse::from_cached(
+            API.get_or_init(|| FRAME.api("/api", &ROUTES)),
+        ));
     }
-    for ((script, page, text), (ready, frame)) in SCRIPTS.iter().zip(TEXTS.iter().zip(&PAGES)) {
+    for ((script, page, text), (ready, frame)) in SCRIPTS.iter().zip(SCRIPT_RESPONSES.iter().zip(&PAGES)) {
         if path == *script {
-            let make = || Ready::new("text/javascript", text.as_bytes()).packed();
-            return Some(Response::ready(ready.get_or_init(make)));
+            let make = || CachedHttpBody::new("text/javascript", text.as_bytes()).with_gzip();
+            return Some(HttpResponse::from_cached(ready.get_or_init(make)));
         }
         if Some(path) == *page {
-            return Some(Response::ready(
-                frame.get_or_init(|| FRAME.page(path, script, WAITING)),
+            return Some(HttpResponse::from_cached(
+                frame.get_or_init(|| FRAME.page(path, script, LOADING_HTML)),
             ));
         }
     }

@@ -5,16 +5,16 @@ use std::fs;
 
 use nix::sys::resource::{getrlimit, Resource};
 
-use super::families::Families;
-use super::Machine;
-use super::Type::{Counter, Gauge, Untyped};
-use super::TICKS;
-use crate::cantal::history::History;
+use super::families::MetricFamilies;
+use super::PrometheusMetricType::{Counter, Gauge, Untyped};
+use super::ScrapeContext;
+use super::TICKS_PER_SECOND;
+use crate::cantal::history::MetricHistory;
 use crate::sys::calendar;
 use crate::sys::proc;
 
 /// The os-release(5) fields that are exported as labels, in the same order as in node_exporter.
-const SYSTEM: [&str; 12] = [
+const OS_RELEASE_FIELDS: [&str; 12] = [
     "build_id",
     "id",
     "id_like",
@@ -29,12 +29,12 @@ const SYSTEM: [&str; 12] = [
     "version_id",
 ];
 
-impl Machine<'_> {
+impl ScrapeContext<'_> {
     /// Adds the system information, scrape status, interrupt counts and agent process metrics to `families`.
-    pub fn about_us(&self, families: &mut Families) {
+    pub fn add_info_metrics(&self, families: &mut MetricFamilies) {
         let kernel = |name| fs::read_to_string(format!("/proc/sys/kernel/{name}")).unwrap_or_default();
         let (version, domain) = (kernel("version"), kernel("domainname"));
-        let about = [
+        let uname_labels = [
             ("sysname", "Linux"),
             ("nodename", self.host),
             ("release", self.kernel),
@@ -42,65 +42,65 @@ impl Machine<'_> {
             ("version", version.trim()),
             ("domainname", domain.trim()),
         ];
-        families.tell(
+        families.add_gauge(
             "node_uname_info",
             "System information from uname(2).",
-            &about,
+            &uname_labels,
             1.0,
         );
         let text = ["/etc/os-release", "/usr/lib/os-release"]
             .iter()
             .find_map(|path| fs::read_to_string(path).ok());
-        system(&text.unwrap_or_default(), families);
-        if let Some((zone, offset)) = calendar::zone() {
-            let about = "Offset of the local time zone from UTC, in seconds.";
-            families.tell(
+        add_os_release(&text.unwrap_or_default(), families);
+        if let Some((zone, offset)) = calendar::local_time_zone() {
+            let help = "Offset of the local time zone from UTC, in seconds.";
+            families.add_gauge(
                 "node_time_zone_offset_seconds",
-                about,
+                help,
                 &[("time_zone", &zone)],
                 offset as f64,
             );
         }
-        families.tell(
+        families.add_gauge(
             "node_boot_time_seconds",
             "Boot time, in seconds since the epoch.",
             &[],
             self.boot_time as f64,
         );
-        families.tell(
+        families.add_gauge(
             "node_time_seconds",
             "System time, in seconds since the epoch.",
             &[],
             self.time,
         );
         let scan = [("collector", "cantal")];
-        families.tell(
+        families.add_gauge(
             "node_scrape_collector_duration_seconds",
             "Duration of the last metric collection, in seconds.",
             &scan,
-            self.scan,
+            self.scan_duration,
         );
-        families.tell(
+        families.add_gauge(
             "node_scrape_collector_success",
             "1 if the metric collection succeeded.",
             &scan,
             1.0,
         );
-        self.interrupts(families);
-        self.about_agent(families);
+        self.add_interrupts(families);
+        self.add_agent_metrics(families);
     }
 
     /// Returns the label that node_exporter uses for the hwmon sensor chip `chip`.
     pub fn chip_label<'a>(&'a self, chip: &'a str) -> &'a str {
-        self.kernel_now
+        self.scanner
             .and_then(|scan| scan.chip_label(chip))
             .unwrap_or(chip)
     }
 
     /// Adds the per-CPU interrupt counts, omitting counts of zero.
-    fn interrupts(&self, families: &mut Families) {
-        let Some(scan) = self.kernel_now else { return };
-        let Some(place) = families.place(
+    fn add_interrupts(&self, families: &mut MetricFamilies) {
+        let Some(scan) = self.scanner else { return };
+        let Some(family_index) = families.get_or_insert(
             "node_interrupts_total",
             Counter,
             "Interrupts handled by each CPU.",
@@ -110,7 +110,7 @@ impl Machine<'_> {
         scan.interrupts(|[devices, info, kind], counts| {
             for (core, count) in counts.iter().enumerate().filter(|(_, count)| **count > 0) {
                 families.add_line(
-                    place,
+                    family_index,
                     [("cpu", &*core.to_string()), devices, info, kind],
                     *count as f64,
                 );
@@ -118,48 +118,50 @@ impl Machine<'_> {
         });
     }
 
-    fn about_agent(&self, families: &mut Families) {
+    fn add_agent_metrics(&self, families: &mut MetricFamilies) {
         let limit = |resource| getrlimit(resource).map_or(f64::INFINITY, |(soft, _)| soft as f64);
-        let open = proc::open_files();
-        let mut tell = |name, about, value| families.tell(name, about, &[], value);
-        tell(
+        let open = proc::open_fd_count();
+        let mut add_gauge = |name, help, value| families.add_gauge(name, help, &[], value);
+        add_gauge(
             "process_max_fds",
             "Maximum number of file descriptors that the agent may open.",
             limit(Resource::RLIMIT_NOFILE),
         );
-        tell(
+        add_gauge(
             "process_virtual_memory_max_bytes",
             "Virtual memory limit of the agent, in bytes.",
             limit(Resource::RLIMIT_AS),
         );
-        tell(
+        add_gauge(
             "process_open_fds",
             "Number of open file descriptors of the agent.",
             open as f64,
         );
-        let Some(own) = self.own else { return };
-        tell(
+        let Some(agent_process) = self.agent_process else {
+            return;
+        };
+        add_gauge(
             "process_resident_memory_bytes",
             "Resident memory of the agent, in bytes.",
-            own.rss as f64,
+            agent_process.rss as f64,
         );
-        tell(
+        add_gauge(
             "process_virtual_memory_bytes",
             "Virtual memory size of the agent, in bytes.",
-            own.vsize as f64,
+            agent_process.vsize as f64,
         );
-        tell(
+        add_gauge(
             "process_start_time_seconds",
             "Start time of the agent, in seconds since the epoch.",
-            own.start_timestamp as f64 / 1000.0,
+            agent_process.start_timestamp as f64 / 1000.0,
         );
-        let time = (own.user_time + own.system_time) as f64 / TICKS;
-        if let Some(place) = families.place(
+        let time = (agent_process.user_time + agent_process.system_time) as f64 / TICKS_PER_SECOND;
+        if let Some(family_index) = families.get_or_insert(
             "process_cpu_seconds_total",
             Counter,
             "CPU time used by the agent, in seconds.",
         ) {
-            families.add_line(place, [], time);
+            families.add_line(family_index, [], time);
         }
     }
 }
@@ -167,21 +169,21 @@ impl Machine<'_> {
 /// Exports the hung task count under node_exporter's name, in addition to the name that the dashboard uses.
 /// The metric is untyped because, as an OpenMetrics counter, its family name would collide with the other
 /// name.
-pub fn hung_tasks(history: &History, families: &mut Families) {
-    let about = "Number of hung tasks that the kernel has detected.";
-    let place = families.place("node_kernel_hung_tasks_total", Untyped, about);
-    if let Some((place, count)) = place.zip(history.latest("kernel.hung_tasks")) {
-        families.add_line(place, [], count as f64);
+pub fn add_hung_tasks(history: &MetricHistory, families: &mut MetricFamilies) {
+    let help = "Number of hung tasks that the kernel has detected.";
+    let family_index = families.get_or_insert("node_kernel_hung_tasks_total", Untyped, help);
+    if let Some((family_index, count)) = family_index.zip(history.latest("kernel.hung_tasks")) {
+        families.add_line(family_index, [], count as f64);
     }
 }
 
 /// Adds `node_os_info` and `node_os_version` from the contents of an os-release(5) file.
-fn system(text: &str, families: &mut Families) {
+fn add_os_release(text: &str, families: &mut MetricFamilies) {
     let get = |name: &str| {
         let values = text
             .lines()
             .filter_map(|line| line.split_once('='))
-            .filter(|(known, _)| known.eq_ignore_ascii_case(name));
+            .filter(|(key, _)| key.eq_ignore_ascii_case(name));
         values
             .map(|(_, value)| value.trim().trim_matches(['"', '\'']))
             .next_back()
@@ -190,10 +192,10 @@ fn system(text: &str, families: &mut Families) {
     if get("id").is_empty() {
         return;
     }
-    families.tell(
+    families.add_gauge(
         "node_os_info",
         "Operating system information from os-release(5).",
-        &SYSTEM.map(|name| (name, get(name))),
+        &OS_RELEASE_FIELDS.map(|name| (name, get(name))),
         1.0,
     );
     // Keep only the major and minor version: 22.04.1 becomes 22.04.
@@ -204,7 +206,7 @@ fn system(text: &str, families: &mut Families) {
         .join(".");
     if let Ok(version) = version.parse() {
         let labels = ["id", "id_like", "name"].map(|name| (name, get(name)));
-        families.tell(
+        families.add_gauge(
             "node_os_version",
             "Major and minor version of the operating system.",
             &labels,
@@ -213,12 +215,12 @@ fn system(text: &str, families: &mut Families) {
     }
 }
 
-impl Families {
+impl MetricFamilies {
     /// Adds one gauge sample. Labels with an empty value are omitted.
-    fn tell(&mut self, name: &str, about: &str, labels: &[(&str, &str)], value: f64) {
-        if let Some(place) = self.place(name, Gauge, about) {
+    fn add_gauge(&mut self, name: &str, help: &str, labels: &[(&str, &str)], value: f64) {
+        if let Some(family_index) = self.get_or_insert(name, Gauge, help) {
             self.add_line(
-                place,
+                family_index,
                 labels.iter().filter(|(_, value)| !value.is_empty()).copied(),
                 value,
             );

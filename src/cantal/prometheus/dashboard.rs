@@ -4,14 +4,14 @@
 
 use std::path::Path;
 
-use super::{text, Format, Machine};
-use crate::cantal::history::{tests::LIMITS, History};
-use crate::cantal::scan::Scan;
-use crate::sys::fs::tests::Temp;
+use super::{render_metrics, ExpositionFormat, ScrapeContext};
+use crate::cantal::history::{tests::LIMITS, MetricHistory};
+use crate::cantal::scan::MetricScanner;
+use crate::sys::fs::tests::TestTempDir;
 
 /// Prefixes of metrics that come from an optional service or from node_exporter itself, and not from the
 /// kernel.
-const NOT_OF_THE_KERNEL: [&str; 2] = ["node_systemd_", "node_textfile_"];
+const NON_KERNEL_PREFIXES: [&str; 2] = ["node_systemd_", "node_textfile_"];
 
 /// Extracts a fixture into files below `root`. In `text`, each file starts with a line `==> NAME <==`.
 pub fn unpack(text: &str, root: &Path) {
@@ -24,57 +24,61 @@ pub fn unpack(text: &str, root: &Path) {
 }
 
 /// Returns the `/metrics` response for the fixture host in `scan/machine.txt`.
-pub fn shown(format: Format) -> String {
-    let root = Temp::new();
+pub fn render_fixture_metrics(format: ExpositionFormat) -> String {
+    let root = TestTempDir::new();
     unpack(include_str!("../scan/machine.txt"), &root.0);
-    let own = root.0.join("proc/7");
-    std::fs::create_dir(&own).unwrap();
-    std::fs::copy("/proc/self/stat", own.join("stat")).unwrap();
-    let mut scan = Scan::new(&root.0, 1000).unwrap();
-    let mut history = History::new(LIMITS);
-    history.begin(1000);
-    scan.pass(&mut history).unwrap();
-    text_of(&scan, &history, format)
+    let process_dir = root.0.join("proc/7");
+    std::fs::create_dir(&process_dir).unwrap();
+    std::fs::copy("/proc/self/stat", process_dir.join("stat")).unwrap();
+    let mut scan = MetricScanner::new(&root.0, 1000).unwrap();
+    let mut history = MetricHistory::new(LIMITS);
+    history.begin_scan(1000);
+    scan.scan(&mut history).unwrap();
+    render_scan_metrics(&scan, &history, format)
 }
 
 /// Returns the `/metrics` response for a completed scan.
-pub fn text_of(scan: &Scan, history: &History, format: Format) -> String {
-    let machine = Machine {
+pub fn render_scan_metrics(
+    scan: &MetricScanner,
+    history: &MetricHistory,
+    format: ExpositionFormat,
+) -> String {
+    let context = ScrapeContext {
         host: "a",
-        kernel: scan.kernel(),
+        kernel: scan.kernel_release(),
         boot_time: 5,
         time: 7.5,
-        scan: 0.01,
-        own: scan.processes().next(),
-        fresh: scan.machine(),
-        kernel_now: Some(scan),
+        scan_duration: 0.01,
+        agent_process: scan.processes().next(),
+        live_values: scan.read_live_metrics(),
+        scanner: Some(scan),
     };
-    text(history, &machine, format)
+    render_metrics(history, &context, format)
 }
 
 #[test]
-fn the_dashboard_finds_everything_that_a_kernel_has() {
-    let text = shown(Format::Text);
+fn exports_all_kernel_metrics_used_by_dashboard() {
+    let text = render_fixture_metrics(ExpositionFormat::Text);
     let has = |name: &&str| {
         text.lines().any(|line| {
             line.strip_prefix(*name)
                 .is_some_and(|rest| rest.starts_with(['{', ' ']))
         })
     };
-    let wanted = include_str!("dashboard.txt").lines();
-    let (there, missing): (Vec<&str>, Vec<&str>) = wanted.partition(has);
+    let required = include_str!("dashboard.txt").lines();
+    let (present, missing): (Vec<&str>, Vec<&str>) = required.partition(has);
     let rest: Vec<_> = missing
         .iter()
-        .filter(|name| !NOT_OF_THE_KERNEL.iter().any(|part| name.starts_with(part)))
+        .filter(|name| !NON_KERNEL_PREFIXES.iter().any(|part| name.starts_with(part)))
         .collect();
     // Some sandboxes block the system call that reads the clock status.
-    let is_asked = crate::sys::timex::read().is_ok();
+    let has_clock_status = crate::sys::timex::read().is_ok();
     assert!(
         rest.iter()
-            .all(|name| !is_asked && name.starts_with("node_timex_")),
+            .all(|name| !has_clock_status && name.starts_with("node_timex_")),
         "{rest:?}"
     );
-    assert!(there.len() == 224 || !is_asked, "{}", there.len());
+    assert!(present.len() == 224 || !has_clock_status, "{}", present.len());
     for line in [
         "node_hwmon_temp_celsius{chip=\"coretemp\",sensor=\"temp1\"} 55",
         "node_hwmon_chip_names{chip=\"coretemp\",chip_name=\"coretemp\"} 1",
@@ -93,6 +97,6 @@ fn the_dashboard_finds_everything_that_a_kernel_has() {
         "node_arp_entries{device=\"eth0\"} 2",
         "node_sockstat_TCP_mem_bytes 954368",
     ] {
-        assert!(text.lines().any(|known| known == line), "{line} is missing");
+        assert!(text.lines().any(|actual| actual == line), "{line} is missing");
     }
 }

@@ -17,63 +17,68 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
 
-use super::history::{History, Key, Kind};
-use super::query::{describe, Number};
-use super::scan::{Process, Scan};
-use crate::metrics::meta::BOUND;
-use families::{clean, write_labels, Families};
-use histograms::Histograms;
+use super::history::{MetricHistory, SampleKind, SeriesKey};
+use super::query::{describe, SampleValue};
+use super::scan::{MetricScanner, ProcessSnapshot};
+use crate::metrics::meta::BUCKET_LABEL;
+use families::{sanitize_name, write_labels, MetricFamilies};
+use histograms::HistogramFamilies;
 
 /// Series whose last sample is more than this many scans old are stale and not exported.
-const FRESH: u64 = 5;
+const MAX_SAMPLE_AGE_SCANS: u64 = 5;
 /// Clock ticks per second. Values are divided by this instead of multiplied by 0.01, so that 0.1 prints as
 /// 0.1.
-const TICKS: f64 = 100.0;
+const TICKS_PER_SECOND: f64 = 100.0;
 
 /// The type of a metric family, as declared in its `# TYPE` line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Type {
+enum PrometheusMetricType {
     Counter,
     Gauge,
     Untyped,
 }
 
-use Type::{Counter, Gauge, Untyped};
+use PrometheusMetricType::{Counter, Gauge, Untyped};
 
 /// The Prometheus family of a cantal metric: family name, type, unit divisor, and an optional label derived
 /// from the cantal metric name.
-type Family<'a> = (Cow<'a, str>, Type, f64, Option<(&'static str, &'a str)>);
+type PrometheusFamilyMapping<'a> = (
+    Cow<'a, str>,
+    PrometheusMetricType,
+    f64,
+    Option<(&'static str, &'a str)>,
+);
 
 /// The text format of the `/metrics` response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Format {
+pub enum ExpositionFormat {
     /// Prometheus text format 0.0.4, which every client supports.
     Text,
     /// OpenMetrics 1.0, used if the client requests it.
     OpenMetrics,
 }
 
-impl Format {
+impl ExpositionFormat {
     /// Selects the format from the `Accept` header of a request.
-    pub fn of(accept: Option<&str>) -> Format {
+    pub fn from_accept_header(accept: Option<&str>) -> ExpositionFormat {
         if accept.is_some_and(|types| types.contains("application/openmetrics-text")) {
-            Format::OpenMetrics
+            ExpositionFormat::OpenMetrics
         } else {
-            Format::Text
+            ExpositionFormat::Text
         }
     }
 
     /// Returns the value of the `Content-Type` header.
-    pub fn kind(self) -> &'static str {
+    pub fn content_type(self) -> &'static str {
         match self {
-            Format::Text => "text/plain; version=0.0.4; charset=utf-8",
-            Format::OpenMetrics => "application/openmetrics-text; version=1.0.0; charset=utf-8",
+            ExpositionFormat::Text => "text/plain; version=0.0.4; charset=utf-8",
+            ExpositionFormat::OpenMetrics => "application/openmetrics-text; version=1.0.0; charset=utf-8",
         }
     }
 }
 
 /// Data for a Prometheus scrape that does not come from the metric history.
-pub struct Machine<'a> {
+pub struct ScrapeContext<'a> {
     /// Host name of this node.
     pub host: &'a str,
     /// Kernel release.
@@ -82,28 +87,28 @@ pub struct Machine<'a> {
     pub boot_time: u64,
     pub time: f64,
     /// Duration of the last scan, in seconds.
-    pub scan: f64,
+    pub scan_duration: f64,
     /// The process of the agent itself.
-    pub own: Option<&'a Process>,
+    pub agent_process: Option<&'a ProcessSnapshot>,
     /// Values read from the kernel during this scrape. All other series report their last sample.
-    pub fresh: HashMap<Key, f64>,
+    pub live_values: HashMap<SeriesKey, f64>,
     /// The scanner, for reading further live data from the kernel.
-    pub kernel_now: Option<&'a Scan>,
+    pub scanner: Option<&'a MetricScanner>,
 }
 
 /// Export settings shared by all series of one metric.
-struct Metric<'a> {
+struct ExportedMetric<'a> {
     name: Cow<'a, str>,
-    unit: f64,
+    divisor: f64,
     label: Option<(&'static str, &'a str)>,
     /// Index of the metric family. `None` if another metric already uses the name, or if the metric is part
     /// of a histogram.
-    place: Option<usize>,
+    family_index: Option<usize>,
 }
 
 /// The labels of a series key that determine how the series is exported.
 #[derive(Default)]
-struct Names<'a> {
+struct ExportLabels<'a> {
     metric: &'a str,
     group: Option<&'a str>,
     pid: Option<&'a str>,
@@ -111,10 +116,10 @@ struct Names<'a> {
     bound: Option<&'a str>,
 }
 
-impl<'a> Names<'a> {
+impl<'a> ExportLabels<'a> {
     /// Extracts the relevant labels. Returns `None` if there is no `metric` label.
-    fn of(pairs: &[(&str, &'a str)]) -> Option<Names<'a>> {
-        let (mut names, mut metric) = (Names::default(), None);
+    fn from_pairs(pairs: &[(&str, &'a str)]) -> Option<ExportLabels<'a>> {
+        let (mut names, mut metric) = (ExportLabels::default(), None);
         for &(name, value) in pairs {
             match name {
                 "metric" => metric = Some(value),
@@ -122,7 +127,7 @@ impl<'a> Names<'a> {
                 "state" => names.group = names.group.or(Some(value)),
                 "pid" => names.pid = Some(value),
                 "device" => names.device = Some(value),
-                BOUND => names.bound = Some(value),
+                BUCKET_LABEL => names.bound = Some(value),
                 _ => {}
             }
         }
@@ -133,10 +138,10 @@ impl<'a> Names<'a> {
 
 /// Identity of a metric: (name, group, has a PID), value type, and whether it is part of a histogram.
 #[derive(PartialEq, Eq)]
-struct MetricId<'a>((&'a str, Option<&'a str>, bool), Kind, bool);
+struct ExportedMetricKey<'a>((&'a str, Option<&'a str>, bool), SampleKind, bool);
 
 /// Hashes only the name and group. The hash is computed for every series, and the other fields rarely differ.
-impl Hash for MetricId<'_> {
+impl Hash for ExportedMetricKey<'_> {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         let (metric, group, _) = self.0;
         hasher.write(metric.as_bytes());
@@ -145,87 +150,96 @@ impl Hash for MetricId<'_> {
 }
 
 /// Renders the body of the `/metrics` response.
-pub fn text(history: &History, machine: &Machine<'_>, format: Format) -> String {
-    let (mut families, mut histograms) = (Families::default(), Histograms::default());
-    machine.about_us(&mut families);
-    add_series(history, machine, &mut families, &mut histograms);
-    about::hung_tasks(history, &mut families);
-    let mut text = families.print(format);
-    histograms.print(&mut text, format, |name| families.has(name));
-    if format == Format::OpenMetrics {
+pub fn render_metrics(
+    history: &MetricHistory,
+    context: &ScrapeContext<'_>,
+    format: ExpositionFormat,
+) -> String {
+    let (mut families, mut histograms) = (MetricFamilies::default(), HistogramFamilies::default());
+    context.add_info_metrics(&mut families);
+    add_series(history, context, &mut families, &mut histograms);
+    about::add_hung_tasks(history, &mut families);
+    let mut text = families.render(format);
+    histograms.render(&mut text, format, |name| families.has(name));
+    if format == ExpositionFormat::OpenMetrics {
         text.push_str("# EOF\n");
     }
     text
 }
 
 fn add_series(
-    history: &History,
-    machine: &Machine<'_>,
-    families: &mut Families,
-    histograms: &mut Histograms,
+    history: &MetricHistory,
+    context: &ScrapeContext<'_>,
+    families: &mut MetricFamilies,
+    histograms: &mut HistogramFamilies,
 ) {
     // There are far fewer metrics than series.
     let (mut metrics, mut pairs) = (HashMap::with_capacity(1024), Vec::new());
-    for view in history.series().filter(|view| view.last().1 <= FRESH) {
+    for view in history
+        .series()
+        .filter(|view| view.last().1 <= MAX_SAMPLE_AGE_SCANS)
+    {
         let kind = view.kind();
         pairs.clear();
         pairs.extend(view.key().pairs());
-        let Some(Names {
+        let Some(ExportLabels {
             metric,
             group,
             pid,
             device,
             bound,
-        }) = Names::of(&pairs)
+        }) = ExportLabels::from_pairs(&pairs)
         else {
             continue;
         };
-        let is_part = || {
+        let is_disk_partition = || {
             metric.starts_with("disk.")
-                && device.is_some_and(|name| is_partition(name) && !is_whole(name, history))
+                && device.is_some_and(|name| is_partition(name) && !is_xen_whole_disk(name, history))
         };
         // Export only the current `.info` series. Two with different labels, from before and after a change,
         // would break PromQL joins.
-        let is_over = || metric.ends_with(".info") && view.last().1 > 0;
+        let is_outdated_info = || metric.ends_with(".info") && view.last().1 > 0;
         // Interrupts are exported per CPU elsewhere. Per-process kernel metrics are not exported.
-        if group.is_none() && (pid.is_some() || metric == "interrupts" || is_part() || is_over()) {
+        if group.is_none()
+            && (pid.is_some() || metric == "interrupts" || is_disk_partition() || is_outdated_info())
+        {
             continue;
         }
         // Metric files shared by workers are attributed to one process after another. Exporting the old
         // series too would count the values twice for a few scans.
-        let is_late = |pid: &str| {
-            machine
-                .kernel_now
+        let may_be_delayed = |pid: &str| {
+            context
+                .scanner
                 .zip(pid.parse().ok())
-                .is_none_or(|(scan, pid)| scan.may_be_late(pid))
+                .is_none_or(|(scan, pid)| scan.may_be_delayed(pid))
         };
-        if view.last().1 > 0 && !pid.is_none_or(is_late) {
+        if view.last().1 > 0 && !pid.is_none_or(may_be_delayed) {
             continue;
         }
         let bound = bound.filter(|_| histograms::has_sum(view.key(), history));
         let names = (metric, group, pid.is_some());
-        let known = metrics
-            .entry(MetricId(names, kind, bound.is_some()))
+        let cached = metrics
+            .entry(ExportedMetricKey(names, kind, bound.is_some()))
             .or_insert_with(|| {
-                let (name, shown, unit, label) = family(names, kind)?;
-                let place = match bound {
+                let (name, metric_type, divisor, label) = map_to_family(names, kind)?;
+                let family_index = match bound {
                     Some(_) => None,
-                    None => families.place(&name, shown, &help(names.0, group.is_some())),
+                    None => families.get_or_insert(&name, metric_type, &help(names.0, group.is_some())),
                 };
-                Some(Metric {
+                Some(ExportedMetric {
                     name,
-                    unit,
+                    divisor,
                     label,
-                    place,
+                    family_index,
                 })
             });
-        let Some(metric) = known else { continue };
+        let Some(metric) = cached else { continue };
         let labels = pairs.iter().filter_map(|&(name, value)| match name {
             "metric" | "group" | "state" => None,
-            BOUND if bound.is_some() => None,
+            BUCKET_LABEL if bound.is_some() => None,
             "interface" => Some(("device", value)),
             "core" => Some(("cpu", value)),
-            "chip" if group.is_none() => Some((name, machine.chip_label(value))),
+            "chip" if group.is_none() => Some((name, context.chip_label(value))),
             "kind" if group.is_none() => Some(("state", value)),
             name => Some((name, value)),
         });
@@ -234,24 +248,25 @@ fn add_series(
             let mut text = String::new();
             write_labels(&mut text, &mut Vec::new(), labels);
             histograms.add(&metric.name, &text, bound, &view);
-        } else if let Some(place) = metric.place {
-            let now = if names.2 {
+        } else if let Some(family_index) = metric.family_index {
+            let live_value = if names.2 {
                 None
             } else {
-                machine.fresh.get(view.key()).copied()
+                context.live_values.get(view.key()).copied()
             };
             // Ignore a live counter value of zero. Only the scan decides whether a counter was really reset.
-            let now = now.filter(|now| *now != 0.0 || kind != Kind::Counter);
-            let value = now.unwrap_or_else(|| Number::new(kind, view.last().0).float());
-            families.add_line(place, labels, value / metric.unit);
+            let live_value =
+                live_value.filter(|live_value| *live_value != 0.0 || kind != SampleKind::Counter);
+            let value = live_value.unwrap_or_else(|| SampleValue::new(kind, view.last().0).to_f64());
+            families.add_line(family_index, labels, value / metric.divisor);
         }
     }
 }
 
 /// Returns the `# HELP` text of a metric, which includes its cantal name and description.
-fn help(metric: &str, is_of_program: bool) -> String {
-    match describe(metric).filter(|_| !is_of_program) {
-        Some(about) => format!("cantal metric {metric}: {about}."),
+fn help(metric: &str, is_application_metric: bool) -> String {
+    match describe(metric).filter(|_| !is_application_metric) {
+        Some(description) => format!("cantal metric {metric}: {description}."),
         None => format!("Application metric {metric}."),
     }
 }
@@ -272,7 +287,7 @@ fn is_partition(device: &str) -> bool {
 }
 
 /// Returns `true` for a whole disk that is named like a partition, which happens in Xen guests.
-fn is_whole(device: &str, history: &History) -> bool {
+fn is_xen_whole_disk(device: &str, history: &MetricHistory) -> bool {
     device.starts_with("xvd")
         && history
             .get(&[("device", device), ("metric", "disk.physical")])
@@ -281,14 +296,17 @@ fn is_whole(device: &str, history: &History) -> bool {
 
 /// Maps a cantal metric to its Prometheus family. Returns `None` for metrics that are not exported, such as
 /// per-process kernel metrics.
-fn family<'a>((metric, group, has_pid): (&'a str, Option<&str>, bool), kind: Kind) -> Option<Family<'a>> {
+fn map_to_family<'a>(
+    (metric, group, has_pid): (&'a str, Option<&str>, bool),
+    kind: SampleKind,
+) -> Option<PrometheusFamilyMapping<'a>> {
     if let Some(group) = group {
         let name = match group == "cantal" && !has_pid {
-            true => format!("cantal_{}", clean(metric)),
-            false => format!("cantal_app_{}_{}", clean(group), clean(metric)),
+            true => format!("cantal_{}", sanitize_name(metric)),
+            false => format!("cantal_app_{}_{}", sanitize_name(group), sanitize_name(metric)),
         };
         return Some(match kind {
-            Kind::Counter => (name.into(), Counter, 1.0, None),
+            SampleKind::Counter => (name.into(), Counter, 1.0, None),
             _ => (name.into(), Gauge, 1.0, None),
         });
     }
@@ -298,52 +316,72 @@ fn family<'a>((metric, group, has_pid): (&'a str, Option<&str>, bool), kind: Kin
     if let Some((name, kind, unit)) = names::find(metric) {
         return Some((name.into(), kind, unit, None));
     }
-    let (room, rest) = metric.split_once('.')?;
-    Some(match (room, rest) {
+    let (prefix, rest) = metric.split_once('.')?;
+    Some(match (prefix, rest) {
         // Guest time is also included in user and nice time, as the kernel reports it.
         ("core", "guest") => (
             "node_cpu_guest_seconds_total".into(),
             Counter,
-            TICKS,
+            TICKS_PER_SECOND,
             Some(("mode", "user")),
         ),
         ("core", "guest_nice") => (
             "node_cpu_guest_seconds_total".into(),
             Counter,
-            TICKS,
+            TICKS_PER_SECOND,
             Some(("mode", "nice")),
         ),
         ("core", mode) => (
             "node_cpu_seconds_total".into(),
             Counter,
-            TICKS,
+            TICKS_PER_SECOND,
             Some(("mode", mode)),
         ),
         ("memory", "available") => ("cantal_memory_available_bytes".into(), Gauge, 1.0, None),
-        ("zfs", name) => (format!("node_zfs_{}", clean(name)).into(), Untyped, 1.0, None),
+        ("zfs", name) => (
+            format!("node_zfs_{}", sanitize_name(name)).into(),
+            Untyped,
+            1.0,
+            None,
+        ),
         ("memory", name) if name.starts_with("HugePages_") => {
             (format!("node_memory_{name}").into(), Gauge, 1.0, None)
         }
         ("memory", name) => (
-            format!("node_memory_{}_bytes", clean(name)).into(),
+            format!("node_memory_{}_bytes", sanitize_name(name)).into(),
             Gauge,
             1.0,
             None,
         ),
-        ("vmstat", name) => (format!("node_vmstat_{}", clean(name)).into(), Untyped, 1.0, None),
-        ("sockstat", name) => (format!("node_sockstat_{}", clean(name)).into(), Gauge, 1.0, None),
+        ("vmstat", name) => (
+            format!("node_vmstat_{}", sanitize_name(name)).into(),
+            Untyped,
+            1.0,
+            None,
+        ),
+        ("sockstat", name) => (
+            format!("node_sockstat_{}", sanitize_name(name)).into(),
+            Gauge,
+            1.0,
+            None,
+        ),
         ("net", name) => match name.strip_prefix("interface.") {
             Some(name) => {
-                let (side, what) = name.split_once('.')?;
-                let side = if side == "rx" { "receive" } else { "transmit" };
+                let (direction, counter) = name.split_once('.')?;
+                let direction = if direction == "rx" { "receive" } else { "transmit" };
                 (
-                    format!("node_network_{side}_{}_total", clean(what)).into(),
+                    format!("node_network_{direction}_{}_total", sanitize_name(counter)).into(),
                     Counter,
                     1.0,
                     None,
                 )
             }
-            None => (format!("node_netstat_{}", clean(name)).into(), Untyped, 1.0, None),
+            None => (
+                format!("node_netstat_{}", sanitize_name(name)).into(),
+                Untyped,
+                1.0,
+                None,
+            ),
         },
         _ => return None,
     })

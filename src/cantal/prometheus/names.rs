@@ -3,11 +3,11 @@
 use std::collections::HashMap;
 use std::sync::OnceLock;
 
-use super::Type::{self, Counter, Gauge, Untyped};
+use super::PrometheusMetricType::{self, Counter, Gauge, Untyped};
 
 /// Columns: cantal name, Prometheus name (from node_exporter or following Prometheus conventions), type, and
 /// the divisor that converts to the Prometheus unit.
-const NAMES: &str = "
+const NAME_TABLE: &str = "
 load_avg_1min                     node_load1                                    gauge    1
 load_avg_5min                     node_load5                                    gauge    1
 load_avg_15min                    node_load15                                   gauge    1
@@ -151,26 +151,26 @@ uptime                            cantal_uptime_seconds                         
 
 /// A Prometheus metric name, its type, and the unit divisor. Dividing instead of multiplying keeps values
 /// such as 0.1 free of rounding noise.
-pub type Name = (&'static str, Type, f64);
+pub type PrometheusNameEntry = (&'static str, PrometheusMetricType, f64);
 
 /// Looks up the Prometheus name of a cantal metric. Returns `None` if the metric is not in the table.
-pub fn find(metric: &str) -> Option<Name> {
-    static TABLE: OnceLock<HashMap<&str, Name>> = OnceLock::new();
+pub fn find(metric: &str) -> Option<PrometheusNameEntry> {
+    static TABLE: OnceLock<HashMap<&str, PrometheusNameEntry>> = OnceLock::new();
     TABLE
-        .get_or_init(|| NAMES.lines().filter_map(line).collect())
+        .get_or_init(|| NAME_TABLE.lines().filter_map(parse_row).collect())
         .get(metric)
         .copied()
 }
 
-fn line(line: &'static str) -> Option<(&'static str, Name)> {
-    let mut words = line.split_whitespace();
-    let (ours, theirs) = (words.next()?, words.next()?);
+fn parse_row(parse_row: &'static str) -> Option<(&'static str, PrometheusNameEntry)> {
+    let mut words = parse_row.split_whitespace();
+    let (cantal_name, prometheus_name) = (words.next()?, words.next()?);
     let kind = match words.next()? {
         "counter" => Counter,
         "gauge" => Gauge,
         _ => Untyped,
     };
-    Some((ours, (theirs, kind, words.next()?.parse().ok()?)))
+    Some((cantal_name, (prometheus_name, kind, words.next()?.parse().ok()?)))
 }
 
 #[cfg(test)]
@@ -180,10 +180,13 @@ mod tests {
 
     /// Checks that `docs/reference/metrics.md` ends with the name table.
     #[test]
-    fn the_manual_has_the_table() {
-        let lines = NAMES.lines().filter_map(line);
-        let row = |(ours, (theirs, ..)): (&str, Name)| {
-            format!("| `{ours}` | {} | `{theirs}` |\n", describe(ours).unwrap())
+    fn reference_docs_contain_name_table() {
+        let lines = NAME_TABLE.lines().filter_map(parse_row);
+        let row = |(cantal_name, (prometheus_name, ..)): (&str, PrometheusNameEntry)| {
+            format!(
+                "| `{cantal_name}` | {} | `{prometheus_name}` |\n",
+                describe(cantal_name).unwrap()
+            )
         };
         let rows: String = lines.map(row).collect();
         let table = format!("| Metric | Description | Prometheus name |\n|---|---|---|\n{rows}");
@@ -195,11 +198,11 @@ mod tests {
     }
 
     #[test]
-    fn every_line_is_a_name() {
-        for text in NAMES.lines().skip(1) {
-            let (ours, (theirs, kind, unit)) = line(text).unwrap();
-            assert_eq!(find(ours), Some((theirs, kind, unit)), "{text}");
-            assert_eq!(kind == Counter, theirs.ends_with("_total"), "{text}");
+    fn every_table_row_is_valid() {
+        for text in NAME_TABLE.lines().skip(1) {
+            let (cantal_name, (prometheus_name, kind, unit)) = parse_row(text).unwrap();
+            assert_eq!(find(cantal_name), Some((prometheus_name, kind, unit)), "{text}");
+            assert_eq!(kind == Counter, prometheus_name.ends_with("_total"), "{text}");
         }
     }
 }

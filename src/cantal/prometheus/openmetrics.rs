@@ -7,18 +7,18 @@ use std::collections::BTreeSet;
 
 use regex::Regex;
 
-use super::{dashboard, Format};
+use super::{dashboard, ExpositionFormat};
 
-const NAME: &str = "[a-zA-Z_:][a-zA-Z0-9_:]*";
-const LABEL: &str = r#"([a-zA-Z_][a-zA-Z0-9_]*)="(?:[^"\\]|\\.)*""#;
-const NUMBER: &str = r"[+-]?(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:[eE][+-]?[0-9]+)?";
+const NAME_PATTERN: &str = "[a-zA-Z_:][a-zA-Z0-9_:]*";
+const LABEL_PATTERN: &str = r#"([a-zA-Z_][a-zA-Z0-9_]*)="(?:[^"\\]|\\.)*""#;
+const NUMBER_PATTERN: &str = r"[+-]?(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:[eE][+-]?[0-9]+)?";
 
 /// Validation state for the metric family that is currently being parsed.
 #[derive(Default)]
-struct Family {
+struct MetricFamilyValidator {
     name: String,
-    /// The metadata keywords seen so far: `TYPE`, `HELP` or `UNIT`.
-    told: BTreeSet<String>,
+    /// The metadata keywords seen so far: `KEY_TYPE`, `HELP` or `UNIT`.
+    seen_metadata: BTreeSet<String>,
     kind: String,
     /// The samples seen so far, each as its name followed by its labels.
     seen: BTreeSet<String>,
@@ -26,12 +26,12 @@ struct Family {
     last: Option<(String, Option<f64>)>,
 }
 
-impl Family {
-    fn tell(&mut self, what: &str, text: &str) -> Result<(), String> {
-        if !self.told.insert(what.into()) || self.last.is_some() {
-            return Err(format!("{what} of {} comes twice, or late", self.name));
+impl MetricFamilyValidator {
+    fn add_metadata(&mut self, keyword: &str, text: &str) -> Result<(), String> {
+        if !self.seen_metadata.insert(keyword.into()) || self.last.is_some() {
+            return Err(format!("{keyword} of {} comes twice, or late", self.name));
         }
-        match what {
+        match keyword {
             "TYPE" if !["counter", "gauge", "unknown"].contains(&text) => Err(format!("type {text:?}")),
             "TYPE" => {
                 self.kind = text.into();
@@ -44,7 +44,7 @@ impl Family {
         }
     }
 
-    fn is_mine(&self, sample: &str) -> bool {
+    fn owns_sample(&self, sample: &str) -> bool {
         match sample.strip_prefix(&self.name) {
             Some("_total" | "_created") => self.kind == "counter",
             Some("") => self.kind != "counter",
@@ -52,7 +52,13 @@ impl Family {
         }
     }
 
-    fn add(&mut self, sample: &str, labels: &str, value: f64, time: Option<f64>) -> Result<(), String> {
+    fn add_sample(
+        &mut self,
+        sample: &str,
+        labels: &str,
+        value: f64,
+        time: Option<f64>,
+    ) -> Result<(), String> {
         if self.kind == "counter" && (value.is_nan() || value < 0.0) {
             return Err(format!("{sample}: a count of {value}"));
         }
@@ -60,7 +66,7 @@ impl Family {
         let before = self
             .last
             .replace((id.clone(), time))
-            .filter(|(known, _)| *known == id);
+            .filter(|(previous_id, _)| *previous_id == id);
         match (before, time) {
             (None, _) if self.seen.insert(id.clone()) => Ok(()),
             (Some((_, Some(before))), Some(now)) if before <= now => Ok(()),
@@ -72,87 +78,89 @@ impl Family {
 /// Validates an OpenMetrics document. The error describes the first violation.
 pub fn check(text: &str) -> Result<(), String> {
     let sample = Regex::new(&format!(
-        r"^({NAME})(\{{(?:{LABEL}(?:,{LABEL})*)?\}})? ({NUMBER}|NaN|[+-]?Inf)(?: ({NUMBER}))?$"
+        r"^({NAME_PATTERN})(\{{(?:{LABEL_PATTERN}(?:,{LABEL_PATTERN})*)?\}})? ({NUMBER_PATTERN}|NaN|[+-]?Inf)(?: ({NUMBER_PATTERN}))?$"
     ))
     .unwrap();
-    let about = Regex::new(&format!("^# (TYPE|HELP|UNIT) ({NAME}) (.*)$")).unwrap();
-    let label = Regex::new(LABEL).unwrap();
+    let metadata_regex = Regex::new(&format!("^# (TYPE|HELP|UNIT) ({NAME_PATTERN}) (.*)$")).unwrap();
+    let label = Regex::new(LABEL_PATTERN).unwrap();
     let text = text
         .strip_suffix('\n')
         .unwrap_or(text)
         .strip_suffix("# EOF")
         .ok_or("no end")?;
-    let (mut family, mut names) = (Family::default(), BTreeSet::new());
+    let (mut family, mut names) = (MetricFamilyValidator::default(), BTreeSet::new());
     for line in text.split_terminator('\n') {
-        let told = about.captures(line);
-        let found = sample.captures(line);
-        let name = told
+        let metadata = metadata_regex.captures(line);
+        let captures = sample.captures(line);
+        let name = metadata.as_ref().map(|metadata| &metadata[2]).or(captures
             .as_ref()
-            .map(|told| &told[2])
-            .or(found.as_ref().map(|found| found.get(1).unwrap().as_str()));
+            .map(|captures| captures.get(1).unwrap().as_str()));
         let name = name.ok_or_else(|| format!("line {line:?}"))?.to_string();
-        let continues = if told.is_some() {
+        let continues = if metadata.is_some() {
             family.name == name
         } else {
-            family.is_mine(&name)
+            family.owns_sample(&name)
         };
         if !continues {
             if !names.insert(name.clone()) {
                 return Err(format!("{name} comes in parts"));
             }
-            family = Family {
+            family = MetricFamilyValidator {
                 name: name.clone(),
-                ..Family::default()
+                ..MetricFamilyValidator::default()
             };
         }
-        if let Some(told) = told {
-            family.tell(&told[1], &told[3])?;
-            let counted = family.kind == "counter";
-            if counted
+        if let Some(metadata) = metadata {
+            family.add_metadata(&metadata[1], &metadata[3])?;
+            let is_counter = family.kind == "counter";
+            if is_counter
                 && ["_total", "_created"]
                     .iter()
-                    .any(|end| names.contains(&format!("{name}{end}")))
+                    .any(|suffix| names.contains(&format!("{name}{suffix}")))
             {
                 return Err(format!("{name} and another family share names"));
             }
-        } else if let Some(found) = found {
-            let labels = found.get(2).map_or("", |labels| labels.as_str());
-            let all: Vec<_> = label
+        } else if let Some(captures) = captures {
+            let labels = captures.get(2).map_or("", |labels| labels.as_str());
+            let label_names: Vec<_> = label
                 .captures_iter(labels)
-                .map(|one| one[1].to_string())
+                .map(|capture| capture[1].to_string())
                 .collect();
-            if all.iter().collect::<BTreeSet<_>>().len() != all.len() {
+            if label_names.iter().collect::<BTreeSet<_>>().len() != label_names.len() {
                 return Err(format!("{line}: a label comes twice"));
             }
-            let number = |at: usize| found.get(at).map(|text| text.as_str().parse::<f64>().unwrap());
-            family.add(&name, labels, number(5).unwrap(), number(6))?;
+            let number = |at: usize| captures.get(at).map(|text| text.as_str().parse::<f64>().unwrap());
+            family.add_sample(&name, labels, number(5).unwrap(), number(6))?;
         }
     }
     Ok(())
 }
 
 #[test]
-fn our_text_keeps_the_rules() {
-    assert_eq!(check(&dashboard::shown(Format::OpenMetrics)), Ok(()));
+fn exported_metrics_are_valid_openmetrics() {
+    assert_eq!(
+        check(&dashboard::render_fixture_metrics(ExpositionFormat::OpenMetrics)),
+        Ok(())
+    );
 }
 
 #[test]
-fn the_checker_agrees_with_the_openmetrics_project() {
+fn validator_passes_openmetrics_test_suite() {
     let dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/openmetrics");
     // Skip test cases with features that the validator does not support.
-    let others = ["histogram", "summary", "info", "stateset", " # {", "exemplar"];
-    for (folder, is_valid, least) in [("valid", true, 20), ("invalid", false, 80)] {
+    let unsupported = ["histogram", "summary", "info", "stateset", " # {", "exemplar"];
+    for (folder, is_valid, min_count) in [("valid", true, 20), ("invalid", false, 80)] {
         let mut count = 0;
         for entry in std::fs::read_dir(dir.join(folder)).unwrap() {
             let path = entry.unwrap().path();
             let text = std::fs::read_to_string(&path).unwrap();
-            if others.iter().any(|part| text.contains(part)) {
+            if unsupported.iter().any(|part| text.contains(part)) {
                 continue;
             }
             let result = check(&text);
             assert_eq!(result.is_ok(), is_valid, "{}: {result:?}\n{text}", path.display());
             count += 1;
         }
-        assert!(count > least, "{folder}: {count}");
+        assert!(count > min_count, "{folder}: {count}");
     }
 }

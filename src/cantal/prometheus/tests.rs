@@ -2,26 +2,26 @@
 
 use super::*;
 use crate::cantal::history::tests::LIMITS;
-use crate::metrics::values::Value;
+use crate::metrics::values::MetricValue;
 
-fn shown(format: Format, series: &[(&[(&str, &str)], Value)]) -> String {
-    let mut history = History::new(LIMITS);
-    history.begin(1000);
+fn render_series(format: ExpositionFormat, series: &[(&[(&str, &str)], MetricValue)]) -> String {
+    let mut history = MetricHistory::new(LIMITS);
+    history.begin_scan(1000);
     series
         .iter()
         .for_each(|(key, value)| history.record(key, value.clone()));
-    let machine = Machine {
+    let context = ScrapeContext {
         host: "a\"b\\",
         kernel: "6.1",
         boot_time: 5,
         time: 7.5,
-        scan: 0.0,
-        own: None,
-        fresh: HashMap::from([(Key::new(&[("metric", "load_avg_1min")]), 4.5)]),
-        kernel_now: None,
+        scan_duration: 0.0,
+        agent_process: None,
+        live_values: HashMap::from([(SeriesKey::new(&[("metric", "load_avg_1min")]), 4.5)]),
+        scanner: None,
     };
-    let text = text(&history, &machine, format);
-    let others = [
+    let text = render_metrics(&history, &context, format);
+    let ignored = [
         "# HELP",
         "node_os_",
         "node_time_zone",
@@ -32,30 +32,33 @@ fn shown(format: Format, series: &[(&[(&str, &str)], Value)]) -> String {
     ];
     let rest = text
         .lines()
-        .filter(|line| !line.starts_with("process_") && !others.iter().any(|part| line.contains(part)));
+        .filter(|line| !line.starts_with("process_") && !ignored.iter().any(|part| line.contains(part)));
     rest.map(|line| line.to_string() + "\n").collect()
 }
 
 #[test]
-fn numbers_have_the_names_that_dashboards_ask_for() {
-    let series: &[(&[(&str, &str)], Value)] = &[
-        (&[("metric", "core.idle"), ("core", "0")], Value::Counter(5759)),
+fn uses_node_exporter_names() {
+    let series: &[(&[(&str, &str)], MetricValue)] = &[
+        (
+            &[("metric", "core.idle"), ("core", "0")],
+            MetricValue::Counter(5759),
+        ),
         (
             &[("metric", "core.guest_nice"), ("core", "0")],
-            Value::Counter(10),
+            MetricValue::Counter(10),
         ),
-        (&[("metric", "memory.Active(anon)")], Value::Integer(4096)),
-        (&[("metric", "memory.HugePages_Total")], Value::Integer(0)),
-        (&[("metric", "net.TcpExt.ListenDrops")], Value::Counter(3)),
+        (&[("metric", "memory.Active(anon)")], MetricValue::Integer(4096)),
+        (&[("metric", "memory.HugePages_Total")], MetricValue::Integer(0)),
+        (&[("metric", "net.TcpExt.ListenDrops")], MetricValue::Counter(3)),
         (
             &[("metric", "net.interface.tx.errs"), ("interface", "eth0")],
-            Value::Counter(1),
+            MetricValue::Counter(1),
         ),
         (
             &[("metric", "disk.read.time"), ("device", "sda")],
-            Value::Counter(100),
+            MetricValue::Counter(100),
         ),
-        (&[("metric", "rss"), ("pid", "7")], Value::Integer(1)),
+        (&[("metric", "rss"), ("pid", "7")], MetricValue::Integer(1)),
     ];
     let expected = "# TYPE node_cpu_guest_seconds_total counter
 node_cpu_guest_seconds_total{cpu=\"0\",mode=\"nice\"} 0.1
@@ -72,8 +75,8 @@ node_netstat_TcpExt_ListenDrops 3
 # TYPE node_network_transmit_errs_total counter
 node_network_transmit_errs_total{device=\"eth0\"} 1
 ";
-    assert_eq!(shown(Format::Text, series), expected);
-    let open = shown(Format::OpenMetrics, series);
+    assert_eq!(render_series(ExpositionFormat::Text, series), expected);
+    let open = render_series(ExpositionFormat::OpenMetrics, series);
     assert!(
         open.contains("# TYPE node_cpu_seconds counter\nnode_cpu_seconds_total{"),
         "{open}"
@@ -88,7 +91,7 @@ node_network_transmit_errs_total{device=\"eth0\"} 1
 }
 
 #[test]
-fn parts_of_disks_are_left_out() {
+fn omits_disk_partitions() {
     for (device, expected) in [
         ("sda1", true),
         ("sdaa12", true),
@@ -105,22 +108,22 @@ fn parts_of_disks_are_left_out() {
         assert_eq!(is_partition(device), expected, "{device}");
     }
     let written = |device| [("device", device), ("metric", "disk.write.bytes")];
-    let series: &[(&[(&str, &str)], Value)] = &[
-        (&written("sda"), Value::Counter(5)),
-        (&written("sda1"), Value::Counter(5)),
+    let series: &[(&[(&str, &str)], MetricValue)] = &[
+        (&written("sda"), MetricValue::Counter(5)),
+        (&written("sda1"), MetricValue::Counter(5)),
         // The live value takes precedence over this recorded sample.
-        (&[("metric", "load_avg_1min")], Value::Float(0.5)),
+        (&[("metric", "load_avg_1min")], MetricValue::Float(0.5)),
     ];
     let expected = "# TYPE node_disk_written_bytes_total counter
 node_disk_written_bytes_total{device=\"sda\"} 5
 # TYPE node_load1 gauge
 node_load1 4.5
 ";
-    assert_eq!(shown(Format::Text, series), expected);
+    assert_eq!(render_series(ExpositionFormat::Text, series), expected);
 }
 
 #[test]
-fn odd_names_of_programs_spoil_nothing() {
+fn unusual_application_metric_names_keep_output_valid() {
     let program = |metric| {
         [
             ("group", "web"),
@@ -131,13 +134,13 @@ fn odd_names_of_programs_spoil_nothing() {
             ("9", ""),
         ]
     };
-    let text = shown(
-        Format::Text,
+    let text = render_series(
+        ExpositionFormat::Text,
         &[
-            (&program("requests"), Value::Counter(1)),
-            (&program("re.quests"), Value::Integer(2)),
-            (&program("re quests"), Value::Integer(3)),
-            (&program("requests_total"), Value::Float(f64::INFINITY)),
+            (&program("requests"), MetricValue::Counter(1)),
+            (&program("re.quests"), MetricValue::Integer(2)),
+            (&program("re quests"), MetricValue::Integer(3)),
+            (&program("requests_total"), MetricValue::Float(f64::INFINITY)),
         ],
     );
     assert_eq!(
@@ -154,18 +157,21 @@ fn odd_names_of_programs_spoil_nothing() {
         text.contains(last),
         "of two with the same labels the last counts: {text}"
     );
-    let series: &[(&[(&str, &str)], Value)] = &[
-        (&program("requests"), Value::Counter(1)),
-        (&program("requests_created"), Value::Integer(2)),
-        (&program("9 \u{1b}"), Value::Float(f64::NAN)),
+    let series: &[(&[(&str, &str)], MetricValue)] = &[
+        (&program("requests"), MetricValue::Counter(1)),
+        (&program("requests_created"), MetricValue::Integer(2)),
+        (&program("9 \u{1b}"), MetricValue::Float(f64::NAN)),
     ];
-    assert_eq!(openmetrics::check(&shown(Format::OpenMetrics, series)), Ok(()));
+    assert_eq!(
+        openmetrics::check(&render_series(ExpositionFormat::OpenMetrics, series)),
+        Ok(())
+    );
     let names: Vec<_> = text
         .lines()
         .map(|line| line.rsplit_once(' ').unwrap().0)
         .collect();
-    let mut once = names.clone();
-    once.sort_unstable();
-    once.dedup();
-    assert_eq!(once.len(), names.len(), "{text}");
+    let mut unique = names.clone();
+    unique.sort_unstable();
+    unique.dedup();
+    assert_eq!(unique.len(), names.len(), "{text}");
 }

@@ -6,22 +6,22 @@ use std::sync::OnceLock;
 
 /// One metric name and its description per line. A name that ends with a dot is the fallback for all metrics
 /// with that prefix.
-const TEXT: &str = include_str!("about.txt");
+const DESCRIPTIONS: &str = include_str!("about.txt");
 
 /// Returns the description of a built-in metric, or `None` for other names, such as application metrics.
 pub fn describe(metric: &str) -> Option<&'static str> {
     static TABLE: OnceLock<HashMap<&str, &str>> = OnceLock::new();
     let table = TABLE.get_or_init(|| lines().collect());
     let dots = metric.match_indices('.').rev();
-    let mut kinds = dots.filter_map(|(at, _)| metric.get(..=at));
+    let mut prefixes = dots.filter_map(|(at, _)| metric.get(..=at));
     table
         .get(metric)
         .copied()
-        .or_else(|| kinds.find_map(|kind| table.get(kind).copied()))
+        .or_else(|| prefixes.find_map(|prefix| table.get(prefix).copied()))
 }
 
 /// Returns the names of all metrics that have their own description, whether or not this node collects them.
-pub fn described<'a>() -> impl Iterator<Item = &'a str> {
+pub fn described_metrics<'a>() -> impl Iterator<Item = &'a str> {
     lines()
         .map(|(metric, _)| metric)
         .filter(|metric| !metric.ends_with('.'))
@@ -29,11 +29,11 @@ pub fn described<'a>() -> impl Iterator<Item = &'a str> {
 
 fn lines() -> impl Iterator<Item = (&'static str, &'static str)> {
     let split = |line: &'static str| line.split_once(' ').map(|(metric, text)| (metric, text.trim()));
-    TEXT.lines().filter_map(split)
+    DESCRIPTIONS.lines().filter_map(split)
 }
 
 /// Returns `true` if the metric is measured in bytes.
-pub fn is_size(metric: &str) -> bool {
+pub fn is_byte_metric(metric: &str) -> bool {
     let group = metric.strip_prefix("cgroup.memory.");
     metric.ends_with("bytes")
         || metric
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn metrics_have_their_own_sentence_or_that_of_their_kind() {
+    fn description_falls_back_to_prefix() {
         assert_eq!(describe("disk.read.ops"), Some("completed reads"));
         assert_eq!(
             describe("disk.read.merges"),
@@ -75,6 +75,10 @@ mod tests {
             lines().collect::<HashMap<_, _>>().len(),
             "each is there once"
         );
-        assert!(is_size("memory.MemTotal") && is_size("disk.read.bytes") && !is_size("cgroup.memory.killed"));
+        assert!(
+            is_byte_metric("memory.MemTotal")
+                && is_byte_metric("disk.read.bytes")
+                && !is_byte_metric("cgroup.memory.killed")
+        );
     }
 }

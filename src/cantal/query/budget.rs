@@ -3,44 +3,44 @@
 use crate::sys::monotonic;
 
 /// Maximum number of samples in one response.
-const SAMPLES: usize = 1_000_000;
+const MAX_SAMPLES: usize = 1_000_000;
 /// Maximum CPU time for selecting and processing the samples of one request.
-const TIME: u64 = 500;
+const MAX_CPU_TIME_MS: u64 = 500;
 
 /// The samples and CPU time that a query request may still use.
 #[derive(Debug)]
-pub struct Budget {
+pub struct QueryBudget {
     /// Number of samples that may still be returned.
-    pub samples: usize,
+    pub remaining_samples: usize,
     /// CPU time of this thread, in milliseconds, at which the budget is exhausted.
-    pub until: u64,
+    pub cpu_deadline_ms: u64,
 }
 
-impl Budget {
+impl QueryBudget {
     /// Creates the budget for one request.
-    pub fn new() -> Budget {
-        Budget {
-            samples: SAMPLES,
-            until: monotonic::processor_millis() + TIME,
+    pub fn new() -> QueryBudget {
+        QueryBudget {
+            remaining_samples: MAX_SAMPLES,
+            cpu_deadline_ms: monotonic::thread_cpu_millis() + MAX_CPU_TIME_MS,
         }
     }
 
     /// Deducts `series * samples` samples from the budget. Returns an error if not enough remain.
-    pub fn take(&mut self, series: usize, samples: usize) -> Result<(), String> {
-        let rest = self.samples.checked_sub(series.saturating_mul(samples));
-        self.samples = rest.ok_or_else(|| {
+    pub fn consume(&mut self, series: usize, samples: usize) -> Result<(), String> {
+        let rest = self.remaining_samples.checked_sub(series.saturating_mul(samples));
+        self.remaining_samples = rest.ok_or_else(|| {
             format!("the query is too large ({series} series with {samples} samples each); select fewer series or a shorter time range")
         })?;
         Ok(())
     }
 
     /// Returns an error if the CPU time is used up. Long computations must call this periodically.
-    pub fn check(&self) -> Result<(), String> {
-        if monotonic::processor_millis() <= self.until {
+    pub fn check_deadline(&self) -> Result<(), String> {
+        if monotonic::thread_cpu_millis() <= self.cpu_deadline_ms {
             Ok(())
         } else {
             Err(format!(
-                "the query timed out after {TIME} ms; select fewer series or use simpler conditions"
+                "the query timed out after {MAX_CPU_TIME_MS} ms; select fewer series or use simpler conditions"
             ))
         }
     }

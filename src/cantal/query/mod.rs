@@ -14,19 +14,21 @@ use std::collections::BTreeMap;
 
 use serde_derive::Serialize;
 
-pub use about::{describe, described, is_size};
-pub use budget::Budget;
-pub use names::metrics;
-pub use rule::Rule;
-use rule::{Extract, Function, Source};
+pub use about::{describe, described_metrics, is_byte_metric};
+pub use budget::QueryBudget;
+pub use names::list_metrics;
+pub use rule::QueryRule;
+use rule::{QueryFunction, QuerySource, SampleSelection};
 
-use super::history::{History, Key, Kind, Of, State, View};
-use crate::cluster::Now;
+use super::history::{
+    ApplicationStateSample, BucketStatistic, MetricHistory, SampleKind, SeriesKey, SeriesView,
+};
+use crate::cluster::ClockReading;
 
 /// The numeric value of one sample. It is serialized as a plain JSON number.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 #[serde(untagged)]
-pub enum Number {
+pub enum SampleValue {
     /// A monotonically increasing counter.
     Counter(u64),
     /// An integer gauge.
@@ -38,20 +40,20 @@ pub enum Number {
 /// One series in a query result. Its samples are ordered newest first and aligned with the timestamps of the
 /// result. A recently created series has fewer samples than there are timestamps.
 #[derive(Debug, PartialEq, Serialize)]
-pub struct Series {
+pub struct ResultSeries {
     /// Labels of the series. For a sum, the labels that it was grouped by.
-    pub key: Key,
+    pub key: SeriesKey,
     /// Sample values. Missing samples are serialized as `null`.
-    pub values: Vec<Option<Number>>,
+    pub values: Vec<Option<SampleValue>>,
 }
 
 /// The latest value of a series, or its change over a period.
 #[derive(Debug, PartialEq, Serialize)]
-pub struct Tip {
+pub struct LatestValue {
     /// Labels of the series.
-    pub key: Key,
+    pub key: SeriesKey,
     /// The latest value or, for a difference query, the change.
-    pub value: Number,
+    pub value: SampleValue,
     /// Time of the latest sample, in milliseconds since the Unix epoch.
     pub time: u64,
     /// For a difference query, the time of the oldest sample used.
@@ -61,9 +63,9 @@ pub struct Tip {
 
 /// The latest value of a state metric, a text in which an application reports its current activity.
 #[derive(Debug, PartialEq, Serialize)]
-pub struct StateTip {
+pub struct LatestState {
     /// Labels that identify the state metric and its process.
-    pub key: Key,
+    pub key: SeriesKey,
     /// The state text reported by the application.
     pub text: String,
     /// Time at which the state was entered, in milliseconds since the Unix epoch, or 0 if no state is set.
@@ -75,53 +77,53 @@ pub struct StateTip {
 /// The result of one metric query.
 #[derive(Debug, PartialEq, Serialize)]
 #[serde(untagged)]
-pub enum Answer {
+pub enum MetricQueryResult {
     /// Sample history of the matching series.
     Series {
         /// Sample timestamps, in milliseconds since the Unix epoch.
         times: Vec<u64>,
         /// The matching series, in unspecified order.
-        series: Vec<Series>,
+        series: Vec<ResultSeries>,
         /// Whether the query summed all matches into at most one series.
         #[serde(skip)]
         is_sum: bool,
     },
     /// One value for each matching series.
-    Tips {
+    LatestValues {
         /// The values, in unspecified order.
-        tips: Vec<Tip>,
+        tips: Vec<LatestValue>,
     },
     /// The matching application states.
     States {
         /// The states, in unspecified order.
-        states: Vec<StateTip>,
+        states: Vec<LatestState>,
     },
 }
 
-impl Number {
+impl SampleValue {
     /// Converts the raw bits of a stored sample.
-    pub fn new(kind: Kind, bits: u64) -> Number {
+    pub fn new(kind: SampleKind, bits: u64) -> SampleValue {
         match kind {
-            Kind::Counter => Number::Counter(bits),
-            Kind::Integer => Number::Integer(bits as i64),
-            Kind::Float => Number::Float(f64::from_bits(bits)),
+            SampleKind::Counter => SampleValue::Counter(bits),
+            SampleKind::Integer => SampleValue::Integer(bits as i64),
+            SampleKind::Float => SampleValue::Float(f64::from_bits(bits)),
         }
     }
 
     /// Converts the value to `f64`, which may lose precision.
-    pub fn float(self) -> f64 {
+    pub fn to_f64(self) -> f64 {
         match self {
-            Number::Counter(n) => n as f64,
-            Number::Integer(n) => n as f64,
-            Number::Float(n) => n,
+            SampleValue::Counter(n) => n as f64,
+            SampleValue::Integer(n) => n as f64,
+            SampleValue::Float(n) => n,
         }
     }
 
-    fn plus(self, other: Number) -> Number {
+    fn plus(self, other: SampleValue) -> SampleValue {
         match (self, other) {
-            (Number::Counter(a), Number::Counter(b)) => Number::Counter(a.saturating_add(b)),
-            (Number::Integer(a), Number::Integer(b)) => Number::Integer(a.saturating_add(b)),
-            (a, b) => Number::Float(a.float() + b.float()),
+            (SampleValue::Counter(a), SampleValue::Counter(b)) => SampleValue::Counter(a.saturating_add(b)),
+            (SampleValue::Integer(a), SampleValue::Integer(b)) => SampleValue::Integer(a.saturating_add(b)),
+            (a, b) => SampleValue::Float(a.to_f64() + b.to_f64()),
         }
     }
 
@@ -129,103 +131,125 @@ impl Number {
     ///
     /// A counter that dropped sharply was reset, so its increase is its current value. A counter that dropped
     /// by less than an eighth was only corrected, so its increase is unknown and reported as zero.
-    pub fn change(self, before: Number) -> Number {
+    pub fn change_since(self, before: SampleValue) -> SampleValue {
         match (self, before) {
-            (Number::Counter(new), Number::Counter(old)) if new >= old => Number::Counter(new - old),
-            (Number::Counter(new), Number::Counter(old)) if new > old - old / 8 => Number::Counter(0),
-            (Number::Counter(new), Number::Counter(_)) => Number::Counter(new),
-            (Number::Integer(new), Number::Integer(old)) => Number::Integer(new.saturating_sub(old)),
-            (new, old) => Number::Float(new.float() - old.float()),
+            (SampleValue::Counter(new), SampleValue::Counter(old)) if new >= old => {
+                SampleValue::Counter(new - old)
+            }
+            (SampleValue::Counter(new), SampleValue::Counter(old)) if new > old - old / 8 => {
+                SampleValue::Counter(0)
+            }
+            (SampleValue::Counter(new), SampleValue::Counter(_)) => SampleValue::Counter(new),
+            (SampleValue::Integer(new), SampleValue::Integer(old)) => {
+                SampleValue::Integer(new.saturating_sub(old))
+            }
+            (new, old) => SampleValue::Float(new.to_f64() - old.to_f64()),
         }
     }
 }
 
-impl StateTip {
+impl LatestState {
     /// Converts a state stored in the history.
-    pub fn new(key: Key, state: &State, now: Now) -> StateTip {
-        StateTip {
+    pub fn new(key: SeriesKey, state: &ApplicationStateSample, now: ClockReading) -> LatestState {
+        LatestState {
             key,
             text: state.text.clone(),
             since: state.since,
-            time: now.date(state.seen),
+            time: now.to_wall_time(state.last_seen),
         }
     }
 }
 
-impl Rule {
+impl QueryRule {
     /// Evaluates the query at time `now`. Returns an error message if the query is invalid or exceeds
     /// `budget`.
-    pub fn answer(&self, history: &History, now: Now, budget: &mut Budget) -> Result<Answer, String> {
-        if let Source::Day(of) = self.source {
-            return self.day(of, history, now, budget);
+    pub fn evaluate(
+        &self,
+        history: &MetricHistory,
+        now: ClockReading,
+        budget: &mut QueryBudget,
+    ) -> Result<MetricQueryResult, String> {
+        if let QuerySource::Day(statistic) = self.source {
+            return self.evaluate_day(statistic, history, now, budget);
         }
-        if self.source == Source::States {
-            let found = self.find(history.states(), |(key, _)| key, budget)?;
+        if self.source == QuerySource::States {
+            let found = self.filter_matching(history.states(), |(key, _)| key, budget)?;
             let states = found
                 .into_iter()
-                .map(|(key, state)| StateTip::new(key, state, now));
-            return Ok(Answer::States {
+                .map(|(key, state)| LatestState::new(key, state, now));
+            return Ok(MetricQueryResult::States {
                 states: states.collect(),
             });
         }
-        let times: Vec<u64> = history.times().map(|at| now.past(at)).collect();
-        let count = self.extract.count(&times);
+        let times: Vec<u64> = history.times().map(|at| now.signed_to_wall_time(at)).collect();
+        let count = self.extract.sample_count(&times);
         // A query for a time range omits series that ended before the range began.
-        let reach = match self.extract {
-            Extract::Tip | Extract::Difference(_) => u64::MAX,
-            Extract::Samples(_) | Extract::Time(_) => count as u64,
+        let max_age = match self.extract {
+            SampleSelection::Latest | SampleSelection::Difference(_) => u64::MAX,
+            SampleSelection::Samples(_) | SampleSelection::Time(_) => count as u64,
         };
-        let there = history.series().filter(|view| view.last().1 < reach);
-        let found = self.find(there, |view| view.key(), budget)?;
+        let present = history.series().filter(|view| view.last().1 < max_age);
+        let found = self.filter_matching(present, |view| view.key(), budget)?;
         match self.extract {
-            Extract::Tip => return self.tips(found.iter().filter_map(|view| tip(view, &times))),
-            Extract::Difference(most) => {
-                budget.take(found.len(), most.min(times.len()))?;
-                return self.tips(found.iter().filter_map(|view| difference(view, most, &times)));
+            SampleSelection::Latest => {
+                return self.latest_values_result(found.iter().filter_map(|view| latest_value(view, &times)))
             }
-            Extract::Samples(_) | Extract::Time(_) => budget.take(found.len(), count)?,
+            SampleSelection::Difference(max_samples) => {
+                budget.consume(found.len(), max_samples.min(times.len()))?;
+                return self.latest_values_result(
+                    found
+                        .iter()
+                        .filter_map(|view| difference(view, max_samples, &times)),
+                );
+            }
+            SampleSelection::Samples(_) | SampleSelection::Time(_) => budget.consume(found.len(), count)?,
         }
         let series = found.iter().map(|view| {
             let samples = view.samples(count).into_iter();
-            let values = samples.map(|bits| bits.map(|bits| Number::new(view.kind(), bits)));
-            Series {
+            let values = samples.map(|bits| bits.map(|bits| SampleValue::new(view.kind(), bits)));
+            ResultSeries {
                 key: view.key().clone(),
                 values: values.collect(),
             }
         });
-        self.applied(times.into_iter().take(count).collect(), series.collect(), budget)
+        self.apply_functions(times.into_iter().take(count).collect(), series.collect(), budget)
     }
 
     /// Returns the items whose key matches the query's condition.
-    fn find<T>(
+    fn filter_matching<T>(
         &self,
-        all: impl Iterator<Item = T>,
-        key: impl Fn(&T) -> &Key,
-        budget: &Budget,
+        items: impl Iterator<Item = T>,
+        key: impl Fn(&T) -> &SeriesKey,
+        budget: &QueryBudget,
     ) -> Result<Vec<T>, String> {
         let mut found = Vec::new();
         // Check the time budget only periodically, because reading the clock costs more than a simple
         // condition.
-        let pause = (1024 / self.condition.weight()).max(1);
-        for (number, one) in all.enumerate() {
-            if number % pause == 0 {
-                budget.check()?;
+        let check_interval = (1024 / self.condition.cost()).max(1);
+        for (number, item) in items.enumerate() {
+            if number % check_interval == 0 {
+                budget.check_deadline()?;
             }
-            if self.condition.holds(key(&one)) {
-                found.push(one);
+            if self.condition.matches(key(&item)) {
+                found.push(item);
             }
         }
         Ok(found)
     }
 
-    fn applied(&self, times: Vec<u64>, series: Vec<Series>, budget: &Budget) -> Result<Answer, String> {
+    fn apply_functions(
+        &self,
+        times: Vec<u64>,
+        series: Vec<ResultSeries>,
+        budget: &QueryBudget,
+    ) -> Result<MetricQueryResult, String> {
         let mut samples = (times, series);
         for function in &self.functions {
-            budget.check()?;
+            budget.check_deadline()?;
             samples = apply(samples, function);
         }
-        let ((times, series), is_sum) = (samples, self.functions.contains(&Function::Sum));
-        Ok(Answer::Series {
+        let ((times, series), is_sum) = (samples, self.functions.contains(&QueryFunction::Sum));
+        Ok(MetricQueryResult::Series {
             times,
             series,
             is_sum,
@@ -233,33 +257,51 @@ impl Rule {
     }
 
     /// Evaluates the query against the downsampled history of the last day.
-    fn day(&self, of: Of, history: &History, now: Now, budget: &mut Budget) -> Result<Answer, String> {
-        if matches!(self.extract, Extract::Tip | Extract::Difference(_)) {
+    fn evaluate_day(
+        &self,
+        statistic: BucketStatistic,
+        history: &MetricHistory,
+        now: ClockReading,
+        budget: &mut QueryBudget,
+    ) -> Result<MetricQueryResult, String> {
+        if matches!(
+            self.extract,
+            SampleSelection::Latest | SampleSelection::Difference(_)
+        ) {
             return Err(
                 "this source supports only sample history; set \"extract\" to HistoryByNum or HistoryByTime"
                     .into(),
             );
         }
-        let times: Vec<u64> = history.day().times().map(|at| now.past(at)).collect();
-        let count = self.extract.count(&times);
-        let found = self.find(history.day().keys(), |key| key, budget)?;
-        budget.take(found.len(), count)?;
+        let times: Vec<u64> = history
+            .day()
+            .times()
+            .map(|at| now.signed_to_wall_time(at))
+            .collect();
+        let count = self.extract.sample_count(&times);
+        let found = self.filter_matching(history.day().keys(), |key| key, budget)?;
+        budget.consume(found.len(), count)?;
         let series = found.into_iter().filter_map(|key| {
-            let (kind, values) = history.day().samples(&key, of, count)?;
-            let number = |bits: Option<u64>| bits.map(|bits| Number::new(kind, bits));
+            let (kind, values) = history.day().samples(&key, statistic, count)?;
+            let number = |bits: Option<u64>| bits.map(|bits| SampleValue::new(kind, bits));
             let values = values.into_iter().map(number).collect();
-            Some(Series { key, values })
+            Some(ResultSeries { key, values })
         });
-        self.applied(
+        self.apply_functions(
             times.iter().take(count).copied().collect(),
             series.collect(),
             budget,
         )
     }
 
-    fn tips(&self, tips: impl Iterator<Item = Tip>) -> Result<Answer, String> {
+    fn latest_values_result(
+        &self,
+        latest_values_result: impl Iterator<Item = LatestValue>,
+    ) -> Result<MetricQueryResult, String> {
         match self.functions.first() {
-            None => Ok(Answer::Tips { tips: tips.collect() }),
+            None => Ok(MetricQueryResult::LatestValues {
+                tips: latest_values_result.collect(),
+            }),
             Some(_) => Err(
                 "functions require sample history; set \"extract\" to HistoryByNum or HistoryByTime".into(),
             ),
@@ -267,13 +309,13 @@ impl Rule {
     }
 }
 
-impl Extract {
+impl SampleSelection {
     /// Returns how many of `times`, counted from the newest, the query selects.
-    fn count(self, times: &[u64]) -> usize {
+    fn sample_count(self, times: &[u64]) -> usize {
         match self {
-            Extract::Tip | Extract::Difference(_) => 0,
-            Extract::Samples(count) => count.min(times.len()),
-            Extract::Time(span) => {
+            SampleSelection::Latest | SampleSelection::Difference(_) => 0,
+            SampleSelection::Samples(count) => count.min(times.len()),
+            SampleSelection::Time(span) => {
                 let newest = times.first().copied().unwrap_or(0);
                 let enough = times.iter().position(|at| newest.saturating_sub(*at) >= span);
                 enough.map_or(times.len(), |at| at + 1)
@@ -283,11 +325,11 @@ impl Extract {
 }
 
 /// Returns the latest value of a series.
-pub fn tip(view: &View<'_>, times: &[u64]) -> Option<Tip> {
+pub fn latest_value(view: &SeriesView<'_>, times: &[u64]) -> Option<LatestValue> {
     let (bits, age) = view.last();
-    Some(Tip {
+    Some(LatestValue {
         key: view.key().clone(),
-        value: Number::new(view.kind(), bits),
+        value: SampleValue::new(view.kind(), bits),
         time: *times.get(usize::try_from(age).ok()?)?,
         since: None,
     })
@@ -295,44 +337,45 @@ pub fn tip(view: &View<'_>, times: &[u64]) -> Option<Tip> {
 
 /// Returns the change over the last `max_samples` intervals. Adding up the individual steps handles counter
 /// resets.
-fn difference(view: &View<'_>, most: usize, times: &[u64]) -> Option<Tip> {
-    let samples = view.samples(most.saturating_add(1)).into_iter().zip(times);
-    let there = samples.filter_map(|(bits, time)| Some((Number::new(view.kind(), bits?), *time)));
-    let there: Vec<(Number, u64)> = there.collect();
-    let steps = there
+fn difference(view: &SeriesView<'_>, max_samples: usize, times: &[u64]) -> Option<LatestValue> {
+    let samples = view.samples(max_samples.saturating_add(1)).into_iter().zip(times);
+    let present = samples.filter_map(|(bits, time)| Some((SampleValue::new(view.kind(), bits?), *time)));
+    let present: Vec<(SampleValue, u64)> = present.collect();
+    let steps = present
         .windows(2)
-        .filter_map(|pair| Some(pair.first()?.0.change(pair.get(1)?.0)));
-    Some(Tip {
+        .filter_map(|pair| Some(pair.first()?.0.change_since(pair.get(1)?.0)));
+    Some(LatestValue {
         key: view.key().clone(),
-        value: steps.reduce(Number::plus)?,
-        time: there.first()?.1,
-        since: there.last().map(|(_, time)| *time),
+        value: steps.reduce(SampleValue::plus)?,
+        time: present.first()?.1,
+        since: present.last().map(|(_, time)| *time),
     })
 }
 
-type Samples = (Vec<u64>, Vec<Series>);
+type TimestampedSeries = (Vec<u64>, Vec<ResultSeries>);
 
-fn apply((times, series): Samples, function: &Function) -> Samples {
+fn apply((times, series): TimestampedSeries, function: &QueryFunction) -> TimestampedSeries {
     match function {
-        Function::Derivative => derivative(times, series),
-        Function::Sum => {
-            let all = sum(&series.iter().collect::<Vec<_>>(), Key::new(&[]));
-            (times, if series.is_empty() { series } else { vec![all] })
+        QueryFunction::Derivative => derivative(times, series),
+        QueryFunction::Sum => {
+            let total = sum(&series.iter().collect::<Vec<_>>(), SeriesKey::new(&[]));
+            (times, if series.is_empty() { series } else { vec![total] })
         }
-        Function::SumBy(name, total) => {
-            let mut groups: BTreeMap<&str, Vec<&Series>> = BTreeMap::new();
-            for one in &series {
-                one.key
+        QueryFunction::SumBy(name, total) => {
+            let mut groups: BTreeMap<&str, Vec<&ResultSeries>> = BTreeMap::new();
+            for member in &series {
+                member
+                    .key
                     .get(name)
                     .into_iter()
-                    .for_each(|value| groups.entry(value).or_default().push(one));
+                    .for_each(|value| groups.entry(value).or_default().push(member));
             }
             let sums = groups
                 .iter()
-                .map(|(value, parts)| sum(parts, Key::new(&[(name, value)])));
-            let mut sums: Vec<Series> = sums.collect();
+                .map(|(value, parts)| sum(parts, SeriesKey::new(&[(name, value)])));
+            let mut sums: Vec<ResultSeries> = sums.collect();
             if *total && sums.len() > 1 {
-                sums.push(sum(&sums.iter().collect::<Vec<_>>(), Key::new(&[])));
+                sums.push(sum(&sums.iter().collect::<Vec<_>>(), SeriesKey::new(&[])));
             }
             (times, sums)
         }
@@ -340,22 +383,22 @@ fn apply((times, series): Samples, function: &Function) -> Samples {
 }
 
 /// Computes the per-second rate between adjacent samples. Each rate gets the timestamp of the newer sample.
-fn derivative(times: Vec<u64>, series: Vec<Series>) -> Samples {
-    let rate = |values: &[Option<Number>], times: &[u64]| {
+fn derivative(times: Vec<u64>, series: Vec<ResultSeries>) -> TimestampedSeries {
+    let rate = |values: &[Option<SampleValue>], times: &[u64]| {
         let (&[newer, older], &[end, start]) = (values, times) else {
             return None;
         };
         let seconds = end.saturating_sub(start) as f64 / 1000.0;
-        (seconds > 0.0).then_some(Number::Float(newer?.change(older?).float() / seconds))
+        (seconds > 0.0).then_some(SampleValue::Float(newer?.change_since(older?).to_f64() / seconds))
     };
-    let rates = series.into_iter().map(|one| Series {
-        values: one
+    let rates = series.into_iter().map(|input| ResultSeries {
+        values: input
             .values
             .windows(2)
             .zip(times.windows(2))
             .map(|(v, t)| rate(v, t))
             .collect(),
-        key: one.key,
+        key: input.key,
     });
     let rates = rates.collect();
     (
@@ -369,16 +412,16 @@ fn derivative(times: Vec<u64>, series: Vec<Series>) -> Samples {
 
 /// Sums the series sample by sample, skipping missing and non-finite values. A sum is missing only if all its
 /// inputs are skipped.
-fn sum(series: &[&Series], key: Key) -> Series {
-    let longest = series.iter().map(|one| one.values.len()).max().unwrap_or(0);
+fn sum(series: &[&ResultSeries], key: SeriesKey) -> ResultSeries {
+    let max_len = series.iter().map(|input| input.values.len()).max().unwrap_or(0);
     let at = |index: usize| {
-        let there = series.iter().filter_map(|one| *one.values.get(index)?);
-        there
-            .filter(|value| value.float().is_finite())
-            .reduce(Number::plus)
+        let present = series.iter().filter_map(|input| *input.values.get(index)?);
+        present
+            .filter(|value| value.to_f64().is_finite())
+            .reduce(SampleValue::plus)
     };
-    Series {
+    ResultSeries {
         key,
-        values: (0..longest).map(at).collect(),
+        values: (0..max_len).map(at).collect(),
     }
 }

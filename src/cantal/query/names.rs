@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_derive::Serialize;
 
 use super::about::describe;
-use crate::cantal::history::{History, Kind};
+use crate::cantal::history::{MetricHistory, SampleKind};
 
 /// Summary of all series that have the same metric name.
 #[derive(Debug, Default, PartialEq, Serialize)]
-pub struct Metric {
+pub struct MetricSummary {
     /// Description of a built-in metric. Application metrics have none.
     #[serde(skip_serializing_if = "Option::is_none")]
     about: Option<&'static str>,
@@ -22,41 +22,43 @@ pub struct Metric {
 }
 
 /// Returns a summary of each metric of the last hour, by metric name.
-pub fn metrics(history: &History) -> BTreeMap<String, Metric> {
-    let mut all: BTreeMap<String, Metric> = BTreeMap::new();
+pub fn list_metrics(history: &MetricHistory) -> BTreeMap<String, MetricSummary> {
+    let mut summaries: BTreeMap<String, MetricSummary> = BTreeMap::new();
     for view in history.series() {
         let key = view.key();
         // Older client libraries publish some values without a `metric` label.
         let Some(name) = key.get("metric") else { continue };
-        let metric = all.entry(name.into()).or_default();
+        let metric = summaries.entry(name.into()).or_default();
         // An application metric may have the same name as a built-in metric.
-        let is_own = key.get("group").is_some() || key.get("state").is_some();
-        metric.about = metric.about.or_else(|| describe(name).filter(|_| !is_own));
-        metric.is_counted |= view.kind() == Kind::Counter;
+        let is_application_metric = key.get("group").is_some() || key.get("state").is_some();
+        metric.about = metric
+            .about
+            .or_else(|| describe(name).filter(|_| !is_application_metric));
+        metric.is_counted |= view.kind() == SampleKind::Counter;
         metric.series += 1;
         let names = key.pairs().map(|(name, _)| name).filter(|name| *name != "metric");
         metric.names.extend(names.map(String::from));
     }
-    all
+    summaries
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::cantal::history::tests::LIMITS;
-    use crate::metrics::values::Value;
+    use crate::metrics::values::MetricValue;
 
     #[test]
-    fn metrics_are_known_by_name() {
-        let mut history = History::new(LIMITS);
-        history.begin(0);
-        history.record(&[("metric", "bytes"), ("device", "a")], Value::Counter(5));
+    fn lists_metrics_by_name() {
+        let mut history = MetricHistory::new(LIMITS);
+        history.begin_scan(0);
+        history.record(&[("metric", "bytes"), ("device", "a")], MetricValue::Counter(5));
         history.record(
             &[("metric", "bytes"), ("device", "b"), ("pid", "1")],
-            Value::Counter(5),
+            MetricValue::Counter(5),
         );
-        history.record(&[("metric", "load")], Value::Float(0.5));
-        let json = serde_json::to_string(&metrics(&history)).unwrap();
+        history.record(&[("metric", "load")], MetricValue::Float(0.5));
+        let json = serde_json::to_string(&list_metrics(&history)).unwrap();
         let bytes = r#""bytes":{"is_counted":true,"series":2,"names":["device","pid"]}"#;
         assert_eq!(
             json,

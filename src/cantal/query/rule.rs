@@ -10,53 +10,53 @@
 use regex::{Regex, RegexBuilder};
 use serde_json::{json, Value as Json};
 
-use super::Budget;
-use crate::cantal::history::{Key, Of};
+use super::QueryBudget;
+use crate::cantal::history::{BucketStatistic, SeriesKey};
 
 /// Memory limit for a compiled regular expression. Any client can submit one.
-const REGEX_SIZE: usize = 1 << 20;
+const MAX_REGEX_BYTES: usize = 1 << 20;
 
 /// A parsed query against the metric history.
 #[derive(Debug)]
-pub struct Rule {
+pub struct QueryRule {
     /// The data set to query.
-    pub source: Source,
+    pub source: QuerySource,
     /// The filter that selects series by their labels.
-    pub condition: Condition,
+    pub condition: LabelCondition,
     /// The samples to take from each selected series.
-    pub extract: Extract,
+    pub extract: SampleSelection,
     /// Functions to apply to the result, in order.
-    pub functions: Vec<Function>,
+    pub functions: Vec<QueryFunction>,
 }
 
 /// The data set that a query reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Source {
+pub enum QuerySource {
     /// Full-resolution metrics of the last hour.
     Fine,
     /// State metrics of applications.
     States,
     /// Metrics of the last day, with one value per 30 seconds.
-    Day(Of),
+    Day(BucketStatistic),
 }
 
 /// A filter on the labels of a series. Every comparison with a missing label is false, including `NotEq`.
 #[derive(Debug)]
-pub enum Condition {
+pub enum LabelCondition {
     Eq(String, String),
     NotEq(String, String),
     Matches(String, Regex),
     Has(String),
-    And(Box<[Condition; 2]>),
-    Or(Box<[Condition; 2]>),
-    Not(Box<Condition>),
+    And(Box<[LabelCondition; 2]>),
+    Or(Box<[LabelCondition; 2]>),
+    Not(Box<LabelCondition>),
 }
 
 /// The samples that a query takes from each series.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Extract {
+pub enum SampleSelection {
     /// The latest value.
-    Tip,
+    Latest,
     /// The change over the given number of samples.
     Difference(usize),
     /// The given number of most recent samples.
@@ -67,7 +67,7 @@ pub enum Extract {
 
 /// A function that transforms the series in a query result.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Function {
+pub enum QueryFunction {
     /// The rate of change per second.
     Derivative,
     /// The sum of all series.
@@ -76,144 +76,149 @@ pub enum Function {
     SumBy(String, bool),
 }
 
-impl Rule {
+impl QueryRule {
     /// Parses a query from JSON. The error message describes the invalid part.
-    pub fn parse(json: &Json, budget: &Budget) -> Result<Rule, String> {
+    pub fn parse(json: &Json, budget: &QueryBudget) -> Result<QueryRule, String> {
         let series = json.get("series").ok_or("\"series\" is missing")?;
         let source = match series.get("source").and_then(Json::as_str) {
-            Some("Fine") => Source::Fine,
-            Some("Tip") => Source::States,
-            Some("Day") => Source::Day(Of::Mean),
-            Some("DayMin") => Source::Day(Of::Min),
-            Some("DayMax") => Source::Day(Of::Max),
+            Some("Fine") => QuerySource::Fine,
+            Some("Tip") => QuerySource::States,
+            Some("Day") => QuerySource::Day(BucketStatistic::Mean),
+            Some("DayMin") => QuerySource::Day(BucketStatistic::Min),
+            Some("DayMax") => QuerySource::Day(BucketStatistic::Max),
             _ => return Err(
                 "\"source\" must be \"Fine\" (numbers), \"Tip\" (states), \"Day\", \"DayMin\" or \"DayMax\""
                     .into(),
             ),
         };
         let functions = json.get("functions").and_then(Json::as_array);
-        Ok(Rule {
+        Ok(QueryRule {
             source,
-            condition: condition(series.get("condition").ok_or("\"condition\" is missing")?, budget)?,
-            extract: extract(json.get("extract").ok_or("\"extract\" is missing")?)?,
+            condition: parse_condition(series.get("condition").ok_or("\"condition\" is missing")?, budget)?,
+            extract: parse_sample_selection(json.get("extract").ok_or("\"extract\" is missing")?)?,
             functions: functions
                 .ok_or("\"functions\" is missing; specify a list, which may be empty")?
                 .iter()
-                .map(function)
+                .map(parse_function)
                 .collect::<Result<_, _>>()?,
         })
     }
 }
 
 /// Splits a JSON array `["Name", argument, …]` into its name and arguments.
-fn call(json: &Json) -> Option<(&str, &[Json])> {
+fn split_call(json: &Json) -> Option<(&str, &[Json])> {
     let (name, arguments) = json.as_array()?.split_first()?;
     Some((name.as_str()?, arguments))
 }
 
-fn wrong(json: &Json, known: &str) -> String {
-    format!("invalid value {}; expected one of {known}", short(json))
+fn invalid_value_message(json: &Json, expected: &str) -> String {
+    format!(
+        "invalid value {}; expected one of {expected}",
+        truncate_json(json)
+    )
 }
 
-fn short(json: &Json) -> String {
+fn truncate_json(json: &Json) -> String {
     json.to_string().chars().take(100).collect()
 }
 
-fn condition(json: &Json, budget: &Budget) -> Result<Condition, String> {
-    const KNOWN: &str = "[\"Eq\", name, value], [\"NotEq\", name, value], [\"RegexLike\", name, regex], \
+fn parse_condition(json: &Json, budget: &QueryBudget) -> Result<LabelCondition, String> {
+    const EXPECTED: &str = "[\"Eq\", name, value], [\"NotEq\", name, value], [\"RegexLike\", name, regex], \
          [\"Has\", name], [\"And\", a, b], [\"Or\", a, b], [\"Not\", a]";
-    let wrong = || wrong(json, KNOWN);
-    let (name, arguments) = call(json).ok_or_else(wrong)?;
+    let invalid = || invalid_value_message(json, EXPECTED);
+    let (name, arguments) = split_call(json).ok_or_else(invalid)?;
     let text = |at: usize| {
         arguments
             .get(at)
             .and_then(Json::as_str)
             .map(String::from)
-            .ok_or_else(wrong)
+            .ok_or_else(invalid)
     };
-    let part = |at: usize| condition(arguments.get(at).ok_or_else(wrong)?, budget);
+    let part = |at: usize| parse_condition(arguments.get(at).ok_or_else(invalid)?, budget);
     Ok(match (name, arguments.len()) {
-        ("Eq", 2) => Condition::Eq(text(0)?, text(1)?),
-        ("NotEq", 2) => Condition::NotEq(text(0)?, text(1)?),
+        ("Eq", 2) => LabelCondition::Eq(text(0)?, text(1)?),
+        ("NotEq", 2) => LabelCondition::NotEq(text(0)?, text(1)?),
         ("RegexLike", 2) => {
             let expression = text(1)?;
-            budget.check()?;
-            let built = RegexBuilder::new(&expression).size_limit(REGEX_SIZE).build();
-            let wrong = |e: regex::Error| {
+            budget.check_deadline()?;
+            let built = RegexBuilder::new(&expression).size_limit(MAX_REGEX_BYTES).build();
+            let invalid_regex = |e: regex::Error| {
                 // Use only the last line of the error, because the earlier lines repeat the expression.
-                let why = e.to_string();
-                let why = why
+                let reason = e.to_string();
+                let reason = reason
                     .lines()
                     .last()
                     .unwrap_or_default()
                     .trim_start_matches("error: ");
                 format!(
-                    "{} is not a valid regular expression: {why}",
-                    short(&json!(expression))
+                    "{} is not a valid regular expression: {reason}",
+                    truncate_json(&json!(expression))
                 )
             };
-            Condition::Matches(text(0)?, built.map_err(wrong)?)
+            LabelCondition::Matches(text(0)?, built.map_err(invalid_regex)?)
         }
-        ("Has", 1) => Condition::Has(text(0)?),
-        ("And", 2) => Condition::And(Box::new([part(0)?, part(1)?])),
-        ("Or", 2) => Condition::Or(Box::new([part(0)?, part(1)?])),
-        ("Not", 1) => Condition::Not(Box::new(part(0)?)),
-        _ => return Err(wrong()),
+        ("Has", 1) => LabelCondition::Has(text(0)?),
+        ("And", 2) => LabelCondition::And(Box::new([part(0)?, part(1)?])),
+        ("Or", 2) => LabelCondition::Or(Box::new([part(0)?, part(1)?])),
+        ("Not", 1) => LabelCondition::Not(Box::new(part(0)?)),
+        _ => return Err(invalid()),
     })
 }
 
-fn extract(json: &Json) -> Result<Extract, String> {
-    const KNOWN: &str =
+fn parse_sample_selection(json: &Json) -> Result<SampleSelection, String> {
+    const EXPECTED: &str =
         "[\"Tip\"], [\"DiffToAtMost\", samples], [\"HistoryByNum\", samples], [\"HistoryByTime\", ms]";
-    let wrong = || wrong(json, KNOWN);
-    let (name, arguments) = call(json).ok_or_else(wrong)?;
-    let number = || arguments.first().and_then(Json::as_u64).ok_or_else(wrong);
+    let invalid = || invalid_value_message(json, EXPECTED);
+    let (name, arguments) = split_call(json).ok_or_else(invalid)?;
+    let number = || arguments.first().and_then(Json::as_u64).ok_or_else(invalid);
     let count = || number().map(|n| usize::try_from(n).unwrap_or(usize::MAX));
     Ok(match (name, arguments.len()) {
-        ("Tip", 0) => Extract::Tip,
-        ("DiffToAtMost", 1) => Extract::Difference(count()?),
-        ("HistoryByNum", 1) => Extract::Samples(count()?),
-        ("HistoryByTime", 1) => Extract::Time(number()?),
-        _ => return Err(wrong()),
+        ("Tip", 0) => SampleSelection::Latest,
+        ("DiffToAtMost", 1) => SampleSelection::Difference(count()?),
+        ("HistoryByNum", 1) => SampleSelection::Samples(count()?),
+        ("HistoryByTime", 1) => SampleSelection::Time(number()?),
+        _ => return Err(invalid()),
     })
 }
 
-fn function(json: &Json) -> Result<Function, String> {
-    const KNOWN: &str =
+fn parse_function(json: &Json) -> Result<QueryFunction, String> {
+    const EXPECTED: &str =
         "[\"NonNegativeDerivative\"], [\"Sum\", \"Ignore\"], [\"SumBy\", label, \"Ignore\", total], \
          where total is true to add a grand total, or false";
-    let wrong = || wrong(json, KNOWN);
-    match call(json).ok_or_else(wrong)? {
-        ("NonNegativeDerivative", []) => Ok(Function::Derivative),
-        ("Sum", [mode]) if mode == "Ignore" => Ok(Function::Sum),
+    let invalid = || invalid_value_message(json, EXPECTED);
+    match split_call(json).ok_or_else(invalid)? {
+        ("NonNegativeDerivative", []) => Ok(QueryFunction::Derivative),
+        ("Sum", [mode]) if mode == "Ignore" => Ok(QueryFunction::Sum),
         ("SumBy", [Json::String(name), mode, Json::Bool(total)]) if mode == "Ignore" => {
-            Ok(Function::SumBy(name.clone(), *total))
+            Ok(QueryFunction::SumBy(name.clone(), *total))
         }
-        _ => Err(wrong()),
+        _ => Err(invalid()),
     }
 }
 
-impl Condition {
+impl LabelCondition {
     /// Returns the worst-case cost of evaluating the condition, in units of one string comparison.
-    pub fn weight(&self) -> usize {
+    pub fn cost(&self) -> usize {
         match self {
-            Condition::Eq(..) | Condition::NotEq(..) | Condition::Has(_) => 1,
-            Condition::Matches(..) => 64,
-            Condition::And(parts) | Condition::Or(parts) => parts.iter().map(Condition::weight).sum(),
-            Condition::Not(part) => part.weight(),
+            LabelCondition::Eq(..) | LabelCondition::NotEq(..) | LabelCondition::Has(_) => 1,
+            LabelCondition::Matches(..) => 64,
+            LabelCondition::And(parts) | LabelCondition::Or(parts) => {
+                parts.iter().map(LabelCondition::cost).sum()
+            }
+            LabelCondition::Not(part) => part.cost(),
         }
     }
 
     /// Returns `true` if `key` satisfies the condition.
-    pub fn holds(&self, key: &Key) -> bool {
+    pub fn matches(&self, key: &SeriesKey) -> bool {
         match self {
-            Condition::Eq(name, value) => key.get(name).is_some_and(|v| v == value),
-            Condition::NotEq(name, value) => key.get(name).is_some_and(|v| v != value),
-            Condition::Matches(name, regex) => key.get(name).is_some_and(|v| regex.is_match(v)),
-            Condition::Has(name) => key.get(name).is_some(),
-            Condition::And(parts) => parts.iter().all(|part| part.holds(key)),
-            Condition::Or(parts) => parts.iter().any(|part| part.holds(key)),
-            Condition::Not(part) => !part.holds(key),
+            LabelCondition::Eq(name, value) => key.get(name).is_some_and(|v| v == value),
+            LabelCondition::NotEq(name, value) => key.get(name).is_some_and(|v| v != value),
+            LabelCondition::Matches(name, regex) => key.get(name).is_some_and(|v| regex.is_match(v)),
+            LabelCondition::Has(name) => key.get(name).is_some(),
+            LabelCondition::And(parts) => parts.iter().all(|part| part.matches(key)),
+            LabelCondition::Or(parts) => parts.iter().any(|part| part.matches(key)),
+            LabelCondition::Not(part) => !part.matches(key),
         }
     }
 }
@@ -223,8 +228,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn conditions_hold_for_keys() {
-        let key = Key::new(&[("metric", "rss"), ("pid", "7")]);
+    fn conditions_match_labels() {
+        let key = SeriesKey::new(&[("metric", "rss"), ("pid", "7")]);
         for (json, expected) in [
             (json!(["Eq", "metric", "rss"]), true),
             (json!(["NotEq", "metric", "rss"]), false),
@@ -235,7 +240,7 @@ mod tests {
             (json!(["Or", ["Has", "pid"], ["Has", "cgroup"]]), true),
         ] {
             assert_eq!(
-                condition(&json, &Budget::new()).unwrap().holds(&key),
+                parse_condition(&json, &QueryBudget::new()).unwrap().matches(&key),
                 expected,
                 "{json}"
             );
@@ -243,10 +248,12 @@ mod tests {
     }
 
     #[test]
-    fn wrong_questions_are_answered_with_the_right_ones() {
+    fn parse_errors_list_the_valid_forms() {
         let rule = |condition: Json, extract: Json, functions: Json| {
             let json = json!({"series": {"source": "Fine", "condition": condition}, "extract": extract, "functions": functions});
-            Rule::parse(&json, &Budget::new()).map(drop).unwrap_err()
+            QueryRule::parse(&json, &QueryBudget::new())
+                .map(drop)
+                .unwrap_err()
         };
         let has = || json!(["Has", "pid"]);
         for (error, part) in [

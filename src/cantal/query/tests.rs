@@ -2,53 +2,57 @@
 
 use super::*;
 use crate::cantal::history::tests::LIMITS;
-use crate::cluster::Clock;
-use crate::metrics::values::Value;
+use crate::cluster::DualClock;
+use crate::metrics::values::MetricValue;
 use serde_json::{json, Value as Json};
 
-const NOW: Now = Now {
+const NOW: ClockReading = ClockReading {
     wall: 1_000_000,
-    steady: 10_000,
+    monotonic: 10_000,
 };
 
 /// Returns a budget of `samples` samples without a time limit.
-fn budget(samples: usize) -> Budget {
-    Budget {
-        samples,
-        until: u64::MAX,
+fn budget(samples: usize) -> QueryBudget {
+    QueryBudget {
+        remaining_samples: samples,
+        cpu_deadline_ms: u64::MAX,
     }
 }
 
-fn history() -> History {
-    let mut history = History::new(LIMITS);
+fn history() -> MetricHistory {
+    let mut history = MetricHistory::new(LIMITS);
     for pass in 0..5u64 {
-        history.begin(2000 + pass * 2000);
+        history.begin_scan(2000 + pass * 2000);
         let mut record = |metric, pid, value| history.record(&[("metric", metric), ("pid", pid)], value);
-        record("count", "1", Value::Counter([0, 10, 20, 5, 6][pass as usize]));
+        record(
+            "count",
+            "1",
+            MetricValue::Counter([0, 10, 20, 5, 6][pass as usize]),
+        );
         if pass > 1 {
-            record("count", "2", Value::Counter(pass * 4));
+            record("count", "2", MetricValue::Counter(pass * 4));
         }
-        record("level", "1", Value::Integer(-(pass as i64)));
-        record("state", "1", Value::State(7, "sql".into()));
+        record("level", "1", MetricValue::Integer(-(pass as i64)));
+        record("state", "1", MetricValue::State(7, "sql".into()));
     }
     history
 }
 
-fn ask(condition: Json, extract: Json, functions: Json) -> Json {
+fn run_query(condition: Json, extract: Json, functions: Json) -> Json {
     let rule = json!({"series": {"source": "Fine", "condition": condition}, "extract": extract, "functions": functions});
-    let answer = Rule::parse(&rule, &budget(100))
+    let result = QueryRule::parse(&rule, &budget(100))
         .unwrap()
-        .answer(&history(), NOW, &mut budget(100));
-    answer.map_or_else(
+        .evaluate(&history(), NOW, &mut budget(100));
+    result.map_or_else(
         |e| json!({ "error": e }),
-        |answer| serde_json::to_value(answer).unwrap(),
+        |result| serde_json::to_value(result).unwrap(),
     )
 }
 
 #[test]
-fn samples_and_rates_have_common_times() {
+fn samples_and_rates_share_timestamps() {
     let count = || json!(["Eq", "metric", "count"]);
-    let all = ask(
+    let all = run_query(
         json!(["And", count(), ["Eq", "pid", "2"]]),
         json!(["HistoryByNum", 4]),
         json!([]),
@@ -60,18 +64,18 @@ fn samples_and_rates_have_common_times() {
     );
     // The first counter is reset, and the second counter starts later.
     let functions = json!([["NonNegativeDerivative"], ["SumBy", "metric", "Ignore", true]]);
-    let rates = ask(count(), json!(["HistoryByNum", 99]), functions);
+    let rates = run_query(count(), json!(["HistoryByNum", 99]), functions);
     assert_eq!(
         rates["series"],
         json!([{"key": {"metric": "count"}, "values": [2.5, 4.5, 5.0, 5.0]}])
     );
-    let by_time = ask(
+    let by_time = run_query(
         count(),
         json!(["HistoryByTime", 3000]),
         json!([["Sum", "Ignore"]]),
     );
     assert_eq!(by_time["series"], json!([{"key": {}, "values": [22, 17, 28]}]));
-    let by_pid = ask(
+    let by_pid = run_query(
         json!(["Has", "pid"]),
         json!(["HistoryByNum", 1]),
         json!([["SumBy", "pid", "Ignore", true]]),
@@ -80,15 +84,15 @@ fn samples_and_rates_have_common_times() {
 }
 
 #[test]
-fn series_that_ended_before_are_left_out() {
+fn omits_series_that_ended_before_the_range() {
     let mut history = history();
-    history.begin(12_000);
-    history.record(&[("metric", "level"), ("pid", "1")], Value::Integer(7));
+    history.begin_scan(12_000);
+    history.record(&[("metric", "level"), ("pid", "1")], MetricValue::Integer(7));
     let count = |samples: u64| {
         let rule = json!({"series": {"source": "Fine", "condition": ["Has", "pid"]}, "extract": ["HistoryByNum", samples], "functions": []});
-        let rule = Rule::parse(&rule, &budget(100)).unwrap();
-        match rule.answer(&history, NOW, &mut budget(100)) {
-            Ok(Answer::Series { series, .. }) => series.len(),
+        let rule = QueryRule::parse(&rule, &budget(100)).unwrap();
+        match rule.evaluate(&history, NOW, &mut budget(100)) {
+            Ok(MetricQueryResult::Series { series, .. }) => series.len(),
             other => panic!("{other:?}"),
         }
     };
@@ -96,19 +100,19 @@ fn series_that_ended_before_are_left_out() {
 }
 
 #[test]
-fn tips_and_differences() {
+fn returns_latest_values_and_differences() {
     let level = || json!(["Eq", "metric", "level"]);
-    let tip = ask(level(), json!(["Tip"]), json!([]));
+    let tip = run_query(level(), json!(["Tip"]), json!([]));
     assert_eq!(
         tip["tips"],
         json!([{"key": {"metric": "level", "pid": "1"}, "value": -4, "time": 1_000_000}])
     );
-    let difference = ask(level(), json!(["DiffToAtMost", 3]), json!([]));
+    let difference = run_query(level(), json!(["DiffToAtMost", 3]), json!([]));
     assert_eq!(
         (&difference["tips"][0]["value"], &difference["tips"][0]["since"]),
         (&json!(-3), &json!(994_000))
     );
-    let reset = ask(
+    let reset = run_query(
         json!(["Eq", "metric", "count"]),
         json!(["DiffToAtMost", 4]),
         json!([]),
@@ -118,7 +122,7 @@ fn tips_and_differences() {
         .to_vec();
     values.sort_unstable();
     assert_eq!(values, [8, 26]);
-    let error = ask(level(), json!(["Tip"]), json!([["Sum", "Ignore"]]));
+    let error = run_query(level(), json!(["Tip"]), json!([["Sum", "Ignore"]]));
     assert!(error["error"]
         .as_str()
         .unwrap()
@@ -126,14 +130,14 @@ fn tips_and_differences() {
 }
 
 #[test]
-fn states_are_asked_for_by_their_own_source() {
+fn states_are_queried_with_tip_source() {
     let rule = json!({"series": {"source": "Tip", "condition": ["Has", "pid"]}, "extract": ["Tip"], "functions": []});
-    let answer = Rule::parse(&rule, &budget(100))
+    let result = QueryRule::parse(&rule, &budget(100))
         .unwrap()
-        .answer(&history(), NOW, &mut budget(100))
+        .evaluate(&history(), NOW, &mut budget(100))
         .unwrap();
-    let Answer::States { states } = answer else {
-        panic!("{answer:?}")
+    let MetricQueryResult::States { states } = result else {
+        panic!("{result:?}")
     };
     assert_eq!(
         (states[0].text.as_str(), states[0].since, states[0].time),
@@ -142,84 +146,84 @@ fn states_are_asked_for_by_their_own_source() {
 }
 
 #[test]
-fn nothing_found_is_no_error_and_estimates_that_fall_are_still() {
+fn handles_oversized_queries_empty_results_and_counter_corrections() {
     let all = json!({"series": {"source": "Fine", "condition": ["Has", "pid"]}, "extract": ["HistoryByNum", 5], "functions": []});
-    let refused = Rule::parse(&all, &budget(14))
+    let refused = QueryRule::parse(&all, &budget(14))
         .unwrap()
-        .answer(&history(), NOW, &mut budget(14))
+        .evaluate(&history(), NOW, &mut budget(14))
         .unwrap_err();
     assert!(
         refused.starts_with("the query is too large (3 series with 5 samples"),
         "{refused}"
     );
-    let none = ask(
+    let none = run_query(
         json!(["Has", "x"]),
         json!(["HistoryByNum", 2]),
         json!([["NonNegativeDerivative"], ["Sum", "Ignore"]]),
     );
     assert_eq!(none["series"], json!([]));
-    let change = |new, old| Number::Counter(new).change(Number::Counter(old));
+    let change = |new, old| SampleValue::Counter(new).change_since(SampleValue::Counter(old));
     assert_eq!(
         [change(999, 1000), change(5, 1000)],
-        [Number::Counter(0), Number::Counter(5)]
+        [SampleValue::Counter(0), SampleValue::Counter(5)]
     );
 }
 
 /// The wall clock jumps one hour forward and then two hours back.
 #[test]
-fn a_clock_that_jumps_parts_no_samples() {
+fn wall_clock_jumps_do_not_affect_sample_spacing() {
     const HOUR: i64 = 3_600_000;
-    let (mut clock, mut history) = (Clock::default(), History::new(LIMITS));
+    let (mut clock, mut history) = (DualClock::default(), MetricHistory::new(LIMITS));
     for (pass, jump) in [0, 0, HOUR, HOUR, -HOUR, -HOUR, 0].into_iter().enumerate() {
         let since = 2000 * pass as u64;
         let wall = (1_900_000_000_000 + since).saturating_add_signed(jump);
-        let now = clock.moment(wall, 50_000 + since);
-        history.begin(now.steady);
-        history.record(&[("metric", "count")], Value::Counter(pass as u64));
+        let now = clock.combine(wall, 50_000 + since);
+        history.begin_scan(now.monotonic);
+        history.record(&[("metric", "count")], MetricValue::Counter(pass as u64));
         let rule = json!({"series": {"source": "Fine", "condition": ["Has", "metric"]}, "extract": ["HistoryByNum", 99],
             "functions": [["NonNegativeDerivative"]]});
-        let rule = Rule::parse(&rule, &budget(100)).unwrap();
-        let answer = serde_json::to_value(rule.answer(&history, now, &mut budget(100)).unwrap()).unwrap();
+        let rule = QueryRule::parse(&rule, &budget(100)).unwrap();
+        let result = serde_json::to_value(rule.evaluate(&history, now, &mut budget(100)).unwrap()).unwrap();
         let times: Vec<u64> = (0..pass as u64).map(|age| now.wall - 2000 * age).collect();
-        assert_eq!(answer["times"], json!(times));
-        assert_eq!(answer["series"][0]["values"], json!(vec![0.5; pass]));
+        assert_eq!(result["times"], json!(times));
+        assert_eq!(result["series"][0]["values"], json!(vec![0.5; pass]));
     }
 }
 
 #[test]
-fn numbers_at_their_limits_spoil_no_sum() {
-    let change = |new, old| Number::Counter(new).change(Number::Counter(old));
-    assert_eq!(change(3, u64::MAX), Number::Counter(3), "it has begun anew");
-    let mut history = History::new(LIMITS);
-    history.begin(NOW.steady);
+fn sums_tolerate_extreme_values() {
+    let change = |new, old| SampleValue::Counter(new).change_since(SampleValue::Counter(old));
+    assert_eq!(change(3, u64::MAX), SampleValue::Counter(3), "it has begun anew");
+    let mut history = MetricHistory::new(LIMITS);
+    history.begin_scan(NOW.monotonic);
     let values = [f64::NAN, f64::NEG_INFINITY, -0.0, 0.75];
     for (pid, value) in values.into_iter().enumerate() {
         history.record(
             &[("metric", "load"), ("pid", &pid.to_string())],
-            Value::Float(value),
+            MetricValue::Float(value),
         );
     }
-    history.record(&[("metric", "low"), ("pid", "1")], Value::Integer(i64::MIN));
-    history.record(&[("metric", "low"), ("pid", "2")], Value::Integer(-1));
+    history.record(&[("metric", "low"), ("pid", "1")], MetricValue::Integer(i64::MIN));
+    history.record(&[("metric", "low"), ("pid", "2")], MetricValue::Integer(-1));
     let rule = json!({"series": {"source": "Fine", "condition": ["Has", "pid"]}, "extract": ["HistoryByNum", 1],
         "functions": [["SumBy", "metric", "Ignore", false]]});
-    let rule = Rule::parse(&rule, &budget(100)).unwrap();
-    let answer = serde_json::to_value(rule.answer(&history, NOW, &mut budget(100)).unwrap()).unwrap();
+    let rule = QueryRule::parse(&rule, &budget(100)).unwrap();
+    let result = serde_json::to_value(rule.evaluate(&history, NOW, &mut budget(100)).unwrap()).unwrap();
     assert_eq!(
-        answer["series"],
+        result["series"],
         json!([{"key": {"metric": "load"}, "values": [0.75]}, {"key": {"metric": "low"}, "values": [i64::MIN]}])
     );
 }
 
 #[test]
-fn what_takes_too_long_is_given_up() {
+fn query_times_out_when_cpu_budget_is_exhausted() {
     let rule = json!({"series": {"source": "Fine", "condition": ["Has", "pid"]}, "extract": ["Tip"], "functions": []});
-    let mut none = Budget {
-        samples: 100,
-        until: 0,
+    let mut exhausted = QueryBudget {
+        remaining_samples: 100,
+        cpu_deadline_ms: 0,
     };
-    while crate::sys::monotonic::processor_millis() == 0 {}
-    let rule = Rule::parse(&rule, &none).unwrap();
-    let why = rule.answer(&history(), NOW, &mut none).unwrap_err();
-    assert!(why.starts_with("the query timed out after 500 ms"), "{why}");
+    while crate::sys::monotonic::thread_cpu_millis() == 0 {}
+    let rule = QueryRule::parse(&rule, &exhausted).unwrap();
+    let error = rule.evaluate(&history(), NOW, &mut exhausted).unwrap_err();
+    assert!(error.starts_with("the query timed out after 500 ms"), "{error}");
 }

@@ -22,248 +22,285 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use files::Files;
-use opener::{Found, Wanted};
+use files::ApplicationMetricFiles;
+use opener::{OpenMetricFilesRequest, OpenedMetricFiles};
 
-use super::helper::{longer_pause, Answer, Helper, Question};
-use super::processes::{Process, Tracked};
-use super::program::Started;
-use crate::cantal::history::History;
-use crate::sys::proc::{field, numbers, Proc};
+use super::helper::{next_backoff, ScanHelperClient, ScanHelperRequest, ScanHelperResponse};
+use super::processes::{ProcessSnapshot, TrackedProcess};
+use super::program::ProcessLaunchInfo;
+use crate::cantal::history::MetricHistory;
+use crate::sys::proc::{find_field, parse_numbers, ProcReader};
 
 /// Maximum size of the values that are read from one `.values` file.
-const MAX_VALUES: usize = 1 << 20;
+const MAX_VALUES_BYTES: usize = 1 << 20;
 /// Maximum number of values per scan from all processes of one user. Root is exempt.
-const MAX_OF_USER: usize = 20_000;
+const MAX_VALUES_PER_USER: usize = 20_000;
 /// Maximum number of scans between attempts to open metric files that do not exist yet.
-const OFTEN: u64 = 5;
+const MAX_RETRY_INTERVAL_SCANS: u64 = 5;
 
 /// A process that publishes metrics, with the location and state of its metric files.
 #[derive(Debug)]
-struct Application {
+struct MetricPublisher {
     prefix: PathBuf,
     /// PID in the process's own PID namespace. Files with this suffix belong to this process alone.
-    inside: u32,
+    namespace_pid: u32,
     /// Start time of the process, used to detect PID reuse.
     start_time: u64,
     name: Option<String>,
-    files: Option<Files>,
+    files: Option<ApplicationMetricFiles>,
     /// Files that the process removed or replaced during the current scan.
-    former: Option<Files>,
+    previous_files: Option<ApplicationMetricFiles>,
     /// Whether the process has ever had metric files.
     had_files: bool,
     /// Whether the files must be opened: they are missing, were replaced, or are shared with another process.
-    is_waiting: bool,
+    needs_open: bool,
     /// Whether the files are on a non-local file system, so that the helper process sends copies of them.
     is_remote: bool,
     /// Whether a request to the helper process is outstanding.
-    is_asked: bool,
+    request_pending: bool,
     /// Number of the scan in which the helper process last responded.
-    taken: u64,
+    last_response_scan: u64,
     /// Number of the scan in which the next request to the helper process is due.
-    next: u64,
+    next_request_scan: u64,
     /// Current number of scans between requests.
-    pause: u64,
+    retry_interval: u64,
     /// The most recently logged problem with the metric files.
-    wrong: Option<String>,
+    last_problem: Option<String>,
 }
 
 /// Collects the metrics that applications publish through `CANTAL_PATH` files.
 #[derive(Default)]
-pub struct Applications {
-    known: BTreeMap<u32, Application>,
+pub struct ApplicationCollector {
+    publishers: BTreeMap<u32, MetricPublisher>,
     /// Responses from the helper process that have not been processed yet.
-    answers: Vec<(Wanted, io::Result<Found>)>,
-    seen: Seen,
+    responses: Vec<(OpenMetricFilesRequest, io::Result<OpenedMetricFiles>)>,
+    seen: MetricFileScanProgress,
     /// Files of processes that have exited since the last scan.
-    ended: Vec<Files>,
-    pass: u64,
+    exited_files: Vec<ApplicationMetricFiles>,
+    scan_number: u64,
     buffer: Vec<u8>,
     /// Number of processes with readable metric files.
-    pub readable: usize,
+    pub readable_count: usize,
     /// Total number of values rejected by the per-user limit.
-    pub refused: u64,
+    pub rejected_values: u64,
     /// Pending log messages about unreadable metric files. Each problem is reported once.
-    pub remarks: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 /// The metric files and per-user value counts that the current scan has read so far.
 #[derive(Default)]
-struct Seen {
+struct MetricFileScanProgress {
     files: BTreeSet<(u64, u64)>,
     /// Number of values read, by UID.
     counts: BTreeMap<u32, usize>,
 }
 
-impl Applications {
+impl ApplicationCollector {
     /// Registers or unregisters a process according to `CANTAL_PATH` and `CANTAL_APPNAME` in its environment.
-    pub fn see(&mut self, proc: &mut Proc, process: &Process, started: &Started<'_>) {
-        let Started { path, name, .. } = *started;
-        if !(1..=opener::LONGEST).contains(&path.len()) {
-            self.known.remove(&process.pid);
+    pub fn update_process(
+        &mut self,
+        proc: &mut ProcReader,
+        process: &ProcessSnapshot,
+        started: &ProcessLaunchInfo<'_>,
+    ) {
+        let ProcessLaunchInfo { path, name, .. } = *started;
+        if !(1..=opener::MAX_PATH_BYTES).contains(&path.len()) {
+            self.publishers.remove(&process.pid);
             return;
         }
         let end = path.iter().rposition(|b| *b != b'/').map_or(0, |at| at + 1);
         let prefix = Path::new(OsStr::from_bytes(path.get(..end).unwrap_or_default()));
-        let is_name = name.is_ascii() && !name.is_empty();
-        let wrong = if !is_name && !name.is_empty() {
+        let is_valid_name = name.is_ascii() && !name.is_empty();
+        let problem = if !is_valid_name && !name.is_empty() {
             Some("CANTAL_APPNAME must contain only ASCII characters".to_string())
         } else {
             None
         };
-        let name = std::str::from_utf8(name).ok().filter(|_| is_name);
-        let known = self.known.get(&process.pid);
-        let known = known.filter(|known| known.start_time == process.start_time);
-        if known.is_some_and(|known| known.prefix == prefix && known.name.as_deref() == name) {
+        let name = std::str::from_utf8(name).ok().filter(|_| is_valid_name);
+        let existing = self.publishers.get(&process.pid);
+        let existing = existing.filter(|existing| existing.start_time == process.start_time);
+        if existing.is_some_and(|existing| existing.prefix == prefix && existing.name.as_deref() == name) {
             return;
         }
         let status = proc.read(process.pid, "status").unwrap_or_default();
-        let inside = field(status, "NSpid").and_then(|ids| numbers(ids).last());
-        let inside = inside.and_then(|pid| u32::try_from(pid).ok());
-        let mut application = Application {
+        let namespace_pid = find_field(status, "NSpid").and_then(|ids| parse_numbers(ids).last());
+        let namespace_pid = namespace_pid.and_then(|pid| u32::try_from(pid).ok());
+        let mut application = MetricPublisher {
             name: name.map(String::from),
             start_time: process.start_time,
-            ..Application::new(prefix, inside.unwrap_or(process.pid))
+            ..MetricPublisher::new(prefix, namespace_pid.unwrap_or(process.pid))
         };
-        self.remarks.extend(application.remark(process, wrong));
-        self.known.insert(process.pid, application);
+        self.warnings.extend(application.report_problem(process, problem));
+        self.publishers.insert(process.pid, application);
     }
 
     /// Records the metrics of all processes, and asks the helper process to open any files that are not open
     /// yet. A file shared by several processes, such as the workers of a server, is attributed to the lowest
     /// PID.
-    pub fn record(&mut self, processes: &BTreeMap<u32, Tracked>, helper: &mut Helper, history: &mut History) {
-        self.pass += 1;
+    pub fn record(
+        &mut self,
+        processes: &BTreeMap<u32, TrackedProcess>,
+        helper: &mut ScanHelperClient,
+        history: &mut MetricHistory,
+    ) {
+        self.scan_number += 1;
         let start_time = |pid: &u32| processes.get(pid).map(|tracked| tracked.process.start_time);
-        self.known.retain(|pid, known| {
-            let runs = start_time(pid) == Some(known.start_time);
-            self.ended
-                .extend(known.files.take_if(|_| !runs && !known.is_waiting));
-            runs
+        self.publishers.retain(|pid, publisher| {
+            let is_running = start_time(pid) == Some(publisher.start_time);
+            self.exited_files
+                .extend(publisher.files.take_if(|_| !is_running && !publisher.needs_open));
+            is_running
         });
-        let mut seen = Seen::default();
-        for pid in self.known.keys().copied().collect::<Vec<u32>>() {
+        let mut seen = MetricFileScanProgress::default();
+        for pid in self.publishers.keys().copied().collect::<Vec<u32>>() {
             let Some(process) = processes.get(&pid).map(|tracked| &tracked.process) else {
                 continue;
             };
             self.read(process, &mut seen, history);
-            let Some(application) = self.known.get_mut(&pid) else {
+            let Some(application) = self.publishers.get_mut(&pid) else {
                 continue;
             };
-            if application.is_waiting && !application.is_asked && application.next <= self.pass {
-                application.is_asked = true;
-                let is_doubtful = application.pause > OFTEN;
-                helper.ask(Question::Files(application.wanted(process)), is_doubtful);
+            if application.needs_open
+                && !application.request_pending
+                && application.next_request_scan <= self.scan_number
+            {
+                application.request_pending = true;
+                let may_hang = application.retry_interval > MAX_RETRY_INTERVAL_SCANS;
+                helper.enqueue(
+                    ScanHelperRequest::MetricFiles(application.open_request(process)),
+                    may_hang,
+                );
             }
         }
         self.seen = seen;
     }
 
     /// Queues a response from the helper process for `record_responses`.
-    pub fn take(&mut self, wanted: Wanted, answer: io::Result<Answer>) {
-        self.answers.push((wanted, answer.and_then(Found::new)));
+    pub fn queue_response(
+        &mut self,
+        request: OpenMetricFilesRequest,
+        response: io::Result<ScanHelperResponse>,
+    ) {
+        self.responses
+            .push((request, response.and_then(OpenedMetricFiles::from_response)));
     }
 
     /// Records the metrics from the files that the helper process has opened. Called at the end of a scan.
-    pub fn record_answered(&mut self, processes: &BTreeMap<u32, Tracked>, history: &mut History) {
+    pub fn record_responses(
+        &mut self,
+        processes: &BTreeMap<u32, TrackedProcess>,
+        history: &mut MetricHistory,
+    ) {
         let mut seen = std::mem::take(&mut self.seen);
-        for (wanted, found) in std::mem::take(&mut self.answers) {
-            let Some(process) = processes.get(&wanted.pid).map(|tracked| &tracked.process) else {
+        for (request, opened) in std::mem::take(&mut self.responses) {
+            let Some(process) = processes.get(&request.pid).map(|tracked| &tracked.process) else {
                 continue;
             };
-            let known = self.known.get_mut(&wanted.pid);
-            let Some(application) = known.filter(|known| known.prefix == wanted.prefix) else {
+            let existing = self.publishers.get_mut(&request.pid);
+            let Some(application) = existing.filter(|publisher| publisher.prefix == request.prefix) else {
                 continue;
             };
-            match application.take(found, process, self.pass) {
+            match application.handle_response(opened, process, self.scan_number) {
                 Ok(()) => self.read(process, &mut seen, history),
-                Err(e) if e.kind() == io::ErrorKind::NotFound && wanted.prefix.is_relative() => {
-                    let why = "the path must be absolute".to_string();
-                    self.remarks.extend(application.remark(process, Some(why)));
+                Err(e) if e.kind() == io::ErrorKind::NotFound && request.prefix.is_relative() => {
+                    let reason = "the path must be absolute".to_string();
+                    self.warnings
+                        .extend(application.report_problem(process, Some(reason)));
                 }
                 // The files do not exist yet, or were removed.
                 Err(e) if e.kind() == io::ErrorKind::NotFound => {}
                 Err(e) => self
-                    .remarks
-                    .extend(application.remark(process, Some(e.to_string()))),
+                    .warnings
+                    .extend(application.report_problem(process, Some(e.to_string()))),
             }
         }
         // Handle exited processes last, so that files taken over by another process are counted only once.
         for files in self
-            .ended
+            .exited_files
             .drain(..)
             .filter(|files| !seen.files.contains(&files.identity))
         {
-            files.record_last(&mut self.buffer, history);
+            files.record_final_values(&mut self.buffer, history);
         }
-        let all = self.known.values();
-        self.readable = all.filter(|application| application.files.is_some()).count();
+        let publishers = self.publishers.values();
+        self.readable_count = publishers
+            .filter(|application| application.files.is_some())
+            .count();
     }
 
     /// Returns `true` if the process's metrics can miss a scan. Local files are read on every scan, but
     /// remote files only when their file system responds.
-    pub fn may_be_late(&self, pid: u32) -> bool {
-        self.known.get(&pid).is_some_and(|known| known.is_remote)
+    pub fn may_be_delayed(&self, pid: u32) -> bool {
+        self.publishers
+            .get(&pid)
+            .is_some_and(|publisher| publisher.is_remote)
     }
 
     /// Records the metrics of a process whose files are already open.
-    fn read(&mut self, process: &Process, seen: &mut Seen, history: &mut History) {
-        let Some(application) = self.known.get_mut(&process.pid) else {
+    fn read(
+        &mut self,
+        process: &ProcessSnapshot,
+        seen: &mut MetricFileScanProgress,
+        history: &mut MetricHistory,
+    ) {
+        let Some(application) = self.publishers.get_mut(&process.pid) else {
             return;
         };
-        let wrong = match application.read(&mut seen.files, &mut self.buffer, self.pass) {
+        let problem = match application.read(&mut seen.files, &mut self.buffer, self.scan_number) {
             Ok(None) => {
                 // Record the final values before new files are opened. A server's master process is
                 // attributed the files of one worker after another.
-                if let Some(former) = application.former.take() {
-                    former.record_last(&mut self.buffer, history);
+                if let Some(previous) = application.previous_files.take() {
+                    previous.record_final_values(&mut self.buffer, history);
                 }
                 return;
             }
             Ok(Some(files)) => {
                 let count = seen.counts.entry(process.uid).or_default();
                 *count += files.fields.len();
-                if *count > MAX_OF_USER && process.uid != 0 {
-                    self.refused += files.fields.len() as u64;
+                if *count > MAX_VALUES_PER_USER && process.uid != 0 {
+                    self.rejected_values += files.fields.len() as u64;
                     return;
                 }
-                let is_whole = files.record(&self.buffer, history);
+                let is_complete = files.record(&self.buffer, history);
                 let short = "the .values file is shorter than the .meta file specifies";
                 let long = "the process publishes too many metrics; only the first 10000 are read";
-                let wrong = (!is_whole).then_some(short).or(files.is_cut.then_some(long));
-                wrong.map(String::from).or_else(|| files.left_out.clone())
+                let problem = (!is_complete)
+                    .then_some(short)
+                    .or(files.is_truncated.then_some(long));
+                problem.map(String::from).or_else(|| files.skip_warning.clone())
             }
             Err(e) => Some(e.to_string()),
         };
-        self.remarks.extend(application.remark(process, wrong));
+        self.warnings.extend(application.report_problem(process, problem));
     }
 }
 
-impl Application {
-    fn new(prefix: &Path, inside: u32) -> Application {
-        Application {
+impl MetricPublisher {
+    fn new(prefix: &Path, namespace_pid: u32) -> MetricPublisher {
+        MetricPublisher {
             prefix: prefix.to_path_buf(),
-            inside,
+            namespace_pid,
             start_time: 0,
             name: None,
             files: None,
-            former: None,
+            previous_files: None,
             had_files: false,
-            is_waiting: true,
+            needs_open: true,
             is_remote: false,
-            is_asked: false,
-            taken: 0,
-            next: 0,
-            pause: 0,
-            wrong: None,
+            request_pending: false,
+            last_response_scan: 0,
+            next_request_scan: 0,
+            retry_interval: 0,
+            last_problem: None,
         }
     }
 
-    fn wanted(&self, process: &Process) -> Wanted {
-        Wanted {
+    fn open_request(&self, process: &ProcessSnapshot) -> OpenMetricFilesRequest {
+        OpenMetricFilesRequest {
             pid: process.pid,
             uid: process.uid,
-            inside: self.inside,
+            namespace_pid: self.namespace_pid,
             prefix: self.prefix.clone(),
         }
     }
@@ -275,11 +312,11 @@ impl Application {
         seen: &mut BTreeSet<(u64, u64)>,
         buffer: &mut Vec<u8>,
         pass: u64,
-    ) -> io::Result<Option<&mut Files>> {
-        self.is_waiting = true;
+    ) -> io::Result<Option<&mut ApplicationMetricFiles>> {
+        self.needs_open = true;
         // A copy is only valid for the scan in which it arrived.
-        let is_old = |files: &Files| files.is_copy && self.taken != pass;
-        let Some(files) = self.files.take().filter(|files| !is_old(files)) else {
+        let is_stale = |files: &ApplicationMetricFiles| files.is_copy && self.last_response_scan != pass;
+        let Some(files) = self.files.take().filter(|files| !is_stale(files)) else {
             return Ok(None);
         };
         if seen.contains(&files.identity) {
@@ -287,55 +324,71 @@ impl Application {
             self.files = Some(files);
             return Ok(None);
         }
-        (self.next, self.pause) = (0, 0);
+        (self.next_request_scan, self.retry_interval) = (0, 0);
         if !files.read(buffer)? {
-            self.former = Some(files);
+            self.previous_files = Some(files);
             return Ok(None);
         }
         seen.insert(files.identity);
-        self.is_waiting = false;
+        self.needs_open = false;
         Ok(Some(self.files.insert(files)))
     }
 
     /// Adopts the files that the helper process opened. Returns the helper's error, or an error if the
     /// `.meta` file is invalid.
-    fn take(&mut self, found: io::Result<Found>, process: &Process, pass: u64) -> io::Result<()> {
-        (self.is_asked, self.taken) = (false, pass);
-        let is_silent = found.as_ref().is_err_and(|e| e.kind() == io::ErrorKind::TimedOut);
-        self.pause = if is_silent {
-            longer_pause(self.pause)
+    fn handle_response(
+        &mut self,
+        opened: io::Result<OpenedMetricFiles>,
+        process: &ProcessSnapshot,
+        pass: u64,
+    ) -> io::Result<()> {
+        (self.request_pending, self.last_response_scan) = (false, pass);
+        let timed_out = opened
+            .as_ref()
+            .is_err_and(|e| e.kind() == io::ErrorKind::TimedOut);
+        self.retry_interval = if timed_out {
+            next_backoff(self.retry_interval)
         } else {
-            (self.pause + 1).min(OFTEN)
+            (self.retry_interval + 1).min(MAX_RETRY_INTERVAL_SCANS)
         };
-        self.next = pass + self.pause;
-        let is_known = |files: &Files| {
-            found
+        self.next_request_scan = pass + self.retry_interval;
+        let is_already_open = |files: &ApplicationMetricFiles| {
+            opened
                 .as_ref()
-                .is_ok_and(|found| found.identity == files.identity && !found.is_copy)
+                .is_ok_and(|opened| opened.identity == files.identity && !opened.is_copy)
         };
-        if self.files.as_ref().is_some_and(is_known) {
+        if self.files.as_ref().is_some_and(is_already_open) {
             return Ok(());
         }
         self.files = None;
-        let found = found?;
-        self.is_remote = found.is_copy;
-        self.files = Some(Files::new(found, self.name.as_deref(), process, !self.had_files)?);
+        let opened = opened?;
+        self.is_remote = opened.is_copy;
+        self.files = Some(ApplicationMetricFiles::new(
+            opened,
+            self.name.as_deref(),
+            process,
+            !self.had_files,
+        )?);
         self.had_files = true;
         Ok(())
     }
 
     /// Returns a log message for `problem`, unless the same problem was reported last time.
-    fn remark(&mut self, process: &Process, wrong: Option<String>) -> Option<String> {
-        let news = if wrong != self.wrong { wrong.clone() } else { None };
-        self.wrong = wrong;
+    fn report_problem(&mut self, process: &ProcessSnapshot, problem: Option<String>) -> Option<String> {
+        let new_problem = if problem != self.last_problem {
+            problem.clone()
+        } else {
+            None
+        };
+        self.last_problem = problem;
         let (pid, name, prefix) = (process.pid, &process.name, &self.prefix);
-        news.map(|why| format!("process {pid} ({name:?}), CANTAL_PATH {prefix:?}: {why}"))
+        new_problem.map(|reason| format!("process {pid} ({name:?}), CANTAL_PATH {prefix:?}: {reason}"))
     }
 }
 
 /// Appends `suffix` to a path. Unlike `Path::with_extension`, this preserves any dots in `prefix`.
-fn with(prefix: &Path, ending: &str) -> PathBuf {
+fn with_suffix(prefix: &Path, suffix: &str) -> PathBuf {
     let mut name = prefix.as_os_str().to_os_string();
-    name.push(ending);
+    name.push(suffix);
     name.into()
 }

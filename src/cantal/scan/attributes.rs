@@ -18,45 +18,45 @@ use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use chips::Sleeper;
+use chips::DeviceSleepDetector;
 
-use super::helper::{longer_pause, Answer, Helper, Question};
-use crate::cantal::history::{History, Key, Slot};
-use crate::metrics::values::Value;
+use super::helper::{next_backoff, ScanHelperClient, ScanHelperRequest, ScanHelperResponse};
+use crate::cantal::history::{CachedSeriesIndex, MetricHistory, SeriesKey};
+use crate::metrics::values::MetricValue;
 use crate::sys::monotonic;
-use crate::sys::proc::{number, Served};
+use crate::sys::proc::{parse_number, ProcFuseMounts};
 
 /// Number of scans between two searches for attribute files.
-const LOOK: u64 = 30;
+const DISCOVERY_INTERVAL_SCANS: u64 = 30;
 /// Number of scans between two reads of the same file.
-const ROUND: u64 = 8;
+const READ_INTERVAL_SCANS: u64 = 8;
 /// A slow device is skipped for one scan per this many milliseconds of read time. With the default scan
 /// interval, the pause is 100 times the read time.
-const SLOW: u64 = 20;
+const SLOW_READ_MS_PER_SCAN: u64 = 20;
 /// Maximum number of attribute files to track.
-const MOST: usize = 5000;
+const MAX_ATTRIBUTES: usize = 5000;
 /// Maximum number of attribute files in one request to the helper process.
-const AT_ONCE: usize = 16;
+const MAX_FILES_PER_REQUEST: usize = 16;
 
 /// The conversion from the contents of an attribute file to a metric value.
 #[derive(Debug, Clone, Copy)]
-enum Unit {
+enum AttributeConversion {
     /// The integer is used unchanged.
-    Whole,
+    Unscaled,
     /// The integer is divided by this divisor.
-    Parts(f64),
+    DivideBy(f64),
     /// The integer is multiplied by this factor.
-    Times(i64),
+    MultiplyBy(i64),
     /// The value is 1 if the file contains `up`, and 0 otherwise.
     IsUp,
     /// The contents become a label that is named after the file. The value is always 1.
-    Word,
+    Label,
 }
 
-use Unit::{IsUp, Parts, Times, Whole, Word};
+use AttributeConversion::{DivideBy, IsUp, Label, MultiplyBy, Unscaled};
 
 /// Attribute files below `/proc/sys`, and their metric names.
-const LIMITS: [(&str, &str); 7] = [
+const SYSCTL_ATTRIBUTES: [(&str, &str); 7] = [
     ("kernel/random/entropy_avail", "entropy.available"),
     ("kernel/random/poolsize", "entropy.size"),
     ("kernel/pid_max", "processes.limit"),
@@ -67,244 +67,272 @@ const LIMITS: [(&str, &str); 7] = [
 ];
 
 /// Attribute files of a network interface, with metric name and conversion.
-const LINK: [(&str, &str, Unit); 5] = [
-    ("carrier", "link.carrier", Whole),
-    ("mtu", "link.mtu", Whole),
+const INTERFACE_ATTRIBUTES: [(&str, &str, AttributeConversion); 5] = [
+    ("carrier", "link.carrier", Unscaled),
+    ("mtu", "link.mtu", Unscaled),
     ("operstate", "link.up", IsUp),
     // The kernel reports Mbit/s, and the metric is in bytes per second.
-    ("speed", "link.speed", Times(125_000)),
-    ("statistics/rx_nohandler", "link.rx_nohandler", Whole),
+    ("speed", "link.speed", MultiplyBy(125_000)),
+    ("statistics/rx_nohandler", "link.rx_nohandler", Unscaled),
 ];
 
 /// Directory of the CPUs, relative to `/sys`.
-const PROCESSORS: &str = "devices/system/cpu";
+const CPU_DIR: &str = "devices/system/cpu";
 /// The cpufreq attribute files of a CPU. The kernel reports kHz.
-const FREQUENCY: [(&str, &str, Unit); 3] = [
-    ("scaling_cur_freq", "frequency.current", Times(1000)),
-    ("scaling_max_freq", "frequency.max", Times(1000)),
-    ("scaling_min_freq", "frequency.min", Times(1000)),
+const CPU_FREQUENCY_ATTRIBUTES: [(&str, &str, AttributeConversion); 3] = [
+    ("scaling_cur_freq", "frequency.current", MultiplyBy(1000)),
+    ("scaling_max_freq", "frequency.max", MultiplyBy(1000)),
+    ("scaling_min_freq", "frequency.min", MultiplyBy(1000)),
 ];
 
 /// A single-value file in `/sys` or `/proc/sys`, with its series key and cached value.
 #[derive(Debug)]
-struct Attribute {
+struct SysfsAttribute {
     file: Box<str>,
-    unit: Unit,
-    key: Key,
-    slot: Slot,
-    value: Option<Value>,
+    unit: AttributeConversion,
+    key: SeriesKey,
+    slot: CachedSeriesIndex,
+    value: Option<MetricValue>,
 }
 
 /// The directory of a device, and a batch index if its files need more than one request.
-type Place = (PathBuf, usize);
+type SysfsDeviceId = (PathBuf, usize);
 
 /// The attribute files of one device that are read in a single request.
 #[derive(Debug, Default)]
-struct Device {
-    attributes: Vec<Attribute>,
+struct SysfsDevice {
+    attributes: Vec<SysfsAttribute>,
     /// Minimum number of scans between two requests.
-    least_pause: u64,
-    sleeper: Option<Sleeper>,
-    turns: Turns,
+    min_interval: u64,
+    sleep_detector: Option<DeviceSleepDetector>,
+    schedule: DevicePollSchedule,
 }
 
 /// The polling state of a device. All times are scan numbers.
 #[derive(Debug, Default, Clone, Copy)]
-struct Turns {
+struct DevicePollSchedule {
     /// Earliest scan for the next request, or 0 if the device has never been read.
-    next: u64,
+    next_scan: u64,
     /// The scan in which the outstanding request was sent, if there is one.
-    asked: Option<u64>,
+    pending_since: Option<u64>,
     /// Current backoff in scans if the last request got no response, otherwise 0.
-    silence: u64,
+    backoff: u64,
 }
 
 /// A request to the helper process to read the attribute files of one device.
 #[derive(Debug)]
-pub struct Reading {
-    place: Place,
+pub struct ReadAttributesRequest {
+    device_id: SysfsDeviceId,
     files: Vec<Box<str>>,
 }
 
 /// The devices and attribute files discovered in `/sys` and `/proc/sys`.
 #[derive(Debug, Default)]
-struct Found {
-    devices: BTreeMap<Place, Device>,
+struct SysfsInventory {
+    devices: BTreeMap<SysfsDeviceId, SysfsDevice>,
     /// Total number of attribute files of all devices.
     count: usize,
     /// Series whose value was determined during discovery.
-    notes: Vec<(Key, Slot, i64)>,
+    static_values: Vec<(SeriesKey, CachedSeriesIndex, i64)>,
     /// The node_exporter label of each hwmon chip, by chip name.
-    chips: BTreeMap<String, String>,
+    chip_labels: BTreeMap<String, String>,
 }
 
 /// Collects metrics from single-value files in `/sys` and `/proc/sys`.
 #[derive(Debug, Default)]
-pub struct Attributes {
+pub struct SysfsCollector {
     root: PathBuf,
     /// Whether lxcfs serves the CPU directory. It is skipped then, because reads may hang and `/proc/stat`
     /// numbers the CPUs differently.
-    lacks_processors: bool,
-    found: Found,
+    skip_cpus: bool,
+    inventory: SysfsInventory,
 }
 
-impl Attributes {
+impl SysfsCollector {
     /// Creates a collector. `root` is `/` except in tests.
-    pub fn new(root: &Path) -> Attributes {
-        Attributes {
+    pub fn new(root: &Path) -> SysfsCollector {
+        SysfsCollector {
             root: root.into(),
-            ..Attributes::default()
+            ..SysfsCollector::default()
         }
     }
 
     /// Excludes directories that a FUSE server such as lxcfs provides.
-    pub fn without(mut self, served: &Served) -> Attributes {
-        self.lacks_processors = served.has(Path::new("/sys").join(PROCESSORS));
+    pub fn excluding(mut self, served: &ProcFuseMounts) -> SysfsCollector {
+        self.skip_cpus = served.contains(Path::new("/sys").join(CPU_DIR));
         self
     }
 
     /// Sends read requests to the helper process for all devices that are due.
-    pub fn ask(&mut self, helper: &mut Helper, pass: u64) {
-        if pass % LOOK == 1 {
-            self.look();
+    pub fn send_requests(&mut self, helper: &mut ScanHelperClient, scan_number: u64) {
+        if scan_number % DISCOVERY_INTERVAL_SCANS == 1 {
+            self.discover();
         }
-        for (index, (place, device)) in self.found.devices.iter_mut().enumerate() {
-            let Turns { next, asked, silence } = device.turns;
-            if asked.is_some_and(|since| pass > since + ROUND) {
-                device.forget();
+        for (index, (device_id, device)) in self.inventory.devices.iter_mut().enumerate() {
+            let DevicePollSchedule {
+                next_scan: next,
+                pending_since,
+                backoff,
+            } = device.schedule;
+            if pending_since.is_some_and(|since| scan_number > since + READ_INTERVAL_SCANS) {
+                device.clear_values();
             }
-            let is_due = next == 0 || (pass >= next && (pass + index as u64) % ROUND == 0);
-            if asked.is_some() || !is_due {
+            let is_due =
+                next == 0 || (scan_number >= next && (scan_number + index as u64) % READ_INTERVAL_SCANS == 0);
+            if pending_since.is_some() || !is_due {
                 continue;
             }
-            if device.sleeper.as_mut().is_some_and(|one| !one.is_awake()) {
-                device.forget();
-                device.turns.next = pass + device.least_pause;
+            if device
+                .sleep_detector
+                .as_mut()
+                .is_some_and(|item| !item.is_awake())
+            {
+                device.clear_values();
+                device.schedule.next_scan = scan_number + device.min_interval;
                 continue;
             }
-            device.turns.asked = Some(pass);
-            let reading = Reading {
-                place: place.clone(),
-                files: device.attributes.iter().map(|one| one.file.clone()).collect(),
+            device.schedule.pending_since = Some(scan_number);
+            let request = ReadAttributesRequest {
+                device_id: device_id.clone(),
+                files: device.attributes.iter().map(|item| item.file.clone()).collect(),
             };
-            helper.ask(Question::Device(reading), silence > 0);
+            helper.enqueue(ScanHelperRequest::DeviceAttributes(request), backoff > 0);
         }
     }
 
     /// Handles a response from the helper process. Returns a log message if the device has just become
     /// unresponsive.
-    pub fn take(&mut self, reading: &Reading, answer: io::Result<Answer>, pass: u64) -> Option<String> {
-        let device = self.found.devices.get_mut(&reading.place)?;
-        let before = std::mem::take(&mut device.turns).silence;
-        let text = match answer {
-            Ok(answer) => answer.text,
+    pub fn handle_response(
+        &mut self,
+        request: &ReadAttributesRequest,
+        response: io::Result<ScanHelperResponse>,
+        scan_number: u64,
+    ) -> Option<String> {
+        let device = self.inventory.devices.get_mut(&request.device_id)?;
+        let previous_backoff = std::mem::take(&mut device.schedule).backoff;
+        let text = match response {
+            Ok(response) => response.text,
             Err(e) => {
-                device.forget();
-                device.turns.silence = longer_pause(before);
-                device.turns.next = pass + device.turns.silence;
-                let dir = reading.place.0.display();
-                return (before == 0)
+                device.clear_values();
+                device.schedule.backoff = next_backoff(previous_backoff);
+                device.schedule.next_scan = scan_number + device.schedule.backoff;
+                let dir = request.device_id.0.display();
+                return (previous_backoff == 0)
                     .then(|| format!("cannot read {dir}: {e}; its metrics are missing until it responds"));
             }
         };
         let mut texts = text.split(|b| *b == 0);
-        let took: u64 = texts.next().and_then(number).unwrap_or(0);
-        device.turns.next = pass + (took / SLOW).max(device.least_pause).max(1);
-        for (file, text) in reading.files.iter().zip(texts) {
+        let elapsed_ms: u64 = texts.next().and_then(parse_number).unwrap_or(0);
+        device.schedule.next_scan = scan_number
+            + (elapsed_ms / SLOW_READ_MS_PER_SCAN)
+                .max(device.min_interval)
+                .max(1);
+        for (file, text) in request.files.iter().zip(texts) {
             // Match by name, because discovery may have changed the device's files since the request.
-            if let Some(attribute) = device.attributes.iter_mut().find(|one| one.file == *file) {
-                attribute.take(&String::from_utf8_lossy(text));
+            if let Some(attribute) = device.attributes.iter_mut().find(|item| item.file == *file) {
+                attribute.update(&String::from_utf8_lossy(text));
             }
         }
         None
     }
 
     /// Records the cached values of all attributes.
-    pub fn record(&mut self, history: &mut History) {
+    pub fn record(&mut self, history: &mut MetricHistory) {
         for attribute in self
-            .found
+            .inventory
             .devices
             .values_mut()
-            .flat_map(|one| &mut one.attributes)
+            .flat_map(|item| &mut item.attributes)
         {
             if let Some(value) = &attribute.value {
-                history.record_at(&mut attribute.slot, || attribute.key.clone(), value.clone());
+                history.record_cached(&mut attribute.slot, || attribute.key.clone(), value.clone());
             }
         }
-        for (key, slot, value) in &mut self.found.notes {
-            history.record_at(slot, || key.clone(), Value::Integer(*value));
+        for (key, slot, value) in &mut self.inventory.static_values {
+            history.record_cached(slot, || key.clone(), MetricValue::Integer(*value));
         }
     }
 
     /// Returns the label that node_exporter uses for the hwmon sensor chip `chip`.
     pub fn chip_label(&self, chip: &str) -> Option<&str> {
-        self.found.chips.get(chip).map(String::as_str)
+        self.inventory.chip_labels.get(chip).map(String::as_str)
     }
 
     /// Rediscovers the attribute files. Files that were already tracked keep their state.
-    fn look(&mut self) {
-        let (mut found, sys) = (Found::default(), self.root.join("sys"));
+    fn discover(&mut self) {
+        let (mut inventory, sys) = (SysfsInventory::default(), self.root.join("sys"));
         let limits = self.root.join("proc/sys");
-        for (file, metric) in LIMITS.iter().filter(|(file, _)| limits.join(file).exists()) {
-            found.add(&limits, file, Whole, &[("metric", metric)]);
+        for (file, metric) in SYSCTL_ATTRIBUTES
+            .iter()
+            .filter(|(file, _)| limits.join(file).exists())
+        {
+            inventory.add(&limits, file, Unscaled, &[("metric", metric)]);
         }
-        for (name, dir) in entries(&sys.join("class/net"), "") {
+        for (name, dir) in list_entries(&sys.join("class/net"), "") {
             // Skip regular files such as `bonding_masters`, which are not interfaces.
             if !dir.is_dir() {
                 continue;
             }
-            for (file, metric, unit) in LINK {
-                found.add(&dir, file, unit, &[("interface", &name), ("metric", metric)]);
+            for (file, metric, unit) in INTERFACE_ATTRIBUTES {
+                inventory.add(&dir, file, unit, &[("interface", &name), ("metric", metric)]);
             }
-            found.interface(&name, &dir);
+            inventory.add_interface(&name, &dir);
         }
-        for (name, dir) in entries(&sys.join("class/power_supply"), "") {
+        for (name, dir) in list_entries(&sys.join("class/power_supply"), "") {
             for (file, metric) in [("online", "power.online"), ("capacity", "power.capacity")] {
-                found.add(&dir, file, Whole, &[("metric", metric), ("power_supply", &name)]);
+                inventory.add(
+                    &dir,
+                    file,
+                    Unscaled,
+                    &[("metric", metric), ("power_supply", &name)],
+                );
             }
         }
-        let processors = if self.lacks_processors {
+        let processors = if self.skip_cpus {
             Vec::new()
         } else {
-            entries(&sys.join(PROCESSORS), "cpu")
+            list_entries(&sys.join(CPU_DIR), "cpu")
         };
         for (core, dir) in processors {
             let dir = dir.join("cpufreq");
             if !dir.exists() {
                 continue;
             }
-            for (file, metric, unit) in FREQUENCY {
-                found.add(&dir, file, unit, &[("core", &core), ("metric", metric)]);
+            for (file, metric, unit) in CPU_FREQUENCY_ATTRIBUTES {
+                inventory.add(&dir, file, unit, &[("core", &core), ("metric", metric)]);
             }
         }
-        found.disks(&sys.join("block"), &self.root.join("run/udev/data"));
-        found.physical(&sys);
-        found.thermal(&sys.join("class/thermal"));
-        found.chips(&sys.join("class/hwmon"));
-        for (place, device) in &mut found.devices {
-            if let Some(old) = self.found.devices.remove(place) {
+        inventory.add_disks(&sys.join("block"), &self.root.join("run/udev/data"));
+        inventory.mark_physical_devices(&sys);
+        inventory.add_thermal(&sys.join("class/thermal"));
+        inventory.add_chips(&sys.join("class/hwmon"));
+        for (device_id, device) in &mut inventory.devices {
+            if let Some(old) = self.inventory.devices.remove(device_id) {
                 device.inherit(old);
             }
         }
-        self.found = found;
+        self.inventory = inventory;
     }
 }
 
-impl Device {
+impl SysfsDevice {
     /// Clears the cached values, so that the series show a gap instead of stale data.
-    fn forget(&mut self) {
-        self.attributes.iter_mut().for_each(|one| one.value = None);
+    fn clear_values(&mut self) {
+        self.attributes.iter_mut().for_each(|item| item.value = None);
     }
 
     /// Carries over the schedule and cached values from before the last discovery.
-    fn inherit(&mut self, old: Device) {
-        self.turns = old.turns;
-        self.sleeper = self.sleeper.take().map(|new| old.sleeper.unwrap_or(new));
+    fn inherit(&mut self, old: SysfsDevice) {
+        self.schedule = old.schedule;
+        self.sleep_detector = self
+            .sleep_detector
+            .take()
+            .map(|new| old.sleep_detector.unwrap_or(new));
         for old in old.attributes {
             match self.attributes.iter_mut().find(|new| new.file == old.file) {
                 Some(new) if new.key == old.key => *new = old,
-                Some(new) if matches!(new.unit, Word) && old.value.is_some() => {
-                    new.take(old.key.get(&old.file).unwrap_or_default());
+                Some(new) if matches!(new.unit, Label) && old.value.is_some() => {
+                    new.update(old.key.get(&old.file).unwrap_or_default());
                 }
                 _ => {}
             }
@@ -312,48 +340,48 @@ impl Device {
     }
 }
 
-impl Attribute {
+impl SysfsAttribute {
     /// Updates the value from the file contents. `text` is empty if the read failed, as it does for
     /// unconnected sensors.
-    fn take(&mut self, text: &str) {
+    fn update(&mut self, text: &str) {
         let number = || text.parse::<i64>().ok();
         self.value = match self.unit {
-            IsUp => (!text.is_empty()).then(|| Value::Integer(i64::from(text == "up"))),
-            Whole => number().map(Value::Integer),
-            Parts(parts) => number().map(|n| Value::Float(n as f64 / parts)),
+            IsUp => (!text.is_empty()).then(|| MetricValue::Integer(i64::from(text == "up"))),
+            Unscaled => number().map(MetricValue::Integer),
+            DivideBy(divisor) => number().map(|n| MetricValue::Float(n as f64 / divisor)),
             // An interface without a link reports a speed of -1.
-            Times(times) => number()
+            MultiplyBy(factor) => number()
                 .filter(|n| *n >= 0)
-                .map(|n| Value::Integer(n.saturating_mul(times))),
-            Word => Some(Value::Integer(1)),
+                .map(|n| MetricValue::Integer(n.saturating_mul(factor))),
+            Label => Some(MetricValue::Integer(1)),
         };
-        if matches!(self.unit, Word) && self.key.get(&self.file).unwrap_or_default() != text {
+        if matches!(self.unit, Label) && self.key.get(&self.file).unwrap_or_default() != text {
             let others = self.key.pairs().filter(|(name, _)| **name != *self.file);
-            let word = if text.is_empty() {
+            let label = if text.is_empty() {
                 None
             } else {
                 Some((&*self.file, text))
             };
-            let key = Key::new(&others.chain(word).collect::<Vec<_>>());
-            (self.key, self.slot) = (key, Slot::default());
+            let key = SeriesKey::new(&others.chain(label).collect::<Vec<_>>());
+            (self.key, self.slot) = (key, CachedSeriesIndex::default());
         }
     }
 }
 
-impl Reading {
+impl ReadAttributesRequest {
     /// Serializes the request for the helper process.
     pub fn to_message(&self) -> Vec<u8> {
         let files = self.files.iter().map(|file| file.as_bytes());
-        let all: Vec<&[u8]> = [self.place.0.as_os_str().as_bytes()]
+        let parts: Vec<&[u8]> = [self.device_id.0.as_os_str().as_bytes()]
             .into_iter()
             .chain(files)
             .collect();
-        all.join(&0)
+        parts.join(&0)
     }
 
     /// Handles a serialized request in the helper process. The response contains the elapsed milliseconds and
     /// the contents of each file, separated by NUL bytes.
-    pub fn answer(message: &[u8]) -> Answer {
+    pub fn handle_message(message: &[u8]) -> ScanHelperResponse {
         let mut names = message.split(|b| *b == 0).map(OsStr::from_bytes);
         let dir = Path::new(names.next().unwrap_or_default());
         let (start, mut texts, mut buffer) = (monotonic::millis(), Vec::new(), [0; 64]);
@@ -363,51 +391,52 @@ impl Reading {
             texts.push(0);
             texts.extend(text.trim_ascii().iter().filter(|b| **b != 0));
         }
-        let took = (monotonic::millis() - start).to_string();
-        Answer {
-            text: [took.as_bytes(), &texts].concat(),
+        let elapsed_ms = (monotonic::millis() - start).to_string();
+        ScanHelperResponse {
+            text: [elapsed_ms.as_bytes(), &texts].concat(),
             files: Vec::new(),
         }
     }
 }
 
-impl Found {
+impl SysfsInventory {
     /// Registers an attribute file of the device in `dir`. The file does not have to exist.
-    fn add(&mut self, dir: &Path, file: &str, unit: Unit, key: &[(&str, &str)]) {
-        if self.count >= MOST {
+    fn add(&mut self, dir: &Path, file: &str, unit: AttributeConversion, key: &[(&str, &str)]) {
+        if self.count >= MAX_ATTRIBUTES {
             return;
         }
         self.count += 1;
-        let mut place = (dir.to_path_buf(), 0);
+        let mut device_id = (dir.to_path_buf(), 0);
         while self
             .devices
-            .get(&place)
-            .is_some_and(|part| part.attributes.len() >= AT_ONCE)
+            .get(&device_id)
+            .is_some_and(|part| part.attributes.len() >= MAX_FILES_PER_REQUEST)
         {
-            place.1 += 1;
+            device_id.1 += 1;
         }
-        let attributes = &mut self.devices.entry(place).or_default().attributes;
+        let attributes = &mut self.devices.entry(device_id).or_default().attributes;
         attributes.reserve_exact(1);
-        attributes.push(Attribute {
+        attributes.push(SysfsAttribute {
             file: file.into(),
             unit,
-            key: Key::new(key),
-            slot: Slot::default(),
+            key: SeriesKey::new(key),
+            slot: CachedSeriesIndex::default(),
             value: None,
         });
     }
 
     /// Registers a series whose value is already available.
-    fn note(&mut self, value: i64, key: &[(&str, &str)]) {
-        if self.notes.len() < MOST {
-            self.notes.push((Key::new(key), Slot::default(), value));
+    fn add_static_value(&mut self, value: i64, key: &[(&str, &str)]) {
+        if self.static_values.len() < MAX_ATTRIBUTES {
+            self.static_values
+                .push((SeriesKey::new(key), CachedSeriesIndex::default(), value));
         }
     }
 }
 
 /// Lists the entries of `dir` as (name, path). If `prefix` is not empty, only entries named `prefix` plus a
 /// number are listed, and the name is that number.
-fn entries(dir: &Path, prefix: &str) -> Vec<(String, PathBuf)> {
+fn list_entries(dir: &Path, prefix: &str) -> Vec<(String, PathBuf)> {
     let list = fs::read_dir(dir).into_iter().flatten().flatten();
     let named = list.filter_map(|entry| {
         let name = entry.file_name().into_string().ok()?;
@@ -418,7 +447,7 @@ fn entries(dir: &Path, prefix: &str) -> Vec<(String, PathBuf)> {
     named.collect()
 }
 
-fn line(path: &Path) -> String {
+fn read_trimmed(path: &Path) -> String {
     let text = fs::read(path).unwrap_or_default();
     String::from_utf8_lossy(text.trim_ascii()).into_owned()
 }

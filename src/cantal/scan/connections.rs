@@ -9,15 +9,15 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use serde_derive::Serialize;
 
 use super::machine::words;
-use super::sockets::{each_line, hexadecimal, state};
-use crate::sys::proc::{number, Proc};
+use super::sockets::{each_line, parse_hex, tcp_state_name};
+use crate::sys::proc::{parse_number, ProcReader};
 
 /// Longer socket lists are serialized as `null`. Their statistics remain correct.
-const MOST: usize = 1000;
+const MAX_LISTED_SOCKETS: usize = 1000;
 
 /// One TCP socket from `/proc/net/tcp` or `/proc/net/tcp6`.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Socket {
+pub struct TcpSocketInfo {
     pub local_address: SocketAddr,
     pub remote_address: SocketAddr,
     pub state: String,
@@ -29,14 +29,14 @@ pub struct Socket {
 }
 
 #[derive(Debug, Default, PartialEq, Serialize)]
-struct Stats {
+struct TcpSocketStats {
     by_state: BTreeMap<String, u64>,
     rx_queue: u64,
     tx_queue: u64,
 }
 
-impl Stats {
-    fn add(&mut self, socket: &Socket) {
+impl TcpSocketStats {
+    fn add(&mut self, socket: &TcpSocketInfo) {
         *self.by_state.entry(socket.state.clone()).or_default() += 1;
         self.rx_queue = self.rx_queue.saturating_add(socket.rx_queue);
         self.tx_queue = self.tx_queue.saturating_add(socket.tx_queue);
@@ -44,124 +44,124 @@ impl Stats {
 }
 
 #[derive(Debug, Default, PartialEq, Serialize)]
-struct Passive {
-    stats: Stats,
-    listeners: Vec<Socket>,
-    clients: Option<Vec<Socket>>,
+struct InboundPortSockets {
+    stats: TcpSocketStats,
+    listeners: Vec<TcpSocketInfo>,
+    clients: Option<Vec<TcpSocketInfo>>,
 }
 
 #[derive(Debug, Default, PartialEq, Serialize)]
-struct Active {
-    stats: Stats,
-    connections: Option<Vec<Socket>>,
+struct OutboundPortSockets {
+    stats: TcpSocketStats,
+    connections: Option<Vec<TcpSocketInfo>>,
 }
 
 /// Sockets grouped by UID and then by port: the local port for passive sockets, the remote port for active
 /// ones.
-type Ports<T> = BTreeMap<u32, BTreeMap<u16, T>>;
+type SocketsByUserAndPort<T> = BTreeMap<u32, BTreeMap<u16, T>>;
 
 /// All TCP sockets of this node, grouped by user and port.
 #[derive(Debug, Default, PartialEq, Serialize)]
-pub struct Connections {
-    global: Stats,
-    by_user: BTreeMap<u32, Stats>,
-    passive: Ports<Passive>,
-    active: Ports<Active>,
+pub struct TcpConnectionReport {
+    global: TcpSocketStats,
+    by_user: BTreeMap<u32, TcpSocketStats>,
+    passive: SocketsByUserAndPort<InboundPortSockets>,
+    active: SocketsByUserAndPort<OutboundPortSockets>,
 }
 
-impl Connections {
+impl TcpConnectionReport {
     /// Reads all TCP sockets. Returns `None` if `/proc/net/tcp` is not accessible.
-    pub fn read(proc: &Proc) -> Option<Connections> {
+    pub fn read(proc: &ProcReader) -> Option<TcpConnectionReport> {
         let mut sockets = Vec::new();
-        each_line(proc.keep("net/tcp").ok()?.into(), |line| {
-            sockets.extend(socket(line))
+        each_line(proc.open_file("net/tcp").ok()?.into(), |line| {
+            sockets.extend(parse_socket(line))
         });
-        if let Ok(file) = proc.keep("net/tcp6") {
-            each_line(file.into(), |line| sockets.extend(socket(line)));
+        if let Ok(file) = proc.open_file("net/tcp6") {
+            each_line(file.into(), |line| sockets.extend(parse_socket(line)));
         }
-        Some(Connections::new(sockets))
+        Some(TcpConnectionReport::new(sockets))
     }
 
-    fn new(sockets: Vec<Socket>) -> Connections {
-        let mut all = Connections::default();
-        let listens = |socket: &Socket| socket.state == "LISTEN";
-        let served: BTreeSet<u16> = sockets
+    fn new(sockets: Vec<TcpSocketInfo>) -> TcpConnectionReport {
+        let mut report = TcpConnectionReport::default();
+        let is_listener = |socket: &TcpSocketInfo| socket.state == "LISTEN";
+        let listening_ports: BTreeSet<u16> = sockets
             .iter()
-            .filter(|s| listens(s))
+            .filter(|s| is_listener(s))
             .map(|s| s.local_address.port())
             .collect();
         for socket in sockets {
-            all.global.add(&socket);
-            all.by_user.entry(socket.uid).or_default().add(&socket);
-            if served.contains(&socket.local_address.port()) {
-                let port = all
+            report.global.add(&socket);
+            report.by_user.entry(socket.uid).or_default().add(&socket);
+            if listening_ports.contains(&socket.local_address.port()) {
+                let port = report
                     .passive
                     .entry(socket.uid)
                     .or_default()
                     .entry(socket.local_address.port());
-                let port = port.or_insert_with(|| Passive {
+                let port = port.or_insert_with(|| InboundPortSockets {
                     clients: Some(Vec::new()),
-                    ..Passive::default()
+                    ..InboundPortSockets::default()
                 });
-                if listens(&socket) {
+                if is_listener(&socket) {
                     port.listeners.push(socket);
                 } else {
                     port.stats.add(&socket);
-                    push(&mut port.clients, socket);
+                    push_limited(&mut port.clients, socket);
                 }
             } else {
-                let port = all
+                let port = report
                     .active
                     .entry(socket.uid)
                     .or_default()
                     .entry(socket.remote_address.port());
-                let port = port.or_insert_with(|| Active {
+                let port = port.or_insert_with(|| OutboundPortSockets {
                     connections: Some(Vec::new()),
-                    ..Active::default()
+                    ..OutboundPortSockets::default()
                 });
                 port.stats.add(&socket);
-                push(&mut port.connections, socket);
+                push_limited(&mut port.connections, socket);
             }
         }
-        all
+        report
     }
 }
 
-fn push(list: &mut Option<Vec<Socket>>, socket: Socket) {
+fn push_limited(list: &mut Option<Vec<TcpSocketInfo>>, socket: TcpSocketInfo) {
     match list {
-        Some(known) if known.len() < MOST => known.push(socket),
+        Some(sockets) if sockets.len() < MAX_LISTED_SOCKETS => sockets.push(socket),
         _ => *list = None,
     }
 }
 
 /// Parses a line of `/proc/net/tcp`: `0: 0100007F:1F90 00000000:0000 0A 00000000:00000000 00:00000000
 /// 00000000 33 …`
-pub fn socket(line: &[u8]) -> Option<Socket> {
+pub fn parse_socket(line: &[u8]) -> Option<TcpSocketInfo> {
     let words: Vec<&[u8]> = words(line).collect();
     let (tx, rx) = words.get(4)?.split_at_checked(8)?;
-    Some(Socket {
-        local_address: address(words.get(1)?)?,
-        remote_address: address(words.get(2)?)?,
-        state: state(words.get(3)?).unwrap_or("unknown").to_uppercase(),
-        tx_queue: hexadecimal(tx)?,
-        rx_queue: hexadecimal(rx.strip_prefix(b":")?)?,
-        uid: number(words.get(7)?)?,
+    Some(TcpSocketInfo {
+        local_address: parse_address(words.get(1)?)?,
+        remote_address: parse_address(words.get(2)?)?,
+        state: tcp_state_name(words.get(3)?).unwrap_or("unknown").to_uppercase(),
+        tx_queue: parse_hex(tx)?,
+        rx_queue: parse_hex(rx.strip_prefix(b":")?)?,
+        uid: parse_number(words.get(7)?)?,
     })
 }
 
 /// Parses `ADDRESS:PORT` in hexadecimal. The address consists of 32-bit words in native byte order.
-fn address(text: &[u8]) -> Option<SocketAddr> {
+fn parse_address(text: &[u8]) -> Option<SocketAddr> {
     let colon = text.iter().position(|b| *b == b':')?;
     let (host, port) = text.split_at_checked(colon)?;
     let mut bytes = Vec::new();
     for word in host.chunks(8) {
-        bytes.extend(u32::try_from(hexadecimal(word)?).ok()?.to_ne_bytes());
+        bytes.extend(u32::try_from(parse_hex(word)?).ok()?.to_ne_bytes());
     }
     let host = match bytes.len() {
         4 => IpAddr::from(Ipv4Addr::from(<[u8; 4]>::try_from(bytes).ok()?)),
         _ => Ipv6Addr::from(<[u8; 16]>::try_from(bytes).ok()?).to_canonical(),
     };
-    let port = hexadecimal(port.strip_prefix(b":")?)?;
+    let port = parse_hex(port.strip_prefix(b":")?)?;
     Some(SocketAddr::new(host, u16::try_from(port).ok()?))
 }
 
@@ -172,9 +172,9 @@ mod tests {
 
     #[test]
     #[cfg(target_endian = "little")]
-    fn servers_have_clients_and_clients_have_servers() {
+    fn groups_sockets_into_passive_and_active() {
         let line = |local: &str, remote: &str, state: &str| {
-            socket(format!("0: {local} {remote} {state} 00000001:00000002 00:0 0 33 0").as_bytes())
+            parse_socket(format!("0: {local} {remote} {state} 00000001:00000002 00:0 0 33 0").as_bytes())
         };
         let all = [
             line("00000000:0050", "00000000:0000", "0A"),
@@ -187,7 +187,7 @@ mod tests {
             line("0100000A:C738", "0300000A:1538", "01"),
             line("0100000A:C738", "nonsense", "01"),
         ];
-        let all = Connections::new(all.into_iter().flatten().collect());
+        let all = TcpConnectionReport::new(all.into_iter().flatten().collect());
         let json = serde_json::to_value(&all).unwrap();
         assert_eq!(
             json["global"],
@@ -204,23 +204,27 @@ mod tests {
     }
 
     #[test]
-    fn sockets_that_cannot_be_seen_are_none() {
-        let nothing = crate::sys::fs::tests::Temp::new();
-        assert_eq!(Connections::read(&Proc::open(&nothing.0).unwrap()), None);
+    fn returns_none_if_sockets_are_inaccessible() {
+        let empty_dir = crate::sys::fs::tests::TestTempDir::new();
+        assert_eq!(
+            TcpConnectionReport::read(&ProcReader::open(&empty_dir.0).unwrap()),
+            None
+        );
     }
 
     #[test]
-    fn long_lists_are_counted_only() {
-        let client = socket(b"0: 0:50 1:9 01 00000000:00000000 00:0 0 33 0").map(|s| vec![s; MOST + 1]);
+    fn long_socket_lists_are_only_counted() {
+        let client = parse_socket(b"0: 0:50 1:9 01 00000000:00000000 00:0 0 33 0")
+            .map(|s| vec![s; MAX_LISTED_SOCKETS + 1]);
         let mut all = client.unwrap_or_default();
-        all.push(socket(b"0: 00000000:0050 00000000:0000 0A 00000000:00000000 00:0 0 33 0").unwrap());
+        all.push(parse_socket(b"0: 00000000:0050 00000000:0000 0A 00000000:00000000 00:0 0 33 0").unwrap());
         all.iter_mut()
             .for_each(|socket| socket.local_address.set_port(80));
-        let all = Connections::new(all);
+        let all = TcpConnectionReport::new(all);
         let port = &all.passive[&33][&80];
         assert_eq!(
             (port.clients.is_none(), port.stats.by_state["ESTABLISHED"]),
-            (true, MOST as u64 + 1)
+            (true, MAX_LISTED_SOCKETS as u64 + 1)
         );
     }
 }

@@ -5,31 +5,31 @@
 
 use std::path::{Path, PathBuf};
 
-use super::attributes::tests::Bench;
+use super::attributes::tests::SysfsTestHarness;
 use super::{
     connections, groups,
-    machine::{Source, SOURCES},
+    machine::{ProcFileParser, PROC_FILE_PARSERS},
     sockets,
 };
-use crate::metrics::values::Value;
-use crate::sys::fs::tests::Temp;
-use crate::sys::proc::{field as line, kilobytes, numbers, Stat};
+use crate::metrics::values::MetricValue;
+use crate::sys::fs::tests::TestTempDir;
+use crate::sys::proc::{find_field as line, parse_numbers, size_field_bytes, ProcessStat};
 
 /// Returns the corpus directory `name`, if it exists.
-fn folder(name: &str) -> Option<PathBuf> {
-    let beside = || {
+fn corpus_dir(name: &str) -> Option<PathBuf> {
+    let default_dir = || {
         Path::new(env!("CARGO_MANIFEST_DIR"))
             .parent()
             .map(|dir| dir.join("shared"))
     };
     let shared = std::env::var_os("SHARED_DIR")
         .map(PathBuf::from)
-        .or_else(beside)?;
+        .or_else(default_dir)?;
     Some(shared.join("corpus").join(name)).filter(|dir| dir.is_dir())
 }
 
 /// The cgroup files to check: file name, field name in the table of expected values, and metric name.
-const GROUPS: [(&str, &str, &str); 20] = [
+const CGROUP_FIELDS: [(&str, &str, &str); 20] = [
     ("cpu.stat", "usage_usec", "cpu.usage"),
     ("cpu.stat", "nr_throttled", "cpu.throttled"),
     ("cpu.stat", "throttled_usec", "cpu.throttled_time"),
@@ -54,10 +54,10 @@ const GROUPS: [(&str, &str, &str); 20] = [
 
 /// Returns the sum and the number of all per-CPU or per-interrupt values of `metric`, as the table of
 /// expected values lists them.
-fn sum(parse: fn(&[u8], &mut super::machine::Emit<'_>), metric: &str, text: &[u8]) -> (u64, usize) {
+fn sum(parse: fn(&[u8], &mut super::machine::EmitMetric<'_>), metric: &str, text: &[u8]) -> (u64, usize) {
     let (mut sum, mut count) = (0, 0);
     parse(text, &mut |pairs, value| {
-        if let (true, Value::Counter(n)) = (pairs.contains(&("metric", metric)), value) {
+        if let (true, MetricValue::Counter(n)) = (pairs.contains(&("metric", metric)), value) {
             (sum, count) = (sum + n, count + 1);
         }
     });
@@ -65,30 +65,30 @@ fn sum(parse: fn(&[u8], &mut super::machine::Emit<'_>), metric: &str, text: &[u8
 }
 
 /// Returns the value that the parsers extract for `field` from a file in `/proc/PID`.
-fn process(file: &str, field: &str, text: &[u8]) -> Option<String> {
+fn parse_process_field(file: &str, field: &str, text: &[u8]) -> Option<String> {
     if file.ends_with("/stat") {
-        let stat = Stat::parse(text)?;
+        let stat = ProcessStat::parse(text)?;
         return Some(match field {
-            "ppid" => stat.parent.to_string(),
-            "utime" => stat.times[0].to_string(),
-            "rss pages" => stat.resident.to_string(),
+            "ppid" => stat.parent_pid.to_string(),
+            "utime" => stat.cpu_ticks[0].to_string(),
+            "rss pages" => stat.resident_pages.to_string(),
             _ => return None,
         });
     }
     Some(match field {
-        "Uid (real)" => numbers(line(text, "Uid")?).next()?.to_string(),
-        "VmSwap" => kilobytes(text, "VmSwap").map_or("absent".into(), |n| format!("{} kB", n / 1024)),
-        "read_bytes" | "write_bytes" => numbers(line(text, field)?).next()?.to_string(),
+        "Uid (real)" => parse_numbers(line(text, "Uid")?).next()?.to_string(),
+        "VmSwap" => size_field_bytes(text, "VmSwap").map_or("absent".into(), |n| format!("{} kB", n / 1024)),
+        "read_bytes" | "write_bytes" => parse_numbers(line(text, field)?).next()?.to_string(),
         // Where the table expects `none`, cantal may still find the cgroup of a container manager that does
         // not use systemd.
-        name if name.starts_with("group name") => groups::name(text).unwrap_or("none".into()),
+        name if name.starts_with("group name") => groups::cgroup_name(text).unwrap_or("none".into()),
         _ => return None,
     })
 }
 
 /// Returns the value that a system-wide parser extracts for `field`.
-fn of_source((name, parse): Source, field: &str, text: &[u8]) -> Option<String> {
-    let wanted = match (name, field.split_once(' ')) {
+fn parse_source_field((name, parse): ProcFileParser, field: &str, text: &[u8]) -> Option<String> {
+    let target = match (name, field.split_once(' ')) {
         ("diskstats", Some((metric, device))) if metric.starts_with("disk.") => (metric.into(), device),
         ("net/dev", Some((column, interface))) => (format!("net.interface.{column}"), interface),
         ("net/netstat", None) => (format!("net.{field}"), ""),
@@ -123,13 +123,13 @@ fn of_source((name, parse): Source, field: &str, text: &[u8]) -> Option<String> 
         let get = |name| {
             pairs
                 .iter()
-                .find(|(known, _)| *known == name)
+                .find(|(key, _)| *key == name)
                 .map_or("", |(_, value)| value)
         };
-        if (get("metric"), [get("device"), get("interface")].concat().as_str()) == (&wanted.0, wanted.1) {
+        if (get("metric"), [get("device"), get("interface")].concat().as_str()) == (&target.0, target.1) {
             found = match value {
-                Value::Counter(n) => n.to_string(),
-                Value::Integer(n) => n.to_string(),
+                MetricValue::Counter(n) => n.to_string(),
+                MetricValue::Integer(n) => n.to_string(),
                 other => format!("{other:?}"),
             };
         }
@@ -139,68 +139,68 @@ fn of_source((name, parse): Source, field: &str, text: &[u8]) -> Option<String> 
 
 /// Returns the value that the parsers extract for `field` from `file`, or `None` if cantal does not read that
 /// field.
-fn read(file: &str, field: &str, text: &[u8]) -> Option<String> {
-    let mut sources = SOURCES.iter();
+fn parse_field(file: &str, field: &str, text: &[u8]) -> Option<String> {
+    let mut sources = PROC_FILE_PARSERS.iter();
     if let Some(source) = sources.find(|(name, _)| file.ends_with(&format!("proc/{name}"))) {
-        return of_source(*source, field, text);
+        return parse_source_field(*source, field, text);
     }
     if file.ends_with("net/tcp") || file.ends_with("net/tcp6") {
         if field == "first listener" {
-            let all = text.split(|b| *b == b'\n').filter_map(connections::socket);
+            let all = text.split(|b| *b == b'\n').filter_map(connections::parse_socket);
             return all
                 .into_iter()
                 .find(|s| s.state == "LISTEN")
                 .map(|s| s.local_address.to_string());
         }
-        let count = sockets::count(text)
+        let count = sockets::count_tcp_states(text)
             .get(&*field.to_lowercase())
             .copied()
             .unwrap_or(0);
         return (!field.contains(' ')).then(|| count.to_string());
     }
     let name = file.rsplit('/').next()?;
-    if let Some((.., metric)) = GROUPS
+    if let Some((.., metric)) = CGROUP_FIELDS
         .iter()
-        .find(|(known, part, _)| (*known, *part) == (name, field))
+        .find(|(key, part, _)| (*key, *part) == (name, field))
     {
-        let found = groups::find(&format!("cgroup.{metric}"), name, field, text);
+        let found = groups::extract_metric(&format!("cgroup.{metric}"), name, field, text);
         return Some(match (name, found) {
             // The table lists nanoseconds, but cantal records microseconds.
             ("cpuacct.usage", _) => return None,
             (_, found) => found.map_or("absent".into(), |n| n.to_string()),
         });
     }
-    process(file, field, text)
+    parse_process_field(file, field, text)
 }
 
 #[test]
-fn files_of_many_kernels_are_read_right() {
-    let Some(dir) = folder("proc") else {
+fn parses_files_of_many_kernels() {
+    let Some(dir) = corpus_dir("proc") else {
         return crate::skip::skip("needs the corpus in $SHARED_DIR/corpus");
     };
     let table = std::fs::read_to_string(dir.join("expected.tsv")).unwrap();
-    let mut right = 0;
+    let mut checked = 0;
     for line in table.lines().skip(1) {
         let [file, field, expected] = line.split('\t').collect::<Vec<_>>()[..] else {
             continue;
         };
-        let Some(found) = read(file, field, &std::fs::read(dir.join(file)).unwrap()) else {
+        let Some(found) = parse_field(file, field, &std::fs::read(dir.join(file)).unwrap()) else {
             continue;
         };
         let is_float = found.starts_with("Float") && found.contains(expected.trim_end_matches('0'));
         let is_none = expected.starts_with("none") || expected.starts_with("...");
         assert!(found == expected || is_float || is_none, "{line}: {found}");
-        right += 1;
+        checked += 1;
     }
-    assert!(right > 520, "{right}");
+    assert!(checked > 520, "{checked}");
 }
 
 #[test]
-fn chips_of_many_machines_are_read_right() {
-    let Some(dir) = folder("proc") else {
+fn reads_hwmon_chips_of_many_hosts() {
+    let Some(dir) = corpus_dir("proc") else {
         return crate::skip::skip("needs the corpus in $SHARED_DIR/corpus");
     };
-    let root = Temp::new();
+    let root = TestTempDir::new();
     let class = root.0.join("sys/class/hwmon");
     std::fs::create_dir_all(&class).unwrap();
     for (number, chip) in std::fs::read_dir(dir.join("hwmon")).unwrap().enumerate() {
@@ -208,8 +208,8 @@ fn chips_of_many_machines_are_read_right() {
     }
     std::os::unix::fs::symlink(dir.join("thermal/procfs"), root.0.join("sys/class/thermal")).unwrap();
     let history = {
-        let mut bench = Bench::new(&root.0);
-        bench.passes(1);
+        let mut bench = SysfsTestHarness::new(&root.0);
+        bench.run_scans(1);
         bench.history
     };
     let value = |metric, pairs: &[(&str, &str)]| {

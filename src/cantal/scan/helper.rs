@@ -16,121 +16,130 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use super::applications::opener::Wanted;
-use super::attributes::Reading;
-use super::program::Program;
+use super::applications::opener::OpenMetricFilesRequest;
+use super::attributes::ReadAttributesRequest;
+use super::program::CommandLineRequest;
 use super::{remote, sources};
-use crate::sys::passing::{Passage, LONGEST};
-use crate::sys::proc::Proc;
-use crate::sys::process::{wait, Child, WaitOptions};
+use crate::sys::passing::{FdPassingSocket, MAX_PAYLOAD_BYTES};
+use crate::sys::proc::ProcReader;
+use crate::sys::process::{wait, ChildProcess, WaitOptions};
 use crate::sys::{descriptors, handover, memory, poll};
 
 /// Process name of the helper, which runs the same executable as the agent.
-pub const NAME: &str = "cantal_files";
+pub const HELPER_PROCESS_NAME: &str = "cantal_files";
 /// File descriptor of the helper's end of the socket pair.
-const DESCRIPTOR: i32 = 3;
+const HELPER_SOCKET_FD: i32 = 3;
 /// A helper process that takes longer than this for one request is killed.
-const PATIENCE: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of outstanding requests. This many fit into the socket buffer.
-const AHEAD: usize = 16;
+const MAX_IN_FLIGHT_REQUESTS: usize = 16;
 /// Limits on the number of killed helper processes that are still blocked in a file system or driver,
 /// possibly forever. At the first limit, requests that timed out are no longer retried. At the second, no
 /// requests are sent at all.
-const STUCK: (usize, usize) = (4, 100);
+const STUCK_HELPER_LIMITS: (usize, usize) = (4, 100);
 /// Initial and maximum backoff, in scans, for a request that timed out. The backoff doubles after each
 /// failure.
-const SELDOM: (u64, u64) = (30, 480);
+const RETRY_BACKOFF_SCANS: (u64, u64) = (30, 480);
 /// Maximum size of the payload of a response.
-const LARGEST: u64 = 1 << 24;
+const MAX_RESPONSE_BYTES: u64 = 1 << 24;
 
 /// A request from the agent to the scan helper process.
 #[derive(Debug)]
-pub enum Question {
+pub enum ScanHelperRequest {
     /// Open the metric files of an application.
-    Files(Wanted),
+    MetricFiles(OpenMetricFilesRequest),
     /// Read the command line and environment of a process.
-    Program(Program),
+    CommandLine(CommandLineRequest),
     /// Read the attribute files of a device.
-    Device(Reading),
+    DeviceAttributes(ReadAttributesRequest),
     /// Get the usage of the file system at this mount point.
-    Disk(PathBuf),
+    FilesystemUsage(PathBuf),
     /// Read `/proc` files that a FUSE server such as lxcfs provides.
-    Served(Vec<PathBuf>),
+    FuseProcFiles(Vec<PathBuf>),
 }
 
 /// A response from the scan helper process: a payload and any file descriptors.
 #[derive(Debug, Default)]
-pub struct Answer {
+pub struct ScanHelperResponse {
     pub text: Vec<u8>,
     pub files: Vec<OwnedFd>,
 }
 
 /// The agent's client for the scan helper process. It queues requests and replaces the process when it hangs.
 #[derive(Debug, Default)]
-pub struct Helper {
-    running: Option<Running>,
-    waiting: VecDeque<Question>,
+pub struct ScanHelperClient {
+    running: Option<ScanHelperProcess>,
+    queue: VecDeque<ScanHelperRequest>,
     /// Requests that are likely to hang. They are sent only after all other requests.
-    doubtful: VecDeque<Question>,
+    suspect_queue: VecDeque<ScanHelperRequest>,
     /// Helper processes that were killed but have not exited yet.
-    ending: Vec<Child>,
+    killed: Vec<ChildProcess>,
 }
 
 #[derive(Debug)]
-struct Running {
-    child: Child,
-    passage: Passage,
+struct ScanHelperProcess {
+    child: ChildProcess,
+    socket: FdPassingSocket,
     /// Outstanding requests in response order, each with a flag for whether it is likely to hang.
-    asked: VecDeque<(Question, bool)>,
+    in_flight: VecDeque<(ScanHelperRequest, bool)>,
     /// Time of the last response, or of the first request after an idle period.
-    moved: Instant,
+    last_progress: Instant,
 }
 
 /// Returns the next retry backoff in scans for a request that timed out, given the previous backoff.
-pub fn longer_pause(pause: u64) -> u64 {
-    (pause * 2).clamp(SELDOM.0, SELDOM.1)
+pub fn next_backoff(previous: u64) -> u64 {
+    (previous * 2).clamp(RETRY_BACKOFF_SCANS.0, RETRY_BACKOFF_SCANS.1)
 }
 
-impl Helper {
+impl ScanHelperClient {
     /// Queues a request. Each request gets exactly one response, in this scan or a later one. Set `may_hang`
     /// if the request timed out last time.
-    pub fn ask(&mut self, question: Question, is_doubtful: bool) {
-        if is_doubtful {
-            self.doubtful.push_back(question);
+    pub fn enqueue(&mut self, request: ScanHelperRequest, may_hang: bool) {
+        if may_hang {
+            self.suspect_queue.push_back(request);
         } else {
-            self.waiting.push_back(question);
+            self.queue.push_back(request);
         }
     }
 
     /// Returns the next request with its response, if one arrives before `deadline`. The response is a
     /// `NotFound` error if the target does not exist, and a `TimedOut` error if the read hung.
-    pub fn answer(&mut self, deadline: Instant) -> Option<(Question, io::Result<Answer>)> {
+    pub fn next_response(
+        &mut self,
+        deadline: Instant,
+    ) -> Option<(ScanHelperRequest, io::Result<ScanHelperResponse>)> {
         if let Err(e) = self.send() {
-            let question = self.waiting.pop_front().or_else(|| self.doubtful.pop_front())?;
-            let why = format!("cannot start a helper process: {e}");
-            return Some((question, Err(io::Error::other(why))));
+            let request = self
+                .queue
+                .pop_front()
+                .or_else(|| self.suspect_queue.pop_front())?;
+            let reason = format!("cannot start a helper process: {e}");
+            return Some((request, Err(io::Error::other(reason))));
         }
-        let running = self.running.as_mut().filter(|one| !one.asked.is_empty())?;
-        let ready = poll::wait(&[running.passage.as_fd()], Some(deadline));
+        let running = self
+            .running
+            .as_mut()
+            .filter(|process| !process.in_flight.is_empty())?;
+        let ready = poll::wait(&[running.socket.as_fd()], Some(deadline));
         let is_ready = ready.is_ok_and(|ready| ready == [true]);
-        if !is_ready && running.moved.elapsed() < PATIENCE {
+        if !is_ready && running.last_progress.elapsed() < REQUEST_TIMEOUT {
             return None;
         }
-        let message = is_ready.then(|| running.passage.receive().ok().flatten());
-        let (question, _) = running.asked.pop_front()?;
-        running.moved = Instant::now();
+        let message = is_ready.then(|| running.socket.receive().ok().flatten());
+        let (request, _) = running.in_flight.pop_front()?;
+        running.last_progress = Instant::now();
         if let Some((text, files)) = message.flatten() {
-            return Some((question, read_answer(text, files)));
+            return Some((request, decode_response(text, files)));
         }
-        self.give_up(&question);
-        let why = match (is_ready, &question) {
+        self.abandon_process(&request);
+        let reason = match (is_ready, &request) {
             (true, _) => "the helper process exited unexpectedly",
-            (false, Question::Files(_)) => "the file system is not responding",
-            (false, Question::Disk(_)) => "the device is not responding",
-            (false, Question::Served(_)) => "the read timed out",
+            (false, ScanHelperRequest::MetricFiles(_)) => "the file system is not responding",
+            (false, ScanHelperRequest::FilesystemUsage(_)) => "the device is not responding",
+            (false, ScanHelperRequest::FuseProcFiles(_)) => "the read timed out",
             (false, _) => "the kernel is not responding",
         };
-        Some((question, Err(io::Error::new(io::ErrorKind::TimedOut, why))))
+        Some((request, Err(io::Error::new(io::ErrorKind::TimedOut, reason))))
     }
 
     /// Reaps the killed helper processes that have exited.
@@ -139,20 +148,23 @@ impl Helper {
             nohang: true,
             ..WaitOptions::default()
         };
-        let is_there = |child: &Child| wait(Some(child.pid), options()).is_ok_and(|ended| ended.is_none());
-        self.ending.retain(is_there);
+        let is_alive =
+            |child: &ChildProcess| wait(Some(child.pid), options()).is_ok_and(|status| status.is_none());
+        self.killed.retain(is_alive);
     }
 
     /// Sends queued requests up to the in-flight limit, starting a helper process if necessary.
     fn send(&mut self) -> io::Result<()> {
         loop {
-            let is_doubtful = self.waiting.is_empty();
-            let queue = match is_doubtful {
-                true if self.doubtful.is_empty() || self.ending.len() >= STUCK.0 => return Ok(()),
-                true => &mut self.doubtful,
-                false => &mut self.waiting,
+            let may_hang = self.queue.is_empty();
+            let source_queue = match may_hang {
+                true if self.suspect_queue.is_empty() || self.killed.len() >= STUCK_HELPER_LIMITS.0 => {
+                    return Ok(())
+                }
+                true => &mut self.suspect_queue,
+                false => &mut self.queue,
             };
-            if self.ending.len() >= STUCK.1 {
+            if self.killed.len() >= STUCK_HELPER_LIMITS.1 {
                 return Err(io::Error::other(
                     "too many helper processes are already blocked on reads; check for an unresponsive \
                      file system, such as an NFS or FUSE mount",
@@ -160,64 +172,67 @@ impl Helper {
             }
             let running = match &mut self.running {
                 Some(running) => running,
-                none => none.insert(Running::start()?),
+                none => none.insert(ScanHelperProcess::start()?),
             };
-            if running.asked.len() >= AHEAD {
+            if running.in_flight.len() >= MAX_IN_FLIGHT_REQUESTS {
                 return Ok(());
             }
-            let Some(question) = queue.pop_front() else {
+            let Some(request) = source_queue.pop_front() else {
                 return Ok(());
             };
-            if running.asked.is_empty() {
-                running.moved = Instant::now();
+            if running.in_flight.is_empty() {
+                running.last_progress = Instant::now();
             }
             // Ignore send errors. A helper process that has exited is detected when its response does not
             // arrive.
-            let _ = running.passage.send(&question.to_message(), &[]);
-            running.asked.push_back((question, is_doubtful));
+            let _ = running.socket.send(&request.to_message(), &[]);
+            running.in_flight.push_back((request, may_hang));
         }
     }
 
     /// Kills the helper process and requeues its outstanding requests. If the hung request was for metric
     /// files, all other metric file requests become suspect, and those for the same directory go last.
-    fn give_up(&mut self, silent: &Question) {
-        let waiting = self.waiting.drain(..).map(|question| (question, false));
+    fn abandon_process(&mut self, hung_request: &ScanHelperRequest) {
+        let waiting = self.queue.drain(..).map(|request| (request, false));
         let waiting: Vec<_> = waiting.collect();
-        for (question, is_doubtful) in self.end().into_iter().chain(waiting) {
-            let may_share_disk = silent.folder().is_some() && question.folder().is_some();
-            self.ask(question, is_doubtful || may_share_disk);
+        for (request, may_hang) in self.kill_process().into_iter().chain(waiting) {
+            let may_share_disk =
+                hung_request.metrics_directory().is_some() && request.metrics_directory().is_some();
+            self.enqueue(request, may_hang || may_share_disk);
         }
-        if let Some(folder) = silent.folder() {
-            let all = self.doubtful.make_contiguous();
-            all.sort_by_key(|question| question.folder() == Some(folder));
+        if let Some(directory) = hung_request.metrics_directory() {
+            let suspects = self.suspect_queue.make_contiguous();
+            suspects.sort_by_key(|request| request.metrics_directory() == Some(directory));
         }
     }
 
     /// Kills the helper process and returns its outstanding requests.
-    fn end(&mut self) -> VecDeque<(Question, bool)> {
+    fn kill_process(&mut self) -> VecDeque<(ScanHelperRequest, bool)> {
         let Some(running) = self.running.take() else {
             return VecDeque::new();
         };
         let _ = running.child.signal(libc::SIGKILL);
-        self.ending.push(running.child);
-        running.asked
+        self.killed.push(running.child);
+        running.in_flight
     }
 }
 
-impl Drop for Helper {
+impl Drop for ScanHelperClient {
     fn drop(&mut self) {
-        self.end();
+        self.kill_process();
     }
 }
 
-impl Question {
+impl ScanHelperRequest {
     fn to_message(&self) -> Vec<u8> {
         let (kind, text) = match self {
-            Question::Files(wanted) => (b"f", wanted.to_message()),
-            Question::Program(program) => (b"p", program.to_message()),
-            Question::Device(reading) => (b"d", reading.to_message()),
-            Question::Disk(place) => (b"s", place.as_os_str().as_bytes().to_vec()),
-            Question::Served(paths) => {
+            ScanHelperRequest::MetricFiles(files_request) => (b"f", files_request.to_message()),
+            ScanHelperRequest::CommandLine(program) => (b"p", program.to_message()),
+            ScanHelperRequest::DeviceAttributes(device_request) => (b"d", device_request.to_message()),
+            ScanHelperRequest::FilesystemUsage(mount_point) => {
+                (b"s", mount_point.as_os_str().as_bytes().to_vec())
+            }
+            ScanHelperRequest::FuseProcFiles(paths) => {
                 let paths: Vec<&[u8]> = paths.iter().map(|path| path.as_os_str().as_bytes()).collect();
                 (b"m", paths.join(&0))
             }
@@ -226,22 +241,24 @@ impl Question {
     }
 
     /// Returns the directory of the metric files, if this request is for metric files.
-    fn folder(&self) -> Option<&Path> {
+    fn metrics_directory(&self) -> Option<&Path> {
         match self {
-            Question::Files(wanted) => Some(wanted.prefix.parent().unwrap_or(Path::new(""))),
+            ScanHelperRequest::MetricFiles(files_request) => {
+                Some(files_request.prefix.parent().unwrap_or(Path::new("")))
+            }
             _ => None,
         }
     }
 }
 
-impl Running {
-    fn start() -> io::Result<Running> {
-        let (passage, its) = Passage::pair()?;
-        Ok(Running {
-            child: start(its)?,
-            passage,
-            asked: VecDeque::new(),
-            moved: Instant::now(),
+impl ScanHelperProcess {
+    fn start() -> io::Result<ScanHelperProcess> {
+        let (socket, child_socket) = FdPassingSocket::pair()?;
+        Ok(ScanHelperProcess {
+            child: start(child_socket)?,
+            socket,
+            in_flight: VecDeque::new(),
+            last_progress: Instant::now(),
         })
     }
 }
@@ -249,25 +266,25 @@ impl Running {
 /// Starts the helper by executing `/proc/self/exe`, which works even if the binary was replaced on disk. A
 /// plain fork would keep a copy of the agent's memory.
 #[cfg(not(test))]
-fn start(passage: Passage) -> io::Result<Child> {
-    crate::sys::process::spawn(&crate::sys::process::Start {
+fn start(passage: FdPassingSocket) -> io::Result<ChildProcess> {
+    crate::sys::process::spawn(&crate::sys::process::SpawnOptions {
         program: Path::new("/proc/self/exe"),
-        argv: &[NAME.into()],
+        argv: &[HELPER_PROCESS_NAME.into()],
         env: &[],
-        descriptors: &[(passage.as_fd(), DESCRIPTOR)],
-        ignored: 0,
+        descriptors: &[(passage.as_fd(), HELPER_SOCKET_FD)],
+        signals_to_reset: 0,
     })
 }
 
 /// Forks the helper instead of executing it, because executing the test binary would run the tests.
 #[cfg(test)]
-fn start(passage: Passage) -> io::Result<Child> {
-    use crate::sys::process::{exit_now, fork, Fork, Namespaces};
-    match fork(Namespaces::empty())? {
-        Fork::Parent(child) => Ok(child),
-        Fork::Child => {
-            let _ = descriptors::close_all_but(DESCRIPTOR, &[passage.as_fd()]);
-            let _ = serve(&passage);
+fn start(socket: FdPassingSocket) -> io::Result<ChildProcess> {
+    use crate::sys::process::{exit_now, fork, ForkOutcome, NamespaceFlags};
+    match fork(NamespaceFlags::empty())? {
+        ForkOutcome::Parent(child) => Ok(child),
+        ForkOutcome::Child => {
+            let _ = descriptors::close_all_but(HELPER_SOCKET_FD, &[socket.as_fd()]);
+            let _ = serve(&socket);
             exit_now(0)
         }
     }
@@ -278,10 +295,10 @@ pub fn main() -> i32 {
     let _ = nix::sys::prctl::set_name(c"cantal_files");
     // Release the pages of the startup code, which are most of this process's memory. A failure only leaves
     // the process larger.
-    let _ = memory::give_back();
-    match descriptors::inherited(DESCRIPTOR) {
-        Some(fd) => drop(serve(&Passage::from(fd))),
-        None => crate::cli::output::complain(
+    let _ = memory::release_unused();
+    match descriptors::take_inherited(HELPER_SOCKET_FD) {
+        Some(fd) => drop(serve(&FdPassingSocket::from(fd))),
+        None => crate::cli::output::print_stderr(
             "cantal_files: this is an internal helper of cantal agent and cannot be run directly\n",
         ),
     }
@@ -290,36 +307,41 @@ pub fn main() -> i32 {
 
 /// Serves requests until the agent closes the socket. The first byte of a response gives its type: `=` for an
 /// inline payload, `>` for a payload in a passed file, `?` for "not found", and `!` for an error message.
-fn serve(passage: &Passage) -> io::Result<()> {
-    let mut proc = Proc::open(Path::new("/proc"))?;
-    while let Some((text, _)) = passage.receive()? {
-        let found = match text.split_first() {
-            Some((b'f', text)) => Wanted::answer(text),
-            Some((b'p', text)) => Program::answer(text, &mut proc),
-            Some((b'd', text)) => Ok(Reading::answer(text)),
-            Some((b's', place)) => remote::answer(place),
-            Some((b'm', paths)) => sources::answer(paths),
+fn serve(socket: &FdPassingSocket) -> io::Result<()> {
+    let mut proc = ProcReader::open(Path::new("/proc"))?;
+    while let Some((text, _)) = socket.receive()? {
+        let result = match text.split_first() {
+            Some((b'f', text)) => OpenMetricFilesRequest::handle_message(text),
+            Some((b'p', text)) => CommandLineRequest::handle_message(text, &mut proc),
+            Some((b'd', text)) => Ok(ReadAttributesRequest::handle_message(text)),
+            Some((b's', mount_point)) => remote::handle_usage_request(mount_point),
+            Some((b'm', paths)) => sources::handle_read_request(paths),
             _ => Err(io::ErrorKind::InvalidInput.into()),
         };
-        let message = found.and_then(|Answer { text, files }| match text.len() < LONGEST {
-            true => Ok(([b"=", &text[..]].concat(), files)),
-            false => Ok((b">".to_vec(), vec![handover::text(c"answer", &text)?.into()])),
-        });
+        let message =
+            result.and_then(
+                |ScanHelperResponse { text, files }| match text.len() < MAX_PAYLOAD_BYTES {
+                    true => Ok(([b"=", &text[..]].concat(), files)),
+                    false => Ok((b">".to_vec(), vec![handover::data(c"answer", &text)?.into()])),
+                },
+            );
         let (text, files) = message.unwrap_or_else(|e| match e.kind() {
             io::ErrorKind::NotFound => (b"?".to_vec(), Vec::new()),
             _ => (format!("!{e}").into_bytes(), Vec::new()),
         });
-        passage.send(&text, &files.iter().map(AsFd::as_fd).collect::<Vec<_>>())?;
+        socket.send(&text, &files.iter().map(AsFd::as_fd).collect::<Vec<_>>())?;
     }
     Ok(())
 }
 
-fn read_answer(message: Vec<u8>, mut files: Vec<OwnedFd>) -> io::Result<Answer> {
+fn decode_response(message: Vec<u8>, mut files: Vec<OwnedFd>) -> io::Result<ScanHelperResponse> {
     let text = match message.split_first() {
         Some((b'=', text)) => text.to_vec(),
-        Some((b'>', _)) => handover::read_text(files.pop().ok_or(io::ErrorKind::InvalidData)?, LARGEST)?,
-        Some((b'!', why)) => return Err(io::Error::other(String::from_utf8_lossy(why))),
+        Some((b'>', _)) => {
+            handover::read_memfd(files.pop().ok_or(io::ErrorKind::InvalidData)?, MAX_RESPONSE_BYTES)?
+        }
+        Some((b'!', reason)) => return Err(io::Error::other(String::from_utf8_lossy(reason))),
         _ => return Err(io::ErrorKind::NotFound.into()),
     };
-    Ok(Answer { text, files })
+    Ok(ScanHelperResponse { text, files })
 }

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use super::machine::{level, lines, text, words, Emit};
-use super::processes::units;
-use crate::metrics::values::Value;
-use crate::sys::proc::{number, numbers};
+use super::machine::{gauge, lines, text, words, EmitMetric};
+use super::processes::system_units;
+use crate::metrics::values::MetricValue;
+use crate::sys::proc::{parse_number, parse_numbers};
 
 /// Lines of `/proc/stat` whose first number is recorded: key, metric name, and whether it is a counter.
-const EVENTS: [(&[u8], &str, bool); 5] = [
+const STAT_FIELDS: [(&[u8], &str, bool); 5] = [
     (b"ctxt", "kernel.context_switches", true),
     (b"intr", "kernel.interrupts", true),
     (b"processes", "kernel.forks", true),
@@ -18,7 +18,7 @@ const EVENTS: [(&[u8], &str, bool); 5] = [
 ];
 
 /// Metric names of the per-CPU time columns of `/proc/stat`. The unit is clock ticks.
-const CORE: [&str; 10] = [
+const PER_CPU_METRICS: [&str; 10] = [
     "core.user",
     "core.nice",
     "core.system",
@@ -32,26 +32,29 @@ const CORE: [&str; 10] = [
 ];
 
 /// Parses the per-CPU times and event counters in `/proc/stat`. Offline CPUs have no line.
-pub fn events(content: &[u8], emit: &mut Emit<'_>) {
+pub fn parse_stat_details(content: &[u8], emit: &mut EmitMetric<'_>) {
     for line in lines(content) {
         let mut words = line.splitn(2, |b| *b == b' ');
         let (Some(name), Some(rest)) = (words.next(), words.next()) else {
             continue;
         };
         if let Some(core) = name.strip_prefix(b"cpu").filter(|core| !core.is_empty()) {
-            for (name, ticks) in CORE.iter().zip(numbers(rest)) {
-                emit(&[("core", &text(core)), ("metric", name)], Value::Counter(ticks));
+            for (name, ticks) in PER_CPU_METRICS.iter().zip(parse_numbers(rest)) {
+                emit(
+                    &[("core", &text(core)), ("metric", name)],
+                    MetricValue::Counter(ticks),
+                );
             }
             continue;
         }
-        let known = EVENTS.iter().find(|(label, ..)| *label == name);
-        if let (Some((_, name, counts)), Some(value)) = (known, numbers(rest).next()) {
+        let field = STAT_FIELDS.iter().find(|(label, ..)| *label == name);
+        if let (Some((_, name, is_counter)), Some(value)) = (field, parse_numbers(rest).next()) {
             emit(
                 &[("metric", name)],
-                if *counts {
-                    Value::Counter(value)
+                if *is_counter {
+                    MetricValue::Counter(value)
                 } else {
-                    level(value)
+                    gauge(value)
                 },
             );
         }
@@ -59,7 +62,7 @@ pub fn events(content: &[u8], emit: &mut Emit<'_>) {
 }
 
 /// The `nr_` fields of `/proc/vmstat` that are counters instead of gauges.
-const COUNTS: [&[u8]; 6] = [
+const VMSTAT_NR_COUNTERS: [&[u8]; 6] = [
     b"nr_dirtied",
     b"nr_foll_pin_acquired",
     b"nr_foll_pin_released",
@@ -70,31 +73,31 @@ const COUNTS: [&[u8]; 6] = [
 
 /// Parses `/proc/vmstat`, with lines such as `pgfault 123`. Most `nr_` fields are gauges of current page
 /// counts.
-pub fn memory_events(content: &[u8], emit: &mut Emit<'_>) {
+pub fn parse_vmstat(content: &[u8], emit: &mut EmitMetric<'_>) {
     let mut name = String::new();
     for line in lines(content) {
         let mut words = words(line);
-        let (Some(label), Some(value)) = (words.next(), words.next().and_then(number::<u64>)) else {
+        let (Some(label), Some(value)) = (words.next(), words.next().and_then(parse_number::<u64>)) else {
             continue;
         };
         name.clear();
         name.extend(["vmstat.", &text(label)]);
-        let is_level = label.starts_with(b"nr_") && !COUNTS.contains(&label);
-        let value = if is_level || label == b"workingset_nodes" {
-            level(value)
+        let is_gauge = label.starts_with(b"nr_") && !VMSTAT_NR_COUNTERS.contains(&label);
+        let value = if is_gauge || label == b"workingset_nodes" {
+            gauge(value)
         } else {
-            Value::Counter(value)
+            MetricValue::Counter(value)
         };
         emit(&[("metric", &name)], value);
     }
 }
 
 /// Parses `/proc/net/snmp6`, with lines such as `Ip6InReceives 123`. The protocol name ends at the `6`.
-pub fn protocols6(content: &[u8], emit: &mut Emit<'_>) {
+pub fn parse_snmp6(content: &[u8], emit: &mut EmitMetric<'_>) {
     let mut name = String::new();
     for line in lines(content) {
         let mut words = words(line);
-        let (Some(label), Some(value)) = (words.next(), words.next().and_then(number::<u64>)) else {
+        let (Some(label), Some(value)) = (words.next(), words.next().and_then(parse_number::<u64>)) else {
             continue;
         };
         let label = text(label);
@@ -103,24 +106,29 @@ pub fn protocols6(content: &[u8], emit: &mut Emit<'_>) {
         };
         name.clear();
         name.extend(["net.", protocol, "6.", field]);
-        emit(&[("metric", &name)], Value::Counter(value));
+        emit(&[("metric", &name)], MetricValue::Counter(value));
     }
 }
 
 /// Parses `/proc/net/sockstat`, with lines such as `TCP: inuse 1 orphan 0 mem 3`. `mem` is in pages.
-pub fn sockets(content: &[u8], emit: &mut Emit<'_>) {
+pub fn parse_sockstat(content: &[u8], emit: &mut EmitMetric<'_>) {
     let mut name = String::new();
     for line in lines(content) {
         let mut words = words(line);
         let protocol = text(words.next().unwrap_or_default());
         while let (Some(field), Some(value)) = (words.next(), words.next()) {
-            let Some(value) = number::<u64>(value) else { break };
+            let Some(value) = parse_number::<u64>(value) else {
+                break;
+            };
             name.clear();
             name.extend(["sockstat.", protocol.trim_end_matches(':'), ".", &text(field)]);
-            emit(&[("metric", &name)], level(value));
+            emit(&[("metric", &name)], gauge(value));
             if field == b"mem" {
                 name.push_str("_bytes");
-                emit(&[("metric", &name)], level(value.saturating_mul(units().page)));
+                emit(
+                    &[("metric", &name)],
+                    gauge(value.saturating_mul(system_units().page_size)),
+                );
             }
         }
     }
@@ -128,66 +136,67 @@ pub fn sockets(content: &[u8], emit: &mut Emit<'_>) {
 
 /// Metric names for the two lines of a PSI file: `some` (at least one task stalled) and `full` (all tasks
 /// stalled).
-type Pressure = [(&'static str, &'static str); 2];
-const PROCESSORS: Pressure = [("some", "pressure.cpu.some"), ("full", "pressure.cpu.full")];
-const MEMORY: Pressure = [("some", "pressure.memory.some"), ("full", "pressure.memory.full")];
-const DISKS: Pressure = [("some", "pressure.io.some"), ("full", "pressure.io.full")];
-const INTERRUPTS: Pressure = [("some", "pressure.irq.some"), ("full", "pressure.irq.full")];
+type PressureMetricNames = [(&'static str, &'static str); 2];
+const CPU_PRESSURE: PressureMetricNames = [("some", "pressure.cpu.some"), ("full", "pressure.cpu.full")];
+const MEMORY_PRESSURE: PressureMetricNames =
+    [("some", "pressure.memory.some"), ("full", "pressure.memory.full")];
+const IO_PRESSURE: PressureMetricNames = [("some", "pressure.io.some"), ("full", "pressure.io.full")];
+const IRQ_PRESSURE: PressureMetricNames = [("some", "pressure.irq.some"), ("full", "pressure.irq.full")];
 
 /// Parses `/proc/pressure/cpu`.
-pub fn processor_pressure(content: &[u8], emit: &mut Emit<'_>) {
-    pressure(content, &PROCESSORS, emit);
+pub fn parse_cpu_pressure(content: &[u8], emit: &mut EmitMetric<'_>) {
+    parse_pressure(content, &CPU_PRESSURE, emit);
 }
 /// Parses `/proc/pressure/memory`.
-pub fn memory_pressure(content: &[u8], emit: &mut Emit<'_>) {
-    pressure(content, &MEMORY, emit);
+pub fn parse_memory_pressure(content: &[u8], emit: &mut EmitMetric<'_>) {
+    parse_pressure(content, &MEMORY_PRESSURE, emit);
 }
 /// Parses `/proc/pressure/io`.
-pub fn disk_pressure(content: &[u8], emit: &mut Emit<'_>) {
-    pressure(content, &DISKS, emit);
+pub fn parse_io_pressure(content: &[u8], emit: &mut EmitMetric<'_>) {
+    parse_pressure(content, &IO_PRESSURE, emit);
 }
 /// Parses `/proc/pressure/irq`.
-pub fn interrupt_pressure(content: &[u8], emit: &mut Emit<'_>) {
-    pressure(content, &INTERRUPTS, emit);
+pub fn parse_irq_pressure(content: &[u8], emit: &mut EmitMetric<'_>) {
+    parse_pressure(content, &IRQ_PRESSURE, emit);
 }
 
 /// Parses PSI lines such as `some avg10=0.00 avg60=0.00 avg300=0.00 total=0`. `total` is the stall time in
 /// microseconds.
-fn pressure(content: &[u8], names: &Pressure, emit: &mut Emit<'_>) {
+fn parse_pressure(content: &[u8], names: &PressureMetricNames, emit: &mut EmitMetric<'_>) {
     for line in lines(content) {
         let total = words(line)
             .find_map(|word| word.strip_prefix(b"total="))
-            .and_then(number::<u64>);
+            .and_then(parse_number::<u64>);
         let name = names
             .iter()
             .find(|(label, _)| words(line).next() == Some(label.as_bytes()));
         if let (Some((_, name)), Some(total)) = (name, total) {
-            emit(&[("metric", name)], Value::Counter(total));
+            emit(&[("metric", name)], MetricValue::Counter(total));
         }
     }
 }
 
 /// Parses `/proc/schedstat`, with lines such as `cpu0 0 0 0 0 0 0 1 2 3`. The last three fields are the run
 /// time in nanoseconds, the run queue wait time in nanoseconds, and the number of time slices.
-pub fn schedule(content: &[u8], emit: &mut Emit<'_>) {
+pub fn parse_schedstat(content: &[u8], emit: &mut EmitMetric<'_>) {
     for line in lines(content) {
         let Some(core) = line.strip_prefix(b"cpu") else {
             continue;
         };
         let core = text(words(core).next().unwrap_or_default());
-        let numbers: Vec<u64> = words(line).skip(1).map_while(number).collect();
+        let numbers: Vec<u64> = words(line).skip(1).map_while(parse_number).collect();
         let last = numbers.last_chunk::<3>().into_iter().flatten();
         for (name, value) in ["schedule.running", "schedule.waiting", "schedule.turns"]
             .iter()
             .zip(last)
         {
-            emit(&[("core", &core), ("metric", name)], Value::Counter(*value));
+            emit(&[("core", &core), ("metric", name)], MetricValue::Counter(*value));
         }
     }
 }
 
 /// The counter columns of `/proc/net/softnet_stat`. The other columns are obsolete or are not counters.
-const PACKETS: [(usize, &str); 5] = [
+const SOFTNET_COLUMNS: [(usize, &str); 5] = [
     (0, "packets.processed"),
     (1, "packets.dropped"),
     (2, "packets.squeezed"),
@@ -195,26 +204,26 @@ const PACKETS: [(usize, &str); 5] = [
     (10, "packets.limited"),
 ];
 /// Index of the column with the CPU number. If a kernel lacks this column, the line index is the CPU number.
-const PACKETS_CORE: usize = 12;
+const SOFTNET_CPU_COLUMN: usize = 12;
 /// Number of columns in `/proc/net/softnet_stat` on the oldest kernels.
-const PACKETS_FEWEST: usize = 9;
+const SOFTNET_MIN_COLUMNS: usize = 9;
 
 /// Parses `/proc/net/softnet_stat`, which has one line of hexadecimal numbers per CPU.
-pub fn packets(content: &[u8], emit: &mut Emit<'_>) {
+pub fn parse_softnet_stat(content: &[u8], emit: &mut EmitMetric<'_>) {
     for (index, line) in lines(content).enumerate() {
         let hexadecimal = |word: &[u8]| u64::from_str_radix(std::str::from_utf8(word).ok()?, 16).ok();
         let numbers: Vec<u64> = words(line).map_while(hexadecimal).collect();
-        if numbers.len() < PACKETS_FEWEST {
+        if numbers.len() < SOFTNET_MIN_COLUMNS {
             continue;
         }
         let core = numbers
-            .get(PACKETS_CORE)
+            .get(SOFTNET_CPU_COLUMN)
             .copied()
             .unwrap_or(index as u64)
             .to_string();
-        for (column, name) in PACKETS {
+        for (column, name) in SOFTNET_COLUMNS {
             if let Some(value) = numbers.get(column) {
-                emit(&[("core", &core), ("metric", name)], Value::Counter(*value));
+                emit(&[("core", &core), ("metric", name)], MetricValue::Counter(*value));
             }
         }
     }
@@ -222,13 +231,13 @@ pub fn packets(content: &[u8], emit: &mut Emit<'_>) {
 
 /// Parses `/proc/interrupts` and sums each interrupt over all CPUs. Per-CPU values would create thousands of
 /// series.
-pub fn interrupts(content: &[u8], emit: &mut Emit<'_>) {
+pub fn parse_interrupts(content: &[u8], emit: &mut EmitMetric<'_>) {
     each_interrupt(content, |key, counts| {
         let sum = counts.iter().fold(0u64, |sum, count| sum.saturating_add(*count));
         let [devices, info, kind] = key;
         emit(
             &[devices, info, ("metric", "interrupts"), kind],
-            Value::Counter(sum),
+            MetricValue::Counter(sum),
         );
     });
 }
@@ -237,13 +246,13 @@ pub fn interrupts(content: &[u8], emit: &mut Emit<'_>) {
 ///
 /// A line has one column per online CPU, followed by either the interrupt chip and the devices, or a
 /// description. The counts are indexed by CPU number and are 0 for offline CPUs.
-pub fn each_interrupt(content: &[u8], mut take: impl FnMut([(&str, &str); 3], &[u64])) {
+pub fn each_interrupt(content: &[u8], mut visit: impl FnMut([(&str, &str); 3], &[u64])) {
     let mut lines = lines(content);
     let head = words(lines.next().unwrap_or_default());
-    let processors: Vec<u16> = head
-        .filter_map(|word| number(word.strip_prefix(b"CPU")?))
+    let cpus: Vec<u16> = head
+        .filter_map(|word| parse_number(word.strip_prefix(b"CPU")?))
         .collect();
-    let Some(last) = processors.iter().max() else {
+    let Some(last) = cpus.iter().max() else {
         return;
     };
     let mut counts = vec![0; usize::from(*last) + 1];
@@ -253,25 +262,25 @@ pub fn each_interrupt(content: &[u8], mut take: impl FnMut([(&str, &str); 3], &[
             continue;
         };
         // Skip lines without counts, such as `FIQ:  usb_fiq` on a Raspberry Pi.
-        if words.peek().copied().and_then(number::<u64>).is_none() {
+        if words.peek().copied().and_then(parse_number::<u64>).is_none() {
             continue;
         }
-        for processor in &processors {
-            let count = words.peek().copied().and_then(number::<u64>);
+        for cpu in &cpus {
+            let count = words.peek().copied().and_then(parse_number::<u64>);
             if count.is_some() {
                 words.next();
             }
-            if let Some(place) = counts.get_mut(usize::from(*processor)) {
-                *place = count.unwrap_or(0);
+            if let Some(slot) = counts.get_mut(usize::from(*cpu)) {
+                *slot = count.unwrap_or(0);
             }
         }
         let rest: Vec<_> = words.map(text).collect();
-        let (info, devices) = match number::<u64>(kind) {
+        let (info, devices) = match parse_number::<u64>(kind) {
             Some(_) => rest.split_at(rest.len().min(1)),
             None => (&rest[..], &[][..]),
         };
         let (devices, info) = (devices.join(" "), info.join(" "));
-        take(
+        visit(
             [("devices", &devices), ("info", &info), ("type", &text(kind))],
             &counts,
         );
@@ -279,7 +288,7 @@ pub fn each_interrupt(content: &[u8], mut take: impl FnMut([(&str, &str); 3], &[
 }
 
 /// Counts the entries of `/proc/net/arp` per interface. The interface is the last field of each line.
-pub fn neighbours(content: &[u8], emit: &mut Emit<'_>) {
+pub fn parse_arp(content: &[u8], emit: &mut EmitMetric<'_>) {
     let mut counts: BTreeMap<&[u8], u64> = BTreeMap::new();
     for interface in lines(content)
         .skip(1)
@@ -291,7 +300,7 @@ pub fn neighbours(content: &[u8], emit: &mut Emit<'_>) {
     for (interface, count) in counts {
         emit(
             &[("interface", &text(interface)), ("metric", "neighbours")],
-            level(count),
+            gauge(count),
         );
     }
 }

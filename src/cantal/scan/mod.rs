@@ -48,175 +48,203 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use applications::Applications;
-use attributes::Attributes;
-use connections::Connections;
-use estimates::Estimates;
-pub use filesystems::Disk;
-use filesystems::Filesystems;
-use groups::Groups;
-pub use helper::{main as help, NAME as HELPER};
-use helper::{Helper, Question};
-use memory::Memory;
-pub use processes::{Ended, Process};
-use processes::{Processes, Units};
-use program::Started;
+use applications::ApplicationCollector;
+use attributes::SysfsCollector;
+use connections::TcpConnectionReport;
+use estimates::CounterCorrector;
+use filesystems::FilesystemCollector;
+pub use filesystems::FilesystemUsage;
+use groups::CgroupCollector;
+pub use helper::{main as help, HELPER_PROCESS_NAME as HELPER};
+use helper::{ScanHelperClient, ScanHelperRequest};
+use memory::MeminfoScope;
+pub use processes::{ExitedProcessUsage, ProcessSnapshot};
+use processes::{ProcessCollector, SystemUnits};
+use program::ProcessLaunchInfo;
 use scan_fmt::scan_fmt;
-use sockets::Sockets;
-use sources::Sources;
+use sockets::SocketStatsCollector;
+use sources::ProcFileReader;
 
-use super::history::{History, Key};
-use crate::metrics::values::Value;
+use super::history::{MetricHistory, SeriesKey};
+use crate::metrics::values::MetricValue;
 use crate::sys::monotonic;
-use crate::sys::proc::{field, kilobytes, number, Proc, Served};
+use crate::sys::proc::{find_field, parse_number, size_field_bytes, ProcFuseMounts, ProcReader};
 
 /// Subtracted from the process limit, to leave file descriptors for everything other than processes.
-const RESERVE: usize = 1000;
+const RESERVED_PROCESS_SLOTS: usize = 1000;
 /// Time that a scan waits for the helper process. Later responses are handled by the next scan.
-const WAIT: Duration = Duration::from_millis(50);
+const HELPER_TIMEOUT: Duration = Duration::from_millis(50);
 /// The first scan waits longer for the helper process, because it has to request everything.
-const FIRST_WAIT: Duration = Duration::from_secs(1);
+const FIRST_SCAN_HELPER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Collects all metrics of this node, and keeps the open files and state needed between scans.
-pub struct Scan {
-    proc: Proc,
-    sources: Sources,
-    estimates: Estimates,
-    memory: Memory,
-    filesystems: Filesystems,
-    degraded: Vec<(String, i64)>,
-    attributes: Attributes,
-    sockets: Sockets,
-    processes: Processes,
-    groups: Groups,
-    applications: Applications,
-    helper: Helper,
+pub struct MetricScanner {
+    proc: ProcReader,
+    sources: ProcFileReader,
+    estimates: CounterCorrector,
+    memory: MeminfoScope,
+    filesystems: FilesystemCollector,
+    degraded_arrays: Vec<(String, i64)>,
+    attributes: SysfsCollector,
+    sockets: SocketStatsCollector,
+    processes: ProcessCollector,
+    groups: CgroupCollector,
+    applications: ApplicationCollector,
+    helper: ScanHelperClient,
     /// Pending log messages about unresponsive metric sources.
-    remarks: Vec<String>,
-    units: Units,
-    kernel: String,
+    warnings: Vec<String>,
+    units: SystemUnits,
+    kernel_release: String,
     buffer: Vec<u8>,
-    pass: u64,
+    scan_number: u64,
 }
 
-impl Scan {
+impl MetricScanner {
     /// Opens the files that are read on every scan. `root` is `/` except in tests. `max_processes` limits the
     /// number of tracked processes, each of which needs three file descriptors. Fails if `/proc` is missing.
-    pub fn new(root: &Path, most: usize) -> io::Result<Scan> {
-        let mut proc = Proc::open(&root.join("proc"))?;
-        let units = Units {
-            boot_time: boot_time_by_clocks(),
-            ..processes::units()
+    pub fn new(root: &Path, max_processes: usize) -> io::Result<MetricScanner> {
+        let mut proc = ProcReader::open(&root.join("proc"))?;
+        let units = SystemUnits {
+            boot_time: estimate_boot_time(),
+            ..processes::system_units()
         };
         let version = String::from_utf8_lossy(proc.read_all("version").unwrap_or_default());
         let kernel = scan_fmt!(&version, "Linux version {}", String).unwrap_or_default();
         let mounts = proc.read_all("self/mountinfo").unwrap_or_default();
-        let groups = Groups::new(mounts);
-        let memory = Memory::new(root, mounts);
-        let attributes = Attributes::new(root).without(&Served::new(mounts));
-        Ok(Scan {
-            sources: Sources::new(root),
+        let groups = CgroupCollector::new(mounts);
+        let memory = MeminfoScope::new(root, mounts);
+        let attributes = SysfsCollector::new(root).excluding(&ProcFuseMounts::new(mounts));
+        Ok(MetricScanner {
+            sources: ProcFileReader::new(root),
             memory,
-            estimates: Estimates::default(),
-            filesystems: Filesystems::new(proc.keep("self/mountinfo").ok(), proc.keep("1/mountinfo").ok()),
-            degraded: Vec::new(),
+            estimates: CounterCorrector::default(),
+            filesystems: FilesystemCollector::new(
+                proc.open_file("self/mountinfo").ok(),
+                proc.open_file("1/mountinfo").ok(),
+            ),
+            degraded_arrays: Vec::new(),
             attributes,
-            sockets: Sockets::default(),
-            processes: Processes::new(units, most.saturating_sub(RESERVE)),
+            sockets: SocketStatsCollector::default(),
+            processes: ProcessCollector::new(units, max_processes.saturating_sub(RESERVED_PROCESS_SLOTS)),
             groups,
-            applications: Applications::default(),
-            helper: Helper::default(),
-            remarks: Vec::new(),
+            applications: ApplicationCollector::default(),
+            helper: ScanHelperClient::default(),
+            warnings: Vec::new(),
             units,
-            kernel,
+            kernel_release: kernel,
             buffer: Vec::new(),
-            pass: 0,
+            scan_number: 0,
             proc,
         })
     }
 
     /// Collects all metrics and records them in the current scan of `history`. Fails if `/proc` cannot be
     /// listed.
-    pub fn pass(&mut self, history: &mut History) -> io::Result<()> {
-        self.pass += 1;
-        let swaps = self.record_machine(history);
+    pub fn scan(&mut self, history: &mut MetricHistory) -> io::Result<()> {
+        self.scan_number += 1;
+        let swap_in_use = self.record_system_metrics(history);
         self.memory.record_available(history, &mut self.buffer);
-        self.filesystems.record(history, self.pass, &mut self.buffer);
-        self.processes.hide(self.filesystems.hides_processes);
+        self.filesystems
+            .record(history, self.scan_number, &mut self.buffer);
+        self.processes.set_hidepid(self.filesystems.hides_processes);
         self.sockets.record(&self.proc, history);
         clock::record(history);
         self.processes
-            .read(&mut self.proc, &mut self.groups, self.pass, swaps)?;
-        self.groups.record(history, self.pass);
+            .read(&mut self.proc, &mut self.groups, self.scan_number, swap_in_use)?;
+        self.groups.record(history, self.scan_number);
         self.processes.record(history);
         self.helper.reap();
-        let deadline = Instant::now() + if self.pass == 1 { FIRST_WAIT } else { WAIT };
+        let deadline = Instant::now()
+            + if self.scan_number == 1 {
+                FIRST_SCAN_HELPER_TIMEOUT
+            } else {
+                HELPER_TIMEOUT
+            };
         // First find the processes that publish metrics, then open their files. Sensors may be slow, so they
         // come last.
-        self.processes.ask(&mut self.helper);
-        self.hear(deadline);
+        self.processes.send_requests(&mut self.helper);
+        self.receive_helper_responses(deadline);
         self.applications
             .record(&self.processes.tracked, &mut self.helper, history);
-        self.filesystems.remote.ask(&mut self.helper, self.pass);
-        self.attributes.ask(&mut self.helper, self.pass);
-        self.hear(deadline);
+        self.filesystems
+            .remote
+            .send_requests(&mut self.helper, self.scan_number);
+        self.attributes.send_requests(&mut self.helper, self.scan_number);
+        self.receive_helper_responses(deadline);
         self.applications
-            .record_answered(&self.processes.tracked, history);
+            .record_responses(&self.processes.tracked, history);
         self.attributes.record(history);
         Ok(())
     }
 
     /// Records the system-wide metrics from `/proc`. Returns `true` if any swap space is in use.
-    fn record_machine(&mut self, history: &mut History) -> bool {
-        let (mut swaps, mut started, mut degraded) = (false, None, Vec::new());
+    fn record_system_metrics(&mut self, history: &mut MetricHistory) -> bool {
+        let (mut swap_in_use, mut boot_time, mut degraded) = (false, None, Vec::new());
         let estimates = &mut self.estimates;
-        let take = |(name, parse): &machine::Source, text: &[u8]| {
+        let record_file = |(name, parse): &machine::ProcFileParser, text: &[u8]| {
             match *name {
-                "meminfo" => swaps = kilobytes(text, "SwapTotal") != kilobytes(text, "SwapFree"),
-                "stat" => started = field(text, "btime").and_then(number),
+                "meminfo" => {
+                    swap_in_use = size_field_bytes(text, "SwapTotal") != size_field_bytes(text, "SwapFree")
+                }
+                "stat" => boot_time = find_field(text, "btime").and_then(parse_number),
                 "mdstat" => degraded = raid::degraded(text),
                 _ => {}
             }
             parse(text, &mut |pairs, value| estimates.record(history, pairs, value));
         };
-        let silence = self
+        let warnings = self
             .sources
-            .pass(&mut self.proc, self.pass, &mut self.buffer, take);
-        self.remarks.extend(silence);
-        self.degraded = degraded;
+            .scan(&mut self.proc, self.scan_number, &mut self.buffer, record_file);
+        self.warnings.extend(warnings);
+        self.degraded_arrays = degraded;
         // Ignore changes of one second. The kernel derives the boot time from two clocks, so it jitters on
         // some hosts, and other nodes would mistake that for a reboot.
-        let is_other = |started: &u64| self.pass == 1 || started.abs_diff(self.units.boot_time) > 1;
-        if let Some(started) = started.filter(is_other) {
-            self.units.boot_time = started;
-            self.processes.set_boot_time(started);
+        let has_changed =
+            |boot_time: &u64| self.scan_number == 1 || boot_time.abs_diff(self.units.boot_time) > 1;
+        if let Some(boot_time) = boot_time.filter(has_changed) {
+            self.units.boot_time = boot_time;
+            self.processes.set_boot_time(boot_time);
         }
-        swaps
+        swap_in_use
     }
 
     /// Handles responses from the helper process until none are outstanding or `deadline` has passed.
-    fn hear(&mut self, deadline: Instant) {
-        while let Some((question, answer)) = self.helper.answer(deadline) {
-            match question {
-                Question::Files(wanted) => self.applications.take(wanted, answer),
-                Question::Device(reading) => {
-                    self.remarks
-                        .extend(self.attributes.take(&reading, answer, self.pass));
+    fn receive_helper_responses(&mut self, deadline: Instant) {
+        while let Some((request, response)) = self.helper.next_response(deadline) {
+            match request {
+                ScanHelperRequest::MetricFiles(files_request) => {
+                    self.applications.queue_response(files_request, response)
                 }
-                Question::Disk(place) => {
-                    self.remarks
-                        .extend(self.filesystems.remote.hear(&place, answer, self.pass));
+                ScanHelperRequest::DeviceAttributes(reading) => {
+                    self.warnings.extend(self.attributes.handle_response(
+                        &reading,
+                        response,
+                        self.scan_number,
+                    ));
                 }
-                Question::Served(_) => {}
-                Question::Program(program) => {
-                    let started = answer.as_ref().map(Started::new);
+                ScanHelperRequest::FilesystemUsage(mount_point) => {
+                    self.warnings.extend(self.filesystems.remote.handle_response(
+                        &mount_point,
+                        response,
+                        self.scan_number,
+                    ));
+                }
+                ScanHelperRequest::FuseProcFiles(_) => {}
+                ScanHelperRequest::CommandLine(program) => {
+                    let started = response.as_ref().map(ProcessLaunchInfo::new);
                     let line = started.as_ref().map(|started| started.command_line);
-                    match (self.processes.take(program, line.map_err(|e| *e)), started) {
+                    match (
+                        self.processes.handle_response(program, line.map_err(|e| *e)),
+                        started,
+                    ) {
                         (Some(process), Ok(started)) => {
-                            self.applications.see(&mut self.proc, process, &started)
+                            self.applications
+                                .update_process(&mut self.proc, process, &started)
                         }
-                        (Some(Process { pid, name, .. }), Err(e)) if e.kind() == io::ErrorKind::TimedOut => {
-                            self.remarks.push(format!(
+                        (Some(ProcessSnapshot { pid, name, .. }), Err(e))
+                            if e.kind() == io::ErrorKind::TimedOut =>
+                        {
+                            self.warnings.push(format!(
                                 "cannot read the command line of process {pid} ({name:?}): {e}"
                             ));
                         }
@@ -228,8 +256,8 @@ impl Scan {
     }
 
     /// Returns the number of scans so far.
-    pub fn passes(&self) -> u64 {
-        self.pass
+    pub fn scan_count(&self) -> u64 {
+        self.scan_number
     }
 
     /// Returns the label that node_exporter uses for the hwmon sensor chip `chip`.
@@ -239,39 +267,43 @@ impl Scan {
 
     /// Reads the current system-wide metrics from the kernel, for clients such as Prometheus that compute
     /// rates from their own request times.
-    pub fn machine(&self) -> HashMap<Key, f64> {
-        let mut found = HashMap::new();
-        self.sources.now(|(_, parse), text| {
+    pub fn read_live_metrics(&self) -> HashMap<SeriesKey, f64> {
+        let mut values = HashMap::new();
+        self.sources.read_live(|(_, parse), text| {
             parse(text, &mut |pairs, value| {
                 let number = match self.estimates.correct(pairs, value) {
-                    Value::Counter(number) => number as f64,
-                    Value::Integer(number) => number as f64,
-                    Value::Float(number) => number,
-                    Value::State(..) => return,
+                    MetricValue::Counter(number) => number as f64,
+                    MetricValue::Integer(number) => number as f64,
+                    MetricValue::Float(number) => number,
+                    MetricValue::State(..) => return,
                 };
-                found.entry(Key::new(pairs)).or_insert(number);
+                values.entry(SeriesKey::new(pairs)).or_insert(number);
             });
         });
-        found
+        values
     }
 
     /// Reads the current per-CPU interrupt counts since boot, and calls `visit` with the labels and counts of
     /// each interrupt.
-    pub fn interrupts(&self, take: impl FnMut([(&str, &str); 3], &[u64])) {
+    pub fn interrupts(&self, visit: impl FnMut([(&str, &str); 3], &[u64])) {
         let mut buffer = Vec::new();
-        if let Some(Ok(text)) = self.sources.kept("interrupts").map(|file| file.all(&mut buffer)) {
-            kernel::each_interrupt(text, take);
+        if let Some(Ok(text)) = self
+            .sources
+            .kernel_file("interrupts")
+            .map(|file| file.read_all(&mut buffer))
+        {
+            kernel::each_interrupt(text, visit);
         }
     }
 
     /// Returns all processes of the last scan, ordered by PID.
-    pub fn processes(&self) -> impl ExactSizeIterator<Item = &Process> {
+    pub fn processes(&self) -> impl ExactSizeIterator<Item = &ProcessSnapshot> {
         self.processes.tracked.values().map(|tracked| &tracked.process)
     }
 
     /// Returns the resource usage of processes that exited before the last scan could measure it.
-    pub fn ended(&self) -> Option<Ended<'_>> {
-        self.processes.missed.ended()
+    pub fn exited_usage(&self) -> Option<ExitedProcessUsage<'_>> {
+        self.processes.exited_usage.usage()
     }
 
     /// Returns `true` if the process existed during the last scan.
@@ -281,32 +313,32 @@ impl Scan {
 
     /// Returns `true` if the metrics that a process publishes can be missing from a scan although they still
     /// exist.
-    pub fn may_be_late(&self, pid: u32) -> bool {
-        self.applications.may_be_late(pid)
+    pub fn may_be_delayed(&self, pid: u32) -> bool {
+        self.applications.may_be_delayed(pid)
     }
 
     /// Returns the file systems found by the last scan.
-    pub fn disks(&self) -> &[Disk] {
+    pub fn disks(&self) -> &[FilesystemUsage] {
         &self.filesystems.disks
     }
 
     /// Returns the RAID arrays that were degraded in the last scan, each with its number of missing disks.
-    pub fn degraded(&self) -> &[(String, i64)] {
-        &self.degraded
+    pub fn degraded_arrays(&self) -> &[(String, i64)] {
+        &self.degraded_arrays
     }
 
     /// Returns the current TCP connections, or `None` if the kernel denies access to them.
-    pub fn connections(&self) -> Option<Connections> {
-        Connections::read(&self.proc)
+    pub fn connections(&self) -> Option<TcpConnectionReport> {
+        TcpConnectionReport::read(&self.proc)
     }
 
     /// Returns the number of processes that are not tracked because of the file descriptor limit.
-    pub fn unseen(&self) -> usize {
-        self.processes.unseen
+    pub fn untracked_process_count(&self) -> usize {
+        self.processes.untracked_count
     }
 
-    pub fn kernel(&self) -> &str {
-        &self.kernel
+    pub fn kernel_release(&self) -> &str {
+        &self.kernel_release
     }
 
     /// Returns the boot time in seconds since the Unix epoch.
@@ -316,31 +348,34 @@ impl Scan {
 
     /// Drains the pending warnings about unreadable metric files and unresponsive sources, as pairs of log
     /// subject and message.
-    pub fn remarks(&mut self) -> Vec<(&'static str, String)> {
+    pub fn take_warnings(&mut self) -> Vec<(&'static str, String)> {
         let files = self
             .applications
-            .remarks
+            .warnings
             .drain(..)
             .map(|line| ("metric files", line));
-        let silent = self
-            .remarks
+        let unresponsive = self
+            .warnings
             .drain(..)
             .map(|line| ("unresponsive metric sources", line));
-        files.chain(silent).collect()
+        files.chain(unresponsive).collect()
     }
 
     /// Returns the number of processes with readable metric files, and the total number of values rejected by
     /// the per-user limit.
-    pub fn applications(&self) -> (usize, u64) {
-        (self.applications.readable, self.applications.refused)
+    pub fn application_stats(&self) -> (usize, u64) {
+        (
+            self.applications.readable_count,
+            self.applications.rejected_values,
+        )
     }
 }
 
 /// Estimates the boot time from the clocks. The estimate is used until `/proc/stat` provides it, because the
 /// lxcfs version of that file may hang and has been truncated on large hosts.
-fn boot_time_by_clocks() -> u64 {
+fn estimate_boot_time() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    now.saturating_sub(Duration::from_millis(monotonic::millis_with_sleep()))
+    now.saturating_sub(Duration::from_millis(monotonic::boot_time_millis()))
         .as_secs()
 }
 
@@ -349,41 +384,45 @@ mod tests {
     use super::*;
     use crate::cantal::history::tests::LIMITS;
 
-    fn reads() -> u64 {
+    fn read_syscall_count() -> u64 {
         let text = std::fs::read("/proc/thread-self/io").unwrap();
-        number(field(&text, "syscr").unwrap()).unwrap()
+        parse_number(find_field(&text, "syscr").unwrap()).unwrap()
     }
 
     #[test]
-    fn this_machine_is_read_with_few_calls() {
-        let mut scan = Scan::new(Path::new("/"), 10_000).unwrap();
-        let mut history = History::new(LIMITS);
-        let mut pass = |scan: &mut Scan, number: u64| {
-            history.begin(number * 2000);
-            scan.pass(&mut history).unwrap();
+    fn scans_this_host_with_few_syscalls() {
+        let mut scan = MetricScanner::new(Path::new("/"), 10_000).unwrap();
+        let mut history = MetricHistory::new(LIMITS);
+        let mut pass = |scan: &mut MetricScanner, number: u64| {
+            history.begin_scan(number * 2000);
+            scan.scan(&mut history).unwrap();
         };
         (1..5).for_each(|number| pass(&mut scan, number));
-        let before = reads();
+        let before = read_syscall_count();
         (5..21).for_each(|number| pass(&mut scan, number));
-        let calls = reads() - before;
+        let calls = read_syscall_count() - before;
         let me = std::process::id();
         assert_eq!(Some(scan.boot_time()), scan.proc.boot_time());
         assert!(
-            scan.kernel().starts_with(|c: char| c.is_ascii_digit()),
+            scan.kernel_release().starts_with(|c: char| c.is_ascii_digit()),
             "{}",
-            scan.kernel()
+            scan.kernel_release()
         );
-        let own = scan.processes().find(|process| process.pid == me).unwrap();
-        assert!(own.rss > 1 << 20 && own.cmdline.contains("orchestration") && own.read_bytes.is_some());
-        assert_eq!(own.uid, nix::unistd::getuid().as_raw());
+        let this_process = scan.processes().find(|process| process.pid == me).unwrap();
+        assert!(
+            this_process.rss > 1 << 20
+                && this_process.cmdline.contains("orchestration")
+                && this_process.read_bytes.is_some()
+        );
+        assert_eq!(this_process.uid, nix::unistd::getuid().as_raw());
         let pid = me.to_string();
-        assert!(history.get(&[("metric", "rss"), ("pid", &pid)]).is_some() || own.cgroup.is_some());
+        assert!(history.get(&[("metric", "rss"), ("pid", &pid)]).is_some() || this_process.cgroup.is_some());
         assert!(history.get(&[("metric", "memory.MemTotal")]).unwrap().last().0 > 1 << 20);
         // Each scan needs one read per sleeping process and three per active process, plus a few for system
         // metrics, cgroups and short-lived processes.
-        let most = 16 * (3 * scan.processes().count() as u64 + 60);
+        let max_calls = 16 * (3 * scan.processes().count() as u64 + 60);
         assert!(
-            calls < most,
+            calls < max_calls,
             "{calls} calls, {} processes",
             scan.processes().count()
         );

@@ -3,67 +3,71 @@
 
 use std::path::Path;
 
-use super::sources::LOOK;
-use super::Scan;
-use crate::cantal::history::{tests::LIMITS, History};
-use crate::cantal::prometheus::dashboard::{text_of, unpack};
-use crate::cantal::prometheus::Format;
-use crate::sys::fs::tests::Temp;
+use super::sources::DISCOVERY_INTERVAL_SCANS;
+use super::MetricScanner;
+use crate::cantal::history::{tests::LIMITS, MetricHistory};
+use crate::cantal::prometheus::dashboard::{render_scan_metrics, unpack};
+use crate::cantal::prometheus::ExpositionFormat;
+use crate::sys::fs::tests::TestTempDir;
 
-struct Machine {
-    root: Temp,
-    scan: Scan,
-    history: History,
+struct SimulatedHost {
+    root: TestTempDir,
+    scan: MetricScanner,
+    history: MetricHistory,
 }
 
-impl Machine {
-    fn new(files: &str) -> Machine {
-        let root = Temp::new();
+impl SimulatedHost {
+    fn new(files: &str) -> SimulatedHost {
+        let root = TestTempDir::new();
         std::fs::create_dir(root.0.join("proc")).unwrap();
         unpack(files, &root.0);
-        Machine {
-            scan: Scan::new(&root.0, 1000).unwrap(),
-            history: History::new(LIMITS),
+        SimulatedHost {
+            scan: MetricScanner::new(&root.0, 1000).unwrap(),
+            history: MetricHistory::new(LIMITS),
             root,
         }
     }
 
     /// Runs one scan and returns the `/metrics` response.
-    fn shown(&mut self) -> String {
-        self.history.begin((self.scan.pass + 1) * 2000);
-        self.scan.pass(&mut self.history).unwrap();
-        text_of(&self.scan, &self.history, Format::Text)
+    fn scan_and_render(&mut self) -> String {
+        self.history.begin_scan((self.scan.scan_number + 1) * 2000);
+        self.scan.scan(&mut self.history).unwrap();
+        render_scan_metrics(&self.scan, &self.history, ExpositionFormat::Text)
     }
 }
 
 #[test]
-fn machines_of_strangers_have_the_right_numbers() {
-    let mut wrong = Vec::new();
-    let all: Vec<&str> = include_str!("other_machines.txt")
+fn fixture_hosts_export_expected_metrics() {
+    let mut failures = Vec::new();
+    let fixtures: Vec<&str> = include_str!("other_machines.txt")
         .split("\n## ")
         .skip(1)
         .collect();
-    for text in &all {
+    for text in &fixtures {
         let (files, expected) = text.split_once("\n=====\n").unwrap();
-        let shown = Machine::new(files).shown();
+        let output = SimulatedHost::new(files).scan_and_render();
         for line in expected.lines().filter(|line| !line.is_empty()) {
-            let is_right = match line.strip_prefix("no ") {
-                Some(start) => !shown.lines().any(|known| known.starts_with(start)),
-                None => shown.lines().any(|known| known == line),
+            let is_satisfied = match line.strip_prefix("no ") {
+                Some(start) => !output.lines().any(|actual| actual.starts_with(start)),
+                None => output.lines().any(|actual| actual == line),
             };
             let name = line.trim_start_matches("no ").split(['{', ' ']).next().unwrap();
-            let found: Vec<&str> = shown.lines().filter(|known| known.starts_with(name)).collect();
-            if !is_right {
-                wrong.push(format!("{}: {line}: {found:#?}", text.lines().next().unwrap()));
+            let found: Vec<&str> = output.lines().filter(|actual| actual.starts_with(name)).collect();
+            if !is_satisfied {
+                failures.push(format!("{}: {line}: {found:#?}", text.lines().next().unwrap()));
             }
         }
     }
-    assert!(wrong.is_empty() && all.len() > 15, "{}", wrong.join("\n"));
+    assert!(
+        failures.is_empty() && fixtures.len() > 15,
+        "{}",
+        failures.join("\n")
+    );
 }
 
 /// Each value equals the number of its CPU. Every second one of 512 CPUs is offline, as when SMT is disabled.
 #[test]
-fn each_of_256_processors_has_its_own_numbers() {
+fn each_of_256_cpus_has_its_own_metrics() {
     let each = |line: &dyn Fn(u32) -> String| (0..256).map(|n| line(2 * n)).collect::<String>();
     let files = [
         "==> proc/stat <==\ncpu  1 1 1 1\n".into(),
@@ -76,10 +80,13 @@ fn each_of_256_processors_has_its_own_numbers() {
         each(&|n| format!("{n:08x}{} {n:08x}\n", " 00000000".repeat(11))),
         each(&|n| format!("==> sys/devices/system/cpu/cpu{n}/cpufreq/scaling_cur_freq <==\n{n}\n")),
     ];
-    let mut machine = Machine::new(&files.concat());
+    let mut machine = SimulatedHost::new(&files.concat());
     // On a busy host, the helper process may need more than one scan.
-    let is_whole = |text: &String| text.matches("\nnode_cpu_scaling_frequency_hertz").count() == 256;
-    let shown = (0..200).map(|_| machine.shown()).find(is_whole).unwrap();
+    let is_complete = |text: &String| text.matches("\nnode_cpu_scaling_frequency_hertz").count() == 256;
+    let output = (0..200)
+        .map(|_| machine.scan_and_render())
+        .find(is_complete)
+        .unwrap();
     for n in [2, 254, 256, 510] {
         for line in [
             format!("node_cpu_seconds_total{{cpu=\"{n}\",mode=\"user\"}} {n}"),
@@ -88,35 +95,35 @@ fn each_of_256_processors_has_its_own_numbers() {
             format!("node_cpu_scaling_frequency_hertz{{cpu=\"{n}\"}} {n}000"),
             "node_context_switches_total 9".into(),
         ] {
-            assert!(shown.lines().any(|known| known == line), "{line}");
+            assert!(output.lines().any(|actual| actual == line), "{line}");
         }
     }
-    assert!(!shown.contains("cpu=\"1\""));
+    assert!(!output.contains("cpu=\"1\""));
 }
 
 #[test]
-fn the_first_array_is_seen_without_a_restart() {
-    let mut machine = Machine::new("");
-    assert!(!machine.shown().contains("node_md_"));
+fn first_raid_array_is_detected_without_restart() {
+    let mut machine = SimulatedHost::new("");
+    assert!(!machine.scan_and_render().contains("node_md_"));
     let array = "==> proc/mdstat <==\nmd0 : active raid1 sda1[0]\n      7 blocks [2/1] [U_]";
     unpack(array, &machine.root.0);
-    assert!((0..LOOK).any(|_| machine
-        .shown()
+    assert!((0..DISCOVERY_INTERVAL_SCANS).any(|_| machine
+        .scan_and_render()
         .contains("node_md_disks_required{device=\"md0\"} 2")));
 }
 
 /// See netdata/netdata#6077, where an interface's total received bytes were reported as the traffic of one
 /// second.
 #[test]
-fn zeros_of_an_interface_are_believed_when_they_last() {
+fn zero_interface_counters_are_accepted_only_if_they_persist() {
     let file = |bytes: u64| {
         format!("==> proc/net/dev <==\nInter-|\n face |bytes errs|bytes\neth0: {bytes} {bytes} {bytes}\neth1: 0 0 0")
     };
-    let mut machine = Machine::new(&file(900));
+    let mut machine = SimulatedHost::new(&file(900));
     let mut counts = |bytes, passes| {
         unpack(&file(bytes), &machine.root.0);
-        let shown = (0..passes).map(|_| machine.shown()).last().unwrap();
-        let lines = shown.lines().filter(|line| line.starts_with("node_network_"));
+        let output = (0..passes).map(|_| machine.scan_and_render()).last().unwrap();
+        let lines = output.lines().filter(|line| line.starts_with("node_network_"));
         let mut found: Vec<&str> = lines
             .filter_map(|line| line.split_once('"'))
             .map(|(_, end)| end)
@@ -135,11 +142,11 @@ fn zeros_of_an_interface_are_believed_when_they_last() {
 
 /// See prometheus/client_golang#289, where jitter in the start time made alert rules report restarts.
 #[test]
-fn the_time_of_the_start_follows_a_clock_that_is_set_but_does_not_tremble() {
-    let mut machine = Machine::new("==> proc/stat <==\nbtime 1000");
-    for (told, expected) in [(1000, 1000), (1001, 1000), (999, 1000), (4600, 4600)] {
-        unpack(&format!("==> proc/stat <==\nbtime {told}"), &machine.root.0);
-        machine.shown();
+fn boot_time_follows_clock_changes_but_ignores_jitter() {
+    let mut machine = SimulatedHost::new("==> proc/stat <==\nbtime 1000");
+    for (reported, expected) in [(1000, 1000), (1001, 1000), (999, 1000), (4600, 4600)] {
+        unpack(&format!("==> proc/stat <==\nbtime {reported}"), &machine.root.0);
+        machine.scan_and_render();
         assert_eq!(machine.scan.boot_time(), expected);
     }
 }
@@ -147,17 +154,18 @@ fn the_time_of_the_start_follows_a_clock_that_is_set_but_does_not_tremble() {
 /// Covers two lxcfs quirks. In lxc/lxcfs#28, `/proc/stat` ends before `btime`. In lxc/lxcfs#444,
 /// `/proc/uptime` refers to the container, while process start times refer to the boot of the host.
 #[test]
-fn processes_in_a_container_have_their_age() {
-    let mut machine =
-        Machine::new("==> proc/stat <==\ncpu  24413 119 25164 587859166\n==> proc/uptime <==\n0.41 0.41");
+fn process_age_is_correct_in_a_container() {
+    let mut machine = SimulatedHost::new(
+        "==> proc/stat <==\ncpu  24413 119 25164 587859166\n==> proc/uptime <==\n0.41 0.41",
+    );
     // The process started just after boot and has used one second of CPU time.
     let stat = format!(
         "==> proc/7/stat <==\n7 (sh) S 1 7 7 0 -1 0 0 0 0 0 100 0 0 0 20 0 1 0 50{}",
         " 0".repeat(30)
     );
     unpack(&stat, &machine.root.0);
-    machine.shown();
-    let started = crate::sys::proc::Proc::open(Path::new("/proc"))
+    machine.scan_and_render();
+    let started = crate::sys::proc::ProcReader::open(Path::new("/proc"))
         .unwrap()
         .boot_time()
         .unwrap();

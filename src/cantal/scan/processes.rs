@@ -18,32 +18,32 @@ mod tracked;
 use std::collections::BTreeMap;
 use std::io;
 
-pub use ended::Ended;
-use ended::Missed;
+use ended::ExitedCpuTracker;
+pub use ended::ExitedProcessUsage;
 use serde_derive::Serialize;
-pub use tracked::Tracked;
+pub use tracked::TrackedProcess;
 
-use super::groups::Groups;
-use super::helper::{longer_pause, Helper, Question};
-use super::program::Program;
-use crate::cantal::history::History;
-use crate::metrics::values::Value;
+use super::groups::CgroupCollector;
+use super::helper::{next_backoff, ScanHelperClient, ScanHelperRequest};
+use super::program::CommandLineRequest;
+use crate::cantal::history::MetricHistory;
+use crate::metrics::values::MetricValue;
 use crate::sys::monotonic;
-use crate::sys::proc::Proc;
+use crate::sys::proc::ProcReader;
 
 /// Number of initial scans in which all details of a new process are read.
-const YOUNG: u64 = 3;
+const NEW_PROCESS_SCANS: u64 = 3;
 /// Number of scans between two reads of the rarely changing details of a process.
-const SLOW: u64 = 16;
+const DETAIL_INTERVAL_SCANS: u64 = 16;
 /// Number of scans between two reads of a sleeping process.
-const ASLEEP: u64 = 5;
+const SLEEPING_INTERVAL_SCANS: u64 = 5;
 /// Number of scans that a process must survive before it gets its own series. Short-lived processes only
 /// appear in the metrics of their cgroup.
-const LASTING: u64 = 5;
+const MIN_SCANS_FOR_SERIES: u64 = 5;
 
 /// One process as listed in `all_processes.json`. Sizes are in bytes and CPU times in clock ticks.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
-pub struct Process {
+pub struct ProcessSnapshot {
     pub pid: u32,
     pub ppid: u32,
     pub uid: u32,
@@ -77,35 +77,39 @@ pub struct Process {
 
 /// System constants needed to convert the values in `/proc/PID/stat`.
 #[derive(Debug, Clone, Copy)]
-pub struct Units {
-    pub ticks: u64,
+pub struct SystemUnits {
+    pub ticks_per_second: u64,
     /// Page size in bytes.
-    pub page: u64,
+    pub page_size: u64,
     /// Boot time in seconds since the Unix epoch.
     pub boot_time: u64,
 }
 
-impl Units {
+impl SystemUnits {
     /// Converts milliseconds since boot to milliseconds since the Unix epoch.
-    fn date(&self, since_start: u64) -> u64 {
-        self.boot_time.saturating_mul(1000).saturating_add(since_start)
+    fn to_unix_millis(&self, since_boot: u64) -> u64 {
+        self.boot_time.saturating_mul(1000).saturating_add(since_boot)
     }
 }
 
 /// Returns the clock tick rate and page size from sysconf(3). `boot_time` is set to 0.
-pub fn units() -> Units {
-    let ask = |name| nix::unistd::sysconf(name).ok().flatten();
-    let ask = |name, usual| ask(name).and_then(|n| u64::try_from(n).ok()).unwrap_or(usual);
-    Units {
-        ticks: ask(nix::unistd::SysconfVar::CLK_TCK, 100),
-        page: ask(nix::unistd::SysconfVar::PAGE_SIZE, 4096),
+pub fn system_units() -> SystemUnits {
+    let sysconf = |name| nix::unistd::sysconf(name).ok().flatten();
+    let sysconf_or = |name, default| {
+        sysconf(name)
+            .and_then(|n| u64::try_from(n).ok())
+            .unwrap_or(default)
+    };
+    SystemUnits {
+        ticks_per_second: sysconf_or(nix::unistd::SysconfVar::CLK_TCK, 100),
+        page_size: sysconf_or(nix::unistd::SysconfVar::PAGE_SIZE, 4096),
         boot_time: 0,
     }
 }
 
 /// Returns `true` if `mountinfo` shows that `/proc` is mounted with `hidepid`, which hides the processes of
 /// other users.
-pub fn are_hidden(mountinfo: &[u8]) -> bool {
+pub fn has_hidepid(mountinfo: &[u8]) -> bool {
     let text = String::from_utf8_lossy(mountinfo);
     let proc = text
         .lines()
@@ -119,48 +123,48 @@ pub fn are_hidden(mountinfo: &[u8]) -> bool {
 }
 
 /// Tracks all processes of the host and records their metrics.
-pub struct Processes {
-    units: Units,
-    most: usize,
+pub struct ProcessCollector {
+    units: SystemUnits,
+    max_processes: usize,
     /// Whether `/proc` uses `hidepid`. Command lines are not stored then, because the agent's API would
     /// reveal them to all users.
-    is_hidden: bool,
+    hidepid_enabled: bool,
     /// Number of processes that exceeded `max_processes` in the last scan.
-    pub unseen: usize,
-    pub tracked: BTreeMap<u32, Tracked>,
+    pub untracked_count: usize,
+    pub tracked: BTreeMap<u32, TrackedProcess>,
     /// States of new processes that are inside execve(2). They are counted but not read.
-    unread: Vec<char>,
-    pub missed: Missed,
+    states_in_exec: Vec<char>,
+    pub exited_usage: ExitedCpuTracker,
     buffer: Vec<u8>,
 }
 
-impl Processes {
+impl ProcessCollector {
     /// Updates the boot time and all process start timestamps after the system clock was set. On small
     /// devices, this happens when the network comes up.
     pub fn set_boot_time(&mut self, seconds: u64) {
         self.units.boot_time = seconds;
         for tracked in self.tracked.values_mut() {
-            tracked.process.start_timestamp = self.units.date(tracked.process.start_time);
+            tracked.process.start_timestamp = self.units.to_unix_millis(tracked.process.start_time);
         }
     }
 
     /// Creates a collector that tracks at most `max_processes` processes.
-    pub fn new(units: Units, most: usize) -> Processes {
-        Processes {
+    pub fn new(units: SystemUnits, max_processes: usize) -> ProcessCollector {
+        ProcessCollector {
             units,
-            most: most.max(100),
-            is_hidden: false,
-            unseen: 0,
+            max_processes: max_processes.max(100),
+            hidepid_enabled: false,
+            untracked_count: 0,
             tracked: BTreeMap::new(),
-            unread: Vec::new(),
-            missed: Missed::default(),
+            states_in_exec: Vec::new(),
+            exited_usage: ExitedCpuTracker::default(),
             buffer: Vec::new(),
         }
     }
 
     /// Sets whether `/proc` uses `hidepid`, which a remount can change at any time.
-    pub fn hide(&mut self, is_hidden: bool) {
-        if std::mem::replace(&mut self.is_hidden, is_hidden) != is_hidden {
+    pub fn set_hidepid(&mut self, is_hidden: bool) {
+        if std::mem::replace(&mut self.hidepid_enabled, is_hidden) != is_hidden {
             for tracked in self.tracked.values_mut() {
                 tracked.process.cmdline.clear();
                 tracked.has_run = true;
@@ -170,74 +174,80 @@ impl Processes {
 
     /// Reads all processes. If `swap_in_use` is `true`, their swap usage is refreshed too. Fails if `/proc`
     /// cannot be listed.
-    pub fn read(&mut self, proc: &mut Proc, groups: &mut Groups, pass: u64, swaps: bool) -> io::Result<()> {
+    pub fn read(
+        &mut self,
+        proc: &mut ProcReader,
+        cgroups: &mut CgroupCollector,
+        scan_number: u64,
+        swap_in_use: bool,
+    ) -> io::Result<()> {
         let pids = proc.pids()?;
         let units = self.units;
         let buffer = &mut self.buffer;
         // The limit budgets three descriptors per process. Use a fourth only if there are enough to spare.
-        let has_fourth = 4 * pids.len() <= 3 * self.most;
+        let has_spare_fds = 4 * pids.len() <= 3 * self.max_processes;
         // Check every tracked process, even those missing from `pids`, because listing `/proc` is not atomic.
-        let (mut gone, missed) = (BTreeMap::new(), &mut self.missed);
+        let (mut exited, missed) = (BTreeMap::new(), &mut self.exited_usage);
         self.tracked.retain(|pid, tracked| {
-            let is_due = (pass + u64::from(*pid)) % ASLEEP == 0;
+            let is_due = (scan_number + u64::from(*pid)) % SLEEPING_INTERVAL_SCANS == 0;
             let has_slept = tracked.has_slept(buffer);
             tracked.has_run |= !has_slept;
-            tracked.look_for_exec(proc, has_slept, has_fourth, buffer);
-            tracked.is_same = tracked.is_in_exec || (has_slept && !is_due);
-            let before = ended::of_children(&tracked.process);
-            let lives = tracked.is_same || tracked.read(buffer, units).is_some();
-            if lives {
-                missed.lives(&tracked.process, before);
+            tracked.update_exec_state(proc, has_slept, has_spare_fds, buffer);
+            tracked.is_unchanged = tracked.is_in_exec || (has_slept && !is_due);
+            let before = ended::children_cpu_ticks(&tracked.process);
+            let is_alive = tracked.is_unchanged || tracked.read(buffer, units).is_some();
+            if is_alive {
+                missed.process_updated(&tracked.process, before);
             } else {
-                missed.ends(&tracked.process);
-                gone.insert(*pid, (tracked.process.ppid, tracked.with_children));
+                missed.process_exited(&tracked.process);
+                exited.insert(*pid, (tracked.process.ppid, tracked.io_with_children));
             }
-            lives
+            is_alive
         });
-        for &(parent, bytes) in gone.values() {
+        for &(parent, bytes) in exited.values() {
             // Credit the nearest surviving ancestor. For example, a job and its shell exit together, and cron
             // inherits the I/O of both.
-            let above = std::iter::successors(Some(parent), |pid| Some(gone.get(pid)?.0));
-            let parent = above.take(gone.len() + 1).last().unwrap_or(parent);
+            let ancestors = std::iter::successors(Some(parent), |pid| Some(exited.get(pid)?.0));
+            let parent = ancestors.take(exited.len() + 1).last().unwrap_or(parent);
             let sums = self
                 .tracked
                 .get_mut(&parent)
                 .into_iter()
-                .flat_map(|parent| &mut parent.of_children);
+                .flat_map(|parent| &mut parent.children_io);
             sums.zip(bytes)
                 .for_each(|(sum, bytes)| *sum = sum.saturating_add(bytes));
         }
-        self.begin(proc, pids);
+        self.track_new(proc, pids);
         for (pid, tracked) in &mut self.tracked {
-            tracked.passes += 1;
-            let is_turn = (pass + u64::from(*pid)) % SLOW == 0;
-            tracked.is_fresh &= !tracked.is_same;
-            tracked.is_fresh |= tracked.passes <= YOUNG || is_turn;
-            tracked.settle_bytes();
-            tracked.details(proc, groups, pass, swaps);
+            tracked.scan_count += 1;
+            let details_due = (scan_number + u64::from(*pid)) % DETAIL_INTERVAL_SCANS == 0;
+            tracked.refresh_details &= !tracked.is_unchanged;
+            tracked.refresh_details |= tracked.scan_count <= NEW_PROCESS_SCANS || details_due;
+            tracked.subtract_children_io();
+            tracked.read_details(proc, cgroups, scan_number, swap_in_use);
         }
         Ok(())
     }
 
     /// Starts tracking the processes in `pids` that are new.
-    fn begin(&mut self, proc: &mut Proc, pids: Vec<u32>) {
-        self.unseen = 0;
-        self.unread.clear();
+    fn track_new(&mut self, proc: &mut ProcReader, pids: Vec<u32>) {
+        self.untracked_count = 0;
+        self.states_in_exec.clear();
         for pid in pids {
             if self.tracked.contains_key(&pid) {
                 continue;
             }
-            if self.tracked.len() >= self.most {
-                self.unseen += 1;
+            if self.tracked.len() >= self.max_processes {
+                self.untracked_count += 1;
                 continue;
             }
-            let Some(mut new) = Tracked::open(proc, pid) else {
+            let Some(mut new) = TrackedProcess::open(proc, pid) else {
                 continue;
             };
-            if new.sizes.is_in_exec(proc, pid, false, &mut self.buffer) {
-                self.unread.extend(exec::state(proc, pid));
+            if new.exec_detector.is_in_exec(proc, pid, false, &mut self.buffer) {
+                self.states_in_exec.extend(exec::state(proc, pid));
             } else if new.read(&mut self.buffer, self.units).is_some() {
-                self.missed.begins(&new.process);
+                self.exited_usage.process_added(&new.process);
                 self.tracked.insert(pid, new);
             }
         }
@@ -245,24 +255,24 @@ impl Processes {
 
     /// Requests the command line and environment from the helper process for all processes whose details were
     /// just refreshed.
-    pub fn ask(&mut self, helper: &mut Helper) {
-        for tracked in self.tracked.values_mut().filter(|one| !one.is_kernel) {
-            let (pause, until) = tracked.silence;
-            let is_due = match pause {
-                0 => tracked.is_fresh && tracked.has_run,
-                _ => tracked.passes >= until,
+    pub fn send_requests(&mut self, helper: &mut ScanHelperClient) {
+        for tracked in self.tracked.values_mut().filter(|entry| !entry.is_kernel_thread) {
+            let (backoff, retry_scan) = tracked.backoff;
+            let is_due = match backoff {
+                0 => tracked.refresh_details && tracked.has_run,
+                _ => tracked.scan_count >= retry_scan,
             };
-            if is_due && !tracked.is_asked && !tracked.is_in_exec {
-                (tracked.is_asked, tracked.has_run) = (true, false);
-                let Process {
+            if is_due && !tracked.request_pending && !tracked.is_in_exec {
+                (tracked.request_pending, tracked.has_run) = (true, false);
+                let ProcessSnapshot {
                     pid,
                     start_time,
                     state,
                     ..
                 } = tracked.process;
-                helper.ask(
-                    Question::Program(Program { pid, start_time }),
-                    pause > 0 || state == 'D',
+                helper.enqueue(
+                    ScanHelperRequest::CommandLine(CommandLineRequest { pid, start_time }),
+                    backoff > 0 || state == 'D',
                 );
             }
         }
@@ -270,52 +280,61 @@ impl Processes {
 
     /// Stores the command line returned by the helper process, or backs off after an error. Returns `None` if
     /// the process has exited.
-    pub fn take(&mut self, program: Program, line: Result<&[u8], &io::Error>) -> Option<&Process> {
-        let tracked = self.tracked.get_mut(&program.pid);
-        let tracked = tracked.filter(|one| one.process.start_time == program.start_time)?;
-        let pause = match line {
-            Err(e) if e.kind() != io::ErrorKind::NotFound => longer_pause(tracked.silence.0),
+    pub fn handle_response(
+        &mut self,
+        request: CommandLineRequest,
+        line: Result<&[u8], &io::Error>,
+    ) -> Option<&ProcessSnapshot> {
+        let tracked = self.tracked.get_mut(&request.pid);
+        let tracked = tracked.filter(|entry| entry.process.start_time == request.start_time)?;
+        let backoff = match line {
+            Err(e) if e.kind() != io::ErrorKind::NotFound => next_backoff(tracked.backoff.0),
             _ => 0,
         };
-        (tracked.is_asked, tracked.silence) = (false, (pause, tracked.passes + pause));
-        if let Some(line) = line.ok().filter(|_| !self.is_hidden) {
+        (tracked.request_pending, tracked.backoff) = (false, (backoff, tracked.scan_count + backoff));
+        if let Some(line) = line.ok().filter(|_| !self.hidepid_enabled) {
             tracked.process.cmdline = String::from_utf8_lossy(line).into_owned();
         }
         Some(&tracked.process)
     }
 
     /// Records the process counts by state, and the series of all long-lived processes.
-    pub fn record(&mut self, history: &mut History) {
+    pub fn record(&mut self, history: &mut MetricHistory) {
         let mut states: BTreeMap<char, i64> = BTreeMap::new();
         // Avoid `/proc/uptime`. Under lxcfs it shows the age of the container, but process start times are
         // relative to the boot of the host.
-        let uptime = monotonic::millis_with_sleep();
-        self.missed.settle(uptime, self.units.ticks);
-        for Tracked { process, passes, .. } in self.tracked.values_mut() {
+        let uptime = monotonic::boot_time_millis();
+        self.exited_usage.finish_scan(uptime, self.units.ticks_per_second);
+        for TrackedProcess {
+            process,
+            scan_count: passes,
+            ..
+        } in self.tracked.values_mut()
+        {
             *states.entry(process.state).or_default() += 1;
             // Provide a fallback until the process has the two samples needed for a rate.
-            let age = (*passes <= LASTING).then(|| uptime.saturating_sub(process.start_time));
-            let used = (process.user_time + process.system_time) * 1000 / self.units.ticks.max(1);
+            let age = (*passes <= MIN_SCANS_FOR_SERIES).then(|| uptime.saturating_sub(process.start_time));
+            let used = (process.user_time + process.system_time) * 1000 / self.units.ticks_per_second.max(1);
             // A process cannot use more CPUs than it has threads.
             process.young_percent = age.map(|age| (100 * used / age.max(1)).min(100 * process.num_threads));
         }
-        for state in &self.unread {
+        for state in &self.states_in_exec {
             *states.entry(*state).or_default() += 1;
         }
         history.record(
             &[("metric", "processes.count")],
-            Value::Integer(states.values().sum()),
+            MetricValue::Integer(states.values().sum()),
         );
         for (state, count) in states {
             history.record(
                 &[("kind", &*state.to_string()), ("metric", "processes.state")],
-                Value::Integer(count),
+                MetricValue::Integer(count),
             );
         }
         for tracked in self
             .tracked
             .values_mut()
-            .filter(|tracked| tracked.passes >= LASTING)
+            .filter(|tracked| tracked.scan_count >= MIN_SCANS_FOR_SERIES)
         {
             tracked.record(history);
         }

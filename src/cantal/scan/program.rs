@@ -5,16 +5,16 @@
 
 use std::io;
 
-use super::helper::Answer;
+use super::helper::ScanHelperResponse;
 use crate::metrics::reader;
-use crate::sys::proc::{number, variable, Proc};
+use crate::sys::proc::{find_env_var, parse_number, ProcReader};
 
 /// Maximum stored length of a command line or an environment variable value.
-const LONGEST: usize = 4096;
+const MAX_VALUE_BYTES: usize = 4096;
 
 /// A request to the helper process to read the command line and environment of a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Program {
+pub struct CommandLineRequest {
     pub pid: u32,
     /// Start time of the process, used to detect PID reuse.
     pub start_time: u64,
@@ -23,7 +23,7 @@ pub struct Program {
 /// The command line and cantal environment variables of a process. A field is empty if it is unset or not
 /// accessible.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Started<'a> {
+pub struct ProcessLaunchInfo<'a> {
     /// The value of `CANTAL_PATH`.
     pub path: &'a [u8],
     /// The value of `CANTAL_APPNAME`.
@@ -32,27 +32,27 @@ pub struct Started<'a> {
     pub command_line: &'a [u8],
 }
 
-impl Program {
+impl CommandLineRequest {
     /// Serializes the request for the helper process.
     pub fn to_message(self) -> Vec<u8> {
         self.pid.to_string().into_bytes()
     }
 
     /// Handles a serialized request in the helper process. Fails if the process has exited.
-    pub fn answer(message: &[u8], proc: &mut Proc) -> io::Result<Answer> {
-        let pid: u32 = number(message).ok_or(io::ErrorKind::InvalidInput)?;
-        let cut = |text: &[u8]| text.get(..LONGEST).unwrap_or(text).to_vec();
-        let command_line = cut(proc.read(pid, "cmdline")?);
+    pub fn handle_message(message: &[u8], proc: &mut ProcReader) -> io::Result<ScanHelperResponse> {
+        let pid: u32 = parse_number(message).ok_or(io::ErrorKind::InvalidInput)?;
+        let truncate = |text: &[u8]| text.get(..MAX_VALUE_BYTES).unwrap_or(text).to_vec();
+        let command_line = truncate(proc.read(pid, "cmdline")?);
         let environment = proc.read(pid, "environ").unwrap_or_default();
-        let get = |name| cut(variable(environment, name).unwrap_or_default());
+        let get = |name| truncate(find_env_var(environment, name).unwrap_or_default());
         let (mut path, name) = (get("CANTAL_PATH"), get("CANTAL_APPNAME"));
         // Servers that set their process title overwrite their environment. Fall back to the memory-mapped
         // metric files.
         if path.is_empty() && is_overwritten(environment) {
             let maps = proc.read_all(&format!("{pid}/maps")).unwrap_or_default();
-            path = cut(reader::mapped(maps).next().unwrap_or_default());
+            path = truncate(reader::mapped_prefixes(maps).next().unwrap_or_default());
         }
-        Ok(Answer {
+        Ok(ScanHelperResponse {
             text: [path, name, command_line].join(&0),
             files: Vec::new(),
         })
@@ -62,16 +62,16 @@ impl Program {
 /// Returns `true` if the environment was overwritten by a process title. It then contains the end of the
 /// title, which may include `=`, followed by padding.
 fn is_overwritten(environment: &[u8]) -> bool {
-    let is_filled = || environment.windows(2).any(|pair| pair == [0, 0]);
-    !environment.is_empty() && (!environment.contains(&b'=') || is_filled())
+    let has_padding = || environment.windows(2).any(|pair| pair == [0, 0]);
+    !environment.is_empty() && (!environment.contains(&b'=') || has_padding())
 }
 
-impl Started<'_> {
+impl ProcessLaunchInfo<'_> {
     /// Decodes a response from the helper process.
-    pub fn new(answer: &Answer) -> Started<'_> {
-        let mut parts = answer.text.splitn(3, |b| *b == 0);
+    pub fn new(response: &ScanHelperResponse) -> ProcessLaunchInfo<'_> {
+        let mut parts = response.text.splitn(3, |b| *b == 0);
         let mut part = || parts.next().unwrap_or_default();
-        Started {
+        ProcessLaunchInfo {
             path: part(),
             name: part(),
             command_line: part(),
@@ -86,10 +86,10 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use super::*;
-    use crate::cantal::scan::helper::{Helper, Question};
+    use crate::cantal::scan::helper::{ScanHelperClient, ScanHelperRequest};
 
     #[test]
-    fn a_title_is_no_environment() {
+    fn detects_environment_overwritten_by_title() {
         let all = [
             &b"\0\0\0"[..],
             b"r --concurrency=3)\0\0\0A=b\0",
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_longer_than_a_message_arrives() {
+    fn response_larger_than_one_message_is_delivered() {
         let (path, word) = ("/p".repeat(1900), "w".repeat(5000));
         let mut child = Command::new("sh")
             .args(["-c", "echo; read line", &word])
@@ -111,20 +111,26 @@ mod tests {
             .spawn()
             .unwrap();
         child.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
-        let (mut helper, pid) = (Helper::default(), child.id());
-        let mut ask = || {
-            helper.ask(Question::Program(Program { pid, start_time: 0 }), false);
-            helper.answer(Instant::now() + Duration::from_secs(60)).unwrap().1
+        let (mut helper, pid) = (ScanHelperClient::default(), child.id());
+        let mut send_request = || {
+            helper.enqueue(
+                ScanHelperRequest::CommandLine(CommandLineRequest { pid, start_time: 0 }),
+                false,
+            );
+            helper
+                .next_response(Instant::now() + Duration::from_secs(60))
+                .unwrap()
+                .1
         };
-        let answer = ask().unwrap();
+        let response = send_request().unwrap();
         let line = format!("sh\0-c\0echo; read line\0{word}");
-        let expected = Started {
+        let expected = ProcessLaunchInfo {
             path: path.as_bytes(),
             name: b"shop",
-            command_line: &line.as_bytes()[..LONGEST],
+            command_line: &line.as_bytes()[..MAX_VALUE_BYTES],
         };
-        assert_eq!(Started::new(&answer), expected);
+        assert_eq!(ProcessLaunchInfo::new(&response), expected);
         child.wait().unwrap();
-        assert_eq!(ask().unwrap_err().kind(), io::ErrorKind::NotFound);
+        assert_eq!(send_request().unwrap_err().kind(), io::ErrorKind::NotFound);
     }
 }

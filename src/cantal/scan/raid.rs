@@ -1,11 +1,11 @@
 //! Parses the status of software RAID arrays from `/proc/mdstat` (see md(4)).
 
-use super::machine::{level, lines, text, words, Emit};
-use crate::metrics::values::Value;
-use crate::sys::proc::{number, numbers};
+use super::machine::{gauge, lines, text, words, EmitMetric};
+use crate::metrics::values::MetricValue;
+use crate::sys::proc::{parse_number, parse_numbers};
 
 /// Array states: the keyword in `/proc/mdstat`, and the label value that node_exporter uses.
-const STATES: [(&[u8], &str); 5] = [
+const ARRAY_STATES: [(&[u8], &str); 5] = [
     (b"active", "active"),
     (b"inactive", "inactive"),
     (b"recovery", "recovering"),
@@ -16,11 +16,11 @@ const STATES: [(&[u8], &str); 5] = [
 /// Parses `/proc/mdstat`, in which each array looks like this:
 ///
 /// ```text
-/// md6 : active raid1 sdb2[2](F) sdc[1](S) sda2[0]
+/// md6 : active raid1 sdb2[2](F) sdc[1](SAMPLE_SHA256) sda2[0]
 ///       195310144 blocks [2/1] [U_]
 ///       [=>...................]  recovery =  8.5% (16775552/195310144) finish=17.0min speed=259783K/sec
 /// ```
-pub fn arrays(content: &[u8], emit: &mut Emit<'_>) {
+pub fn parse_mdstat(content: &[u8], emit: &mut EmitMetric<'_>) {
     let mut lines = lines(content).peekable();
     while let Some(line) = lines.next() {
         let mut words = words(line);
@@ -30,9 +30,9 @@ pub fn arrays(content: &[u8], emit: &mut Emit<'_>) {
         if !name.starts_with(b"md") {
             continue;
         }
-        let mut array = Array::new(state, words);
-        while let Some(more) = lines.next_if(|line| line.starts_with(b" ")) {
-            array.go_on(more);
+        let mut array = RaidArray::new(state, words);
+        while let Some(detail_line) = lines.next_if(|line| line.starts_with(b" ")) {
+            array.parse_detail_line(detail_line);
         }
         array.emit(&text(name), emit);
     }
@@ -40,29 +40,29 @@ pub fn arrays(content: &[u8], emit: &mut Emit<'_>) {
 
 /// The state and disk counts of one software RAID array.
 #[derive(Default)]
-struct Array<'a> {
+struct RaidArray<'a> {
     state: &'a [u8],
     failed: u64,
     spare: u64,
     active: u64,
-    wanted: u64,
+    required: u64,
     blocks: u64,
     synced: Option<u64>,
 }
 
-impl<'a> Array<'a> {
+impl<'a> RaidArray<'a> {
     /// Parses the first line of an array. `parts` are the RAID level and the disks, such as `sda1[0]` or
     /// `sdb1[1](F)`.
-    fn new(state: &'a [u8], parts: impl Iterator<Item = &'a [u8]>) -> Array<'a> {
-        let mut array = Array {
+    fn new(state: &'a [u8], parts: impl Iterator<Item = &'a [u8]>) -> RaidArray<'a> {
+        let mut array = RaidArray {
             state,
-            ..Array::default()
+            ..RaidArray::default()
         };
-        let mut told = None;
+        let mut reported = None;
         for disk in parts.filter(|part| part.contains(&b'[')) {
             match disk {
                 // If the array has no disks, the next line is appended to this one.
-                [b'[', ..] => told = told.or(pair(disk, b'[', b']')),
+                [b'[', ..] => reported = reported.or(parse_pair(disk, b'[', b']')),
                 _ if disk.ends_with(b"(F)") => array.failed += 1,
                 _ if disk.ends_with(b"(S)") => array.spare += 1,
                 _ => array.active += 1,
@@ -70,7 +70,7 @@ impl<'a> Array<'a> {
         }
         // RAID levels with redundancy report exact counts on the next line. Levels without redundancy are
         // `broken` when a disk is missing.
-        (array.wanted, array.active) = told.unwrap_or(match state {
+        (array.required, array.active) = reported.unwrap_or(match state {
             b"active" => (array.active, array.active),
             b"broken" => (array.active + array.failed, 0),
             _ => (0, 0),
@@ -78,31 +78,32 @@ impl<'a> Array<'a> {
         array
     }
 
-    fn go_on(&mut self, line: &'a [u8]) {
-        let all: Vec<&[u8]> = words(line).collect();
-        if let [blocks, b"blocks", rest @ ..] = &all[..] {
-            self.blocks = number(blocks).unwrap_or(0);
-            let disks = rest.iter().find_map(|word| pair(word, b'[', b']'));
-            if let Some((wanted, active)) = disks.filter(|_| self.state == b"active") {
-                (self.wanted, self.active) = (wanted, active);
+    fn parse_detail_line(&mut self, line: &'a [u8]) {
+        let fields: Vec<&[u8]> = words(line).collect();
+        if let [blocks, b"blocks", rest @ ..] = &fields[..] {
+            self.blocks = parse_number(blocks).unwrap_or(0);
+            let disks = rest.iter().find_map(|word| parse_pair(word, b'[', b']'));
+            if let Some((required, active)) = disks.filter(|_| self.state == b"active") {
+                (self.required, self.active) = (required, active);
             }
         }
-        let doing = STATES
+        let operation = ARRAY_STATES
             .iter()
             .skip(2)
-            .find(|(name, _)| all.iter().any(|word| word.starts_with(name)));
-        if let Some((name, _)) = doing {
+            .find(|(name, _)| fields.iter().any(|word| word.starts_with(name)));
+        if let Some((name, _)) = operation {
             self.state = name;
             // An operation that has not started, such as `resync=DELAYED`, has no progress figure.
             self.synced = Some(
-                all.iter()
-                    .find_map(|word| pair(word, b'(', b')'))
+                fields
+                    .iter()
+                    .find_map(|word| parse_pair(word, b'(', b')'))
                     .map_or(0, |(done, _)| done),
             );
         }
     }
 
-    fn emit(&self, device: &str, emit: &mut Emit<'_>) {
+    fn emit(&self, device: &str, emit: &mut EmitMetric<'_>) {
         for (kind, count) in [
             ("active", self.active),
             ("failed", self.failed),
@@ -110,22 +111,22 @@ impl<'a> Array<'a> {
         ] {
             emit(
                 &[("device", device), ("kind", kind), ("metric", "raid.disks")],
-                level(count),
+                gauge(count),
             );
         }
-        for (name, kind) in STATES {
+        for (name, kind) in ARRAY_STATES {
             let key = [("device", device), ("kind", kind), ("metric", "raid.state")];
-            emit(&key, Value::Integer(i64::from(name == self.state)));
+            emit(&key, MetricValue::Integer(i64::from(name == self.state)));
         }
         let synced = self.synced.unwrap_or(self.blocks);
         for (metric, value) in [
-            ("raid.wanted", self.wanted),
+            ("raid.wanted", self.required),
             // A disk that was removed or never came up is missing, but does not count as failed.
-            ("raid.missing", self.wanted.saturating_sub(self.active)),
+            ("raid.missing", self.required.saturating_sub(self.active)),
             ("raid.blocks", self.blocks),
             ("raid.synced", synced),
         ] {
-            emit(&[("device", device), ("metric", metric)], level(value));
+            emit(&[("device", device), ("metric", metric)], gauge(value));
         }
     }
 }
@@ -133,8 +134,8 @@ impl<'a> Array<'a> {
 /// Returns the degraded arrays, each with its number of missing disks.
 pub fn degraded(content: &[u8]) -> Vec<(String, i64)> {
     let mut found = Vec::new();
-    arrays(content, &mut |pairs, value| {
-        if let ([("device", device), ("metric", "raid.missing")], Value::Integer(count @ 1..)) =
+    parse_mdstat(content, &mut |pairs, value| {
+        if let ([("device", device), ("metric", "raid.missing")], MetricValue::Integer(count @ 1..)) =
             (pairs, value)
         {
             found.push((device.to_string(), count));
@@ -144,12 +145,12 @@ pub fn degraded(content: &[u8]) -> Vec<(String, i64)> {
 }
 
 /// Parses a bracketed pair of numbers, such as `[2/1]` or `(16775552/195310144)`.
-fn pair(word: &[u8], open: u8, close: u8) -> Option<(u64, u64)> {
+fn parse_pair(word: &[u8], open: u8, close: u8) -> Option<(u64, u64)> {
     let inner = word.strip_prefix(&[open])?.strip_suffix(&[close])?;
     let slash = inner.iter().position(|b| *b == b'/')?;
     let both: Vec<u64> = [inner.get(..slash)?, inner.get(slash + 1..)?]
         .into_iter()
-        .flat_map(numbers)
+        .flat_map(parse_numbers)
         .collect();
     both.try_into().ok().map(|[a, b]: [u64; 2]| (a, b))
 }
@@ -159,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn arrays_of_all_kinds() {
+    fn parses_all_array_states() {
         let content = b"Personalities : [raid1] [raid6] [raid0]\n\
             md0 : active raid1 sdb1[1] sda1[0]\n      1046528 blocks super 1.2 [2/2] [UU]\n      bitmap: 0/1 pages [0KB], 65536KB chunk\n\n\
             md1 : active raid1 sdb2[2](F) sdc[1](S) sda2[0]\n      1953 blocks [2/1] [U_]\n      [=>....]  recovery =  8.5% (167/1953) finish=17.0min\n\n\
@@ -167,9 +168,9 @@ mod tests {
             md3 : active (auto-read-only) raid1 sdb4[1] sda4[0]\n      77 blocks [2/2] [UU]\n      \tresync=PENDING\n\n\
             md127 : inactive sdd[1](S) sde[0](S)\n      7932 blocks super external:imsm\n\nunused devices: <none>\n";
         let mut found = Vec::new();
-        arrays(content, &mut |pairs, value| {
+        parse_mdstat(content, &mut |pairs, value| {
             let names: Vec<&str> = pairs.iter().map(|(_, value)| *value).collect();
-            if let (Value::Integer(number), false) = (value, names.contains(&"raid.blocks")) {
+            if let (MetricValue::Integer(number), false) = (value, names.contains(&"raid.blocks")) {
                 if number != 0 {
                     found.push(format!("{} {number}", names.join(" ").replace("raid.", "")));
                 }
@@ -199,7 +200,7 @@ mod tests {
             "md127 synced 7932",
         ];
         assert_eq!(found, expected);
-        arrays(
+        parse_mdstat(
             b"md0 : \nmd1 : active\n [/] blocks\n 5 blocks [x/y] [3/\n",
             &mut |_, _| {},
         );

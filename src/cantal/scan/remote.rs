@@ -6,66 +6,78 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use super::helper::{longer_pause, Answer, Helper, Question};
-use crate::sys::fs::{space, Space};
+use super::helper::{next_backoff, ScanHelperClient, ScanHelperRequest, ScanHelperResponse};
+use crate::sys::fs::{space, FileSystemSpace};
 
 /// Handles a usage request in the helper process. The response is JSON, or `null` if the file system returns
 /// an error.
-pub fn answer(place: &[u8]) -> io::Result<Answer> {
-    Ok(Answer {
-        text: serde_json::to_vec(&space(Path::new(OsStr::from_bytes(place))).ok())?,
+pub fn handle_usage_request(mount_point: &[u8]) -> io::Result<ScanHelperResponse> {
+    Ok(ScanHelperResponse {
+        text: serde_json::to_vec(&space(Path::new(OsStr::from_bytes(mount_point))).ok())?,
         files: Vec::new(),
     })
 }
 
 /// The polling state of all file systems that may hang, by mount point.
 #[derive(Debug, Default)]
-pub struct Remote(BTreeMap<PathBuf, Asked>);
+pub struct RemoteFilesystems(BTreeMap<PathBuf, RemoteFilesystemState>);
 
 #[derive(Debug, Default)]
-struct Asked {
+struct RemoteFilesystemState {
     /// The usage received since the last scan.
-    space: Option<Space>,
+    space: Option<FileSystemSpace>,
     has_failed: bool,
     /// The scan in which the next request is due, or `u64::MAX` while a request is outstanding.
-    next: u64,
-    pause: u64,
+    next_request_scan: u64,
+    backoff: u64,
 }
 
-impl Remote {
+impl RemoteFilesystems {
     /// Takes the usage received since the last scan. Returns `None` if there is no response yet, and
     /// `Some(None)` if the last request failed.
-    pub fn take(&mut self, place: &Path) -> Option<Option<Space>> {
-        let asked = self.0.get_mut(place)?;
-        let space = asked.space.take();
-        (space.is_some() || asked.has_failed).then_some(space)
+    pub fn take(&mut self, mount_point: &Path) -> Option<Option<FileSystemSpace>> {
+        let state = self.0.get_mut(mount_point)?;
+        let space = state.space.take();
+        (space.is_some() || state.has_failed).then_some(space)
     }
 
     /// Replaces the set of mount points. Mount points that remain keep their state.
-    pub fn set<'a>(&mut self, places: impl Iterator<Item = &'a Path>) {
+    pub fn set_mount_points<'a>(&mut self, mount_points: impl Iterator<Item = &'a Path>) {
         let mut before = std::mem::take(&mut self.0);
-        let keep = |place: &Path| (place.into(), before.remove(place).unwrap_or_default());
-        self.0 = places.map(keep).collect();
+        let keep = |mount_point: &Path| (mount_point.into(), before.remove(mount_point).unwrap_or_default());
+        self.0 = mount_points.map(keep).collect();
     }
 
     /// Sends a request to the helper process for each file system that is due.
-    pub fn ask(&mut self, helper: &mut Helper, pass: u64) {
-        for (place, asked) in self.0.iter_mut().filter(|(_, asked)| asked.next <= pass) {
-            asked.next = u64::MAX;
-            helper.ask(Question::Disk(place.clone()), asked.pause > 0);
+    pub fn send_requests(&mut self, helper: &mut ScanHelperClient, scan_number: u64) {
+        for (mount_point, state) in self
+            .0
+            .iter_mut()
+            .filter(|(_, state)| state.next_request_scan <= scan_number)
+        {
+            state.next_request_scan = u64::MAX;
+            helper.enqueue(
+                ScanHelperRequest::FilesystemUsage(mount_point.clone()),
+                state.backoff > 0,
+            );
         }
     }
 
     /// Handles a response from the helper process. Returns a log message if the request failed.
-    pub fn hear(&mut self, place: &Path, answer: io::Result<Answer>, pass: u64) -> Option<String> {
-        let asked = self.0.get_mut(place)?;
-        let told = |answer: &Answer| serde_json::from_slice(&answer.text).ok();
-        asked.space = answer.as_ref().ok().and_then(told);
-        asked.has_failed = asked.space.is_none();
-        asked.pause = answer.as_ref().map_or(longer_pause(asked.pause), |_| 0);
-        asked.next = pass + asked.pause;
-        answer
+    pub fn handle_response(
+        &mut self,
+        mount_point: &Path,
+        response: io::Result<ScanHelperResponse>,
+        scan_number: u64,
+    ) -> Option<String> {
+        let state = self.0.get_mut(mount_point)?;
+        let decode = |response: &ScanHelperResponse| serde_json::from_slice(&response.text).ok();
+        state.space = response.as_ref().ok().and_then(decode);
+        state.has_failed = state.space.is_none();
+        state.backoff = response.as_ref().map_or(next_backoff(state.backoff), |_| 0);
+        state.next_request_scan = scan_number + state.backoff;
+        response
             .err()
-            .map(|e| format!("cannot read the disk usage of {place:?}: {e}"))
+            .map(|e| format!("cannot read the disk usage of {mount_point:?}: {e}"))
     }
 }

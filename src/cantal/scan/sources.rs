@@ -11,168 +11,182 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use super::helper::{Answer, Helper, Question};
-use super::machine::{Source, SOURCES};
-use crate::sys::proc::{Kept, Proc, Served};
+use super::helper::{ScanHelperClient, ScanHelperRequest, ScanHelperResponse};
+use super::machine::{ProcFileParser, PROC_FILE_PARSERS};
+use crate::sys::proc::{OpenProcFile, ProcFuseMounts, ProcReader};
 
 /// Number of scans between searches for files that did not exist before.
-pub const LOOK: u64 = 30;
+pub const DISCOVERY_INTERVAL_SCANS: u64 = 30;
 /// Time to wait for the helper process. A later response is used by the next scan.
-const WAIT: Duration = Duration::from_millis(300);
+const HELPER_TIMEOUT: Duration = Duration::from_millis(300);
 /// The first scan waits longer, because the helper process has to start.
-const FIRST_WAIT: Duration = Duration::from_secs(2);
+const FIRST_SCAN_HELPER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Reads the system-wide `/proc` files, either directly or through a helper process.
 #[derive(Debug, Default)]
-pub struct Sources {
+pub struct ProcFileReader {
     root: PathBuf,
-    kept: Vec<(Kept, &'static Source)>,
+    kernel_files: Vec<(OpenProcFile, &'static ProcFileParser)>,
     /// Files provided by a FUSE server. A Prometheus scrape also reads them, through a shared reference.
-    served: RefCell<ServedFiles>,
+    fuse_files: RefCell<FuseProcFiles>,
 }
 
 /// The `/proc` files that a FUSE server such as lxcfs provides, and the helper process that reads them.
 #[derive(Debug, Default)]
-struct ServedFiles {
-    sources: Vec<&'static Source>,
-    helper: Helper,
+struct FuseProcFiles {
+    sources: Vec<&'static ProcFileParser>,
+    helper: ScanHelperClient,
     /// The latest contents of the files, each terminated by a NUL.
-    texts: Vec<u8>,
+    contents: Vec<u8>,
     /// Whether the next scan should record `contents`.
-    are_new: bool,
-    is_asked: bool,
+    has_new_contents: bool,
+    request_pending: bool,
     /// The error of the last request, if it failed.
-    silence: Option<io::Error>,
+    last_error: Option<io::Error>,
 }
 
 /// Reads the NUL-separated `paths` in the helper process. An unreadable file yields empty contents. Fails if
 /// no file can be read, for example after the FUSE server has exited.
-pub fn answer(paths: &[u8]) -> io::Result<Answer> {
-    let (mut answer, mut buffer, mut failure) = (Answer::default(), Vec::new(), None);
+pub fn handle_read_request(paths: &[u8]) -> io::Result<ScanHelperResponse> {
+    let (mut response, mut buffer, mut failure) = (ScanHelperResponse::default(), Vec::new(), None);
     for path in paths.split(|b| *b == 0) {
-        let file = Kept::open(Path::new(OsStr::from_bytes(path)));
-        match file.and_then(|file| file.all(&mut buffer)) {
-            Ok(text) => answer.text.extend(text.iter().filter(|b| **b != 0)),
+        let file = OpenProcFile::open(Path::new(OsStr::from_bytes(path)));
+        match file.and_then(|file| file.read_all(&mut buffer)) {
+            Ok(text) => response.text.extend(text.iter().filter(|b| **b != 0)),
             Err(e) => failure = Some(e),
         }
-        answer.text.push(0);
+        response.text.push(0);
     }
-    let failure = failure.filter(|_| answer.text.iter().all(|b| *b == 0));
-    failure.map_or(Ok(answer), Err)
+    let failure = failure.filter(|_| response.text.iter().all(|b| *b == 0));
+    failure.map_or(Ok(response), Err)
 }
 
-impl Sources {
+impl ProcFileReader {
     /// Creates a reader. `root` is `/` except in tests.
-    pub fn new(root: &Path) -> Sources {
-        Sources {
+    pub fn new(root: &Path) -> ProcFileReader {
+        ProcFileReader {
             root: root.into(),
-            ..Sources::default()
+            ..ProcFileReader::default()
         }
     }
 
     /// Calls `visit` with the contents of each file. Returns a log message if the FUSE files have just become
     /// unreadable.
-    pub fn pass(
+    pub fn scan(
         &mut self,
-        proc: &mut Proc,
-        pass: u64,
+        proc: &mut ProcReader,
+        scan_number: u64,
         buffer: &mut Vec<u8>,
-        mut take: impl FnMut(&Source, &[u8]),
+        mut visit: impl FnMut(&ProcFileParser, &[u8]),
     ) -> Option<String> {
-        if pass % LOOK == 1 {
-            self.look(proc);
+        if scan_number % DISCOVERY_INTERVAL_SCANS == 1 {
+            self.discover(proc);
         }
-        let served = self.served.get_mut();
-        let was_silent = served.silence.is_some();
-        served.read(&self.root, if pass == 1 { FIRST_WAIT } else { WAIT });
-        if std::mem::take(&mut served.are_new) {
-            served.each(&mut take);
+        let fuse_files = self.fuse_files.get_mut();
+        let was_failing = fuse_files.last_error.is_some();
+        fuse_files.read(
+            &self.root,
+            if scan_number == 1 {
+                FIRST_SCAN_HELPER_TIMEOUT
+            } else {
+                HELPER_TIMEOUT
+            },
+        );
+        if std::mem::take(&mut fuse_files.has_new_contents) {
+            fuse_files.for_each_file(&mut visit);
         }
-        self.kept.retain(|(file, source)| {
-            let text = file.all(buffer);
+        self.kernel_files.retain(|(file, source)| {
+            let text = file.read_all(buffer);
             // The kernel module may have been reloaded. Drop an unreadable file, so that the next discovery
             // reopens it.
-            text.map(|text| take(source, text)).is_ok() || pass % LOOK != 0
+            text.map(|text| visit(source, text)).is_ok() || scan_number % DISCOVERY_INTERVAL_SCANS != 0
         });
-        let why = served.silence.as_ref().filter(|_| !was_silent)?;
-        let names: Vec<&str> = served.sources.iter().map(|(name, _)| *name).collect();
+        let error = fuse_files.last_error.as_ref().filter(|_| !was_failing)?;
+        let names: Vec<&str> = fuse_files.sources.iter().map(|(name, _)| *name).collect();
         Some(format!(
-            "cannot read /proc/{}: {why}; these metrics are missing for now; check lxcfs or whichever service provides the files",
+            "cannot read /proc/{}: {error}; these metrics are missing for now; check lxcfs or whichever service provides the files",
             names.join(", ")
         ))
     }
 
     /// Calls `visit` with the current contents of each file. If the FUSE server is slow, the latest cached
     /// contents are used, so that no counter decreases.
-    pub fn now(&self, mut take: impl FnMut(&Source, &[u8])) {
-        let mut served = self.served.borrow_mut();
-        if !served.is_asked && served.silence.is_none() {
-            served.read(&self.root, WAIT);
+    pub fn read_live(&self, mut visit: impl FnMut(&ProcFileParser, &[u8])) {
+        let mut fuse_files = self.fuse_files.borrow_mut();
+        if !fuse_files.request_pending && fuse_files.last_error.is_none() {
+            fuse_files.read(&self.root, HELPER_TIMEOUT);
             // These contents will be stale by the next scan.
-            served.are_new = false;
+            fuse_files.has_new_contents = false;
         }
-        served.each(&mut take);
+        fuse_files.for_each_file(&mut visit);
         let mut buffer = Vec::new();
-        for (file, source) in &self.kept {
-            if let Ok(text) = file.all(&mut buffer) {
-                take(source, text);
+        for (file, source) in &self.kernel_files {
+            if let Ok(text) = file.read_all(&mut buffer) {
+                visit(source, text);
             }
         }
     }
 
     /// Returns the open file `name`, if the kernel itself provides it.
-    pub fn kept(&self, name: &str) -> Option<&Kept> {
-        let found = self.kept.iter().find(|(_, (known, _))| *known == name);
+    pub fn kernel_file(&self, name: &str) -> Option<&OpenProcFile> {
+        let found = self
+            .kernel_files
+            .iter()
+            .find(|(_, (file_name, _))| *file_name == name);
         found.map(|(file, _)| file)
     }
 
     /// Opens files that did not exist before. The ZFS and RAID files appear when their kernel modules are
     /// loaded.
-    fn look(&mut self, proc: &mut Proc) {
-        let places = Served::new(proc.read_all("self/mountinfo").unwrap_or_default());
-        let served = &mut self.served.get_mut().sources;
-        for source in &SOURCES {
-            let mut known = served.iter().chain(self.kept.iter().map(|(_, source)| source));
-            if known.any(|(name, _)| *name == source.0) {
+    fn discover(&mut self, proc: &mut ProcReader) {
+        let fuse_mounts = ProcFuseMounts::new(proc.read_all("self/mountinfo").unwrap_or_default());
+        let fuse_sources = &mut self.fuse_files.get_mut().sources;
+        for source in &PROC_FILE_PARSERS {
+            let mut existing = fuse_sources
+                .iter()
+                .chain(self.kernel_files.iter().map(|(_, source)| source));
+            if existing.any(|(name, _)| *name == source.0) {
                 continue;
             }
-            if places.has(Path::new("/proc").join(source.0)) {
-                served.push(source);
+            if fuse_mounts.contains(Path::new("/proc").join(source.0)) {
+                fuse_sources.push(source);
             } else {
-                self.kept.extend(proc.keep(source.0).map(|file| (file, source)));
+                self.kernel_files
+                    .extend(proc.open_file(source.0).map(|file| (file, source)));
             }
         }
     }
 }
 
-impl ServedFiles {
+impl FuseProcFiles {
     /// Sends a request unless one is outstanding. Waits for the response only if the previous request
     /// succeeded.
     fn read(&mut self, root: &Path, wait: Duration) {
         self.helper.reap();
-        self.hear(Duration::ZERO);
-        if self.is_asked || self.sources.is_empty() {
+        self.receive(Duration::ZERO);
+        if self.request_pending || self.sources.is_empty() {
             return;
         }
         let paths = self.sources.iter().map(|(name, _)| root.join("proc").join(name));
-        let is_silent = self.silence.is_some();
-        self.helper.ask(Question::Served(paths.collect()), is_silent);
-        self.is_asked = true;
-        self.hear(if is_silent { Duration::ZERO } else { wait });
+        let is_failing = self.last_error.is_some();
+        self.helper
+            .enqueue(ScanHelperRequest::FuseProcFiles(paths.collect()), is_failing);
+        self.request_pending = true;
+        self.receive(if is_failing { Duration::ZERO } else { wait });
     }
 
-    fn hear(&mut self, wait: Duration) {
-        let Some((_, answer)) = self.helper.answer(Instant::now() + wait) else {
+    fn receive(&mut self, wait: Duration) {
+        let Some((_, response)) = self.helper.next_response(Instant::now() + wait) else {
             return;
         };
-        (self.is_asked, self.are_new) = (false, answer.is_ok());
-        self.silence = answer.map(|answer| self.texts = answer.text).err();
+        (self.request_pending, self.has_new_contents) = (false, response.is_ok());
+        self.last_error = response.map(|response| self.contents = response.text).err();
     }
 
-    fn each(&self, take: &mut impl FnMut(&Source, &[u8])) {
-        let all = self.sources.iter().zip(self.texts.split(|b| *b == 0));
+    fn for_each_file(&self, visit: &mut impl FnMut(&ProcFileParser, &[u8])) {
+        let all = self.sources.iter().zip(self.contents.split(|b| *b == 0));
         for (source, text) in all.filter(|(_, text)| !text.is_empty()) {
-            take(source, text);
+            visit(source, text);
         }
     }
 }

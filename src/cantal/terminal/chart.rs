@@ -5,7 +5,7 @@ use crate::cli::units;
 const BLOCKS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
 /// Formats a number with at most four digits and an SI prefix, such as `12.3k` or `3.22M`.
-pub fn amount(value: f64) -> String {
+pub fn format_number(value: f64) -> String {
     let units = [(1e15, "P"), (1e12, "T"), (1e9, "G"), (1e6, "M"), (1e4, "k")];
     let (size, unit) = units
         .into_iter()
@@ -23,13 +23,13 @@ pub fn amount(value: f64) -> String {
 }
 
 /// Formats a metric value as a size. A value can be fractional or negative, such as a rate of change.
-pub fn bytes(value: f64) -> String {
+pub fn format_bytes(value: f64) -> String {
     let sign = if value.round() < 0.0 { "-" } else { "" };
     format!("{sign}{}", units::size(value.abs().round() as u64))
 }
 
 /// Replaces control characters with spaces, so that untrusted text cannot inject terminal escape sequences.
-pub fn clean(text: &str) -> String {
+pub fn sanitize_text(text: &str) -> String {
     text.chars()
         .map(|c| if c.is_control() { ' ' } else { c })
         .collect()
@@ -37,29 +37,29 @@ pub fn clean(text: &str) -> String {
 
 /// Downsamples `values` to at most `width` columns by averaging. Also returns the minimum and maximum of the
 /// scale, which always includes 0.
-fn columns(values: &[Option<f64>], width: usize) -> (Vec<Option<f64>>, f64, f64) {
+fn downsample(values: &[Option<f64>], width: usize) -> (Vec<Option<f64>>, f64, f64) {
     let width = width.min(values.len()).max(1);
-    let part = |column: usize| {
+    let column_mean = |column: usize| {
         let part = values
             .get(column * values.len() / width..(column + 1) * values.len() / width)
             .unwrap_or_default();
-        let there: Vec<f64> = part
+        let present: Vec<f64> = part
             .iter()
             .flatten()
             .copied()
             .filter(|value| value.is_finite())
             .collect();
-        (!there.is_empty()).then(|| there.iter().sum::<f64>() / there.len() as f64)
+        (!present.is_empty()).then(|| present.iter().sum::<f64>() / present.len() as f64)
     };
-    let means: Vec<Option<f64>> = (0..width).map(part).collect();
-    let there = || means.iter().flatten().copied();
-    let (low, high) = (there().fold(0.0, f64::min), there().fold(0.0, f64::max));
+    let means: Vec<Option<f64>> = (0..width).map(column_mean).collect();
+    let present = || means.iter().flatten().copied();
+    let (low, high) = (present().fold(0.0, f64::min), present().fold(0.0, f64::max));
     (means, low, high)
 }
 
 /// Returns the height of each column in eighths of a row, and the minimum and maximum of the scale.
-fn heights(values: &[Option<f64>], width: usize, rows: usize) -> (Vec<Option<usize>>, f64, f64) {
-    let (means, low, high) = columns(values, width);
+fn column_heights(values: &[Option<f64>], width: usize, rows: usize) -> (Vec<Option<usize>>, f64, f64) {
+    let (means, low, high) = downsample(values, width);
     let span = if high > low { high - low } else { 1.0 };
     let height = |value: f64| ((value - low) / span * (8 * rows) as f64).round() as usize;
     (
@@ -70,23 +70,23 @@ fn heights(values: &[Option<f64>], width: usize, rows: usize) -> (Vec<Option<usi
 }
 
 /// Renders a one-line sparkline.
-pub fn spark(values: &[Option<f64>], width: usize) -> String {
+pub fn sparkline(values: &[Option<f64>], width: usize) -> String {
     let block = |height: &Option<usize>| {
         height
             .and_then(|height| BLOCKS.get(height.max(1)))
             .unwrap_or(&' ')
     };
-    heights(values, width, 1).0.iter().map(block).collect()
+    column_heights(values, width, 1).0.iter().map(block).collect()
 }
 
 /// Renders a chart that is `rows` lines high, labelled with the minimum and maximum of its scale.
-pub fn chart(values: &[Option<f64>], width: usize, rows: usize, amount: fn(f64) -> String) -> String {
-    let (heights, low, high) = heights(values, width.saturating_sub(12), rows);
+pub fn chart(values: &[Option<f64>], width: usize, rows: usize, format_value: fn(f64) -> String) -> String {
+    let (heights, low, high) = column_heights(values, width.saturating_sub(12), rows);
     let mut text = String::new();
     for row in (0..rows).rev() {
         let label = match row {
-            0 => amount(low),
-            row if row + 1 == rows => amount(high),
+            0 => format_value(low),
+            row if row + 1 == rows => format_value(high),
             _ => String::new(),
         };
         let block = |height: &Option<usize>| {
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_short() {
+    fn formats_numbers_compactly() {
         for (value, text) in [
             (0.0, "0"),
             (0.126, "0.13"),
@@ -115,7 +115,7 @@ mod tests {
             (3_221_225_472.0, "3.22G"),
             (-2e6, "-2M"),
         ] {
-            assert_eq!(amount(value), text);
+            assert_eq!(format_number(value), text);
         }
         for (value, text) in [
             (0.0, "0B"),
@@ -124,21 +124,21 @@ mod tests {
             (-1536.0, "-1.5KiB"),
             (538e6, "513MiB"),
         ] {
-            assert_eq!(bytes(value), text);
+            assert_eq!(format_bytes(value), text);
         }
-        assert_eq!(clean("a\x1b[2J\nb"), "a [2J b");
+        assert_eq!(sanitize_text("a\x1b[2J\nb"), "a [2J b");
     }
 
     #[test]
-    fn curves_have_the_height_of_their_values() {
+    fn bar_heights_match_values() {
         let values = [Some(0.0), Some(4.0), None, Some(8.0)];
-        assert_eq!(spark(&values, 10), "▁▄ █");
-        assert_eq!(spark(&[], 10), " ");
+        assert_eq!(sparkline(&values, 10), "▁▄ █");
+        assert_eq!(sparkline(&[], 10), " ");
         assert_eq!(
-            chart(&values, 30, 2, amount),
+            chart(&values, 30, 2, format_number),
             "         8    █\n         0  █ █\n"
         );
         // Two values that share a column are averaged.
-        assert_eq!(spark(&values, 2), "▂█");
+        assert_eq!(sparkline(&values, 2), "▂█");
     }
 }

@@ -13,24 +13,27 @@ use std::time::Duration;
 
 use serde_json::{json, Value as Json};
 
-use super::query::is_size;
+use super::query::is_byte_metric;
 use crate::cli::columns::aligned_table;
-use crate::cli::columns::Align::{Left, Right};
-use crate::cli::output::{complain, print, redraw};
-use crate::cli::{Arity, Command, Flag, Manual, Offer, Parsed, Positional, Tool};
+use crate::cli::columns::ColumnAlignment::{Left, Right};
+use crate::cli::output::{print, print_stderr, redraw};
+use crate::cli::{
+    CliCommand, CliDefinition, CliOption, CompletionSource, ManPageContent, ParsedArgs, PositionalArg,
+    PositionalArity,
+};
 use crate::sys::tty;
-use ask::Agent;
-use chart::{amount, bytes, chart, clean, spark};
-use select::Select;
+use ask::CantalAgentClient;
+use chart::{chart, format_bytes, format_number, sanitize_text, sparkline};
+use select::CliMetricQuery;
 
 /// Time between two screen updates.
-const PAUSE: Duration = Duration::from_secs(2);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 /// The exit code for UNKNOWN in the Nagios plugin convention.
-const UNKNOWN: i32 = 3;
+const NAGIOS_EXIT_UNKNOWN: i32 = 3;
 
 /// A command-line option of the `cantal` client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Key {
+pub enum CantalCliOption {
     /// `--agent`
     Agent,
     /// `--json`
@@ -44,93 +47,94 @@ pub enum Key {
     /// `--sum`
     Sum,
     /// `--cluster-key`
-    Secret,
+    ClusterKey,
 }
 
-const AGENT: Flag<Key> = Flag::new(
-    Key::Agent,
+const AGENT_FLAG: CliOption<CantalCliOption> = CliOption::new(
+    CantalCliOption::Agent,
     &["-a", "--agent"],
     "Address of the agent (default 127.0.0.1:22682)",
 )
 .takes("addr");
-const JSON: Flag<Key> = Flag::new(Key::Json, &["--json"], "Print JSON");
-const COMMON: &[Flag<Key>] = &[AGENT, JSON];
-const SECRET: Flag<Key> = Flag::new(
-    Key::Secret,
+const JSON_FLAG: CliOption<CantalCliOption> =
+    CliOption::new(CantalCliOption::Json, &["--json"], "Print JSON");
+const COMMON_FLAGS: &[CliOption<CantalCliOption>] = &[AGENT_FLAG, JSON_FLAG];
+const CLUSTER_KEY_FLAG: CliOption<CantalCliOption> = CliOption::new(
+    CantalCliOption::ClusterKey,
     &["--cluster-key"],
     "File with the cluster key, if the cluster uses one (default /etc/orchestration.key)",
 )
 .takes("file");
-const SERIES: &[Flag<Key>] = &[
-    AGENT,
-    JSON,
-    Flag::new(
-        Key::Last,
+const QUERY_FLAGS: &[CliOption<CantalCliOption>] = &[
+    AGENT_FLAG,
+    JSON_FLAG,
+    CliOption::new(
+        CantalCliOption::Last,
         &["-l", "--last"],
         "Time range to show, such as 10m, up to one day; ranges over one hour have a resolution of 30 seconds",
     )
     .takes("duration"),
-    Flag::new(
-        Key::Rate,
+    CliOption::new(
+        CantalCliOption::Rate,
         &["-r", "--rate"],
         "Show the rate of change per second, for counters",
     ),
-    Flag::new(Key::Sum, &["-s", "--sum"], "Sum all matching series"),
-    Flag::new(
-        Key::By,
+    CliOption::new(CantalCliOption::Sum, &["-s", "--sum"], "Sum all matching series"),
+    CliOption::new(
+        CantalCliOption::By,
         &["-b", "--by"],
         "Sum the series by this label, such as cgroup",
     )
     .takes("name"),
 ];
-const METRIC: &[Positional] = &[
-    Positional {
+const METRIC_ARGS: &[PositionalArg] = &[
+    PositionalArg {
         name: "metric",
-        arity: Arity::Required,
+        arity: PositionalArity::Required,
         help: "Metric name, or a regular expression such as 'cpu.*'",
-        offer: Offer::Nothing,
+        completion: CompletionSource::Nothing,
     },
-    Positional {
+    PositionalArg {
         name: "name=value",
-        arity: Arity::Rest,
+        arity: PositionalArity::Rest,
         help: "Select only the series with this label, such as device=sda",
-        offer: Offer::Nothing,
+        completion: CompletionSource::Nothing,
     },
 ];
 
-const ADDRESS: &[Positional] = &[Positional {
+const ADDRESS_ARGS: &[PositionalArg] = &[PositionalArg {
     name: "addr",
-    arity: Arity::Required,
+    arity: PositionalArity::Required,
     help: "Address of the node's agent, such as 10.1.0.2:22682",
-    offer: Offer::Nothing,
+    completion: CompletionSource::Nothing,
 }];
-const HOST: &[Positional] = &[Positional {
+const HOST_ARGS: &[PositionalArg] = &[PositionalArg {
     name: "host",
-    arity: Arity::Required,
+    arity: PositionalArity::Required,
     help: "Name, machine ID or address of the node",
-    offer: Offer::Nothing,
+    completion: CompletionSource::Nothing,
 }];
 
 /// The command-line definition of `cantal`.
-pub const TOOL: Tool<Key> = Tool {
+pub const TOOL: CliDefinition<CantalCliOption> = CliDefinition {
     commands: &[
-        Command { name: "top", about: "Show resource usage and the busiest processes and cgroups", flags: COMMON, positionals: &[] },
-        Command { name: "query", about: "Print metric values", flags: SERIES, positionals: METRIC },
-        Command { name: "watch", about: "Show a live chart of a metric", flags: SERIES, positionals: METRIC },
-        Command { name: "peers", about: "List the other nodes of the cluster", flags: COMMON, positionals: &[] },
-        Command { name: "add-host", about: "Add a node to the cluster", flags: &[AGENT, SECRET], positionals: ADDRESS },
-        Command { name: "remove-host", about: "Remove a stopped or unreachable node from the cluster", flags: &[AGENT, SECRET], positionals: HOST },
-        Command { name: "login", about: "Print a login URL for the web UI, which allows adding and removing nodes for 12 hours", flags: &[AGENT, SECRET], positionals: &[] },
-        Command { name: "alerts", about: "List firing alerts, with the output and exit codes of a Nagios plugin", flags: COMMON, positionals: &[] },
-        Command {
+        CliCommand { name: "top", about: "Show resource usage and the busiest processes and cgroups", flags: COMMON_FLAGS, positionals: &[] },
+        CliCommand { name: "query", about: "Print metric values", flags: QUERY_FLAGS, positionals: METRIC_ARGS },
+        CliCommand { name: "watch", about: "Show a live chart of a metric", flags: QUERY_FLAGS, positionals: METRIC_ARGS },
+        CliCommand { name: "peers", about: "List the other nodes of the cluster", flags: COMMON_FLAGS, positionals: &[] },
+        CliCommand { name: "add-host", about: "Add a node to the cluster", flags: &[AGENT_FLAG, CLUSTER_KEY_FLAG], positionals: ADDRESS_ARGS },
+        CliCommand { name: "remove-host", about: "Remove a stopped or unreachable node from the cluster", flags: &[AGENT_FLAG, CLUSTER_KEY_FLAG], positionals: HOST_ARGS },
+        CliCommand { name: "login", about: "Print a login URL for the web UI, which allows adding and removing nodes for 12 hours", flags: &[AGENT_FLAG, CLUSTER_KEY_FLAG], positionals: &[] },
+        CliCommand { name: "alerts", about: "List firing alerts, with the output and exit codes of a Nagios plugin", flags: COMMON_FLAGS, positionals: &[] },
+        CliCommand {
             name: "show",
             about: "Print the metrics in a file or of a process, without an agent",
-            flags: &[JSON],
-            positionals: &[Positional { name: "file-or-pid", arity: Arity::Rest, help: "A .values file or a process ID", offer: Offer::Files }],
+            flags: &[JSON_FLAG],
+            positionals: &[PositionalArg { name: "file-or-pid", arity: PositionalArity::Rest, help: "A .values file or a process ID", completion: CompletionSource::Files }],
         },
     ],
     version_names: &["-V", "--version"],
-    manual: Manual {
+    manual: ManPageContent {
         section: 1,
         description: &[
             "Queries the local cantal-agent(8), or the agent at --agent. The default output is meant for people; use --json in scripts.",
@@ -147,7 +151,7 @@ pub const TOOL: Tool<Key> = Tool {
         )],
         see_also: &["cantal-agent(8)"],
     },
-    ..Tool::new("cantal", "shows the metrics, alerts and peers of a cantal agent")
+    ..CliDefinition::new("cantal", "shows the metrics, alerts and peers of a cantal agent")
 };
 
 /// Message shown when a query matches no series.
@@ -164,52 +168,67 @@ pub fn main() -> i32 {
     {
         args.insert(0, "show".into());
     }
-    let parsed = match crate::sys::start::begin().map(|()| TOOL.read(args)) {
+    let parsed = match crate::sys::start::init_process().map(|()| TOOL.parse_args(args)) {
         Ok(Ok(parsed)) => parsed,
         Ok(Err(exit)) => return exit,
         Err(e) => return TOOL.fatal(&format!("cannot open /dev/null: {e}")),
     };
     let name = parsed.positionals.first().map_or("", String::as_str);
-    let done = match name {
+    let result = match name {
         "show" => show::run(
             parsed.positionals.get(1..).unwrap_or_default(),
-            parsed.has(Key::Json),
+            parsed.has(CantalCliOption::Json),
         ),
-        _ => Agent::new(parsed.last(Key::Agent), parsed.last(Key::Secret))
-            .and_then(|agent| run(name, &agent, &parsed)),
+        _ => CantalAgentClient::new(
+            parsed.last(CantalCliOption::Agent),
+            parsed.last(CantalCliOption::ClusterKey),
+        )
+        .and_then(|agent| run(name, &agent, &parsed)),
     };
-    done.unwrap_or_else(|e| {
-        complain(&format!("cantal: {e}\n"));
+    result.unwrap_or_else(|e| {
+        print_stderr(&format!("cantal: {e}\n"));
         if name == "alerts" {
-            UNKNOWN
+            NAGIOS_EXIT_UNKNOWN
         } else {
             1
         }
     })
 }
 
-fn run(name: &str, agent: &Agent, parsed: &Parsed<Key>) -> Result<i32, String> {
-    let json = parsed.has(Key::Json);
+fn run(name: &str, agent: &CantalAgentClient, parsed: &ParsedArgs<CantalCliOption>) -> Result<i32, String> {
+    let json = parsed.has(CantalCliOption::Json);
     match name {
-        "top" => again(json, || top::text(agent, json)),
+        "top" => print_or_refresh(json, || top::render(agent, json)),
         "query" => {
-            let answer = Select::new(parsed)?.ask(agent)?;
-            let text = if json { line(&answer) } else { table(&answer) };
+            let response = CliMetricQuery::new(parsed)?.execute(agent)?;
+            let text = if json {
+                json_line(&response)
+            } else {
+                render_table(&response)
+            };
             if text.is_empty() {
-                complain(NO_SERIES);
+                print_stderr(NO_SERIES);
             }
-            say(&text)
+            print_output(&text)
         }
         "watch" => {
-            let select = Select::new(parsed)?.with_time();
-            again(json, || {
-                let answer = select.ask(agent)?;
-                Ok(if json { line(&answer) } else { picture(&answer) })
+            let select = CliMetricQuery::new(parsed)?.with_default_range();
+            print_or_refresh(json, || {
+                let response = select.execute(agent)?;
+                Ok(if json {
+                    json_line(&response)
+                } else {
+                    render_charts(&response)
+                })
             })
         }
-        "peers" => agent
-            .get("/all_peers.json")
-            .and_then(|answer| say(&if json { line(&answer) } else { peers(&answer) })),
+        "peers" => agent.get("/all_peers.json").and_then(|response| {
+            print_output(&if json {
+                json_line(&response)
+            } else {
+                render_peers(&response)
+            })
+        }),
         "add-host" => {
             let address = parsed.positionals.get(1).map_or("", String::as_str);
             if address.parse::<SocketAddr>().is_err() {
@@ -224,36 +243,36 @@ fn run(name: &str, agent: &Agent, parsed: &Parsed<Key>) -> Result<i32, String> {
             agent.post("/v2/peers/remove", &json!({ "host": parsed.positionals.get(1) }))?;
             Ok(0)
         }
-        "login" => say(&format!("{}\n", agent.login()?)),
-        _ => alerts(&agent.get("/v2/alerts")?, json),
+        "login" => print_output(&format!("{}\n", agent.login_url()?)),
+        _ => print_alerts(&agent.get("/v2/alerts")?, json),
     }
 }
 
-fn say(text: &str) -> Result<i32, String> {
-    print(text).map(|()| 0).map_err(unwritten)
+fn print_output(text: &str) -> Result<i32, String> {
+    print(text).map(|()| 0).map_err(stdout_error)
 }
 
-fn unwritten(e: std::io::Error) -> String {
+fn stdout_error(e: std::io::Error) -> String {
     format!("cannot write to stdout: {e}")
 }
 
-fn line(answer: &Json) -> String {
-    format!("{answer}\n")
+fn json_line(response: &Json) -> String {
+    format!("{response}\n")
 }
 
 /// Prints the output of `render` once. On a terminal, and unless `json` is set, redraws it until interrupted.
-fn again(json: bool, text: impl Fn() -> Result<String, String>) -> Result<i32, String> {
+fn print_or_refresh(json: bool, render: impl Fn() -> Result<String, String>) -> Result<i32, String> {
     if json || !tty::is_terminal(std::io::stdout().as_fd()) {
-        return text().and_then(|text| say(&text));
+        return render().and_then(|text| print_output(&text));
     }
     loop {
-        redraw(&text()?).map_err(unwritten)?;
-        std::thread::sleep(PAUSE);
+        redraw(&render()?).map_err(stdout_error)?;
+        std::thread::sleep(REFRESH_INTERVAL);
     }
 }
 
 /// Returns the width and height of the terminal.
-fn size() -> (usize, usize) {
+fn terminal_size() -> (usize, usize) {
     let size = tty::size(std::io::stdout().as_fd());
     size.map_or((100, 30), |(width, height)| {
         (usize::from(width).max(40), usize::from(height).max(10))
@@ -261,65 +280,70 @@ fn size() -> (usize, usize) {
 }
 
 /// Formats the labels of a series as `name=value` pairs.
-fn name(key: &Json) -> String {
+fn format_labels(key: &Json) -> String {
     let pairs = key.as_object().into_iter().flatten();
-    let pairs = pairs.map(|(name, value)| format!("{name}={}", clean(value.as_str().unwrap_or_default())));
+    let pairs =
+        pairs.map(|(name, value)| format!("{name}={}", sanitize_text(value.as_str().unwrap_or_default())));
     pairs.collect::<Vec<_>>().join(" ")
 }
 
-fn list<'a>(answer: &'a Json, name: &str) -> &'a [Json] {
-    answer
+fn json_array<'a>(response: &'a Json, name: &str) -> &'a [Json] {
+    response
         .get(name)
         .and_then(Json::as_array)
         .map_or(&[], Vec::as_slice)
 }
 
 /// Returns the values of a series, oldest first.
-fn values(series: &Json) -> Vec<Option<f64>> {
-    list(series, "values").iter().rev().map(Json::as_f64).collect()
+fn series_values(series: &Json) -> Vec<Option<f64>> {
+    json_array(series, "values")
+        .iter()
+        .rev()
+        .map(Json::as_f64)
+        .collect()
 }
 
 /// Returns the function that formats the values of a series, as byte sizes or as plain numbers.
-fn writer(key: &Json) -> fn(f64) -> String {
-    if key["metric"].as_str().is_some_and(is_size) {
-        bytes
+fn value_formatter(key: &Json) -> fn(f64) -> String {
+    if key["metric"].as_str().is_some_and(is_byte_metric) {
+        format_bytes
     } else {
-        amount
+        format_number
     }
 }
 
 /// Renders one line per series: the latest value, a sparkline if the response has a history, and the labels.
-fn table(answer: &Json) -> String {
+fn render_table(response: &Json) -> String {
     let mut lines: Vec<String> = Vec::new();
-    for tip in list(answer, "tips") {
+    for tip in json_array(response, "tips") {
         let value = tip.get("value").and_then(Json::as_f64);
         lines.push(format!(
             "{:>10}  {}",
-            value.map_or("-".into(), writer(&tip["key"])),
-            name(&tip["key"])
+            value.map_or("-".into(), value_formatter(&tip["key"])),
+            format_labels(&tip["key"])
         ));
     }
-    for state in list(answer, "states") {
+    for state in json_array(response, "states") {
         // A `since` of 0 means that no state is set, although the old text may still be present.
         let text = state["text"].as_str().filter(|_| state["since"] != 0);
         lines.push(format!(
             "{:>10}  {}",
-            text.map_or("-".into(), clean),
-            name(&state["key"])
+            text.map_or("-".into(), sanitize_text),
+            format_labels(&state["key"])
         ));
     }
-    for series in list(answer, "series") {
-        let values = values(series);
+    for series in json_array(response, "series") {
+        let values = series_values(series);
         let last = values
             .iter()
             .rev()
             .flatten()
             .next()
-            .map_or("-".into(), |value| writer(&series["key"])(*value));
+            .map_or("-".into(), |value| value_formatter(&series["key"])(*value));
         lines.push(format!(
             "{last:>10}  {}  {}",
-            spark(&values, 40),
-            name(&series["key"])
+            sparkline(&values, 40),
+            format_labels(&series["key"])
         ));
     }
     lines.sort_by(|a, b| a.get(10..).cmp(&b.get(10..)));
@@ -327,19 +351,19 @@ fn table(answer: &Json) -> String {
 }
 
 /// Renders a chart for each series, as many as fit on the screen.
-fn picture(answer: &Json) -> String {
-    let (width, height) = size();
-    let series = list(answer, "series");
+fn render_charts(response: &Json) -> String {
+    let (width, height) = terminal_size();
+    let series = json_array(response, "series");
     let rows = (height / series.len().clamp(1, 4)).saturating_sub(3).clamp(3, 20);
     let shown = series.iter().take(height / (rows + 2));
-    let all = shown.map(|one| {
+    let charts = shown.map(|entry| {
         format!(
             "{}\n{}\n",
-            name(&one["key"]),
-            chart(&values(one), width, rows, writer(&one["key"]))
+            format_labels(&entry["key"]),
+            chart(&series_values(entry), width, rows, value_formatter(&entry["key"]))
         )
     });
-    let text: String = all.collect();
+    let text: String = charts.collect();
     if text.is_empty() {
         NO_SERIES.into()
     } else {
@@ -347,24 +371,24 @@ fn picture(answer: &Json) -> String {
     }
 }
 
-fn peers(answer: &Json) -> String {
+fn render_peers(response: &Json) -> String {
     let mut rows = Vec::new();
-    for peer in list(answer, "peers") {
+    for peer in json_array(response, "peers") {
         let alive = match (&peer["is_alive"], &peer["has_left"]) {
             (Json::Bool(true), _) => "alive",
             (_, Json::Bool(true)) => "left",
             _ => "unreachable",
         };
         // Keep the space, because scripts parse the number and its unit as two fields.
-        let took = peer["roundtrip"]
+        let roundtrip = peer["roundtrip"]
             .as_u64()
             .map_or("-".into(), |ms| format!("{ms} ms"));
         let (name, address) = (&peer["name"], &peer["primary_addr"]);
-        let [name, address] = [name, address].map(|text| clean(text.as_str().unwrap_or("-")));
-        rows.push([alive.into(), took, address, name]);
+        let [name, address] = [name, address].map(|text| sanitize_text(text.as_str().unwrap_or("-")));
+        rows.push([alive.into(), roundtrip, address, name]);
     }
-    for host in list(answer, "pending") {
-        let address = clean(host["addr"].as_str().unwrap_or_default());
+    for host in json_array(response, "pending") {
+        let address = sanitize_text(host["addr"].as_str().unwrap_or_default());
         rows.push(["pending".into(), "-".into(), address, String::new()]);
     }
     if rows.is_empty() {
@@ -379,36 +403,43 @@ fn peers(answer: &Json) -> String {
 
 /// Prints a summary line with the worst severity, followed by one line per alert. Returns the Nagios exit
 /// code for that severity.
-fn alerts(answer: &Json, json: bool) -> Result<i32, String> {
-    let all = list(answer, "alerts");
-    let is_critical = all.iter().any(|alert| alert["severity"] == "critical");
-    let (exit, word) = match (all.is_empty(), is_critical) {
+fn print_alerts(response: &Json, json: bool) -> Result<i32, String> {
+    let firing = json_array(response, "alerts");
+    let is_critical = firing.iter().any(|alert| alert["severity"] == "critical");
+    let (exit, status) = match (firing.is_empty(), is_critical) {
         (true, _) => (0, "OK"),
         (_, false) => (1, "WARNING"),
         (_, true) => (2, "CRITICAL"),
     };
     let mut text = format!(
-        "CANTAL {word} - {} alerts, {} rules\n",
-        all.len(),
-        answer["rules"]
+        "CANTAL {status} - {} alerts, {} rules\n",
+        firing.len(),
+        response["rules"]
     );
-    for alert in all {
+    for alert in firing {
         let [rule, severity] =
-            ["rule", "severity"].map(|name| clean(alert[name].as_str().unwrap_or_default()));
+            ["rule", "severity"].map(|name| sanitize_text(alert[name].as_str().unwrap_or_default()));
         if alert["is_built_in"] == true || alert["is_missing"] == true {
             let _ = writeln!(
                 text,
                 "{severity}: {rule}: {}",
-                clean(alert["text"].as_str().unwrap_or_default())
+                sanitize_text(alert["text"].as_str().unwrap_or_default())
             );
             continue;
         }
-        let value = alert["value"].as_f64().map_or("-".into(), writer(&alert["key"]));
-        let _ = writeln!(text, "{severity}: {rule}: {value}, {}", name(&alert["key"]));
+        let value = alert["value"]
+            .as_f64()
+            .map_or("-".into(), value_formatter(&alert["key"]));
+        let _ = writeln!(
+            text,
+            "{severity}: {rule}: {value}, {}",
+            format_labels(&alert["key"])
+        );
     }
-    for one in list(answer, "unmatched") {
-        let [rule, why] = ["rule", "text"].map(|name| clean(one[name].as_str().unwrap_or_default()));
-        let _ = writeln!(text, "unmatched: {rule}: {why}");
+    for entry in json_array(response, "unmatched") {
+        let [rule, reason] =
+            ["rule", "text"].map(|name| sanitize_text(entry[name].as_str().unwrap_or_default()));
+        let _ = writeln!(text, "unmatched: {rule}: {reason}");
     }
-    say(&if json { line(answer) } else { text }).map(|_| exit)
+    print_output(&if json { json_line(response) } else { text }).map(|_| exit)
 }

@@ -2,29 +2,29 @@
 
 use serde_json::{json, Value as Json};
 
-use super::ask::Agent;
-use super::Key;
-use crate::cli::Parsed;
+use super::ask::CantalAgentClient;
+use super::CantalCliOption;
+use crate::cli::ParsedArgs;
 use crate::config::duration;
 
 /// Time range that the agent keeps at full resolution.
-const HOUR: u64 = 3_600_000;
+const FULL_RESOLUTION_MS: u64 = 3_600_000;
 /// Default time range of a chart.
-const USUAL: u64 = 300_000;
+const DEFAULT_RANGE_MS: u64 = 300_000;
 /// A series without a sample in this many scans is considered ended.
-const FRESH: u64 = 3;
+const MAX_SAMPLE_AGE_SCANS: u64 = 3;
 
 /// A metric query built from command-line arguments.
-pub struct Select {
+pub struct CliMetricQuery {
     condition: Json,
-    time: Option<u64>,
+    range_ms: Option<u64>,
     is_rate: bool,
     functions: Vec<Json>,
 }
 
-impl Select {
+impl CliMetricQuery {
     /// Builds the query from the parsed arguments. Errors are user-facing messages.
-    pub fn new(parsed: &Parsed<Key>) -> Result<Select, String> {
+    pub fn new(parsed: &ParsedArgs<CantalCliOption>) -> Result<CliMetricQuery, String> {
         let mut words = parsed.positionals.iter().skip(1);
         let metric = words.next().map_or("", String::as_str);
         let mut condition = json!(["RegexLike", "metric", format!("^(?:{metric})$")]);
@@ -35,43 +35,43 @@ impl Select {
             condition = json!(["And", condition, ["Eq", name, value]]);
         }
         let time = parsed
-            .last(Key::Last)
+            .last(CantalCliOption::Last)
             .map(duration::parse)
             .transpose()
             .map_err(|e| format!("--last: {e}"))?;
         let mut functions = Vec::new();
-        if parsed.has(Key::Rate) {
+        if parsed.has(CantalCliOption::Rate) {
             functions.push(json!(["NonNegativeDerivative"]));
         }
-        if let Some(name) = parsed.last(Key::By) {
+        if let Some(name) = parsed.last(CantalCliOption::By) {
             functions.push(json!(["SumBy", name, "Ignore", false]));
-        } else if parsed.has(Key::Sum) {
+        } else if parsed.has(CantalCliOption::Sum) {
             functions.push(json!(["Sum", "Ignore"]));
         }
-        Ok(Select {
+        Ok(CliMetricQuery {
             condition,
-            time: time.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
-            is_rate: parsed.has(Key::Rate),
+            range_ms: time.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
+            is_rate: parsed.has(CantalCliOption::Rate),
             functions,
         })
     }
 
     /// Sets the default time range, unless `--last` was given.
-    pub fn with_time(self) -> Select {
-        Select {
-            time: self.time.or(Some(USUAL)),
+    pub fn with_default_range(self) -> CliMetricQuery {
+        CliMetricQuery {
+            range_ms: self.range_ms.or(Some(DEFAULT_RANGE_MS)),
             ..self
         }
     }
 
     fn rule(&self) -> Json {
-        let extract = match self.time {
+        let extract = match self.range_ms {
             Some(time) => json!(["HistoryByTime", time]),
             // Without a time range, request only the latest value. A rate also needs a few earlier samples.
             None if self.functions.is_empty() => json!(["Tip"]),
             None => json!(["HistoryByNum", if self.is_rate { 6 } else { 1 }]),
         };
-        let source = if self.time.is_some_and(|time| time > HOUR) {
+        let source = if self.range_ms.is_some_and(|time| time > FULL_RESOLUTION_MS) {
             "Day"
         } else {
             "Fine"
@@ -80,23 +80,23 @@ impl Select {
     }
 
     /// Sends the query to the agent and returns its result.
-    pub fn ask(&self, agent: &Agent) -> Result<Json, String> {
-        let nothing = json!({"source": "Fine", "condition": ["Has", ""]});
-        let scans = json!({"series": nothing, "extract": ["HistoryByNum", FRESH], "functions": []});
-        let answer = agent.post(
+    pub fn execute(&self, agent: &CantalAgentClient) -> Result<Json, String> {
+        let empty_selection = json!({"source": "Fine", "condition": ["Has", ""]});
+        let scans = json!({"series": empty_selection, "extract": ["HistoryByNum", MAX_SAMPLE_AGE_SCANS], "functions": []});
+        let response = agent.post(
             "/query.json",
             &json!({"rules": {"it": self.rule(), "scans": scans}}),
         );
         // Remove the internal rule name from errors, because it means nothing to the user.
-        let mut answer = answer.map_err(|why| why.trim_start_matches("it: ").to_string())?;
-        let oldest = answer["values"]["scans"]["times"]
+        let mut response = response.map_err(|message| message.trim_start_matches("it: ").to_string())?;
+        let oldest = response["values"]["scans"]["times"]
             .as_array()
             .and_then(|times| times.last()?.as_u64());
-        let mut answer = answer["values"]["it"].take();
+        let mut response = response["values"]["it"].take();
         // Drop series that have ended. The agent still returns their last values.
-        if let Some(Json::Array(tips)) = answer.get_mut("tips") {
+        if let Some(Json::Array(tips)) = response.get_mut("tips") {
             tips.retain(|tip| tip["time"].as_u64() >= oldest);
         }
-        Ok(answer)
+        Ok(response)
     }
 }

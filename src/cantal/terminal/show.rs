@@ -6,20 +6,20 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{json, Value as Json};
 
-use crate::cli::output::{complain, print};
+use crate::cli::output::{print, print_stderr};
 use crate::config::suggest::closest;
 use crate::metrics::reader;
-use crate::metrics::values::Value;
-use crate::sys::proc::{variable, Proc};
+use crate::metrics::values::MetricValue;
+use crate::sys::proc::{find_env_var, ProcReader};
 
 /// Prints the metrics of each file or process ID in `targets`. Returns the exit code.
-pub fn run(words: &[String], as_json: bool) -> Result<i32, String> {
-    let (mut exit, mut all) = (0, Vec::new());
-    for word in words {
-        match find(word) {
-            Ok(found) => all.extend(found.into_iter().map(|(json, value)| (word, json, value))),
-            Err(why) => {
-                complain(&format!("{why}\n"));
+pub fn run(targets: &[String], as_json: bool) -> Result<i32, String> {
+    let (mut exit, mut metrics) = (0, Vec::new());
+    for target in targets {
+        match read_metrics(target) {
+            Ok(found) => metrics.extend(found.into_iter().map(|(json, value)| (target, json, value))),
+            Err(message) => {
+                print_stderr(&format!("{message}\n"));
                 exit = 1;
             }
         }
@@ -27,11 +27,16 @@ pub fn run(words: &[String], as_json: bool) -> Result<i32, String> {
     let text: String = if as_json {
         format!(
             "{}\n",
-            Json::from_iter(all.iter().map(|(word, text, value)| object(word, text, value)))
+            Json::from_iter(
+                metrics
+                    .iter()
+                    .map(|(target, text, value)| to_json(target, text, value))
+            )
         )
     } else {
-        all.iter()
-            .map(|(word, json, value)| format!("{word}: {json} {}\n", plain(value)))
+        metrics
+            .iter()
+            .map(|(target, json, value)| format!("{target}: {json} {}\n", format_value(value)))
             .collect()
     };
     print(&text)
@@ -39,74 +44,74 @@ pub fn run(words: &[String], as_json: bool) -> Result<i32, String> {
         .map_err(|e| format!("cannot write to stdout: {e}"))
 }
 
-fn object(word: &str, text: &str, value: &Value) -> Json {
+fn to_json(target: &str, text: &str, value: &MetricValue) -> Json {
     let key: Json = serde_json::from_str(text).unwrap_or_default();
     let value = match value {
-        Value::Counter(n) => json!(n),
-        Value::Integer(n) => json!(n),
-        Value::Float(n) => json!(n),
-        Value::State(since, text) => json!({"since": since, "text": text}),
+        MetricValue::Counter(n) => json!(n),
+        MetricValue::Integer(n) => json!(n),
+        MetricValue::Float(n) => json!(n),
+        MetricValue::State(since, text) => json!({"since": since, "text": text}),
     };
-    json!({"of": word, "key": key, "value": value})
+    json!({"of": target, "key": key, "value": value})
 }
 
-fn plain(value: &Value) -> String {
+fn format_value(value: &MetricValue) -> String {
     match value {
-        Value::Counter(n) => format!("Counter({n})"),
-        Value::Integer(n) => format!("Integer({n})"),
-        Value::Float(n) => format!("Float({n:?})"),
-        Value::State(since, text) => format!("State(({since}, {text:?}))"),
+        MetricValue::Counter(n) => format!("Counter({n})"),
+        MetricValue::Integer(n) => format!("Integer({n})"),
+        MetricValue::Float(n) => format!("Float({n:?})"),
+        MetricValue::State(since, text) => format!("State(({since}, {text:?}))"),
     }
 }
 
-fn find(word: &str) -> Result<Vec<(String, Value)>, String> {
-    let path = Path::new(word);
+fn read_metrics(target: &str) -> Result<Vec<(String, MetricValue)>, String> {
+    let path = Path::new(target);
     if path.exists() {
         return reader::read(&path.with_extension(""))
-            .map_err(|e| format!("cannot read the metrics in {word:?}: {e}"));
+            .map_err(|e| format!("cannot read the metrics in {target:?}: {e}"));
     }
-    let Ok(pid) = word.parse::<u32>() else {
-        let near = closest(word, super::TOOL.commands.iter().map(|command| command.name));
-        let near = near.map_or(String::new(), |name| format!(" (did you mean cantal {name}?)"));
+    let Ok(pid) = target.parse::<u32>() else {
+        let suggestion = closest(target, super::TOOL.commands.iter().map(|command| command.name));
+        let suggestion = suggestion.map_or(String::new(), |name| format!(" (did you mean cantal {name}?)"));
         return Err(format!(
-            "{word:?} is not a command, an existing file or a process ID{near}"
+            "{target:?} is not a command, an existing file or a process ID{suggestion}"
         ));
     };
-    let wrong = |e: &dyn std::fmt::Display| format!("cannot read the metrics of process {pid}: {e}");
-    let prefixes = prefixes(pid).map_err(|e| wrong(&e))?;
+    let read_error = |e: &dyn std::fmt::Display| format!("cannot read the metrics of process {pid}: {e}");
+    let prefixes = metric_file_prefixes(pid).map_err(|e| read_error(&e))?;
     if prefixes.is_empty() {
-        return Err(wrong(
+        return Err(read_error(
             &"the process publishes no metrics: it has no CANTAL_PATH environment variable and no \
                  open metrics file; check that the program uses a cantal client library and was started \
                  with CANTAL_PATH",
         ));
     }
-    let mut all = Vec::new();
+    let mut metrics = Vec::new();
     for prefix in prefixes {
-        all.extend(reader::read(&prefix).map_err(|e| wrong(&e))?);
+        metrics.extend(reader::read(&prefix).map_err(|e| read_error(&e))?);
     }
-    Ok(all)
+    Ok(metrics)
 }
 
 /// Returns the path prefixes of a process's metric files: `CANTAL_PATH` if it is set, otherwise the files
 /// that the process has mapped from `XDG_RUNTIME_DIR` (by default `/tmp`).
-fn prefixes(pid: u32) -> std::io::Result<Vec<PathBuf>> {
-    let mut proc = Proc::open(Path::new("/proc"))?;
+fn metric_file_prefixes(pid: u32) -> std::io::Result<Vec<PathBuf>> {
+    let mut proc = ProcReader::open(Path::new("/proc"))?;
     let environment = proc.read(pid, "environ")?;
     let root = PathBuf::from(format!("/proc/{pid}/root"));
-    let inside = |path: &[u8]| {
+    let in_process_root = |path: &[u8]| {
         let start = path.iter().position(|b| *b != b'/').unwrap_or(path.len());
         root.join(OsStr::from_bytes(path.get(start..).unwrap_or_default()))
     };
-    if let Some(path) = variable(environment, "CANTAL_PATH") {
-        return Ok(vec![inside(path)]);
+    if let Some(path) = find_env_var(environment, "CANTAL_PATH") {
+        return Ok(vec![in_process_root(path)]);
     }
-    let place = variable(environment, "XDG_RUNTIME_DIR")
+    let runtime_dir = find_env_var(environment, "XDG_RUNTIME_DIR")
         .unwrap_or(b"/tmp")
         .to_vec();
     let maps = proc.read_all(&format!("{pid}/maps"))?;
-    let mapped = reader::mapped(maps).filter(|path| path.starts_with(&place));
-    let mut found: Vec<PathBuf> = mapped.map(inside).collect();
+    let mapped = reader::mapped_prefixes(maps).filter(|path| path.starts_with(&runtime_dir));
+    let mut found: Vec<PathBuf> = mapped.map(in_process_root).collect();
     found.dedup();
     Ok(found)
 }

@@ -1,6 +1,6 @@
 use super::*;
-use crate::secrets::samples::PUBLIC;
-use crate::sys::fs::tests::Temp;
+use crate::secrets::samples::PUBLIC_KEY;
+use crate::sys::fs::tests::TestTempDir;
 use std::os::unix::fs::PermissionsExt;
 
 fn write(path: &Path, text: &str) {
@@ -8,8 +8,8 @@ fn write(path: &Path, text: &str) {
     fs::set_permissions(path, fs::Permissions::from_mode(0o644)).unwrap();
 }
 
-pub fn settings(dir: &Path) -> Settings {
-    Settings {
+pub fn settings(dir: &Path) -> DistributionSettings {
+    DistributionSettings {
         config: dir.into(),
         storage: "/var/lib/verwalter".into(),
         schedule: dir.join("schedule.json"),
@@ -22,35 +22,35 @@ pub fn settings(dir: &Path) -> Settings {
 }
 
 /// Writes and loads an `accept.yaml` that has the first sample key as its owner, followed by `extra_yaml`.
-pub fn rules(dir: &Path, more: &str) -> Result<Option<Rules>, String> {
+pub fn load_rules(dir: &Path, extra_yaml: &str) -> Result<Option<AcceptRules>, String> {
     write(
-        &dir.join(FILE),
-        &format!("owners: [\"{}\"]\n{more}", PUBLIC.trim()),
+        &dir.join(ACCEPT_FILE),
+        &format!("owners: [\"{}\"]\n{extra_yaml}", PUBLIC_KEY.trim()),
     );
-    Rules::read(&settings(dir))
+    AcceptRules::read(&settings(dir))
 }
 
-fn other() -> String {
+fn other_public_key() -> String {
     let keys = super::super::record::tests::keys();
-    openssh::line(keys[1].public())
+    openssh::public_key_line(keys[1].public())
 }
 
 #[test]
-fn without_the_file_there_are_no_rules() {
-    let t = Temp::new();
-    assert_eq!(Rules::read(&settings(&t.0)), Ok(None));
-    let none = rules(&t.0, "").unwrap().unwrap();
-    assert!(!none.takes("shop") && none.free == Reserve::Percent(10));
-    let all = rules(&t.0, "applications: {'*': {}, blog: {keys: [ci]}}\nfree: 5%")
+fn rules_require_accept_file_and_have_defaults() {
+    let t = TestTempDir::new();
+    assert_eq!(AcceptRules::read(&settings(&t.0)), Ok(None));
+    let none = load_rules(&t.0, "").unwrap().unwrap();
+    assert!(!none.accepts("shop") && none.disk_reserve == DiskSpaceReserve::Percent(10));
+    let all = load_rules(&t.0, "applications: {'*': {}, blog: {keys: [ci]}}\nfree: 5%")
         .unwrap()
         .unwrap();
-    assert!(all.takes("shop") && all.takes("blog") && all.free == Reserve::Percent(5));
+    assert!(all.accepts("shop") && all.accepts("blog") && all.disk_reserve == DiskSpaceReserve::Percent(5));
 }
 
 #[test]
-fn errors_have_a_place() {
-    let t = Temp::new();
-    for (more, part) in [
+fn invalid_settings_are_reported_with_position() {
+    let t = TestTempDir::new();
+    for (extra_yaml, expected) in [
         ("applications: {a/b: {}}", "accept.yaml:2:"),
         ("free: 95%", "accept.yaml:2:7: "),
         ("free: much", "from 0% to 90%"),
@@ -77,61 +77,73 @@ fn errors_have_a_place() {
             "accept.yaml; list only directories",
         ),
     ] {
-        let error = rules(&t.0, more).unwrap_err();
-        assert!(error.contains(part) && !error.contains('\n'), "{more}: {error}");
+        let error = load_rules(&t.0, extra_yaml).unwrap_err();
+        assert!(
+            error.contains(expected) && !error.contains('\n'),
+            "{extra_yaml}: {error}"
+        );
     }
-    for (text, part) in [
+    for (text, expected) in [
         ("{}", "owners"),
         ("owners: []", "accept.yaml:1:"),
         ("owners:\n- ssh-rsa AAAA x", "accept.yaml:2:3: "),
     ] {
-        write(&t.0.join(FILE), text);
-        let error = Rules::read(&settings(&t.0)).unwrap_err();
-        assert!(error.contains(part), "{text}: {error}");
+        write(&t.0.join(ACCEPT_FILE), text);
+        let error = AcceptRules::read(&settings(&t.0)).unwrap_err();
+        assert!(error.contains(expected), "{text}: {error}");
     }
-    rules(&t.0, "").unwrap();
-    fs::set_permissions(t.0.join(FILE), fs::Permissions::from_mode(0o664)).unwrap();
-    assert!(Rules::read(&settings(&t.0)).unwrap_err().contains("chmod go-w"));
+    load_rules(&t.0, "").unwrap();
+    fs::set_permissions(t.0.join(ACCEPT_FILE), fs::Permissions::from_mode(0o664)).unwrap();
+    assert!(AcceptRules::read(&settings(&t.0))
+        .unwrap_err()
+        .contains("chmod go-w"));
 }
 
 #[test]
-fn deploy_keys_may_what_their_file_says() {
-    let t = Temp::new();
+fn deploy_keys_are_limited_to_listed_applications() {
+    let t = TestTempDir::new();
     fs::create_dir(t.0.join("keys")).unwrap();
     let file = |name: &str, text: &str| write(&t.0.join("keys").join(name), text);
     file(
         "ci.yaml",
-        &format!("key: {}\napplications: [blog, news]", other()),
+        &format!("key: {}\napplications: [blog, news]", other_public_key()),
     );
-    file("all.yaml", &format!("key: {}\napplications: ['*']", other()));
-    file("owner.yaml", &format!("key: {PUBLIC}\napplications: [news]"));
+    file(
+        "all.yaml",
+        &format!("key: {}\napplications: ['*']", other_public_key()),
+    );
+    file("owner.yaml", &format!("key: {PUBLIC_KEY}\napplications: [news]"));
     file("note.txt", "x");
-    let found = rules(&t.0, "applications: {'*': {}, news: {keys: [release]}}")
+    let loaded = load_rules(&t.0, "applications: {'*': {}, news: {keys: [release]}}")
         .unwrap()
         .unwrap();
     assert!(
-        matches!(&found.problems[..], [one] if one.contains("keys/all.yaml:2:") && one.contains("only owners")),
+        matches!(&loaded.problems[..], [one] if one.contains("keys/all.yaml:2:") && one.contains("only owners")),
         "{:?}",
-        found.problems
+        loaded.problems
     );
     let keys = super::super::record::tests::keys();
-    let who = |number: usize| found.who(&openssh::fingerprint(keys[number].public())).unwrap();
-    let (owner, ci) = (who(0), who(1));
+    let signer = |number: usize| {
+        loaded
+            .find_signer(&openssh::fingerprint(keys[number].public()))
+            .unwrap()
+    };
+    let (owner, ci) = (signer(0), signer(1));
     assert!(owner.is_owner() && !ci.is_owner());
     assert_eq!((&*owner.name, &*ci.name), ("test-key", "ci"));
-    assert_eq!(found.permit(owner, "shop"), Ok(()));
-    assert_eq!(found.permit(ci, "blog"), Ok(()));
+    assert_eq!(loaded.authorize(owner, "shop"), Ok(()));
+    assert_eq!(loaded.authorize(ci, "blog"), Ok(()));
     assert_eq!(
-        found.permit(ci, "shop"),
+        loaded.authorize(ci, "shop"),
         Err("key ci may deploy blog, news, but not shop; use another key".into())
     );
-    assert!(found
-        .permit(ci, "news")
+    assert!(loaded
+        .authorize(ci, "news")
         .unwrap_err()
         .contains("not listed under `keys`"));
-    assert!(found
-        .permit(ci, CONFIGURATION)
+    assert!(loaded
+        .authorize(ci, CONFIGURATION)
         .unwrap_err()
         .contains("only an owner key"));
-    assert!(found.who("SHA256:x").is_none());
+    assert!(loaded.find_signer("SHA256:x").is_none());
 }

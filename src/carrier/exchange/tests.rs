@@ -5,122 +5,130 @@ use super::*;
 
 const IMAGE: &str = "shop.1";
 /// Number of pieces in the simulated image. Each piece is one stripe of blocks and is transferred separately.
-const PIECES: usize = 60;
+const PIECE_COUNT: usize = 60;
 /// Time to send one piece within a zone. A node sends its pieces sequentially.
-const SENDING: u64 = 80;
-const CROSSING: u64 = 800;
+const SAME_ZONE_SEND_MS: u64 = 80;
+const CROSS_ZONE_SEND_MS: u64 = 800;
 
 #[derive(Clone, Copy, PartialEq)]
-enum Kind {
-    Sound,
+enum SimulatedNodeBehavior {
+    Healthy,
     /// Announces the complete image but sends corrupt blocks.
-    Wrong,
+    Corrupt,
     /// Announces the complete image but never sends blocks.
-    Mute,
+    Withholding,
     /// Never responds.
     Dead,
 }
 
 #[derive(Default)]
-struct Disk {
+struct SimulatedImageStore {
     has_version: bool,
     has_index: bool,
-    have: BTreeSet<usize>,
+    pieces: BTreeSet<usize>,
 }
 
-struct Node {
-    kind: Kind,
+struct SimulatedExchangeNode {
+    kind: SimulatedNodeBehavior,
     zone: &'static str,
-    exchange: Exchange,
-    disk: Disk,
+    exchange: ImageExchange,
+    disk: SimulatedImageStore,
     /// Number of pieces that this node has sent.
     sent: usize,
     /// Time at which this node received its most recent piece.
-    complete: u64,
+    last_received_at: u64,
     /// Time at which this node finishes sending the pieces requested so far.
-    busy: u64,
+    busy_until: u64,
 }
 
-impl Here for Disk {
-    fn wants_version(&self, _: &str, _: &str) -> bool {
+impl DownloadNeeds for SimulatedImageStore {
+    fn needs_manifest(&self, _: &str, _: &str) -> bool {
         !self.has_version
     }
-    fn wants_index(&self) -> Vec<String> {
+    fn images_missing_index(&self) -> Vec<String> {
         Vec::from_iter((self.has_version && !self.has_index).then(|| IMAGE.into()))
     }
-    fn wants_blocks(&self) -> Vec<String> {
-        Vec::from_iter((self.has_index && self.have.len() < PIECES).then(|| IMAGE.into()))
+    fn images_missing_blocks(&self) -> Vec<String> {
+        Vec::from_iter((self.has_index && self.pieces.len() < PIECE_COUNT).then(|| IMAGE.into()))
     }
 }
 
 /// A response in transit: arrival time, index of the requesting node, request, outcome and the piece that it
 /// carries.
-type Flight = (u64, usize, Ask, Came, Option<usize>);
+type InFlightResponse = (u64, usize, DistributionRequest, PeerRequestOutcome, Option<usize>);
 
-struct World {
-    nodes: Vec<Node>,
+struct ImageExchangeSimulation {
+    nodes: Vec<SimulatedExchangeNode>,
     now: u64,
-    flights: Vec<Flight>,
-    random: Random,
-    questions: usize,
+    in_flight: Vec<InFlightResponse>,
+    random: SeededRng,
+    request_count: usize,
     /// Number of pieces transferred between zones.
-    crossed: usize,
-    indexes_crossed: usize,
-    link: u64,
+    cross_zone_pieces: usize,
+    cross_zone_indexes: usize,
+    link_busy_until: u64,
 }
 
-impl World {
+impl ImageExchangeSimulation {
     /// Creates a cluster in which node 0 has the image. The nodes from index `second_zone_start` on are in a
     /// second zone.
-    fn new(kinds: &[Kind], far: usize) -> World {
-        let node = |(number, kind): (usize, &Kind)| {
-            let has_all = number == 0 || matches!(kind, Kind::Wrong | Kind::Mute);
-            let mut exchange = Exchange::new(number as u64);
+    fn new(kinds: &[SimulatedNodeBehavior], second_zone_start: usize) -> ImageExchangeSimulation {
+        let node = |(number, kind): (usize, &SimulatedNodeBehavior)| {
+            let has_all = number == 0
+                || matches!(
+                    kind,
+                    SimulatedNodeBehavior::Corrupt | SimulatedNodeBehavior::Withholding
+                );
+            let mut exchange = ImageExchange::new(number as u64);
             let others = (0..kinds.len()).filter(|other| *other != number);
-            exchange.meet(
+            exchange.set_peers(
                 &others
                     .map(|other| (other.to_string(), ([10, 0, 0, other as u8], 8380).into()))
                     .collect(),
             );
-            Node {
+            SimulatedExchangeNode {
                 kind: *kind,
-                zone: if number < far { "east" } else { "west" },
+                zone: if number < second_zone_start {
+                    "east"
+                } else {
+                    "west"
+                },
                 exchange,
-                disk: Disk {
+                disk: SimulatedImageStore {
                     has_version: has_all,
                     has_index: has_all,
-                    have: (0..PIECES).filter(|_| has_all).collect(),
+                    pieces: (0..PIECE_COUNT).filter(|_| has_all).collect(),
                 },
                 sent: 0,
-                complete: 0,
-                busy: 0,
+                last_received_at: 0,
+                busy_until: 0,
             }
         };
-        World {
+        ImageExchangeSimulation {
             nodes: kinds.iter().enumerate().map(node).collect(),
             now: 1,
-            flights: Vec::new(),
-            random: Random::new(5),
-            questions: 0,
-            crossed: 0,
-            indexes_crossed: 0,
-            link: 0,
+            in_flight: Vec::new(),
+            random: SeededRng::new(5),
+            request_count: 0,
+            cross_zone_pieces: 0,
+            cross_zone_indexes: 0,
+            link_busy_until: 0,
         }
     }
 
-    fn ask(&mut self) {
-        let mut asked = Vec::new();
+    fn send_requests(&mut self) {
+        let mut requests = Vec::new();
         for (number, node) in self
             .nodes
             .iter_mut()
             .enumerate()
-            .filter(|(_, node)| node.kind != Kind::Dead)
+            .filter(|(_, node)| node.kind != SimulatedNodeBehavior::Dead)
         {
-            let tenths = (node.disk.have.len() * 10 / PIECES) as f64 / 10.0;
-            node.exchange.set_ours(News {
-                machine: number.to_string(),
+            let tenths = (node.disk.pieces.len() * 10 / PIECE_COUNT) as f64 / 10.0;
+            node.exchange.set_announcement(NodeAnnouncement {
+                node: number.to_string(),
                 zone: node.zone.into(),
-                takes: ["shop".to_string()].into(),
+                accepted_applications: ["shop".to_string()].into(),
                 versions: node
                     .disk
                     .has_version
@@ -129,215 +137,260 @@ impl World {
                     .collect(),
                 images: node
                     .disk
-                    .have
+                    .pieces
                     .first()
                     .map(|_| (IMAGE.into(), tenths.max(0.01)))
                     .into_iter()
                     .collect(),
-                ..News::default()
+                ..NodeAnnouncement::default()
             });
-            asked.extend(
+            requests.extend(
                 node.exchange
-                    .next(&node.disk, self.now)
+                    .next_requests(&node.disk, self.now)
                     .into_iter()
-                    .map(|ask| (number, ask)),
+                    .map(|request| (number, request)),
             );
         }
-        for (number, ask) in asked {
-            self.questions += 1;
+        for (number, request) in requests {
+            self.request_count += 1;
             let at = self.now + self.random.between(1, 10);
-            let of: usize = ask.machine().parse().unwrap();
-            let (at, came, piece) = match (&ask, self.nodes[of].kind) {
-                (_, Kind::Dead) | (Ask::Blocks(..), Kind::Mute) => (at + 5000, Came::Silence, None),
-                (Ask::Blocks(..), Kind::Wrong) => (at, Came::Wrong, None),
-                (Ask::Blocks(.., share), _) => self.send(of, number, *share, at),
-                _ => (at, Came::Good, None),
+            let peer: usize = request.peer_name().parse().unwrap();
+            let (at, outcome, piece) = match (&request, self.nodes[peer].kind) {
+                (_, SimulatedNodeBehavior::Dead)
+                | (DistributionRequest::Blocks(..), SimulatedNodeBehavior::Withholding) => {
+                    (at + 5000, PeerRequestOutcome::Unreachable, None)
+                }
+                (DistributionRequest::Blocks(..), SimulatedNodeBehavior::Corrupt) => {
+                    (at, PeerRequestOutcome::Corrupt, None)
+                }
+                (DistributionRequest::Blocks(.., share), _) => self.send(peer, number, *share, at),
+                _ => (at, PeerRequestOutcome::Success, None),
             };
-            self.indexes_crossed +=
-                usize::from(matches!(ask, Ask::Index(..)) && self.nodes[of].zone != self.nodes[number].zone);
-            self.flights.push((at, number, ask, came, piece));
+            self.cross_zone_indexes += usize::from(
+                matches!(request, DistributionRequest::Index(..))
+                    && self.nodes[peer].zone != self.nodes[number].zone,
+            );
+            self.in_flight.push((at, number, request, outcome, piece));
         }
     }
 
-    fn send(&mut self, from: usize, to: usize, share: Share, at: u64) -> (u64, Came, Option<usize>) {
-        let missing = (0..PIECES).filter(|piece| !self.nodes[to].disk.have.contains(piece));
-        let mut useful = share.among(missing.map(|piece| piece * STRIPE).collect());
-        useful.retain(|block| self.nodes[from].disk.have.contains(&(block / STRIPE)));
+    fn send(
+        &mut self,
+        from: usize,
+        to: usize,
+        share: BlockShard,
+        at: u64,
+    ) -> (u64, PeerRequestOutcome, Option<usize>) {
+        let missing = (0..PIECE_COUNT).filter(|piece| !self.nodes[to].disk.pieces.contains(piece));
+        let mut useful = share.select_blocks(missing.map(|piece| piece * BLOCKS_PER_STRIPE).collect());
+        useful.retain(|block| {
+            self.nodes[from]
+                .disk
+                .pieces
+                .contains(&(block / BLOCKS_PER_STRIPE))
+        });
         let Some(block) = useful.get(self.random.between(0, useful.len() as u64) as usize) else {
-            return (at, Came::Nothing, None);
+            return (at, PeerRequestOutcome::NotAvailable, None);
         };
-        let (line, time) = match share.is_far {
-            true => (&mut self.link, CROSSING),
-            false => (&mut self.nodes[from].busy, SENDING),
+        let (busy_until, time) = match share.is_cross_zone {
+            true => (&mut self.link_busy_until, CROSS_ZONE_SEND_MS),
+            false => (&mut self.nodes[from].busy_until, SAME_ZONE_SEND_MS),
         };
-        if *line > self.now + 4 * time {
-            return (at, Came::Busy, None);
+        if *busy_until > self.now + 4 * time {
+            return (at, PeerRequestOutcome::Busy, None);
         }
-        *line = at.max(*line) + time;
-        let at = *line;
+        *busy_until = at.max(*busy_until) + time;
+        let at = *busy_until;
         self.nodes[from].sent += 1;
-        self.crossed += usize::from(share.is_far);
-        (at, Came::Good, Some(block / STRIPE))
+        self.cross_zone_pieces += usize::from(share.is_cross_zone);
+        (at, PeerRequestOutcome::Success, Some(block / BLOCKS_PER_STRIPE))
     }
 
-    fn arrive(&mut self, (_, number, ask, came, piece): Flight) {
-        let of: usize = ask.machine().parse().unwrap();
+    fn deliver(&mut self, (_, number, request, outcome, piece): InFlightResponse) {
+        let peer: usize = request.peer_name().parse().unwrap();
         let (ours, theirs) = (
-            self.nodes[number].exchange.ours().clone(),
-            self.nodes[of].exchange.ours().clone(),
+            self.nodes[number].exchange.local_announcement().clone(),
+            self.nodes[peer].exchange.local_announcement().clone(),
         );
         let node = &mut self.nodes[number];
-        node.exchange.done(&ask, came, self.now);
-        match (ask, came) {
-            (Ask::News(..), Came::Good) => {
-                node.exchange.heard(theirs);
-                self.nodes[of].exchange.heard(ours);
+        node.exchange.complete_request(&request, outcome, self.now);
+        match (request, outcome) {
+            (DistributionRequest::Announce(..), PeerRequestOutcome::Success) => {
+                node.exchange.receive_announcement(theirs);
+                self.nodes[peer].exchange.receive_announcement(ours);
             }
-            (Ask::Version(..), Came::Good) => node.disk.has_version = true,
-            (Ask::Index(..), Came::Good) => node.disk.has_index = true,
-            (Ask::Blocks(..), Came::Good) => {
-                node.disk.have.extend(piece);
-                node.complete = self.now;
+            (DistributionRequest::Manifest(..), PeerRequestOutcome::Success) => node.disk.has_version = true,
+            (DistributionRequest::Index(..), PeerRequestOutcome::Success) => node.disk.has_index = true,
+            (DistributionRequest::Blocks(..), PeerRequestOutcome::Success) => {
+                node.disk.pieces.extend(piece);
+                node.last_received_at = self.now;
             }
             _ => {}
         }
     }
 
     /// Runs the simulation until no event is pending or the time `end_time` is reached.
-    fn run(&mut self, longest: u64) {
+    fn run(&mut self, end_time: u64) {
         loop {
-            self.ask();
-            let answers = self.flights.iter().map(|(at, ..)| *at);
-            let alive = self.nodes.iter().filter(|node| node.kind != Kind::Dead);
+            self.send_requests();
+            let responses = self.in_flight.iter().map(|(at, ..)| *at);
+            let alive = self
+                .nodes
+                .iter()
+                .filter(|node| node.kind != SimulatedNodeBehavior::Dead);
             let timers = alive.filter_map(|node| node.exchange.deadline());
-            let Some(next) = answers.chain(timers).min().filter(|at| *at < longest) else {
+            let Some(next) = responses.chain(timers).min().filter(|at| *at < end_time) else {
                 return;
             };
             self.now = next;
-            let due: Vec<Flight>;
-            (due, self.flights) = std::mem::take(&mut self.flights)
+            let due: Vec<InFlightResponse>;
+            (due, self.in_flight) = std::mem::take(&mut self.in_flight)
                 .into_iter()
                 .partition(|(at, ..)| *at <= next);
-            due.into_iter().for_each(|flight| self.arrive(flight));
+            due.into_iter().for_each(|flight| self.deliver(flight));
         }
     }
 
     /// Returns the time at which the last healthy node completed the image.
-    fn took(&self) -> u64 {
-        let sound = self.nodes.iter().filter(|node| node.kind == Kind::Sound);
-        sound
-            .inspect(|node| assert_eq!(node.disk.have.len(), PIECES))
-            .map(|node| node.complete)
+    fn completion_time(&self) -> u64 {
+        let healthy = self
+            .nodes
+            .iter()
+            .filter(|node| node.kind == SimulatedNodeBehavior::Healthy);
+        healthy
+            .inspect(|node| assert_eq!(node.disk.pieces.len(), PIECE_COUNT))
+            .map(|node| node.last_received_at)
             .max()
             .unwrap()
     }
 }
 
 #[test]
-fn an_image_gets_everywhere_and_then_nothing_is_said() {
-    let mut world = World::new(&[Kind::Sound; 30], 30);
+fn image_reaches_all_nodes_and_traffic_stops() {
+    let mut world = ImageExchangeSimulation::new(&[SimulatedNodeBehavior::Healthy; 30], 30);
     world.run(600_000);
     // Distribution should take about as long as sending the image to two nodes sequentially.
-    let (most, copy) = (
+    let (max_sent, copy_time) = (
         world.nodes.iter().map(|node| node.sent).max().unwrap(),
-        PIECES as u64 * SENDING,
+        PIECE_COUNT as u64 * SAME_ZONE_SEND_MS,
     );
     assert!(
-        most < 3 * PIECES,
-        "one machine has sent {most} of {PIECES} pieces"
+        max_sent < 3 * PIECE_COUNT,
+        "one machine has sent {max_sent} of {PIECE_COUNT} pieces"
     );
     assert!(
-        world.took() < 2 * copy + 1000,
-        "{} ms, one copy takes {copy} ms",
-        world.took()
+        world.completion_time() < 2 * copy_time + 1000,
+        "{} ms, one copy takes {copy_time} ms",
+        world.completion_time()
     );
-    let questions = world.questions;
+    let requests_before = world.request_count;
     world.now += 3_600_000;
     world.run(u64::MAX);
-    assert_eq!(world.questions, questions);
+    assert_eq!(world.request_count, requests_before);
     assert!(world.nodes.iter().all(|node| node.exchange.deadline().is_none()));
 }
 
 #[test]
-fn machines_that_are_dead_lie_or_send_nothing_stop_no_other() {
-    let mut world = World::new(
+fn faulty_peers_do_not_block_distribution() {
+    let mut world = ImageExchangeSimulation::new(
         &[
-            Kind::Sound,
-            Kind::Wrong,
-            Kind::Dead,
-            Kind::Mute,
-            Kind::Sound,
-            Kind::Sound,
+            SimulatedNodeBehavior::Healthy,
+            SimulatedNodeBehavior::Corrupt,
+            SimulatedNodeBehavior::Dead,
+            SimulatedNodeBehavior::Withholding,
+            SimulatedNodeBehavior::Healthy,
+            SimulatedNodeBehavior::Healthy,
         ],
         6,
     );
     world.run(60_000);
-    assert!(world.took() < 20_000, "{}", world.took());
-    let named: Vec<String> = world.nodes[4].exchange.distrusted().collect();
-    assert!(named[0].starts_with("1 sent corrupt data"), "{named:?}");
+    assert!(world.completion_time() < 20_000, "{}", world.completion_time());
+    let bans: Vec<String> = world.nodes[4].exchange.ban_messages().collect();
+    assert!(bans[0].starts_with("1 sent corrupt data"), "{bans:?}");
 }
 
 #[test]
-fn a_machine_that_only_tells_of_blocks_is_named() {
-    let mut world = World::new(&[Kind::Mute, Kind::Sound], 2);
+fn peer_that_withholds_blocks_is_banned() {
+    let mut world = ImageExchangeSimulation::new(
+        &[SimulatedNodeBehavior::Withholding, SimulatedNodeBehavior::Healthy],
+        2,
+    );
     world.run(40_000);
-    let named: Vec<String> = world.nodes[1].exchange.distrusted().collect();
+    let bans: Vec<String> = world.nodes[1].exchange.ban_messages().collect();
     assert!(
-        matches!(&named[..], [one] if one.starts_with("0 announces image blocks")),
-        "{named:?}"
+        matches!(&bans[..], [one] if one.starts_with("0 announces image blocks")),
+        "{bans:?}"
     );
 }
 
 #[test]
-fn a_machine_that_comes_back_gets_what_it_has_missed() {
-    let mut world = World::new(&[Kind::Sound, Kind::Sound, Kind::Dead], 3);
+fn recovered_node_catches_up() {
+    let mut world = ImageExchangeSimulation::new(
+        &[
+            SimulatedNodeBehavior::Healthy,
+            SimulatedNodeBehavior::Healthy,
+            SimulatedNodeBehavior::Dead,
+        ],
+        3,
+    );
     world.run(10_000);
-    assert!(world.took() < 10_000 && world.nodes[2].disk.have.is_empty());
-    world.nodes[2].kind = Kind::Sound;
-    let back = world.now;
-    world.run(back + 120_000);
-    assert!(world.took() < back + 10_000);
+    assert!(world.completion_time() < 10_000 && world.nodes[2].disk.pieces.is_empty());
+    world.nodes[2].kind = SimulatedNodeBehavior::Healthy;
+    let recovered_at = world.now;
+    world.run(recovered_at + 120_000);
+    assert!(world.completion_time() < recovered_at + 10_000);
 }
 
 #[test]
 fn each_piece_crosses_the_link_between_two_zones_once() {
-    let mut world = World::new(&[Kind::Sound; 10], 5);
+    let mut world = ImageExchangeSimulation::new(&[SimulatedNodeBehavior::Healthy; 10], 5);
     world.run(600_000);
-    assert_eq!((world.crossed, world.indexes_crossed), (PIECES, 1));
-    let link = PIECES as u64 * CROSSING;
-    assert!(
-        world.took() < link + link / 10,
-        "{} ms, the link takes {link}",
-        world.took()
+    assert_eq!(
+        (world.cross_zone_pieces, world.cross_zone_indexes),
+        (PIECE_COUNT, 1)
     );
-    let near = world.nodes[..5].iter().map(|node| node.complete).max().unwrap();
+    let link = PIECE_COUNT as u64 * CROSS_ZONE_SEND_MS;
     assert!(
-        near < 3 * PIECES as u64 * SENDING,
+        world.completion_time() < link + link / 10,
+        "{} ms, the link takes {link}",
+        world.completion_time()
+    );
+    let near = world.nodes[..5]
+        .iter()
+        .map(|node| node.last_received_at)
+        .max()
+        .unwrap();
+    assert!(
+        near < 3 * PIECE_COUNT as u64 * SAME_ZONE_SEND_MS,
         "the slow link has held up the near zone: {near} ms"
     );
 }
 
 #[test]
-fn what_a_zone_has_is_not_fetched_from_another_one() {
-    let mut world = World::new(&[Kind::Sound; 3], 1);
-    world.nodes[2].disk = Disk {
+fn blocks_available_in_zone_are_not_fetched_across_zones() {
+    let mut world = ImageExchangeSimulation::new(&[SimulatedNodeBehavior::Healthy; 3], 1);
+    world.nodes[2].disk = SimulatedImageStore {
         has_version: true,
         has_index: true,
-        have: (4..PIECES).collect(),
+        pieces: (4..PIECE_COUNT).collect(),
     };
     world.run(600_000);
     assert!(
-        world.took() < 20_000 && world.crossed <= 6,
+        world.completion_time() < 20_000 && world.cross_zone_pieces <= 6,
         "{} pieces",
-        world.crossed
+        world.cross_zone_pieces
     );
 }
 
 #[test]
-fn a_zone_does_without_its_machine_that_dies() {
-    let mut world = World::new(&[Kind::Sound; 4], 1);
+fn zone_completes_download_after_one_of_its_nodes_dies() {
+    let mut world = ImageExchangeSimulation::new(&[SimulatedNodeBehavior::Healthy; 4], 1);
     world.run(10_000);
-    world.nodes[1].kind = Kind::Dead;
+    world.nodes[1].kind = SimulatedNodeBehavior::Dead;
     world.run(600_000);
-    assert!(world.took() < 2 * PIECES as u64 * CROSSING, "{}", world.took());
+    assert!(
+        world.completion_time() < 2 * PIECE_COUNT as u64 * CROSS_ZONE_SEND_MS,
+        "{}",
+        world.completion_time()
+    );
 }

@@ -17,127 +17,155 @@
 //!
 //! A batch of blocks starts with a line that lists the block numbers.
 
-use super::{entry, Carrier};
-use crate::carrier::pace::Pace;
+use super::{entry, DistributionProcess};
+use crate::carrier::pace::TransferRateLimiter;
 use crate::carrier::pass;
-use crate::carrier::told::Welcome;
-use crate::cluster::{pass as cluster, Now};
-use crate::http::{Id, Method, Request, Response};
+use crate::carrier::told::ClusterJoinInfo;
+use crate::cluster::{pass as cluster, ClockReading};
+use crate::http::{HttpConnectionId, HttpMethod, HttpRequest, HttpResponse};
 use crate::sys::random;
 
 /// Maximum number of concurrent block responses to peers in the same zone and in other zones.
 ///
 /// With a low limit, each peer receives its blocks sooner and can forward them sooner. The limits are
 /// separate so that a slow cross-zone link does not delay peers in the same zone.
-const AT_ONCE: (usize, usize) = (3, 1);
+const MAX_CONCURRENT_BLOCK_RESPONSES: (usize, usize) = (3, 1);
 
 /// The HTTP status code and error message of a rejected request.
-pub(super) type Refused = (u16, String);
+pub(super) type RequestRejection = (u16, String);
 
 /// Dispatches `request` to its handler and sends the response.
-pub(super) fn answer(carrier: &mut Carrier, id: Id, request: &Request, now: Now) {
+pub(super) fn handle_request(
+    process: &mut DistributionProcess,
+    id: HttpConnectionId,
+    request: &HttpRequest,
+    now: ClockReading,
+) {
     let parts: Vec<&str> = request.path.split('/').skip(1).collect();
-    let answer = match (request.method, &parts[..]) {
-        (Method::Get, ["v1", "terms", application]) => entry::terms(carrier, application, request, now),
-        (Method::Post, ["v1", "version"]) => entry::version(carrier, request, now),
-        (Method::Put, ["v1", "index", image, offset, length]) => {
-            entry::index(carrier, [image, offset, length], request, now)
+    let result = match (request.method, &parts[..]) {
+        (HttpMethod::Get, ["v1", "terms", application]) => {
+            entry::handle_preflight(process, application, request, now)
         }
-        (Method::Put, ["v1", "blocks", image]) => entry::blocks(carrier, image, request, now),
-        (Method::Get, ["v1", "follow", application, version]) => {
-            entry::follow(carrier, [application, version], request, now)
+        (HttpMethod::Post, ["v1", "version"]) => entry::handle_manifest_upload(process, request, now),
+        (HttpMethod::Put, ["v1", "index", image, offset, length]) => {
+            entry::handle_index_upload(process, [image, offset, length], request, now)
+        }
+        (HttpMethod::Put, ["v1", "blocks", image]) => {
+            entry::handle_block_upload(process, image, request, now)
+        }
+        (HttpMethod::Get, ["v1", "follow", application, version]) => {
+            entry::handle_rollout_status(process, [application, version], request, now)
         }
         (_, parts) => {
             // Reload the cluster keys, because the peer may sign with a key that was just added.
-            let _ = carrier.keys.renew();
-            match cluster::authenticate(carrier.keys.all(), request, now) {
-                Err(refusal) => Ok(refusal),
-                Ok(()) => of_machine(carrier, id, parts, request, now)
-                    .map(|bytes| Response::bytes(200, "application/octet-stream", bytes)),
+            let _ = process.keys.reload();
+            match cluster::authenticate(process.keys.all(), request, now) {
+                Err(rejection) => Ok(rejection),
+                Ok(()) => handle_peer_request(process, id, parts, request, now)
+                    .map(|bytes| HttpResponse::bytes(200, "application/octet-stream", bytes)),
             }
         }
     };
-    let refusal = |(status, why): Refused| match Response::error(status, &why) {
-        refusal if status == 401 => {
-            refusal.header("WWW-Authenticate", crate::carrier::pass::SCHEME.trim_end())
+    let error_response = |(status, message): RequestRejection| match HttpResponse::error(status, &message) {
+        response if status == 401 => {
+            response.header("WWW-Authenticate", crate::carrier::pass::AUTH_SCHEME.trim_end())
         }
-        refusal => refusal,
+        response => response,
     };
-    carrier.server.answer(id, answer.unwrap_or_else(refusal));
+    process.server.respond(id, result.unwrap_or_else(error_response));
 }
 
-fn of_machine(
-    carrier: &mut Carrier,
-    id: Id,
+fn handle_peer_request(
+    process: &mut DistributionProcess,
+    id: HttpConnectionId,
     parts: &[&str],
-    request: &Request,
-    now: Now,
-) -> Result<Vec<u8>, Refused> {
-    let nothing = || {
+    request: &HttpRequest,
+    now: ClockReading,
+) -> Result<Vec<u8>, RequestRejection> {
+    let not_found = || {
         (
             404,
             "this node does not have the requested image data".to_string(),
         )
     };
-    let told = match (request.method, parts) {
-        (Method::Post, ["v1", way @ ("blocks" | "far"), image]) => {
-            return blocks(carrier, (id, *way == "far"), image, &request.body, now)?.ok_or_else(nothing);
+    let payload = match (request.method, parts) {
+        (HttpMethod::Post, ["v1", route @ ("blocks" | "far"), image]) => {
+            return serve_blocks(process, (id, *route == "far"), image, &request.body, now)?
+                .ok_or_else(not_found);
         }
-        (Method::Get, ["v1", "index", image]) => {
-            let texts = carrier
-                .stock
-                .record_of(image)
-                .and_then(|record| carrier.stock.layouts.texts(record.image()));
-            return texts.map(String::into_bytes).ok_or_else(nothing);
+        (HttpMethod::Get, ["v1", "index", image]) => {
+            let index = process
+                .store
+                .release_for_image(image)
+                .and_then(|record| process.store.indexes.read_serialized(record.image()));
+            return index.map(String::into_bytes).ok_or_else(not_found);
         }
-        (Method::Post, ["v1", "news"]) => {
-            let news = serde_json::from_slice(&request.body);
-            carrier
-                .exchange
-                .heard(news.map_err(|e| (400, format!("invalid image announcement: {e}")))?);
-            serde_json::to_vec(carrier.exchange.ours()).ok()
+        (HttpMethod::Post, ["v1", "news"]) => {
+            let announcement = serde_json::from_slice(&request.body);
+            process.exchange.receive_announcement(
+                announcement.map_err(|e| (400, format!("invalid image announcement: {e}")))?,
+            );
+            serde_json::to_vec(process.exchange.local_announcement()).ok()
         }
-        (Method::Get, ["v1", "version", application, version]) => {
-            let record = carrier.stock.versions.get(&format!("{application}/{version}"));
-            record.map(|record| record.text.clone().into_bytes())
+        (HttpMethod::Get, ["v1", "version", application, version]) => {
+            let release = process.store.releases.get(&format!("{application}/{version}"));
+            release.map(|release| release.text.clone().into_bytes())
         }
-        (Method::Get, ["v1", "welcome"]) => {
-            let welcome = Welcome {
-                machine: carrier.settings.hostname.clone(),
-                cluster: carrier.settings.cluster.clone(),
-                accept: carrier.rules.text.clone(),
+        (HttpMethod::Get, ["v1", "welcome"]) => {
+            let welcome = ClusterJoinInfo {
+                node: process.settings.hostname.clone(),
+                cluster: process.settings.cluster.clone(),
+                accept: process.rules.text.clone(),
             };
             serde_json::to_vec(&welcome).ok()
         }
         _ => None,
     };
-    let (told, key) = told.zip(carrier.keys.all().first()).ok_or_else(nothing)?;
-    Ok(pass::seal(key, &request.path, &told))
+    let (payload, key) = payload.zip(process.keys.all().first()).ok_or_else(not_found)?;
+    Ok(pass::add_response_mac(key, &request.path, &payload))
 }
 
-fn blocks(
-    carrier: &mut Carrier,
-    (id, is_far): (Id, bool),
+fn serve_blocks(
+    process: &mut DistributionProcess,
+    (id, is_cross_zone): (HttpConnectionId, bool),
     image: &str,
-    wanted: &[u8],
-    now: Now,
-) -> Result<Option<Vec<u8>>, Refused> {
-    let server = &carrier.server;
-    carrier.sending.retain(|(id, _)| server.is_behind(*id));
-    let others = carrier.sending.iter().filter(|(_, far)| *far == is_far).count();
-    if others >= if is_far { AT_ONCE.1 } else { AT_ONCE.0 } || carrier.sent.pause(now.steady) > 0 {
+    requested: &[u8],
+    now: ClockReading,
+) -> Result<Option<Vec<u8>>, RequestRejection> {
+    let server = &process.server;
+    process
+        .active_block_responses
+        .retain(|(id, _)| server.has_pending_output(*id));
+    let others = process
+        .active_block_responses
+        .iter()
+        .filter(|(_, cross_zone)| *cross_zone == is_cross_zone)
+        .count();
+    if others
+        >= if is_cross_zone {
+            MAX_CONCURRENT_BLOCK_RESPONSES.1
+        } else {
+            MAX_CONCURRENT_BLOCK_RESPONSES.0
+        }
+        || process.send_limiter.delay_ms(now.monotonic) > 0
+    {
         return Err((503, "this node is busy; fetch the image from another node".into()));
     }
-    let (rate, chance) = (
-        carrier.rules.rate(),
+    let (rate, random_seed) = (
+        process.rules.rate(),
         random::bytes().map_or(0, usize::from_ne_bytes),
     );
-    let body = carrier
-        .stock
-        .blocks(image, &String::from_utf8_lossy(wanted), Pace::piece(rate), chance);
+    let body = process.store.read_blocks(
+        image,
+        &String::from_utf8_lossy(requested),
+        TransferRateLimiter::batch_size(rate),
+        random_seed,
+    );
     if let Some(body) = &body {
-        carrier.sent.spend(body.len(), rate, now.steady);
-        carrier.sending.push((id, is_far));
+        process
+            .send_limiter
+            .record_transfer(body.len(), rate, now.monotonic);
+        process.active_block_responses.push((id, is_cross_zone));
     }
     Ok(body)
 }

@@ -3,54 +3,63 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Carrier;
-use crate::carrier::lines::State;
-use crate::carrier::record::{Record, CONFIGURATION};
-use crate::carrier::told::{Course, News};
+use super::DistributionProcess;
+use crate::carrier::lines::RoleRunState;
+use crate::carrier::record::{SignedRelease, CONFIGURATION};
+use crate::carrier::told::{NodeAnnouncement, ReleaseRolloutStatus};
 
 /// Adds activation reports and unrevoked keys to `status`, the rollout status of the configuration `release`.
-pub(super) fn complete_status(carrier: &mut Carrier, record: &Record, course: &mut Course) {
-    for news in carrier.exchange.all() {
-        if let Some(machine) = course.machines.get_mut(&news.machine) {
-            machine.activation.clone_from(&news.activation);
+pub(super) fn complete_status(
+    process: &mut DistributionProcess,
+    release: &SignedRelease,
+    status: &mut ReleaseRolloutStatus,
+) {
+    for announcement in process.exchange.announcements() {
+        if let Some(node) = status.nodes.get_mut(&announcement.node) {
+            node.activation.clone_from(&announcement.activation);
         }
     }
-    if record.said.directories.iter().any(|name| name == "keys") {
-        let unrevoked = unrevoked_keys(carrier, record, course);
-        if unrevoked.is_empty() && carrier.exchange.unheard().next().is_none() {
-            carrier.revocations.clear();
+    if release.manifest.directories.iter().any(|name| name == "keys") {
+        let unrevoked = unrevoked_keys(process, release, status);
+        if unrevoked.is_empty() && process.exchange.pending_peers().next().is_none() {
+            process.revocations.clear();
         }
-        course.unrevoked_keys = Some(unrevoked);
+        status.unrevoked_keys = Some(unrevoked);
     }
 }
 
-fn unrevoked_keys(carrier: &Carrier, record: &Record, course: &Course) -> BTreeMap<String, BTreeSet<String>> {
+fn unrevoked_keys(
+    process: &DistributionProcess,
+    release: &SignedRelease,
+    status: &ReleaseRolloutStatus,
+) -> BTreeMap<String, BTreeSet<String>> {
     // Release 0.10.0 does not report its keys, only the configuration that it has installed.
-    let is_confirmed_by_version = |news: &News| {
-        let installed = news
-            .runs
+    let is_confirmed_by_version = |announcement: &NodeAnnouncement| {
+        let installed = announcement
+            .active_versions
             .get(CONFIGURATION)
-            .filter(|runs| runs.state == State::Runs);
-        news.grants.is_none()
-            && installed.is_some_and(|runs| {
-                runs.version == record.said.version || course.newer.contains(&runs.version)
+            .filter(|active| active.state == RoleRunState::Running);
+        announcement.grants.is_none()
+            && installed.is_some_and(|active| {
+                active.version == release.manifest.version || status.newer_versions.contains(&active.version)
             })
     };
     // A node that is up but has never answered on this port has no accept.yaml, so it accepts no key at all.
-    let unreachable = carrier.exchange.silent();
-    let unreachable =
-        unreachable.filter(|(node, news)| !news.machine.is_empty() || carrier.orders.silent.contains(*node));
-    let nodes = carrier
+    let unreachable = process.exchange.unreachable_peers();
+    let unreachable = unreachable.filter(|(node, announcement)| {
+        !announcement.node.is_empty() || process.inputs.unreachable_nodes.contains(*node)
+    });
+    let nodes = process
         .exchange
-        .all()
-        .map(|news| (&news.machine, news))
+        .announcements()
+        .map(|announcement| (&announcement.node, announcement))
         .chain(unreachable);
     nodes
-        .filter(|(_, news)| !is_confirmed_by_version(news))
-        .map(|(node, news)| {
+        .filter(|(_, announcement)| !is_confirmed_by_version(announcement))
+        .map(|(node, announcement)| {
             (
                 node.clone(),
-                carrier.revocations.accepted_by(news.grants.as_ref()),
+                process.revocations.accepted_by(announcement.grants.as_ref()),
             )
         })
         .filter(|(_, keys)| !keys.is_empty())

@@ -7,156 +7,187 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use super::answers::Refused;
-use super::{configuration, reports, Carrier};
-use crate::carrier::accept::Who;
-use crate::carrier::record::{application_of, is_application, Record, CONFIGURATION};
-use crate::carrier::told::{Lacks, Terms};
+use super::answers::RequestRejection;
+use super::{configuration, reports, DistributionProcess};
+use crate::carrier::accept::AuthorizedSigner;
+use crate::carrier::record::{application_of, is_application_name, SignedRelease, CONFIGURATION};
+use crate::carrier::told::{DeployPreflight, MissingImageData};
 use crate::carrier::{listing, numbers, pass, release_variables};
 use crate::cli::units;
-use crate::cluster::Now;
-use crate::http::{Request, Response};
-use crate::image::description::LONGEST;
-use crate::image::layout::Layout;
-use crate::sys::calendar::Date;
+use crate::cluster::ClockReading;
+use crate::http::{HttpRequest, HttpResponse};
+use crate::image::description::MAX_DESCRIPTION_BYTES;
+use crate::image::layout::ImageLayout;
+use crate::sys::calendar::UtcDateTime;
 
 /// Maximum difference between a manifest's signing time and this node's clock.
-const CLOCKS: u64 = 600;
+const MAX_CLOCK_SKEW_SECS: u64 = 600;
 /// Maximum number of image indexes in each queue of `PendingIndexUploads`.
-const UPLOADS: usize = 4;
+const MAX_PENDING_INDEX_UPLOADS: usize = 4;
 
 /// Uploaded image indexes that no stored release refers to yet, with their image names, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct Uploads {
-    begun: VecDeque<(String, Vec<u8>)>,
-    whole: VecDeque<(String, Layout)>,
+pub(super) struct PendingIndexUploads {
+    partial: VecDeque<(String, Vec<u8>)>,
+    complete: VecDeque<(String, ImageLayout)>,
 }
 
-fn take<T>(from: &mut VecDeque<(String, T)>, image: &str) -> Option<T> {
-    let at = from.iter().position(|(name, _)| name == image)?;
-    from.remove(at).map(|(_, value)| value)
+fn take_upload<T>(queue: &mut VecDeque<(String, T)>, image: &str) -> Option<T> {
+    let at = queue.iter().position(|(name, _)| name == image)?;
+    queue.remove(at).map(|(_, value)| value)
 }
 
-fn put<T>(into: &mut VecDeque<(String, T)>, image: &str, value: T) {
-    into.push_back((image.into(), value));
-    if into.len() > UPLOADS {
-        into.pop_front();
+fn push_upload<T>(queue: &mut VecDeque<(String, T)>, image: &str, value: T) {
+    queue.push_back((image.into(), value));
+    if queue.len() > MAX_PENDING_INDEX_UPLOADS {
+        queue.pop_front();
     }
 }
 
 /// Authenticates `request` and checks that its key may deploy `application`.
 ///
 /// Reloads the rules first, so that a revocation takes effect immediately.
-fn who(carrier: &mut Carrier, application: &str, request: &Request, now: Now) -> Result<Who, Refused> {
-    carrier.renew();
-    let who = pass::check(&carrier.rules, request, now.wall / 1000).map_err(|why| (401, why))?;
-    if !is_application(application) && application != CONFIGURATION {
+fn authorize_request(
+    process: &mut DistributionProcess,
+    application: &str,
+    request: &HttpRequest,
+    now: ClockReading,
+) -> Result<AuthorizedSigner, RequestRejection> {
+    process.reload_rules_and_keys();
+    let signer =
+        pass::authenticate(&process.rules, request, now.wall / 1000).map_err(|reason| (401, reason))?;
+    if !is_application_name(application) && application != CONFIGURATION {
         return Err((400, format!("invalid application name {application:?}")));
     }
-    carrier.rules.permit(who, application).map_err(|why| (403, why))?;
-    Ok(who.clone())
+    process
+        .rules
+        .authorize(signer, application)
+        .map_err(|reason| (403, reason))?;
+    Ok(signer.clone())
 }
 
-pub(super) fn terms(
-    carrier: &mut Carrier,
+pub(super) fn handle_preflight(
+    process: &mut DistributionProcess,
     application: &str,
-    request: &Request,
-    now: Now,
-) -> Result<Response, Refused> {
-    who(carrier, application, request, now)?;
-    let sandbox = carrier.stock.sandbox(&carrier.rules, application);
-    let others = carrier
+    request: &HttpRequest,
+    now: ClockReading,
+) -> Result<HttpResponse, RequestRejection> {
+    authorize_request(process, application, request, now)?;
+    let sandbox = process.store.sandbox(&process.rules, application);
+    let others = process
         .exchange
-        .all()
-        .filter(|news| news.takes.contains(application));
-    let others =
-        others.filter_map(|news| Some((news.machine.clone(), carrier.exchange.address(&news.machine)?)));
-    let directories = carrier
+        .announcements()
+        .filter(|announcement| announcement.accepted_applications.contains(application));
+    let others = others.filter_map(|announcement| {
+        Some((
+            announcement.node.clone(),
+            process.exchange.address(&announcement.node)?,
+        ))
+    });
+    let directories = process
         .rules
         .directories()
         .iter()
         .filter(|_| application == CONFIGURATION);
-    Ok(Response::json(&Terms {
-        machine: carrier.settings.hostname.clone(),
-        others: others.collect(),
-        newest: carrier
-            .stock
-            .versions
-            .of(application)
+    Ok(HttpResponse::json(&DeployPreflight {
+        node: process.settings.hostname.clone(),
+        other_nodes: others.collect(),
+        newest: process
+            .store
+            .releases
+            .for_application(application)
             .first()
-            .map(|record| record.said.clone()),
+            .map(|release| release.manifest.clone()),
         // An unreadable directory is not an error, because the deployment replaces it anyway.
         directories: directories
-            .map(|(name, dir)| (name.clone(), listing::of(dir).ok().flatten()))
+            .map(|(name, dir)| (name.clone(), listing::from_directory(dir).ok().flatten()))
             .collect(),
-        deployed_together: (application == CONFIGURATION).then(|| carrier.stock.deployed_together()),
+        deployed_together: (application == CONFIGURATION).then(|| process.store.deployed_together()),
         ids: sandbox
             .as_ref()
-            .map(|sandbox| sandbox.ids.clone())
+            .map(|sandbox| sandbox.id_maps.clone())
             .unwrap_or_default(),
         refusal: sandbox.err(),
     }))
 }
 
-pub(super) fn index(
-    carrier: &mut Carrier,
+pub(super) fn handle_index_upload(
+    process: &mut DistributionProcess,
     [image, offset, length]: [&&str; 3],
-    request: &Request,
-    now: Now,
-) -> Result<Response, Refused> {
-    who(carrier, application_of(image).unwrap_or_default(), request, now)?;
-    let wrong = |why: String| (400, why);
-    let number = |text: &str| text.parse::<usize>().ok().filter(|number| *number <= LONGEST);
+    request: &HttpRequest,
+    now: ClockReading,
+) -> Result<HttpResponse, RequestRejection> {
+    authorize_request(process, application_of(image).unwrap_or_default(), request, now)?;
+    let bad_request = |reason: String| (400, reason);
+    let number = |text: &str| {
+        text.parse::<usize>()
+            .ok()
+            .filter(|number| *number <= MAX_DESCRIPTION_BYTES)
+    };
     let (offset, length) = number(offset).zip(number(length)).ok_or_else(|| {
-        wrong(
+        bad_request(
             "the image index is larger than 32 MiB; reduce the number of files, or deploy a squashfs \
              or erofs image"
                 .into(),
         )
     })?;
-    let mut bytes = take(&mut carrier.uploads.begun, image).unwrap_or_default();
+    let mut bytes = take_upload(&mut process.uploads.partial, image).unwrap_or_default();
     // A chunk after a gap is dropped, and the index is requested again later. Concurrent uploads of one image
     // contain identical bytes, so overlaps can be skipped.
     let new = bytes
         .len()
         .checked_sub(offset)
-        .and_then(|known| request.body.get(known..));
+        .and_then(|overlap| request.body.get(overlap..));
     bytes.extend(new.unwrap_or_default());
     match bytes.len() >= length {
-        true => put(
-            &mut carrier.uploads.whole,
+        true => push_upload(
+            &mut process.uploads.complete,
             image,
-            Layout::read(&String::from_utf8_lossy(&bytes)).map_err(|why| {
-                wrong(format!(
-                    "the uploaded list of the image's files is invalid ({why}); deploy again with the same \
+            ImageLayout::parse(&String::from_utf8_lossy(&bytes)).map_err(|reason| {
+                bad_request(format!(
+                    "the uploaded list of the image's files is invalid ({reason}); deploy again with the same \
                      verwalter version as the nodes"
                 ))
             })?,
         ),
-        false => put(&mut carrier.uploads.begun, image, bytes),
+        false => push_upload(&mut process.uploads.partial, image, bytes),
     }
-    Ok(Response::json(&0))
+    Ok(HttpResponse::json(&0))
 }
 
-pub(super) fn version(carrier: &mut Carrier, request: &Request, now: Now) -> Result<Response, Refused> {
-    let read = Record::read(&String::from_utf8_lossy(&request.body));
-    let application = read.as_ref().map(|record| record.said.application.clone());
-    let record = match (who(carrier, &application.unwrap_or_default(), request, now), read) {
-        (Err(refused @ (401, _)), _) | (Err(refused), Ok(_)) => return Err(refused),
-        (_, Err(why)) => return Err((400, why)),
-        (Ok(who), Ok(record)) => admitted(carrier, &who, record, now)?,
+pub(super) fn handle_manifest_upload(
+    process: &mut DistributionProcess,
+    request: &HttpRequest,
+    now: ClockReading,
+) -> Result<HttpResponse, RequestRejection> {
+    let parsed = SignedRelease::parse(&String::from_utf8_lossy(&request.body));
+    let application = parsed
+        .as_ref()
+        .map(|release| release.manifest.application.clone());
+    let release = match (
+        authorize_request(process, &application.unwrap_or_default(), request, now),
+        parsed,
+    ) {
+        (Err(rejection @ (401, _)), _) | (Err(rejection), Ok(_)) => return Err(rejection),
+        (_, Err(reason)) => return Err((400, reason)),
+        (Ok(signer), Ok(release)) => validate_release(process, &signer, release, now)?,
     };
-    let (image, here) = (record.image(), &carrier.settings.hostname);
-    let sandbox = carrier.stock.sandbox(&carrier.rules, &record.said.application);
-    let sandbox = sandbox.map_err(|why| {
+    let (image, hostname) = (release.image(), &process.settings.hostname);
+    let sandbox = process
+        .store
+        .sandbox(&process.rules, &release.manifest.application);
+    let sandbox = sandbox.map_err(|reason| {
         (
             403,
-            format!("{here} does not accept {}: {why}", record.said.application),
+            format!(
+                "{hostname} does not accept {}: {reason}",
+                release.manifest.application
+            ),
         )
     })?;
-    let uploaded = take(&mut carrier.uploads.whole, &image.name).map(Rc::new);
-    let Some(layout) = uploaded.or_else(|| carrier.stock.layouts.get(image)) else {
-        return Ok(Response::json(&Lacks::Description));
+    let uploaded = take_upload(&mut process.uploads.complete, &image.name).map(Rc::new);
+    let Some(layout) = uploaded.or_else(|| process.store.indexes.get(image)) else {
+        return Ok(HttpResponse::json(&MissingImageData::Description));
     };
     if layout.id != image.id {
         return Err((
@@ -166,40 +197,47 @@ pub(super) fn version(carrier: &mut Carrier, request: &Request, now: Now) -> Res
         ));
     }
     sandbox
-        .permit(&layout, &record)
-        .map_err(|why| (403, format!("{here}: {why}")))?;
-    let full = |why: String| (507, format!("{here}: {why}"));
-    let stock = &mut carrier.stock;
-    let is_new = stock.versions.get(&record.name()).is_none();
-    if is_new && stock.path(&image.name).is_none() {
-        stock
-            .has_room(&image.name, &layout, &sandbox, &carrier.rules)
-            .map_err(full)?;
+        .check_image(&layout, &release)
+        .map_err(|reason| (403, format!("{hostname}: {reason}")))?;
+    let storage_error = |reason: String| (507, format!("{hostname}: {reason}"));
+    let store = &mut process.store;
+    let is_new = store.releases.get(&release.name()).is_none();
+    if is_new && store.path(&image.name).is_none() {
+        store
+            .check_disk_space(&image.name, &layout, &sandbox, &process.rules)
+            .map_err(storage_error)?;
     }
-    if !stock.layouts.has(image) {
-        stock.layouts.add(image, &layout).map_err(full)?;
+    if !store.indexes.has(image) {
+        store.indexes.add(image, &layout).map_err(storage_error)?;
     }
     if is_new {
         log::info!(
             "receiving release {} from {}",
-            record.name(),
-            reports::signer(&carrier.rules, &record)
+            release.name(),
+            reports::signer_name(&process.rules, &release)
         );
-        stock.versions.add(record.clone()).map_err(full)?;
+        store.releases.add(release.clone()).map_err(storage_error)?;
     }
-    stock.offer(&image.name, now.steady);
-    stock.settle(&carrier.rules, &carrier.orders, now);
-    carrier.is_changed = true;
-    let missing = stock.missing(&image.name).map_err(full)?;
-    Ok(Response::json(&missing.map_or(Lacks::Unknown, |missing| {
-        Lacks::Blocks(numbers::write(missing))
-    })))
+    store.mark_uploading(&image.name, now.monotonic);
+    store.reconcile(&process.rules, &process.inputs, now);
+    process.needs_reconcile = true;
+    let missing = store.missing_blocks(&image.name).map_err(storage_error)?;
+    Ok(HttpResponse::json(
+        &missing.map_or(MissingImageData::Unknown, |missing| {
+            MissingImageData::Blocks(numbers::encode(missing))
+        }),
+    ))
 }
 
 /// Runs the checks that do not need the image: signature, variables, name conflicts and clock skew.
-fn admitted(carrier: &Carrier, who: &Who, record: Record, now: Now) -> Result<Record, Refused> {
-    let said = &record.said;
-    if !record.is_by(&who.key) || carrier.rules.who(&said.key) != Some(who) {
+fn validate_release(
+    process: &DistributionProcess,
+    signer: &AuthorizedSigner,
+    release: SignedRelease,
+    now: ClockReading,
+) -> Result<SignedRelease, RequestRejection> {
+    let manifest = &release.manifest;
+    if !release.is_signed_by(&signer.key) || process.rules.find_signer(&manifest.key) != Some(signer) {
         return Err((
             403,
             "the release manifest and the request are signed with different keys; sign both with the same \
@@ -207,86 +245,88 @@ fn admitted(carrier: &Carrier, who: &Who, record: Record, now: Now) -> Result<Re
                 .into(),
         ));
     }
-    if !who.is_owner() {
-        record.is_plain().map_err(|why| (403, why))?;
-        if let Some((name, why)) = release_variables::violations(&record).next() {
+    if !signer.is_owner() {
+        release.check_shell_safe().map_err(|reason| (403, reason))?;
+        if let Some((name, reason)) = release_variables::violations(&release).next() {
             return Err((
                 403,
-                format!("cannot set variable {name:?} with a deploy key: {why}"),
+                format!("cannot set variable {name:?} with a deploy key: {reason}"),
             ));
         }
     }
-    let twin = carrier
-        .stock
-        .record_of(&record.image().name)
-        .filter(|twin| twin.image().id != record.image().id);
-    match carrier.stock.versions.get(&record.name()).or(twin) {
-        Some(known) if known.says_the_same(&record) => Ok(record),
-        Some(known) => Err((
+    let name_collision = process
+        .store
+        .release_for_image(&release.image().name)
+        .filter(|other| other.image().id != release.image().id);
+    match process.store.releases.get(&release.name()).or(name_collision) {
+        Some(existing) if existing.has_same_content(&release) => Ok(release),
+        Some(existing) => Err((
             409,
             format!(
                 "{} {} already exists with different content (signed by {} at {}); choose another --version",
-                said.application,
-                known.said.version,
-                reports::signer(&carrier.rules, known),
-                Date::from_seconds(known.said.signed as i64)
+                manifest.application,
+                existing.manifest.version,
+                reports::signer_name(&process.rules, existing),
+                UtcDateTime::from_seconds(existing.manifest.signed_at as i64)
             ),
         )),
-        None if said.signed.abs_diff(now.wall / 1000) > CLOCKS => {
-            let (here, skew) = (
-                &carrier.settings.hostname,
-                units::seconds(said.signed.abs_diff(now.wall / 1000)),
+        None if manifest.signed_at.abs_diff(now.wall / 1000) > MAX_CLOCK_SKEW_SECS => {
+            let (hostname, skew) = (
+                &process.settings.hostname,
+                units::seconds(manifest.signed_at.abs_diff(now.wall / 1000)),
             );
             Err((
                 403,
-                format!("the local clock and the clock of {here} differ by {skew}; synchronize them"),
+                format!("the local clock and the clock of {hostname} differ by {skew}; synchronize them"),
             ))
         }
-        None => Ok(record),
+        None => Ok(release),
     }
 }
 
-pub(super) fn blocks(
-    carrier: &mut Carrier,
+pub(super) fn handle_block_upload(
+    process: &mut DistributionProcess,
     image: &str,
-    request: &Request,
-    now: Now,
-) -> Result<Response, Refused> {
-    who(carrier, application_of(image).unwrap_or_default(), request, now)?;
-    carrier.stock.offer(image, now.steady);
-    carrier
-        .received
-        .spend(request.body.len(), carrier.rules.rate(), now.steady);
-    match carrier.stock.write(image, &request.body, now.steady) {
-        Ok(true) => Ok(Response::json(&carrier.received.pause(now.steady))),
+    request: &HttpRequest,
+    now: ClockReading,
+) -> Result<HttpResponse, RequestRejection> {
+    authorize_request(process, application_of(image).unwrap_or_default(), request, now)?;
+    process.store.mark_uploading(image, now.monotonic);
+    process
+        .receive_limiter
+        .record_transfer(request.body.len(), process.rules.rate(), now.monotonic);
+    match process.store.write_blocks(image, &request.body, now.monotonic) {
+        Ok(true) => Ok(HttpResponse::json(
+            &process.receive_limiter.delay_ms(now.monotonic),
+        )),
         Ok(false) => Err((
             422,
             "an uploaded block does not match its checksum; deploy again".into(),
         )),
-        Err(why) => Err((507, format!("{}: {why}", carrier.settings.hostname))),
+        Err(reason) => Err((507, format!("{}: {reason}", process.settings.hostname))),
     }
 }
 
-pub(super) fn follow(
-    carrier: &mut Carrier,
+pub(super) fn handle_rollout_status(
+    process: &mut DistributionProcess,
     [application, version]: [&&str; 2],
-    request: &Request,
-    now: Now,
-) -> Result<Response, Refused> {
-    who(carrier, application, request, now)?;
-    let record = carrier
-        .stock
-        .versions
+    request: &HttpRequest,
+    now: ClockReading,
+) -> Result<HttpResponse, RequestRejection> {
+    authorize_request(process, application, request, now)?;
+    let release = process
+        .store
+        .releases
         .get(&format!("{application}/{version}"))
         .cloned();
-    let record = record.ok_or((
+    let release = release.ok_or((
         404,
         "this node does not have the requested version; `verwalter images` lists the deployed versions"
             .to_string(),
     ))?;
-    let mut course = reports::course(carrier, &record);
-    if record.is_configuration() {
-        configuration::complete_status(carrier, &record, &mut course);
+    let mut status = reports::rollout_status(process, &release);
+    if release.is_configuration() {
+        configuration::complete_status(process, &release, &mut status);
     }
-    Ok(Response::json(&course))
+    Ok(HttpResponse::json(&status))
 }

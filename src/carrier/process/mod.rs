@@ -18,161 +18,164 @@ use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::net::UnixStream;
 
-use super::accept::Rules;
-use super::exchange::{Ask, Exchange};
-use super::lines::{Known, Lines, Orders, Settings};
-use super::pace::Pace;
-use super::record::Record;
-use super::stock::configuration::Installer;
-use super::stock::keeping::Keeping;
-use super::stock::revocations::Revocations;
-use super::stock::scheduled::Scheduled;
-use super::stock::Stock;
-use super::volumes::{self, PersistentConfigs};
-use super::PIECE;
-use crate::cluster::{Clock, Keys, Now};
-use crate::http::{self, CallId, Client, Id, Limits, Server};
-use crate::sys::poller::{Events, Interest, Poller};
+use super::accept::AcceptRules;
+use super::exchange::{DistributionRequest, ImageExchange};
+use super::lines::{DistributionInputs, DistributionReport, DistributionSettings, JsonLineChannel};
+use super::pace::TransferRateLimiter;
+use super::record::SignedRelease;
+use super::stock::configuration::ConfigInstaller;
+use super::stock::keeping::ImageRetention;
+use super::stock::revocations::PendingKeyRevocations;
+use super::stock::scheduled::ScheduleImageReader;
+use super::stock::ImageStore;
+use super::volumes::{self, PersistentVolumeConfigs};
+use super::MAX_BATCH_BYTES;
+use crate::cluster::{ClockReading, ClusterKeyring, DualClock};
+use crate::http::{self, HttpClient, HttpConnectionId, HttpLimits, HttpRequestId, HttpServer};
+use crate::sys::poller::{EpollEventBuffer, EpollPoller, PollInterest};
 use crate::sys::{descriptors, inheritance, memory, random};
 
 /// Program name that makes the verwalter executable run as the distribution process.
-pub const NAME: &str = "verwalter-carrier";
+pub const PROCESS_NAME: &str = "verwalter-carrier";
 /// File descriptor of the inherited socket that connects to the verwalter daemon.
-pub const SOCKET: i32 = 3;
+pub const DAEMON_SOCKET_FD: i32 = 3;
 
 /// Poller token of the socket that connects to the verwalter daemon.
-const VERWALTER: u64 = 1;
-const SERVER: u8 = 1;
-const CLIENT: u8 = 2;
+const DAEMON_TOKEN: u64 = 1;
+const SERVER_POLLER_ID: u8 = 1;
+const CLIENT_POLLER_ID: u8 = 2;
 /// Delay before writing to the daemon socket again when it is full.
-const AGAIN: u64 = 100;
+const FLUSH_RETRY_INTERVAL_MS: u64 = 100;
 /// Maximum size of a request body. Every connection may buffer this much before its request is authenticated.
-const REQUEST: usize = 2 * PIECE;
+const MAX_BODY_BYTES: usize = 2 * MAX_BATCH_BYTES;
 
 /// Amount of freed memory that the allocator keeps for reuse while the process is busy.
-const FREED: i32 = 16 << 20;
+const RETAINED_HEAP_BYTES: i32 = 16 << 20;
 /// Idle time after which caches are dropped and free memory is returned to the kernel.
-const REST: u64 = 3000;
+const IDLE_TRIM_DELAY_MS: u64 = 3000;
 
 /// The state of the distribution process.
-struct Carrier {
-    settings: Settings,
-    clock: Clock,
-    poller: Poller,
-    server: Server,
-    client: Client,
-    lines: Lines,
-    keys: Keys,
-    rules: Rules,
+struct DistributionProcess {
+    settings: DistributionSettings,
+    clock: DualClock,
+    poller: EpollPoller,
+    server: HttpServer,
+    client: HttpClient,
+    daemon_channel: JsonLineChannel,
+    keys: ClusterKeyring,
+    rules: AcceptRules,
     /// The error from the last attempt to reload the rules or the cluster keys.
     rules_error: Option<String>,
-    orders: Orders,
-    stock: Stock,
-    installer: Installer,
-    keeping: Keeping,
-    revocations: Revocations,
-    persistent: PersistentConfigs,
-    scheduled: Scheduled,
-    exchange: Exchange,
-    questions: BTreeMap<CallId, Ask>,
-    uploads: entry::Uploads,
+    inputs: DistributionInputs,
+    store: ImageStore,
+    installer: ConfigInstaller,
+    retention: ImageRetention,
+    revocations: PendingKeyRevocations,
+    persistent_configs: PersistentVolumeConfigs,
+    schedule_reader: ScheduleImageReader,
+    exchange: ImageExchange,
+    pending_requests: BTreeMap<HttpRequestId, DistributionRequest>,
+    uploads: entry::PendingIndexUploads,
     /// For each application, the newest release that was rejected or replaced, with the reason.
-    refusals: BTreeMap<String, (Record, String)>,
+    rejected_releases: BTreeMap<String, (SignedRelease, String)>,
     /// Block responses that are still being sent, each with a flag that is true for a peer in another zone.
-    sending: Vec<(Id, bool)>,
-    sent: Pace,
-    received: Pace,
+    active_block_responses: Vec<(HttpConnectionId, bool)>,
+    send_limiter: TransferRateLimiter,
+    receive_limiter: TransferRateLimiter,
     /// Whether the set of wanted images must be recomputed because one of its inputs has changed.
-    is_changed: bool,
-    said: Option<Known>,
+    needs_reconcile: bool,
+    last_report: Option<DistributionReport>,
 }
 
 /// Runs the distribution process until the verwalter daemon exits. Returns the exit code.
 pub fn main() -> i32 {
     let settings = std::env::args().nth(1).unwrap_or_default();
-    let carrier = serde_json::from_str(&settings)
+    let process = serde_json::from_str(&settings)
         .map_err(|e| format!("this internal process must be started by the verwalter daemon (invalid settings argument: {e})"))
-        .and_then(Carrier::start);
-    match carrier.and_then(|mut carrier| carrier.run()) {
+        .and_then(DistributionProcess::start);
+    match process.and_then(|mut process| process.run()) {
         Ok(()) => 0,
-        Err(why) => {
-            log::error!("{why}");
+        Err(error) => {
+            log::error!("{error}");
             1
         }
     }
 }
 
-impl Carrier {
-    fn start(settings: Settings) -> Result<Carrier, String> {
-        let socket = descriptors::inherited(SOCKET)
+impl DistributionProcess {
+    fn start(settings: DistributionSettings) -> Result<DistributionProcess, String> {
+        let socket = descriptors::take_inherited(DAEMON_SOCKET_FD)
             .ok_or("this internal process must be started by the verwalter daemon")?;
-        inheritance::schedule_behind_others();
-        memory::keep_freed(FREED);
-        let text = |e: io::Error| e.to_string();
-        let lines = Lines::new(UnixStream::from(socket)).map_err(text)?;
-        let poller = Poller::new().map_err(text)?;
-        poller.add(&lines, VERWALTER, Interest::Read).map_err(text)?;
-        let rules = Rules::read(&settings)?.ok_or_else(|| {
+        inheritance::lower_priority();
+        memory::retain_freed(RETAINED_HEAP_BYTES);
+        let to_message = |e: io::Error| e.to_string();
+        let daemon_channel = JsonLineChannel::new(UnixStream::from(socket)).map_err(to_message)?;
+        let poller = EpollPoller::new().map_err(to_message)?;
+        poller
+            .add(&daemon_channel, DAEMON_TOKEN, PollInterest::Read)
+            .map_err(to_message)?;
+        let rules = AcceptRules::read(&settings)?.ok_or_else(|| {
             format!(
                 "{} is missing, so this node accepts no deployments; `verwalter init` or `verwalter join` creates it",
-                settings.config.join(super::accept::FILE).display()
+                settings.config.join(super::accept::ACCEPT_FILE).display()
             )
         })?;
-        let keys = Keys::find(settings.key.as_deref())?;
+        let keys = ClusterKeyring::load(settings.key.as_deref())?;
         if keys.all().is_empty() {
             return Err("accepting images requires a cluster key; start verwalter with --cluster-key".into());
         }
-        let limits = Limits {
-            connections: 64,
-            body: REQUEST,
-            body_time: 60_000,
-            ..Limits::default()
+        let limits = HttpLimits {
+            max_connections: 64,
+            max_body_bytes: MAX_BODY_BYTES,
+            body_timeout_ms: 60_000,
+            ..HttpLimits::default()
         };
-        let mut server = Server::new(&poller, SERVER, limits);
+        let mut server = HttpServer::new(&poller, SERVER_POLLER_ID, limits);
         let address = settings.address;
         server.listen(address).map_err(|e| format!("{address}: {e}"))?;
-        server.carry_bulk().map_err(text)?;
+        server.mark_as_bulk_traffic().map_err(to_message)?;
         let dir = settings.storage.join("carry");
-        Ok(Carrier {
-            stock: Stock::open(&dir)?,
-            installer: Installer::open(&dir.join("installed.json")),
-            keeping: Keeping::open(&dir.join("good.json")),
-            revocations: Revocations::open(&dir.join("revoked.json")),
-            persistent: PersistentConfigs::new(),
-            scheduled: Scheduled::new(&settings.schedule),
+        Ok(DistributionProcess {
+            store: ImageStore::open(&dir)?,
+            installer: ConfigInstaller::open(&dir.join("installed.json")),
+            retention: ImageRetention::open(&dir.join("good.json")),
+            revocations: PendingKeyRevocations::open(&dir.join("revoked.json")),
+            persistent_configs: PersistentVolumeConfigs::new(),
+            schedule_reader: ScheduleImageReader::new(&settings.schedule),
             settings,
-            clock: Clock::default(),
-            client: Client::new(&poller, CLIENT),
+            clock: DualClock::default(),
+            client: HttpClient::new(&poller, CLIENT_POLLER_ID),
             poller,
             server,
-            lines,
+            daemon_channel,
             keys,
             rules,
             rules_error: None,
-            orders: Orders::default(),
-            exchange: Exchange::new(u64::from_ne_bytes(random::bytes().map_err(text)?)),
-            questions: BTreeMap::new(),
-            uploads: entry::Uploads::default(),
-            refusals: BTreeMap::new(),
-            sending: Vec::new(),
-            sent: Pace::default(),
-            received: Pace::default(),
-            is_changed: true,
-            said: None,
+            inputs: DistributionInputs::default(),
+            exchange: ImageExchange::new(u64::from_ne_bytes(random::bytes().map_err(to_message)?)),
+            pending_requests: BTreeMap::new(),
+            uploads: entry::PendingIndexUploads::default(),
+            rejected_releases: BTreeMap::new(),
+            active_block_responses: Vec::new(),
+            send_limiter: TransferRateLimiter::default(),
+            receive_limiter: TransferRateLimiter::default(),
+            needs_reconcile: true,
+            last_report: None,
         })
     }
 
     fn run(&mut self) -> Result<(), String> {
-        let mut events = Events::new();
+        let mut events = EpollEventBuffer::new();
         // The next time at which `tick` must run even if no event occurs.
         let mut due = None;
-        let mut rest_at = None;
+        let mut trim_at = None;
         loop {
-            let behind = (!self.lines.flush()).then(|| self.clock.read().steady + AGAIN);
+            let flush_at =
+                (!self.daemon_channel.flush()).then(|| self.clock.read().monotonic + FLUSH_RETRY_INTERVAL_MS);
             let deadlines = [
                 due,
-                rest_at,
-                behind,
+                trim_at,
+                flush_at,
                 self.server.deadline(),
                 self.client.deadline(),
             ];
@@ -180,133 +183,149 @@ impl Carrier {
                 .poller
                 .wait(&mut events, deadlines.into_iter().flatten().min());
             waited.map_err(|e| format!("epoll: {e}"))?;
-            if events.iter().any(|event| event.token == VERWALTER) {
-                match self.lines.last() {
-                    Ok(Some(orders)) => self.obey(orders),
+            if events.iter().any(|event| event.token == DAEMON_TOKEN) {
+                match self.daemon_channel.receive_latest() {
+                    Ok(Some(inputs)) => self.apply_inputs(inputs),
                     Ok(None) => {}
                     // The daemon has exited. After a restart, it spawns a new distribution process.
                     Err(_) => return Ok(()),
                 }
             }
             // Wait for the daemon's first message, because the needed images are unknown until then.
-            if self.orders == Orders::default() {
+            if self.inputs == DistributionInputs::default() {
                 continue;
             }
             let now = self.clock.read();
             // Most iterations only transfer part of a request or response, and do not need a `tick`.
-            if self.converse(&events, now) || self.is_changed || due.is_some_and(|at| at <= now.steady) {
-                (due, rest_at) = (self.think(now), Some(now.steady + REST));
-            } else if rest_at.take_if(|at| *at <= now.steady).is_some() {
-                self.stock.layouts.forget();
+            if self.handle_http_events(&events, now)
+                || self.needs_reconcile
+                || due.is_some_and(|at| at <= now.monotonic)
+            {
+                (due, trim_at) = (self.tick(now), Some(now.monotonic + IDLE_TRIM_DELAY_MS));
+            } else if trim_at.take_if(|at| *at <= now.monotonic).is_some() {
+                self.store.indexes.clear_cache();
                 // If this fails, the process simply keeps the memory.
-                let _ = memory::give_back();
+                let _ = memory::release_unused();
             }
         }
     }
 
-    fn obey(&mut self, orders: Orders) {
-        if orders.needed != self.orders.needed {
-            self.stock.versions.reconsider();
+    fn apply_inputs(&mut self, inputs: DistributionInputs) {
+        if inputs.needed_images != self.inputs.needed_images {
+            self.store.releases.clear_declined();
         }
-        for machine in orders.silent.difference(&self.orders.silent) {
-            self.exchange.probe(machine);
+        for node in inputs
+            .unreachable_nodes
+            .difference(&self.inputs.unreachable_nodes)
+        {
+            self.exchange.probe(node);
         }
-        self.orders = orders;
-        self.exchange.meet(&self.orders.machines);
-        self.renew();
-        self.is_changed = true;
+        self.inputs = inputs;
+        self.exchange.set_peers(&self.inputs.peers);
+        self.reload_rules_and_keys();
+        self.needs_reconcile = true;
     }
 
     /// Reloads the rules and the cluster keys. After an error, the previous ones stay active.
-    fn renew(&mut self) {
-        self.rules_error = self.keys.renew().err();
-        let rules = Rules::read(&self.settings).unwrap_or_else(|why| {
-            self.rules_error = Some(why);
+    fn reload_rules_and_keys(&mut self) {
+        self.rules_error = self.keys.reload().err();
+        let rules = AcceptRules::read(&self.settings).unwrap_or_else(|error| {
+            self.rules_error = Some(error);
             None
         });
         let rules = rules.unwrap_or_else(|| self.rules.with_current_keys(&self.settings));
         if rules != self.rules {
             self.revocations.update(self.rules.grants(), &rules.grants());
-            (self.rules, self.is_changed) = (rules, true);
-            self.refusals.clear();
-            self.stock.versions.reconsider();
-            self.exchange.meet(&self.orders.machines);
+            (self.rules, self.needs_reconcile) = (rules, true);
+            self.rejected_releases.clear();
+            self.store.releases.clear_declined();
+            self.exchange.set_peers(&self.inputs.peers);
         }
     }
 
     /// Processes completed responses and incoming requests. Returns whether there were any.
-    fn converse(&mut self, events: &Events, now: Now) -> bool {
-        let mut has_happened = false;
-        self.client.turn(events);
-        while let Some((id, answer)) = self.client.result() {
-            questions::answered(self, id, answer, now);
-            has_happened = true;
+    fn handle_http_events(&mut self, events: &EpollEventBuffer, now: ClockReading) -> bool {
+        let mut has_handled = false;
+        self.client.process_events(events);
+        while let Some((id, response)) = self.client.next_result() {
+            questions::handle_response(self, id, response, now);
+            has_handled = true;
         }
-        self.server.turn(events);
-        while let Some((id, event)) = self.server.event() {
-            if let http::Event::Request(request) = event {
-                answers::answer(self, id, &request, now);
-                has_happened = true;
+        self.server.process_events(events);
+        while let Some((id, event)) = self.server.next_event() {
+            if let http::HttpServerEvent::Request(request) = event {
+                answers::handle_request(self, id, &request, now);
+                has_handled = true;
             }
         }
-        has_happened
+        has_handled
     }
 
     /// Recomputes which images this node should store.
-    fn settle(&mut self, now: Now) {
-        self.is_changed = false;
-        self.stock.settle(&self.rules, &self.orders, now);
+    fn reconcile(&mut self, now: ClockReading) {
+        self.needs_reconcile = false;
+        self.store.reconcile(&self.rules, &self.inputs, now);
     }
 
     /// Advances downloads, retention and configuration installation, then sends requests and reports.
     ///
     /// Returns the time at which it must be called again.
-    fn think(&mut self, now: Now) -> Option<u64> {
-        let is_due = |at: Option<u64>| at.is_some_and(|at| at <= now.steady);
-        let is_changed = self.is_changed || self.stock.is_due(now.steady) || is_due(self.keeping.deadline());
-        if is_changed {
-            self.settle(now);
+    fn tick(&mut self, now: ClockReading) -> Option<u64> {
+        let is_due = |at: Option<u64>| at.is_some_and(|at| at <= now.monotonic);
+        let must_reconcile =
+            self.needs_reconcile || self.store.is_due(now.monotonic) || is_due(self.retention.deadline());
+        if must_reconcile {
+            self.reconcile(now);
         }
-        let runs = reports::runs(self);
-        if is_changed {
-            self.keeping.watch(&self.stock, &runs, now.steady);
+        let active_versions = reports::active_versions(self);
+        if must_reconcile {
+            self.retention
+                .update_known_good(&self.store, &active_versions, now.monotonic);
             // Update the retention lists before an image gets its final name, because an operator may run
             // `lithos_clean` at any time.
-            self.is_changed |= self
-                .keeping
-                .turn(&self.stock, &self.rules, &self.scheduled, now.steady);
+            self.needs_reconcile |= self.retention.collect_garbage(
+                &self.store,
+                &self.rules,
+                &self.schedule_reader,
+                now.monotonic,
+            );
         }
-        let (has_more, has_finished) = self.stock.work(now.steady);
-        self.is_changed |= has_finished;
-        if is_changed || has_finished {
-            volumes::update(&mut self.persistent, &self.stock);
+        let (has_more, has_finished) = self.store.advance_assemblies(now.monotonic);
+        self.needs_reconcile |= has_finished;
+        if must_reconcile || has_finished {
+            volumes::update(&mut self.persistent_configs, &self.store);
         }
-        if !self.exchange.awaits_versions() && self.installer.turn(&self.stock, &self.rules, now.steady) {
-            self.renew();
-            self.is_changed = true;
+        if !self.exchange.is_fetching_manifests()
+            && self
+                .installer
+                .install_pending(&self.store, &self.rules, now.monotonic)
+        {
+            self.reload_rules_and_keys();
+            self.needs_reconcile = true;
         }
         // Read the clock again, because the disk operations above can be slow.
         let now = self.clock.read();
-        let news = reports::news(self, runs, now);
-        self.exchange.set_ours(news);
-        self.exchange.pause(now.steady + self.received.pause(now.steady));
-        for ask in self.exchange.next(&self.stock, now.steady) {
-            questions::ask(self, ask, now);
+        let announcement = reports::build_announcement(self, active_versions, now);
+        self.exchange.set_announcement(announcement);
+        self.exchange
+            .pause_downloads(now.monotonic + self.receive_limiter.delay_ms(now.monotonic));
+        for request in self.exchange.next_requests(&self.store, now.monotonic) {
+            questions::send_request(self, request, now);
         }
-        let known = Some(reports::known(self));
+        let report = Some(reports::build_report(self));
         // Delay the first report until every peer has been contacted. Until then, the daemon's report from
         // the previous distribution process is more accurate.
-        let is_early = self.said.is_none() && self.exchange.unheard().next().is_some();
-        if known != self.said && !is_early {
-            self.lines.send(&known);
-            self.said = known;
+        let is_early = self.last_report.is_none() && self.exchange.pending_peers().next().is_some();
+        if report != self.last_report && !is_early {
+            self.daemon_channel.send(&report);
+            self.last_report = report;
         }
         let times = [
-            (has_more || self.is_changed).then_some(now.steady),
+            (has_more || self.needs_reconcile).then_some(now.monotonic),
             self.exchange.deadline(),
-            self.stock.deadline(),
-            self.keeping.deadline(),
-            self.installer.deadline().filter(|at| *at > now.steady),
+            self.store.deadline(),
+            self.retention.deadline(),
+            self.installer.deadline().filter(|at| *at > now.monotonic),
         ];
         times.into_iter().flatten().min()
     }

@@ -2,207 +2,250 @@
 
 use std::io;
 
-use super::{reports, Carrier};
-use crate::carrier::exchange::{Ask, Came};
-use crate::carrier::record::Record;
+use super::{reports, DistributionProcess};
+use crate::carrier::exchange::{DistributionRequest, PeerRequestOutcome};
+use crate::carrier::record::SignedRelease;
 use crate::carrier::{numbers, pass};
-use crate::cluster::{pass as cluster, remote, Now};
-use crate::http::{Answer, Call, CallId, Method};
-use crate::image::description::LONGEST;
-use crate::image::layout::Layout;
+use crate::cluster::{pass as cluster, remote, ClockReading};
+use crate::http::{HttpMethod, HttpRequestId, OutgoingHttpRequest, ReceivedHttpResponse};
+use crate::image::description::MAX_DESCRIPTION_BYTES;
+use crate::image::layout::ImageLayout;
 use crate::sys::random;
 
 /// Maximum number of missing blocks listed in one request. The peer chooses which of them to send.
-const OFFERED: usize = 32 << 10;
+const MAX_REQUESTED_BLOCKS: usize = 32 << 10;
 /// Time without data from a peer after which a request fails.
-const SILENCE: u64 = 5000;
+const PEER_IDLE_TIMEOUT_MS: u64 = 5000;
 /// Lifetime of the authorization token in a request to a peer.
-const VALID: u64 = 60;
+const AUTH_TOKEN_LIFETIME_SECS: u64 = 60;
 
-fn path(ask: &Ask) -> String {
-    match ask {
-        Ask::News(..) => "/v1/news".into(),
-        Ask::Version(_, name) => format!("/v1/version/{name}"),
-        Ask::Index(_, image) => format!("/v1/index/{image}"),
-        Ask::Blocks(_, image, share) if share.is_far => format!("/v1/far/{image}"),
-        Ask::Blocks(_, image, _) => format!("/v1/blocks/{image}"),
+fn request_path(request: &DistributionRequest) -> String {
+    match request {
+        DistributionRequest::Announce(..) => "/v1/news".into(),
+        DistributionRequest::Manifest(_, name) => format!("/v1/version/{name}"),
+        DistributionRequest::Index(_, image) => format!("/v1/index/{image}"),
+        DistributionRequest::Blocks(_, image, shard) if shard.is_cross_zone => format!("/v1/far/{image}"),
+        DistributionRequest::Blocks(_, image, _) => format!("/v1/blocks/{image}"),
     }
 }
 
-pub(super) fn ask(carrier: &mut Carrier, request: Ask, now: Now) {
+pub(super) fn send_request(
+    process: &mut DistributionProcess,
+    request: DistributionRequest,
+    now: ClockReading,
+) {
     let (method, body, limit) = match &request {
-        Ask::News(..) => (
-            Method::Post,
-            serde_json::to_vec(carrier.exchange.ours()).unwrap_or_default(),
-            super::REQUEST,
+        DistributionRequest::Announce(..) => (
+            HttpMethod::Post,
+            serde_json::to_vec(process.exchange.local_announcement()).unwrap_or_default(),
+            super::MAX_BODY_BYTES,
         ),
-        Ask::Version(..) => (Method::Get, Vec::new(), super::REQUEST),
-        Ask::Index(..) => (Method::Get, Vec::new(), LONGEST),
-        Ask::Blocks(_, image, share) => {
-            let wanted = share.among(carrier.stock.missing(image).ok().flatten().unwrap_or_default());
-            if wanted.is_empty() {
-                return carrier.exchange.done(&request, Came::Nothing, now.steady);
+        DistributionRequest::Manifest(..) => (HttpMethod::Get, Vec::new(), super::MAX_BODY_BYTES),
+        DistributionRequest::Index(..) => (HttpMethod::Get, Vec::new(), MAX_DESCRIPTION_BYTES),
+        DistributionRequest::Blocks(_, image, shard) => {
+            let missing = shard.select_blocks(
+                process
+                    .store
+                    .missing_blocks(image)
+                    .ok()
+                    .flatten()
+                    .unwrap_or_default(),
+            );
+            if missing.is_empty() {
+                return process.exchange.complete_request(
+                    &request,
+                    PeerRequestOutcome::NotAvailable,
+                    now.monotonic,
+                );
             }
-            let from =
-                random::bytes().map_or(0, usize::from_ne_bytes) % wanted.len().div_ceil(OFFERED) * OFFERED;
+            let from = random::bytes().map_or(0, usize::from_ne_bytes)
+                % missing.len().div_ceil(MAX_REQUESTED_BLOCKS)
+                * MAX_REQUESTED_BLOCKS;
             (
-                Method::Post,
-                numbers::write(wanted.into_iter().skip(from).take(OFFERED)).into_bytes(),
-                super::REQUEST,
+                HttpMethod::Post,
+                numbers::encode(missing.into_iter().skip(from).take(MAX_REQUESTED_BLOCKS)).into_bytes(),
+                super::MAX_BODY_BYTES,
             )
         }
     };
     let (Some(address), Some(key)) = (
-        carrier.exchange.address(request.machine()),
-        carrier.keys.all().first(),
+        process.exchange.address(request.peer_name()),
+        process.keys.all().first(),
     ) else {
-        return carrier.exchange.done(&request, Came::Silence, now.steady);
+        return process
+            .exchange
+            .complete_request(&request, PeerRequestOutcome::Unreachable, now.monotonic);
     };
-    let path = path(&request);
-    let asked = cluster::Asked {
+    let path = request_path(&request);
+    let signed_parts = cluster::SignedRequestParts {
         method: &method.to_string(),
         path: &path,
         body: &body,
     };
-    let pass = cluster::for_request(key, asked, &(now.wall / 1000 + VALID).to_string());
-    let call = Call::new(method, address, &path).header("Authorization", &pass);
+    let token = cluster::sign_request(
+        key,
+        signed_parts,
+        &(now.wall / 1000 + AUTH_TOKEN_LIFETIME_SECS).to_string(),
+    );
+    let call = OutgoingHttpRequest::new(method, address, &path).header("Authorization", &token);
     let call = call
         .body("application/octet-stream", body)
-        .limit(limit)
-        .silence(SILENCE);
-    carrier.questions.insert(carrier.client.send(call), request);
+        .max_response_bytes(limit)
+        .idle_timeout_ms(PEER_IDLE_TIMEOUT_MS);
+    process
+        .pending_requests
+        .insert(process.client.send(call), request);
 }
 
-pub(super) fn answered(carrier: &mut Carrier, id: CallId, answer: io::Result<Answer>, now: Now) {
-    let Some(ask) = carrier.questions.remove(&id) else {
+pub(super) fn handle_response(
+    process: &mut DistributionProcess,
+    id: HttpRequestId,
+    response: io::Result<ReceivedHttpResponse>,
+    now: ClockReading,
+) {
+    let Some(request) = process.pending_requests.remove(&id) else {
         return;
     };
-    let came = match answer {
-        Err(_) => Came::Silence,
-        Ok(answer) => match answer.status {
-            200 => learn(carrier, &ask, &answer.body, now).unwrap_or_else(|why| {
+    let outcome = match response {
+        Err(_) => PeerRequestOutcome::Unreachable,
+        Ok(response) => match response.status {
+            200 => apply_response(process, &request, &response.body, now).unwrap_or_else(|reason| {
                 log::warn!(
-"discarding invalid deployment data from node {}: {why}; if this repeats, check the disk \
-                     and the verwalter version of that node", ask.machine());
-                Came::Wrong
+"discarding invalid deployment data from node {}: {reason}; if this repeats, check the disk \
+                     and the verwalter version of that node", request.peer_name());
+                PeerRequestOutcome::Corrupt
             }),
-            404 => Came::Nothing,
-            503 => Came::Busy,
+            404 => PeerRequestOutcome::NotAvailable,
+            503 => PeerRequestOutcome::Busy,
             _ => {
                 log::warn!(
                     "cannot fetch deployment data from node {} (retrying automatically); that node \
                      responded: {}",
-                    ask.machine(),
-                    remote::refusal(&answer)
+                    request.peer_name(),
+                    remote::error_message(&response)
                 );
-                Came::Silence
+                PeerRequestOutcome::Unreachable
             }
         },
     };
-    carrier.exchange.done(&ask, came, now.steady);
+    process
+        .exchange
+        .complete_request(&request, outcome, now.monotonic);
 }
 
 /// Verifies a response and stores its content. Returns an error if the content is invalid.
-fn learn(carrier: &mut Carrier, ask: &Ask, body: &[u8], now: Now) -> Result<Came, String> {
-    let body = match ask {
-        Ask::Index(..) | Ask::Blocks(..) => Some(body),
-        Ask::News(..) | Ask::Version(..) => pass::open(carrier.keys.all(), &path(ask), body),
+fn apply_response(
+    process: &mut DistributionProcess,
+    request: &DistributionRequest,
+    body: &[u8],
+    now: ClockReading,
+) -> Result<PeerRequestOutcome, String> {
+    let body = match request {
+        DistributionRequest::Index(..) | DistributionRequest::Blocks(..) => Some(body),
+        DistributionRequest::Announce(..) | DistributionRequest::Manifest(..) => {
+            pass::verify_response_mac(process.keys.all(), &request_path(request), body)
+        }
     };
     // An invalid MAC does not ban the peer, because a rotation of the cluster key may be in progress.
     let Some(body) = body else {
-        return Ok(Came::Silence);
+        return Ok(PeerRequestOutcome::Unreachable);
     };
     // A local write error, such as a full disk, is not the peer's fault. The request is retried later.
-    let kept = |result: Result<(), String>| {
+    let storage_outcome = |result: Result<(), String>| {
         result
-            .inspect_err(|why| log::error!("{why}"))
-            .map_or(Came::Nothing, |()| Came::Good)
+            .inspect_err(|reason| log::error!("{reason}"))
+            .map_or(PeerRequestOutcome::NotAvailable, |()| PeerRequestOutcome::Success)
     };
-    match ask {
-        Ask::News(..) => carrier
+    match request {
+        DistributionRequest::Announce(..) => process
             .exchange
-            .heard(serde_json::from_slice(body).map_err(|e| e.to_string())?),
-        Ask::Version(_, name) => {
-            let record = Record::read(&String::from_utf8_lossy(body))?;
-            let is_forged = carrier
+            .receive_announcement(serde_json::from_slice(body).map_err(|e| e.to_string())?),
+        DistributionRequest::Manifest(_, name) => {
+            let release = SignedRelease::parse(&String::from_utf8_lossy(body))?;
+            let is_forged = process
                 .rules
-                .who(&record.said.key)
-                .is_some_and(|who| !record.is_by(&who.key));
-            if record.name() != *name || is_forged {
+                .find_signer(&release.manifest.key)
+                .is_some_and(|signer| !release.is_signed_by(&signer.key));
+            if release.name() != *name || is_forged {
                 return Err(format!(
                     "the manifest received for release {name} belongs to another version or is forged"
                 ));
             }
-            return Ok(kept(version(carrier, record)));
+            return Ok(storage_outcome(store_release(process, release)));
         }
-        Ask::Index(_, name) => {
-            let layout = Layout::read(&String::from_utf8_lossy(body))?;
-            let Some(record) = carrier.stock.record_of(name) else {
-                return Ok(Came::Nothing);
+        DistributionRequest::Index(_, name) => {
+            let layout = ImageLayout::parse(&String::from_utf8_lossy(body))?;
+            let Some(release) = process.store.release_for_image(name) else {
+                return Ok(PeerRequestOutcome::NotAvailable);
             };
-            if layout.id != record.image().id {
+            if layout.id != release.image().id {
                 return Err(format!(
                     "the index received for image {name} belongs to another image"
                 ));
             }
-            carrier.is_changed = true;
-            return Ok(kept(carrier.stock.layouts.add(record.image(), &layout)));
+            process.needs_reconcile = true;
+            return Ok(storage_outcome(
+                process.store.indexes.add(release.image(), &layout),
+            ));
         }
-        Ask::Blocks(_, name, _) => {
-            carrier
-                .received
-                .spend(body.len(), carrier.rules.rate(), now.steady);
+        DistributionRequest::Blocks(_, name, _) => {
+            process
+                .receive_limiter
+                .record_transfer(body.len(), process.rules.rate(), now.monotonic);
             // Disk errors are ignored here because the image's status reports them.
-            if carrier.stock.write(name, body, now.steady) == Ok(false) {
+            if process.store.write_blocks(name, body, now.monotonic) == Ok(false) {
                 return Err(format!(
                     "a block received for image {name} does not match its checksum"
                 ));
             }
         }
     }
-    Ok(Came::Good)
+    Ok(PeerRequestOutcome::Success)
 }
 
-fn version(carrier: &mut Carrier, record: Record) -> Result<(), String> {
-    let (said, versions) = (&record.said, &mut carrier.stock.versions);
-    if record.is_configuration() && !carrier.rules.is_by_owner(&record) {
-        let why = format!(
+fn store_release(process: &mut DistributionProcess, release: SignedRelease) -> Result<(), String> {
+    let (manifest, versions) = (&release.manifest, &mut process.store.releases);
+    if release.is_configuration() && !process.rules.is_signed_by_owner(&release) {
+        let reason = format!(
             "rejected configuration {}: key {} is not listed under `owners` in accept.yaml; \
                  deploy it again with an owner's key",
-            said.version, said.key
+            manifest.version, manifest.key
         );
-        versions.decline(&record);
-        if carrier
-            .refusals
-            .get(&said.application)
-            .is_none_or(|(other, _)| other.age() < record.age())
+        versions.decline(&release);
+        if process
+            .rejected_releases
+            .get(&manifest.application)
+            .is_none_or(|(other, _)| other.recency() < release.recency())
         {
-            carrier.refusals.insert(said.application.clone(), (record, why));
+            process
+                .rejected_releases
+                .insert(manifest.application.clone(), (release, reason));
         }
         return Ok(());
     }
-    if let Some(ours) = versions.get(&record.name()) {
-        if ours.mark() <= record.mark() {
+    if let Some(existing) = versions.get(&release.name()) {
+        if existing.precedence_key() <= release.precedence_key() {
             return Err(format!(
                 "the manifest received for release {} differs from the announced one",
-                record.name()
+                release.name()
             ));
         }
-        if !ours.says_the_same(&record) {
-            let why = format!(
+        if !existing.has_same_content(&release) {
+            let reason = format!(
                 "{} {} was deployed twice, and the earlier deployment by {} is used; deploy {} again with \
                  another --version",
-                said.application,
-                said.version,
-                reports::signer(&carrier.rules, &record),
-                ours.image().name
+                manifest.application,
+                manifest.version,
+                reports::signer_name(&process.rules, &release),
+                existing.image().name
             );
-            log::error!("{why}");
-            carrier
-                .refusals
-                .insert(said.application.clone(), (Record::clone(ours), why));
+            log::error!("{reason}");
+            process.rejected_releases.insert(
+                manifest.application.clone(),
+                (SignedRelease::clone(existing), reason),
+            );
         }
     }
-    carrier.is_changed = true;
-    versions.add(record)
+    process.needs_reconcile = true;
+    versions.add(release)
 }

@@ -5,34 +5,34 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
 
-use super::Carrier;
-use crate::carrier::accept::Rules;
-use crate::carrier::lines::{Known, Note, ReleaseInfo, Role, State};
-use crate::carrier::record::{application_of, Record, CONFIGURATION};
+use super::DistributionProcess;
+use crate::carrier::accept::AcceptRules;
+use crate::carrier::lines::{DistributionReport, ImageDetails, ReleaseInfo, RoleImageUsage, RoleRunState};
+use crate::carrier::record::{application_of, SignedRelease, CONFIGURATION};
 use crate::carrier::release_variables;
-use crate::carrier::told::{Course, Machine, News, Running};
-use crate::cluster::Now;
+use crate::carrier::told::{ActiveVersionStatus, NodeAnnouncement, NodeRolloutStatus, ReleaseRolloutStatus};
+use crate::cluster::ClockReading;
 
 /// Returns the name of the key that signed `release`, or its fingerprint if the key is unknown.
-pub(super) fn signer<'a>(rules: &'a Rules, record: &'a Record) -> &'a str {
+pub(super) fn signer_name<'a>(rules: &'a AcceptRules, release: &'a SignedRelease) -> &'a str {
     rules
-        .who(&record.said.key)
-        .map_or(&record.said.key, |who| &who.name)
+        .find_signer(&release.manifest.key)
+        .map_or(&release.manifest.key, |authorized| &authorized.name)
 }
 
-fn applications(role: &Role) -> impl Iterator<Item = &str> {
+fn applications(role: &RoleImageUsage) -> impl Iterator<Item = &str> {
     role.images.iter().filter_map(|image| application_of(image))
 }
 
 /// Returns, for each application, the newest version that this node's roles use and the worst state among the
 /// roles that use it.
-pub(super) fn runs(carrier: &Carrier) -> BTreeMap<String, Running> {
-    let roles = carrier.orders.roles.values();
+pub(super) fn active_versions(process: &DistributionProcess) -> BTreeMap<String, ActiveVersionStatus> {
+    let roles = process.inputs.roles.values();
     let all: BTreeSet<&str> = roles.clone().flat_map(applications).collect();
     let running = |application: &str| {
         let versions = roles.clone().filter_map(|role| {
             Some((
-                carrier.stock.versions.of_role(application, role)?.age(),
+                process.store.releases.for_role(application, role)?.recency(),
                 &role.state,
                 role.is_observed,
             ))
@@ -40,7 +40,7 @@ pub(super) fn runs(carrier: &Carrier) -> BTreeMap<String, Running> {
         let ((_, version), state, is_observed) = versions.max()?;
         Some((
             application.into(),
-            Running {
+            ActiveVersionStatus {
                 version: version.into(),
                 state: state.clone(),
                 is_observed,
@@ -50,229 +50,268 @@ pub(super) fn runs(carrier: &Carrier) -> BTreeMap<String, Running> {
     all.into_iter().filter_map(running).collect()
 }
 
-pub(super) fn news(carrier: &Carrier, mut runs: BTreeMap<String, Running>, now: Now) -> News {
-    let stock = &carrier.stock;
-    runs.extend(
-        carrier
+pub(super) fn build_announcement(
+    process: &DistributionProcess,
+    mut active: BTreeMap<String, ActiveVersionStatus>,
+    now: ClockReading,
+) -> NodeAnnouncement {
+    let store = &process.store;
+    active.extend(
+        process
             .installer
-            .running(stock)
+            .status(store)
             .map(|running| (CONFIGURATION.into(), running)),
     );
-    let mut news = News {
-        machine: carrier.settings.hostname.clone(),
-        zone: carrier.settings.zone.clone(),
-        takes: stock.takes.clone(),
-        versions: stock.versions.marks().clone(),
-        images: stock.parts(),
-        troubles: stock.troubles(),
-        receives: stock.receives(now.steady),
-        runs,
-        grants: Some(carrier.rules.grants()),
-        activation: Some(carrier.orders.activation.clone()),
-        persistent: carrier.persistent.clone(),
+    let mut announcement = NodeAnnouncement {
+        node: process.settings.hostname.clone(),
+        zone: process.settings.zone.clone(),
+        accepted_applications: store.accepted_applications.clone(),
+        versions: store.releases.precedence_keys().clone(),
+        images: store.available_fractions(),
+        image_errors: store.image_errors(),
+        active_uploads: store.active_uploads(now.monotonic),
+        active_versions: active,
+        grants: Some(process.rules.grants()),
+        activation: Some(process.inputs.activation.clone()),
+        persistent: process.persistent_configs.clone(),
     };
-    for (application, (record, why)) in &carrier.refusals {
+    for (application, (release, reason)) in &process.rejected_releases {
         // Announce the rejection until a newer release is deployed.
-        if stock
-            .versions
-            .of(application)
+        if store
+            .releases
+            .for_application(application)
             .first()
-            .is_none_or(|newest| newest.age() <= record.age())
+            .is_none_or(|newest| newest.recency() <= release.recency())
         {
-            news.troubles.insert(record.image().name.clone(), why.clone());
+            announcement
+                .image_errors
+                .insert(release.image().name.clone(), reason.clone());
         }
     }
-    for image in stock.stalled(now.steady) {
-        news.troubles
-            .extend(stranded(carrier, &image, news.part(&image)).map(|why| (image, why)));
+    for image in store.stalled_images(now.monotonic) {
+        announcement.image_errors.extend(
+            unavailable_image_error(process, &image, announcement.image_fraction(&image))
+                .map(|reason| (image, reason)),
+        );
     }
-    news
+    announcement
 }
 
 /// Returns an error message if no reachable node has the complete `image` or is receiving an upload of it.
-fn stranded(carrier: &Carrier, image: &str, part: f64) -> Option<String> {
-    if carrier
-        .exchange
-        .all()
-        .any(|news| news.part(image) >= 1.0 || news.receives.contains(image))
-    {
+fn unavailable_image_error(process: &DistributionProcess, image: &str, fraction: f64) -> Option<String> {
+    if process.exchange.announcements().any(|announcement| {
+        announcement.image_fraction(image) >= 1.0 || announcement.active_uploads.contains(image)
+    }) {
         return None;
     }
-    let silent = carrier
+    let unreachable = process
         .exchange
-        .silent()
-        .filter(|(_, news)| news.part(image) > part);
-    let silent: Vec<&str> = silent.map(|(name, _)| &**name).collect();
-    let back = if silent.is_empty() {
+        .unreachable_peers()
+        .filter(|(_, announcement)| announcement.image_fraction(image) > fraction);
+    let unreachable: Vec<&str> = unreachable.map(|(name, _)| &**name).collect();
+    let restart_hint = if unreachable.is_empty() {
         String::new()
     } else {
-        format!(", or bring back {}", silent.join(" or "))
+        format!(", or bring back {}", unreachable.join(" or "))
     };
-    let percent = (part * 100.0) as u64;
+    let percent = (fraction * 100.0) as u64;
     Some(format!(
-        "only {percent} % of {image} is on this node, and no reachable node has the rest; deploy it again{back}"
+        "only {percent} % of {image} is on this node, and no reachable node has the rest; deploy it again{restart_hint}"
     ))
 }
 
-pub(super) fn known(carrier: &Carrier) -> Known {
-    let (mut known, stock) = (Known::default(), &carrier.stock);
-    let all: Vec<&News> = carrier.exchange.all().collect();
-    for record in stock
-        .records_of_images()
-        .filter(|record| !record.is_configuration())
+pub(super) fn build_report(process: &DistributionProcess) -> DistributionReport {
+    let (mut report, store) = (DistributionReport::default(), &process.store);
+    let all: Vec<&NodeAnnouncement> = process.exchange.announcements().collect();
+    for release in store
+        .image_releases()
+        .filter(|release| !release.is_configuration())
     {
-        let image = &record.image().name;
-        let parts = all
+        let image = &release.image().name;
+        let fractions = all
             .iter()
-            .filter_map(|news| Some((news.machine.clone(), *news.images.get(image)?)));
-        known.images.insert(image.clone(), parts.collect());
-        let note = Note {
-            version: record.said.version.clone(),
-            by: signer(&carrier.rules, record).into(),
-            kept: stock.path(image).map(|_| carrier.keeping.reason(image)),
+            .filter_map(|announcement| Some((announcement.node.clone(), *announcement.images.get(image)?)));
+        report.images.insert(image.clone(), fractions.collect());
+        let details = ImageDetails {
+            version: release.manifest.version.clone(),
+            by: signer_name(&process.rules, release).into(),
+            retention: store.path(image).map(|_| process.retention.reason(image)),
         };
-        known.notes.insert(image.clone(), note);
+        report.notes.insert(image.clone(), details);
     }
     // Include unreachable nodes, so that a short outage does not hide a release from the scheduler.
-    let ever: Vec<&News> = all
+    let all_nodes: Vec<&NodeAnnouncement> = all
         .into_iter()
-        .chain(carrier.exchange.silent().map(|(_, news)| news))
+        .chain(
+            process
+                .exchange
+                .unreachable_peers()
+                .map(|(_, announcement)| announcement),
+        )
         .collect();
-    for application in stock.versions.applications() {
+    for application in store.releases.applications() {
         if application != CONFIGURATION {
-            add_releases(&mut known, carrier, application, &ever);
+            add_releases(&mut report, process, application, &all_nodes);
         }
     }
-    known.zones = ever
+    report.zones = all_nodes
         .iter()
-        .filter(|news| !news.zone.is_empty())
-        .map(|news| (news.machine.clone(), news.zone.clone()))
+        .filter(|announcement| !announcement.zone.is_empty())
+        .map(|announcement| (announcement.node.clone(), announcement.zone.clone()))
         .collect();
     let errors = [
-        carrier.rules_error.as_ref(),
-        carrier.installer.error(),
-        carrier.keeping.error(),
+        process.rules_error.as_ref(),
+        process.installer.error(),
+        process.retention.error(),
     ];
-    let errors = errors.into_iter().flatten().chain(&carrier.rules.problems);
-    known.errors = errors
-        .chain(carrier.exchange.ours().troubles.values())
+    let errors = errors.into_iter().flatten().chain(&process.rules.problems);
+    report.errors = errors
+        .chain(process.exchange.local_announcement().image_errors.values())
         .cloned()
         .collect();
-    known.errors.extend(carrier.exchange.distrusted());
-    known.image_dirs.clone_from(&stock.image_dirs);
-    let configuration = carrier.installer.running(stock);
-    known.configuration = configuration
-        .filter(|it| it.state == State::Runs)
-        .map(|it| it.version);
-    known
+    report.errors.extend(process.exchange.ban_messages());
+    report.image_dirs.clone_from(&store.image_dirs);
+    let configuration = process.installer.status(store);
+    report.configuration = configuration
+        .filter(|active| active.state == RoleRunState::Running)
+        .map(|active| active.version);
+    report
 }
 
 /// Returns the variables of `release` that the scheduler may see.
 ///
 /// The check at upload time is not enough, because release 0.10.0 stores and forwards manifests without
 /// checking variable names. An unknown key counts as a deploy key, because it may have been revoked.
-fn scheduler_variables(rules: &Rules, record: &Record, warnings: &mut Vec<String>) -> Map<String, Value> {
-    let refused: Vec<_> = release_variables::violations(record)
+fn scheduler_variables(
+    rules: &AcceptRules,
+    release: &SignedRelease,
+    warnings: &mut Vec<String>,
+) -> Map<String, Value> {
+    let rejected: Vec<_> = release_variables::violations(release)
         .map(|(name, _)| name)
         .collect();
-    if refused.is_empty() || rules.is_by_owner(record) {
-        return record.said.variables.clone();
+    if rejected.is_empty() || rules.is_signed_by_owner(release) {
+        return release.manifest.variables.clone();
     }
     warnings.push(format!(
-        "ignoring the variables {refused:?} of release {}, because only an owner's key may set them",
-        record.name()
+        "ignoring the variables {rejected:?} of release {}, because only an owner's key may set them",
+        release.name()
     ));
-    release_variables::restricted(record)
+    release_variables::permitted_variables(release)
 }
 
 /// Adds to `report` the releases of `application` whose image is complete on one of `nodes` or needed on this
 /// node.
-fn add_releases(known: &mut Known, carrier: &Carrier, application: &str, nodes: &[&News]) {
-    let oldest_first = carrier.stock.versions.of(application).into_iter().rev();
-    for (sequence, record) in (1..).zip(oldest_first) {
-        let (image, version) = (&record.image().name, &record.said.version);
-        if !carrier.stock.is_needed(image) && !nodes.iter().any(|news| news.part(image) >= 1.0) {
+fn add_releases(
+    report: &mut DistributionReport,
+    process: &DistributionProcess,
+    application: &str,
+    nodes: &[&NodeAnnouncement],
+) {
+    let oldest_first = process
+        .store
+        .releases
+        .for_application(application)
+        .into_iter()
+        .rev();
+    for (sequence, release) in (1..).zip(oldest_first) {
+        let (image, version) = (&release.image().name, &release.manifest.version);
+        if !process.store.is_needed(image)
+            && !nodes
+                .iter()
+                .any(|announcement| announcement.image_fraction(image) >= 1.0)
+        {
             continue;
         }
-        let variables = scheduler_variables(&carrier.rules, record, &mut known.restricted_releases);
-        let versions = known.versions.entry(application.into()).or_default();
+        let variables = scheduler_variables(&process.rules, release, &mut report.restricted_releases);
+        let versions = report.versions.entry(application.into()).or_default();
         versions.insert(version.clone(), variables.into());
-        let release = ReleaseInfo {
+        let info = ReleaseInfo {
             image: image.clone(),
             sequence,
-            supersedes: record.said.supersedes,
-            by_owner: carrier
+            supersedes: release.manifest.supersedes,
+            by_owner: process
                 .rules
-                .who(&record.said.key)
-                .is_some_and(|who| who.is_owner()),
+                .find_signer(&release.manifest.key)
+                .is_some_and(|authorized| authorized.is_owner()),
         };
-        let deployments = &mut known.deployments;
+        let deployments = &mut report.deployments;
         let releases = deployments.releases.entry(application.into()).or_default();
-        releases.insert(version.clone(), release);
-        if let Some(configs) = nodes.iter().find_map(|news| news.persistent.get(image)) {
+        releases.insert(version.clone(), info);
+        if let Some(configs) = nodes
+            .iter()
+            .find_map(|announcement| announcement.persistent.get(image))
+        {
             deployments.persistent.insert(image.clone(), configs.clone());
         }
     }
 }
 
-pub(super) fn course(carrier: &mut Carrier, record: &Record) -> Course {
-    let (application, image) = (&record.said.application, &record.image().name);
-    let versions = &carrier.stock.versions;
-    let mut machines: BTreeMap<String, Machine> = BTreeMap::new();
-    for (name, roles) in carrier.scheduled.roles() {
+pub(super) fn rollout_status(
+    process: &mut DistributionProcess,
+    release: &SignedRelease,
+) -> ReleaseRolloutStatus {
+    let (application, image) = (&release.manifest.application, &release.image().name);
+    let versions = &process.store.releases;
+    let mut nodes: BTreeMap<String, NodeRolloutStatus> = BTreeMap::new();
+    for (name, roles) in process.schedule_reader.roles() {
         let newest = roles
             .iter()
-            .filter_map(|role| versions.of_role(application, role))
-            .map(|record| record.age())
+            .filter_map(|role| versions.for_role(application, role))
+            .map(|release| release.recency())
             .max();
         if let Some((_, version)) = newest {
-            let why =
+            let reason =
                 Some("the node is unreachable, or accepts no images because it has no accept.yaml".into());
-            machines.insert(
+            nodes.insert(
                 name.clone(),
-                Machine {
+                NodeRolloutStatus {
                     scheduled: Some(version.into()),
-                    why,
-                    ..Machine::default()
+                    error: reason,
+                    ..NodeRolloutStatus::default()
                 },
             );
         }
     }
-    for name in carrier.exchange.unheard() {
-        machines.entry(name.clone()).or_default().why = None;
+    for name in process.exchange.pending_peers() {
+        nodes.entry(name.clone()).or_default().error = None;
     }
-    for news in carrier.exchange.all() {
-        let takes = news.takes.contains(application);
-        if takes || machines.contains_key(&news.machine) {
-            let machine = machines.entry(news.machine.clone()).or_default();
-            let refusal = (!takes).then(|| {
+    for announcement in process.exchange.announcements() {
+        let accepts = announcement.accepted_applications.contains(application);
+        if accepts || nodes.contains_key(&announcement.node) {
+            let node = nodes.entry(announcement.node.clone()).or_default();
+            let refusal = (!accepts).then(|| {
                 format!("the node does not accept {application}; check its accept.yaml and sandboxes")
             });
-            machine.part = news.part(image);
-            machine.why = refusal.or(news.troubles.get(image).cloned());
-            machine.runs = news.runs.get(application).cloned();
+            node.image_fraction = announcement.image_fraction(image);
+            node.error = refusal.or(announcement.image_errors.get(image).cloned());
+            node.active_version = announcement.active_versions.get(application).cloned();
         }
     }
-    let mut roles = carrier
-        .orders
+    let mut roles = process
+        .inputs
         .roles
         .iter()
         .filter(|(_, role)| applications(role).any(|name| name == application));
-    let upgrades = &carrier.orders.upgrades;
+    let rollouts = &process.inputs.rollouts;
     let newer = versions
-        .of(application)
+        .for_application(application)
         .into_iter()
-        .take_while(|other| other.age() > record.age());
-    Course {
-        machines,
-        silent: carrier.exchange.silent().map(|(name, _)| name.clone()).collect(),
-        lacks_leader: carrier.orders.lacks_leader.clone(),
-        upgrade: upgrades
+        .take_while(|other| other.recency() > release.recency());
+    ReleaseRolloutStatus {
+        nodes,
+        unreachable_nodes: process
+            .exchange
+            .unreachable_peers()
+            .map(|(name, _)| name.clone())
+            .collect(),
+        no_leader_reason: process.inputs.no_leader_reason.clone(),
+        rollout: rollouts
             .get(application)
-            .or_else(|| roles.find_map(|(name, _)| upgrades.get(name)))
+            .or_else(|| roles.find_map(|(name, _)| rollouts.get(name)))
             .cloned(),
-        newer: newer.map(|other| other.said.version.clone()).collect(),
-        content: Some(record.said.content_digest()),
+        newer_versions: newer.map(|other| other.manifest.version.clone()).collect(),
+        content: Some(release.manifest.content_digest()),
         unrevoked_keys: None,
     }
 }
@@ -280,29 +319,33 @@ pub(super) fn course(carrier: &mut Carrier, record: &Record) -> Course {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::carrier::accept::tests::rules;
-    use crate::carrier::record::tests::{keys, said};
+    use crate::carrier::accept::tests::load_rules;
+    use crate::carrier::record::tests::{keys, sample_manifest};
     use crate::secrets::openssh;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn a_stored_release_sets_control_variables_only_if_an_owner_signed_it() {
-        let dir = Temp::new();
-        let rules = rules(&dir.0, "").unwrap().unwrap();
+        let dir = TestTempDir::new();
+        let rules = load_rules(&dir.0, "").unwrap().unwrap();
         let [owner, other] = &keys()[..] else {
             unreachable!()
         };
-        for (signer, claimed_signer, is_kept) in
+        for (signer, claimed_signer, is_allowed) in
             [(owner, owner, true), (other, other, false), (other, owner, false)]
         {
-            let mut said = said("v7");
-            said.variables.insert("template".into(), "proxy/v1".into());
-            said.key = openssh::fingerprint(claimed_signer.public());
+            let mut manifest = sample_manifest("v7");
+            manifest.variables.insert("template".into(), "proxy/v1".into());
+            manifest.key = openssh::fingerprint(claimed_signer.public());
             let mut warnings = Vec::new();
-            let variables = scheduler_variables(&rules, &Record::new(said, signer).unwrap(), &mut warnings);
+            let variables = scheduler_variables(
+                &rules,
+                &SignedRelease::new(manifest, signer).unwrap(),
+                &mut warnings,
+            );
             assert_eq!(
                 (variables.contains_key("template"), warnings.is_empty()),
-                (is_kept, is_kept)
+                (is_allowed, is_allowed)
             );
             assert!(variables.contains_key("image") && variables.contains_key("n"));
         }

@@ -22,33 +22,33 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Map, Value};
 
-use self::outcome::{Follower, UNFINISHED};
-use self::parcel::Parcel;
-use self::upload::{Entry, Failure};
-use self::verification::Verification;
+use self::outcome::{RolloutMonitor, EXIT_UNFINISHED};
+use self::parcel::DeployPayload;
+use self::upload::{ReleaseUploader, UploadError};
+use self::verification::ConfigVerifier;
 use super::listing;
-use super::record::{Record, CONFIGURATION};
-use super::told::{Course, Terms};
-use crate::cli::output::{complain, print};
-use crate::image::layout::Layout;
-use crate::secrets::{file, PrivateKey};
+use super::record::{SignedRelease, CONFIGURATION};
+use super::told::{DeployPreflight, ReleaseRolloutStatus};
+use crate::cli::output::{print, print_stderr};
+use crate::image::layout::ImageLayout;
+use crate::secrets::{file, Ed25519PrivateKey};
 use crate::sys::monotonic;
-use crate::sys::poll::{self, Signals};
+use crate::sys::poll::{self, SignalReceiver};
 
 /// Interval between two requests for the rollout status.
-const PAUSE: Duration = Duration::from_millis(250);
+const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Time since the last response from any node during which unreachable nodes are retried.
-const PATIENCE: u64 = 60_000;
+const RECONNECT_TIMEOUT_MS: u64 = 60_000;
 
 /// The options of one `deploy` command.
 #[derive(Debug)]
-pub struct Deployment {
+pub struct DeployOptions {
     /// The image, or the directory that contains the configuration directories.
     pub path: PathBuf,
     /// The application to deploy, or `CONFIGURATION` for a configuration deployment.
     pub application: String,
     /// Addresses of the nodes to try, in order. The first node that responds receives the upload.
-    pub to: Vec<SocketAddr>,
+    pub addresses: Vec<SocketAddr>,
     /// The private key file that signs the requests and the manifest.
     pub key: PathBuf,
     /// A separate private key file for signing the image.
@@ -62,218 +62,243 @@ pub struct Deployment {
     /// Upload limit in bytes per second.
     pub rate: Option<u64>,
     /// Whether to print the changes without uploading anything.
-    pub is_dry: bool,
+    pub is_dry_run: bool,
     /// Whether configuration directories are omitted on purpose. If so, a missing `keys/` revokes no keys.
     pub is_partial: bool,
 }
 
 /// The client's state during one deployment.
-struct Sender<'a> {
-    deployment: &'a Deployment,
-    key: &'a PrivateKey,
-    parcel: Parcel,
+struct DeploySession<'a> {
+    deployment: &'a DeployOptions,
+    key: &'a Ed25519PrivateKey,
+    payload: DeployPayload,
     /// Nodes that have yet to be tried.
-    next: VecDeque<SocketAddr>,
+    candidates: VecDeque<SocketAddr>,
     /// All nodes that have ever been added to `candidates`.
-    known: Vec<SocketAddr>,
+    seen_addresses: Vec<SocketAddr>,
     /// Time of the last response from any node.
-    heard: Option<u64>,
-    follower: Option<Follower>,
+    last_response_at: Option<u64>,
+    monitor: Option<RolloutMonitor>,
     /// Checks on the result of a configuration deployment. `None` for images.
-    verification: Option<Verification>,
+    verification: Option<ConfigVerifier>,
     /// Whether the deployment removes or changes a key file on the first node.
     changes_keys: bool,
 }
 
-impl Deployment {
+impl DeployOptions {
     /// Runs the deployment and returns the exit code. Fails if the release is rejected or cannot be uploaded.
     pub fn run(&self) -> Result<i32, String> {
         let key = read_key(&self.key)?;
-        let mut sender = Sender {
+        let mut session = DeploySession {
             deployment: self,
-            parcel: Parcel::new(self)?,
+            payload: DeployPayload::new(self)?,
             key: &key,
-            next: self.to.iter().copied().collect(),
-            known: self.to.clone(),
-            heard: None,
-            follower: None,
+            candidates: self.addresses.iter().copied().collect(),
+            seen_addresses: self.addresses.clone(),
+            last_response_at: None,
+            monitor: None,
             verification: None,
             changes_keys: false,
         };
         let mut refusal = None;
-        while let Some(address) = sender.next.pop_front() {
-            let why = match sender.through(address) {
+        while let Some(address) = session.candidates.pop_front() {
+            let reason = match session.deploy_via(address) {
                 Ok(code) => return Ok(code),
-                Err(Failure::Refused(why)) => return Err(why),
-                Err(Failure::NotHere(why)) => refusal.insert(why).clone(),
-                Err(Failure::Silent(why)) => {
-                    let may_return = sender.heard.is_some_and(|at| monotonic::millis() < at + PATIENCE);
-                    if may_return {
-                        sender.next.push_back(address);
-                        std::thread::sleep(PAUSE * 2);
+                Err(UploadError::Fatal(reason)) => return Err(reason),
+                Err(UploadError::RejectedByNode(reason)) => refusal.insert(reason).clone(),
+                Err(UploadError::Unreachable(reason)) => {
+                    let should_retry = session
+                        .last_response_at
+                        .is_some_and(|at| monotonic::millis() < at + RECONNECT_TIMEOUT_MS);
+                    if should_retry {
+                        session.candidates.push_back(address);
+                        std::thread::sleep(STATUS_POLL_INTERVAL * 2);
                     }
-                    why
+                    reason
                 }
             };
-            match (sender.next.front(), &sender.follower) {
+            match (session.candidates.front(), &session.monitor) {
                 (Some(next), _) if *next == address => {}
-                (Some(next), _) => complain(&format!("{why}; trying {next}\n")),
-                (None, Some(follower)) => {
-                    complain(&format!(
-                        "{why}\n{} was uploaded, but its rollout status is unknown; run `verwalter roles` to see it\n",
-                        follower.name()
+                (Some(next), _) => print_stderr(&format!("{reason}; trying {next}\n")),
+                (None, Some(monitor)) => {
+                    print_stderr(&format!(
+                        "{reason}\n{} was uploaded, but its rollout status is unknown; run `verwalter roles` to see it\n",
+                        monitor.name()
                     ));
-                    return Ok(UNFINISHED);
+                    return Ok(EXIT_UNFINISHED);
                 }
-                (None, None) if sender.heard.is_none() || refusal.is_some() => {
-                    return Err(refusal.unwrap_or(why))
+                (None, None) if session.last_response_at.is_none() || refusal.is_some() => {
+                    return Err(refusal.unwrap_or(reason))
                 }
-                (None, None) => return Err(format!("{why} (run the same command again to resume)")),
+                (None, None) => return Err(format!("{reason} (run the same command again to resume)")),
             }
         }
         Err("no node to deploy to; pass --to ADDRESS".into())
     }
 }
 
-fn read_key(path: &std::path::Path) -> Result<PrivateKey, String> {
+fn read_key(path: &std::path::Path) -> Result<Ed25519PrivateKey, String> {
     if path.extension().is_some_and(|end| end == "pub") {
         return Err(format!(
             "{} is a public key; pass the private key, which is the file without .pub",
             path.display()
         ));
     }
-    file::own(path).map_err(|e| format!("{}: {e}", path.display()))
+    file::load_user_key(path).map_err(|e| format!("{}: {e}", path.display()))
 }
 
-fn say(line: &str) {
+fn print_line(line: &str) {
     // Ignore write errors: a closed stdout must not abort a deployment.
     let _ = print(&format!("{line}\n"));
 }
 
-impl Sender<'_> {
+impl DeploySession<'_> {
     /// Uploads the release to the node at `address` and follows the rollout there.
     ///
     /// After a failure, a call for the next node uploads only the data that this node lacks and resumes
     /// following.
-    fn through(&mut self, address: SocketAddr) -> Result<i32, Failure> {
+    fn deploy_via(&mut self, address: SocketAddr) -> Result<i32, UploadError> {
         let application = &self.deployment.application;
-        let mut entry = Entry::new(address, self.key, self.deployment.rate).map_err(Failure::Refused)?;
-        let terms: Terms = entry.get(&format!("/v1/terms/{application}"))?;
-        self.heard = Some(monotonic::millis());
-        for other in terms.others.values() {
-            if !self.known.contains(other) {
-                self.known.push(*other);
-                self.next.push_back(*other);
+        let mut uploader =
+            ReleaseUploader::new(address, self.key, self.deployment.rate).map_err(UploadError::Fatal)?;
+        let preflight: DeployPreflight = uploader.get(&format!("/v1/terms/{application}"))?;
+        self.last_response_at = Some(monotonic::millis());
+        for other in preflight.other_nodes.values() {
+            if !self.seen_addresses.contains(other) {
+                self.seen_addresses.push(*other);
+                self.candidates.push_back(*other);
             }
         }
-        let what = if application == CONFIGURATION {
+        let subject = if application == CONFIGURATION {
             "configuration"
         } else {
             application
         };
-        if let Some(why) = &terms.refusal {
-            return Err(Failure::NotHere(format!(
-                "{} does not accept {what}: {why}",
-                terms.machine
+        if let Some(reason) = &preflight.refusal {
+            return Err(UploadError::RejectedByNode(format!(
+                "{} does not accept {subject}: {reason}",
+                preflight.node
             )));
         }
         if application == CONFIGURATION
             && !self.deployment.is_partial
-            && omitted::revokes_all_keys(self.parcel.directories(), &terms).map_err(Failure::Refused)?
+            && omitted::revokes_all_keys(self.payload.directories(), &preflight)
+                .map_err(UploadError::Fatal)?
         {
-            self.parcel
-                .add_empty_directory(omitted::KEYS)
-                .map_err(Failure::Refused)?;
+            self.payload
+                .add_empty_directory(omitted::KEYS_DIR)
+                .map_err(UploadError::Fatal)?;
         }
-        let (record, layout) = self
-            .parcel
-            .address(self.deployment, self.key, &terms)
-            .map_err(Failure::Refused)?;
-        if record.is_configuration() && self.follower.is_none() {
-            self.compare_directories(&record, &layout, &terms);
+        let (release, layout) = self
+            .payload
+            .prepare_for_node(self.deployment, self.key, &preflight)
+            .map_err(UploadError::Fatal)?;
+        if release.is_configuration() && self.monitor.is_none() {
+            self.compare_directories(&release, &layout, &preflight);
         }
-        if self.deployment.is_dry {
+        if self.deployment.is_dry_run {
             return Ok(0);
         }
-        let is_told = self.follower.is_none() && !record.is_configuration();
-        let sent = entry.send(
-            &record,
+        let prints_summary = self.monitor.is_none() && !release.is_configuration();
+        let sent = uploader.send(
+            &release,
             &layout,
             &self.deployment.path,
-            is_told.then_some(&terms.machine),
+            prints_summary.then_some(&preflight.node),
         );
-        let was_known = terms
+        let was_newest = preflight
             .newest
-            .is_some_and(|newest| newest.version == record.said.version);
-        let ended = sent.and_then(|has_sent| {
-            if is_told && was_known && !has_sent {
-                say(&format!(
+            .is_some_and(|newest| newest.version == release.manifest.version);
+        let result = sent.and_then(|has_sent| {
+            if prints_summary && was_newest && !has_sent {
+                print_line(&format!(
                     "{application} {} is already uploaded",
-                    record.said.version
+                    release.manifest.version
                 ));
             }
-            self.follow(&mut entry, &record)
+            self.follow_rollout(&mut uploader, &release)
         });
-        self.heard = Some(entry.heard);
-        ended
+        self.last_response_at = Some(uploader.last_response_at);
+        result
     }
 
     /// Prints how the configuration differs from the node's current one, and records whether it changes
     /// existing keys.
-    fn compare_directories(&mut self, record: &Record, layout: &Layout, terms: &Terms) {
-        let sent = &record.said.directories;
-        for (name, before) in terms.directories.iter().filter(|(name, _)| sent.contains(name)) {
-            let after = listing::below(layout, name.as_ref());
-            say(&format!(
+    fn compare_directories(
+        &mut self,
+        release: &SignedRelease,
+        layout: &ImageLayout,
+        preflight: &DeployPreflight,
+    ) {
+        let sent = &release.manifest.directories;
+        for (name, before) in preflight
+            .directories
+            .iter()
+            .filter(|(name, _)| sent.contains(name))
+        {
+            let after = listing::from_layout(layout, name.as_ref());
+            print_line(&format!(
                 "{name}: {}",
-                listing::difference(before.as_ref(), &after)
+                listing::describe_changes(before.as_ref(), &after)
             ));
-            let is_changed =
-                |(path, entry): (&String, &String)| path.ends_with(".yaml") && after.get(path) != Some(entry);
-            self.changes_keys |= name == omitted::KEYS && before.iter().flatten().any(is_changed);
+            let is_changed = |(path, summary): (&String, &String)| {
+                path.ends_with(".yaml") && after.get(path) != Some(summary)
+            };
+            self.changes_keys |= name == omitted::KEYS_DIR && before.iter().flatten().any(is_changed);
         }
-        omitted::notices(sent, terms).iter().for_each(|line| say(line));
+        omitted::notices(sent, preflight)
+            .iter()
+            .for_each(|line| print_line(line));
     }
 
-    fn follow(&mut self, entry: &mut Entry, record: &Record) -> Result<i32, Failure> {
+    fn follow_rollout(
+        &mut self,
+        uploader: &mut ReleaseUploader,
+        release: &SignedRelease,
+    ) -> Result<i32, UploadError> {
         let wait = self.deployment.wait.as_millis() as u64;
-        let follower = self
-            .follower
-            .get_or_insert_with(|| Follower::new(&record.said, wait, monotonic::millis()));
-        if record.is_configuration() && self.verification.is_none() {
+        let monitor = self
+            .monitor
+            .get_or_insert_with(|| RolloutMonitor::new(&release.manifest, wait, monotonic::millis()));
+        if release.is_configuration() && self.verification.is_none() {
             let deadline = (wait > 0).then(|| monotonic::millis() + wait);
-            self.verification = Some(Verification::new(&record.said, self.changes_keys, deadline));
+            self.verification = Some(ConfigVerifier::new(
+                &release.manifest,
+                self.changes_keys,
+                deadline,
+            ));
         }
-        let fail = |e: std::io::Error| Failure::Refused(format!("signals: {e}"));
-        let signals = Signals::new(&[libc::SIGINT, libc::SIGTERM]).map_err(fail)?;
-        let ended = loop {
-            let course: Result<Course, Failure> = entry.get(&format!("/v1/follow/{}", record.name()));
+        let fail = |e: std::io::Error| UploadError::Fatal(format!("signals: {e}"));
+        let signals = SignalReceiver::new(&[libc::SIGINT, libc::SIGTERM]).map_err(fail)?;
+        let result = loop {
+            let status: Result<ReleaseRolloutStatus, UploadError> =
+                uploader.get(&format!("/v1/follow/{}", release.name()));
             if let Some(signal) = signals.drain().map_err(fail)?.first() {
-                complain(&format!(
+                print_stderr(&format!(
                     "\nthe rollout of {} continues in the background; follow it with `verwalter roles`\n",
-                    follower.name()
+                    monitor.name()
                 ));
                 break Ok(128 + signal);
             }
-            let course = match course {
-                Ok(course) => course,
+            let status = match status {
+                Ok(status) => status,
                 Err(failure) => break Err(failure),
             };
             let now = monotonic::millis();
-            let (lines, code) = match (follower.step(&course, now), &mut self.verification) {
+            let (lines, code) = match (monitor.step(&status, now), &mut self.verification) {
                 ((success, Some(0)), Some(verification)) => {
-                    let (lines, code) = verification.step(&course, success, now).unzip();
+                    let (lines, code) = verification.step(&status, success, now).unzip();
                     (lines.unwrap_or_default(), code)
                 }
                 (progress, _) => progress,
             };
-            lines.iter().for_each(|line| say(line));
+            lines.iter().for_each(|line| print_line(line));
             if let Some(code) = code {
                 break Ok(code);
             }
-            poll::wait(&[signals.fd()], Some(Instant::now() + PAUSE)).map_err(fail)?;
+            poll::wait(&[signals.fd()], Some(Instant::now() + STATUS_POLL_INTERVAL)).map_err(fail)?;
         };
         signals.release().map_err(fail)?;
-        ended
+        result
     }
 }

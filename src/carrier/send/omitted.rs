@@ -4,33 +4,33 @@
 //! deploy parts of a configuration on purpose. An omitted directory is therefore left unchanged and reported,
 //! unless the operator has clearly removed `keys/`.
 
-use crate::carrier::told::Terms;
+use crate::carrier::told::DeployPreflight;
 
 /// Name of the configuration directory that holds the deploy keys.
-pub const KEYS: &str = "keys";
+pub const KEYS_DIR: &str = "keys";
 
 /// Returns whether `keys/` must be sent as an empty directory, which revokes all deploy keys. `sent` lists
 /// the directories in the deployment.
 ///
 /// Returns an error if a revocation cannot be distinguished from a partial deployment.
-pub fn revokes_all_keys(sent: &[String], terms: &Terms) -> Result<bool, String> {
+pub fn revokes_all_keys(sent: &[String], preflight: &DeployPreflight) -> Result<bool, String> {
     let is_sent = |name: &str| sent.iter().any(|sent| sent == name);
-    if is_sent(KEYS) || !terms.directories.contains_key(KEYS) {
+    if is_sent(KEYS_DIR) || !preflight.directories.contains_key(KEYS_DIR) {
         return Ok(false);
     }
-    let newest = terms.newest.as_ref().map(|newest| &newest.directories);
-    let origin = match &terms.deployed_together {
-        Some(origins) => origins.get(KEYS),
+    let newest = preflight.newest.as_ref().map(|newest| &newest.directories);
+    let origin = match &preflight.deployed_together {
+        Some(origins) => origins.get(KEYS_DIR),
         // Release 0.10.0 reports only the newest deployment.
-        None => newest.filter(|names| names.iter().any(|name| name == KEYS)),
+        None => newest.filter(|names| names.iter().any(|name| name == KEYS_DIR)),
     };
     let is_ambiguous = match origin {
         Some(origin) if origin.iter().any(|name| is_sent(name)) => {
             let omitted: Vec<&String> = origin
                 .iter()
-                .filter(|name| *name != KEYS && !is_sent(name))
+                .filter(|name| *name != KEYS_DIR && !is_sent(name))
                 .collect();
-            if omitted.iter().all(|name| files(terms, name).is_empty()) {
+            if omitted.iter().all(|name| files(preflight, name).is_empty()) {
                 return Ok(true);
             }
             // Other directories can lose their last file too, but a complete configuration always has its scheduler.
@@ -38,14 +38,14 @@ pub fn revokes_all_keys(sent: &[String], terms: &Terms) -> Result<bool, String> 
         }
         // The keys were deployed from a different source tree.
         Some(_) => false,
-        None => terms.deployed_together.is_none() && newest.is_some() && is_sent("scheduler"),
+        None => preflight.deployed_together.is_none() && newest.is_some() && is_sent("scheduler"),
     };
-    let keys = files(terms, KEYS);
+    let keys = files(preflight, KEYS_DIR);
     if is_ambiguous && !keys.is_empty() {
         return Err(format!(
             "keys/ is missing, but {} has {}; to revoke all deploy keys, create an empty keys/ directory \
              (in git, add keys/.gitkeep); to keep them, pass --partial",
-            terms.machine,
+            preflight.node,
             keys.join(", ")
         ));
     }
@@ -53,24 +53,24 @@ pub fn revokes_all_keys(sent: &[String], terms: &Terms) -> Result<bool, String> 
 }
 
 /// Returns a notice for each directory that the deployment omits and that has files on the node.
-pub fn notices(sent: &[String], terms: &Terms) -> Vec<String> {
-    let omitted = terms.directories.keys().filter(|name| !sent.contains(name));
+pub fn notices(sent: &[String], preflight: &DeployPreflight) -> Vec<String> {
+    let omitted = preflight.directories.keys().filter(|name| !sent.contains(name));
     let notice = |name: &String| {
-        let kept = files(terms, name);
-        if kept.is_empty() {
+        let remaining = files(preflight, name);
+        if remaining.is_empty() {
             return None;
         }
         Some(format!(
             "{name}: not sent, keeping {} (an empty {name}/ would remove everything)",
-            kept.join(", ")
+            remaining.join(", ")
         ))
     };
     omitted.filter_map(notice).collect()
 }
 
 /// Returns the top-level entries of a directory on the node, except hidden ones such as `.gitkeep`.
-fn files<'a>(terms: &'a Terms, directory: &str) -> Vec<&'a str> {
-    let listing = terms.directories.get(directory).into_iter().flatten();
+fn files<'a>(preflight: &'a DeployPreflight, directory: &str) -> Vec<&'a str> {
+    let listing = preflight.directories.get(directory).into_iter().flatten();
     let paths = listing.flat_map(|listing| listing.keys()).map(String::as_str);
     paths
         .filter(|path| !path.is_empty() && !path.starts_with('.') && !path.contains('/'))
@@ -80,7 +80,7 @@ fn files<'a>(terms: &'a Terms, directory: &str) -> Vec<&'a str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::carrier::record::tests::said;
+    use crate::carrier::record::tests::sample_manifest;
 
     const ALL: &str = "keys sandboxes scheduler templates";
     const ALL_BUT_KEYS: &str = "sandboxes scheduler templates";
@@ -91,11 +91,11 @@ mod tests {
 
     /// Returns the preflight response of a node with one file per directory, whose newest deployment
     /// contained the directories `deployed`.
-    fn terms(deployed: &str) -> Terms {
+    fn sample_preflight(deployed: &str) -> DeployPreflight {
         let listing = |name: String| (name, Some([("ci.yaml".to_string(), String::new())].into()));
-        let mut newest = said("v1");
+        let mut newest = sample_manifest("v1");
         newest.directories = names(deployed);
-        Terms {
+        DeployPreflight {
             directories: names(ALL).into_iter().map(listing).collect(),
             deployed_together: Some(
                 names(deployed)
@@ -104,7 +104,7 @@ mod tests {
                     .collect(),
             ),
             newest: Some(newest),
-            ..Terms::default()
+            ..DeployPreflight::default()
         }
     }
 
@@ -120,16 +120,16 @@ mod tests {
             (ALL_BUT_KEYS, ALL_BUT_KEYS, Some(false)),
             (ALL, "scheduler templates", None),
         ] {
-            let found = revokes_all_keys(&names(sent), &terms(deployed));
+            let found = revokes_all_keys(&names(sent), &sample_preflight(deployed));
             assert_eq!(found.ok(), expected, "{deployed} -> {sent}");
         }
     }
 
     #[test]
     fn an_old_node_with_keys_of_unknown_origin_needs_a_decision() {
-        let old_node = |deployed| Terms {
+        let old_node = |deployed| DeployPreflight {
             deployed_together: None,
-            ..terms(deployed)
+            ..sample_preflight(deployed)
         };
         assert_eq!(revokes_all_keys(&names(ALL_BUT_KEYS), &old_node(ALL)), Ok(true));
         let error = revokes_all_keys(&names(ALL_BUT_KEYS), &old_node(ALL_BUT_KEYS)).unwrap_err();

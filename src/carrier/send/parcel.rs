@@ -6,79 +6,79 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use super::{read_key, Deployment};
-use crate::carrier::record::{image_name, Image, Record, Said, CONFIGURATION};
-use crate::carrier::told::Terms;
-use crate::cli::output::complain;
-use crate::image::description::{Attributes, Description};
-use crate::image::layout::Layout;
-use crate::image::scan::{describe, describe_file, describe_part};
-use crate::image::signature::{self, Signature};
-use crate::secrets::{openssh, PrivateKey};
-use crate::sys::calendar::{self, Date};
-use crate::sys::fs::{survey, Kind};
-use crate::sys::path::Root;
+use super::{read_key, DeployOptions};
+use crate::carrier::record::{image_name, ManifestImage, ReleaseManifest, SignedRelease, CONFIGURATION};
+use crate::carrier::told::DeployPreflight;
+use crate::cli::output::print_stderr;
+use crate::image::description::{ImageDescription, ImageEntryAttributes};
+use crate::image::layout::ImageLayout;
+use crate::image::scan::{describe, describe_file, describe_filtered};
+use crate::image::signature::{self, ImageSignature};
+use crate::secrets::{openssh, Ed25519PrivateKey};
+use crate::sys::calendar::{self, UtcDateTime};
+use crate::sys::fs::{for_each_entry, FileKind};
+use crate::sys::path::ConfinedRoot;
 
 /// Maximum total size of a configuration deployment.
-const LARGEST_CONFIGURATION: u64 = 32 << 20;
+const MAX_CONFIGURATION_BYTES: u64 = 32 << 20;
 
 /// A scanned image or configuration that is ready to be signed and uploaded.
-pub struct Parcel {
+pub struct DeployPayload {
     /// The image layout with the local file owners, before ID mapping.
-    layout: Layout,
+    layout: ImageLayout,
     /// The top-level directories of a configuration. Empty for an image.
     directories: Vec<String>,
     /// The content of an existing `.sig` file next to the image. It covers the unmapped file owners.
     signature: Option<String>,
-    sign_key: Option<PrivateKey>,
+    sign_key: Option<Ed25519PrivateKey>,
     /// The version name. Once chosen, it stays the same if the upload moves to another node.
     version: Option<String>,
 }
 
-impl Parcel {
+impl DeployPayload {
     /// Scans the files to deploy. Error messages include the path.
-    pub fn new(of: &Deployment) -> Result<Parcel, String> {
-        let sign_key = of.sign_key.as_deref().map(read_key).transpose()?;
-        let fail = |why: &dyn std::fmt::Display| format!("{}: {why}", of.path.display());
+    pub fn new(options: &DeployOptions) -> Result<DeployPayload, String> {
+        let sign_key = options.sign_key.as_deref().map(read_key).transpose()?;
+        let fail = |reason: &dyn std::fmt::Display| format!("{}: {reason}", options.path.display());
         let mut directories = Vec::new();
-        let is_configuration = of.application == CONFIGURATION;
+        let is_configuration = options.application == CONFIGURATION;
         let described = match is_configuration {
-            true => configuration(&of.path, &mut directories),
-            false => image(&of.path),
+            true => scan_configuration(&options.path, &mut directories),
+            false => scan_image(&options.path),
         };
         let described = described.map_err(|e| fail(&e))?;
-        if let Some(why) = described.excess {
-            return Err(fail(&why));
+        if let Some(reason) = described.exceeded_limit {
+            return Err(fail(&reason));
         }
-        let mut layout = Layout::read(&(described.index + &described.attributes)).map_err(|e| {
+        let mut layout = ImageLayout::parse(&(described.index + &described.attributes)).map_err(|e| {
             fail(&format!(
                 "these files cannot be deployed because the file list generated from them is invalid ({e}); \
                  remove or change the files that break this rule"
             ))
         })?;
-        if is_configuration && layout.size() > LARGEST_CONFIGURATION {
+        if is_configuration && layout.size() > MAX_CONFIGURATION_BYTES {
             return Err(fail(
                 &"the configuration is larger than the limit of 32 MiB; move large files into an image",
             ));
         } else if is_configuration {
             // Configuration belongs to root and must not depend on the user, time or umask of the checkout.
             layout = layout.with_attributes(|file| {
-                *file = Attributes {
+                *file = ImageEntryAttributes {
                     mode: file.mode & 0o755,
-                    ..Attributes::default()
+                    ..ImageEntryAttributes::default()
                 }
             });
         }
-        Ok(Parcel {
+        Ok(DeployPayload {
             layout,
             directories,
             signature: if is_configuration || sign_key.is_some() {
                 None
             } else {
-                signature_of(&of.path)?
+                read_signature_file(&options.path)?
             },
             sign_key,
-            version: of.version.clone(),
+            version: options.version.clone(),
         })
     }
 
@@ -89,9 +89,9 @@ impl Parcel {
 
     /// Adds an empty configuration directory, which replaces the directory of that name on all nodes.
     pub fn add_empty_directory(&mut self, name: &str) -> Result<(), String> {
-        let attributes = Attributes {
+        let attributes = ImageEntryAttributes {
             mode: 0o755,
-            ..Attributes::default()
+            ..ImageEntryAttributes::default()
         };
         self.layout = self.layout.with_empty_directory(name.as_ref(), attributes)?;
         self.directories.push(name.into());
@@ -102,93 +102,94 @@ impl Parcel {
     /// Builds the signed manifest and the image layout for the node that sent `preflight`.
     ///
     /// Fails if that node would reject them.
-    pub fn address(
+    pub fn prepare_for_node(
         &mut self,
-        of: &Deployment,
-        key: &PrivateKey,
-        terms: &Terms,
-    ) -> Result<(Record, Layout), String> {
+        options: &DeployOptions,
+        key: &Ed25519PrivateKey,
+        preflight: &DeployPreflight,
+    ) -> Result<(SignedRelease, ImageLayout), String> {
         if let Some(other) = self
             .directories
             .iter()
-            .find(|name| !terms.directories.contains_key(*name))
+            .find(|name| !preflight.directories.contains_key(*name))
         {
-            let names: Vec<&str> = terms.directories.keys().map(String::as_str).collect();
-            let dir = of.path.join(other);
+            let names: Vec<&str> = preflight.directories.keys().map(String::as_str).collect();
+            let dir = options.path.join(other);
             return Err(format!(
                 "{}: {} accepts only {}; see `configuration` in its accept.yaml",
                 dir.display(),
-                terms.machine,
+                preflight.node,
                 names.join(", ")
             ));
         }
-        let is_image = of.application != CONFIGURATION;
-        let ids = (is_image && self.signature.is_none() && !self.layout.is_file()).then(|| terms.ids.clone());
+        let is_image = options.application != CONFIGURATION;
+        let ids = (is_image && self.signature.is_none() && !self.layout.is_single_file())
+            .then(|| preflight.ids.clone());
         let layout = match &ids {
             Some(ids) => self.layout.clone().with_attributes(|file| ids.apply(file)),
             None => self.layout.clone(),
         };
-        let sign = || Signature::make(self.sign_key.as_ref().unwrap_or(key), &layout.seal());
-        let image = Image {
-            name: image_name(&of.application, &layout.id),
+        let sign = || ImageSignature::sign(self.sign_key.as_ref().unwrap_or(key), &layout.content_digest());
+        let image = ManifestImage {
+            name: image_name(&options.application, &layout.id),
             id: layout.id.clone(),
             signature: self
                 .signature
                 .clone()
                 .or_else(|| Some(sign().filter(|_| is_image)?.to_string().trim_end().into())),
         };
-        let mut variables = of.variables.clone();
+        let mut variables = options.variables.clone();
         variables.extend(is_image.then(|| ("image".into(), image.name.clone().into())));
         let images = vec![image];
-        let newest = terms.newest.as_ref();
+        let newest = preflight.newest.as_ref();
         // Keep signing times strictly increasing, so that two deployments within one second are ordered.
-        let signed = calendar::now()
+        let signed_at = calendar::now()
             .unsigned_abs()
-            .max(newest.map_or(0, |newest| newest.signed + 1));
+            .max(newest.map_or(0, |newest| newest.signed_at + 1));
         // Only an unchanged image reuses the newest version name. Configuration may have been edited on the
         // nodes since it was deployed.
         let same =
             newest.filter(|newest| is_image && newest.images == images && newest.variables == variables);
-        let version = self
-            .version
-            .get_or_insert_with(|| same.map_or_else(|| version(signed), |same| same.version.clone()));
-        let said = Said {
+        let version = self.version.get_or_insert_with(|| {
+            same.map_or_else(|| generate_version_name(signed_at), |same| same.version.clone())
+        });
+        let manifest = ReleaseManifest {
             format: 1,
-            application: of.application.clone(),
+            application: options.application.clone(),
             version: version.clone(),
             images,
             variables,
             directories: self.directories.clone(),
             ids,
             key: openssh::fingerprint(key.public()),
-            signed,
+            signed_at,
             supersedes: is_image,
         };
-        let record = Record::new(said, key).ok_or_else(|| {
+        let release = SignedRelease::new(manifest, key).ok_or_else(|| {
             format!(
                 "cannot sign the release with key {}; the key file may be damaged, so restore it or pass \
                  another authorized key with --key",
-                of.key.display()
+                options.key.display()
             )
         })?;
-        Ok((Record::read(&record.text)?, layout))
+        Ok((SignedRelease::parse(&release.text)?, layout))
     }
 }
 
-fn image(path: &Path) -> io::Result<Description> {
+fn scan_image(path: &Path) -> io::Result<ImageDescription> {
     if path.is_file() {
         return describe_file(&File::open(path)?);
     }
-    let root = Root::open(path)?;
-    survey(&root, &mut |path, stat| {
-        let what = match stat.kind() {
-            Kind::Dir | Kind::File | Kind::Symlink => return Ok(()),
-            Kind::CharDevice | Kind::BlockDevice => "a device",
-            Kind::Fifo => "a named pipe",
+    let root = ConfinedRoot::open(path)?;
+    for_each_entry(&root, &mut |path, stat| {
+        let file_type = match stat.kind() {
+            FileKind::Dir | FileKind::File | FileKind::Symlink => return Ok(()),
+            FileKind::CharDevice | FileKind::BlockDevice => "a device",
+            FileKind::Fifo => "a named pipe",
             _ => "a socket",
         };
-        complain(&format!(
-            "skipping {}: it is {what}; only regular files, directories and symbolic links are \
+        print_stderr(&format!(
+            "skipping {}: it is {file_type}; only regular files, directories and symbolic links are \
              deployed\n",
             path.display()
         ));
@@ -199,14 +200,14 @@ fn image(path: &Path) -> io::Result<Description> {
 
 /// Scans the subdirectories of `path` and adds their names to `names`. Other entries, such as a README or
 /// `.git`, are not deployed.
-fn configuration(path: &Path, names: &mut Vec<String>) -> io::Result<Description> {
-    let root = Root::open(path)?;
+fn scan_configuration(path: &Path, names: &mut Vec<String>) -> io::Result<ImageDescription> {
+    let root = ConfinedRoot::open(path)?;
     for entry in root.read_dir(".")? {
         let name = entry.name.to_string_lossy();
         match entry.kind {
             _ if name.starts_with('.') => {}
-            Kind::Dir => names.push(name.into()),
-            Kind::Symlink => {
+            FileKind::Dir => names.push(name.into()),
+            FileKind::Symlink => {
                 return Err(io::Error::other(format!(
                     "{name} is a symbolic link; replace it with a directory"
                 )))
@@ -225,13 +226,13 @@ fn configuration(path: &Path, names: &mut Vec<String>) -> io::Result<Description
             .next()
             .is_none_or(|top| names.iter().any(|name| **name == *top))
     };
-    describe_part(&root, &|_, _| (0, 0), &is_chosen)
+    describe_filtered(&root, &|_, _| (0, 0), &is_chosen)
 }
 
 /// Returns a name such as `v20261224.103105.042`, which sorts by time. The milliseconds distinguish
 /// two deployments that reach different nodes within one second.
-fn version(now: u64) -> String {
-    let date = Date::from_seconds(now as i64).to_string();
+fn generate_version_name(now: u64) -> String {
+    let date = UtcDateTime::from_seconds(now as i64).to_string();
     let digits: String = date.chars().filter(char::is_ascii_digit).take(14).collect();
     let (day, time) = digits.split_at(digits.len().min(8));
     let millis = SystemTime::now()
@@ -242,12 +243,15 @@ fn version(now: u64) -> String {
 }
 
 /// Reads the `.sig` file that `lithos_crypt sign` writes next to an image, if it exists.
-fn signature_of(image: &Path) -> Result<Option<String>, String> {
+fn read_signature_file(image: &Path) -> Result<Option<String>, String> {
     let path = std::path::absolute(image).unwrap_or(image.into());
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let path = path.with_file_name(format!("{name}.sig"));
     let mut text = String::new();
-    match File::open(&path).and_then(|file| file.take(signature::LONGEST).read_to_string(&mut text)) {
+    match File::open(&path).and_then(|file| {
+        file.take(signature::MAX_SIGNATURE_FILE_BYTES)
+            .read_to_string(&mut text)
+    }) {
         Ok(_) => Ok(Some(text.trim_end().into())),
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(e) => Err(format!("{}: {e}", path.display())),

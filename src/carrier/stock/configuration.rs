@@ -12,23 +12,23 @@ use std::rc::Rc;
 use nix::errno::Errno;
 use nix::fcntl::{renameat2, RenameFlags};
 
-use super::versions::Versions;
-use super::{load, store, Stock, AGAIN};
-use crate::carrier::accept::{replaceable, Rules};
-use crate::carrier::lines::State;
+use super::versions::ReleaseManifestStore;
+use super::{load_state, save_state, ImageStore, RETRY_INTERVAL_MS};
+use crate::carrier::accept::{check_replaceable, AcceptRules};
+use crate::carrier::lines::RoleRunState;
 use crate::carrier::listing;
-use crate::carrier::record::{Record, CONFIGURATION};
-use crate::carrier::sandbox::Sandbox;
-use crate::carrier::told::Running;
+use crate::carrier::record::{SignedRelease, CONFIGURATION};
+use crate::carrier::sandbox::SandboxImageSettings;
+use crate::carrier::told::ActiveVersionStatus;
 use crate::sys::calendar;
-use crate::sys::fs::{copy_tree, CopyOptions, Time};
-use crate::sys::path::Root;
+use crate::sys::fs::{copy_tree, FileTimestamp, TreeCopyOptions};
+use crate::sys::path::ConfinedRoot;
 
 /// Returns a directory's position in the installation order.
 ///
 /// Keys and sandboxes come first because they grant permissions. The scheduler comes last because it refers
 /// to the other directories.
-fn rank(name: &str) -> usize {
+fn install_order(name: &str) -> usize {
     match name {
         "keys" => 0,
         "sandboxes" => 1,
@@ -39,15 +39,22 @@ fn rank(name: &str) -> usize {
 
 /// Returns the release that provides each of this node's configuration directories, indexed by directory
 /// name.
-pub fn counting(versions: &Versions, rules: &Rules) -> BTreeMap<String, Rc<Record>> {
+pub fn effective_releases(
+    versions: &ReleaseManifestStore,
+    rules: &AcceptRules,
+) -> BTreeMap<String, Rc<SignedRelease>> {
     let mut found = BTreeMap::new();
-    for record in versions.of(CONFIGURATION) {
-        let names = record.said.directories.iter();
-        let open: Vec<&String> = names
+    for release in versions.for_application(CONFIGURATION) {
+        let names = release.manifest.directories.iter();
+        let unassigned: Vec<&String> = names
             .filter(|name| rules.directories().contains_key(*name) && !found.contains_key(*name))
             .collect();
-        if !open.is_empty() && rules.is_by_owner(record) {
-            found.extend(open.into_iter().map(|name| (name.clone(), Rc::clone(record))));
+        if !unassigned.is_empty() && rules.is_signed_by_owner(release) {
+            found.extend(
+                unassigned
+                    .into_iter()
+                    .map(|name| (name.clone(), Rc::clone(release))),
+            );
         }
     }
     found
@@ -55,63 +62,72 @@ pub fn counting(versions: &Versions, rules: &Rules) -> BTreeMap<String, Rc<Recor
 
 /// Installs received configuration directories and records their versions.
 #[derive(Debug)]
-pub struct Installer {
+pub struct ConfigInstaller {
     file: PathBuf,
     /// Signing time and version of the release that each directory was installed from. An older release never
     /// replaces it.
     installed: BTreeMap<String, (u64, String)>,
     /// The last installation error and the time of the next attempt.
-    trouble: Option<(String, u64)>,
+    failure: Option<(String, u64)>,
 }
 
-impl Installer {
+impl ConfigInstaller {
     /// Creates an installer that persists its state in `file`.
-    pub fn open(file: &Path) -> Installer {
-        Installer {
+    pub fn open(file: &Path) -> ConfigInstaller {
+        ConfigInstaller {
             file: file.into(),
-            installed: load(file),
-            trouble: None,
+            installed: load_state(file),
+            failure: None,
         }
     }
 
-    fn due<'a>(&self, stock: &'a Stock) -> Vec<(&'a String, &'a Rc<Record>)> {
-        let is_newer = |(name, record): &(&String, &Rc<Record>)| {
+    fn pending_directories<'a>(&self, store: &'a ImageStore) -> Vec<(&'a String, &'a Rc<SignedRelease>)> {
+        let is_newer = |(name, release): &(&String, &Rc<SignedRelease>)| {
             let installed = self.installed.get(*name);
-            installed.is_none_or(|(signed, version)| (*signed, &**version) < record.age())
+            installed.is_none_or(|(signed, version)| (*signed, &**version) < release.recency())
         };
-        let mut due: Vec<_> = stock.counting.iter().filter(is_newer).collect();
-        due.sort_by_key(|(name, _)| rank(name));
+        let mut due: Vec<_> = store.effective_config.iter().filter(is_newer).collect();
+        due.sort_by_key(|(name, _)| install_order(name));
         due
     }
 
     /// Installs the new configuration directories once all of them are downloaded. Returns whether it
     /// attempted an installation.
-    pub fn turn(&mut self, stock: &Stock, rules: &Rules, now: u64) -> bool {
-        self.trouble.take_if(|(_, again)| *again <= now);
-        let due = self.due(stock);
-        let is_here = |(_, record): &(&String, &Rc<Record>)| stock.path(&record.image().name).is_some();
-        if self.trouble.is_some() || due.is_empty() || !due.iter().all(is_here) {
+    pub fn install_pending(&mut self, store: &ImageStore, rules: &AcceptRules, now: u64) -> bool {
+        self.failure.take_if(|(_, retry_at)| *retry_at <= now);
+        let due = self.pending_directories(store);
+        let is_downloaded =
+            |(_, release): &(&String, &Rc<SignedRelease>)| store.path(&release.image().name).is_some();
+        if self.failure.is_some() || due.is_empty() || !due.iter().all(is_downloaded) {
             return false;
         }
-        let done = due.into_iter().try_for_each(|(name, record)| {
-            install(stock, rules, name, record).map_err(|why| format!("configuration {name}: {why}"))?;
-            self.installed
-                .insert(name.clone(), (record.said.signed, record.said.version.clone()));
-            store(&self.file, &self.installed)
+        let done = due.into_iter().try_for_each(|(name, release)| {
+            install(store, rules, name, release).map_err(|error| format!("configuration {name}: {error}"))?;
+            self.installed.insert(
+                name.clone(),
+                (release.manifest.signed_at, release.manifest.version.clone()),
+            );
+            save_state(&self.file, &self.installed)
         });
-        self.trouble = done.err().map(|why| (why, now + AGAIN));
+        self.failure = done.err().map(|error| (error, now + RETRY_INTERVAL_MS));
         true
     }
 
     /// Returns the newest configuration version known to this node and its installation state.
-    pub fn running(&self, stock: &Stock) -> Option<Running> {
-        let version = stock.versions.of(CONFIGURATION).first()?.said.version.clone();
-        let state = match &self.trouble {
-            Some((why, _)) => State::Fails(vec![why.clone()]),
-            None if self.due(stock).is_empty() => State::Runs,
-            None => State::Starts,
+    pub fn status(&self, store: &ImageStore) -> Option<ActiveVersionStatus> {
+        let version = store
+            .releases
+            .for_application(CONFIGURATION)
+            .first()?
+            .manifest
+            .version
+            .clone();
+        let state = match &self.failure {
+            Some((error, _)) => RoleRunState::Failing(vec![error.clone()]),
+            None if self.pending_directories(store).is_empty() => RoleRunState::Running,
+            None => RoleRunState::Starting,
         };
-        Some(Running {
+        Some(ActiveVersionStatus {
             version,
             state,
             is_observed: false,
@@ -120,29 +136,34 @@ impl Installer {
 
     /// Returns the error of the last failed installation.
     pub fn error(&self) -> Option<&String> {
-        self.trouble.as_ref().map(|(why, _)| why)
+        self.failure.as_ref().map(|(error, _)| error)
     }
 
     /// Returns the time at which a failed installation is retried.
     pub fn deadline(&self) -> Option<u64> {
-        self.trouble.as_ref().map(|(_, again)| *again)
+        self.failure.as_ref().map(|(_, retry_at)| *retry_at)
     }
 }
 
-fn install(stock: &Stock, rules: &Rules, name: &str, record: &Record) -> Result<(), String> {
-    let image = record.image();
-    let found = stock.path(&image.name).zip(rules.directories().get(name));
-    let ((from, target), layout) = found.zip(stock.layouts.get(image)).ok_or(
+fn install(
+    store: &ImageStore,
+    rules: &AcceptRules,
+    name: &str,
+    release: &SignedRelease,
+) -> Result<(), String> {
+    let image = release.image();
+    let found = store.path(&image.name).zip(rules.directories().get(name));
+    let ((from, target), layout) = found.zip(store.indexes.get(image)).ok_or(
         "cannot install the configuration because this node does not have its file list; deploy the \
              configuration again if this error persists",
     )?;
-    let sandboxes = Sandbox::names()
+    let sandboxes = SandboxImageSettings::names()
         .into_iter()
-        .filter_map(|name| Sandbox::read(&name).ok());
-    let images: Vec<PathBuf> = sandboxes.map(|sandbox| sandbox.images).collect();
-    replaceable(name, target, images.iter().map(PathBuf::as_path))?;
-    let wanted = listing::below(&layout, name.as_ref());
-    if listing::of(&from.join(name))?.as_ref() != Some(&wanted) {
+        .filter_map(|name| SandboxImageSettings::read(&name).ok());
+    let images: Vec<PathBuf> = sandboxes.map(|sandbox| sandbox.image_dir).collect();
+    check_replaceable(name, target, images.iter().map(PathBuf::as_path))?;
+    let expected = listing::from_layout(&layout, name.as_ref());
+    if listing::from_directory(&from.join(name))?.as_ref() != Some(&expected) {
         // Removing the modified copy causes it to be downloaded again.
         let _ = crate::sys::fs::remove_tree(&from);
         return Err(format!(
@@ -150,50 +171,53 @@ fn install(stock: &Stock, rules: &Rules, name: &str, record: &Record) -> Result<
             from.display()
         ));
     }
-    if listing::of(target).ok().flatten() == Some(wanted) {
+    if listing::from_directory(target).ok().flatten() == Some(expected) {
         return Ok(());
     }
     log::info!(
         "replaced {} with the configuration deployed as {}",
         target.display(),
-        record.said.version
+        release.manifest.version
     );
     replace_directory(&from, name, target).map_err(|e| format!("{}: {e}", target.display()))
 }
 
 fn replace_directory(from: &Path, name: &str, target: &Path) -> io::Result<()> {
-    let (above, last) = target
+    let (parent_path, dir_name) = target
         .parent()
         .zip(target.file_name())
         .ok_or(io::ErrorKind::InvalidInput)?;
-    std::fs::create_dir_all(above)?;
-    let (parent, dir) = (Root::open(above)?, std::fs::File::open(above)?);
-    let [new, former] = ["new", "former"].map(|end| format!(".{}.{end}", last.to_string_lossy()));
+    std::fs::create_dir_all(parent_path)?;
+    let (parent, dir) = (
+        ConfinedRoot::open(parent_path)?,
+        std::fs::File::open(parent_path)?,
+    );
+    let [new, previous] = ["new", "former"].map(|end| format!(".{}.{end}", dir_name.to_string_lossy()));
     parent.remove_all(&new)?;
     // Use the current time, because programs detect changed files by their modification time.
-    let times = Some(Time {
+    let times = Some(FileTimestamp {
         sec: calendar::now(),
         nsec: 0,
     });
     copy_tree(
-        &Root::open(from)?,
+        &ConfinedRoot::open(from)?,
         name,
         &parent,
         &new,
-        &CopyOptions {
+        &TreeCopyOptions {
             times,
-            ..CopyOptions::default()
+            ..TreeCopyOptions::default()
         },
     )?;
     nix::unistd::syncfs(&dir)?;
-    parent.remove_all(&former)?;
-    match renameat2(&dir, &*new, &dir, last, RenameFlags::RENAME_EXCHANGE) {
-        Ok(()) => parent.rename(&new, &former)?,
-        Err(Errno::ENOENT) => parent.rename(&new, last)?,
+    parent.remove_all(&previous)?;
+    match renameat2(&dir, &*new, &dir, dir_name, RenameFlags::RENAME_EXCHANGE) {
+        Ok(()) => parent.rename(&new, &previous)?,
+        Err(Errno::ENOENT) => parent.rename(&new, dir_name)?,
         // The file system does not support `RENAME_EXCHANGE`, so the directory is briefly missing.
         Err(Errno::EINVAL | Errno::ENOSYS) => {
-            parent.rename(last, &former)?;
-            parent.rename(&new, last)?;
+            parent.rename(dir_name, &previous)?;
+            parent.rename(&new, dir_name)?;
         }
         Err(e) => return Err(e.into()),
     }

@@ -30,115 +30,119 @@ use std::rc::Rc;
 use serde::de::DeserializeOwned;
 use serde::Serialize;
 
-use self::building::{Building, Other};
-use self::image::{Image, State};
-use self::layouts::Layouts;
-use self::versions::Versions;
-use super::accept::Rules;
-use super::exchange::Here;
-use super::lines::Orders;
-use super::reader::{self, Reader};
-use super::record::{application_of, Record, CONFIGURATION};
-use super::sandbox::Sandbox;
-use crate::cluster::Now;
-use crate::image::layout::Layout;
+use self::building::{ImageAssembly, ReusableImage};
+use self::image::{ImageDownloadState, ImageStoreEntry};
+use self::layouts::ImageIndexStore;
+use self::versions::ReleaseManifestStore;
+use super::accept::AcceptRules;
+use super::exchange::DownloadNeeds;
+use super::lines::DistributionInputs;
+use super::reader::{self, ImageBlockReader};
+use super::record::{application_of, SignedRelease, CONFIGURATION};
+use super::sandbox::SandboxImageSettings;
+use crate::cluster::ClockReading;
+use crate::image::layout::ImageLayout;
 use crate::sys::fs::{remove_tree, replace};
 
 /// Delay before a failed download or installation is retried.
-const AGAIN: u64 = 10_000;
+const RETRY_INTERVAL_MS: u64 = 10_000;
 /// Time without new blocks after which a transfer counts as stalled.
-const STALLED: u64 = 8000;
+const STALL_TIMEOUT_MS: u64 = 8000;
 /// Time for which the data of an interrupted upload is kept.
-const DAY: u64 = 24 * 3_600_000;
+const PARTIAL_UPLOAD_TTL_MS: u64 = 24 * 3_600_000;
 /// Maximum number of existing images that are searched for blocks of a new image.
-const COMPARED: usize = 3;
+const MAX_BASE_IMAGES: usize = 3;
 
 /// The releases and images that are stored on this node.
 #[derive(Debug)]
-pub struct Stock {
+pub struct ImageStore {
     /// The signed manifests of all known releases.
-    pub versions: Versions,
+    pub releases: ReleaseManifestStore,
     /// The image indexes.
-    pub layouts: Layouts,
+    pub indexes: ImageIndexStore,
     /// Applications whose images this node accepts.
-    pub takes: BTreeSet<String>,
+    pub accepted_applications: BTreeSet<String>,
     /// The `image-dir` of each accepted application.
     pub image_dirs: BTreeSet<PathBuf>,
     /// The directory that stores received configuration before it is installed.
-    arrivals: PathBuf,
+    config_staging_dir: PathBuf,
     /// The images of all known releases, indexed by name.
-    images: BTreeMap<String, Image>,
+    images: BTreeMap<String, ImageStoreEntry>,
     /// Images that this node's roles need, or that are the source or target of a rollout.
     needed: BTreeSet<String>,
     /// The release that provides each configuration directory, indexed by directory name.
-    counting: BTreeMap<String, Rc<Record>>,
+    effective_config: BTreeMap<String, Rc<SignedRelease>>,
     /// Time of the last call to `reconcile`.
-    settled: u64,
+    reconciled_at: u64,
 }
 
-impl Here for Stock {
-    fn wants_version(&self, name: &str, mark: &str) -> bool {
+impl DownloadNeeds for ImageStore {
+    fn needs_manifest(&self, name: &str, precedence_key: &str) -> bool {
         // Fetch the manifests of all applications, even those not accepted here, because this node may become
         // the leader.
         let is_configuration = name.split('/').next() == Some(CONFIGURATION);
-        self.versions.wants(name, mark) && (!is_configuration || self.takes.contains(CONFIGURATION))
+        self.releases.should_fetch(name, precedence_key)
+            && (!is_configuration || self.accepted_applications.contains(CONFIGURATION))
     }
 
-    fn wants_index(&self) -> Vec<String> {
-        self.wanted(|image| !image.is_described)
+    fn images_missing_index(&self) -> Vec<String> {
+        self.wanted_images(|image| !image.has_index)
     }
 
-    fn wants_blocks(&self) -> Vec<String> {
-        self.wanted(|image| matches!(&image.state, State::Building(building) if building.is_searched()))
+    fn images_missing_blocks(&self) -> Vec<String> {
+        self.wanted_images(|image| matches!(&image.state, ImageDownloadState::Assembling(assembly) if assembly.is_search_complete()))
     }
 }
 
-impl Stock {
+impl ImageStore {
     /// Opens the store in `dir` and loads the saved manifests. Fails if its directories cannot be created.
-    pub fn open(dir: &Path) -> Result<Stock, String> {
-        let [versions, index, arrivals] = ["versions", "index", "configuration"].map(|name| dir.join(name));
+    pub fn open(dir: &Path) -> Result<ImageStore, String> {
+        let [versions, index, config_staging_dir] =
+            ["versions", "index", "configuration"].map(|name| dir.join(name));
         for path in [&versions, &index] {
             fs::create_dir_all(path).map_err(|e| format!("{}: {e}", path.display()))?;
         }
-        Ok(Stock {
-            versions: Versions::open(&versions),
-            layouts: Layouts::new(&index),
-            takes: BTreeSet::new(),
+        Ok(ImageStore {
+            releases: ReleaseManifestStore::open(&versions),
+            indexes: ImageIndexStore::new(&index),
+            accepted_applications: BTreeSet::new(),
             image_dirs: BTreeSet::new(),
-            arrivals,
+            config_staging_dir,
             images: BTreeMap::new(),
             needed: BTreeSet::new(),
-            counting: BTreeMap::new(),
-            settled: 0,
+            effective_config: BTreeMap::new(),
+            reconciled_at: 0,
         })
     }
 
     /// Returns the image settings of `application`, or the reason why this node does not accept it.
-    pub fn sandbox(&self, rules: &Rules, application: &str) -> Result<Sandbox, String> {
-        match (rules.takes(application), application) {
+    pub fn sandbox(&self, rules: &AcceptRules, application: &str) -> Result<SandboxImageSettings, String> {
+        match (rules.accepts(application), application) {
             (false, CONFIGURATION) => Err("its accept.yaml has no `configuration` section".into()),
             (false, _) => Err("the application is not listed under `applications` in its accept.yaml".into()),
-            (true, CONFIGURATION) => Ok(Sandbox::plain(self.arrivals.clone())),
-            (true, _) => Sandbox::read(application),
+            (true, CONFIGURATION) => Ok(SandboxImageSettings::with_directory(
+                self.config_staging_dir.clone(),
+            )),
+            (true, _) => SandboxImageSettings::read(application),
         }
     }
 
     /// Returns the newest release that uses `image`.
-    pub fn record_of(&self, image: &str) -> Option<&Rc<Record>> {
-        self.images.get(image).map(|image| &image.record)
+    pub fn release_for_image(&self, image: &str) -> Option<&Rc<SignedRelease>> {
+        self.images.get(image).map(|image| &image.release)
     }
 
     /// Maps each configuration directory to all directories of the deployment that provided it.
     pub fn deployed_together(&self) -> BTreeMap<String, Vec<String>> {
-        let origins = self.counting.iter();
+        let origins = self.effective_config.iter();
         origins
-            .map(|(name, record)| (name.clone(), record.said.directories.clone()))
+            .map(|(name, release)| (name.clone(), release.manifest.directories.clone()))
             .collect()
     }
 
     /// Returns the newest release of each known image.
-    pub fn records_of_images(&self) -> impl Iterator<Item = &Rc<Record>> {
-        self.images.values().map(|image| &image.record)
+    pub fn image_releases(&self) -> impl Iterator<Item = &Rc<SignedRelease>> {
+        self.images.values().map(|image| &image.release)
     }
 
     /// Returns whether a role on this node needs the image, or the image is the source or target of a
@@ -149,7 +153,7 @@ impl Stock {
 
     /// Returns the path of the image if it is complete on this node.
     pub fn path(&self, name: &str) -> Option<PathBuf> {
-        let image = self.images.get(name).filter(|image| image.is_there())?;
+        let image = self.images.get(name).filter(|image| image.is_complete())?;
         Some(image.dir.as_ref()?.join(name))
     }
 
@@ -157,145 +161,171 @@ impl Stock {
     ///
     /// The wanted images are: images that roles need, images being uploaded to this node, the newest version
     /// of each accepted application, and the effective configuration.
-    pub fn settle(&mut self, rules: &Rules, orders: &Orders, now: Now) {
-        self.settled = now.steady;
-        self.counting = configuration::counting(&self.versions, rules);
-        self.needed = self.needed_by(orders);
-        self.follow_records(now.steady);
-        let names = Sandbox::names().into_iter().chain([CONFIGURATION.into()]);
+    pub fn reconcile(&mut self, rules: &AcceptRules, inputs: &DistributionInputs, now: ClockReading) {
+        self.reconciled_at = now.monotonic;
+        self.effective_config = configuration::effective_releases(&self.releases, rules);
+        self.needed = self.needed_images(inputs);
+        self.sync_with_releases(now.monotonic);
+        let names = SandboxImageSettings::names()
+            .into_iter()
+            .chain([CONFIGURATION.into()]);
         let sandbox = |name: String| self.sandbox(rules, &name).ok().map(|sandbox| (name, sandbox));
-        let sandboxes: BTreeMap<String, Sandbox> = names.filter_map(sandbox).collect();
-        self.takes = sandboxes.keys().cloned().collect();
+        let sandboxes: BTreeMap<String, SandboxImageSettings> = names.filter_map(sandbox).collect();
+        self.accepted_applications = sandboxes.keys().cloned().collect();
         let applications = sandboxes.iter().filter(|(name, _)| *name != CONFIGURATION);
-        self.image_dirs = applications.map(|(_, sandbox)| sandbox.images.clone()).collect();
-        let newest = self.takes.iter().filter(|name| *name != CONFIGURATION);
-        let newest = newest.filter_map(|application| self.versions.of(application).first().copied());
+        self.image_dirs = applications
+            .map(|(_, sandbox)| sandbox.image_dir.clone())
+            .collect();
+        let newest = self
+            .accepted_applications
+            .iter()
+            .filter(|name| *name != CONFIGURATION);
+        let newest =
+            newest.filter_map(|application| self.releases.for_application(application).first().copied());
         let newest: BTreeSet<String> = newest
-            .chain(self.counting.values())
-            .map(|record| record.image().name.clone())
+            .chain(self.effective_config.values())
+            .map(|release| release.image().name.clone())
             .collect();
         for (name, image) in &mut self.images {
-            let sandbox = sandboxes.get(&image.record.said.application);
-            let is_offered = image.offered.is_some_and(|at| now.steady < at + DAY) && !image.is_there();
-            image.is_wanted =
-                sandbox.is_some() && (newest.contains(name) || self.needed.contains(name) || is_offered);
-            image.look(name, sandbox, &self.layouts, now.steady);
+            let sandbox = sandboxes.get(&image.release.manifest.application);
+            let has_partial_upload = image
+                .last_upload_at
+                .is_some_and(|at| now.monotonic < at + PARTIAL_UPLOAD_TTL_MS)
+                && !image.is_complete();
+            image.is_wanted = sandbox.is_some()
+                && (newest.contains(name) || self.needed.contains(name) || has_partial_upload);
+            image.refresh_from_disk(name, sandbox, &self.indexes, now.monotonic);
         }
-        for name in self.wanted(|image| image.is_described && !image.is_begun()) {
-            self.begin(&name, &sandboxes, rules, now.steady);
+        for name in self.wanted_images(|image| image.has_index && !image.is_started()) {
+            self.start_assembly(&name, &sandboxes, rules, now.monotonic);
         }
-        self.sweep(sandboxes.values().map(|sandbox| &sandbox.images).collect());
+        self.remove_obsolete(sandboxes.values().map(|sandbox| &sandbox.image_dir).collect());
     }
 
-    fn needed_by(&self, orders: &Orders) -> BTreeSet<String> {
-        let mut needed = orders.needed.clone();
-        for (role, upgrade) in &orders.upgrades {
-            let images = orders.roles.get(role).into_iter().flat_map(|role| &role.images);
+    fn needed_images(&self, inputs: &DistributionInputs) -> BTreeSet<String> {
+        let mut needed = inputs.needed_images.clone();
+        for (role, rollout) in &inputs.rollouts {
+            let images = inputs.roles.get(role).into_iter().flat_map(|role| &role.images);
             let applications = images.filter_map(|image| application_of(image)).chain([&**role]);
             let names = applications
-                .flat_map(|name| [&upgrade.from, &upgrade.to].map(|version| format!("{name}/{version}")));
-            needed.extend(names.filter_map(|name| Some(self.versions.get(&name)?.image().name.clone())));
+                .flat_map(|name| [&rollout.from, &rollout.to].map(|version| format!("{name}/{version}")));
+            needed.extend(names.filter_map(|name| Some(self.releases.get(&name)?.image().name.clone())));
         }
         needed
     }
 
     /// Prunes old releases and updates `images` to match the remaining ones.
-    fn follow_records(&mut self, now: u64) {
-        let (images, needed, counting) = (&self.images, &self.needed, &self.counting);
-        self.versions.prune(|record| {
-            let name = &record.image().name;
+    fn sync_with_releases(&mut self, now: u64) {
+        let (images, needed, effective_config) = (&self.images, &self.needed, &self.effective_config);
+        self.releases.prune(|release| {
+            let name = &release.image().name;
             // Keep the manifest of an image that may still be on disk until the image has been removed.
-            let may_be_here = images
+            let may_be_on_disk = images
                 .get(name)
-                .is_none_or(|image| *image.record == *record && image.is_begun());
-            may_be_here || needed.contains(name) || counting.values().any(|counts| **counts == *record)
+                .is_none_or(|image| *image.release == *release && image.is_started());
+            may_be_on_disk
+                || needed.contains(name)
+                || effective_config.values().any(|effective| **effective == *release)
         });
-        let mut records: Vec<&Rc<Record>> = self.versions.all().collect();
-        records.sort_by(|a, b| a.age().cmp(&b.age()));
-        let newest: BTreeMap<&String, &Rc<Record>> = records
+        let mut releases: Vec<&Rc<SignedRelease>> = self.releases.all().collect();
+        releases.sort_by(|a, b| a.recency().cmp(&b.recency()));
+        let newest: BTreeMap<&String, &Rc<SignedRelease>> = releases
             .into_iter()
-            .map(|record| (&record.image().name, record))
+            .map(|release| (&release.image().name, release))
             .collect();
         self.images.retain(|name, _| {
-            let stays = newest.contains_key(name);
-            if !stays {
-                self.layouts.remove(name);
+            let is_referenced = newest.contains_key(name);
+            if !is_referenced {
+                self.indexes.remove(name);
             }
-            stays
+            is_referenced
         });
-        for (name, record) in newest {
+        for (name, release) in newest {
             let image = self
                 .images
                 .entry(name.clone())
-                .or_insert_with(|| Image::new(record, now));
-            if image.record.image() != record.image() {
-                *image = Image::new(record, now);
+                .or_insert_with(|| ImageStoreEntry::new(release, now));
+            if image.release.image() != release.image() {
+                *image = ImageStoreEntry::new(release, now);
             }
-            image.record = Rc::clone(record);
+            image.release = Rc::clone(release);
         }
     }
 
-    fn begin(&mut self, name: &str, sandboxes: &BTreeMap<String, Sandbox>, rules: &Rules, now: u64) {
-        let Some(record) = self.record_of(name).cloned() else {
+    fn start_assembly(
+        &mut self,
+        name: &str,
+        sandboxes: &BTreeMap<String, SandboxImageSettings>,
+        rules: &AcceptRules,
+        now: u64,
+    ) {
+        let Some(release) = self.release_for_image(name).cloned() else {
             return;
         };
         let found = sandboxes
-            .get(&record.said.application)
-            .zip(self.layouts.get(record.image()));
-        let begun = found.map(|(sandbox, layout)| {
-            sandbox.permit(&layout, &record)?;
-            Building::begin(
-                &sandbox.images,
-                record.image(),
+            .get(&release.manifest.application)
+            .zip(self.indexes.get(release.image()));
+        let started = found.map(|(sandbox, layout)| {
+            sandbox.check_image(&layout, &release)?;
+            ImageAssembly::start(
+                &sandbox.image_dir,
+                release.image(),
                 &layout,
-                &self.others(&sandbox.images),
-                rules.free,
+                &self.base_images(&sandbox.image_dir),
+                rules.disk_reserve,
             )
         });
         let Some(image) = self.images.get_mut(name) else {
             return;
         };
-        match begun {
-            None => image.is_described = false,
-            Some(Ok(building)) => (image.state, image.moved) = (State::Building(Box::new(building)), now),
-            Some(Err(why)) => image.fail(why, now),
+        match started {
+            None => image.has_index = false,
+            Some(Ok(assembly)) => {
+                (image.state, image.last_progress_at) =
+                    (ImageDownloadState::Assembling(Box::new(assembly)), now)
+            }
+            Some(Err(error)) => image.fail(error, now),
         }
     }
 
     /// Returns the newest complete images in `dir`, from which a new image can reuse blocks.
-    fn others(&self, dir: &Path) -> Vec<Other> {
-        let there = self
+    fn base_images(&self, dir: &Path) -> Vec<ReusableImage> {
+        let complete = self
             .images
             .values()
-            .filter(|image| image.is_there() && image.dir.as_deref() == Some(dir));
-        let mut records: Vec<&Record> = there.map(|image| &*image.record).collect();
-        records.sort_by(|a, b| b.age().cmp(&a.age()));
-        let other = |record: &Record| {
-            let layout = self.layouts.get(record.image())?;
-            Some(Other {
-                name: record.image().name.clone(),
+            .filter(|image| image.is_complete() && image.dir.as_deref() == Some(dir));
+        let mut releases: Vec<&SignedRelease> = complete.map(|image| &*image.release).collect();
+        releases.sort_by(|a, b| b.recency().cmp(&a.recency()));
+        let to_base_image = |release: &SignedRelease| {
+            let layout = self.indexes.get(release.image())?;
+            Some(ReusableImage {
+                name: release.image().name.clone(),
                 layout,
             })
         };
-        records.into_iter().filter_map(other).take(COMPARED).collect()
+        releases
+            .into_iter()
+            .filter_map(to_base_image)
+            .take(MAX_BASE_IMAGES)
+            .collect()
     }
 
     /// Removes partial images that are no longer wanted and configuration that has been superseded.
-    fn sweep(&mut self, dirs: BTreeSet<&PathBuf>) {
+    fn remove_obsolete(&mut self, dirs: BTreeSet<&PathBuf>) {
         let is_wanted = |name: &str| {
             self.images
                 .get(name)
-                .is_some_and(|image| image.is_wanted && !image.is_there())
+                .is_some_and(|image| image.is_wanted && !image.is_complete())
         };
-        let halves = dirs.into_iter().flat_map(|dir| building::unfinished(dir));
-        let mut old: Vec<PathBuf> = halves
+        let partial = dirs.into_iter().flat_map(|dir| building::partial_images(dir));
+        let mut old: Vec<PathBuf> = partial
             .filter(|(name, _)| !is_wanted(name))
             .map(|(_, path)| path)
             .collect();
         for (name, image) in &mut self.images {
-            if image.record.is_configuration() && image.is_there() && !image.is_wanted {
-                image.state = State::Known;
-                old.push(self.arrivals.join(name));
+            if image.release.is_configuration() && image.is_complete() && !image.is_wanted {
+                image.state = ImageDownloadState::NotStarted;
+                old.push(self.config_staging_dir.join(name));
             }
         }
         for path in old {
@@ -310,30 +340,30 @@ impl Stock {
     }
 
     /// Checks that there is enough disk space for a new image. The error message states the required size.
-    pub fn has_room(
+    pub fn check_disk_space(
         &self,
         name: &str,
-        layout: &Layout,
-        sandbox: &Sandbox,
-        rules: &Rules,
+        layout: &ImageLayout,
+        sandbox: &SandboxImageSettings,
+        rules: &AcceptRules,
     ) -> Result<(), String> {
-        building::room_for(
-            &sandbox.images,
+        building::check_space_for_image(
+            &sandbox.image_dir,
             name,
             layout,
-            &self.others(&sandbox.images),
-            rules.free,
+            &self.base_images(&sandbox.image_dir),
+            rules.disk_reserve,
         )
     }
 
     /// Records that a client is uploading the image. The image is then wanted even if it is not the newest
     /// version.
-    pub fn offer(&mut self, name: &str, now: u64) {
+    pub fn mark_uploading(&mut self, name: &str, now: u64) {
         if !self.images.contains_key(name) {
-            self.follow_records(now);
+            self.sync_with_releases(now);
         }
-        if let Some(image) = self.images.get_mut(name).filter(|image| !image.is_there()) {
-            image.offered = Some(now);
+        if let Some(image) = self.images.get_mut(name).filter(|image| !image.is_complete()) {
+            image.last_upload_at = Some(now);
         }
     }
 
@@ -341,25 +371,25 @@ impl Stock {
     /// complete.
     ///
     /// Returns whether more searching remains, and whether an image was installed or has failed.
-    pub fn work(&mut self, now: u64) -> (bool, bool) {
+    pub fn advance_assemblies(&mut self, now: u64) -> (bool, bool) {
         let (mut has_more, mut has_changed) = (false, false);
         for image in self.images.values_mut() {
-            let State::Building(building) = &mut image.state else {
+            let ImageDownloadState::Assembling(assembly) = &mut image.state else {
                 continue;
             };
-            if building.is_searched() && building.left() > 0 {
+            if assembly.is_search_complete() && assembly.missing_count() > 0 {
                 continue;
             }
-            image.moved = now;
-            match building.search() {
-                Ok(true) if building.left() == 0 => match building.finish() {
-                    Ok(()) => (image.state, image.offered) = (State::There, None),
-                    Err(why) => image.fail(why, now),
+            image.last_progress_at = now;
+            match assembly.search_local_blocks() {
+                Ok(true) if assembly.missing_count() == 0 => match assembly.finish() {
+                    Ok(()) => (image.state, image.last_upload_at) = (ImageDownloadState::Complete, None),
+                    Err(error) => image.fail(error, now),
                 },
                 Ok(is_done) => has_more |= !is_done,
-                Err(why) => image.fail(why, now),
+                Err(error) => image.fail(error, now),
             }
-            has_changed |= !matches!(image.state, State::Building(_));
+            has_changed |= !matches!(image.state, ImageDownloadState::Assembling(_));
         }
         (has_more, has_changed)
     }
@@ -367,18 +397,18 @@ impl Stock {
     /// Returns the numbers of the image's missing blocks, or `None` while they are not known yet.
     ///
     /// Fails if this node cannot store the image.
-    pub fn missing(&self, name: &str) -> Result<Option<Vec<usize>>, String> {
+    pub fn missing_blocks(&self, name: &str) -> Result<Option<Vec<usize>>, String> {
         let image = self
             .images
             .get(name)
             .ok_or_else(|| format!("this node has no release that uses image {name}; deploy again"))?;
-        match (&image.state, &image.trouble) {
-            (State::There, _) => Ok(Some(Vec::new())),
-            (State::Building(building), _) => {
-                Ok(building.is_searched().then(|| building.missing().collect()))
-            }
-            (State::Known, Some((why, _))) => Err(why.clone()),
-            (State::Known, None) => Ok(None),
+        match (&image.state, &image.failure) {
+            (ImageDownloadState::Complete, _) => Ok(Some(Vec::new())),
+            (ImageDownloadState::Assembling(assembly), _) => Ok(assembly
+                .is_search_complete()
+                .then(|| assembly.missing().collect())),
+            (ImageDownloadState::NotStarted, Some((error, _))) => Err(error.clone()),
+            (ImageDownloadState::NotStarted, None) => Ok(None),
         }
     }
 
@@ -386,49 +416,56 @@ impl Stock {
     /// the batch and returns `false`.
     ///
     /// Fails if the image is unknown or cannot be written to disk.
-    pub fn write(&mut self, name: &str, body: &[u8], now: u64) -> Result<bool, String> {
+    pub fn write_blocks(&mut self, name: &str, body: &[u8], now: u64) -> Result<bool, String> {
         let image = self
             .images
             .get_mut(name)
             .ok_or_else(|| format!("this node has no release that uses image {name}; deploy again"))?;
-        let building = match (&mut image.state, &image.trouble) {
-            (State::Building(building), _) if building.is_searched() => building,
-            (State::Known, Some((why, _))) => return Err(why.clone()),
+        let assembly = match (&mut image.state, &image.failure) {
+            (ImageDownloadState::Assembling(assembly), _) if assembly.is_search_complete() => assembly,
+            (ImageDownloadState::NotStarted, Some((error, _))) => return Err(error.clone()),
             // Ignoring the batch is safe, because the sender asks for the missing blocks again afterwards.
             _ => return Ok(true),
         };
-        image.moved = now;
-        building
-            .take(body)
-            .inspect_err(|why| image.fail(why.clone(), now))
+        image.last_progress_at = now;
+        assembly
+            .write_batch(body)
+            .inspect_err(|error| image.fail(error.clone(), now))
     }
 
     /// Reads up to `max_bytes` of the `requested` blocks that this node has. The batch starts with a line of
     /// block numbers.
     ///
     /// Prefers the blocks that were sent least often. `random_seed` breaks ties.
-    pub fn blocks(&mut self, name: &str, wanted: &str, most: usize, chance: usize) -> Option<Vec<u8>> {
-        let image = self.images.get(name).filter(|image| image.is_begun())?;
-        let (layout, path, building) = match &image.state {
-            State::Building(building) => (building.layout(), building.path(), Some(building)),
-            _ => (self.layouts.get(image.record.image())?, self.path(name)?, None),
+    pub fn read_blocks(
+        &mut self,
+        name: &str,
+        requested: &str,
+        max_bytes: usize,
+        random_seed: usize,
+    ) -> Option<Vec<u8>> {
+        let image = self.images.get(name).filter(|image| image.is_started())?;
+        let (layout, path, assembly) = match &image.state {
+            ImageDownloadState::Assembling(assembly) => (assembly.layout(), assembly.path(), Some(assembly)),
+            _ => (self.indexes.get(image.release.image())?, self.path(name)?, None),
         };
-        let wanted = super::numbers::read(wanted, layout.blocks())?
+        let requested = super::numbers::decode(requested, layout.block_count())?
             .into_iter()
             .flatten();
-        let mut here: Vec<usize> = wanted
-            .filter(|number| building.is_none_or(|building| building.has(*number)))
+        let mut available: Vec<usize> = requested
+            .filter(|number| assembly.is_none_or(|assembly| assembly.has(*number)))
             .collect();
-        let given = &mut self.images.get_mut(name)?.given;
-        let from = given.least(&here, chance)?;
-        here.rotate_left(from);
-        here.truncate(reader::piece(&layout, &here, most));
-        here.sort_unstable();
-        given.count(&here);
-        let mut body = super::numbers::write(here.iter().copied()).into_bytes();
+        let send_counts = &mut self.images.get_mut(name)?.send_counts;
+        let from = send_counts.least_sent_run(&available, random_seed)?;
+        available.rotate_left(from);
+        available.truncate(reader::batch_len(&layout, &available, max_bytes));
+        available.sort_unstable();
+        send_counts.record_sent(&available);
+        let mut body = super::numbers::encode(available.iter().copied()).into_bytes();
         body.push(b'\n');
-        let read = Reader::new(&path, &layout).and_then(|mut reader| {
-            here.into_iter()
+        let read = ImageBlockReader::new(&path, &layout).and_then(|mut reader| {
+            available
+                .into_iter()
                 .try_for_each(|number| reader.read(number, &mut body))
         });
         read.inspect_err(|e| {
@@ -444,34 +481,34 @@ impl Stock {
 
     /// Returns the locally available fraction of each image, indexed by name. Images without any block are
     /// omitted.
-    pub fn parts(&self) -> BTreeMap<String, f64> {
-        let parts = self
+    pub fn available_fractions(&self) -> BTreeMap<String, f64> {
+        let fractions = self
             .images
             .iter()
-            .map(|(name, image)| (name.clone(), image.part()));
-        parts.filter(|(_, part)| *part > 0.0).collect()
+            .map(|(name, image)| (name.clone(), image.available_fraction()));
+        fractions.filter(|(_, fraction)| *fraction > 0.0).collect()
     }
 
     /// Returns the error of each wanted image that cannot be stored, indexed by image name.
-    pub fn troubles(&self) -> BTreeMap<String, String> {
-        let troubles = self.images.iter().filter(|(_, image)| image.is_wanted);
-        troubles
-            .filter_map(|(name, image)| Some((name.clone(), image.trouble.as_ref()?.0.clone())))
+    pub fn image_errors(&self) -> BTreeMap<String, String> {
+        let wanted = self.images.iter().filter(|(_, image)| image.is_wanted);
+        wanted
+            .filter_map(|(name, image)| Some((name.clone(), image.failure.as_ref()?.0.clone())))
             .collect()
     }
 
     /// Returns the images that a client is currently uploading to this node.
-    pub fn receives(&self, now: u64) -> BTreeSet<String> {
-        let sent = self
+    pub fn active_uploads(&self, now: u64) -> BTreeSet<String> {
+        let uploading = self
             .images
             .iter()
-            .filter(|(_, image)| image.offered.is_some_and(|at| now < at + STALLED));
-        sent.map(|(name, _)| name.clone()).collect()
+            .filter(|(_, image)| image.last_upload_at.is_some_and(|at| now < at + STALL_TIMEOUT_MS));
+        uploading.map(|(name, _)| name.clone()).collect()
     }
 
     /// Returns the wanted images whose download has stalled.
-    pub fn stalled(&self, now: u64) -> Vec<String> {
-        self.wanted(|image| !image.is_there() && now >= image.moved + STALLED)
+    pub fn stalled_images(&self, now: u64) -> Vec<String> {
+        self.wanted_images(|image| !image.is_complete() && now >= image.last_progress_at + STALL_TIMEOUT_MS)
     }
 
     /// Returns whether `deadline` has passed.
@@ -482,30 +519,34 @@ impl Stock {
     /// Returns the time at which `reconcile` must be called even if no event occurs.
     pub fn deadline(&self) -> Option<u64> {
         let times = self.images.values().flat_map(|image| {
-            let offered = [STALLED, DAY].map(|time| image.offered.map(|at| at + time));
-            let stalled = image.is_awaited().then_some(image.moved + STALLED);
-            offered
+            let upload_deadlines = [STALL_TIMEOUT_MS, PARTIAL_UPLOAD_TTL_MS]
+                .map(|time| image.last_upload_at.map(|at| at + time));
+            let stalled = image
+                .is_pending()
+                .then_some(image.last_progress_at + STALL_TIMEOUT_MS);
+            upload_deadlines
                 .into_iter()
-                .chain([stalled, image.trouble.as_ref().map(|(_, again)| *again)])
+                .chain([stalled, image.failure.as_ref().map(|(_, retry_at)| *retry_at)])
         });
-        times.flatten().filter(|at| *at > self.settled).min()
+        times.flatten().filter(|at| *at > self.reconciled_at).min()
     }
 
     /// Returns the wanted, error-free images that match `predicate`. Configuration comes first, then the
     /// images that roles need.
-    fn wanted(&self, is_so: impl Fn(&Image) -> bool) -> Vec<String> {
-        let wanted = self
+    fn wanted_images(&self, predicate: impl Fn(&ImageStoreEntry) -> bool) -> Vec<String> {
+        let matching = self
             .images
             .iter()
-            .filter(|(_, image)| image.is_wanted && image.trouble.is_none() && is_so(image));
-        let mut wanted: Vec<_> = wanted.collect();
-        wanted.sort_by_key(|(name, image)| (!image.record.is_configuration(), !self.needed.contains(*name)));
-        wanted.into_iter().map(|(name, _)| name.clone()).collect()
+            .filter(|(_, image)| image.is_wanted && image.failure.is_none() && predicate(image));
+        let mut matching: Vec<_> = matching.collect();
+        matching
+            .sort_by_key(|(name, image)| (!image.release.is_configuration(), !self.needed.contains(*name)));
+        matching.into_iter().map(|(name, _)| name.clone()).collect()
     }
 }
 
 /// Returns the sorted paths of the non-hidden entries of `dir`.
-fn list(dir: &Path) -> Vec<PathBuf> {
+fn list_directory(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let mut paths: Vec<PathBuf> = entries
         .filter(|entry| !entry.file_name().to_string_lossy().starts_with('.'))
@@ -516,7 +557,7 @@ fn list(dir: &Path) -> Vec<PathBuf> {
 }
 
 /// Loads a JSON state file. Returns the default value if the file is missing or corrupt.
-fn load<T: DeserializeOwned + Default>(file: &Path) -> T {
+fn load_state<T: DeserializeOwned + Default>(file: &Path) -> T {
     let value = fs::read(file).ok().map(|text| serde_json::from_slice(&text));
     let value = value.transpose().inspect_err(|e| {
         log::warn!(
@@ -528,7 +569,7 @@ fn load<T: DeserializeOwned + Default>(file: &Path) -> T {
     value.ok().flatten().unwrap_or_default()
 }
 
-fn store(file: &Path, value: &impl Serialize) -> Result<(), String> {
+fn save_state(file: &Path, value: &impl Serialize) -> Result<(), String> {
     let text = serde_json::to_vec(value).map_err(|e| e.to_string())?;
     replace(file, &text, 0o600).map_err(|e| format!("{}: {e}", file.display()))
 }

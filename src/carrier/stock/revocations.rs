@@ -6,26 +6,26 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use super::{load, store};
-use crate::carrier::accept::Grants;
+use super::{load_state, save_state};
+use crate::carrier::accept::DeployKeyGrants;
 
 /// The permissions that this node has revoked and that other nodes may still grant.
 #[derive(Debug)]
-pub struct Revocations {
+pub struct PendingKeyRevocations {
     file: PathBuf,
-    revoked: Grants,
+    revoked: DeployKeyGrants,
 }
 
-impl Revocations {
-    pub fn open(file: &Path) -> Revocations {
-        Revocations {
+impl PendingKeyRevocations {
+    pub fn open(file: &Path) -> PendingKeyRevocations {
+        PendingKeyRevocations {
             file: file.into(),
-            revoked: load(file),
+            revoked: load_state(file),
         }
     }
 
     /// Records a change of this node's permissions.
-    pub fn update(&mut self, before: Grants, after: &Grants) {
+    pub fn update(&mut self, before: DeployKeyGrants, after: &DeployKeyGrants) {
         let mut revoked = self.revoked.clone();
         revoked.extend(before);
         revoked.retain(|grant, _| !after.contains_key(grant));
@@ -34,7 +34,7 @@ impl Revocations {
 
     /// Returns the names of the revoked keys that a node with `grants` still accepts. If its grants are
     /// unknown, returns all revoked keys.
-    pub fn accepted_by(&self, grants: Option<&Grants>) -> BTreeSet<String> {
+    pub fn accepted_by(&self, grants: Option<&DeployKeyGrants>) -> BTreeSet<String> {
         let revoked = self.revoked.iter();
         let accepted = revoked.filter(|(grant, _)| grants.is_none_or(|grants| grants.contains_key(*grant)));
         accepted.map(|(_, name)| name.clone()).collect()
@@ -42,12 +42,12 @@ impl Revocations {
 
     /// Discards all revocations. Call this once every node has confirmed them.
     pub fn clear(&mut self) {
-        self.set(Grants::new());
+        self.set(DeployKeyGrants::new());
     }
 
-    fn set(&mut self, revoked: Grants) {
+    fn set(&mut self, revoked: DeployKeyGrants) {
         if revoked != self.revoked {
-            store(&self.file, &revoked).unwrap_or_else(|error| log::error!("{error}"));
+            save_state(&self.file, &revoked).unwrap_or_else(|error| log::error!("{error}"));
             self.revoked = revoked;
         }
     }
@@ -56,18 +56,18 @@ impl Revocations {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
-    fn a_revocation_survives_a_restart_and_ends_when_the_key_is_added_again() {
-        let dir = Temp::new();
+    fn revocation_survives_restart_until_key_is_added_again() {
+        let dir = TestTempDir::new();
         let file = dir.0.join("revoked.json");
         let (with_key, without_key) = (
-            Grants::from([("SHA256:x shop -".into(), "ci".into())]),
-            Grants::new(),
+            DeployKeyGrants::from([("SHA256:x shop -".into(), "ci".into())]),
+            DeployKeyGrants::new(),
         );
-        Revocations::open(&file).update(with_key.clone(), &without_key);
-        let mut revocations = Revocations::open(&file);
+        PendingKeyRevocations::open(&file).update(with_key.clone(), &without_key);
+        let mut revocations = PendingKeyRevocations::open(&file);
         assert!(revocations.accepted_by(Some(&with_key)).contains("ci"));
         assert!(revocations.accepted_by(None).contains("ci"));
         assert!(revocations.accepted_by(Some(&without_key)).is_empty());

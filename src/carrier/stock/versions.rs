@@ -5,43 +5,46 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use super::list;
-use crate::carrier::accept::MOST_KEPT;
-use crate::carrier::lines::Role;
-use crate::carrier::record::Record;
+use super::list_directory;
+use crate::carrier::accept::MAX_RETAINED_RELEASES;
+use crate::carrier::lines::RoleImageUsage;
+use crate::carrier::record::SignedRelease;
 use crate::sys::fs::replace;
 
 /// The signed manifests of all releases known to this node.
 #[derive(Debug)]
-pub struct Versions {
+pub struct ReleaseManifestStore {
     dir: PathBuf,
     /// Manifests, indexed by `APPLICATION/VERSION`.
-    records: BTreeMap<String, Rc<Record>>,
-    marks: BTreeMap<String, String>,
+    by_name: BTreeMap<String, Rc<SignedRelease>>,
+    precedence_by_name: BTreeMap<String, String>,
     /// Names and precedence keys of the pruned or rejected manifests, which must not be fetched again.
     declined: BTreeSet<(String, String)>,
 }
 
-impl Versions {
+impl ReleaseManifestStore {
     /// Loads the manifests in `dir`. Unreadable ones are skipped and later fetched from peers again.
-    pub fn open(dir: &Path) -> Versions {
-        let mut versions = Versions {
+    pub fn open(dir: &Path) -> ReleaseManifestStore {
+        let mut versions = ReleaseManifestStore {
             dir: dir.into(),
-            records: BTreeMap::new(),
-            marks: BTreeMap::new(),
+            by_name: BTreeMap::new(),
+            precedence_by_name: BTreeMap::new(),
             declined: BTreeSet::new(),
         };
-        for path in list(dir).iter().flat_map(|application| list(application)) {
+        for path in list_directory(dir)
+            .iter()
+            .flat_map(|application| list_directory(application))
+        {
             let read = fs::read_to_string(&path).map_err(|e| e.to_string());
-            match read.and_then(|text| Record::read(&text)) {
-                Ok(record) if dir.join(record.name()) == path => versions.know(record),
+            match read.and_then(|text| SignedRelease::parse(&text)) {
+                Ok(release) if dir.join(release.name()) == path => versions.insert(release),
                 Ok(_) => log::warn!(
                     "ignoring {}: the release name in the file does not match the file name; the \
                          file is damaged or was renamed, so delete it",
                     path.display()
                 ),
-                Err(why) => log::warn!(
-                    "ignoring the unreadable release manifest {} (delete the file if it is damaged): {why}",
+                Err(error) => log::warn!(
+                    "ignoring the unreadable release manifest {} (delete the file if it is damaged): {error}",
                     path.display()
                 ),
             }
@@ -49,91 +52,98 @@ impl Versions {
         versions
     }
 
-    fn know(&mut self, record: Record) {
-        self.marks.insert(record.name(), record.mark());
-        self.records.insert(record.name(), Rc::new(record));
+    fn insert(&mut self, release: SignedRelease) {
+        self.precedence_by_name
+            .insert(release.name(), release.precedence_key());
+        self.by_name.insert(release.name(), Rc::new(release));
     }
 
     /// Saves `release`, replacing any release with the same name. Fails if it cannot be written to disk.
-    pub fn add(&mut self, record: Record) -> Result<(), String> {
-        let path = self.dir.join(record.name());
+    pub fn add(&mut self, release: SignedRelease) -> Result<(), String> {
+        let path = self.dir.join(release.name());
         let dir = path.parent().unwrap_or(&path);
-        let kept = fs::create_dir_all(dir).and_then(|()| replace(&path, record.text.as_bytes(), 0o600));
-        kept.map_err(|e| format!("{}: {e}", path.display()))?;
-        self.know(record);
+        let written = fs::create_dir_all(dir).and_then(|()| replace(&path, release.text.as_bytes(), 0o600));
+        written.map_err(|e| format!("{}: {e}", path.display()))?;
+        self.insert(release);
         Ok(())
     }
 
     /// Looks up a release by its name, `APPLICATION/VERSION`.
-    pub fn get(&self, name: &str) -> Option<&Rc<Record>> {
-        self.records.get(name)
+    pub fn get(&self, name: &str) -> Option<&Rc<SignedRelease>> {
+        self.by_name.get(name)
     }
 
     /// Returns all known releases.
-    pub fn all(&self) -> impl Iterator<Item = &Rc<Record>> {
-        self.records.values()
+    pub fn all(&self) -> impl Iterator<Item = &Rc<SignedRelease>> {
+        self.by_name.values()
     }
 
     /// Returns the precedence key of each release, indexed by release name.
-    pub fn marks(&self) -> &BTreeMap<String, String> {
-        &self.marks
+    pub fn precedence_keys(&self) -> &BTreeMap<String, String> {
+        &self.precedence_by_name
     }
 
     /// Returns the applications that have at least one release.
     pub fn applications(&self) -> BTreeSet<&str> {
-        self.all().map(|record| &*record.said.application).collect()
+        self.all().map(|release| &*release.manifest.application).collect()
     }
 
     /// Returns the releases of `application`, newest first.
-    pub fn of(&self, application: &str) -> Vec<&Rc<Record>> {
+    pub fn for_application(&self, application: &str) -> Vec<&Rc<SignedRelease>> {
         let from = self
-            .records
+            .by_name
             .range(format!("{application}/")..)
-            .map(|(_, record)| record);
-        let mut own: Vec<_> = from
-            .take_while(|record| record.said.application == application)
+            .map(|(_, release)| release);
+        let mut matching: Vec<_> = from
+            .take_while(|release| release.manifest.application == application)
             .collect();
-        own.sort_by(|a, b| b.age().cmp(&a.age()));
-        own
+        matching.sort_by(|a, b| b.recency().cmp(&a.recency()));
+        matching
     }
 
     /// Returns the release of `application` that the variables of `role` refer to.
-    pub fn of_role(&self, application: &str, role: &Role) -> Option<&Rc<Record>> {
-        let mut fitting = self.of(application);
-        fitting.retain(|record| role.images.contains(&record.image().name));
-        let named = fitting
+    pub fn for_role(&self, application: &str, role: &RoleImageUsage) -> Option<&Rc<SignedRelease>> {
+        let mut candidates = self.for_application(application);
+        candidates.retain(|release| role.images.contains(&release.image().name));
+        let named = candidates
             .iter()
-            .find(|record| role.version.as_ref() == Some(&record.said.version));
-        named.or(fitting.first()).copied()
+            .find(|release| role.version.as_ref() == Some(&release.manifest.version));
+        named.or(candidates.first()).copied()
     }
 
     /// Returns whether a manifest that a peer has announced should be fetched.
-    pub fn wants(&self, name: &str, mark: &str) -> bool {
-        self.marks.get(name).is_none_or(|ours| **ours > *mark)
-            && !self.declined.contains(&(name.into(), mark.into()))
+    pub fn should_fetch(&self, name: &str, precedence_key: &str) -> bool {
+        self.precedence_by_name
+            .get(name)
+            .is_none_or(|local_key| **local_key > *precedence_key)
+            && !self.declined.contains(&(name.into(), precedence_key.into()))
     }
 
     /// Marks `release` as unwanted, so that it is not fetched again.
-    pub fn decline(&mut self, record: &Record) {
-        self.declined.insert((record.name(), record.mark()));
+    pub fn decline(&mut self, release: &SignedRelease) {
+        self.declined.insert((release.name(), release.precedence_key()));
     }
 
     /// Allows all declined manifests to be fetched again.
-    pub fn reconsider(&mut self) {
+    pub fn clear_declined(&mut self) {
         self.declined.clear();
     }
 
     /// Deletes the oldest releases of each application, except those for which `must_keep` returns true.
-    pub fn prune(&mut self, stays: impl Fn(&Record) -> bool) {
+    pub fn prune(&mut self, must_keep: impl Fn(&SignedRelease) -> bool) {
         let applications = self.applications().into_iter();
-        let old = applications.flat_map(|application| self.of(application).into_iter().skip(MOST_KEPT));
-        let old: Vec<Rc<Record>> = old.filter(|record| !stays(record)).cloned().collect();
-        for record in old {
-            self.decline(&record);
-            self.records.remove(&record.name());
-            self.marks.remove(&record.name());
+        let old = applications.flat_map(|application| {
+            self.for_application(application)
+                .into_iter()
+                .skip(MAX_RETAINED_RELEASES)
+        });
+        let old: Vec<Rc<SignedRelease>> = old.filter(|release| !must_keep(release)).cloned().collect();
+        for release in old {
+            self.decline(&release);
+            self.by_name.remove(&release.name());
+            self.precedence_by_name.remove(&release.name());
             // If the removal fails, the file is pruned again after the next restart.
-            let _ = fs::remove_file(self.dir.join(record.name()));
+            let _ = fs::remove_file(self.dir.join(release.name()));
         }
     }
 }
@@ -141,37 +151,41 @@ impl Versions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::carrier::record::tests::{keys, said};
-    use crate::sys::fs::tests::Temp;
+    use crate::carrier::record::tests::{keys, sample_manifest};
+    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
-    fn what_was_forgotten_is_not_fetched_again_and_again() {
-        let t = Temp::new();
-        let mut versions = Versions::open(&t.0);
+    fn pruned_releases_are_not_fetched_again() {
+        let t = TestTempDir::new();
+        let mut versions = ReleaseManifestStore::open(&t.0);
         let key = keys().remove(0);
-        let record = |number: u64| {
-            let mut said = said(&format!("v{number}"));
-            said.signed = number;
-            Record::new(said, &key).unwrap()
+        let release = |number: u64| {
+            let mut manifest = sample_manifest(&format!("v{number}"));
+            manifest.signed_at = number;
+            SignedRelease::new(manifest, &key).unwrap()
         };
-        (1..=23).for_each(|number| versions.add(record(number)).unwrap());
-        versions.prune(|record| record.said.version == "v2");
-        let wants =
-            |versions: &Versions, number| versions.wants(&record(number).name(), &record(number).mark());
+        (1..=23).for_each(|number| versions.add(release(number)).unwrap());
+        versions.prune(|release| release.manifest.version == "v2");
+        let wants = |versions: &ReleaseManifestStore, number| {
+            versions.should_fetch(&release(number).name(), &release(number).precedence_key())
+        };
         assert!(!wants(&versions, 1) && !wants(&versions, 2) && wants(&versions, 24));
-        versions.reconsider();
+        versions.clear_declined();
         assert!(wants(&versions, 1));
-        let versions = Versions::open(&t.0);
-        let left: Vec<u64> = versions
-            .of("shop")
+        let versions = ReleaseManifestStore::open(&t.0);
+        let remaining: Vec<u64> = versions
+            .for_application("shop")
             .iter()
-            .map(|record| record.said.signed)
+            .map(|release| release.manifest.signed_at)
             .collect();
-        assert_eq!((left.len(), left[0], &left[19..]), (21, 23, &[4, 2][..]));
-        let mut role = Role::of([&said("v1").variables]);
-        assert_eq!(versions.of_role("shop", &role).unwrap().said.version, "v23");
+        assert_eq!(
+            (remaining.len(), remaining[0], &remaining[19..]),
+            (21, 23, &[4, 2][..])
+        );
+        let mut role = RoleImageUsage::from_variables([&sample_manifest("v1").variables]);
+        assert_eq!(versions.for_role("shop", &role).unwrap().manifest.version, "v23");
         role.version = Some("v7".into());
-        assert_eq!(versions.of_role("shop", &role).unwrap().said.version, "v7");
-        assert!(versions.of_role("shop", &Role::default()).is_none());
+        assert_eq!(versions.for_role("shop", &role).unwrap().manifest.version, "v7");
+        assert!(versions.for_role("shop", &RoleImageUsage::default()).is_none());
     }
 }

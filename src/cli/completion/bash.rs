@@ -2,52 +2,52 @@
 
 use std::fmt::Write;
 
-use super::super::{Arity, Flag, Offer, Positional, Tool};
+use super::super::{CliDefinition, CliOption, CompletionSource, PositionalArg, PositionalArity};
 use super::quote;
 
 /// Returns a script that defines and registers a completion function `_NAME`.
-pub fn script<K: Copy + PartialEq>(tool: &Tool<K>) -> String {
+pub fn script<K: Copy + PartialEq>(tool: &CliDefinition<K>) -> String {
     let name = tool.name;
     let mut text = format!("# Completion of {name} for bash.\n_{name}() {{\n");
     text.push_str(
         "    local cur=${COMP_WORDS[COMP_CWORD]} prev=${COMP_WORDS[COMP_CWORD - 1]} options i n=0\n",
     );
     text.push_str("    COMPREPLY=()\n");
-    values(&mut text, tool);
-    options(&mut text, tool);
+    write_value_completion(&mut text, tool);
+    write_option_list(&mut text, tool);
     text.push_str("    if [[ $cur == -* ]]; then\n");
     text.push_str(
         "        mapfile -t COMPREPLY < <(compgen -W \"$options\" -- \"$cur\")\n        return\n    fi\n",
     );
-    words(&mut text, tool);
+    write_positional_completion(&mut text, tool);
     let _ = writeln!(text, "}}\ncomplete -o filenames -F _{name} {name}");
     text
 }
 
-fn all_flags<K: Copy + PartialEq>(tool: &Tool<K>) -> impl Iterator<Item = &'static Flag<K>> {
-    let of_commands = tool.commands.iter().flat_map(|c| c.flags);
-    tool.flags.iter().chain(of_commands)
+fn all_flags<K: Copy + PartialEq>(tool: &CliDefinition<K>) -> impl Iterator<Item = &'static CliOption<K>> {
+    let command_flags = tool.commands.iter().flat_map(|c| c.flags);
+    tool.flags.iter().chain(command_flags)
 }
 
 /// Writes the code that completes the value of the preceding option.
-fn values<K: Copy + PartialEq>(text: &mut String, tool: &Tool<K>) {
-    let mut known: Vec<&str> = Vec::new();
+fn write_value_completion<K: Copy + PartialEq>(text: &mut String, tool: &CliDefinition<K>) {
+    let mut seen: Vec<&str> = Vec::new();
     let mut arms = String::new();
     for flag in all_flags(tool) {
-        let Some((_, offer)) = tool.offer_of(flag) else {
+        let Some((_, completion)) = tool.value_completion(flag) else {
             continue;
         };
-        let new: Vec<&str> = flag
-            .names
-            .iter()
-            .filter(|n| !known.contains(n))
-            .copied()
-            .collect();
+        let new: Vec<&str> = flag.names.iter().filter(|n| !seen.contains(n)).copied().collect();
         if new.is_empty() {
             continue;
         }
-        known.extend(&new);
-        let _ = writeln!(arms, "    {}) {}return ;;", new.join(" | "), reply(offer));
+        seen.extend(&new);
+        let _ = writeln!(
+            arms,
+            "    {}) {}return ;;",
+            new.join(" | "),
+            compreply_command(completion)
+        );
     }
     if !arms.is_empty() {
         let _ = write!(text, "    case $prev in\n{arms}    esac\n");
@@ -56,27 +56,31 @@ fn values<K: Copy + PartialEq>(text: &mut String, tool: &Tool<K>) {
 
 /// Returns a bash command that fills `COMPREPLY`, followed by `; `. Returns an empty string if there is
 /// nothing to complete.
-fn reply(offer: Offer) -> String {
-    let source = match offer {
-        Offer::Nothing | Offer::Known(_) => return String::new(),
-        Offer::Files => "compgen -f -- \"$cur\"".to_string(),
-        Offer::Directories => "compgen -d -- \"$cur\"".to_string(),
-        Offer::Words(words) => format!("compgen -W {} -- \"$cur\"", quote(&words.join(" "))),
-        Offer::NamesIn(dir, end) => format!(
+fn compreply_command(completion: CompletionSource) -> String {
+    let source = match completion {
+        CompletionSource::Nothing | CompletionSource::Dynamic(_) => return String::new(),
+        CompletionSource::Files => "compgen -f -- \"$cur\"".to_string(),
+        CompletionSource::Directories => "compgen -d -- \"$cur\"".to_string(),
+        CompletionSource::Words(words) => format!("compgen -W {} -- \"$cur\"", quote(&words.join(" "))),
+        CompletionSource::NamesIn(dir, suffix) => format!(
             "cd {} 2>/dev/null && compgen -f -X {} -- \"$cur\" | sed s/{}\\$// | sort",
             quote(dir),
-            quote(&format!("!*{end}")),
-            quote(&end.replace('.', "\\."))
+            quote(&format!("!*{suffix}")),
+            quote(&suffix.replace('.', "\\."))
         ),
     };
     format!("mapfile -t COMPREPLY < <({source}); ")
 }
 
-fn options<K: Copy + PartialEq>(text: &mut String, tool: &Tool<K>) {
-    let own = names(tool.flags)
+fn write_option_list<K: Copy + PartialEq>(text: &mut String, tool: &CliDefinition<K>) {
+    let top_level = names(tool.flags)
         .chain(["--help"])
         .chain(tool.version_names.iter().copied());
-    let _ = writeln!(text, "    options={}", quote(&own.collect::<Vec<_>>().join(" ")));
+    let _ = writeln!(
+        text,
+        "    options={}",
+        quote(&top_level.collect::<Vec<_>>().join(" "))
+    );
     if tool.commands.is_empty() {
         return;
     }
@@ -93,19 +97,19 @@ fn options<K: Copy + PartialEq>(text: &mut String, tool: &Tool<K>) {
     text.push_str("    esac\n");
 }
 
-fn names<K>(flags: &'static [Flag<K>]) -> impl Iterator<Item = &'static str> {
+fn names<K>(flags: &'static [CliOption<K>]) -> impl Iterator<Item = &'static str> {
     flags.iter().flat_map(|f| f.names.iter().copied())
 }
 
 /// Writes the code that counts the positional arguments and completes the argument at the cursor.
-fn words<K: Copy + PartialEq>(text: &mut String, tool: &Tool<K>) {
-    let takes = all_flags(tool).filter(|f| tool.offer_of(f).is_some());
-    let mut takes: Vec<&str> = takes.flat_map(|f| f.names.iter().copied()).collect();
-    takes.sort_unstable();
-    takes.dedup();
+fn write_positional_completion<K: Copy + PartialEq>(text: &mut String, tool: &CliDefinition<K>) {
+    let value_flags = all_flags(tool).filter(|f| tool.value_completion(f).is_some());
+    let mut value_flag_names: Vec<&str> = value_flags.flat_map(|f| f.names.iter().copied()).collect();
+    value_flag_names.sort_unstable();
+    value_flag_names.dedup();
     text.push_str("    for ((i = 1; i < COMP_CWORD; i++)); do\n        case ${COMP_WORDS[i]} in\n");
-    if !takes.is_empty() {
-        let _ = writeln!(text, "        {}) ((i++)) ;;", takes.join(" | "));
+    if !value_flag_names.is_empty() {
+        let _ = writeln!(text, "        {}) ((i++)) ;;", value_flag_names.join(" | "));
     }
     text.push_str("        -*) ;;\n        *) ((n++)) ;;\n        esac\n    done\n    case $n in\n");
     if !tool.commands.is_empty() {
@@ -121,19 +125,22 @@ fn words<K: Copy + PartialEq>(text: &mut String, tool: &Tool<K>) {
             text,
             "    {}) {};;",
             pattern(i, positional),
-            reply(positional.offer)
+            compreply_command(positional.completion)
         );
     }
     text.push_str("    esac\n");
-    command_words(text, tool);
+    write_subcommand_positionals(text, tool);
 }
 
 /// Writes the code that completes the positional arguments of a subcommand.
-fn command_words<K: Copy + PartialEq>(text: &mut String, tool: &Tool<K>) {
+fn write_subcommand_positionals<K: Copy + PartialEq>(text: &mut String, tool: &CliDefinition<K>) {
     let mut arms = String::new();
     for command in tool.commands {
         for (i, positional) in command.positionals.iter().enumerate() {
-            let (position, reply) = (pattern(i + 1, positional), reply(positional.offer));
+            let (position, reply) = (
+                pattern(i + 1, positional),
+                compreply_command(positional.completion),
+            );
             let _ = writeln!(arms, "    {}:{position}) {reply};;", command.name);
         }
     }
@@ -145,9 +152,9 @@ fn command_words<K: Copy + PartialEq>(text: &mut String, tool: &Tool<K>) {
     }
 }
 
-fn pattern(index: usize, positional: &Positional) -> String {
+fn pattern(index: usize, positional: &PositionalArg) -> String {
     match positional.arity {
-        Arity::Rest => "*".to_string(),
-        Arity::Required | Arity::Optional => index.to_string(),
+        PositionalArity::Rest => "*".to_string(),
+        PositionalArity::Required | PositionalArity::Optional => index.to_string(),
     }
 }

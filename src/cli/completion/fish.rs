@@ -2,77 +2,91 @@
 
 use std::fmt::Write;
 
-use super::super::tool::{HELP_HELP, VERSION_HELP};
-use super::super::{Flag, Offer, Tool};
+use super::super::tool::{HELP_OPTION_HELP, VERSION_HELP};
+use super::super::{CliDefinition, CliOption, CompletionSource};
 
 /// Returns a script with one `complete` command for each option, subcommand and argument.
-pub fn script<K: Copy + PartialEq>(tool: &Tool<K>) -> String {
+pub fn script<K: Copy + PartialEq>(tool: &CliDefinition<K>) -> String {
     let mut text = format!("complete -c {} -f\n", tool.name);
     for flag in tool.flags {
-        line(&mut text, tool.name, &flag_words(tool, flag));
+        write_complete(&mut text, tool.name, &flag_arguments(tool, flag));
     }
-    let help = format!("{} -d {}", spellings(&["-h", "--help"]), quote(HELP_HELP));
-    line(&mut text, tool.name, &help);
-    let version = format!("{} -d {}", spellings(tool.version_names), quote(VERSION_HELP));
-    line(&mut text, tool.name, &version);
+    let help = format!(
+        "{} -d {}",
+        name_arguments(&["-h", "--help"]),
+        quote(HELP_OPTION_HELP)
+    );
+    write_complete(&mut text, tool.name, &help);
+    let version = format!(
+        "{} -d {}",
+        name_arguments(tool.version_names),
+        quote(VERSION_HELP)
+    );
+    write_complete(&mut text, tool.name, &version);
     for positional in tool.positionals {
-        if let Some(offer) = offered(positional.offer) {
-            line(
+        if let Some(completion) = completion_arguments(positional.completion) {
+            write_complete(
                 &mut text,
                 tool.name,
-                &format!("{offer} -d {}", quote(positional.help)),
+                &format!("{completion} -d {}", quote(positional.help)),
             );
         }
     }
-    commands(&mut text, tool);
+    write_subcommands(&mut text, tool);
     text
 }
 
-fn commands<K: Copy + PartialEq>(text: &mut String, tool: &Tool<K>) {
+fn write_subcommands<K: Copy + PartialEq>(text: &mut String, tool: &CliDefinition<K>) {
     for command in tool.commands {
         let (name, about) = (command.name, quote(command.about));
-        line(
+        write_complete(
             text,
             tool.name,
             &format!("-n __fish_use_subcommand -a {name} -d {about}"),
         );
         let seen = format!("-n '__fish_seen_subcommand_from {name}'");
         for flag in command.flags {
-            line(text, tool.name, &format!("{seen} {}", flag_words(tool, flag)));
+            write_complete(text, tool.name, &format!("{seen} {}", flag_arguments(tool, flag)));
         }
-        for offer in command.positionals.iter().filter_map(|p| offered(p.offer)) {
-            line(text, tool.name, &format!("{seen} {offer}"));
+        for completion in command
+            .positionals
+            .iter()
+            .filter_map(|p| completion_arguments(p.completion))
+        {
+            write_complete(text, tool.name, &format!("{seen} {completion}"));
         }
     }
 }
 
-fn line(text: &mut String, name: &str, words: &str) {
+fn write_complete(text: &mut String, name: &str, words: &str) {
     let _ = writeln!(text, "complete -c {name} {words}");
 }
 
-fn flag_words<K: Copy + PartialEq>(tool: &Tool<K>, flag: &Flag<K>) -> String {
+fn flag_arguments<K: Copy + PartialEq>(tool: &CliDefinition<K>, flag: &CliOption<K>) -> String {
     let value = tool
-        .offer_of(flag)
-        .map(|(_, offer)| offered(offer).unwrap_or_default());
-    let value = value.map_or(String::new(), |offer| format!(" -r {offer}"));
-    format!("{}{value} -d {}", spellings(flag.names), quote(flag.help))
+        .value_completion(flag)
+        .map(|(_, completion)| completion_arguments(completion).unwrap_or_default());
+    let value = value.map_or(String::new(), |completion| format!(" -r {completion}"));
+    format!("{}{value} -d {}", name_arguments(flag.names), quote(flag.help))
 }
 
-fn spellings(names: &[&str]) -> String {
-    let one = |name: &&str| match name.strip_prefix("--") {
+fn name_arguments(names: &[&str]) -> String {
+    let format_name = |name: &&str| match name.strip_prefix("--") {
         Some(long) => format!("-l {long}"),
         None => format!("-s {}", name.trim_start_matches('-')),
     };
-    names.iter().map(one).collect::<Vec<_>>().join(" ")
+    names.iter().map(format_name).collect::<Vec<_>>().join(" ")
 }
 
-fn offered(offer: Offer) -> Option<String> {
-    match offer {
-        Offer::Nothing | Offer::Known(_) => None,
-        Offer::Files => Some("-F".to_string()),
-        Offer::Directories => Some("-a '(__fish_complete_directories)'".to_string()),
-        Offer::Words(words) => Some(format!("-a {}", quote(&words.join(" ")))),
-        Offer::NamesIn(dir, end) => Some(format!("-a '(for f in {dir}/*{end}; basename $f {end}; end)'")),
+fn completion_arguments(completion: CompletionSource) -> Option<String> {
+    match completion {
+        CompletionSource::Nothing | CompletionSource::Dynamic(_) => None,
+        CompletionSource::Files => Some("-F".to_string()),
+        CompletionSource::Directories => Some("-a '(__fish_complete_directories)'".to_string()),
+        CompletionSource::Words(words) => Some(format!("-a {}", quote(&words.join(" ")))),
+        CompletionSource::NamesIn(dir, suffix) => Some(format!(
+            "-a '(for f in {dir}/*{suffix}; basename $f {suffix}; end)'"
+        )),
     }
 }
 

@@ -1,14 +1,14 @@
-//! Generates bash, zsh and fish completion scripts for a [`Tool`]. The scripts are self-contained and never
+//! Generates bash, zsh and fish completion scripts for a [`CliDefinition`]. The scripts are self-contained and never
 //! run the program.
 
 mod bash;
 mod fish;
 mod zsh;
 
-use super::{Flag, Offer, Tool, Value};
+use super::{CliDefinition, CliOption, CompletionSource, OptionValueKind};
 
 /// Returns the completion script for `shell`, or `None` if the shell is not supported.
-pub fn script<K: Copy + PartialEq>(tool: &Tool<K>, shell: &str) -> Option<String> {
+pub fn script<K: Copy + PartialEq>(tool: &CliDefinition<K>, shell: &str) -> Option<String> {
     match shell {
         "bash" => Some(bash::script(tool)),
         "zsh" => Some(zsh::script(tool)),
@@ -17,15 +17,21 @@ pub fn script<K: Copy + PartialEq>(tool: &Tool<K>, shell: &str) -> Option<String
     }
 }
 
-impl<K: Copy + PartialEq> Tool<K> {
+impl<K: Copy + PartialEq> CliDefinition<K> {
     /// Returns the placeholder name and the completions for the value of `flag`, or `None` if it takes no
     /// value.
-    fn offer_of(&self, flag: &Flag<K>) -> Option<(&'static str, Offer)> {
-        let (Value::One(name) | Value::Many(name)) = flag.value else {
+    fn value_completion(&self, flag: &CliOption<K>) -> Option<(&'static str, CompletionSource)> {
+        let (OptionValueKind::One(name) | OptionValueKind::Many(name)) = flag.value else {
             return None;
         };
-        let known = self.values.iter().find(|(of, _)| *of == name);
-        Some((name, known.map_or(Offer::Nothing, |(_, offer)| *offer)))
+        let entry = self
+            .value_completions
+            .iter()
+            .find(|(value_name, _)| *value_name == name);
+        Some((
+            name,
+            entry.map_or(CompletionSource::Nothing, |(_, completion)| *completion),
+        ))
     }
 }
 
@@ -36,21 +42,21 @@ fn quote(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::samples::{MANY, ONE};
+    use super::super::samples::{SIMPLE_TOOL, TOOL_WITH_COMMANDS};
     use super::*;
     use std::process::{Command, Stdio};
 
     /// Returns the completions that bash generates for the last of `words`.
-    fn offered<K: Copy + PartialEq>(tool: &Tool<K>, words: &[&str]) -> Vec<String> {
+    fn bash_completions<K: Copy + PartialEq>(tool: &CliDefinition<K>, words: &[&str]) -> Vec<String> {
         let script = bash::script(tool);
         let line: Vec<String> = words.iter().map(|w| quote(w)).collect();
-        let ask = format!(
+        let command = format!(
             "{script}\nCOMP_WORDS=({})\nCOMP_CWORD={}\n_{}\nprintf '%s\\n' \"${{COMPREPLY[@]}}\"",
             line.join(" "),
             words.len() - 1,
             tool.name
         );
-        let output = Command::new("bash").args(["-c", &ask]).output().unwrap();
+        let output = Command::new("bash").args(["-c", &command]).output().unwrap();
         assert!(
             output.stderr.is_empty(),
             "{}",
@@ -61,44 +67,53 @@ mod tests {
     }
 
     #[test]
-    fn bash_offers_options_values_and_words() {
-        assert_eq!(offered(&ONE, &["sample_one", "--c"]), ["--config"]);
+    fn bash_completes_options_values_and_commands() {
         assert_eq!(
-            offered(&ONE, &["sample_one", "--"]),
+            bash_completions(&SIMPLE_TOOL, &["sample_one", "--c"]),
+            ["--config"]
+        );
+        assert_eq!(
+            bash_completions(&SIMPLE_TOOL, &["sample_one", "--"]),
             ["--config", "--quiet", "--help", "--version"]
         );
-        assert!(offered(&ONE, &["sample_one", "-C", "/et"]).contains(&"/etc".to_string()));
-        assert_eq!(offered(&ONE, &["sample_one", ""]), [""; 0]);
-        assert_eq!(offered(&MANY, &["sample_many", "l"]), ["lock"]);
+        assert!(bash_completions(&SIMPLE_TOOL, &["sample_one", "-C", "/et"]).contains(&"/etc".to_string()));
+        assert_eq!(bash_completions(&SIMPLE_TOOL, &["sample_one", ""]), [""; 0]);
         assert_eq!(
-            offered(&MANY, &["sample_many", "unlock", "--"]),
+            bash_completions(&TOOL_WITH_COMMANDS, &["sample_many", "l"]),
+            ["lock"]
+        );
+        assert_eq!(
+            bash_completions(&TOOL_WITH_COMMANDS, &["sample_many", "unlock", "--"]),
             ["--quiet", "--help"]
         );
-        assert_eq!(offered(&MANY, &["sample_many", "--v"]), ["--version"]);
+        assert_eq!(
+            bash_completions(&TOOL_WITH_COMMANDS, &["sample_many", "--v"]),
+            ["--version"]
+        );
     }
 
     #[test]
-    fn names_of_a_directory_are_offered_without_their_end() {
+    fn completes_file_names_without_their_suffix() {
         let dir = tempdir();
         for name in ["shop.yaml", "blog.yaml", "x.bak"] {
             std::fs::write(dir.join(name), "").unwrap();
         }
-        let offer = Offer::NamesIn(
+        let completion = CompletionSource::NamesIn(
             Box::leak(dir.to_str().unwrap().to_string().into_boxed_str()),
             ".yaml",
         );
-        let positionals = [super::super::Positional {
-            offer,
-            ..ONE.positionals[0]
+        let positionals = [super::super::PositionalArg {
+            completion,
+            ..SIMPLE_TOOL.positionals[0]
         }];
-        let tool = Tool {
+        let tool = CliDefinition {
             positionals: Box::leak(Box::new(positionals)),
-            ..ONE
+            ..SIMPLE_TOOL
         };
-        assert_eq!(offered(&tool, &["sample_one", ""]), ["blog", "shop"]);
-        assert_eq!(offered(&tool, &["sample_one", "--quiet", "s"]), ["shop"]);
-        assert_eq!(offered(&tool, &["sample_one", "-C", "f", "s"]), ["shop"]);
-        assert_eq!(offered(&tool, &["sample_one", "a", "s"]), [""; 0]);
+        assert_eq!(bash_completions(&tool, &["sample_one", ""]), ["blog", "shop"]);
+        assert_eq!(bash_completions(&tool, &["sample_one", "--quiet", "s"]), ["shop"]);
+        assert_eq!(bash_completions(&tool, &["sample_one", "-C", "f", "s"]), ["shop"]);
+        assert_eq!(bash_completions(&tool, &["sample_one", "a", "s"]), [""; 0]);
         std::fs::remove_dir_all(dir).unwrap();
     }
 
@@ -110,9 +125,9 @@ mod tests {
 
     /// Runs the syntax check of each installed shell on the generated scripts.
     #[test]
-    fn scripts_can_be_read() {
+    fn scripts_have_valid_syntax() {
         for shell in ["bash", "zsh", "fish"] {
-            for text in [script(&ONE, shell), script(&MANY, shell)] {
+            for text in [script(&SIMPLE_TOOL, shell), script(&TOOL_WITH_COMMANDS, shell)] {
                 let text = text.unwrap();
                 assert!(
                     text.contains("quiet") && text.contains("Say nothing") == (shell != "bash"),
@@ -125,6 +140,6 @@ mod tests {
                 assert!(checked.map_or(true, |s| s.success()), "{shell}: {text}");
             }
         }
-        assert_eq!(script(&ONE, "tcsh"), None);
+        assert_eq!(script(&SIMPLE_TOOL, "tcsh"), None);
     }
 }

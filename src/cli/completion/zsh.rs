@@ -2,28 +2,28 @@
 
 use std::fmt::Write;
 
-use super::super::tool::{HELP_HELP, VERSION_HELP};
-use super::super::{Arity, Flag, Offer, Positional, Tool};
+use super::super::tool::{HELP_OPTION_HELP, VERSION_HELP};
+use super::super::{CliDefinition, CliOption, CompletionSource, PositionalArg, PositionalArity};
 use super::quote;
 
 /// Returns the contents of the `#compdef` file for `tool`.
-pub fn script<K: Copy + PartialEq>(tool: &Tool<K>) -> String {
+pub fn script<K: Copy + PartialEq>(tool: &CliDefinition<K>) -> String {
     let mut text = format!("#compdef {}\n", tool.name);
-    let mut own = specifications(tool, tool.flags, tool.positionals);
-    own.push(option(tool.version_names, VERSION_HELP, "", false));
+    let mut specs = specifications(tool, tool.flags, tool.positionals);
+    specs.push(option_spec(tool.version_names, VERSION_HELP, "", false));
     if tool.commands.is_empty() {
-        call(&mut text, &own);
+        write_arguments_call(&mut text, &specs);
         return text;
     }
     let names: Vec<&str> = tool.commands.iter().map(|c| c.name).collect();
-    own.push(quote(&format!("1:command:({})", names.join(" "))));
-    own.push(quote("*::arguments:->rest"));
+    specs.push(quote(&format!("1:command:({})", names.join(" "))));
+    specs.push(quote("*::arguments:->rest"));
     text.push_str("local line state\n");
-    call(&mut text, &own);
+    write_arguments_call(&mut text, &specs);
     text.push_str("[[ $state == rest ]] || return\ncase $line[1] in\n");
     for command in tool.commands {
         let _ = writeln!(text, "{})", command.name);
-        call(
+        write_arguments_call(
             &mut text,
             &specifications(tool, command.flags, command.positionals),
         );
@@ -33,7 +33,7 @@ pub fn script<K: Copy + PartialEq>(tool: &Tool<K>) -> String {
     text
 }
 
-fn call(text: &mut String, specifications: &[String]) {
+fn write_arguments_call(text: &mut String, specifications: &[String]) {
     let _ = writeln!(
         text,
         "_arguments -s -S \\\n    {}",
@@ -42,54 +42,61 @@ fn call(text: &mut String, specifications: &[String]) {
 }
 
 fn specifications<K: Copy + PartialEq>(
-    tool: &Tool<K>,
-    flags: &[Flag<K>],
-    positionals: &[Positional],
+    tool: &CliDefinition<K>,
+    flags: &[CliOption<K>],
+    positionals: &[PositionalArg],
 ) -> Vec<String> {
-    let mut all: Vec<String> = flags.iter().map(|f| flag(tool, f)).collect();
-    all.push(option(&["-h", "--help"], HELP_HELP, "", false));
-    all.extend(positionals.iter().enumerate().map(|(i, p)| word(i + 1, p)));
-    all
+    let mut specs: Vec<String> = flags.iter().map(|f| flag(tool, f)).collect();
+    specs.push(option_spec(&["-h", "--help"], HELP_OPTION_HELP, "", false));
+    specs.extend(
+        positionals
+            .iter()
+            .enumerate()
+            .map(|(i, p)| positional_spec(i + 1, p)),
+    );
+    specs
 }
 
-fn flag<K: Copy + PartialEq>(tool: &Tool<K>, flag: &Flag<K>) -> String {
-    let value = tool.offer_of(flag);
-    let value = value.map_or(String::new(), |(name, offer)| {
-        format!(":{name}:{}", action(offer))
+fn flag<K: Copy + PartialEq>(tool: &CliDefinition<K>, flag: &CliOption<K>) -> String {
+    let value = tool.value_completion(flag);
+    let value = value.map_or(String::new(), |(name, completion)| {
+        format!(":{name}:{}", action(completion))
     });
-    option(flag.names, flag.help, &value, flag.repeat)
+    option_spec(flag.names, flag.help, &value, flag.repeat)
 }
 
 /// Returns the `_arguments` specification of an option, such as `'(-C
 /// --config)'{-C,--config}'[help]:FILE:_files'`.
-fn option(names: &[&str], help: &str, value: &str, repeat: bool) -> String {
+fn option_spec(names: &[&str], help: &str, value: &str, repeat: bool) -> String {
     let help = help.replace('\\', "\\\\").replace('[', "\\[").replace(']', "\\]");
-    let said = quote(&format!("[{help}]{value}"));
-    let before = match repeat {
+    let description = quote(&format!("[{help}]{value}"));
+    let prefix = match repeat {
         true => quote("*"),
         false => quote(&format!("({})", names.join(" "))),
     };
     match names {
-        [name] => format!("{before}{name}{said}"),
-        names => format!("{before}{{{}}}{said}", names.join(",")),
+        [name] => format!("{prefix}{name}{description}"),
+        names => format!("{prefix}{{{}}}{description}", names.join(",")),
     }
 }
 
-fn word(number: usize, positional: &Positional) -> String {
-    let (name, action) = (positional.name, action(positional.offer));
+fn positional_spec(number: usize, positional: &PositionalArg) -> String {
+    let (name, action) = (positional.name, action(positional.completion));
     quote(&match positional.arity {
-        Arity::Required => format!("{number}:{name}:{action}"),
-        Arity::Optional => format!("{number}::{name}:{action}"),
-        Arity::Rest => format!("*:{name}:{action}"),
+        PositionalArity::Required => format!("{number}:{name}:{action}"),
+        PositionalArity::Optional => format!("{number}::{name}:{action}"),
+        PositionalArity::Rest => format!("*:{name}:{action}"),
     })
 }
 
-fn action(offer: Offer) -> String {
-    match offer {
-        Offer::Nothing | Offer::Known(_) => " ".to_string(),
-        Offer::Files => "_files".to_string(),
-        Offer::Directories => "_files -/".to_string(),
-        Offer::Words(words) => format!("({})", words.join(" ")),
-        Offer::NamesIn(dir, end) => format!("($(cd {dir} 2>/dev/null && print -rl -- *{end}(N:r)))"),
+fn action(completion: CompletionSource) -> String {
+    match completion {
+        CompletionSource::Nothing | CompletionSource::Dynamic(_) => " ".to_string(),
+        CompletionSource::Files => "_files".to_string(),
+        CompletionSource::Directories => "_files -/".to_string(),
+        CompletionSource::Words(words) => format!("({})", words.join(" ")),
+        CompletionSource::NamesIn(dir, suffix) => {
+            format!("($(cd {dir} 2>/dev/null && print -rl -- *{suffix}(N:r)))")
+        }
     }
 }

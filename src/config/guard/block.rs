@@ -3,18 +3,18 @@
 
 /// The indicators that follow `|` or `>` in a YAML block scalar.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Header {
+pub struct BlockScalarHeader {
     /// The explicit indentation indicator, from 1 to 9.
     pub indent: Option<usize>,
     /// The handling of trailing newlines.
-    pub chomp: Chomp,
+    pub chomp: BlockScalarChomping,
     /// Whether only whitespace follows the `|` or `>`.
     pub bare: bool,
 }
 
 /// The handling of trailing newlines in a YAML block scalar.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Chomp {
+pub enum BlockScalarChomping {
     /// Keep one trailing newline.
     #[default]
     Clip,
@@ -26,7 +26,7 @@ pub enum Chomp {
 
 /// The body of a YAML block scalar.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Block<'a> {
+pub struct BlockScalarBody<'a> {
     /// Lines of the body up to the next token, including blank lines.
     pub lines: Vec<&'a str>,
     /// Indentation of the content, or 0 if the body has no content.
@@ -39,17 +39,17 @@ pub struct Block<'a> {
 
 /// Parses a block scalar header from `rest`, the text after `|` or `>` on the same line. Returns `None` if
 /// the header is invalid.
-pub fn header(rest: &str) -> Option<Header> {
-    let mut header = Header {
+pub fn header(rest: &str) -> Option<BlockScalarHeader> {
+    let mut header = BlockScalarHeader {
         bare: rest.trim().is_empty(),
-        ..Header::default()
+        ..BlockScalarHeader::default()
     };
     let end = rest.find([' ', '\t']).unwrap_or(rest.len());
     let (indicators, tail) = rest.split_at(end);
     for c in indicators.chars() {
         match c {
-            '+' if header.chomp == Chomp::Clip => header.chomp = Chomp::Keep,
-            '-' if header.chomp == Chomp::Clip => header.chomp = Chomp::Strip,
+            '+' if header.chomp == BlockScalarChomping::Clip => header.chomp = BlockScalarChomping::Keep,
+            '-' if header.chomp == BlockScalarChomping::Clip => header.chomp = BlockScalarChomping::Strip,
             '1'..='9' if header.indent.is_none() => header.indent = c.to_digit(10).map(|d| d as usize),
             _ => return None,
         }
@@ -62,11 +62,15 @@ pub fn header(rest: &str) -> Option<Header> {
 /// or `None` at the top level.
 ///
 /// Fails with the zero-based index of a line that is indented less than the content but more than the parent.
-pub fn body(text: &str, header: Header, parent: Option<usize>) -> Result<Block<'_>, usize> {
-    let least = parent.map_or(0, |p| p + 1);
+pub fn body(
+    text: &str,
+    header: BlockScalarHeader,
+    parent: Option<usize>,
+) -> Result<BlockScalarBody<'_>, usize> {
+    let min_indent = parent.map_or(0, |p| p + 1);
     let explicit = header.indent.map(|n| parent.unwrap_or(0) + n);
     let mut indent = explicit;
-    let mut block = Block {
+    let mut block = BlockScalarBody {
         lines: Vec::new(),
         indent: explicit.unwrap_or(0),
         next_indent: None,
@@ -77,11 +81,11 @@ pub fn body(text: &str, header: Header, parent: Option<usize>) -> Result<Block<'
         let depth = content.len() - content.trim_start_matches(' ').len();
         let blank = depth == content.len();
         if !blank {
-            let wanted = *indent.get_or_insert(depth.max(least));
-            block.indent = wanted;
-            if depth < wanted {
+            let content_indent = *indent.get_or_insert(depth.max(min_indent));
+            block.indent = content_indent;
+            if depth < content_indent {
                 let comment = content.trim_start().starts_with('#');
-                if depth >= least && !comment {
+                if depth >= min_indent && !comment {
                     return Err(number);
                 }
                 block.next_indent = Some(depth);
@@ -94,10 +98,10 @@ pub fn body(text: &str, header: Header, parent: Option<usize>) -> Result<Block<'
     Ok(block)
 }
 
-impl Block<'_> {
+impl BlockScalarBody<'_> {
     /// Returns whether the leading blank lines contain no spaces, which quire would mistake for the
     /// indentation.
-    pub fn starts_clean(&self) -> bool {
+    pub fn leading_blank_lines_are_empty(&self) -> bool {
         let mut blank = self
             .lines
             .iter()
@@ -106,7 +110,7 @@ impl Block<'_> {
     }
 
     /// Returns the string value of the block scalar after folding and chomping.
-    pub fn value(&self, folded: bool, chomp: Chomp) -> String {
+    pub fn value(&self, folded: bool, chomp: BlockScalarChomping) -> String {
         let lines: Vec<&str> = self
             .lines
             .iter()
@@ -117,10 +121,10 @@ impl Block<'_> {
         let trailing = lines.len() - content.len();
         let mut value = if folded { fold(content) } else { content.join("\n") };
         match chomp {
-            Chomp::Strip => {}
-            Chomp::Clip if content.is_empty() => {}
-            Chomp::Clip => value.push('\n'),
-            Chomp::Keep => {
+            BlockScalarChomping::Strip => {}
+            BlockScalarChomping::Clip if content.is_empty() => {}
+            BlockScalarChomping::Clip => value.push('\n'),
+            BlockScalarChomping::Keep => {
                 let ends = trailing + usize::from(!content.is_empty());
                 value.push_str(&"\n".repeat(ends));
             }
@@ -164,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn literal_text() {
+    fn decodes_literal_blocks() {
         assert_eq!(value("|", "  a\n   b\n\n  c\n\n"), "a\n b\n\nc\n");
         assert_eq!(value("|-", "  a\n  b\n\n"), "a\nb");
         assert_eq!(value("|+", "  a\n\n\n"), "a\n\n\n");
@@ -175,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn folded_text() {
+    fn decodes_folded_blocks() {
         assert_eq!(value(">", "  a\n  b\n\n  c\n"), "a b\nc\n");
         assert_eq!(value(">-", "  a\n    b\n  c\n"), "a\n  b\nc");
         assert_eq!(
@@ -188,8 +192,8 @@ mod tests {
     }
 
     #[test]
-    fn extent() {
-        let bare = Header::default();
+    fn finds_the_end_of_the_body() {
+        let bare = BlockScalarHeader::default();
         let block = body("  a\n# comment\nb: c", bare, Some(0)).unwrap();
         assert_eq!((block.length, block.next_indent), (4, Some(0)));
         assert_eq!(body("    a\n  b\n", bare, Some(0)), Err(1));
@@ -197,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn headers() {
+    fn parses_headers() {
         assert!(header("").is_some_and(|h| h.bare));
         assert!(header("  ").is_some_and(|h| h.bare));
         assert!(header(" # comment").is_some_and(|h| !h.bare));

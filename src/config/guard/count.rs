@@ -5,16 +5,16 @@
 
 use std::collections::BTreeMap;
 
-use super::token::{Sign, Token};
-use super::{refusal, Refusal, MAX_DEPTH, MAX_NODES};
-use crate::config::problem::Stage;
+use super::token::{YamlToken, YamlTokenKind};
+use super::{precheck_error, YamlPrecheckError, MAX_DEPTH, MAX_NODES};
+use crate::config::problem::ConfigErrorStage;
 
 /// A token counts as one extra node for every this many bytes of its length.
-const LONG: usize = 100;
+const BYTES_PER_NODE: usize = 100;
 
 /// Upper bounds on the size and depth of a YAML document with all aliases expanded.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Total {
+pub struct ExpandedYamlSize {
     /// Upper bound on the number of nodes.
     pub nodes: usize,
     /// Upper bound on the nesting depth.
@@ -23,7 +23,7 @@ pub struct Total {
 
 /// The condition that ends an anchored YAML node.
 #[derive(Debug, Clone, Copy)]
-enum End {
+enum AnchoredNodeEnd {
     /// The node ends after the token with this index.
     After(usize),
     /// The node ends when the bracket depth returns to this value.
@@ -35,52 +35,52 @@ enum End {
     Dashes(usize),
 }
 
-struct Anchor<'a> {
+struct OpenYamlAnchor<'a> {
     name: &'a str,
-    end: End,
+    end: AnchoredNodeEnd,
     /// Index of the first token of the anchored node.
     first: usize,
     /// Number of nodes counted before the anchored node.
-    nodes: usize,
+    nodes_before: usize,
     /// Nesting depth at the anchor.
-    base: usize,
-    depth: usize,
+    base_depth: usize,
+    max_depth: usize,
 }
 
 /// The number of nodes and nesting levels that an alias adds when it is expanded.
 #[derive(Clone, Copy, Default)]
-struct Copied {
+struct AliasExpansionCost {
     nodes: usize,
     depth: usize,
 }
 
-struct Counter<'a> {
+struct YamlNodeCounter<'a> {
     text: &'a str,
-    tokens: &'a [Token],
+    tokens: &'a [YamlToken],
     /// Number of tree nodes counted so far.
     nodes: usize,
     /// Number of nodes in the copies that quire keeps for anchors.
     copies: usize,
     depth: usize,
     /// Number of colons that are not the first on their line. Each one nests a mapping without indentation.
-    inline: usize,
-    open: Vec<Anchor<'a>>,
-    known: BTreeMap<&'a str, Copied>,
+    inline_colons: usize,
+    open_anchors: Vec<OpenYamlAnchor<'a>>,
+    anchor_costs: BTreeMap<&'a str, AliasExpansionCost>,
 }
 
 /// Returns upper bounds on the node count and depth of a document.
 ///
 /// Fails if the document is too deep or too large, or has a duplicate key that quire would not detect.
-pub fn count(text: &str, tokens: &[Token]) -> Result<Total, Refusal> {
-    let mut counter = Counter {
+pub fn count(text: &str, tokens: &[YamlToken]) -> Result<ExpandedYamlSize, YamlPrecheckError> {
+    let mut counter = YamlNodeCounter {
         text,
         tokens,
         nodes: 0,
         copies: 0,
         depth: 0,
-        inline: 0,
-        open: Vec::new(),
-        known: BTreeMap::new(),
+        inline_colons: 0,
+        open_anchors: Vec::new(),
+        anchor_costs: BTreeMap::new(),
     };
     for index in 0..=tokens.len() {
         counter.close_anchors(index);
@@ -90,59 +90,63 @@ pub fn count(text: &str, tokens: &[Token]) -> Result<Total, Refusal> {
     }
     // Mappings nested on one line share an indentation level, so their keys cannot be checked for duplicates
     // here.
-    if counter.inline == 0 {
+    if counter.inline_colons == 0 {
         check_last_keys(text, tokens)?;
     }
-    Ok(Total {
+    Ok(ExpandedYamlSize {
         nodes: counter.nodes.saturating_add(counter.copies),
         depth: counter.depth,
     })
 }
 
-fn refuse(token: &Token, text: impl Into<String>) -> Refusal {
-    refusal(Stage::Parse, token.line, token.column + 1, text)
+fn error_at_token(token: &YamlToken, text: impl Into<String>) -> YamlPrecheckError {
+    precheck_error(ConfigErrorStage::Parse, token.line, token.column + 1, text)
 }
 
-impl<'a> Counter<'a> {
-    fn name(&self, token: &Token) -> &'a str {
+impl<'a> YamlNodeCounter<'a> {
+    fn name(&self, token: &YamlToken) -> &'a str {
         self.text.get(token.start + 1..token.end).unwrap_or("")
     }
 
-    fn visit(&mut self, index: usize, token: &Token) -> Result<(), Refusal> {
+    fn visit(&mut self, index: usize, token: &YamlToken) -> Result<(), YamlPrecheckError> {
         // Long scalars count as several nodes, because each alias copies their text.
-        self.nodes += 1 + token.end.saturating_sub(token.start) / LONG;
-        let mut depth = token.level + token.flow + self.inline;
-        match token.sign {
-            Sign::Colon if token.flow == 0 && self.is_inline(index) => self.inline += 1,
-            Sign::Anchor => {
+        self.nodes += 1 + token.end.saturating_sub(token.start) / BYTES_PER_NODE;
+        let mut depth = token.level + token.flow_depth + self.inline_colons;
+        match token.kind {
+            YamlTokenKind::Colon if token.flow_depth == 0 && self.is_inline(index) => self.inline_colons += 1,
+            YamlTokenKind::Anchor => {
                 let (first, end) = self.end_of(index);
-                let anchor = Anchor {
+                let anchor = OpenYamlAnchor {
                     name: self.name(token),
                     end,
                     first,
-                    nodes: self.nodes,
-                    base: depth,
-                    depth,
+                    nodes_before: self.nodes,
+                    base_depth: depth,
+                    max_depth: depth,
                 };
-                self.open.push(anchor);
+                self.open_anchors.push(anchor);
             }
-            Sign::Alias => {
-                let copied = self.known.get(self.name(token)).copied().unwrap_or_default();
-                self.nodes = self.nodes.saturating_add(copied.nodes);
-                depth += copied.depth;
+            YamlTokenKind::Alias => {
+                let cost = self
+                    .anchor_costs
+                    .get(self.name(token))
+                    .copied()
+                    .unwrap_or_default();
+                self.nodes = self.nodes.saturating_add(cost.nodes);
+                depth += cost.depth;
             }
             _ => {}
         }
         self.depth = self.depth.max(depth);
-        if let Some(anchor) = self.open.last_mut() {
-            anchor.depth = anchor.depth.max(depth);
+        if let Some(anchor) = self.open_anchors.last_mut() {
+            anchor.max_depth = anchor.max_depth.max(depth);
         }
         Ok(())
     }
 
-    fn check(&self, token: &Token) -> Result<(), Refusal> {
+    fn check(&self, token: &YamlToken) -> Result<(), YamlPrecheckError> {
         if self.depth > MAX_DEPTH {
-            return Err(refuse(
+            return Err(error_at_token(
                 token,
                 format!(
                     "the YAML is nested more than {MAX_DEPTH} levels deep; flatten the structure, or check \
@@ -155,7 +159,7 @@ impl<'a> Counter<'a> {
                 "the YAML has more than {MAX_NODES} nodes after expanding aliases; use fewer \
                  `*alias` references, or make the anchored values smaller"
             );
-            return Err(refuse(token, text));
+            return Err(error_at_token(token, text));
         }
         Ok(())
     }
@@ -165,82 +169,95 @@ impl<'a> Counter<'a> {
         let line = self.tokens.get(index).map_or(0, |t| t.line);
         let before = self.tokens.get(..index).unwrap_or(&[]).iter().rev();
         let mut same = before.take_while(|t| t.line == line);
-        same.any(|t| t.sign == Sign::Colon && t.flow == 0)
+        same.any(|t| t.kind == YamlTokenKind::Colon && t.flow_depth == 0)
     }
 
     /// Closes anchors whose nodes end before the token at `index`.
     fn close_anchors(&mut self, index: usize) {
-        while let Some(anchor) = self.open.last() {
-            let over = match (anchor.end, self.tokens.get(index)) {
+        while let Some(anchor) = self.open_anchors.last() {
+            let has_ended = match (anchor.end, self.tokens.get(index)) {
                 (_, None) => true,
                 _ if index <= anchor.first => false,
-                (End::After(last), _) => index > last,
-                (End::Brackets(flow), Some(token)) => token.flow <= flow,
-                (End::Level(level), Some(token)) => token.level < level,
-                (End::Dashes(level), Some(token)) => {
+                (AnchoredNodeEnd::After(last), _) => index > last,
+                (AnchoredNodeEnd::Brackets(flow), Some(token)) => token.flow_depth <= flow,
+                (AnchoredNodeEnd::Level(level), Some(token)) => token.level < level,
+                (AnchoredNodeEnd::Dashes(level), Some(token)) => {
                     token.level < level
-                        || (token.level == level && token.flow == 0 && token.sign != Sign::Dash)
+                        || (token.level == level
+                            && token.flow_depth == 0
+                            && token.kind != YamlTokenKind::Dash)
                 }
             };
-            if !over {
+            if !has_ended {
                 return;
             }
-            let Some(anchor) = self.open.pop() else { return };
-            let nodes = self.nodes - anchor.nodes;
+            let Some(anchor) = self.open_anchors.pop() else {
+                return;
+            };
+            let nodes = self.nodes - anchor.nodes_before;
             self.copies = self.copies.saturating_add(nodes);
-            let depth = anchor.depth - anchor.base;
-            self.known.insert(anchor.name, Copied { nodes, depth });
-            if let Some(outer) = self.open.last_mut() {
-                outer.depth = outer.depth.max(anchor.depth);
+            let depth = anchor.max_depth - anchor.base_depth;
+            self.anchor_costs
+                .insert(anchor.name, AliasExpansionCost { nodes, depth });
+            if let Some(outer) = self.open_anchors.last_mut() {
+                outer.max_depth = outer.max_depth.max(anchor.max_depth);
             }
         }
     }
 
     /// Returns the index of the first token of the node that is anchored at `index`, and the condition that
     /// ends the node.
-    fn end_of(&self, index: usize) -> (usize, End) {
-        let content = |t: &(usize, &Token)| !matches!(t.1.sign, Sign::Tag | Sign::Anchor | Sign::Comment);
-        let mut behind = self.tokens.iter().enumerate().skip(index + 1).filter(content);
-        let (Some(anchor), Some((first, token))) = (self.tokens.get(index), behind.next()) else {
-            return (index, End::After(index));
+    fn end_of(&self, index: usize) -> (usize, AnchoredNodeEnd) {
+        let content = |t: &(usize, &YamlToken)| {
+            !matches!(
+                t.1.kind,
+                YamlTokenKind::Tag | YamlTokenKind::Anchor | YamlTokenKind::Comment
+            )
         };
-        let colon = behind
+        let mut following = self.tokens.iter().enumerate().skip(index + 1).filter(content);
+        let (Some(anchor), Some((first, token))) = (self.tokens.get(index), following.next()) else {
+            return (index, AnchoredNodeEnd::After(index));
+        };
+        let colon = following
             .next()
-            .filter(|(_, t)| t.sign == Sign::Colon && t.line == token.line);
-        let end = match token.sign {
-            _ if token.level < anchor.level => return (index, End::After(index)),
-            Sign::Open if token.level == anchor.level => End::Brackets(token.flow),
-            _ if token.flow > 0 => End::After(first),
-            _ if token.level > anchor.level => End::Level(token.level),
-            Sign::Dash => End::Dashes(token.level),
-            Sign::Scalar if colon.is_some() => End::Level(token.level),
-            _ => End::After(first),
+            .filter(|(_, t)| t.kind == YamlTokenKind::Colon && t.line == token.line);
+        let end = match token.kind {
+            _ if token.level < anchor.level => return (index, AnchoredNodeEnd::After(index)),
+            YamlTokenKind::Open if token.level == anchor.level => AnchoredNodeEnd::Brackets(token.flow_depth),
+            _ if token.flow_depth > 0 => AnchoredNodeEnd::After(first),
+            _ if token.level > anchor.level => AnchoredNodeEnd::Level(token.level),
+            YamlTokenKind::Dash => AnchoredNodeEnd::Dashes(token.level),
+            YamlTokenKind::Scalar if colon.is_some() => AnchoredNodeEnd::Level(token.level),
+            _ => AnchoredNodeEnd::After(first),
         };
         (first, end)
     }
 }
 
 /// Detects a duplicate key that is the last in its mapping and has no value, which quire does not report.
-fn check_last_keys(text: &str, tokens: &[Token]) -> Result<(), Refusal> {
-    let signs: Vec<&Token> = tokens.iter().filter(|t| t.sign != Sign::Comment).collect();
-    for (i, colon) in signs.iter().enumerate() {
+fn check_last_keys(text: &str, tokens: &[YamlToken]) -> Result<(), YamlPrecheckError> {
+    let significant: Vec<&YamlToken> = tokens
+        .iter()
+        .filter(|t| t.kind != YamlTokenKind::Comment)
+        .collect();
+    for (i, colon) in significant.iter().enumerate() {
         let level = colon.level;
-        let ends = signs.get(i + 1).is_none_or(|next| next.level < level);
-        if colon.sign != Sign::Colon || colon.flow > 0 || !ends {
+        let ends = significant.get(i + 1).is_none_or(|next| next.level < level);
+        if colon.kind != YamlTokenKind::Colon || colon.flow_depth > 0 || !ends {
             continue;
         }
-        let Some(key) = i.checked_sub(1).and_then(|k| signs.get(k)) else {
+        let Some(key) = i.checked_sub(1).and_then(|k| significant.get(k)) else {
             continue;
         };
-        let name = |t: &Token| text.get(t.start..t.end).unwrap_or("").trim_matches(['"', '\'']);
-        let earlier = signs.get(..i.saturating_sub(1)).unwrap_or(&[]);
-        let mut next_sign = Sign::Scalar;
+        let name = |t: &YamlToken| text.get(t.start..t.end).unwrap_or("").trim_matches(['"', '\'']);
+        let earlier = significant.get(..i.saturating_sub(1)).unwrap_or(&[]);
+        let mut next_kind = YamlTokenKind::Scalar;
         for other in earlier.iter().rev().take_while(|t| t.level >= level) {
-            let is_key = other.sign == Sign::Scalar && next_sign == Sign::Colon;
-            if is_key && other.level == level && other.flow == 0 && name(other) == name(key) {
-                return Err(refuse(key, "Duplicate key"));
+            let is_key = other.kind == YamlTokenKind::Scalar && next_kind == YamlTokenKind::Colon;
+            if is_key && other.level == level && other.flow_depth == 0 && name(other) == name(key) {
+                return Err(error_at_token(key, "Duplicate key"));
             }
-            next_sign = other.sign;
+            next_kind = other.kind;
         }
     }
     Ok(())

@@ -2,7 +2,7 @@
 
 /// A position in YAML text, with the indentation state of its line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Cursor {
+pub struct YamlScanPosition {
     /// Byte offset from the start of the text.
     pub offset: usize,
     /// One-based line number.
@@ -16,18 +16,18 @@ pub struct Cursor {
 }
 
 /// Reads YAML text character by character and tracks the position.
-pub struct Walker<'a> {
+pub struct YamlCharReader<'a> {
     pub text: &'a str,
     /// Position of the next character.
-    pub at: Cursor,
+    pub position: YamlScanPosition,
 }
 
-impl<'a> Walker<'a> {
+impl<'a> YamlCharReader<'a> {
     /// Creates a reader at the start of `text`.
-    pub fn new(text: &'a str) -> Walker<'a> {
-        Walker {
+    pub fn new(text: &'a str) -> YamlCharReader<'a> {
+        YamlCharReader {
             text,
-            at: Cursor {
+            position: YamlScanPosition {
                 offset: 0,
                 line: 1,
                 column: 0,
@@ -39,12 +39,12 @@ impl<'a> Walker<'a> {
 
     /// Returns the unread part of the text.
     pub fn rest(&self) -> &'a str {
-        self.text.get(self.at.offset..).unwrap_or("")
+        self.text.get(self.position.offset..).unwrap_or("")
     }
 
     /// Returns the next character without consuming it.
     pub fn peek(&self) -> Option<char> {
-        match self.text.as_bytes().get(self.at.offset) {
+        match self.text.as_bytes().get(self.position.offset) {
             Some(byte) if byte.is_ascii() => Some(char::from(*byte)),
             _ => self.rest().chars().next(),
         }
@@ -52,12 +52,12 @@ impl<'a> Walker<'a> {
 
     /// Skips printable ASCII characters up to the next whitespace or byte in `stops`.
     pub fn skip_plain(&mut self, stops: &[u8]) {
-        let bytes = self.text.as_bytes().get(self.at.offset..).unwrap_or(&[]);
+        let bytes = self.text.as_bytes().get(self.position.offset..).unwrap_or(&[]);
         let plain = |b: &u8| matches!(b, b'!'..=b'~') && !stops.contains(b);
         let count = bytes.iter().take_while(|b| plain(b)).count();
-        self.at.offset += count;
-        self.at.column += count;
-        self.at.line_start &= count == 0;
+        self.position.offset += count;
+        self.position.column += count;
+        self.position.line_start &= count == 0;
     }
 
     /// Returns the character after the next one without consuming anything.
@@ -68,7 +68,7 @@ impl<'a> Walker<'a> {
     /// Consumes and returns the next character.
     pub fn bump(&mut self) -> Option<char> {
         let c = self.peek()?;
-        let at = &mut self.at;
+        let at = &mut self.position;
         at.offset += c.len_utf8();
         at.column += 1;
         match c {
@@ -86,8 +86,8 @@ impl<'a> Walker<'a> {
 
     /// Skips spaces and newlines.
     pub fn skip_blanks(&mut self) {
-        let bytes = self.text.as_bytes().get(self.at.offset..).unwrap_or(&[]);
-        let at = &mut self.at;
+        let bytes = self.text.as_bytes().get(self.position.offset..).unwrap_or(&[]);
+        let at = &mut self.position;
         for byte in bytes {
             match byte {
                 b' ' => {
@@ -110,8 +110,8 @@ impl<'a> Walker<'a> {
     pub fn skip_line(&mut self) {
         let rest = self.rest();
         let length = rest.find('\n').unwrap_or(rest.len());
-        self.at.offset += length;
-        self.at.column += rest.get(..length).map_or(0, |line| line.chars().count());
+        self.position.offset += length;
+        self.position.column += rest.get(..length).map_or(0, |line| line.chars().count());
         self.bump();
     }
 }

@@ -7,8 +7,8 @@
 //! that the document would have with aliases expanded, without expanding them.
 //!
 //! quire does not support some standard syntax: folded blocks, block indicators, doubled quotes and numeric
-//! escapes. `rewrite` replaces such scalars with a quoted string or a placeholder, and [`Scalars`] restores
-//! the values after parsing. Line numbers are preserved, and [`Shift`]s map the columns of the rewritten text
+//! escapes. `rewrite` replaces such scalars with a quoted string or a placeholder, and [`YamlPlaceholderTable`] restores
+//! the values after parsing. Line numbers are preserved, and [`YamlColumnShift`]s map the columns of the rewritten text
 //! back to the original.
 
 mod block;
@@ -20,13 +20,13 @@ mod scalars;
 mod scan;
 mod token;
 
-use super::problem::Stage;
-use super::source::Shift;
+use super::problem::ConfigErrorStage;
+use super::source::YamlColumnShift;
 
-pub use scalars::Scalars;
+pub use scalars::YamlPlaceholderTable;
 
 /// Maximum size of a YAML file.
-pub const MAX_SIZE: usize = 1 << 20;
+pub const MAX_FILE_BYTES: usize = 1 << 20;
 /// Maximum nesting depth of a YAML file, counting both indentation levels and brackets.
 pub const MAX_DEPTH: usize = 100;
 /// Maximum number of tokens in one YAML file, with aliases expanded.
@@ -34,9 +34,9 @@ pub const MAX_NODES: usize = 300_000;
 
 /// An error that rejects YAML text before it reaches the parser.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refusal {
+pub struct YamlPrecheckError {
     /// The processing stage named in the error message.
-    pub stage: Stage,
+    pub stage: ConfigErrorStage,
     /// One-based line number in the original text.
     pub line: usize,
     /// One-based column in the original text.
@@ -47,83 +47,91 @@ pub struct Refusal {
 
 /// The result of preprocessing YAML: text that quire can parse safely, or an error.
 #[derive(Debug)]
-pub struct Guarded {
+pub struct PreprocessedYaml {
     /// The user's original text, with line endings normalized to `\n`.
     pub original: String,
     /// The rewritten text to pass to quire, with the same line numbers as the original. Empty if the input
     /// was rejected.
     pub text: String,
     /// Corrections that map columns of the rewritten text to the original.
-    pub shifts: Vec<Shift>,
+    pub shifts: Vec<YamlColumnShift>,
     /// Upper bound on the number of nodes, with aliases expanded.
     pub nodes: usize,
     /// Upper bound on the nesting depth.
     pub depth: usize,
     /// The error, if the text was rejected and must not be passed to quire.
-    pub refusal: Option<Refusal>,
+    pub rejection: Option<YamlPrecheckError>,
 }
 
 /// Checks the contents of a YAML file and rewrites them for quire. Stores the values of any placeholders in
 /// `scalars`.
-pub fn guard(bytes: &[u8], scalars: &mut Scalars) -> Guarded {
-    let (original, refusal) = normalise(bytes);
-    let refused = |original: String, refusal: Refusal| Guarded {
+pub fn guard(bytes: &[u8], scalars: &mut YamlPlaceholderTable) -> PreprocessedYaml {
+    let (original, rejection) = normalize(bytes);
+    let rejected = |original: String, rejection: YamlPrecheckError| PreprocessedYaml {
         original,
         text: String::new(),
         shifts: Vec::new(),
         nodes: 0,
         depth: 0,
-        refusal: Some(refusal),
+        rejection: Some(rejection),
     };
-    if let Some(refusal) = refusal.or_else(|| unprintable(&original)) {
-        return refused(original, refusal);
+    if let Some(rejection) = rejection.or_else(|| find_forbidden_char(&original)) {
+        return rejected(original, rejection);
     }
     let scanned = match scan::scan(&original) {
         Ok(scanned) => scanned,
-        Err(refusal) => return refused(original, refusal),
+        Err(rejection) => return rejected(original, rejection),
     };
     let total = match count::count(&original, &scanned.tokens) {
         Ok(total) => total,
-        Err(refusal) => return refused(original, refusal),
+        Err(rejection) => return rejected(original, rejection),
     };
     let (text, shifts) = rewrite::rewrite(&original, scanned.edits, scalars);
-    Guarded {
+    PreprocessedYaml {
         original,
         text,
         shifts,
         nodes: total.nodes,
         depth: total.depth,
-        refusal: None,
+        rejection: None,
     }
 }
 
 /// Decodes `bytes`, removes the byte-order mark and normalizes line endings to `\n`. Also returns an error if
 /// the input is too large or not UTF-8.
-fn normalise(bytes: &[u8]) -> (String, Option<Refusal>) {
-    if bytes.len() > MAX_SIZE {
-        let text = format!("the file is larger than {} KiB", MAX_SIZE / 1024);
-        return (String::new(), Some(refusal(Stage::Tokenizer, 1, 1, text)));
+fn normalize(bytes: &[u8]) -> (String, Option<YamlPrecheckError>) {
+    if bytes.len() > MAX_FILE_BYTES {
+        let text = format!("the file is larger than {} KiB", MAX_FILE_BYTES / 1024);
+        return (
+            String::new(),
+            Some(precheck_error(ConfigErrorStage::Tokenizer, 1, 1, text)),
+        );
     }
     let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
     let (text, bad) = match std::str::from_utf8(bytes) {
         Ok(text) => (text.to_string(), None),
         Err(e) => (String::from_utf8_lossy(bytes).into_owned(), Some(e.valid_up_to())),
     };
-    let refusal = bad.map(|offset| {
+    let rejection = bad.map(|offset| {
         let before = text.get(..offset).unwrap_or("");
         let line = before.matches('\n').count() + 1;
         let column = before.rsplit('\n').next().unwrap_or("").chars().count() + 1;
-        refusal(Stage::Tokenizer, line, column, "the file is not valid UTF-8")
+        precheck_error(
+            ConfigErrorStage::Tokenizer,
+            line,
+            column,
+            "the file is not valid UTF-8",
+        )
     });
     if !text.contains('\r') {
-        return (text, refusal);
+        return (text, rejection);
     }
-    (text.replace("\r\n", "\n").replace('\r', "\n"), refusal)
+    (text.replace("\r\n", "\n").replace('\r', "\n"), rejection)
 }
 
 /// Returns an error for the first character that YAML does not allow. The noncharacter that marks
 /// placeholders is also rejected.
-fn unprintable(text: &str) -> Option<Refusal> {
+fn find_forbidden_char(text: &str) -> Option<YamlPrecheckError> {
     // Fast path for ASCII. The loop has no early exit so that the compiler can vectorize it.
     let plain = |b: &u8| (b' '..=b'~').contains(b) | (*b == b'\n') | (*b == b'\t');
     let pieces = text.as_bytes().chunks(256);
@@ -132,7 +140,7 @@ fn unprintable(text: &str) -> Option<Refusal> {
     }
     let allowed = |c: char| match c {
         '\t' | '\n' | '\u{85}' => true,
-        scalars::MARK | '\u{fffe}' | '\u{ffff}' => false,
+        scalars::PLACEHOLDER_PREFIX | '\u{fffe}' | '\u{ffff}' => false,
         c => !c.is_control(),
     };
     let (offset, bad) = text.char_indices().find(|(_, c)| !allowed(*c))?;
@@ -140,11 +148,16 @@ fn unprintable(text: &str) -> Option<Refusal> {
     let line = before.matches('\n').count() + 1;
     let column = before.rsplit('\n').next().unwrap_or("").chars().count() + 1;
     let message = format!("character U+{:04X} is not allowed in YAML", u32::from(bad));
-    Some(refusal(Stage::Tokenizer, line, column, message))
+    Some(precheck_error(ConfigErrorStage::Tokenizer, line, column, message))
 }
 
-fn refusal(stage: Stage, line: usize, column: usize, text: impl Into<String>) -> Refusal {
-    Refusal {
+fn precheck_error(
+    stage: ConfigErrorStage,
+    line: usize,
+    column: usize,
+    text: impl Into<String>,
+) -> YamlPrecheckError {
+    YamlPrecheckError {
         stage,
         line,
         column,
@@ -154,11 +167,11 @@ fn refusal(stage: Stage, line: usize, column: usize, text: impl Into<String>) ->
 
 #[cfg(test)]
 mod tests {
-    use crate::config::Document;
+    use crate::config::YamlDocument;
     use serde_json::json;
 
     #[test]
-    fn what_quire_lacks_or_misreads_is_read() {
+    fn parses_syntax_that_quire_lacks_or_misreads() {
         for (text, expected) in [
             ("a: 'it''s'\n'it''s': b\n", json!({"a": "it's", "it's": "b"})),
             (r#"{"\x41": "\u00e9", b: "x\\"}"#, json!({"A": "é", "b": "x\\"})),
@@ -177,7 +190,7 @@ mod tests {
             ),
             ("--\n# why\n", json!("--")),
         ] {
-            let document = Document::parse("t", text);
+            let document = YamlDocument::parse("t", text);
             assert!(document.is_parsed(), "{text}");
             assert_eq!(document.json_view(), expected, "{text}");
         }

@@ -60,7 +60,7 @@ pub fn double(inner: &str) -> Result<String, String> {
             c => value.push(c),
         }
     }
-    match value.contains(super::scalars::MARK) {
+    match value.contains(super::scalars::PLACEHOLDER_PREFIX) {
         true => Err("this string contains U+FDD0, and this character is not allowed; remove it".into()),
         false => Ok(value),
     }
@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn escapes() {
+    fn decodes_escape_sequences() {
         assert_eq!(
             double(r"\x41\u042f\U0001F600\ud83d\ude00").as_deref(),
             Ok("AЯ😀😀")

@@ -1,30 +1,34 @@
 //! Produces the text that is passed to quire: the original YAML with unsupported scalars replaced.
 
-use super::cursor::Cursor;
-use super::scalars::{Scalar, Scalars};
-use super::token::Token;
-use crate::config::source::Shift;
+use super::cursor::YamlScanPosition;
+use super::scalars::{YamlPlaceholderTable, YamlPlaceholderValue};
+use super::token::YamlToken;
+use crate::config::source::YamlColumnShift;
 
 /// A change to apply to YAML text before quire parses it.
 #[derive(Debug)]
-pub enum Edit {
+pub enum YamlTextEdit {
     /// Replaces a scalar with its already decoded value.
     Scalar {
         /// Position of the scalar's first character.
-        start: Cursor,
+        start: YamlScanPosition,
         /// Position just after the scalar's last character.
-        end: Cursor,
+        end: YamlScanPosition,
         /// The decoded value.
-        value: Scalar,
+        value: YamlPlaceholderValue,
     },
     /// Inserts a null placeholder after the token.
-    Null(Token),
+    Null(YamlToken),
 }
 
 /// Applies `edits` to `text` and returns the result with its column corrections. Stores the values of any
 /// placeholders in `scalars`.
-pub fn rewrite(text: &str, edits: Vec<Edit>, scalars: &mut Scalars) -> (String, Vec<Shift>) {
-    let mut out = Rewriter {
+pub fn rewrite(
+    text: &str,
+    edits: Vec<YamlTextEdit>,
+    scalars: &mut YamlPlaceholderTable,
+) -> (String, Vec<YamlColumnShift>) {
+    let mut out = YamlRewriter {
         text,
         copied: 0,
         result: String::with_capacity(text.len() + text.len() / 16),
@@ -34,8 +38,8 @@ pub fn rewrite(text: &str, edits: Vec<Edit>, scalars: &mut Scalars) -> (String, 
     };
     for edit in edits {
         match edit {
-            Edit::Scalar { start, end, value } => out.replace(start, end, value),
-            Edit::Null(token) => out.insert_null(token),
+            YamlTextEdit::Scalar { start, end, value } => out.replace(start, end, value),
+            YamlTextEdit::Null(token) => out.insert_null(token),
         }
     }
     out.copy(text.len());
@@ -43,7 +47,7 @@ pub fn rewrite(text: &str, edits: Vec<Edit>, scalars: &mut Scalars) -> (String, 
 }
 
 /// Builds the rewritten YAML text for quire.
-struct Rewriter<'a, 's> {
+struct YamlRewriter<'a, 's> {
     text: &'a str,
     /// Byte offset up to which the original text has been consumed.
     copied: usize,
@@ -52,11 +56,11 @@ struct Rewriter<'a, 's> {
     /// Zero-based column at the end of `result`.
     column: usize,
     /// Corrections that map columns of `result` to the original text.
-    shifts: Vec<Shift>,
-    scalars: &'s mut Scalars,
+    shifts: Vec<YamlColumnShift>,
+    scalars: &'s mut YamlPlaceholderTable,
 }
 
-impl Rewriter<'_, '_> {
+impl YamlRewriter<'_, '_> {
     fn append(&mut self, piece: &str) {
         match piece.rsplit_once('\n') {
             Some((_, last)) => self.column = last.chars().count(),
@@ -73,7 +77,7 @@ impl Rewriter<'_, '_> {
     }
 
     /// Replaces the scalar between `start` and `end` with `value`, preserving line numbers.
-    fn replace(&mut self, start: Cursor, end: Cursor, value: Scalar) {
+    fn replace(&mut self, start: YamlScanPosition, end: YamlScanPosition, value: YamlPlaceholderValue) {
         self.copy(start.offset);
         let scalar = self.scalars.write(value);
         self.append(&scalar);
@@ -88,9 +92,9 @@ impl Rewriter<'_, '_> {
     }
 
     /// Inserts a null placeholder after `token`.
-    fn insert_null(&mut self, token: Token) {
+    fn insert_null(&mut self, token: YamlToken) {
         self.copy(token.end);
-        let null = self.scalars.write(Scalar::Null);
+        let null = self.scalars.write(YamlPlaceholderValue::Null);
         self.append(" ");
         self.append(&null);
         let name = self.text.get(token.start..token.end).unwrap_or("");
@@ -99,7 +103,7 @@ impl Rewriter<'_, '_> {
 
     fn shift(&mut self, line: usize, column: usize) {
         if self.column != column {
-            self.shifts.push(Shift {
+            self.shifts.push(YamlColumnShift {
                 line,
                 rewritten: self.column + 1,
                 original: column + 1,

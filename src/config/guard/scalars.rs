@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use quire::ast::{Ast, NullKind, ScalarKind, Tag};
 
 /// First character of every placeholder. It is a Unicode noncharacter that is rejected in user input.
-pub const MARK: char = '\u{fdd0}';
+pub const PLACEHOLDER_PREFIX: char = '\u{fdd0}';
 
 /// The value that a placeholder in rewritten YAML represents.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Scalar {
+pub enum YamlPlaceholderValue {
     /// A quoted string or a block scalar.
     Quoted(String),
     /// An unquoted string.
@@ -21,35 +21,35 @@ pub enum Scalar {
 
 /// The values of all placeholders in one YAML document and its includes.
 #[derive(Debug, Clone, Default)]
-pub struct Scalars {
-    list: Vec<Scalar>,
+pub struct YamlPlaceholderTable {
+    list: Vec<YamlPlaceholderValue>,
     /// Index of each value in `list`. Equal scalars share a placeholder, so that quire still sees equal keys
     /// as equal.
-    known: BTreeMap<Scalar, usize>,
+    indices: BTreeMap<YamlPlaceholderValue, usize>,
 }
 
-impl Scalars {
+impl YamlPlaceholderTable {
     /// Returns the YAML text to write for `scalar`: a double-quoted string if quire parses that correctly, or
     /// else a placeholder.
-    pub fn write(&mut self, scalar: Scalar) -> String {
+    pub fn write(&mut self, scalar: YamlPlaceholderValue) -> String {
         let special = |c: char| c.is_control() || c == '"' || c == '\\';
         match &scalar {
-            Scalar::Quoted(text) if !text.contains(special) => return format!("\"{text}\""),
+            YamlPlaceholderValue::Quoted(text) if !text.contains(special) => return format!("\"{text}\""),
             _ => {}
         }
         let next = self.list.len();
-        let index = *self.known.entry(scalar).or_insert_with_key(|scalar| {
+        let index = *self.indices.entry(scalar).or_insert_with_key(|scalar| {
             self.list.push(scalar.clone());
             next
         });
-        format!("\"{MARK}{index}\"")
+        format!("\"{PLACEHOLDER_PREFIX}{index}\"")
     }
 
     /// Returns the value of the placeholder `written`, or `written` itself if it is not a placeholder.
     pub fn text(&self, written: &str) -> String {
         match self.find(written) {
-            Some(Scalar::Quoted(text) | Scalar::Plain(text)) => text.clone(),
-            Some(Scalar::Null) => String::new(),
+            Some(YamlPlaceholderValue::Quoted(text) | YamlPlaceholderValue::Plain(text)) => text.clone(),
+            Some(YamlPlaceholderValue::Null) => String::new(),
             None => written.to_string(),
         }
     }
@@ -60,19 +60,19 @@ impl Scalars {
         match ast {
             Ast::Map(_, _, entries) => {
                 entries.values_mut().for_each(|value| self.restore(value));
-                if entries.keys().any(|key| key.starts_with(MARK)) {
+                if entries.keys().any(|key| key.starts_with(PLACEHOLDER_PREFIX)) {
                     let all = std::mem::take(entries).into_iter();
                     entries.extend(all.map(|(key, value)| (self.text(&key), value)));
                 }
             }
             Ast::Seq(_, _, items) => items.iter_mut().for_each(|item| self.restore(item)),
             Ast::Scalar(pos, tag, kind, text) => match self.find(text) {
-                Some(Scalar::Quoted(value)) => text.clone_from(value),
-                Some(Scalar::Plain(value)) => {
+                Some(YamlPlaceholderValue::Quoted(value)) => text.clone_from(value),
+                Some(YamlPlaceholderValue::Plain(value)) => {
                     text.clone_from(value);
                     *kind = ScalarKind::Plain;
                 }
-                Some(Scalar::Null) => {
+                Some(YamlPlaceholderValue::Null) => {
                     let tag = std::mem::replace(tag, Tag::NonSpecific);
                     *ast = Ast::Null(pos.clone(), tag, NullKind::Implicit);
                 }
@@ -82,8 +82,8 @@ impl Scalars {
         }
     }
 
-    fn find(&self, text: &str) -> Option<&Scalar> {
-        let index: usize = text.strip_prefix(MARK)?.parse().ok()?;
+    fn find(&self, text: &str) -> Option<&YamlPlaceholderValue> {
+        let index: usize = text.strip_prefix(PLACEHOLDER_PREFIX)?.parse().ok()?;
         self.list.get(index)
     }
 }

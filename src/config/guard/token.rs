@@ -2,7 +2,7 @@
 
 /// The kind of a YAML token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Sign {
+pub enum YamlTokenKind {
     /// A scalar of any style.
     Scalar,
     /// The `-` that starts a sequence item.
@@ -27,8 +27,8 @@ pub enum Sign {
 
 /// A token in the original YAML text.
 #[derive(Debug, Clone, Copy)]
-pub struct Token {
-    pub sign: Sign,
+pub struct YamlToken {
+    pub kind: YamlTokenKind,
     /// Byte offset of the start of the token.
     pub start: usize,
     /// Byte offset just past the end of the token.
@@ -40,5 +40,5 @@ pub struct Token {
     /// Number of open indentation levels, including one that this token opens.
     pub level: usize,
     /// Number of open brackets before this token.
-    pub flow: usize,
+    pub flow_depth: usize,
 }

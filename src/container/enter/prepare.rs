@@ -13,36 +13,39 @@ use nix::fcntl::OFlag;
 use nix::sys::stat::Mode;
 use nix::sys::statfs::{fstatfs, FsType, PROC_SUPER_MAGIC, SYSFS_MAGIC};
 
-use super::{at, op_error, open_host, open_source, Builder, Failed, Input, OpError, STAGE};
-use crate::container::plan::{Base, Op, Plan, Source};
-use crate::sys::fs::Kind;
-use crate::sys::mount::{self, Flags};
-use crate::sys::path::Root;
+use super::{
+    op_error, open_host, open_source, with_path, MountOpError, OpenedSource, PathAndError, RootfsBuilder,
+    STAGING_DIR,
+};
+use crate::container::plan::{MountOp, MountOpSource, MountPlan, RootfsBase};
+use crate::sys::fs::FileKind;
+use crate::sys::mount::{self, MountFlags};
+use crate::sys::path::ConfinedRoot;
 
 /// Mount flags for every sysfs.
-pub(super) const SYSFS_FLAGS: Flags = Flags::READ_ONLY
-    .and(Flags::NOSUID)
-    .and(Flags::NODEV)
-    .and(Flags::NOEXEC);
+pub(super) const SYSFS_FLAGS: MountFlags = MountFlags::READ_ONLY
+    .union(MountFlags::NOSUID)
+    .union(MountFlags::NODEV)
+    .union(MountFlags::NOEXEC);
 /// The device that is mounted over files to mask them.
-const NULL: &str = "/dev/null";
+const DEV_NULL_PATH: &str = "/dev/null";
 /// The path at which programs expect the cgroup file system. See cgroups(7).
-pub const CGROUPS: &str = "/sys/fs/cgroup";
+pub const CGROUP_MOUNT_POINT: &str = "/sys/fs/cgroup";
 /// Major and minor device number of `/dev/null`. See null(4).
 const NULL_DEVICE: (u32, u32) = (1, 3);
 
 /// A mount plan whose sources are open. The file descriptors are close-on-exec and are inherited by forked
 /// children.
 #[derive(Debug)]
-pub struct Prepared<'a> {
-    plan: &'a Plan,
+pub struct PreparedMountPlan<'a> {
+    plan: &'a MountPlan,
     base: OwnedFd,
-    inputs: Vec<Input>,
+    inputs: Vec<OpenedSource>,
     /// A detached mount of `/dev/null`, shared by all mask operations.
-    null: Option<OwnedFd>,
+    null_mount: Option<OwnedFd>,
 }
 
-impl Plan {
+impl MountPlan {
     /// Opens the sources of all operations on the host as detached mounts.
     ///
     /// The plan's base must be a bind mount, and the caller passes its source in `base` as a detached mount.
@@ -51,34 +54,34 @@ impl Plan {
     ///
     /// Errors are reported as in `MountPlan::enter`. Fails with `ENOSYS` if the kernel lacks the mount system
     /// calls of Linux 5.12.
-    pub fn prepare(&self, base: OwnedFd) -> Result<Prepared<'_>, OpError> {
-        restrict_base(&self.base, base.as_fd()).map_err(|e| self.base_error(at("/")(e)))?;
+    pub fn prepare(&self, base: OwnedFd) -> Result<PreparedMountPlan<'_>, MountOpError> {
+        restrict_base(&self.base, base.as_fd()).map_err(|e| self.base_error(with_path("/")(e)))?;
         let mut inputs = Vec::with_capacity(self.ops.len());
         for op in &self.ops {
             inputs.push(detach_input(op).map_err(|e| op_error(op, e))?);
         }
-        let masks = self.ops.iter().any(|op| matches!(op, Op::Mask { .. }));
-        let null = masks
-            .then(null)
+        let has_masks = self.ops.iter().any(|op| matches!(op, MountOp::Mask { .. }));
+        let null = has_masks
+            .then(detach_dev_null)
             .transpose()
-            .map_err(|e| self.base_error(at(NULL)(e)))?;
-        Ok(Prepared {
+            .map_err(|e| self.base_error(with_path(DEV_NULL_PATH)(e)))?;
+        Ok(PreparedMountPlan {
             plan: self,
             base,
             inputs,
-            null,
+            null_mount: null,
         })
     }
 }
 
-impl Prepared<'_> {
+impl PreparedMountPlan<'_> {
     /// Opens `/dev/null` for reading. Only available if the plan has mask operations.
     ///
     /// The device is opened through a read-only mount. A process that holds the descriptor therefore cannot
     /// change the owner or mode of the host's device, even as the host's root user.
     pub fn null_device(&self) -> io::Result<OwnedFd> {
-        let tree = self.null.as_ref().ok_or(io::ErrorKind::Unsupported)?;
-        let path = crate::sys::at::handle(tree.as_fd());
+        let tree = self.null_mount.as_ref().ok_or(io::ErrorKind::Unsupported)?;
+        let path = crate::sys::at::proc_fd_path(tree.as_fd());
         Ok(nix::fcntl::open(
             path.as_os_str(),
             OFlag::O_RDONLY | OFlag::O_CLOEXEC,
@@ -94,19 +97,19 @@ impl Prepared<'_> {
     /// * There is no fallback to the host's procfs.
     ///
     /// No files are created in the new root, so the umask does not matter.
-    pub fn enter(self) -> Result<(), OpError> {
+    pub fn enter(self) -> Result<(), MountOpError> {
         let fail = |e| self.plan.base_error(e);
-        mount::make_private().map_err(|e| fail((STAGE.into(), e)))?;
+        mount::make_private().map_err(|e| fail((STAGING_DIR.into(), e)))?;
         let root = attach_base(self.base).map_err(fail)?;
-        let mut builder = Builder {
+        let mut builder = RootfsBuilder {
             root,
-            near: None,
+            cached_parent: None,
             strict: true,
-            null: self.null.map(|tree| (tree, false)),
-            hidden: None,
+            null_mount: self.null_mount.map(|tree| (tree, false)),
+            first_masked_dir: None,
         };
         for (n, input) in self.inputs.iter().enumerate() {
-            self.plan.run(&mut builder, n, input)?;
+            self.plan.run_op(&mut builder, n, input)?;
         }
         // There are many descriptors, so leave them to be closed all at once by the caller.
         std::mem::forget(self.inputs);
@@ -114,71 +117,82 @@ impl Prepared<'_> {
     }
 }
 
-fn restrict_base(base: &Base, tree: BorrowedFd<'_>) -> io::Result<()> {
-    let Base::Bind { write, .. } = base else {
+fn restrict_base(base: &RootfsBase, tree: BorrowedFd<'_>) -> io::Result<()> {
+    let RootfsBase::Bind { write, .. } = base else {
         return Err(io::ErrorKind::Unsupported.into());
     };
-    let flags = Flags::NOSUID | Flags::NODEV;
-    mount::set_flags(tree, true, if *write { flags } else { flags | Flags::READ_ONLY })
+    let flags = MountFlags::NOSUID | MountFlags::NODEV;
+    mount::set_flags(
+        tree,
+        true,
+        if *write {
+            flags
+        } else {
+            flags | MountFlags::READ_ONLY
+        },
+    )
 }
 
-fn attach_base(tree: OwnedFd) -> Result<Root, Failed> {
-    mount::attach_to_path(tree.as_fd(), STAGE).map_err(at(STAGE))?;
+fn attach_base(tree: OwnedFd) -> Result<ConfinedRoot, PathAndError> {
+    mount::attach_to_path(tree.as_fd(), STAGING_DIR).map_err(with_path(STAGING_DIR))?;
     // After attaching, `tree` refers to the mounted root.
-    Ok(Root::from_fd(tree, STAGE.into()))
+    Ok(ConfinedRoot::from_fd(tree, STAGING_DIR.into()))
 }
 
-fn detach_input(op: &Op) -> Result<Input, Failed> {
+fn detach_input(op: &MountOp) -> Result<OpenedSource, PathAndError> {
     let tree = match op {
-        Op::Volume {
-            source: Source::Detached(number),
+        MountOp::Volume {
+            source: MountOpSource::Detached(number),
             ..
         } => open_host(Path::new(&format!("/proc/self/fd/{number}"))).map_err(|(_, e)| e),
-        Op::Volume { source, flags, .. } => mount::detach(open_source(source)?.as_fd(), *flags),
-        Op::Sysfs {
+        MountOp::Volume { source, flags, .. } => {
+            mount::detached_private_bind(open_source(source)?.as_fd(), *flags)
+        }
+        MountOp::Sysfs {
             own_network: false, ..
         } => mount::detached_filesystem("sysfs", SYSFS_FLAGS, "".as_ref()),
-        Op::Tmpfs { .. }
-        | Op::Proc { .. }
-        | Op::Devpts { .. }
-        | Op::Empty { .. }
-        | Op::Sysfs { .. }
-        | Op::Mask { .. } => return Ok(Input::Nothing),
+        MountOp::Tmpfs { .. }
+        | MountOp::Proc { .. }
+        | MountOp::Devpts { .. }
+        | MountOp::Empty { .. }
+        | MountOp::Sysfs { .. }
+        | MountOp::Mask { .. } => return Ok(OpenedSource::Nothing),
         _ => Err(io::ErrorKind::Unsupported.into()),
     };
-    tree.map(Input::Tree).map_err(at(op.target()))
+    tree.map(OpenedSource::DetachedMount)
+        .map_err(with_path(op.target()))
 }
 
 /// Returns a read-only detached mount of the host's `/dev/null`. The `/dev/null` of the image or of a devfs
 /// cannot be trusted (CVE-2025-31133).
-fn null() -> io::Result<OwnedFd> {
-    let source = open_host(Path::new(NULL)).map_err(|(_, e)| e)?;
+fn detach_dev_null() -> io::Result<OwnedFd> {
+    let source = open_host(Path::new(DEV_NULL_PATH)).map_err(|(_, e)| e)?;
     let stat = crate::sys::at::fstat(source.as_fd())?;
     let device = (libc::major(stat.rdev), libc::minor(stat.rdev));
-    if stat.kind() != Kind::CharDevice || device != NULL_DEVICE {
+    if stat.kind() != FileKind::CharDevice || device != NULL_DEVICE {
         return Err(io::Error::other(format!(
-            "{NULL} on the host is not the null device (character device 1:3); recreate it as root with \
-             `rm {NULL} && mknod -m 666 {NULL} c 1 3`"
+            "{DEV_NULL_PATH} on the host is not the null device (character device 1:3); recreate it as root with \
+             `rm {DEV_NULL_PATH} && mknod -m 666 {DEV_NULL_PATH} c 1 3`"
         )));
     }
-    mount::detach(source.as_fd(), Flags::READ_ONLY)
+    mount::detached_private_bind(source.as_fd(), MountFlags::READ_ONLY)
 }
 
-impl Builder {
+impl RootfsBuilder {
     /// Rejects `/proc`, `/sys` and `/dev` targets that are not real directories. An image could otherwise use
     /// a symlink to redirect the mounts that confine it.
-    pub(super) fn examine(&self, op: &Op) -> io::Result<()> {
+    pub(super) fn validate_target(&self, op: &MountOp) -> io::Result<()> {
         let target = op.target();
         match op {
-            Op::Proc { .. } | Op::Sysfs { .. } => self.ordinary_directory(target),
-            Op::Volume { .. } if target == Path::new("/dev") => self.ordinary_directory(target),
+            MountOp::Proc { .. } | MountOp::Sysfs { .. } => self.require_real_directory(target),
+            MountOp::Volume { .. } if target == Path::new("/dev") => self.require_real_directory(target),
             _ => Ok(()),
         }
     }
 
-    fn ordinary_directory(&self, target: &Path) -> io::Result<()> {
+    fn require_real_directory(&self, target: &Path) -> io::Result<()> {
         match self.root.lstat(target)?.kind() {
-            Kind::Dir => Ok(()),
+            FileKind::Dir => Ok(()),
             _ => Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
                 "this path must be a real directory in the image, not a symlink or a file; \
@@ -190,30 +204,30 @@ impl Builder {
     /// Opens the mount point `target`, and fails if it is in procfs or sysfs. Callers use the descriptor
     /// instead of resolving the path again, because the path may be in a volume that other containers modify
     /// concurrently.
-    pub(super) fn outside_of_the_kernel(&self, target: &Path) -> io::Result<OwnedFd> {
-        let place = self.root.open_with(target, OFlag::O_PATH, 0)?;
-        let kind: FsType = fstatfs(&place)?.filesystem_type();
+    pub(super) fn open_checked_mount_point(&self, target: &Path) -> io::Result<OwnedFd> {
+        let mount_point = self.root.open_with(target, OFlag::O_PATH, 0)?;
+        let kind: FsType = fstatfs(&mount_point)?.filesystem_type();
         if kind == PROC_SUPER_MAGIC || kind == SYSFS_MAGIC {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
                 "volumes cannot be mounted inside /proc or /sys; choose another mount point",
             ));
         }
-        Ok(place)
+        Ok(mount_point)
     }
 
     /// Attaches the detached mount `input` at `target`. `is_trusted` means that neither the source nor the
     /// target was chosen by an image.
-    pub(super) fn attach(&self, input: &Input, target: &Path, is_ours: bool) -> io::Result<()> {
-        let Input::Tree(tree) = input else {
+    pub(super) fn attach(&self, input: &OpenedSource, target: &Path, is_trusted: bool) -> io::Result<()> {
+        let OpenedSource::DetachedMount(tree) = input else {
             return Err(io::ErrorKind::InvalidInput.into());
         };
-        let place = match is_ours && target == Path::new(CGROUPS) {
+        let mount_point = match is_trusted && target == Path::new(CGROUP_MOUNT_POINT) {
             // The target is in the sysfs that was mounted earlier, so no symlink can redirect it.
             true => self.root.open_with(target, OFlag::O_PATH, 0)?,
-            false => self.outside_of_the_kernel(target)?,
+            false => self.open_checked_mount_point(target)?,
         };
-        mount::attach(tree.as_fd(), place.as_fd())
+        mount::attach(tree.as_fd(), mount_point.as_fd())
     }
 
     /// Masks `target` with `/dev/null` or an empty directory. The target is opened only once, so it cannot be
@@ -222,40 +236,40 @@ impl Builder {
         let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW;
         // Most masked paths share a parent directory. Reusing the open parent saves much of the path lookup
         // cost.
-        let place = self
-            .beside(target)
+        let mount_point = self
+            .open_parent(target)
             .and_then(|(dir, name)| dir.open_with(name, flags, 0));
-        let place = match place {
+        let mount_point = match mount_point {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
-            place => place?,
+            mount_point => mount_point?,
         };
-        if crate::sys::at::fstat(place.as_fd())?.kind() == Kind::Dir {
-            return self.hide_directory(target, place);
+        if crate::sys::at::fstat(mount_point.as_fd())?.kind() == FileKind::Dir {
+            return self.mask_directory(target, mount_point);
         }
-        match &mut self.null {
+        match &mut self.null_mount {
             None => Err(io::ErrorKind::Unsupported.into()),
             Some((tree, true)) => {
                 // The mount is now attached in this namespace, so it can be cloned together with its flags.
-                let copy = mount::copy(tree.as_fd())?;
-                mount::attach(copy.as_fd(), place.as_fd())
+                let copy = mount::detached_bind(tree.as_fd())?;
+                mount::attach(copy.as_fd(), mount_point.as_fd())
             }
             Some((tree, attached)) => {
                 *attached = true;
-                mount::attach(tree.as_fd(), place.as_fd())
+                mount::attach(tree.as_fd(), mount_point.as_fd())
             }
         }
     }
 
     /// Masks a directory. All masked directories share one empty read-only tmpfs.
-    fn hide_directory(&mut self, target: &Path, place: OwnedFd) -> io::Result<()> {
-        let Some(first) = &self.hidden else {
-            self.hidden = Some(target.to_path_buf());
-            let flags = Flags::READ_ONLY | Flags::NOSUID | Flags::NODEV | Flags::NOEXEC;
-            let at = Root::from_fd(place, target.to_path_buf());
+    fn mask_directory(&mut self, target: &Path, mount_point: OwnedFd) -> io::Result<()> {
+        let Some(first) = &self.first_masked_dir else {
+            self.first_masked_dir = Some(target.to_path_buf());
+            let flags = MountFlags::READ_ONLY | MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
+            let at = ConfinedRoot::from_fd(mount_point, target.to_path_buf());
             return mount::filesystem("tmpfs", &at, ".", flags, "mode=000,size=4096".as_ref());
         };
         let empty = self.root.open_with(first, OFlag::O_PATH | OFlag::O_NOFOLLOW, 0)?;
-        let copy = mount::copy(empty.as_fd())?;
-        mount::attach(copy.as_fd(), place.as_fd())
+        let copy = mount::detached_bind(empty.as_fd())?;
+        mount::attach(copy.as_fd(), mount_point.as_fd())
     }
 }

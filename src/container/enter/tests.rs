@@ -8,17 +8,17 @@ use nix::sched::{unshare, CloneFlags};
 
 use super::*;
 use crate::skip::skip;
-use crate::sys::fs::tests::{isolated, Temp};
+use crate::sys::fs::tests::{isolated, TestTempDir};
 use crate::sys::seccomp;
 
 /// Creates a temporary directory with a root file system in `root` and a bind mount source in `host`. The
 /// directory is not removed, because it is unreachable from inside the new root.
-fn stage() -> Option<PathBuf> {
+fn create_fixture() -> Option<PathBuf> {
     if unshare(CloneFlags::CLONE_NEWNS).is_err() {
         skip("needs root");
         return None;
     }
-    let t = std::mem::ManuallyDrop::new(Temp::new());
+    let t = std::mem::ManuallyDrop::new(TestTempDir::new());
     for dir in ["dev", "proc", "tmp", "mnt", "etc", "work", "snap/d"] {
         fs::create_dir_all(t.0.join("root").join(dir)).unwrap();
     }
@@ -29,19 +29,19 @@ fn stage() -> Option<PathBuf> {
     Some(t.0.clone())
 }
 
-fn plan(dir: &Path, ops: Vec<Op>) -> Plan {
-    Plan {
-        base: Base::Bind {
-            source: Source::Host(dir.join("root")),
+fn plan(dir: &Path, ops: Vec<MountOp>) -> MountPlan {
+    MountPlan {
+        base: RootfsBase::Bind {
+            source: MountOpSource::Host(dir.join("root")),
             write: false,
         },
         ops,
     }
 }
 
-fn beneath(dir: &Path, path: &str, target: &str) -> Op {
-    Op::Bind {
-        source: Source::Beneath {
+fn bind_beneath(dir: &Path, path: &str, target: &str) -> MountOp {
+    MountOp::Bind {
+        source: MountOpSource::Beneath {
             dir: dir.join("host"),
             path: path.into(),
         },
@@ -50,12 +50,12 @@ fn beneath(dir: &Path, path: &str, target: &str) -> Op {
     }
 }
 
-fn tmpfs(target: &str) -> Op {
-    Op::Tmpfs {
+fn tmpfs(target: &str) -> MountOp {
+    MountOp::Tmpfs {
         target: target.into(),
         size: Some(1 << 20),
         mode: 0o1777,
-        owner: Owner::default(),
+        owner: OwnerOverride::default(),
     }
 }
 
@@ -63,33 +63,33 @@ fn errno(result: io::Result<impl Sized>) -> Option<i32> {
     result.err().and_then(|e| e.raw_os_error())
 }
 
-fn every_operation() {
-    let Some(dir) = stage() else { return };
+fn check_all_operations() {
+    let Some(dir) = create_fixture() else { return };
     let mut ops = crate::container::dev::minimal();
     ops.extend([
-        Op::Proc {
+        MountOp::Proc {
             target: "/proc".into(),
             guard: true,
         },
         tmpfs("/tmp"),
-        Op::Dir {
+        MountOp::Dir {
             path: "/tmp/set".into(),
             mode: 0o2775,
-            owner: Owner::default(),
+            owner: OwnerOverride::default(),
         },
-        Op::File {
+        MountOp::File {
             path: "/tmp/set/f".into(),
             mode: 0o640,
             content: b"text".to_vec(),
         },
-        beneath(&dir, "/d", "/mnt"),
-        Op::Snapshot {
+        bind_beneath(&dir, "/d", "/mnt"),
+        MountOp::Snapshot {
             target: "/snap/d".into(),
             from: None,
             size: 1 << 20,
-            owner: Owner::default(),
+            owner: OwnerOverride::default(),
         },
-        Op::Empty {
+        MountOp::Empty {
             target: "/work".into(),
             mode: 0,
         },
@@ -116,25 +116,29 @@ fn every_operation() {
 }
 
 #[test]
-fn every_operation_does_its_work() {
-    isolated(module_path!(), "every_operation_does_its_work", every_operation);
+fn executes_all_operations() {
+    isolated(module_path!(), "executes_all_operations", check_all_operations);
 }
 
 #[test]
-fn every_operation_does_its_work_by_mount_2() {
-    isolated(module_path!(), "every_operation_does_its_work_by_mount_2", || {
-        if !nix::unistd::geteuid().is_root() {
-            return skip("needs root");
-        }
-        let calls: Vec<i64> = seccomp::YOUNG_CALLS.iter().map(|(_, n)| *n).collect();
-        seccomp::refuse(&calls, libc::ENOSYS).unwrap();
-        every_operation();
-    });
+fn executes_all_operations_with_legacy_mount_syscall() {
+    isolated(
+        module_path!(),
+        "executes_all_operations_with_legacy_mount_syscall",
+        || {
+            if !nix::unistd::geteuid().is_root() {
+                return skip("needs root");
+            }
+            let calls: Vec<i64> = seccomp::RECENT_SYSCALLS.iter().map(|(_, n)| *n).collect();
+            seccomp::deny_syscalls(&calls, libc::ENOSYS).unwrap();
+            check_all_operations();
+        },
+    );
 }
 
 /// Checks that symlinks in the image and in a bind-mounted directory cannot resolve outside their own tree.
-fn hostile_links() {
-    let Some(dir) = stage() else { return };
+fn check_escaping_symlinks() {
+    let Some(dir) = create_fixture() else { return };
     let root = dir.join("root");
     fs::remove_dir(root.join("tmp")).unwrap();
     symlink("../../../../mnt", root.join("tmp")).unwrap();
@@ -143,8 +147,8 @@ fn hostile_links() {
     fs::write(root.join("etc/f"), "").unwrap();
     let ops = vec![
         tmpfs("/tmp"),
-        beneath(&dir, "/absolute", "/etc/f"),
-        beneath(&dir, "/up", "/work"),
+        bind_beneath(&dir, "/absolute", "/etc/f"),
+        bind_beneath(&dir, "/up", "/work"),
     ];
     plan(&dir, ops).enter().unwrap();
     fs::write("/mnt/here", "").unwrap();
@@ -153,16 +157,20 @@ fn hostile_links() {
 }
 
 #[test]
-fn links_cannot_lead_out() {
-    isolated(module_path!(), "links_cannot_lead_out", hostile_links);
+fn symlinks_cannot_escape_root() {
+    isolated(
+        module_path!(),
+        "symlinks_cannot_escape_root",
+        check_escaping_symlinks,
+    );
 }
 
-fn failures() {
-    let Some(dir) = stage() else { return };
+fn check_error_details() {
+    let Some(dir) = create_fixture() else { return };
     let e = plan(&dir, vec![tmpfs("/nosuch")]).enter().unwrap_err();
     assert_eq!(e.error.raw_os_error(), Some(libc::ENOENT));
     assert_eq!(e.path, Path::new("/nosuch"));
-    assert!(e.hint.is_some() && !e.is_base, "{e}");
+    assert!(e.hint.is_some() && !e.is_base_failure, "{e}");
     let text = e.to_string();
     assert!(
         text.contains("mount /nosuch: ") && text.contains("tmpfs /nosuch size="),
@@ -171,36 +179,36 @@ fn failures() {
 }
 
 #[test]
-fn failures_name_operation_path_and_reason() {
+fn error_includes_operation_path_and_cause() {
     isolated(
         module_path!(),
-        "failures_name_operation_path_and_reason",
-        failures,
+        "error_includes_operation_path_and_cause",
+        check_error_details,
     );
 }
 
-fn missing_base() {
-    let Some(dir) = stage() else { return };
+fn check_missing_base() {
+    let Some(dir) = create_fixture() else { return };
     let e = plan(&dir.join("nosuch"), Vec::new()).enter().unwrap_err();
-    assert!(e.is_base, "{e}");
+    assert!(e.is_base_failure, "{e}");
     // The process still has its original root and can try another base.
     plan(&dir, Vec::new()).enter().unwrap();
 }
 
 #[test]
-fn another_base_may_be_tried() {
-    isolated(module_path!(), "another_base_may_be_tried", missing_base);
+fn can_retry_with_another_base() {
+    isolated(module_path!(), "can_retry_with_another_base", check_missing_base);
 }
 
 /// Checks a bind mount on a `resolv.conf` that is a dangling symlink into a tmpfs, as in images with
 /// systemd-resolved.
-fn linked_file() {
-    let Some(dir) = stage() else { return };
+fn check_dangling_symlink_target() {
+    let Some(dir) = create_fixture() else { return };
     symlink("../tmp/resolve/stub", dir.join("root/etc/resolv.conf")).unwrap();
     let ops = vec![
         tmpfs("/tmp"),
-        Op::Bind {
-            source: Source::Host(dir.join("host/d/f")),
+        MountOp::Bind {
+            source: MountOpSource::Host(dir.join("host/d/f")),
             target: "/etc/resolv.conf".into(),
             write: false,
         },
@@ -211,31 +219,35 @@ fn linked_file() {
 }
 
 #[test]
-fn missing_file_behind_a_link_is_made() {
-    isolated(module_path!(), "missing_file_behind_a_link_is_made", linked_file);
+fn creates_mount_point_behind_dangling_symlink() {
+    isolated(
+        module_path!(),
+        "creates_mount_point_behind_dangling_symlink",
+        check_dangling_symlink_target,
+    );
 }
 
 /// Checks three prepared plans. A valid plan must succeed. A plan whose `/sys` is a symlink and a plan with a
 /// volume that a symlink redirects into procfs must fail.
-fn prepared() {
-    let Some(dir) = stage() else { return };
+fn check_prepared_plans() {
+    let Some(dir) = create_fixture() else { return };
     let root = dir.join("root");
     symlink("/tmp", root.join("sys")).unwrap();
     symlink("/proc/sys", root.join("into-proc")).unwrap();
-    let volume = |target: &str, flags| Op::Volume {
-        source: Source::Host(dir.join("host/d")),
+    let volume = |target: &str, flags| MountOp::Volume {
+        source: MountOpSource::Host(dir.join("host/d")),
         target: target.into(),
         flags,
     };
-    let proc = Op::Proc {
+    let proc = MountOp::Proc {
         target: "/proc".into(),
         guard: true,
     };
-    let sysfs = Op::Sysfs {
+    let sysfs = MountOp::Sysfs {
         target: "/sys".into(),
         own_network: false,
     };
-    let mask = |target: &str| Op::Mask {
+    let mask = |target: &str| MountOp::Mask {
         target: target.into(),
     };
     let good = plan(
@@ -245,14 +257,15 @@ fn prepared() {
             mask("/proc/kcore"),
             mask("/proc/irq"),
             mask("/proc/nosuch"),
-            volume("/mnt", Flags::READ_ONLY | Flags::NOEXEC),
+            volume("/mnt", MountFlags::READ_ONLY | MountFlags::NOEXEC),
         ],
     );
     let bad = [
         plan(&dir, vec![sysfs]),
-        plan(&dir, vec![proc, volume("/into-proc", Flags::empty())]),
+        plan(&dir, vec![proc, volume("/into-proc", MountFlags::empty())]),
     ];
-    let base = || mount::detach(Root::open(&root).unwrap().as_fd(), Flags::empty());
+    let base =
+        || mount::detached_private_bind(ConfinedRoot::open(&root).unwrap().as_fd(), MountFlags::empty());
     let Ok(tree) = base() else {
         return skip("the kernel has no open_tree");
     };
@@ -276,19 +289,19 @@ fn prepared() {
 
 /// Runs `test` as PID 1 of a container that has no privileges on the host.
 fn in_user_namespace(test: impl FnOnce() -> bool) {
-    use crate::sys::namespace::{write_maps, IdMap, MapMethod};
-    use crate::sys::process::{exit_now, fork, pipe, wait, Fork, Namespaces, WaitOptions};
+    use crate::sys::namespace::{write_maps, IdMap, IdMapMethod};
+    use crate::sys::process::{exit_now, fork, pipe, wait, ForkOutcome, NamespaceFlags, WaitOptions};
     let (go, release) = pipe().unwrap();
-    let ns = Namespaces::USER | Namespaces::MOUNT | Namespaces::PID;
+    let ns = NamespaceFlags::USER | NamespaceFlags::MOUNT | NamespaceFlags::PID;
     match fork(ns).unwrap() {
-        Fork::Child => {
+        ForkOutcome::Child => {
             drop(release);
             let _ = io::Read::read(&mut fs::File::from(go), &mut [0]);
             exit_now(if test() { 0 } else { 1 })
         }
-        Fork::Parent(child) => {
+        ForkOutcome::Parent(child) => {
             let map = IdMap::parse("0 100000 1000").unwrap();
-            write_maps(child.pid, &map, &map, &MapMethod::Direct).unwrap();
+            write_maps(child.pid, &map, &map, &IdMapMethod::Direct).unwrap();
             drop(release);
             let (_, status) = wait(Some(child.pid), WaitOptions::default()).unwrap().unwrap();
             assert_eq!(status.exit_code(), 0);
@@ -297,15 +310,15 @@ fn in_user_namespace(test: impl FnOnce() -> bool) {
 }
 
 #[test]
-fn prepared_plan_is_entered_without_rights_on_the_host() {
+fn enters_prepared_plan_without_host_privileges() {
     isolated(
         module_path!(),
-        "prepared_plan_is_entered_without_rights_on_the_host",
+        "enters_prepared_plan_without_host_privileges",
         || {
             if !nix::unistd::geteuid().is_root() {
                 return skip("needs root");
             }
-            prepared();
+            check_prepared_plans();
         },
     );
 }

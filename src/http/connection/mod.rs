@@ -20,35 +20,35 @@
 #[cfg(test)]
 mod tests;
 
-use super::body::Body;
-use super::headers::Framing;
-use super::input::Input;
-use super::output::{Output, Piece};
-use super::request::{end_of_head, parse, Asked, Request};
-use super::websocket::{self, Incoming, Message, Opcode};
-use super::{Limits, Refusal, Response};
-use crate::sys::calendar::mail_date;
+use super::body::HttpBodyDecoder;
+use super::headers::HttpBodyFraming;
+use super::input::HttpInputBuffer;
+use super::output::{HttpOutputQueue, HttpOutputSegment};
+use super::request::{find_end_of_head, parse, HttpRequest, ResponseNegotiation};
+use super::websocket::{self, IncomingWebSocketEvent, WebSocketMessage, WebSocketOpcode};
+use super::{HttpLimits, HttpRejection, HttpResponse};
+use crate::sys::calendar::format_http_date;
 
 /// Time for which input from a rejected client is read and discarded, so that the client receives the
 /// response instead of a TCP reset.
-const LINGER: u64 = 2000;
+const LINGER_TIMEOUT_MS: u64 = 2000;
 /// The write timeout restarts each time a client has read this many bytes.
-const PROGRESS: u64 = 64 << 10;
+const WRITE_PROGRESS_BYTES: u64 = 64 << 10;
 
 /// An event that a server connection reports to the application.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Event {
+pub enum HttpServerEvent {
     /// A complete request. The application must respond exactly once, immediately or later.
-    Request(Request),
+    Request(HttpRequest),
     /// A message received on a WebSocket.
-    Message(Message),
+    Message(WebSocketMessage),
     /// The connection was closed while a response was pending or a WebSocket was open.
     Closed,
 }
 
 /// The I/O that a server connection needs next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Wish {
+pub enum ConnectionInterest {
     /// Read from the client.
     Read,
     /// Write the pending output.
@@ -64,75 +64,75 @@ pub enum Wish {
 }
 
 #[derive(Debug)]
-enum State {
-    Head,
-    Body(Box<Request>, Body),
-    Asked,
-    Answering,
-    Socket(websocket::Reader),
-    Last { linger: bool },
+enum HttpConnectionState {
+    ReadingHead,
+    ReadingBody(Box<HttpRequest>, HttpBodyDecoder),
+    AwaitingResponse,
+    WritingResponse,
+    WebSocket(websocket::WebSocketDecoder),
+    Closing { linger: bool },
 }
 
 /// The HTTP and WebSocket state machine for one server connection. It performs no I/O.
 #[derive(Debug)]
-pub struct Connection {
-    limits: Limits,
-    state: State,
-    input: Input,
+pub struct HttpServerConnection {
+    limits: HttpLimits,
+    state: HttpConnectionState,
+    input: HttpInputBuffer,
     /// The number of input bytes that were already searched for the end of the request head.
-    seen: usize,
-    output: Output,
-    asked: Asked,
+    scanned_bytes: usize,
+    output: HttpOutputQueue,
+    negotiation: ResponseNegotiation,
     deadline: u64,
     /// The number of bytes written since the deadline was last extended.
     written: u64,
     /// The time at which the connection was opened or finished its last response.
-    since: u64,
+    idle_since: u64,
     /// The number of consecutive pings that the client has not answered.
-    pings: u8,
+    unanswered_pings: u8,
     /// True if the application must be notified when the connection closes, because a response is pending or
     /// a WebSocket is open.
-    awaited: bool,
-    /// The clock for the `Date` header, in seconds since the Unix epoch. The header is omitted if this is
+    notify_on_close: bool,
+    /// The clock for the `UtcDateTime` header, in seconds since the Unix epoch. The header is omitted if this is
     /// `None`.
-    calendar: Option<fn() -> i64>,
+    wall_clock: Option<fn() -> i64>,
 }
 
-impl Connection {
+impl HttpServerConnection {
     /// Creates the state for a newly accepted connection.
-    pub fn new(limits: Limits, now: u64) -> Connection {
-        Connection {
+    pub fn new(limits: HttpLimits, now: u64) -> HttpServerConnection {
+        HttpServerConnection {
             limits,
-            state: State::Head,
-            input: Input::default(),
-            seen: 0,
-            output: Output::default(),
-            asked: Asked::default(),
-            deadline: now + limits.head_time,
+            state: HttpConnectionState::ReadingHead,
+            input: HttpInputBuffer::default(),
+            scanned_bytes: 0,
+            output: HttpOutputQueue::default(),
+            negotiation: ResponseNegotiation::default(),
+            deadline: now + limits.head_timeout_ms,
             written: 0,
-            since: now,
-            pings: 0,
-            awaited: false,
-            calendar: None,
+            idle_since: now,
+            unanswered_pings: 0,
+            notify_on_close: false,
+            wall_clock: None,
         }
     }
 
-    /// Adds a `Date` header to all responses. `wall_clock` returns the seconds since the Unix epoch.
-    pub fn dated(mut self, calendar: fn() -> i64) -> Connection {
-        self.calendar = Some(calendar);
+    /// Adds a `UtcDateTime` header to all responses. `wall_clock` returns the seconds since the Unix epoch.
+    pub fn with_date_header(mut self, wall_clock: fn() -> i64) -> HttpServerConnection {
+        self.wall_clock = Some(wall_clock);
         self
     }
 
     /// Buffers bytes received from the client. Afterwards, call `next_event` until it returns `None`.
     pub fn receive(&mut self, bytes: &[u8], now: u64) {
         match self.state {
-            State::Last { .. } => return,
-            State::Head if self.input.is_empty() => {
-                self.deadline = self.deadline.min(now + self.limits.head_time);
+            HttpConnectionState::Closing { .. } => return,
+            HttpConnectionState::ReadingHead if self.input.is_empty() => {
+                self.deadline = self.deadline.min(now + self.limits.head_timeout_ms);
             }
-            State::Socket(_) => {
-                self.pings = 0;
-                self.deadline = now + self.limits.ping_time;
+            HttpConnectionState::WebSocket(_) => {
+                self.unanswered_pings = 0;
+                self.deadline = now + self.limits.ping_interval_ms;
             }
             _ => {}
         }
@@ -140,79 +140,85 @@ impl Connection {
     }
 
     /// Parses the buffered input and returns the next event, if there is one.
-    pub fn next(&mut self, now: u64) -> Option<Event> {
+    pub fn next_event(&mut self, now: u64) -> Option<HttpServerEvent> {
         let step = match &mut self.state {
-            State::Head => self.head(now),
-            State::Body(..) => self.body(),
-            State::Socket(_) | State::Last { .. } => return self.message(now),
+            HttpConnectionState::ReadingHead => self.read_head(now),
+            HttpConnectionState::ReadingBody(..) => self.read_body(),
+            HttpConnectionState::WebSocket(_) | HttpConnectionState::Closing { .. } => {
+                return self.read_websocket_event(now)
+            }
             _ => return None,
         };
         match step {
             Ok(None) => None,
             Ok(Some(request)) => {
-                self.state = State::Asked;
-                self.awaited = true;
-                self.deadline = now + self.limits.answer_time;
-                Some(Event::Request(request))
+                self.state = HttpConnectionState::AwaitingResponse;
+                self.notify_on_close = true;
+                self.deadline = now + self.limits.response_timeout_ms;
+                Some(HttpServerEvent::Request(request))
             }
-            Err(refusal) => {
-                self.refuse(refusal, now);
+            Err(rejection) => {
+                self.reject(rejection, now);
                 None
             }
         }
     }
 
-    fn head(&mut self, now: u64) -> Result<Option<Request>, Refusal> {
+    fn read_head(&mut self, now: u64) -> Result<Option<HttpRequest>, HttpRejection> {
         if self.input.skip_blank_lines() {
-            self.seen = 0;
+            self.scanned_bytes = 0;
         }
-        let rest = self.input.rest();
+        let rest = self.input.remaining();
         // Reject other protocols such as TLS early, because they might never send a line ending.
         if !matches!(rest.first(), None | Some(b'A'..=b'Z' | b'\r' | b'\n')) {
-            return Err(Refusal(400, "this is not an HTTP request"));
+            return Err(HttpRejection(400, "this is not an HTTP request"));
         }
-        let (head, beyond) = rest.split_at(rest.len().min(self.limits.head));
-        let end = match end_of_head(head, &mut self.seen)? {
+        let (head, beyond) = rest.split_at(rest.len().min(self.limits.max_head_bytes));
+        let end = match find_end_of_head(head, &mut self.scanned_bytes)? {
             None if beyond.is_empty() => return Ok(None),
-            None => return Err(Refusal(431, "the request headers are too large")),
+            None => return Err(HttpRejection(431, "the request headers are too large")),
             Some(end) => end,
         };
-        let (request, framing, asked) = parse(head.get(..end).unwrap_or_default())?;
-        self.asked = asked;
-        self.input.take(end);
-        self.seen = 0;
+        let (request, framing, negotiation) = parse(head.get(..end).unwrap_or_default())?;
+        self.negotiation = negotiation;
+        self.input.consume(end);
+        self.scanned_bytes = 0;
         let framing = match framing {
-            Framing::Unsaid => Framing::Length(0),
+            HttpBodyFraming::Unspecified => HttpBodyFraming::Length(0),
             other => other,
         };
-        let body = Body::new(framing, self.limits.body)?;
+        let body = HttpBodyDecoder::new(framing, self.limits.max_body_bytes)?;
         // An HTTP/1.0 client would treat "100 Continue" as the final response.
-        match request.headers.get("expect").filter(|_| !self.asked.is_old) {
+        match request
+            .headers
+            .get("expect")
+            .filter(|_| !self.negotiation.is_http_1_0)
+        {
             None => {}
-            Some(what) if !what.eq_ignore_ascii_case("100-continue") => {
-                return Err(Refusal(417, "Expect: only 100-continue is supported"));
+            Some(expectation) if !expectation.eq_ignore_ascii_case("100-continue") => {
+                return Err(HttpRejection(417, "Expect: only 100-continue is supported"));
             }
             Some(_) if self.input.is_empty() && !body.is_complete() => {
                 self.output.push_bytes(b"HTTP/1.1 100 Continue\r\n\r\n".to_vec());
             }
             Some(_) => {}
         }
-        self.deadline = now + self.limits.body_time;
-        self.state = State::Body(Box::new(request), body);
-        self.body()
+        self.deadline = now + self.limits.body_timeout_ms;
+        self.state = HttpConnectionState::ReadingBody(Box::new(request), body);
+        self.read_body()
     }
 
-    fn body(&mut self) -> Result<Option<Request>, Refusal> {
-        let State::Body(_, body) = &mut self.state else {
+    fn read_body(&mut self) -> Result<Option<HttpRequest>, HttpRejection> {
+        let HttpConnectionState::ReadingBody(_, body) = &mut self.state else {
             return Ok(None);
         };
-        let used = body.take(self.input.rest())?;
-        self.input.take(used);
+        let used = body.decode(self.input.remaining())?;
+        self.input.consume(used);
         if !body.is_complete() {
             return Ok(None);
         }
-        match std::mem::replace(&mut self.state, State::Asked) {
-            State::Body(request, body) => Ok(Some(Request {
+        match std::mem::replace(&mut self.state, HttpConnectionState::AwaitingResponse) {
+            HttpConnectionState::ReadingBody(request, body) => Ok(Some(HttpRequest {
                 body: body.into_bytes(),
                 ..*request
             })),
@@ -221,14 +227,14 @@ impl Connection {
     }
 
     /// Queues the response to the pending request. Returns `false` if no request is pending.
-    pub fn answer(&mut self, response: Response, now: u64) -> bool {
-        if !matches!(self.state, State::Asked) {
+    pub fn respond(&mut self, response: HttpResponse, now: u64) -> bool {
+        if !matches!(self.state, HttpConnectionState::AwaitingResponse) {
             return false;
         }
-        self.put(response);
-        self.awaited = false;
-        self.state = State::Answering;
-        self.deadline = now + self.limits.write_time;
+        self.queue_response(response);
+        self.notify_on_close = false;
+        self.state = HttpConnectionState::WritingResponse;
+        self.deadline = now + self.limits.write_timeout_ms;
         self.written = 0;
         true
     }
@@ -239,159 +245,164 @@ impl Connection {
     /// Returns `false` if no request is pending, or if the request is not a valid handshake. In the second
     /// case, a 400 response is sent.
     pub fn upgrade(&mut self, protocol: Option<&str>, now: u64) -> bool {
-        if !matches!(self.state, State::Asked) {
+        if !matches!(self.state, HttpConnectionState::AwaitingResponse) {
             return false;
         }
-        let Some(key) = self.asked.websocket.take() else {
-            self.awaited = false;
-            let refusal = Response::error(400, "this is not a WebSocket handshake (version 13)");
-            self.end_with(refusal.header("Sec-WebSocket-Version", "13"), now);
+        let Some(key) = self.negotiation.websocket_key.take() else {
+            self.notify_on_close = false;
+            let rejection = HttpResponse::error(400, "this is not a WebSocket handshake (version 13)");
+            self.respond_and_close(rejection.header("Sec-WebSocket-Version", "13"), now);
             return false;
         };
-        let mut response = Response::new(101)
+        let mut response = HttpResponse::new(101)
             .header("Upgrade", "websocket")
             .header("Connection", "Upgrade")
-            .header("Sec-WebSocket-Accept", websocket::accept(&key));
-        let offered = self.asked.protocols.take().unwrap_or_default();
+            .header("Sec-WebSocket-Accept", websocket::accept_key(&key));
+        let offered = self.negotiation.protocols.take().unwrap_or_default();
         let offers = |protocol: &&str| offered.split(',').any(|o| o.trim() == *protocol);
         // Browsers abort the connection if the server selects a subprotocol that they did not offer.
         if let Some(protocol) = protocol.filter(offers) {
             response = response.header("Sec-WebSocket-Protocol", protocol);
         }
-        self.put(response);
-        self.state = State::Socket(websocket::Reader::default());
-        self.deadline = now + self.limits.ping_time;
+        self.queue_response(response);
+        self.state = HttpConnectionState::WebSocket(websocket::WebSocketDecoder::default());
+        self.deadline = now + self.limits.ping_interval_ms;
         true
     }
 
     /// Queues a WebSocket message. Returns `false` if the connection is not a WebSocket, or if the client
     /// reads too slowly and is disconnected.
-    pub fn send(&mut self, message: &Message) -> bool {
-        if !matches!(self.state, State::Socket(_)) {
+    pub fn send(&mut self, message: &WebSocketMessage) -> bool {
+        if !matches!(self.state, HttpConnectionState::WebSocket(_)) {
             return false;
         }
         let (opcode, payload) = match message {
-            Message::Text(text) => (Opcode::Text, text.as_bytes()),
-            Message::Binary(bytes) => (Opcode::Binary, bytes.as_slice()),
+            WebSocketMessage::Text(text) => (WebSocketOpcode::Text, text.as_bytes()),
+            WebSocketMessage::Binary(bytes) => (WebSocketOpcode::Binary, bytes.as_slice()),
         };
-        self.put_frame(opcode, payload)
+        self.queue_frame(opcode, payload)
     }
 
     /// Closes the WebSocket with the close code `code`.
     pub fn close(&mut self, code: u16, now: u64) {
-        if matches!(self.state, State::Socket(_)) {
-            self.awaited = false;
-            self.leave(code, now);
+        if matches!(self.state, HttpConnectionState::WebSocket(_)) {
+            self.notify_on_close = false;
+            self.send_close_frame(code, now);
         }
     }
 
-    fn put_frame(&mut self, opcode: Opcode, payload: &[u8]) -> bool {
-        let waiting = self.output.len();
-        if waiting > 0 && waiting + payload.len() as u64 > self.limits.queue as u64 {
-            self.hang_up();
+    fn queue_frame(&mut self, opcode: WebSocketOpcode, payload: &[u8]) -> bool {
+        let queued_bytes = self.output.len();
+        if queued_bytes > 0
+            && queued_bytes + payload.len() as u64 > self.limits.max_websocket_queue_bytes as u64
+        {
+            self.abort();
             return false;
         }
-        self.output.push_bytes(websocket::frame(opcode, payload));
+        self.output.push_bytes(websocket::encode_frame(opcode, payload));
         true
     }
 
-    fn message(&mut self, now: u64) -> Option<Event> {
-        while let State::Socket(reader) = &mut self.state {
-            match reader.next(&mut self.input, self.limits.body) {
+    fn read_websocket_event(&mut self, now: u64) -> Option<HttpServerEvent> {
+        while let HttpConnectionState::WebSocket(reader) = &mut self.state {
+            match reader.next(&mut self.input, self.limits.max_body_bytes) {
                 Ok(None) => return None,
-                Ok(Some(Incoming::Message(message))) => return Some(Event::Message(message)),
-                Ok(Some(Incoming::Ping(payload))) => {
-                    self.put_frame(Opcode::Pong, &payload);
+                Ok(Some(IncomingWebSocketEvent::Message(message))) => {
+                    return Some(HttpServerEvent::Message(message))
                 }
-                Ok(Some(Incoming::Pong)) => {}
-                Ok(Some(Incoming::Close(code))) | Err(code) => self.leave(code, now),
+                Ok(Some(IncomingWebSocketEvent::Ping(payload))) => {
+                    self.queue_frame(WebSocketOpcode::Pong, &payload);
+                }
+                Ok(Some(IncomingWebSocketEvent::Pong)) => {}
+                Ok(Some(IncomingWebSocketEvent::Close(code))) | Err(code) => self.send_close_frame(code, now),
             }
         }
-        std::mem::take(&mut self.awaited).then_some(Event::Closed)
+        std::mem::take(&mut self.notify_on_close).then_some(HttpServerEvent::Closed)
     }
 
-    fn leave(&mut self, code: u16, now: u64) {
-        self.put_frame(Opcode::Close, &code.to_be_bytes());
-        self.end(now);
+    fn send_close_frame(&mut self, code: u16, now: u64) {
+        self.queue_frame(WebSocketOpcode::Close, &code.to_be_bytes());
+        self.begin_close(now);
     }
 
-    fn refuse(&mut self, Refusal(status, why): Refusal, now: u64) {
-        self.end_with(Response::error(status, why), now);
+    fn reject(&mut self, HttpRejection(status, message): HttpRejection, now: u64) {
+        self.respond_and_close(HttpResponse::error(status, message), now);
     }
 
-    fn end_with(&mut self, response: Response, now: u64) {
-        self.asked.keep = false;
-        self.put(response);
-        self.end(now);
+    fn respond_and_close(&mut self, response: HttpResponse, now: u64) {
+        self.negotiation.keep_alive = false;
+        self.queue_response(response);
+        self.begin_close(now);
     }
 
-    fn put(&mut self, mut response: Response) {
-        if let Some(calendar) = self.calendar {
-            response = response.header("Date", mail_date(calendar()));
+    fn queue_response(&mut self, mut response: HttpResponse) {
+        if let Some(wall_clock) = self.wall_clock {
+            response = response.header("Date", format_http_date(wall_clock()));
         }
-        response.send(&self.asked, &mut self.output);
+        response.write_to(&self.negotiation, &mut self.output);
     }
 
     /// Starts closing the connection. The queued output is still sent, and further input is discarded.
-    fn end(&mut self, now: u64) {
-        self.state = State::Last { linger: true };
-        self.input = Input::default();
-        self.deadline = now + LINGER;
+    fn begin_close(&mut self, now: u64) {
+        self.state = HttpConnectionState::Closing { linger: true };
+        self.input = HttpInputBuffer::default();
+        self.deadline = now + LINGER_TIMEOUT_MS;
     }
 
     /// Returns the next segment to write.
-    pub fn output(&self) -> Option<&Piece> {
+    pub fn output(&self) -> Option<&HttpOutputSegment> {
         self.output.front()
     }
 
     /// Returns the number of bytes of memory that the queued output uses.
-    pub fn waiting(&self) -> usize {
-        self.output.memory()
+    pub fn output_memory_bytes(&self) -> usize {
+        self.output.memory_bytes()
     }
 
     /// Records that `count` bytes of the output were written. Call `next_event` afterwards.
-    pub fn sent(&mut self, count: u64, now: u64) {
-        self.output.sent(count);
+    pub fn mark_sent(&mut self, count: u64, now: u64) {
+        self.output.mark_sent(count);
         self.written += count;
-        if !matches!(self.state, State::Answering) {
+        if !matches!(self.state, HttpConnectionState::WritingResponse) {
             return;
         }
-        if self.written >= PROGRESS {
+        if self.written >= WRITE_PROGRESS_BYTES {
             self.written = 0;
-            self.deadline = now + self.limits.write_time;
+            self.deadline = now + self.limits.write_timeout_ms;
         }
         if !self.output.is_empty() {
             return;
         }
-        if !self.asked.keep {
+        if !self.negotiation.keep_alive {
             let linger = !self.input.is_empty();
-            self.state = State::Last { linger };
-            self.deadline = now + LINGER;
+            self.state = HttpConnectionState::Closing { linger };
+            self.deadline = now + LINGER_TIMEOUT_MS;
             return;
         }
-        self.state = State::Head;
+        self.state = HttpConnectionState::ReadingHead;
         // Reset the negotiated options. They must not apply to the next request, which may be rejected before
         // it is parsed.
-        self.asked = Asked::default();
-        self.since = now;
+        self.negotiation = ResponseNegotiation::default();
+        self.idle_since = now;
         let time = if self.input.is_empty() {
-            self.limits.idle_time
+            self.limits.idle_timeout_ms
         } else {
-            self.limits.head_time
+            self.limits.head_timeout_ms
         };
         self.deadline = now + time;
     }
 
     /// Returns the I/O that the connection needs next.
-    pub fn wish(&self) -> Wish {
+    pub fn interest(&self) -> ConnectionInterest {
         match (&self.state, self.output.is_empty()) {
-            (State::Last { linger: false }, true) => Wish::Close,
-            (State::Last { linger: true }, true) => Wish::Linger,
-            (State::Head | State::Body(..), true) | (State::Socket(_), true) => Wish::Read,
-            (State::Socket(_), false) => Wish::Both,
-            (State::Asked, true) => Wish::Wait,
-            (_, false) => Wish::Write,
-            (State::Answering, true) => Wish::Wait,
+            (HttpConnectionState::Closing { linger: false }, true) => ConnectionInterest::Close,
+            (HttpConnectionState::Closing { linger: true }, true) => ConnectionInterest::Linger,
+            (HttpConnectionState::ReadingHead | HttpConnectionState::ReadingBody(..), true)
+            | (HttpConnectionState::WebSocket(_), true) => ConnectionInterest::Read,
+            (HttpConnectionState::WebSocket(_), false) => ConnectionInterest::Both,
+            (HttpConnectionState::AwaitingResponse, true) => ConnectionInterest::Wait,
+            (_, false) => ConnectionInterest::Write,
+            (HttpConnectionState::WritingResponse, true) => ConnectionInterest::Wait,
         }
     }
 
@@ -402,32 +413,32 @@ impl Connection {
 
     /// Handles an expired deadline by sending a 503 response, sending a WebSocket ping, or closing the
     /// connection.
-    pub fn expire(&mut self, now: u64) {
+    pub fn handle_timeout(&mut self, now: u64) {
         match self.state {
-            State::Asked => self.refuse(
-                Refusal(503, "the server timed out while handling the request; try again"),
+            HttpConnectionState::AwaitingResponse => self.reject(
+                HttpRejection(503, "the server timed out while handling the request; try again"),
                 now,
             ),
-            State::Socket(_) if self.pings < 2 => {
-                self.pings += 1;
-                self.deadline = now + self.limits.ping_time;
-                self.put_frame(Opcode::Ping, b"");
+            HttpConnectionState::WebSocket(_) if self.unanswered_pings < 2 => {
+                self.unanswered_pings += 1;
+                self.deadline = now + self.limits.ping_interval_ms;
+                self.queue_frame(WebSocketOpcode::Ping, b"");
             }
-            _ => self.hang_up(),
+            _ => self.abort(),
         }
     }
 
     /// Closes the connection immediately and discards all buffered input and output.
-    pub fn hang_up(&mut self) {
-        self.state = State::Last { linger: false };
-        self.input = Input::default();
-        self.output = Output::default();
+    pub fn abort(&mut self) {
+        self.state = HttpConnectionState::Closing { linger: false };
+        self.input = HttpInputBuffer::default();
+        self.output = HttpOutputQueue::default();
     }
 
     /// Returns the time at which the connection became idle, or `None` if it is busy. An idle connection is
     /// between requests and can be closed safely.
     pub fn idle_since(&self) -> Option<u64> {
-        let idle = matches!(self.state, State::Head) && self.input.is_empty();
-        idle.then_some(self.since)
+        let idle = matches!(self.state, HttpConnectionState::ReadingHead) && self.input.is_empty();
+        idle.then_some(self.idle_since)
     }
 }

@@ -3,255 +3,280 @@
 
 use super::*;
 
-const LIMITS: Limits = Limits {
-    connections: 1,
-    head: 1000,
-    body: 100,
-    queue: 1000,
-    waiting: 1 << 20,
-    head_time: 10,
-    body_time: 20,
-    answer_time: 100,
-    write_time: 30,
-    idle_time: 600,
-    ping_time: 50,
+const LIMITS: HttpLimits = HttpLimits {
+    max_connections: 1,
+    max_head_bytes: 1000,
+    max_body_bytes: 100,
+    max_websocket_queue_bytes: 1000,
+    max_buffered_response_bytes: 1 << 20,
+    head_timeout_ms: 10,
+    body_timeout_ms: 20,
+    response_timeout_ms: 100,
+    write_timeout_ms: 30,
+    idle_timeout_ms: 600,
+    ping_interval_ms: 50,
 };
 
 const HANDSHAKE: &str = "GET /s HTTP/1.1\r\nUpgrade: WebSocket\r\nConnection: keep-alive, Upgrade\r\n\
     Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Protocol: x, graphql-ws\r\n\r\n";
 
 /// Drains the connection's output and returns it as a string.
-fn written(machine: &mut Connection, now: u64) -> String {
+fn drain_output(connection: &mut HttpServerConnection, now: u64) -> String {
     let mut out = Vec::new();
-    while let Some(bytes) = machine.output().and_then(Piece::bytes) {
+    while let Some(bytes) = connection.output().and_then(HttpOutputSegment::bytes) {
         out.extend_from_slice(bytes);
-        machine.sent(bytes.len() as u64, now);
+        connection.mark_sent(bytes.len() as u64, now);
     }
     String::from_utf8_lossy(&out).into_owned()
 }
 
-fn asked(text: &str, now: u64) -> Connection {
-    let mut machine = Connection::new(LIMITS, now);
-    machine.receive(text.as_bytes(), now);
-    assert!(matches!(machine.next(now), Some(Event::Request(_))));
-    machine
+fn connection_with_request(text: &str, now: u64) -> HttpServerConnection {
+    let mut connection = HttpServerConnection::new(LIMITS, now);
+    connection.receive(text.as_bytes(), now);
+    assert!(matches!(
+        connection.next_event(now),
+        Some(HttpServerEvent::Request(_))
+    ));
+    connection
 }
 
-fn socket(now: u64) -> Connection {
-    let mut machine = asked(HANDSHAKE, now);
-    assert!(machine.upgrade(Some("graphql-ws"), now));
-    let answer = written(&mut machine, now);
-    assert!(answer.starts_with("HTTP/1.1 101 ") && answer.contains("Sec-WebSocket-Protocol: graphql-ws\r\n"));
+fn websocket_connection(now: u64) -> HttpServerConnection {
+    let mut connection = connection_with_request(HANDSHAKE, now);
+    assert!(connection.upgrade(Some("graphql-ws"), now));
+    let response = drain_output(&mut connection, now);
+    assert!(
+        response.starts_with("HTTP/1.1 101 ") && response.contains("Sec-WebSocket-Protocol: graphql-ws\r\n")
+    );
     // The expected value is the example from RFC 6455.
-    assert!(answer.contains("Sec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\n"));
-    machine
+    assert!(response.contains("Sec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\n"));
+    connection
 }
 
 #[test]
-fn a_protocol_is_told_to_who_offered_it() {
-    let mut machine = asked(HANDSHAKE, 0);
-    assert!(machine.upgrade(Some("graphql"), 0));
-    assert!(!written(&mut machine, 0).contains("Sec-WebSocket-Protocol"));
+fn omits_subprotocol_that_client_did_not_offer() {
+    let mut connection = connection_with_request(HANDSHAKE, 0);
+    assert!(connection.upgrade(Some("graphql"), 0));
+    assert!(!drain_output(&mut connection, 0).contains("Sec-WebSocket-Protocol"));
 }
 
 #[test]
-fn protocols_may_be_offered_in_several_lines() {
-    let mut machine = asked(&HANDSHAKE.replace("x, ", "x\r\nSec-WebSocket-Protocol: "), 0);
-    assert!(machine.upgrade(Some("graphql-ws"), 0));
-    assert!(written(&mut machine, 0).contains("Sec-WebSocket-Protocol: graphql-ws\r\n"));
+fn accepts_subprotocols_from_multiple_headers() {
+    let mut connection =
+        connection_with_request(&HANDSHAKE.replace("x, ", "x\r\nSec-WebSocket-Protocol: "), 0);
+    assert!(connection.upgrade(Some("graphql-ws"), 0));
+    assert!(drain_output(&mut connection, 0).contains("Sec-WebSocket-Protocol: graphql-ws\r\n"));
 }
 
 #[test]
-fn answers_and_refusals_have_a_date() {
+fn responses_and_rejections_have_date_header() {
     // The date is the example from RFC 9110.
     let date = "\r\nDate: Sun, 06 Nov 1994 08:49:37 GMT\r\n";
-    let mut machine = asked("GET / HTTP/1.1\r\n\r\nnonsense", 0).dated(|| 784_111_777);
-    machine.answer(Response::new(204), 0);
-    assert!(written(&mut machine, 0).contains(date));
-    assert!(machine.next(0).is_none() && written(&mut machine, 0).contains(date));
+    let mut connection =
+        connection_with_request("GET / HTTP/1.1\r\n\r\nnonsense", 0).with_date_header(|| 784_111_777);
+    connection.respond(HttpResponse::new(204), 0);
+    assert!(drain_output(&mut connection, 0).contains(date));
+    assert!(connection.next_event(0).is_none() && drain_output(&mut connection, 0).contains(date));
 }
 
 #[test]
-fn a_client_of_http_1_0_is_not_told_to_continue() {
-    let mut machine = Connection::new(LIMITS, 0);
-    machine.receive(
+fn does_not_send_100_continue_to_http_1_0_client() {
+    let mut connection = HttpServerConnection::new(LIMITS, 0);
+    connection.receive(
         b"POST / HTTP/1.0\r\nExpect: 100-continue\r\nContent-Length: 1\r\n\r\n",
         0,
     );
-    assert!(machine.next(0).is_none() && written(&mut machine, 0).is_empty());
-    machine.receive(b"a", 0);
-    assert!(matches!(machine.next(0), Some(Event::Request(request)) if request.body == b"a"));
+    assert!(connection.next_event(0).is_none() && drain_output(&mut connection, 0).is_empty());
+    connection.receive(b"a", 0);
+    assert!(
+        matches!(connection.next_event(0), Some(HttpServerEvent::Request(request)) if request.body == b"a")
+    );
 }
 
 #[test]
-fn a_refusal_after_head_has_its_body() {
-    let mut machine = asked("HEAD / HTTP/1.1\r\n\r\nnonsense", 0);
-    machine.answer(Response::text(200, "a"), 0);
-    assert!(written(&mut machine, 0).ends_with("\r\n\r\n"));
-    assert!(machine.next(0).is_none());
-    assert!(written(&mut machine, 0).ends_with(r#"{"error":"this is not an HTTP request"}"#));
+fn rejection_after_head_request_includes_body() {
+    let mut connection = connection_with_request("HEAD / HTTP/1.1\r\n\r\nnonsense", 0);
+    connection.respond(HttpResponse::text(200, "a"), 0);
+    assert!(drain_output(&mut connection, 0).ends_with("\r\n\r\n"));
+    assert!(connection.next_event(0).is_none());
+    assert!(drain_output(&mut connection, 0).ends_with(r#"{"error":"this is not an HTTP request"}"#));
 }
 
 #[test]
-fn a_head_has_its_time_however_it_drips() {
-    let mut machine = Connection::new(LIMITS, 0);
-    assert_eq!(machine.deadline(), 10);
+fn slow_input_does_not_extend_head_timeout() {
+    let mut connection = HttpServerConnection::new(LIMITS, 0);
+    assert_eq!(connection.deadline(), 10);
     for now in 5..15 {
-        machine.receive(b"G", now);
-        assert!(machine.next(now).is_none());
-        assert_eq!(machine.deadline(), 10);
+        connection.receive(b"G", now);
+        assert!(connection.next_event(now).is_none());
+        assert_eq!(connection.deadline(), 10);
     }
-    machine.expire(10);
-    assert_eq!(machine.wish(), Wish::Close);
-    assert!(machine.next(10).is_none(), "nobody waits for it");
+    connection.handle_timeout(10);
+    assert_eq!(connection.interest(), ConnectionInterest::Close);
+    assert!(connection.next_event(10).is_none(), "nobody waits for it");
 }
 
 #[test]
-fn a_body_has_its_time_and_is_asked_for() {
-    let mut machine = Connection::new(LIMITS, 0);
-    machine.receive(
+fn sends_100_continue_and_enforces_body_timeout() {
+    let mut connection = HttpServerConnection::new(LIMITS, 0);
+    connection.receive(
         b"POST / HTTP/1.1\r\nContent-Length: 3\r\nExpect: 100-Continue\r\n\r\n",
         5,
     );
-    assert!(machine.next(5).is_none());
-    assert_eq!(machine.wish(), Wish::Write);
-    assert_eq!(written(&mut machine, 5), "HTTP/1.1 100 Continue\r\n\r\n");
-    assert_eq!((machine.wish(), machine.deadline()), (Wish::Read, 25));
-    machine.receive(b"ab", 20);
-    assert!(machine.next(20).is_none());
-    assert_eq!(machine.deadline(), 25);
-    machine.expire(25);
-    assert_eq!(machine.wish(), Wish::Close);
+    assert!(connection.next_event(5).is_none());
+    assert_eq!(connection.interest(), ConnectionInterest::Write);
+    assert_eq!(drain_output(&mut connection, 5), "HTTP/1.1 100 Continue\r\n\r\n");
+    assert_eq!(
+        (connection.interest(), connection.deadline()),
+        (ConnectionInterest::Read, 25)
+    );
+    connection.receive(b"ab", 20);
+    assert!(connection.next_event(20).is_none());
+    assert_eq!(connection.deadline(), 25);
+    connection.handle_timeout(25);
+    assert_eq!(connection.interest(), ConnectionInterest::Close);
 }
 
 #[test]
-fn a_connection_is_idle_between_requests_only() {
-    let mut machine = Connection::new(LIMITS, 0);
-    assert_eq!(machine.idle_since(), Some(0));
-    machine.receive(b"GET / HTTP/1.1\r\n\r\n", 1);
-    assert!(machine.next(1).is_some());
-    assert_eq!((machine.idle_since(), machine.wish()), (None, Wish::Wait));
-    assert!(machine.answer(Response::new(204), 2));
-    written(&mut machine, 3);
+fn connection_is_idle_only_between_requests() {
+    let mut connection = HttpServerConnection::new(LIMITS, 0);
+    assert_eq!(connection.idle_since(), Some(0));
+    connection.receive(b"GET / HTTP/1.1\r\n\r\n", 1);
+    assert!(connection.next_event(1).is_some());
     assert_eq!(
-        (machine.idle_since(), machine.wish(), machine.deadline()),
-        (Some(3), Wish::Read, 603)
+        (connection.idle_since(), connection.interest()),
+        (None, ConnectionInterest::Wait)
+    );
+    assert!(connection.respond(HttpResponse::new(204), 2));
+    drain_output(&mut connection, 3);
+    assert_eq!(
+        (
+            connection.idle_since(),
+            connection.interest(),
+            connection.deadline()
+        ),
+        (Some(3), ConnectionInterest::Read, 603)
     );
 }
 
 #[test]
-fn an_answer_that_does_not_come_is_replaced() {
-    let mut machine = asked("GET / HTTP/1.1\r\n\r\n", 0);
-    assert_eq!(machine.deadline(), 100);
-    machine.expire(100);
-    assert_eq!(machine.next(100), Some(Event::Closed));
-    assert_eq!(machine.next(100), None, "told once");
-    assert!(!machine.answer(Response::new(200), 101), "too late");
-    assert!(written(&mut machine, 101).starts_with("HTTP/1.1 503 "));
-    assert_eq!(machine.wish(), Wish::Linger);
-    machine.expire(2100);
-    assert_eq!(machine.wish(), Wish::Close);
+fn sends_503_when_response_times_out() {
+    let mut connection = connection_with_request("GET / HTTP/1.1\r\n\r\n", 0);
+    assert_eq!(connection.deadline(), 100);
+    connection.handle_timeout(100);
+    assert_eq!(connection.next_event(100), Some(HttpServerEvent::Closed));
+    assert_eq!(connection.next_event(100), None, "told once");
+    assert!(!connection.respond(HttpResponse::new(200), 101), "too late");
+    assert!(drain_output(&mut connection, 101).starts_with("HTTP/1.1 503 "));
+    assert_eq!(connection.interest(), ConnectionInterest::Linger);
+    connection.handle_timeout(2100);
+    assert_eq!(connection.interest(), ConnectionInterest::Close);
 }
 
 #[test]
-fn a_slow_reader_has_to_get_on() {
-    let mut machine = asked("GET / HTTP/1.1\r\n\r\n", 0);
-    machine.answer(Response::bytes(200, "x/y", vec![0; 200 << 10]), 0);
-    machine.sent(1000, 20);
-    assert_eq!(machine.deadline(), 30);
-    while machine.deadline() == 30 {
-        machine.sent(1000, 25);
+fn slow_reader_must_make_progress() {
+    let mut connection = connection_with_request("GET / HTTP/1.1\r\n\r\n", 0);
+    connection.respond(HttpResponse::bytes(200, "x/y", vec![0; 200 << 10]), 0);
+    connection.mark_sent(1000, 20);
+    assert_eq!(connection.deadline(), 30);
+    while connection.deadline() == 30 {
+        connection.mark_sent(1000, 25);
     }
-    assert_eq!(machine.deadline(), 55);
-    machine.expire(55);
-    assert_eq!((machine.wish(), machine.output().is_some()), (Wish::Close, false));
+    assert_eq!(connection.deadline(), 55);
+    connection.handle_timeout(55);
+    assert_eq!(
+        (connection.interest(), connection.output().is_some()),
+        (ConnectionInterest::Close, false)
+    );
 }
 
 #[test]
-fn who_is_refused_gets_to_read_why() {
-    let mut machine = Connection::new(LIMITS, 0);
-    machine.receive(b"POST / HTTP/1.1\r\nContent-Length: 1000000\r\n\r\n", 0);
-    assert!(machine.next(0).is_none());
-    assert!(written(&mut machine, 0).contains("{\"error\":\"the body is too large\"}"));
-    assert_eq!(machine.wish(), Wish::Linger);
-    machine.receive(&[0; 1000], 1);
-    assert!(machine.next(1).is_none());
+fn lingers_so_rejected_client_can_read_error() {
+    let mut connection = HttpServerConnection::new(LIMITS, 0);
+    connection.receive(b"POST / HTTP/1.1\r\nContent-Length: 1000000\r\n\r\n", 0);
+    assert!(connection.next_event(0).is_none());
+    assert!(drain_output(&mut connection, 0).contains("{\"error\":\"the body is too large\"}"));
+    assert_eq!(connection.interest(), ConnectionInterest::Linger);
+    connection.receive(&[0; 1000], 1);
+    assert!(connection.next_event(1).is_none());
     assert_eq!(
-        (machine.wish(), machine.deadline()),
-        (Wish::Linger, LINGER),
+        (connection.interest(), connection.deadline()),
+        (ConnectionInterest::Linger, LINGER_TIMEOUT_MS),
         "and no longer"
     );
 }
 
 #[test]
-fn only_handshakes_become_sockets() {
+fn rejects_invalid_websocket_handshakes() {
     for (from, to) in [
         ("13\r\n", "8\r\n"),
         ("Key: d", "Key: "),
         ("Upgrade\r\n", "close\r\n"),
         ("GET", "POST"),
     ] {
-        let mut machine = asked(&HANDSHAKE.replace(from, to), 0);
-        assert!(!machine.upgrade(None, 0));
-        let answer = written(&mut machine, 0);
-        assert!(answer.starts_with("HTTP/1.1 400 "), "{from}");
-        assert!(answer.contains("Sec-WebSocket-Version: 13\r\n"), "{from}");
-        assert!(machine.next(0).is_none() && !machine.send(&Message::Text("x".into())));
+        let mut connection = connection_with_request(&HANDSHAKE.replace(from, to), 0);
+        assert!(!connection.upgrade(None, 0));
+        let response = drain_output(&mut connection, 0);
+        assert!(response.starts_with("HTTP/1.1 400 "), "{from}");
+        assert!(response.contains("Sec-WebSocket-Version: 13\r\n"), "{from}");
+        assert!(connection.next_event(0).is_none() && !connection.send(&WebSocketMessage::Text("x".into())));
     }
 }
 
 #[test]
-fn a_silent_socket_is_pinged_and_given_up() {
-    let mut machine = socket(0);
+fn pings_then_closes_unresponsive_websocket() {
+    let mut connection = websocket_connection(0);
     for now in [50, 100] {
-        assert_eq!(machine.deadline(), now);
-        machine.expire(now);
-        assert_eq!(written(&mut machine, now), "\u{fffd}\0");
+        assert_eq!(connection.deadline(), now);
+        connection.handle_timeout(now);
+        assert_eq!(drain_output(&mut connection, now), "\u{fffd}\0");
     }
     // An empty pong frame with an all-zero mask.
-    machine.receive(b"\x8a\x80\0\0\0\0", 120);
-    assert!(machine.next(120).is_none());
+    connection.receive(b"\x8a\x80\0\0\0\0", 120);
+    assert!(connection.next_event(120).is_none());
     for now in [170, 220, 270] {
-        assert_eq!((machine.wish(), machine.deadline()), (Wish::Read, now));
-        machine.expire(now);
-        written(&mut machine, now);
+        assert_eq!(
+            (connection.interest(), connection.deadline()),
+            (ConnectionInterest::Read, now)
+        );
+        connection.handle_timeout(now);
+        drain_output(&mut connection, now);
     }
-    assert_eq!(machine.wish(), Wish::Close);
-    assert_eq!(machine.next(270), Some(Event::Closed));
+    assert_eq!(connection.interest(), ConnectionInterest::Close);
+    assert_eq!(connection.next_event(270), Some(HttpServerEvent::Closed));
 }
 
 #[test]
-fn a_socket_that_is_not_read_is_given_up() {
-    let mut machine = socket(0);
+fn closes_websocket_when_send_queue_overflows() {
+    let mut connection = websocket_connection(0);
     assert!(
-        machine.send(&Message::Binary(vec![0; 2000])),
+        connection.send(&WebSocketMessage::Binary(vec![0; 2000])),
         "one may be longer than the queue"
     );
-    assert!(!machine.send(&Message::Text("x".into())));
+    assert!(!connection.send(&WebSocketMessage::Text("x".into())));
 
-    let mut machine = socket(0);
-    let message = Message::Binary(vec![0; 300]);
-    let sent = (0..10).take_while(|_| machine.send(&message)).count();
+    let mut connection = websocket_connection(0);
+    let message = WebSocketMessage::Binary(vec![0; 300]);
+    let sent = (0..10).take_while(|_| connection.send(&message)).count();
     assert_eq!(sent, 3);
-    assert_eq!(machine.next(0), Some(Event::Closed));
-    assert_eq!(machine.wish(), Wish::Close);
+    assert_eq!(connection.next_event(0), Some(HttpServerEvent::Closed));
+    assert_eq!(connection.interest(), ConnectionInterest::Close);
 }
 
 #[test]
-fn goodbyes_are_returned() {
-    let mut machine = socket(0);
-    machine.receive(b"\x88\x82\0\0\0\0\x03\xe9", 1);
-    assert_eq!(machine.next(1), Some(Event::Closed));
+fn sends_and_echoes_close_frames() {
+    let mut connection = websocket_connection(0);
+    connection.receive(b"\x88\x82\0\0\0\0\x03\xe9", 1);
+    assert_eq!(connection.next_event(1), Some(HttpServerEvent::Closed));
     assert_eq!(
-        machine.output().and_then(Piece::bytes),
+        connection.output().and_then(HttpOutputSegment::bytes),
         Some(&b"\x88\x02\x03\xe9"[..])
     );
 
-    let mut machine = socket(0);
-    machine.close(1001, 1);
+    let mut connection = websocket_connection(0);
+    connection.close(1001, 1);
     assert_eq!(
-        machine.output().and_then(Piece::bytes),
+        connection.output().and_then(HttpOutputSegment::bytes),
         Some(&b"\x88\x02\x03\xe9"[..])
     );
-    assert_eq!(machine.next(1), None, "the program knows");
+    assert_eq!(connection.next_event(1), None, "the program knows");
 }

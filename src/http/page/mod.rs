@@ -7,42 +7,42 @@
 
 use std::sync::OnceLock;
 
-use super::{Method, Ready, Response, Route, Routes};
+use super::{CachedHttpBody, HttpMethod, HttpResponse, HttpRoute, RouteTable};
 
 /// The header and navigation menu that surround every page of a tool's web UI.
 #[derive(Debug, Clone, Copy)]
-pub struct Frame<'a> {
+pub struct WebPageLayout<'a> {
     /// The name of the tool.
     pub tool: &'a str,
     /// The path and title of each page in the menu.
     pub menu: &'a [(&'a str, &'a str)],
 }
 
-impl Frame<'_> {
+impl WebPageLayout<'_> {
     /// Renders a page. All links are relative, because a reverse proxy may serve the UI under a path prefix.
     ///
     /// * `path` is the page's path in the menu. It ends with a slash if the page also serves all paths below
     ///   it.
     /// * `script` is the path of the page's JavaScript module, or empty.
     /// * `content` is HTML in which all untrusted text has been [escaped](escape).
-    pub fn page(&self, path: &str, script: &str, content: &str) -> Ready {
+    pub fn page(&self, path: &str, script: &str, content: &str) -> CachedHttpBody {
         let (tool, mut menu, mut title) = (escape(self.tool), String::new(), String::new());
         for (to, name) in self.menu {
-            let here = if *to == path { " aria-current=\"page\"" } else { "" };
-            let (to, name) = (relative(path, to), escape(name));
-            if !here.is_empty() {
+            let current_attr = if *to == path { " aria-current=\"page\"" } else { "" };
+            let (to, name) = (relative_url(path, to), escape(name));
+            if !current_attr.is_empty() {
                 title = format!("{name} · ");
             }
-            menu.push_str(&format!("<a href=\"{to}\"{here}>{name}</a>\n"));
+            menu.push_str(&format!("<a href=\"{to}\"{current_attr}>{name}</a>\n"));
         }
         let script = match script {
             "" => String::new(),
             script => format!(
                 "<script type=\"module\" src=\"{}\"></script>\n",
-                relative(path, script)
+                relative_url(path, script)
             ),
         };
-        let (style, home) = (relative(path, "/style.css"), relative(path, "/"));
+        let (style, home) = (relative_url(path, "/style.css"), relative_url(path, "/"));
         let html = format!(
             "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n\
              <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n\
@@ -51,17 +51,20 @@ impl Frame<'_> {
              <header><a class=\"brand\" href=\"{home}\">{tool}</a>\n<nav>{menu}</nav>\n<span id=\"state\"></span></header>\n\
              <main>{content}</main>\n</html>\n"
         );
-        Ready::new("text/html; charset=utf-8", html.into_bytes()).packed()
+        CachedHttpBody::new("text/html; charset=utf-8", html.into_bytes()).with_gzip()
     }
 
     /// Renders the API reference page from `routes`.
-    pub fn api<H>(&self, path: &str, routes: &Routes<H>) -> Ready {
-        let row = |route: &Route<H>| {
-            let cells =
-                [route.about, route.takes, route.gives].map(|text| format!("<td>{}</td>", marked(text)));
-            let (method, example) = (route.method, escape(&route.example()));
-            let path = if method == Method::Get && !example.contains('{') {
-                format!("<a href=\"{}\">{example}</a>", relative(path, &route.example()))
+    pub fn api<H>(&self, path: &str, routes: &RouteTable<H>) -> CachedHttpBody {
+        let row = |route: &HttpRoute<H>| {
+            let cells = [route.summary, route.request_doc, route.response_doc]
+                .map(|text| format!("<td>{}</td>", render_code_spans(text)));
+            let (method, example) = (route.method, escape(&route.example_path()));
+            let path = if method == HttpMethod::Get && !example.contains('{') {
+                format!(
+                    "<a href=\"{}\">{example}</a>",
+                    relative_url(path, &route.example_path())
+                )
             } else {
                 example
             };
@@ -87,38 +90,41 @@ const ASSETS: [(&str, &str, &str); 4] = [
 ];
 
 /// Returns the shared static file at `path`, or `None` if there is no such file.
-pub fn asset(path: &str) -> Option<Response> {
-    static READY: [OnceLock<Ready>; ASSETS.len()] = [const { OnceLock::new() }; ASSETS.len()];
-    let found = ASSETS.iter().zip(&READY).find(|((known, ..), _)| *known == path);
-    let ((_, kind, text), cell) = found?;
-    let ready = cell.get_or_init(|| Ready::new(kind, text.as_bytes()).packed());
-    Some(Response::ready(ready))
+pub fn asset(path: &str) -> Option<HttpResponse> {
+    static CACHE: [OnceLock<CachedHttpBody>; ASSETS.len()] = [const { OnceLock::new() }; ASSETS.len()];
+    let found = ASSETS
+        .iter()
+        .zip(&CACHE)
+        .find(|((asset_path, ..), _)| *asset_path == path);
+    let ((_, content_type, text), cell) = found?;
+    let cached = cell.get_or_init(|| CachedHttpBody::new(content_type, text.as_bytes()).with_gzip());
+    Some(HttpResponse::from_cached(cached))
 }
 
 /// Returns an HTML-escaped relative URL for the path `to`, as seen from the page at `from`.
-fn relative(from: &str, to: &str) -> String {
+fn relative_url(from: &str, to: &str) -> String {
     let up = "../".repeat(from.matches('/').count().saturating_sub(1));
     escape(&format!("./{up}{}", to.trim_start_matches('/')))
 }
 
 /// Parses the path prefix under which a reverse proxy serves the web UI, such as `/tools/cantal`. Trailing
 /// slashes are removed. The error is a user-facing message.
-pub fn path_of_proxy(text: &str) -> Result<String, String> {
+pub fn parse_path_prefix(text: &str) -> Result<String, String> {
     let path = text.trim_end_matches('/');
-    let is_part = |part: &str| {
+    let is_valid_segment = |part: &str| {
         !part.is_empty()
             && part
                 .bytes()
                 .all(|b| b.is_ascii_alphanumeric() || b"-._~".contains(&b))
     };
     match path.strip_prefix('/') {
-        Some(parts) if parts.split('/').all(is_part) => Ok(path.into()),
+        Some(parts) if parts.split('/').all(is_valid_segment) => Ok(path.into()),
         _ => Err(format!("{text}: expected a URL path, such as /cantal")),
     }
 }
 
 /// Converts `text` to HTML and renders spans in backticks as `<code>`.
-fn marked(text: &str) -> String {
+fn render_code_spans(text: &str) -> String {
     let part = |(index, part): (usize, &str)| match index % 2 {
         0 => escape(part),
         _ => format!("<code>{}</code>", escape(part)),
@@ -147,15 +153,16 @@ mod tests {
     use super::*;
     use std::process::Command;
 
-    const FRAME: Frame<'_> = Frame {
+    const LAYOUT: WebPageLayout<'_> = WebPageLayout {
         tool: "a<b",
         menu: &[("/", "Start"), ("/api", "API \"x\"")],
     };
 
     #[test]
-    fn pages_have_no_code_and_no_foreign_html() {
-        const ROUTES: Routes<()> = Routes(&[Route::get("/a/{b}", "Tells <i>.", "`{\"b\": 1}`, JSON", ())]);
-        let page = FRAME.api("/api", &ROUTES);
+    fn pages_escape_text_and_have_no_inline_code() {
+        const ROUTES: RouteTable<()> =
+            RouteTable(&[HttpRoute::get("/a/{b}", "Tells <i>.", "`{\"b\": 1}`, JSON", ())]);
+        let page = LAYOUT.api("/api", &ROUTES);
         let html = String::from_utf8(page.bytes().to_vec()).unwrap();
         assert!(
             html.contains("<title>API &quot;x&quot; · a&lt;b</title>"),
@@ -172,22 +179,22 @@ mod tests {
         );
         assert!(!html.contains("<script") && !html.contains("style=") && !html.contains("onclick"));
         for (path, up) in [("/", "./"), ("/role/", "./../")] {
-            let html = FRAME.page(path, "/start.js", "<h1>x</h1>").bytes().to_vec();
+            let html = LAYOUT.page(path, "/start.js", "<h1>x</h1>").bytes().to_vec();
             let script = format!("<script type=\"module\" src=\"{up}start.js\"></script>");
             assert!(String::from_utf8(html).unwrap().contains(&script));
         }
     }
 
     #[test]
-    fn paths_of_proxies() {
-        assert_eq!(path_of_proxy("/tools/cantal/").unwrap(), "/tools/cantal");
-        for wrong in ["", "/", "cantal", "//x", "/a b", "/a?b", "http://x/y"] {
-            assert!(path_of_proxy(wrong).is_err(), "{wrong}");
+    fn parses_proxy_path_prefix() {
+        assert_eq!(parse_path_prefix("/tools/cantal/").unwrap(), "/tools/cantal");
+        for invalid in ["", "/", "cantal", "//x", "/a b", "/a?b", "http://x/y"] {
+            assert!(parse_path_prefix(invalid).is_err(), "{invalid}");
         }
     }
 
     #[test]
-    fn assets_need_nothing_from_elsewhere() {
+    fn assets_reference_no_external_resources() {
         assert!(asset("/other.css").is_none());
         for (path, _, text) in ASSETS {
             assert_eq!(asset(path).map(|r| r.status()), Some(200));
@@ -198,7 +205,7 @@ mod tests {
 
     /// Runs the JavaScript tests. Skipped if Node.js is not installed, because nothing else requires it.
     #[test]
-    fn the_script_does_what_it_says() {
+    fn javascript_tests_pass() {
         let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/src/http/page");
         match Command::new("node")
             .arg("live.test.mjs")

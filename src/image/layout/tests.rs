@@ -1,13 +1,13 @@
-use super::super::index::Index;
+use super::super::index::ImageIndex;
 use super::super::{scan, seal};
 use super::*;
-use crate::sys::fs::tests::Temp;
-use crate::sys::path::Root;
+use crate::sys::fs::tests::TestTempDir;
+use crate::sys::path::ConfinedRoot;
 use std::fs;
 use std::os::unix::fs::{symlink, PermissionsExt};
 
-fn sample() -> (Temp, Root) {
-    let t = Temp::new();
+fn sample() -> (TestTempDir, ConfinedRoot) {
+    let t = TestTempDir::new();
     for dir in ["a", "a b", "a/z"] {
         fs::create_dir(t.0.join(dir)).unwrap();
     }
@@ -17,51 +17,57 @@ fn sample() -> (Temp, Root) {
     fs::write(t.0.join("z"), "last of the files, before the directories").unwrap();
     fs::set_permissions(t.0.join("z"), fs::Permissions::from_mode(0o4755)).unwrap();
     symlink("../../etc", t.0.join("a/link")).unwrap();
-    let root = Root::open(&t.0).unwrap();
+    let root = ConfinedRoot::open(&t.0).unwrap();
     (t, root)
 }
 
-fn texts(root: &Root) -> String {
-    let all = scan::describe(root, &|uid, gid| (uid, gid)).unwrap();
-    all.index + &all.attributes
+fn description_text(root: &ConfinedRoot) -> String {
+    let description = scan::describe(root, &|uid, gid| (uid, gid)).unwrap();
+    description.index + &description.attributes
 }
 
 #[test]
-fn what_is_written_is_read_back() {
+fn description_round_trips() {
     let (_t, root) = sample();
-    let texts = texts(&root);
-    let layout = Layout::read(&texts).unwrap();
-    let all = layout.description();
+    let texts = description_text(&root);
+    let layout = ImageLayout::parse(&texts).unwrap();
+    let description = layout.description();
     assert_eq!(
-        (all.index.clone() + &all.attributes, all.id()),
+        (
+            description.index.clone() + &description.attributes,
+            description.id()
+        ),
         (texts, layout.id.clone())
     );
-    assert_eq!((layout.blocks(), layout.files(), layout.entries.len()), (5, 4, 9));
-    assert_eq!(layout.seal(), seal::of_tree(&root).unwrap());
-    let last = layout.place(4).unwrap();
+    assert_eq!(
+        (layout.block_count(), layout.file_count(), layout.entries.len()),
+        (5, 4, 9)
+    );
+    assert_eq!(layout.content_digest(), seal::digest_tree(&root).unwrap());
+    let last = layout.block_location(4).unwrap();
     assert_eq!(
         (last.path, last.offset, last.length),
         (Path::new("a/big"), 65536, 4464)
     );
-    assert_eq!(last.digest, digest(&[7; 4464]));
-    assert!(layout.place(5).is_none());
+    assert_eq!(last.digest, block_digest(&[7; 4464]));
+    assert!(layout.block_location(5).is_none());
     let big = layout.entries.iter().find(|e| e.path.ends_with("big")).unwrap();
     assert_eq!(layout.blocks_of(big), 2..5);
 }
 
 /// Replaces `from` with `to` in the index and in the attribute list, and recomputes the index footer.
-fn changed(texts: &str, from: &str, to: &str) -> String {
-    let (index, attributes) = texts.split_at(texts.find(MAGIC).unwrap());
+fn with_replacement(texts: &str, from: &str, to: &str) -> String {
+    let (index, attributes) = texts.split_at(texts.find(ATTRIBUTES_HEADER).unwrap());
     let without = index.trim_end().rsplit_once('\n').unwrap().0;
     assert!(without.contains(from) || attributes.contains(from), "{from}");
-    Index::sealed(&(without.replacen(from, to, 1) + "\n")) + &attributes.replacen(from, to, 1)
+    ImageIndex::with_valid_footer(&(without.replacen(from, to, 1) + "\n")) + &attributes.replacen(from, to, 1)
 }
 
 #[test]
-fn what_leads_out_or_is_there_twice_is_refused_with_its_line() {
+fn rejects_invalid_description_with_line_number() {
     let (_t, root) = sample();
-    let texts = texts(&root);
-    assert!(Layout::read(&changed(&texts, "/a", "/a")).is_ok());
+    let texts = description_text(&root);
+    assert!(ImageLayout::parse(&with_replacement(&texts, "/a", "/a")).is_ok());
     for (from, to, part) in [
         ("  a- f", "  ../a f", "line 3: invalid file name"),
         ("  a- f", "  a\\x2fb f", "line 3: invalid file name"),
@@ -110,44 +116,53 @@ fn what_leads_out_or_is_there_twice_is_refused_with_its_line() {
             " - 74727573746564=00\n",
             "line 2: an image may only contain",
         ),
-        (MAGIC, "ATTRIBUTES.v2\n", "the attributes section is missing"),
+        (
+            ATTRIBUTES_HEADER,
+            "ATTRIBUTES.v2\n",
+            "the attributes section is missing",
+        ),
     ] {
-        let error = Layout::read(&changed(&texts, from, to)).unwrap_err();
+        let error = ImageLayout::parse(&with_replacement(&texts, from, to)).unwrap_err();
         assert!(error.contains(part), "{from:?} {to:?}: {error}");
     }
     let short = texts.trim_end().rsplit_once('\n').unwrap().0;
-    assert!(Layout::read(short)
+    assert!(ImageLayout::parse(short)
         .unwrap_err()
         .contains("no line in the attributes"));
-    assert!(Layout::read(&(texts.clone() + "755 0 0 0 -\n"))
+    assert!(ImageLayout::parse(&(texts.clone() + "755 0 0 0 -\n"))
         .unwrap_err()
         .contains("line 11"));
-    assert!(Layout::read("").is_err() && Layout::read(MAGIC).is_err());
+    assert!(ImageLayout::parse("").is_err() && ImageLayout::parse(ATTRIBUTES_HEADER).is_err());
 }
 
 #[test]
-fn an_image_that_is_a_file_has_small_blocks_and_its_seal() {
+fn single_file_image_has_small_blocks_and_matching_digest() {
     let (t, root) = sample();
     let file = fs::File::open(t.0.join("a/big")).unwrap();
-    let all = scan::describe_file(&file).unwrap();
-    let layout = Layout::read(&(all.index + &all.attributes)).unwrap();
-    assert!(layout.is_file());
-    assert_eq!((layout.blocks(), layout.place(17).unwrap().length), (18, 368));
+    let description = scan::describe_file(&file).unwrap();
+    let layout = ImageLayout::parse(&(description.index + &description.attributes)).unwrap();
+    assert!(layout.is_single_file());
+    assert_eq!(
+        (layout.block_count(), layout.block_location(17).unwrap().length),
+        (18, 368)
+    );
     let file = fs::File::open(t.0.join("a/big")).unwrap();
-    assert_eq!(layout.seal(), seal::of_file(&file).unwrap());
+    assert_eq!(layout.content_digest(), seal::digest_file(&file).unwrap());
     fs::remove_file(t.0.join("a/big")).unwrap();
-    let error = Layout::read(&changed(&texts(&root), "=32768", "=4096")).unwrap_err();
+    let error =
+        ImageLayout::parse(&with_replacement(&description_text(&root), "=32768", "=4096")).unwrap_err();
     assert!(error.contains("unsupported block size of 4096 bytes"), "{error}");
 }
 
-static TEXTS: std::sync::LazyLock<String> = std::sync::LazyLock::new(|| texts(&sample().1));
+static SAMPLE_DESCRIPTION: std::sync::LazyLock<String> =
+    std::sync::LazyLock::new(|| description_text(&sample().1));
 
 proptest::proptest! {
     #[test]
-    fn any_lines_are_read_or_refused(from in 0usize..900, text in "[/a.\\\\x20fs -1\n]{0,9}") {
-        let mut texts = TEXTS.clone();
+    fn parser_never_panics(from in 0usize..900, text in "[/a.\\\\x20fs -1\n]{0,9}") {
+        let mut texts = SAMPLE_DESCRIPTION.clone();
         let at = from.min(texts.len());
         texts.replace_range(at..(at + text.len()).min(texts.len()), &text);
-        let _ = Layout::read(&texts);
+        let _ = ImageLayout::parse(&texts);
     }
 }

@@ -5,13 +5,13 @@ use std::fmt::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::lithos::config::{self, Master, ProcessEntry, ProcessKind, Processes, Sandbox};
-use crate::lithos::instance::{Instance, InstanceName};
+use crate::lithos::config::{self, MasterConfig, ProcessEntry, ProcessKind, ProcessesConfig, SandboxConfig};
+use crate::lithos::instance::{InstanceConfig, InstanceName};
 use crate::lithos::knot::decide::load;
 use crate::lithos::policy;
 
 /// Placeholder for the PID that is part of a command container's name.
-const COMMAND_PID: u32 = 0;
+const PLACEHOLDER_COMMAND_PID: u32 = 0;
 
 /// Describes the setup of the container `name` (`SANDBOX/PROCESS` or `SANDBOX/PROCESS.NUMBER`), one setting
 /// per line.
@@ -19,20 +19,20 @@ const COMMAND_PID: u32 = 0;
 /// `alternate` is a processes file to read instead of the sandbox's current one. An error is a single line
 /// that names the faulty file or container.
 pub fn explain(master_path: &Path, name: &str, alternate: Option<&PathBuf>) -> Result<String, String> {
-    let master: Master = config::read(master_path).map_err(|e| e.to_string())?;
+    let master: MasterConfig = config::read(master_path).map_err(|e| e.to_string())?;
     let (sandbox_name, rest) = name
         .split_once('/')
         .ok_or_else(|| format!("--explain {name:?}: expected SANDBOX/PROCESS or SANDBOX/PROCESS.NUMBER"))?;
     let file = master
         .sandboxes_dir(master_path)
         .join(format!("{sandbox_name}.yaml"));
-    let sandbox: Sandbox = config::read(&file).map_err(|e| e.to_string())?;
+    let sandbox: SandboxConfig = config::read(&file).map_err(|e| e.to_string())?;
     let path = match alternate {
         Some(path) => path.clone(),
         None => sandbox.processes_file(sandbox_name, &master, master_path),
     };
-    let processes: Processes = config::read(&path).map_err(|e| e.to_string())?;
-    let (process, entry, index) = find(&processes, rest).ok_or_else(|| {
+    let processes: ProcessesConfig = config::read(&path).map_err(|e| e.to_string())?;
+    let (process, entry, index) = find_process(&processes, rest).ok_or_else(|| {
         let all: Vec<&str> = processes.keys().map(String::as_str).collect();
         let all = all.join(", ");
         format!(
@@ -40,28 +40,31 @@ pub fn explain(master_path: &Path, name: &str, alternate: Option<&PathBuf>) -> R
             path.display()
         )
     })?;
-    let instance_name = self::name(sandbox_name, process, entry, index);
-    let instance = Instance::of(entry, index);
+    let instance_name = self::container_name(sandbox_name, process, entry, index);
+    let instance = InstanceConfig::from_entry(entry, index);
     let loaded = load::load(master_path, &instance_name.to_string(), &instance.to_json())
         .map_err(|e| format!("{instance_name}: {e}"))?;
-    let design = loaded
-        .design(&[], None)
+    let spec = loaded
+        .build_spec(&[], None)
         .map_err(|e| format!("{instance_name}: {e}"))?;
-    Ok(format!("{design}{}", around(&loaded, &instance_name, entry)))
+    Ok(format!(
+        "{spec}{}",
+        describe_host_settings(&loaded, &instance_name, entry)
+    ))
 }
 
 /// Returns the name of instance `index` of a process entry.
-pub fn name(sandbox: &str, process: &str, entry: &ProcessEntry, index: u32) -> InstanceName {
+pub fn container_name(sandbox: &str, process: &str, entry: &ProcessEntry, index: u32) -> InstanceName {
     match entry.kind {
         ProcessKind::Daemon => InstanceName::daemon(sandbox, process, index),
-        ProcessKind::Command => InstanceName::command(sandbox, process, COMMAND_PID),
+        ProcessKind::Command => InstanceName::command(sandbox, process, PLACEHOLDER_COMMAND_PID),
     }
 }
 
 /// Looks up `name` in `processes` and returns the process name, its entry and the instance number.
 ///
 /// `web.1` means instance 1 of `web`, unless a process is literally named `web.1`.
-fn find<'a>(processes: &'a Processes, name: &str) -> Option<(&'a str, &'a ProcessEntry, u32)> {
+fn find_process<'a>(processes: &'a ProcessesConfig, name: &str) -> Option<(&'a str, &'a ProcessEntry, u32)> {
     if let Some((key, entry)) = processes.get_key_value(name) {
         return Some((key, entry, 0));
     }
@@ -72,7 +75,11 @@ fn find<'a>(processes: &'a Processes, name: &str) -> Option<(&'a str, &'a Proces
 
 /// Describes the settings that apply outside the container, such as its log file, state directory, cgroup and
 /// secrets.
-fn around(loaded: &load::Loaded, name: &InstanceName, entry: &ProcessEntry) -> String {
+fn describe_host_settings(
+    loaded: &load::LoadedContainerConfig,
+    name: &InstanceName,
+    entry: &ProcessEntry,
+) -> String {
     let (master, container) = (&loaded.master, &loaded.container);
     let mut text = format!(
         "image {} config {}\nlog {}\nstate {}\n",

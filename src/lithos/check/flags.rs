@@ -1,12 +1,12 @@
 //! Command-line options of `lithos_check`.
 
-use crate::cli::{Flag, Manual, Tool};
+use crate::cli::{CliDefinition, CliOption, ManPageContent};
 use crate::lithos::config::master::DEFAULT_PATH;
 use crate::lithos::options;
 
 /// A command-line option of `lithos_check`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Opt {
+pub enum LithosCheckFlag {
     /// `--config`
     Config,
     /// `--verbose`
@@ -23,35 +23,38 @@ pub enum Opt {
     Explain,
 }
 
-const FLAGS: &[Flag<Opt>] = &[
-    options::config(Opt::Config),
-    options::verbose(Opt::Verbose, "Print the hostname and IP address of the host"),
-    Flag::new(
-        Opt::Sandbox,
+const FLAGS: &[CliOption<LithosCheckFlag>] = &[
+    options::config(LithosCheckFlag::Config),
+    options::verbose(
+        LithosCheckFlag::Verbose,
+        "Print the hostname and IP address of the host",
+    ),
+    CliOption::new(
+        LithosCheckFlag::Sandbox,
         &["--sandbox", "--sandbox-name", "-T", "--tree", "--subtree-name"],
         "Select the sandbox for the following --alternate-config",
     )
     .takes("NAME"),
-    Flag::new(
-        Opt::Alternate,
+    CliOption::new(
+        LithosCheckFlag::Alternate,
         &["--alternate-config"],
         "Check this processes file instead of the sandbox's current one",
     )
     .takes("FILE"),
-    Flag::new(
-        Opt::Only,
+    CliOption::new(
+        LithosCheckFlag::Only,
         &["--only"],
         "Report errors in all other sandboxes as warnings",
     )
     .takes("NAME"),
-    Flag::new(
-        Opt::Container,
+    CliOption::new(
+        LithosCheckFlag::Container,
         &["--check-container"],
         "Check only this container file; no host configuration is needed",
     )
     .takes("FILE"),
-    Flag::new(
-        Opt::Explain,
+    CliOption::new(
+        LithosCheckFlag::Explain,
         &["--explain"],
         "Print a container's setup (mounts, IDs, capabilities, limits) without starting it; give \
          SANDBOX/PROCESS or SANDBOX/PROCESS.NUMBER",
@@ -60,10 +63,10 @@ const FLAGS: &[Flag<Opt>] = &[
 ];
 
 /// Command-line definition and manual page of `lithos_check`.
-pub const TOOL: Tool<Opt> = Tool {
+pub const TOOL: CliDefinition<LithosCheckFlag> = CliDefinition {
     flags: FLAGS,
-    values: options::VALUES,
-    manual: Manual {
+    value_completions: options::VALUE_COMPLETIONS,
+    manual: ManPageContent {
         section: 8,
         description: &[
             "Reads the configuration and images as the supervisor would, and reports every error and warning. \
@@ -79,5 +82,5 @@ pub const TOOL: Tool<Opt> = Tool {
         ],
         see_also: &["lithos_switch(8)", "lithos_tree(8)"],
     },
-    ..Tool::new("lithos_check", "validates the configuration and images before they are used")
+    ..CliDefinition::new("lithos_check", "validates the configuration and images before they are used")
 };

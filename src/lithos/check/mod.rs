@@ -10,27 +10,30 @@ mod view;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use self::flags::{Opt, TOOL};
-use self::view::Fault;
+use self::flags::{LithosCheckFlag, TOOL};
+use self::view::ContainerSetupProblem;
 use super::config::master::DEFAULT_PATH;
-use super::config::{self, sandboxes, Container, Master, ProcessEntry, ProcessKind, Processes, Sandbox};
-use super::image::trust::{self, Look};
-use super::image::Image;
-use super::instance::origin::Origin;
-use super::instance::{Instance, InstanceName};
-use super::knot::decide::load::Loaded;
+use super::config::{
+    self, sandboxes, LithosContainerConfig, MasterConfig, ProcessEntry, ProcessKind, ProcessesConfig,
+    SandboxConfig,
+};
+use super::image::trust::{self, ImageVerificationMode};
+use super::image::OpenedImage;
+use super::instance::origin::ContainerConfigFingerprints;
+use super::instance::{InstanceConfig, InstanceName};
+use super::knot::decide::load::LoadedContainerConfig;
 use super::knot::make::decrypted;
-use super::policy::{Addresses, BridgeAddress, OutputLogs};
-use super::tree::{self, Behind};
+use super::policy::{BridgeAddress, BridgeAddressRegistry, OutputLogOwners};
+use super::tree::{self, BlockingContainer};
 use super::{image, policy};
-use crate::cli::output::{complain, print};
-use crate::cli::Parsed;
+use crate::cli::output::{print, print_stderr};
+use crate::cli::ParsedArgs;
 use crate::daemon::syslog;
-use crate::sys::calendar::Date;
-use crate::sys::netlink::Netlink;
+use crate::sys::calendar::UtcDateTime;
+use crate::sys::netlink::NetlinkSocket;
 
 /// Warning for a configuration key that is still accepted but has no effect.
-const IDLE_KEY: &str =
+const OBSOLETE_KEY_MESSAGE: &str =
     "no longer has any effect because a restart always creates a new container; remove this key";
 
 /// Entry point of `lithos_check`. Returns the exit code.
@@ -38,80 +41,84 @@ pub fn main() -> i32 {
     TOOL.run(|parsed| Ok::<i32, String>(run(&parsed)))
 }
 
-fn run(parsed: &Parsed<Opt>) -> i32 {
-    let mut report = Report::default();
-    let files = parsed.values(Opt::Container);
-    let explained = parsed.values(Opt::Explain);
+fn run(parsed: &ParsedArgs<LithosCheckFlag>) -> i32 {
+    let mut report = ConfigCheckReport::default();
+    let files = parsed.values(LithosCheckFlag::Container);
+    let explained = parsed.values(LithosCheckFlag::Explain);
     if files.is_empty() && explained.is_empty() {
-        whole(parsed, &mut report);
+        check_node_config(parsed, &mut report);
     }
     if !explained.is_empty() {
-        plans(parsed, &explained, &mut report);
+        explain_containers(parsed, &explained, &mut report);
     }
     for file in files {
-        container_file(&file, &mut report);
+        check_container_file(&file, &mut report);
     }
     report.finish()
 }
 
 /// Prints the resolved setup of each container in `names`, for `--explain`.
-fn plans(parsed: &Parsed<Opt>, names: &[String], report: &mut Report) {
-    let path = PathBuf::from(parsed.last(Opt::Config).unwrap_or(DEFAULT_PATH));
-    let alternates = alternates(parsed, report);
+fn explain_containers(
+    parsed: &ParsedArgs<LithosCheckFlag>,
+    names: &[String],
+    report: &mut ConfigCheckReport,
+) {
+    let path = PathBuf::from(parsed.last(LithosCheckFlag::Config).unwrap_or(DEFAULT_PATH));
+    let alternates = alternate_configs(parsed, report);
     for name in names {
         let sandbox = name.split('/').next().unwrap_or_default();
         match explain::explain(&path, name, alternates.get(sandbox)) {
             Ok(plan) => {
                 let _ = print(&plan);
             }
-            Err(why) => report.error(why),
+            Err(reason) => report.error(reason),
         }
     }
 }
 
 /// The errors and warnings of one `lithos_check` run. Each message is printed as soon as it is reported.
 #[derive(Debug, Default)]
-struct Report {
-    seen: BTreeSet<String>,
-    advice: BTreeSet<String>,
+struct ConfigCheckReport {
+    seen_errors: BTreeSet<String>,
+    seen_warnings: BTreeSet<String>,
     errors: usize,
     /// Whether errors are downgraded to warnings, because the current sandbox is not the one that the user
     /// asked to check.
     is_lenient: bool,
 }
 
-impl Report {
+impl ConfigCheckReport {
     /// Reports an error. Identical messages are printed only once, however many instances they concern.
     fn error(&mut self, text: impl Into<String>) {
         let text = text.into();
-        if !self.seen.insert(text.clone()) {
+        if !self.seen_errors.insert(text.clone()) {
             return;
         }
         if self.is_lenient {
             return self.warning(&text);
         }
         self.errors += 1;
-        complain(&format!("ERROR {}: lithos_check: {text}\n", Date::now()));
+        print_stderr(&format!("ERROR {}: lithos_check: {text}\n", UtcDateTime::now()));
     }
 
     /// Reports a warning only once, even if it applies to several instances.
-    fn advise(&mut self, text: String) {
-        if self.advice.insert(text.clone()) {
+    fn warn_once(&mut self, text: String) {
+        if self.seen_warnings.insert(text.clone()) {
             self.warning(&text);
         }
     }
 
     /// Prints a warning. Warnings do not affect the exit code.
     fn warning(&self, text: &str) {
-        complain(&format!(" WARN {}: lithos_check: {text}\n", Date::now()));
+        print_stderr(&format!(" WARN {}: lithos_check: {text}\n", UtcDateTime::now()));
     }
 
     fn finish(self) -> i32 {
         if self.errors == 0 {
             return 0;
         }
-        let (now, version) = (Date::now(), env!("CARGO_PKG_VERSION"));
-        complain(&format!(
+        let (now, version) = (UtcDateTime::now(), env!("CARGO_PKG_VERSION"));
+        print_stderr(&format!(
             " WARN {now}: lithos_check: {} error(s), checked by lithos {version}\n",
             self.errors
         ));
@@ -120,14 +127,14 @@ impl Report {
 }
 
 /// Checks a single container file without a host configuration, as on a developer's computer.
-fn container_file(file: &str, report: &mut Report) {
-    match config::read::<Container>(Path::new(file)) {
+fn check_container_file(file: &str, report: &mut ConfigCheckReport) {
+    match config::read::<LithosContainerConfig>(Path::new(file)) {
         Err(problems) => report.error(problems.to_string()),
         Ok(container) => {
             for violation in policy::check_declarations(&container) {
                 report.error(format!("{file}: {violation}"));
             }
-            if let Some(advice) = policy::advise_declared(&container) {
+            if let Some(advice) = policy::declared_readiness_warning(&container) {
                 report.warning(&format!("{file}: {advice}"));
             }
         }
@@ -135,11 +142,11 @@ fn container_file(file: &str, report: &mut Report) {
 }
 
 /// Checks the master file and all sandboxes and processes that it refers to.
-fn whole(parsed: &Parsed<Opt>, report: &mut Report) {
-    let path = PathBuf::from(parsed.last(Opt::Config).unwrap_or(DEFAULT_PATH));
-    let alternates = alternates(parsed, report);
-    host::siblings(report);
-    let master: Master = match config::read(&path) {
+fn check_node_config(parsed: &ParsedArgs<LithosCheckFlag>, report: &mut ConfigCheckReport) {
+    let path = PathBuf::from(parsed.last(LithosCheckFlag::Config).unwrap_or(DEFAULT_PATH));
+    let alternates = alternate_configs(parsed, report);
+    host::check_required_programs(report);
+    let master: MasterConfig = match config::read(&path) {
         Ok(master) => master,
         Err(problems) => return report.error(problems.to_string()),
     };
@@ -151,11 +158,14 @@ fn whole(parsed: &Parsed<Opt>, report: &mut Report) {
         }
     }
     if master.max_automatic_standbys.is_some() {
-        report.warning(&format!("{}: max-automatic-standbys {IDLE_KEY}", path.display()));
+        report.warning(&format!(
+            "{}: max-automatic-standbys {OBSOLETE_KEY_MESSAGE}",
+            path.display()
+        ));
     }
-    host::look(&master, report);
-    if parsed.has(Opt::Verbose) {
-        let _ = print(&host::name());
+    host::check_host(&master, report);
+    if parsed.has(LithosCheckFlag::Verbose) {
+        let _ = print(&host::describe_hostname());
     }
     let dir = master.sandboxes_dir(&path);
     let mut files = match sandboxes::list(&dir) {
@@ -173,40 +183,51 @@ fn whole(parsed: &Parsed<Opt>, report: &mut Report) {
             "{file} is ignored: the name of a sandbox file must end with .yaml"
         ));
     }
-    let only = parsed.last(Opt::Only);
-    let asked = |name: &str| only.is_none_or(|only| only == name);
+    let only = parsed.last(LithosCheckFlag::Only);
+    let is_selected = |name: &str| only.is_none_or(|only| only == name);
     // Check the selected sandbox last, because a conflict is reported for the sandbox that comes second.
-    files.sort_by_key(|file| only.is_some() && asked(&file.name));
+    files.sort_by_key(|file| only.is_some() && is_selected(&file.name));
     let named = alternates.keys().map(String::as_str).chain(only);
     for name in named.filter(|name| !files.iter().any(|f| f.name == *name)) {
         report.error(format!("sandbox {name:?} not found in {}", dir.display()));
     }
-    let mut taken = Taken::default();
+    let mut claims = ExclusiveResourceClaims::default();
     for file in &files {
-        report.is_lenient = !asked(&file.name);
-        match config::read::<Sandbox>(&file.path) {
+        report.is_lenient = !is_selected(&file.name);
+        match config::read::<SandboxConfig>(&file.path) {
             Err(problems) => report.error(problems.to_string()),
             Ok(sandbox) => {
                 let processes = alternates
                     .get(&file.name)
                     .cloned()
                     .unwrap_or_else(|| sandbox.processes_file(&file.name, &master, &path));
-                check_disks(&file.name, &sandbox, report);
-                check_sandbox(&file.name, &master, &sandbox, &processes, &mut taken, report);
+                check_io_limits(&file.name, &sandbox, report);
+                check_sandbox(&file.name, &master, &sandbox, &processes, &mut claims, report);
             }
         }
     }
     if report.errors == 0 {
-        say_who_waits(&path, &alternates, report);
+        warn_about_blocked_starts(&path, &alternates, report);
     }
 }
 
 /// Warns about containers that could start only after a currently running container has exited.
-fn say_who_waits(master: &Path, alternates: &BTreeMap<String, PathBuf>, report: &Report) {
+fn warn_about_blocked_starts(
+    master: &Path,
+    alternates: &BTreeMap<String, PathBuf>,
+    report: &ConfigCheckReport,
+) {
     let master = std::path::absolute(master).unwrap_or_else(|_| master.to_path_buf());
     // If the caller lacks permission to see the running containers, report nothing about them.
-    let preview = tree::preview_of(&master, alternates).unwrap_or_default();
-    for (name, Behind { name: other, what }) in preview.waits {
+    let preview = tree::preview_reload(&master, alternates).unwrap_or_default();
+    for (
+        name,
+        BlockingContainer {
+            name: other,
+            resource: what,
+        },
+    ) in preview.blocked_by
+    {
         report.warning(&format!(
             "{name} will start after {other} exits, because both use {what}"
         ));
@@ -214,7 +235,7 @@ fn say_who_waits(master: &Path, alternates: &BTreeMap<String, PathBuf>, report: 
 }
 
 /// Warns about `max-io` limits that cannot be applied. Containers would start without them.
-fn check_disks(name: &str, sandbox: &Sandbox, report: &mut Report) {
+fn check_io_limits(name: &str, sandbox: &SandboxConfig, report: &mut ConfigCheckReport) {
     for path in sandbox.max_io.keys() {
         if let Err(e) = crate::sys::block::disk(path) {
             report.warning(&format!(
@@ -227,30 +248,35 @@ fn check_disks(name: &str, sandbox: &Sandbox, report: &mut Report) {
 
 /// Returns the `--alternate-config` processes files by sandbox name. Each applies to the preceding
 /// `--sandbox` option.
-fn alternates(parsed: &Parsed<Opt>, report: &mut Report) -> BTreeMap<String, PathBuf> {
-    let mut found = BTreeMap::new();
+fn alternate_configs(
+    parsed: &ParsedArgs<LithosCheckFlag>,
+    report: &mut ConfigCheckReport,
+) -> BTreeMap<String, PathBuf> {
+    let mut configs = BTreeMap::new();
     let mut sandbox = None;
     for (key, value) in &parsed.options {
         let value = value.clone().unwrap_or_default();
         match (key, &sandbox) {
-            (Opt::Sandbox, _) => sandbox = Some(value),
-            (Opt::Alternate, Some(name)) => {
-                found.insert(name.clone(), value.into());
+            (LithosCheckFlag::Sandbox, _) => sandbox = Some(value),
+            (LithosCheckFlag::Alternate, Some(name)) => {
+                configs.insert(name.clone(), value.into());
             }
-            (Opt::Alternate, None) => report.error("--alternate-config needs --sandbox NAME before it"),
+            (LithosCheckFlag::Alternate, None) => {
+                report.error("--alternate-config needs --sandbox NAME before it")
+            }
             _ => {}
         }
     }
-    found
+    configs
 }
 
 fn check_sandbox(
     name: &str,
-    master: &Master,
-    sandbox: &Sandbox,
+    master: &MasterConfig,
+    sandbox: &SandboxConfig,
     processes: &Path,
-    taken: &mut Taken,
-    report: &mut Report,
+    claims: &mut ExclusiveResourceClaims,
+    report: &mut ConfigCheckReport,
 ) {
     for (key, empty) in [
         ("allow-users", sandbox.allow_users.is_empty()),
@@ -261,7 +287,7 @@ fn check_sandbox(
         }
     }
     if let Some(bridged) = &sandbox.bridged_network {
-        if let Err(e) = Netlink::route().and_then(|mut n| n.link(&bridged.bridge)) {
+        if let Err(e) = NetlinkSocket::route().and_then(|mut n| n.link(&bridged.bridge)) {
             report.error(format!("sandbox {name}: bridged-network: {e}"));
         }
         let hook = bridged.after_setup_command.first().map(Path::new);
@@ -274,126 +300,137 @@ fn check_sandbox(
         }
     }
     for key in &sandbox.image_keys {
-        if let Err(e) = trust::key(key) {
+        if let Err(e) = trust::read_public_key(key) {
             report.error(format!("sandbox {name}: image-keys {}: {e}", key.display()));
         }
     }
-    let processes: Processes = match config::read(processes) {
+    let processes: ProcessesConfig = match config::read(processes) {
         Ok(processes) => processes,
         Err(problems) => return report.error(format!("sandbox {name}: {problems}")),
     };
-    for shared in taken.logs.take(name, sandbox, &processes) {
+    for shared in claims.logs.register(name, sandbox, &processes) {
         report.warning(&shared);
     }
-    let mut checker = Checker {
+    let mut checker = SandboxChecker {
         sandbox_name: name,
         master,
         sandbox,
         images: BTreeSet::new(),
         containers: BTreeMap::new(),
-        addresses: &mut taken.addresses,
+        addresses: &mut claims.addresses,
     };
     for (process, entry) in &processes {
-        checker.entry(process, entry, report);
+        checker.check_entry(process, entry, report);
     }
 }
 
 /// The resources that only one sandbox may use at a time: bridge addresses and output log files.
 #[derive(Debug, Default)]
-struct Taken {
-    addresses: Addresses,
-    logs: OutputLogs,
+struct ExclusiveResourceClaims {
+    addresses: BridgeAddressRegistry,
+    logs: OutputLogOwners,
 }
 
-struct Checker<'a> {
+struct SandboxChecker<'a> {
     sandbox_name: &'a str,
-    master: &'a Master,
-    sandbox: &'a Sandbox,
+    master: &'a MasterConfig,
+    sandbox: &'a SandboxConfig,
     /// Names of the images that were already opened.
     images: BTreeSet<String>,
     /// Cache of parsed container files, by image and path.
-    containers: BTreeMap<(String, String), Result<Container, String>>,
+    containers: BTreeMap<(String, String), Result<LithosContainerConfig, String>>,
     /// The bridge addresses claimed by all sandboxes of the node.
-    addresses: &'a mut Addresses,
+    addresses: &'a mut BridgeAddressRegistry,
 }
 
-impl Checker<'_> {
+impl SandboxChecker<'_> {
     /// Checks one process entry with the same policy functions as `lithos_tree` and `lithos_knot`, so that
     /// all three reject the same configurations.
-    fn entry(&mut self, process: &str, entry: &ProcessEntry, report: &mut Report) {
-        let place = format!("{}/{process}", self.sandbox_name);
-        if entry.standby.is_some() {
-            report.warning(&format!("{place}: standby {IDLE_KEY}"));
+    fn check_entry(&mut self, process: &str, check_entry: &ProcessEntry, report: &mut ConfigCheckReport) {
+        let location = format!("{}/{process}", self.sandbox_name);
+        if check_entry.standby.is_some() {
+            report.warning(&format!("{location}: standby {OBSOLETE_KEY_MESSAGE}"));
         }
-        if entry.kind == ProcessKind::Daemon && entry.instances == 0 {
+        if check_entry.kind == ProcessKind::Daemon && check_entry.instances == 0 {
             // With zero instances nothing runs, so the image does not have to exist.
             return;
         }
-        let mut found = policy::check_image(self.sandbox, &Instance::of(entry, 0));
-        found.extend(policy::check_count(entry));
-        if !found.is_empty() {
-            return found.iter().for_each(|v| report.error(format!("{place}: {v}")));
+        let mut violations = policy::check_image(self.sandbox, &InstanceConfig::from_entry(check_entry, 0));
+        violations.extend(policy::check_instance_count(check_entry));
+        if !violations.is_empty() {
+            return violations
+                .iter()
+                .for_each(|v| report.error(format!("{location}: {v}")));
         }
-        if entry.kind == ProcessKind::Command && !is_command_name(process) {
+        if check_entry.kind == ProcessKind::Command && !is_command_name(process) {
             report.error(format!(
-                "{place}: a command name may contain only letters, digits, - and _"
+                "{location}: a command name may contain only letters, digits, - and _"
             ));
         }
-        let container = match self.container(entry) {
+        let container = match self.container(check_entry) {
             Ok(container) => container.clone(),
-            Err(why) => return report.error(format!("{place}: {why}")),
+            Err(reason) => return report.error(format!("{location}: {reason}")),
         };
-        if let Some(text) = policy::two_on_one_directory(entry, &container) {
-            report.warning(&format!("{place}: {text}"));
+        if let Some(text) = policy::concurrent_writer_warning(check_entry, &container) {
+            report.warning(&format!("{location}: {text}"));
         }
-        if let Some(advice) = policy::anybody_can_say(self.sandbox, &container) {
-            report.warning(&format!("{place}: {advice}"));
+        if let Some(advice) = policy::check_world_writable_health_file(self.sandbox, &container) {
+            report.warning(&format!("{location}: {advice}"));
         }
-        let before = report.seen.len();
-        let count = match entry.kind {
+        let before = report.seen_errors.len();
+        let count = match check_entry.kind {
             // Surge instances of a rolling update are numbered after the regular ones, and need addresses
             // too.
-            ProcessKind::Daemon => entry
+            ProcessKind::Daemon => check_entry
                 .instances
-                .saturating_add(entry.max_surge)
-                .min(policy::MOST_INSTANCES),
+                .saturating_add(check_entry.max_surge)
+                .min(policy::MAX_INSTANCES),
             ProcessKind::Command => 1,
         };
         for index in 0..count {
             let name = InstanceName::daemon(self.sandbox_name, process, index);
-            let instance = Instance::of(entry, index);
-            let found = match policy::check(self.sandbox, &container, &instance, &name) {
-                Err(found) => found,
+            let instance = InstanceConfig::from_entry(check_entry, index);
+            let violations = match policy::check(self.sandbox, &container, &instance, &name) {
+                Err(violations) => violations,
                 Ok(effective) => {
-                    let advice = policy::advise(self.sandbox, entry, &effective);
-                    advice.iter().for_each(|v| report.advise(format!("{place}: {v}")));
+                    let advice = policy::readiness_warning(self.sandbox, check_entry, &effective);
+                    advice
+                        .iter()
+                        .for_each(|v| report.warn_once(format!("{location}: {v}")));
                     Vec::new()
                 }
             };
-            found.iter().for_each(|v| report.error(format!("{place}: {v}")));
-            let (address, name) = (BridgeAddress::of(self.sandbox, &instance), name.to_string());
-            let wanted = address.iter().map(|address| (address, name.as_str()));
-            if let Err(found) = self.addresses.take(entry.kind, wanted) {
-                report.error(format!("{place}: {found}"));
+            violations
+                .iter()
+                .for_each(|v| report.error(format!("{location}: {v}")));
+            let (address, name) = (
+                BridgeAddress::for_instance(self.sandbox, &instance),
+                name.to_string(),
+            );
+            let requested = address.iter().map(|address| (address, name.as_str()));
+            if let Err(violations) = self.addresses.reserve(check_entry.kind, requested) {
+                report.error(format!("{location}: {violations}"));
             }
         }
-        for found in policy::check_entry(self.sandbox, entry, &container) {
-            report.error(format!("{place}: {found}"));
+        for violations in policy::check_entry(self.sandbox, check_entry, &container) {
+            report.error(format!("{location}: {violations}"));
         }
-        if report.seen.len() == before {
-            let found = self.start(process, entry, container);
-            found.into_iter().for_each(|fault| match fault {
-                Fault::Wrong(why) => report.error(format!("{place}: {why}")),
-                Fault::Hidden(why) => report.warning(&format!("{place}: cannot be checked: {why}")),
-                Fault::Odd(why) => report.warning(&format!("{place}: {why}")),
+        if report.seen_errors.len() == before {
+            let faults = self.dry_run_start(process, check_entry, container);
+            faults.into_iter().for_each(|fault| match fault {
+                ContainerSetupProblem::Error(reason) => report.error(format!("{location}: {reason}")),
+                ContainerSetupProblem::Inaccessible(reason) => {
+                    report.warning(&format!("{location}: cannot be checked: {reason}"))
+                }
+                ContainerSetupProblem::Warning(reason) => report.warning(&format!("{location}: {reason}")),
             });
         }
     }
 
-    fn container(&mut self, entry: &ProcessEntry) -> &Result<Container, String> {
+    fn container(&mut self, entry: &ProcessEntry) -> &Result<LithosContainerConfig, String> {
         let key = (entry.image.clone(), entry.config.clone());
         if !self.containers.contains_key(&key) {
-            let image = self.open(&entry.image);
+            let image = self.open_image(&entry.image);
             let container = image.and_then(|image| image::read_container(&image.root, &entry.config));
             self.containers.insert(key.clone(), container);
         }
@@ -402,47 +439,52 @@ impl Checker<'_> {
 
     /// Opens an image. The contents of a signed image are fully verified only the first time, and afterwards
     /// only its signature is checked.
-    fn open(&mut self, image: &str) -> Result<Image, String> {
-        let look = if self.images.insert(image.to_string()) {
-            Look::Everything
+    fn open_image(&mut self, image: &str) -> Result<OpenedImage, String> {
+        let verification = if self.images.insert(image.to_string()) {
+            ImageVerificationMode::Full
         } else {
-            Look::Signature
+            ImageVerificationMode::SignatureOnly
         };
-        image::open(self.master, self.sandbox, image, look)
+        image::open(self.master, self.sandbox, image, verification)
     }
 
     /// Plans the container as `lithos_knot` would, and returns the problems that its start would run into.
     /// Only instance 0 is checked, because all instances have the same problems.
-    fn start(&mut self, process: &str, entry: &ProcessEntry, container: Container) -> Vec<Fault> {
-        let wrong = |why: String| vec![Fault::Wrong(why)];
-        let image = match self.open(&entry.image) {
+    fn dry_run_start(
+        &mut self,
+        process: &str,
+        entry: &ProcessEntry,
+        container: LithosContainerConfig,
+    ) -> Vec<ContainerSetupProblem> {
+        let error = |reason: String| vec![ContainerSetupProblem::Error(reason)];
+        let image = match self.open_image(&entry.image) {
             Ok(image) => image,
-            Err(why) => return wrong(why),
+            Err(reason) => return error(reason),
         };
-        let loaded = Loaded {
-            name: explain::name(self.sandbox_name, process, entry, 0),
+        let loaded = LoadedContainerConfig {
+            name: explain::container_name(self.sandbox_name, process, entry, 0),
             master: self.master.clone(),
             sandbox: self.sandbox.clone(),
             container,
-            instance: Instance::of(entry, 0),
+            instance: InstanceConfig::from_entry(entry, 0),
             image,
-            origin: Origin::default(),
+            fingerprints: ContainerConfigFingerprints::default(),
         };
-        let design = match loaded.design(&[], None) {
-            Ok(design) => design,
-            Err(why) => return wrong(why),
+        let spec = match loaded.build_spec(&[], None) {
+            Ok(spec) => spec,
+            Err(reason) => return error(reason),
         };
         let has_files = !loaded.container.secret_files.is_empty();
         // Only root has access to the key that decrypts secrets.
         let secrets = if nix::unistd::geteuid().is_root() {
-            decrypted::open(&loaded).err()
+            decrypted::decrypt_all(&loaded).err()
         } else {
             None
         };
         let root = loaded.image.root;
-        let mut found = places::look(&design, root, &entry.image, has_files);
-        found.extend(secrets.map(Fault::Wrong));
-        found
+        let mut faults = places::check_container(&spec, root, &entry.image, has_files);
+        faults.extend(secrets.map(ContainerSetupProblem::Error));
+        faults
     }
 }
 

@@ -5,7 +5,7 @@ use std::path::{Component, Path, PathBuf};
 
 /// An image directory and the images in it that are in use. Several sandboxes may share one directory.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Area {
+pub struct ImageDirUsage {
     /// The canonical path of the directory.
     pub dir: PathBuf,
     /// Number of path components in an image name (`image-dir-levels`).
@@ -19,7 +19,7 @@ pub struct Area {
     /// Images in use, as paths relative to `dir`.
     pub used: BTreeSet<PathBuf>,
     /// Errors that make it impossible to determine which images are in use.
-    pub trouble: Vec<String>,
+    pub errors: Vec<String>,
     /// Messages about missing processes files or deployment histories, as in a sandbox that has never run
     /// anything.
     pub missing: Vec<String>,
@@ -27,19 +27,19 @@ pub struct Area {
     pub unneeded_logs: Vec<PathBuf>,
 }
 
-impl Area {
+impl ImageDirUsage {
     /// Returns `true` if the directory may be cleaned, or `false` if `auto-clean` is off.
     ///
     /// Set `has_explicit_names` if the caller names the images to delete. Such a caller tracks their history
     /// itself, so missing files are ignored.
     ///
     /// Returns the reason as an error if the directory must be skipped.
-    pub fn usable(&self, is_named: bool) -> Result<bool, String> {
-        let doubts: Vec<&str> = self
+    pub fn should_clean(&self, has_explicit_names: bool) -> Result<bool, String> {
+        let problems: Vec<&str> = self
             .missing
             .iter()
-            .filter(|_| !is_named)
-            .chain(&self.trouble)
+            .filter(|_| !has_explicit_names)
+            .chain(&self.errors)
             .map(String::as_str)
             .collect();
         if self.auto_clean.len() > 1 {
@@ -50,16 +50,16 @@ impl Area {
         } else if self.all_levels.len() > 1 {
             Err("the sandboxes that share this image-dir have different image-dir-levels values; set the same \
              value in all of them".to_string())
-        } else if !doubts.is_empty() {
-            Err(doubts.join("; "))
+        } else if !problems.is_empty() {
+            Err(problems.join("; "))
         } else {
             Ok(true)
         }
     }
 
     /// Marks `image` as in use. The name is normalized first.
-    pub fn add(&mut self, image: &str) {
-        self.used.insert(normal(Path::new(image)));
+    pub fn mark_used(&mut self, image: &str) {
+        self.used.insert(normalize_name(Path::new(image)));
     }
 
     /// Returns `true` if `dir` is a used image, contains one, or is inside one.
@@ -69,12 +69,12 @@ impl Area {
 }
 
 /// Returns `true` if the two paths are equal or one contains the other.
-pub fn overlaps(one: &Path, other: &Path) -> bool {
-    one.starts_with(other) || other.starts_with(one)
+pub fn overlaps(first: &Path, other: &Path) -> bool {
+    first.starts_with(other) || other.starts_with(first)
 }
 
 /// Removes the root, `.` and `..` components from `path`.
-pub fn normal(path: &Path) -> PathBuf {
+pub fn normalize_name(path: &Path) -> PathBuf {
     path.components()
         .filter(|c| matches!(c, Component::Normal(_)))
         .collect()
@@ -86,9 +86,9 @@ mod tests {
 
     #[test]
     fn names_are_compared_by_component() {
-        let mut area = Area::default();
-        area.add("./a//b/");
-        area.add("img.v1");
+        let mut image_dir = ImageDirUsage::default();
+        image_dir.mark_used("./a//b/");
+        image_dir.mark_used("img.v1");
         for (dir, used) in [
             ("a/b", true),
             ("a", true),
@@ -97,25 +97,25 @@ mod tests {
             ("img.v10", false),
             ("b", false),
         ] {
-            assert_eq!(area.uses(Path::new(dir)), used, "{dir}");
+            assert_eq!(image_dir.uses(Path::new(dir)), used, "{dir}");
         }
     }
 
     #[test]
-    fn disagreement_protects() {
-        let area = |clean: &[bool], levels: &[usize]| Area {
+    fn conflicting_settings_and_errors_prevent_cleaning() {
+        let image_dir = |clean: &[bool], levels: &[usize]| ImageDirUsage {
             auto_clean: clean.iter().copied().collect(),
             all_levels: levels.iter().copied().collect(),
-            ..Area::default()
+            ..ImageDirUsage::default()
         };
-        assert_eq!(area(&[true], &[1]).usable(false), Ok(true));
-        assert_eq!(area(&[false], &[1]).usable(false), Ok(false));
-        assert!(area(&[true, false], &[1]).usable(false).is_err());
-        assert!(area(&[true], &[1, 2]).usable(false).is_err());
-        let doubt = Area {
-            trouble: vec!["x".to_string()],
-            ..area(&[true], &[1])
+        assert_eq!(image_dir(&[true], &[1]).should_clean(false), Ok(true));
+        assert_eq!(image_dir(&[false], &[1]).should_clean(false), Ok(false));
+        assert!(image_dir(&[true, false], &[1]).should_clean(false).is_err());
+        assert!(image_dir(&[true], &[1, 2]).should_clean(false).is_err());
+        let with_error = ImageDirUsage {
+            errors: vec!["x".to_string()],
+            ..image_dir(&[true], &[1])
         };
-        assert_eq!(doubt.usable(false), Err("x".to_string()));
+        assert_eq!(with_error.should_clean(false), Err("x".to_string()));
     }
 }

@@ -10,8 +10,8 @@ use nix::fcntl::OFlag;
 
 use crate::lithos::config::sandboxes::is_hidden_or_backup;
 use crate::lithos::image::disk;
-use crate::sys::fs::Kind;
-use crate::sys::path::Root;
+use crate::sys::fs::FileKind;
+use crate::sys::path::ConfinedRoot;
 
 /// Returns the directories that are exactly `levels` deep below `root`, sorted. If `files` is set, file
 /// system images at that depth are included too.
@@ -20,12 +20,17 @@ use crate::sys::path::Root;
 /// are skipped as well.
 ///
 /// Fails if a directory cannot be read. Subdirectories that disappear during the scan are ignored.
-pub fn list(root: &Root, levels: usize, files: bool, since: Option<SystemTime>) -> io::Result<Vec<PathBuf>> {
+pub fn list(
+    root: &ConfinedRoot,
+    levels: usize,
+    files: bool,
+    since: Option<SystemTime>,
+) -> io::Result<Vec<PathBuf>> {
     let mut found = vec![PathBuf::new()];
     for level in 1..=levels {
         let mut deeper = Vec::new();
         for dir in &found {
-            deeper.extend(below(root, dir, files && level == levels)?);
+            deeper.extend(list_children(root, dir, files && level == levels)?);
         }
         found = deeper;
     }
@@ -36,7 +41,7 @@ pub fn list(root: &Root, levels: usize, files: bool, since: Option<SystemTime>) 
     Ok(found)
 }
 
-fn below(root: &Root, dir: &Path, files: bool) -> io::Result<Vec<PathBuf>> {
+fn list_children(root: &ConfinedRoot, dir: &Path, files: bool) -> io::Result<Vec<PathBuf>> {
     let path = if dir.as_os_str().is_empty() {
         Path::new(".")
     } else {
@@ -48,22 +53,22 @@ fn below(root: &Root, dir: &Path, files: bool) -> io::Result<Vec<PathBuf>> {
     };
     let is_disk = |name: &OsStr| {
         root.open_read(dir.join(name))
-            .is_ok_and(|file| disk::kind(&file).is_some())
+            .is_ok_and(|file| disk::file_system_type(&file).is_some())
     };
     let images = entries.into_iter().filter(|e| {
-        let fits = e.kind == Kind::Dir || files && e.kind == Kind::File && is_disk(&e.name);
-        fits && is_meant(&e.name)
+        let has_image_type = e.kind == FileKind::Dir || files && e.kind == FileKind::File && is_disk(&e.name);
+        has_image_type && is_candidate_name(&e.name)
     });
     Ok(images.map(|e| dir.join(e.name)).collect())
 }
 
-fn is_meant(name: &OsStr) -> bool {
+fn is_candidate_name(name: &OsStr) -> bool {
     !is_hidden_or_backup(&name.to_string_lossy())
 }
 
 /// Returns `true` if `image` was created or modified after `since`. An image with unreadable metadata counts
 /// as recent, so that it is kept.
-fn is_recent(root: &Root, image: &Path, since: SystemTime) -> bool {
+fn is_recent(root: &ConfinedRoot, image: &Path, since: SystemTime) -> bool {
     let opened = root.open_with(image, OFlag::O_PATH | OFlag::O_NOFOLLOW, 0);
     let meta = opened.and_then(|fd| File::from(fd).metadata());
     meta.map_or(true, |meta| {
@@ -78,7 +83,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn only_directories_at_the_level() {
+    fn lists_only_images_at_configured_depth() {
         let top = std::env::temp_dir().join(format!("lithos-clean-{}", std::process::id()));
         for dir in ["a/x", "a/.y", "b.bak/x", ".c/x", "d"] {
             std::fs::create_dir_all(top.join(dir)).unwrap();
@@ -86,7 +91,7 @@ mod tests {
         std::fs::write(top.join("file"), "").unwrap();
         std::fs::write(top.join("disk"), "hsqs").unwrap();
         std::os::unix::fs::symlink("a", top.join("link")).unwrap();
-        let root = Root::open(&top).unwrap();
+        let root = ConfinedRoot::open(&top).unwrap();
         let names = |levels, since| -> Vec<String> {
             let found = list(&root, levels, false, since).unwrap();
             found.into_iter().map(|p| p.display().to_string()).collect()

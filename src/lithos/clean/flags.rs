@@ -1,12 +1,12 @@
 //! Command-line options of `lithos_clean`.
 
-use crate::cli::{Flag, Manual, Tool};
+use crate::cli::{CliDefinition, CliOption, ManPageContent};
 use crate::lithos::options;
 
 /// A command-line option of `lithos_clean`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs)]
-pub enum Opt {
+pub enum LithosCleanFlag {
     Master,
     Used,
     Unused,
@@ -20,62 +20,66 @@ pub enum Opt {
     Verbose,
 }
 
-const FLAGS: &[Flag<Opt>] = &[
-    options::config(Opt::Master),
-    Flag::new(
-        Opt::Used,
+const FLAGS: &[CliOption<LithosCleanFlag>] = &[
+    options::config(LithosCleanFlag::Master),
+    CliOption::new(
+        LithosCleanFlag::Used,
         &["--used"],
         "List the images that are in use (default)",
     ),
-    Flag::new(Opt::Unused, &["--unused"], "List the images that are not in use"),
-    Flag::new(
-        Opt::Delete,
+    CliOption::new(
+        LithosCleanFlag::Unused,
+        &["--unused"],
+        "List the images that are not in use",
+    ),
+    CliOption::new(
+        LithosCleanFlag::Delete,
         &["--delete-unused"],
         "Delete the images that --unused lists",
     ),
-    Flag::new(
-        Opt::Days,
+    CliOption::new(
+        LithosCleanFlag::Days,
         &["-D", "--history-days"],
         "Keep the versions that were active within the last DAYS days",
     )
     .takes("DAYS"),
-    Flag::new(
-        Opt::Min,
+    CliOption::new(
+        LithosCleanFlag::Min,
         &["--vmin", "--versions-min"],
         "Keep at least NUM versions, regardless of their age (default: 0)",
     )
     .takes("NUM"),
-    Flag::new(
-        Opt::Max,
+    CliOption::new(
+        LithosCleanFlag::Max,
         &["--vmax", "--versions-max"],
         "Keep at most NUM versions, regardless of their age (default: 1000)",
     )
     .takes("NUM"),
-    Flag::new(
-        Opt::Recent,
+    CliOption::new(
+        LithosCleanFlag::Recent,
         &["--keep-recent"],
         "Keep directories that were created or modified within this period, such as 1h or 2days",
     )
     .takes("DELTA"),
-    Flag::new(
-        Opt::Only,
+    CliOption::new(
+        LithosCleanFlag::Only,
         &["--only"],
         "Consider only the image with this name; can be repeated",
     )
     .takes("NAME"),
-    Flag::new(
-        Opt::Logs,
+    CliOption::new(
+        LithosCleanFlag::Logs,
         &["--clean-logs"],
         "Also list or delete rotated history files that contain no kept version",
     ),
-    options::verbose(Opt::Verbose, "Print each deletion with a timestamp"),
+    options::verbose(LithosCleanFlag::Verbose, "Print each deletion with a timestamp"),
 ];
 
 /// Command-line definition and manual page of `lithos_clean`.
-pub const TOOL: Tool<Opt> = Tool {
+pub const TOOL: CliDefinition<LithosCleanFlag> = CliDefinition {
     flags: FLAGS,
-    values: options::VALUES,
-    manual: Manual {
+    value_completions: options::VALUE_COMPLETIONS,
+    manual: ManPageContent {
         section: 8,
         description: &[
             "An image is in use if a current processes file refers to it, if a running container uses it, or \
@@ -101,5 +105,5 @@ pub const TOOL: Tool<Opt> = Tool {
         )],
         see_also: &["lithos_tree(8)", "lithos_switch(8)"],
     },
-    ..Tool::new("lithos_clean", "lists and deletes images that are no longer used")
+    ..CliDefinition::new("lithos_clean", "lists and deletes images that are no longer used")
 };

@@ -14,85 +14,94 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use self::area::Area;
-use self::flags::{Opt, TOOL};
-use self::held::Held;
-use self::retention::Rules;
-use crate::cli::output::{complain, print};
-use crate::cli::Parsed;
+use self::area::ImageDirUsage;
+use self::flags::{LithosCleanFlag, TOOL};
+use self::held::CleanupProtectedPaths;
+use self::retention::ImageRetentionPolicy;
+use crate::cli::output::{print, print_stderr};
+use crate::cli::ParsedArgs;
 use crate::config::duration;
 use crate::lithos::config::master;
-use crate::sys::calendar::Date;
-use crate::sys::path::Root;
+use crate::sys::calendar::UtcDateTime;
+use crate::sys::path::ConfinedRoot;
 
 /// Temporary name of an image while it is being deleted.
-const DOOMED: &str = ".deleting";
+const PENDING_DELETE_NAME: &str = ".deleting";
 
 /// The operation selected on the command line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Action {
-    Used,
-    Unused,
+enum ImageCleanupAction {
+    ListUsed,
+    ListUnused,
     Delete,
 }
 
 /// Parsed command line of `lithos_clean`.
-struct Options {
+struct ImageCleanupOptions {
     master: String,
-    action: Action,
-    rules: Rules,
+    action: ImageCleanupAction,
+    rules: ImageRetentionPolicy,
     /// Images created or modified within this period are kept (`--keep-recent`).
-    recent: Option<Duration>,
+    keep_recent: Option<Duration>,
     /// Image names to restrict the operation to (`--only`). Empty means all images.
     only: Vec<PathBuf>,
-    logs: bool,
+    clean_logs: bool,
     verbose: bool,
 }
 
 /// Runs `lithos_clean` and returns its exit code.
 pub fn main() -> i32 {
-    TOOL.run(|parsed| match options(&parsed) {
+    TOOL.run(|parsed| match parse_options(&parsed) {
         Ok(options) => run(&options),
-        Err(message) => Ok(TOOL.wrong(&message)),
+        Err(message) => Ok(TOOL.usage_error(&message)),
     })
 }
 
-fn options(parsed: &Parsed<Opt>) -> Result<Options, String> {
+fn parse_options(parsed: &ParsedArgs<LithosCleanFlag>) -> Result<ImageCleanupOptions, String> {
     let actions = [
-        (Opt::Used, Action::Used),
-        (Opt::Unused, Action::Unused),
-        (Opt::Delete, Action::Delete),
+        (LithosCleanFlag::Used, ImageCleanupAction::ListUsed),
+        (LithosCleanFlag::Unused, ImageCleanupAction::ListUnused),
+        (LithosCleanFlag::Delete, ImageCleanupAction::Delete),
     ];
-    let mut given = actions.into_iter().filter(|(key, _)| parsed.has(*key));
-    let action = given.next().map_or(Action::Used, |(_, action)| action);
-    if given.next().is_some() {
+    let mut selected = actions.into_iter().filter(|(key, _)| parsed.has(*key));
+    let action = selected
+        .next()
+        .map_or(ImageCleanupAction::ListUsed, |(_, action)| action);
+    if selected.next().is_some() {
         return Err("only one of --used, --unused and --delete-unused can be given".to_string());
     }
-    let recent = parsed.last(Opt::Recent).map(duration::parse).transpose();
+    let recent = parsed
+        .last(LithosCleanFlag::Recent)
+        .map(duration::parse)
+        .transpose();
     let recent = recent.map_err(|e| format!("--keep-recent: {e}"))?;
-    Ok(Options {
+    Ok(ImageCleanupOptions {
         master: parsed
-            .last(Opt::Master)
+            .last(LithosCleanFlag::Master)
             .unwrap_or(master::DEFAULT_PATH)
             .to_string(),
         action,
-        rules: Rules {
-            days: number(parsed, Opt::Days, "--history-days")?,
-            min: number(parsed, Opt::Min, "--versions-min")?.unwrap_or(0),
-            max: number(parsed, Opt::Max, "--versions-max")?.unwrap_or(1000),
+        rules: ImageRetentionPolicy {
+            days: parse_number(parsed, LithosCleanFlag::Days, "--history-days")?,
+            min: parse_number(parsed, LithosCleanFlag::Min, "--versions-min")?.unwrap_or(0),
+            max: parse_number(parsed, LithosCleanFlag::Max, "--versions-max")?.unwrap_or(1000),
         },
-        recent,
+        keep_recent: recent,
         only: parsed
-            .values(Opt::Only)
+            .values(LithosCleanFlag::Only)
             .iter()
-            .map(|name| area::normal(name.as_ref()))
+            .map(|name| area::normalize_name(name.as_ref()))
             .collect(),
-        logs: parsed.has(Opt::Logs),
-        verbose: parsed.has(Opt::Verbose),
+        clean_logs: parsed.has(LithosCleanFlag::Logs),
+        verbose: parsed.has(LithosCleanFlag::Verbose),
     })
 }
 
-fn number(parsed: &Parsed<Opt>, key: Opt, name: &str) -> Result<Option<u32>, String> {
+fn parse_number(
+    parsed: &ParsedArgs<LithosCleanFlag>,
+    key: LithosCleanFlag,
+    name: &str,
+) -> Result<Option<u32>, String> {
     let parse = |text: &str| {
         text.parse()
             .map_err(|_| format!("{name} {text}: expected a number"))
@@ -102,18 +111,18 @@ fn number(parsed: &Parsed<Opt>, key: Opt, name: &str) -> Result<Option<u32>, Str
 
 /// Processes every image directory and returns the exit code: 0 on success, 1 if a directory was skipped
 /// because of an error, and 2 if a directory could not be listed or cleaned.
-fn run(options: &Options) -> Result<i32, String> {
-    let (areas, held) = gather::areas(Path::new(&options.master), Some(&options.rules))?;
+fn run(options: &ImageCleanupOptions) -> Result<i32, String> {
+    let (image_dirs, protected) = gather::scan_image_dirs(Path::new(&options.master), Some(&options.rules))?;
     let mut exit = 0;
-    let is_meant = |area: &&Area| {
-        options.only.is_empty() || options.only.iter().any(|name| area.dir.join(name).exists())
+    let is_selected = |image_dir: &&ImageDirUsage| {
+        options.only.is_empty() || options.only.iter().any(|name| image_dir.dir.join(name).exists())
     };
-    for area in areas.iter().filter(is_meant) {
-        exit = exit.max(match area.usable(!options.only.is_empty()) {
-            Ok(true) => clean(options, area, &held),
+    for image_dir in image_dirs.iter().filter(is_selected) {
+        exit = exit.max(match image_dir.should_clean(!options.only.is_empty()) {
+            Ok(true) => clean(options, image_dir, &protected),
             Ok(false) => 0,
-            Err(why) => {
-                complain(&format!("skipping {:?}: {why}\n", area.dir));
+            Err(reason) => {
+                print_stderr(&format!("skipping {:?}: {reason}\n", image_dir.dir));
                 1
             }
         });
@@ -121,59 +130,76 @@ fn run(options: &Options) -> Result<i32, String> {
     Ok(exit)
 }
 
-fn clean(options: &Options, area: &Area, held: &Held) -> i32 {
-    let done = match options.action {
-        Action::Used => area.used.iter().try_for_each(|image| show(&area.dir.join(image))),
-        Action::Unused | Action::Delete => unused(options, area, held),
+fn clean(options: &ImageCleanupOptions, image_dir: &ImageDirUsage, protected: &CleanupProtectedPaths) -> i32 {
+    let result = match options.action {
+        ImageCleanupAction::ListUsed => image_dir
+            .used
+            .iter()
+            .try_for_each(|image| print_path(&image_dir.dir.join(image))),
+        ImageCleanupAction::ListUnused | ImageCleanupAction::Delete => {
+            list_or_delete_unused(options, image_dir, protected)
+        }
     };
-    match done.and_then(|()| logs(options, area)) {
+    match result.and_then(|()| list_or_delete_logs(options, image_dir)) {
         Ok(()) => 0,
         Err(e) => {
-            complain(&format!("{:?}: {e}\n", area.dir));
+            print_stderr(&format!("{:?}: {e}\n", image_dir.dir));
             2
         }
     }
 }
 
-fn unused(options: &Options, area: &Area, held: &Held) -> Result<(), String> {
-    let root = Root::open(&area.dir)
+fn list_or_delete_unused(
+    options: &ImageCleanupOptions,
+    image_dir: &ImageDirUsage,
+    protected: &CleanupProtectedPaths,
+) -> Result<(), String> {
+    let root = ConfinedRoot::open(&image_dir.dir)
         .map_err(|e| format!("cannot open the directory: {e}; check image-dir in the sandbox file"))?;
-    let since = options.recent.and_then(|age| SystemTime::now().checked_sub(age));
-    let found = candidates::list(&root, area.levels, area.image_files, since).map_err(|e| {
+    let since = options
+        .keep_recent
+        .and_then(|age| SystemTime::now().checked_sub(age));
+    let images = candidates::list(&root, image_dir.levels, image_dir.image_files, since).map_err(|e| {
         format!(
             "cannot list the directory: {e}; check its permissions and image-dir-levels in the sandbox \
              file"
         )
     })?;
-    let is_free = |image: &&PathBuf| !area.uses(image) && !held.holds(&area.dir, image);
-    let is_meant = |image: &&PathBuf| options.only.is_empty() || options.only.contains(image);
-    for image in found.iter().filter(is_meant).filter(is_free) {
+    let is_unused = |image: &&PathBuf| !image_dir.uses(image) && !protected.protects(&image_dir.dir, image);
+    let is_selected = |image: &&PathBuf| options.only.is_empty() || options.only.contains(image);
+    for image in images.iter().filter(is_selected).filter(is_unused) {
         match options.action {
             // Deletion is slow, so an image may have come back into use since the initial scan.
-            Action::Delete if !is_free_now(options, area, image)? => {}
-            Action::Delete => {
-                delete(&root, area, image).map_err(|e| format!("cannot delete {image:?}: {e}"))?;
-                said(options, &area.dir.join(image))?;
+            ImageCleanupAction::Delete if !is_still_unused(options, image_dir, image)? => {}
+            ImageCleanupAction::Delete => {
+                delete(&root, image_dir, image).map_err(|e| format!("cannot delete {image:?}: {e}"))?;
+                report_deleted(options, &image_dir.dir.join(image))?;
             }
-            _ => show(&area.dir.join(image))?,
+            _ => print_path(&image_dir.dir.join(image))?,
         }
     }
     Ok(())
 }
 
-fn is_free_now(options: &Options, area: &Area, image: &Path) -> Result<bool, String> {
-    let (areas, held) = gather::areas(Path::new(&options.master), None)?;
-    let now = areas.iter().find(|now| now.dir == area.dir);
-    let is_free = |now: &Area| now.usable(!options.only.is_empty()) == Ok(true) && !now.uses(image);
-    Ok(now.is_some_and(is_free) && !held.holds(&area.dir, image))
+fn is_still_unused(
+    options: &ImageCleanupOptions,
+    image_dir: &ImageDirUsage,
+    image: &Path,
+) -> Result<bool, String> {
+    let (image_dirs, protected) = gather::scan_image_dirs(Path::new(&options.master), None)?;
+    let current = image_dirs.iter().find(|current| current.dir == image_dir.dir);
+    let is_unused = |current: &ImageDirUsage| {
+        current.should_clean(!options.only.is_empty()) == Ok(true) && !current.uses(image)
+    };
+    Ok(current.is_some_and(is_unused) && !protected.protects(&image_dir.dir, image))
 }
 
 /// Deletes an image and its signature. The signature is deleted first, because a later run would not find a
 /// signature without its image.
-fn delete(root: &Root, area: &Area, image: &Path) -> io::Result<()> {
+fn delete(root: &ConfinedRoot, image_dir: &ImageDirUsage, image: &Path) -> io::Result<()> {
     let mut signature = image.as_os_str().to_os_string();
     signature.push(".sig");
-    if !area.uses(Path::new(&signature)) {
+    if !image_dir.uses(Path::new(&signature)) {
         match root.unlink(&signature) {
             Err(e) if !matches!(e.kind(), ErrorKind::NotFound | ErrorKind::IsADirectory) => return Err(e),
             _ => {}
@@ -181,48 +207,53 @@ fn delete(root: &Root, area: &Area, image: &Path) -> io::Result<()> {
     }
     // Rename the image first, so that a killed process never leaves a partial image under the original name.
     // The next deletion removes any leftovers.
-    let removed = match root.remove_all(DOOMED).and_then(|()| root.rename(image, DOOMED)) {
-        Ok(()) => root.remove_all(DOOMED),
+    let removed = match root
+        .remove_all(PENDING_DELETE_NAME)
+        .and_then(|()| root.rename(image, PENDING_DELETE_NAME))
+    {
+        Ok(()) => root.remove_all(PENDING_DELETE_NAME),
         Err(_) => root.remove_all(image),
     };
     // A concurrent run, such as one started by image distribution, may be deleting the same image.
     match removed {
-        Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::DirectoryNotEmpty) => {
-            area.dir.join(image).symlink_metadata().map_or(Ok(()), |_| Err(e))
-        }
+        Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::DirectoryNotEmpty) => image_dir
+            .dir
+            .join(image)
+            .symlink_metadata()
+            .map_or(Ok(()), |_| Err(e)),
         removed => removed,
     }
 }
 
 /// Lists or deletes the rotated history files that contain no retained version.
-fn logs(options: &Options, area: &Area) -> Result<(), String> {
-    if !options.logs || options.action == Action::Used {
+fn list_or_delete_logs(options: &ImageCleanupOptions, image_dir: &ImageDirUsage) -> Result<(), String> {
+    if !options.clean_logs || options.action == ImageCleanupAction::ListUsed {
         return Ok(());
     }
-    for log in &area.unneeded_logs {
+    for log in &image_dir.unneeded_logs {
         match options.action {
-            Action::Delete => match std::fs::remove_file(log) {
+            ImageCleanupAction::Delete => match std::fs::remove_file(log) {
                 Err(e) if e.kind() == ErrorKind::NotFound => {}
                 Err(e) => return Err(format!("cannot delete {log:?}: {e}")),
-                Ok(()) => said(options, log)?,
+                Ok(()) => report_deleted(options, log)?,
             },
-            _ => show(log)?,
+            _ => print_path(log)?,
         }
     }
     Ok(())
 }
 
-fn said(options: &Options, path: &Path) -> Result<(), String> {
+fn report_deleted(options: &ImageCleanupOptions, path: &Path) -> Result<(), String> {
     match options.verbose {
-        true => line(&format!("{} Deleted {path:?}\n", Date::now())),
+        true => print_line(&format!("{} Deleted {path:?}\n", UtcDateTime::now())),
         false => Ok(()),
     }
 }
 
-fn show(path: &Path) -> Result<(), String> {
-    line(&format!("{path:?}\n"))
+fn print_path(path: &Path) -> Result<(), String> {
+    print_line(&format!("{path:?}\n"))
 }
 
-fn line(text: &str) -> Result<(), String> {
+fn print_line(text: &str) -> Result<(), String> {
     print(text).map_err(|e| format!("cannot write to stdout: {e}"))
 }

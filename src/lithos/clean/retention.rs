@@ -5,13 +5,13 @@
 
 use std::collections::BTreeSet;
 
-use crate::lithos::history::{Found, History};
+use crate::lithos::history::{DeploymentHistory, HistoryLineContent};
 
-const DAY: i64 = 86_400;
+const SECONDS_PER_DAY: i64 = 86_400;
 
 /// Policy for keeping the images of earlier versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Rules {
+pub struct ImageRetentionPolicy {
     /// Keep versions that were active within this many days.
     pub days: Option<u32>,
     /// Minimum number of versions to keep.
@@ -22,7 +22,7 @@ pub struct Rules {
 
 /// The result of applying a retention policy to a deployment history.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Kept {
+pub struct RetainedVersions {
     /// Names of the images that the retained versions use.
     pub images: BTreeSet<String>,
     /// Rotation number of the oldest history file that contains a retained version.
@@ -33,59 +33,66 @@ pub struct Kept {
 ///
 /// If a record that would be kept is corrupt, returns its file's rotation number and its line number as the
 /// error.
-pub fn select(history: &History, rules: &Rules, now: i64) -> Result<Kept, (u32, usize)> {
-    let mut kept = Kept::default();
+pub fn select(
+    history: &DeploymentHistory,
+    rules: &ImageRetentionPolicy,
+    now: i64,
+) -> Result<RetainedVersions, (u32, usize)> {
+    let mut retained = RetainedVersions::default();
     // A version is active until the next version starts. Corrupt records are skipped, so the start of the
     // next valid record counts.
     let mut end = None;
     for (position, record) in (0u32..).zip(history.records.iter().rev()) {
-        let since = rules.days.map(|days| now - i64::from(days) * DAY);
+        let since = rules.days.map(|days| now - i64::from(days) * SECONDS_PER_DAY);
         let recent = since.is_some_and(|since| end.is_none_or(|end| end > since));
-        let wanted = (position == 0 || position < rules.min || recent) && position < rules.max;
-        match &record.found {
-            Found::Damaged(line) if wanted => return Err((record.file, *line)),
-            Found::Version(_, images) if wanted => {
-                kept.images.extend(images.iter().cloned());
-                kept.oldest_file = kept.oldest_file.max(record.file);
+        let should_keep = (position == 0 || position < rules.min || recent) && position < rules.max;
+        match &record.content {
+            HistoryLineContent::Corrupt(line) if should_keep => return Err((record.file, *line)),
+            HistoryLineContent::Version(_, images) if should_keep => {
+                retained.images.extend(images.iter().cloned());
+                retained.oldest_file = retained.oldest_file.max(record.file);
             }
             _ => {}
         }
-        if let Found::Version(begin, _) = record.found {
+        if let HistoryLineContent::Version(begin, _) = record.content {
             end = Some(begin);
         }
     }
-    Ok(kept)
+    Ok(retained)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lithos::history::Record;
+    use crate::lithos::history::DeploymentHistoryRecord;
 
-    const NOW: i64 = 100 * DAY;
+    const NOW: i64 = 100 * SECONDS_PER_DAY;
 
-    fn version(file: u32, days_ago: i64, image: &str) -> Record {
-        Record {
+    fn version(file: u32, days_ago: i64, image: &str) -> DeploymentHistoryRecord {
+        DeploymentHistoryRecord {
             file,
-            found: Found::Version(NOW - days_ago * DAY, BTreeSet::from([image.to_string()])),
+            content: HistoryLineContent::Version(
+                NOW - days_ago * SECONDS_PER_DAY,
+                BTreeSet::from([image.to_string()]),
+            ),
         }
     }
 
-    fn history(records: Vec<Record>) -> History {
-        History {
+    fn history(records: Vec<DeploymentHistoryRecord>) -> DeploymentHistory {
+        DeploymentHistory {
             records,
             files: Vec::new(),
         }
     }
 
-    fn images(records: &[Record], days: Option<u32>, min: u32, max: u32) -> Vec<String> {
-        let rules = Rules { days, min, max };
-        let kept = select(&history(records.to_vec()), &rules, NOW).unwrap();
-        kept.images.into_iter().collect()
+    fn images(records: &[DeploymentHistoryRecord], days: Option<u32>, min: u32, max: u32) -> Vec<String> {
+        let rules = ImageRetentionPolicy { days, min, max };
+        let retained = select(&history(records.to_vec()), &rules, NOW).unwrap();
+        retained.images.into_iter().collect()
     }
 
     #[test]
-    fn the_rule() {
+    fn applies_days_min_and_max() {
         let all = [
             version(1, 90, "a"),
             version(1, 30, "b"),
@@ -104,10 +111,10 @@ mod tests {
     }
 
     #[test]
-    fn rotated_files_with_kept_versions_are_known() {
+    fn reports_oldest_file_with_retained_version() {
         let all = history(vec![version(2, 90, "a"), version(1, 30, "b"), version(0, 1, "d")]);
         let oldest = |days| {
-            let rules = Rules {
+            let rules = ImageRetentionPolicy {
                 days,
                 min: 0,
                 max: 1000,
@@ -118,10 +125,10 @@ mod tests {
     }
 
     #[test]
-    fn damaged_lines_count_only_where_they_would_be_kept() {
-        let damaged = Record {
+    fn corrupt_line_fails_only_if_it_would_be_retained() {
+        let damaged = DeploymentHistoryRecord {
             file: 1,
-            found: Found::Damaged(7),
+            content: HistoryLineContent::Corrupt(7),
         };
         let all = history(vec![
             version(1, 90, "a"),
@@ -130,7 +137,7 @@ mod tests {
             version(0, 1, "d"),
         ]);
         let run = |days| {
-            let rules = Rules {
+            let rules = ImageRetentionPolicy {
                 days: Some(days),
                 min: 0,
                 max: 1000,
@@ -140,7 +147,7 @@ mod tests {
         assert!(run(2).is_ok());
         assert_eq!(run(40), Err((1, 7)));
         let last = history(vec![version(0, 1, "d"), damaged]);
-        let rules = Rules {
+        let rules = ImageRetentionPolicy {
             days: None,
             min: 0,
             max: 1,

@@ -1,12 +1,14 @@
 //! Command-line options of `lithos_cmd`. Option parsing stops at the first positional argument, so that later
 //! options go to the command.
 
-use crate::cli::{Arity, Flag, Manual, Offer, Positional, Tool};
+use crate::cli::{
+    CliDefinition, CliOption, CompletionSource, ManPageContent, PositionalArg, PositionalArity,
+};
 use crate::lithos::options;
 
 /// A command-line option of `lithos_cmd`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Opt {
+pub enum LithosCmdFlag {
     /// `--master`
     Master,
     /// `--image`
@@ -18,37 +20,37 @@ pub enum Opt {
 }
 
 /// Command-line definition and manual page of `lithos_cmd`.
-pub const TOOL: Tool<Opt> = Tool {
+pub const TOOL: CliDefinition<LithosCmdFlag> = CliDefinition {
     flags: &[
-        options::master(Opt::Master),
-        Flag::new(
-            Opt::Image,
+        options::master(LithosCmdFlag::Master),
+        CliOption::new(
+            LithosCmdFlag::Image,
             &["--image"],
             "Run /config/NAME.yaml from this image, without an entry in the processes file. \
              `current` is the image that the sandbox runs on this node",
         )
         .takes("IMAGE"),
-        options::log_stderr(Opt::LogStderr),
-        options::log_level(Opt::LogLevel),
+        options::log_stderr(LithosCmdFlag::LogStderr),
+        options::log_level(LithosCmdFlag::LogLevel),
     ],
     positionals: &[
         options::sandbox("Name of the sandbox"),
-        Positional {
+        PositionalArg {
             name: "name",
-            arity: Arity::Required,
+            arity: PositionalArity::Required,
             help: "Name of an entry with kind: Command in the processes file",
-            offer: Offer::Nothing,
+            completion: CompletionSource::Nothing,
         },
-        Positional {
+        PositionalArg {
             name: "args",
-            arity: Arity::Rest,
+            arity: PositionalArity::Rest,
             help: "Additional arguments for the program",
-            offer: Offer::Nothing,
+            completion: CompletionSource::Nothing,
         },
     ],
-    stops: true,
-    values: options::VALUES,
-    manual: Manual {
+    stop_at_first_positional: true,
+    value_completions: options::VALUE_COMPLETIONS,
+    manual: ManPageContent {
         section: 8,
         description: &[
             "Runs a one-off command of a sandbox in a new container, with standard input attached. Output \
@@ -69,5 +71,5 @@ pub const TOOL: Tool<Opt> = Tool {
         )],
         see_also: &["lithos_tree(8)", "lithos_check(8)", "lithos_knot(8)"],
     },
-    ..Tool::new("lithos_cmd", "runs a one-off command in a sandbox")
+    ..CliDefinition::new("lithos_cmd", "runs a one-off command in a sandbox")
 };

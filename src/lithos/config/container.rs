@@ -8,32 +8,32 @@ use serde::de::{Deserialize, DeserializeOwned, Deserializer, Error};
 use serde_derive::Deserialize;
 
 use super::ids::ID;
-use super::{with_other_name, IdMap, IoCeilings, Level, CEILING, SIZE};
-use crate::config::keys::{defaults, keys, Typed};
-use crate::config::schema::{KeyRule, ABSOLUTE, MODE, RELATIVE};
-use crate::config::{Default, Key, Kind, Structure};
+use super::{with_alias, IdMappingConfig, IoLimitsByPath, LithosConfigFile, POSITIVE_LIMIT, SIZE};
+use crate::config::keys::{defaults, keys, HasConfigSchema};
+use crate::config::schema::{MapKeyConstraint, ABSOLUTE, MODE, RELATIVE};
+use crate::config::{KeyDefault, KeySchema, StructSchema, ValueSchema};
 
-const TEXT: Kind = Kind::Text;
-const ANYTHING: Kind = Kind::Anything;
+const TEXT: ValueSchema = ValueSchema::Text;
+const ANYTHING: ValueSchema = ValueSchema::Anything;
 /// Schema for a map from a name to one encrypted secret or a list of them. The first one that decrypts is
 /// used.
-const SECRETS: Kind = Kind::Map(KeyRule::Any, &Kind::ShellOrCommand);
+const SECRETS: ValueSchema = ValueSchema::Map(MapKeyConstraint::Any, &ValueSchema::ShellOrCommand);
 /// Schema for whole seconds, from one second to one day.
-const SOME_SECONDS: Kind = Kind::Integer { min: 1, max: 86_400 };
+const WHOLE_SECONDS: ValueSchema = ValueSchema::Integer { min: 1, max: 86_400 };
 /// Schema for fractional seconds, up to one day. The parsed value is in milliseconds.
-const FRACTIONS: Kind = Kind::Seconds { max: 86_400 };
-const CPU_SHARES: Kind = Kind::Integer { min: 2, max: 262_144 };
-const IO_WEIGHT: Kind = Kind::Integer { min: 1, max: 10_000 };
-const EXIT_CODES: Kind = Kind::List(&Kind::Integer { min: 0, max: 255 });
-const DESCRIPTOR: Kind = Kind::Integer { min: 0, max: 65_535 };
-const DIGITS: Kind = Kind::Digits;
-const PERCENT: Kind = Kind::Integer { min: 0, max: 100 };
-const FAILURES: Kind = Kind::Integer { min: 1, max: 1000 };
-const ACTIVATION: Kind = Kind::Choice(&["systemd"]);
+const FRACTIONAL_SECONDS: ValueSchema = ValueSchema::Seconds { max: 86_400 };
+const CPU_SHARES: ValueSchema = ValueSchema::Integer { min: 2, max: 262_144 };
+const IO_WEIGHT: ValueSchema = ValueSchema::Integer { min: 1, max: 10_000 };
+const EXIT_CODES: ValueSchema = ValueSchema::List(&ValueSchema::Integer { min: 0, max: 255 });
+const DESCRIPTOR: ValueSchema = ValueSchema::Integer { min: 0, max: 65_535 };
+const DIGITS: ValueSchema = ValueSchema::Digits;
+const PERCENT: ValueSchema = ValueSchema::Integer { min: 0, max: 100 };
+const FAILURES: ValueSchema = ValueSchema::Integer { min: 1, max: 1000 };
+const ACTIVATION: ValueSchema = ValueSchema::Choice(&["systemd"]);
 
 keys! {
     /// A container file, which is stored in the image and describes how to run one program.
-    pub struct Container {
+    pub struct LithosContainerConfig {
         /// Absolute path of the program to run. It is also passed as `argv[0]`.
         executable: String,
         /// Command-line arguments for the program.
@@ -47,42 +47,42 @@ keys! {
         /// Group ID of the process inside the container. Defaults to the sandbox's `default-group`.
         group_id: Option<u32> as ID,
         /// Whether the processes file may run this container as a daemon, as a command, or as either.
-        kind: Role,
+        kind: ContainerRunMode,
         /// Connects a command to the standard input and output of its caller.
         interactive: bool,
         /// File inside the container that receives stdout and stderr. By default they go to the output log.
         stdout_stderr_file: Option<PathBuf> as ABSOLUTE,
         /// Arbitrary data for other tools. lithos ignores it.
         #[serde(default)]
-        metadata: () as ANYTHING = Default::Null,
+        metadata: () as ANYTHING = KeyDefault::Null,
         /// Template variables that can be used as `@{name}`, and their types.
-        variables: BTreeMap<String, VariableType>,
+        variables: BTreeMap<String, TemplateVariableType>,
         /// Listening sockets that lithos opens and passes to the process, by port.
-        tcp_ports: BTreeMap<String, TcpPort>,
+        tcp_ports: BTreeMap<String, TcpPortConfig>,
         /// Volumes to mount, by mount point.
-        volumes: BTreeMap<PathBuf, Volume>,
+        volumes: BTreeMap<PathBuf, LithosVolumeConfig>,
         /// How `/etc/resolv.conf` is generated.
         #[serde(deserialize_with = "or_defaults")]
-        resolv_conf: ResolvConf = Default::Map,
+        resolv_conf: ResolvConfOptions = KeyDefault::Map,
         /// How `/etc/hosts` is generated.
         #[serde(deserialize_with = "or_defaults")]
-        hosts_file: HostsFile = Default::Map,
+        hosts_file: HostsFileOptions = KeyDefault::Map,
         /// Hard memory limit, in bytes.
         memory_limit: u64 as SIZE = i64::MAX,
         /// Memory usage above which the container is throttled, in bytes.
-        memory_high: Option<u64> as CEILING,
+        memory_high: Option<u64> as POSITIVE_LIMIT,
         /// Swap allowed in addition to memory, in bytes. With `memory-limit`, the default is no swap.
         memory_swap: Option<u64> as SIZE,
         /// Relative CPU weight under contention, from 2 to 262144.
         cpu_shares: u64 as CPU_SHARES = 1024,
         /// Hard CPU limit, in percent of one core.
-        cpu_quota: Option<u64> as CEILING,
+        cpu_quota: Option<u64> as POSITIVE_LIMIT,
         /// Maximum number of processes.
-        pids_limit: Option<u64> as CEILING,
+        pids_limit: Option<u64> as POSITIVE_LIMIT,
         /// Relative disk I/O weight under contention, from 1 to 10000.
         io_weight: Option<u64> as IO_WEIGHT,
         /// Disk I/O limits for the disk that holds `/` (the image) or a volume. Uses the same keys as `max-io`.
-        io_limit: IoCeilings,
+        io_limit: IoLimitsByPath,
         /// Maximum number of open files per process. The default is a soft limit of 1024 and a hard limit of 524288.
         fileno_limit: Option<u64> as SIZE,
         /// Hostname of the container. Defaults to the host's name or, with `bridged-network`, to `web-0` for the container `web.0`.
@@ -93,47 +93,47 @@ keys! {
         /// piped to a handler on the host (see core(5)).
         core_limit: Option<u64> as SIZE,
         /// Minimum interval between two starts, in seconds.
-        restart_timeout: u64 as FRACTIONS = 1000,
+        restart_timeout: u64 as FRACTIONAL_SECONDS = 1000,
         /// Exponential backoff between restarts after failures.
         #[serde(deserialize_with = "or_defaults")]
-        restart_backoff: Backoff = Default::Map,
+        restart_backoff: RestartBackoffConfig = KeyDefault::Map,
         /// Restarts only the process and reuses its container.
         restart_process_only: bool,
         /// Exit codes that do not count as failures.
-        normal_exit_codes: Vec<u8> as EXIT_CODES = Default::List,
+        normal_exit_codes: Vec<u8> as EXIT_CODES = KeyDefault::List,
         /// Signal that stops the process: a name, with or without `SIG`, or a number.
         stop_signal: String = "TERM",
         /// Grace period between the stop signal and SIGKILL, in seconds.
-        kill_timeout: u64 as FRACTIONS = 5000,
+        kill_timeout: u64 as FRACTIONAL_SECONDS = 5000,
         /// Readiness check, which determines when the process has finished starting.
-        ready: Option<Ready>,
+        ready: Option<ReadinessCheckConfig>,
         /// Liveness check, which runs once the process is ready.
-        health: Option<Health>,
+        health: Option<LivenessCheckConfig>,
         /// Encrypted secrets to pass as environment variables.
-        #[serde(deserialize_with = "alternatives")]
+        #[serde(deserialize_with = "deserialize_secret_lists")]
         secret_environ: BTreeMap<String, Vec<String>> as SECRETS,
         /// File in the image that contains a mapping in the format of `secret-environ`.
         secret_environ_file: Option<PathBuf>,
         /// Encrypted secrets to provide as files at `/run/secrets/NAME`. The image must contain the directory `/run/secrets`.
-        #[serde(deserialize_with = "alternatives")]
+        #[serde(deserialize_with = "deserialize_secret_lists")]
         secret_files: BTreeMap<String, Vec<String>> as SECRETS,
         /// User ID mappings for this container's own user namespace.
-        uid_map: Vec<IdMap>,
+        uid_map: Vec<IdMappingConfig>,
         /// Group ID mappings for this container's own user namespace.
-        gid_map: Vec<IdMap>,
+        gid_map: Vec<IdMappingConfig>,
     }
 }
 
 keys! {
     /// How a container may be run: as a supervised daemon, as a one-off command, or as either.
-    pub enum Role = Daemon | Command | CommandOrDaemon;
+    pub enum ContainerRunMode = Daemon | Command | CommandOrDaemon;
 }
 
 keys! {
     /// The type of a template variable.
-    pub enum VariableType {
+    pub enum TemplateVariableType {
         /// A TCP port that the sandbox allows.
-        TcpPort(PortVariable),
+        TcpPort(PortVariableOptions),
         /// One of the listed strings.
         Choice(Vec<String>),
         /// A string of letters, digits, `-` and `_`.
@@ -145,7 +145,7 @@ keys! {
 
 keys! {
     /// Options for a template variable that holds a port.
-    pub struct PortVariable {
+    pub struct PortVariableOptions {
         /// Passes a listening socket to the process using systemd's socket activation protocol.
         activation: Option<String> as ACTIVATION,
     }
@@ -154,7 +154,7 @@ keys! {
 keys! {
     /// A listening socket that is passed to the process.
     #[derive(Eq)]
-    pub struct TcpPort {
+    pub struct TcpPortConfig {
         /// File descriptor number of the socket in the process. 0 is standard input; 1 and 2 are not allowed.
         fd: u16 as DESCRIPTOR,
         /// IPv4 or IPv6 address to listen on.
@@ -174,10 +174,10 @@ keys! {
     }
 }
 
-impl TcpPort {
+impl TcpPortConfig {
     /// Returns the socket settings for a template variable with systemd socket activation.
-    pub fn activated(fd: u16) -> TcpPort {
-        TcpPort {
+    pub fn for_socket_activation(fd: u16) -> TcpPortConfig {
+        TcpPortConfig {
             fd,
             host: Ipv4Addr::UNSPECIFIED.into(),
             ipv6_only: true,
@@ -192,22 +192,22 @@ impl TcpPort {
 
 keys! {
     /// A volume to mount in the container.
-    pub enum Volume {
+    pub enum LithosVolumeConfig {
         /// A read-only host directory, identified by its name in `readonly-paths`.
         Readonly(PathBuf as TEXT),
         /// A writable host directory that outlives the container.
-        Persistent(Persistent),
+        Persistent(PersistentVolumeConfig),
         /// An empty in-memory file system.
-        Tmpfs(Tmpfs),
+        Tmpfs(TmpfsVolumeConfig),
         /// A directory that is deleted when the container exits.
-        Statedir(Statedir),
+        Statedir(StateDirVolumeConfig),
     }
 }
 
 keys! {
     /// A writable host directory that outlives the container.
     #[scalar(path)]
-    pub struct Persistent {
+    pub struct PersistentVolumeConfig {
         /// Name of the directory in the sandbox's `writable-paths`.
         path: PathBuf = "/",
         /// Creates the directory if it is missing, with the given `mode`, `user` and `group`.
@@ -224,7 +224,7 @@ keys! {
 keys! {
     /// A directory that is deleted when the container exits.
     #[scalar(path)]
-    pub struct Statedir {
+    pub struct StateDirVolumeConfig {
         /// Path within the container's state directory.
         path: PathBuf = "/",
         /// Permissions, which also apply to users on the host. Defaults to `0o755`, or to `0o777` if the container may run as a user
@@ -239,7 +239,7 @@ keys! {
 
 keys! {
     /// An in-memory file system.
-    pub struct Tmpfs {
+    pub struct TmpfsVolumeConfig {
         /// Maximum size, in bytes.
         size: u64 as SIZE = 100 << 20,
         /// Permissions. Defaults to `0o777`, or to `0o1777` for `/tmp`, `/var/tmp` and `/dev/shm` if the process is not root.
@@ -253,7 +253,7 @@ keys! {
 
 keys! {
     /// How `/etc/resolv.conf` is generated.
-    pub struct ResolvConf {
+    pub struct ResolvConfOptions {
         /// Starts from a copy of the host file set in the sandbox's `resolv-conf`.
         copy_from_host: bool = true,
         /// If `true`, failing to mount the file is an error. If `false`, it is never mounted. By default it is mounted when possible.
@@ -263,7 +263,7 @@ keys! {
 
 keys! {
     /// How `/etc/hosts` is generated.
-    pub struct HostsFile {
+    pub struct HostsFileOptions {
         /// Starts from a copy of the host file set in the sandbox's `hosts-file`.
         copy_from_host: bool = true,
         /// Adds an entry for `localhost`. Enabled by default if the host's file is not copied.
@@ -278,10 +278,10 @@ keys! {
 
 keys! {
     /// Exponential backoff between restarts after failures.
-    pub struct Backoff {
+    pub struct RestartBackoffConfig {
         /// Maximum restart delay, in seconds. The delay starts at `restart-timeout` and doubles after each failure. 0 disables the
         /// backoff.
-        max: u64 as FRACTIONS = 0,
+        max: u64 as FRACTIONAL_SECONDS = 0,
         /// Maximum random increase of the delay, in percent.
         jitter: u32 as PERCENT = 10,
     }
@@ -289,7 +289,7 @@ keys! {
 
 keys! {
     /// A readiness check.
-    pub struct Ready {
+    pub struct ReadinessCheckConfig {
         /// TCP port that accepts connections once the process is ready.
         tcp: Option<String>,
         /// File that exists once the process is ready.
@@ -297,13 +297,13 @@ keys! {
         /// Waits for the process to send `READY=1` to the socket in `NOTIFY_SOCKET`; see sd_notify(3).
         notify: bool,
         /// Time allowed for the process to become ready, in seconds.
-        timeout: u64 as FRACTIONS = 60_000,
+        timeout: u64 as FRACTIONAL_SECONDS = 60_000,
     }
 }
 
 keys! {
     /// A liveness check.
-    pub struct Health {
+    pub struct LivenessCheckConfig {
         /// TCP port that must accept connections.
         tcp: Option<String>,
         /// File that the process must modify regularly.
@@ -311,57 +311,64 @@ keys! {
         /// Requires the process to send `WATCHDOG=1` regularly; see sd_notify(3).
         watchdog: bool,
         /// Interval between checks, or maximum interval between `WATCHDOG=1` messages, in seconds.
-        interval: u32 as SOME_SECONDS = 10,
+        interval: u32 as WHOLE_SECONDS = 10,
         /// Connection timeout of the `tcp` check, in seconds.
-        timeout: u32 as SOME_SECONDS = 5,
+        timeout: u32 as WHOLE_SECONDS = 5,
         /// Maximum time since `file` was last modified, in seconds.
-        max_age: u32 as SOME_SECONDS = 60,
+        max_age: u32 as WHOLE_SECONDS = 60,
         /// Number of consecutive failed checks after which the process is restarted.
         failures: u32 as FAILURES = 3,
     }
 }
 
-const KEYS: [Key; Container::KEYS.len()] = with_other_name(Container::KEYS, "workdir", "work_dir");
+const KEYS: [KeySchema; LithosContainerConfig::KEYS.len()] =
+    with_alias(LithosContainerConfig::KEYS, "workdir", "work_dir");
 
-impl Level for Container {
-    const KIND: Kind = Kind::Structure(&Structure {
+impl LithosConfigFile for LithosContainerConfig {
+    const KIND: ValueSchema = ValueSchema::Structure(&StructSchema {
         keys: &[&KEYS],
         scalar: None,
     });
-    const APART: &'static [&'static str] = &["metadata"];
+    const FINGERPRINT_EXCLUDED_KEYS: &'static [&'static str] = &["metadata"];
 }
 
 /// Deserializes a structure. An empty mapping yields the default value of every key.
-fn or_defaults<'de, D: Deserializer<'de>, T: Typed + DeserializeOwned>(d: D) -> Result<T, D::Error> {
-    let given = serde_json::Value::deserialize(d)?;
-    match given.as_object().is_some_and(serde_json::Map::is_empty) {
+fn or_defaults<'de, D: Deserializer<'de>, T: HasConfigSchema + DeserializeOwned>(
+    d: D,
+) -> Result<T, D::Error> {
+    let value = serde_json::Value::deserialize(d)?;
+    match value.as_object().is_some_and(serde_json::Map::is_empty) {
         true => defaults().map_err(D::Error::custom),
-        false => serde_json::from_value(given).map_err(D::Error::custom),
+        false => serde_json::from_value(value).map_err(D::Error::custom),
     }
 }
 
 /// The contents of a `secret-environ-file`: encrypted environment variables by name.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(transparent)]
-pub struct Secrets(#[serde(deserialize_with = "alternatives")] pub BTreeMap<String, Vec<String>>);
+pub struct SecretEnvironFile(
+    #[serde(deserialize_with = "deserialize_secret_lists")] pub BTreeMap<String, Vec<String>>,
+);
 
-impl Level for Secrets {
-    const KIND: Kind = SECRETS;
+impl LithosConfigFile for SecretEnvironFile {
+    const KIND: ValueSchema = SECRETS;
 }
 
-/// One encrypted secret or a list of them. The variant names come from `Kind::ShellOrCommand`, which the
+/// One encrypted secret or a list of them. The variant names come from `ValueSchema::ShellOrCommand`, which the
 /// loader uses to distinguish a string from a list.
 #[derive(Deserialize)]
-enum OneOrMore {
+enum SecretStringOrList {
     Shell(String),
     Command(Vec<String>),
 }
 
-fn alternatives<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<String, Vec<String>>, D::Error> {
-    let read = BTreeMap::<String, OneOrMore>::deserialize(d)?;
+fn deserialize_secret_lists<'de, D: Deserializer<'de>>(
+    d: D,
+) -> Result<BTreeMap<String, Vec<String>>, D::Error> {
+    let read = BTreeMap::<String, SecretStringOrList>::deserialize(d)?;
     let list = |value| match value {
-        OneOrMore::Shell(one) => vec![one],
-        OneOrMore::Command(several) => several,
+        SecretStringOrList::Shell(secret) => vec![secret],
+        SecretStringOrList::Command(secrets) => secrets,
     };
     Ok(read.into_iter().map(|(k, v)| (k, list(v))).collect())
 }

@@ -2,18 +2,18 @@
 
 use serde_derive::{Deserialize, Serialize};
 
-use crate::config::keys::{keys, Typed};
-use crate::config::Kind;
+use crate::config::keys::{keys, HasConfigSchema};
+use crate::config::ValueSchema;
 
 /// Schema for an unsigned 32-bit ID.
-pub const ID: Kind = Kind::Integer {
+pub const ID: ValueSchema = ValueSchema::Integer {
     min: 0,
     max: u32::MAX as i64,
 };
 
 /// A half-open range of user IDs, group IDs or ports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct IdRange {
+pub struct AllowedIdRange {
     /// Inclusive lower bound.
     pub start: u32,
     /// Exclusive upper bound.
@@ -21,11 +21,11 @@ pub struct IdRange {
 }
 
 /// In YAML, a range is written as `N` or `N-M`, with `M` inclusive.
-impl Typed for IdRange {
-    const KIND: Kind = Kind::IdRange;
+impl HasConfigSchema for AllowedIdRange {
+    const KIND: ValueSchema = ValueSchema::IdRange;
 }
 
-impl IdRange {
+impl AllowedIdRange {
     /// Returns `true` if `id` is in the range.
     pub fn contains(&self, id: u32) -> bool {
         (self.start..self.end).contains(&id)
@@ -33,14 +33,14 @@ impl IdRange {
 }
 
 /// Returns `true` if any of `ranges` contains `id`.
-pub fn is_within(ranges: &[IdRange], id: u32) -> bool {
+pub fn is_within(ranges: &[AllowedIdRange], id: u32) -> bool {
     ranges.iter().any(|range| range.contains(id))
 }
 
 keys! {
     /// A range of IDs mapped into a user namespace.
     #[derive(Copy)]
-    pub struct IdMap {
+    pub struct IdMappingConfig {
         /// First ID inside the container.
         inside: u32 as ID,
         /// First ID on the host.
@@ -50,7 +50,7 @@ keys! {
     }
 }
 
-impl IdMap {
+impl IdMappingConfig {
     /// Maps a container ID to its host ID. Returns `None` if `id` is outside this mapping.
     pub fn to_outside(self, id: u32) -> Option<u32> {
         let offset = id.checked_sub(self.inside)?;

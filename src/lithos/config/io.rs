@@ -3,23 +3,23 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use super::CEILING;
+use super::POSITIVE_LIMIT;
 use crate::config::keys::keys;
 
 keys! {
     /// Disk I/O rate limits. An omitted key means no limit.
     #[derive(Default, Eq)]
-    pub struct IoRates {
+    pub struct IoRateLimits {
         /// Maximum bytes read per second.
-        read_bytes: Option<u64> as CEILING,
+        read_bytes: Option<u64> as POSITIVE_LIMIT,
         /// Maximum bytes written per second.
-        write_bytes: Option<u64> as CEILING,
+        write_bytes: Option<u64> as POSITIVE_LIMIT,
         /// Maximum read operations per second.
-        read_operations: Option<u64> as CEILING,
+        read_operations: Option<u64> as POSITIVE_LIMIT,
         /// Maximum write operations per second.
-        write_operations: Option<u64> as CEILING,
+        write_operations: Option<u64> as POSITIVE_LIMIT,
     }
 }
 
 /// Disk I/O limits by path. Keys are host paths in a sandbox file and mount points in a container file.
-pub type IoCeilings = BTreeMap<PathBuf, IoRates>;
+pub type IoLimitsByPath = BTreeMap<PathBuf, IoRateLimits>;

@@ -2,20 +2,20 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{with_other_name, Level};
+use super::{with_alias, LithosConfigFile};
 use crate::config::keys::keys;
 use crate::config::schema::ABSOLUTE;
-use crate::config::{Default, Key, Kind, Structure};
+use crate::config::{KeyDefault, KeySchema, StructSchema, ValueSchema};
 
 /// Default path of the master file.
 pub const DEFAULT_PATH: &str = "/etc/lithos/master.yaml";
 
 /// Schema for a number of containers.
-const COUNT: Kind = Kind::Integer { min: 0, max: 100_000 };
+const COUNT: ValueSchema = ValueSchema::Integer { min: 0, max: 100_000 };
 
 keys! {
     /// The master file, which holds the host-wide settings of lithos.
-    pub struct Master {
+    pub struct MasterConfig {
         /// Directory that contains the sandbox files.
         sandboxes_dir: PathBuf = "./sandboxes",
         /// Directory that contains the processes files.
@@ -29,7 +29,7 @@ keys! {
         /// Directory mounted as `/dev` in containers. Create it with `lithos mkdev`.
         devfs_dir: PathBuf = "/var/lib/lithos/dev",
         /// Parent cgroup of all containers. `null` disables cgroups and the resource limits that need them.
-        cgroup_name: Option<String> = Default::TextOrNull("lithos.slice"),
+        cgroup_name: Option<String> = KeyDefault::TextOrNull("lithos.slice"),
         /// The cgroup v1 controllers to use, all of which must be available. Defaults to the standard controllers.
         cgroup_controllers: Vec<String>,
         /// Has no effect.
@@ -37,7 +37,7 @@ keys! {
         /// Directory for the logs of `lithos_tree` and `lithos_knot`.
         default_log_dir: PathBuf = "/var/log/lithos",
         /// Directory for the deployment history (past versions of the processes files). `null` disables the history.
-        config_log_dir: Option<PathBuf> = Default::TextOrNull("/var/log/lithos/config"),
+        config_log_dir: Option<PathBuf> = KeyDefault::TextOrNull("/var/log/lithos/config"),
         /// Directory for the stdout and stderr logs of containers.
         stdio_log_dir: PathBuf = "/var/log/lithos/stderr",
         /// Log file of the supervisor, `lithos_tree`.
@@ -51,14 +51,15 @@ keys! {
     }
 }
 
-const KEYS: [Key; Master::KEYS.len()] = with_other_name(Master::KEYS, "syslog_app_name", "syslog_name");
+const KEYS: [KeySchema; MasterConfig::KEYS.len()] =
+    with_alias(MasterConfig::KEYS, "syslog_app_name", "syslog_name");
 
-impl Level for Master {
-    const KIND: Kind = Kind::Structure(&Structure {
+impl LithosConfigFile for MasterConfig {
+    const KIND: ValueSchema = ValueSchema::Structure(&StructSchema {
         keys: &[&KEYS],
         scalar: None,
     });
-    const APART: &'static [&'static str] = &[
+    const FINGERPRINT_EXCLUDED_KEYS: &'static [&'static str] = &[
         "sandboxes-dir",
         "processes-dir",
         "config-log-dir",
@@ -66,10 +67,10 @@ impl Level for Master {
         "log-level",
         "max-automatic-standbys",
     ];
-    const IF_MISSING: &'static str = "; create an empty file to use the defaults";
+    const MISSING_FILE_HINT: &'static str = "; create an empty file to use the defaults";
 }
 
-impl Master {
+impl MasterConfig {
     /// Returns the parent of the per-container state directories, which are named `SANDBOX/PROCESS.NUMBER`.
     pub fn state_dir(&self) -> PathBuf {
         self.runtime_dir.join(&self.state_dir)
@@ -99,15 +100,15 @@ impl Master {
 
     /// Returns the directory of sandbox files, resolved relative to the master file at `master`.
     pub fn sandboxes_dir(&self, master: &Path) -> PathBuf {
-        beside(master).join(&self.sandboxes_dir)
+        parent_dir(master).join(&self.sandboxes_dir)
     }
 
     /// Returns the directory of processes files, resolved relative to the master file at `master`.
     pub fn processes_dir(&self, master: &Path) -> PathBuf {
-        beside(master).join(&self.processes_dir)
+        parent_dir(master).join(&self.processes_dir)
     }
 }
 
-fn beside(path: &Path) -> &Path {
+fn parent_dir(path: &Path) -> &Path {
     path.parent().unwrap_or(Path::new("/"))
 }

@@ -6,12 +6,12 @@ use std::net::IpAddr;
 use serde::de::{Deserialize, Deserializer, Error};
 use serde::ser::{Serialize, Serializer};
 
-use crate::config::keys::{keys, Typed};
-use crate::config::Kind;
+use crate::config::keys::{keys, HasConfigSchema};
+use crate::config::ValueSchema;
 
 keys! {
     /// Gives every container in the sandbox its own network namespace, attached to a bridge.
-    pub struct BridgedNetwork {
+    pub struct BridgedNetworkConfig {
         /// Name of an existing bridge on the host.
         bridge: String,
         /// Subnet that contains the container addresses. Containers use its prefix length.
@@ -32,12 +32,12 @@ pub struct IpNetwork {
     pub prefix: u8,
 }
 
-impl Typed for IpAddr {
-    const KIND: Kind = Kind::IpAddress;
+impl HasConfigSchema for IpAddr {
+    const KIND: ValueSchema = ValueSchema::IpAddress;
 }
 
-impl Typed for IpNetwork {
-    const KIND: Kind = Kind::IpNetwork;
+impl HasConfigSchema for IpNetwork {
+    const KIND: ValueSchema = ValueSchema::IpNetwork;
 }
 
 impl IpNetwork {
@@ -47,29 +47,30 @@ impl IpNetwork {
             Some((ip, prefix)) => (ip.parse().ok()?, prefix.parse().ok()?),
             None => {
                 let ip: IpAddr = text.parse().ok()?;
-                (ip, bits(ip))
+                (ip, address_bits(ip))
             }
         };
-        (prefix <= bits(ip)).then_some(IpNetwork { ip, prefix })
+        (prefix <= address_bits(ip)).then_some(IpNetwork { ip, prefix })
     }
 
     /// Returns `true` if `ip` is in the subnet.
     pub fn contains(&self, ip: IpAddr) -> bool {
-        bits(ip) == bits(self.ip) && head(ip, self.prefix) == head(self.ip, self.prefix)
+        address_bits(ip) == address_bits(self.ip)
+            && leading_bits(ip, self.prefix) == leading_bits(self.ip, self.prefix)
     }
 
     /// Returns `true` if `ip` cannot be assigned because it is the network address or the IPv4 broadcast
     /// address. Subnets with one or two addresses reserve neither (RFC 3021, RFC 6164).
-    pub fn reserves(&self, ip: IpAddr) -> bool {
-        let own = u32::from(bits(ip).saturating_sub(self.prefix));
-        let last = u128::MAX.checked_shr(128 - own).unwrap_or(0);
-        let tail = head(ip, bits(ip)) & last;
-        own > 1 && (tail == 0 || ip.is_ipv4() && tail == last)
+    pub fn is_reserved(&self, ip: IpAddr) -> bool {
+        let host_bits = u32::from(address_bits(ip).saturating_sub(self.prefix));
+        let host_mask = u128::MAX.checked_shr(128 - host_bits).unwrap_or(0);
+        let host_part = leading_bits(ip, address_bits(ip)) & host_mask;
+        host_bits > 1 && (host_part == 0 || ip.is_ipv4() && host_part == host_mask)
     }
 }
 
 /// Returns the length of `ip` in bits.
-fn bits(ip: IpAddr) -> u8 {
+fn address_bits(ip: IpAddr) -> u8 {
     match ip {
         IpAddr::V4(_) => 32,
         IpAddr::V6(_) => 128,
@@ -77,12 +78,12 @@ fn bits(ip: IpAddr) -> u8 {
 }
 
 /// Returns the leading `prefix` bits of `ip`, shifted to the low end.
-fn head(ip: IpAddr, prefix: u8) -> u128 {
+fn leading_bits(ip: IpAddr, prefix: u8) -> u128 {
     let number = match ip {
         IpAddr::V4(ip) => u128::from(u32::from(ip)),
         IpAddr::V6(ip) => u128::from(ip),
     };
-    let rest = u32::from(bits(ip).saturating_sub(prefix));
+    let rest = u32::from(address_bits(ip).saturating_sub(prefix));
     number.checked_shr(rest).unwrap_or(0)
 }
 

@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use super::Level;
-use crate::config::keys::{keys, Typed};
-use crate::config::Kind;
+use super::LithosConfigFile;
+use crate::config::keys::{keys, HasConfigSchema};
+use crate::config::ValueSchema;
 
 /// Schema for a number of instances.
-const COUNT: Kind = Kind::Integer { min: 0, max: 100_000 };
+const COUNT: ValueSchema = ValueSchema::Integer { min: 0, max: 100_000 };
 
 keys! {
     /// Whether an entry is a supervised daemon or a one-off command for `lithos cmd`.
@@ -44,8 +44,8 @@ keys! {
 }
 
 /// A parsed processes file: process entries by name.
-pub type Processes = BTreeMap<String, ProcessEntry>;
+pub type ProcessesConfig = BTreeMap<String, ProcessEntry>;
 
-impl Level for Processes {
-    const KIND: Kind = <Processes as Typed>::KIND;
+impl LithosConfigFile for ProcessesConfig {
+    const KIND: ValueSchema = <ProcessesConfig as HasConfigSchema>::KIND;
 }

@@ -8,25 +8,29 @@ use std::path::{Path, PathBuf};
 use serde_derive::{Deserialize, Serialize};
 
 use super::ids::ID;
-use super::{BridgedNetwork, IdMap, IdRange, IoCeilings, Level, Master, CEILING, SIZE};
-use crate::config::keys::{keys, Typed};
-use crate::config::schema::{KeyRule, ABSOLUTE};
-use crate::config::{Default, Kind, PathRule};
+use super::{
+    AllowedIdRange, BridgedNetworkConfig, IdMappingConfig, IoLimitsByPath, LithosConfigFile, MasterConfig,
+    POSITIVE_LIMIT, SIZE,
+};
+use crate::config::keys::{keys, HasConfigSchema};
+use crate::config::schema::{MapKeyConstraint, ABSOLUTE};
+use crate::config::{KeyDefault, PathConstraint, ValueSchema};
 
-const LEVELS: Kind = Kind::Integer { min: 1, max: 16 };
+const LEVELS: ValueSchema = ValueSchema::Integer { min: 1, max: 16 };
 /// Schema for a map from volume paths, as named in container files, to host paths.
-const VIRTUAL: Kind = Kind::Map(KeyRule::Path(PathRule::Absolute), &ABSOLUTE);
-const ABSOLUTES: Kind = Kind::List(&ABSOLUTE);
+const VOLUME_PATH_MAP: ValueSchema =
+    ValueSchema::Map(MapKeyConstraint::Path(PathConstraint::Absolute), &ABSOLUTE);
+const ABSOLUTE_PATHS: ValueSchema = ValueSchema::List(&ABSOLUTE);
 /// Schema for the age at which a log is rotated. The minimum is one second.
-const AGE: Kind = Kind::Duration {
+const ROTATE_AGE: ValueSchema = ValueSchema::Duration {
     min: 1000,
     max: i64::MAX,
 };
-const KEPT: Kind = Kind::Integer { min: 0, max: 1000 };
+const ROTATE_KEEP_COUNT: ValueSchema = ValueSchema::Integer { min: 0, max: 1000 };
 
 keys! {
     /// A sandbox file, which sets the permissions and limits for a set of containers.
-    pub struct Sandbox {
+    pub struct SandboxConfig {
         /// Directory that contains the images.
         image_dir: PathBuf = "/var/lib/lithos/containers",
         /// Number of path components in an image name. With 2, images have names such as `a/b`.
@@ -34,7 +38,7 @@ keys! {
         /// Allows images to be squashfs or erofs files as well as directories.
         image_files: bool,
         /// OpenSSH ed25519 public key files. If set, only images signed with one of these keys can run.
-        image_keys: Vec<PathBuf> as ABSOLUTES,
+        image_keys: Vec<PathBuf> as ABSOLUTE_PATHS,
         /// Processes file, relative to `processes-dir`. Defaults to `SANDBOX.yaml`.
         config_file: Option<PathBuf>,
         /// Log file of the sandbox's `lithos_knot` processes, relative to `default-log-dir`. Defaults to `SANDBOX.log`.
@@ -46,13 +50,13 @@ keys! {
         /// If `false`, `lithos clean` skips `image-dir`.
         auto_clean: bool = true,
         /// User ID mappings for the user namespace of every container.
-        uid_map: Vec<IdMap>,
+        uid_map: Vec<IdMappingConfig>,
         /// Group ID mappings for the user namespace of every container.
-        gid_map: Vec<IdMap>,
+        gid_map: Vec<IdMappingConfig>,
         /// User IDs that processes may run as, inside the container. An empty list allows none.
-        allow_users: Vec<IdRange>,
+        allow_users: Vec<AllowedIdRange>,
         /// Group IDs that processes may run as, inside the container. An empty list allows none.
-        allow_groups: Vec<IdRange>,
+        allow_groups: Vec<AllowedIdRange>,
         /// User ID for container files that do not set `user-id`.
         default_user: Option<u32> as ID,
         /// Group ID for container files that do not set `group-id`.
@@ -60,13 +64,13 @@ keys! {
         /// Allows user 0 without a user namespace, which is root on the host.
         allow_root: bool,
         /// Maps the names used by `!Readonly` volumes to host directories.
-        readonly_paths: BTreeMap<PathBuf, PathBuf> as VIRTUAL,
+        readonly_paths: BTreeMap<PathBuf, PathBuf> as VOLUME_PATH_MAP,
         /// Maps the names used by `!Persistent` volumes to host directories.
-        writable_paths: BTreeMap<PathBuf, PathBuf> as VIRTUAL,
+        writable_paths: BTreeMap<PathBuf, PathBuf> as VOLUME_PATH_MAP,
         /// Allows executing programs from writable volumes.
         allow_exec_volumes: bool,
         /// Host TCP ports that containers may listen on.
-        allow_tcp_ports: Vec<IdRange>,
+        allow_tcp_ports: Vec<AllowedIdRange>,
         /// Extra entries for `/etc/hosts` in the containers.
         additional_hosts: BTreeMap<String, IpAddr>,
         /// Host file that is copied to `/etc/resolv.conf` in the containers.
@@ -74,7 +78,7 @@ keys! {
         /// Host file that is copied to `/etc/hosts` in the containers.
         hosts_file: PathBuf = "/etc/hosts",
         /// Gives every container its own network namespace with an IPv4 or IPv6 address on a bridge.
-        bridged_network: Option<BridgedNetwork>,
+        bridged_network: Option<BridgedNetworkConfig>,
         /// Namespaced kernel parameters to set in every container; see sysctl(8).
         sysctls: BTreeMap<String, String>,
         /// Private key file that decrypts the containers' secrets.
@@ -82,66 +86,66 @@ keys! {
         /// Namespaces whose secrets may be decrypted. If empty, only secrets without a namespace are allowed.
         secrets_namespaces: Vec<String>,
         /// System call filter. Use `off` for programs that need system calls that the default filter blocks.
-        seccomp: Seccomp,
+        seccomp: SeccompMode,
         /// Maximum memory per container, in bytes.
-        max_memory: Option<u64> as CEILING,
+        max_memory: Option<u64> as POSITIVE_LIMIT,
         /// Maximum CPU per container, in percent of one core.
-        max_cpu: Option<u64> as CEILING,
+        max_cpu: Option<u64> as POSITIVE_LIMIT,
         /// Maximum number of processes per container.
-        max_pids: Option<u64> as CEILING,
+        max_pids: Option<u64> as POSITIVE_LIMIT,
         /// Maximum number of open files per process.
-        max_fileno: Option<u64> as CEILING,
+        max_fileno: Option<u64> as POSITIVE_LIMIT,
         /// Maximum size of a core dump, in bytes. 0 disables core dumps.
         max_core: Option<u64> as SIZE,
         /// Disk I/O limits per container, by block device or by a path on the disk.
-        max_io: IoCeilings,
+        max_io: IoLimitsByPath,
         /// Whether the sandbox has one output log for all processes, or one per process.
-        output_log: OutputLog,
+        output_log: OutputLogScope,
         /// Line format of the output log.
-        output_format: OutputFormat,
+        output_format: OutputLogFormat,
         /// Rotates the output log when it exceeds this size, in bytes.
-        output_rotate_size: Option<u64> as CEILING,
+        output_rotate_size: Option<u64> as POSITIVE_LIMIT,
         /// Rotates the output log when it reaches this age.
-        output_rotate_age: Option<u64> as AGE,
+        output_rotate_age: Option<u64> as ROTATE_AGE,
         /// Number of rotated output logs to keep.
-        output_rotate_keep: u32 as KEPT = 5,
+        output_rotate_keep: u32 as ROTATE_KEEP_COUNT = 5,
     }
 }
 
 /// The system call filter that applies to a sandbox's containers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Seccomp {
+pub enum SeccompMode {
     /// The built-in allowlist.
     Default,
     /// No filtering.
     Off,
 }
 
-impl Typed for Seccomp {
-    const KIND: Kind = Kind::Choice(&["default", "off"]);
-    const MISSING: Default = Default::Tag("default");
+impl HasConfigSchema for SeccompMode {
+    const KIND: ValueSchema = ValueSchema::Choice(&["default", "off"]);
+    const MISSING: KeyDefault = KeyDefault::Tag("default");
 }
 
 /// The set of processes that share one output log file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum OutputLog {
+pub enum OutputLogScope {
     /// One file for all processes of the sandbox.
     Sandbox,
     /// One file per process entry, shared by its instances.
     Process,
 }
 
-impl Typed for OutputLog {
-    const KIND: Kind = Kind::Choice(&["sandbox", "process"]);
-    const MISSING: Default = Default::Tag("sandbox");
+impl HasConfigSchema for OutputLogScope {
+    const KIND: ValueSchema = ValueSchema::Choice(&["sandbox", "process"]);
+    const MISSING: KeyDefault = KeyDefault::Tag("sandbox");
 }
 
 /// The line format of a container's output log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum OutputFormat {
+pub enum OutputLogFormat {
     /// Unmodified output. The process writes directly to the log file.
     Plain,
     /// Each line is prefixed with a timestamp and the container name.
@@ -150,22 +154,22 @@ pub enum OutputFormat {
     Json,
 }
 
-impl Typed for OutputFormat {
-    const KIND: Kind = Kind::Choice(&["plain", "prefix", "json"]);
-    const MISSING: Default = Default::Tag("plain");
+impl HasConfigSchema for OutputLogFormat {
+    const KIND: ValueSchema = ValueSchema::Choice(&["plain", "prefix", "json"]);
+    const MISSING: KeyDefault = KeyDefault::Tag("plain");
 }
 
 /// Returns the file name of a process entry's output log within `stdio-log-dir`.
-pub fn output_log_name(how: OutputLog, sandbox: &str, process: &str) -> String {
-    match how {
-        OutputLog::Sandbox => format!("{sandbox}.log"),
-        OutputLog::Process => format!("{sandbox}.{process}.log"),
+pub fn output_log_name(scope: OutputLogScope, sandbox: &str, process: &str) -> String {
+    match scope {
+        OutputLogScope::Sandbox => format!("{sandbox}.log"),
+        OutputLogScope::Process => format!("{sandbox}.{process}.log"),
     }
 }
 
-impl Level for Sandbox {
-    const KIND: Kind = <Sandbox as Typed>::KIND;
-    const APART: &'static [&'static str] = &[
+impl LithosConfigFile for SandboxConfig {
+    const KIND: ValueSchema = <SandboxConfig as HasConfigSchema>::KIND;
+    const FINGERPRINT_EXCLUDED_KEYS: &'static [&'static str] = &[
         "config-file",
         "image-dir-levels",
         "image-files",
@@ -181,9 +185,9 @@ impl Level for Sandbox {
     ];
 }
 
-impl Sandbox {
+impl SandboxConfig {
     /// Returns the path of the processes file for the sandbox `name`.
-    pub fn processes_file(&self, name: &str, master: &Master, master_path: &Path) -> PathBuf {
+    pub fn processes_file(&self, name: &str, master: &MasterConfig, master_path: &Path) -> PathBuf {
         let dir = master.processes_dir(master_path);
         match &self.config_file {
             Some(file) => dir.join(file),
@@ -192,7 +196,7 @@ impl Sandbox {
     }
 
     /// Returns the path of the `lithos_knot` log file for the sandbox `name`.
-    pub fn log_file(&self, name: &str, master: &Master) -> PathBuf {
+    pub fn log_file(&self, name: &str, master: &MasterConfig) -> PathBuf {
         match &self.log_file {
             Some(file) => master.default_log_dir.join(file),
             None => master.default_log_dir.join(format!("{name}.log")),
@@ -203,7 +207,7 @@ impl Sandbox {
     pub fn namespaces(&self) -> Vec<&str> {
         match self.secrets_namespaces.as_slice() {
             [] => vec![""],
-            given => given.iter().map(String::as_str).collect(),
+            configured => configured.iter().map(String::as_str).collect(),
         }
     }
 }

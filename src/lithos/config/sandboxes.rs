@@ -35,8 +35,8 @@ pub fn list(dir: &Path) -> io::Result<Vec<SandboxFile>> {
 pub fn misnamed(dir: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
-    let meant = names.filter(|name| name.ends_with(".yml") && !is_hidden_or_backup(name));
-    meant.map(|name| dir.join(name)).collect()
+    let yml_files = names.filter(|name| name.ends_with(".yml") && !is_hidden_or_backup(name));
+    yml_files.map(|name| dir.join(name)).collect()
 }
 
 /// Returns `true` for hidden files and editor backups: `.x`, `x~`, `x.bak` and `#x#`.
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_names_that_are_meant() {
+    fn recognizes_hidden_and_backup_names() {
         for name in [".shop.yaml", "shop.yaml~", "shop.yaml.bak", "#shop.yaml#", "."] {
             assert!(is_hidden_or_backup(name), "{name}");
         }
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory() {
+    fn lists_yaml_files_sorted_by_name() {
         let dir = std::env::temp_dir().join(format!("lithos-sandboxes-{}", std::process::id()));
         std::fs::create_dir(&dir).unwrap();
         for name in ["b.yaml", "a.yaml", ".c.yaml", "d.yml", "e.yaml~"] {

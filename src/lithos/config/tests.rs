@@ -3,20 +3,20 @@
 use super::network::IpNetwork;
 use super::*;
 
-fn container(text: &str) -> Result<Container, String> {
-    parse("c.yaml", text.as_bytes()).map_err(|e: Problems| e.to_string())
+fn container(text: &str) -> Result<LithosContainerConfig, String> {
+    parse("c.yaml", text.as_bytes()).map_err(|e: ConfigDiagnosticList| e.to_string())
 }
 
-fn with_program(text: &str) -> Result<Container, String> {
+fn with_program(text: &str) -> Result<LithosContainerConfig, String> {
     container(&format!("executable: /bin/x\n{text}"))
 }
 
 #[test]
-fn a_program_is_enough() {
+fn only_executable_is_required() {
     let c = container("executable: /bin/x").unwrap();
     assert_eq!(
         (c.kind, c.memory_limit, c.fileno_limit),
-        (Role::Daemon, i64::MAX as u64, None)
+        (ContainerRunMode::Daemon, i64::MAX as u64, None)
     );
     assert_eq!(
         (c.restart_timeout, c.kill_timeout, c.cpu_shares),
@@ -27,15 +27,15 @@ fn a_program_is_enough() {
 }
 
 #[test]
-fn empty_files_are_all_defaults() {
-    let master: Master = parse("m", b"").unwrap();
+fn empty_files_use_defaults() {
+    let master: MasterConfig = parse("m", b"").unwrap();
     assert_eq!(master.state_dir(), Path::new("/run/lithos/state"));
     assert_eq!(
         master.sandboxes_dir(Path::new("/etc/l/master.yaml")),
         Path::new("/etc/l/./sandboxes")
     );
     assert_eq!(master.cgroup_name.as_deref(), Some("lithos.slice"));
-    let sandbox: Sandbox = parse("s", b"").unwrap();
+    let sandbox: SandboxConfig = parse("s", b"").unwrap();
     assert_eq!(
         (
             sandbox.default_user,
@@ -44,11 +44,11 @@ fn empty_files_are_all_defaults() {
         ),
         (None, 0, 1)
     );
-    assert!(parse::<Processes>("p", b"").unwrap().is_empty());
+    assert!(parse::<ProcessesConfig>("p", b"").unwrap().is_empty());
 }
 
 #[test]
-fn spellings_and_unknown_keys() {
+fn accepts_underscores_and_rejects_unknown_keys() {
     assert_eq!(
         with_program("user_id: 5").unwrap(),
         with_program("user-id: 5").unwrap()
@@ -58,7 +58,7 @@ fn spellings_and_unknown_keys() {
 }
 
 #[test]
-fn numbers() {
+fn parses_numbers_and_rejects_invalid_values() {
     let c =
         with_program("memory-limit: 10 Mi\nfileno-limit: 1k\nuser-id: 0x10\nkill-timeout: 1_000").unwrap();
     assert_eq!(
@@ -94,7 +94,7 @@ fn numbers() {
 }
 
 #[test]
-fn structures_of_which_nothing_is_given_have_the_defaults_of_their_keys() {
+fn empty_structures_use_key_defaults() {
     let none = with_program("").unwrap();
     assert_eq!((none.restart_backoff.max, none.restart_backoff.jitter), (0, 10));
     let empty = with_program("resolv-conf:\nhosts-file: {}\nrestart-backoff: {max: 0}").unwrap();
@@ -105,7 +105,7 @@ fn structures_of_which_nothing_is_given_have_the_defaults_of_their_keys() {
 }
 
 #[test]
-fn scalars_are_texts_in_lists() {
+fn list_scalars_are_parsed_as_strings() {
     let c = with_program("arguments: [60, true]\nmetadata: {any: [thing]}").unwrap();
     assert_eq!(c.arguments, ["60", "true"]);
     let c = with_program("arguments: [-c, $x, -, --]").unwrap();
@@ -118,7 +118,7 @@ fn scalars_are_texts_in_lists() {
 }
 
 #[test]
-fn tags_without_value() {
+fn tags_without_value_use_defaults() {
     let c = with_program(
         "volumes:\n  /a: !Tmpfs\n  /b: !Persistent\n  /c: !Statedir\n  /d: !Persistent /db\nvariables:\n  p: !TcpPort\n  n: !Name",
     )
@@ -127,32 +127,34 @@ fn tags_without_value() {
     let size = 100 << 20;
     assert_eq!(
         volume("/a"),
-        Volume::Tmpfs(container::Tmpfs {
+        LithosVolumeConfig::Tmpfs(container::TmpfsVolumeConfig {
             size,
             mode: None,
             user: None,
             group: None
         })
     );
-    assert!(matches!(volume("/b"), Volume::Persistent(p) if p.path == Path::new("/") && !p.mkdir));
-    assert!(matches!(volume("/d"), Volume::Persistent(p) if p.path == Path::new("/db")));
-    assert!(matches!(volume("/c"), Volume::Statedir(s) if s.mode.is_none()));
-    assert!(matches!(&c.variables["p"], VariableType::TcpPort(p) if p.activation.is_none()));
+    assert!(
+        matches!(volume("/b"), LithosVolumeConfig::Persistent(p) if p.path == Path::new("/") && !p.mkdir)
+    );
+    assert!(matches!(volume("/d"), LithosVolumeConfig::Persistent(p) if p.path == Path::new("/db")));
+    assert!(matches!(volume("/c"), LithosVolumeConfig::Statedir(s) if s.mode.is_none()));
+    assert!(matches!(&c.variables["p"], TemplateVariableType::TcpPort(p) if p.activation.is_none()));
 }
 
 #[test]
-fn secrets_are_one_or_several() {
+fn secrets_accept_string_or_list() {
     let c = with_program("secret-environ: {A: v2:x, B: [v2:y, v2:z]}").unwrap();
     assert_eq!(c.secret_environ["A"], ["v2:x"]);
     assert_eq!(c.secret_environ["B"], ["v2:y", "v2:z"]);
-    let file: container::Secrets = parse("s", b"A: one\nB: [two]").unwrap();
+    let file: container::SecretEnvironFile = parse("s", b"A: one\nB: [two]").unwrap();
     assert_eq!((file.0["A"][0].as_str(), file.0["B"][0].as_str()), ("one", "two"));
 }
 
 #[test]
-fn sandboxes() {
+fn parses_sandbox_file() {
     let text = b"allow-users: [1, 10-19]\nuid-map: [{inside: 0, outside: 1000, count: 20}]\nbridged-network:\n  bridge: br0\n  network: 10.0.0.0/8\nadditional-hosts: {db: 10.0.0.1}\n";
-    let sandbox: Sandbox = parse("s", text).unwrap();
+    let sandbox: SandboxConfig = parse("s", text).unwrap();
     assert!(is_within(&sandbox.allow_users, 19) && !is_within(&sandbox.allow_users, 20));
     let map = sandbox.uid_map[0];
     assert_eq!(
@@ -166,18 +168,18 @@ fn sandboxes() {
         "image-dir-levels: 17",
         "bridged-network: {bridge: b, network: 10.0.0.0/33}",
     ] {
-        assert!(parse::<Sandbox>("s", bad.as_bytes()).is_err(), "{bad}");
+        assert!(parse::<SandboxConfig>("s", bad.as_bytes()).is_err(), "{bad}");
     }
-    assert!(parse::<Sandbox>("s", b"bridged-network:")
+    assert!(parse::<SandboxConfig>("s", b"bridged-network:")
         .unwrap()
         .bridged_network
         .is_none());
 }
 
 #[test]
-fn processes() {
+fn parses_processes_file() {
     let text = b"web: {image: img.v1, config: /config/web.yaml, instances: 3, variables: {port: 80}, ip-addresses: [10.0.0.1]}";
-    let processes: Processes = parse("p", text).unwrap();
+    let processes: ProcessesConfig = parse("p", text).unwrap();
     let web = &processes["web"];
     assert_eq!(
         (web.instances, web.kind, web.variables["port"].as_str()),
@@ -190,12 +192,12 @@ fn processes() {
         "w: {image: a, config: /c, instances: -1}",
         "w: {image: a, config: /c, ip-addresses: [x]}",
     ] {
-        assert!(parse::<Processes>("p", bad.as_bytes()).is_err(), "{bad}");
+        assert!(parse::<ProcessesConfig>("p", bad.as_bytes()).is_err(), "{bad}");
     }
 }
 
 #[test]
-fn networks_of_any_length() {
+fn parses_networks_with_any_prefix_length() {
     for (text, inside, outside) in [
         ("0.0.0.0/0", "9.9.9.9", "::1"),
         ("fd00::/8", "fd12::1", "fe80::1"),
@@ -214,7 +216,7 @@ fn networks_of_any_length() {
 /// Checks that every example in the reference manual parses, and that every key appears in an example.
 mod manual {
     use super::*;
-    use crate::config::schema::Structure;
+    use crate::config::schema::StructSchema;
     use crate::lithos::policy::check_declarations;
     use std::collections::BTreeSet;
 
@@ -228,38 +230,41 @@ mod manual {
     }
 
     /// Collects the keys and tags of the schema `kind`, spelled as in the examples.
-    fn words(kind: &Kind, found: &mut BTreeSet<String>) {
+    fn collect_keys_and_tags(kind: &ValueSchema, found: &mut BTreeSet<String>) {
         match kind {
-            Kind::Map(_, inner) | Kind::List(inner) | Kind::FilledList(inner) | Kind::Nullable(inner) => {
-                words(inner, found);
+            ValueSchema::Map(_, inner)
+            | ValueSchema::List(inner)
+            | ValueSchema::NonEmptyList(inner)
+            | ValueSchema::Nullable(inner) => {
+                collect_keys_and_tags(inner, found);
             }
-            Kind::Structure(structure) => keys(structure, found),
-            Kind::Tagged { variants, .. } => {
+            ValueSchema::Structure(structure) => collect_structure_keys(structure, found),
+            ValueSchema::Tagged { variants, .. } => {
                 for variant in *variants {
                     found.insert(format!("!{}", variant.tag));
-                    words(&variant.kind, found);
+                    collect_keys_and_tags(&variant.kind, found);
                 }
             }
             _ => {}
         }
     }
 
-    fn keys(structure: &Structure, found: &mut BTreeSet<String>) {
+    fn collect_structure_keys(structure: &StructSchema, found: &mut BTreeSet<String>) {
         for key in structure.iter() {
             found.insert(format!("{}:", key.name.replace('_', "-")));
-            words(&key.kind, found);
+            collect_keys_and_tags(&key.kind, found);
         }
     }
 
     #[track_caller]
-    fn complete<T: Level>(level: &str, check: impl Fn(&T)) {
+    fn assert_fully_documented<T: LithosConfigFile>(level: &str, check: impl Fn(&T)) {
         let examples = examples(level);
         for example in &examples {
             check(&parse::<T>(level, example.as_bytes()).unwrap_or_else(|e| panic!("{example}{e}")));
         }
         let all = examples.concat();
         let mut found = BTreeSet::new();
-        words(&T::KIND, &mut found);
+        collect_keys_and_tags(&T::KIND, &mut found);
         let missing: Vec<_> = found.iter().filter(|word| !all.contains(word.as_str())).collect();
         assert!(!found.is_empty() && missing.is_empty(), "{level}: {missing:?}");
         let rows = PAGE.lines().filter(|line| line.starts_with("| "));
@@ -274,29 +279,33 @@ mod manual {
     }
 
     #[test]
-    fn every_key_has_an_example_and_a_row() {
-        complete::<Master>("master", |master| assert_eq!(*master, parse("m", b"").unwrap()));
-        complete::<Sandbox>("sandbox", |_| {});
-        complete::<Processes>("processes", |all| assert_eq!(all.len(), 2));
-        complete::<Container>("container", |c| assert_eq!(check_declarations(c), []));
+    fn every_key_has_example_and_table_row() {
+        assert_fully_documented::<MasterConfig>("master", |master| {
+            assert_eq!(*master, parse("m", b"").unwrap())
+        });
+        assert_fully_documented::<SandboxConfig>("sandbox", |_| {});
+        assert_fully_documented::<ProcessesConfig>("processes", |all| assert_eq!(all.len(), 2));
+        assert_fully_documented::<LithosContainerConfig>("container", |c| {
+            assert_eq!(check_declarations(c), [])
+        });
     }
 
     #[test]
-    fn every_example_says_what_it_is() {
-        let known = ["master", "sandbox", "processes", "container"].map(|level| examples(level).len());
-        assert_eq!(PAGE.matches("```yaml").count(), known.iter().sum::<usize>());
+    fn every_example_has_test_marker() {
+        let counts = ["master", "sandbox", "processes", "container"].map(|level| examples(level).len());
+        assert_eq!(PAGE.matches("```yaml").count(), counts.iter().sum::<usize>());
     }
 }
 
 #[test]
-fn spellings_of_older_manuals() {
+fn accepts_spellings_from_older_manuals() {
     let same = with_program("work-dir: /srv\nresolv-conf: {mount: nil}").unwrap();
     assert_eq!(same, with_program("workdir: /srv").unwrap());
-    let master: Master = parse("m", b"syslog-name: x").unwrap();
+    let master: MasterConfig = parse("m", b"syslog-name: x").unwrap();
     assert_eq!(master.syslog_app_name, "x");
     assert!(with_program("work-dir: /a\nworkdir: /b").is_err());
     assert!(with_program("interactive: nil").is_err());
-    let sandbox: Sandbox = parse("s", b"log-file: nil").unwrap();
+    let sandbox: SandboxConfig = parse("s", b"log-file: nil").unwrap();
     assert_eq!(sandbox.log_file.as_deref(), Some(Path::new("nil")), "a text");
 }
 
@@ -305,30 +314,30 @@ mod damaged {
     use super::*;
     use proptest::prelude::*;
 
-    const SOUND: &str = "executable: /bin/x\nuser-id: 1\nvolumes: {/a: !Tmpfs {size: 1Mi}, /b: !Persistent /db}\ntcp-ports: {80: {fd: 3}}\nvariables: {p: !Choice [a, b]}\nenviron: &e {A: 'b'}\nmetadata: *e\n";
+    const VALID_FILE: &str = "executable: /bin/x\nuser-id: 1\nvolumes: {/a: !Tmpfs {size: 1Mi}, /b: !Persistent /db}\ntcp-ports: {80: {fd: 3}}\nvariables: {p: !Choice [a, b]}\nenviron: &e {A: 'b'}\nmetadata: *e\n";
 
-    fn every_level(bytes: &[u8]) {
-        let _ = parse::<Master>("m", bytes).map_err(|e| e.to_string());
-        let _ = parse::<Sandbox>("s", bytes).map_err(|e| e.to_string());
-        let _ = parse::<Processes>("p", bytes).map_err(|e| e.to_string());
-        let _ = parse::<Container>("c", bytes).map_err(|e| e.to_string());
-        let _ = parse::<container::Secrets>("x", bytes).map_err(|e| e.to_string());
+    fn parse_as_every_kind(bytes: &[u8]) {
+        let _ = parse::<MasterConfig>("m", bytes).map_err(|e| e.to_string());
+        let _ = parse::<SandboxConfig>("s", bytes).map_err(|e| e.to_string());
+        let _ = parse::<ProcessesConfig>("p", bytes).map_err(|e| e.to_string());
+        let _ = parse::<LithosContainerConfig>("c", bytes).map_err(|e| e.to_string());
+        let _ = parse::<container::SecretEnvironFile>("x", bytes).map_err(|e| e.to_string());
     }
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(300))]
 
         #[test]
-        fn any_bytes_end_in_an_answer(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
-            every_level(&bytes);
+        fn arbitrary_bytes_do_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+            parse_as_every_kind(&bytes);
         }
 
         #[test]
-        fn so_do_changes_of_a_sound_file(at in 0..SOUND.len(), cut in 0..9usize, new in "[-{}\\[\\]&*!:, \n\t'\"a0~|>#%]{0,6}") {
-            let mut bytes = SOUND.as_bytes().to_vec();
+        fn mutated_valid_file_does_not_panic(at in 0..VALID_FILE.len(), cut in 0..9usize, new in "[-{}\\[\\]&*!:, \n\t'\"a0~|>#%]{0,6}") {
+            let mut bytes = VALID_FILE.as_bytes().to_vec();
             let end = (at + cut).min(bytes.len());
             bytes.splice(at..end, new.bytes());
-            every_level(&bytes);
+            parse_as_every_kind(&bytes);
         }
 
         #[test]

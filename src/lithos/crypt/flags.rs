@@ -1,10 +1,12 @@
 //! Command-line options of `lithos_crypt`.
 
-use crate::cli::{Arity, Command, Flag, Manual, Offer, Positional, Tool};
+use crate::cli::{
+    CliCommand, CliDefinition, CliOption, CompletionSource, ManPageContent, PositionalArg, PositionalArity,
+};
 
 /// A command-line option of `lithos_crypt`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Opt {
+pub enum LithosCryptFlag {
     /// `--key-file`
     File,
     /// `--data`
@@ -13,72 +15,72 @@ pub enum Opt {
     Namespace,
 }
 
-const PUBLIC: Flag<Opt> = Flag::new(
-    Opt::File,
+const PUBLIC: CliOption<LithosCryptFlag> = CliOption::new(
+    LithosCryptFlag::File,
     &["-k", "--key-file"],
     "OpenSSH public key file (ssh-ed25519), usually a .pub file",
 )
 .takes("PUB");
-const PRIVATE: Flag<Opt> = Flag::new(
-    Opt::File,
+const PRIVATE: CliOption<LithosCryptFlag> = CliOption::new(
+    LithosCryptFlag::File,
     &["-i", "--key-file"],
     "OpenSSH private key file without a passphrase; may contain several keys",
 )
 .takes("PRIV");
-const SECRET: Flag<Opt> = Flag::new(
-    Opt::Data,
+const SECRET: CliOption<LithosCryptFlag> = CliOption::new(
+    LithosCryptFlag::Data,
     &["-d", "--data"],
     "The encrypted secret (default: read from standard input)",
 )
 .takes("SECRET");
-const TEXT: Flag<Opt> = Flag::new(
-    Opt::Data,
+const TEXT: CliOption<LithosCryptFlag> = CliOption::new(
+    LithosCryptFlag::Data,
     &["-d", "--data"],
     "The value to encrypt (default: read from standard input, without the trailing newline)",
 )
 .takes("TEXT");
-const NAMESPACE: Flag<Opt> = Flag::new(
-    Opt::Namespace,
+const NAMESPACE: CliOption<LithosCryptFlag> = CliOption::new(
+    LithosCryptFlag::Namespace,
     &["-n", "--namespace"],
     "Only sandboxes that list this namespace can use the secret (default: the empty namespace)",
 )
 .takes("NS");
 
-const IMAGE: Positional = Positional {
+const IMAGE: PositionalArg = PositionalArg {
     name: "IMAGE",
-    arity: Arity::Required,
+    arity: PositionalArity::Required,
     help: "Image directory, or a squashfs or erofs image file",
-    offer: Offer::Files,
+    completion: CompletionSource::Files,
 };
 
 /// Command-line definition and manual page of `lithos_crypt`.
-pub const TOOL: Tool<Opt> = Tool {
+pub const TOOL: CliDefinition<LithosCryptFlag> = CliDefinition {
     commands: &[
-        Command {
+        CliCommand {
             name: "encrypt",
             about: "Encrypt a secret with a public key and print the result",
             flags: &[PUBLIC, TEXT, NAMESPACE],
             positionals: &[],
         },
-        Command {
+        CliCommand {
             name: "decrypt",
             about: "Decrypt a secret for debugging; print it on standard output and its namespace on standard error",
             flags: &[PRIVATE, SECRET],
             positionals: &[],
         },
-        Command {
+        CliCommand {
             name: "check-key",
             about: "Check that a secret was encrypted for this key, without decrypting it",
             flags: &[PUBLIC, SECRET],
             positionals: &[],
         },
-        Command {
+        CliCommand {
             name: "sign",
             about: "Sign an image for sandboxes that set image-keys; writes IMAGE.sig next to the image",
             flags: &[PRIVATE],
             positionals: &[IMAGE],
         },
-        Command {
+        CliCommand {
             name: "verify",
             about: "Verify the signature of an image against its entire contents",
             flags: &[PUBLIC],
@@ -86,10 +88,10 @@ pub const TOOL: Tool<Opt> = Tool {
         },
     ],
     version_names: &["-V", "--version"],
-    names_version: true,
-    values: &[("PUB", Offer::Files), ("PRIV", Offer::Files)],
+    version_includes_name: true,
+    value_completions: &[("PUB", CompletionSource::Files), ("PRIV", CompletionSource::Files)],
     usage_exit: 1,
-    manual: Manual {
+    manual: ManPageContent {
         section: 1,
         description: &[
             "Encrypts the values of `secret-environ` in container files. Encrypted values are safe to \
@@ -107,7 +109,7 @@ pub const TOOL: Tool<Opt> = Tool {
         )],
         see_also: &["ssh-keygen(1)", "lithos_check(8)"],
     },
-    ..Tool::new(
+    ..CliDefinition::new(
         "lithos_crypt",
         "encrypts, decrypts and checks container secrets, and signs images",
     )

@@ -9,14 +9,16 @@ use std::path::Path;
 
 use zeroize::Zeroizing;
 
-use self::flags::{Opt, TOOL};
-use super::image::{trust, Content};
-use crate::cli::output::{complain, print_exactly};
-use crate::cli::Parsed;
-use crate::image::signature::Signature;
-use crate::secrets::{self, openssh, Opened, PrivateKey, PublicKey, Reason, Sealed};
-use crate::sys::fs::{replace, split};
-use crate::sys::path::Root;
+use self::flags::{LithosCryptFlag, TOOL};
+use super::image::{trust, ImageDirOrFile};
+use crate::cli::output::{print_raw, print_stderr};
+use crate::cli::ParsedArgs;
+use crate::image::signature::ImageSignature;
+use crate::secrets::{
+    self, openssh, DecryptedSecret, Ed25519PrivateKey, Ed25519PublicKey, EncryptedSecret, SecretDecryptError,
+};
+use crate::sys::fs::{open_parent, replace};
+use crate::sys::path::ConfinedRoot;
 
 /// Runs `lithos_crypt` and returns its exit code.
 pub fn main() -> i32 {
@@ -32,37 +34,37 @@ pub fn main() -> i32 {
     })
 }
 
-fn encrypt(parsed: &Parsed<Opt>) -> Result<i32, String> {
-    let namespace = parsed.last(Opt::Namespace).unwrap_or_default();
-    if !is_namespace(namespace) {
+fn encrypt(parsed: &ParsedArgs<LithosCryptFlag>) -> Result<i32, String> {
+    let namespace = parsed.last(LithosCryptFlag::Namespace).unwrap_or_default();
+    if !is_valid_namespace(namespace) {
         return Err(format!(
             "invalid namespace {namespace:?}: use only letters, digits, `_`, `.` and `-`"
         ));
     }
     let key = public_key(parsed)?;
-    let data = data(parsed)?;
+    let data = read_input(parsed)?;
     if data.contains('\0') {
         return Err(
             "the secret contains a NUL byte, which is not allowed in an environment variable".to_string(),
         );
     }
-    let secret = secrets::seal(&key, namespace, &data).map_err(|e| {
+    let secret = secrets::encrypt(&key, namespace, &data).map_err(|e| {
         format!(
             "cannot encrypt the secret: {e}; encryption needs random numbers, so check that no seccomp \
              filter blocks getrandom(2)"
         )
     })?;
-    write(&(secret + "\n"))
+    print_secret(&(secret + "\n"))
 }
 
 /// Signs the image with the first key in the key file.
-fn sign(parsed: &Parsed<Opt>) -> Result<i32, String> {
+fn sign(parsed: &ParsedArgs<LithosCryptFlag>) -> Result<i32, String> {
     let keys = private_keys(parsed)?;
-    let (image, dir, name) = image(parsed)?;
+    let (image, dir, name) = open_image(parsed)?;
     let digest = image
         .digest()
         .map_err(|e| format!("cannot read image {name:?}: {e}"))?;
-    let signature = keys.first().and_then(|key| Signature::make(key, &digest));
+    let signature = keys.first().and_then(|key| ImageSignature::sign(key, &digest));
     let signature = signature.ok_or(
         "the key file contains no key that can be used for signing; use an OpenSSH ed25519 private key",
     )?;
@@ -72,12 +74,12 @@ fn sign(parsed: &Parsed<Opt>) -> Result<i32, String> {
     Ok(0)
 }
 
-fn verify(parsed: &Parsed<Opt>) -> Result<i32, String> {
+fn verify(parsed: &ParsedArgs<LithosCryptFlag>) -> Result<i32, String> {
     let key = public_key(parsed)?;
-    let (image, dir, name) = image(parsed)?;
+    let (image, dir, name) = open_image(parsed)?;
     let fail = |e: &dyn std::fmt::Display| format!("image {name:?} {e}");
-    let signature = trust::signature(&dir, &name).map_err(|e| fail(&e))?;
-    let signed = signature.digest_by(&key);
+    let signature = trust::read_signature(&dir, &name).map_err(|e| fail(&e))?;
+    let signed = signature.verified_digest(&key);
     let signed = signed.ok_or_else(|| {
         fail(
             &"is signed with a different key; pass the public key of the signer, or sign the image again \
@@ -86,48 +88,56 @@ fn verify(parsed: &Parsed<Opt>) -> Result<i32, String> {
     })?;
     match image.digest().map_err(|e| fail(&e))? == signed {
         true => Ok(0),
-        false => Err(fail(&trust::ANOTHER)),
+        false => Err(fail(&trust::DIGEST_MISMATCH)),
     }
 }
 
 /// Opens the image named on the command line. Returns the image, its parent directory and its file name.
-fn image(parsed: &Parsed<Opt>) -> Result<(Content, Root, String), String> {
+fn open_image(
+    parsed: &ParsedArgs<LithosCryptFlag>,
+) -> Result<(ImageDirOrFile, ConfinedRoot, String), String> {
     let path = parsed.positionals.get(1).map(String::as_str).unwrap_or_default();
     let fail = |e: io::Error| format!("cannot open image {path:?}: {e}");
-    let (dir, name) = split(Path::new(path)).map_err(fail)?;
+    let (dir, name) = open_parent(Path::new(path)).map_err(fail)?;
     let name = name.to_string_lossy().into_owned();
-    Ok((Content::find(&dir, &name).map_err(fail)?, dir, name))
+    Ok((ImageDirOrFile::open(&dir, &name).map_err(fail)?, dir, name))
 }
 
-fn private_keys(parsed: &Parsed<Opt>) -> Result<Vec<PrivateKey>, String> {
+fn private_keys(parsed: &ParsedArgs<LithosCryptFlag>) -> Result<Vec<Ed25519PrivateKey>, String> {
     let path = key_file(parsed)?;
     let fail = |e: &dyn std::fmt::Display| format!("cannot use key file {path:?}: {e}");
     let file = fs::File::open(path).map_err(|e| fail(&e))?;
-    let text = secrets::file::text(&file).map_err(|e| fail(&e))?;
-    openssh::private(&text).map_err(|e| fail(&e))
+    let text = secrets::file::read_text(&file).map_err(|e| fail(&e))?;
+    openssh::parse_private_keys(&text).map_err(|e| fail(&e))
 }
 
-fn decrypt(parsed: &Parsed<Opt>) -> Result<i32, String> {
+fn decrypt(parsed: &ParsedArgs<LithosCryptFlag>) -> Result<i32, String> {
     let keys = private_keys(parsed)?;
-    let value = data(parsed)?;
-    let opened = first(&keys, value.trim()).map_err(|e| format!("cannot decrypt the secret: {e}"))?;
-    complain(&format!("{}:\n", opened.namespace));
-    write(&opened.secret)
+    let value = read_input(parsed)?;
+    let decrypted = decrypt_with_matching_key(&keys, value.trim())
+        .map_err(|e| format!("cannot decrypt the secret: {e}"))?;
+    print_stderr(&format!("{}:\n", decrypted.namespace));
+    print_secret(&decrypted.secret)
 }
 
 /// Decrypts `value` with the matching key from `keys`, regardless of its namespace.
-fn first(keys: &[secrets::PrivateKey], value: &str) -> Result<Opened, Reason> {
-    let sealed = Sealed::parse(value)?;
-    let fitting = keys.iter().find(|key| sealed.is_for(key.public()));
-    let key = fitting.or(keys.first()).ok_or(Reason::Nothing)?;
-    sealed.open(key)
+fn decrypt_with_matching_key(
+    keys: &[secrets::Ed25519PrivateKey],
+    value: &str,
+) -> Result<DecryptedSecret, SecretDecryptError> {
+    let encrypted = EncryptedSecret::parse(value)?;
+    let matching = keys.iter().find(|key| encrypted.matches_key(key.public()));
+    let key = matching
+        .or(keys.first())
+        .ok_or(SecretDecryptError::MissingInput)?;
+    encrypted.decrypt(key)
 }
 
-fn check_key(parsed: &Parsed<Opt>) -> Result<i32, String> {
+fn check_key(parsed: &ParsedArgs<LithosCryptFlag>) -> Result<i32, String> {
     let key = public_key(parsed)?;
-    let value = data(parsed)?;
-    let sealed = Sealed::parse(value.trim()).map_err(|e| format!("invalid secret: {e}"))?;
-    match sealed.is_for(&key) {
+    let value = read_input(parsed)?;
+    let encrypted = EncryptedSecret::parse(value.trim()).map_err(|e| format!("invalid secret: {e}"))?;
+    match encrypted.matches_key(&key) {
         true => Ok(0),
         false => Err(
             "the secret was encrypted for a different key; encrypt it again with this public key".to_string(),
@@ -135,25 +145,27 @@ fn check_key(parsed: &Parsed<Opt>) -> Result<i32, String> {
     }
 }
 
-fn is_namespace(text: &str) -> bool {
+fn is_valid_namespace(text: &str) -> bool {
     text.bytes()
         .all(|b| b.is_ascii_alphanumeric() || b"_.-".contains(&b))
 }
 
-fn key_file(parsed: &Parsed<Opt>) -> Result<&str, String> {
-    parsed.last(Opt::File).ok_or("--key-file is required".to_string())
+fn key_file(parsed: &ParsedArgs<LithosCryptFlag>) -> Result<&str, String> {
+    parsed
+        .last(LithosCryptFlag::File)
+        .ok_or("--key-file is required".to_string())
 }
 
-fn public_key(parsed: &Parsed<Opt>) -> Result<PublicKey, String> {
+fn public_key(parsed: &ParsedArgs<LithosCryptFlag>) -> Result<Ed25519PublicKey, String> {
     let path = key_file(parsed)?;
     let text = fs::read_to_string(path).map_err(|e| format!("cannot read key file {path:?}: {e}"))?;
-    openssh::public(&text).map_err(|e| format!("cannot use key file {path:?}: {e}"))
+    openssh::parse_public_key(&text).map_err(|e| format!("cannot use key file {path:?}: {e}"))
 }
 
 /// Returns the value of `--data`, or else standard input without its trailing newline. Standard input is
 /// safer, because command-line arguments are visible to all users.
-fn data(parsed: &Parsed<Opt>) -> Result<Zeroizing<String>, String> {
-    if let Some(data) = parsed.last(Opt::Data) {
+fn read_input(parsed: &ParsedArgs<LithosCryptFlag>) -> Result<Zeroizing<String>, String> {
+    if let Some(data) = parsed.last(LithosCryptFlag::Data) {
         return Ok(Zeroizing::new(data.to_string()));
     }
     let mut text = Zeroizing::new(String::new());
@@ -169,8 +181,8 @@ fn data(parsed: &Parsed<Opt>) -> Result<Zeroizing<String>, String> {
 ///
 /// Files and pipes receive the exact bytes. On a terminal, control characters are escaped, because the secret
 /// may come from someone else.
-fn write(text: &str) -> Result<i32, String> {
-    let printed = print_exactly(text.as_bytes());
+fn print_secret(text: &str) -> Result<i32, String> {
+    let printed = print_raw(text.as_bytes());
     printed
         .map(|()| 0)
         .map_err(|e| format!("cannot write to stdout: {e}"))
@@ -181,12 +193,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn namespaces() {
+    fn validates_namespace_names() {
         for good in ["", "a", "project1.web", "A_b-c"] {
-            assert!(is_namespace(good), "{good}");
+            assert!(is_valid_namespace(good), "{good}");
         }
         for bad in ["a:b", " ", "é", "a/b", "\0"] {
-            assert!(!is_namespace(bad), "{bad}");
+            assert!(!is_valid_namespace(bad), "{bad}");
         }
     }
 }

@@ -13,23 +13,23 @@ use std::collections::BTreeMap;
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::config::{ProcessEntry, ProcessKind, Processes};
-use crate::sys::calendar::Date;
+use super::config::{ProcessEntry, ProcessKind, ProcessesConfig};
+use crate::sys::calendar::UtcDateTime;
 
 #[cfg(test)]
-pub use read::Record;
-pub use read::{read, Found, History};
+pub use read::DeploymentHistoryRecord;
+pub use read::{read, DeploymentHistory, HistoryLineContent};
 pub use write::append;
 
 /// A history file larger than this is rotated before the next line is appended.
-pub const LARGEST: u64 = 10 << 20;
+pub const MAX_FILE_BYTES: u64 = 10 << 20;
 /// Number of rotated history files to keep.
-pub const KEPT: u32 = 100;
+pub const MAX_ROTATED_FILES: u32 = 100;
 
 /// A daemon or command from a processes file, as recorded in the deployment history. The field order
 /// determines the JSON key order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Entry {
+pub struct HistoryProcessEntry {
     /// Number of instances to run.
     pub instances: u32,
     /// Image name, relative to `image-dir`.
@@ -49,9 +49,9 @@ pub struct Entry {
     pub kind: ProcessKind,
 }
 
-impl Entry {
-    fn new(entry: &ProcessEntry) -> Entry {
-        Entry {
+impl HistoryProcessEntry {
+    fn new(entry: &ProcessEntry) -> HistoryProcessEntry {
+        HistoryProcessEntry {
             instances: entry.instances,
             image: entry.image.clone(),
             config: entry.config.clone(),
@@ -64,13 +64,13 @@ impl Entry {
 }
 
 /// The process entries of one history line, by name.
-pub type Configuration = BTreeMap<String, Entry>;
+pub type ProcessesSnapshot = BTreeMap<String, HistoryProcessEntry>;
 
 /// Formats `processes` as a history line, including the trailing newline.
-pub fn line(now: Date, processes: &Processes) -> String {
-    let entries: Configuration = processes
+pub fn format_line(now: UtcDateTime, processes: &ProcessesConfig) -> String {
+    let entries: ProcessesSnapshot = processes
         .iter()
-        .map(|(n, e)| (n.clone(), Entry::new(e)))
+        .map(|(n, e)| (n.clone(), HistoryProcessEntry::new(e)))
         .collect();
     // Serializing strings, numbers and maps with string keys cannot fail.
     let json = serde_json::to_string(&entries).unwrap_or_default();
@@ -79,9 +79,9 @@ pub fn line(now: Date, processes: &Processes) -> String {
 
 /// Parses a history line, without its newline, into a timestamp and process entries. Returns `None` if the
 /// line is corrupt.
-pub fn parse(line: &str) -> Option<(Date, Configuration)> {
+pub fn parse(line: &str) -> Option<(UtcDateTime, ProcessesSnapshot)> {
     let (date, json) = line.split_once(' ')?;
-    Some((Date::parse(date)?, serde_json::from_str(json).ok()?))
+    Some((UtcDateTime::parse(date)?, serde_json::from_str(json).ok()?))
 }
 
 #[cfg(test)]
@@ -91,12 +91,12 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn a_line_as_documented() {
+    fn line_matches_documented_format() {
         let text = "web: {image: i.1, config: /c.yaml, instances: 2, variables: {b: x, a: y}, \
                     ip-addresses: [10.0.0.1], extra-secrets-namespaces: [n]}\n\
                     cmd: {image: i.1, config: /d.yaml, kind: Command}\n";
-        let processes: Processes = config::parse("x", text.as_bytes()).unwrap();
-        let line = line(Date::from_seconds(0), &processes);
+        let processes: ProcessesConfig = config::parse("x", text.as_bytes()).unwrap();
+        let line = format_line(UtcDateTime::from_seconds(0), &processes);
         assert_eq!(
             line,
             "1970-01-01T00:00:00Z {\"cmd\":{\"instances\":1,\"image\":\"i.1\",\"config\":\"/d.yaml\",\
@@ -105,13 +105,13 @@ mod tests {
              \"ip_addresses\":[\"10.0.0.1\"],\"kind\":\"Daemon\"}}\n"
         );
         let (date, entries) = parse(line.trim_end()).unwrap();
-        assert_eq!(date, Date::from_seconds(0));
+        assert_eq!(date, UtcDateTime::from_seconds(0));
         assert_eq!(entries["web"].image, "i.1");
         assert_eq!(parse("1970-01-01T00:00:00Z {}").unwrap().1.len(), 0);
     }
 
     #[test]
-    fn damaged_lines_are_seen() {
+    fn rejects_corrupt_lines() {
         for line in [
             "",
             "x {}",

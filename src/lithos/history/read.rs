@@ -5,34 +5,34 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 use std::path::Path;
 
-use super::{parse, Configuration, KEPT};
+use super::{parse, ProcessesSnapshot, MAX_ROTATED_FILES};
 
 /// Lines are truncated at this length and then count as corrupt. No processes file is this large.
-const LONGEST: usize = 16 << 20;
+const MAX_LINE_BYTES: usize = 16 << 20;
 
 /// The parsed content of a line in the deployment history.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Found {
+pub enum HistoryLineContent {
     /// A configuration that differs from the previous one. Holds its start time in seconds since the Unix
     /// epoch, and its images.
     Version(i64, BTreeSet<String>),
     /// A corrupt line, with its 1-based line number.
-    Damaged(usize),
+    Corrupt(usize),
 }
 
 /// A line of the deployment history that is either a new version or corrupt.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Record {
+pub struct DeploymentHistoryRecord {
     /// Rotation number of the file: 0 is `SANDBOX.log` and `n` is `SANDBOX.log.n`.
     pub file: u32,
-    pub found: Found,
+    pub content: HistoryLineContent,
 }
 
 /// The deployment history of a sandbox, without lines that repeat the previous configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct History {
+pub struct DeploymentHistory {
     /// The records, oldest first.
-    pub records: Vec<Record>,
+    pub records: Vec<DeploymentHistoryRecord>,
     /// Rotation numbers of the existing history files, newest (0) first.
     pub files: Vec<u32>,
 }
@@ -41,10 +41,10 @@ pub struct History {
 /// is empty.
 ///
 /// Fails if a file cannot be read. The error message includes the file name.
-pub fn read(dir: &Path, sandbox: &str) -> io::Result<History> {
-    let mut history = History::default();
+pub fn read(dir: &Path, sandbox: &str) -> io::Result<DeploymentHistory> {
+    let mut history = DeploymentHistory::default();
     let mut last = None;
-    for n in (0..=KEPT).rev() {
+    for n in (0..=MAX_ROTATED_FILES).rev() {
         let name = match n {
             0 => format!("{sandbox}.log"),
             n => format!("{sandbox}.log.{n}"),
@@ -65,16 +65,19 @@ pub fn read(dir: &Path, sandbox: &str) -> io::Result<History> {
 fn read_file(
     number: u32,
     file: File,
-    last: &mut Option<Configuration>,
-    records: &mut Vec<Record>,
+    last: &mut Option<ProcessesSnapshot>,
+    records: &mut Vec<DeploymentHistoryRecord>,
 ) -> io::Result<()> {
     let mut reader = BufReader::new(file);
     let mut line = Vec::new();
     let mut count = 0;
     while next_line(&mut reader, &mut line)? {
         count += 1;
-        if let Some(found) = meaning(&line, count, last) {
-            records.push(Record { file: number, found });
+        if let Some(content) = parse_if_changed(&line, count, last) {
+            records.push(DeploymentHistoryRecord {
+                file: number,
+                content,
+            });
         }
     }
     Ok(())
@@ -84,16 +87,16 @@ fn read_file(
 /// parse.
 fn next_line(reader: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<bool> {
     line.clear();
-    let mut any = false;
+    let mut has_data = false;
     loop {
         let buffer = reader.fill_buf()?;
         if buffer.is_empty() {
-            return Ok(any);
+            return Ok(has_data);
         }
-        any = true;
+        has_data = true;
         let end = buffer.iter().position(|b| *b == b'\n');
         let part = buffer.get(..end.unwrap_or(buffer.len())).unwrap_or_default();
-        if line.len() < LONGEST {
+        if line.len() < MAX_LINE_BYTES {
             line.extend_from_slice(part);
         }
         let used = part.len() + usize::from(end.is_some());
@@ -104,66 +107,70 @@ fn next_line(reader: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<bool> 
     }
 }
 
-fn meaning(line: &[u8], number: usize, last: &mut Option<Configuration>) -> Option<Found> {
+fn parse_if_changed(
+    line: &[u8],
+    number: usize,
+    last: &mut Option<ProcessesSnapshot>,
+) -> Option<HistoryLineContent> {
     let parsed = std::str::from_utf8(line).ok().and_then(parse);
     let Some((date, entries)) = parsed else {
-        return Some(Found::Damaged(number));
+        return Some(HistoryLineContent::Corrupt(number));
     };
     if last.as_ref() == Some(&entries) {
         return None;
     }
     let images = entries.values().map(|e| e.image.clone()).collect();
     *last = Some(entries);
-    Some(Found::Version(date.to_seconds(), images))
+    Some(HistoryLineContent::Version(date.to_seconds(), images))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::calendar::Date;
+    use crate::sys::calendar::UtcDateTime;
 
     fn line(second: i64, image: &str) -> String {
-        let date = Date::from_seconds(second);
+        let date = UtcDateTime::from_seconds(second);
         format!("{date} {{\"w\":{{\"instances\":1,\"image\":\"{image}\",\"config\":\"/c\",\"kind\":\"Daemon\"}}}}\n")
     }
 
-    fn version(file: u32, second: i64, image: &str) -> Record {
-        Record {
+    fn version(file: u32, second: i64, image: &str) -> DeploymentHistoryRecord {
+        DeploymentHistoryRecord {
             file,
-            found: Found::Version(second, BTreeSet::from([image.to_string()])),
+            content: HistoryLineContent::Version(second, BTreeSet::from([image.to_string()])),
         }
     }
 
     #[test]
-    fn files_are_read_oldest_first_and_repetitions_skipped() {
+    fn reads_oldest_first_and_skips_repeated_lines() {
         let dir = std::env::temp_dir().join(format!("lithos-history-read-{}", std::process::id()));
         std::fs::create_dir(&dir).unwrap();
-        assert_eq!(read(&dir, "app").unwrap(), History::default());
+        assert_eq!(read(&dir, "app").unwrap(), DeploymentHistory::default());
         std::fs::write(dir.join("app.log.100"), line(1, "a") + &line(2, "a")).unwrap();
         std::fs::write(dir.join("app.log.2"), line(3, "b") + "broken\n").unwrap();
         std::fs::write(dir.join("app.log"), line(4, "b") + &line(5, "a") + "half").unwrap();
         std::fs::write(dir.join("apple.log"), line(9, "z")).unwrap();
         let history = read(&dir, "app").unwrap();
         assert_eq!(history.files, [0, 2, 100]);
-        let damaged = |file, n| Record {
+        let corrupt = |file, n| DeploymentHistoryRecord {
             file,
-            found: Found::Damaged(n),
+            content: HistoryLineContent::Corrupt(n),
         };
         assert_eq!(
             history.records,
             [
                 version(100, 1, "a"),
                 version(2, 3, "b"),
-                damaged(2, 2),
+                corrupt(2, 2),
                 version(0, 5, "a"),
-                damaged(0, 3)
+                corrupt(0, 3)
             ]
         );
         std::fs::remove_dir_all(dir).unwrap();
     }
 
     #[test]
-    fn a_file_that_is_a_directory_is_an_error() {
+    fn directory_in_place_of_file_is_an_error() {
         let dir = std::env::temp_dir().join(format!("lithos-history-dir-{}", std::process::id()));
         std::fs::create_dir_all(dir.join("app.log.1")).unwrap();
         assert!(read(&dir, "app")

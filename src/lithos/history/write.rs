@@ -9,12 +9,12 @@ use std::path::Path;
 
 use nix::fcntl::OFlag;
 
-use super::{KEPT, LARGEST};
-use crate::sys::{at, path::Root};
+use super::{MAX_FILE_BYTES, MAX_ROTATED_FILES};
+use crate::sys::{at, path::ConfinedRoot};
 
 /// Permission bits for other users. History files must not have them, because a template variable may be a
 /// password.
-const OTHERS: u32 = 0o007;
+const OTHER_USERS_MODE_BITS: u32 = 0o007;
 
 /// Appends `line`, which includes its newline, to the history of `sandbox` in `dir` with a single write.
 ///
@@ -23,43 +23,43 @@ const OTHERS: u32 = 0o007;
 ///
 /// A full disk may leave a partial line. The next call terminates that line with a newline.
 pub fn append(dir: &Path, sandbox: &str, line: &str) -> io::Result<()> {
-    let dir = Root::open(dir)?.open_with(".", OFlag::O_RDONLY | OFlag::O_DIRECTORY, 0)?;
-    let name = name(sandbox, 0);
+    let dir = ConfinedRoot::open(dir)?.open_with(".", OFlag::O_RDONLY | OFlag::O_DIRECTORY, 0)?;
+    let name = file_name(sandbox, 0);
     let mut file = open(&dir, &name)?;
-    if file.metadata()?.mode() & OTHERS != 0 {
+    if file.metadata()?.mode() & OTHER_USERS_MODE_BITS != 0 {
         // Some file systems do not support permission bits.
-        let _ = close_to_others(&dir, sandbox);
+        let _ = restrict_permissions(&dir, sandbox);
     }
-    if file.metadata()?.len() > LARGEST {
-        shift(&dir, sandbox)?;
+    if file.metadata()?.len() > MAX_FILE_BYTES {
+        rotate(&dir, sandbox)?;
         file = open(&dir, &name)?;
     }
-    match ends_a_line(&mut file)? {
+    match ends_with_newline(&mut file)? {
         true => file.write_all(line.as_bytes()),
         false => file.write_all(["\n", line].concat().as_bytes()),
     }
 }
 
 /// Removes other users' permissions from the history files. Older releases created them world-readable.
-fn close_to_others(dir: &impl AsFd, sandbox: &str) -> io::Result<()> {
-    for n in 0..=KEPT {
+fn restrict_permissions(dir: &impl AsFd, sandbox: &str) -> io::Result<()> {
+    for n in 0..=MAX_ROTATED_FILES {
         let Ok(old) = at::open(
             dir.as_fd(),
-            &name(sandbox, n),
+            &file_name(sandbox, n),
             OFlag::O_RDONLY | OFlag::O_NOFOLLOW,
             0,
         ) else {
             continue;
         };
         let old = File::from(old);
-        let mode = old.metadata()?.mode() & 0o777 & !OTHERS;
+        let mode = old.metadata()?.mode() & 0o777 & !OTHER_USERS_MODE_BITS;
         old.set_permissions(Permissions::from_mode(mode))?;
     }
     Ok(())
 }
 
 /// Returns the name of the history file with rotation number `number`. Number 0 is the current file.
-fn name(sandbox: &str, number: u32) -> OsString {
+fn file_name(sandbox: &str, number: u32) -> OsString {
     match number {
         0 => format!("{sandbox}.log").into(),
         n => format!("{sandbox}.log.{n}").into(),
@@ -71,7 +71,7 @@ fn open(dir: &impl AsFd, name: &OsString) -> io::Result<File> {
     Ok(File::from(at::open(dir.as_fd(), name, flags, 0o600)?))
 }
 
-fn ends_a_line(file: &mut File) -> io::Result<bool> {
+fn ends_with_newline(file: &mut File) -> io::Result<bool> {
     let length = file.metadata()?.len();
     let mut last = [b'\n'];
     if length > 0 {
@@ -81,10 +81,10 @@ fn ends_a_line(file: &mut File) -> io::Result<bool> {
     Ok(last == [b'\n'])
 }
 
-fn shift(dir: &impl AsFd, sandbox: &str) -> io::Result<()> {
+fn rotate(dir: &impl AsFd, sandbox: &str) -> io::Result<()> {
     let dir = dir.as_fd();
-    let name = |n| name(sandbox, n);
-    for n in (0..KEPT).rev() {
+    let name = |n| file_name(sandbox, n);
+    for n in (0..MAX_ROTATED_FILES).rev() {
         match at::rename(dir, &name(n), dir, &name(n + 1)) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
             _ => {}
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_appended_and_half_ones_closed() {
+    fn appends_lines_and_terminates_partial_line() {
         let dir = dir("append");
         append(&dir, "app", "one\n").unwrap();
         fs::OpenOptions::new()
@@ -124,13 +124,13 @@ mod tests {
     }
 
     #[test]
-    fn full_files_move_aside_and_a_hundred_are_kept() {
+    fn rotates_full_file_and_keeps_100() {
         let dir = dir("shift");
         for n in [1, 2, 99, 100] {
             fs::write(dir.join(format!("app.log.{n}")), n.to_string()).unwrap();
         }
         let full = fs::File::create(dir.join("app.log")).unwrap();
-        full.set_len(LARGEST).unwrap();
+        full.set_len(MAX_FILE_BYTES).unwrap();
         append(&dir, "app", "x\n").unwrap();
         let mode = |name: &str| fs::metadata(dir.join(name)).unwrap().mode() & 0o7;
         assert_eq!(
@@ -143,7 +143,7 @@ mod tests {
         assert_eq!(fs::read_to_string(dir.join("app.log")).unwrap(), "y\n");
         assert_eq!(fs::read_to_string(dir.join("app.log.3")).unwrap(), "2");
         assert_eq!(fs::read_to_string(dir.join("app.log.100")).unwrap(), "99");
-        assert!(fs::metadata(dir.join("app.log.1")).unwrap().len() > LARGEST);
+        assert!(fs::metadata(dir.join("app.log.1")).unwrap().len() > MAX_FILE_BYTES);
         assert!(!dir.join("app.log.101").exists());
         fs::remove_dir_all(dir).unwrap();
     }

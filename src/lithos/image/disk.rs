@@ -9,22 +9,25 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt;
 
 use crate::sys::loop_device::LoopDevice;
-use crate::sys::mount::{self, Flags};
+use crate::sys::mount::{self, MountFlags};
 
 /// Supported file systems: kernel name, magic number offset, and magic number (`<linux/magic.h>`,
 /// little-endian).
-const KINDS: [(&str, u64, [u8; 4]); 2] = [
+const SUPPORTED_FILE_SYSTEMS: [(&str, u64, [u8; 4]); 2] = [
     ("squashfs", 0, *b"hsqs"),
     ("erofs", 1024, [0xe2, 0xe1, 0xf5, 0xe0]),
 ];
 
 /// Returns the type of the file system in `file`, or `None` if it is not a supported image type.
-pub fn kind(file: &File) -> Option<&'static str> {
-    let is = |(_, offset, magic): &&(&str, u64, [u8; 4])| {
+pub fn file_system_type(file: &File) -> Option<&'static str> {
+    let has_magic = |(_, offset, magic): &&(&str, u64, [u8; 4])| {
         let mut found = [0; 4];
         file.read_exact_at(&mut found, *offset).is_ok() && found == *magic
     };
-    KINDS.iter().find(is).map(|(name, ..)| *name)
+    SUPPORTED_FILE_SYSTEMS
+        .iter()
+        .find(has_magic)
+        .map(|(name, ..)| *name)
 }
 
 /// Mounts `file` as a detached, read-only, `nosuid,nodev` mount. The mount is released when its last
@@ -32,13 +35,13 @@ pub fn kind(file: &File) -> Option<&'static str> {
 ///
 /// An error is a single line that does not include the path.
 pub fn mount(file: &File) -> Result<OwnedFd, String> {
-    let kind = kind(file).ok_or("is neither a directory nor a squashfs or erofs file")?;
+    let kind = file_system_type(file).ok_or("is neither a directory nor a squashfs or erofs file")?;
     let fail = |e: io::Error| match e.kind() {
         io::ErrorKind::PermissionDenied => format!("only root can mount this {kind} image: {e}"),
         _ => format!("{kind}: {e}"),
     };
-    let device = LoopDevice::of(file).map_err(fail)?;
-    let flags = Flags::READ_ONLY | Flags::NOSUID | Flags::NODEV;
+    let device = LoopDevice::attach(file).map_err(fail)?;
+    let flags = MountFlags::READ_ONLY | MountFlags::NOSUID | MountFlags::NODEV;
     mount::detached_disk(kind, device.path(), flags).map_err(|e| match e.raw_os_error() {
         Some(libc::ENODEV) => {
             format!("this kernel does not support {kind}; load the kernel module, or use a directory as the image")
@@ -51,23 +54,23 @@ pub fn mount(file: &File) -> Result<OwnedFd, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
-    fn the_first_bytes_decide() {
-        let t = Temp::new();
+    fn detects_type_by_magic_number() {
+        let t = TestTempDir::new();
         let path = t.0.join("file");
-        let of = |bytes: &[u8]| {
+        let detect = |bytes: &[u8]| {
             std::fs::write(&path, bytes).unwrap();
-            kind(&File::open(&path).unwrap())
+            file_system_type(&File::open(&path).unwrap())
         };
-        assert_eq!(of(b"hsqs"), Some("squashfs"));
+        assert_eq!(detect(b"hsqs"), Some("squashfs"));
         let mut erofs = vec![0; 1024];
-        assert_eq!(of(&erofs), None);
+        assert_eq!(detect(&erofs), None);
         erofs.extend([0xe2, 0xe1, 0xf5, 0xe0]);
-        assert_eq!(of(&erofs), Some("erofs"));
+        assert_eq!(detect(&erofs), Some("erofs"));
         for other in [&b""[..], b"hsq", b"sqsh", b"#!/bin/sh\n"] {
-            assert_eq!(of(other), None);
+            assert_eq!(detect(other), None);
         }
         let error = mount(&File::open(&path).unwrap()).unwrap_err();
         assert!(error.contains("neither"), "{error}");

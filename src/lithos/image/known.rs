@@ -12,74 +12,78 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use super::Content;
-use crate::sys::fs::{lock_waiting, Lock, Stat, Time};
+use super::ImageDirOrFile;
+use crate::sys::fs::{lock_waiting, FileLock, FileStatus, FileTimestamp};
 
 /// Upper bound on the granularity of file timestamps. Two changes within this interval can have the same
 /// ctime.
-const TICK: Duration = Duration::from_millis(20);
+const TIMESTAMP_GRANULARITY: Duration = Duration::from_millis(20);
 
-fn directory(runtime: &Path) -> PathBuf {
+fn cache_dir(runtime: &Path) -> PathBuf {
     runtime.join("images")
 }
 
-fn name(stat: &Stat) -> String {
+fn entry_name(stat: &FileStatus) -> String {
     format!("{}-{}", stat.dev, stat.ino)
 }
 
-fn time(time: Time) -> String {
-    format!("{}.{:09}", time.sec, time.nsec)
+fn format_time(format_time: FileTimestamp) -> String {
+    format!("{}.{:09}", format_time.sec, format_time.nsec)
 }
 
 /// Returns the digest from the cache entry `text` if its ctime matches `stat`.
-fn recall(text: &str, stat: &Stat) -> Option<String> {
+fn parse_entry(text: &str, stat: &FileStatus) -> Option<String> {
     let mut words = text.strip_suffix('\n')?.splitn(3, ' ');
-    let is_same = words.next()? == time(stat.ctime);
+    let is_same = words.next()? == format_time(stat.ctime);
     let digest = words.next()?.to_string();
     (is_same && words.next().is_some()).then_some(digest)
 }
 
 /// Returns the cached digest of `image`, if there is a current one.
-pub fn remembered(runtime: &Path, image: &Content) -> Option<String> {
+pub fn cached_digest(runtime: &Path, image: &ImageDirOrFile) -> Option<String> {
     let stat = image.stat().ok()?;
-    let text = fs::read_to_string(directory(runtime).join(name(&stat))).ok()?;
-    recall(&text, &stat)
+    let text = fs::read_to_string(cache_dir(runtime).join(entry_name(&stat))).ok()?;
+    parse_entry(&text, &stat)
 }
 
 /// Returns the digest of `image`. On a cache miss, hashes the image under a lock and caches the result if
 /// possible.
-pub fn digest(runtime: &Path, image: &Content) -> io::Result<String> {
-    if let Some(digest) = remembered(runtime, image) {
+pub fn digest(runtime: &Path, image: &ImageDirOrFile) -> io::Result<String> {
+    if let Some(digest) = cached_digest(runtime, image) {
         return Ok(digest);
     }
     let stat = image.stat()?;
     // A process without write access to the cache, such as an unprivileged `lithos_check`, hashes the image
     // every time.
-    let held = hold(&directory(runtime), &stat).ok();
-    if let Some(digest) = held.as_ref().and_then(|_| remembered(runtime, image)) {
+    let lock = lock_entry(&cache_dir(runtime), &stat).ok();
+    if let Some(digest) = lock.as_ref().and_then(|_| cached_digest(runtime, image)) {
         return Ok(digest);
     }
     let changed = Duration::new(u64::try_from(stat.ctime.sec).unwrap_or(0), stat.ctime.nsec);
-    if SystemTime::now() < UNIX_EPOCH + changed + TICK {
-        std::thread::sleep(TICK);
+    if SystemTime::now() < UNIX_EPOCH + changed + TIMESTAMP_GRANULARITY {
+        std::thread::sleep(TIMESTAMP_GRANULARITY);
     }
     // Take the ctime before hashing, so that any later change invalidates the entry.
     let stat = image.stat()?;
     let digest = image.digest()?;
-    if let Some(held) = held {
-        let line = format!("{} {digest} {}\n", time(stat.ctime), image.path().display());
-        let _ = write(held.file(), &line);
-        forget_others(&directory(runtime));
+    if let Some(lock) = lock {
+        let line = format!(
+            "{} {digest} {}\n",
+            format_time(stat.ctime),
+            image.path().display()
+        );
+        let _ = write(lock.file(), &line);
+        remove_stale_entries(&cache_dir(runtime));
     }
     Ok(digest)
 }
 
-fn hold(dir: &Path, stat: &Stat) -> io::Result<Lock> {
+fn lock_entry(dir: &Path, stat: &FileStatus) -> io::Result<FileLock> {
     match DirBuilder::new().mode(0o700).create(dir) {
         Err(e) if e.kind() != io::ErrorKind::AlreadyExists => return Err(e),
         _ => {}
     }
-    lock_waiting(&dir.join(name(stat)), || {})
+    lock_waiting(&dir.join(entry_name(stat)), || {})
 }
 
 /// Overwrites a cache entry in place, because the file also serves as the lock. Readers ignore an incomplete
@@ -91,7 +95,7 @@ fn write(mut file: &File, line: &str) -> io::Result<()> {
 }
 
 /// Removes the cache entries of images that no longer exist.
-fn forget_others(dir: &Path) {
+fn remove_stale_entries(dir: &Path) {
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         let mut text = String::new();
         let read = File::open(entry.path()).and_then(|mut file| file.read_to_string(&mut text));
@@ -101,9 +105,9 @@ fn forget_others(dir: &Path) {
         let (Ok(_), Some(path)) = (read, path) else {
             continue;
         };
-        let is_there = fs::metadata(path)
+        let exists = fs::metadata(path)
             .is_ok_and(|now| entry.file_name() == format!("{}-{}", now.dev(), now.ino()).as_str());
-        if !is_there {
+        if !exists {
             let _ = fs::remove_file(entry.path());
         }
     }
@@ -112,24 +116,24 @@ fn forget_others(dir: &Path) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
-    use crate::sys::path::Root;
+    use crate::sys::fs::tests::TestTempDir;
+    use crate::sys::path::ConfinedRoot;
 
     #[test]
-    fn an_image_is_read_once() {
-        let t = Temp::new();
+    fn caches_digest_until_image_changes() {
+        let t = TestTempDir::new();
         for dir in ["run", "a", "b"] {
             fs::create_dir(t.0.join(dir)).unwrap();
         }
         fs::write(t.0.join("a/f"), "1").unwrap();
-        let (run, dir) = (t.0.join("run"), Root::open(&t.0).unwrap());
-        let image = |name: &str| Content::find(&dir, name).unwrap();
-        assert_eq!(remembered(&run, &image("a")), None);
+        let (run, dir) = (t.0.join("run"), ConfinedRoot::open(&t.0).unwrap());
+        let image = |name: &str| ImageDirOrFile::open(&dir, name).unwrap();
+        assert_eq!(cached_digest(&run, &image("a")), None);
         let first = digest(&run, &image("a")).unwrap();
-        assert_eq!(remembered(&run, &image("a")), Some(first.clone()));
+        assert_eq!(cached_digest(&run, &image("a")), Some(first.clone()));
         // Changing the directory's entries invalidates the cached digest, as replacing the directory would.
         fs::write(t.0.join("a/g"), "2").unwrap();
-        assert_eq!(remembered(&run, &image("a")), None);
+        assert_eq!(cached_digest(&run, &image("a")), None);
         assert_ne!(digest(&run, &image("a")).unwrap(), first);
         fs::remove_dir_all(t.0.join("a")).unwrap();
         digest(&run, &image("b")).unwrap();
@@ -139,11 +143,14 @@ mod tests {
     }
 
     #[test]
-    fn damaged_lines_say_nothing() {
-        let t = Temp::new();
-        let stat = Root::open(&t.0).unwrap().stat("/").unwrap();
-        let now = time(stat.ctime);
-        assert_eq!(recall(&format!("{now} abc /x y\n"), &stat), Some("abc".into()));
+    fn ignores_corrupt_cache_entries() {
+        let t = TestTempDir::new();
+        let stat = ConfinedRoot::open(&t.0).unwrap().stat("/").unwrap();
+        let now = format_time(stat.ctime);
+        assert_eq!(
+            parse_entry(&format!("{now} abc /x y\n"), &stat),
+            Some("abc".into())
+        );
         for bad in [
             "".into(),
             "\n".into(),
@@ -151,7 +158,7 @@ mod tests {
             format!("{now} abc\n"),
             "1.000000000 abc /x\n".into(),
         ] {
-            assert_eq!(recall(&bad, &stat), None, "{bad:?}");
+            assert_eq!(parse_entry(&bad, &stat), None, "{bad:?}");
         }
     }
 }

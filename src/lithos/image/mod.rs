@@ -12,84 +12,84 @@ use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use self::trust::Look;
-use super::config::{self, Container, Level, Master, Sandbox};
+use self::trust::ImageVerificationMode;
+use super::config::{self, LithosConfigFile, LithosContainerConfig, MasterConfig, SandboxConfig};
 use crate::image::seal;
 use crate::sys::at;
-use crate::sys::fs::{identity, Identity, Stat};
-use crate::sys::mount::{self, Flags};
-use crate::sys::path::Root;
+use crate::sys::fs::{identity, FileIdentity, FileStatus};
+use crate::sys::mount::{self, MountFlags};
+use crate::sys::path::ConfinedRoot;
 
 /// Maximum size of a file that is read from an image.
-const LARGEST: u64 = 1 << 20;
+const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// The directory or file on the host that stores an image.
 #[derive(Debug)]
-pub enum Content {
+pub enum ImageDirOrFile {
     /// An image stored as a directory tree.
-    Tree(Root),
+    Directory(ConfinedRoot),
     /// An image stored as a regular file, open for reading, and its path.
     File(File, PathBuf),
 }
 
-impl Content {
+impl ImageDirOrFile {
     /// Opens the image `name` in `dir`. Symlinks cannot escape `dir`.
-    pub fn find(dir: &Root, name: &str) -> io::Result<Content> {
-        match dir.sub(name) {
+    pub fn open(dir: &ConfinedRoot, name: &str) -> io::Result<ImageDirOrFile> {
+        match dir.subroot(name) {
             Err(e) if e.kind() == io::ErrorKind::NotADirectory => {
-                Ok(Content::File(dir.open_read(name)?, dir.path().join(name)))
+                Ok(ImageDirOrFile::File(dir.open_read(name)?, dir.path().join(name)))
             }
-            tree => tree.map(Content::Tree),
+            tree => tree.map(ImageDirOrFile::Directory),
         }
     }
 
     /// Returns the image's path, for error messages.
     pub fn path(&self) -> &Path {
         match self {
-            Content::Tree(root) => root.path(),
-            Content::File(_, path) => path,
+            ImageDirOrFile::Directory(root) => root.path(),
+            ImageDirOrFile::File(_, path) => path,
         }
     }
 
     /// Computes the digest of the image's entire contents.
     pub fn digest(&self) -> io::Result<String> {
         match self {
-            Content::Tree(root) => seal::of_tree(root),
-            Content::File(file, _) => seal::of_file(file),
+            ImageDirOrFile::Directory(root) => seal::digest_tree(root),
+            ImageDirOrFile::File(file, _) => seal::digest_file(file),
         }
     }
 
-    fn stat(&self) -> io::Result<Stat> {
+    fn stat(&self) -> io::Result<FileStatus> {
         at::fstat(self.as_fd())
     }
 }
 
-impl AsFd for Content {
+impl AsFd for ImageDirOrFile {
     fn as_fd(&self) -> BorrowedFd<'_> {
         match self {
-            Content::Tree(root) => root.as_fd(),
-            Content::File(file, _) => file.as_fd(),
+            ImageDirOrFile::Directory(root) => root.as_fd(),
+            ImageDirOrFile::File(file, _) => file.as_fd(),
         }
     }
 }
 
 /// An open container image whose files can be read.
 #[derive(Debug)]
-pub struct Image {
+pub struct OpenedImage {
     /// Identity of the directory or file that the image name resolved to. `None` if the file system cannot
     /// provide it.
-    pub identity: Option<Identity>,
+    pub identity: Option<FileIdentity>,
     /// The image's root directory. The file system in an image file stays mounted while this is open.
-    pub root: Root,
+    pub root: ConfinedRoot,
     is_file: bool,
 }
 
-impl Image {
+impl OpenedImage {
     /// Returns the image's root as a detached mount, including all submounts.
     pub fn detach(&self) -> io::Result<OwnedFd> {
         match self.is_file {
             true => self.root.as_fd().try_clone_to_owned(),
-            false => mount::detach(self.root.as_fd(), Flags::empty()),
+            false => mount::detached_private_bind(self.root.as_fd(), MountFlags::empty()),
         }
     }
 }
@@ -98,30 +98,36 @@ impl Image {
 /// symlinks in its path cannot escape `image-dir`.
 ///
 /// An error is a single line that names the image.
-pub fn open(master: &Master, sandbox: &Sandbox, image: &str, look: Look) -> Result<Image, String> {
+pub fn open(
+    master: &MasterConfig,
+    sandbox: &SandboxConfig,
+    image: &str,
+    verification: ImageVerificationMode,
+) -> Result<OpenedImage, String> {
     let path = sandbox.image_dir.join(image);
     let fail = |e: &dyn std::fmt::Display| format!("image {}: {e}", path.display());
-    let dir = Root::open(&sandbox.image_dir).map_err(|e| fail(&e))?;
-    let content = Content::find(&dir, image).map_err(|e| fail(&e))?;
-    if matches!(content, Content::File(..)) && !sandbox.image_files {
+    let dir = ConfinedRoot::open(&sandbox.image_dir).map_err(|e| fail(&e))?;
+    let content = ImageDirOrFile::open(&dir, image).map_err(|e| fail(&e))?;
+    if matches!(content, ImageDirOrFile::File(..)) && !sandbox.image_files {
         return Err(fail(
             &"is a file; set `image-files: true` in the sandbox to allow image files",
         ));
     }
     if !sandbox.image_keys.is_empty() {
         let keys = &sandbox.image_keys;
-        trust::require(&master.runtime_dir, keys, &dir, image, &content, look).map_err(|e| fail(&e))?;
+        trust::verify(&master.runtime_dir, keys, &dir, image, &content, verification)
+            .map_err(|e| fail(&e))?;
     }
     let identity = identity(content.as_fd()).ok();
     match content {
-        Content::Tree(root) => Ok(Image {
+        ImageDirOrFile::Directory(root) => Ok(OpenedImage {
             identity,
             root,
             is_file: false,
         }),
-        Content::File(file, path) => disk::mount(&file).map_err(|e| fail(&e)).map(|top| Image {
+        ImageDirOrFile::File(file, path) => disk::mount(&file).map_err(|e| fail(&e)).map(|top| OpenedImage {
             identity,
-            root: Root::from_fd(top, path),
+            root: ConfinedRoot::from_fd(top, path),
             is_file: true,
         }),
     }
@@ -130,37 +136,40 @@ pub fn open(master: &Master, sandbox: &Sandbox, image: &str, look: Look) -> Resu
 /// Reads and validates the container file at `path` in `image`.
 ///
 /// The error is either a read failure or a list of all problems with their locations.
-pub fn read_container(image: &Root, path: &str) -> Result<Container, String> {
-    read_container_marked(image, path).map(|(container, _)| container)
+pub fn read_container(image: &ConfinedRoot, path: &str) -> Result<LithosContainerConfig, String> {
+    read_container_with_fingerprint(image, path).map(|(container, _)| container)
 }
 
 /// Like [`read_container`], but also returns the file's fingerprint for change detection.
-pub fn read_container_marked(image: &Root, path: &str) -> Result<(Container, u64), String> {
-    let (shown, bytes) = read(image, Path::new(path))?;
-    config::parse_marked(&shown, &bytes).map_err(|problems| problems.to_string())
+pub fn read_container_with_fingerprint(
+    image: &ConfinedRoot,
+    path: &str,
+) -> Result<(LithosContainerConfig, u64), String> {
+    let (display_path, bytes) = read(image, Path::new(path))?;
+    config::parse_with_fingerprint(&display_path, &bytes).map_err(|problems| problems.to_string())
 }
 
 /// Reads and validates a configuration file of type `T` from `image`.
-pub fn read_config<T: Level>(image: &Root, path: &Path) -> Result<T, String> {
-    let (shown, bytes) = read(image, path)?;
-    config::parse(&shown, &bytes).map_err(|problems| problems.to_string())
+pub fn read_config<T: LithosConfigFile>(image: &ConfinedRoot, path: &Path) -> Result<T, String> {
+    let (display_path, bytes) = read(image, path)?;
+    config::parse(&display_path, &bytes).map_err(|problems| problems.to_string())
 }
 
 /// Reads a regular file from `image`. Returns its host path, for error messages, and its contents.
-pub fn read(image: &Root, path: &Path) -> Result<(String, Vec<u8>), String> {
-    let below = path.strip_prefix("/").unwrap_or(path);
-    let shown = image.path().join(below).display().to_string();
+pub fn read(image: &ConfinedRoot, path: &Path) -> Result<(String, Vec<u8>), String> {
+    let relative = path.strip_prefix("/").unwrap_or(path);
+    let display_path = image.path().join(relative).display().to_string();
     // Most container files fit into this buffer, so a single read is enough.
     let mut bytes = Vec::with_capacity(4096);
     image
         .open_read(path)
-        .and_then(|file| file.take(LARGEST + 1).read_to_end(&mut bytes))
-        .map_err(|e| format!("{shown}: {e}"))?;
-    match bytes.len() as u64 > LARGEST {
+        .and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes))
+        .map_err(|e| format!("{display_path}: {e}"))?;
+    match bytes.len() as u64 > MAX_FILE_BYTES {
         true => Err(format!(
-            "{shown}: the file is larger than 1 MiB, which is the limit for configuration files in an \
+            "{display_path}: the file is larger than 1 MiB, which is the limit for configuration files in an \
              image; shorten it and rebuild the image"
         )),
-        false => Ok((shown, bytes)),
+        false => Ok((display_path, bytes)),
     }
 }

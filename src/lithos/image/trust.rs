@@ -4,81 +4,81 @@
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use super::{known, Content};
+use super::{known, ImageDirOrFile};
 use crate::config::document::read_limited;
-use crate::image::signature::{Signature, LONGEST};
-use crate::secrets::{openssh, PublicKey};
-use crate::sys::path::Root;
+use crate::image::signature::{ImageSignature, MAX_SIGNATURE_FILE_BYTES};
+use crate::secrets::{openssh, Ed25519PublicKey};
+use crate::sys::path::ConfinedRoot;
 
 /// The depth to which a signed image is verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Look {
+pub enum ImageVerificationMode {
     /// Verifies the signature, but compares the contents only if their digest is cached. For callers that
     /// cannot wait for the image to be hashed.
-    Signature,
+    SignatureOnly,
     /// Verifies the signature and that the image's contents match the signed digest.
-    Everything,
+    Full,
 }
 
 /// Reads the signature of the image `name` in `dir`. An error is a single line that names the signature file.
-pub fn signature(dir: &Root, name: &str) -> Result<Signature, String> {
+pub fn read_signature(dir: &ConfinedRoot, name: &str) -> Result<ImageSignature, String> {
     let file = format!("{name}.sig");
     let mut bytes = Vec::new();
     // A longer file is not a valid signature, whether or not it is truncated here.
     let read = dir
         .open_read(&file)
-        .and_then(|found| found.take(LONGEST).read_to_end(&mut bytes));
+        .and_then(|found| found.take(MAX_SIGNATURE_FILE_BYTES).read_to_end(&mut bytes));
     read.map_err(|e| match e.kind() {
         io::ErrorKind::NotFound => {
             format!("is not signed: {file} not found next to the image; create it with lithos crypt sign")
         }
         _ => format!("{file}: {e}"),
     })?;
-    Signature::parse(&bytes).map_err(|e| format!("{file} {e}"))
+    ImageSignature::parse(&bytes).map_err(|e| format!("{file} {e}"))
 }
 
 /// Reads the public key from a `.pub` file. Error messages do not include the path.
-pub fn key(path: &Path) -> Result<PublicKey, String> {
+pub fn read_public_key(path: &Path) -> Result<Ed25519PublicKey, String> {
     let text = read_limited(path).map_err(|e| e.to_string())?;
-    openssh::public(&String::from_utf8_lossy(&text)).map_err(|e| e.to_string())
+    openssh::parse_public_key(&String::from_utf8_lossy(&text)).map_err(|e| e.to_string())
 }
 
 /// Verifies that `image`, which was opened as `name` in `dir`, is signed with one of `keys`.
 ///
 /// An error is a single line that does not include the image's path.
-pub fn require(
+pub fn verify(
     runtime: &Path,
     keys: &[PathBuf],
-    dir: &Root,
+    dir: &ConfinedRoot,
     name: &str,
-    image: &Content,
-    look: Look,
+    image: &ImageDirOrFile,
+    verification: ImageVerificationMode,
 ) -> Result<(), String> {
-    let signature = signature(dir, name)?;
+    let signature = read_signature(dir, name)?;
     let signed = signed_by_one_of(keys, &signature)?;
-    let found = match look {
-        Look::Signature => known::remembered(runtime, image),
-        Look::Everything => Some(known::digest(runtime, image).map_err(|e| e.to_string())?),
+    let actual_digest = match verification {
+        ImageVerificationMode::SignatureOnly => known::cached_digest(runtime, image),
+        ImageVerificationMode::Full => Some(known::digest(runtime, image).map_err(|e| e.to_string())?),
     };
-    match found {
-        Some(digest) if digest != signed => Err(ANOTHER.into()),
+    match actual_digest {
+        Some(digest) if digest != signed => Err(DIGEST_MISMATCH.into()),
         _ => Ok(()),
     }
 }
 
 /// Error message for an image whose digest differs from the signed digest.
-pub const ANOTHER: &str =
+pub const DIGEST_MISMATCH: &str =
     "does not match its signature; copy the image again, preserving owners, modes and attributes (rsync -aX \
      --numeric-ids --delete)";
 
 /// Returns the signed digest if any of `keys` made `signature`. Unreadable key files matter only if no key
 /// matches.
-fn signed_by_one_of(keys: &[PathBuf], signature: &Signature) -> Result<String, String> {
+fn signed_by_one_of(keys: &[PathBuf], signature: &ImageSignature) -> Result<String, String> {
     let mut unusable = String::new();
     for path in keys {
-        match key(path) {
+        match read_public_key(path) {
             Ok(key) => {
-                if let Some(digest) = signature.digest_by(&key) {
+                if let Some(digest) = signature.verified_digest(&key) {
                     return Ok(digest.to_string());
                 }
             }

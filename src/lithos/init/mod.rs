@@ -9,32 +9,32 @@ mod mounts;
 
 use std::path::Path;
 
-pub use end::{end, End};
+pub use end::{shut_down, HostShutdownAction};
 
-use crate::sys::process::Status;
+use crate::sys::process::ChildWaitStatus;
 use crate::sys::{loopback, machine};
 
 /// Link target of `/proc/self/ns/pid` in the initial PID namespace (`PROC_PID_INIT_INO`).
-const FIRST_NAMESPACE: &str = "pid:[4026531836]";
+const INITIAL_PID_NAMESPACE: &str = "pid:[4026531836]";
 
 /// The environment in which `lithos_tree` runs as PID 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Place {
+pub enum InitEnvironment {
     /// PID 1 of the host, started by the kernel.
-    Machine,
+    Host,
     /// PID 1 of a container.
     Container,
 }
 
 /// Returns `true` if this process is PID 1.
-pub fn is_first() -> bool {
+pub fn is_pid1() -> bool {
     std::process::id() == 1
 }
 
 /// Returns `true` if `signal` requests a shutdown of `lithos_tree` rather than a reload.
-pub fn ends(signal: i32) -> bool {
-    match is_first() && place() == Place::Machine {
-        true => End::of_signal(signal).is_some(),
+pub fn is_shutdown_signal(signal: i32) -> bool {
+    match is_pid1() && detect_environment() == InitEnvironment::Host {
+        true => HostShutdownAction::from_signal(signal).is_some(),
         false => matches!(signal, libc::SIGTERM | libc::SIGINT | libc::SIGPWR),
     }
 }
@@ -42,37 +42,37 @@ pub fn ends(signal: i32) -> bool {
 /// Sets up the system for running as PID 1. Returns log lines that describe the actions and failures.
 ///
 /// The function is idempotent, because it runs again after every re-exec.
-pub fn begin() -> Vec<String> {
-    let mut remarks = Vec::new();
-    mounts::mount_missing(&mounts::FOR_ALL, &mut remarks);
-    if place() == Place::Machine {
-        mounts::mount_missing(&mounts::FOR_MACHINES, &mut remarks);
-        if let Err(e) = machine::keyboard_asks() {
-            remarks.push(format!("cannot intercept Ctrl-Alt-Delete, so it will reboot the host without stopping the containers: {e}"));
+pub fn set_up() -> Vec<String> {
+    let mut log_lines = Vec::new();
+    mounts::mount_missing(&mounts::ESSENTIAL_MOUNTS, &mut log_lines);
+    if detect_environment() == InitEnvironment::Host {
+        mounts::mount_missing(&mounts::HOST_MOUNTS, &mut log_lines);
+        if let Err(e) = machine::send_sigint_on_ctrl_alt_del() {
+            log_lines.push(format!("cannot intercept Ctrl-Alt-Delete, so it will reboot the host without stopping the containers: {e}"));
         }
         if let Err(e) = loopback::up() {
-            remarks.push(format!(
+            log_lines.push(format!(
                 "cannot bring up the loopback interface: {e}; services on this host cannot use 127.0.0.1"
             ));
         }
     }
-    remarks
+    log_lines
 }
 
 /// Detects whether this process runs on a host or in a container. Assumes a container if `/proc` is not
 /// mounted.
-pub fn place() -> Place {
+pub fn detect_environment() -> InitEnvironment {
     match std::fs::read_link("/proc/self/ns/pid") {
-        Ok(link) if link == Path::new(FIRST_NAMESPACE) => Place::Machine,
-        _ => Place::Container,
+        Ok(link) if link == Path::new(INITIAL_PID_NAMESPACE) => InitEnvironment::Host,
+        _ => InitEnvironment::Container,
     }
 }
 
 /// Formats the log line for a reaped orphan process. `lithos_tree` only reaps orphans. It does not supervise
 /// them or stop them on reload.
-pub fn reaped(pid: i32, status: Status) -> String {
+pub fn orphan_exit_message(pid: i32, status: ChildWaitStatus) -> String {
     match status {
-        Status::Signaled(signal) => format!("Unknown process {pid} killed by signal {signal}"),
+        ChildWaitStatus::Signaled(signal) => format!("Unknown process {pid} killed by signal {signal}"),
         status => format!("Unknown process {pid} exited with code {}", status.exit_code()),
     }
 }
@@ -82,13 +82,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn orphans_are_named_with_their_end() {
+    fn orphan_message_includes_exit_status() {
         assert_eq!(
-            reaped(7, Status::Exited(3)),
+            orphan_exit_message(7, ChildWaitStatus::Exited(3)),
             "Unknown process 7 exited with code 3"
         );
         assert_eq!(
-            reaped(7, Status::Signaled(9)),
+            orphan_exit_message(7, ChildWaitStatus::Signaled(9)),
             "Unknown process 7 killed by signal 9"
         );
     }
@@ -97,30 +97,42 @@ mod tests {
     #[test]
     fn the_first_process_of_a_machine() {
         if std::env::var_os("ORCHESTRATION_FIRST_PROCESS").is_none() {
-            assert!(!is_first());
+            assert!(!is_pid1());
             return;
         }
-        assert!(is_first());
-        let remarks = begin();
-        println!("# {}", remarks.join("\n# "));
-        let count = mounts::FOR_ALL.len() + mounts::FOR_MACHINES.len();
-        let mounted = remarks.iter().filter(|line| line.starts_with("mounted ")).count();
+        assert!(is_pid1());
+        let log_lines = set_up();
+        println!("# {}", log_lines.join("\n# "));
+        let count = mounts::ESSENTIAL_MOUNTS.len() + mounts::HOST_MOUNTS.len();
+        let mounted = log_lines
+            .iter()
+            .filter(|line| line.starts_with("mounted "))
+            .count();
         println!(
             "{} 1 - everything is mounted, nothing is remarked",
-            verdict((mounted, remarks.len()) == (count, count))
+            tap_status((mounted, log_lines.len()) == (count, count))
         );
-        println!("{} 2 - it is a machine", verdict(place() == Place::Machine));
-        println!("{} 3 - a reload has nothing to do", verdict(begin().is_empty()));
-        let stubborn = std::process::Command::new("/bin/sh")
+        println!(
+            "{} 2 - it is a machine",
+            tap_status(detect_environment() == InitEnvironment::Host)
+        );
+        println!(
+            "{} 3 - a reload has nothing to do",
+            tap_status(set_up().is_empty())
+        );
+        let ignores_sigterm = std::process::Command::new("/bin/sh")
             .args(["-c", "trap '' TERM; sleep 1000"])
             .spawn();
-        println!("{} 4 - a process that does not listen", verdict(stubborn.is_ok()));
+        println!(
+            "{} 4 - a process that does not listen",
+            tap_status(ignores_sigterm.is_ok())
+        );
         println!("machine: complete");
-        end(End::PowerOff)
+        shut_down(HostShutdownAction::PowerOff)
     }
 
-    fn verdict(good: bool) -> &'static str {
-        if good {
+    fn tap_status(passed: bool) -> &'static str {
+        if passed {
             "ok"
         } else {
             "not ok"

@@ -2,26 +2,26 @@
 
 use std::collections::BTreeMap;
 
-use super::Variables;
-use crate::lithos::config::container::PortVariable;
-use crate::lithos::config::{Container, TcpPort, VariableType};
+use super::InstanceTemplateVariables;
+use crate::lithos::config::container::PortVariableOptions;
+use crate::lithos::config::{LithosContainerConfig, TcpPortConfig, TemplateVariableType};
 
 /// First file descriptor used for socket activation. See sd_listen_fds(3).
 const FIRST_FD: u16 = 3;
 /// Placeholder for the process's PID inside the container.
-const PID: &str = "@{lithos:pid}";
+const PID_PLACEHOLDER: &str = "@{lithos:pid}";
 
 /// A listening TCP socket that is passed to a container's process.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Listener {
+pub struct TcpListenerSpec {
     pub port: u16,
     /// The socket options and the file descriptor number in the process.
-    pub socket: TcpPort,
+    pub socket: TcpPortConfig,
 }
 
 /// The settings of a container file that can contain template variables, after substitution.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Effective {
+pub struct SubstitutedContainerConfig {
     /// Command-line arguments, excluding `argv[0]`.
     pub arguments: Vec<String>,
     /// Environment variables, excluding the ones that lithos adds to describe the container.
@@ -29,7 +29,7 @@ pub struct Effective {
     /// Names of the environment variables that are set to the process's PID inside the container.
     pub pid_variables: Vec<String>,
     /// Listening sockets to pass to the process.
-    pub listeners: Vec<Listener>,
+    pub listeners: Vec<TcpListenerSpec>,
     /// The value of `host-name`, if set.
     pub host_name: Option<String>,
     /// Port of the TCP readiness check (`ready.tcp`).
@@ -40,69 +40,80 @@ pub struct Effective {
 
 /// Returns the template variables that use socket activation, sorted by name, with their file descriptors.
 /// Descriptors start at 3.
-pub fn activated(declared: &BTreeMap<String, VariableType>) -> Vec<(&str, u16)> {
-    let wanted =
-        |kind: &VariableType| matches!(kind, VariableType::TcpPort(PortVariable { activation: Some(_) }));
+pub fn socket_activation_fds(declared: &BTreeMap<String, TemplateVariableType>) -> Vec<(&str, u16)> {
+    let uses_activation = |kind: &TemplateVariableType| {
+        matches!(
+            kind,
+            TemplateVariableType::TcpPort(PortVariableOptions { activation: Some(_) })
+        )
+    };
     let names = declared
         .iter()
-        .filter(|(_, kind)| wanted(kind))
+        .filter(|(_, kind)| uses_activation(kind))
         .map(|(name, _)| name.as_str());
     names.zip(FIRST_FD..).collect()
 }
 
-impl Effective {
+impl SubstitutedContainerConfig {
     /// Substitutes `variables` in every setting of `container` that supports them.
     ///
     /// On failure, returns all errors, each prefixed with its key.
-    pub fn of(container: &Container, variables: &Variables<'_>) -> Result<Effective, Vec<String>> {
-        let mut work = Work {
+    pub fn resolve(
+        container: &LithosContainerConfig,
+        variables: &InstanceTemplateVariables<'_>,
+    ) -> Result<SubstitutedContainerConfig, Vec<String>> {
+        let mut substituter = TemplateSubstituter {
             variables,
-            wrong: Vec::new(),
+            errors: Vec::new(),
         };
-        let mut effective = Effective {
+        let mut effective = SubstitutedContainerConfig {
             arguments: container
                 .arguments
                 .iter()
-                .map(|a| work.text("arguments", a))
+                .map(|a| substituter.substitute("arguments", a))
                 .collect(),
-            ..Effective::default()
+            ..SubstitutedContainerConfig::default()
         };
         for (name, value) in &container.environ {
-            match value == PID {
+            match value == PID_PLACEHOLDER {
                 true => effective.pid_variables.push(name.clone()),
                 false => {
-                    let value = work.text(&format!("environ.{name}"), value);
+                    let value = substituter.substitute(&format!("environ.{name}"), value);
                     effective.environ.insert(name.clone(), value);
                 }
             }
         }
         for (key, socket) in &container.tcp_ports {
             let socket = socket.clone();
-            let port = work.port("tcp-ports", key);
+            let port = substituter.substitute_port("tcp-ports", key);
             effective
                 .listeners
-                .extend(port.map(|port| Listener { port, socket }));
+                .extend(port.map(|port| TcpListenerSpec { port, socket }));
         }
         effective.host_name = container
             .host_name
             .as_ref()
-            .map(|name| work.text("host-name", name));
+            .map(|name| substituter.substitute("host-name", name));
         let ready = container.ready.as_ref().and_then(|r| r.tcp.as_deref());
-        effective.ready_port = ready.and_then(|port| work.port("ready.tcp", port));
+        effective.ready_port = ready.and_then(|port| substituter.substitute_port("ready.tcp", port));
         let health = container.health.as_ref().and_then(|h| h.tcp.as_deref());
-        effective.health_port = health.and_then(|port| work.port("health.tcp", port));
-        activate(&mut effective, container, &mut work);
-        match work.wrong.is_empty() {
+        effective.health_port = health.and_then(|port| substituter.substitute_port("health.tcp", port));
+        add_socket_activation(&mut effective, container, &mut substituter);
+        match substituter.errors.is_empty() {
             true => Ok(effective),
-            false => Err(work.wrong),
+            false => Err(substituter.errors),
         }
     }
 }
 
 /// Adds the sockets and environment variables of sd_listen_fds(3) if any template variable uses socket
 /// activation.
-fn activate(effective: &mut Effective, container: &Container, work: &mut Work<'_>) {
-    let activated = activated(&container.variables);
+fn add_socket_activation(
+    effective: &mut SubstitutedContainerConfig,
+    container: &LithosContainerConfig,
+    substituter: &mut TemplateSubstituter<'_>,
+) {
+    let activated = socket_activation_fds(&container.variables);
     if activated.is_empty() {
         return;
     }
@@ -112,37 +123,38 @@ fn activate(effective: &mut Effective, container: &Container, work: &mut Work<'_
     add("LISTEN_FDNAMES", names.join(":"));
     effective.pid_variables.push("LISTEN_PID".into());
     for (name, fd) in activated {
-        let socket = TcpPort::activated(fd);
-        let port = work.port(&format!("variables.{name}"), &format!("@{{{name}}}"));
+        let socket = TcpPortConfig::for_socket_activation(fd);
+        let port = substituter.substitute_port(&format!("variables.{name}"), &format!("@{{{name}}}"));
         effective
             .listeners
-            .extend(port.map(|port| Listener { port, socket }));
+            .extend(port.map(|port| TcpListenerSpec { port, socket }));
     }
 }
 
-struct Work<'a> {
-    variables: &'a Variables<'a>,
-    wrong: Vec<String>,
+struct TemplateSubstituter<'a> {
+    variables: &'a InstanceTemplateVariables<'a>,
+    errors: Vec<String>,
 }
 
-impl Work<'_> {
-    fn text(&mut self, key: &str, text: &str) -> String {
-        self.variables.substitute(text).unwrap_or_else(|wrong| {
-            self.wrong.extend(wrong.iter().map(|why| format!("{key}: {why}")));
+impl TemplateSubstituter<'_> {
+    fn substitute(&mut self, key: &str, substitute: &str) -> String {
+        self.variables.substitute(substitute).unwrap_or_else(|errors| {
+            self.errors
+                .extend(errors.iter().map(|reason| format!("{key}: {reason}")));
             String::new()
         })
     }
 
-    fn port(&mut self, key: &str, text: &str) -> Option<u16> {
-        let before = self.wrong.len();
-        let value = self.text(key, text);
-        if self.wrong.len() > before {
+    fn substitute_port(&mut self, key: &str, text: &str) -> Option<u16> {
+        let before = self.errors.len();
+        let value = self.substitute(key, text);
+        if self.errors.len() > before {
             return None;
         }
         let digits = !value.is_empty() && value.bytes().all(|b| b.is_ascii_digit());
         let port = if digits { value.parse().ok() } else { None };
         if port.is_none() {
-            self.wrong
+            self.errors
                 .push(format!("{key}: {value:?} is not a port (0 to 65535)"));
         }
         port
@@ -155,17 +167,17 @@ mod tests {
     use crate::lithos::config::parse;
     use crate::lithos::instance::InstanceName;
 
-    fn effective(file: &str, values: &[(&str, &str)]) -> Result<Effective, Vec<String>> {
+    fn effective(file: &str, values: &[(&str, &str)]) -> Result<SubstitutedContainerConfig, Vec<String>> {
         let text = format!("executable: /bin/x\n{file}");
-        let container: Container = parse("c", text.as_bytes()).unwrap();
+        let container: LithosContainerConfig = parse("c", text.as_bytes()).unwrap();
         let values = values
             .iter()
             .map(|(k, v)| (k.to_string(), v.to_string()))
             .collect();
         let name = InstanceName::daemon("app", "web", 0);
-        Effective::of(
+        SubstitutedContainerConfig::resolve(
             &container,
-            &Variables {
+            &InstanceTemplateVariables {
                 declared: &container.variables,
                 values: &values,
                 name: &name,
@@ -175,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn sockets_are_activated_in_the_order_of_names() {
+    fn activated_sockets_are_ordered_by_name() {
         let file =
             "variables: {b_port: !TcpPort {activation: systemd}, a_port: !TcpPort {activation: systemd}}";
         let e = effective(file, &[("a_port", "81"), ("b_port", "82")]).unwrap();
@@ -192,14 +204,14 @@ mod tests {
     }
 
     #[test]
-    fn the_process_id_is_a_whole_value() {
+    fn pid_placeholder_must_be_entire_value() {
         let e = effective("environ: {P: \"@{lithos:pid}\", N: \"@{lithos:name}\"}", &[]).unwrap();
         assert_eq!(
             (e.pid_variables, e.environ["N"].as_str()),
             (vec!["P".to_string()], "app/web.0")
         );
-        let wrong = effective("environ: {P: \"pid @{lithos:pid}\"}", &[]).unwrap_err();
-        assert!(wrong[0].starts_with("environ.P: "), "{wrong:?}");
+        let errors = effective("environ: {P: \"pid @{lithos:pid}\"}", &[]).unwrap_err();
+        assert!(errors[0].starts_with("environ.P: "), "{errors:?}");
     }
 
     #[test]

@@ -13,9 +13,9 @@ use serde_derive::{Deserialize, Serialize};
 
 use crate::lithos::config::{ProcessEntry, ProcessKind};
 
-pub use effective::{activated, Effective, Listener};
-pub use name::{is_component, InstanceName, Place};
-pub use substitute::Variables;
+pub use effective::{socket_activation_fds, SubstitutedContainerConfig, TcpListenerSpec};
+pub use name::{is_component, InstanceName, InstanceNameSuffix};
+pub use substitute::InstanceTemplateVariables;
 
 /// The configuration of one instance of a process entry.
 ///
@@ -24,7 +24,7 @@ pub use substitute::Variables;
 /// `redact_variables`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Instance {
+pub struct InstanceConfig {
     instances: u32,
     /// Image name, relative to `image-dir`.
     pub image: String,
@@ -43,14 +43,14 @@ pub struct Instance {
     pub kind: ProcessKind,
 }
 
-impl Instance {
+impl InstanceConfig {
     /// Returns the configuration of instance `index` of `entry`. A command always uses index 0.
-    pub fn of(entry: &ProcessEntry, index: u32) -> Instance {
+    pub fn from_entry(entry: &ProcessEntry, index: u32) -> InstanceConfig {
         let index = match entry.kind {
             ProcessKind::Daemon => index as usize,
             ProcessKind::Command => 0,
         };
-        Instance {
+        InstanceConfig {
             instances: 1,
             image: entry.image.clone(),
             config: entry.config.clone(),
@@ -63,8 +63,8 @@ impl Instance {
 
     /// Returns the configuration of the command that vagga exported as `name`. It needs no entry in the
     /// processes file.
-    pub fn command(image: &str, name: &str) -> Instance {
-        Instance {
+    pub fn command(image: &str, name: &str) -> InstanceConfig {
+        InstanceConfig {
             instances: 1,
             image: image.to_string(),
             config: format!("/config/{name}.yaml"),
@@ -83,8 +83,8 @@ impl Instance {
 
     /// Returns `json` without the template variables, which may contain passwords, so that any user may see
     /// it. Returns `None` if there is nothing to redact.
-    pub fn shown(json: &str) -> Option<String> {
-        let mut instance = Instance::parse(json).ok()?;
+    pub fn redact_variables(json: &str) -> Option<String> {
+        let mut instance = InstanceConfig::parse(json).ok()?;
         let hidden = std::mem::take(&mut instance.variables);
         (!hidden.is_empty()).then(|| instance.to_json())
     }
@@ -92,7 +92,7 @@ impl Instance {
     /// Parses JSON that `to_json` wrote in this or an older release.
     ///
     /// The error describes the problem and its position in the text.
-    pub fn parse(json: &str) -> Result<Instance, String> {
+    pub fn parse(json: &str) -> Result<InstanceConfig, String> {
         serde_json::from_str(json).map_err(|e| format!("invalid instance configuration: {e}"))
     }
 }
@@ -100,44 +100,46 @@ impl Instance {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lithos::config::{parse, Processes};
+    use crate::lithos::config::{parse, ProcessesConfig};
     use proptest::prelude::*;
 
     fn entry(text: &str) -> ProcessEntry {
         let text = format!("web: {{image: img.v1, config: /config/web.yaml, {text}}}");
-        parse::<Processes>("p", text.as_bytes()).unwrap()["web"].clone()
+        parse::<ProcessesConfig>("p", text.as_bytes()).unwrap()["web"].clone()
     }
 
     #[test]
-    fn the_identity_of_the_contract() {
+    fn json_identity_is_stable() {
         assert_eq!(
-            Instance::of(&entry("instances: 2"), 1).to_json(),
+            InstanceConfig::from_entry(&entry("instances: 2"), 1).to_json(),
             r#"{"instances":1,"image":"img.v1","config":"/config/web.yaml","kind":"Daemon"}"#
         );
         let full = entry(
             "variables: {b: 2, a: é}, extra-secrets-namespaces: [x], ip-addresses: [10.0.0.1, 10.0.0.2]",
         );
         assert_eq!(
-            Instance::of(&full, 1).to_json(),
+            InstanceConfig::from_entry(&full, 1).to_json(),
             r#"{"instances":1,"image":"img.v1","config":"/config/web.yaml","variables":{"a":"é","b":"2"},"extra_secrets_namespaces":["x"],"ip_address":"10.0.0.2","kind":"Daemon"}"#
         );
         assert_eq!(
-            Instance::shown(&Instance::of(&full, 1).to_json()).unwrap(),
+            InstanceConfig::redact_variables(&InstanceConfig::from_entry(&full, 1).to_json()).unwrap(),
             r#"{"instances":1,"image":"img.v1","config":"/config/web.yaml","extra_secrets_namespaces":["x"],"ip_address":"10.0.0.2","kind":"Daemon"}"#
         );
         assert_eq!(
-            Instance::shown(&Instance::of(&entry("instances: 2"), 1).to_json()),
+            InstanceConfig::redact_variables(
+                &InstanceConfig::from_entry(&entry("instances: 2"), 1).to_json()
+            ),
             None
         );
         let command = entry("kind: Command, ip-addresses: [10.0.0.1]");
         assert_eq!(
-            Instance::of(&command, 7).ip_address,
+            InstanceConfig::from_entry(&command, 7).ip_address,
             Some("10.0.0.1".parse().unwrap())
         );
     }
 
     #[test]
-    fn hostile_json_is_refused() {
+    fn rejects_invalid_json() {
         for text in [
             "",
             "[]",
@@ -146,16 +148,16 @@ mod tests {
             r#"{"instances":1,"image":"a","config":"/c","kind":"CommandOrDaemon"}"#,
             r#"{"instances":1,"image":"a","config":"/c","kind":"Daemon","x":1}"#,
         ] {
-            assert!(Instance::parse(text).is_err(), "{text}");
+            assert!(InstanceConfig::parse(text).is_err(), "{text}");
         }
     }
 
     proptest! {
         #[test]
-        fn what_is_written_is_read(image in "\\PC*", variables in proptest::collection::btree_map("\\PC*", "\\PC*", 0..4)) {
-            let instance = Instance { image, variables, ..Instance::of(&entry("instances: 1"), 0) };
+        fn json_round_trips(image in "\\PC*", variables in proptest::collection::btree_map("\\PC*", "\\PC*", 0..4)) {
+            let instance = InstanceConfig { image, variables, ..InstanceConfig::from_entry(&entry("instances: 1"), 0) };
             let json = instance.to_json();
-            let read = Instance::parse(&json).unwrap();
+            let read = InstanceConfig::parse(&json).unwrap();
             prop_assert_eq!(read.to_json(), json);
             prop_assert_eq!(read, instance);
         }

@@ -10,12 +10,12 @@ pub struct InstanceName {
     /// The name of the entry in the processes file.
     pub process: String,
     /// The number that distinguishes this container from others of the same entry.
-    pub place: Place,
+    pub id: InstanceNameSuffix,
 }
 
 /// The numeric suffix of a container name, which distinguishes containers of the same process entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Place {
+pub enum InstanceNameSuffix {
     /// The zero-based instance number of a daemon.
     Index(u32),
     /// The PID of the `lithos_cmd` process that runs the command.
@@ -28,7 +28,7 @@ impl InstanceName {
         InstanceName {
             sandbox: sandbox.into(),
             process: process.into(),
-            place: Place::Index(index),
+            id: InstanceNameSuffix::Index(index),
         }
     }
 
@@ -37,7 +37,7 @@ impl InstanceName {
         InstanceName {
             sandbox: sandbox.into(),
             process: command.into(),
-            place: Place::Command(pid),
+            id: InstanceNameSuffix::Command(pid),
         }
     }
 
@@ -60,10 +60,10 @@ impl InstanceName {
 
     /// Returns the name without the sandbox: `PROCESS.NUMBER` or `cmd.COMMAND.PID`.
     pub fn directory(&self) -> String {
-        let InstanceName { process, place, .. } = self;
-        match place {
-            Place::Index(index) => format!("{process}.{index}"),
-            Place::Command(pid) => format!("cmd.{process}.{pid}"),
+        let InstanceName { process, id, .. } = self;
+        match id {
+            InstanceNameSuffix::Index(index) => format!("{process}.{index}"),
+            InstanceNameSuffix::Command(pid) => format!("cmd.{process}.{pid}"),
         }
     }
 
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_taken_apart() {
+    fn parses_daemon_and_command_names() {
         for (text, scope) in [
             ("shop/web.0", "shop:web.0.scope"),
             ("shop/a.b.12", "shop:a.b.12.scope"),
@@ -100,13 +100,13 @@ mod tests {
         }
         let command = InstanceName::parse("shop/cmd.migrate.77").unwrap();
         assert_eq!(
-            (command.process.as_str(), command.place),
-            ("migrate", Place::Command(77))
+            (command.process.as_str(), command.id),
+            ("migrate", InstanceNameSuffix::Command(77))
         );
     }
 
     #[test]
-    fn what_is_no_name() {
+    fn rejects_invalid_names() {
         for text in [
             "",
             "shop",

@@ -5,11 +5,11 @@
 
 use serde_derive::{Deserialize, Serialize};
 
-use crate::sys::fs::Identity;
+use crate::sys::fs::FileIdentity;
 
 /// Fingerprints of the configuration files and image that a container was started from.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Origin {
+pub struct ContainerConfigFingerprints {
     /// Fingerprint of the container file in the image.
     pub container: u64,
     /// Fingerprint of the sandbox file.
@@ -18,21 +18,25 @@ pub struct Origin {
     pub master: u64,
     /// Identity of the directory or file that the image name resolved to, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub image: Option<Identity>,
+    pub image: Option<FileIdentity>,
 }
 
-impl Origin {
+impl ContainerConfigFingerprints {
     /// The name of the container file in messages.
-    pub const CONTAINER: &'static str = "container file";
+    pub const CONTAINER_FILE_LABEL: &'static str = "container file";
 
     /// Returns the labels of the files whose fingerprints differ in `current`.
-    pub fn edited(&self, now: &Origin) -> Vec<&'static str> {
+    pub fn changed_files(&self, current: &ContainerConfigFingerprints) -> Vec<&'static str> {
         let files = [
-            (Origin::CONTAINER, self.container, now.container),
-            ("sandbox file", self.sandbox, now.sandbox),
-            ("master file", self.master, now.master),
+            (
+                ContainerConfigFingerprints::CONTAINER_FILE_LABEL,
+                self.container,
+                current.container,
+            ),
+            ("sandbox file", self.sandbox, current.sandbox),
+            ("master file", self.master, current.master),
         ];
-        let edited = files.into_iter().filter(|(_, then, now)| then != now);
+        let edited = files.into_iter().filter(|(_, original, now)| original != now);
         edited.map(|(name, _, _)| name).collect()
     }
 }
@@ -42,21 +46,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn edited_files_are_named() {
-        let then = Origin {
+    fn reports_changed_files() {
+        let original = ContainerConfigFingerprints {
             container: 1,
             sandbox: u64::MAX,
             master: 3,
             image: Some((4, -5)),
         };
-        assert!(then.edited(&then).is_empty());
-        let now = Origin {
+        assert!(original.changed_files(&original).is_empty());
+        let now = ContainerConfigFingerprints {
             container: 2,
             master: 4,
-            ..then
+            ..original
         };
-        assert_eq!(then.edited(&now), ["container file", "master file"]);
-        let text = serde_json::to_string(&then).unwrap();
-        assert_eq!(serde_json::from_str::<Origin>(&text).unwrap(), then);
+        assert_eq!(original.changed_files(&now), ["container file", "master file"]);
+        let text = serde_json::to_string(&original).unwrap();
+        assert_eq!(
+            serde_json::from_str::<ContainerConfigFingerprints>(&text).unwrap(),
+            original
+        );
     }
 }

@@ -5,13 +5,13 @@
 use std::collections::BTreeMap;
 
 use super::InstanceName;
-use crate::lithos::config::VariableType;
+use crate::lithos::config::TemplateVariableType;
 
 /// The template variables available to one container instance.
 #[derive(Debug, Clone, Copy)]
-pub struct Variables<'a> {
+pub struct InstanceTemplateVariables<'a> {
     /// The variables that the container file declares.
-    pub declared: &'a BTreeMap<String, VariableType>,
+    pub declared: &'a BTreeMap<String, TemplateVariableType>,
     /// The values from the processes file.
     pub values: &'a BTreeMap<String, String>,
     /// The container name, which is the value of `lithos:name`.
@@ -20,12 +20,12 @@ pub struct Variables<'a> {
     pub config: &'a str,
 }
 
-impl Variables<'_> {
+impl InstanceTemplateVariables<'_> {
     /// Returns `text` with every `@{name}` replaced by its value.
     ///
     /// On failure, returns one message per invalid reference. The messages do not include a file location.
     pub fn substitute(&self, text: &str) -> Result<String, Vec<String>> {
-        let (mut out, mut wrong) = (String::new(), Vec::new());
+        let (mut out, mut errors) = (String::new(), Vec::new());
         let mut rest = text;
         while let Some((before, after)) = rest.split_once("@{") {
             let Some((name, tail)) = after.split_once('}') else {
@@ -34,14 +34,14 @@ impl Variables<'_> {
             out.push_str(before);
             match self.value(name.trim()) {
                 Ok(value) => out.push_str(&value),
-                Err(why) => wrong.push(why),
+                Err(reason) => errors.push(reason),
             }
             rest = tail;
         }
         out.push_str(rest);
-        match wrong.is_empty() {
+        match errors.is_empty() {
             true => Ok(out),
-            false => Err(wrong),
+            false => Err(errors),
         }
     }
 
@@ -76,13 +76,13 @@ mod tests {
 
     fn substitute(text: &str) -> Result<String, Vec<String>> {
         let declared = BTreeMap::from([
-            ("a".to_string(), VariableType::Name),
-            ("b".to_string(), VariableType::Name),
+            ("a".to_string(), TemplateVariableType::Name),
+            ("b".to_string(), TemplateVariableType::Name),
         ]);
         let pair = |k: &str, v: &str| (k.to_string(), v.to_string());
         let values = BTreeMap::from([pair("a", "1@{a}"), pair("c", "2"), pair("lithos:name", "evil")]);
         let name = InstanceName::daemon("s", "p", 3);
-        let variables = Variables {
+        let variables = InstanceTemplateVariables {
             declared: &declared,
             values: &values,
             name: &name,
@@ -92,18 +92,18 @@ mod tests {
     }
 
     #[test]
-    fn names_are_replaced_once() {
+    fn substitution_is_not_recursive() {
         let done = substitute("x@{a}y@{ lithos:name }@{lithos:config_filename}@{open").unwrap();
         assert_eq!(done, "x1@{a}ys/p.3/c.yaml@{open");
     }
 
     #[test]
-    fn everything_wrong_is_said() {
-        let wrong = substitute("@{c} @{b} @{lithos:pid} @{lithos:x} @{a}").unwrap_err();
-        assert_eq!(wrong.len(), 4);
+    fn reports_every_invalid_reference() {
+        let errors = substitute("@{c} @{b} @{lithos:pid} @{lithos:x} @{a}").unwrap_err();
+        assert_eq!(errors.len(), 4);
         assert!(
-            wrong[0].contains("not declared") && wrong[1].contains("no value"),
-            "{wrong:?}"
+            errors[0].contains("not declared") && errors[1].contains("no value"),
+            "{errors:?}"
         );
     }
 }

@@ -11,116 +11,125 @@ use std::path::Path;
 
 use log::Level;
 
-use crate::cli::output::complain;
-use crate::cli::Parsed;
-use crate::container::{Op, Plan, Prepared, Source};
-use crate::daemon::journal::Journal;
-use crate::daemon::syslog::Syslog;
+use crate::cli::output::print_stderr;
+use crate::cli::ParsedArgs;
+use crate::container::{MountOp, MountOpSource, MountPlan, PreparedMountPlan};
+use crate::daemon::journal::DaemonLogger;
+use crate::daemon::syslog::SyslogClient;
 use crate::lithos;
 use crate::lithos::config::ProcessKind;
-use crate::lithos::knot::decide::design::{Design, Network, Socket};
-use crate::lithos::knot::decide::load::{load, Loaded};
+use crate::lithos::knot::decide::design::{ContainerNetworkMode, ContainerSpec, ListenSocketSpec};
+use crate::lithos::knot::decide::load::{load, LoadedContainerConfig};
 use crate::lithos::knot::make::bridged;
-use crate::lithos::knot::make::decrypted::Plain;
+use crate::lithos::knot::make::decrypted::NamedPlaintextSecret;
 use crate::lithos::knot::make::first::{fork, wait_for_release};
 use crate::lithos::knot::make::inherited;
-use crate::lithos::knot::make::inner::Inner;
+use crate::lithos::knot::make::inner::ContainerInitSetup;
 use crate::lithos::knot::make::own_cgroup;
 use crate::lithos::knot::make::rlimits;
 use crate::lithos::knot::make::secret_files;
 use crate::lithos::knot::make::state;
-use crate::lithos::knot::message::{self, exit, Message, START_FD};
-use crate::lithos::knot::options::{Opt, TOOL};
+use crate::lithos::knot::message::{self, exit, StartChannelMessage, START_FD};
+use crate::lithos::knot::options::{LithosKnotFlag, TOOL};
 use crate::lithos::knot::watch::callers;
-use crate::lithos::knot::watch::init::Init;
-use crate::lithos::knot::watch::record::Record;
-use crate::lithos::knot::watch::report::Report;
-use crate::lithos::knot::watch::shortage::Shortage;
+use crate::lithos::knot::watch::init::ContainerInitProcess;
+use crate::lithos::knot::watch::record::ExitRecordWriter;
+use crate::lithos::knot::watch::report::ContainerLogger;
+use crate::lithos::knot::watch::shortage::OomKillMonitor;
 use crate::lithos::knot::watch::standalone::wait_for;
-use crate::lithos::log::lines::Form;
-use crate::lithos::log::renewal::Intake;
+use crate::lithos::log::lines::OutputLineFormatter;
+use crate::lithos::log::renewal::LogFileReceiver;
 use crate::lithos::log::umask;
-use crate::lithos::network::Claim;
-use crate::sys::cgroup::Scope;
-use crate::sys::descriptors::{close_all_but, inherited};
+use crate::lithos::network::PendingIpAnnouncement;
+use crate::sys::cgroup::ContainerCgroup;
+use crate::sys::descriptors::{close_all_but, take_inherited};
 use crate::sys::listen;
-use crate::sys::mount::Flags;
-use crate::sys::namespace::{write_maps, MapMethod};
-use crate::sys::passing::Passage;
-use crate::sys::process::{self, Child, Fork, Namespaces, WaitOptions};
+use crate::sys::mount::MountFlags;
+use crate::sys::namespace::{write_maps, IdMapMethod};
+use crate::sys::passing::FdPassingSocket;
+use crate::sys::process::{self, ChildProcess, ForkOutcome, NamespaceFlags, WaitOptions};
 
 /// Runs `lithos_knot` and returns its exit code.
 pub fn main() -> i32 {
-    if let Err(e) = crate::sys::start::begin() {
-        complain(&format!("Fatal error: {e}\n"));
+    if let Err(e) = crate::sys::start::init_process() {
+        print_stderr(&format!("Fatal error: {e}\n"));
         return exit::SETUP.into();
     }
-    let parsed = match TOOL.start() {
+    let parsed = match TOOL.parse_process_args() {
         Ok(parsed) => parsed,
         Err(code) => return code,
     };
     let channel = start_channel();
     if channel.is_none() {
-        inherited::replace();
-        inherited::replace_score();
+        inherited::reset_attributes();
+        inherited::reset_oom_score();
     }
     run(&parsed, channel)
 }
 
 /// Launches the container described by the command line and returns the exit code.
-fn run(parsed: &Parsed<Opt>, channel: Option<Passage>) -> i32 {
-    let (Some(name), Some(json)) = (parsed.last(Opt::Name), parsed.last(Opt::Config)) else {
-        return TOOL.wrong("--name and --config are required");
+fn run(parsed: &ParsedArgs<LithosKnotFlag>, channel: Option<FdPassingSocket>) -> i32 {
+    let (Some(name), Some(json)) = (
+        parsed.last(LithosKnotFlag::Name),
+        parsed.last(LithosKnotFlag::Config),
+    ) else {
+        return TOOL.usage_error("--name and --config are required");
     };
-    let hidden = std::env::var(message::INSTANCE)
+    let full_json = std::env::var(message::INSTANCE)
         .ok()
         .filter(|_| channel.is_some());
-    match Launch::begin(parsed, name, hidden.as_deref().unwrap_or(json), channel.as_ref()) {
+    match ContainerLauncher::prepare(
+        parsed,
+        name,
+        full_json.as_deref().unwrap_or(json),
+        channel.as_ref(),
+    ) {
         Ok(launch) => launch.run(channel).into(),
         Err(e) => {
-            tell_failure(channel.as_ref(), e);
+            report_failure(channel.as_ref(), e);
             exit::SETUP.into()
         }
     }
 }
 
-fn start_channel() -> Option<Passage> {
+fn start_channel() -> Option<FdPassingSocket> {
     let number = std::env::var(START_FD).ok()?.parse().ok()?;
-    Passage::inherited(inherited(number)?).ok()
+    FdPassingSocket::inherited(take_inherited(number)?).ok()
 }
 
 /// Sends a setup error over the start channel, for the caller to report. Prints it to stderr if there is no
 /// working channel.
-fn tell_failure(channel: Option<&Passage>, why: String) {
-    let is_told =
-        channel.is_some_and(|channel| message::send(channel, &Message::Failed(why.clone()), None).is_ok());
-    if !is_told {
-        complain(&format!("Fatal error: {why}\n"));
+fn report_failure(channel: Option<&FdPassingSocket>, reason: String) {
+    let was_sent = channel.is_some_and(|channel| {
+        message::send(channel, &StartChannelMessage::Failed(reason.clone()), None).is_ok()
+    });
+    if !was_sent {
+        print_stderr(&format!("Fatal error: {reason}\n"));
     }
 }
 
 /// A fully planned container that is ready to be created.
-struct Launch {
-    loaded: Loaded,
-    design: Design,
-    report: Report,
+struct ContainerLauncher {
+    loaded: LoadedContainerConfig,
+    spec: ContainerSpec,
+    report: ContainerLogger,
     sockets: Vec<(OwnedFd, i32)>,
     /// Decrypted secrets to provide as files.
-    secrets: Vec<Plain>,
+    secrets: Vec<NamedPlaintextSecret>,
     /// Whether the process inherits the caller's stdout and stderr, respectively.
-    kept: [bool; 2],
+    inherits_output: [bool; 2],
     /// Receives reopened log files from `lithos_tree`.
-    intake: Option<Intake>,
+    log_receiver: Option<LogFileReceiver>,
 }
 
-impl Launch {
-    fn begin(
-        parsed: &Parsed<Opt>,
+impl ContainerLauncher {
+    fn prepare(
+        parsed: &ParsedArgs<LithosKnotFlag>,
         name: &str,
         json: &str,
-        channel: Option<&Passage>,
-    ) -> Result<Launch, String> {
-        let master = parsed.last(Opt::Master);
+        channel: Option<&FdPassingSocket>,
+    ) -> Result<ContainerLauncher, String> {
+        let master = parsed.last(LithosKnotFlag::Master);
         let master = Path::new(master.unwrap_or(crate::lithos::config::master::DEFAULT_PATH));
         if channel.is_some() && std::env::var_os(message::STANDBY).is_some() {
             // `lithos_knot` was upgraded, but the running `lithos_tree` is older. Refuse standby mode,
@@ -131,58 +140,61 @@ impl Launch {
             );
         }
         let loaded = load(master, name, json)?;
-        let level = parsed.last(Opt::LogLevel).or(loaded.sandbox.log_level.as_deref());
+        let level = parsed
+            .last(LithosKnotFlag::LogLevel)
+            .or(loaded.sandbox.log_level.as_deref());
         let level = level.unwrap_or(&loaded.master.log_level).to_string();
         let log = loaded.sandbox.log_file(&loaded.name.sandbox, &loaded.master);
-        let stderr = parsed.has(Opt::LogStderr);
+        let stderr = parsed.has(LithosKnotFlag::LogStderr);
         if channel.is_none() {
             umask::adopt(&loaded.master.runtime_dir);
-            state::make_bases(&loaded.master)?;
+            state::create_base_dirs(&loaded.master)?;
         }
-        let form = Form {
+        let formatter = OutputLineFormatter {
             format: loaded.sandbox.output_format,
             name: name.to_string(),
         };
         // Tag syslog messages with the sandbox name, because every container's init logs with PID 1.
         let syslog = lithos::log::syslog(&loaded.master, &format!("-{}", loaded.name.sandbox));
-        let syslog = syslog.map(|syslog| syslog.map(Syslog::connected));
-        let journal = umask::with(|| Journal::open_or_stderr(&log, &level, stderr)).with_syslog(syslog);
-        let report = Report::open(form, journal, &loaded.output_log());
-        let said = |e: String| {
-            report.say(Level::Error, &format!("{name}: {e}"));
+        let syslog = syslog.map(|syslog| syslog.map(SyslogClient::connected));
+        let journal =
+            umask::with_log_umask(|| DaemonLogger::open_or_stderr(&log, &level, stderr)).with_syslog(syslog);
+        let report = ContainerLogger::open(formatter, journal, &loaded.output_log());
+        let log_error = |e: String| {
+            report.log(Level::Error, &format!("{name}: {e}"));
             e
         };
-        let mut design = loaded
-            .design(&parsed.positionals, std::env::var("TERM").ok())
-            .map_err(said)?;
+        let mut spec = loaded
+            .build_spec(&parsed.positionals, std::env::var("TERM").ok())
+            .map_err(log_error)?;
         // `interactive` applies only to commands. An image must not get the standard streams of
         // `lithos_tree`.
-        design.process.interactive &= !loaded.is_of_tree(channel);
+        spec.process.interactive &= !loaded.is_supervised_by_tree(channel);
         // Secrets override the container file's environment variables, but not the reserved ones that lithos
         // sets.
-        let secrets = crate::lithos::knot::make::decrypted::open(&loaded).map_err(said)?;
-        design.process.set(secrets.environ);
-        let kept = match channel.is_some() && !loaded.is_of_tree(channel) {
-            true => callers::output(&design.process, &loaded.output_log()),
-            false => [design.process.interactive; 2],
+        let secrets = crate::lithos::knot::make::decrypted::decrypt_all(&loaded).map_err(log_error)?;
+        spec.process.set_environment(secrets.environ);
+        let inherits_output = match channel.is_some() && !loaded.is_supervised_by_tree(channel) {
+            true => callers::inherited_streams(&spec.process, &loaded.output_log()),
+            false => [spec.process.interactive; 2],
         };
         // Containers that `lithos_tree` does not supervise are too short-lived to need log reopening.
-        let intake = loaded
-            .is_of_tree(channel)
-            .then(|| Intake::new(loaded.output_log(), log));
-        let intake = intake.transpose().map_err(|e| said(e.to_string()))?;
+        let log_receiver = loaded
+            .is_supervised_by_tree(channel)
+            .then(|| LogFileReceiver::new(loaded.output_log(), log));
+        let log_receiver = log_receiver.transpose().map_err(|e| log_error(e.to_string()))?;
         let mut keep = report.fds();
         keep.push(loaded.image.root.as_fd());
-        keep.extend(intake.iter().flat_map(Intake::fds));
-        let sockets = Self::sockets(&design, &keep, channel).map_err(said)?;
-        Ok(Launch {
+        keep.extend(log_receiver.iter().flat_map(LogFileReceiver::fds));
+        let sockets = Self::collect_sockets(&spec, &keep, channel).map_err(log_error)?;
+        Ok(ContainerLauncher {
             loaded,
-            design,
+            spec,
             report,
             sockets,
             secrets: secrets.files,
-            kept,
-            intake,
+            inherits_output,
+            log_receiver,
         })
     }
 
@@ -194,20 +206,20 @@ impl Launch {
     ///
     /// The image chooses the numbers, and may have changed since `lithos_tree` read it. An inherited
     /// descriptor is therefore passed on only if it is the expected socket.
-    fn sockets(
-        design: &Design,
-        known: &[BorrowedFd<'_>],
-        channel: Option<&Passage>,
+    fn collect_sockets(
+        spec: &ContainerSpec,
+        keep_open: &[BorrowedFd<'_>],
+        channel: Option<&FdPassingSocket>,
     ) -> Result<Vec<(OwnedFd, i32)>, String> {
         let mut sockets = Vec::new();
-        let wanted = |socket: &&Socket| !socket.inside;
+        let is_on_host = |socket: &&ListenSocketSpec| !socket.inside;
         if channel.is_some() {
-            for socket in design.sockets.iter().filter(wanted) {
-                let found = listen::inherited(socket.fd, socket.address, &socket.options);
-                sockets.extend(found.map(|fd| (fd, socket.fd)));
+            for socket in spec.sockets.iter().filter(is_on_host) {
+                let inherited_fd = listen::take_inherited(socket.fd, socket.address, &socket.options);
+                sockets.extend(inherited_fd.map(|fd| (fd, socket.fd)));
             }
         }
-        let mut keep = known.to_vec();
+        let mut keep = keep_open.to_vec();
         keep.extend(sockets.iter().map(|(fd, _)| fd.as_fd()));
         keep.extend(channel.map(AsFd::as_fd));
         close_all_but(3, &keep).map_err(|e| {
@@ -216,7 +228,7 @@ impl Launch {
              probably a bug, please report it"
             )
         })?;
-        for socket in design.sockets.iter().filter(wanted) {
+        for socket in spec.sockets.iter().filter(is_on_host) {
             if !sockets.iter().any(|(_, fd)| *fd == socket.fd) {
                 let fd = listen::tcp(socket.address, &socket.options)
                     .map_err(|e| format!("cannot listen on {}: {e}", socket.address))?;
@@ -226,22 +238,22 @@ impl Launch {
         Ok(sockets)
     }
 
-    fn fail(&self, channel: Option<&Passage>, why: String) -> u8 {
+    fn fail(&self, channel: Option<&FdPassingSocket>, reason: String) -> u8 {
         self.report
-            .say(Level::Error, &format!("{}: {why}", self.design.name));
-        tell_failure(channel, why);
+            .log(Level::Error, &format!("{}: {reason}", self.spec.name));
+        report_failure(channel, reason);
         exit::SETUP
     }
 
     /// Starts the container and returns the exit code. Without a start channel, waits for the container to
     /// exit and removes its state directory.
-    fn run(self, channel: Option<Passage>) -> u8 {
-        let (name, base) = (self.design.name.clone(), self.loaded.master.state_dir());
+    fn run(self, channel: Option<FdPassingSocket>) -> u8 {
+        let (name, base) = (self.spec.name.clone(), self.loaded.master.state_dir());
         if channel.is_some() {
             return self.start(channel).0;
         }
-        let (code, cleanable) = self.start(None);
-        if cleanable {
+        let (code, is_host_process) = self.start(None);
+        if is_host_process {
             let _ = state::remove(&base, &name);
         }
         code
@@ -249,17 +261,19 @@ impl Launch {
 
     /// Creates the container. Returns the exit code, and `true` in the host process or `false` in the cloned
     /// child.
-    fn start(mut self, channel: Option<Passage>) -> (u8, bool) {
-        let prepared = self.make(channel.is_some()).and_then(|made| {
-            let root = self.root(channel.as_ref())?;
-            Ok((made, root))
-        });
-        let (made, root) = match prepared {
+    fn start(mut self, channel: Option<FdPassingSocket>) -> (u8, bool) {
+        let prepared = self
+            .create_host_resources(channel.is_some())
+            .and_then(|resources| {
+                let root = self.prepare_root(channel.as_ref())?;
+                Ok((resources, root))
+            });
+        let (resources, root) = match prepared {
             Ok(prepared) => prepared,
             Err(e) => return (self.fail(channel.as_ref(), e), true),
         };
         let cloned = process::pipe().and_then(|(read, write)| {
-            let side = fork(self.namespaces(), channel.is_some(), made.scope.as_ref())?;
+            let side = fork(self.namespaces(), channel.is_some(), resources.scope.as_ref())?;
             Ok((side, read, write))
         });
         match cloned {
@@ -273,18 +287,18 @@ impl Launch {
                 ),
                 true,
             ),
-            Ok((Fork::Child, read, write)) => {
+            Ok((ForkOutcome::Child, read, write)) => {
                 drop(write);
                 if !wait_for_release(read.as_fd()) {
                     return (exit::SETUP, false);
                 }
                 drop(read);
-                self.inner(channel, made).run(root)
+                self.into_init_setup(channel, resources).run(root)
             }
-            Ok((Fork::Parent(child), _, write)) => {
+            Ok((ForkOutcome::Parent(child), _, write)) => {
                 // The descriptors are closed when this process or the container exits.
                 std::mem::forget(root);
-                let code = self.outside(&child, write, channel.as_ref(), made.scope.as_ref());
+                let code = self.finish_on_host(&child, write, channel.as_ref(), resources.scope.as_ref());
                 if channel.is_some() {
                     // Exit immediately, so that the kernel closes all descriptors at once instead of one by
                     // one.
@@ -297,11 +311,14 @@ impl Launch {
 
     /// Opens the host resources for the root file system. Also opens `/dev/null` as the standard input of a
     /// supervised daemon.
-    fn root(&mut self, channel: Option<&Passage>) -> Result<Prepared<'static>, String> {
+    fn prepare_root(
+        &mut self,
+        channel: Option<&FdPassingSocket>,
+    ) -> Result<PreparedMountPlan<'static>, String> {
         // The plan must live as long as this process and its clones.
-        let plan: &'static Plan = Box::leak(Box::new(Plan {
-            base: self.design.root.base.clone(),
-            ops: std::mem::take(&mut self.design.root.ops),
+        let plan: &'static MountPlan = Box::leak(Box::new(MountPlan {
+            base: self.spec.root.base.clone(),
+            ops: std::mem::take(&mut self.spec.root.ops),
         }));
         let base = self
             .loaded
@@ -309,7 +326,7 @@ impl Launch {
             .detach()
             .map_err(|e| format!("{}: {e}", plan.base))?;
         let root = plan.prepare(base).map_err(|e| e.to_string())?;
-        if self.loaded.is_of_tree(channel) && self.sockets.iter().all(|(_, number)| *number != 0) {
+        if self.loaded.is_supervised_by_tree(channel) && self.sockets.iter().all(|(_, number)| *number != 0) {
             let null = root.null_device();
             self.sockets.push((
                 null.map_err(|e| {
@@ -324,38 +341,41 @@ impl Launch {
         Ok(root)
     }
 
-    fn namespaces(&self) -> Namespaces {
-        let mut set = Namespaces::MOUNT | Namespaces::PID | Namespaces::IPC | Namespaces::UTS;
-        if self.design.ids.is_mapped() {
-            set = set | Namespaces::USER;
+    fn namespaces(&self) -> NamespaceFlags {
+        let mut set = NamespaceFlags::MOUNT | NamespaceFlags::PID | NamespaceFlags::IPC | NamespaceFlags::UTS;
+        if self.spec.ids.is_mapped() {
+            set = set | NamespaceFlags::USER;
         }
-        if self.design.network != Network::Host {
-            set = set | Namespaces::NET;
+        if self.spec.network != ContainerNetworkMode::Host {
+            set = set | NamespaceFlags::NET;
         }
         set
     }
 
     /// Creates the host resources that must exist before the root file system is prepared.
-    fn make(&mut self, has_tree: bool) -> Result<Made, String> {
+    fn create_host_resources(&mut self, has_tree: bool) -> Result<ContainerHostResources, String> {
         let master = &self.loaded.master;
-        let own = &self.design.name;
-        let state = state::make(&master.state_dir(), own).map_err(|e| {
+        let name = &self.spec.name;
+        let state = state::create(&master.state_dir(), name).map_err(|e| {
             format!(
                 "cannot create the state directory {}: {e}",
-                master.state_dir().join(own).display()
+                master.state_dir().join(name).display()
             )
         })?;
-        for directory in &self.design.directories {
-            state::make_directory(directory).map_err(|e| format!("cannot prepare {directory}: {e}"))?;
+        for directory in &self.spec.directories {
+            state::create_volume_dir(directory).map_err(|e| format!("cannot prepare {directory}: {e}"))?;
         }
         let mut files = Vec::new();
-        for file in &self.design.files {
+        for file in &self.spec.files {
             let fd = state::write_file(&state, file).map_err(|e| format!("{file}: {e}"))?;
             if let Some(target) = &file.target {
-                self.design.root.ops.push(Op::Volume {
-                    source: Source::Host(format!("/proc/self/fd/{}", fd.as_raw_fd()).into()),
+                self.spec.root.ops.push(MountOp::Volume {
+                    source: MountOpSource::Host(format!("/proc/self/fd/{}", fd.as_raw_fd()).into()),
                     target: target.clone(),
-                    flags: Flags::READ_ONLY | Flags::NOSUID | Flags::NODEV | Flags::NOEXEC,
+                    flags: MountFlags::READ_ONLY
+                        | MountFlags::NOSUID
+                        | MountFlags::NODEV
+                        | MountFlags::NOEXEC,
                 });
                 files.push(fd);
             }
@@ -363,50 +383,57 @@ impl Launch {
         // Drop and zeroize the secrets here, because the container's init is a copy of this process.
         let secrets = std::mem::take(&mut self.secrets);
         if !secrets.is_empty() {
-            let made = secret_files::make(&secrets, &self.design.ids);
-            let (tree, op) = made.map_err(|e| format!("secret-files: {e}"))?;
-            self.design.root.ops.push(op);
+            let result = secret_files::create(&secrets, &self.spec.ids);
+            let (tree, op) = result.map_err(|e| format!("secret-files: {e}"))?;
+            self.spec.root.ops.push(op);
             files.push(tree);
         }
-        inherited::give_up_protection().map_err(|e| e.to_string())?;
-        rlimits::permit(&self.design.process).map_err(|e| e.to_string())?;
-        let scope = own_cgroup::make(&self.loaded, &self.design, &self.report, has_tree)?;
+        inherited::drop_oom_protection().map_err(|e| e.to_string())?;
+        rlimits::raise_hard_limits(&self.spec.process).map_err(|e| e.to_string())?;
+        let scope = own_cgroup::create(&self.loaded, &self.spec, &self.report, has_tree)?;
         if let Some(scope) = &scope {
             // Failure is not fatal, because programs can run without seeing their cgroup.
-            match own_cgroup::show(scope) {
+            match own_cgroup::prepare_mounts(scope) {
                 Ok((trees, ops)) => {
-                    self.design.root.ops.extend(ops);
+                    self.spec.root.ops.extend(ops);
                     files.extend(trees);
                 }
-                Err(e) => self.report.say(
+                Err(e) => self.report.log(
                     Level::Warn,
-                    &format!("{own}: cannot mount the container's cgroup, so its program cannot read its own resource limits: {e}"),
+                    &format!("{name}: cannot mount the container's cgroup, so its program cannot read its own resource limits: {e}"),
                 ),
             }
         }
-        let living = message::Living {
-            logs: self.intake.as_ref().map(Intake::logs),
-            ..self.design.supervision.living()
+        let runtime_state = message::RunningContainerState {
+            logs: self.log_receiver.as_ref().map(LogFileReceiver::logs),
+            ..self.spec.supervision.initial_runtime_state()
         };
-        let record = Record::begin(if has_tree { Some(self.record()?) } else { None }, living);
-        Ok(Made { files, scope, record })
+        let record = ExitRecordWriter::new(
+            if has_tree {
+                Some(self.create_record_file()?)
+            } else {
+                None
+            },
+            runtime_state,
+        );
+        Ok(ContainerHostResources { files, scope, record })
     }
 
     /// Creates the container's exit record file.
-    fn record(&self) -> Result<File, String> {
+    fn create_record_file(&self) -> Result<File, String> {
         let dir = self.loaded.master.runtime_dir.join("knots");
-        let path = dir.join(format!("{}.exit", self.design.name));
+        let path = dir.join(format!("{}.exit", self.spec.name));
         let mut options = OpenOptions::new();
         options.write(true).create(true).truncate(true);
         std::os::unix::fs::OpenOptionsExt::custom_flags(&mut options, libc::O_NOFOLLOW);
         // The directory usually exists, because `lithos_tree` creates it.
-        let made = match (options.open(&path), path.parent()) {
+        let result = match (options.open(&path), path.parent()) {
             (Err(e), Some(parent)) if e.kind() == io::ErrorKind::NotFound => {
                 fs::create_dir_all(parent).and_then(|()| options.open(&path))
             }
             (opened, _) => opened,
         };
-        made.map_err(|e| {
+        result.map_err(|e| {
             format!(
                 "cannot open the exit status file {}: {e}; check free space and permissions in runtime-dir",
                 path.display()
@@ -414,12 +441,16 @@ impl Launch {
         })
     }
 
-    fn inner(self, channel: Option<Passage>, made: Made) -> Inner {
+    fn into_init_setup(
+        self,
+        channel: Option<FdPassingSocket>,
+        resources: ContainerHostResources,
+    ) -> ContainerInitSetup {
         // Keep the descriptors open until the root is assembled. A detached mount disappears with its last
         // descriptor, and the host process may have exited by then.
-        std::mem::forget(made.files);
-        let counter = made.scope.as_ref().and_then(Scope::oom_counter);
-        let Design {
+        std::mem::forget(resources.files);
+        let counter = resources.scope.as_ref().and_then(ContainerCgroup::oom_counter);
+        let ContainerSpec {
             name,
             settings,
             ids,
@@ -428,12 +459,12 @@ impl Launch {
             network,
             supervision,
             ..
-        } = self.design;
-        Inner {
+        } = self.spec;
+        ContainerInitSetup {
             settings,
-            inside: sockets.into_iter().filter(|socket| socket.inside).collect(),
+            container_sockets: sockets.into_iter().filter(|socket| socket.inside).collect(),
             network,
-            init: Init {
+            init: ContainerInitProcess {
                 name,
                 ids,
                 process,
@@ -441,36 +472,46 @@ impl Launch {
                 daemon: self.loaded.instance.kind == ProcessKind::Daemon,
                 report: self.report,
                 relay: None,
-                kept: self.kept,
-                intake: self.intake,
+                inherits_output: self.inherits_output,
+                log_receiver: self.log_receiver,
                 sockets: self.sockets,
-                record: made.record,
+                record: resources.record,
                 channel,
-                shortage: counter.map(Shortage::new),
-                has_others: false,
+                oom_monitor: counter.map(OomKillMonitor::new),
+                has_other_processes: false,
             },
         }
     }
 
     /// Announces the new container on the start channel.
-    fn tell(&self, channel: &Passage, pid: i32) {
+    fn announce_start(&self, channel: &FdPassingSocket, pid: i32) {
         // Send the fingerprints first, because `lithos_tree` includes them in the record that it writes on
         // `Started`.
-        let _ = message::send(channel, &Message::Origin(self.loaded.origin), None);
-        let _ = message::send(channel, &Message::Started(pid), None);
+        let _ = message::send(
+            channel,
+            &StartChannelMessage::Origin(self.loaded.fingerprints),
+            None,
+        );
+        let _ = message::send(channel, &StartChannelMessage::Started(pid), None);
     }
 
     /// Completes the setup from the host process and then releases the container's init through
     /// `release_pipe`. Returns the exit code.
-    fn outside(&self, child: &Child, go: OwnedFd, channel: Option<&Passage>, scope: Option<&Scope>) -> u8 {
+    fn finish_on_host(
+        &self,
+        child: &ChildProcess,
+        release_pipe: OwnedFd,
+        channel: Option<&FdPassingSocket>,
+        scope: Option<&ContainerCgroup>,
+    ) -> u8 {
         if let Some(channel) = channel {
-            self.tell(channel, child.pid);
+            self.announce_start(channel, child.pid);
         }
         // When started manually, this process keeps running and must stay outside the container's cgroup.
-        let alone = channel.is_none();
-        let group = scope.filter(|_| alone);
-        let done = self.equip(child.pid, group).and_then(|claim| {
-            let released = nix::unistd::write(&go, b"x").map_err(|e| {
+        let is_standalone = channel.is_none();
+        let cgroup = scope.filter(|_| is_standalone);
+        let result = self.configure_child(child.pid, cgroup).and_then(|claim| {
+            let released = nix::unistd::write(&release_pipe, b"x").map_err(|e| {
                 format!(
                     "cannot resume the container's init process after setup: {e}; it was probably \
                      killed, so check the kernel log for the OOM killer"
@@ -478,7 +519,7 @@ impl Launch {
             });
             released.map(|_| claim)
         });
-        let claim = match done {
+        let claim = match result {
             Ok(claim) => claim,
             Err(e) => {
                 // Report the error first, because the caller stops waiting for messages once the container
@@ -486,48 +527,52 @@ impl Launch {
                 let code = self.fail(channel, e);
                 // With a start channel, exiting is enough. It closes the pipe on which the container's init
                 // is waiting.
-                if alone {
+                if is_standalone {
                     let _ = child.signal(libc::SIGKILL);
                     let _ = process::wait(Some(child.pid), WaitOptions::default());
                 }
                 return code;
             }
         };
-        drop(go);
-        let (name, report) = (&self.design.name, &self.report);
-        if alone {
+        drop(release_pipe);
+        let (name, report) = (&self.spec.name, &self.report);
+        if is_standalone {
             return wait_for(child, |signals| {
-                bridged::claim(claim, Some(signals), name, report)
+                bridged::announce_address(claim, Some(signals), name, report)
             });
         }
-        bridged::claim(claim, None, name, report);
+        bridged::announce_address(claim, None, name, report);
         exit::NORMAL
     }
 
     /// Writes the ID mappings of `pid`, adds it to `cgroup`, and connects its network. Returns the pending
     /// announcement of its IP address.
-    fn equip(&self, pid: i32, group: Option<&Scope>) -> Result<Option<Claim>, String> {
-        let ids = &self.design.ids;
+    fn configure_child(
+        &self,
+        pid: i32,
+        cgroup: Option<&ContainerCgroup>,
+    ) -> Result<Option<PendingIpAnnouncement>, String> {
+        let ids = &self.spec.ids;
         if ids.is_mapped() {
-            write_maps(pid, &ids.uid_map, &ids.gid_map, &MapMethod::Direct)
+            write_maps(pid, &ids.uid_map, &ids.gid_map, &IdMapMethod::Direct)
                 .map_err(|e| format!("cannot set up the user namespace: {e}; check uid-map and gid-map"))?;
         }
-        if let Some(group) = group {
-            group.add(pid).map_err(|e| {
+        if let Some(cgroup) = cgroup {
+            cgroup.add_process(pid).map_err(|e| {
                 format!(
                     "cannot add the container to its cgroup: {e}; if lithos runs under systemd, \
                      check that its unit has Delegate=yes"
                 )
             })?;
         }
-        bridged::connect(&self.design.network, pid, &self.report)
+        bridged::connect(&self.spec.network, pid, &self.report)
     }
 }
 
 /// Host resources that are created for a container before its root file system is prepared.
-struct Made {
+struct ContainerHostResources {
     /// Descriptors of the generated files and detached file systems to mount.
     files: Vec<OwnedFd>,
-    scope: Option<Scope>,
-    record: Record,
+    scope: Option<ContainerCgroup>,
+    record: ExitRecordWriter,
 }

@@ -12,10 +12,10 @@ use std::{fmt, io};
 
 use serde_derive::{Deserialize, Serialize};
 
-use crate::lithos::instance::origin::Origin;
-use crate::lithos::log::renewal::Logs;
-use crate::sys::passing::Passage;
-use crate::sys::process::Status;
+use crate::lithos::instance::origin::ContainerConfigFingerprints;
+use crate::lithos::log::renewal::ContainerLogPaths;
+use crate::sys::passing::FdPassingSocket;
+use crate::sys::process::ChildWaitStatus;
 
 /// Environment variable that makes the container exit together with the process that started it.
 pub const DIE_WITH_TREE: &str = "LITHOS_DIE_WITH_TREE";
@@ -30,7 +30,7 @@ pub const INSTANCE: &str = "LITHOS_INSTANCE";
 /// another container to exit.
 pub const STANDBY: &str = "LITHOS_STANDBY";
 /// Failure messages are truncated to this length before they are sent.
-const LONGEST: usize = 3000;
+const MAX_FAILURE_MESSAGE_BYTES: usize = 3000;
 
 /// Exit codes of `lithos_knot`.
 pub mod exit {
@@ -47,9 +47,9 @@ pub mod exit {
 /// A message that `lithos_knot` sends on the start channel.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Message {
+pub enum StartChannelMessage {
     /// Fingerprints of the container's configuration and image. Sent before `Started`.
-    Origin(Origin),
+    Origin(ContainerConfigFingerprints),
     /// The container's init process was created. Holds its PID in the namespace of `lithos_tree`, which is
     /// its parent.
     ///
@@ -62,12 +62,12 @@ pub enum Message {
     Ready(bool),
     /// The main process exited. `lithos_knot` exits next, unless `restarts` is set because of
     /// `restart-process-only`.
-    Exit(Outcome),
+    Exit(ContainerExitStatus),
 }
 
 /// The exit status of a container's main process, as stored in the first line of the exit record.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Outcome {
+pub struct ContainerExitStatus {
     /// The exit code, unless a signal killed the process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub code: Option<u8>,
@@ -93,10 +93,10 @@ pub struct Outcome {
     pub unhealthy: bool,
 }
 
-impl Outcome {
+impl ContainerExitStatus {
     /// The status of a container whose init process was killed by the OOM killer and so could not report a
     /// status. The kernel picks init when a tmpfs holds the memory, because those pages belong to no process.
-    pub const INIT_OOM_KILLED: Outcome = Outcome {
+    pub const INIT_OOM_KILLED: ContainerExitStatus = ContainerExitStatus {
         code: None,
         signal: Some(libc::SIGKILL),
         oom: true,
@@ -109,7 +109,7 @@ impl Outcome {
     };
 
     /// Returns the exit code of `lithos_knot` for this status.
-    pub fn knot_code(&self) -> u8 {
+    pub fn knot_exit_code(&self) -> u8 {
         match (self.timeout, self.normal) {
             (true, _) => exit::TIMEOUT,
             (_, true) => exit::NORMAL,
@@ -127,7 +127,7 @@ impl Outcome {
     }
 
     /// Parses the first line of an exit record. Returns `None` if that line is not an exit status.
-    pub fn parse(text: &str) -> Option<Outcome> {
+    pub fn parse(text: &str) -> Option<ContainerExitStatus> {
         serde_json::from_str(text.lines().next()?).ok()
     }
 
@@ -141,7 +141,7 @@ impl Outcome {
 /// The state of a running container, stored as the last line of its exit record. After an in-place restart,
 /// it follows the previous process's exit status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Living {
+pub struct RunningContainerState {
     /// Grace period between a stop request and SIGKILL, in milliseconds.
     pub kill_timeout: u64,
     /// The result of the readiness check, or `None` while it is pending.
@@ -151,16 +151,16 @@ pub struct Living {
     pub stops_until: Option<u64>,
     /// The log files that the container writes to. `None` if the container cannot reopen its logs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub logs: Option<Logs>,
+    pub logs: Option<ContainerLogPaths>,
     /// OOM kills that the cgroup had counted before this container started. A cgroup is reused across restarts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub earlier_oom_kills: Option<u64>,
 }
 
-impl Living {
+impl RunningContainerState {
     /// Parses the last line of an exit record. Returns `None` if the container has exited or its
     /// `lithos_knot` is too old to record this state.
-    pub fn parse(text: &str) -> Option<Living> {
+    pub fn parse(text: &str) -> Option<RunningContainerState> {
         serde_json::from_str(text.lines().last()?).ok()
     }
 
@@ -172,7 +172,7 @@ impl Living {
 }
 
 /// Formats the status for logs, such as `exited with code 5` or `killed by signal SIGKILL[9]`.
-impl fmt::Display for Outcome {
+impl fmt::Display for ContainerExitStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.signal, self.code) {
             (Some(signal), _) => write!(f, "killed by signal {}[{signal}]", signal_name(signal)),
@@ -182,10 +182,10 @@ impl fmt::Display for Outcome {
 }
 
 /// Formats a raw wait status for logs, such as `exited with code 5` or `killed by signal SIGKILL[9]`.
-pub fn shown(status: Status) -> String {
+pub fn describe_status(status: ChildWaitStatus) -> String {
     match status {
-        Status::Exited(code) => format!("exited with code {code}"),
-        Status::Signaled(signal) => format!("killed by signal {}[{signal}]", signal_name(signal)),
+        ChildWaitStatus::Exited(code) => format!("exited with code {code}"),
+        ChildWaitStatus::Signaled(signal) => format!("killed by signal {}[{signal}]", signal_name(signal)),
         other => format!("{other:?}"),
     }
 }
@@ -198,9 +198,15 @@ pub fn signal_name(number: i32) -> &'static str {
 
 /// Sends `message` with an optional descriptor. Fails with `EPIPE` if the peer has closed the channel, or
 /// `EAGAIN` if the channel is full.
-pub fn send(channel: &Passage, message: &Message, fd: Option<BorrowedFd<'_>>) -> io::Result<()> {
+pub fn send(
+    channel: &FdPassingSocket,
+    message: &StartChannelMessage,
+    fd: Option<BorrowedFd<'_>>,
+) -> io::Result<()> {
     let text = match message {
-        Message::Failed(why) => serde_json::to_string(&Message::Failed(cut(why).into())),
+        StartChannelMessage::Failed(reason) => {
+            serde_json::to_string(&StartChannelMessage::Failed(truncate_message(reason).into()))
+        }
         other => serde_json::to_string(other),
     };
     let fds: Vec<_> = fd.into_iter().collect();
@@ -208,12 +214,12 @@ pub fn send(channel: &Passage, message: &Message, fd: Option<BorrowedFd<'_>>) ->
 }
 
 /// Parses a packet from the start channel. Returns `None` if it is not a valid message.
-pub fn parse(packet: &[u8]) -> Option<Message> {
+pub fn parse(packet: &[u8]) -> Option<StartChannelMessage> {
     serde_json::from_slice(packet).ok()
 }
 
-fn cut(text: &str) -> &str {
-    let mut end = text.len().min(LONGEST);
+fn truncate_message(text: &str) -> &str {
+    let mut end = text.len().min(MAX_FAILURE_MESSAGE_BYTES);
     while !text.is_char_boundary(end) {
         end -= 1;
     }
@@ -225,8 +231,8 @@ mod tests {
     use super::*;
     use std::os::fd::AsFd;
 
-    fn outcome() -> Outcome {
-        Outcome {
+    fn outcome() -> ContainerExitStatus {
+        ContainerExitStatus {
             code: Some(5),
             signal: None,
             oom: false,
@@ -242,14 +248,14 @@ mod tests {
     #[test]
     fn messages_are_json_objects_with_one_key() {
         for (message, text) in [
-            (Message::Started(7), r#"{"started":7}"#),
-            (Message::Ready(true), r#"{"ready":true}"#),
-            (Message::Failed("why".into()), r#"{"failed":"why"}"#),
+            (StartChannelMessage::Started(7), r#"{"started":7}"#),
+            (StartChannelMessage::Ready(true), r#"{"ready":true}"#),
+            (StartChannelMessage::Failed("why".into()), r#"{"failed":"why"}"#),
         ] {
             assert_eq!(serde_json::to_string(&message).unwrap(), text);
             assert_eq!(parse(text.as_bytes()), Some(message));
         }
-        let end = Message::Exit(outcome());
+        let end = StartChannelMessage::Exit(outcome());
         let text = serde_json::to_string(&end).unwrap();
         assert!(text.starts_with(r#"{"exit":{"code":5,"oom":false,"normal":false,"uptime":1.5,"stop":false"#));
         assert_eq!(parse(text.as_bytes()), Some(end));
@@ -259,16 +265,20 @@ mod tests {
     }
 
     #[test]
-    fn record_is_one_line_and_reads_back() {
+    fn exit_record_round_trips() {
         let line = outcome().to_line();
         assert_eq!(line.matches('\n').count(), 1);
-        assert_eq!(Outcome::parse(&line), Some(outcome()));
+        assert_eq!(ContainerExitStatus::parse(&line), Some(outcome()));
         let older = line.replace(",\"unhealthy\":false", "");
         assert_ne!(older, line);
-        assert_eq!(Outcome::parse(&older), Some(outcome()), "of another version");
-        assert_eq!(Outcome::parse(""), None);
-        assert_eq!(Outcome::parse("{\"code\":300}"), None);
-        let living = Living {
+        assert_eq!(
+            ContainerExitStatus::parse(&older),
+            Some(outcome()),
+            "of another version"
+        );
+        assert_eq!(ContainerExitStatus::parse(""), None);
+        assert_eq!(ContainerExitStatus::parse("{\"code\":300}"), None);
+        let state = RunningContainerState {
             kill_timeout: 250,
             ready: Some(true),
             stops_until: None,
@@ -276,46 +286,51 @@ mod tests {
             earlier_oom_kills: None,
         };
         assert_eq!(
-            living.to_line(),
+            state.to_line(),
             "{\"kill_timeout\":250,\"ready\":true}\n",
             "as older trees know it"
         );
-        assert_eq!(Outcome::parse(&living.to_line()), None);
-        for (text, said) in [
+        assert_eq!(ContainerExitStatus::parse(&state.to_line()), None);
+        for (text, expected) in [
             (String::new(), None),
             (line.clone(), None),
-            (living.to_line(), Some(living.clone())),
-            (line + &living.to_line(), Some(living)),
+            (state.to_line(), Some(state.clone())),
+            (line + &state.to_line(), Some(state)),
         ] {
-            assert_eq!(Living::parse(&text), said, "{text}");
+            assert_eq!(RunningContainerState::parse(&text), expected, "{text}");
         }
     }
 
     #[test]
-    fn codes_and_words_of_an_end() {
-        let mut end = outcome();
+    fn exit_status_maps_to_code_and_message() {
+        let mut status = outcome();
         assert_eq!(
-            (end.knot_code(), end.to_string().as_str()),
+            (status.knot_exit_code(), status.to_string().as_str()),
             (2, "exited with code 5")
         );
-        end.normal = true;
-        assert_eq!(end.knot_code(), 0);
-        (end.timeout, end.signal) = (true, Some(9));
+        status.normal = true;
+        assert_eq!(status.knot_exit_code(), 0);
+        (status.timeout, status.signal) = (true, Some(9));
         assert_eq!(
-            (end.knot_code(), end.to_string().as_str()),
+            (status.knot_exit_code(), status.to_string().as_str()),
             (3, "killed by signal SIGKILL[9]")
         );
     }
 
     #[test]
-    fn long_failures_are_cut_and_arrive_with_their_descriptor() {
-        let (knot, tree) = Passage::pair().unwrap();
+    fn truncates_long_failure_and_passes_descriptor() {
+        let (knot, tree) = FdPassingSocket::pair().unwrap();
         let null = std::fs::File::open("/dev/null").unwrap();
-        send(&knot, &Message::Failed("é".repeat(4000)), Some(null.as_fd())).unwrap();
+        send(
+            &knot,
+            &StartChannelMessage::Failed("é".repeat(4000)),
+            Some(null.as_fd()),
+        )
+        .unwrap();
         let (text, fds) = tree.receive().unwrap().unwrap();
-        let Some(Message::Failed(why)) = parse(&text) else {
+        let Some(StartChannelMessage::Failed(reason)) = parse(&text) else {
             panic!("{text:?}")
         };
-        assert!(why.len() <= LONGEST && why.starts_with('é') && fds.len() == 1);
+        assert!(reason.len() <= MAX_FAILURE_MESSAGE_BYTES && reason.starts_with('é') && fds.len() == 1);
     }
 }

@@ -1,12 +1,14 @@
 //! Command-line options of `lithos_knot`. The order of the first three options is part of its interface with
 //! `lithos_tree`.
 
-use crate::cli::{Arity, Flag, Manual, Offer, Positional, Tool};
+use crate::cli::{
+    CliDefinition, CliOption, CompletionSource, ManPageContent, PositionalArg, PositionalArity,
+};
 use crate::lithos::options;
 
 /// A command-line option of `lithos_knot`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Opt {
+pub enum LithosKnotFlag {
     /// `--name`
     Name,
     /// `--master`
@@ -20,27 +22,27 @@ pub enum Opt {
 }
 
 /// Command-line definition and manual page of `lithos_knot`.
-pub const TOOL: Tool<Opt> = Tool {
+pub const TOOL: CliDefinition<LithosKnotFlag> = CliDefinition {
     flags: &[
-        Flag::new(Opt::Name, &["--name"], "Name of the container, SANDBOX/PROCESS.N").takes("CONTAINER"),
-        options::master(Opt::Master),
-        Flag::new(
-            Opt::Config,
+        CliOption::new(LithosKnotFlag::Name, &["--name"], "Name of the container, SANDBOX/PROCESS.N").takes("CONTAINER"),
+        options::master(LithosKnotFlag::Master),
+        CliOption::new(
+            LithosKnotFlag::Config,
             &["--config"],
             "Instance configuration as a JSON object",
         )
         .takes("JSON"),
-        options::log_stderr(Opt::LogStderr),
-        options::log_level(Opt::LogLevel),
+        options::log_stderr(LithosKnotFlag::LogStderr),
+        options::log_level(LithosKnotFlag::LogLevel),
     ],
-    positionals: &[Positional {
+    positionals: &[PositionalArg {
         name: "args",
-        arity: Arity::Rest,
+        arity: PositionalArity::Rest,
         help: "Additional arguments for the program",
-        offer: Offer::Nothing,
+        completion: CompletionSource::Nothing,
     }],
-    values: options::VALUES,
-    manual: Manual {
+    value_completions: options::VALUE_COMPLETIONS,
+    manual: ManPageContent {
         section: 8,
         description: &[
             "lithos_tree and lithos cmd start one lithos_knot for each container. It sets up the container on \
@@ -69,5 +71,5 @@ pub const TOOL: Tool<Opt> = Tool {
         ],
         see_also: &["lithos_tree(8)", "lithos_cmd(8)", "lithos_check(8)"],
     },
-    ..Tool::new("lithos_knot", "runs one container")
+    ..CliDefinition::new("lithos_knot", "runs one container")
 };

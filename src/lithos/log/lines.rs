@@ -4,23 +4,23 @@
 
 use serde_derive::Serialize;
 
-use crate::lithos::config::sandbox::OutputFormat;
-use crate::sys::calendar::Date;
+use crate::lithos::config::sandbox::OutputLogFormat;
+use crate::sys::calendar::UtcDateTime;
 
 /// Maximum length of a line. Longer lines are split.
-pub const LONGEST: usize = 8192;
+pub const MAX_LINE_BYTES: usize = 8192;
 
 /// Formats the lines of one container's output log.
 #[derive(Debug, Clone)]
-pub struct Form {
+pub struct OutputLineFormatter {
     /// The sandbox's `output-format`.
-    pub format: OutputFormat,
+    pub format: OutputLogFormat,
     /// The container name, such as `SANDBOX/PROCESS.NUMBER`.
     pub name: String,
 }
 
 #[derive(Serialize)]
-struct Object<'a> {
+struct JsonOutputLine<'a> {
     time: &'a str,
     name: &'a str,
     stream: &'a str,
@@ -31,32 +31,32 @@ struct Object<'a> {
 }
 
 #[derive(Serialize)]
-struct Event<'a> {
+struct JsonLifecycleEvent<'a> {
     time: &'a str,
     name: &'a str,
     event: &'a str,
 }
 
-impl Form {
+impl OutputLineFormatter {
     /// Returns the current time for a log line. The JSON format includes fractions of a second, because log
     /// collectors sort by it.
     pub fn timestamp(&self) -> String {
         match self.format {
-            OutputFormat::Json => Date::now_exactly(),
-            OutputFormat::Plain | OutputFormat::Prefix => Date::now().to_string(),
+            OutputLogFormat::Json => UtcDateTime::now_rfc3339_micros(),
+            OutputLogFormat::Plain | OutputLogFormat::Prefix => UtcDateTime::now().to_string(),
         }
     }
 
     /// Formats one log line, including the trailing newline. `bytes` must not end with a newline.
     pub fn line(&self, time: &str, stream: &str, bytes: &[u8], partial: bool) -> Vec<u8> {
         match self.format {
-            OutputFormat::Plain => [bytes, b"\n"].concat(),
-            OutputFormat::Prefix => {
+            OutputLogFormat::Plain => [bytes, b"\n"].concat(),
+            OutputLogFormat::Prefix => {
                 let stream = if stream == "stderr" { " stderr" } else { "" };
                 let head = format!("{time} {}{stream}: ", self.name);
                 [head.as_bytes(), bytes, b"\n"].concat()
             }
-            OutputFormat::Json => object(&Object {
+            OutputLogFormat::Json => to_json_line(&JsonOutputLine {
                 time,
                 name: &self.name,
                 stream,
@@ -69,10 +69,10 @@ impl Form {
     /// Formats a message from lithos itself, such as a start or exit marker, for the output log.
     pub fn marker(&self, time: &str, text: &str) -> Vec<u8> {
         match self.format {
-            OutputFormat::Plain | OutputFormat::Prefix => {
+            OutputLogFormat::Plain | OutputLogFormat::Prefix => {
                 format!("{time}: ----- {text} -----\n").into_bytes()
             }
-            OutputFormat::Json => object(&Event {
+            OutputLogFormat::Json => to_json_line(&JsonLifecycleEvent {
                 time,
                 name: &self.name,
                 event: text,
@@ -81,7 +81,7 @@ impl Form {
     }
 }
 
-fn object(value: &impl serde::Serialize) -> Vec<u8> {
+fn to_json_line(value: &impl serde::Serialize) -> Vec<u8> {
     // Serializing strings cannot fail.
     let mut bytes = serde_json::to_vec(value).unwrap_or_default();
     bytes.push(b'\n');
@@ -90,53 +90,59 @@ fn object(value: &impl serde::Serialize) -> Vec<u8> {
 
 /// Splits one output stream of a process into lines.
 #[derive(Debug)]
-pub struct Lines {
+pub struct OutputLineSplitter {
     stream: &'static str,
-    rest: Vec<u8>,
+    pending: Vec<u8>,
 }
 
-impl Lines {
+impl OutputLineSplitter {
     /// Creates a splitter for `stream`, which is `stdout` or `stderr`.
-    pub fn new(stream: &'static str) -> Lines {
-        Lines {
+    pub fn new(stream: &'static str) -> OutputLineSplitter {
+        OutputLineSplitter {
             stream,
-            rest: Vec::new(),
+            pending: Vec::new(),
         }
     }
 
     /// Buffers `bytes` and returns the completed lines, formatted with `formatter`.
-    pub fn take(&mut self, bytes: &[u8], form: &Form, time: &str) -> Vec<u8> {
+    pub fn push(&mut self, bytes: &[u8], formatter: &OutputLineFormatter, time: &str) -> Vec<u8> {
         let mut out = Vec::new();
         for piece in bytes.split_inclusive(|b| *b == b'\n') {
             let (text, complete) = match piece.split_last() {
                 Some((b'\n', text)) => (text, true),
                 _ => (piece, false),
             };
-            self.add(text, form, time, &mut out);
+            self.append_to_pending(text, formatter, time, &mut out);
             if complete {
-                out.extend(form.line(time, self.stream, &self.rest, false));
-                self.rest.clear();
+                out.extend(formatter.line(time, self.stream, &self.pending, false));
+                self.pending.clear();
             }
         }
         out
     }
 
-    fn add(&mut self, mut text: &[u8], form: &Form, time: &str, out: &mut Vec<u8>) {
-        while self.rest.len() + text.len() > LONGEST {
-            let (now, later) = text.split_at(LONGEST - self.rest.len());
-            self.rest.extend_from_slice(now);
-            out.extend(form.line(time, self.stream, &self.rest, true));
-            self.rest.clear();
-            text = later;
+    fn append_to_pending(
+        &mut self,
+        mut text: &[u8],
+        formatter: &OutputLineFormatter,
+        time: &str,
+        out: &mut Vec<u8>,
+    ) {
+        while self.pending.len() + text.len() > MAX_LINE_BYTES {
+            let (head, tail) = text.split_at(MAX_LINE_BYTES - self.pending.len());
+            self.pending.extend_from_slice(head);
+            out.extend(formatter.line(time, self.stream, &self.pending, true));
+            self.pending.clear();
+            text = tail;
         }
-        self.rest.extend_from_slice(text);
+        self.pending.extend_from_slice(text);
     }
 
     /// Returns the buffered last line if the output did not end with a newline.
-    pub fn end(&mut self, form: &Form, time: &str) -> Vec<u8> {
-        match std::mem::take(&mut self.rest) {
+    pub fn flush(&mut self, formatter: &OutputLineFormatter, time: &str) -> Vec<u8> {
+        match std::mem::take(&mut self.pending) {
             rest if rest.is_empty() => Vec::new(),
-            rest => form.line(time, self.stream, &rest, false),
+            rest => formatter.line(time, self.stream, &rest, false),
         }
     }
 }
@@ -145,34 +151,34 @@ impl Lines {
 mod tests {
     use super::*;
 
-    fn form(format: OutputFormat) -> Form {
-        Form {
+    fn new_formatter(format: OutputLogFormat) -> OutputLineFormatter {
+        OutputLineFormatter {
             format,
             name: "app/web.0".into(),
         }
     }
 
     #[test]
-    fn lines_come_when_they_are_complete() {
-        let form = form(OutputFormat::Prefix);
-        let mut lines = Lines::new("stdout");
-        assert_eq!(lines.take(b"one", &form, "T"), b"");
+    fn emits_lines_when_complete() {
+        let formatter = new_formatter(OutputLogFormat::Prefix);
+        let mut lines = OutputLineSplitter::new("stdout");
+        assert_eq!(lines.push(b"one", &formatter, "T"), b"");
         assert_eq!(
-            lines.take(b" and\ntwo\n\nthr", &form, "T"),
+            lines.push(b" and\ntwo\n\nthr", &formatter, "T"),
             b"T app/web.0: one and\nT app/web.0: two\nT app/web.0: \n"
         );
-        assert_eq!(lines.end(&form, "T"), b"T app/web.0: thr\n");
-        assert_eq!(lines.end(&form, "T"), b"");
+        assert_eq!(lines.flush(&formatter, "T"), b"T app/web.0: thr\n");
+        assert_eq!(lines.flush(&formatter, "T"), b"");
         assert_eq!(
-            Lines::new("stderr").take(b"x\n", &form, "T"),
+            OutputLineSplitter::new("stderr").push(b"x\n", &formatter, "T"),
             b"T app/web.0 stderr: x\n"
         );
     }
 
     #[test]
-    fn json_holds_whatever_comes() {
-        let form = form(OutputFormat::Json);
-        let line = Lines::new("stderr").take(b"a\"\xff\x1b[0m\r\n", &form, "T");
+    fn json_encodes_arbitrary_bytes() {
+        let formatter = new_formatter(OutputLogFormat::Json);
+        let line = OutputLineSplitter::new("stderr").push(b"a\"\xff\x1b[0m\r\n", &formatter, "T");
         let value: serde_json::Value = serde_json::from_slice(&line).unwrap();
         assert_eq!(value["text"], "a\"\u{fffd}\u{1b}[0m\r");
         assert_eq!(
@@ -181,17 +187,17 @@ mod tests {
         );
         assert_eq!(line.iter().filter(|b| **b == b'\n').count(), 1);
         assert_eq!(
-            form.marker("T", "x"),
+            formatter.marker("T", "x"),
             b"{\"time\":\"T\",\"name\":\"app/web.0\",\"event\":\"x\"}\n"
         );
     }
 
     #[test]
-    fn what_is_too_long_comes_in_parts() {
-        let form = form(OutputFormat::Json);
-        let mut lines = Lines::new("stdout");
-        let long = vec![b'x'; 2 * LONGEST + 5];
-        let out = lines.take(&long, &form, "T");
+    fn splits_overlong_lines() {
+        let formatter = new_formatter(OutputLogFormat::Json);
+        let mut lines = OutputLineSplitter::new("stdout");
+        let long = vec![b'x'; 2 * MAX_LINE_BYTES + 5];
+        let out = lines.push(&long, &formatter, "T");
         let parts: Vec<serde_json::Value> = out
             .split(|b| *b == b'\n')
             .filter(|l| !l.is_empty())
@@ -200,9 +206,9 @@ mod tests {
         assert_eq!(parts.len(), 2);
         assert!(parts
             .iter()
-            .all(|part| part["partial"] == true && part["text"].as_str().unwrap().len() == LONGEST));
-        assert!(lines.rest.len() <= LONGEST);
-        let last: serde_json::Value = serde_json::from_slice(&lines.take(b"\n", &form, "T")).unwrap();
+            .all(|part| part["partial"] == true && part["text"].as_str().unwrap().len() == MAX_LINE_BYTES));
+        assert!(lines.pending.len() <= MAX_LINE_BYTES);
+        let last: serde_json::Value = serde_json::from_slice(&lines.push(b"\n", &formatter, "T")).unwrap();
         assert_eq!(
             (last["text"].as_str(), last.get("partial")),
             (Some("xxxxx"), None)

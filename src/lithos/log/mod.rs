@@ -7,15 +7,17 @@ pub mod renewal;
 pub mod rotation;
 pub mod umask;
 
-use super::config::Master;
-use crate::daemon::syslog::Syslog;
+use super::config::MasterConfig;
+use crate::daemon::syslog::SyslogClient;
 
 /// Returns a syslog writer if the master file sets `syslog-facility`. `tag` is appended to the application
 /// name.
 ///
 /// The error message names the invalid configuration key.
-pub fn syslog(master: &Master, tag: &str) -> Result<Option<Syslog>, String> {
+pub fn syslog(master: &MasterConfig, tag: &str) -> Result<Option<SyslogClient>, String> {
     let facility = master.syslog_facility.as_ref();
     let tag = format!("{}{tag}", master.syslog_app_name);
-    facility.map(|facility| Syslog::new(facility, tag)).transpose()
+    facility
+        .map(|facility| SyslogClient::new(facility, tag))
+        .transpose()
 }

@@ -18,21 +18,21 @@ use std::time::{Duration, SystemTime};
 
 use serde_derive::{Deserialize, Serialize};
 
-use crate::sys::fs::{collapse, lock_file, make_hole, next_data};
+use crate::sys::fs::{collapse_range, next_data_range, punch_hole, try_lock_file};
 
 /// A multiple of the block size of every file system that supports collapsing a range.
-const BLOCK: u64 = 4096;
+const BLOCK_BYTES: u64 = 4096;
 
 /// If a log exceeds its rotation size by more than this factor, only its tail is kept. Otherwise a process
 /// that writes endlessly would cause endless copying and still fill the disk.
-const MOST: u64 = 100;
+const MAX_SIZE_FACTOR: u64 = 100;
 
 /// Log rotation rules by sandbox name and log path.
-pub type Rules = BTreeMap<String, BTreeMap<PathBuf, Rule>>;
+pub type RotationRulesBySandbox = BTreeMap<String, BTreeMap<PathBuf, LogRotationRule>>;
 
 /// The conditions for rotating a log, and the number of rotated files to keep.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rule {
+pub struct LogRotationRule {
     /// Rotate when the log exceeds this many bytes.
     pub size: Option<u64>,
     /// Rotate when the log reaches this age.
@@ -41,10 +41,10 @@ pub struct Rule {
     pub keep: u32,
 }
 
-impl Rule {
+impl LogRotationRule {
     /// The rule for a log without rotation settings. The default size limit in `super::limit` applies
     /// instead.
-    pub const NONE: Rule = Rule {
+    pub const NONE: LogRotationRule = LogRotationRule {
         size: None,
         age: None,
         keep: 0,
@@ -53,25 +53,26 @@ impl Rule {
 
 /// Tracks the output logs of all sandboxes to decide when each must be rotated.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Rotation {
+pub struct LogRotationTracker {
     #[serde(skip)]
-    rules: BTreeMap<PathBuf, Rule>,
+    rules: BTreeMap<PathBuf, LogRotationRule>,
     /// The time at which each log was created or last rotated.
     since: BTreeMap<PathBuf, SystemTime>,
     /// The logs that existed at the last check.
-    there: BTreeSet<PathBuf>,
+    #[serde(rename = "there")]
+    existing: BTreeSet<PathBuf>,
 }
 
-impl Rotation {
+impl LogRotationTracker {
     /// Replaces the set of tracked logs and their rules.
-    pub fn set(&mut self, rules: BTreeMap<PathBuf, Rule>) {
+    pub fn set_rules(&mut self, rules: BTreeMap<PathBuf, LogRotationRule>) {
         self.since.retain(|path, _| rules.contains_key(path));
         self.rules = rules;
     }
 
     /// Merges the observations of a forked `copy`, whose set of logs may differ.
-    pub fn learn(&mut self, copy: Rotation) {
-        (self.since, self.there) = (copy.since, copy.there);
+    pub fn merge_from(&mut self, copy: LogRotationTracker) {
+        (self.since, self.existing) = (copy.since, copy.existing);
         self.since.retain(|path, _| self.rules.contains_key(path));
     }
 
@@ -81,13 +82,13 @@ impl Rotation {
     }
 
     /// Returns the logs that must be passed to `rotate_all`, and resets their age.
-    pub fn due(&mut self, now: SystemTime) -> Vec<Due> {
+    pub fn take_due(&mut self, now: SystemTime) -> Vec<PendingLogRotation> {
         let mut due = Vec::new();
         for (path, rule) in &self.rules {
             let since = *self
                 .since
                 .entry(path.clone())
-                .or_insert_with(|| began(path).unwrap_or(now));
+                .or_insert_with(|| last_rotated_or_created(path).unwrap_or(now));
             // A file that cannot be examined counts as due, so that the rotation attempt reports the error.
             if is_due(path, rule, since, now).unwrap_or(true) {
                 self.since.insert(path.clone(), now);
@@ -98,48 +99,48 @@ impl Rotation {
     }
 
     /// Returns `true` if a tracked log was deleted or renamed since the last check.
-    pub fn has_lost(&mut self) -> bool {
+    pub fn detect_missing_log(&mut self) -> bool {
         let paths = self.rules.keys();
-        let there = paths
+        let existing = paths
             .filter(|path| fs::symlink_metadata(path).is_ok())
             .cloned()
             .collect();
-        let before = std::mem::replace(&mut self.there, there);
+        let before = std::mem::replace(&mut self.existing, existing);
         before
             .iter()
-            .any(|path| self.rules.contains_key(path) && !self.there.contains(path))
+            .any(|path| self.rules.contains_key(path) && !self.existing.contains(path))
     }
 
     /// Discards the recorded ages after a failed rotation, so that they are read from disk again.
-    pub fn forget(&mut self) {
+    pub fn reset_ages(&mut self) {
         self.since.clear();
     }
 }
 
 /// The path and rule of a log that is due for rotation.
-pub type Due = (PathBuf, Rule);
+pub type PendingLogRotation = (PathBuf, LogRotationRule);
 
 /// Rotates the logs in `due` and returns one message per problem. The time taken is proportional to their
 /// size.
-pub fn put_aside(due: &[Due]) -> Vec<String> {
-    let failure = |(path, rule): &Due| {
-        let why = match put_one_aside(path, rule) {
+pub fn rotate_all(due: &[PendingLogRotation]) -> Vec<String> {
+    let failure = |(path, rule): &PendingLogRotation| {
+        let reason = match rotate_one(path, rule) {
             Ok(0) => return None,
-            Ok(lost) => {
-                format!("the first {lost} bytes were dropped because the log had grown far beyond output-rotate-size, \
+            Ok(dropped) => {
+                format!("the first {dropped} bytes were dropped because the log had grown far beyond output-rotate-size, \
                  or the disk is full")
             }
             Err(e) => e.to_string(),
         };
-        Some(format!("rotating {}: {why}", path.display()))
+        Some(format!("rotating {}: {reason}", path.display()))
     };
     due.iter().filter_map(failure).collect()
 }
 
 /// Returns the time of the log's last rotation, or else its creation time.
-fn began(path: &Path) -> Option<SystemTime> {
-    let last = fs::symlink_metadata(numbered(path, 1)).and_then(|about| about.modified());
-    let birth = || fs::symlink_metadata(path).and_then(|about| about.created());
+fn last_rotated_or_created(path: &Path) -> Option<SystemTime> {
+    let last = fs::symlink_metadata(numbered(path, 1)).and_then(|metadata| metadata.modified());
+    let birth = || fs::symlink_metadata(path).and_then(|metadata| metadata.created());
     last.or_else(|_| birth()).ok()
 }
 
@@ -151,92 +152,92 @@ fn numbered(path: &Path, number: u32) -> PathBuf {
 
 /// Returns `true` if the log exceeds the size or age in `rule`. Missing, empty and non-regular files are
 /// never due.
-fn is_due(path: &Path, rule: &Rule, since: SystemTime, now: SystemTime) -> io::Result<bool> {
-    let about = match fs::symlink_metadata(path) {
+fn is_due(path: &Path, rule: &LogRotationRule, since: SystemTime, now: SystemTime) -> io::Result<bool> {
+    let metadata = match fs::symlink_metadata(path) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(false),
         result => result?,
     };
-    let large = rule.size.is_some_and(|size| about.size() > size);
+    let large = rule.size.is_some_and(|size| metadata.size() > size);
     // If the clock was set back, the log does not count as old.
     let old = rule
         .age
         .is_some_and(|age| now.duration_since(since).is_ok_and(|passed| passed >= age));
-    Ok(about.is_file() && about.size() > 0 && (large || old))
+    Ok(metadata.is_file() && metadata.size() > 0 && (large || old))
 }
 
 /// Rotates one log and returns the number of bytes that were dropped.
-fn put_one_aside(path: &Path, rule: &Rule) -> io::Result<u64> {
+fn rotate_one(path: &Path, rule: &LogRotationRule) -> io::Result<u64> {
     let file = OpenOptions::new()
         .read(true)
         .write(true)
         .custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK | libc::O_CLOEXEC)
         .open(path)?;
     // After a reload, an earlier process may still be rotating this log.
-    let Some(lock) = lock_file(file, true)? else {
+    let Some(lock) = try_lock_file(file, true)? else {
         return Ok(0);
     };
     let file = lock.file();
     let size = file.metadata()?.size();
-    let most = match rule.size {
-        Some(size) if rule.keep > 0 => size.saturating_mul(MOST),
+    let max_bytes = match rule.size {
+        Some(size) if rule.keep > 0 => size.saturating_mul(MAX_SIZE_FACTOR),
         _ => u64::MAX,
     };
-    let mut lost = size.saturating_sub(most) / BLOCK * BLOCK;
+    let mut dropped = size.saturating_sub(max_bytes) / BLOCK_BYTES * BLOCK_BYTES;
     loop {
-        let Err(e) = move_aside(path, file, lost, rule.keep) else {
-            return Ok(lost);
+        let Err(e) = move_contents(path, file, dropped, rule.keep) else {
+            return Ok(dropped);
         };
         // A full disk has no space for the copy. Free some by dropping the older half of the remaining data.
-        let half = (size.saturating_sub(lost) / 2).div_ceil(BLOCK) * BLOCK;
+        let half = (size.saturating_sub(dropped) / 2).div_ceil(BLOCK_BYTES) * BLOCK_BYTES;
         let is_full = matches!(e.raw_os_error(), Some(libc::ENOSPC | libc::EDQUOT));
-        if !is_full || half == 0 || lost >= size || make_hole(file.as_fd(), 0, lost + half).is_err() {
+        if !is_full || half == 0 || dropped >= size || punch_hole(file.as_fd(), 0, dropped + half).is_err() {
             return Err(e);
         }
-        lost += half;
+        dropped += half;
     }
 }
 
 /// Moves the log's contents, except for the first `dropped` bytes, to rotated file number 1.
-fn move_aside(path: &Path, file: &File, lost: u64, keep: u32) -> io::Result<()> {
+fn move_contents(path: &Path, file: &File, dropped: u64, keep: u32) -> io::Result<()> {
     let size = file.metadata()?.size();
     // The kernel rejects a collapse range that reaches the end of the file.
-    let whole = size.saturating_sub(1) / BLOCK * BLOCK;
-    let mut aside = match keep {
+    let collapsible_bytes = size.saturating_sub(1) / BLOCK_BYTES * BLOCK_BYTES;
+    let mut rotated = match keep {
         0 => None,
-        _ => Some(Aside::new(path)?),
+        _ => Some(PartialRotatedFile::new(path)?),
     };
-    if let Some(aside) = &mut aside {
-        aside.add(file, lost, whole)?;
+    if let Some(rotated) = &mut rotated {
+        rotated.copy_range(file, dropped, collapsible_bytes)?;
     }
-    let cut = match whole {
+    let cut = match collapsible_bytes {
         0 => Err(io::ErrorKind::Unsupported.into()),
-        _ => collapse(file.as_fd(), 0, whole),
+        _ => collapse_range(file.as_fd(), 0, collapsible_bytes),
     };
     if let Err(e) = cut {
         if !matches!(e.kind(), io::ErrorKind::Unsupported | io::ErrorKind::InvalidInput) {
             return Err(e);
         }
-        if let Some(aside) = &mut aside {
+        if let Some(rotated) = &mut rotated {
             let size = file.metadata()?.size();
-            aside.add(file, whole, size)?;
+            rotated.copy_range(file, collapsible_bytes, size)?;
         }
         file.set_len(0)?;
     }
-    match aside {
-        Some(aside) => aside.finish(path, keep),
-        None => shift(path, 0),
+    match rotated {
+        Some(rotated) => rotated.finish(path, keep),
+        None => renumber_rotated_files(path, 0),
     }
 }
 
 /// A rotated log file that is being written. It has a temporary name until it is complete.
-struct Aside {
+struct PartialRotatedFile {
     path: PathBuf,
     file: File,
     done: bool,
 }
 
-impl Aside {
-    fn new(log: &Path) -> io::Result<Aside> {
+impl PartialRotatedFile {
+    fn new(log: &Path) -> io::Result<PartialRotatedFile> {
         let mut name = log.as_os_str().to_os_string();
         name.push(".new");
         let path = PathBuf::from(name);
@@ -250,7 +251,7 @@ impl Aside {
             .create_new(true)
             .mode(mode)
             .open(&path)?;
-        Ok(Aside {
+        Ok(PartialRotatedFile {
             path,
             file,
             done: false,
@@ -261,29 +262,29 @@ impl Aside {
     ///
     /// A process that has the log open can create a hole of any size with ftruncate(2). Copying it could take
     /// hours and fill the disk.
-    fn add(&mut self, mut from: &File, begin: u64, end: u64) -> io::Result<()> {
-        let mut at = begin;
-        while let Some(part) = next_data(from, at, end)? {
+    fn copy_range(&mut self, mut from: &File, begin: u64, end: u64) -> io::Result<()> {
+        let mut offset = begin;
+        while let Some(part) = next_data_range(from, offset, end)? {
             from.seek(SeekFrom::Start(part.start))?;
-            let wanted = part.end - part.start;
-            let copied = io::copy(&mut io::Read::take(from, wanted), &mut self.file)?;
-            if copied != wanted {
+            let length = part.end - part.start;
+            let copied = io::copy(&mut io::Read::take(from, length), &mut self.file)?;
+            if copied != length {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
-            at = part.end;
+            offset = part.end;
         }
         Ok(())
     }
 
     fn finish(mut self, log: &Path, keep: u32) -> io::Result<()> {
-        shift(log, keep)?;
+        renumber_rotated_files(log, keep)?;
         fs::rename(&self.path, numbered(log, 1))?;
         self.done = true;
         Ok(())
     }
 }
 
-impl Drop for Aside {
+impl Drop for PartialRotatedFile {
     fn drop(&mut self) {
         if !self.done {
             let _ = fs::remove_file(&self.path);
@@ -292,7 +293,7 @@ impl Drop for Aside {
 }
 
 /// Renumbers the rotated files to free number 1, and deletes any that would exceed `keep`.
-fn shift(log: &Path, keep: u32) -> io::Result<()> {
+fn renumber_rotated_files(log: &Path, keep: u32) -> io::Result<()> {
     let mut last = 0;
     while fs::symlink_metadata(numbered(log, last + 1)).is_ok() {
         last += 1;
@@ -310,23 +311,23 @@ fn shift(log: &Path, keep: u32) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
     use std::io::Write;
 
     const NOW: fn() -> SystemTime = SystemTime::now;
 
-    fn rotation(path: &Path, size: Option<u64>, age: Option<Duration>, keep: u32) -> Rotation {
-        let mut rotation = Rotation::default();
-        let files = BTreeMap::from([(path.to_path_buf(), Rule { size, age, keep })]);
-        rotation.set(files);
+    fn rotation(path: &Path, size: Option<u64>, age: Option<Duration>, keep: u32) -> LogRotationTracker {
+        let mut rotation = LogRotationTracker::default();
+        let files = BTreeMap::from([(path.to_path_buf(), LogRotationRule { size, age, keep })]);
+        rotation.set_rules(files);
         rotation
     }
 
-    fn look(rotation: &mut Rotation, now: SystemTime) -> Vec<String> {
-        put_aside(&rotation.due(now))
+    fn rotate_due(rotation: &mut LogRotationTracker, now: SystemTime) -> Vec<String> {
+        rotate_all(&rotation.take_due(now))
     }
 
-    fn all(path: &Path, newest: u32) -> Vec<u8> {
+    fn read_concatenated(path: &Path, newest: u32) -> Vec<u8> {
         let mut bytes = Vec::new();
         for number in (1..=newest).rev() {
             bytes.extend(fs::read(numbered(path, number)).unwrap_or_default());
@@ -336,8 +337,8 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_open_elsewhere_loses_nothing() {
-        let dir = Temp::new();
+    fn rotation_loses_no_data_from_open_writer() {
+        let dir = TestTempDir::new();
         let path = dir.0.join("app.log");
         let mut writer = OpenOptions::new().append(true).create(true).open(&path).unwrap();
         let mut rotation = rotation(&path, Some(10_000), None, 3);
@@ -347,97 +348,103 @@ mod tests {
             writer.write_all(line.as_bytes()).unwrap();
             written.extend(line.into_bytes());
             if number % 100 == 0 {
-                assert_eq!(look(&mut rotation, NOW()), [""; 0]);
+                assert_eq!(rotate_due(&mut rotation, NOW()), [""; 0]);
             }
         }
         assert!(fs::metadata(&path).unwrap().len() < 20_000);
         assert!(fs::symlink_metadata(numbered(&path, 4)).is_err());
-        let kept = all(&path, 3);
+        let retained = read_concatenated(&path, 3);
         assert!(
-            kept.len() > 20_000 && written.ends_with(&kept),
+            retained.len() > 20_000 && written.ends_with(&retained),
             "not the end of what was written"
         );
     }
 
     #[test]
-    fn holes_of_any_size_are_left_out() {
-        let dir = Temp::new();
+    fn skips_holes_of_any_size() {
+        let dir = TestTempDir::new();
         let path = dir.0.join("app.log");
         fs::write(&path, "begin\n").unwrap();
         let file = OpenOptions::new().write(true).open(&path).unwrap();
         file.set_len(1 << 40).unwrap();
         assert_eq!(
-            look(&mut rotation(&path, None, Some(Duration::ZERO), 3), NOW()),
+            rotate_due(&mut rotation(&path, None, Some(Duration::ZERO), 3), NOW()),
             [""; 0]
         );
-        let aside = fs::read(numbered(&path, 1)).unwrap();
-        assert!(aside.starts_with(b"begin\n") && aside.len() as u64 <= BLOCK);
-        assert!(fs::metadata(&path).unwrap().len() <= BLOCK);
+        let rotated = fs::read(numbered(&path, 1)).unwrap();
+        assert!(rotated.starts_with(b"begin\n") && rotated.len() as u64 <= BLOCK_BYTES);
+        assert!(fs::metadata(&path).unwrap().len() <= BLOCK_BYTES);
     }
 
     #[test]
-    fn of_endless_output_only_the_end_is_kept() {
-        let dir = Temp::new();
+    fn keeps_only_tail_of_huge_log() {
+        let dir = TestTempDir::new();
         let path = dir.0.join("app.log");
         fs::write(&path, [vec![b'x'; 1_000_000], b"the end\n".to_vec()].concat()).unwrap();
-        let problems = look(&mut rotation(&path, Some(1000), None, 3), NOW());
+        let problems = rotate_due(&mut rotation(&path, Some(1000), None, 3), NOW());
         assert!(problems[0].contains("bytes were dropped"), "{problems:?}");
-        let kept = all(&path, 1);
-        assert!(kept.ends_with(b"xthe end\n") && (90_000..110_000).contains(&kept.len()));
+        let retained = read_concatenated(&path, 1);
+        assert!(retained.ends_with(b"xthe end\n") && (90_000..110_000).contains(&retained.len()));
     }
 
     #[test]
-    fn small_files_wait_for_their_time() {
-        let dir = Temp::new();
+    fn small_log_is_rotated_by_age() {
+        let dir = TestTempDir::new();
         let path = dir.0.join("app.log");
         fs::write(&path, "x\n").unwrap();
         let day = Duration::from_secs(86_400);
         let mut rotation = rotation(&path, Some(100), Some(day), 2);
-        look(&mut rotation, NOW());
+        rotate_due(&mut rotation, NOW());
         assert!(fs::symlink_metadata(numbered(&path, 1)).is_err());
-        look(&mut rotation, NOW() + day + Duration::from_secs(9));
+        rotate_due(&mut rotation, NOW() + day + Duration::from_secs(9));
         assert_eq!(
             (fs::read(numbered(&path, 1)).unwrap(), fs::read(&path).unwrap()),
             (b"x\n".to_vec(), vec![])
         );
         // An empty log is not rotated.
-        look(&mut rotation, NOW() + 3 * day);
+        rotate_due(&mut rotation, NOW() + 3 * day);
         assert!(fs::symlink_metadata(numbered(&path, 2)).is_err());
     }
 
     #[test]
-    fn a_file_that_is_gone_is_noticed_once() {
-        let dir = Temp::new();
+    fn missing_log_is_reported_once() {
+        let dir = TestTempDir::new();
         let path = dir.0.join("app.log");
         let mut rotation = rotation(&path, Some(100), None, 1);
-        assert!(!rotation.has_lost(), "nobody has written to it yet");
+        assert!(!rotation.detect_missing_log(), "nobody has written to it yet");
         fs::write(&path, "x").unwrap();
-        assert!(!rotation.has_lost());
+        assert!(!rotation.detect_missing_log());
         fs::remove_file(&path).unwrap();
-        assert!(rotation.has_lost() && !rotation.has_lost());
+        assert!(rotation.detect_missing_log() && !rotation.detect_missing_log());
     }
 
     #[test]
-    fn none_is_kept_when_none_is_wanted() {
-        let dir = Temp::new();
+    fn keep_zero_deletes_all_rotated_files() {
+        let dir = TestTempDir::new();
         let path = dir.0.join("app.log");
         fs::write(&path, vec![b'x'; 50_000]).unwrap();
         fs::write(numbered(&path, 1), "old").unwrap();
-        assert_eq!(look(&mut rotation(&path, Some(100), None, 0), NOW()), [""; 0]);
-        assert!(fs::metadata(&path).unwrap().len() <= BLOCK);
+        assert_eq!(
+            rotate_due(&mut rotation(&path, Some(100), None, 0), NOW()),
+            [""; 0]
+        );
+        assert!(fs::metadata(&path).unwrap().len() <= BLOCK_BYTES);
         assert_eq!(fs::read_dir(&dir.0).unwrap().count(), 1);
     }
 
     #[test]
-    fn what_is_no_file_is_left_alone() {
-        let dir = Temp::new();
+    fn ignores_symlinks_and_missing_files() {
+        let dir = TestTempDir::new();
         let (victim, path) = (dir.0.join("victim"), dir.0.join("app.log"));
         fs::write(&victim, vec![b'x'; 50_000]).unwrap();
         std::os::unix::fs::symlink(&victim, &path).unwrap();
-        assert_eq!(look(&mut rotation(&path, Some(100), None, 3), NOW()), [""; 0]);
+        assert_eq!(
+            rotate_due(&mut rotation(&path, Some(100), None, 3), NOW()),
+            [""; 0]
+        );
         assert_eq!(fs::metadata(&victim).unwrap().len(), 50_000);
         assert_eq!(
-            look(&mut rotation(&dir.0.join("none"), Some(1), None, 3), NOW()),
+            rotate_due(&mut rotation(&dir.0.join("none"), Some(1), None, 3), NOW()),
             [""; 0]
         );
     }

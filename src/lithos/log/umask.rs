@@ -11,23 +11,25 @@ use crate::sys::fs::replace;
 
 /// Environment variable that passes the log umask, in octal, to `lithos_knot` and across a reload of
 /// `lithos_tree`.
-pub const UMASK: &str = "LITHOS_LOG_UMASK";
+pub const LOG_UMASK_VAR: &str = "LITHOS_LOG_UMASK";
 
 /// The umask for all files other than logs.
-pub const USUAL: Mode = Mode::from_bits_truncate(0o022);
+pub const DEFAULT_UMASK: Mode = Mode::from_bits_truncate(0o022);
 
 /// Saves the program's initial umask as the log umask, unless `lithos_tree` has already passed one in the
 /// environment.
-pub fn keep(own: Mode) {
-    if handed_on().is_none() {
-        std::env::set_var(UMASK, octal(own));
+pub fn save_initial(mask: Mode) {
+    if from_environment().is_none() {
+        std::env::set_var(LOG_UMASK_VAR, octal(mask));
     }
 }
 
 /// Writes the log umask to the runtime directory, for programs that `lithos_tree` does not start.
 pub fn publish(runtime: &Path) -> std::io::Result<()> {
-    match handed_on() {
-        Some(own) if of_tree(runtime) != Some(own) => replace(&file(runtime), octal(own).as_bytes(), 0o644),
+    match from_environment() {
+        Some(mask) if read_published(runtime) != Some(mask) => {
+            replace(&file(runtime), octal(mask).as_bytes(), 0o644)
+        }
         _ => Ok(()),
     }
 }
@@ -35,23 +37,23 @@ pub fn publish(runtime: &Path) -> std::io::Result<()> {
 /// Uses the log umask that `lithos_tree` last published, in a program that it did not start. Keeps the
 /// program's own umask if none was published.
 pub fn adopt(runtime: &Path) {
-    if let Some(of_tree) = of_tree(runtime) {
-        std::env::set_var(UMASK, octal(of_tree));
+    if let Some(published) = read_published(runtime) {
+        std::env::set_var(LOG_UMASK_VAR, octal(published));
     }
 }
 
 /// Runs `create`, which creates a log or log directory, with the log umask in effect.
-pub fn with<T>(make: impl FnOnce() -> T) -> T {
-    let Some(of_logs) = handed_on().filter(|mode| *mode != USUAL) else {
-        return make();
+pub fn with_log_umask<T>(create: impl FnOnce() -> T) -> T {
+    let Some(log_umask) = from_environment().filter(|mode| *mode != DEFAULT_UMASK) else {
+        return create();
     };
-    let usual = umask(of_logs);
-    let made = make();
-    umask(usual);
-    made
+    let previous = umask(log_umask);
+    let result = create();
+    umask(previous);
+    result
 }
 
-fn of_tree(runtime: &Path) -> Option<Mode> {
+fn read_published(runtime: &Path) -> Option<Mode> {
     parse(&std::fs::read_to_string(file(runtime)).ok()?)
 }
 
@@ -59,8 +61,8 @@ fn file(runtime: &Path) -> PathBuf {
     runtime.join("log-umask")
 }
 
-fn handed_on() -> Option<Mode> {
-    parse(&std::env::var(UMASK).ok()?)
+fn from_environment() -> Option<Mode> {
+    parse(&std::env::var(LOG_UMASK_VAR).ok()?)
 }
 
 fn octal(mode: Mode) -> String {
@@ -76,15 +78,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_umask_goes_through_a_text() {
+    fn umask_round_trips_through_string() {
         for bits in [0, 0o22, 0o27, 0o777] {
             assert_eq!(
                 parse(&octal(Mode::from_bits(bits).unwrap())).unwrap().bits(),
                 bits
             );
         }
-        for wrong in ["", "x", "-1", "1777", "8"] {
-            assert_eq!(parse(wrong), None, "{wrong}");
+        for invalid in ["", "x", "-1", "1777", "8"] {
+            assert_eq!(parse(invalid), None, "{invalid}");
         }
     }
 }

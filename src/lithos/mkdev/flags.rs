@@ -1,21 +1,21 @@
 //! Command-line definition of `lithos_mkdev`.
 
-use crate::cli::{Arity, Manual, Offer, Positional, Tool};
+use crate::cli::{CliDefinition, CompletionSource, ManPageContent, PositionalArg, PositionalArity};
 
 /// The command-line options of `lithos_mkdev`, of which there are none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Opt {}
+pub enum LithosMkdevFlag {}
 
 /// Command-line definition and manual page of `lithos_mkdev`.
-pub const TOOL: Tool<Opt> = Tool {
-    positionals: &[Positional {
+pub const TOOL: CliDefinition<LithosMkdevFlag> = CliDefinition {
+    positionals: &[PositionalArg {
         name: "dir",
-        arity: Arity::Required,
+        arity: PositionalArity::Required,
         help: "Directory to create, usually /var/lib/lithos/dev (`devfs-dir` in the master file)",
-        offer: Offer::Directories,
+        completion: CompletionSource::Directories,
     }],
     usage_exit: 1,
-    manual: Manual {
+    manual: ManPageContent {
         section: 8,
         description: &[
             "Creates DIR and its parents, with the devices null, zero, full, random, urandom and tty, the \
@@ -33,7 +33,7 @@ pub const TOOL: Tool<Opt> = Tool {
         )],
         see_also: &["lithos_tree(8)", "mknod(1)"],
     },
-    ..Tool::new(
+    ..CliDefinition::new(
         "lithos_mkdev",
         "creates the device nodes that containers see in /dev",
     )

@@ -9,15 +9,15 @@ use std::path::{Path, PathBuf};
 
 use self::flags::TOOL;
 use crate::cli::output::print;
-use crate::sys::fs::Kind;
-use crate::sys::path::Root;
+use crate::sys::fs::FileKind;
+use crate::sys::path::ConfinedRoot;
 
 /// Runs `lithos_mkdev` and returns its exit code.
 pub fn main() -> i32 {
     TOOL.run(|parsed| {
         let dir = parsed.positionals.first().map(PathBuf::from).unwrap_or_default();
-        let done = make(&dir)?;
-        print(&done)
+        let steps = create_dev_dir(&dir)?;
+        print(&steps)
             .map(|()| 0)
             .map_err(|e| format!("cannot write to stdout: {e}"))
     })
@@ -26,59 +26,63 @@ pub fn main() -> i32 {
 /// Creates `dir`, its parents and its entries. Returns the equivalent shell commands, one per line.
 ///
 /// On failure, removes everything that it created.
-fn make(dir: &Path) -> Result<String, String> {
+fn create_dev_dir(dir: &Path) -> Result<String, String> {
     let dir = std::path::absolute(dir).map_err(|e| format!("{dir:?}: {e}"))?;
-    let made = parents(&dir)?;
+    let created = create_missing_dirs(&dir)?;
     let undo = |e| {
-        made.iter().rev().for_each(|path| {
+        created.iter().rev().for_each(|path| {
             // Ignore failures, because another program may be using the directory by now.
             let _ = std::fs::remove_dir(path);
         });
         e
     };
-    let mut steps: Vec<String> = made.iter().map(|p| format!("mkdir {}", p.display())).collect();
-    steps.extend(within(&dir).map_err(undo)?);
+    let mut steps: Vec<String> = created.iter().map(|p| format!("mkdir {}", p.display())).collect();
+    steps.extend(create_entries(&dir).map_err(undo)?);
     Ok(steps.join("\n") + "\n")
 }
 
 /// Creates `dir` and its missing ancestors, outermost first, and returns the created paths.
-fn parents(dir: &Path) -> Result<Vec<PathBuf>, String> {
+fn create_missing_dirs(dir: &Path) -> Result<Vec<PathBuf>, String> {
     let missing: Vec<&Path> = dir.ancestors().take_while(|p| !p.exists()).collect();
-    let mut made = Vec::new();
+    let mut created = Vec::new();
     for path in missing.into_iter().rev() {
         if let Err(e) = std::fs::create_dir(path) {
-            made.iter().rev().for_each(|path: &PathBuf| {
+            created.iter().rev().for_each(|path: &PathBuf| {
                 let _ = std::fs::remove_dir(path);
             });
             return Err(format!("cannot create directory {path:?}: {e}"));
         }
-        made.push(path.to_path_buf());
+        created.push(path.to_path_buf());
     }
-    Ok(made)
+    Ok(created)
 }
 
 /// Creates all entries in `dir`, relative to its directory descriptor.
-fn within(dir: &Path) -> Result<Vec<String>, String> {
-    let root = Root::open(dir).map_err(|e| format!("cannot open {dir:?}: {e}"))?;
-    if let Some(name) = nodes::ALL.iter().map(|n| n.name).find(|name| root.exists(name)) {
+fn create_entries(dir: &Path) -> Result<Vec<String>, String> {
+    let root = ConfinedRoot::open(dir).map_err(|e| format!("cannot open {dir:?}: {e}"))?;
+    if let Some(name) = nodes::DEV_ENTRIES
+        .iter()
+        .map(|n| n.name)
+        .find(|name| root.exists(name))
+    {
         return Err(format!(
             "{:?} already exists, so nothing was created; use an empty directory",
             dir.join(name)
         ));
     }
-    let mut done: Vec<&nodes::Node> = Vec::new();
-    for node in nodes::ALL {
-        if let Err(e) = node.make(&root) {
-            done.iter().rev().for_each(|node| node.remove(&root));
+    let mut created: Vec<&nodes::DevDirEntry> = Vec::new();
+    for node in nodes::DEV_ENTRIES {
+        if let Err(e) = node.create(&root) {
+            created.iter().rev().for_each(|node| node.remove(&root));
             return Err(format!(
                 "cannot create {:?}: {e}{}",
                 dir.join(node.name),
                 hint(&e)
             ));
         }
-        done.push(node);
+        created.push(node);
     }
-    Ok(done.iter().map(|node| node.describe(dir)).collect())
+    Ok(created.iter().map(|node| node.describe(dir)).collect())
 }
 
 fn hint(error: &io::Error) -> &'static str {
@@ -88,17 +92,17 @@ fn hint(error: &io::Error) -> &'static str {
     }
 }
 
-impl nodes::Node {
-    fn make(&self, root: &Root) -> io::Result<()> {
-        let made = match self.what {
-            nodes::What::Device(major, minor) => {
+impl nodes::DevDirEntry {
+    fn create(&self, root: &ConfinedRoot) -> io::Result<()> {
+        let created = match self.kind {
+            nodes::DevEntryKind::Device(major, minor) => {
                 root.mknod(self.name, libc::S_IFCHR | 0o666, libc::makedev(major, minor))
             }
-            nodes::What::Dir(mode) => root.mkdir(self.name, mode),
-            nodes::What::Link(to) => return root.symlink(to, self.name),
+            nodes::DevEntryKind::Dir(mode) => root.mkdir(self.name, mode),
+            nodes::DevEntryKind::Link(target) => return root.symlink(target, self.name),
         };
         // Restore the permission bits that the caller's umask cleared.
-        let chmod = made.and_then(|()| root.chmod(self.name, self.mode()));
+        let chmod = created.and_then(|()| root.chmod(self.name, self.mode()));
         chmod.inspect_err(|e| {
             if e.kind() != io::ErrorKind::AlreadyExists {
                 self.remove(root);
@@ -106,10 +110,10 @@ impl nodes::Node {
         })
     }
 
-    fn remove(&self, root: &Root) {
+    fn remove(&self, root: &ConfinedRoot) {
         // Ignore cleanup errors, so that the original error is reported.
         let _ = match root.lstat(self.name).map(|s| s.kind()) {
-            Ok(Kind::Dir) => root.rmdir(self.name),
+            Ok(FileKind::Dir) => root.rmdir(self.name),
             Ok(_) => root.unlink(self.name),
             Err(e) => Err(e),
         };
@@ -126,12 +130,12 @@ mod tests {
         std::fs::create_dir(&top).unwrap();
         std::fs::create_dir(top.join("there")).unwrap();
         std::fs::write(top.join("there/tty"), "").unwrap();
-        let error = make(&top.join("there")).unwrap_err();
+        let error = create_dev_dir(&top.join("there")).unwrap_err();
         assert!(error.contains("there/tty\" already exists"), "{error}");
         assert_eq!(std::fs::read_dir(top.join("there")).unwrap().count(), 1);
-        assert!(make(&top.join("there/tty/x")).is_err());
+        assert!(create_dev_dir(&top.join("there/tty/x")).is_err());
         std::fs::write(top.join("file"), "").unwrap();
-        assert!(make(&top.join("file")).is_err());
+        assert!(create_dev_dir(&top.join("file")).is_err());
         std::fs::remove_dir_all(top).unwrap();
     }
 }

@@ -15,31 +15,31 @@ use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::{Duration, Instant};
 
-use super::frames::{announcement, holder, kind, question, Mac};
-use super::Attachment;
-use crate::sys::netlink::Netlink;
-use crate::sys::packet::Wire;
+use super::frames::{address_probe, announcement, ether_type, parse_probe_reply, MacAddress};
+use super::BridgeAttachment;
+use crate::sys::netlink::NetlinkSocket;
+use crate::sys::packet::RawPacketSocket;
 use crate::sys::poll;
 
 /// Maximum time to wait for a response. On a local network, it arrives in under a millisecond.
-const PATIENCE: Duration = Duration::from_millis(50);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(50);
 /// Size of the receive buffer. Only this prefix of a frame is inspected.
-const LOOKED_AT: usize = 128;
+const FRAME_PREFIX_BYTES: usize = 128;
 
 /// The pending announcement of a newly connected container's IP address.
 #[derive(Debug)]
-pub struct Claim {
-    pub(super) plan: Attachment,
-    pub(super) host: Netlink,
-    pub(super) container: Netlink,
+pub struct PendingIpAnnouncement {
+    pub(super) attachment: BridgeAttachment,
+    pub(super) host: NetlinkSocket,
+    pub(super) container: NetlinkSocket,
     /// A packet socket in the container's network namespace.
-    pub(super) wire: io::Result<Wire>,
+    pub(super) packet_socket: io::Result<RawPacketSocket>,
 }
 
-impl Claim {
+impl PendingIpAnnouncement {
     /// Returns the IP address to announce.
     pub fn ip(&self) -> IpAddr {
-        self.plan.address.ip
+        self.attachment.address.ip
     }
 
     /// Announces the address. Returns the MAC address of another host that uses it too, if any. Returns early
@@ -47,26 +47,30 @@ impl Claim {
     ///
     /// Fails with `NotFound` or `NetworkDown` if the container has exited, and with `PermissionDenied`
     /// without `CAP_NET_RAW`.
-    pub fn make(mut self, end: Option<BorrowedFd<'_>>) -> io::Result<Option<Mac>> {
-        let (ip, own) = (self.ip(), self.plan.hardware_address());
-        let wire = self.wire?;
+    pub fn announce(mut self, cancel: Option<BorrowedFd<'_>>) -> io::Result<Option<MacAddress>> {
+        let (ip, mac) = (self.ip(), self.attachment.hardware_address());
+        let packet_socket = self.packet_socket?;
         // The bridge drops frames from a port until the kernel has marked its link as running.
-        self.host.wait_running(&self.plan.outer(), PATIENCE)?;
-        wire.bind(self.container.link(&self.plan.inner())?.index, kind(ip))?;
-        wire.send(&question(ip, asker(own)))?;
-        wire.send(&announcement(ip, own))?;
-        let deadline = Instant::now() + PATIENCE;
-        let fds: Vec<BorrowedFd<'_>> = [wire.as_fd()].into_iter().chain(end).collect();
-        let mut buffer = [0; LOOKED_AT];
+        self.host
+            .wait_running(&self.attachment.host_interface(), RESPONSE_TIMEOUT)?;
+        packet_socket.bind(
+            self.container.link(&self.attachment.container_interface())?.index,
+            ether_type(ip),
+        )?;
+        packet_socket.send(&address_probe(ip, probe_source_mac(mac)))?;
+        packet_socket.send(&announcement(ip, mac))?;
+        let deadline = Instant::now() + RESPONSE_TIMEOUT;
+        let fds: Vec<BorrowedFd<'_>> = [packet_socket.as_fd()].into_iter().chain(cancel).collect();
+        let mut buffer = [0; FRAME_PREFIX_BYTES];
         loop {
             let ready = poll::wait(&fds, Some(deadline))?;
             if ready.first() != Some(&true) || Instant::now() > deadline {
                 return Ok(None);
             }
-            let other = holder(wire.receive(&mut buffer)?, ip, asker(own));
+            let other = parse_probe_reply(packet_socket.receive(&mut buffer)?, ip, probe_source_mac(mac));
             if other.is_some() {
                 // Announce again, because the response may have redirected switches to the other host.
-                wire.send(&announcement(ip, own))?;
+                packet_socket.send(&announcement(ip, mac))?;
                 return Ok(other);
             }
         }
@@ -77,6 +81,6 @@ impl Claim {
 ///
 /// It must differ from the container's. An identically configured container on another node has the same MAC
 /// address, so switches would not deliver its response here.
-fn asker([_, b, c, d, e, f]: Mac) -> Mac {
+fn probe_source_mac([_, b, c, d, e, f]: MacAddress) -> MacAddress {
     [0x06, b, c, d, e, f]
 }

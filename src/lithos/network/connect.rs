@@ -5,79 +5,80 @@ use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 
-use super::frames::Mac;
-use super::{Attachment, Claim};
+use super::frames::MacAddress;
+use super::{BridgeAttachment, PendingIpAnnouncement};
 use crate::sys::namespace::setns;
-use crate::sys::netlink::{LinkKind, Netlink, Route};
-use crate::sys::packet::Wire;
-use crate::sys::process::Namespaces;
+use crate::sys::netlink::{LinkKind, NetlinkSocket, NetworkRoute};
+use crate::sys::packet::RawPacketSocket;
+use crate::sys::process::NamespaceFlags;
 
 /// The network namespace of the current process.
-const OWN: &str = "/proc/self/ns/net";
+const CURRENT_NETNS_PATH: &str = "/proc/self/ns/net";
 /// The MAC address of the host end of every veth pair.
 ///
 /// A bridge without its own MAC address uses the lowest address among its ports. With distinct addresses,
 /// starting or stopping a container could change it, and the other containers would lose their gateway until
 /// they resolve it again.
-const OUTER_ADDRESS: Mac = [0xfe, 0xff, 0xff, 0xff, 0xff, 0xff];
+const HOST_END_MAC: MacAddress = [0xfe, 0xff, 0xff, 0xff, 0xff, 0xff];
 
-impl Attachment {
+impl BridgeAttachment {
     /// Attaches the network namespace `netns` to the bridge, first deleting any interface that has the host
     /// end's name. Returns the announcement to send once the container resumes.
     ///
     /// The veth pair is created in the container's namespace. If setup fails or the container dies, the pair
     /// disappears with that namespace and leaves nothing on the host. Errors describe the failed operation.
-    pub fn connect(&self, netns: BorrowedFd<'_>) -> io::Result<Claim> {
-        let here = File::open(OWN)?;
-        let (inner, outer) = (self.inner(), self.outer());
-        let mut host = Netlink::route()?;
+    pub fn connect(&self, netns: BorrowedFd<'_>) -> io::Result<PendingIpAnnouncement> {
+        let original_netns = File::open(CURRENT_NETNS_PATH)?;
+        let (container_end, host_end) = (self.container_interface(), self.host_interface());
+        let mut host = NetlinkSocket::route()?;
         // Check that the bridge exists before creating anything.
         host.link(&self.bridge)?;
-        remove(&mut host, &outer)?;
-        let (mut container, wire) = within(netns, || Ok((Netlink::route()?, Wire::open())))?;
-        let cable = LinkKind::Veth {
-            peer: &outer,
-            netns: Some(here.as_fd()),
+        delete_link_if_exists(&mut host, &host_end)?;
+        let (mut container, packet_socket) =
+            with_netns(netns, || Ok((NetlinkSocket::route()?, RawPacketSocket::open())))?;
+        let veth = LinkKind::Veth {
+            peer: &host_end,
+            netns: Some(original_netns.as_fd()),
         };
-        container.add_link(&inner, cable)?;
-        host.set_hardware_address(&outer, &OUTER_ADDRESS)?;
-        host.set_master(&outer, Some(&self.bridge))?;
-        host.set_up(&outer, true)?;
-        container.set_hardware_address(&inner, &self.hardware_address())?;
+        container.add_link(&container_end, veth)?;
+        host.set_hardware_address(&host_end, &HOST_END_MAC)?;
+        host.set_master(&host_end, Some(&self.bridge))?;
+        host.set_up(&host_end, true)?;
+        container.set_hardware_address(&container_end, &self.hardware_address())?;
         container.set_up("lo", true)?;
-        container.add_address(&inner, self.address)?;
-        container.set_up(&inner, true)?;
+        container.add_address(&container_end, self.address)?;
+        container.set_up(&container_end, true)?;
         if let Some(gateway) = self.gateway {
             // Specify the device, because IPv6 gateways often have link-local addresses.
-            let device = Some(inner);
-            container.add_route(&Route {
+            let device = Some(container_end);
+            container.add_route(&NetworkRoute {
                 device,
-                ..Route::default_via(gateway)
+                ..NetworkRoute::default_via(gateway)
             })?;
         }
-        Ok(Claim {
-            plan: self.clone(),
+        Ok(PendingIpAnnouncement {
+            attachment: self.clone(),
             host,
             container,
-            wire,
+            packet_socket,
         })
     }
 }
 
-fn remove(host: &mut Netlink, name: &str) -> io::Result<()> {
+fn delete_link_if_exists(host: &mut NetlinkSocket, name: &str) -> io::Result<()> {
     match host.delete_link(name) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
-        done => done,
+        result => result,
     }
 }
 
 /// Calls `run` in the network namespace `netns`, then switches back. If switching back fails, the error is
 /// returned and the process must not continue.
-pub fn within<T>(netns: BorrowedFd<'_>, run: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-    let here = File::open(OWN)?;
-    setns(netns, Namespaces::NET)?;
+pub fn with_netns<T>(netns: BorrowedFd<'_>, run: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    let original_netns = File::open(CURRENT_NETNS_PATH)?;
+    setns(netns, NamespaceFlags::NET)?;
     let result = run();
-    setns(here.as_fd(), Namespaces::NET)?;
+    setns(original_netns.as_fd(), NamespaceFlags::NET)?;
     result
 }
 
@@ -86,8 +87,8 @@ mod tests {
     use super::*;
     use crate::lithos::network::frames;
     use crate::sys::namespace::unshare;
-    use crate::sys::netlink::Address;
-    use crate::sys::process::{exit_now, fork, wait, Fork, Status, WaitOptions};
+    use crate::sys::netlink::CidrAddress;
+    use crate::sys::process::{exit_now, fork, wait, ChildWaitStatus, ForkOutcome, WaitOptions};
     use std::net::{TcpListener, TcpStream};
     use std::time::Duration;
 
@@ -95,9 +96,9 @@ mod tests {
 
     /// Runs `test` in a private network namespace that simulates the host. Its bridge `br0` has the gateway's
     /// address.
-    fn on_a_host(test: impl FnOnce(&mut Netlink) -> io::Result<()>) {
-        let Fork::Parent(child) = fork(Namespaces::USER | Namespaces::NET).unwrap() else {
-            let result = Netlink::route().and_then(|mut host| {
+    fn with_simulated_host(test: impl FnOnce(&mut NetlinkSocket) -> io::Result<()>) {
+        let ForkOutcome::Parent(child) = fork(NamespaceFlags::USER | NamespaceFlags::NET).unwrap() else {
+            let result = NetlinkSocket::route().and_then(|mut host| {
                 host.add_link("br0", LinkKind::Bridge)?;
                 host.add_address("br0", address(ROUTER, 24))?;
                 host.set_up("br0", true)?;
@@ -109,18 +110,18 @@ mod tests {
             exit_now(if result.is_ok() { 0 } else { 1 });
         };
         let (_, status) = wait(Some(child.pid), WaitOptions::default()).unwrap().unwrap();
-        assert_eq!(status, Status::Exited(0));
+        assert_eq!(status, ChildWaitStatus::Exited(0));
     }
 
-    fn address(ip: &str, prefix: u8) -> Address {
-        Address {
+    fn address(ip: &str, prefix: u8) -> CidrAddress {
+        CidrAddress {
             ip: ip.parse().unwrap(),
             prefix,
         }
     }
 
-    fn attachment(bridge: &str) -> Attachment {
-        Attachment {
+    fn attachment(bridge: &str) -> BridgeAttachment {
+        BridgeAttachment {
             bridge: bridge.into(),
             address: address("10.88.0.10", 24),
             gateway: Some(ROUTER.parse().unwrap()),
@@ -128,48 +129,52 @@ mod tests {
     }
 
     /// Creates a network namespace for a container.
-    fn container() -> io::Result<File> {
-        let here = File::open(OWN)?;
-        unshare(Namespaces::NET)?;
-        let fresh = File::open(OWN);
-        setns(here.as_fd(), Namespaces::NET)?;
+    fn new_netns() -> io::Result<File> {
+        let original_netns = File::open(CURRENT_NETNS_PATH)?;
+        unshare(NamespaceFlags::NET)?;
+        let fresh = File::open(CURRENT_NETNS_PATH);
+        setns(original_netns.as_fd(), NamespaceFlags::NET)?;
         fresh
     }
 
-    fn must(holds: bool, what: &str) -> io::Result<()> {
-        if holds {
+    fn ensure(condition: bool, message: &str) -> io::Result<()> {
+        if condition {
             Ok(())
         } else {
-            Err(io::Error::other(what.to_string()))
+            Err(io::Error::other(message.to_string()))
         }
     }
 
     #[test]
-    fn a_container_is_reached_over_the_bridge_and_reaches_the_router() {
-        on_a_host(|host| {
-            let netns = container()?;
-            let plan = attachment("br0");
-            plan.connect(netns.as_fd())?;
-            let listener = within(netns.as_fd(), || TcpListener::bind(("10.88.0.10", 80)))?;
-            must(TcpStream::connect(("10.88.0.10", 80)).is_ok(), "from the host")?;
+    fn container_and_host_reach_each_other_over_bridge() {
+        with_simulated_host(|host| {
+            let netns = new_netns()?;
+            let bridge_attachment = attachment("br0");
+            bridge_attachment.connect(netns.as_fd())?;
+            let listener = with_netns(netns.as_fd(), || TcpListener::bind(("10.88.0.10", 80)))?;
+            ensure(TcpStream::connect(("10.88.0.10", 80)).is_ok(), "from the host")?;
             let router = TcpListener::bind((ROUTER, 0))?;
             let port = router.local_addr()?.port();
-            within(netns.as_fd(), || TcpStream::connect((ROUTER, port)))?;
-            let outer = host.link(&plan.outer())?;
-            must(
-                outer.up && outer.master == Some(host.link("br0")?.index),
+            with_netns(netns.as_fd(), || TcpStream::connect((ROUTER, port)))?;
+            let host_end = host.link(&bridge_attachment.host_interface())?;
+            ensure(
+                host_end.up && host_end.master == Some(host.link("br0")?.index),
                 "a port of the bridge",
             )?;
-            let mut inside = within(netns.as_fd(), Netlink::route)?;
-            let routes = within(netns.as_fd(), || {
+            let mut inside = with_netns(netns.as_fd(), NetlinkSocket::route)?;
+            let routes = with_netns(netns.as_fd(), || {
                 std::fs::read_to_string("/proc/thread-self/net/route")
             })?;
-            must(
-                routes.contains(&format!("{}\t00000000\t", plan.inner())),
+            ensure(
+                routes.contains(&format!(
+                    "{}\t00000000\t",
+                    bridge_attachment.container_interface()
+                )),
                 "default route",
             )?;
-            must(
-                inside.link(&plan.inner())?.address == plan.hardware_address(),
+            ensure(
+                inside.link(&bridge_attachment.container_interface())?.address
+                    == bridge_attachment.hardware_address(),
                 "fixed address",
             )?;
             drop(listener);
@@ -178,85 +183,106 @@ mod tests {
     }
 
     #[test]
-    fn a_successor_takes_the_name_over_and_nothing_remains() {
-        on_a_host(|host| {
-            let plan = attachment("br0");
-            let first = container()?;
-            plan.connect(first.as_fd())?;
-            let second = container()?;
-            plan.connect(second.as_fd())?;
-            let mut old = within(first.as_fd(), Netlink::route)?;
-            must(old.link(&plan.inner()).is_err(), "the first has lost its cable")?;
-            must(host.link(&plan.outer()).is_ok(), "the second has one")
+    fn successor_replaces_previous_veth_pair() {
+        with_simulated_host(|host| {
+            let bridge_attachment = attachment("br0");
+            let first = new_netns()?;
+            bridge_attachment.connect(first.as_fd())?;
+            let second = new_netns()?;
+            bridge_attachment.connect(second.as_fd())?;
+            let mut old = with_netns(first.as_fd(), NetlinkSocket::route)?;
+            ensure(
+                old.link(&bridge_attachment.container_interface()).is_err(),
+                "the first has lost its cable",
+            )?;
+            ensure(
+                host.link(&bridge_attachment.host_interface()).is_ok(),
+                "the second has one",
+            )
         });
     }
 
     #[test]
-    fn neighbours_are_told_and_the_twin_on_another_machine_is_found() {
-        on_a_host(|host| {
-            let ear = Wire::open()?;
-            ear.bind(host.link("br0")?.index, frames::kind([10, 88, 0, 10].into()))?;
-            let bridge = |host: &mut Netlink| host.link("br0").map(|link| link.address);
+    fn announces_address_and_detects_conflict() {
+        with_simulated_host(|host| {
+            let sniffer = RawPacketSocket::open()?;
+            sniffer.bind(
+                host.link("br0")?.index,
+                frames::ether_type([10, 88, 0, 10].into()),
+            )?;
+            let bridge = |host: &mut NetlinkSocket| host.link("br0").map(|link| link.address);
             for ip in ["10.88.0.10", "fd00:88::10"] {
-                let plan = Attachment {
+                let bridge_attachment = BridgeAttachment {
                     address: address(ip, 24),
                     gateway: None,
                     ..attachment("br0")
                 };
-                let (own, first) = (plan.hardware_address(), container()?);
-                must(plan.connect(first.as_fd())?.make(None)?.is_none(), "nobody else")?;
-                must(
-                    bridge(host)? == OUTER_ADDRESS,
+                let (mac, first) = (bridge_attachment.hardware_address(), new_netns()?);
+                ensure(
+                    bridge_attachment
+                        .connect(first.as_fd())?
+                        .announce(None)?
+                        .is_none(),
+                    "nobody else",
+                )?;
+                ensure(
+                    bridge(host)? == HOST_END_MAC,
                     "the bridge has the address of all cables",
                 )?;
                 // Simulate an identically configured container on another node.
-                let twin = container()?;
-                let mut inside = within(twin.as_fd(), Netlink::route)?;
+                let twin = new_netns()?;
+                let mut inside = with_netns(twin.as_fd(), NetlinkSocket::route)?;
                 let netns = Some(twin.as_fd());
                 host.add_link("twin", LinkKind::Veth { peer: "eth0", netns })?;
-                host.set_hardware_address("twin", &OUTER_ADDRESS)?;
+                host.set_hardware_address("twin", &HOST_END_MAC)?;
                 host.set_master("twin", Some("br0"))?;
                 host.set_up("twin", true)?;
-                inside.set_hardware_address("eth0", &own)?;
-                inside.add_address("eth0", plan.address)?;
+                inside.set_hardware_address("eth0", &mac)?;
+                inside.add_address("eth0", bridge_attachment.address)?;
                 inside.set_up("eth0", true)?;
                 host.wait_running("twin", Duration::from_secs(5))?;
-                let second = container()?;
-                must(plan.connect(second.as_fd())?.make(None)? == Some(own), ip)?;
-                must(bridge(host)? == OUTER_ADDRESS, "and keeps it")?;
+                let second = new_netns()?;
+                ensure(
+                    bridge_attachment.connect(second.as_fd())?.announce(None)? == Some(mac),
+                    ip,
+                )?;
+                ensure(bridge(host)? == HOST_END_MAC, "and keeps it")?;
                 host.delete_link("twin")?;
             }
-            let (ip, plan) = ([10, 88, 0, 10].into(), attachment("br0"));
-            let told = frames::announcement(ip, plan.hardware_address());
+            let (ip, bridge_attachment) = ([10, 88, 0, 10].into(), attachment("br0"));
+            let expected = frames::announcement(ip, bridge_attachment.hardware_address());
             let mut buffer = [0; 128];
-            while ear.receive(&mut buffer)? != told {}
+            while sniffer.receive(&mut buffer)? != expected {}
             Ok(())
         });
     }
 
     #[test]
-    fn a_missing_bridge_is_named_and_nothing_is_made() {
-        on_a_host(|host| {
-            let netns = container()?;
+    fn missing_bridge_fails_without_creating_interfaces() {
+        with_simulated_host(|host| {
+            let netns = new_netns()?;
             let error = attachment("br7").connect(netns.as_fd()).unwrap_err();
-            must(error.to_string().contains("br7"), &error.to_string())?;
-            must(host.link(&attachment("br7").outer()).is_err(), "no cable")
+            ensure(error.to_string().contains("br7"), &error.to_string())?;
+            ensure(
+                host.link(&attachment("br7").host_interface()).is_err(),
+                "no cable",
+            )
         });
     }
 
     #[test]
-    fn an_ipv6_address_is_usable_at_once() {
-        on_a_host(|host| {
+    fn ipv6_address_is_usable_immediately() {
+        with_simulated_host(|host| {
             host.add_address("br0", address("fd00:88::1", 64))?;
-            let netns = container()?;
-            let plan = Attachment {
+            let netns = new_netns()?;
+            let bridge_attachment = BridgeAttachment {
                 address: address("fd00:88::10", 64),
                 gateway: Some("fd00:88::1".parse().unwrap()),
                 ..attachment("br0")
             };
-            plan.connect(netns.as_fd())?;
-            let _listener = within(netns.as_fd(), || TcpListener::bind(("fd00:88::10", 80)))?;
-            must(TcpStream::connect(("fd00:88::10", 80)).is_ok(), "reached")
+            bridge_attachment.connect(netns.as_fd())?;
+            let _listener = with_netns(netns.as_fd(), || TcpListener::bind(("fd00:88::10", 80)))?;
+            ensure(TcpStream::connect(("fd00:88::10", 80)).is_ok(), "reached")
         });
     }
 }

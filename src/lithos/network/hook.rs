@@ -7,25 +7,25 @@ use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
 
-use super::connect::within;
-use crate::sys::process::{ignored_signals, spawn, wait, Start, Status, WaitOptions};
+use super::connect::with_netns;
+use crate::sys::process::{ignored_signals, spawn, wait, ChildWaitStatus, SpawnOptions, WaitOptions};
 
 /// The only template variable that the hook's arguments can use.
-const ADDRESS: &str = "container_ip";
+const CONTAINER_IP_VARIABLE: &str = "container_ip";
 /// The environment variables that the hook inherits.
-const PASSED: [&str; 3] = ["TERM", "RUST_LOG", "RUST_BACKTRACE"];
+const INHERITED_ENV_VARS: [&str; 3] = ["TERM", "RUST_LOG", "RUST_BACKTRACE"];
 
 /// Substitutes `@{container_ip}` in the arguments of `command`, but not in the program path.
 ///
 /// Unknown variables expand to an empty string. Returns the expanded command and the names of the unknown
 /// variables, for logging.
-pub fn arguments(command: &[String], ip: IpAddr) -> (Vec<String>, Vec<String>) {
+pub fn expand_arguments(command: &[String], ip: IpAddr) -> (Vec<String>, Vec<String>) {
     let mut unknown = Vec::new();
     let mut words = command.iter();
     let program = words.next().cloned();
     let rest = words.map(|word| substitute(word, &ip.to_string(), &mut unknown));
-    let all = program.into_iter().chain(rest).collect();
-    (all, unknown)
+    let expanded = program.into_iter().chain(rest).collect();
+    (expanded, unknown)
 }
 
 fn substitute(text: &str, ip: &str, unknown: &mut Vec<String>) -> String {
@@ -37,7 +37,7 @@ fn substitute(text: &str, ip: &str, unknown: &mut Vec<String>) -> String {
         };
         out.push_str(before);
         match name.trim() {
-            ADDRESS => out.push_str(ip),
+            CONTAINER_IP_VARIABLE => out.push_str(ip),
             other => unknown.push(other.to_string()),
         }
         rest = tail;
@@ -54,30 +54,34 @@ pub fn run(command: &[String], netns: BorrowedFd<'_>, stderr: BorrowedFd<'_>) ->
     let Some(program) = command.first() else {
         return Ok(());
     };
-    let named = |e: io::Error| io::Error::new(e.kind(), format!("after-setup-command {program}: {e}"));
+    let with_context = |e: io::Error| io::Error::new(e.kind(), format!("after-setup-command {program}: {e}"));
     if !Path::new(program).is_absolute() {
-        return Err(named(io::Error::other("the program must be an absolute path")));
+        return Err(with_context(io::Error::other(
+            "the program must be an absolute path",
+        )));
     }
     let argv: Vec<OsString> = command.iter().map(OsString::from).collect();
-    let env: Vec<(OsString, OsString)> = PASSED
+    let env: Vec<(OsString, OsString)> = INHERITED_ENV_VARS
         .iter()
         .filter_map(|name| std::env::var_os(name).map(|value| (name.into(), value)))
         .collect();
-    let start = Start {
+    let start = SpawnOptions {
         program: Path::new(program),
         argv: &argv,
         env: &env,
         descriptors: &[(stderr.as_fd(), 2)],
-        ignored: ignored_signals(),
+        signals_to_reset: ignored_signals(),
     };
-    let child = within(netns, || spawn(&start)).map_err(named)?;
-    match wait(Some(child.pid), WaitOptions::default()).map_err(named)? {
-        Some((_, Status::Exited(0))) => Ok(()),
-        Some((_, Status::Exited(code))) => Err(named(io::Error::other(format!("exited with code {code}")))),
-        Some((_, Status::Signaled(signal))) => {
-            Err(named(io::Error::other(format!("killed by signal {signal}"))))
+    let child = with_netns(netns, || spawn(&start)).map_err(with_context)?;
+    match wait(Some(child.pid), WaitOptions::default()).map_err(with_context)? {
+        Some((_, ChildWaitStatus::Exited(0))) => Ok(()),
+        Some((_, ChildWaitStatus::Exited(code))) => {
+            Err(with_context(io::Error::other(format!("exited with code {code}"))))
         }
-        _ => Err(named(io::Error::other(
+        Some((_, ChildWaitStatus::Signaled(signal))) => Err(with_context(io::Error::other(format!(
+            "killed by signal {signal}"
+        )))),
+        _ => Err(with_context(io::Error::other(
             "cannot determine its exit status; this is a bug, please report it",
         ))),
     }
@@ -93,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_address_is_known_and_never_in_the_program() {
+    fn substitutes_only_container_ip_and_only_in_arguments() {
         let ip = "10.0.0.5".parse().unwrap();
         let command = strings(&[
             "/@{container_ip}",
@@ -102,7 +106,7 @@ mod tests {
             "@{other}z",
             "@{open",
         ]);
-        let (words, unknown) = arguments(&command, ip);
+        let (words, unknown) = expand_arguments(&command, ip);
         assert_eq!(
             words,
             strings(&["/@{container_ip}", "-A", "x10.0.0.5y", "z", "@{open"])
@@ -111,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_name_the_program() {
+    fn errors_include_the_program_path() {
         let netns = File::open("/proc/self/ns/net").unwrap();
         let null = File::options().write(true).open("/dev/null").unwrap();
         let run = |words: &[&str]| run(&strings(words), netns.as_fd(), null.as_fd());

@@ -15,35 +15,35 @@ use std::net::IpAddr;
 
 use blake2::{Blake2b512, Digest};
 
-use crate::sys::netlink::Address;
+use crate::sys::netlink::CidrAddress;
 
-pub use claim::Claim;
-pub use hook::{arguments, run as run_hook};
+pub use claim::PendingIpAnnouncement;
+pub use hook::{expand_arguments, run as run_hook};
 
 /// The settings that attach one container to a host bridge.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Attachment {
+pub struct BridgeAttachment {
     /// Name of an existing bridge on the host.
     pub bridge: String,
     /// The container's IP address and prefix length.
-    pub address: Address,
+    pub address: CidrAddress,
     /// The default gateway.
     pub gateway: Option<IpAddr>,
 }
 
-impl Attachment {
+impl BridgeAttachment {
     /// Returns the name of the host end of the veth pair. The name depends only on the bridge and IP address,
     /// so an interface left by a crash can be found.
-    pub fn outer(&self) -> String {
-        self.name('_')
+    pub fn host_interface(&self) -> String {
+        self.interface_name('_')
     }
 
     /// Returns the name of the container end of the veth pair.
-    pub fn inner(&self) -> String {
-        self.name('-')
+    pub fn container_interface(&self) -> String {
+        self.interface_name('-')
     }
 
-    fn name(&self, separator: char) -> String {
+    fn interface_name(&self, separator: char) -> String {
         let digest = self.digest();
         let octets = match self.address.ip {
             IpAddr::V4(ip) => ip.octets().to_vec(),
@@ -71,14 +71,14 @@ impl Attachment {
     }
 }
 
-impl fmt::Display for Attachment {
+impl fmt::Display for BridgeAttachment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
             "{} on bridge {} as {}",
             self.address,
             self.bridge,
-            self.outer()
+            self.host_interface()
         )?;
         match self.gateway {
             Some(gateway) => write!(f, ", default route via {gateway}"),
@@ -91,10 +91,10 @@ impl fmt::Display for Attachment {
 mod tests {
     use super::*;
 
-    fn attachment(bridge: &str, ip: &str) -> Attachment {
-        Attachment {
+    fn attachment(bridge: &str, ip: &str) -> BridgeAttachment {
+        BridgeAttachment {
             bridge: bridge.into(),
-            address: Address {
+            address: CidrAddress {
                 ip: ip.parse().unwrap(),
                 prefix: 16,
             },
@@ -103,14 +103,17 @@ mod tests {
     }
 
     #[test]
-    fn names_are_those_of_the_contract() {
+    fn interface_names_are_stable() {
         let first = attachment("br0", "10.64.0.10");
         assert_eq!(
-            (first.outer().as_str(), first.inner().as_str()),
+            (
+                first.host_interface().as_str(),
+                first.container_interface().as_str()
+            ),
             ("li_72f0a3_000a", "li-72f0a3-000a")
         );
-        assert_eq!(attachment("br0", "10.0.0.5").outer(), "li_a0a567_0005");
-        assert_eq!(attachment("br0", "fd00::a:b").outer().len(), 14);
+        assert_eq!(attachment("br0", "10.0.0.5").host_interface(), "li_a0a567_0005");
+        assert_eq!(attachment("br0", "fd00::a:b").host_interface().len(), 14);
     }
 
     #[test]

@@ -1,12 +1,14 @@
 //! Rules for user IDs, group IDs and user namespace ID maps.
 
-use super::Violation;
-use crate::lithos::config::{is_within, Container, IdMap, IdRange, Sandbox};
+use super::PolicyViolation;
+use crate::lithos::config::{
+    is_within, AllowedIdRange, IdMappingConfig, LithosContainerConfig, SandboxConfig,
+};
 use crate::sys::namespace;
 
 /// The user and group ID of a process or file owner, as seen inside the container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Ids {
+pub struct UserGroupIds {
     /// The user ID inside the container.
     pub uid: u32,
     /// The group ID inside the container.
@@ -15,7 +17,10 @@ pub struct Ids {
 
 /// Returns the UID map and GID map of the container's user namespace. Empty maps mean that the container uses
 /// the host's user namespace.
-pub fn maps<'a>(sandbox: &'a Sandbox, container: &'a Container) -> (&'a [IdMap], &'a [IdMap]) {
+pub fn id_maps<'a>(
+    sandbox: &'a SandboxConfig,
+    container: &'a LithosContainerConfig,
+) -> (&'a [IdMappingConfig], &'a [IdMappingConfig]) {
     match sandbox.uid_map.is_empty() && sandbox.gid_map.is_empty() {
         true => (&container.uid_map, &container.gid_map),
         false => (&sandbox.uid_map, &sandbox.gid_map),
@@ -24,8 +29,8 @@ pub fn maps<'a>(sandbox: &'a Sandbox, container: &'a Container) -> (&'a [IdMap],
 
 /// Returns the user and group of the process, from the container file or else the sandbox defaults. Returns
 /// `None` if neither sets a user.
-pub fn effective_ids(sandbox: &Sandbox, container: &Container) -> Option<Ids> {
-    Some(Ids {
+pub fn effective_ids(sandbox: &SandboxConfig, container: &LithosContainerConfig) -> Option<UserGroupIds> {
+    Some(UserGroupIds {
         uid: container.user_id.or(sandbox.default_user)?,
         gid: container.group_id.unwrap_or(sandbox.default_group),
     })
@@ -33,37 +38,37 @@ pub fn effective_ids(sandbox: &Sandbox, container: &Container) -> Option<Ids> {
 
 /// Translates an ID inside the container to the host ID. An empty `map` is the identity mapping. Returns
 /// `None` if `id` is not mapped.
-pub fn outside(map: &[IdMap], id: u32) -> Option<u32> {
+pub fn to_host_id(map: &[IdMappingConfig], id: u32) -> Option<u32> {
     match map.is_empty() {
         true => Some(id),
-        false => map.iter().find_map(|run| run.to_outside(id)),
+        false => map.iter().find_map(|range| range.to_outside(id)),
     }
 }
 
 /// Checks the container's user ID, group ID and ID maps against the sandbox.
-pub(super) fn check(sandbox: &Sandbox, container: &Container) -> Vec<Violation> {
-    let mut found = Vec::new();
+pub(super) fn check(sandbox: &SandboxConfig, container: &LithosContainerConfig) -> Vec<PolicyViolation> {
+    let mut violations = Vec::new();
     let in_sandbox = !sandbox.uid_map.is_empty() || !sandbox.gid_map.is_empty();
     let in_container = !container.uid_map.is_empty() || !container.gid_map.is_empty();
     if in_sandbox && in_container {
         let text =
             "are set in both the sandbox file and the container file; remove them from one of the files";
-        found.push(Violation::new("uid-map, gid-map", text));
+        violations.push(PolicyViolation::new("uid-map, gid-map", text));
     }
-    let (uids, gids) = maps(sandbox, container);
+    let (uids, gids) = id_maps(sandbox, container);
     if uids.is_empty() != gids.is_empty() {
         let text = "a user namespace needs both; set both or neither";
-        found.push(Violation::new("uid-map, gid-map", text));
+        violations.push(PolicyViolation::new("uid-map, gid-map", text));
     }
     for (key, map) in [("uid-map", uids), ("gid-map", gids)] {
-        found.extend(check_map(key, map));
+        violations.extend(check_map(key, map));
     }
     let Some(ids) = effective_ids(sandbox, container) else {
         let text = "is not set; set it in the container file, or set `default-user` in the sandbox";
-        found.push(Violation::new("user-id", text));
-        return found;
+        violations.push(PolicyViolation::new("user-id", text));
+        return violations;
     };
-    let both = [
+    let id_checks = [
         (
             "user-id",
             "allow-users",
@@ -81,30 +86,30 @@ pub(super) fn check(sandbox: &Sandbox, container: &Container) -> Vec<Violation> 
             &sandbox.allow_groups,
         ),
     ];
-    for (key, rule, id, map, own, allowed) in both {
-        found.extend(check_id(
+    for (key, rule, id, map, container_map, allowed) in id_checks {
+        violations.extend(check_id(
             key,
             rule,
             id,
             map,
-            !own.is_empty() && !in_sandbox,
+            !container_map.is_empty() && !in_sandbox,
             allowed,
         ));
     }
-    if outside(uids, ids.uid) == Some(0) && !sandbox.allow_root {
+    if to_host_id(uids, ids.uid) == Some(0) && !sandbox.allow_root {
         let text = format!(
             "{} would be root on the host; set uid-map and gid-map, choose another user-id, or set \
              `allow-root: true` in the sandbox",
             ids.uid
         );
-        found.push(Violation::new("user-id", text));
+        violations.push(PolicyViolation::new("user-id", text));
     }
-    found
+    violations
 }
 
 /// Converts a configured ID map to the type used for setting up a user namespace.
-pub fn kernel_map(map: &[IdMap]) -> namespace::IdMap {
-    let line = |m: &IdMap| namespace::IdMapping {
+pub fn to_kernel_id_map(map: &[IdMappingConfig]) -> namespace::IdMap {
+    let line = |m: &IdMappingConfig| namespace::IdMapping {
         inside: m.inside,
         outside: m.outside,
         count: m.count,
@@ -112,12 +117,12 @@ pub fn kernel_map(map: &[IdMap]) -> namespace::IdMap {
     namespace::IdMap(map.iter().map(line).collect())
 }
 
-fn check_map(key: &str, map: &[IdMap]) -> Option<Violation> {
-    if !kernel_map(map).fits() {
+fn check_map(key: &str, map: &[IdMappingConfig]) -> Option<PolicyViolation> {
+    if !to_kernel_id_map(map).fits_kernel_limits() {
         let text = "is too long: the kernel accepts at most 340 ranges, in less than one memory page of text";
-        return Some(Violation::new(key, text));
+        return Some(PolicyViolation::new(key, text));
     }
-    let broken = map
+    let has_invalid_range = map
         .iter()
         .any(|m| m.last_outside().is_none() || m.inside.checked_add(m.count).is_none());
     let overlap = map.iter().enumerate().any(|(i, a)| {
@@ -125,16 +130,16 @@ fn check_map(key: &str, map: &[IdMap]) -> Option<Violation> {
             .skip(i + 1)
             .any(|b| overlaps(a.inside, b.inside, a, b) || overlaps(a.outside, b.outside, a, b))
     });
-    if !broken && !overlap {
+    if !has_invalid_range && !overlap {
         return None;
     }
-    Some(Violation::new(
+    Some(PolicyViolation::new(
         key,
         "contains a range that is empty, overlaps another, or is too large",
     ))
 }
 
-fn overlaps(a_start: u32, b_start: u32, a: &IdMap, b: &IdMap) -> bool {
+fn overlaps(a_start: u32, b_start: u32, a: &IdMappingConfig, b: &IdMappingConfig) -> bool {
     let (a_start, b_start) = (u64::from(a_start), u64::from(b_start));
     a_start < b_start + u64::from(b.count) && b_start < a_start + u64::from(a.count)
 }
@@ -143,35 +148,42 @@ fn overlaps(a_start: u32, b_start: u32, a: &IdMap, b: &IdMap) -> bool {
 ///
 /// If the container file defines the map, all host ranges of the map must be in `allowed`. Otherwise `id`
 /// itself must be in `allowed`.
-fn check_id(key: &str, rule: &str, id: u32, map: &[IdMap], own: bool, allowed: &[IdRange]) -> Vec<Violation> {
-    let mut found = Vec::new();
-    if outside(map, id).is_none() {
-        found.push(Violation::new(
+fn check_id(
+    key: &str,
+    rule: &str,
+    id: u32,
+    map: &[IdMappingConfig],
+    is_container_map: bool,
+    allowed: &[AllowedIdRange],
+) -> Vec<PolicyViolation> {
+    let mut violations = Vec::new();
+    if to_host_id(map, id).is_none() {
+        violations.push(PolicyViolation::new(
             key,
             format!("{id} is not mapped in the user namespace; add it to uid-map or gid-map"),
         ));
     }
-    if !own && !is_within(allowed, id) {
-        found.push(Violation::new(
+    if !is_container_map && !is_within(allowed, id) {
+        violations.push(PolicyViolation::new(
             key,
             format!("{id} is not in `{rule}` of the sandbox"),
         ));
     }
-    if own {
-        let outside = map.iter().filter(|m| !is_allowed(m, allowed));
-        found.extend(outside.map(|m| {
+    if is_container_map {
+        let disallowed = map.iter().filter(|m| !is_allowed(m, allowed));
+        violations.extend(disallowed.map(|m| {
             let text = format!(
                 "the range that starts at host ID {} is not within `{rule}` of the sandbox",
                 m.outside
             );
-            Violation::new(key, text)
+            PolicyViolation::new(key, text)
         }));
     }
-    found
+    violations
 }
 
 /// Returns whether a single range in `allowed` contains all host IDs of `map`.
-fn is_allowed(map: &IdMap, allowed: &[IdRange]) -> bool {
+fn is_allowed(map: &IdMappingConfig, allowed: &[AllowedIdRange]) -> bool {
     let Some(last) = map.last_outside() else {
         return false;
     };

@@ -2,14 +2,14 @@
 
 use std::path::{Component, Path};
 
-use super::Violation;
-use crate::lithos::config::Sandbox;
-use crate::lithos::instance::Instance;
+use super::PolicyViolation;
+use crate::lithos::config::SandboxConfig;
+use crate::lithos::instance::InstanceConfig;
 
 /// Checks that the image is exactly `image-dir-levels` levels below `image-dir` and that the container file
 /// path stays inside the image.
-pub fn check_image(sandbox: &Sandbox, instance: &Instance) -> Vec<Violation> {
-    let mut found = Vec::new();
+pub fn check_image(sandbox: &SandboxConfig, instance: &InstanceConfig) -> Vec<PolicyViolation> {
+    let mut violations = Vec::new();
     let image = Path::new(&instance.image);
     let plain = image.components().all(|c| matches!(c, Component::Normal(_)));
     let levels = sandbox.image_dir_levels;
@@ -20,7 +20,7 @@ pub fn check_image(sandbox: &Sandbox, instance: &Instance) -> Vec<Violation> {
             instance.image,
             sandbox.image_dir.display()
         );
-        found.push(Violation::new("image", text));
+        violations.push(PolicyViolation::new("image", text));
     }
     let config = Path::new(&instance.config);
     if !config.is_absolute() || config.components().any(|c| c == Component::ParentDir) {
@@ -28,7 +28,7 @@ pub fn check_image(sandbox: &Sandbox, instance: &Instance) -> Vec<Violation> {
             "{:?} must be an absolute path in the image, without `..`",
             instance.config
         );
-        found.push(Violation::new("config", text));
+        violations.push(PolicyViolation::new("config", text));
     }
-    found
+    violations
 }

@@ -3,49 +3,54 @@
 
 use std::collections::BTreeMap;
 
-use crate::lithos::config::sandbox::{output_log_name, OutputLog};
-use crate::lithos::config::{Processes, Sandbox};
+use crate::lithos::config::sandbox::{output_log_name, OutputLogScope};
+use crate::lithos::config::{ProcessesConfig, SandboxConfig};
 
 /// A map from each output log file name to the sandbox that writes to it.
 #[derive(Debug, Default)]
-pub struct OutputLogs(BTreeMap<String, Writer>);
+pub struct OutputLogOwners(BTreeMap<String, OutputLogOwner>);
 
 #[derive(Debug)]
-struct Writer {
+struct OutputLogOwner {
     sandbox: String,
-    shown: String,
+    description: String,
 }
 
-impl OutputLogs {
+impl OutputLogOwners {
     /// Records the output logs of a sandbox and returns a warning for each log that another sandbox also
     /// uses. A shared log is not an error.
-    pub fn take(&mut self, name: &str, sandbox: &Sandbox, processes: &Processes) -> Vec<String> {
-        let mut shared = Vec::new();
+    pub fn register(
+        &mut self,
+        name: &str,
+        sandbox: &SandboxConfig,
+        processes: &ProcessesConfig,
+    ) -> Vec<String> {
+        let mut warnings = Vec::new();
         for process in processes.keys() {
             let log = output_log_name(sandbox.output_log, name, process);
-            let shown = match sandbox.output_log {
-                OutputLog::Sandbox => format!("sandbox {name}"),
-                OutputLog::Process => format!("process {process} of sandbox {name}"),
+            let description = match sandbox.output_log {
+                OutputLogScope::Sandbox => format!("sandbox {name}"),
+                OutputLogScope::Process => format!("process {process} of sandbox {name}"),
             };
-            let writer = Writer {
+            let writer = OutputLogOwner {
                 sandbox: name.into(),
-                shown,
+                description,
             };
             match self.0.get(&log) {
                 Some(other) if other.sandbox == name => {}
                 Some(other) => {
                     let text = format!(
                         "output-log: {} and {} write to the same file, {log}; rename one of them",
-                        other.shown, writer.shown
+                        other.description, writer.description
                     );
-                    if !shared.contains(&text) {
-                        shared.push(text);
+                    if !warnings.contains(&text) {
+                        warnings.push(text);
                     }
                 }
                 None => drop(self.0.insert(log, writer)),
             }
         }
-        shared
+        warnings
     }
 }
 
@@ -55,23 +60,28 @@ mod tests {
     use crate::lithos::config;
 
     #[test]
-    fn a_log_of_two_sandboxes_is_said_once_with_both() {
-        let mut logs = OutputLogs::default();
-        let mut take = |name: &str, how: &str, processes: &[&str]| {
-            let sandbox: Sandbox = config::parse("s", format!("output-log: {how}").as_bytes()).unwrap();
+    fn warns_once_about_log_shared_by_two_sandboxes() {
+        let mut logs = OutputLogOwners::default();
+        let mut register = |name: &str, mode: &str, processes: &[&str]| {
+            let sandbox: SandboxConfig =
+                config::parse("s", format!("output-log: {mode}").as_bytes()).unwrap();
             let entries: String = processes
                 .iter()
                 .map(|process| format!("{process}: {{image: i, config: /c}}\n"))
                 .collect();
-            logs.take(name, &sandbox, &config::parse("p", entries.as_bytes()).unwrap())
+            logs.register(name, &sandbox, &config::parse("p", entries.as_bytes()).unwrap())
         };
-        assert_eq!(take("shop", "process", &["eu", "eu.web", "us"]), [""; 0]);
+        assert_eq!(register("shop", "process", &["eu", "eu.web", "us"]), [""; 0]);
         assert_eq!(
-            take("shop.eu", "sandbox", &["web", "job"]),
+            register("shop.eu", "sandbox", &["web", "job"]),
             ["output-log: process eu of sandbox shop and sandbox shop.eu write to the same file, shop.eu.log; rename one of them"]
         );
-        assert_eq!(take("shop.us", "sandbox", &[]), [""; 0], "nothing writes there");
-        assert_eq!(take("shop.eu", "process", &["web"]).len(), 1);
-        assert_eq!(take("shop.asia", "process", &["web"]), [""; 0]);
+        assert_eq!(
+            register("shop.us", "sandbox", &[]),
+            [""; 0],
+            "nothing writes there"
+        );
+        assert_eq!(register("shop.eu", "process", &["web"]).len(), 1);
+        assert_eq!(register("shop.asia", "process", &["web"]), [""; 0]);
     }
 }

@@ -19,41 +19,45 @@ mod volumes;
 
 use std::fmt;
 
-use crate::lithos::config::{Container, ProcessEntry, Sandbox};
-use crate::lithos::instance::{Effective, Instance, InstanceName, Variables};
+use crate::lithos::config::{LithosContainerConfig, ProcessEntry, SandboxConfig};
+use crate::lithos::instance::{
+    InstanceConfig, InstanceName, InstanceTemplateVariables, SubstitutedContainerConfig,
+};
 
-pub use addresses::{Addresses, BridgeAddress};
-pub use health::{advise, advise_declared, anybody_can_say, proves_nothing};
-pub use ids::{effective_ids, kernel_map, maps, outside, Ids};
+pub use addresses::{BridgeAddress, BridgeAddressRegistry};
+pub use health::{
+    check_world_writable_health_file, declared_readiness_warning, is_lithos_owned_port, readiness_warning,
+};
+pub use ids::{effective_ids, id_maps, to_host_id, to_kernel_id_map, UserGroupIds};
 pub use image::check_image;
-pub use limits::{ceilings, FILENO, MOST_FILENO};
-pub use logs::OutputLogs;
+pub use limits::{effective_limits, DEFAULT_HARD_FILENO_LIMIT, DEFAULT_SOFT_FILENO_LIMIT};
+pub use logs::OutputLogOwners;
 pub use secrets::SECRETS_DIR;
-pub use surge::two_on_one_directory;
+pub use surge::concurrent_writer_warning;
 pub use variables::check_declarations;
-pub use volumes::{host_path, state_access};
+pub use volumes::{host_path, state_dir_permissions};
 
 /// A violation of a sandbox or container configuration rule.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Violation {
+pub struct PolicyViolation {
     /// The configuration key or other item that violates the rule.
-    pub object: String,
+    pub subject: String,
     /// A description of the problem and how to fix it.
-    pub text: String,
+    pub message: String,
 }
 
-impl Violation {
-    pub fn new(object: impl Into<String>, text: impl Into<String>) -> Violation {
-        Violation {
-            object: object.into(),
-            text: text.into(),
+impl PolicyViolation {
+    pub fn new(subject: impl Into<String>, message: impl Into<String>) -> PolicyViolation {
+        PolicyViolation {
+            subject: subject.into(),
+            message: message.into(),
         }
     }
 }
 
-impl fmt::Display for Violation {
+impl fmt::Display for PolicyViolation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.object, self.text)
+        write!(f, "{}: {}", self.subject, self.message)
     }
 }
 
@@ -62,79 +66,83 @@ impl fmt::Display for Violation {
 ///
 /// On failure, returns all violations.
 pub fn check(
-    sandbox: &Sandbox,
-    container: &Container,
-    instance: &Instance,
+    sandbox: &SandboxConfig,
+    container: &LithosContainerConfig,
+    instance: &InstanceConfig,
     name: &InstanceName,
-) -> Result<Effective, Vec<Violation>> {
-    let mut found = image::check_image(sandbox, instance);
-    found.extend(process::check_name(name));
-    found.extend(ids::check(sandbox, container));
-    found.extend(process::check(container, instance));
-    found.extend(health::check(container));
-    found.extend(secrets::check(sandbox, container));
-    found.extend(variables::check_values(sandbox, container, instance));
-    found.extend(volumes::check(sandbox, container));
-    found.extend(limits::check(sandbox, container));
-    found.extend(sysctls::check(sandbox));
-    found.extend(ports::check_address(sandbox, instance, name));
-    let variables = Variables {
+) -> Result<SubstitutedContainerConfig, Vec<PolicyViolation>> {
+    let mut violations = image::check_image(sandbox, instance);
+    violations.extend(process::check_name(name));
+    violations.extend(ids::check(sandbox, container));
+    violations.extend(process::check(container, instance));
+    violations.extend(health::check(container));
+    violations.extend(secrets::check(sandbox, container));
+    violations.extend(variables::check_values(sandbox, container, instance));
+    violations.extend(volumes::check(sandbox, container));
+    violations.extend(limits::check(sandbox, container));
+    violations.extend(sysctls::check(sandbox));
+    violations.extend(ports::check_address(sandbox, instance, name));
+    let variables = InstanceTemplateVariables {
         declared: &container.variables,
         values: &instance.variables,
         name,
         config: &instance.config,
     };
-    match Effective::of(container, &variables) {
+    match SubstitutedContainerConfig::resolve(container, &variables) {
         Ok(effective) => {
-            found.extend(ports::check(sandbox, container, &effective));
-            found.extend(health::check_port(&effective));
-            found.extend(effective.host_name.as_deref().and_then(process::check_host_name));
-            if found.is_empty() {
+            violations.extend(ports::check(sandbox, container, &effective));
+            violations.extend(health::check_port(&effective));
+            violations.extend(effective.host_name.as_deref().and_then(process::check_host_name));
+            if violations.is_empty() {
                 return Ok(effective);
             }
         }
-        Err(wrong) => found.extend(wrong.into_iter().map(split)),
+        Err(errors) => violations.extend(errors.into_iter().map(parse_violation)),
     }
-    found.sort();
-    found.dedup();
-    Err(found)
+    violations.sort();
+    violations.dedup();
+    Err(violations)
 }
 
 /// The maximum `instances` value of an entry in a processes file.
-pub const MOST_INSTANCES: u32 = 10_000;
+pub const MAX_INSTANCES: u32 = 10_000;
 
 /// Rejects an entry with more than `MAX_INSTANCES` instances. No real service needs that many.
-pub fn check_count(entry: &ProcessEntry) -> Option<Violation> {
-    let text = || format!("{} exceeds the maximum of {MOST_INSTANCES}", entry.instances);
-    (entry.instances > MOST_INSTANCES).then(|| Violation::new("instances", text()))
+pub fn check_instance_count(entry: &ProcessEntry) -> Option<PolicyViolation> {
+    let text = || format!("{} exceeds the maximum of {MAX_INSTANCES}", entry.instances);
+    (entry.instances > MAX_INSTANCES).then(|| PolicyViolation::new("instances", text()))
 }
 
 /// Checks the rules that concern all instances of `entry` together, such as a shared health check port.
-pub fn check_entry(sandbox: &Sandbox, entry: &ProcessEntry, container: &Container) -> Vec<Violation> {
-    health::check_shared(sandbox, entry, container)
+pub fn check_entry(
+    sandbox: &SandboxConfig,
+    entry: &ProcessEntry,
+    container: &LithosContainerConfig,
+) -> Vec<PolicyViolation> {
+    health::check_shared_port(sandbox, entry, container)
         .into_iter()
         .collect()
 }
 
 /// Formats `violations` as one line, separated by semicolons.
-pub fn joined(found: &[Violation]) -> String {
-    let texts: Vec<String> = found.iter().map(ToString::to_string).collect();
+pub fn join_violations(violations: &[PolicyViolation]) -> String {
+    let texts: Vec<String> = violations.iter().map(ToString::to_string).collect();
     texts.join("; ")
 }
 
 /// Fails with a one-line message if there are any `violations`.
-pub fn require(found: Vec<Violation>) -> Result<(), String> {
-    match found.is_empty() {
+pub fn ensure_no_violations(violations: Vec<PolicyViolation>) -> Result<(), String> {
+    match violations.is_empty() {
         true => Ok(()),
-        false => Err(joined(&found)),
+        false => Err(join_violations(&violations)),
     }
 }
 
 /// Parses a message of the form `KEY: TEXT` into a violation.
-fn split(text: String) -> Violation {
+fn parse_violation(text: String) -> PolicyViolation {
     match text.split_once(": ") {
-        Some((object, rest)) => Violation::new(object, rest),
-        None => Violation::new("variables", text),
+        Some((object, rest)) => PolicyViolation::new(object, rest),
+        None => PolicyViolation::new("variables", text),
     }
 }
 

@@ -2,33 +2,37 @@
 
 use std::collections::BTreeSet;
 
-use super::{Violation, FILENO};
-use crate::lithos::config::{is_within, Container, ProcessKind, Sandbox};
-use crate::lithos::instance::{Effective, Instance, InstanceName, Listener};
+use super::{PolicyViolation, DEFAULT_SOFT_FILENO_LIMIT};
+use crate::lithos::config::{is_within, LithosContainerConfig, ProcessKind, SandboxConfig};
+use crate::lithos::instance::{InstanceConfig, InstanceName, SubstitutedContainerConfig, TcpListenerSpec};
 
 /// Checks that each listening socket has a usable, unique file descriptor and that the sandbox allows each
 /// host port.
-pub(super) fn check(sandbox: &Sandbox, container: &Container, effective: &Effective) -> Vec<Violation> {
-    let mut found = Vec::new();
-    let mut taken = BTreeSet::new();
-    for Listener { port, socket } in &effective.listeners {
+pub(super) fn check(
+    sandbox: &SandboxConfig,
+    container: &LithosContainerConfig,
+    effective: &SubstitutedContainerConfig,
+) -> Vec<PolicyViolation> {
+    let mut violations = Vec::new();
+    let mut used_fds = BTreeSet::new();
+    for TcpListenerSpec { port, socket } in &effective.listeners {
         let object = format!("tcp-ports.{port}");
         match socket.fd {
-            1 | 2 => found.push(Violation::new(
+            1 | 2 => violations.push(PolicyViolation::new(
                 &object,
                 format!(
                     "file descriptor {} is reserved for stdout or stderr; use 0, or 3 and above",
                     socket.fd
                 ),
             )),
-            fd if u64::from(fd) >= container.fileno_limit.unwrap_or(FILENO) => {
-                found.push(Violation::new(
+            fd if u64::from(fd) >= container.fileno_limit.unwrap_or(DEFAULT_SOFT_FILENO_LIMIT) => {
+                violations.push(PolicyViolation::new(
                     &object,
                     format!("file descriptor {fd} must be less than fileno-limit"),
                 ));
             }
-            fd if !taken.insert(fd) => {
-                found.push(Violation::new(
+            fd if !used_fds.insert(fd) => {
+                violations.push(PolicyViolation::new(
                     &object,
                     format!("file descriptor {fd} is used twice"),
                 ));
@@ -38,15 +42,19 @@ pub(super) fn check(sandbox: &Sandbox, container: &Container, effective: &Effect
         let on_host = sandbox.bridged_network.is_none() || socket.external;
         if on_host && !is_within(&sandbox.allow_tcp_ports, u32::from(*port)) {
             let text = format!("port {port} is not in `allow-tcp-ports` of the sandbox");
-            found.push(Violation::new(object, text));
+            violations.push(PolicyViolation::new(object, text));
         }
     }
-    found
+    violations
 }
 
 /// Checks that an instance in a bridged sandbox has a usable host address in the bridge's network. Only
 /// daemons are required to have an address.
-pub(super) fn check_address(sandbox: &Sandbox, instance: &Instance, name: &InstanceName) -> Vec<Violation> {
+pub(super) fn check_address(
+    sandbox: &SandboxConfig,
+    instance: &InstanceConfig,
+    name: &InstanceName,
+) -> Vec<PolicyViolation> {
     let Some(bridged) = &sandbox.bridged_network else {
         return Vec::new();
     };
@@ -60,7 +68,7 @@ pub(super) fn check_address(sandbox: &Sandbox, instance: &Instance, name: &Insta
         Some(ip) if bridged.default_gateway == Some(ip) => {
             format!("{ip} (for {name}) is the address of the default-gateway; choose another address")
         }
-        Some(ip) if bridged.network.reserves(ip) => {
+        Some(ip) if bridged.network.is_reserved(ip) => {
             format!(
                 "{ip} (for {name}) is reserved as the first or last address of the network {}; choose another address",
                 bridged.network
@@ -68,5 +76,5 @@ pub(super) fn check_address(sandbox: &Sandbox, instance: &Instance, name: &Insta
         }
         _ => return Vec::new(),
     };
-    vec![Violation::new("ip-addresses", text)]
+    vec![PolicyViolation::new("ip-addresses", text)]
 }

@@ -1,25 +1,25 @@
 //! Rules for the container's main process: its name, kind, executable, stop signal and readiness check.
 
-use super::Violation;
-use crate::lithos::config::{Container, ProcessKind, Role};
-use crate::lithos::instance::{Instance, InstanceName};
+use super::PolicyViolation;
+use crate::lithos::config::{ContainerRunMode, LithosContainerConfig, ProcessKind};
+use crate::lithos::instance::{InstanceConfig, InstanceName};
 use crate::sys::process::signal_by_name;
 
 /// The maximum length of a process name. It becomes part of file names, together with the sandbox name, the
 /// instance number and an extension.
-const LONGEST_NAME: usize = 100;
+const MAX_PROCESS_NAME_BYTES: usize = 100;
 
-pub(super) fn check(container: &Container, instance: &Instance) -> Vec<Violation> {
-    let mut found = Vec::new();
-    let mut add = |object: &str, text: String| found.push(Violation::new(object, text));
+pub(super) fn check(container: &LithosContainerConfig, instance: &InstanceConfig) -> Vec<PolicyViolation> {
+    let mut violations = Vec::new();
+    let mut add = |object: &str, text: String| violations.push(PolicyViolation::new(object, text));
     match (container.kind, instance.kind) {
-        (Role::Daemon, ProcessKind::Command) => {
+        (ContainerRunMode::Daemon, ProcessKind::Command) => {
             add(
                 "kind",
                 "the container file has `kind: Daemon`, but the processes file has `kind: Command`".into(),
             );
         }
-        (Role::Command, ProcessKind::Daemon) => {
+        (ContainerRunMode::Command, ProcessKind::Daemon) => {
             add(
                 "kind",
                 "the container file has `kind: Command`, but the processes file has `kind: Daemon`".into(),
@@ -51,63 +51,63 @@ pub(super) fn check(container: &Container, instance: &Instance) -> Vec<Violation
             "has no effect when `TZ` is set in environ; remove one of them".into(),
         );
     }
-    found.extend(check_ready(container));
-    found
+    violations.extend(check_ready(container));
+    violations
 }
 
 /// Checks that `name` consists of valid hostname labels (RFC 1123, section 2.1) and fits the kernel's length
 /// limit (`__NEW_UTS_LEN`).
-pub(super) fn check_host_name(name: &str) -> Option<Violation> {
-    let of_label = |c: char| c.is_ascii_alphanumeric() || c == '-';
+pub(super) fn check_host_name(name: &str) -> Option<PolicyViolation> {
+    let is_label_char = |c: char| c.is_ascii_alphanumeric() || c == '-';
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())
-            && label.chars().all(of_label)
+            && label.chars().all(is_label_char)
             && !label.starts_with('-')
             && !label.ends_with('-')
     };
     let text = "must be a valid hostname: dot-separated labels of letters, digits and dashes, at most 64 bytes in total";
     (name.len() > 64 || !name.split('.').all(is_label))
-        .then(|| Violation::new("host-name", format!("{name:?} {text}")))
+        .then(|| PolicyViolation::new("host-name", format!("{name:?} {text}")))
 }
 
 /// Checks that the process name can be used in file, directory and cgroup names, and that the instance name
 /// can be parsed back from a command line.
-pub(super) fn check_name(name: &InstanceName) -> Option<Violation> {
+pub(super) fn check_name(name: &InstanceName) -> Option<PolicyViolation> {
     let process = &name.process;
-    let read_back = InstanceName::parse(&name.to_string()).as_ref() == Some(name);
-    let fits = process.len() <= LONGEST_NAME && !process.contains(char::is_control);
-    (!read_back || !fits).then(|| {
+    let round_trips = InstanceName::parse(&name.to_string()).as_ref() == Some(name);
+    let fits = process.len() <= MAX_PROCESS_NAME_BYTES && !process.contains(char::is_control);
+    (!round_trips || !fits).then(|| {
         let text = format!(
-            "{process:?} is invalid: use at most {LONGEST_NAME} bytes, no `/` or control characters, and do \
+            "{process:?} is invalid: use at most {MAX_PROCESS_NAME_BYTES} bytes, no `/` or control characters, and do \
              not start with `cmd.`"
         );
-        Violation::new("process name", text)
+        PolicyViolation::new("process name", text)
     })
 }
 
-fn check_ready(container: &Container) -> Option<Violation> {
+fn check_ready(container: &LithosContainerConfig) -> Option<PolicyViolation> {
     let ready = container.ready.as_ref()?;
     let kinds =
         usize::from(ready.tcp.is_some()) + usize::from(ready.file.is_some()) + usize::from(ready.notify);
-    (kinds != 1).then(|| Violation::new("ready", "needs exactly one of tcp, file and notify"))
+    (kinds != 1).then(|| PolicyViolation::new("ready", "needs exactly one of tcp, file and notify"))
 }
 
 /// The environment variables that socket activation sets. A container file that uses socket activation must
 /// not set them.
-const LISTEN: [&str; 3] = ["LISTEN_FDS", "LISTEN_FDNAMES", "LISTEN_PID"];
+const SOCKET_ACTIVATION_ENV_VARS: [&str; 3] = ["LISTEN_FDS", "LISTEN_FDNAMES", "LISTEN_PID"];
 
 /// Checks that socket activation does not conflict with manually configured environment variables or file
 /// descriptors.
-pub(super) fn check_activation(container: &Container) -> Vec<Violation> {
-    let activated = crate::lithos::instance::activated(&container.variables);
+pub(super) fn check_activation(container: &LithosContainerConfig) -> Vec<PolicyViolation> {
+    let activated = crate::lithos::instance::socket_activation_fds(&container.variables);
     if activated.is_empty() {
         return Vec::new();
     }
-    let set = |name: &&&str| {
+    let is_set = |name: &&&str| {
         container.environ.contains_key(**name) || container.secret_environ.contains_key(**name)
     };
-    let names = LISTEN.iter().filter(set).map(|name| {
-        Violation::new(
+    let names = SOCKET_ACTIVATION_ENV_VARS.iter().filter(is_set).map(|name| {
+        PolicyViolation::new(
             format!("environ.{name}"),
             "is set by socket activation; remove it from environ",
         )
@@ -116,7 +116,7 @@ pub(super) fn check_activation(container: &Container) -> Vec<Violation> {
         let (name, fd) = activated.iter().find(|(_, fd)| *fd == socket.fd)?;
         let text =
             format!("file descriptor {fd} is already used for socket activation by the variable {name}");
-        Some(Violation::new(format!("tcp-ports.{port}"), text))
+        Some(PolicyViolation::new(format!("tcp-ports.{port}"), text))
     });
     names.chain(ports).collect()
 }

@@ -1,46 +1,46 @@
 //! Warns when `max-surge` could corrupt data in a persistent volume.
 
-use crate::lithos::config::{Container, ProcessEntry, Volume};
+use crate::lithos::config::{LithosContainerConfig, LithosVolumeConfig, ProcessEntry};
 
 /// Returns a warning if a rolling update would run two containers on the persistent volume of a
 /// single-instance service.
 ///
 /// Services with several instances get no warning, because they always have several writers.
-pub fn two_on_one_directory(entry: &ProcessEntry, container: &Container) -> Option<String> {
+pub fn concurrent_writer_warning(entry: &ProcessEntry, container: &LithosContainerConfig) -> Option<String> {
     let volumes = container.volumes.values();
-    let mut places = volumes.filter_map(|volume| match volume {
-        Volume::Persistent(volume) => Some(&volume.path),
+    let mut paths = volumes.filter_map(|volume| match volume {
+        LithosVolumeConfig::Persistent(volume) => Some(&volume.path),
         _ => None,
     });
-    let place = places
+    let path = paths
         .next()
         .filter(|_| entry.instances == 1 && entry.max_surge > 0)?;
     Some(format!(
         "max-surge: each rolling update starts a second container on {} while the first one is still writing \
          there; for a database, set max-surge: 0",
-        place.display()
+        path.display()
     ))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lithos::config::{parse, Processes};
+    use crate::lithos::config::{parse, ProcessesConfig};
 
     #[test]
-    fn only_a_second_writer_is_worth_a_word() {
-        for (entry, volume, says) in [
+    fn warns_only_when_surge_adds_a_second_writer() {
+        for (entry, volume, expect_warning) in [
             ("max-surge: 1", "!Persistent /srv/db", true),
             ("max-surge: 0", "!Persistent /srv/db", false),
             ("max-surge: 1", "!Readonly /srv/db", false),
             ("max-surge: 1, instances: 2", "!Persistent /srv/db", false),
         ] {
             let text = format!("db: {{image: i, config: /c, {entry}}}");
-            let processes: Processes = parse("p", text.as_bytes()).unwrap();
+            let processes: ProcessesConfig = parse("p", text.as_bytes()).unwrap();
             let text = format!("executable: /bin/x\nvolumes: {{/data: {volume}}}");
-            let container: Container = parse("c", text.as_bytes()).unwrap();
-            let said = two_on_one_directory(&processes["db"], &container);
-            assert_eq!(said.is_some(), says, "{entry} {volume}");
+            let container: LithosContainerConfig = parse("c", text.as_bytes()).unwrap();
+            let warning = concurrent_writer_warning(&processes["db"], &container);
+            assert_eq!(warning.is_some(), expect_warning, "{entry} {volume}");
         }
     }
 }

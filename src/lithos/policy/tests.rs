@@ -3,37 +3,46 @@
 use std::path::Path;
 
 use super::*;
-use crate::lithos::config::{parse, Processes, Volume};
+use crate::lithos::config::{parse, LithosVolumeConfig, ProcessesConfig};
 
-const SANDBOX: &str = "image-dir: /images\nallow-users: [0-100]\nallow-groups: [0-100]\nuid-map: [{inside: 0, outside: 10000, count: 100}]\ngid-map: [{inside: 0, outside: 10000, count: 100}]\ndefault-user: 1\n";
+const BASE_SANDBOX: &str = "image-dir: /images\nallow-users: [0-100]\nallow-groups: [0-100]\nuid-map: [{inside: 0, outside: 10000, count: 100}]\ngid-map: [{inside: 0, outside: 10000, count: 100}]\ndefault-user: 1\n";
 
 /// Validates the base configuration with extra YAML appended to the sandbox, container and processes files.
 /// On failure, returns the keys that violate a rule.
-fn check_with(sandbox: &str, container: &str, entry: &str) -> Result<Effective, Vec<String>> {
-    let sandbox: Sandbox = parse("s", format!("{SANDBOX}{sandbox}").as_bytes()).unwrap();
-    raw(&sandbox, container, entry)
+fn check_with(
+    sandbox: &str,
+    container: &str,
+    entry: &str,
+) -> Result<SubstitutedContainerConfig, Vec<String>> {
+    let sandbox: SandboxConfig = parse("s", format!("{BASE_SANDBOX}{sandbox}").as_bytes()).unwrap();
+    check_in_sandbox(&sandbox, container, entry)
 }
 
-fn raw(sandbox: &Sandbox, container: &str, entry: &str) -> Result<Effective, Vec<String>> {
-    let container: Container = parse("c", format!("executable: /bin/x\n{container}").as_bytes()).unwrap();
+fn check_in_sandbox(
+    sandbox: &SandboxConfig,
+    container: &str,
+    entry: &str,
+) -> Result<SubstitutedContainerConfig, Vec<String>> {
+    let container: LithosContainerConfig =
+        parse("c", format!("executable: /bin/x\n{container}").as_bytes()).unwrap();
     let entry = match entry.contains("image:") {
         true => format!("w: {{config: /c.yaml, {entry}}}"),
         false => format!("w: {{image: img.v1, config: /c.yaml, {entry}}}"),
     };
-    let processes: Processes = parse("p", entry.as_bytes()).unwrap();
-    let instance = Instance::of(&processes["w"], 0);
+    let processes: ProcessesConfig = parse("p", entry.as_bytes()).unwrap();
+    let instance = InstanceConfig::from_entry(&processes["w"], 0);
     let name = InstanceName::daemon("app", "w", 0);
-    check(sandbox, &container, &instance, &name).map_err(|v| v.iter().map(|v| v.object.clone()).collect())
+    check(sandbox, &container, &instance, &name).map_err(|v| v.iter().map(|v| v.subject.clone()).collect())
 }
 
 #[track_caller]
-fn refused(sandbox: &str, container: &str, entry: &str, object: &str) {
+fn assert_rejected(sandbox: &str, container: &str, entry: &str, object: &str) {
     let objects = check_with(sandbox, container, entry).unwrap_err();
     assert_eq!(objects, [object], "{sandbox} {container} {entry}");
 }
 
 #[track_caller]
-fn accepted(sandbox: &str, container: &str, entry: &str) {
+fn assert_accepted(sandbox: &str, container: &str, entry: &str) {
     assert!(
         check_with(sandbox, container, entry).is_ok(),
         "{sandbox} {container} {entry}"
@@ -41,17 +50,17 @@ fn accepted(sandbox: &str, container: &str, entry: &str) {
 }
 
 #[test]
-fn images() {
-    accepted("", "", "");
+fn validates_image_path_depth() {
+    assert_accepted("", "", "");
     for image in ["a/img.v1", "../x", "..", "/img", "", "img/", "./img", "img/."] {
-        refused("", "", &format!("image: {image:?}"), "image");
+        assert_rejected("", "", &format!("image: {image:?}"), "image");
     }
-    accepted("image-dir-levels: 2", "", "image: a/b");
-    refused("image-dir-levels: 2", "", "image: a", "image");
+    assert_accepted("image-dir-levels: 2", "", "image: a/b");
+    assert_rejected("image-dir-levels: 2", "", "image: a", "image");
 }
 
 #[test]
-fn variables() {
+fn validates_template_variable_values() {
     let port = "variables: {p: !TcpPort}\narguments: [\"@{p}\"]";
     for value in ["70000", "x"] {
         let objects = check_with(
@@ -61,11 +70,11 @@ fn variables() {
         );
         assert!(objects.is_err());
     }
-    refused("allow-tcp-ports: [80]", port, "variables: {p: 81}", "variables.p");
-    accepted("allow-tcp-ports: [80]", port, "variables: {p: 80}");
+    assert_rejected("allow-tcp-ports: [80]", port, "variables: {p: 81}", "variables.p");
+    assert_accepted("allow-tcp-ports: [80]", port, "variables: {p: 80}");
     let bridged = "bridged-network: {bridge: br0, network: 10.0.0.0/8}";
-    accepted(bridged, port, "variables: {p: 81}, ip-addresses: [10.0.0.1]");
-    for (value, right) in [
+    assert_accepted(bridged, port, "variables: {p: 81}, ip-addresses: [10.0.0.1]");
+    for (value, is_valid) in [
         ("a..b", false),
         ("-a.b", false),
         ("a-", false),
@@ -76,28 +85,28 @@ fn variables() {
             "variables: {n: !DottedName}",
             &format!("variables: {{n: {value}}}"),
         );
-        assert_eq!(result.is_ok(), right, "{value}");
+        assert_eq!(result.is_ok(), is_valid, "{value}");
     }
-    refused(
+    assert_rejected(
         "",
         "variables: {n: !Choice [ru, ua]}",
         "variables: {n: uk}",
         "variables.n",
     );
-    refused("", "arguments: [\"@{x}\"]", "variables: {x: 1}", "arguments");
-    accepted(
+    assert_rejected("", "arguments: [\"@{x}\"]", "variables: {x: 1}", "arguments");
+    assert_accepted(
         "",
         "arguments: [\"@{lithos:name}\"]\nenviron: {P: \"@{lithos:pid}\"}",
         "",
     );
-    refused("", "environ: {P: \"pid @{lithos:pid}\"}", "", "environ.P");
+    assert_rejected("", "environ: {P: \"pid @{lithos:pid}\"}", "", "environ.P");
 }
 
 #[test]
-fn activation() {
+fn rejects_conflicts_with_socket_activation() {
     let file = "variables: {p: !TcpPort {activation: systemd}}";
     let conflict = |more: &str, object: &str| {
-        refused(
+        assert_rejected(
             "allow-tcp-ports: [1-99]",
             &format!("{file}\n{more}"),
             "variables: {p: 80}",
@@ -114,54 +123,63 @@ fn activation() {
 }
 
 #[test]
-fn ids() {
+fn validates_user_and_group_ids() {
     assert_eq!(
         check_with("", "user-id: 500", "").unwrap_err(),
         ["user-id", "user-id"]
     );
-    accepted("", "user-id: 0", "");
+    assert_accepted("", "user-id: 0", "");
     let map = "uid-map: [{inside: 0, outside: 5, count: 9}]\ngid-map: [{inside: 0, outside: 5, count: 9}]";
-    refused("", map, "", "uid-map, gid-map");
-    let bare: Sandbox = parse(
+    assert_rejected("", map, "", "uid-map, gid-map");
+    let bare: SandboxConfig = parse(
         "s",
         b"allow-users: [0-100]\nallow-groups: [0-100]\ndefault-user: 1",
     )
     .unwrap();
-    assert!(raw(&bare, map, "").is_ok());
-    let far = map.replace("outside: 5", "outside: 95");
-    assert_eq!(raw(&bare, &far, "").unwrap_err(), ["group-id", "user-id"]);
-    assert_eq!(raw(&bare, "user-id: 0", "").unwrap_err(), ["user-id"]);
-    let none: Sandbox = parse("s", b"allow-users: [0-100]\nallow-groups: [0-100]").unwrap();
-    assert_eq!(raw(&none, "", "").unwrap_err(), ["user-id"]);
+    assert!(check_in_sandbox(&bare, map, "").is_ok());
+    let disallowed_map = map.replace("outside: 5", "outside: 95");
+    assert_eq!(
+        check_in_sandbox(&bare, &disallowed_map, "").unwrap_err(),
+        ["group-id", "user-id"]
+    );
+    assert_eq!(
+        check_in_sandbox(&bare, "user-id: 0", "").unwrap_err(),
+        ["user-id"]
+    );
+    let no_default_user: SandboxConfig = parse("s", b"allow-users: [0-100]\nallow-groups: [0-100]").unwrap();
+    assert_eq!(
+        check_in_sandbox(&no_default_user, "", "").unwrap_err(),
+        ["user-id"]
+    );
     let overlapping = "uid-map: [{inside: 0, outside: 5, count: 9}, {inside: 3, outside: 50, count: 9}]\ngid-map: [{inside: 0, outside: 5, count: 9}]";
-    assert!(raw(&bare, overlapping, "")
+    assert!(check_in_sandbox(&bare, overlapping, "")
         .unwrap_err()
         .contains(&"uid-map".to_string()));
 }
 
 #[test]
-fn names_of_processes() {
-    let wrong = |name: &str| super::process::check_name(&InstanceName::daemon("app", name, 0)).is_some();
+fn validates_process_names() {
+    let is_invalid = |name: &str| super::process::check_name(&InstanceName::daemon("app", name, 0)).is_some();
     for name in ["a/b", "..", "", "cmd.x", "a\nb", &"x".repeat(101)] {
-        assert!(wrong(name), "{name:?}");
+        assert!(is_invalid(name), "{name:?}");
     }
     for name in ["web", "a.1", "c d", "cmd", "Ünï", &"x".repeat(100)] {
-        assert!(!wrong(name), "{name:?}");
+        assert!(!is_invalid(name), "{name:?}");
     }
 }
 
 #[test]
-fn maps_end_where_they_end() {
-    let sandbox: Sandbox = parse("s", b"uid-map: [{inside: 2, outside: 50, count: 9}]").unwrap();
-    let ids = [1, 2, 10, 11].map(|id| super::outside(&sandbox.uid_map, id));
+fn id_map_translates_only_ids_in_its_range() {
+    let sandbox: SandboxConfig = parse("s", b"uid-map: [{inside: 2, outside: 50, count: 9}]").unwrap();
+    let ids = [1, 2, 10, 11].map(|id| super::to_host_id(&sandbox.uid_map, id));
     assert_eq!(ids, [None, Some(50), Some(58), None]);
 }
 
 #[test]
-fn addresses_and_ports() {
+fn validates_addresses_and_ports() {
     let bridged = "bridged-network: {bridge: br0, network: 10.0.0.0/8}";
-    refused(bridged, "", "", "ip-addresses");
-    refused(bridged, "", "ip-addresses: [11.0.0.1]", "ip-addresses");
+    assert_rejected(bridged, "", "", "ip-addresses");
+    assert_rejected(bridged, "", "ip-addresses: [11.0.0.1]", "ip-addresses");
     let networks = [
         (
             "10.0.0.0/24, default-gateway: 10.0.0.1",
@@ -177,28 +195,28 @@ fn addresses_and_ports() {
         ("10.0.0.4/32", "10.0.0.4", &[]),
         ("\"::/0\"", "::1", &["::"]),
     ];
-    for (network, good, wrong) in networks {
+    for (network, valid, invalid) in networks {
         let bridged = format!("bridged-network: {{bridge: br0, network: {network}}}");
-        accepted(&bridged, "", &format!("ip-addresses: [\"{good}\"]"));
-        for ip in wrong {
-            refused(&bridged, "", &format!("ip-addresses: [\"{ip}\"]"), "ip-addresses");
+        assert_accepted(&bridged, "", &format!("ip-addresses: [\"{valid}\"]"));
+        for ip in invalid {
+            assert_rejected(&bridged, "", &format!("ip-addresses: [\"{ip}\"]"), "ip-addresses");
         }
     }
-    accepted(bridged, "tcp-ports: {80: {fd: 3}}", "ip-addresses: [10.0.0.1]");
-    refused(
+    assert_accepted(bridged, "tcp-ports: {80: {fd: 3}}", "ip-addresses: [10.0.0.1]");
+    assert_rejected(
         bridged,
         "tcp-ports: {80: {fd: 3, external: true}}",
         "ip-addresses: [10.0.0.1]",
         "tcp-ports.80",
     );
-    refused("", "tcp-ports: {80: {fd: 3}}", "", "tcp-ports.80");
-    refused(
+    assert_rejected("", "tcp-ports: {80: {fd: 3}}", "", "tcp-ports.80");
+    assert_rejected(
         "allow-tcp-ports: [80]",
         "tcp-ports: {80: {fd: 1}}",
         "",
         "tcp-ports.80",
     );
-    refused(
+    assert_rejected(
         "allow-tcp-ports: [80-81]",
         "tcp-ports: {80: {fd: 3}, 81: {fd: 3}}",
         "",
@@ -207,145 +225,149 @@ fn addresses_and_ports() {
 }
 
 #[test]
-fn volumes() {
+fn validates_and_resolves_volume_paths() {
     let paths = "readonly-paths: {/tz: /usr/share/zoneinfo}\nwritable-paths: {/: /srv, /db: /srv/db}";
-    accepted(
+    assert_accepted(
         paths,
         "volumes: {/a: !Readonly /tz/x, /b: !Readonly /other, /c: !Persistent /db/y}",
         "",
     );
-    refused("", "volumes: {/a: !Readonly /tz}", "", "volumes./a");
-    refused(paths, "volumes: {/a: !Persistent /db/../x}", "", "volumes./a");
-    refused("", "volumes: {/a: !Statedir {path: /../x}}", "", "volumes./a");
-    let sandbox: Sandbox = parse("s", paths.as_bytes()).unwrap();
+    assert_rejected("", "volumes: {/a: !Readonly /tz}", "", "volumes./a");
+    assert_rejected(paths, "volumes: {/a: !Persistent /db/../x}", "", "volumes./a");
+    assert_rejected("", "volumes: {/a: !Statedir {path: /../x}}", "", "volumes./a");
+    let sandbox: SandboxConfig = parse("s", paths.as_bytes()).unwrap();
     let longest = host_path(Path::new("/db/y"), &[&sandbox.writable_paths]).unwrap();
     assert_eq!(
-        (longest.base.as_path(), longest.rest.as_path()),
+        (longest.base.as_path(), longest.relative.as_path()),
         (Path::new("/srv/db"), Path::new("y"))
     );
 }
 
-fn secret_files() {
+fn assert_secret_file_rules() {
     let key = "secrets-private-key: /k";
-    refused("", "secret-files: {a: v2}", "", "secret-files");
-    accepted(key, "secret-files: {db.key: v2, ..a: [v2, v2]}", "");
+    assert_rejected("", "secret-files: {a: v2}", "", "secret-files");
+    assert_accepted(key, "secret-files: {db.key: v2, ..a: [v2, v2]}", "");
     let long = format!("secret-files: {{{}: v2}}", "a".repeat(256));
-    refused(key, &long, "", &format!("secret-files.{}", "a".repeat(256)));
-    refused(key, "secret-files: {a/b: v2}", "", "secret-files.a/b");
-    refused(key, "secret-files: {..: v2}", "", "secret-files...");
-    refused(key, "secret-files: {\"a\\nb\": v2}", "", "secret-files.a\\nb");
+    assert_rejected(key, &long, "", &format!("secret-files.{}", "a".repeat(256)));
+    assert_rejected(key, "secret-files: {a/b: v2}", "", "secret-files.a/b");
+    assert_rejected(key, "secret-files: {..: v2}", "", "secret-files...");
+    assert_rejected(key, "secret-files: {\"a\\nb\": v2}", "", "secret-files.a\\nb");
     for point in ["/run", "/run/secrets", "/run/secrets/x"] {
         let volume = format!("secret-files: {{a: v2}}\nvolumes: {{{point}: !Tmpfs {{}}}}");
-        refused(key, &volume, "", &format!("volumes.{point}"));
+        assert_rejected(key, &volume, "", &format!("volumes.{point}"));
     }
-    accepted(
+    assert_accepted(
         key,
         "secret-files: {a: v2}\nvolumes: {/run/secret: !Tmpfs {}}",
         "",
     );
-    accepted(key, "volumes: {/run: !Tmpfs {}}", "");
+    assert_accepted(key, "volumes: {/run: !Tmpfs {}}", "");
 }
 
 #[test]
-fn health() {
-    let wrong = |health: &str, more: &str, object: &str| {
-        refused(
+fn validates_liveness_checks() {
+    let assert_invalid = |health: &str, more: &str, object: &str| {
+        assert_rejected(
             "allow-tcp-ports: [80]",
             &format!("health: {{{health}}}\n{more}"),
             "",
             object,
         );
     };
-    wrong("", "", "health");
-    wrong("tcp: 81, watchdog: true", "", "health");
-    wrong("tcp: x", "", "health.tcp");
-    wrong("tcp: 80", "tcp-ports: {80: {fd: 3}}", "health.tcp");
-    accepted(
+    assert_invalid("", "", "health");
+    assert_invalid("tcp: 81, watchdog: true", "", "health");
+    assert_invalid("tcp: x", "", "health.tcp");
+    assert_invalid("tcp: 80", "tcp-ports: {80: {fd: 3}}", "health.tcp");
+    assert_accepted(
         "allow-tcp-ports: [80]",
         "health: {tcp: 81}\ntcp-ports: {80: {fd: 3}}",
         "",
     );
     let volumes = "volumes: {/run: !Statedir {}, /run/db: !Persistent /db, /t: !Tmpfs {}}";
-    for (file, right) in [
+    for (file, is_valid) in [
         ("/run/x", true),
         ("/t/x", true),
         ("/run/db/x", false),
         ("/x", false),
     ] {
         let keys = format!("health: {{file: {file}}}\n{volumes}");
-        let found = check_with("writable-paths: {/db: /db}", &keys, "");
+        let result = check_with("writable-paths: {/db: /db}", &keys, "");
         assert_eq!(
-            found.err(),
-            (!right).then(|| vec!["health.file".to_string()]),
+            result.err(),
+            (!is_valid).then(|| vec!["health.file".to_string()]),
             "{file}"
         );
     }
-    refused(
+    assert_rejected(
         "",
         "kind: Command\nhealth: {watchdog: true}",
         "kind: Command",
         "health",
     );
-    accepted(
+    assert_accepted(
         "",
         "kind: CommandOrDaemon\nhealth: {watchdog: true}",
         "kind: Command",
     );
     let entry = |text: &str| {
         let text = format!("w: {{image: img.v1, config: /c.yaml, {text}}}");
-        parse::<Processes>("p", text.as_bytes()).unwrap()["w"].clone()
+        parse::<ProcessesConfig>("p", text.as_bytes()).unwrap()["w"].clone()
     };
-    let container: Container = parse("c", b"executable: /x\nhealth: {tcp: 80}").unwrap();
-    let host: Sandbox = parse("s", b"").unwrap();
-    let bridged: Sandbox = parse("s", b"bridged-network: {bridge: b, network: 10.0.0.0/8}").unwrap();
+    let container: LithosContainerConfig = parse("c", b"executable: /x\nhealth: {tcp: 80}").unwrap();
+    let host: SandboxConfig = parse("s", b"").unwrap();
+    let bridged: SandboxConfig = parse("s", b"bridged-network: {bridge: b, network: 10.0.0.0/8}").unwrap();
     assert_eq!(check_entry(&host, &entry("instances: 2"), &container).len(), 1);
     assert_eq!(check_entry(&host, &entry("instances: 1"), &container), []);
     assert_eq!(check_entry(&bridged, &entry("instances: 2"), &container), []);
 }
 
 #[test]
-fn processes_and_limits() {
-    refused("", "kind: Command", "", "kind");
-    refused("", "", "kind: Command", "kind");
-    accepted("", "kind: CommandOrDaemon", "kind: Command");
-    refused("", "workdir: app", "", "workdir");
-    refused("", "stop-signal: NOSUCH", "", "stop-signal");
-    accepted("", "stop-signal: SIGQUIT", "");
-    refused("", "secret-environ: {A: v2}", "", "secret-environ");
-    secret_files();
-    refused("", "ready: {}", "", "ready");
-    refused("max-memory: 10Mi", "memory-limit: 11Mi", "", "memory-limit");
-    refused("max-core: 0", "core-limit: 1", "", "core-limit");
-    refused("max-pids: 10", "pids-limit: 11", "", "pids-limit");
-    accepted("max-memory: 10Mi\nmax-fileno: 100", "", "");
-    accepted(
+fn validates_process_settings_and_resource_limits() {
+    assert_rejected("", "kind: Command", "", "kind");
+    assert_rejected("", "", "kind: Command", "kind");
+    assert_accepted("", "kind: CommandOrDaemon", "kind: Command");
+    assert_rejected("", "workdir: app", "", "workdir");
+    assert_rejected("", "stop-signal: NOSUCH", "", "stop-signal");
+    assert_accepted("", "stop-signal: SIGQUIT", "");
+    assert_rejected("", "secret-environ: {A: v2}", "", "secret-environ");
+    assert_secret_file_rules();
+    assert_rejected("", "ready: {}", "", "ready");
+    assert_rejected("max-memory: 10Mi", "memory-limit: 11Mi", "", "memory-limit");
+    assert_rejected("max-core: 0", "core-limit: 1", "", "core-limit");
+    assert_rejected("max-pids: 10", "pids-limit: 11", "", "pids-limit");
+    assert_accepted("max-memory: 10Mi\nmax-fileno: 100", "", "");
+    assert_accepted(
         "max-io: {/dev/sda: {read-bytes: 1Mi}}",
         "io-limit: {/: {write-bytes: 1k}, /s: {read-operations: 5}}\nvolumes: {/s: !Statedir {}}",
         "",
     );
-    refused("", "io-limit: {/s: {read-bytes: 1}}", "", "io-limit");
-    refused("", "io-limit: {/s: {}}\nvolumes: {/s: !Tmpfs {}}", "", "io-limit");
-    refused("", "timezone: host\nenviron: {TZ: UTC}", "", "timezone");
-    let sandbox: Sandbox = parse("s", b"max-memory: 10\nmax-fileno: 100\nmax-core: 0").unwrap();
-    let container: Container = parse("c", b"executable: /x").unwrap();
-    let given = ceilings(&sandbox, &container);
-    assert_eq!((given.memory, given.fileno, given.pids), (Some(10), 100, None));
-    assert_eq!(given.core, Some(0));
-    let files = |sandbox: &str, container: &str| {
-        let sandbox: Sandbox = parse("s", sandbox.as_bytes()).unwrap();
-        let container: Container = parse("c", format!("executable: /x\n{container}").as_bytes()).unwrap();
-        let given = ceilings(&sandbox, &container);
-        (given.fileno, given.most_fileno)
+    assert_rejected("", "io-limit: {/s: {read-bytes: 1}}", "", "io-limit");
+    assert_rejected("", "io-limit: {/s: {}}\nvolumes: {/s: !Tmpfs {}}", "", "io-limit");
+    assert_rejected("", "timezone: host\nenviron: {TZ: UTC}", "", "timezone");
+    let sandbox: SandboxConfig = parse("s", b"max-memory: 10\nmax-fileno: 100\nmax-core: 0").unwrap();
+    let container: LithosContainerConfig = parse("c", b"executable: /x").unwrap();
+    let limits = effective_limits(&sandbox, &container);
+    assert_eq!(
+        (limits.memory, limits.soft_fileno, limits.pids),
+        (Some(10), 100, None)
+    );
+    assert_eq!(limits.core, Some(0));
+    let fileno_limits = |sandbox: &str, container: &str| {
+        let sandbox: SandboxConfig = parse("s", sandbox.as_bytes()).unwrap();
+        let container: LithosContainerConfig =
+            parse("c", format!("executable: /x\n{container}").as_bytes()).unwrap();
+        let limits = effective_limits(&sandbox, &container);
+        (limits.soft_fileno, limits.hard_fileno)
     };
-    assert_eq!(files("", ""), (1024, 524_288));
-    assert_eq!(files("", "fileno-limit: 1024"), (1024, 1024));
-    assert_eq!(files("max-fileno: 4096", ""), (1024, 4096));
-    assert_eq!(files("max-fileno: 100", ""), (100, 100));
+    assert_eq!(fileno_limits("", ""), (1024, 524_288));
+    assert_eq!(fileno_limits("", "fileno-limit: 1024"), (1024, 1024));
+    assert_eq!(fileno_limits("max-fileno: 4096", ""), (1024, 4096));
+    assert_eq!(fileno_limits("max-fileno: 100", ""), (100, 100));
 }
 
 #[test]
-fn host_names() {
-    let named = |name: &str| {
+fn validates_host_names() {
+    let check_named = |name: &str| {
         let entry = format!("variables: {{n: {name:?}}}");
         check_with(
             "",
@@ -353,24 +375,24 @@ fn host_names() {
             &entry,
         )
     };
-    assert_eq!(named("a.b").unwrap().host_name.as_deref(), Some("x.a.b"));
-    assert_eq!(named("-a").unwrap_err(), ["host-name"]);
-    assert_eq!(named("a_b").unwrap_err(), ["host-name"]);
+    assert_eq!(check_named("a.b").unwrap().host_name.as_deref(), Some("x.a.b"));
+    assert_eq!(check_named("-a").unwrap_err(), ["host-name"]);
+    assert_eq!(check_named("a_b").unwrap_err(), ["host-name"]);
     let long = ["a".repeat(63), "a".repeat(64), format!("{}.b", "a".repeat(63))];
-    let wrong = long.map(|name| super::process::check_host_name(&name).is_some());
-    assert_eq!(wrong, [false, true, true]);
+    let is_invalid = long.map(|name| super::process::check_host_name(&name).is_some());
+    assert_eq!(is_invalid, [false, true, true]);
     for name in ["", "a..b", ".", "a.", "é", "a b"] {
         assert!(super::process::check_host_name(name).is_some(), "{name:?}");
     }
 }
 
 #[test]
-fn only_settings_of_own_namespaces() {
+fn allows_only_namespaced_sysctls() {
     let bridged =
         "bridged-network: {bridge: br0, network: 10.0.0.0/8}\nsysctls: {net.ipv4.conf.li-0a_b.rp_filter: 1}";
-    accepted(bridged, "", "ip-addresses: [10.0.0.1]");
-    let own = "sysctls: {kernel.msgmax: 1, kernel.sem: 1 2, kernel.shmmni: 1, fs.mqueue.msg_max: 1}";
-    accepted(own, "", "");
+    assert_accepted(bridged, "", "ip-addresses: [10.0.0.1]");
+    let ipc_sysctls = "sysctls: {kernel.msgmax: 1, kernel.sem: 1 2, kernel.shmmni: 1, fs.mqueue.msg_max: 1}";
+    assert_accepted(ipc_sysctls, "", "");
     for name in [
         "net.core.somaxconn",
         "kernel.panic",
@@ -380,7 +402,7 @@ fn only_settings_of_own_namespaces() {
         "vm.swappiness",
         "kernel",
     ] {
-        refused(
+        assert_rejected(
             &format!("sysctls: {{{name}: 1}}"),
             "",
             "",
@@ -390,28 +412,31 @@ fn only_settings_of_own_namespaces() {
 }
 
 #[test]
-fn state_directories_are_for_their_processes() {
-    let judge = |keys: &str, volume: &str| {
-        let sandbox: Sandbox = parse("s", SANDBOX.as_bytes()).unwrap();
+fn state_directory_is_writable_only_by_container_users() {
+    let permissions = |keys: &str, volume: &str| {
+        let sandbox: SandboxConfig = parse("s", BASE_SANDBOX.as_bytes()).unwrap();
         let text =
             format!("executable: /x\n{keys}\nready: {{file: /run/x}}\nvolumes: {{/run: !Statedir {volume}}}");
-        let container: Container = parse("c", text.as_bytes()).unwrap();
-        let Volume::Statedir(volume) = &container.volumes[Path::new("/run")] else {
+        let container: LithosContainerConfig = parse("c", text.as_bytes()).unwrap();
+        let LithosVolumeConfig::Statedir(volume) = &container.volumes[Path::new("/run")] else {
             panic!("{text}");
         };
         let process = effective_ids(&sandbox, &container).unwrap();
-        let access = state_access(&sandbox, &container, volume, process);
+        let access = state_dir_permissions(&sandbox, &container, volume, process);
         let (owner, mode) = (access.owner, access.mode);
-        let advice = anybody_can_say(&sandbox, &container).is_some();
-        assert_eq!(advice, mode & 2 != 0, "{text}");
+        let has_warning = check_world_writable_health_file(&sandbox, &container).is_some();
+        assert_eq!(has_warning, mode & 2 != 0, "{text}");
         (owner.uid, owner.gid, mode, access.writers)
     };
-    assert_eq!(judge("", "/"), (1, 0, 0o755, vec![]));
-    assert_eq!(judge("group-id: 7", "{user: 1}"), (1, 7, 0o755, vec![]));
+    assert_eq!(permissions("", "/"), (1, 0, 0o755, vec![]));
+    assert_eq!(permissions("group-id: 7", "{user: 1}"), (1, 7, 0o755, vec![]));
     // The process is not the directory's owner, so it needs explicit write access.
-    assert_eq!(judge("", "{user: 2}"), (2, 0, 0o755, vec![10001]));
+    assert_eq!(permissions("", "{user: 2}"), (2, 0, 0o755, vec![10001]));
     // A container that runs as root can start processes as any mapped user.
-    assert_eq!(judge("user-id: 0", "{}"), (0, 0, 0o755, (10000..10100).collect()));
-    assert_eq!(judge("user-id: 0", "{mode: 0o755}"), (0, 0, 0o755, vec![]));
-    assert_eq!(judge("", "{mode: 0o777, group: 3}"), (1, 3, 0o777, vec![]));
+    assert_eq!(
+        permissions("user-id: 0", "{}"),
+        (0, 0, 0o755, (10000..10100).collect())
+    );
+    assert_eq!(permissions("user-id: 0", "{mode: 0o755}"), (0, 0, 0o755, vec![]));
+    assert_eq!(permissions("", "{mode: 0o777, group: 3}"), (1, 3, 0o777, vec![]));
 }

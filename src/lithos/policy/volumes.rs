@@ -3,38 +3,41 @@
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
-use super::{effective_ids, maps, outside, Ids, Violation};
-use crate::lithos::config::container::Statedir;
-use crate::lithos::config::{Container, Sandbox, Volume};
+use super::{effective_ids, id_maps, to_host_id, PolicyViolation, UserGroupIds};
+use crate::lithos::config::container::StateDirVolumeConfig;
+use crate::lithos::config::{LithosContainerConfig, LithosVolumeConfig, SandboxConfig};
 
 /// A path on the host, split into a trusted base directory and an untrusted relative path.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HostPath {
+pub struct VolumeHostPath {
     /// The directory from the sandbox file. It is trusted, because the operator configured it.
     pub base: PathBuf,
     /// The untrusted path relative to `base`, which may be empty. It must be resolved beneath a file
     /// descriptor of `base`.
-    pub rest: PathBuf,
+    pub relative: PathBuf,
 }
 
 /// Resolves `virtual_path` to a host path, using the longest matching prefix in `maps`. If several maps
 /// contain that prefix, the first map wins.
 ///
 /// Fails if the path is relative, contains `..` or matches no prefix.
-pub fn host_path(virtual_path: &Path, maps: &[&BTreeMap<PathBuf, PathBuf>]) -> Result<HostPath, String> {
+pub fn host_path(
+    virtual_path: &Path,
+    maps: &[&BTreeMap<PathBuf, PathBuf>],
+) -> Result<VolumeHostPath, String> {
     let plain = |c: Component<'_>| matches!(c, Component::Normal(_) | Component::RootDir);
     if !virtual_path.is_absolute() || !virtual_path.components().all(plain) {
         return Err(format!("{virtual_path:?} must be an absolute path without `..`"));
     }
     let candidates = maps.iter().flat_map(|map| map.iter());
-    let fitting = candidates.filter_map(|(key, base)| {
+    let matching = candidates.filter_map(|(key, base)| {
         let rest = virtual_path.strip_prefix(key).ok()?;
         Some((key.components().count(), base, rest))
     });
-    let best = fitting.reduce(|best, other| if other.0 > best.0 { other } else { best });
-    let found = best.map(|(_, base, rest)| HostPath {
+    let best = matching.reduce(|best, other| if other.0 > best.0 { other } else { best });
+    let found = best.map(|(_, base, rest)| VolumeHostPath {
         base: base.clone(),
-        rest: rest.to_path_buf(),
+        relative: rest.to_path_buf(),
     });
     found.ok_or_else(|| {
         format!(
@@ -44,31 +47,35 @@ pub fn host_path(virtual_path: &Path, maps: &[&BTreeMap<PathBuf, PathBuf>]) -> R
 }
 
 /// Checks the mount point and owner of each volume, and that the sandbox maps the volume's source path.
-pub(super) fn check(sandbox: &Sandbox, container: &Container) -> Vec<Violation> {
-    let mut found = Vec::new();
+pub(super) fn check(sandbox: &SandboxConfig, container: &LithosContainerConfig) -> Vec<PolicyViolation> {
+    let mut violations = Vec::new();
     for (target, volume) in &container.volumes {
         let (readonly, writable) = (&sandbox.readonly_paths, &sandbox.writable_paths);
-        let fault = match volume {
-            Volume::Readonly(path) => host_path(path, &[readonly, writable]).err(),
-            Volume::Persistent(volume) => host_path(&volume.path, &[writable]).err(),
-            Volume::Statedir(volume) => {
-                climbs(&volume.path).then(|| format!("{:?} must not contain `..`", volume.path))
-            }
-            Volume::Tmpfs(_) => None,
+        let path_error = match volume {
+            LithosVolumeConfig::Readonly(path) => host_path(path, &[readonly, writable]).err(),
+            LithosVolumeConfig::Persistent(volume) => host_path(&volume.path, &[writable]).err(),
+            LithosVolumeConfig::Statedir(volume) => has_parent_dir_component(&volume.path)
+                .then(|| format!("{:?} must not contain `..`", volume.path)),
+            LithosVolumeConfig::Tmpfs(_) => None,
         };
         let object = format!("volumes.{}", target.display());
-        if climbs(target) {
-            found.push(Violation::new(&object, "a mount point must not contain `..`"));
+        if has_parent_dir_component(target) {
+            violations.push(PolicyViolation::new(
+                &object,
+                "a mount point must not contain `..`",
+            ));
         } else if is_reserved(target) {
-            found.push(Violation::new(
+            violations.push(PolicyViolation::new(
                 &object,
                 "this mount point is reserved for the kernel file systems that lithos mounts; choose another one",
             ));
         }
-        found.extend(check_owner(sandbox, container, volume).map(|why| Violation::new(&object, why)));
-        found.extend(fault.map(|why| Violation::new(&object, why)));
+        violations.extend(
+            check_owner(sandbox, container, volume).map(|reason| PolicyViolation::new(&object, reason)),
+        );
+        violations.extend(path_error.map(|reason| PolicyViolation::new(&object, reason)));
     }
-    found
+    violations
 }
 
 /// Returns whether `target` is reserved for the root or a kernel file system, so that no volume may be
@@ -83,9 +90,9 @@ fn is_reserved(target: &Path) -> bool {
 
 /// The owner and permissions of a container's state directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct StateAccess {
+pub struct StateDirPermissions {
     /// The directory's owner, as seen inside the container.
-    pub owner: Ids,
+    pub owner: UserGroupIds,
     /// The permission bits.
     pub mode: u32,
     /// The host UIDs that get write access in addition to the owner. `mode` applies to all other users.
@@ -94,7 +101,7 @@ pub struct StateAccess {
 
 /// The maximum number of users in a state directory's access control list. The kernel scans the list on each
 /// access.
-const MOST_WRITERS: u32 = 1000;
+const MAX_ACL_WRITERS: u32 = 1000;
 
 /// Computes the owner and permissions of a state directory.
 ///
@@ -104,54 +111,61 @@ const MOST_WRITERS: u32 = 1000;
 /// A container that runs as root can start processes as other users, which need write access for
 /// compatibility with earlier releases. All users in the UID map get write access. If the map is empty or too
 /// large, the directory is world-writable.
-pub fn state_access(
-    sandbox: &Sandbox,
-    container: &Container,
-    volume: &Statedir,
-    process: Ids,
-) -> StateAccess {
-    let owner = Ids {
+pub fn state_dir_permissions(
+    sandbox: &SandboxConfig,
+    container: &LithosContainerConfig,
+    volume: &StateDirVolumeConfig,
+    process: UserGroupIds,
+) -> StateDirPermissions {
+    let owner = UserGroupIds {
         uid: volume.user.unwrap_or(process.uid),
         gid: volume.group.unwrap_or(process.gid),
     };
-    let (map, _) = maps(sandbox, container);
-    let count = map.iter().fold(0u32, |all, run| all.saturating_add(run.count));
-    let all = || {
+    let (map, _) = id_maps(sandbox, container);
+    let count = map
+        .iter()
+        .fold(0u32, |total, range| total.saturating_add(range.count));
+    let mapped_host_uids = || {
         map.iter()
-            .flat_map(|run| (0..run.count).map(move |n| run.outside.saturating_add(n)))
+            .flat_map(|range| (0..range.count).map(move |n| range.outside.saturating_add(n)))
     };
     let writers = match (volume.mode, process.uid) {
         (Some(_), _) => Vec::new(),
-        (None, 0) if count <= MOST_WRITERS => all().collect(),
+        (None, 0) if count <= MAX_ACL_WRITERS => mapped_host_uids().collect(),
         (None, 0) => Vec::new(),
         (None, uid) if uid == owner.uid => Vec::new(),
-        (None, uid) => outside(map, uid).into_iter().collect(),
+        (None, uid) => to_host_id(map, uid).into_iter().collect(),
     };
-    let is_alone = process.uid != 0 && owner.uid == process.uid;
-    let closed = is_alone || !writers.is_empty();
-    let mode = volume.mode.unwrap_or(if closed { 0o755 } else { 0o777 });
-    StateAccess { owner, mode, writers }
+    let is_sole_writer = process.uid != 0 && owner.uid == process.uid;
+    let is_restricted = is_sole_writer || !writers.is_empty();
+    let mode = volume.mode.unwrap_or(if is_restricted { 0o755 } else { 0o777 });
+    StateDirPermissions { owner, mode, writers }
 }
 
 /// Checks that the owner of a directory that lithos creates for `volume` is mapped in the user namespace.
-fn check_owner(sandbox: &Sandbox, container: &Container, volume: &Volume) -> Option<String> {
+fn check_owner(
+    sandbox: &SandboxConfig,
+    container: &LithosContainerConfig,
+    volume: &LithosVolumeConfig,
+) -> Option<String> {
     let (user, group) = match volume {
-        Volume::Persistent(v) if v.mkdir => (v.user, v.group),
-        Volume::Statedir(v) => {
-            let owner = state_access(sandbox, container, v, effective_ids(sandbox, container)?).owner;
+        LithosVolumeConfig::Persistent(v) if v.mkdir => (v.user, v.group),
+        LithosVolumeConfig::Statedir(v) => {
+            let owner =
+                state_dir_permissions(sandbox, container, v, effective_ids(sandbox, container)?).owner;
             (owner.uid, owner.gid)
         }
-        Volume::Tmpfs(v) if v.user.or(v.group).is_some() => {
+        LithosVolumeConfig::Tmpfs(v) if v.user.or(v.group).is_some() => {
             let process = effective_ids(sandbox, container)?;
             (v.user.unwrap_or(process.uid), v.group.unwrap_or(process.gid))
         }
         _ => return None,
     };
-    let (uids, gids) = maps(sandbox, container);
-    let known = outside(uids, user).is_some() && outside(gids, group).is_some();
-    (!known).then(|| format!("user {user} or group {group} is not in uid-map or gid-map"))
+    let (uids, gids) = id_maps(sandbox, container);
+    let is_mapped = to_host_id(uids, user).is_some() && to_host_id(gids, group).is_some();
+    (!is_mapped).then(|| format!("user {user} or group {group} is not in uid-map or gid-map"))
 }
 
-fn climbs(path: &Path) -> bool {
+fn has_parent_dir_component(path: &Path) -> bool {
     path.components().any(|c| c == Component::ParentDir)
 }

@@ -1,10 +1,10 @@
 //! Command-line options and manual page of `lithos_ps`.
 
-use crate::cli::{Flag, Manual, Tool};
+use crate::cli::{CliDefinition, CliOption, ManPageContent};
 
 /// A command-line option of `lithos_ps`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Opt {
+pub enum PsOption {
     /// `--json`
     Json,
     /// `--monitor`
@@ -16,14 +16,14 @@ pub enum Opt {
 }
 
 /// The command-line definition and manual page of `lithos_ps`.
-pub const TOOL: Tool<Opt> = Tool {
+pub const TOOL: CliDefinition<PsOption> = CliDefinition {
     flags: &[
-        Flag::new(Opt::Json, &["--json"], "Print one line of JSON, with memory in bytes and times in clock ticks"),
-        Flag::new(Opt::Monitor, &["--monitor"], "Show a table of all instances, refreshed every second until interrupted"),
-        Flag::new(Opt::Color, &["--force-color"], "Use colour even if the output is not a terminal"),
-        Flag::new(Opt::NoColor, &["--no-color"], "Disable colour, like the NO_COLOR environment variable"),
+        CliOption::new(PsOption::Json, &["--json"], "Print one line of JSON, with memory in bytes and times in clock ticks"),
+        CliOption::new(PsOption::Monitor, &["--monitor"], "Show a table of all instances, refreshed every second until interrupted"),
+        CliOption::new(PsOption::Color, &["--force-color"], "Use colour even if the output is not a terminal"),
+        CliOption::new(PsOption::NoColor, &["--no-color"], "Disable colour, like the NO_COLOR environment variable"),
     ],
-    manual: Manual {
+    manual: ManPageContent {
         section: 8,
         description: &[
             "Lists the sandboxes, processes and instances of each running supervisor (lithos_tree). Each \
@@ -48,5 +48,5 @@ pub const TOOL: Tool<Opt> = Tool {
         )],
         see_also: &["lithos_tree(8)", "ps(1)"],
     },
-    ..Tool::new("lithos_ps", "lists the running containers")
+    ..CliDefinition::new("lithos_ps", "lists the running containers")
 };

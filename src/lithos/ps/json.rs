@@ -5,19 +5,21 @@ use std::collections::BTreeMap;
 
 use serde_derive::Serialize;
 
-use super::super::running::{Head, Knot, Tree, TICKS};
-use super::known::{Drift, Known};
+use super::super::running::{
+    ProcessSubtreeUsage, RunningContainer, RunningSupervisor, CLOCK_TICKS_PER_SECOND,
+};
+use super::known::{ConfigDrift, SupervisorStatus};
 
 #[derive(Serialize)]
-struct Document {
-    trees: Vec<TreeNode>,
+struct PsJsonOutput {
+    trees: Vec<SupervisorJson>,
 }
 
 #[derive(Serialize)]
-struct TreeNode {
+struct SupervisorJson {
     pid: u32,
     config: String,
-    children: Vec<Child>,
+    children: Vec<ContainerJson>,
     /// The names of configured instances that are not running. Omitted if the configuration cannot be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     missing: Option<Vec<String>>,
@@ -30,11 +32,11 @@ struct TreeNode {
 }
 
 #[derive(Serialize)]
-struct Child {
+struct ContainerJson {
     name: String,
     pid: u32,
     ok: bool,
-    processes: Vec<Process>,
+    processes: Vec<ProcessUsageJson>,
     /// The restart count, summed over all instances of the same processes file entry.
     #[serde(skip_serializing_if = "Option::is_none")]
     restarts: Option<u64>,
@@ -49,7 +51,7 @@ struct Child {
 /// Resource usage of a container process and its descendants. Memory is in bytes and CPU times are in clock
 /// ticks.
 #[derive(Serialize)]
-struct Process {
+struct ProcessUsageJson {
     pid: u32,
     processes: u64,
     threads: u64,
@@ -64,50 +66,58 @@ struct Process {
 }
 
 /// Renders the JSON output. `boot_time` is the host's boot time as a Unix timestamp in seconds.
-pub fn render(trees: &[(&Tree, &Known)], boot: u64) -> String {
-    let tree = |(tree, known): &(&Tree, &Known)| TreeNode {
+pub fn render(trees: &[(&RunningSupervisor, &SupervisorStatus)], boot_time: u64) -> String {
+    let tree = |(tree, status): &(&RunningSupervisor, &SupervisorStatus)| SupervisorJson {
         pid: tree.pid,
         config: tree.master.clone(),
-        children: tree.knots.iter().map(|knot| child(knot, known, boot)).collect(),
-        missing: known
-            .missing()
+        children: tree
+            .knots
+            .iter()
+            .map(|knot| container_json(knot, status, boot_time))
+            .collect(),
+        missing: status
+            .missing_instances()
             .map(|names| names.into_iter().map(String::from).collect()),
-        waits: known.waits().clone(),
-        crashes: known.crashes().clone(),
+        waits: status.blocked_by().clone(),
+        crashes: status.crashes().clone(),
     };
-    let document = Document {
+    let document = PsJsonOutput {
         trees: trees.iter().map(tree).collect(),
     };
     // Serializing numbers and strings cannot fail.
     serde_json::to_string(&document).unwrap_or_default()
 }
 
-fn child(knot: &Knot, known: &Known, boot: u64) -> Child {
-    Child {
+fn container_json(knot: &RunningContainer, status: &SupervisorStatus, boot_time: u64) -> ContainerJson {
+    ContainerJson {
         name: knot.full_name(),
         pid: knot.pid,
-        ok: knot.heads.len() == 1,
-        processes: knot.heads.iter().map(|head| process(head, boot)).collect(),
-        restarts: known.restarts(knot),
-        drift: known.drift(knot).map(|drift| match drift {
-            Drift::None => "none",
-            Drift::Outdated => "outdated",
-            Drift::Unwanted => "unwanted",
-            Drift::Edited => "edited",
+        ok: knot.main_processes.len() == 1,
+        processes: knot
+            .main_processes
+            .iter()
+            .map(|head| process_json(head, boot_time))
+            .collect(),
+        restarts: status.restarts(knot),
+        drift: status.drift(knot).map(|drift| match drift {
+            ConfigDrift::None => "none",
+            ConfigDrift::Outdated => "outdated",
+            ConfigDrift::NotConfigured => "unwanted",
+            ConfigDrift::Edited => "edited",
         }),
-        edited: known.edited(knot).map(<[_]>::to_vec),
+        edited: status.edited_files(knot).map(<[_]>::to_vec),
     }
 }
 
-fn process(head: &Head, boot: u64) -> Process {
-    let [user_time, system_time, child_user_time, child_system_time] = head.times;
-    Process {
+fn process_json(head: &ProcessSubtreeUsage, boot_time: u64) -> ProcessUsageJson {
+    let [user_time, system_time, child_user_time, child_system_time] = head.cpu_times;
+    ProcessUsageJson {
         pid: head.pid,
         processes: head.processes,
         threads: head.threads,
         mem_rss: head.rss,
         mem_swap: head.swap,
-        start_time: boot + head.start / TICKS,
+        start_time: boot_time + head.start / CLOCK_TICKS_PER_SECOND,
         user_time,
         system_time,
         child_user_time,
@@ -117,14 +127,14 @@ fn process(head: &Head, boot: u64) -> Process {
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::running::{forest, samples};
+    use super::super::super::running::{group_by_supervisor, samples};
     use super::*;
 
     #[test]
-    fn keys_and_their_order() {
+    fn json_keys_appear_in_the_expected_order() {
         assert_eq!(render(&[], 0), "{\"trees\":[]}");
-        let trees = forest(&samples::snapshot());
-        let unknown = Known::default();
+        let trees = group_by_supervisor(&samples::snapshot());
+        let unknown = SupervisorStatus::default();
         let text = render(&[(&trees[0], &unknown)], 1_000_000);
         assert!(
             text.starts_with("{\"trees\":[{\"pid\":10,\"config\":\"/m\",\"children\":["),
@@ -140,7 +150,7 @@ mod tests {
             "{text}"
         );
         // Restart counts and drift follow the keys that come from `/proc`.
-        let sample = Known::sample();
+        let sample = SupervisorStatus::sample();
         let text = render(&[(&trees[0], &sample)], 0);
         let php = "\"drift\":\"edited\",\"edited\":[\"container file\",\"sandbox file\"]}";
         assert!(text.contains(php), "{text}");

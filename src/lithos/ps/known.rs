@@ -11,78 +11,78 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::lithos::running::{sort, Knot, Tree};
-use crate::lithos::tree::{self, Verdict};
-use crate::metrics::values::Value;
-use crate::metrics::{instance, reader, Description};
+use crate::lithos::running::{sort_containers, RunningContainer, RunningSupervisor};
+use crate::lithos::tree::{self, ReloadAction};
+use crate::metrics::values::MetricValue;
+use crate::metrics::{instance, reader, MetricLabels};
 
 /// Restart counts, crash loops and configuration drift for the containers of one `lithos_tree`.
 #[derive(Debug, Default)]
-pub struct Known {
+pub struct SupervisorStatus {
     /// Restart counts, keyed by `SANDBOX/PROCESS`.
     restarts: BTreeMap<String, u64>,
     /// Causes of crash loops, such as `exit code 1, 27 restarts`, keyed by `SANDBOX/PROCESS.N`.
     crashes: BTreeMap<String, String>,
     /// The action that a reload would take, keyed by `SANDBOX/PROCESS.N`. `None` if the configuration cannot
     /// be read.
-    verdicts: Option<BTreeMap<String, Verdict>>,
+    reload_actions: Option<BTreeMap<String, ReloadAction>>,
     /// The configuration files edited after each container started, keyed by `SANDBOX/PROCESS.N`.
-    edited: BTreeMap<String, Vec<&'static str>>,
+    edited_files: BTreeMap<String, Vec<&'static str>>,
     /// A map from each blocked instance (`SANDBOX/PROCESS.N`) to the container that must exit before the
     /// instance can start.
-    waits: BTreeMap<String, String>,
+    blocked_by: BTreeMap<String, String>,
 }
 
 /// The difference between a running container and the current configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Drift {
+pub enum ConfigDrift {
     /// The container matches the configuration.
     None,
     /// The container runs with an outdated configuration or image.
     Outdated,
     /// The container is running but is not in the configuration.
-    Unwanted,
+    NotConfigured,
     /// The container matches the processes file, but files that it read at startup have since been edited in
     /// place.
     Edited,
 }
 
-impl Known {
+impl SupervisorStatus {
     /// Reads the metrics and configuration of `tree`. Returns an empty status if the supervisor is not
     /// running or not trusted.
-    pub fn of(tree: &Tree) -> Known {
+    pub fn load(tree: &RunningSupervisor) -> SupervisorStatus {
         let process = PathBuf::from(format!("/proc/{}", tree.pid));
         if tree.pid == 0 || !is_trusted(&process) {
-            return Known::default();
+            return SupervisorStatus::default();
         }
-        let names: Vec<String> = tree.knots.iter().map(entry).collect();
-        let preview =
-            master(&process, tree).and_then(|master| tree::preview_of(&master, &BTreeMap::new()).ok());
-        let (mut verdicts, rest) = preview.map(|p| (p.verdicts, (p.edited, p.waits))).unzip();
+        let names: Vec<String> = tree.knots.iter().map(entry_name).collect();
+        let preview = master_file_path(&process, tree)
+            .and_then(|master| tree::preview_reload(&master, &BTreeMap::new()).ok());
+        let (mut verdicts, rest) = preview.map(|p| (p.actions, (p.edited, p.blocked_by))).unzip();
         let (edited, waits) = rest.unwrap_or_default();
         for knot in &tree.knots {
             // The container started during the scan, or is still being set up and has no record yet.
             let verdict = verdicts.as_mut().and_then(|all| all.get_mut(&knot.full_name()));
-            if let Some(verdict) = verdict.filter(|verdict| **verdict == Verdict::Start) {
-                *verdict = Verdict::Keep;
+            if let Some(verdict) = verdict.filter(|verdict| **verdict == ReloadAction::Start) {
+                *verdict = ReloadAction::Keep;
             }
         }
-        let published = published(&process).unwrap_or_default();
-        Known {
-            restarts: restarts(&published, names.iter().map(String::as_str)),
-            crashes: crashes(&published),
-            verdicts,
-            edited,
-            waits: waits
+        let metrics = read_metrics(&process).unwrap_or_default();
+        SupervisorStatus {
+            restarts: restart_counts(&metrics, names.iter().map(String::as_str)),
+            crashes: crash_loops(&metrics),
+            reload_actions: verdicts,
+            edited_files: edited,
+            blocked_by: waits
                 .into_iter()
-                .map(|(name, behind)| (name, behind.name))
+                .map(|(name, blocker)| (name, blocker.name))
                 .collect(),
         }
     }
 
     /// Returns the restart count, summed over all instances of the container's processes file entry.
-    pub fn restarts(&self, knot: &Knot) -> Option<u64> {
-        self.restarts.get(&entry(knot)).copied()
+    pub fn restarts(&self, knot: &RunningContainer) -> Option<u64> {
+        self.restarts.get(&entry_name(knot)).copied()
     }
 
     /// Returns the cause of each crash loop, keyed by instance name.
@@ -91,84 +91,84 @@ impl Known {
     }
 
     /// Returns the container's configuration drift, or `None` if the configuration cannot be read.
-    pub fn drift(&self, knot: &Knot) -> Option<Drift> {
-        Some(match self.verdicts.as_ref()?.get(&knot.full_name()) {
-            Some(Verdict::Keep) if self.edited(knot).is_some() => Drift::Edited,
-            Some(Verdict::Keep) => Drift::None,
-            Some(Verdict::Replace) => Drift::Outdated,
-            Some(Verdict::Start) => Drift::None,
-            Some(Verdict::Stop) | None => Drift::Unwanted,
+    pub fn drift(&self, knot: &RunningContainer) -> Option<ConfigDrift> {
+        Some(match self.reload_actions.as_ref()?.get(&knot.full_name()) {
+            Some(ReloadAction::Keep) if self.edited_files(knot).is_some() => ConfigDrift::Edited,
+            Some(ReloadAction::Keep) => ConfigDrift::None,
+            Some(ReloadAction::Replace) => ConfigDrift::Outdated,
+            Some(ReloadAction::Start) => ConfigDrift::None,
+            Some(ReloadAction::Stop) | None => ConfigDrift::NotConfigured,
         })
     }
 
     /// Returns the label that shows the container's configuration drift, such as `<outdated>`.
-    pub fn mark(&self, knot: &Knot) -> Option<String> {
+    pub fn drift_label(&self, knot: &RunningContainer) -> Option<String> {
         match self.drift(knot)? {
-            Drift::Outdated => Some("<outdated>".into()),
-            Drift::Unwanted => Some("<not configured>".into()),
-            Drift::Edited => Some(format!("<edited: {}>", self.edited(knot)?.join(", "))),
-            Drift::None => None,
+            ConfigDrift::Outdated => Some("<outdated>".into()),
+            ConfigDrift::NotConfigured => Some("<not configured>".into()),
+            ConfigDrift::Edited => Some(format!("<edited: {}>", self.edited_files(knot)?.join(", "))),
+            ConfigDrift::None => None,
         }
     }
 
     /// Returns the configuration files that were edited after the container started, if any.
-    pub fn edited(&self, knot: &Knot) -> Option<&[&'static str]> {
-        self.edited.get(&knot.full_name()).map(Vec::as_slice)
+    pub fn edited_files(&self, knot: &RunningContainer) -> Option<&[&'static str]> {
+        self.edited_files.get(&knot.full_name()).map(Vec::as_slice)
     }
 
     /// Returns the containers of `tree` plus a placeholder with PID 0 for each configured instance that is
     /// not running.
-    pub fn with_missing(&self, tree: &Tree) -> Vec<Knot> {
+    pub fn containers_including_missing(&self, tree: &RunningSupervisor) -> Vec<RunningContainer> {
         let mut knots = tree.knots.clone();
-        let missing = self.missing().unwrap_or_default();
+        let missing = self.missing_instances().unwrap_or_default();
         knots.extend(missing.iter().filter_map(|name| {
             let (sandbox, rest) = name.split_once('/')?;
             let (process, index) = rest.rsplit_once('.')?;
-            Some(Knot {
+            Some(RunningContainer {
                 pid: 0,
                 name: (sandbox.into(), process.into(), index.into()),
                 instance: String::new(),
-                heads: Vec::new(),
+                main_processes: Vec::new(),
             })
         }));
-        sort(&mut knots);
+        sort_containers(&mut knots);
         knots
     }
 
     /// Returns a map from each blocked instance to the container that must exit before the instance can
     /// start.
-    pub fn waits(&self) -> &BTreeMap<String, String> {
-        &self.waits
+    pub fn blocked_by(&self) -> &BTreeMap<String, String> {
+        &self.blocked_by
     }
 
     /// Returns the names of configured instances that are not running, or `None` if the configuration cannot
     /// be read.
-    pub fn missing(&self) -> Option<Vec<&str>> {
-        let verdicts = self.verdicts.as_ref()?.iter();
-        let start = verdicts.filter(|(_, verdict)| **verdict == Verdict::Start);
+    pub fn missing_instances(&self) -> Option<Vec<&str>> {
+        let verdicts = self.reload_actions.as_ref()?.iter();
+        let start = verdicts.filter(|(_, verdict)| **verdict == ReloadAction::Start);
         Some(start.map(|(name, _)| name.as_str()).collect())
     }
 
     #[cfg(test)]
-    pub fn sample() -> Known {
+    pub fn sample() -> SupervisorStatus {
         let verdict = |name: &str, verdict| (format!("shop/web.{name}"), verdict);
-        Known {
+        SupervisorStatus {
             restarts: BTreeMap::from([("shop/web".into(), 3), ("blog/php".into(), 0)]),
             crashes: BTreeMap::from([("shop/web.2".into(), "exit code 1, 3 restarts".into())]),
-            verdicts: Some(BTreeMap::from([
-                verdict("0", Verdict::Keep),
-                verdict("1", Verdict::Start),
-                verdict("2", Verdict::Replace),
-                verdict("10", Verdict::Stop),
-                ("blog/php.0".into(), Verdict::Keep),
+            reload_actions: Some(BTreeMap::from([
+                verdict("0", ReloadAction::Keep),
+                verdict("1", ReloadAction::Start),
+                verdict("2", ReloadAction::Replace),
+                verdict("10", ReloadAction::Stop),
+                ("blog/php.0".into(), ReloadAction::Keep),
             ])),
-            edited: BTreeMap::from([("blog/php.0".into(), vec!["container file", "sandbox file"])]),
-            waits: BTreeMap::from([("shop/web.1".into(), "blog/php.0".into())]),
+            edited_files: BTreeMap::from([("blog/php.0".into(), vec!["container file", "sandbox file"])]),
+            blocked_by: BTreeMap::from([("shop/web.1".into(), "blog/php.0".into())]),
         }
     }
 }
 
-fn entry(knot: &Knot) -> String {
+fn entry_name(knot: &RunningContainer) -> String {
     format!("{}/{}", knot.name.0, knot.name.1)
 }
 
@@ -176,7 +176,7 @@ fn entry(knot: &Knot) -> String {
 ///
 /// A relative path is resolved against the supervisor's working directory, which does not change after
 /// startup. Returns `None` if that directory cannot be read.
-fn master(process: &Path, tree: &Tree) -> Option<PathBuf> {
+fn master_file_path(process: &Path, tree: &RunningSupervisor) -> Option<PathBuf> {
     let path = PathBuf::from(&tree.master);
     match path.is_absolute() {
         true => Some(path),
@@ -186,12 +186,12 @@ fn master(process: &Path, tree: &Tree) -> Option<PathBuf> {
 
 fn is_trusted(process: &Path) -> bool {
     let me = nix::unistd::geteuid().as_raw();
-    std::fs::metadata(process).is_ok_and(|about| about.uid() == 0 || about.uid() == me)
+    std::fs::metadata(process).is_ok_and(|metadata| metadata.uid() == 0 || metadata.uid() == me)
 }
 
 /// Reads the metrics that a supervisor publishes at its `CANTAL_PATH`. The values are keyed by their JSON
 /// description.
-fn published(process: &Path) -> Option<BTreeMap<String, Value>> {
+fn read_metrics(process: &Path) -> Option<BTreeMap<String, MetricValue>> {
     let environ = std::fs::read(process.join("environ")).ok()?;
     let path = environ
         .split(|b| *b == 0)
@@ -200,34 +200,34 @@ fn published(process: &Path) -> Option<BTreeMap<String, Value>> {
     Some(values.into_iter().collect())
 }
 
-fn restarts<'a>(
-    values: &BTreeMap<String, Value>,
+fn restart_counts<'a>(
+    values: &BTreeMap<String, MetricValue>,
     entries: impl Iterator<Item = &'a str>,
 ) -> BTreeMap<String, u64> {
-    let of_entry = |entry: &str| {
+    let count_for_entry = |entry: &str| {
         let group = format!("processes.{}", entry.replacen('/', ".", 1));
-        match values.get(&Description::new(&group, "restarts").to_json()) {
-            Some(Value::Counter(count)) => Some((entry.to_string(), *count)),
+        match values.get(&MetricLabels::new(&group, "restarts").to_json()) {
+            Some(MetricValue::Counter(count)) => Some((entry.to_string(), *count)),
             _ => None,
         }
     };
-    entries.filter_map(of_entry).collect()
+    entries.filter_map(count_for_entry).collect()
 }
 
-fn crashes(values: &BTreeMap<String, Value>) -> BTreeMap<String, String> {
+fn crash_loops(values: &BTreeMap<String, MetricValue>) -> BTreeMap<String, String> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let now = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
-    let crash = |(about, value): (&String, &Value)| {
-        let Value::State(since, text) = value else {
+    let crash = |(description, value): (&String, &MetricValue)| {
+        let MetricValue::State(since, text) = value else {
             return None;
         };
-        let mut about: BTreeMap<String, String> = serde_json::from_str(about).ok()?;
+        let mut labels: BTreeMap<String, String> = serde_json::from_str(description).ok()?;
         let instance = instance::parse(text)?;
         let cause = instance
             .cause
-            .filter(|_| instance.crashes(now.saturating_sub(*since) / 1000))?;
+            .filter(|_| instance.is_crash_looping(now.saturating_sub(*since) / 1000))?;
         Some((
-            about.remove("state")?,
+            labels.remove("state")?,
             format!("{cause}, {} restarts", instance.restarts),
         ))
     };

@@ -11,60 +11,60 @@ use std::io;
 use std::os::fd::AsFd;
 use std::path::Path;
 
-use self::flags::{Opt, TOOL};
-use super::running::{self, Snapshot};
-use crate::cli::output::print_in_colour;
-use crate::cli::Parsed;
+use self::flags::{PsOption, TOOL};
+use super::running::{self, ProcessTableSnapshot};
+use crate::cli::output::print_colored;
+use crate::cli::ParsedArgs;
 use crate::sys::tty;
 
 /// Runs `lithos_ps` and returns its exit code.
 pub fn main() -> i32 {
-    TOOL.run(work)
+    TOOL.run(run)
 }
 
-fn work(parsed: Parsed<Opt>) -> Result<i32, String> {
+fn run(parsed: ParsedArgs<PsOption>) -> Result<i32, String> {
     for (a, b, message) in [
         (
-            Opt::Json,
-            Opt::Monitor,
+            PsOption::Json,
+            PsOption::Monitor,
             "--json and --monitor cannot be used together",
         ),
         (
-            Opt::Color,
-            Opt::NoColor,
+            PsOption::Color,
+            PsOption::NoColor,
             "--force-color and --no-color cannot be used together",
         ),
     ] {
         if parsed.has(a) && parsed.has(b) {
-            return Ok(TOOL.wrong(message));
+            return Ok(TOOL.usage_error(message));
         }
     }
     let terminal = tty::is_terminal(io::stdout().as_fd());
-    if parsed.has(Opt::Monitor) {
+    if parsed.has(PsOption::Monitor) {
         return match terminal {
-            true => monitor::run(look),
+            true => monitor::run(scan_processes),
             false => Err("--monitor needs a terminal; use --json".to_string()),
         };
     }
-    let snapshot = look()?;
-    let trees = running::forest(&snapshot);
-    let known: Vec<known::Known> = trees.iter().map(known::Known::of).collect();
-    let trees: Vec<_> = trees.iter().zip(&known).collect();
-    let text = match parsed.has(Opt::Json) {
-        true => json::render(&trees, snapshot.boot),
-        false => text::render(&trees, snapshot.uptime, colored(&parsed, terminal)),
+    let snapshot = scan_processes()?;
+    let trees = running::group_by_supervisor(&snapshot);
+    let statuses: Vec<known::SupervisorStatus> = trees.iter().map(known::SupervisorStatus::load).collect();
+    let trees: Vec<_> = trees.iter().zip(&statuses).collect();
+    let text = match parsed.has(PsOption::Json) {
+        true => json::render(&trees, snapshot.boot_time),
+        false => text::render(&trees, snapshot.uptime, use_color(&parsed, terminal)),
     };
-    print_in_colour(&text)
+    print_colored(&text)
         .map(|()| 0)
         .map_err(|e| format!("cannot write to stdout: {e}"))
 }
 
 /// Returns whether to colour the output. Honours `NO_COLOR` (see no-color.org).
-fn colored(parsed: &Parsed<Opt>, terminal: bool) -> bool {
-    let unwanted = std::env::var_os("NO_COLOR").is_some_and(|v| !v.is_empty());
-    parsed.has(Opt::Color) || terminal && !unwanted && !parsed.has(Opt::NoColor)
+fn use_color(parsed: &ParsedArgs<PsOption>, terminal: bool) -> bool {
+    let no_color_env = std::env::var_os("NO_COLOR").is_some_and(|v| !v.is_empty());
+    parsed.has(PsOption::Color) || terminal && !no_color_env && !parsed.has(PsOption::NoColor)
 }
 
-fn look() -> Result<Snapshot, String> {
+fn scan_processes() -> Result<ProcessTableSnapshot, String> {
     running::scan(Path::new("/proc")).map_err(|e| format!("cannot read /proc: {e}"))
 }

@@ -3,116 +3,127 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::super::running::{self, Head, Knot, Snapshot, Tree};
-use super::known::Known;
+use super::super::running::{
+    self, ProcessSubtreeUsage, ProcessTableSnapshot, RunningContainer, RunningSupervisor,
+};
+use super::known::SupervisorStatus;
 use crate::cli::columns::aligned_table;
-use crate::cli::columns::Align::{Left, Right};
+use crate::cli::columns::ColumnAlignment::{Left, Right};
 use crate::cli::output::redraw;
 use crate::cli::units;
 
-const INTERVAL: Duration = Duration::from_secs(1);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// CPU time in clock ticks of each top-level container process and its descendants, keyed by instance name
 /// and PID.
-type Spent = BTreeMap<(String, u32), u64>;
+type CpuTicksByProcess = BTreeMap<(String, u32), u64>;
 
 /// Redraws the table until the process is interrupted or the terminal is closed.
-pub fn run(look: impl Fn() -> Result<Snapshot, String>) -> Result<i32, String> {
-    let mut before = look()?;
+pub fn run(scan: impl Fn() -> Result<ProcessTableSnapshot, String>) -> Result<i32, String> {
+    let mut before = scan()?;
     loop {
-        std::thread::sleep(INTERVAL);
-        let now = look()?;
-        let trees = running::forest(&now);
-        let known: Vec<Known> = trees.iter().map(Known::of).collect();
+        std::thread::sleep(REFRESH_INTERVAL);
+        let now = scan()?;
+        let trees = running::group_by_supervisor(&now);
+        let statuses: Vec<SupervisorStatus> = trees.iter().map(SupervisorStatus::load).collect();
         let interval = now.uptime.saturating_sub(before.uptime).max(1);
-        let table = table(&spent(&before), interval, &rows(&trees, &known));
+        let table = render_table(&cpu_ticks_by_process(&before), interval, &rows(&trees, &statuses));
         redraw(&table).map_err(|e| format!("cannot write to stdout: {e}"))?;
         before = now;
     }
 }
 
 /// Returns all instances sorted by name, each paired with the status of its supervisor.
-fn rows<'a>(trees: &[Tree], known: &'a [Known]) -> Vec<(Knot, &'a Known)> {
-    let of_tree = |(tree, known): (&Tree, &'a Known)| {
-        let knots = known.with_missing(tree).into_iter();
-        knots.map(|knot| (knot, known)).collect::<Vec<_>>()
+fn rows<'a>(
+    trees: &[RunningSupervisor],
+    statuses: &'a [SupervisorStatus],
+) -> Vec<(RunningContainer, &'a SupervisorStatus)> {
+    let tree_rows = |(tree, status): (&RunningSupervisor, &'a SupervisorStatus)| {
+        let knots = status.containers_including_missing(tree).into_iter();
+        knots.map(|knot| (knot, status)).collect::<Vec<_>>()
     };
-    let mut rows: Vec<_> = trees.iter().zip(known).flat_map(of_tree).collect();
+    let mut rows: Vec<_> = trees.iter().zip(statuses).flat_map(tree_rows).collect();
     rows.sort_by(|a, b| a.0.name.cmp(&b.0.name));
     rows
 }
 
-fn spent(snapshot: &Snapshot) -> Spent {
-    let trees = running::forest(snapshot);
+fn cpu_ticks_by_process(snapshot: &ProcessTableSnapshot) -> CpuTicksByProcess {
+    let trees = running::group_by_supervisor(snapshot);
     let knots = trees.iter().flat_map(|tree| &tree.knots);
-    let one = |knot: &Knot| {
-        let heads = knot.heads.iter();
+    let container_ticks = |knot: &RunningContainer| {
+        let heads = knot.main_processes.iter();
         heads
-            .map(|h| ((knot.full_name(), h.pid), h.times.iter().sum()))
+            .map(|h| ((knot.full_name(), h.pid), h.cpu_times.iter().sum()))
             .collect::<Vec<_>>()
     };
-    knots.flat_map(one).collect()
+    knots.flat_map(container_ticks).collect()
 }
 
 /// Renders the table. CPU usage is in percent of one core since the `previous` sample, which was taken
 /// `interval` clock ticks ago.
-fn table(earlier: &Spent, interval: u64, rows: &[(Knot, &Known)]) -> String {
+fn render_table(
+    previous: &CpuTicksByProcess,
+    interval: u64,
+    rows: &[(RunningContainer, &SupervisorStatus)],
+) -> String {
     let mut lines = vec![["PID", "NAME", "CPU", "THR", "PRC", "MEM", "RST", ""].map(String::from)];
-    for (knot, known) in rows {
+    for (knot, status) in rows {
         let name = knot.full_name();
-        let pid = match knot.heads.as_slice() {
+        let pid = match knot.main_processes.as_slice() {
             [head] => head.pid,
             _ => 0,
         };
-        let cpu = ticks(knot, earlier) as f64 * 100.0 / interval as f64;
+        let cpu = cpu_ticks_since(knot, previous) as f64 * 100.0 / interval as f64;
         let (threads, processes) = (total(knot, |h| h.threads), total(knot, |h| h.processes));
         // All instances of a processes file entry share one restart count.
-        let restarts = known.restarts(knot).map_or("-".into(), |count| count.to_string());
+        let restarts = status
+            .restarts(knot)
+            .map_or("-".into(), |count| count.to_string());
         lines.push([
             pid.to_string(),
             name,
             format!("{cpu:.1}"),
             threads.to_string(),
             processes.to_string(),
-            units::size(bytes(knot)),
+            units::size(memory_bytes(knot)),
             restarts,
-            marks(knot, known).trim_start().into(),
+            status_labels(knot, status).trim_start().into(),
         ]);
     }
     aligned_table([Right, Left, Right, Right, Right, Right, Right, Left], &lines)
 }
 
-fn total(knot: &Knot, f: fn(&Head) -> u64) -> u64 {
-    knot.heads.iter().map(f).sum()
+fn total(knot: &RunningContainer, f: fn(&ProcessSubtreeUsage) -> u64) -> u64 {
+    knot.main_processes.iter().map(f).sum()
 }
 
-fn bytes(knot: &Knot) -> u64 {
+fn memory_bytes(knot: &RunningContainer) -> u64 {
     total(knot, |h| h.rss + h.swap)
 }
 
 /// Returns the clock ticks of CPU time used since the `previous` sample. Processes that are not in that
 /// sample are ignored.
-fn ticks(knot: &Knot, earlier: &Spent) -> u64 {
+fn cpu_ticks_since(knot: &RunningContainer, previous: &CpuTicksByProcess) -> u64 {
     let name = knot.full_name();
-    let since = |head: &Head| {
-        let spent: u64 = head.times.iter().sum();
-        Some(spent.saturating_sub(*earlier.get(&(name.clone(), head.pid))?))
+    let since = |head: &ProcessSubtreeUsage| {
+        let total_ticks: u64 = head.cpu_times.iter().sum();
+        Some(total_ticks.saturating_sub(*previous.get(&(name.clone(), head.pid))?))
     };
-    knot.heads.iter().filter_map(since).sum()
+    knot.main_processes.iter().filter_map(since).sum()
 }
 
 /// Returns the problem labels of a container, such as `<failing>`, as in the default output.
-fn marks(knot: &Knot, known: &Known) -> String {
+fn status_labels(knot: &RunningContainer, status: &SupervisorStatus) -> String {
     if knot.pid == 0 {
         return " <not running>".into();
     }
-    let heads = match knot.heads.len() {
+    let heads = match knot.main_processes.len() {
         0 => " <failing>".into(),
         1 => String::new(),
         several => format!(" <{several}>"),
     };
-    let drift = known
-        .mark(knot)
+    let drift = status
+        .drift_label(knot)
         .map_or_else(String::new, |mark| format!(" {mark}"));
     heads + &drift
 }
@@ -123,14 +134,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table() {
+    fn renders_usage_restarts_and_status_labels() {
         let before = samples::snapshot();
         let mut now = before.clone();
         now.uptime += 100;
-        now.processes.get_mut(&22).unwrap().times[0] += 50;
-        let trees = running::forest(&now);
-        let unknown = [Known::default()];
-        let text = table(&spent(&before), 100, &rows(&trees, &unknown));
+        now.processes.get_mut(&22).unwrap().cpu_times[0] += 50;
+        let trees = running::group_by_supervisor(&now);
+        let unknown = [SupervisorStatus::default()];
+        let text = render_table(&cpu_ticks_by_process(&before), 100, &rows(&trees, &unknown));
         let lines: Vec<Vec<&str>> = text.lines().map(|l| l.split_whitespace().collect()).collect();
         assert_eq!(lines[0], ["PID", "NAME", "CPU", "THR", "PRC", "MEM", "RST"]);
         assert_eq!(
@@ -143,8 +154,8 @@ mod tests {
             ["0", "shop/web.2", "0.0", "0", "0", "0B", "-", "<failing>"]
         );
         assert_eq!(lines.len(), 5);
-        let known = [Known::sample()];
-        let text = table(&spent(&before), 100, &rows(&trees, &known));
+        let status = [SupervisorStatus::sample()];
+        let text = render_table(&cpu_ticks_by_process(&before), 100, &rows(&trees, &status));
         let restarts_column = text.find("RST").unwrap();
         let ends: Vec<&str> = text
             .lines()

@@ -2,19 +2,21 @@
 
 use std::fmt::Write;
 
-use super::super::running::{Head, Knot, Tree, TICKS};
-use super::known::Known;
+use super::super::running::{
+    ProcessSubtreeUsage, RunningContainer, RunningSupervisor, CLOCK_TICKS_PER_SECOND,
+};
+use super::known::SupervisorStatus;
 use crate::cli::units;
 
 /// An uptime below this value is shown in red, because the process may be in a crash loop.
-const FRESH: u64 = 30;
+const RECENT_START_SECS: u64 = 30;
 
 /// Applies bold ECMA-48 terminal colours to text if colour is enabled.
 #[derive(Clone, Copy)]
-struct Paint(bool);
+struct TextColorizer(bool);
 
-impl Paint {
-    fn with(self, color: u8, text: &str) -> String {
+impl TextColorizer {
+    fn colorize(self, color: u8, text: &str) -> String {
         match self.0 {
             true => format!("\x1b[1;{color}m{text}\x1b[0m"),
             false => text.to_string(),
@@ -22,19 +24,19 @@ impl Paint {
     }
 
     fn red(self, text: &str) -> String {
-        self.with(31, text)
+        self.colorize(31, text)
     }
 
     fn green(self, text: &str) -> String {
-        self.with(32, text)
+        self.colorize(32, text)
     }
 
     fn blue(self, text: &str) -> String {
-        self.with(34, text)
+        self.colorize(34, text)
     }
 
     /// Formats the totals of `heads` as `[PROCESSES/THREADS] MEMORY`.
-    fn sums<'a>(self, heads: impl Iterator<Item = &'a Head>) -> String {
+    fn format_totals<'a>(self, heads: impl Iterator<Item = &'a ProcessSubtreeUsage>) -> String {
         let (mut processes, mut threads, mut bytes) = (0, 0, 0);
         for head in heads {
             processes += head.processes;
@@ -53,122 +55,141 @@ impl Paint {
 
 /// The data needed to render the containers of one supervisor.
 #[derive(Clone, Copy)]
-struct View<'a> {
-    paint: Paint,
+struct PsRenderContext<'a> {
+    colors: TextColorizer,
     /// The host's uptime in clock ticks.
     now: u64,
-    known: &'a Known,
+    status: &'a SupervisorStatus,
 }
 
 /// Renders all supervisors and their containers. `now` is the host's uptime in clock ticks.
-pub fn render(trees: &[(&Tree, &Known)], now: u64, color: bool) -> String {
-    let paint = Paint(color);
+pub fn render(trees: &[(&RunningSupervisor, &SupervisorStatus)], now: u64, color: bool) -> String {
+    let colors = TextColorizer(color);
     let mut text = String::new();
-    for (tree, known) in trees {
-        let view = View { paint, now, known };
-        let heads = tree.knots.iter().flat_map(|k| &k.heads);
+    for (tree, status) in trees {
+        let view = PsRenderContext { colors, now, status };
+        let heads = tree.knots.iter().flat_map(|k| &k.main_processes);
         let kind = if tree.pid == 0 { "no tree" } else { "tree" };
-        let _ = writeln!(text, "{} {kind} {} {}", tree.pid, tree.master, paint.sums(heads));
-        let knots = known.with_missing(tree);
+        let _ = writeln!(
+            text,
+            "{} {kind} {} {}",
+            tree.pid,
+            tree.master,
+            colors.format_totals(heads)
+        );
+        let knots = status.containers_including_missing(tree);
         let sandboxes = knots.chunk_by(|a, b| a.name.0 == b.name.0);
-        branches(&mut text, "  ", sandboxes, |text, knots, below| {
-            sandbox(text, view, knots, below)
+        write_branches(&mut text, "  ", sandboxes, |text, knots, child_indent| {
+            write_sandbox(text, view, knots, child_indent)
         });
     }
     text
 }
 
 /// Writes a tree branch symbol before each item. `show` writes the item's own line and its children.
-fn branches<'a>(
+fn write_branches<'a>(
     text: &mut String,
     indent: &str,
-    items: impl Iterator<Item = &'a [Knot]>,
-    mut show: impl FnMut(&mut String, &'a [Knot], &str),
+    items: impl Iterator<Item = &'a [RunningContainer]>,
+    mut show: impl FnMut(&mut String, &'a [RunningContainer], &str),
 ) {
     let mut items = items.peekable();
     while let Some(item) = items.next() {
         let last = items.peek().is_none();
         text.push_str(indent);
         text.push_str(if last { "└─" } else { "├─" });
-        let below = format!("{indent}{}", if last { "    " } else { "│   " });
-        show(text, item, &below);
+        let child_indent = format!("{indent}{}", if last { "    " } else { "│   " });
+        show(text, item, &child_indent);
     }
 }
 
-fn sandbox(text: &mut String, view: View<'_>, knots: &[Knot], below: &str) {
+fn write_sandbox(
+    text: &mut String,
+    view: PsRenderContext<'_>,
+    knots: &[RunningContainer],
+    child_indent: &str,
+) {
     let name = knots.first().map_or("", |k| k.name.0.as_str());
     let _ = writeln!(
         text,
         "{name} {}",
-        view.paint.sums(knots.iter().flat_map(|k| &k.heads))
+        view.colors
+            .format_totals(knots.iter().flat_map(|k| &k.main_processes))
     );
     let processes = knots.chunk_by(|a, b| a.name.1 == b.name.1);
-    branches(text, below, processes, |text, knots, below| {
-        process(text, view, knots, below)
+    write_branches(text, child_indent, processes, |text, knots, child_indent| {
+        write_process(text, view, knots, child_indent)
     });
 }
 
 /// Writes a processes file entry and its instances. A single instance with index 0 is written without a
 /// separate line for the entry.
-fn process(text: &mut String, view: View<'_>, knots: &[Knot], below: &str) {
+fn write_process(
+    text: &mut String,
+    view: PsRenderContext<'_>,
+    knots: &[RunningContainer],
+    child_indent: &str,
+) {
     if let [knot] = knots {
         if knot.name.2 == "0" {
-            return line(text, view, knot, &restarts(view, knots));
+            return write_instance(text, view, knot, &restarts_suffix(view, knots));
         }
     }
     let name = knots.first().map_or("", |k| k.name.1.as_str());
-    let sums = view.paint.sums(knots.iter().flat_map(|k| &k.heads));
-    let _ = writeln!(text, "{name} {sums}{}", restarts(view, knots));
-    branches(text, below, knots.chunks(1), |text, one, _| {
-        one.iter().for_each(|knot| line(text, view, knot, ""));
+    let sums = view
+        .colors
+        .format_totals(knots.iter().flat_map(|k| &k.main_processes));
+    let _ = writeln!(text, "{name} {sums}{}", restarts_suffix(view, knots));
+    write_branches(text, child_indent, knots.chunks(1), |text, one, _| {
+        one.iter().for_each(|knot| write_instance(text, view, knot, ""));
     });
 }
 
 /// Returns the suffix ` restarts:N`, or an empty string if the restart count is zero or unknown.
-fn restarts(view: View<'_>, knots: &[Knot]) -> String {
-    match knots.first().and_then(|knot| view.known.restarts(knot)) {
-        Some(count) if count > 0 => format!(" restarts:{}", view.paint.blue(&count.to_string())),
+fn restarts_suffix(view: PsRenderContext<'_>, knots: &[RunningContainer]) -> String {
+    match knots.first().and_then(|knot| view.status.restarts(knot)) {
+        Some(count) if count > 0 => format!(" restarts:{}", view.colors.blue(&count.to_string())),
         _ => String::new(),
     }
 }
 
-fn line(text: &mut String, view: View<'_>, knot: &Knot, end: &str) {
-    let View { paint, now, known } = view;
+fn write_instance(text: &mut String, view: PsRenderContext<'_>, knot: &RunningContainer, end: &str) {
+    let PsRenderContext { colors, now, status } = view;
     let name = knot.full_name();
-    let crash = known
+    let crash = status
         .crashes()
         .get(&name)
-        .map(|why| paint.red(&format!("<crashes: {why}>")));
+        .map(|cause| colors.red(&format!("<crashes: {cause}>")));
     let end = &crash.map_or_else(|| end.to_string(), |crash| format!(" {crash}{end}"));
     if knot.pid == 0 {
-        let why = match known.waits().get(&name) {
+        let label = match status.blocked_by().get(&name) {
             Some(other) => format!("<waiting for {other} to exit>"),
             None => "<not running>".to_string(),
         };
-        let _ = writeln!(text, "{} {name} {}{end}", paint.red("(-)"), paint.red(&why));
+        let _ = writeln!(text, "{} {name} {}{end}", colors.red("(-)"), colors.red(&label));
         return;
     }
-    let pid = || paint.red(&format!("({})", knot.pid));
-    let drift = known
-        .mark(knot)
-        .map_or_else(String::new, |mark| format!(" {}", paint.red(&mark)));
-    let _ = match knot.heads.as_slice() {
-        [] => writeln!(text, "{} {name} {}{drift}{end}", pid(), paint.red("<failing>")),
+    let pid = || colors.red(&format!("({})", knot.pid));
+    let drift = status
+        .drift_label(knot)
+        .map_or_else(String::new, |mark| format!(" {}", colors.red(&mark)));
+    let _ = match knot.main_processes.as_slice() {
+        [] => writeln!(text, "{} {name} {}{drift}{end}", pid(), colors.red("<failing>")),
         [head] => {
-            let seconds = now.saturating_sub(head.start) / TICKS;
+            let seconds = now.saturating_sub(head.start) / CLOCK_TICKS_PER_SECOND;
             let up = units::seconds(seconds);
-            let up = if seconds < FRESH {
-                paint.red(&up)
+            let up = if seconds < RECENT_START_SECS {
+                colors.red(&up)
             } else {
-                paint.blue(&up)
+                colors.blue(&up)
             };
-            let sums = paint.sums([head].into_iter());
-            let head = paint.green(&head.pid.to_string());
+            let sums = colors.format_totals([head].into_iter());
+            let head = colors.green(&head.pid.to_string());
             writeln!(text, "{head} {name} {up} {sums}{drift}{end}")
         }
         heads => {
-            let mark = paint.red(&format!("<{}>", heads.len()));
-            let sums = paint.sums(heads.iter());
+            let mark = colors.red(&format!("<{}>", heads.len()));
+            let sums = colors.format_totals(heads.iter());
             writeln!(text, "{} {name} {mark} {sums}{drift}{end}", pid())
         }
     };
@@ -176,14 +197,14 @@ fn line(text: &mut String, view: View<'_>, knot: &Knot, end: &str) {
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::running::{forest, samples};
+    use super::super::super::running::{group_by_supervisor, samples};
     use super::*;
 
     #[test]
-    fn a_tree() {
+    fn renders_tree_with_totals() {
         let snapshot = samples::snapshot();
-        let trees = forest(&snapshot);
-        let unknown = Known::default();
+        let trees = group_by_supervisor(&snapshot);
+        let unknown = SupervisorStatus::default();
         let trees = [(&trees[0], &unknown)];
         assert_eq!(
             render(&trees, snapshot.uptime, false),
@@ -205,11 +226,15 @@ mod tests {
     }
 
     #[test]
-    fn restarts_and_drift() {
+    fn renders_restarts_and_drift() {
         let snapshot = samples::snapshot();
-        let trees = forest(&snapshot);
+        let trees = group_by_supervisor(&snapshot);
         assert_eq!(
-            render(&[(&trees[0], &Known::sample())], snapshot.uptime, false),
+            render(
+                &[(&trees[0], &SupervisorStatus::sample())],
+                snapshot.uptime,
+                false
+            ),
             "10 tree /m [5/10] 5.0KiB\n\
              \x20 ├─blog [2/4] 2.0KiB\n\
              \x20 │   └─(50) blog/php.0 <2> [2/4] 2.0KiB <edited: container file, sandbox file>\n\

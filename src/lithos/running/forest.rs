@@ -3,27 +3,27 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::scan::{Process, Snapshot, KNOT, TREE};
+use super::scan::{ProcessTableSnapshot, ScannedProcess, KNOT_PROCESS_NAME, TREE_PROCESS_NAME};
 
 /// The master file that applies if the command line names none.
-const MASTER: &str = crate::lithos::config::master::DEFAULT_PATH;
+const DEFAULT_MASTER_FILE: &str = crate::lithos::config::master::DEFAULT_PATH;
 /// The process name of the tool that runs one-off commands.
-const CMD: &str = "lithos_cmd";
+const CMD_PROCESS_NAME: &str = "lithos_cmd";
 
 /// A running `lithos_tree` process and its containers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Tree {
+pub struct RunningSupervisor {
     /// The supervisor's PID, or 0 if this entry groups containers whose supervisor is not running.
     pub pid: u32,
     /// The master file path, as given on the command line.
     pub master: String,
     /// The containers, sorted by sandbox, process name and index.
-    pub knots: Vec<Knot>,
+    pub knots: Vec<RunningContainer>,
 }
 
 /// A running container, identified by its `lithos_knot` process.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Knot {
+pub struct RunningContainer {
     /// The PID of the container's `lithos_knot`.
     pub pid: u32,
     /// The sandbox, process name and index: `SANDBOX/PROCESS.N` split at the first `/` and the last `.`.
@@ -32,12 +32,12 @@ pub struct Knot {
     /// missing.
     pub instance: String,
     /// The direct children of `lithos_knot`. A healthy container has exactly one.
-    pub heads: Vec<Head>,
+    pub main_processes: Vec<ProcessSubtreeUsage>,
 }
 
 /// A direct child of `lithos_knot`, with resource usage summed over the child and all its descendants.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Head {
+pub struct ProcessSubtreeUsage {
     /// The PID of the subtree's root process.
     pub pid: u32,
     /// The start time of the subtree's root process, in clock ticks since boot.
@@ -52,10 +52,10 @@ pub struct Head {
     pub swap: u64,
     /// CPU times in clock ticks: user, system, user time of reaped children, and system time of reaped
     /// children.
-    pub times: [u64; 4],
+    pub cpu_times: [u64; 4],
 }
 
-impl Knot {
+impl RunningContainer {
     /// Returns the instance name in the form `SANDBOX/PROCESS.N`.
     pub fn full_name(&self) -> String {
         let (sandbox, process, index) = &self.name;
@@ -67,51 +67,59 @@ impl Knot {
 ///
 /// A container whose parent is not a running supervisor is assigned to the supervisor with the same master
 /// file, or else to a placeholder with PID 0. Containers of `lithos_cmd` are omitted.
-pub fn forest(snapshot: &Snapshot) -> Vec<Tree> {
+pub fn group_by_supervisor(snapshot: &ProcessTableSnapshot) -> Vec<RunningSupervisor> {
     let all = &snapshot.processes;
-    let mut trees: Vec<Tree> = all.iter().filter_map(|(pid, p)| tree(all, *pid, p)).collect();
-    let children = children(all);
-    for (pid, process) in all.iter().filter(|(_, p)| p.name == KNOT) {
+    let mut trees: Vec<RunningSupervisor> = all
+        .iter()
+        .filter_map(|(pid, p)| parse_supervisor(all, *pid, p))
+        .collect();
+    let children = children_by_parent(all);
+    for (pid, process) in all.iter().filter(|(_, p)| p.name == KNOT_PROCESS_NAME) {
         let parent = all.get(&process.parent).map_or("", |p| p.name.as_str());
         // A `lithos_knot` child of another `lithos_knot` is still starting up. Only its parent is listed.
-        if parent == CMD || parent == KNOT {
+        if parent == CMD_PROCESS_NAME || parent == KNOT_PROCESS_NAME {
             continue;
         }
-        if let Some(knot) = knot(all, &children, *pid, process) {
-            let master = after(&process.words, &["--master"]).unwrap_or(MASTER);
-            home(&mut trees, process.parent, master).knots.push(knot);
+        if let Some(knot) = parse_container(all, &children, *pid, process) {
+            let master = option_value(&process.argv, &["--master"]).unwrap_or(DEFAULT_MASTER_FILE);
+            find_or_add_supervisor(&mut trees, process.parent, master)
+                .knots
+                .push(knot);
         }
     }
-    trees.iter_mut().for_each(|tree| sort(&mut tree.knots));
+    trees.iter_mut().for_each(|tree| sort_containers(&mut tree.knots));
     trees.sort_by_key(|t| t.pid);
     trees
 }
 
 /// Sorts containers by sandbox, process name and index.
-pub fn sort(knots: &mut [Knot]) {
-    knots.sort_by(|a, b| order(a).cmp(&order(b)));
+pub fn sort_containers(knots: &mut [RunningContainer]) {
+    knots.sort_by(|a, b| sort_key(a).cmp(&sort_key(b)));
 }
 
 /// Returns a sort key that compares instance indexes as numbers.
-fn order(knot: &Knot) -> (&str, &str, Option<u64>, u32) {
+fn sort_key(knot: &RunningContainer) -> (&str, &str, Option<u64>, u32) {
     let (sandbox, process, index) = &knot.name;
     (sandbox, process, index.parse().ok(), knot.pid)
 }
 
 /// Returns the PIDs of all `lithos_knot` processes.
-pub fn knots(snapshot: &Snapshot) -> impl Iterator<Item = u32> + '_ {
+pub fn knot_pids(snapshot: &ProcessTableSnapshot) -> impl Iterator<Item = u32> + '_ {
     let all = snapshot.processes.iter();
-    all.filter(|(_, process)| process.name == KNOT)
+    all.filter(|(_, process)| process.name == KNOT_PROCESS_NAME)
         .map(|(pid, _)| *pid)
 }
 
 /// Returns the sandbox name and JSON instance description of every container, including containers started by
 /// `lithos_cmd`.
-pub fn instances(snapshot: &Snapshot) -> Vec<(String, String)> {
-    let knots = snapshot.processes.values().filter(|p| p.name == KNOT);
-    let instance = |knot: &Process| {
-        let (sandbox, _) = after(&knot.words, &["--name"])?.split_once('/')?;
-        let instance = after(&knot.words, &["--config"]).unwrap_or_default();
+pub fn instances(snapshot: &ProcessTableSnapshot) -> Vec<(String, String)> {
+    let knots = snapshot
+        .processes
+        .values()
+        .filter(|p| p.name == KNOT_PROCESS_NAME);
+    let instance = |knot: &ScannedProcess| {
+        let (sandbox, _) = option_value(&knot.argv, &["--name"])?.split_once('/')?;
+        let instance = option_value(&knot.argv, &["--config"]).unwrap_or_default();
         Some((sandbox.to_string(), instance.to_string()))
     };
     knots.filter_map(instance).collect()
@@ -120,36 +128,46 @@ pub fn instances(snapshot: &Snapshot) -> Vec<(String, String)> {
 /// Returns `process` as a supervisor if it is a long-running `lithos_tree`.
 ///
 /// A forked child that has not yet executed `lithos_knot` has the same process name and is skipped.
-fn tree(all: &BTreeMap<u32, Process>, pid: u32, process: &Process) -> Option<Tree> {
-    let forked = all.get(&process.parent).is_some_and(|p| p.name == TREE);
+fn parse_supervisor(
+    all: &BTreeMap<u32, ScannedProcess>,
+    pid: u32,
+    process: &ScannedProcess,
+) -> Option<RunningSupervisor> {
+    let forked = all
+        .get(&process.parent)
+        .is_some_and(|p| p.name == TREE_PROCESS_NAME);
     let is_one_shot = |word: &String| ["--check", "--dry-run", "--reload"].contains(&word.as_str());
-    if process.name != TREE || forked || process.words.iter().any(is_one_shot) {
+    if process.name != TREE_PROCESS_NAME || forked || process.argv.iter().any(is_one_shot) {
         return None;
     }
-    Some(Tree {
+    Some(RunningSupervisor {
         pid,
-        master: after(&process.words, &["-C", "--config"])
-            .unwrap_or(MASTER)
+        master: option_value(&process.argv, &["-C", "--config"])
+            .unwrap_or(DEFAULT_MASTER_FILE)
             .to_string(),
         knots: Vec::new(),
     })
 }
 
-fn home<'a>(trees: &'a mut Vec<Tree>, parent: u32, master: &str) -> &'a mut Tree {
-    let own = trees.iter().position(|t| t.pid == parent && t.pid != 0);
-    let at = own.or_else(|| trees.iter().position(|t| t.master == master));
-    let at = at.unwrap_or_else(|| {
-        trees.push(Tree {
+fn find_or_add_supervisor<'a>(
+    trees: &'a mut Vec<RunningSupervisor>,
+    parent: u32,
+    master: &str,
+) -> &'a mut RunningSupervisor {
+    let parent_index = trees.iter().position(|t| t.pid == parent && t.pid != 0);
+    let index = parent_index.or_else(|| trees.iter().position(|t| t.master == master));
+    let index = index.unwrap_or_else(|| {
+        trees.push(RunningSupervisor {
             pid: 0,
             master: master.to_string(),
             knots: Vec::new(),
         });
         trees.len() - 1
     });
-    &mut trees[at]
+    &mut trees[index]
 }
 
-fn children(all: &BTreeMap<u32, Process>) -> BTreeMap<u32, Vec<u32>> {
+fn children_by_parent(all: &BTreeMap<u32, ScannedProcess>) -> BTreeMap<u32, Vec<u32>> {
     let mut children: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
     for (pid, process) in all {
         children.entry(process.parent).or_default().push(*pid);
@@ -158,38 +176,42 @@ fn children(all: &BTreeMap<u32, Process>) -> BTreeMap<u32, Vec<u32>> {
 }
 
 /// Builds a container from its `lithos_knot` process. Returns `None` if `--name` is missing or malformed.
-fn knot(
-    all: &BTreeMap<u32, Process>,
+fn parse_container(
+    all: &BTreeMap<u32, ScannedProcess>,
     children: &BTreeMap<u32, Vec<u32>>,
     pid: u32,
-    process: &Process,
-) -> Option<Knot> {
-    let name = after(&process.words, &["--name"])?;
+    process: &ScannedProcess,
+) -> Option<RunningContainer> {
+    let name = option_value(&process.argv, &["--name"])?;
     let (sandbox, rest) = name.split_once('/')?;
     let (entry, index) = rest.rsplit_once('.')?;
     let heads = children.get(&pid).map(Vec::as_slice).unwrap_or_default();
     let heads = heads
         .iter()
-        .filter(|head| all.get(head).is_some_and(|p| p.name != KNOT));
-    Some(Knot {
+        .filter(|head| all.get(head).is_some_and(|p| p.name != KNOT_PROCESS_NAME));
+    Some(RunningContainer {
         pid,
         name: (sandbox.to_string(), entry.to_string(), index.to_string()),
-        instance: after(&process.words, &["--config"])
+        instance: option_value(&process.argv, &["--config"])
             .unwrap_or_default()
             .to_string(),
-        heads: heads.map(|head| sums(all, children, *head)).collect(),
+        main_processes: heads.map(|head| subtree_usage(all, children, *head)).collect(),
     })
 }
 
-fn sums(all: &BTreeMap<u32, Process>, children: &BTreeMap<u32, Vec<u32>>, head: u32) -> Head {
-    let mut sum = Head {
+fn subtree_usage(
+    all: &BTreeMap<u32, ScannedProcess>,
+    children: &BTreeMap<u32, Vec<u32>>,
+    head: u32,
+) -> ProcessSubtreeUsage {
+    let mut sum = ProcessSubtreeUsage {
         pid: head,
         start: all.get(&head).map_or(0, |p| p.start),
-        ..Head::default()
+        ..ProcessSubtreeUsage::default()
     };
     let mut seen = BTreeSet::new();
-    let mut waiting = vec![head];
-    while let Some(pid) = waiting.pop() {
+    let mut pending = vec![head];
+    while let Some(pid) = pending.pop() {
         let Some(process) = all.get(&pid).filter(|_| seen.insert(pid)) else {
             continue;
         };
@@ -197,18 +219,18 @@ fn sums(all: &BTreeMap<u32, Process>, children: &BTreeMap<u32, Vec<u32>>, head: 
         sum.threads += process.threads;
         sum.rss += process.rss;
         sum.swap += process.swap;
-        sum.times
+        sum.cpu_times
             .iter_mut()
-            .zip(process.times)
+            .zip(process.cpu_times)
             .for_each(|(to, n)| *to += n);
-        waiting.extend(children.get(&pid).into_iter().flatten());
+        pending.extend(children.get(&pid).into_iter().flatten());
     }
     sum
 }
 
 /// Returns the value of a command-line option, given either as the next argument or attached to the option
 /// name.
-fn after<'a>(words: &'a [String], names: &[&str]) -> Option<&'a str> {
+fn option_value<'a>(words: &'a [String], names: &[&str]) -> Option<&'a str> {
     let mut rest = words.iter().skip(1);
     while let Some(word) = rest.next() {
         if word == "--" {
@@ -239,33 +261,33 @@ pub(crate) mod samples {
     use super::*;
 
     /// Builds a test process. The command line `line` is split at spaces.
-    pub fn process(parent: u32, name: &str, line: &str) -> Process {
-        Process {
+    pub fn process(parent: u32, name: &str, line: &str) -> ScannedProcess {
+        ScannedProcess {
             parent,
             name: name.to_string(),
             threads: 2,
             start: 1000,
-            times: [10, 5, 1, 1],
+            cpu_times: [10, 5, 1, 1],
             rss: 1024,
             swap: 1,
-            words: line.split(' ').map(String::from).collect(),
+            argv: line.split(' ').map(String::from).collect(),
         }
     }
 
     /// Builds a snapshot of one supervisor with two sandboxes. It includes healthy containers, a container
     /// without a process, and a container with two top-level processes.
-    pub fn snapshot() -> Snapshot {
+    pub fn snapshot() -> ProcessTableSnapshot {
         let knot = |name: &str| {
             process(
                 10,
-                KNOT,
+                KNOT_PROCESS_NAME,
                 &format!("/usr/bin/lithos_knot --name {name} --master /m --config {{}}"),
             )
         };
         let mut processes = BTreeMap::from([
             (1, process(0, "init", "init")),
-            (10, process(1, TREE, "/usr/bin/lithos_tree -C /m")),
-            (11, process(10, TREE, "/usr/bin/lithos_tree -C /m")),
+            (10, process(1, TREE_PROCESS_NAME, "/usr/bin/lithos_tree -C /m")),
+            (11, process(10, TREE_PROCESS_NAME, "/usr/bin/lithos_tree -C /m")),
             (20, knot("shop/web.0")),
             (21, process(20, "web", "")),
             (22, process(21, "worker", "")),
@@ -275,18 +297,18 @@ pub(crate) mod samples {
             (50, knot("blog/php.0")),
             (51, process(50, "php", "")),
             (52, process(50, "php", "")),
-            (60, process(1, CMD, "lithos_cmd shop x")),
+            (60, process(1, CMD_PROCESS_NAME, "lithos_cmd shop x")),
         ]);
         processes.insert(
             61,
-            Process {
+            ScannedProcess {
                 parent: 60,
                 ..knot("shop/cmd.x.60")
             },
         );
-        Snapshot {
+        ProcessTableSnapshot {
             processes,
-            boot: 1_000_000,
+            boot_time: 1_000_000,
             uptime: 1000 + 65 * 100,
         }
     }
@@ -297,20 +319,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn knots_are_with_their_trees_in_order() {
-        let trees = forest(&samples::snapshot());
+    fn groups_and_sorts_containers_by_supervisor() {
+        let trees = group_by_supervisor(&samples::snapshot());
         assert_eq!(trees.len(), 1);
         assert_eq!((trees[0].pid, trees[0].master.as_str()), (10, "/m"));
-        let names: Vec<String> = trees[0].knots.iter().map(Knot::full_name).collect();
+        let names: Vec<String> = trees[0].knots.iter().map(RunningContainer::full_name).collect();
         assert_eq!(names, ["blog/php.0", "shop/web.0", "shop/web.2", "shop/web.10"]);
-        let heads: Vec<usize> = trees[0].knots.iter().map(|k| k.heads.len()).collect();
+        let heads: Vec<usize> = trees[0].knots.iter().map(|k| k.main_processes.len()).collect();
         assert_eq!(heads, [2, 1, 0, 1]);
-        let head = trees[0].knots[1].heads[0];
+        let head = trees[0].knots[1].main_processes[0];
         assert_eq!(
             (head.pid, head.processes, head.threads, head.rss, head.swap),
             (21, 2, 4, 2048, 2)
         );
-        assert_eq!(head.times, [20, 10, 2, 2]);
+        assert_eq!(head.cpu_times, [20, 10, 2, 2]);
         assert_eq!(trees[0].knots[1].instance, "{}");
         let running = instances(&samples::snapshot());
         assert_eq!(running.len(), 5, "the command too");
@@ -318,25 +340,25 @@ mod tests {
     }
 
     #[test]
-    fn knots_that_outlived_their_tree_belong_to_its_successor_or_to_none() {
+    fn orphaned_containers_go_to_new_supervisor_or_pid_zero() {
         let mut snapshot = samples::snapshot();
         for pid in [20, 30] {
             snapshot.processes.get_mut(&pid).unwrap().parent = 1;
         }
-        assert_eq!(forest(&snapshot)[0].knots.len(), 4);
+        assert_eq!(group_by_supervisor(&snapshot)[0].knots.len(), 4);
         snapshot.processes.remove(&10);
         snapshot.processes.remove(&11);
-        let trees = forest(&snapshot);
+        let trees = group_by_supervisor(&snapshot);
         assert_eq!((trees.len(), trees[0].pid, trees[0].knots.len()), (1, 0, 4));
     }
 
     #[test]
-    fn options_of_a_command_line() {
+    fn parses_option_values_from_command_line() {
         let words: Vec<String> = ["x", "--log-stderr", "--name=a", "-C/m", "--", "--config", "no"]
             .map(String::from)
             .into();
-        assert_eq!(after(&words, &["--name"]), Some("a"));
-        assert_eq!(after(&words, &["-C", "--config"]), Some("/m"));
-        assert_eq!(after(&words, &["--config"]), None);
+        assert_eq!(option_value(&words, &["--name"]), Some("a"));
+        assert_eq!(option_value(&words, &["-C", "--config"]), Some("/m"));
+        assert_eq!(option_value(&words, &["--config"]), None);
     }
 }

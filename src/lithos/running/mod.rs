@@ -9,9 +9,12 @@ mod scan;
 
 #[cfg(test)]
 pub(crate) use forest::samples;
-pub use forest::{forest, instances, knots, sort, Head, Knot, Tree};
-pub use scan::{scan, Snapshot, KNOT, TREE};
+pub use forest::{
+    group_by_supervisor, instances, knot_pids, sort_containers, ProcessSubtreeUsage, RunningContainer,
+    RunningSupervisor,
+};
+pub use scan::{scan, ProcessTableSnapshot, KNOT_PROCESS_NAME, TREE_PROCESS_NAME};
 
 /// The number of `/proc/PID/stat` clock ticks per second. `USER_HZ` is 100 on all supported architectures
 /// (see time(7)).
-pub const TICKS: u64 = 100;
+pub const CLOCK_TICKS_PER_SECOND: u64 = 100;

@@ -8,72 +8,72 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use crate::cli::output::complain;
+use crate::cli::output::print_stderr;
 use crate::daemon::program;
-use crate::lithos::config::{ProcessKind, Processes};
+use crate::lithos::config::{ProcessKind, ProcessesConfig};
 use crate::lithos::instance;
-use crate::lithos::running::KNOT;
+use crate::lithos::running::KNOT_PROCESS_NAME;
 use crate::lithos::tree::configuration::last_good;
-use crate::lithos::tree::containers::records::Records;
-use crate::lithos::tree::lifecycle::{Entry, Found};
-use crate::lithos::tree::takeover::adoption::{find, Findings};
-use crate::metrics::values::Value;
+use crate::lithos::tree::containers::records::ContainerRecordStore;
+use crate::lithos::tree::lifecycle::{DesiredProcessEntry, DiscoveredContainer};
+use crate::lithos::tree::takeover::adoption::{scan_containers, ContainerScanResult};
+use crate::metrics::values::MetricValue;
 use crate::metrics::{self, reader};
 use crate::sys::monotonic;
 use crate::sys::poll::wait;
 
 /// The exit code if the file was replaced but the containers did not reach the configured state.
-const NOT_THERE: i32 = 4;
+const EXIT_NOT_READY: i32 = 4;
 /// The interval between progress checks. A process exit triggers an earlier check.
-const PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Waits until the running containers of a sandbox match a new processes file.
 #[derive(Debug)]
-pub struct Arrival {
+pub struct SwitchWaiter {
     /// The sandbox name.
     pub sandbox: String,
     /// The JSON description of each configured daemon instance, keyed by `SANDBOX/PROCESS.N`.
-    wanted: BTreeMap<String, String>,
+    desired: BTreeMap<String, String>,
     runtime: PathBuf,
     master: PathBuf,
-    patience: Duration,
+    timeout: Duration,
 }
 
 /// The progress of a sandbox's containers towards the new processes file.
 #[derive(Debug, PartialEq, Eq)]
-enum Progress {
+enum SwitchProgress {
     /// All containers match the processes file.
     Done,
     /// The switch is still in progress. Each message describes one unmet condition.
-    Missing(Vec<String>),
+    Pending(Vec<String>),
     /// The switch cannot succeed, for the given reason.
-    Over(String),
+    Failed(String),
 }
 
-impl Arrival {
+impl SwitchWaiter {
     /// Creates a waiter for the daemons in `processes`. `master` is the path of the master file.
-    pub fn of(
+    pub fn new(
         sandbox: &str,
-        processes: &Processes,
+        processes: &ProcessesConfig,
         runtime: &Path,
         master: &Path,
-        patience: Duration,
-    ) -> Arrival {
+        timeout: Duration,
+    ) -> SwitchWaiter {
         let daemons = processes
             .iter()
             .filter(|(_, entry)| entry.kind == ProcessKind::Daemon);
-        let wanted = daemons.flat_map(|(process, entry)| {
+        let desired = daemons.flat_map(|(process, entry)| {
             (0..entry.instances).map(move |index| {
-                let json = instance::Instance::of(entry, index).to_json();
+                let json = instance::InstanceConfig::from_entry(entry, index).to_json();
                 (format!("{sandbox}/{process}.{index}"), json)
             })
         });
-        Arrival {
+        SwitchWaiter {
             sandbox: sandbox.to_string(),
-            wanted: wanted.collect(),
+            desired: desired.collect(),
             runtime: runtime.to_path_buf(),
             master: std::path::absolute(master).unwrap_or_else(|_| master.to_path_buf()),
-            patience,
+            timeout,
         }
     }
 
@@ -82,40 +82,48 @@ impl Arrival {
     ///
     /// `since` is the monotonic time in milliseconds at which `lithos_tree` started reading the file.
     pub fn wait(&self, tree: &OwnedFd, since: u64) -> i32 {
-        let end = Instant::now().checked_add(self.patience);
+        let deadline = Instant::now().checked_add(self.timeout);
         loop {
-            let findings = self.find();
-            let known = match last_good::read(&self.runtime) {
-                Ok(known) if self.is_in_force(&known) => known,
-                Ok(_) => return not_there("the supervisor has since loaded a different configuration"),
+            let findings = self.find_containers();
+            let active_config = match last_good::read(&self.runtime) {
+                Ok(active_config) if self.is_active(&active_config) => active_config,
+                Ok(_) => {
+                    return report_not_ready("the supervisor has since loaded a different configuration")
+                }
                 Err(e) => {
-                    return not_there(&format!(
+                    return report_not_ready(&format!(
                         "the supervisor's active configuration cannot be read: {e}; check the \
                          containers with lithos ps"
                     ))
                 }
             };
-            let missing = match self.progress(&findings, &known, since) {
-                Progress::Done => return 0,
-                Progress::Over(why) => return not_there(&why),
-                Progress::Missing(missing) => missing,
+            let missing = match self.progress(&findings, &active_config, since) {
+                SwitchProgress::Done => return 0,
+                SwitchProgress::Failed(reason) => return report_not_ready(&reason),
+                SwitchProgress::Pending(missing) => missing,
             };
-            if end.is_some_and(|end| Instant::now() >= end) {
-                let (patience, missing) = (self.patience, missing.join(", "));
-                return not_there(&format!("the wait timed out after {patience:?}: {missing}"));
+            if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+                let (timeout, missing) = (self.timeout, missing.join(", "));
+                return report_not_ready(&format!("the wait timed out after {timeout:?}: {missing}"));
             }
-            let leaving = findings.adopted.iter().filter(|one| self.leaves(&one.found));
-            let ends: Vec<_> = std::iter::once(tree.as_fd())
-                .chain(leaving.map(|one| one.pidfd.as_fd()))
+            let outdated = findings
+                .adopted
+                .iter()
+                .filter(|container| self.should_exit(&container.container));
+            let pidfds: Vec<_> = std::iter::once(tree.as_fd())
+                .chain(outdated.map(|container| container.pidfd.as_fd()))
                 .collect();
-            let soon = Instant::now() + PAUSE;
-            match wait(&ends, Some(end.map_or(soon, |end| soon.min(end)))) {
+            let next_poll = Instant::now() + POLL_INTERVAL;
+            match wait(
+                &pidfds,
+                Some(deadline.map_or(next_poll, |deadline| next_poll.min(deadline))),
+            ) {
                 Ok(ended) if ended.first() == Some(&true) => {
-                    return not_there(&format!("the supervisor exited while {}", missing.join(", ")))
+                    return report_not_ready(&format!("the supervisor exited while {}", missing.join(", ")))
                 }
                 Ok(_) => {}
                 Err(e) => {
-                    return not_there(&format!(
+                    return report_not_ready(&format!(
                         "the state of the containers cannot be determined: {e}; check them with lithos \
                          ps"
                     ))
@@ -126,61 +134,81 @@ impl Arrival {
 
     /// Returns the exit code when `lithos_tree` is not running. The wait succeeds only if the sandbox has no
     /// configured daemons and no running containers.
-    pub fn without_tree(&self) -> i32 {
-        match self.progress(&self.find(), &BTreeMap::new(), 0) {
-            Progress::Done if self.wanted.is_empty() => 0,
-            Progress::Missing(missing) => not_there(&format!(
+    pub fn exit_code_without_supervisor(&self) -> i32 {
+        match self.progress(&self.find_containers(), &BTreeMap::new(), 0) {
+            SwitchProgress::Done if self.desired.is_empty() => 0,
+            SwitchProgress::Pending(missing) => report_not_ready(&format!(
                 "the supervisor is not running, and {}",
                 missing.join(", ")
             )),
-            _ => not_there("the supervisor is not running"),
+            _ => report_not_ready("the supervisor is not running"),
         }
     }
 
-    fn find(&self) -> Findings {
-        let knot = program::sibling(KNOT).unwrap_or_default();
-        find(&Records::new(&self.runtime), &self.master, &knot, None)
+    fn find_containers(&self) -> ContainerScanResult {
+        let knot = program::sibling(KNOT_PROCESS_NAME).unwrap_or_default();
+        scan_containers(
+            &ContainerRecordStore::new(&self.runtime),
+            &self.master,
+            &knot,
+            None,
+        )
     }
 
     /// Returns whether the supervisor's active configuration is still this processes file, which a later
     /// switch may have replaced.
-    fn is_in_force(&self, known: &BTreeMap<String, Entry>) -> bool {
-        let instances = known.values().flat_map(|entry| &entry.instances);
-        let own = instances.filter(|instance| self.is_own(&instance.name));
-        let own: BTreeMap<&str, &str> = own.map(|one| (one.name.as_str(), one.json.as_str())).collect();
-        let wanted = self.wanted.iter();
-        own == wanted
-            .map(|(name, json)| (name.as_str(), json.as_str()))
-            .collect()
+    fn is_active(&self, active_config: &BTreeMap<String, DesiredProcessEntry>) -> bool {
+        let instances = active_config.values().flat_map(|entry| &entry.instances);
+        let sandbox_instances = instances.filter(|instance| self.is_in_sandbox(&instance.name));
+        let sandbox_instances: BTreeMap<&str, &str> = sandbox_instances
+            .map(|container| (container.name.as_str(), container.json.as_str()))
+            .collect();
+        let desired = self.desired.iter();
+        sandbox_instances
+            == desired
+                .map(|(name, json)| (name.as_str(), json.as_str()))
+                .collect()
     }
 
-    fn progress(&self, findings: &Findings, known: &BTreeMap<String, Entry>, since: u64) -> Progress {
-        if let Some(why) = &findings.hidden {
-            return Progress::Over(format!("the running containers cannot be listed: {why}"));
+    fn progress(
+        &self,
+        findings: &ContainerScanResult,
+        active_config: &BTreeMap<String, DesiredProcessEntry>,
+        since: u64,
+    ) -> SwitchProgress {
+        if let Some(reason) = &findings.incomplete_reason {
+            return SwitchProgress::Failed(format!("the running containers cannot be listed: {reason}"));
         }
-        let found: Vec<&Found> = findings.adopted.iter().map(|one| &one.found).collect();
-        let mut missing = match self.judge(
+        let found: Vec<&DiscoveredContainer> = findings
+            .adopted
+            .iter()
+            .map(|container| &container.container)
+            .collect();
+        let mut missing = match self.evaluate(
             &found,
-            known,
+            active_config,
             &self.completed_workers(),
             since,
             monotonic::millis(),
         ) {
-            Progress::Missing(missing) => missing,
-            Progress::Done => Vec::new(),
-            over @ Progress::Over(_) => return over,
+            SwitchProgress::Pending(missing) => missing,
+            SwitchProgress::Done => Vec::new(),
+            failed @ SwitchProgress::Failed(_) => return failed,
         };
-        let made = findings.made.iter().filter(|(name, json)| {
+        let in_setup = findings.in_setup.iter().filter(|(name, json)| {
             // Early in the setup, a container's name is briefly unknown.
-            name.is_empty() || self.is_own(name) && self.wanted.get(name) != Some(json)
+            name.is_empty() || self.is_in_sandbox(name) && self.desired.get(name) != Some(json)
         });
-        missing.extend(made.map(|(name, _)| format!("{name} is still being set up")));
-        let strays = findings.strays.iter().filter(|(_, name)| self.is_own(name));
+        missing.extend(in_setup.map(|(name, _)| format!("{name} is still being set up")));
+        let strays = findings
+            .strays
+            .iter()
+            .filter(|(_, name)| self.is_in_sandbox(name));
         missing
             .extend(strays.map(|(pid, name)| format!("{name} (pid {pid}) is running without a supervisor")));
         match missing.is_empty() {
-            true => Progress::Done,
-            false => Progress::Missing(missing),
+            true => SwitchProgress::Done,
+            false => SwitchProgress::Pending(missing),
         }
     }
 
@@ -188,8 +216,10 @@ impl Arrival {
     /// observed running.
     fn completed_workers(&self) -> BTreeSet<String> {
         let published = reader::read(&self.runtime.join("metrics")).unwrap_or_default();
-        let completed = |(description, value): (String, Value)| {
-            let Value::State(_, text) = value else { return None };
+        let completed = |(description, value): (String, MetricValue)| {
+            let MetricValue::State(_, text) = value else {
+                return None;
+            };
             metrics::instance::parse(&text).filter(|state| state.has_completed_run())?;
             let mut description: BTreeMap<String, String> = serde_json::from_str(&description).ok()?;
             description.remove("state")
@@ -197,71 +227,75 @@ impl Arrival {
         published.into_iter().filter_map(completed).collect()
     }
 
-    fn is_own(&self, name: &str) -> bool {
+    fn is_in_sandbox(&self, name: &str) -> bool {
         name.split_once('/')
             .is_some_and(|(sandbox, _)| sandbox == self.sandbox)
     }
 
-    fn leaves(&self, found: &Found) -> bool {
-        self.is_own(&found.name) && self.wanted.get(&found.name) != Some(&found.json)
+    fn should_exit(&self, found: &DiscoveredContainer) -> bool {
+        self.is_in_sandbox(&found.name) && self.desired.get(&found.name) != Some(&found.json)
     }
 
     /// Compares the running containers with the desired instances and the supervisor's active configuration.
-    fn judge(
+    fn evaluate(
         &self,
-        found: &[&Found],
-        known: &BTreeMap<String, Entry>,
+        found: &[&DiscoveredContainer],
+        active_config: &BTreeMap<String, DesiredProcessEntry>,
         completed: &BTreeSet<String>,
         since: u64,
         now: u64,
-    ) -> Progress {
+    ) -> SwitchProgress {
         let mut missing = Vec::new();
-        for one in found.iter().filter(|one| self.is_own(&one.name)) {
-            let name = &one.name;
+        for container in found
+            .iter()
+            .filter(|container| self.is_in_sandbox(&container.name))
+        {
+            let name = &container.name;
             let entry = name.rsplit_once('.').and_then(|(key, index)| {
-                let entry = known.get(key)?;
+                let entry = active_config.get(key)?;
                 entry.instance(index.parse().ok()?)
             });
-            let is_new = one.started.is_none_or(|started| started >= since);
+            let is_new = container.started.is_none_or(|started| started >= since);
             // A container started after the reload already uses the image that the image name currently
             // resolves to.
-            let is_other = !is_new && entry.is_some_and(|entry| !entry.is(&one.json, one.image));
-            if self.leaves(one) || is_other {
+            let is_outdated =
+                !is_new && entry.is_some_and(|entry| !entry.matches(&container.json, container.image));
+            if self.should_exit(container) || is_outdated {
                 missing.push(format!("{name} has not exited"));
                 continue;
             }
             if !is_new || completed.contains(name) {
                 continue;
             }
-            let lived = now.saturating_sub(one.started.unwrap_or(now));
-            match one.ready {
+            let uptime = now.saturating_sub(container.started.unwrap_or(now));
+            match container.ready {
                 Some(false) => {
-                    return Progress::Over(format!(
+                    return SwitchProgress::Failed(format!(
                         "{name} did not become ready within its readiness timeout"
                     ))
                 }
-                Some(true) if lived >= entry.map_or(0, |entry| entry.probation(one.ends)) => {}
+                Some(true) if uptime >= entry.map_or(0, |entry| entry.probation(container.rapid_exits)) => {}
                 _ => missing.push(format!("{name} is not ready")),
             }
         }
-        let runs = |name: &String| found.iter().any(|one| one.name == *name);
+        let is_running = |name: &String| found.iter().any(|container| container.name == *name);
         let absent = self
-            .wanted
+            .desired
             .keys()
-            .filter(|name| !runs(name) && !completed.contains(*name));
+            .filter(|name| !is_running(name) && !completed.contains(*name));
         missing.extend(absent.map(|name| format!("{name} is not running")));
         match missing.is_empty() {
-            true => Progress::Done,
-            false => Progress::Missing(missing),
+            true => SwitchProgress::Done,
+            false => SwitchProgress::Pending(missing),
         }
     }
 }
 
-fn not_there(why: &str) -> i32 {
-    complain(&format!(
-        "lithos_switch: the processes file was replaced, but {why}\n"
+fn report_not_ready(reason: &str) -> i32 {
+    print_stderr(&format!(
+        "lithos_switch: the processes file was replaced, but {reason}\n"
     ));
-    NOT_THERE
+    EXIT_NOT_READY
 }
 
 #[cfg(test)]
@@ -271,55 +305,57 @@ mod tests {
 
     const SINCE: u64 = 10_000;
 
-    fn arrival(text: &str) -> Arrival {
-        let processes: Processes = parse("p", text.as_bytes()).unwrap();
-        Arrival::of("app", &processes, Path::new("/"), Path::new("/m"), PAUSE)
+    fn waiter(text: &str) -> SwitchWaiter {
+        let processes: ProcessesConfig = parse("p", text.as_bytes()).unwrap();
+        SwitchWaiter::new("app", &processes, Path::new("/"), Path::new("/m"), POLL_INTERVAL)
     }
 
-    fn found(name: &str, image: &str, started: u64, ready: Option<bool>) -> Found {
-        let json = arrival(&format!("x: {{image: {image}, config: /c}}")).wanted["app/x.0"].clone();
-        Found {
+    fn found(name: &str, image: &str, started: u64, ready: Option<bool>) -> DiscoveredContainer {
+        let json = waiter(&format!("x: {{image: {image}, config: /c}}")).desired["app/x.0"].clone();
+        DiscoveredContainer {
             name: name.into(),
             pid: 5,
             json,
             image: None,
             started: Some(started),
-            ends: 0,
+            rapid_exits: 0,
             ready,
             claims: None,
         }
     }
 
     #[test]
-    fn done_is_when_the_old_have_ended_and_the_new_are_ready() {
-        let arrival = arrival("web: {image: new, config: /c}\njob: {image: new, config: /c, kind: Command}");
-        let judge = |found: &[Found]| {
-            let found: Vec<&Found> = found.iter().collect();
-            arrival.judge(&found, &BTreeMap::new(), &BTreeSet::new(), SINCE, 20_000)
+    fn completes_when_old_containers_exit_and_new_ones_are_ready() {
+        let waiter_for_app =
+            waiter("web: {image: new, config: /c}\njob: {image: new, config: /c, kind: Command}");
+        let evaluate = |found: &[DiscoveredContainer]| {
+            let found: Vec<&DiscoveredContainer> = found.iter().collect();
+            waiter_for_app.evaluate(&found, &BTreeMap::new(), &BTreeSet::new(), SINCE, 20_000)
         };
-        let missing = |what: &[&str]| Progress::Missing(what.iter().map(ToString::to_string).collect());
+        let missing =
+            |messages: &[&str]| SwitchProgress::Pending(messages.iter().map(ToString::to_string).collect());
         let ready = found("app/web.0", "new", SINCE, Some(true));
-        assert_eq!(judge(&[]), missing(&["app/web.0 is not running"]));
+        assert_eq!(evaluate(&[]), missing(&["app/web.0 is not running"]));
         let old = found("app/web.0", "old", 1, Some(true));
-        assert_eq!(judge(&[old]), missing(&["app/web.0 has not exited"]));
+        assert_eq!(evaluate(&[old]), missing(&["app/web.0 has not exited"]));
         let starting = found("app/web.0", "new", SINCE, None);
-        assert_eq!(judge(&[starting]), missing(&["app/web.0 is not ready"]));
-        assert_eq!(judge(std::slice::from_ref(&ready)), Progress::Done);
+        assert_eq!(evaluate(&[starting]), missing(&["app/web.0 is not ready"]));
+        assert_eq!(evaluate(std::slice::from_ref(&ready)), SwitchProgress::Done);
         let gone = found("app/gone.0", "new", 1, Some(true));
         assert_eq!(
-            judge(&[ready.clone(), gone]),
+            evaluate(&[ready.clone(), gone]),
             missing(&["app/gone.0 has not exited"])
         );
         let spare = found("app/web.1", "new", SINCE, Some(true));
         assert_eq!(
-            judge(&[ready.clone(), spare]),
+            evaluate(&[ready.clone(), spare]),
             missing(&["app/web.1 has not exited"])
         );
         let other = found("app.eu/gone.0", "new", 1, None);
-        assert_eq!(judge(&[ready, other]), Progress::Done);
+        assert_eq!(evaluate(&[ready, other]), SwitchProgress::Done);
         let never = found("app/web.0", "new", SINCE, Some(false));
-        assert!(matches!(judge(&[never]), Progress::Over(_)));
+        assert!(matches!(evaluate(&[never]), SwitchProgress::Failed(_)));
         let stays = found("app/web.0", "new", 1, Some(false));
-        assert_eq!(judge(&[stays]), Progress::Done, "it ran before");
+        assert_eq!(evaluate(&[stays]), SwitchProgress::Done, "it ran before");
     }
 }

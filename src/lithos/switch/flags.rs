@@ -1,12 +1,14 @@
 //! Command-line options and manual page of `lithos_switch`.
 
-use crate::cli::{Arity, Flag, Manual, Offer, Positional, Tool};
+use crate::cli::{
+    CliDefinition, CliOption, CompletionSource, ManPageContent, PositionalArg, PositionalArity,
+};
 use crate::lithos::config::master::DEFAULT_PATH;
 use crate::lithos::options;
 
 /// A command-line option of `lithos_switch`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Opt {
+pub enum SwitchOption {
     /// `--master`
     Master,
     /// `--wait`
@@ -18,33 +20,33 @@ pub enum Opt {
 }
 
 /// The command-line definition and manual page of `lithos_switch`.
-pub const TOOL: Tool<Opt> = Tool {
+pub const TOOL: CliDefinition<SwitchOption> = CliDefinition {
     flags: &[
-        options::master(Opt::Master),
-        Flag::new(
-            Opt::Wait,
+        options::master(SwitchOption::Master),
+        CliOption::new(
+            SwitchOption::Wait,
             &["--wait"],
             "Wait until the replaced and removed containers have exited and the new ones are ready",
         ),
-        Flag::new(
-            Opt::Timeout,
+        CliOption::new(
+            SwitchOption::Timeout,
             &["--timeout"],
             "Timeout for --wait, in seconds (default: 600)",
         )
         .takes("SECONDS"),
-        options::verbose(Opt::Verbose, "Print each step"),
+        options::verbose(SwitchOption::Verbose, "Print each step"),
     ],
     positionals: &[
         options::sandbox("Sandbox whose processes file is replaced"),
-        Positional {
+        PositionalArg {
             name: "new_config",
-            arity: Arity::Required,
+            arity: PositionalArity::Required,
             help: "The new processes file; it is copied, not moved",
-            offer: Offer::Files,
+            completion: CompletionSource::Files,
         },
     ],
-    values: options::VALUES,
-    manual: Manual {
+    value_completions: options::VALUE_COMPLETIONS,
+    manual: ManPageContent {
         section: 8,
         description: &[
             "Validates the new processes file with lithos check, replaces the old one atomically, and reloads \
@@ -80,5 +82,5 @@ pub const TOOL: Tool<Opt> = Tool {
         ],
         see_also: &["lithos_check(8)", "lithos_tree(8)"],
     },
-    ..Tool::new("lithos_switch", "replaces the processes file of a sandbox")
+    ..CliDefinition::new("lithos_switch", "replaces the processes file of a sandbox")
 };

@@ -14,92 +14,94 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use self::arrival::Arrival;
-use self::flags::{Opt, TOOL};
+use self::arrival::SwitchWaiter;
+use self::flags::{SwitchOption, TOOL};
 use super::config::master::DEFAULT_PATH;
-use super::config::{self, Master, Processes, Sandbox};
-use super::instance::origin::Origin;
-use super::once::OnceFiles;
-use super::running::TREE;
+use super::config::{self, MasterConfig, ProcessesConfig, SandboxConfig};
+use super::instance::origin::ContainerConfigFingerprints;
+use super::once::SingletonStateFiles;
+use super::running::TREE_PROCESS_NAME;
 use super::tree;
-use super::tree::configuration::report::{self, Report};
-use crate::cli::output::complain;
-use crate::cli::Parsed;
+use super::tree::configuration::report::{self, ReloadReport};
+use crate::cli::output::print_stderr;
+use crate::cli::ParsedArgs;
 use crate::daemon::{program, ONCE_VARIABLE};
-use crate::sys::fs::{lock, replace, Lock};
+use crate::sys::fs::{lock, replace, FileLock};
 use crate::sys::monotonic;
 use crate::sys::pidfd;
 use crate::sys::proc::running_name;
 
 /// The maximum size of a processes file. The configuration loader rejects larger files.
-const LARGEST: u64 = 1 << 20;
+const MAX_PROCESSES_FILE_BYTES: u64 = 1 << 20;
 /// The time allowed for `lithos_tree` to read its configuration after the reload signal.
-const PATIENCE: Duration = Duration::from_secs(10);
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum time to wait for another `lithos_switch` to release the sandbox's lock.
-const QUEUE: Duration = Duration::from_secs(60);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
 /// The default of `--timeout`, which limits how long `--wait` waits for the containers.
-const ARRIVAL: u64 = 600;
+const DEFAULT_WAIT_TIMEOUT_SECS: u64 = 600;
 /// The exit code if the file was replaced but `lithos_tree` did not apply it.
-const NOT_TAKEN: i32 = 3;
+const EXIT_NOT_APPLIED: i32 = 3;
 
 /// Runs `lithos_switch` and returns its exit code.
 pub fn main() -> i32 {
     TOOL.run(|parsed| run(&parsed))
 }
 
-fn run(parsed: &Parsed<Opt>) -> Result<i32, String> {
+fn run(parsed: &ParsedArgs<SwitchOption>) -> Result<i32, String> {
     let [name, new] = parsed.positionals.as_slice() else {
         return Err("a sandbox name and a processes file are required".into());
     };
-    let patience = match parsed.last(Opt::Timeout).map(str::parse) {
-        Some(Err(_)) => return Ok(TOOL.wrong("--timeout must be a number of seconds")),
-        Some(Ok(_)) if !parsed.has(Opt::Wait) => return Ok(TOOL.wrong("--timeout requires --wait")),
+    let timeout = match parsed.last(SwitchOption::Timeout).map(str::parse) {
+        Some(Err(_)) => return Ok(TOOL.usage_error("--timeout must be a number of seconds")),
+        Some(Ok(_)) if !parsed.has(SwitchOption::Wait) => {
+            return Ok(TOOL.usage_error("--timeout requires --wait"))
+        }
         Some(Ok(seconds)) => Duration::from_secs(seconds),
-        None => Duration::from_secs(ARRIVAL),
+        None => Duration::from_secs(DEFAULT_WAIT_TIMEOUT_SECS),
     };
-    let master_path = PathBuf::from(parsed.last(Opt::Master).unwrap_or(DEFAULT_PATH));
+    let master_path = PathBuf::from(parsed.last(SwitchOption::Master).unwrap_or(DEFAULT_PATH));
     let new = Path::new(new);
     // Read the file only once, so that the validated bytes are installed even if the file changes meanwhile.
-    let (bytes, mode) = content(new)?;
-    let master: Master = config::read(&master_path).map_err(|problems| problems.to_string())?;
+    let (bytes, mode) = read_content_and_mode(new)?;
+    let master: MasterConfig = config::read(&master_path).map_err(|problems| problems.to_string())?;
     let (target, processes) = if removal::is_requested(name, &master, &master_path, &bytes) {
         (
             removal::clear_processes(name, &master, &master_path)?,
-            Processes::new(),
+            ProcessesConfig::new(),
         )
     } else {
-        let target = sandbox(name, &master, &master_path)?.processes_file(name, &master, &master_path);
-        let processes = replace_checked(name, &master_path, &target, &bytes, mode)?;
+        let target = load_sandbox(name, &master, &master_path)?.processes_file(name, &master, &master_path);
+        let processes = validate_and_replace(name, &master_path, &target, &bytes, mode)?;
         (target, processes)
     };
     let once = std::env::var(ONCE_VARIABLE).ok();
-    let once_files = OnceFiles::new(name, &target, &master.runtime_dir);
+    let once_files = SingletonStateFiles::new(name, &target, &master.runtime_dir);
     if let Err(error) = once_files.record_switch(once.as_deref(), &processes) {
-        return Ok(not_taken(&format!(
+        return Ok(report_not_applied(&format!(
             "the supervisor was not reloaded: {error}; fix this and run lithos switch again"
         )));
     }
-    let arrival = Arrival::of(name, &processes, &master.runtime_dir, &master_path, patience);
-    let arrival = parsed.has(Opt::Wait).then_some(arrival);
-    if parsed.has(Opt::Verbose) {
-        complain(&format!("lithos_switch: replaced {}\n", target.display()));
+    let arrival = SwitchWaiter::new(name, &processes, &master.runtime_dir, &master_path, timeout);
+    let arrival = parsed.has(SwitchOption::Wait).then_some(arrival);
+    if parsed.has(SwitchOption::Verbose) {
+        print_stderr(&format!("lithos_switch: replaced {}\n", target.display()));
     }
-    let verbose = parsed.has(Opt::Verbose);
+    let verbose = parsed.has(SwitchOption::Verbose);
     // Timestamps have millisecond resolution. A reload that starts in the same millisecond as the replacement
     // may have read the old file, so wait before signalling.
     let replaced = monotonic::millis();
     let before = report::read(&master.runtime_dir);
     thread::sleep(Duration::from_millis(2));
-    Ok(match reload(&master, verbose) {
-        Ok(Some(tree)) => match confirmation(name, &master, &tree, replaced, before) {
+    Ok(match signal_reload(&master, verbose) {
+        Ok(Some(tree)) => match wait_for_reload(name, &master, &tree, replaced, before) {
             Ok(begun) => {
-                warn_of_edits(name, &master_path);
-                arrival.map_or(0, |arrival| arrival.wait(&tree, begun))
+                warn_about_edited_files(name, &master_path);
+                arrival.map_or(0, |waiter| waiter.wait(&tree, begun))
             }
-            Err(why) => not_taken(&why),
+            Err(reason) => report_not_applied(&reason),
         },
-        Ok(None) => arrival.map_or(0, |arrival| arrival.without_tree()),
-        Err(why) => not_taken(&why),
+        Ok(None) => arrival.map_or(0, |waiter| waiter.exit_code_without_supervisor()),
+        Err(reason) => report_not_applied(&reason),
     })
 }
 
@@ -107,19 +109,20 @@ fn run(parsed: &Parsed<Opt>) -> Result<i32, String> {
 /// operator may have expected the switch to apply those edits.
 ///
 /// This check is best effort and prints nothing if the state cannot be read.
-fn warn_of_edits(sandbox: &str, master: &Path) {
+fn warn_about_edited_files(sandbox: &str, master: &Path) {
     let master = std::path::absolute(master).unwrap_or_else(|_| master.to_path_buf());
-    let Ok(preview) = tree::preview_of(&master, &BTreeMap::new()) else {
+    let Ok(preview) = tree::preview_reload(&master, &BTreeMap::new()) else {
         return;
     };
     let edited = preview
         .edited
         .iter()
-        .filter(|(_, files)| files.contains(&Origin::CONTAINER));
+        .filter(|(_, files)| files.contains(&ContainerConfigFingerprints::CONTAINER_FILE_LABEL));
     let entries = edited.filter_map(|(name, _)| name.rsplit_once('.').map(|(entry, _)| entry));
-    let own = entries.filter(|entry| entry.split_once('/').is_some_and(|(first, _)| first == sandbox));
-    for entry in own.collect::<BTreeSet<_>>() {
-        complain(&format!(
+    let sandbox_entries =
+        entries.filter(|entry| entry.split_once('/').is_some_and(|(first, _)| first == sandbox));
+    for entry in sandbox_entries.collect::<BTreeSet<_>>() {
+        print_stderr(&format!(
             "lithos_switch: warning: {entry} was not restarted: its container file was edited in place, which \
              takes effect only at the next start; give the changed image a new name, or restart the \
              containers\n"
@@ -131,20 +134,20 @@ fn warn_of_edits(sandbox: &str, master: &Path) {
 /// file.
 ///
 /// A lock serializes concurrent switches of the same sandbox. Temporary files are always removed.
-fn replace_checked(
+fn validate_and_replace(
     sandbox: &str,
     master: &Path,
     target: &Path,
     bytes: &[u8],
     mode: u32,
-) -> Result<Processes, String> {
+) -> Result<ProcessesConfig, String> {
     let fail = |path: &Path, e: std::io::Error| format!("{}: {e}", path.display());
     let temporary = target.with_file_name(format!(".tmp.{sandbox}"));
-    let _lock = queue(&temporary, QUEUE).map_err(|e| fail(&temporary, e))?;
+    let _lock = acquire_lock(&temporary, LOCK_TIMEOUT).map_err(|e| fail(&temporary, e))?;
     let candidate = target.with_file_name(format!(".tmp.{sandbox}.yaml"));
-    let done = replace(&candidate, bytes, mode)
+    let result = replace(&candidate, bytes, mode)
         .map_err(|e| fail(&candidate, e))
-        .and_then(|()| check(master, sandbox, &candidate))
+        .and_then(|()| run_lithos_check(master, sandbox, &candidate))
         .and_then(|()| config::read(&candidate).map_err(|problems| problems.to_string()))
         .and_then(|processes| {
             let replaced = replace(target, bytes, mode).map_err(|e| fail(target, e));
@@ -153,13 +156,13 @@ fn replace_checked(
     for file in [&candidate, &temporary] {
         let _ = fs::remove_file(file);
     }
-    done
+    result
 }
 
 /// Acquires the lock file at `path`. Fails after `timeout`, because the lock's holder may be stopped or hung.
-fn queue(path: &Path, patience: Duration) -> io::Result<Lock> {
-    let end = Instant::now() + patience;
-    let mut is_said = false;
+fn acquire_lock(path: &Path, timeout: Duration) -> io::Result<FileLock> {
+    let deadline = Instant::now() + timeout;
+    let mut notice_printed = false;
     loop {
         if let Some(lock) = lock(path, true, false)? {
             // Record our PID so that waiting processes can mention it in their messages. Locking does not
@@ -174,15 +177,15 @@ fn queue(path: &Path, patience: Duration) -> io::Result<Lock> {
             .ok()
             .and_then(|text| text.parse::<u32>().ok());
         let holder = holder.map_or_else(String::new, |pid| format!(" (process {pid})"));
-        if Instant::now() >= end {
+        if Instant::now() >= deadline {
             let text = format!(
-                "timed out after {patience:?} waiting for another lithos switch{holder} to release this lock; \
+                "timed out after {timeout:?} waiting for another lithos switch{holder} to release this lock; \
                  nothing was changed"
             );
             return Err(io::Error::new(io::ErrorKind::TimedOut, text));
         }
-        if !std::mem::replace(&mut is_said, true) {
-            complain(&format!(
+        if !std::mem::replace(&mut notice_printed, true) {
+            print_stderr(&format!(
                 "lithos_switch: waiting for another lithos switch{holder} to finish\n"
             ));
         }
@@ -190,20 +193,20 @@ fn queue(path: &Path, patience: Duration) -> io::Result<Lock> {
     }
 }
 
-fn content(path: &Path) -> Result<(Vec<u8>, u32), String> {
+fn read_content_and_mode(path: &Path) -> Result<(Vec<u8>, u32), String> {
     let fail = |e: std::io::Error| format!("{}: {e}", path.display());
-    let about = fs::metadata(path).map_err(fail)?;
-    if !about.is_file() || about.len() > LARGEST {
+    let metadata = fs::metadata(path).map_err(fail)?;
+    if !metadata.is_file() || metadata.len() > MAX_PROCESSES_FILE_BYTES {
         return Err(format!(
             "{}: must be a regular file of at most 1 MiB",
             path.display()
         ));
     }
     let bytes = fs::read(path).map_err(fail)?;
-    Ok((bytes, about.permissions().mode() & 0o777))
+    Ok((bytes, metadata.permissions().mode() & 0o777))
 }
 
-fn sandbox(name: &str, master: &Master, master_path: &Path) -> Result<Sandbox, String> {
+fn load_sandbox(name: &str, master: &MasterConfig, master_path: &Path) -> Result<SandboxConfig, String> {
     if !super::instance::is_component(name) {
         return Err(format!(
             "invalid sandbox name {name:?}: use the name of a sandbox file, without a directory or .yaml"
@@ -217,7 +220,7 @@ fn sandbox(name: &str, master: &Master, master_path: &Path) -> Result<Sandbox, S
 ///
 /// Errors in other sandboxes do not block the switch, because their operators may not be available to fix
 /// them.
-fn check(master: &Path, sandbox: &str, file: &Path) -> Result<(), String> {
+fn run_lithos_check(master: &Path, sandbox: &str, file: &Path) -> Result<(), String> {
     let program = program::sibling("lithos_check")?;
     let status = Command::new(&program)
         .arg("--config")
@@ -234,28 +237,28 @@ fn check(master: &Path, sandbox: &str, file: &Path) -> Result<(), String> {
     }
 }
 
-fn not_taken(why: &str) -> i32 {
-    complain(&format!(
-        "lithos_switch: the processes file was replaced, but {why}\n"
+fn report_not_applied(reason: &str) -> i32 {
+    print_stderr(&format!(
+        "lithos_switch: the processes file was replaced, but {reason}\n"
     ));
-    NOT_TAKEN
+    EXIT_NOT_APPLIED
 }
 
 /// Waits until `lithos_tree` has reloaded, and returns the monotonic time in milliseconds at which it started
 /// reading the configuration.
 ///
 /// Fails if `lithos_tree` rejects the sandbox's configuration or does not confirm the reload.
-fn confirmation(
+fn wait_for_reload(
     name: &str,
-    master: &Master,
+    master: &MasterConfig,
     tree: &OwnedFd,
     since: u64,
-    before: Option<Report>,
+    before: Option<ReloadReport>,
 ) -> Result<u64, String> {
-    let report = report::wait_for_next(&master.runtime_dir, tree, since, before.as_ref(), PATIENCE)?;
-    let problems = report.of(name);
+    let report = report::wait_for_next(&master.runtime_dir, tree, since, before.as_ref(), RELOAD_TIMEOUT)?;
+    let problems = report.problems_for(name);
     match problems.is_empty() {
-        true => Ok(report.begun),
+        true => Ok(report.started_at),
         false => Err(format!("the supervisor rejected it: {}", problems.join("; "))),
     }
 }
@@ -263,11 +266,11 @@ fn confirmation(
 /// Sends the reload signal to `lithos_tree` and returns its pidfd, or `None` if it is not running.
 ///
 /// Fails if `lithos_tree` may be running but could not be signalled.
-fn reload(master: &Master, verbose: bool) -> Result<Option<OwnedFd>, String> {
-    let none = |why: &str| {
+fn signal_reload(master: &MasterConfig, verbose: bool) -> Result<Option<OwnedFd>, String> {
+    let not_running = |reason: &str| {
         let text = "the processes file was replaced and will be used when lithos_tree starts";
-        complain(&format!(
-            "lithos_switch: warning: the supervisor is not running ({why}); {text}\n"
+        print_stderr(&format!(
+            "lithos_switch: warning: the supervisor is not running ({reason}); {text}\n"
         ));
         Ok(None)
     };
@@ -283,12 +286,14 @@ fn reload(master: &Master, verbose: bool) -> Result<Option<OwnedFd>, String> {
         text => text.unwrap_or_default(),
     };
     let Some(pid) = text.trim().parse::<i32>().ok().filter(|pid| *pid > 0) else {
-        return none(&format!("{} contains no PID", file.display()));
+        return not_running(&format!("{} contains no PID", file.display()));
     };
     // Open the pidfd before checking the process name, so that the signal cannot reach a process that reuses
     // the PID.
     let process = match pidfd::open(pid) {
-        Err(e) if e.raw_os_error() == Some(libc::ESRCH) => return none(&format!("process {pid} has exited")),
+        Err(e) if e.raw_os_error() == Some(libc::ESRCH) => {
+            return not_running(&format!("process {pid} has exited"))
+        }
         opened => opened.map_err(|e| {
             format!(
                 "process {pid} cannot be inspected: {e}; fix this and run lithos tree --reload to apply the \
@@ -297,8 +302,8 @@ fn reload(master: &Master, verbose: bool) -> Result<Option<OwnedFd>, String> {
         })?,
     };
     match running_name(pid).as_deref() {
-        Some(TREE) => {}
-        other => return none(&format!("process {pid} is {:?}", other.unwrap_or("gone"))),
+        Some(TREE_PROCESS_NAME) => {}
+        other => return not_running(&format!("process {pid} is {:?}", other.unwrap_or("gone"))),
     }
     pidfd::send_signal(process.as_fd(), libc::SIGQUIT).map_err(|e| {
         format!(
@@ -307,7 +312,7 @@ fn reload(master: &Master, verbose: bool) -> Result<Option<OwnedFd>, String> {
         )
     })?;
     if verbose {
-        complain(&format!(
+        print_stderr(&format!(
             "lithos_switch: reloading the supervisor (process {pid})\n"
         ));
     }
@@ -319,11 +324,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_waits_for_ever_for_another_switch() {
-        let t = crate::sys::fs::tests::Temp::new();
+    fn times_out_waiting_for_lock_of_another_switch() {
+        let t = crate::sys::fs::tests::TestTempDir::new();
         let path = t.0.join(".tmp.app");
-        let held = queue(&path, Duration::ZERO).unwrap();
-        let error = queue(&path, Duration::from_millis(50)).unwrap_err().to_string();
+        let held = acquire_lock(&path, Duration::ZERO).unwrap();
+        let error = acquire_lock(&path, Duration::from_millis(50))
+            .unwrap_err()
+            .to_string();
         assert!(
             error.contains("timed out after 50ms") && error.ends_with("nothing was changed"),
             "{error}"
@@ -331,6 +338,6 @@ mod tests {
         let me = format!("(process {})", std::process::id());
         assert!(error.contains(&me), "{error}");
         drop(held);
-        queue(&path, Duration::ZERO).unwrap();
+        acquire_lock(&path, Duration::ZERO).unwrap();
     }
 }

@@ -7,12 +7,12 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use crate::cli::output::complain;
-use crate::lithos::config::{self, sandboxes, Master, Processes, Sandbox};
+use crate::cli::output::print_stderr;
+use crate::lithos::config::{self, sandboxes, MasterConfig, ProcessesConfig, SandboxConfig};
 use crate::lithos::instance::is_component;
 
 /// Returns whether the sandbox `name` does not exist and the new processes file, `content`, has no entries.
-pub fn is_requested(name: &str, master: &Master, master_path: &Path, content: &[u8]) -> bool {
+pub fn is_requested(name: &str, master: &MasterConfig, master_path: &Path, content: &[u8]) -> bool {
     let dir = master.sandboxes_dir(master_path);
     let file = dir.join(format!("{name}.yaml"));
     is_component(name)
@@ -20,13 +20,13 @@ pub fn is_requested(name: &str, master: &Master, master_path: &Path, content: &[
         && file
             .symlink_metadata()
             .is_err_and(|e| e.kind() == ErrorKind::NotFound)
-        && config::parse::<Processes>(name, content).is_ok_and(|processes| processes.is_empty())
+        && config::parse::<ProcessesConfig>(name, content).is_ok_and(|processes| processes.is_empty())
 }
 
 /// Deletes the processes file of the removed sandbox and returns its path. Otherwise the old containers would start again as soon
 /// as a sandbox of the same name is added.
-pub fn clear_processes(name: &str, master: &Master, master_path: &Path) -> Result<PathBuf, String> {
-    complain(&format!(
+pub fn clear_processes(name: &str, master: &MasterConfig, master_path: &Path) -> Result<PathBuf, String> {
+    print_stderr(&format!(
         "lithos_switch: warning: sandbox {name} does not exist; stopping its remaining containers\n"
     ));
     let target = master.processes_dir(master_path).join(format!("{name}.yaml"));
@@ -34,7 +34,7 @@ pub fn clear_processes(name: &str, master: &Master, master_path: &Path) -> Resul
     let others = sandboxes::list(&dir).map_err(|e| format!("{}: {e}", dir.display()))?;
     // A renamed sandbox can keep its file through `config-file`.
     let is_in_use = others.iter().any(|other| {
-        config::read::<Sandbox>(&other.path)
+        config::read::<SandboxConfig>(&other.path)
             .is_ok_and(|sandbox| sandbox.processes_file(&other.name, master, master_path) == target)
     });
     if is_in_use {

@@ -6,10 +6,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::configuration::report;
-use super::options::{self, Opt};
-use crate::cli::Parsed;
+use super::options::{self, TreeOption};
+use crate::cli::ParsedArgs;
 use crate::daemon::pid_file;
-use crate::lithos::running::TREE;
+use crate::lithos::running::TREE_PROCESS_NAME;
 use crate::sys::proc::running_name;
 use crate::sys::{monotonic, pidfd};
 
@@ -18,7 +18,7 @@ use crate::sys::{monotonic, pidfd};
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Reloads the running `lithos_tree`. Succeeds only if it accepts the whole configuration.
-pub fn reload(parsed: &Parsed<Opt>) -> Result<(), String> {
+pub fn reload(parsed: &ParsedArgs<TreeOption>) -> Result<(), String> {
     let loaded =
         options::load(parsed, None).map_err(|e| format!("cannot reload, nothing was changed: {e}"))?;
     let runtime_dir = &loaded.master.runtime_dir;
@@ -26,7 +26,8 @@ pub fn reload(parsed: &Parsed<Opt>) -> Result<(), String> {
     let (requested_at, previous) = (monotonic::millis(), report::read(runtime_dir));
     // The report of this reload must have a later timestamp than the request.
     std::thread::sleep(Duration::from_millis(2));
-    pidfd::send_signal(tree.as_fd(), libc::SIGQUIT).map_err(|e| format!("cannot signal {TREE}: {e}"))?;
+    pidfd::send_signal(tree.as_fd(), libc::SIGQUIT)
+        .map_err(|e| format!("cannot signal {TREE_PROCESS_NAME}: {e}"))?;
     let report = report::wait_for_next(
         runtime_dir,
         &tree,
@@ -39,7 +40,7 @@ pub fn reload(parsed: &Parsed<Opt>) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "{TREE} rejected these parts of the configuration and keeps their previous version; fix them and \
+        "{TREE_PROCESS_NAME} rejected these parts of the configuration and keeps their previous version; fix them and \
          reload again:\n{}",
         problems.join("\n")
     ))
@@ -52,13 +53,13 @@ fn running_tree(runtime_dir: &Path) -> Result<OwnedFd, String> {
     let main_pid = std::env::var("MAINPID").ok().and_then(|pid| pid.parse().ok());
     let open = |pid: i32| {
         // The name is checked after the pidfd is open, so that the signal cannot reach a process that reuses the PID.
-        let is_tree = |_: &OwnedFd| running_name(pid).as_deref() == Some(TREE);
+        let is_tree = |_: &OwnedFd| running_name(pid).as_deref() == Some(TREE_PROCESS_NAME);
         pidfd::open(pid).ok().filter(is_tree)
     };
     let mut candidates = pid_file::read(&path).into_iter().chain(main_pid);
     candidates.find_map(open).ok_or_else(|| {
         format!(
-            "cannot reload: {} does not contain the PID of a running {TREE}; start the supervisor, or if it \
+            "cannot reload: {} does not contain the PID of a running {TREE_PROCESS_NAME}; start the supervisor, or if it \
              is already running, check runtime-dir in the master file",
             path.display()
         )

@@ -4,105 +4,114 @@
 use std::collections::BTreeMap;
 
 use super::configuration::last_good;
-use super::configuration::read::{self as reading, Alternates};
-use super::containers::records::Records;
-use super::lifecycle::{Behind, Lifecycle, Verdict};
-use super::options::Loaded;
+use super::configuration::read::{self as reading, ProcessesFileOverrides};
+use super::containers::records::ContainerRecordStore;
+use super::lifecycle::{BlockingContainer, LifecycleStateMachine, ReloadAction};
+use super::options::LoadedMasterFile;
 use super::takeover::adoption;
-use crate::config::Document;
+use crate::config::YamlDocument;
 use crate::daemon::program;
-use crate::lithos::config::{Level, Master};
+use crate::lithos::config::{LithosConfigFile, MasterConfig};
 use crate::sys::monotonic;
 
 /// The changes that a configuration reload would make to the running containers.
 #[derive(Debug, Default)]
-pub struct Preview {
+pub struct ReloadPreview {
     /// One message for each configuration error.
     pub problems: Vec<String>,
     /// The PID and name of each container that no `lithos_tree` supervises.
     pub strays: Vec<(i32, String)>,
     /// The planned action for each container, keyed by `SANDBOX/PROCESS.N`.
-    pub verdicts: BTreeMap<String, Verdict>,
+    pub actions: BTreeMap<String, ReloadAction>,
     /// For each container that would keep running, the configuration files edited since its start.
     pub edited: BTreeMap<String, Vec<&'static str>>,
     /// For each instance that cannot start yet, the container that must exit first. Keyed by
     /// `SANDBOX/PROCESS.N`.
-    pub waits: BTreeMap<String, Behind>,
+    pub blocked_by: BTreeMap<String, BlockingContainer>,
 }
 
 /// Compares the configuration with the container records and running processes. Fails if the running
 /// containers cannot be listed.
-pub fn look(loaded: &Loaded, alternates: &Alternates) -> Result<Preview, String> {
-    let mut lifecycle = Lifecycle::new(0);
+pub fn compute_preview(
+    loaded: &LoadedMasterFile,
+    alternates: &ProcessesFileOverrides,
+) -> Result<ReloadPreview, String> {
+    let mut lifecycle = LifecycleStateMachine::new(0);
     let mut problems = Vec::new();
     match last_good::read(&loaded.master.runtime_dir) {
-        Ok(known) => lifecycle.restore(known),
+        Ok(last_good_entries) => lifecycle.restore(last_good_entries),
         Err(e) => problems.push(format!(
             "cannot read the last good configuration (last-good/entries.json in runtime-dir): {e}; the \
              preview may be wrong for sandboxes with invalid files, so run lithos check to find them"
         )),
     }
     let knot = program::sibling("lithos_knot").unwrap_or_default();
-    let records = Records::new(&loaded.master.runtime_dir);
-    let findings = adoption::find(&records, &loaded.path, &knot, None);
-    if let Some(why) = findings.hidden {
+    let records = ContainerRecordStore::new(&loaded.master.runtime_dir);
+    let findings = adoption::scan_containers(&records, &loaded.path, &knot, None);
+    if let Some(reason) = findings.incomplete_reason {
         return Err(format!(
-            "cannot list the running containers: {why}; run this command as root"
+            "cannot list the running containers: {reason}; run this command as root"
         ));
     }
     let mut origins = BTreeMap::new();
-    for one in findings.adopted {
-        origins.extend(one.origin.map(|origin| (one.found.name.clone(), origin)));
-        lifecycle.adopt(one.found, monotonic::millis());
+    for container in findings.adopted {
+        origins.extend(
+            container
+                .origin
+                .map(|origin| (container.container.name.clone(), origin)),
+        );
+        lifecycle.adopt(container.container, monotonic::millis());
     }
     let read = reading::read(&loaded.master, &loaded.path, &lifecycle.last_good(), alternates);
     problems.extend(read.problems.iter().map(ToString::to_string));
-    lifecycle.know(&read.readings, monotonic::millis());
+    lifecycle.update_desired_state(&read.readings, monotonic::millis());
     let verdicts = lifecycle.preview();
-    let of_master = Document::parse_bytes("", loaded.text.as_bytes()).mark(Master::APART);
-    let edited = origins.iter().filter_map(|(name, then)| {
-        let files = then.edited(&read.origin(name, of_master)?);
-        let is_kept = verdicts.get(name) == Some(&Verdict::Keep);
+    let master_fingerprint = YamlDocument::parse_bytes("", loaded.text.as_bytes())
+        .fingerprint(MasterConfig::FINGERPRINT_EXCLUDED_KEYS);
+    let edited = origins.iter().filter_map(|(name, origin_at_start)| {
+        let files = origin_at_start.changed_files(&read.origin(name, master_fingerprint)?);
+        let is_kept = verdicts.get(name) == Some(&ReloadAction::Keep);
         (is_kept && !files.is_empty()).then(|| (name.clone(), files))
     });
-    Ok(Preview {
+    Ok(ReloadPreview {
         problems,
         strays: findings.strays,
         edited: edited.collect(),
-        waits: lifecycle.waits(),
-        verdicts,
+        blocked_by: lifecycle.blocked_instances(),
+        actions: verdicts,
     })
 }
 
 /// Returns the output lines of `--dry-run`: first the configuration errors, then one line per container.
-pub fn lines(loaded: &Loaded) -> Result<Vec<String>, String> {
-    let preview = look(loaded, &Alternates::new())?;
+pub fn output_lines(loaded: &LoadedMasterFile) -> Result<Vec<String>, String> {
+    let preview = compute_preview(loaded, &ProcessesFileOverrides::new())?;
     let problems = preview
         .problems
         .iter()
         .map(|problem| format!("error   {problem}"));
     let strays = preview.strays.iter();
     let strays = strays.map(|(pid, name)| format!("stray   {name} (pid {pid})"));
-    let verdicts = preview.verdicts.iter();
+    let verdicts = preview.actions.iter();
     let verdicts = verdicts.map(|(name, verdict)| {
         let edited = preview
             .edited
             .get(name)
             .map(|files| format!(" (edited: {}; takes effect at the next start)", files.join(", ")));
-        let waits = preview.waits.get(name);
-        let waits =
-            waits.map(|Behind { name, what }| format!(" (after {name} exits, because both use {what})"));
-        let more = waits.or(edited).unwrap_or_default();
-        format!("{} {name}{more}", word(*verdict))
+        let waits = preview.blocked_by.get(name);
+        let waits = waits.map(|BlockingContainer { name, resource: what }| {
+            format!(" (after {name} exits, because both use {what})")
+        });
+        let note = waits.or(edited).unwrap_or_default();
+        format!("{} {name}{note}", action_label(*verdict))
     });
     Ok(problems.chain(strays).chain(verdicts).collect())
 }
 
-fn word(verdict: Verdict) -> &'static str {
+fn action_label(verdict: ReloadAction) -> &'static str {
     match verdict {
-        Verdict::Start => "start  ",
-        Verdict::Stop => "stop   ",
-        Verdict::Replace => "replace",
-        Verdict::Keep => "keep   ",
+        ReloadAction::Start => "start  ",
+        ReloadAction::Stop => "stop   ",
+        ReloadAction::Replace => "replace",
+        ReloadAction::Keep => "keep   ",
     }
 }

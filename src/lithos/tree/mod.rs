@@ -15,44 +15,44 @@ mod output_logs;
 mod supervisor;
 pub mod takeover;
 
-use configuration::read::Alternates;
-pub use dry_run::Preview;
-pub use lifecycle::{Behind, Verdict};
-use options::{Opt, TOOL};
-use supervisor::Supervisor;
+use configuration::read::ProcessesFileOverrides;
+pub use dry_run::ReloadPreview;
+pub use lifecycle::{BlockingContainer, ReloadAction};
+use options::{TreeOption, TOOL};
+use supervisor::NodeSupervisor;
 
 use std::ffi::CStr;
 use std::path::Path;
 
-use crate::cli::output::complain;
-use crate::cli::Parsed;
+use crate::cli::output::print_stderr;
+use crate::cli::ParsedArgs;
 use crate::daemon::program;
 use crate::lithos::init;
 use crate::lithos::knot::make::inherited;
 
 /// The process name of forked helper processes, which distinguishes them from a real `lithos_tree`.
-const HELPER: &CStr = c"lithos_helper";
+const HELPER_PROCESS_NAME: &CStr = c"lithos_helper";
 
 /// Runs `lithos_tree` and returns its exit code.
 pub fn main() -> i32 {
-    if let Err(e) = crate::sys::start::begin() {
-        complain(&format!(
+    if let Err(e) = crate::sys::start::init_process() {
+        print_stderr(&format!(
             "Fatal error: cannot set up stdin, stdout and stderr: {e}; check that /dev/null exists\n"
         ));
         return 1;
     }
-    inherited::replace();
+    inherited::reset_attributes();
     inherited::replace_schedule();
-    let parsed = match TOOL.start() {
+    let parsed = match TOOL.parse_process_args() {
         Ok(parsed) => parsed,
         Err(code) => return code,
     };
-    if parsed.has(Opt::DryRun) {
-        return preview(&parsed);
+    if parsed.has(TreeOption::DryRun) {
+        return print_dry_run(&parsed);
     }
-    let result = if parsed.has(Opt::Reload) {
+    let result = if parsed.has(TreeOption::Reload) {
         control::reload(&parsed).map(|()| 0).map_err(|text| (1, text))
-    } else if parsed.has(Opt::Check) {
+    } else if parsed.has(TreeOption::Check) {
         supervisor::check(&parsed).map(|()| 0)
     } else {
         supervisor::start(&parsed).map(|mut supervisor| supervise(&mut supervisor))
@@ -60,7 +60,7 @@ pub fn main() -> i32 {
     match result {
         Ok(code) => code,
         Err((code, text)) => {
-            complain(&format!("Fatal error: {text}\n"));
+            print_stderr(&format!("Fatal error: {text}\n"));
             code
         }
     }
@@ -68,16 +68,17 @@ pub fn main() -> i32 {
 
 /// Runs the main loop until shutdown. After a panic, the supervisor re-executes itself and the containers
 /// keep running.
-fn supervise(supervisor: &mut Supervisor) -> i32 {
+fn supervise(supervisor: &mut NodeSupervisor) -> i32 {
     let run = std::panic::AssertUnwindSafe(|| supervisor.run());
-    let Ok(asked) = std::panic::catch_unwind(run) else {
+    let Ok(shutdown_signal) = std::panic::catch_unwind(run) else {
         // The signal handler in `sys::crash` catches this abort and restarts the program.
         std::process::abort();
     };
-    supervisor.leave();
-    if init::is_first() {
-        let how = init::End::of_signal(asked).unwrap_or(init::End::PowerOff);
-        init::end(how);
+    supervisor.clean_up();
+    if init::is_pid1() {
+        let shutdown_action = init::HostShutdownAction::from_signal(shutdown_signal)
+            .unwrap_or(init::HostShutdownAction::PowerOff);
+        init::shut_down(shutdown_action);
     }
     0
 }
@@ -86,24 +87,24 @@ fn supervise(supervisor: &mut Supervisor) -> i32 {
 /// overrides the processes files of some sandboxes.
 ///
 /// Fails if the master file or the list of running containers cannot be read.
-pub fn preview_of(master: &Path, alternates: &Alternates) -> Result<Preview, String> {
+pub fn preview_reload(master: &Path, alternates: &ProcessesFileOverrides) -> Result<ReloadPreview, String> {
     let (read, text) = options::read_master(master)?;
-    let loaded = options::Loaded {
+    let loaded = options::LoadedMasterFile {
         path: master.to_path_buf(),
         master: read,
         text,
     };
-    dry_run::look(&loaded, alternates)
+    dry_run::compute_preview(&loaded, alternates)
 }
 
-fn preview(parsed: &Parsed<Opt>) -> i32 {
-    let loaded = match program::own().and_then(|_| options::load(parsed, None)) {
+fn print_dry_run(parsed: &ParsedArgs<TreeOption>) -> i32 {
+    let loaded = match program::current_path().and_then(|_| options::load(parsed, None)) {
         Ok(loaded) => loaded,
-        Err(why) => return TOOL.fatal(&why),
+        Err(error) => return TOOL.fatal(&error),
     };
-    let lines = match dry_run::lines(&loaded) {
+    let lines = match dry_run::output_lines(&loaded) {
         Ok(lines) => lines,
-        Err(why) => return TOOL.fatal(&why),
+        Err(error) => return TOOL.fatal(&error),
     };
     let text: String = lines.iter().map(|line| format!("{line}\n")).collect();
     match crate::cli::output::print(&text) {

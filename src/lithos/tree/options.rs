@@ -4,16 +4,16 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::takeover::handover::State;
-use crate::cli::{Flag, Manual, Parsed, Tool};
+use super::takeover::handover::TreeHandoverState;
+use crate::cli::{CliDefinition, CliOption, ManPageContent, ParsedArgs};
 use crate::config::document::read_limited;
-use crate::lithos::config::{self, Level, Master};
+use crate::lithos::config::{self, LithosConfigFile, MasterConfig};
 use crate::lithos::log::umask;
 use crate::lithos::options;
 
 /// A command-line option of `lithos_tree`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Opt {
+pub enum TreeOption {
     /// The path of the master file.
     Config,
     /// Also log to standard error.
@@ -31,34 +31,34 @@ pub enum Opt {
 }
 
 /// The command-line definition and manual page of `lithos_tree`.
-pub const TOOL: Tool<Opt> = Tool {
+pub const TOOL: CliDefinition<TreeOption> = CliDefinition {
     flags: &[
-        options::config(Opt::Config),
-        options::log_stderr(Opt::LogStderr),
-        options::log_level(Opt::LogLevel),
-        Flag::new(
-            Opt::DieWithTree,
+        options::config(TreeOption::Config),
+        options::log_stderr(TreeOption::LogStderr),
+        options::log_level(TreeOption::LogLevel),
+        CliOption::new(
+            TreeOption::DieWithTree,
             &["--die-with-tree"],
             "Stop all containers if the supervisor dies, instead of leaving them for the next supervisor to adopt",
         ),
-        Flag::new(
-            Opt::DryRun,
+        CliOption::new(
+            TreeOption::DryRun,
             &["--dry-run"],
             "Print what a reload would start, stop, replace and keep, and exit",
         ),
-        Flag::new(
-            Opt::Reload,
+        CliOption::new(
+            TreeOption::Reload,
             &["--reload"],
             "Reload the running lithos_tree, and exit with 1 if it rejects any part of the configuration",
         ),
-        Flag::new(
-            Opt::Check,
+        CliOption::new(
+            TreeOption::Check,
             &["--check"],
             "Check the master file, create its directories, and exit with 1 if lithos_tree cannot start with it",
         ),
     ],
-    values: options::VALUES,
-    manual: Manual {
+    value_completions: options::VALUE_COMPLETIONS,
+    manual: ManPageContent {
         section: 8,
         description: &[
             "lithos_tree is the supervisor. It starts the containers listed in each sandbox's processes file \
@@ -104,36 +104,39 @@ pub const TOOL: Tool<Opt> = Tool {
         ],
         see_also: &["lithos_check(8)", "lithos_switch(8)", "lithos_ps(8)"],
     },
-    ..Tool::new("lithos_tree", "supervises the containers on this host")
+    ..CliDefinition::new("lithos_tree", "supervises the containers on this host")
 };
 
 /// The path, parsed content and raw text of the master file.
 #[derive(Debug)]
-pub struct Loaded {
+pub struct LoadedMasterFile {
     /// The absolute path of the master file.
     pub path: PathBuf,
     /// The parsed and validated master file.
-    pub master: Master,
+    pub master: MasterConfig,
     /// The file's raw text, which is passed to the new program on a reload.
     pub text: String,
 }
 
 /// Loads the master file named on the command line. After a reload, falls back to the copy in `state` if the
 /// file has become invalid.
-pub fn load(parsed: &Parsed<Opt>, state: Option<&State>) -> Result<Loaded, String> {
-    let given = parsed
-        .last(Opt::Config)
+pub fn load(
+    parsed: &ParsedArgs<TreeOption>,
+    state: Option<&TreeHandoverState>,
+) -> Result<LoadedMasterFile, String> {
+    let configured_path = parsed
+        .last(TreeOption::Config)
         .unwrap_or(crate::lithos::config::master::DEFAULT_PATH);
     let path = match state {
         Some(state) => state.master.clone(),
-        None => absolute(given).map_err(|e| format!("{given}: {e}"))?,
+        None => absolute(configured_path).map_err(|e| format!("{configured_path}: {e}"))?,
     };
     match (read_master(&path), state) {
-        (Ok((master, text)), _) => Ok(Loaded { path, master, text }),
+        (Ok((master, text)), _) => Ok(LoadedMasterFile { path, master, text }),
         (Err(_), Some(state)) => {
             let text = state.master_text.clone();
             let master = parse_master(&path, &text)?;
-            Ok(Loaded { path, master, text })
+            Ok(LoadedMasterFile { path, master, text })
         }
         (Err(e), None) => Err(e),
     }
@@ -145,10 +148,13 @@ pub fn absolute(path: &str) -> io::Result<PathBuf> {
 }
 
 /// Reads and parses the master file, and also returns its raw text. The error message lists all problems.
-pub fn read_master(path: &Path) -> Result<(Master, String), String> {
-    let fail = |why: String| format!("{}: {why}", path.display());
+pub fn read_master(path: &Path) -> Result<(MasterConfig, String), String> {
+    let fail = |reason: String| format!("{}: {reason}", path.display());
     let bytes = read_limited(path).map_err(|e| match e.kind() {
-        std::io::ErrorKind::NotFound => fail(format!("cannot read the file: {e}{}", Master::IF_MISSING)),
+        std::io::ErrorKind::NotFound => fail(format!(
+            "cannot read the file: {e}{}",
+            MasterConfig::MISSING_FILE_HINT
+        )),
         _ => fail(format!("cannot read the file: {e}")),
     })?;
     let text = String::from_utf8(bytes).map_err(|e| fail(e.to_string()))?;
@@ -156,7 +162,7 @@ pub fn read_master(path: &Path) -> Result<(Master, String), String> {
 }
 
 /// Parses the text of a master file. `path` is used only in error messages.
-pub fn parse_master(path: &Path, text: &str) -> Result<Master, String> {
+pub fn parse_master(path: &Path, text: &str) -> Result<MasterConfig, String> {
     let name = path.display().to_string();
     config::parse(&name, text.as_bytes()).map_err(|problems| problems.to_string())
 }
@@ -166,22 +172,22 @@ pub fn parse_master(path: &Path, text: &str) -> Result<Master, String> {
 /// The supervisor can run without logs, so a log directory that cannot be created only yields a warning in
 /// the returned list. Any other failure is an error. A missing parent directory is always an error, because
 /// it indicates a mistake in the master file.
-pub fn make_directories(master: &Master) -> Result<Vec<String>, String> {
-    let own = ["knots", "last-good"].map(|name| (master.runtime_dir.join(name), 0o700));
+pub fn make_directories(master: &MasterConfig) -> Result<Vec<String>, String> {
+    let private = ["knots", "last-good"].map(|name| (master.runtime_dir.join(name), 0o700));
     let visible = master.directories().into_iter().map(|dir| (dir, 0o755));
-    let said = |dir: &Path, e: io::Error| format!("cannot create directory {}: {e}", dir.display());
-    for (dir, mode) in visible.chain(own) {
-        make_directory(&dir, mode).map_err(|e| said(&dir, e))?;
+    let format_error = |dir: &Path, e: io::Error| format!("cannot create directory {}: {e}", dir.display());
+    for (dir, mode) in visible.chain(private) {
+        make_directory(&dir, mode).map_err(|e| format_error(&dir, e))?;
     }
-    let mut missing = Vec::new();
+    let mut warnings = Vec::new();
     for dir in master.log_directories() {
-        match umask::with(|| make_directory(dir, 0o777)) {
+        match umask::with_log_umask(|| make_directory(dir, 0o777)) {
             Ok(()) => {}
-            Err(e) if e.kind() == io::ErrorKind::NotFound => return Err(said(dir, e)),
-            Err(e) => missing.push(said(dir, e)),
+            Err(e) if e.kind() == io::ErrorKind::NotFound => return Err(format_error(dir, e)),
+            Err(e) => warnings.push(format_error(dir, e)),
         }
     }
-    Ok(missing)
+    Ok(warnings)
 }
 
 fn make_directory(dir: &Path, mode: u32) -> io::Result<()> {
@@ -189,7 +195,7 @@ fn make_directory(dir: &Path, mode: u32) -> io::Result<()> {
     match std::fs::DirBuilder::new().mode(mode).create(dir) {
         // A read-only file system returns an error even if the directory already exists.
         Err(_) if dir.is_dir() => Ok(()),
-        made => made,
+        result => result,
     }
 }
 
@@ -198,8 +204,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn directories_are_made_one_level_deep() {
-        let t = crate::sys::fs::tests::Temp::new();
+    fn creates_directories_but_not_their_parents() {
+        let t = crate::sys::fs::tests::TestTempDir::new();
         let base = t.0.display();
         let text = format!(
             "runtime-dir: {base}/run\ndefault-log-dir: {base}/log\nconfig-log-dir: {base}/log/config\nstdio-log-dir: {base}/log/stderr\n"

@@ -10,201 +10,232 @@ use std::time::{Duration, Instant, SystemTime};
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::containers::Containers;
-use super::HELPER;
-use crate::daemon::isolated::{self, Isolated};
-use crate::daemon::journal::Journal;
-use crate::lithos::config::Master;
-use crate::lithos::knot::message::Living;
-use crate::lithos::log::growth::Growth;
-use crate::lithos::log::limit::{self, Aside, Large, Limits};
+use super::containers::ContainerManager;
+use super::HELPER_PROCESS_NAME;
+use crate::daemon::isolated::{self, ForkedWorker};
+use crate::daemon::journal::DaemonLogger;
+use crate::lithos::config::MasterConfig;
+use crate::lithos::knot::message::RunningContainerState;
+use crate::lithos::log::growth::LogWriteWatcher;
+use crate::lithos::log::limit::{self, LogSizeLimiter, OversizedLog, RenamedOversizedLog};
 use crate::lithos::log::renewal;
-use crate::lithos::log::rotation::{self, Due, Rotation, Rule, Rules};
+use crate::lithos::log::rotation::{
+    self, LogRotationRule, LogRotationTracker, PendingLogRotation, RotationRulesBySandbox,
+};
 
 /// The interval between rotation checks. It applies only if some log has a rotation rule, so an idle
 /// supervisor otherwise never wakes up.
-const PAUSE: Duration = Duration::from_secs(10);
+const ROTATION_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Schedules rotation and reopening of the container logs and the supervisor's own log.
 #[derive(Debug, Default)]
-pub struct OutputLogs {
+pub struct LogMaintenance {
     /// The logs whose sandbox configures rotation.
-    rotation: Rotation,
+    rotation: LogRotationTracker,
     /// The time of the next rotation check, or `None` if no log has a rotation rule.
-    looks_at: Option<Instant>,
+    next_rotation_check: Option<Instant>,
     /// The logs without a rotation rule, which are subject to the default size limit.
-    limits: Limits,
+    limits: LogSizeLimiter,
     /// Detects when the logs in `limits` may have grown and need a size check.
-    pub growth: Growth,
+    pub growth: LogWriteWatcher,
     /// Whether the next check must reopen logs, because containers may be writing to deleted or renamed
     /// files.
-    renews: bool,
+    needs_reopen: bool,
     /// The running helper process, if any.
-    work: Option<Isolated>,
+    helper: Option<ForkedWorker>,
     /// Whether the helper's output has been read completely.
-    has_said: bool,
+    helper_output_complete: bool,
 }
 
 /// The result that the log maintenance helper sends to the supervisor.
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct Said {
+struct LogMaintenanceReport {
     /// Error messages for the supervisor's log.
     problems: Vec<String>,
-    remarks: Vec<String>,
+    #[serde(rename = "remarks")]
+    warnings: Vec<String>,
     /// The rotation state, updated with the helper's observations.
-    rotation: Rotation,
-    limits: Limits,
+    rotation: LogRotationTracker,
+    limits: LogSizeLimiter,
     /// Whether some log directories could not be watched, so that logs may grow unnoticed.
-    is_blind: bool,
+    #[serde(rename = "is_blind")]
+    has_unwatched_logs: bool,
     /// Whether the supervisor's own log file was rotated or deleted and must be reopened.
-    own_is_gone: bool,
+    #[serde(rename = "own_is_gone")]
+    own_log_missing: bool,
 }
 
-impl OutputLogs {
+impl LogMaintenance {
     /// Sets the logs and their rotation rules after a reload, and schedules the recreation of missing logs.
-    pub fn set(&mut self, rules: Rules, master: &Master) {
+    pub fn configure(&mut self, rules: RotationRulesBySandbox, master: &MasterConfig) {
         let (limited, rotated): (BTreeMap<_, _>, BTreeMap<_, _>) =
-            (rules.into_values().flatten()).partition(|(_, rule)| *rule == Rule::NONE);
+            (rules.into_values().flatten()).partition(|(_, rule)| *rule == LogRotationRule::NONE);
         let limited = limited.into_keys().chain([master.log_file()]);
-        self.limits.set(limited.filter(|log| !rotated.contains_key(log)));
-        self.growth.renew();
-        self.rotation.set(rotated);
-        self.looks_at = (!self.rotation.is_empty()).then(Instant::now);
-        self.renews = true;
+        self.limits
+            .set_paths(limited.filter(|log| !rotated.contains_key(log)));
+        self.growth.reset();
+        self.rotation.set_rules(rotated);
+        self.next_rotation_check = (!self.rotation.is_empty()).then(Instant::now);
+        self.needs_reopen = true;
     }
 
     /// Returns the time at which to call `run_due_tasks`.
     pub fn deadline(&self) -> Option<Instant> {
-        let growth = self.growth.deadline().filter(|_| self.work.is_none());
-        self.looks_at.into_iter().chain(growth).min()
+        let growth = self.growth.deadline().filter(|_| self.helper.is_none());
+        self.next_rotation_check.into_iter().chain(growth).min()
     }
 
     /// Returns a descriptor that becomes readable when `run_due_tasks` should be called before the deadline.
     pub fn fd(&self) -> Option<BorrowedFd<'_>> {
-        match &self.work {
-            Some(work) => (!self.has_said).then(|| work.fd()),
+        match &self.helper {
+            Some(helper) => (!self.helper_output_complete).then(|| helper.fd()),
             None => self.growth.fd(),
         }
     }
 
     /// Starts a helper process if any log maintenance is due. If a helper is already running, reads its
     /// output instead.
-    pub fn look(&mut self, containers: &Containers, master: &Master, journal: &Journal) {
+    pub fn run_due_tasks(
+        &mut self,
+        containers: &ContainerManager,
+        master: &MasterConfig,
+        journal: &DaemonLogger,
+    ) {
         let now = Instant::now();
-        let is_time = self.looks_at.is_some_and(|at| at <= now);
-        if is_time {
-            self.looks_at = now.checked_add(PAUSE);
+        let rotation_check_due = self.next_rotation_check.is_some_and(|at| at <= now);
+        if rotation_check_due {
+            self.next_rotation_check = now.checked_add(ROTATION_CHECK_INTERVAL);
         }
-        if let Some(work) = &mut self.work {
-            self.has_said = work.take();
+        if let Some(helper) = &mut self.helper {
+            self.helper_output_complete = helper.read_output();
             return;
         }
-        let may_have_grown = self.growth.is_possible(now);
-        let mut renews = std::mem::take(&mut self.renews);
-        if !is_time && !may_have_grown && !renews {
+        let may_have_grown = self.growth.is_check_due(now);
+        let mut needs_reopen = std::mem::take(&mut self.needs_reopen);
+        if !rotation_check_due && !may_have_grown && !needs_reopen {
             return;
         }
-        let renew_all = || {
+        let reopen_all = || {
             let dir = &master.stdio_log_dir;
-            let one = |(name, pid)| renew(name, pid, containers.living(name), dir);
-            containers.running().filter_map(one).collect()
+            let reopen_one =
+                |(name, pid)| reopen_container_logs(name, pid, containers.knot_status(name), dir);
+            containers.running().filter_map(reopen_one).collect()
         };
         let (rotation, limits, growth) = (&mut self.rotation, &mut self.limits, &self.growth);
         let work = |output: &mut File| {
-            let (mut due, mut large, mut is_blind) = (Vec::new(), Vec::new(), false);
-            if is_time {
-                renews |= rotation.has_lost();
-                due = rotation.due(SystemTime::now());
+            let (mut due, mut large, mut has_unwatched_logs) = (Vec::new(), Vec::new(), false);
+            if rotation_check_due {
+                needs_reopen |= rotation.detect_missing_log();
+                due = rotation.take_due(SystemTime::now());
             }
             if may_have_grown {
-                is_blind = !growth.arm(&limits.directories());
-                large = limits.due();
+                has_unwatched_logs = !growth.arm(&limits.directories());
+                large = limits.find_oversized();
             }
-            let said = Said {
+            let report = LogMaintenanceReport {
                 rotation: std::mem::take(rotation),
                 limits: std::mem::take(limits),
-                is_blind,
-                ..work(&due, &large, renews, &renew_all, &master.log_file())
+                has_unwatched_logs,
+                ..maintain_logs(&due, &large, needs_reopen, &reopen_all, &master.log_file())
             };
-            isolated::say(output, &said)
+            isolated::write_json_line(output, &report)
         };
-        match Isolated::sharing(growth.watch(), HELPER, work) {
-            Ok(work) => (self.work, self.has_said) = (Some(work), false),
-            Err(e) => self.lost(&e.to_string(), journal),
+        match ForkedWorker::start_with_fd(growth.watch(), HELPER_PROCESS_NAME, work) {
+            Ok(helper) => (self.helper, self.helper_output_complete) = (Some(helper), false),
+            Err(e) => self.handle_helper_failure(&e.to_string(), journal),
         }
     }
 
     /// Handles the exit of the child process `pid`. Returns `false` if it is not the log maintenance helper.
-    pub fn helper_ended(&mut self, pid: i32, master: &Master, journal: &mut Journal) -> bool {
-        let Some(mut work) = self.work.take_if(|work| work.pid() == pid) else {
+    pub fn handle_helper_exit(
+        &mut self,
+        pid: i32,
+        master: &MasterConfig,
+        journal: &mut DaemonLogger,
+    ) -> bool {
+        let Some(mut helper) = self.helper.take_if(|helper| helper.pid() == pid) else {
             return false;
         };
-        work.take();
-        let said = serde_json::from_slice::<Said>(&work.text);
-        let own_is_gone = said.as_ref().map_or(true, |said| said.own_is_gone);
-        if let Some(Ok(file)) = own_is_gone.then(|| renewal::append(&master.log_file())) {
-            journal.replace(file);
+        helper.read_output();
+        let report = serde_json::from_slice::<LogMaintenanceReport>(&helper.received);
+        let own_log_missing = report.as_ref().map_or(true, |report| report.own_log_missing);
+        if let Some(Ok(file)) = own_log_missing.then(|| renewal::open_for_append(&master.log_file())) {
+            journal.set_file(file);
         }
-        let Ok(said) = said else {
-            self.lost("the helper process was killed", journal);
+        let Ok(report) = report else {
+            self.handle_helper_failure("the helper process was killed", journal);
             return true;
         };
-        self.limits.learn(&said.limits);
-        self.rotation.learn(said.rotation);
-        if said.is_blind {
-            self.growth.look_again(Instant::now());
+        self.limits.merge_from(&report.limits);
+        self.rotation.merge_from(report.rotation);
+        if report.has_unwatched_logs {
+            self.growth.schedule_check(Instant::now());
         }
-        said.remarks.iter().for_each(|remark| journal.warn(remark));
-        said.problems.iter().for_each(|problem| journal.error(problem));
-        if !said.problems.is_empty() {
-            self.rotation.forget();
+        report.warnings.iter().for_each(|warning| journal.warn(warning));
+        report.problems.iter().for_each(|problem| journal.error(problem));
+        if !report.problems.is_empty() {
+            self.rotation.reset_ages();
         }
         true
     }
 
     /// Logs a failure of the helper process and schedules a retry.
-    fn lost(&mut self, why: &str, journal: &Journal) {
+    fn handle_helper_failure(&mut self, reason: &str, journal: &DaemonLogger) {
         journal.error(&format!(
-            "cannot rotate logs: {why}; containers keep running, and rotation will be retried"
+            "cannot rotate logs: {reason}; containers keep running, and rotation will be retried"
         ));
-        self.rotation.forget();
-        self.growth.look_again(Instant::now());
+        self.rotation.reset_ages();
+        self.growth.schedule_check(Instant::now());
     }
 }
 
 /// Rotates and reopens logs. This function runs in the helper process.
-fn work(due: &[Due], large: &[Large], renews: bool, renew_all: &dyn Fn() -> Vec<String>, own: &Path) -> Said {
-    let (mut problems, mut aside) = (Vec::new(), Vec::new());
+fn maintain_logs(
+    due: &[PendingLogRotation],
+    large: &[OversizedLog],
+    needs_reopen: bool,
+    reopen_all: &dyn Fn() -> Vec<String>,
+    own_log: &Path,
+) -> LogMaintenanceReport {
+    let (mut problems, mut rotated_logs) = (Vec::new(), Vec::new());
     for log in large {
-        match limit::put_aside(log) {
-            Ok(renamed) => aside.extend(renamed),
+        match limit::rotate(log) {
+            Ok(renamed) => rotated_logs.extend(renamed),
             Err(problem) => problems.push(problem),
         }
     }
-    if renews || !aside.is_empty() {
-        problems.extend(renew_all());
+    if needs_reopen || !rotated_logs.is_empty() {
+        problems.extend(reopen_all());
     }
-    let remarks = aside.iter().filter_map(Aside::finish).collect();
-    problems.extend(rotation::put_aside(due));
-    Said {
+    let warnings = rotated_logs
+        .iter()
+        .filter_map(RenamedOversizedLog::finish)
+        .collect();
+    problems.extend(rotation::rotate_all(due));
+    LogMaintenanceReport {
         problems,
-        remarks,
-        own_is_gone: (renews || !aside.is_empty()) && !own.exists(),
-        ..Said::default()
+        warnings,
+        own_log_missing: (needs_reopen || !rotated_logs.is_empty()) && !own_log.exists(),
+        ..LogMaintenanceReport::default()
     }
 }
 
 /// Recreates a container's missing log files. Returns an error message if that fails.
-fn renew(name: &str, pid: i32, living: Option<Living>, dir: &Path) -> Option<String> {
+fn reopen_container_logs(
+    name: &str,
+    pid: i32,
+    knot_status: Option<RunningContainerState>,
+    dir: &Path,
+) -> Option<String> {
     let lost = format!("{name}: output is lost until the container's next restart");
-    match living.and_then(|living| living.logs) {
+    match knot_status.and_then(|knot_status| knot_status.logs) {
         Some(logs) => {
-            let error = renewal::renew(pid, &logs).err()?;
+            let error = renewal::reopen_logs(pid, &logs).err()?;
             Some(format!("{lost} or the next reload: {error}"))
         }
         // Older versions of `lithos_knot` do not report their log files.
         None => {
-            let log = renewal::deleted(pid, dir)?;
+            let log = renewal::find_deleted_log(pid, dir)?;
             Some(format!("{lost}: {} was deleted", log.display()))
         }
     }

@@ -9,10 +9,10 @@ use std::os::fd::{AsFd, BorrowedFd};
 use nix::fcntl::OFlag;
 
 use crate::sys::at;
-use crate::sys::fs::Kind;
+use crate::sys::fs::FileKind;
 
 /// Maximum cgroup nesting depth that is traversed. Containers started by lithos do not nest deeper.
-const DEPTH: u32 = 64;
+const MAX_DEPTH: u32 = 64;
 
 /// Writes `value` to a control file in a single call. Fails with `ENOENT` if the kernel lacks the file, or
 /// with the kernel's error if it rejects the value.
@@ -34,33 +34,33 @@ pub fn read(group: BorrowedFd<'_>, file: &str) -> io::Result<String> {
 }
 
 /// Returns the number for `key` in `text`, which consists of `KEY NUMBER` lines.
-pub fn field(text: &str, key: &str) -> Option<u64> {
+pub fn parse_field(text: &str, key: &str) -> Option<u64> {
     let value = |line: &str| line.strip_prefix(key)?.strip_prefix(' ')?.trim().parse().ok();
     text.lines().find_map(value)
 }
 
 /// Returns the PIDs of all processes in `group` and its descendants that are visible in the current PID
 /// namespace.
-pub fn processes(group: BorrowedFd<'_>) -> io::Result<Vec<i32>> {
-    let mut found = Vec::new();
-    collect(group, DEPTH, &mut found)?;
-    Ok(found)
+pub fn subtree_pids(group: BorrowedFd<'_>) -> io::Result<Vec<i32>> {
+    let mut pids = Vec::new();
+    collect_pids(group, MAX_DEPTH, &mut pids)?;
+    Ok(pids)
 }
 
 /// Returns the PIDs of the processes directly in `group`. A process outside the current PID namespace appears
 /// as 0.
-pub fn members(group: BorrowedFd<'_>) -> io::Result<Vec<i32>> {
+pub fn member_pids(group: BorrowedFd<'_>) -> io::Result<Vec<i32>> {
     let text = read(group, "cgroup.procs")?;
     Ok(text.lines().filter_map(|line| line.trim().parse().ok()).collect())
 }
 
-fn collect(group: BorrowedFd<'_>, depth: u32, found: &mut Vec<i32>) -> io::Result<()> {
-    found.extend(members(group)?.into_iter().filter(|pid| *pid > 0));
+fn collect_pids(group: BorrowedFd<'_>, depth: u32, pids: &mut Vec<i32>) -> io::Result<()> {
+    pids.extend(member_pids(group)?.into_iter().filter(|pid| *pid > 0));
     for name in children(group)? {
         match at::open_dir(group, &name) {
-            Ok(child) if depth > 0 => gone_is_fine(collect(child.as_fd(), depth - 1, found))?,
+            Ok(child) if depth > 0 => ignore_not_found(collect_pids(child.as_fd(), depth - 1, pids))?,
             Ok(_) => {}
-            Err(e) => gone_is_fine(Err(e))?,
+            Err(e) => ignore_not_found(Err(e))?,
         }
     }
     Ok(())
@@ -70,46 +70,46 @@ fn collect(group: BorrowedFd<'_>, depth: u32, found: &mut Vec<i32>) -> io::Resul
 pub fn children(group: BorrowedFd<'_>) -> io::Result<Vec<std::ffi::OsString>> {
     let dir = at::open_dir(group, OsStr::new("."))?;
     let entries = at::list(dir.as_fd())?;
-    let dirs = entries.into_iter().filter(|entry| entry.kind == Kind::Dir);
+    let dirs = entries.into_iter().filter(|entry| entry.kind == FileKind::Dir);
     Ok(dirs.map(|entry| entry.name).collect())
 }
 
 /// Removes a cgroup and its descendants. Succeeds if the cgroup does not exist. Fails with `EBUSY` if any of
 /// the cgroups contains a process.
 pub fn remove(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
-    remove_to(parent, name, DEPTH)
+    remove_recursive(parent, name, MAX_DEPTH)
 }
 
-fn remove_to(parent: BorrowedFd<'_>, name: &OsStr, depth: u32) -> io::Result<()> {
+fn remove_recursive(parent: BorrowedFd<'_>, name: &OsStr, depth: u32) -> io::Result<()> {
     match at::rmdir(parent, name) {
-        Err(e) if depth > 0 && has_content(&e) => {}
-        done => return gone_is_fine(done),
+        Err(e) if depth > 0 && is_busy_or_not_empty(&e) => {}
+        result => return ignore_not_found(result),
     }
     let group = match at::open_dir(parent, name) {
-        Err(e) => return gone_is_fine(Err(e)),
+        Err(e) => return ignore_not_found(Err(e)),
         Ok(group) => group,
     };
     for child in children(group.as_fd())? {
-        remove_to(group.as_fd(), &child, depth - 1)?;
+        remove_recursive(group.as_fd(), &child, depth - 1)?;
     }
-    gone_is_fine(at::rmdir(parent, name))
+    ignore_not_found(at::rmdir(parent, name))
 }
 
-fn has_content(error: &io::Error) -> bool {
+fn is_busy_or_not_empty(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EBUSY | libc::ENOTEMPTY))
 }
 
 /// Treats a missing cgroup as success. A cgroup can be removed at any time, after which its open files return
 /// `ENODEV`.
-pub fn gone_is_fine(result: io::Result<()>) -> io::Result<()> {
+pub fn ignore_not_found(result: io::Result<()>) -> io::Result<()> {
     match result {
-        Err(e) if is_gone(&e) => Ok(()),
+        Err(e) if is_not_found(&e) => Ok(()),
         result => result,
     }
 }
 
 /// Returns whether `error` means that the cgroup or the control file does not exist.
-pub fn is_gone(error: &io::Error) -> bool {
+pub fn is_not_found(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENODEV))
 }
 
@@ -118,11 +118,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_are_found_by_the_whole_key() {
+    fn parse_field_matches_whole_key() {
         let text = "low 0\noom 3\noom_kill 7\noom_group_kill 1\npopulated x\n";
-        assert_eq!(field(text, "oom_kill"), Some(7));
-        assert_eq!(field(text, "oom"), Some(3));
-        assert_eq!(field(text, "populated"), None);
-        assert_eq!(field(text, "max"), None);
+        assert_eq!(parse_field(text, "oom_kill"), Some(7));
+        assert_eq!(parse_field(text, "oom"), Some(3));
+        assert_eq!(parse_field(text, "populated"), None);
+        assert_eq!(parse_field(text, "max"), None);
     }
 }

@@ -4,28 +4,28 @@
 
 use std::path::{Path, PathBuf};
 
-use super::Version;
+use super::CgroupVersion;
 use crate::sys::mount::unescape;
 
 /// Name of the leaf cgroup for the processes of `lithos_tree` on v2, where the parent cgroup cannot contain
 /// processes. It is also the value for `DelegateSubgroup=` in the systemd unit.
-pub const SUPERVISOR: &str = "supervisor";
+pub const SUPERVISOR_CGROUP: &str = "supervisor";
 
 /// A mounted cgroup hierarchy, as listed in `mountinfo`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Mount {
-    pub version: Version,
+pub struct CgroupMount {
+    pub version: CgroupVersion,
     /// The v1 controllers, such as `cpu`, `memory` or `name=systemd`. Empty for v2, where each cgroup lists
     /// its own controllers.
     pub controllers: Vec<String>,
     /// The cgroup that appears as the root of the mount.
     pub root: String,
-    pub point: PathBuf,
+    pub mount_point: PathBuf,
 }
 
 /// A process's cgroup in one hierarchy, parsed from a line of `/proc/PID/cgroup`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Membership {
+pub struct CgroupMembership {
     /// The controllers of a v1 hierarchy. Empty for v2.
     pub controllers: Vec<String>,
     /// Path of the process's cgroup, relative to the root of the current cgroup namespace.
@@ -34,50 +34,51 @@ pub struct Membership {
 
 /// Returns the cgroup hierarchies in `mountinfo`, in order and without duplicates. If a hierarchy is mounted
 /// several times, the first mount with the shortest root path is used.
-pub fn mounts(mountinfo: &[u8]) -> Vec<Mount> {
-    let mut found: Vec<Mount> = Vec::new();
-    for mount in mountinfo.split(|b| *b == b'\n').filter_map(mount) {
-        let same =
-            |other: &&mut Mount| other.version == mount.version && other.controllers == mount.controllers;
-        match found.iter_mut().find(same) {
+pub fn parse_mounts(mountinfo: &[u8]) -> Vec<CgroupMount> {
+    let mut parsed: Vec<CgroupMount> = Vec::new();
+    for mount in mountinfo.split(|b| *b == b'\n').filter_map(parse_mount_line) {
+        let same = |other: &&mut CgroupMount| {
+            other.version == mount.version && other.controllers == mount.controllers
+        };
+        match parsed.iter_mut().find(same) {
             Some(other) if mount.root.len() < other.root.len() => *other = mount,
             Some(_) => {}
-            None => found.push(mount),
+            None => parsed.push(mount),
         }
     }
-    found
+    parsed
 }
 
 /// Parses a `mountinfo` line if it describes a cgroup mount. The format is `ID PARENT DEVICE ROOT POINT
 /// OPTIONS [TAGS…] - TYPE SOURCE SUPER_OPTIONS`.
-fn mount(line: &[u8]) -> Option<Mount> {
+fn parse_mount_line(line: &[u8]) -> Option<CgroupMount> {
     let fields: Vec<&[u8]> = line.split(|b| *b == b' ').collect();
     let dash = fields.iter().position(|field| *field == b"-")?;
     let version = match *fields.get(dash + 1)? {
-        b"cgroup" => Version::One,
-        b"cgroup2" => Version::Two,
+        b"cgroup" => CgroupVersion::V1,
+        b"cgroup2" => CgroupVersion::V2,
         _ => return None,
     };
     let options = std::str::from_utf8(fields.get(dash + 3)?).ok()?;
-    Some(Mount {
+    Some(CgroupMount {
         version,
         controllers: match version {
-            Version::One => options
+            CgroupVersion::V1 => options
                 .split(',')
                 .filter(|o| is_controller(o))
                 .map(String::from)
                 .collect(),
-            Version::Two => Vec::new(),
+            CgroupVersion::V2 => Vec::new(),
         },
         root: unescape(fields.get(3)?).into_string().ok()?,
-        point: PathBuf::from(unescape(fields.get(4)?)),
+        mount_point: PathBuf::from(unescape(fields.get(4)?)),
     })
 }
 
 /// Returns whether `option` names a controller rather than a generic mount option (see `cgroup1_show_options`
 /// in the kernel).
 fn is_controller(option: &str) -> bool {
-    const OTHERS: &[&str] = &[
+    const GENERIC_OPTIONS: &[&str] = &[
         "rw",
         "ro",
         "noprefix",
@@ -89,15 +90,15 @@ fn is_controller(option: &str) -> bool {
         "all",
         "",
     ];
-    !OTHERS.contains(&option) && !option.starts_with("release_agent=")
+    !GENERIC_OPTIONS.contains(&option) && !option.starts_with("release_agent=")
 }
 
 /// Parses the contents of `/proc/PID/cgroup`, skipping malformed lines.
-pub fn memberships(text: &str) -> Vec<Membership> {
+pub fn parse_memberships(text: &str) -> Vec<CgroupMembership> {
     let line = |line: &str| {
         let mut fields = line.splitn(3, ':');
         let (_, controllers, path) = (fields.next()?, fields.next()?, fields.next()?);
-        Some(Membership {
+        Some(CgroupMembership {
             controllers: controllers
                 .split(',')
                 .filter(|c| !c.is_empty())
@@ -110,17 +111,17 @@ pub fn memberships(text: &str) -> Vec<Membership> {
 }
 
 /// Returns the path of the process's cgroup in the hierarchy of `mount`.
-pub fn group_in<'a>(memberships: &'a [Membership], mount: &Mount) -> Option<&'a str> {
-    let same = |m: &&Membership| match mount.version {
-        Version::Two => m.controllers.is_empty(),
-        Version::One => m.controllers.iter().any(|c| mount.controllers.contains(c)),
+pub fn cgroup_path_in<'a>(memberships: &'a [CgroupMembership], mount: &CgroupMount) -> Option<&'a str> {
+    let same = |m: &&CgroupMembership| match mount.version {
+        CgroupVersion::V2 => m.controllers.is_empty(),
+        CgroupVersion::V1 => m.controllers.iter().any(|c| mount.controllers.contains(c)),
     };
     memberships.iter().find(same).map(|m| m.path.as_str())
 }
 
 /// Converts the cgroup `path` to a path relative to the mount point. Returns `None` if the cgroup is outside
 /// the mounted subtree.
-pub fn below_mount(mount: &Mount, path: &str) -> Option<PathBuf> {
+pub fn relative_to_mount(mount: &CgroupMount, path: &str) -> Option<PathBuf> {
     let rest = Path::new(path).strip_prefix(&mount.root).ok()?;
     let plain = rest
         .components()
@@ -137,8 +138,8 @@ pub fn base<'a>(path: &'a Path, name: &str) -> Option<&'a Path> {
         return parent;
     }
     match parent {
-        Some(_) if last.is_none_or(|last| last != SUPERVISOR) => None,
-        Some(parent) if parent.file_name().is_some_and(|above| above == name) => parent.parent(),
+        Some(_) if last.is_none_or(|last| last != SUPERVISOR_CGROUP) => None,
+        Some(parent) if parent.file_name().is_some_and(|parent_name| parent_name == name) => parent.parent(),
         parent => parent,
     }
 }
@@ -155,14 +156,14 @@ pub fn without_init_scope(path: &Path) -> &Path {
 mod tests {
     use super::*;
 
-    const HYBRID: &str = "\
+    const HYBRID_MOUNTINFO: &str = "\
         31 23 0:28 / /sys/fs/cgroup rw,relatime - tmpfs tmpfs rw,mode=755\n\
         32 31 0:29 / /sys/fs/cgroup/cpu,cpuacct rw,relatime shared:9 - cgroup cgroup rw,cpu,cpuacct\n\
         35 31 0:32 / /sys/fs/cgroup/memory rw,relatime - cgroup cgroup rw,memory\n\
         40 31 0:37 / /sys/fs/cgroup/systemd rw - cgroup cgroup rw,xattr,release_agent=/lib/systemd/agent,name=systemd\n\
         41 31 0:38 / /sys/fs/cgroup/unified rw,relatime - cgroup2 cgroup2 rw,nsdelegate\n";
 
-    fn names(mounts: &[Mount]) -> Vec<(Version, String)> {
+    fn names(mounts: &[CgroupMount]) -> Vec<(CgroupVersion, String)> {
         mounts
             .iter()
             .map(|m| (m.version, m.controllers.join("+")))
@@ -170,36 +171,36 @@ mod tests {
     }
 
     #[test]
-    fn a_hybrid_machine() {
-        let found = mounts(HYBRID.as_bytes());
+    fn parses_hybrid_host() {
+        let parsed = parse_mounts(HYBRID_MOUNTINFO.as_bytes());
         let expected = [
-            (Version::One, "cpu+cpuacct"),
-            (Version::One, "memory"),
-            (Version::One, "name=systemd"),
-            (Version::Two, ""),
+            (CgroupVersion::V1, "cpu+cpuacct"),
+            (CgroupVersion::V1, "memory"),
+            (CgroupVersion::V1, "name=systemd"),
+            (CgroupVersion::V2, ""),
         ];
-        assert_eq!(names(&found), expected.map(|(v, n)| (v, n.to_string())));
-        assert_eq!(found[0].point, Path::new("/sys/fs/cgroup/cpu,cpuacct"));
+        assert_eq!(names(&parsed), expected.map(|(v, n)| (v, n.to_string())));
+        assert_eq!(parsed[0].mount_point, Path::new("/sys/fs/cgroup/cpu,cpuacct"));
     }
 
     #[test]
-    fn a_machine_with_v2_only() {
-        let found = mounts(
+    fn parses_v2_only_host() {
+        let parsed = parse_mounts(
             b"30 23 0:26 / /sys/fs/cgroup rw shared:4 - cgroup2 cgroup2 rw,nsdelegate,memory_recursiveprot\n",
         );
-        assert_eq!(names(&found), [(Version::Two, String::new())]);
+        assert_eq!(names(&parsed), [(CgroupVersion::V2, String::new())]);
     }
 
     #[test]
-    fn of_two_mounts_of_one_hierarchy_the_wider_counts() {
+    fn prefers_widest_mount_of_hierarchy() {
         let text = b"1 0 0:5 /a/b /x rw - cgroup c rw,pids\n2 0 0:5 / /y\\040z rw - cgroup c rw,pids\n3 0 0:5 / /w rw - cgroup c rw,pids\n";
-        let found = mounts(text);
-        assert_eq!(found.len(), 1);
-        assert_eq!(found[0].point, Path::new("/y z"));
+        let parsed = parse_mounts(text);
+        assert_eq!(parsed.len(), 1);
+        assert_eq!(parsed[0].mount_point, Path::new("/y z"));
     }
 
     #[test]
-    fn nonsense_is_no_mount() {
+    fn skips_malformed_mount_lines() {
         for text in [
             "",
             "\n\n",
@@ -208,36 +209,36 @@ mod tests {
             "- cgroup2 x rw",
             "1 1 1:1 / /x rw - cgroup3 x rw",
         ] {
-            assert_eq!(mounts(text.as_bytes()), [], "{text:?}");
+            assert_eq!(parse_mounts(text.as_bytes()), [], "{text:?}");
         }
     }
 
     #[test]
-    fn the_groups_of_a_process() {
+    fn finds_process_cgroup_in_each_hierarchy() {
         let text =
             "12:name=systemd:/user.slice\n8:cpu,cpuacct:/a:b (deleted)\n0::/user.slice/x.scope\nrubbish\n";
-        let found = memberships(text);
-        let mounts = mounts(HYBRID.as_bytes());
-        assert_eq!(group_in(&found, &mounts[0]), Some("/a:b"));
-        assert_eq!(group_in(&found, &mounts[1]), None);
-        assert_eq!(group_in(&found, &mounts[2]), Some("/user.slice"));
-        assert_eq!(group_in(&found, &mounts[3]), Some("/user.slice/x.scope"));
+        let parsed = parse_memberships(text);
+        let mounts = parse_mounts(HYBRID_MOUNTINFO.as_bytes());
+        assert_eq!(cgroup_path_in(&parsed, &mounts[0]), Some("/a:b"));
+        assert_eq!(cgroup_path_in(&parsed, &mounts[1]), None);
+        assert_eq!(cgroup_path_in(&parsed, &mounts[2]), Some("/user.slice"));
+        assert_eq!(cgroup_path_in(&parsed, &mounts[3]), Some("/user.slice/x.scope"));
     }
 
     #[test]
-    fn groups_outside_of_the_mount_are_refused() {
-        let mut mount = mounts(HYBRID.as_bytes()).remove(3);
-        assert_eq!(below_mount(&mount, "/a/b"), Some("a/b".into()));
-        assert_eq!(below_mount(&mount, "/"), Some("".into()));
-        assert_eq!(below_mount(&mount, "/../x"), None);
+    fn rejects_cgroups_outside_mount() {
+        let mut mount = parse_mounts(HYBRID_MOUNTINFO.as_bytes()).remove(3);
+        assert_eq!(relative_to_mount(&mount, "/a/b"), Some("a/b".into()));
+        assert_eq!(relative_to_mount(&mount, "/"), Some("".into()));
+        assert_eq!(relative_to_mount(&mount, "/../x"), None);
         mount.root = "/docker/12".into();
-        assert_eq!(below_mount(&mount, "/docker/12/x"), Some("x".into()));
-        assert_eq!(below_mount(&mount, "/docker/123"), None);
+        assert_eq!(relative_to_mount(&mount, "/docker/12/x"), Some("x".into()));
+        assert_eq!(relative_to_mount(&mount, "/docker/123"), None);
     }
 
     /// `[F33]`: when `lithos_tree` is PID 1, it derives the base from its own cgroup.
     #[test]
-    fn a_place_below_ours_leads_back_to_the_base() {
+    fn base_strips_slice_and_supervisor_components() {
         let base = |path| base(Path::new(path), "lithos.slice").map(|p| p.to_str().unwrap());
         assert_eq!(base("lithos.slice"), Some(""));
         assert_eq!(base("lithos.slice/supervisor"), Some(""));
@@ -254,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn the_group_of_systemd_itself_is_no_base() {
+    fn strips_systemd_init_scope() {
         assert_eq!(without_init_scope(Path::new("init.scope")), Path::new(""));
         assert_eq!(without_init_scope(Path::new("c/init.scope")), Path::new("c"));
         assert_eq!(without_init_scope(Path::new("c")), Path::new("c"));

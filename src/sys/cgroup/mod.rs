@@ -11,7 +11,7 @@
 //!
 //! All access goes through file descriptors inside the mounted hierarchies. The only file written outside the
 //! slice is the base's `cgroup.subtree_control`. A limit that cannot be set does not stop the container. It
-//! is reported through `Scope::unset` instead.
+//! is reported through `ContainerCgroup::unset` instead.
 
 mod branch;
 mod control;
@@ -24,22 +24,22 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read};
 
-use branch::Branch;
-use layout::Membership;
-pub use layout::SUPERVISOR;
-pub use limits::{IoMax, Limits, CPU_PERIOD};
+use branch::CgroupHierarchy;
+use layout::CgroupMembership;
+pub use layout::SUPERVISOR_CGROUP;
+pub use limits::{CgroupLimits, DeviceIoLimit, CPU_PERIOD_US};
 pub use name::{container_name, scope_name};
-pub use scope::{OomCounter, Scope};
+pub use scope::{ContainerCgroup, OomCounter};
 
 use super::block;
 
 /// The cgroup version of a hierarchy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Version {
+pub enum CgroupVersion {
     /// cgroup v1, with a separate hierarchy per controller or set of controllers.
-    One,
+    V1,
     /// cgroup v2, with a single hierarchy for all controllers.
-    Two,
+    V2,
 }
 
 /// Controllers to use if none are configured, given by their v1 names. `name` stands for the named hierarchy
@@ -48,7 +48,7 @@ pub const DEFAULT_CONTROLLERS: [&str; 6] = ["name", "cpu", "cpuacct", "memory", 
 
 /// Options that select the slice and the controllers for `CgroupManager::detect`.
 #[derive(Debug, Clone, Copy)]
-pub struct Options<'a> {
+pub struct CgroupOptions<'a> {
     /// Name of the slice cgroup, a single path component.
     pub name: &'a str,
     /// Controllers by their v1 names, such as `name`, `name=systemd`, `cpu`, `cpuacct`, `memory`, `blkio` and
@@ -56,50 +56,53 @@ pub struct Options<'a> {
     pub controllers: &'a [String],
     /// PID of the running `lithos_tree` whose cgroups should be used. `None` if this process is `lithos_tree`
     /// or was started by it.
-    pub tree: Option<i32>,
+    pub tree_pid: Option<i32>,
 }
 
 /// The data from `/proc` that is needed to locate the cgroup hierarchies and the slice.
-struct Sources {
+struct CgroupProcInfo {
     mountinfo: Vec<u8>,
-    own: Vec<Membership>,
-    first: Vec<Membership>,
+    process_cgroups: Vec<CgroupMembership>,
+    init_cgroups: Vec<CgroupMembership>,
     /// The process that `process_cgroups` describes.
     pid: i32,
 }
 
 /// Creates and opens container cgroups in all cgroup hierarchies that are in use.
 #[derive(Debug)]
-pub struct Cgroups {
-    branches: Vec<Branch>,
-    absent: Vec<String>,
+pub struct CgroupManager {
+    hierarchies: Vec<CgroupHierarchy>,
+    missing_controllers: Vec<String>,
 }
 
-impl Cgroups {
+impl CgroupManager {
     /// Finds the mounted cgroup hierarchies without modifying them.
     ///
     /// Fails if no hierarchy is mounted, a configured controller does not exist, or `/proc` cannot be read.
     /// The error message suggests a fix.
-    pub fn detect(options: &Options<'_>) -> io::Result<Cgroups> {
-        Cgroups::from_sources(options, &Sources::read(options.tree)?)
+    pub fn detect(options: &CgroupOptions<'_>) -> io::Result<CgroupManager> {
+        CgroupManager::from_proc_info(options, &CgroupProcInfo::read(options.tree_pid)?)
     }
 
-    fn from_sources(options: &Options<'_>, sources: &Sources) -> io::Result<Cgroups> {
+    fn from_proc_info(options: &CgroupOptions<'_>, sources: &CgroupProcInfo) -> io::Result<CgroupManager> {
         if options.name.is_empty() || options.name.starts_with('.') || options.name.contains(['/', '\0']) {
-            return Err(invalid(format!(
+            return Err(invalid_input(format!(
                 "cgroup-name {:?} must be a single directory name that contains no slash and does not start \
                  with a dot",
                 options.name
             )));
         }
-        let (branches, absent) = branch::select(options, sources)?;
-        Ok(Cgroups { branches, absent })
+        let (hierarchies, missing_controllers) = branch::select(options, sources)?;
+        Ok(CgroupManager {
+            hierarchies,
+            missing_controllers,
+        })
     }
 
     /// Returns the default controllers that this host lacks. Their limits cannot be enforced.
     #[cfg(test)]
-    pub fn absent(&self) -> &[String] {
-        &self.absent
+    pub fn missing_controllers(&self) -> &[String] {
+        &self.missing_controllers
     }
 
     /// Creates the slice if it is missing and enables controllers for its children. On v2, moves this process
@@ -110,54 +113,54 @@ impl Cgroups {
     /// Fails with `EACCES` or `EROFS`, or with `EBUSY` if other processes are in a cgroup whose controllers
     /// must be enabled.
     pub fn prepare(&self) -> io::Result<()> {
-        self.branches.iter().try_for_each(Branch::prepare)
+        self.hierarchies.iter().try_for_each(CgroupHierarchy::prepare)
     }
 
     /// Prepares the slice like `prepare` and moves this process into it. The process must be single-threaded.
     pub fn enter(&self) -> io::Result<()> {
-        self.branches.iter().try_for_each(Branch::enter)
+        self.hierarchies.iter().try_for_each(CgroupHierarchy::enter)
     }
 
     /// Creates or reuses the cgroup of `container` (`SANDBOX/PROCESS.N`) and applies `limits`. The slice must
-    /// already exist (see `prepare`). Limits that cannot be set are reported through `Scope::unset`.
-    pub fn create(&self, container: &str, limits: &Limits) -> io::Result<Scope> {
-        let mut scope = Scope::create(&self.branches, container)?;
-        scope.limit(limits, &self.absent);
+    /// already exist (see `prepare`). Limits that cannot be set are reported through `ContainerCgroup::unset`.
+    pub fn create(&self, container: &str, limits: &CgroupLimits) -> io::Result<ContainerCgroup> {
+        let mut scope = ContainerCgroup::create(&self.hierarchies, container)?;
+        scope.apply_limits(limits, &self.missing_controllers);
         if limits
             .io_weight
-            .is_some_and(|weight| weight != limits::USUAL_IO_WEIGHT)
-            && !self.weighs_disks()
+            .is_some_and(|weight| weight != limits::DEFAULT_IO_WEIGHT)
+            && !self.supports_io_weights()
         {
-            scope.weighs_nothing();
+            scope.warn_io_weight_ineffective();
         }
         Ok(scope)
     }
 
-    fn weighs_disks(&self) -> bool {
-        block::has_scheduler("bfq") || self.branches.iter().any(Branch::has_cost_model)
+    fn supports_io_weights(&self) -> bool {
+        block::has_scheduler("bfq") || self.hierarchies.iter().any(CgroupHierarchy::is_io_cost_enabled)
     }
 
     /// Opens the cgroup of `container`. Returns `None` if it does not exist.
-    pub fn open(&self, container: &str) -> io::Result<Option<Scope>> {
-        Scope::open(&self.branches, container)
+    pub fn open(&self, container: &str) -> io::Result<Option<ContainerCgroup>> {
+        ContainerCgroup::open(&self.hierarchies, container)
     }
 
     /// Returns the PIDs in the cgroups that `enter` joins. Hierarchies that cannot be read are skipped.
-    pub fn members(&self) -> BTreeSet<i32> {
-        let members = |branch: &Branch| branch.members().unwrap_or_default();
-        self.branches.iter().flat_map(members).collect()
+    pub fn supervisor_pids(&self) -> BTreeSet<i32> {
+        let members = |branch: &CgroupHierarchy| branch.supervisor_pids().unwrap_or_default();
+        self.hierarchies.iter().flat_map(members).collect()
     }
 
     /// Lists the slice's child cgroups across all hierarchies. Returns the names of the containers that have
     /// a scope and the names of all other cgroups except `supervisor`. Both lists are sorted.
     pub fn scopes(&self) -> io::Result<(Vec<String>, Vec<String>)> {
         let mut names = BTreeSet::new();
-        for branch in &self.branches {
-            names.extend(branch.names()?);
+        for branch in &self.hierarchies {
+            names.extend(branch.child_names()?);
         }
         let (scopes, others): (Vec<_>, Vec<_>) = names
             .into_iter()
-            .filter(|name| name != SUPERVISOR)
+            .filter(|name| name != SUPERVISOR_CGROUP)
             .partition(|name| container_name(name).is_some());
         Ok((
             scopes.iter().filter_map(|name| container_name(name)).collect(),
@@ -166,9 +169,9 @@ impl Cgroups {
     }
 }
 
-impl Sources {
-    fn read(tree: Option<i32>) -> io::Result<Sources> {
-        let own = match tree {
+impl CgroupProcInfo {
+    fn read(tree_pid: Option<i32>) -> io::Result<CgroupProcInfo> {
+        let cgroup_file = match tree_pid {
             Some(pid) => format!("/proc/{pid}/cgroup"),
             None => "/proc/self/cgroup".to_string(),
         };
@@ -177,19 +180,20 @@ impl Sources {
             let mut bytes = Vec::with_capacity(4096);
             let read = File::open(path).and_then(|mut file| file.read_to_end(&mut bytes));
             read.map(|_| bytes)
-                .map_err(|e| crate::sys::fs::explain(e, "read", std::path::Path::new(path)))
+                .map_err(|e| crate::sys::fs::with_path_context(e, "read", std::path::Path::new(path)))
         };
-        let groups = |path: &str| read(path).map(|text| layout::memberships(&String::from_utf8_lossy(&text)));
-        Ok(Sources {
+        let groups =
+            |path: &str| read(path).map(|text| layout::parse_memberships(&String::from_utf8_lossy(&text)));
+        Ok(CgroupProcInfo {
             mountinfo: read("/proc/self/mountinfo")?,
-            own: groups(&own)?,
-            first: groups("/proc/1/cgroup")?,
-            pid: tree.unwrap_or(std::process::id() as i32),
+            process_cgroups: groups(&cgroup_file)?,
+            init_cgroups: groups("/proc/1/cgroup")?,
+            pid: tree_pid.unwrap_or(std::process::id() as i32),
         })
     }
 }
 
-fn invalid(text: String) -> io::Error {
+fn invalid_input(text: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidInput, text)
 }
 

@@ -9,8 +9,8 @@ const NAME_MAX: usize = 255;
 /// Returns the name of the cgroup for `container`. Fails if that name is not a valid path component.
 pub fn scope_name(container: &str) -> io::Result<String> {
     let name = format!("{}.scope", container.replacen('/', ":", 1));
-    let refused = container.is_empty() || name.contains(['/', '\0', '\n']) || name.len() > NAME_MAX;
-    if refused || name.starts_with('.') {
+    let is_invalid = container.is_empty() || name.contains(['/', '\0', '\n']) || name.len() > NAME_MAX;
+    if is_invalid || name.starts_with('.') {
         let text = format!("{container:?} is not a valid cgroup name; use letters, digits, - and _");
         return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
     }
@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_go_both_ways() {
+    fn names_round_trip() {
         for (container, scope) in [
             ("app/web.0", "app:web.0.scope"),
             ("app/cmd.migrate.4321", "app:cmd.migrate.4321.scope"),
@@ -43,7 +43,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_name_is_refused() {
+    fn rejects_invalid_container_names() {
         for container in [
             "",
             "a/b/c.0",
@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_of_others_are_no_scopes() {
+    fn ignores_unrelated_cgroups() {
         for scope in [
             "supervisor",
             "session-3.scope",

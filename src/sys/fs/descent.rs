@@ -11,16 +11,16 @@ use crate::sys::at;
 
 /// Number of innermost directories that stay open. Higher directories are closed, and reopened through `..`
 /// when the traversal returns to them.
-const OPEN_LEVELS: usize = 32;
+const MAX_OPEN_LEVELS: usize = 32;
 
 /// The directories from the root of a traversal down to the current directory.
 #[derive(Debug, Default)]
-pub struct Descent {
-    levels: Vec<Level>,
+pub struct DirStack {
+    levels: Vec<DirStackFrame>,
 }
 
 #[derive(Debug)]
-struct Level {
+struct DirStackFrame {
     /// `None` while the directory is closed to save descriptors.
     fd: Option<OwnedFd>,
     /// Device and inode, used to verify that `..` leads back to this directory.
@@ -30,25 +30,25 @@ struct Level {
     pinned: bool,
 }
 
-impl Descent {
+impl DirStack {
     /// Creates a stack that starts at `root`. The root stays open so that `leave_to_root` can return to it at
     /// any time.
-    pub fn from_top(top: BorrowedFd<'_>) -> io::Result<Descent> {
-        let mut descent = Descent::default();
-        descent.enter(top.try_clone_to_owned()?)?;
-        if let Some(level) = descent.levels.last_mut() {
+    pub fn with_root(root: BorrowedFd<'_>) -> io::Result<DirStack> {
+        let mut stack = DirStack::default();
+        stack.enter(root.try_clone_to_owned()?)?;
+        if let Some(level) = stack.levels.last_mut() {
             level.pinned = true;
         }
-        Ok(descent)
+        Ok(stack)
     }
 
     /// Returns to the directory that was passed to `with_root`.
-    pub fn leave_to_top(&mut self) {
+    pub fn leave_to_root(&mut self) {
         self.levels.truncate(1);
     }
 
     /// Moves up one level unless the current directory is the root.
-    pub fn leave_below_top(&mut self) -> io::Result<()> {
+    pub fn leave_unless_root(&mut self) -> io::Result<()> {
         match self.depth() {
             0 | 1 => Ok(()),
             _ => self.leave(),
@@ -58,13 +58,13 @@ impl Descent {
     /// Makes the open subdirectory `fd` the current directory.
     pub fn enter(&mut self, fd: OwnedFd) -> io::Result<()> {
         let stat = at::fstat(fd.as_fd())?;
-        self.levels.push(Level {
+        self.levels.push(DirStackFrame {
             fd: Some(fd),
             id: (stat.dev, stat.ino),
             pinned: false,
         });
-        let far = self.levels.len().checked_sub(OPEN_LEVELS + 1);
-        if let Some(level) = far.and_then(|at| self.levels.get_mut(at)) {
+        let index_to_close = self.levels.len().checked_sub(MAX_OPEN_LEVELS + 1);
+        if let Some(level) = index_to_close.and_then(|index| self.levels.get_mut(index)) {
             if !level.pinned {
                 level.fd = None;
             }
@@ -74,7 +74,7 @@ impl Descent {
 
     /// Enters a directory that was reached through a symlink, and so may not be a child of the current
     /// directory.
-    pub fn enter_elsewhere(&mut self, fd: OwnedFd) -> io::Result<()> {
+    pub fn enter_via_symlink(&mut self, fd: OwnedFd) -> io::Result<()> {
         if let Some(level) = self.levels.last_mut() {
             level.pinned = true;
         }
@@ -84,23 +84,25 @@ impl Descent {
     /// Moves up one level. Fails with `ESTALE` if the directory was moved during the traversal.
     pub fn leave(&mut self) -> io::Result<()> {
         let below = self.levels.pop();
-        let (Some(Level { fd: Some(below), .. }), Some(top)) = (below, self.levels.last_mut()) else {
+        let (Some(DirStackFrame { fd: Some(below), .. }), Some(parent_level)) =
+            (below, self.levels.last_mut())
+        else {
             return Ok(());
         };
-        if top.fd.is_none() {
+        if parent_level.fd.is_none() {
             let flags = OFlag::O_PATH | OFlag::O_DIRECTORY;
             let parent = at::open(below.as_fd(), OsStr::new(".."), flags, 0)?;
             let stat = at::fstat(parent.as_fd())?;
-            if (stat.dev, stat.ino) != top.id {
+            if (stat.dev, stat.ino) != parent_level.id {
                 return Err(Errno::ESTALE.into());
             }
-            top.fd = Some(parent);
+            parent_level.fd = Some(parent);
         }
         Ok(())
     }
 
     /// Returns the current directory. Fails with `EBADF` if the stack is empty.
-    pub fn here(&self) -> io::Result<BorrowedFd<'_>> {
+    pub fn current(&self) -> io::Result<BorrowedFd<'_>> {
         let fd = self.levels.last().and_then(|level| level.fd.as_ref());
         Ok(fd.ok_or(Errno::EBADF)?.as_fd())
     }

@@ -9,29 +9,29 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 ///
 /// The birth time is needed because inode numbers are often reused immediately. The device number is omitted
 /// because it can change when the file system is mounted again.
-pub type Identity = (u64, i64);
+pub type FileIdentity = (u64, i64);
 
 /// Returns the identity of the open file `fd`. An `O_PATH` descriptor is sufficient.
-pub fn identity(fd: BorrowedFd<'_>) -> io::Result<Identity> {
+pub fn identity(fd: BorrowedFd<'_>) -> io::Result<FileIdentity> {
     // SAFETY: `statx` is a plain C struct for which all zeros is a valid value.
-    let mut about: libc::statx = unsafe { mem::zeroed() };
-    let wanted = libc::STATX_INO | libc::STATX_BTIME;
+    let mut metadata: libc::statx = unsafe { mem::zeroed() };
+    let mask = libc::STATX_INO | libc::STATX_BTIME;
     // SAFETY: the path is an empty NUL-terminated string, and `metadata` is valid for writes.
-    let done = unsafe {
+    let result = unsafe {
         libc::statx(
             fd.as_raw_fd(),
             c"".as_ptr(),
             libc::AT_EMPTY_PATH,
-            wanted,
-            &mut about,
+            mask,
+            &mut metadata,
         )
     };
-    crate::sys::process::check(done)?;
-    let born = match about.stx_mask & libc::STATX_BTIME {
+    crate::sys::process::check_errno(result)?;
+    let birth_time_ns = match metadata.stx_mask & libc::STATX_BTIME {
         0 => 0,
-        _ => about.stx_btime.tv_sec.saturating_mul(1_000_000_000) + i64::from(about.stx_btime.tv_nsec),
+        _ => metadata.stx_btime.tv_sec.saturating_mul(1_000_000_000) + i64::from(metadata.stx_btime.tv_nsec),
     };
-    Ok((about.stx_ino, born))
+    Ok((metadata.stx_ino, birth_time_ns))
 }
 
 #[cfg(test)]
@@ -41,15 +41,15 @@ mod tests {
     use std::os::fd::AsFd;
 
     #[test]
-    fn a_directory_stays_itself_until_another_takes_its_name() {
-        let t = crate::sys::fs::tests::Temp::new();
-        let of = |name: &str| identity(File::open(t.0.join(name)).unwrap().as_fd()).unwrap();
+    fn identity_survives_rename_and_differs_for_new_directory() {
+        let t = crate::sys::fs::tests::TestTempDir::new();
+        let identity_of = |name: &str| identity(File::open(t.0.join(name)).unwrap().as_fd()).unwrap();
         fs::create_dir(t.0.join("a")).unwrap();
-        let first = of("a");
+        let first = identity_of("a");
         fs::write(t.0.join("a/x"), "").unwrap();
         fs::rename(t.0.join("a"), t.0.join("b")).unwrap();
-        assert_eq!(of("b"), first);
+        assert_eq!(identity_of("b"), first);
         fs::create_dir(t.0.join("a")).unwrap();
-        assert_ne!(of("a"), first);
+        assert_ne!(identity_of("a"), first);
     }
 }

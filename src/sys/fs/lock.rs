@@ -9,18 +9,18 @@ use std::path::Path;
 /// An `flock(2)` lock. It is released once this value is dropped and all forked children have closed their
 /// copies of the descriptor.
 #[derive(Debug)]
-pub struct Lock {
+pub struct FileLock {
     file: File,
 }
 
-impl Lock {
+impl FileLock {
     /// Returns the locked file.
     pub fn file(&self) -> &File {
         &self.file
     }
 }
 
-impl AsFd for Lock {
+impl AsFd for FileLock {
     fn as_fd(&self) -> std::os::fd::BorrowedFd<'_> {
         self.file.as_fd()
     }
@@ -31,7 +31,7 @@ impl AsFd for Lock {
 ///
 /// If the file is removed or replaced during the wait, the lock is taken again on the new file, because a
 /// lock on the old file protects nothing. Fails with `ELOOP` if `path` is a symlink.
-pub fn lock(path: &Path, exclusive: bool, wait: bool) -> io::Result<Option<Lock>> {
+pub fn lock(path: &Path, exclusive: bool, wait: bool) -> io::Result<Option<FileLock>> {
     loop {
         let file = open(path)?;
         if !flock(&file, exclusive, wait)? {
@@ -39,8 +39,8 @@ pub fn lock(path: &Path, exclusive: bool, wait: bool) -> io::Result<Option<Lock>
         }
         let held = file.metadata()?;
         match std::fs::symlink_metadata(path) {
-            Ok(now) if (now.dev(), now.ino()) == (held.dev(), held.ino()) => {
-                return Ok(Some(Lock { file }));
+            Ok(current) if (current.dev(), current.ino()) == (held.dev(), held.ino()) => {
+                return Ok(Some(FileLock { file }));
             }
             Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
             _ => {}
@@ -50,16 +50,16 @@ pub fn lock(path: &Path, exclusive: bool, wait: bool) -> io::Result<Option<Lock>
 
 /// Takes an exclusive or shared lock on an open file without blocking. Returns `None` if another process
 /// holds a conflicting lock.
-pub fn lock_file(file: File, exclusive: bool) -> io::Result<Option<Lock>> {
-    Ok(flock(&file, exclusive, false)?.then_some(Lock { file }))
+pub fn try_lock_file(file: File, exclusive: bool) -> io::Result<Option<FileLock>> {
+    Ok(flock(&file, exclusive, false)?.then_some(FileLock { file }))
 }
 
 /// Locks `path` exclusively, blocking if necessary. Calls `on_wait` before it blocks.
-pub fn lock_waiting(path: &Path, say: impl FnOnce()) -> io::Result<Lock> {
+pub fn lock_waiting(path: &Path, on_wait: impl FnOnce()) -> io::Result<FileLock> {
     if let Some(held) = lock(path, true, false)? {
         return Ok(held);
     }
-    say();
+    on_wait();
     lock(path, true, true)?.ok_or_else(|| io::Error::from_raw_os_error(libc::EWOULDBLOCK))
 }
 
@@ -74,7 +74,7 @@ fn open(path: &Path) -> io::Result<File> {
         Err(e) if matches!(e.raw_os_error(), Some(libc::EACCES | libc::EROFS | libc::EISDIR)) => {
             options.open(path).map_err(|_| e)
         }
-        done => done,
+        result => result,
     }
 }
 
@@ -98,11 +98,11 @@ fn flock(file: &File, exclusive: bool, wait: bool) -> io::Result<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
-    fn one_writer_or_many_readers() {
-        let t = Temp::new();
+    fn allows_one_writer_or_many_readers() {
+        let t = TestTempDir::new();
         let path = t.0.join("lock");
         let writer = lock(&path, true, false).unwrap();
         assert!(writer.is_some());
@@ -118,8 +118,8 @@ mod tests {
     }
 
     #[test]
-    fn replaced_file_is_locked_anew() {
-        let t = Temp::new();
+    fn relocks_replaced_file() {
+        let t = TestTempDir::new();
         let path = t.0.join("lock");
         let old = lock(&path, true, false).unwrap().unwrap();
         let waiter = std::thread::spawn({
@@ -136,26 +136,28 @@ mod tests {
     }
 
     #[test]
-    fn waiting_is_announced_once_and_only_when_needed() {
-        let t = Temp::new();
+    fn calls_on_wait_once_and_only_when_blocked() {
+        let t = TestTempDir::new();
         let path = t.0.join("lock");
         let held = lock_waiting(&path, || panic!("nobody holds it")).unwrap();
-        assert!(lock_file(File::open(&path).unwrap(), false).unwrap().is_none());
-        let said = std::cell::Cell::new(0);
+        assert!(try_lock_file(File::open(&path).unwrap(), false)
+            .unwrap()
+            .is_none());
+        let wait_calls = std::cell::Cell::new(0);
         let held = std::cell::Cell::new(Some(held));
         lock_waiting(&path, || {
-            said.set(said.get() + 1);
+            wait_calls.set(wait_calls.get() + 1);
             drop(held.take());
         })
         .unwrap();
-        assert_eq!(said.get(), 1);
-        let reader = lock_file(File::open(&path).unwrap(), false).unwrap();
+        assert_eq!(wait_calls.get(), 1);
+        let reader = try_lock_file(File::open(&path).unwrap(), false).unwrap();
         assert!(reader.is_some() && lock(&path, true, false).unwrap().is_none());
     }
 
     #[test]
-    fn directory_can_be_locked_and_link_not() {
-        let t = Temp::new();
+    fn locks_directory_but_rejects_symlink() {
+        let t = TestTempDir::new();
         assert!(lock(&t.0, true, false).unwrap().is_some());
         std::os::unix::fs::symlink("elsewhere", t.0.join("link")).unwrap();
         assert!(lock(&t.0.join("link"), true, false).is_err());

@@ -21,20 +21,21 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 pub use copy::{
-    can_share, copy_selected, copy_tree, next_data, CopyOptions, CopyStats, Method, Mode, Verdict,
+    copy_selected, copy_tree, next_data_range, supports_reflink, CopyFilterDecision, FileCopyMethod,
+    PermissionPolicy, TreeCopyOptions, TreeCopyStats,
 };
-pub use descent::Descent;
-pub use identity::{identity, Identity};
-pub use lock::{lock, lock_file, lock_waiting, Lock};
-pub use remove::{remove_at, remove_contents, remove_tree, take_away_at};
+pub use descent::DirStack;
+pub use identity::{identity, FileIdentity};
+pub use lock::{lock, lock_waiting, try_lock_file, FileLock};
+pub use remove::{force_remove_at, remove_at, remove_contents, remove_tree};
 pub use replace::{replace, replace_owned, replace_symlink, replace_symlink_at};
-pub use scratch::Scratch;
-pub use space::{space, Space};
-pub use walk::{survey, walk, Moment, Visit};
+pub use scratch::LockedTempDir;
+pub use space::{space, FileSystemSpace};
+pub use walk::{for_each_entry, walk, WalkEntry, WalkEvent};
 
 /// The type of a file, such as regular file, directory or symlink.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum FileKind {
     /// A regular file.
     File,
     /// A directory.
@@ -53,35 +54,35 @@ pub enum Kind {
     Unknown,
 }
 
-impl Kind {
+impl FileKind {
     /// Extracts the file type from `st_mode`.
-    pub fn from_mode(mode: u32) -> Kind {
+    pub fn from_mode(mode: u32) -> FileKind {
         match mode & libc::S_IFMT {
-            libc::S_IFREG => Kind::File,
-            libc::S_IFDIR => Kind::Dir,
-            libc::S_IFLNK => Kind::Symlink,
-            libc::S_IFIFO => Kind::Fifo,
-            libc::S_IFSOCK => Kind::Socket,
-            libc::S_IFCHR => Kind::CharDevice,
-            libc::S_IFBLK => Kind::BlockDevice,
-            _ => Kind::Unknown,
+            libc::S_IFREG => FileKind::File,
+            libc::S_IFDIR => FileKind::Dir,
+            libc::S_IFLNK => FileKind::Symlink,
+            libc::S_IFIFO => FileKind::Fifo,
+            libc::S_IFSOCK => FileKind::Socket,
+            libc::S_IFCHR => FileKind::CharDevice,
+            libc::S_IFBLK => FileKind::BlockDevice,
+            _ => FileKind::Unknown,
         }
     }
 
     /// Converts the `d_type` of a directory entry. Returns `None` if the file system does not report the
     /// type.
-    pub fn from_dirent(kind: u8) -> Option<Kind> {
+    pub fn from_dirent(kind: u8) -> Option<FileKind> {
         match kind {
             libc::DT_UNKNOWN => None,
             // `d_type` equals the file type bits of `st_mode`, shifted right by 12.
-            kind => Some(Kind::from_mode(u32::from(kind) << 12)),
+            kind => Some(FileKind::from_mode(u32::from(kind) << 12)),
         }
     }
 }
 
 /// A file timestamp with nanosecond resolution.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Time {
+pub struct FileTimestamp {
     /// Seconds since the Unix epoch.
     pub sec: i64,
     /// Fractional part in nanoseconds, below 1,000,000,000.
@@ -90,7 +91,7 @@ pub struct Time {
 
 /// File metadata, as returned by `stat(2)`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Stat {
+pub struct FileStatus {
     /// The file type and the 12 permission bits.
     pub mode: u32,
     /// The owner's UID in the current user namespace.
@@ -102,11 +103,11 @@ pub struct Stat {
     /// Allocated space in 512-byte units.
     pub blocks: u64,
     /// Time of the last content modification.
-    pub mtime: Time,
+    pub mtime: FileTimestamp,
     /// Time of the last access.
-    pub atime: Time,
+    pub atime: FileTimestamp,
     /// Time of the last change to the content or metadata. It cannot be set explicitly.
-    pub ctime: Time,
+    pub ctime: FileTimestamp,
     /// Number of the device that contains the file.
     pub dev: u64,
     /// The inode number.
@@ -117,10 +118,10 @@ pub struct Stat {
     pub rdev: u64,
 }
 
-impl Stat {
+impl FileStatus {
     /// Returns the file type.
-    pub fn kind(&self) -> Kind {
-        Kind::from_mode(self.mode)
+    pub fn kind(&self) -> FileKind {
+        FileKind::from_mode(self.mode)
     }
 
     /// Returns the 12 permission bits, including setuid, setgid and sticky.
@@ -129,30 +130,30 @@ impl Stat {
     }
 
     /// Returns whether both values refer to the same inode on the same device.
-    pub fn same_file(&self, other: &Stat) -> bool {
+    pub fn same_file(&self, other: &FileStatus) -> bool {
         (self.dev, self.ino) == (other.dev, other.ino)
     }
 }
 
 // The field widths of `libc::stat` differ between architectures.
 #[allow(clippy::useless_conversion, clippy::unnecessary_cast)]
-impl From<libc::stat> for Stat {
-    fn from(s: libc::stat) -> Stat {
-        Stat {
+impl From<libc::stat> for FileStatus {
+    fn from(s: libc::stat) -> FileStatus {
+        FileStatus {
             mode: s.st_mode,
             uid: s.st_uid,
             gid: s.st_gid,
             size: s.st_size as u64,
             blocks: s.st_blocks as u64,
-            mtime: Time {
+            mtime: FileTimestamp {
                 sec: s.st_mtime,
                 nsec: s.st_mtime_nsec as u32,
             },
-            atime: Time {
+            atime: FileTimestamp {
                 sec: s.st_atime,
                 nsec: s.st_atime_nsec as u32,
             },
-            ctime: Time {
+            ctime: FileTimestamp {
                 sec: s.st_ctime,
                 nsec: s.st_ctime_nsec as u32,
             },
@@ -169,7 +170,7 @@ impl From<libc::stat> for Stat {
 ///
 /// Fails with `Unsupported` on most file systems other than ext4 and XFS. Fails with `InvalidInput` if the
 /// range is not block-aligned or reaches the end of the file.
-pub fn collapse(file: std::os::fd::BorrowedFd<'_>, offset: u64, length: u64) -> io::Result<()> {
+pub fn collapse_range(file: std::os::fd::BorrowedFd<'_>, offset: u64, length: u64) -> io::Result<()> {
     fallocate(
         file,
         nix::fcntl::FallocateFlags::FALLOC_FL_COLLAPSE_RANGE,
@@ -180,21 +181,22 @@ pub fn collapse(file: std::os::fd::BorrowedFd<'_>, offset: u64, length: u64) -> 
 
 /// Deallocates a byte range of `file` without changing its size (`FALLOC_FL_PUNCH_HOLE`). Fails with
 /// `Unsupported` on the few file systems that lack this operation.
-pub fn make_hole(file: std::os::fd::BorrowedFd<'_>, offset: u64, length: u64) -> io::Result<()> {
+pub fn punch_hole(file: std::os::fd::BorrowedFd<'_>, offset: u64, length: u64) -> io::Result<()> {
     use nix::fcntl::FallocateFlags as How;
-    let how = How::FALLOC_FL_PUNCH_HOLE | How::FALLOC_FL_KEEP_SIZE;
-    fallocate(file, how, offset, length)
+    let flags = How::FALLOC_FL_PUNCH_HOLE | How::FALLOC_FL_KEEP_SIZE;
+    fallocate(file, flags, offset, length)
 }
 
 fn fallocate(
     file: std::os::fd::BorrowedFd<'_>,
-    how: nix::fcntl::FallocateFlags,
+    flags: nix::fcntl::FallocateFlags,
     offset: u64,
     length: u64,
 ) -> io::Result<()> {
-    let number = |n: u64| libc::off_t::try_from(n).map_err(|_| io::Error::from(io::ErrorKind::InvalidInput));
-    let done = nix::fcntl::fallocate(file, how, number(offset)?, number(length)?);
-    done.map_err(|errno| match errno {
+    let to_off_t =
+        |n: u64| libc::off_t::try_from(n).map_err(|_| io::Error::from(io::ErrorKind::InvalidInput));
+    let result = nix::fcntl::fallocate(file, flags, to_off_t(offset)?, to_off_t(length)?);
+    result.map_err(|errno| match errno {
         nix::errno::Errno::EOPNOTSUPP => io::ErrorKind::Unsupported.into(),
         other => other.into(),
     })
@@ -202,12 +204,12 @@ fn fallocate(
 
 /// Prefixes `error` with the operation `verb` and `path`, keeping its kind. A very long path is shortened to
 /// its end.
-pub(crate) fn explain(error: io::Error, verb: &str, path: &Path) -> io::Error {
-    const SHOWN: usize = 300;
+pub(crate) fn with_path_context(error: io::Error, verb: &str, path: &Path) -> io::Error {
+    const MAX_SHOWN_PATH_BYTES: usize = 300;
     let bytes = path.as_os_str().as_bytes();
     let text = match bytes
         .len()
-        .checked_sub(SHOWN)
+        .checked_sub(MAX_SHOWN_PATH_BYTES)
         .and_then(|start| bytes.get(start..))
     {
         Some(end) => format!("{verb} …{:?}: {error}", OsStr::from_bytes(end)),
@@ -218,14 +220,14 @@ pub(crate) fn explain(error: io::Error, verb: &str, path: &Path) -> io::Error {
 
 /// Reads a file that is usually small, without querying its size first.
 pub fn read_small(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
-    const USUAL: usize = 4096;
-    let mut data = vec![0; USUAL];
+    const BUFFER_BYTES: usize = 4096;
+    let mut data = vec![0; BUFFER_BYTES];
     let mut file = std::fs::File::open(path)?;
     let first = file.read(&mut data)?;
     data.truncate(first);
     // Kernel files return a short read when the next line does not fit. A read that fills at most half the
     // buffer is therefore taken as the end of the file.
-    if first > USUAL / 2 {
+    if first > BUFFER_BYTES / 2 {
         file.read_to_end(&mut data)?;
     }
     Ok(data)
@@ -235,7 +237,7 @@ pub fn read_small(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
 /// `*at` system calls.
 ///
 /// Fails if `path` has no file name or the directory cannot be opened.
-pub fn split(path: &Path) -> io::Result<(super::path::Root, &OsStr)> {
+pub fn open_parent(path: &Path) -> io::Result<(super::path::ConfinedRoot, &OsStr)> {
     let invalid = || {
         io::Error::new(
             io::ErrorKind::InvalidInput,
@@ -247,7 +249,7 @@ pub fn split(path: &Path) -> io::Result<(super::path::Root, &OsStr)> {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         _ => Path::new("."),
     };
-    Ok((super::path::Root::open(parent)?, name))
+    Ok((super::path::ConfinedRoot::open(parent)?, name))
 }
 
 #[cfg(test)]

@@ -10,8 +10,8 @@ use std::time::Instant;
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
 
-use super::descent::Descent;
-use super::Kind;
+use super::descent::DirStack;
+use super::FileKind;
 use crate::sys::at;
 use crate::sys::mount::{mount_id, same_mount};
 
@@ -20,7 +20,7 @@ use crate::sys::mount::{mount_id, same_mount};
 /// Mount points in the tree are skipped together with their contents. In that case everything else is removed
 /// and `EBUSY` is returned.
 pub fn remove_tree(path: &Path) -> io::Result<()> {
-    let (dir, name) = match super::split(path) {
+    let (dir, name) = match super::open_parent(path) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
         split => split?,
     };
@@ -29,7 +29,7 @@ pub fn remove_tree(path: &Path) -> io::Result<()> {
 
 /// Removes the entry `name` of `dir`, like [`remove_tree`].
 pub fn remove_at(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
-    remove(dir, name, &Manner::default())
+    remove(dir, name, &TreeRemovalOptions::default())
 }
 
 /// Removes a tree that other processes may still have open. Each directory is chowned to the current user and
@@ -37,48 +37,55 @@ pub fn remove_at(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
 /// forever.
 ///
 /// Fails with `TimedOut` if `deadline` passes, or if a directory is too large to empty by then.
-pub fn take_away_at(dir: BorrowedFd<'_>, name: &OsStr, until: Option<Instant>) -> io::Result<()> {
-    remove(dir, name, &Manner { take: true, until })
+pub fn force_remove_at(dir: BorrowedFd<'_>, name: &OsStr, deadline: Option<Instant>) -> io::Result<()> {
+    remove(
+        dir,
+        name,
+        &TreeRemovalOptions {
+            take_ownership: true,
+            deadline,
+        },
+    )
 }
 
 /// Size of the largest directory that is listed when a deadline is set. This corresponds to a few thousand
 /// entries.
-const LARGE: u64 = 64 << 10;
+const MAX_DIR_BYTES_WITH_DEADLINE: u64 = 64 << 10;
 
 /// Options for removing a directory tree.
 #[derive(Default)]
-struct Manner {
+struct TreeRemovalOptions {
     /// Whether to take ownership of each directory before emptying it.
-    take: bool,
+    take_ownership: bool,
     /// Time after which the removal fails with `TimedOut`.
-    until: Option<Instant>,
+    deadline: Option<Instant>,
 }
 
-impl Manner {
-    fn seize(&self, dir: &OwnedFd) -> io::Result<()> {
-        match self.take {
-            true => make_ours(dir),
+impl TreeRemovalOptions {
+    fn take_ownership_if_enabled(&self, dir: &OwnedFd) -> io::Result<()> {
+        match self.take_ownership {
+            true => chown_and_make_private(dir),
             false => Ok(()),
         }
     }
 
     /// Fails with `TimedOut` if a deadline is set and `dir` is too large to list quickly.
-    fn allows(&self, dir: BorrowedFd<'_>) -> io::Result<()> {
-        match self.until.is_some() && at::fstat(dir)?.size > LARGE {
+    fn check_dir_size(&self, dir: BorrowedFd<'_>) -> io::Result<()> {
+        match self.deadline.is_some() && at::fstat(dir)?.size > MAX_DIR_BYTES_WITH_DEADLINE {
             true => Err(io::ErrorKind::TimedOut.into()),
             false => Ok(()),
         }
     }
 
-    fn in_time(&self) -> io::Result<()> {
-        match self.until.is_some_and(|until| Instant::now() > until) {
+    fn check_deadline(&self) -> io::Result<()> {
+        match self.deadline.is_some_and(|deadline| Instant::now() > deadline) {
             true => Err(io::ErrorKind::TimedOut.into()),
             false => Ok(()),
         }
     }
 }
 
-fn remove(dir: BorrowedFd<'_>, name: &OsStr, manner: &Manner) -> io::Result<()> {
+fn remove(dir: BorrowedFd<'_>, name: &OsStr, options: &TreeRemovalOptions) -> io::Result<()> {
     let error = match at::unlink(dir, name) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(e) => e,
@@ -89,89 +96,89 @@ fn remove(dir: BorrowedFd<'_>, name: &OsStr, manner: &Manner) -> io::Result<()> 
         return Err(error);
     }
     match at::stat(dir, name) {
-        Ok(stat) if stat.kind() == Kind::Dir => {}
+        Ok(stat) if stat.kind() == FileKind::Dir => {}
         _ => return Err(error),
     }
-    let fd = open(dir, name)?;
+    let fd = open_for_removal(dir, name)?;
     if !same_mount(dir, fd.as_fd())? {
         return Err(Errno::EBUSY.into());
     }
-    empty(fd, manner)?;
+    empty_directory(fd, options)?;
     at::rmdir(dir, name)
 }
 
 /// Removes the contents of `dir` but not the directory itself. An `O_PATH` descriptor is sufficient.
 pub fn remove_contents(dir: BorrowedFd<'_>) -> io::Result<()> {
-    let here = OsStr::new(".");
-    let before = at::fstat(dir)?.permissions();
-    empty(open(dir, here)?, &Manner::default())?;
-    match at::fstat(dir)?.permissions() == before {
+    let dot = OsStr::new(".");
+    let original_mode = at::fstat(dir)?.permissions();
+    empty_directory(open_for_removal(dir, dot)?, &TreeRemovalOptions::default())?;
+    match at::fstat(dir)?.permissions() == original_mode {
         true => Ok(()),
-        false => at::chmod(dir, here, before),
+        false => at::chmod(dir, dot, original_mode),
     }
 }
 
 /// A directory that is being emptied.
-struct Level {
+struct RemovalFrame {
     /// The directory's name in its parent.
     name: OsString,
     /// Subdirectories that remain to be removed.
-    rest: Vec<OsString>,
+    pending: Vec<OsString>,
 }
 
-fn empty(top: OwnedFd, manner: &Manner) -> io::Result<()> {
-    let mut busy = false;
-    manner.seize(&top)?;
+fn empty_directory(top: OwnedFd, options: &TreeRemovalOptions) -> io::Result<()> {
+    let mut found_mount_point = false;
+    options.take_ownership_if_enabled(&top)?;
     let mount = mount_id(top.as_fd())?;
-    let mut descent = Descent::default();
-    let mut levels = vec![Level {
+    let mut stack = DirStack::default();
+    let mut levels = vec![RemovalFrame {
         name: OsString::new(),
-        rest: unlink_files(top.as_fd(), manner)?,
+        pending: unlink_files(top.as_fd(), options)?,
     }];
-    descent.enter(top)?;
+    stack.enter(top)?;
     while let Some(level) = levels.last_mut() {
-        if let Some(name) = level.rest.pop() {
-            let fd = open(descent.here()?, &name)?;
+        if let Some(name) = level.pending.pop() {
+            let fd = open_for_removal(stack.current()?, &name)?;
             if mount_id(fd.as_fd())? != mount {
-                busy = true;
+                found_mount_point = true;
                 continue;
             }
-            manner.seize(&fd)?;
-            let rest = unlink_files(fd.as_fd(), manner)?;
-            descent.enter(fd)?;
-            levels.push(Level { name, rest });
+            options.take_ownership_if_enabled(&fd)?;
+            let pending = unlink_files(fd.as_fd(), options)?;
+            stack.enter(fd)?;
+            levels.push(RemovalFrame { name, pending });
             continue;
         }
         let done = levels.pop();
         if let (Some(done), false) = (done, levels.is_empty()) {
-            descent.leave()?;
-            match at::rmdir(descent.here()?, &done.name) {
+            stack.leave()?;
+            match at::rmdir(stack.current()?, &done.name) {
                 // The directory still contains a mount point.
-                Err(e) if busy && e.raw_os_error() == Some(libc::ENOTEMPTY) => {}
+                Err(e) if found_mount_point && e.raw_os_error() == Some(libc::ENOTEMPTY) => {}
                 Err(e) if e.kind() == io::ErrorKind::NotFound => {}
-                done => done?,
+                result => result?,
             }
         }
     }
-    if busy {
+    if found_mount_point {
         return Err(Errno::EBUSY.into());
     }
     Ok(())
 }
 
-fn make_ours(dir: &OwnedFd) -> io::Result<()> {
+fn chown_and_make_private(dir: &OwnedFd) -> io::Result<()> {
     let (uid, gid) = (nix::unistd::geteuid(), nix::unistd::getegid());
     nix::unistd::fchown(dir, Some(uid), Some(gid))?;
     Ok(nix::sys::stat::fchmod(dir, nix::sys::stat::Mode::S_IRWXU)?)
 }
 
 /// Unlinks all non-directory entries of `dir` and returns the names of its subdirectories.
-fn unlink_files(dir: BorrowedFd<'_>, manner: &Manner) -> io::Result<Vec<OsString>> {
+fn unlink_files(dir: BorrowedFd<'_>, options: &TreeRemovalOptions) -> io::Result<Vec<OsString>> {
     let mut directories = Vec::new();
-    manner.allows(dir)?;
+    options.check_dir_size(dir)?;
     for entry in list(dir)? {
-        manner.in_time()?;
-        if entry.kind == Kind::Dir {
+        options.check_deadline()?;
+        if entry.kind == FileKind::Dir {
             directories.push(entry.name);
             continue;
         }
@@ -179,7 +186,7 @@ fn unlink_files(dir: BorrowedFd<'_>, manner: &Manner) -> io::Result<Vec<OsString
             Err(e) if e.kind() == io::ErrorKind::NotFound => {}
             // The entry was replaced by a directory after it was listed.
             Err(e) if e.raw_os_error() == Some(libc::EISDIR) => directories.push(entry.name),
-            done => done?,
+            result => result?,
         }
     }
     Ok(directories)
@@ -188,12 +195,12 @@ fn unlink_files(dir: BorrowedFd<'_>, manner: &Manner) -> io::Result<Vec<OsString
 /// Lists `dir`, and retries with mode 0700 if permission is denied. On FUSE and NFS the server checks
 /// permissions, possibly only at this point, and ignores the privileges of root in a user namespace. This
 /// matters because overlayfs leaves behind a directory that no user can read.
-fn list(dir: BorrowedFd<'_>) -> io::Result<Vec<at::DirEntry>> {
-    let here = OsStr::new(".");
+fn list(dir: BorrowedFd<'_>) -> io::Result<Vec<at::TypedDirEntry>> {
+    let dot = OsStr::new(".");
     match at::list(dir) {
         Err(e) if is_denied(&e) => {
-            at::chmod(dir, here, 0o700).map_err(|_| e)?;
-            at::list(at::open(dir, here, OFlag::O_RDONLY | OFlag::O_DIRECTORY, 0)?.as_fd())
+            at::chmod(dir, dot, 0o700).map_err(|_| e)?;
+            at::list(at::open(dir, dot, OFlag::O_RDONLY | OFlag::O_DIRECTORY, 0)?.as_fd())
         }
         listed => listed,
     }
@@ -205,7 +212,7 @@ fn is_denied(e: &io::Error) -> bool {
 
 /// Opens a directory for listing and removing its entries. Adds missing owner permissions if the current user
 /// owns the directory.
-fn open(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<OwnedFd> {
+fn open_for_removal(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<OwnedFd> {
     let privileged = nix::unistd::geteuid().is_root();
     if !privileged && at::stat(dir, name)?.mode & 0o700 != 0o700 {
         // chmod fails on another user's directory or a read-only file system. The following calls report any
@@ -226,22 +233,24 @@ fn open(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<OwnedFd> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
-    use crate::sys::process::{exit_now, fork, kill, set_ids, wait, Fork, Namespaces, WaitOptions};
+    use crate::sys::fs::tests::TestTempDir;
+    use crate::sys::process::{
+        exit_now, fork, kill, set_ids, wait, ForkOutcome, NamespaceFlags, WaitOptions,
+    };
 
     #[test]
-    fn nobody_who_has_a_directory_open_can_keep_it() {
+    fn force_remove_wins_against_concurrent_writer() {
         if !nix::unistd::geteuid().is_root() {
             return crate::skip::skip("needs root");
         }
-        let t = Temp::new();
-        let top = crate::sys::path::Root::open(&t.0).unwrap();
+        let t = TestTempDir::new();
+        let top = crate::sys::path::ConfinedRoot::open(&t.0).unwrap();
         for path in ["d", "d/e"] {
             top.mkdir(path, 0o777).unwrap();
             top.chown(path, 4711, 4711).unwrap();
         }
         let dirs = ["d", "d/e"].map(|path| top.open_dir(path).unwrap());
-        let Fork::Parent(child) = fork(Namespaces::empty()).unwrap() else {
+        let ForkOutcome::Parent(child) = fork(NamespaceFlags::empty()).unwrap() else {
             let _ = set_ids(4711, 4711, Some(&[]));
             for n in 0.. {
                 let name = OsString::from(format!("{n}"));
@@ -251,11 +260,11 @@ mod tests {
             }
             exit_now(0)
         };
-        let busy = || at::stat(dirs[1].as_fd(), OsStr::new("9")).is_ok();
-        while !busy() {
+        let writer_started = || at::stat(dirs[1].as_fd(), OsStr::new("9")).is_ok();
+        while !writer_started() {
             std::thread::yield_now();
         }
-        let removed = take_away_at(top.as_fd(), OsStr::new("d"), None);
+        let removed = force_remove_at(top.as_fd(), OsStr::new("d"), None);
         let _ = kill(child.pid, libc::SIGKILL);
         let _ = wait(Some(child.pid), WaitOptions::default());
         assert!(removed.is_ok(), "{removed:?}");

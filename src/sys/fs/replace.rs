@@ -12,10 +12,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use nix::fcntl::OFlag;
 
 use crate::sys::at;
-use crate::sys::path::Root;
+use crate::sys::path::ConfinedRoot;
 
 /// Number of temporary names to try before assuming that they are blocked deliberately.
-const ATTEMPTS: u32 = 100;
+const MAX_NAME_ATTEMPTS: u32 = 100;
 
 /// Atomically replaces `path` with a file that contains `bytes` and has exactly the permissions `mode`. An
 /// existing symlink is replaced, not followed.
@@ -26,8 +26,8 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
 /// Atomically replaces a file like [`replace`], and sets its UID and GID to `owner` as far as the process has
 /// permission.
 pub fn replace_owned(path: &Path, bytes: &[u8], mode: u32, owner: Option<(u32, u32)>) -> io::Result<()> {
-    let (dir, name) = super::split(path)?;
-    with_temporary(&dir, name, |dir, temporary| {
+    let (dir, name) = super::open_parent(path)?;
+    replace_and_sync(&dir, name, |dir, temporary| {
         let flags = OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL;
         let mut file = File::from(at::open(dir, temporary, flags, 0o600)?);
         let written = file.write_all(bytes).and_then(|()| {
@@ -44,38 +44,38 @@ pub fn replace_owned(path: &Path, bytes: &[u8], mode: u32, owner: Option<(u32, u
 
 /// Atomically replaces `path` with a symlink to `target`. An existing file or symlink is overwritten.
 pub fn replace_symlink(path: &Path, target: &Path) -> io::Result<()> {
-    let (dir, name) = super::split(path)?;
-    with_temporary(&dir, name, |dir, temporary| {
+    let (dir, name) = super::open_parent(path)?;
+    replace_and_sync(&dir, name, |dir, temporary| {
         at::symlink(target.as_os_str(), dir, temporary)
     })
 }
 
 /// Atomically replaces the entry `name` of `dir` with a symlink to `target`, without syncing to disk.
 pub fn replace_symlink_at(dir: BorrowedFd<'_>, name: &OsStr, target: &OsStr) -> io::Result<()> {
-    swap_in(dir, name, |dir, temporary| at::symlink(target, dir, temporary))
+    create_and_rename(dir, name, |dir, temporary| at::symlink(target, dir, temporary))
 }
 
 /// Calls `create` with a temporary name, renames the new entry to `name`, and syncs the directory.
-fn with_temporary(
-    dir: &Root,
+fn replace_and_sync(
+    dir: &ConfinedRoot,
     name: &OsStr,
-    make: impl Fn(BorrowedFd<'_>, &OsStr) -> io::Result<()>,
+    create: impl Fn(BorrowedFd<'_>, &OsStr) -> io::Result<()>,
 ) -> io::Result<()> {
     let dir = dir.open_with(".", OFlag::O_RDONLY | OFlag::O_DIRECTORY, 0)?;
-    swap_in(dir.as_fd(), name, make)?;
+    create_and_rename(dir.as_fd(), name, create)?;
     File::from(dir).sync_all()
 }
 
-fn swap_in(
+fn create_and_rename(
     dir: BorrowedFd<'_>,
     name: &OsStr,
-    make: impl Fn(BorrowedFd<'_>, &OsStr) -> io::Result<()>,
+    create: impl Fn(BorrowedFd<'_>, &OsStr) -> io::Result<()>,
 ) -> io::Result<()> {
-    for _ in 0..ATTEMPTS {
+    for _ in 0..MAX_NAME_ATTEMPTS {
         let temporary = temporary_name();
-        match make(dir, &temporary) {
+        match create(dir, &temporary) {
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => continue,
-            done => done?,
+            result => result?,
         }
         let renamed = at::rename(dir, &temporary, dir, name);
         return discard_on_error(dir, &temporary, renamed);
@@ -106,13 +106,13 @@ fn temporary_name() -> OsString {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
     use std::fs;
     use std::os::unix::fs::PermissionsExt;
 
     #[test]
-    fn file_is_replaced_with_its_mode_and_nothing_is_left() {
-        let t = Temp::new();
+    fn replaces_file_and_mode_without_leftovers() {
+        let t = TestTempDir::new();
         let path = t.0.join("f");
         replace(&path, b"one", 0o600).unwrap();
         replace(&path, b"two", 0o666).unwrap();
@@ -122,8 +122,8 @@ mod tests {
     }
 
     #[test]
-    fn link_is_replaced_not_followed() {
-        let t = Temp::new();
+    fn replaces_symlink_without_following() {
+        let t = TestTempDir::new();
         let path = t.0.join("f");
         replace_symlink(&path, Path::new("victim")).unwrap();
         replace(&path, b"x", 0o644).unwrap();
@@ -134,8 +134,8 @@ mod tests {
     }
 
     #[test]
-    fn directory_in_the_way_is_an_error_and_nothing_is_left() {
-        let t = Temp::new();
+    fn fails_on_directory_without_leftovers() {
+        let t = TestTempDir::new();
         fs::create_dir(t.0.join("d")).unwrap();
         assert!(replace(&t.0.join("d"), b"x", 0o644).is_err());
         assert!(replace_symlink(&t.0.join("d"), Path::new("x")).is_err());
@@ -144,8 +144,8 @@ mod tests {
     }
 
     #[test]
-    fn relative_path_without_directory() {
-        assert!(super::super::split(Path::new("name")).is_ok());
-        assert!(super::super::split(Path::new("/")).is_err());
+    fn accepts_relative_path_without_directory() {
+        assert!(super::super::open_parent(Path::new("name")).is_ok());
+        assert!(super::super::open_parent(Path::new("/")).is_err());
     }
 }

@@ -7,7 +7,7 @@ use serde_derive::{Deserialize, Serialize};
 
 /// The capacity and free space of a file system, in bytes and inodes.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub struct Space {
+pub struct FileSystemSpace {
     /// Total size in bytes, or 0 if the file system does not report it.
     pub size: u64,
     /// Free bytes, including those reserved for root.
@@ -24,14 +24,14 @@ pub struct Space {
 /// is unresponsive.
 // The `statvfs` field types differ on 32-bit targets.
 #[allow(clippy::unnecessary_cast)]
-pub fn space(path: &Path) -> nix::Result<Space> {
-    let about = statvfs(path)?;
-    let bytes = |blocks| (blocks as u64).saturating_mul(about.fragment_size() as u64);
-    Ok(Space {
-        size: bytes(about.blocks()),
-        free: bytes(about.blocks_free()),
-        available: bytes(about.blocks_available()),
-        files: about.files() as u64,
-        files_free: about.files_free() as u64,
+pub fn space(path: &Path) -> nix::Result<FileSystemSpace> {
+    let stats = statvfs(path)?;
+    let bytes = |blocks| (blocks as u64).saturating_mul(stats.fragment_size() as u64);
+    Ok(FileSystemSpace {
+        size: bytes(stats.blocks()),
+        free: bytes(stats.blocks_free()),
+        available: bytes(stats.blocks_available()),
+        files: stats.files() as u64,
+        files_free: stats.files_free() as u64,
     })
 }

@@ -4,20 +4,20 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// A temporary directory that is removed at the end of the test.
-pub(crate) struct Temp(pub PathBuf);
+pub(crate) struct TestTempDir(pub PathBuf);
 
-impl Temp {
-    pub(crate) fn new() -> Temp {
+impl TestTempDir {
+    pub(crate) fn new() -> TestTempDir {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let n = NEXT.fetch_add(1, Ordering::Relaxed);
         let name = format!("orchestration-test-{}-{n}", std::process::id());
         let dir = std::env::temp_dir().join(name);
         std::fs::create_dir(&dir).unwrap();
-        Temp(dir)
+        TestTempDir(dir)
     }
 }
 
-impl Drop for Temp {
+impl Drop for TestTempDir {
     fn drop(&mut self) {
         let _ = super::remove_tree(&self.0);
     }
@@ -29,18 +29,18 @@ impl Drop for Temp {
 /// Use this for tests that permanently change the process, such as its namespaces, resource limits, seccomp
 /// filters or IDs.
 pub(crate) fn isolated(module: &str, name: &str, body: impl FnOnce()) {
-    const MARK: &str = "ORCHESTRATION_ISOLATED_TEST";
+    const ISOLATED_TEST_ENV: &str = "ORCHESTRATION_ISOLATED_TEST";
     let (_, module) = module.split_once("::").unwrap();
     let test = format!("{module}::{name}");
-    if std::env::var(MARK).is_ok_and(|mark| mark == test) {
+    if std::env::var(ISOLATED_TEST_ENV).is_ok_and(|value| value == test) {
         return body();
     }
     // Use a private `TMPDIR`. The child cannot remove directories that are mount points in its own namespace,
     // so the parent cleans them up.
-    let t = Temp::new();
+    let t = TestTempDir::new();
     let output = std::process::Command::new(std::env::current_exe().unwrap())
         .args(["--exact", &test, "--test-threads=1", "--nocapture"])
-        .env(MARK, &test)
+        .env(ISOLATED_TEST_ENV, &test)
         .env("TMPDIR", &t.0)
         .output()
         .unwrap();

@@ -7,26 +7,26 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::OFlag;
 
-use super::descent::Descent;
-use super::{explain, Kind, Stat};
+use super::descent::DirStack;
+use super::{with_path_context, FileKind, FileStatus};
 use crate::sys::at;
-use crate::sys::path::Root;
+use crate::sys::path::ConfinedRoot;
 
 /// The kind of event that a directory walk reports for an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Moment {
+pub enum WalkEvent {
     /// A directory, reported before its contents.
-    Enter,
+    EnterDir,
     /// An entry that is not a directory.
-    Entry,
+    NonDir,
     /// A directory, reported again after its contents.
-    Leave,
+    LeaveDir,
 }
 
 /// An entry reported by a directory walk.
 #[derive(Debug)]
-pub struct Visit<'a> {
-    pub moment: Moment,
+pub struct WalkEntry<'a> {
+    pub event: WalkEvent,
     /// The parent directory. It may be an `O_PATH` descriptor.
     pub dir: BorrowedFd<'a>,
     /// The entry's name in `dir`, or `.` for the root of the walk.
@@ -34,10 +34,10 @@ pub struct Visit<'a> {
     /// The path relative to the root of the walk. Empty for the root itself.
     pub path: &'a Path,
     /// The entry's metadata when it was first reached. Symlinks are not followed.
-    pub stat: Stat,
+    pub stat: FileStatus,
 }
 
-impl Visit<'_> {
+impl WalkEntry<'_> {
     /// Opens the file or directory for reading. Fails if it was replaced after the walk reached it.
     pub fn open(&self) -> io::Result<OwnedFd> {
         let flags = OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_NOCTTY;
@@ -53,38 +53,38 @@ impl Visit<'_> {
 }
 
 /// A directory that the walk is currently inside.
-struct Level {
+struct WalkFrame {
     name: OsString,
-    stat: Stat,
+    stat: FileStatus,
     /// Subdirectories that remain to be visited, in reverse order.
-    rest: Vec<(OsString, Stat)>,
+    pending: Vec<(OsString, FileStatus)>,
 }
 
 /// Calls `visit` for `root` and everything below it. Within each directory, non-directories come first and
 /// then subdirectories, each sorted bytewise by name. Symlinks are not followed. An error from `visit` aborts
 /// the walk.
-pub fn walk(root: &Root, visit: &mut dyn FnMut(&Visit<'_>) -> io::Result<()>) -> io::Result<()> {
-    let here = OsStr::new(".");
-    let stat = at::stat(root.as_fd(), here)?;
+pub fn walk(root: &ConfinedRoot, visit: &mut dyn FnMut(&WalkEntry<'_>) -> io::Result<()>) -> io::Result<()> {
+    let dot = OsStr::new(".");
+    let stat = at::stat(root.as_fd(), dot)?;
     let mut path = PathBuf::new();
-    let mut descent = Descent::default();
-    let top = (root.as_fd(), here, stat);
-    let mut levels = vec![enter(&mut descent, top, &path, visit)?];
+    let mut stack = DirStack::default();
+    let top = (root.as_fd(), dot, stat);
+    let mut levels = vec![enter(&mut stack, top, &path, visit)?];
     while let Some(level) = levels.last_mut() {
-        if let Some((name, stat)) = level.rest.pop() {
+        if let Some((name, stat)) = level.pending.pop() {
             path.push(&name);
-            let dir = descent.here()?.try_clone_to_owned()?;
-            levels.push(enter(&mut descent, (dir.as_fd(), &name, stat), &path, visit)?);
+            let dir = stack.current()?.try_clone_to_owned()?;
+            levels.push(enter(&mut stack, (dir.as_fd(), &name, stat), &path, visit)?);
             continue;
         }
         let Some(level) = levels.pop() else { break };
-        descent.leave()?;
+        stack.leave()?;
         let dir = match levels.is_empty() {
             true => root.as_fd(),
-            false => descent.here()?,
+            false => stack.current()?,
         };
-        visit(&Visit {
-            moment: Moment::Leave,
+        visit(&WalkEntry {
+            event: WalkEvent::LeaveDir,
             dir,
             name: &level.name,
             path: &path,
@@ -97,65 +97,68 @@ pub fn walk(root: &Root, visit: &mut dyn FnMut(&Visit<'_>) -> io::Result<()>) ->
 
 /// Calls `visit` once for every entry below `root`, in [`walk`] order, with the entry's relative path and
 /// `lstat` metadata.
-pub fn survey(root: &Root, visit: &mut dyn FnMut(&Path, &Stat) -> io::Result<()>) -> io::Result<()> {
-    walk(root, &mut |found| match found.moment {
-        Moment::Leave => Ok(()),
-        _ if found.path.as_os_str().is_empty() => Ok(()),
-        _ => visit(found.path, &found.stat),
+pub fn for_each_entry(
+    root: &ConfinedRoot,
+    visit: &mut dyn FnMut(&Path, &FileStatus) -> io::Result<()>,
+) -> io::Result<()> {
+    walk(root, &mut |entry| match entry.event {
+        WalkEvent::LeaveDir => Ok(()),
+        _ if entry.path.as_os_str().is_empty() => Ok(()),
+        _ => visit(entry.path, &entry.stat),
     })
 }
 
 /// Visits a directory and its non-directory entries, and pushes the directory onto `stack`.
 fn enter(
-    descent: &mut Descent,
-    (dir, name, stat): (BorrowedFd<'_>, &OsStr, Stat),
+    stack: &mut DirStack,
+    (dir, name, stat): (BorrowedFd<'_>, &OsStr, FileStatus),
     path: &Path,
-    visit: &mut dyn FnMut(&Visit<'_>) -> io::Result<()>,
-) -> io::Result<Level> {
-    visit(&Visit {
-        moment: Moment::Enter,
+    visit: &mut dyn FnMut(&WalkEntry<'_>) -> io::Result<()>,
+) -> io::Result<WalkFrame> {
+    visit(&WalkEntry {
+        event: WalkEvent::EnterDir,
         dir,
         name,
         path,
         stat,
     })?;
-    let fd = at::open_dir(dir, name).map_err(|e| explain(e, "open", path))?;
-    let mut entries = at::list(fd.as_fd()).map_err(|e| explain(e, "list", path))?;
+    let fd = at::open_dir(dir, name).map_err(|e| with_path_context(e, "open", path))?;
+    let mut entries = at::list(fd.as_fd()).map_err(|e| with_path_context(e, "list", path))?;
     entries.sort_unstable_by(|a, b| a.name.cmp(&b.name));
-    let mut rest = Vec::new();
+    let mut pending = Vec::new();
     for entry in entries {
-        let stat =
-            at::stat(fd.as_fd(), &entry.name).map_err(|e| explain(e, "read", &path.join(&entry.name)))?;
-        if stat.kind() == Kind::Dir {
-            rest.push((entry.name, stat));
+        let stat = at::stat(fd.as_fd(), &entry.name)
+            .map_err(|e| with_path_context(e, "read", &path.join(&entry.name)))?;
+        if stat.kind() == FileKind::Dir {
+            pending.push((entry.name, stat));
             continue;
         }
-        visit(&Visit {
-            moment: Moment::Entry,
+        visit(&WalkEntry {
+            event: WalkEvent::NonDir,
             dir: fd.as_fd(),
             name: &entry.name,
             path: &path.join(&entry.name),
             stat,
         })?;
     }
-    rest.reverse();
-    descent.enter(fd)?;
-    Ok(Level {
+    pending.reverse();
+    stack.enter(fd)?;
+    Ok(WalkFrame {
         name: name.to_os_string(),
         stat,
-        rest,
+        pending,
     })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
     use std::fs;
 
     #[test]
-    fn files_come_before_directories_and_both_by_name() {
-        let t = Temp::new();
+    fn visits_files_before_directories_sorted_by_name() {
+        let t = TestTempDir::new();
         for dir in ["b", "a", "a/c"] {
             fs::create_dir(t.0.join(dir)).unwrap();
         }
@@ -164,15 +167,15 @@ mod tests {
         }
         std::os::unix::fs::symlink("a", t.0.join("link")).unwrap();
         let mut seen = Vec::new();
-        let root = Root::open(&t.0).unwrap();
+        let root = ConfinedRoot::open(&t.0).unwrap();
         walk(&root, &mut |v| {
             assert!(at::stat(v.dir, v.name)?.same_file(&v.stat));
-            let sign = match v.moment {
-                Moment::Enter => '+',
-                Moment::Entry => ' ',
-                Moment::Leave => '-',
+            let marker = match v.event {
+                WalkEvent::EnterDir => '+',
+                WalkEvent::NonDir => ' ',
+                WalkEvent::LeaveDir => '-',
             };
-            seen.push(format!("{sign}{}", v.path.display()));
+            seen.push(format!("{marker}{}", v.path.display()));
             Ok(())
         })
         .unwrap();
@@ -183,40 +186,40 @@ mod tests {
     }
 
     #[test]
-    fn surveys_see_everything_once() {
-        let t = Temp::new();
+    fn for_each_entry_visits_every_entry_once() {
+        let t = TestTempDir::new();
         fs::create_dir_all(t.0.join("b/c/d")).unwrap();
         fs::write(t.0.join("b/x"), "").unwrap();
         fs::write(t.0.join("a"), "1234").unwrap();
         std::os::unix::fs::symlink("/", t.0.join("b/c/link")).unwrap();
         let mut seen = Vec::new();
-        survey(&Root::open(&t.0).unwrap(), &mut |path, stat| {
+        for_each_entry(&ConfinedRoot::open(&t.0).unwrap(), &mut |path, stat| {
             seen.push((path.to_str().unwrap().to_string(), stat.kind()));
             Ok(())
         })
         .unwrap();
         let names: Vec<&str> = seen.iter().map(|(name, _)| name.as_str()).collect();
         assert_eq!(names, ["a", "b", "b/x", "b/c", "b/c/link", "b/c/d"]);
-        assert_eq!(seen[4].1, Kind::Symlink);
+        assert_eq!(seen[4].1, FileKind::Symlink);
     }
 
     #[test]
     fn deep_trees_are_walked() {
-        let t = Temp::new();
-        let mut dir = Root::open(&t.0).unwrap();
+        let t = TestTempDir::new();
+        let mut dir = ConfinedRoot::open(&t.0).unwrap();
         let name = "d".repeat(200);
         for _ in 0..100 {
             dir.mkdir(&name, 0o755).unwrap();
-            dir = dir.sub(&name).unwrap();
+            dir = dir.subroot(&name).unwrap();
         }
         dir.create_new("file", 0o644).unwrap();
-        let mut most = 0;
-        let root = Root::open(&t.0).unwrap();
+        let mut max_path_len = 0;
+        let root = ConfinedRoot::open(&t.0).unwrap();
         walk(&root, &mut |v| {
-            most = most.max(v.path.as_os_str().len());
+            max_path_len = max_path_len.max(v.path.as_os_str().len());
             Ok(())
         })
         .unwrap();
-        assert_eq!(most, 201 * 100 + 4);
+        assert_eq!(max_path_len, 201 * 100 + 4);
     }
 }

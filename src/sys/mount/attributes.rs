@@ -9,9 +9,9 @@ use std::os::unix::ffi::OsStringExt;
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
 
-use super::{call, is_missing, Flags};
+use super::{call, is_syscall_unavailable, MountFlags};
 use crate::sys::at;
-use crate::sys::path::Root;
+use crate::sys::path::ConfinedRoot;
 
 /// The `stx_mask` bit for `stx_mnt_id` (Linux 5.8).
 const STATX_MNT_ID: u32 = 0x1000;
@@ -19,14 +19,14 @@ const STATX_MNT_ID: u32 = 0x1000;
 /// Adds `flags` to the mount whose root is `fd`, and to all its submounts if `recursive` is true. Existing
 /// flags are kept, including the flags that are locked because the mount comes from outside the user
 /// namespace.
-pub fn set_flags(fd: BorrowedFd<'_>, recursive: bool, flags: Flags) -> io::Result<()> {
+pub fn set_flags(fd: BorrowedFd<'_>, recursive: bool, flags: MountFlags) -> io::Result<()> {
     match call::mount_setattr(fd, recursive, flags) {
-        Err(e) if is_missing(&e) => {}
-        done => return done,
+        Err(e) if is_syscall_unavailable(&e) => {}
+        result => return result,
     }
     remount(fd, flags)?;
     if recursive {
-        for mount in mounts_below(mount_id(fd)?)? {
+        for mount in open_submounts(mount_id(fd)?)? {
             remount(mount.as_fd(), flags)?;
         }
     }
@@ -35,10 +35,11 @@ pub fn set_flags(fd: BorrowedFd<'_>, recursive: bool, flags: Flags) -> io::Resul
 
 /// Returns whether the kernel has mount_setattr(2) (Linux 5.12), which can restrict a mount tree before it is
 /// attached.
-pub fn can_restrict() -> bool {
+pub fn has_mount_setattr() -> bool {
     // With no flags the call changes nothing, so every process may make it.
-    let asked = Root::open("/").and_then(|root| call::mount_setattr(root.as_fd(), false, Flags::empty()));
-    !matches!(asked, Err(e) if e.raw_os_error() == Some(libc::ENOSYS))
+    let probe = ConfinedRoot::open("/")
+        .and_then(|root| call::mount_setattr(root.as_fd(), false, MountFlags::empty()));
+    !matches!(probe, Err(e) if e.raw_os_error() == Some(libc::ENOSYS))
 }
 
 /// Returns whether both descriptors belong to the same mount.
@@ -77,9 +78,9 @@ pub fn mount_id(fd: BorrowedFd<'_>) -> io::Result<u64> {
 
 /// Adds `flags` to a mount with `mount(2)`. That call replaces all flags, so the current flags are read
 /// first.
-fn remount(top: BorrowedFd<'_>, flags: Flags) -> io::Result<()> {
+fn remount(top: BorrowedFd<'_>, flags: MountFlags) -> io::Result<()> {
     let all = libc::MS_REMOUNT | libc::MS_BIND | current_flags(top)? | flags.bits();
-    call::mount(None, &at::handle(top), None, all, None)
+    call::mount(None, &at::proc_fd_path(top), None, all, None)
 }
 
 /// Returns the `MS_*` flags of the mount that contains `fd`.
@@ -91,7 +92,7 @@ fn current_flags(fd: BorrowedFd<'_>) -> io::Result<u64> {
     if unsafe { libc::fstatvfs(fd.as_raw_fd(), &mut data) } != 0 {
         return Err(io::Error::last_os_error());
     }
-    let has = data.f_flag as u64;
+    let st_flags = data.f_flag as u64;
     let table = [
         (libc::ST_RDONLY, libc::MS_RDONLY),
         (libc::ST_NOSUID, libc::MS_NOSUID),
@@ -103,46 +104,46 @@ fn current_flags(fd: BorrowedFd<'_>) -> io::Result<u64> {
     ];
     Ok(table
         .iter()
-        .filter(|(st, _)| has & (*st as u64) != 0)
+        .filter(|(st, _)| st_flags & (*st as u64) != 0)
         .fold(0, |flags, (_, ms)| flags | *ms))
 }
 
 /// Opens the root of every submount of the mount with ID `top_id`. Mounts that are hidden by a later mount
 /// are unreachable and are skipped.
-fn mounts_below(top: u64) -> io::Result<Vec<OwnedFd>> {
+fn open_submounts(top_id: u64) -> io::Result<Vec<OwnedFd>> {
     // Use `thread-self`, because each thread can be in a different mount namespace.
     let text = std::fs::read("/proc/thread-self/mountinfo")?;
-    let mut found = Vec::new();
-    for (id, path) in descendants(&text, top) {
+    let mut submounts = Vec::new();
+    for (id, path) in descendants(&text, top_id) {
         let flags = OFlag::O_PATH | OFlag::O_CLOEXEC;
         let fd = match nix::fcntl::open(path.as_os_str(), flags, nix::sys::stat::Mode::empty()) {
             Err(Errno::ENOENT | Errno::ENOTDIR) => continue,
             fd => fd?,
         };
         if mount_id(fd.as_fd())? == id {
-            found.push(fd);
+            submounts.push(fd);
         }
     }
-    Ok(found)
+    Ok(submounts)
 }
 
 /// Returns the ID and mount point of every submount of the mount `top_id`. Each line of `mountinfo` starts
 /// with the ID, parent ID, device, root and mount point (see `proc_pid_mountinfo(5)`).
-fn descendants(mountinfo: &[u8], top: u64) -> Vec<(u64, OsString)> {
+fn descendants(mountinfo: &[u8], top_id: u64) -> Vec<(u64, OsString)> {
     let lines: Vec<(u64, u64, &[u8])> = mountinfo.split(|b| *b == b'\n').filter_map(parse_line).collect();
-    let mut below = HashSet::from([top]);
-    let mut found = Vec::new();
+    let mut below = HashSet::from([top_id]);
+    let mut submounts = Vec::new();
     // A mount can be listed before its parent if the parent was moved, so repeat until no more mounts are
     // added.
     loop {
-        let before = found.len();
+        let before = submounts.len();
         for (id, parent, path) in &lines {
             if below.contains(parent) && below.insert(*id) {
-                found.push((*id, unescape(path)));
+                submounts.push((*id, unescape(path)));
             }
         }
-        if found.len() == before {
-            return found;
+        if submounts.len() == before {
+            return submounts;
         }
     }
 }
@@ -182,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn descendants_of_a_mount() {
+    fn finds_descendant_mounts() {
         let text = b"20 1 8:1 / / rw - ext4 /dev/sda rw\n\
             31 30 0:5 / /a/b\\040c rw - tmpfs t rw\n\
             30 20 0:4 / /a rw shared:1 - tmpfs t rw\n\
@@ -193,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn escapes() {
+    fn decodes_octal_escapes() {
         assert_eq!(unescape(b"/a\\011\\134\\x\\"), OsString::from("/a\t\\\\x\\"));
     }
 }

@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::ptr;
 
-use super::{c_string, Flags};
+use super::{c_string, MountFlags};
 
 // System call numbers and constants from `linux/mount.h`, which are the same on all supported architectures.
 const SYS_OPEN_TREE: libc::c_long = 428;
@@ -28,7 +28,7 @@ const FSCONFIG_CMD_CREATE: libc::c_uint = 6;
 const AT_EMPTY_PATH: libc::c_uint = libc::AT_EMPTY_PATH as libc::c_uint;
 const AT_RECURSIVE: libc::c_uint = 0x8000;
 const AT_SYMLINK_NOFOLLOW: libc::c_uint = libc::AT_SYMLINK_NOFOLLOW as libc::c_uint;
-const EMPTY: &CStr = c"";
+const EMPTY_PATH: &CStr = c"";
 
 /// The kernel's `struct mount_attr` from `linux/mount.h`.
 #[repr(C)]
@@ -43,13 +43,13 @@ struct MountAttr {
 pub fn mount(
     source: Option<&OsStr>,
     target: &OsStr,
-    kind: Option<&str>,
+    fs_type: Option<&str>,
     flags: u64,
     options: Option<&OsStr>,
 ) -> io::Result<()> {
     let source = source.map(c_string).transpose()?;
     let target = c_string(target)?;
-    let kind = kind.map(|kind| c_string(OsStr::new(kind))).transpose()?;
+    let fs_type = fs_type.map(|fs_type| c_string(OsStr::new(fs_type))).transpose()?;
     let options = options.map(c_string).transpose()?;
     let pointer = |text: &Option<std::ffi::CString>| text.as_ref().map_or(ptr::null(), |text| text.as_ptr());
     // SAFETY: all pointers are null or NUL-terminated strings that outlive the call.
@@ -57,7 +57,7 @@ pub fn mount(
         libc::mount(
             pointer(&source),
             target.as_ptr(),
-            pointer(&kind),
+            pointer(&fs_type),
             flags as libc::c_ulong,
             pointer(&options).cast(),
         )
@@ -74,46 +74,46 @@ pub fn umount(target: &OsStr) -> io::Result<()> {
 
 /// Calls `pivot_root(".", ".")`.
 pub fn pivot_root() -> io::Result<()> {
-    let here = c".";
+    let dot = c".";
     // SAFETY: both arguments are static NUL-terminated strings.
-    check(unsafe { libc::syscall(libc::SYS_pivot_root, here.as_ptr(), here.as_ptr()) }).map(drop)
+    check(unsafe { libc::syscall(libc::SYS_pivot_root, dot.as_ptr(), dot.as_ptr()) }).map(drop)
 }
 
 /// Creates a detached bind mount of `source` with `open_tree(2)`.
 pub fn open_tree(source: BorrowedFd<'_>, recursive: bool) -> io::Result<OwnedFd> {
-    let flags = OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC | AT_EMPTY_PATH | depth(recursive);
+    let flags = OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC | AT_EMPTY_PATH | recursive_flag(recursive);
     // SAFETY: the arguments are an open descriptor, a static NUL-terminated string and flags.
-    let n = unsafe { libc::syscall(SYS_OPEN_TREE, source.as_raw_fd(), EMPTY.as_ptr(), flags) };
-    descriptor(n)
+    let n = unsafe { libc::syscall(SYS_OPEN_TREE, source.as_raw_fd(), EMPTY_PATH.as_ptr(), flags) };
+    to_owned_fd(n)
 }
 
 /// Creates a detached, non-recursive bind mount of `path`, following symlinks.
-pub fn open_tree_at(path: &OsStr) -> io::Result<OwnedFd> {
+pub fn open_tree_by_path(path: &OsStr) -> io::Result<OwnedFd> {
     let path = c_string(path)?;
     let flags = OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC;
     // SAFETY: `path` is NUL-terminated and outlives the call. The other arguments are integers.
     let n = unsafe { libc::syscall(SYS_OPEN_TREE, libc::AT_FDCWD, path.as_ptr(), flags) };
-    descriptor(n)
+    to_owned_fd(n)
 }
 
 /// Creates a detached, recursive bind mount of the entry `name` of `dir`, without following a symlink.
-pub fn open_part(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<OwnedFd> {
+pub fn open_subtree(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<OwnedFd> {
     let name = c_string(name)?;
     let flags = OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC | AT_SYMLINK_NOFOLLOW | AT_RECURSIVE;
     // SAFETY: `dir` is open, and `name` is NUL-terminated and outlives the call.
     let n = unsafe { libc::syscall(SYS_OPEN_TREE, dir.as_raw_fd(), name.as_ptr(), flags) };
-    descriptor(n)
+    to_owned_fd(n)
 }
 
 /// Attaches the detached mount `tree` over the entry `name` of `dir`, without following a symlink.
-pub fn move_mount_beside(tree: BorrowedFd<'_>, dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
+pub fn move_mount_at(tree: BorrowedFd<'_>, dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
     let name = c_string(name)?;
     // SAFETY: both descriptors are open, and both strings are NUL-terminated and outlive the call.
     let n = unsafe {
         libc::syscall(
             SYS_MOVE_MOUNT,
             tree.as_raw_fd(),
-            EMPTY.as_ptr(),
+            EMPTY_PATH.as_ptr(),
             dir.as_raw_fd(),
             name.as_ptr(),
             MOVE_MOUNT_F_EMPTY_PATH,
@@ -129,9 +129,9 @@ pub fn move_mount(tree: BorrowedFd<'_>, target: BorrowedFd<'_>) -> io::Result<()
         libc::syscall(
             SYS_MOVE_MOUNT,
             tree.as_raw_fd(),
-            EMPTY.as_ptr(),
+            EMPTY_PATH.as_ptr(),
             target.as_raw_fd(),
-            EMPTY.as_ptr(),
+            EMPTY_PATH.as_ptr(),
             MOVE_MOUNT_F_EMPTY_PATH | MOVE_MOUNT_T_EMPTY_PATH,
         )
     };
@@ -146,7 +146,7 @@ pub fn move_mount_to_path(tree: BorrowedFd<'_>, target: &OsStr) -> io::Result<()
         libc::syscall(
             SYS_MOVE_MOUNT,
             tree.as_raw_fd(),
-            EMPTY.as_ptr(),
+            EMPTY_PATH.as_ptr(),
             libc::AT_FDCWD,
             target.as_ptr(),
             MOVE_MOUNT_F_EMPTY_PATH | MOVE_MOUNT_T_SYMLINKS,
@@ -156,17 +156,22 @@ pub fn move_mount_to_path(tree: BorrowedFd<'_>, target: &OsStr) -> io::Result<()
 }
 
 /// Adds `flags` to the mount whose root is `fd`, and to its submounts if `recursive` is true.
-pub fn mount_setattr(fd: BorrowedFd<'_>, recursive: bool, flags: Flags) -> io::Result<()> {
+pub fn mount_setattr(fd: BorrowedFd<'_>, recursive: bool, flags: MountFlags) -> io::Result<()> {
     set_attributes(fd, recursive, flags, 0)
 }
 
 /// Adds `flags` to the mount whose root is `fd` and to all its submounts, and sets their propagation to
 /// private.
-pub fn make_private(fd: BorrowedFd<'_>, flags: Flags) -> io::Result<()> {
+pub fn make_private(fd: BorrowedFd<'_>, flags: MountFlags) -> io::Result<()> {
     set_attributes(fd, true, flags, libc::MS_PRIVATE)
 }
 
-fn set_attributes(fd: BorrowedFd<'_>, recursive: bool, flags: Flags, propagation: u64) -> io::Result<()> {
+fn set_attributes(
+    fd: BorrowedFd<'_>,
+    recursive: bool,
+    flags: MountFlags,
+    propagation: u64,
+) -> io::Result<()> {
     let attr = MountAttr {
         attr_set: flags.bits(),
         attr_clr: 0,
@@ -178,8 +183,8 @@ fn set_attributes(fd: BorrowedFd<'_>, recursive: bool, flags: Flags, propagation
         libc::syscall(
             SYS_MOUNT_SETATTR,
             fd.as_raw_fd(),
-            EMPTY.as_ptr(),
-            AT_EMPTY_PATH | depth(recursive),
+            EMPTY_PATH.as_ptr(),
+            AT_EMPTY_PATH | recursive_flag(recursive),
             &attr as *const MountAttr,
             std::mem::size_of::<MountAttr>(),
         )
@@ -189,10 +194,15 @@ fn set_attributes(fd: BorrowedFd<'_>, recursive: bool, flags: Flags, propagation
 
 /// Creates a detached mount of a new file system. `source` is a device path, or an arbitrary string if the
 /// file system needs no device.
-pub fn new_filesystem(kind: &str, source: &OsStr, flags: Flags, options: &OsStr) -> io::Result<OwnedFd> {
-    let name = c_string(OsStr::new(kind))?;
+pub fn new_filesystem(
+    fs_type: &str,
+    source: &OsStr,
+    flags: MountFlags,
+    options: &OsStr,
+) -> io::Result<OwnedFd> {
+    let name = c_string(OsStr::new(fs_type))?;
     // SAFETY: `name` is NUL-terminated and outlives the call.
-    let context = descriptor(unsafe { libc::syscall(SYS_FSOPEN, name.as_ptr(), FSOPEN_CLOEXEC) })?;
+    let context = to_owned_fd(unsafe { libc::syscall(SYS_FSOPEN, name.as_ptr(), FSOPEN_CLOEXEC) })?;
     let context = context.as_fd();
     fsconfig(
         context,
@@ -225,7 +235,7 @@ pub fn new_filesystem(kind: &str, source: &OsStr, flags: Flags, options: &OsStr)
             flags.bits() as u32,
         )
     };
-    descriptor(n)
+    to_owned_fd(n)
 }
 
 fn fsconfig(
@@ -251,7 +261,7 @@ fn fsconfig(
     check(n).map(drop)
 }
 
-fn depth(recursive: bool) -> libc::c_uint {
+fn recursive_flag(recursive: bool) -> libc::c_uint {
     match recursive {
         true => AT_RECURSIVE,
         false => 0,
@@ -265,7 +275,7 @@ fn check(n: libc::c_long) -> io::Result<libc::c_long> {
     }
 }
 
-fn descriptor(n: libc::c_long) -> io::Result<OwnedFd> {
+fn to_owned_fd(n: libc::c_long) -> io::Result<OwnedFd> {
     let fd = check(n)?;
     // SAFETY: the system call succeeded, so `fd` is a new descriptor with no other owner.
     Ok(unsafe { OwnedFd::from_raw_fd(fd as libc::c_int) })

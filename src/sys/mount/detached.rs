@@ -9,15 +9,15 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 
-use super::{call, is_missing, make_private, Flags};
+use super::{call, is_syscall_unavailable, make_private, MountFlags};
 use crate::sys::namespace::unshare;
-use crate::sys::passing::Passage;
-use crate::sys::path::Root;
-use crate::sys::process::{self, Fork, Namespaces, WaitOptions};
+use crate::sys::passing::FdPassingSocket;
+use crate::sys::path::ConfinedRoot;
+use crate::sys::process::{self, ForkOutcome, NamespaceFlags, WaitOptions};
 
 /// The mount point that the child process uses. It always exists, because the `mount(2)` fallback needs
 /// `/proc/self/fd` anyway.
-const PLACE: &str = "/proc";
+const TEMP_MOUNT_POINT: &str = "/proc";
 
 /// Creates a detached bind mount of the directory `source` without its submounts. Returns `None` if the
 /// process lacks permission to mount.
@@ -26,7 +26,7 @@ const PLACE: &str = "/proc";
 /// kernel does not allow revealing the files under it.
 pub fn clone_tree(source: BorrowedFd<'_>) -> io::Result<Option<OwnedFd>> {
     match call::open_tree(source, false) {
-        Err(e) if is_missing(&e) => by_child(source),
+        Err(e) if is_syscall_unavailable(&e) => clone_tree_in_child(source),
         tree => tree.map(Some),
     }
 }
@@ -39,23 +39,23 @@ pub fn clone_tree(source: BorrowedFd<'_>) -> io::Result<Option<OwnedFd>> {
 /// container creates inside the copy would appear on the host and stay there.
 ///
 /// Fails with `EPERM` without `CAP_SYS_ADMIN`, and with `ENOSYS` before Linux 5.12.
-pub fn detach(source: BorrowedFd<'_>, flags: Flags) -> io::Result<OwnedFd> {
-    let tree = copy(source)?;
+pub fn detached_private_bind(source: BorrowedFd<'_>, flags: MountFlags) -> io::Result<OwnedFd> {
+    let tree = detached_bind(source)?;
     call::make_private(tree.as_fd(), flags)?;
     Ok(tree)
 }
 
 /// Creates a detached, recursive bind mount of `source` and keeps its flags. `source` must already have
 /// private propagation.
-pub fn copy(source: BorrowedFd<'_>) -> io::Result<OwnedFd> {
+pub fn detached_bind(source: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     call::open_tree(source, true)
 }
 
 /// Creates a detached mount of a new file system of type `fs_type`. `options` uses the syntax of `mount -o`.
 ///
 /// Fails with `EPERM` without `CAP_SYS_ADMIN`, and with `ENOSYS` before Linux 5.2.
-pub fn detached_filesystem(kind: &str, flags: Flags, options: &OsStr) -> io::Result<OwnedFd> {
-    call::new_filesystem(kind, kind.as_ref(), flags, options)
+pub fn detached_filesystem(fs_type: &str, flags: MountFlags, options: &OsStr) -> io::Result<OwnedFd> {
+    call::new_filesystem(fs_type, fs_type.as_ref(), flags, options)
 }
 
 /// Creates a detached mount of the `fs_type` file system on a block device. The file system is read-only
@@ -63,8 +63,8 @@ pub fn detached_filesystem(kind: &str, flags: Flags, options: &OsStr) -> io::Res
 ///
 /// Fails like [`detached_filesystem`], with `ENODEV` if the kernel does not support the type, and with
 /// `EINVAL` if the device holds a different or corrupt file system.
-pub fn detached_disk(kind: &str, device: &Path, flags: Flags) -> io::Result<OwnedFd> {
-    call::new_filesystem(kind, device.as_os_str(), flags, "ro".as_ref())
+pub fn detached_disk(fs_type: &str, device: &Path, flags: MountFlags) -> io::Result<OwnedFd> {
+    call::new_filesystem(fs_type, device.as_os_str(), flags, "ro".as_ref())
 }
 
 /// Attaches the detached mount `tree` over the open file or directory `target`.
@@ -79,27 +79,27 @@ pub fn attach_to_path(tree: BorrowedFd<'_>, target: &str) -> io::Result<()> {
 
 /// Forks a child that bind-mounts `source` in a new mount namespace and sends back a descriptor for the
 /// mount. The mount exists as long as the descriptor does. The caller's namespace is unchanged.
-fn by_child(source: BorrowedFd<'_>) -> io::Result<Option<OwnedFd>> {
-    let (ours, theirs) = Passage::pair()?;
-    match process::fork(Namespaces::empty())? {
-        Fork::Child => {
-            let told = match bound(source) {
-                Ok(top) => theirs.send(b"0", &[top.as_fd()]),
-                Err(e) => theirs.send(e.raw_os_error().unwrap_or(libc::EIO).to_string().as_bytes(), &[]),
+fn clone_tree_in_child(source: BorrowedFd<'_>) -> io::Result<Option<OwnedFd>> {
+    let (parent_end, child_end) = FdPassingSocket::pair()?;
+    match process::fork(NamespaceFlags::empty())? {
+        ForkOutcome::Child => {
+            let sent = match bind_in_new_namespace(source) {
+                Ok(top) => child_end.send(b"0", &[top.as_fd()]),
+                Err(e) => child_end.send(e.raw_os_error().unwrap_or(libc::EIO).to_string().as_bytes(), &[]),
             };
-            process::exit_now(told.is_err().into())
+            process::exit_now(sent.is_err().into())
         }
-        Fork::Parent(child) => {
-            drop(theirs);
-            let answer = ours.receive();
+        ForkOutcome::Parent(child) => {
+            drop(child_end);
+            let response = parent_end.receive();
             process::wait(Some(child.pid), WaitOptions::default())?;
-            understand(answer?)
+            parse_child_response(response?)
         }
     }
 }
 
-fn understand(answer: Option<(Vec<u8>, Vec<OwnedFd>)>) -> io::Result<Option<OwnedFd>> {
-    let Some((text, fds)) = answer else {
+fn parse_child_response(response: Option<(Vec<u8>, Vec<OwnedFd>)>) -> io::Result<Option<OwnedFd>> {
+    let Some((text, fds)) = response else {
         return Err(io::Error::other(
             "the helper process that mounts the directory exited unexpectedly; check the kernel \
                  log for the OOM killer",
@@ -118,11 +118,11 @@ fn understand(answer: Option<(Vec<u8>, Vec<OwnedFd>)>) -> io::Result<Option<Owne
 ///
 /// `source` is passed as the working directory, which moves to the new namespace. Descriptors stay in the old
 /// namespace, so mount(2) would reject them.
-fn bound(source: BorrowedFd<'_>) -> io::Result<OwnedFd> {
+fn bind_in_new_namespace(source: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     nix::unistd::fchdir(source)?;
-    unshare(Namespaces::MOUNT)?;
+    unshare(NamespaceFlags::MOUNT)?;
     make_private()?;
-    let place = OsStr::new(PLACE);
-    call::mount(Some(OsStr::new(".")), place, None, libc::MS_BIND, None)?;
-    Root::open(Path::new(place))?.open_dir(".")
+    let mount_point = OsStr::new(TEMP_MOUNT_POINT);
+    call::mount(Some(OsStr::new(".")), mount_point, None, libc::MS_BIND, None)?;
+    ConfinedRoot::open(Path::new(mount_point))?.open_dir(".")
 }

@@ -6,8 +6,8 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::MetadataExt;
 
 use crate::sys::descriptors;
-use crate::sys::namespace::{self, IdMap, MapMethod};
-use crate::sys::process::{self, Child, Fork, Namespaces, WaitOptions};
+use crate::sys::namespace::{self, IdMap, IdMapMethod};
+use crate::sys::process::{self, ChildProcess, ForkOutcome, NamespaceFlags, WaitOptions};
 
 /// Locks all current mounts by entering a nested user and mount namespace with an identity ID mapping. `uid`
 /// and `gid` are the maps of the current namespace, and `method` is how they were written.
@@ -18,30 +18,30 @@ use crate::sys::process::{self, Child, Fork, Namespaces, WaitOptions};
 ///
 /// Fails with `ENOSPC` or `EPERM` if user namespaces are exhausted or forbidden. Fails with `EBUSY` if the
 /// current user namespace owns the network namespace, because root would lose control of the network.
-pub fn lock(uid: &IdMap, gid: &IdMap, how: &MapMethod) -> io::Result<()> {
+pub fn lock(uid: &IdMap, gid: &IdMap, method: &IdMapMethod) -> io::Result<()> {
     if owns_network()? {
         return Err(io::Error::from_raw_os_error(libc::EBUSY));
     }
     let (uid, gid) = (uid.identity(), gid.identity());
-    if *how == MapMethod::SingleId {
-        namespace::unshare(Namespaces::USER | Namespaces::MOUNT)?;
-        return namespace::write_maps(std::process::id() as i32, &uid, &gid, how);
+    if *method == IdMapMethod::SingleId {
+        namespace::unshare(NamespaceFlags::USER | NamespaceFlags::MOUNT)?;
+        return namespace::write_maps(std::process::id() as i32, &uid, &gid, method);
     }
     // A map with several IDs can only be written from outside the namespace. A helper process keeps the
     // namespace alive until this process has opened it.
-    let (wait, end) = process::pipe()?;
-    match process::fork(Namespaces::USER)? {
-        Fork::Child => {
-            drop(end);
-            let _ = File::from(wait).read(&mut [0]);
+    let (read_end, write_end) = process::pipe()?;
+    match process::fork(NamespaceFlags::USER)? {
+        ForkOutcome::Child => {
+            drop(write_end);
+            let _ = File::from(read_end).read(&mut [0]);
             process::exit_now(0)
         }
-        Fork::Parent(keeper) => {
-            drop(wait);
-            let user = namespace::write_maps(keeper.pid, &uid, &gid, &MapMethod::Direct)
-                .and_then(|()| File::open(format!("/proc/{}/ns/user", keeper.pid)));
-            drop(end);
-            process::wait(Some(keeper.pid), WaitOptions::default())?;
+        ForkOutcome::Parent(helper) => {
+            drop(read_end);
+            let user = namespace::write_maps(helper.pid, &uid, &gid, &IdMapMethod::Direct)
+                .and_then(|()| File::open(format!("/proc/{}/ns/user", helper.pid)));
+            drop(write_end);
+            process::wait(Some(helper.pid), WaitOptions::default())?;
             lock_in(user?.as_fd())
         }
     }
@@ -52,31 +52,35 @@ pub fn lock(uid: &IdMap, gid: &IdMap, how: &MapMethod) -> io::Result<()> {
 /// later cannot inspect them.
 ///
 /// Fails like [`lock`], in which case `work` has not started.
-pub fn vfork_locked<T>(uid: &IdMap, gid: &IdMap, work: impl FnOnce() -> T) -> io::Result<(Child, Option<T>)> {
+pub fn vfork_locked<T>(
+    uid: &IdMap,
+    gid: &IdMap,
+    work: impl FnOnce() -> T,
+) -> io::Result<(ChildProcess, Option<T>)> {
     if owns_network()? {
         return Err(io::Error::from_raw_os_error(libc::EBUSY));
     }
     // Write the maps first, because the `/proc` files of a non-dumpable process belong to the host's root.
     // The dumpable flag is stored with the address space, which parent and child share.
     let prepare = |pid| {
-        namespace::write_maps(pid, &uid.identity(), &gid.identity(), &MapMethod::Direct)?;
-        descriptors::hide()
+        namespace::write_maps(pid, &uid.identity(), &gid.identity(), &IdMapMethod::Direct)?;
+        descriptors::set_non_dumpable()
     };
-    process::vfork_into(Namespaces::USER | Namespaces::MOUNT, prepare, work)
+    process::vfork_into(NamespaceFlags::USER | NamespaceFlags::MOUNT, prepare, work)
 }
 
 /// Locks all current mounts by entering the existing user namespace `user` and creating a new mount
 /// namespace.
 pub fn lock_in(user: BorrowedFd<'_>) -> io::Result<()> {
-    namespace::setns(user, Namespaces::USER)?;
-    namespace::unshare(Namespaces::MOUNT)
+    namespace::setns(user, NamespaceFlags::USER)?;
+    namespace::unshare(NamespaceFlags::MOUNT)
 }
 
 fn owns_network() -> io::Result<bool> {
     let network = File::open("/proc/self/ns/net")?;
-    let own = File::open("/proc/self/ns/user")?.metadata()?;
+    let user_namespace = File::open("/proc/self/ns/user")?.metadata()?;
     match namespace::owner(network.as_fd()) {
-        Ok(owner) => Ok(File::from(owner).metadata()?.ino() == own.ino()),
+        Ok(owner) => Ok(File::from(owner).metadata()?.ino() == user_namespace.ino()),
         // The owner is outside the current user namespace.
         Err(e) if e.raw_os_error() == Some(libc::EPERM) => Ok(false),
         Err(e) => Err(e),

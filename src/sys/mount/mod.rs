@@ -1,7 +1,7 @@
 //! Mount operations that use file descriptors for the source and the target, so that no path is resolved
 //! twice.
 //!
-//! Targets are paths inside a [`Root`], so that a symlink in an image cannot redirect a mount. Descriptors
+//! Targets are paths inside a [`ConfinedRoot`], so that a symlink in an image cannot redirect a mount. Descriptors
 //! must be opened in the caller's mount namespace (after `unshare` or `clone`), and [`make_private`] should
 //! be called before anything is mounted.
 //!
@@ -25,33 +25,36 @@ use nix::errno::Errno;
 use nix::fcntl::OFlag;
 
 use super::at;
-use super::path::Root;
-pub use attributes::{can_restrict, mount_id, same_mount, set_flags, unescape};
-pub use detached::{attach, attach_to_path, clone_tree, copy, detach, detached_disk, detached_filesystem};
+use super::path::ConfinedRoot;
+pub use attributes::{has_mount_setattr, mount_id, same_mount, set_flags, unescape};
+pub use detached::{
+    attach, attach_to_path, clone_tree, detached_bind, detached_disk, detached_filesystem,
+    detached_private_bind,
+};
 pub use lock::{lock, lock_in, vfork_locked};
 
 /// A set of mount flags. All of them are restrictions, so adding them to a mount is always permitted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Flags(u64);
+pub struct MountFlags(u64);
 
-impl Flags {
+impl MountFlags {
     /// Makes the mount read-only.
-    pub const READ_ONLY: Flags = Flags(libc::MS_RDONLY);
+    pub const READ_ONLY: MountFlags = MountFlags(libc::MS_RDONLY);
     /// Setuid bits and file capabilities have no effect.
-    pub const NOSUID: Flags = Flags(libc::MS_NOSUID);
+    pub const NOSUID: MountFlags = MountFlags(libc::MS_NOSUID);
     /// Device files cannot be opened.
-    pub const NODEV: Flags = Flags(libc::MS_NODEV);
+    pub const NODEV: MountFlags = MountFlags(libc::MS_NODEV);
     /// Programs cannot be executed.
-    pub const NOEXEC: Flags = Flags(libc::MS_NOEXEC);
+    pub const NOEXEC: MountFlags = MountFlags(libc::MS_NOEXEC);
 
     /// Returns the empty set.
-    pub const fn empty() -> Flags {
-        Flags(0)
+    pub const fn empty() -> MountFlags {
+        MountFlags(0)
     }
 
     /// Returns the union of the two sets.
-    pub const fn and(self, other: Flags) -> Flags {
-        Flags(self.0 | other.0)
+    pub const fn union(self, other: MountFlags) -> MountFlags {
+        MountFlags(self.0 | other.0)
     }
 
     /// Returns whether no flag is set.
@@ -65,15 +68,15 @@ impl Flags {
     }
 }
 
-impl BitOr for Flags {
-    type Output = Flags;
-    fn bitor(self, other: Flags) -> Flags {
-        Flags(self.0 | other.0)
+impl BitOr for MountFlags {
+    type Output = MountFlags;
+    fn bitor(self, other: MountFlags) -> MountFlags {
+        MountFlags(self.0 | other.0)
     }
 }
 
 /// Formats the flags as `mount -o` options, such as `ro,nosuid,nodev`. The empty set is `rw`.
-impl fmt::Display for Flags {
+impl fmt::Display for MountFlags {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.0 & libc::MS_RDONLY != 0 { "ro" } else { "rw" })?;
         for (bit, name) in [
@@ -97,28 +100,28 @@ impl fmt::Display for Flags {
 /// `EINVAL`.
 pub fn bind(
     source: BorrowedFd<'_>,
-    at: &Root,
+    root: &ConfinedRoot,
     path: impl AsRef<Path>,
     recursive: bool,
-    flags: Flags,
+    flags: MountFlags,
 ) -> io::Result<()> {
     let path = path.as_ref();
-    let target = at.open_with(path, OFlag::O_PATH, 0)?;
+    let target = root.open_with(path, OFlag::O_PATH, 0)?;
     let tree = match call::open_tree(source, recursive) {
-        Err(e) if is_missing(&e) => {
+        Err(e) if is_syscall_unavailable(&e) => {
             let mode = libc::MS_BIND | if recursive { libc::MS_REC } else { 0 };
-            let from = at::handle(source);
-            call::mount(Some(&from), &at::handle(target.as_fd()), None, mode, None)?;
-            return restrict(at, path, recursive, flags);
+            let from = at::proc_fd_path(source);
+            call::mount(Some(&from), &at::proc_fd_path(target.as_fd()), None, mode, None)?;
+            return restrict(root, path, recursive, flags);
         }
         tree => tree?,
     };
-    let early = match flags.is_empty() {
+    let restricted = match flags.is_empty() {
         true => Ok(()),
         false => call::mount_setattr(tree.as_fd(), recursive, flags),
     };
-    match early {
-        Err(e) if is_missing(&e) => {
+    match restricted {
+        Err(e) if is_syscall_unavailable(&e) => {
             call::move_mount(tree.as_fd(), target.as_fd())?;
             set_flags(tree.as_fd(), recursive, flags)
         }
@@ -132,40 +135,40 @@ pub fn bind(
 ///
 /// The device itself remains writable, because open(2) ignores the mount's read-only flag for devices. The
 /// flag prevents the container from changing the host device's mode and owner.
-pub fn device(path: &Path) -> io::Result<Option<OwnedFd>> {
-    let tree = call::open_tree_at(path.as_os_str())
-        .and_then(|tree| call::mount_setattr(tree.as_fd(), false, Flags::READ_ONLY).map(|()| tree));
+pub fn detached_device(path: &Path) -> io::Result<Option<OwnedFd>> {
+    let tree = call::open_tree_by_path(path.as_os_str())
+        .and_then(|tree| call::mount_setattr(tree.as_fd(), false, MountFlags::READ_ONLY).map(|()| tree));
     match tree {
-        Err(e) if is_missing(&e) => Ok(None),
+        Err(e) if is_syscall_unavailable(&e) => Ok(None),
         tree => tree.map(Some),
     }
 }
 
 /// Attaches the detached mount `tree` over the entry `name` of `dir`, which must not be a symlink.
-pub fn attach_beside(tree: BorrowedFd<'_>, dir: &Root, name: &Path) -> io::Result<()> {
-    call::move_mount_beside(tree, dir.as_fd(), name.as_os_str())
+pub fn attach_at(tree: BorrowedFd<'_>, dir: &ConfinedRoot, name: &Path) -> io::Result<()> {
+    call::move_mount_at(tree, dir.as_fd(), name.as_os_str())
 }
 
 /// Bind-mounts the device `source` read-only onto the file `target`, like `detached_device`. `target` must be
 /// the entry `name` of `dir`.
 pub fn bind_device(
     source: BorrowedFd<'_>,
-    dir: &Root,
+    dir: &ConfinedRoot,
     name: &Path,
     target: BorrowedFd<'_>,
 ) -> io::Result<()> {
     let tree = match call::open_tree(source, false) {
-        Err(e) if is_missing(&e) => {
-            let from = at::handle(source);
-            call::mount(Some(&from), &at::handle(target), None, libc::MS_BIND, None)?;
-            return restrict(dir, name, false, Flags::READ_ONLY);
+        Err(e) if is_syscall_unavailable(&e) => {
+            let from = at::proc_fd_path(source);
+            call::mount(Some(&from), &at::proc_fd_path(target), None, libc::MS_BIND, None)?;
+            return restrict(dir, name, false, MountFlags::READ_ONLY);
         }
         tree => tree?,
     };
-    match call::mount_setattr(tree.as_fd(), false, Flags::READ_ONLY) {
-        Err(e) if is_missing(&e) => {
+    match call::mount_setattr(tree.as_fd(), false, MountFlags::READ_ONLY) {
+        Err(e) if is_syscall_unavailable(&e) => {
             call::move_mount(tree.as_fd(), target)?;
-            set_flags(tree.as_fd(), false, Flags::READ_ONLY)
+            set_flags(tree.as_fd(), false, MountFlags::READ_ONLY)
         }
         Err(e) => Err(e),
         Ok(()) => call::move_mount(tree.as_fd(), target),
@@ -173,61 +176,62 @@ pub fn bind_device(
 }
 
 /// Recursively bind-mounts the entry `name` of `dir` onto itself with the additional restrictions `flags`.
-pub fn restrict_part(dir: &Root, name: &str, flags: Flags) -> io::Result<()> {
-    let restricted = call::open_part(dir.as_fd(), name.as_ref())
+pub fn restrict_subtree(dir: &ConfinedRoot, name: &str, flags: MountFlags) -> io::Result<()> {
+    let restricted = call::open_subtree(dir.as_fd(), name.as_ref())
         .and_then(|tree| call::mount_setattr(tree.as_fd(), true, flags).map(|()| tree));
     match restricted {
-        Err(e) if is_missing(&e) => {
-            let part = dir.open_with(name, OFlag::O_PATH, 0)?;
-            bind(part.as_fd(), dir, name, true, flags)
+        Err(e) if is_syscall_unavailable(&e) => {
+            let subtree = dir.open_with(name, OFlag::O_PATH, 0)?;
+            bind(subtree.as_fd(), dir, name, true, flags)
         }
-        tree => call::move_mount_beside(tree?.as_fd(), dir.as_fd(), name.as_ref()),
+        tree => call::move_mount_at(tree?.as_fd(), dir.as_fd(), name.as_ref()),
     }
 }
 
 /// Mounts a new file system of type `fs_type` on `path` inside `root`. `options` uses the syntax of `mount
 /// -o`.
 pub fn filesystem(
-    kind: &str,
-    at: &Root,
+    fs_type: &str,
+    root: &ConfinedRoot,
     path: impl AsRef<Path>,
-    flags: Flags,
+    flags: MountFlags,
     options: &OsStr,
 ) -> io::Result<()> {
     let opened;
     let target = match path.as_ref() == Path::new(".") {
         // The target directory is already open.
-        true => at.as_fd(),
+        true => root.as_fd(),
         false => {
-            opened = at.open_with(path, OFlag::O_PATH, 0)?;
+            opened = root.open_with(path, OFlag::O_PATH, 0)?;
             opened.as_fd()
         }
     };
-    let source = OsStr::new(kind);
-    let done = call::mount(
+    let source = OsStr::new(fs_type);
+    let result = call::mount(
         Some(source),
-        &at::handle(target),
-        Some(kind),
+        &at::proc_fd_path(target),
+        Some(fs_type),
         flags.bits(),
         Some(options),
     );
-    match done {
+    match result {
         // `/proc` is not mounted, so use the descriptor-based mount calls.
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
-            let tree =
-                call::new_filesystem(kind, source, flags, options).map_err(|new| match is_missing(&new) {
+            let tree = call::new_filesystem(fs_type, source, flags, options).map_err(|new| {
+                match is_syscall_unavailable(&new) {
                     true => e,
                     false => new,
-                })?;
+                }
+            })?;
             call::move_mount(tree.as_fd(), target)
         }
-        done => done,
+        result => result,
     }
 }
 
 /// Mounts an empty tmpfs with `nosuid,nodev`. `size` is in bytes and defaults to half of the RAM.
 pub fn tmpfs(
-    at: &Root,
+    root: &ConfinedRoot,
     path: impl AsRef<Path>,
     size: Option<u64>,
     mode: u32,
@@ -244,26 +248,26 @@ pub fn tmpfs(
             options.push_str(&format!(",{name}={value}"));
         }
     }
-    let flags = Flags::NOSUID | Flags::NODEV;
-    filesystem("tmpfs", at, path, flags, OsStr::new(&options))
+    let flags = MountFlags::NOSUID | MountFlags::NODEV;
+    filesystem("tmpfs", root, path, flags, OsStr::new(&options))
 }
 
 /// Mounts the procfs of the current PID namespace with `nosuid,nodev,noexec`. In a user namespace, this fails
 /// with `EPERM` unless a procfs without overmounts is already visible.
-pub fn proc(at: &Root, path: impl AsRef<Path>) -> io::Result<()> {
-    let flags = Flags::NOSUID | Flags::NODEV | Flags::NOEXEC;
-    filesystem("proc", at, path, flags, OsStr::new(""))
+pub fn proc(root: &ConfinedRoot, path: impl AsRef<Path>) -> io::Result<()> {
+    let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
+    filesystem("proc", root, path, flags, OsStr::new(""))
 }
 
 /// Mounts a new devpts instance. New terminals belong to the group `tty_gid`, which should be given only if
 /// that group exists in the container.
-pub fn devpts(at: &Root, path: impl AsRef<Path>, tty_gid: Option<u32>) -> io::Result<()> {
+pub fn devpts(root: &ConfinedRoot, path: impl AsRef<Path>, tty_gid: Option<u32>) -> io::Result<()> {
     let mut options = "newinstance,ptmxmode=0666,mode=0620".to_string();
     if let Some(gid) = tty_gid {
         options.push_str(&format!(",gid={gid}"));
     }
-    let flags = Flags::NOSUID | Flags::NOEXEC;
-    filesystem("devpts", at, path, flags, OsStr::new(&options))
+    let flags = MountFlags::NOSUID | MountFlags::NOEXEC;
+    filesystem("devpts", root, path, flags, OsStr::new(&options))
 }
 
 /// Mounts an overlayfs. `lower` lists the read-only layers, topmost first, and `upper` receives the changes.
@@ -271,37 +275,37 @@ pub fn devpts(at: &Root, path: impl AsRef<Path>, tty_gid: Option<u32>) -> io::Re
 ///
 /// If `user_namespace` is true, overlay metadata is stored in `user.*` extended attributes (Linux 5.11).
 pub fn overlay(
-    at: &Root,
+    root: &ConfinedRoot,
     path: impl AsRef<Path>,
     lower: &[BorrowedFd<'_>],
     upper: BorrowedFd<'_>,
     work: BorrowedFd<'_>,
     user_namespace: bool,
 ) -> io::Result<()> {
-    let more = if user_namespace { ",userxattr" } else { "" };
-    overlay_with(at, path, lower, upper, work, more)
+    let extra_options = if user_namespace { ",userxattr" } else { "" };
+    overlay_with(root, path, lower, upper, work, extra_options)
 }
 
 /// Mounts an overlayfs in a user namespace with the `volatile` option (Linux 5.10), so that `fsync` and
 /// unmounting do not flush to disk. This suits an upper directory that only becomes valid when its writer
 /// commits it later.
 pub fn overlay_volatile(
-    at: &Root,
+    root: &ConfinedRoot,
     path: impl AsRef<Path>,
     lower: &[BorrowedFd<'_>],
     upper: BorrowedFd<'_>,
     work: BorrowedFd<'_>,
 ) -> io::Result<()> {
-    overlay_with(at, path, lower, upper, work, ",userxattr,volatile")
+    overlay_with(root, path, lower, upper, work, ",userxattr,volatile")
 }
 
 fn overlay_with(
-    at: &Root,
+    root: &ConfinedRoot,
     path: impl AsRef<Path>,
     lower: &[BorrowedFd<'_>],
     upper: BorrowedFd<'_>,
     work: BorrowedFd<'_>,
-    more: &str,
+    extra_options: &str,
 ) -> io::Result<()> {
     // Pass `/proc/self/fd` paths, because the real paths may contain the separators `,` and `:` or exceed the
     // one-page limit on options.
@@ -310,14 +314,14 @@ fn overlay_with(
         if n > 0 {
             options.push(":");
         }
-        options.push(at::handle(*fd));
+        options.push(at::proc_fd_path(*fd));
     }
     options.push(",upperdir=");
-    options.push(at::handle(upper));
+    options.push(at::proc_fd_path(upper));
     options.push(",workdir=");
-    options.push(at::handle(work));
-    options.push(more);
-    filesystem("overlay", at, path, Flags::empty(), &options)
+    options.push(at::proc_fd_path(work));
+    options.push(extra_options);
+    filesystem("overlay", root, path, MountFlags::empty(), &options)
 }
 
 /// Sets the propagation of all visible mounts to private, so that mount events are not shared with other
@@ -328,23 +332,23 @@ pub fn make_private() -> io::Result<()> {
 }
 
 /// Lazily unmounts `path` inside `root`. The mount is released once it is no longer in use.
-pub fn umount(at: &Root, path: impl AsRef<Path>) -> io::Result<()> {
-    let target = at.open_with(path, OFlag::O_PATH, 0)?;
-    call::umount(&at::handle(target.as_fd()))
+pub fn umount(root: &ConfinedRoot, path: impl AsRef<Path>) -> io::Result<()> {
+    let target = root.open_with(path, OFlag::O_PATH, 0)?;
+    call::umount(&at::proc_fd_path(target.as_fd()))
 }
 
 /// Remounts the file system at `path` inside `root` read-only for all its mounts, so that its on-disk state
 /// is complete. Fails with `EBUSY` if a file is open for writing.
-pub fn seal(at: &Root, path: impl AsRef<Path>) -> io::Result<()> {
-    let target = at.open_with(path, OFlag::O_PATH, 0)?;
+pub fn remount_read_only(root: &ConfinedRoot, path: impl AsRef<Path>) -> io::Result<()> {
+    let target = root.open_with(path, OFlag::O_PATH, 0)?;
     let flags = libc::MS_REMOUNT | libc::MS_RDONLY;
-    call::mount(None, &at::handle(target.as_fd()), None, flags, None)
+    call::mount(None, &at::proc_fd_path(target.as_fd()), None, flags, None)
 }
 
 /// Makes `new_root` the root directory, unmounts the old root with all its submounts, and changes the working
 /// directory to `/`. `new_root` must be a mount point in the current namespace, such as a bind mount.
-pub fn pivot_root(new: BorrowedFd<'_>) -> io::Result<()> {
-    nix::unistd::fchdir(new)?;
+pub fn pivot_root(new_root: BorrowedFd<'_>) -> io::Result<()> {
+    nix::unistd::fchdir(new_root)?;
     // The old root ends up mounted on top of the new one and is unmounted through `.`, so it needs no
     // separate directory.
     call::pivot_root()?;
@@ -354,18 +358,18 @@ pub fn pivot_root(new: BorrowedFd<'_>) -> io::Result<()> {
 
 /// Adds `flags` to a mount that `mount(2)` just created. It reopens `path` to get a descriptor for the new
 /// mount.
-fn restrict(at: &Root, path: &Path, recursive: bool, flags: Flags) -> io::Result<()> {
+fn restrict(root: &ConfinedRoot, path: &Path, recursive: bool, flags: MountFlags) -> io::Result<()> {
     if flags.is_empty() {
         return Ok(());
     }
-    let top = at.open_with(path, OFlag::O_PATH, 0)?;
+    let top = root.open_with(path, OFlag::O_PATH, 0)?;
     set_flags(top.as_fd(), recursive, flags)
 }
 
 /// Returns whether `error` means that the kernel or an outer container runtime does not support the system
 /// call. Older runtimes return `EPERM` in that case, so `EPERM` also triggers the fallback, whose own error
 /// is then reported.
-fn is_missing(error: &io::Error) -> bool {
+fn is_syscall_unavailable(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::ENOSYS | libc::EPERM))
 }
 

@@ -7,29 +7,29 @@ use nix::sched::{unshare, CloneFlags};
 
 use super::*;
 use crate::skip::skip;
-use crate::sys::fs::tests::{isolated, Temp};
+use crate::sys::fs::tests::{isolated, TestTempDir};
 use crate::sys::seccomp;
 
 /// Enters a private mount namespace and creates a test directory tree. Returns `None` and skips the test
 /// without permission to do so.
-fn stage() -> Option<(Temp, Root)> {
+fn setup_mount_namespace() -> Option<(TestTempDir, ConfinedRoot)> {
     if unshare(CloneFlags::CLONE_NEWNS).is_err() {
         skip("needs root");
         return None;
     }
     make_private().unwrap();
-    let t = Temp::new();
+    let t = TestTempDir::new();
     for dir in ["source/below", "target", "outside"] {
         fs::create_dir_all(t.0.join(dir)).unwrap();
     }
     fs::write(t.0.join("source/f"), "x").unwrap();
-    let root = Root::open(&t.0).unwrap();
+    let root = ConfinedRoot::open(&t.0).unwrap();
     Some((t, root))
 }
 
-fn refuse_young_calls(errno: i32) {
-    let calls: Vec<i64> = seccomp::YOUNG_CALLS.iter().map(|(_, n)| *n).collect();
-    seccomp::refuse(&calls, errno).unwrap();
+fn block_newer_syscalls(errno: i32) {
+    let calls: Vec<i64> = seccomp::RECENT_SYSCALLS.iter().map(|(_, n)| *n).collect();
+    seccomp::deny_syscalls(&calls, errno).unwrap();
 }
 
 fn is_read_only(path: impl AsRef<Path>) -> bool {
@@ -37,15 +37,17 @@ fn is_read_only(path: impl AsRef<Path>) -> bool {
     error.is_some_and(|e| e.raw_os_error() == Some(libc::EROFS))
 }
 
-fn binds() {
-    let Some((t, root)) = stage() else { return };
+fn check_bind_mounts() {
+    let Some((t, root)) = setup_mount_namespace() else {
+        return;
+    };
     tmpfs(&root, "source/below", Some(1 << 20), 0o750, Some(1), Some(2)).unwrap();
     let below = fs::metadata(t.0.join("source/below")).unwrap();
     assert_eq!((below.mode() & 0o7777, below.uid(), below.gid()), (0o750, 1, 2));
     fs::create_dir(t.0.join("source/below/with space")).unwrap();
     tmpfs(&root, "source/below/with space", None, 0o755, None, None).unwrap();
     let source = root.open_dir("source").unwrap();
-    bind(source.as_fd(), &root, "target", true, Flags::READ_ONLY).unwrap();
+    bind(source.as_fd(), &root, "target", true, MountFlags::READ_ONLY).unwrap();
     for dir in ["", "below", "below/with space"] {
         assert!(is_read_only(t.0.join("target").join(dir)), "{dir}");
         assert!(!is_read_only(t.0.join("source").join(dir)), "{dir}");
@@ -57,61 +59,63 @@ fn binds() {
     umount(&root, "target").unwrap();
     assert!(fs::read_dir(t.0.join("target")).unwrap().next().is_none());
 
-    bind(source.as_fd(), &root, "target", false, Flags::empty()).unwrap();
+    bind(source.as_fd(), &root, "target", false, MountFlags::empty()).unwrap();
     assert!(!t.0.join("target/below/with space").exists());
     assert!(!is_read_only(t.0.join("target")));
     umount(&root, "target").unwrap();
 
     fs::write(t.0.join("file"), "covered").unwrap();
     let file = root.open_with("source/f", OFlag::O_PATH, 0).unwrap();
-    bind(file.as_fd(), &root, "file", false, Flags::READ_ONLY).unwrap();
+    bind(file.as_fd(), &root, "file", false, MountFlags::READ_ONLY).unwrap();
     assert_eq!(fs::read(t.0.join("file")).unwrap(), b"x");
     assert!(fs::write(t.0.join("file"), "").is_err());
 }
 
 #[test]
 fn binds_by_descriptor() {
-    isolated(module_path!(), "binds_by_descriptor", binds);
+    isolated(module_path!(), "binds_by_descriptor", check_bind_mounts);
 }
 
 #[test]
-fn binds_with_mount_2_only() {
-    isolated(module_path!(), "binds_with_mount_2_only", || {
+fn binds_with_legacy_mount_syscall() {
+    isolated(module_path!(), "binds_with_legacy_mount_syscall", || {
         if !nix::unistd::geteuid().is_root() {
             return skip("needs root");
         }
-        refuse_young_calls(libc::ENOSYS);
-        binds();
+        block_newer_syscalls(libc::ENOSYS);
+        check_bind_mounts();
     });
 }
 
 #[test]
-fn binds_in_an_old_sandbox() {
-    isolated(module_path!(), "binds_in_an_old_sandbox", || {
+fn binds_when_newer_syscalls_return_eperm() {
+    isolated(module_path!(), "binds_when_newer_syscalls_return_eperm", || {
         if !nix::unistd::geteuid().is_root() {
             return skip("needs root");
         }
-        refuse_young_calls(libc::EPERM);
-        binds();
+        block_newer_syscalls(libc::EPERM);
+        check_bind_mounts();
     });
 }
 
 #[test]
-fn binds_with_some_young_calls_missing() {
-    isolated(module_path!(), "binds_with_some_young_calls_missing", || {
+fn binds_without_mount_setattr_and_openat2() {
+    isolated(module_path!(), "binds_without_mount_setattr_and_openat2", || {
         if !nix::unistd::geteuid().is_root() {
             return skip("needs root");
         }
-        seccomp::refuse(&[libc::SYS_mount_setattr, libc::SYS_openat2], libc::ENOSYS).unwrap();
-        binds();
+        seccomp::deny_syscalls(&[libc::SYS_mount_setattr, libc::SYS_openat2], libc::ENOSYS).unwrap();
+        check_bind_mounts();
     });
 }
 
 #[test]
-fn links_cannot_redirect_a_mount() {
-    isolated(module_path!(), "links_cannot_redirect_a_mount", || {
-        let Some((t, _)) = stage() else { return };
-        let image = Root::open(t.0.join("source")).unwrap();
+fn symlinks_cannot_redirect_mount() {
+    isolated(module_path!(), "symlinks_cannot_redirect_mount", || {
+        let Some((t, _)) = setup_mount_namespace() else {
+            return;
+        };
+        let image = ConfinedRoot::open(t.0.join("source")).unwrap();
         symlink("../outside", t.0.join("source/up")).unwrap();
         symlink(t.0.join("outside"), t.0.join("source/absolute")).unwrap();
         for link in ["up", "absolute"] {
@@ -126,8 +130,10 @@ fn links_cannot_redirect_a_mount() {
 }
 
 /// Checks that restricting a mount inherited from another user namespace keeps its locked flags.
-fn locked_flags() {
-    let Some((t, root)) = stage() else { return };
+fn check_locked_flags() {
+    let Some((t, root)) = setup_mount_namespace() else {
+        return;
+    };
     tmpfs(&root, "source", None, 0o755, None, None).unwrap();
     // Fork because creating a user namespace requires a single-threaded process.
     //
@@ -144,41 +150,47 @@ fn locked_flags() {
     assert_eq!(status, 0);
 }
 
-fn restrict_in_user_namespace(t: &Temp) {
+fn restrict_in_user_namespace(t: &TestTempDir) {
     use nix::sys::statvfs::{statvfs, FsFlags};
     unshare(CloneFlags::CLONE_NEWUSER | CloneFlags::CLONE_NEWNS).unwrap();
     make_private().unwrap();
-    let root = Root::open(&t.0).unwrap();
+    let root = ConfinedRoot::open(&t.0).unwrap();
     let source = root.open_dir("source").unwrap();
-    bind(source.as_fd(), &root, "target", true, Flags::READ_ONLY).unwrap();
+    bind(source.as_fd(), &root, "target", true, MountFlags::READ_ONLY).unwrap();
     assert!(is_read_only(t.0.join("target")));
     let top = root.open_dir("target").unwrap();
-    set_flags(top.as_fd(), true, Flags::NOEXEC).unwrap();
+    set_flags(top.as_fd(), true, MountFlags::NOEXEC).unwrap();
     let flags = statvfs(&t.0.join("target")).unwrap().flags();
     let all = FsFlags::ST_NODEV | FsFlags::ST_NOSUID | FsFlags::ST_RDONLY | FsFlags::ST_NOEXEC;
     assert!(flags.contains(all), "{flags:?}");
 }
 
 #[test]
-fn locked_flags_stay() {
-    isolated(module_path!(), "locked_flags_stay", locked_flags);
+fn preserves_locked_flags() {
+    isolated(module_path!(), "preserves_locked_flags", check_locked_flags);
 }
 
 #[test]
-fn locked_flags_stay_with_mount_2_only() {
-    isolated(module_path!(), "locked_flags_stay_with_mount_2_only", || {
-        if !nix::unistd::geteuid().is_root() {
-            return skip("needs root");
-        }
-        refuse_young_calls(libc::ENOSYS);
-        locked_flags();
-    });
+fn preserves_locked_flags_with_legacy_mount_syscall() {
+    isolated(
+        module_path!(),
+        "preserves_locked_flags_with_legacy_mount_syscall",
+        || {
+            if !nix::unistd::geteuid().is_root() {
+                return skip("needs root");
+            }
+            block_newer_syscalls(libc::ENOSYS);
+            check_locked_flags();
+        },
+    );
 }
 
 #[test]
-fn overlay_of_directories_with_separators() {
-    isolated(module_path!(), "overlay_of_directories_with_separators", || {
-        let Some((t, root)) = stage() else { return };
+fn overlay_accepts_paths_with_separators() {
+    isolated(module_path!(), "overlay_accepts_paths_with_separators", || {
+        let Some((t, root)) = setup_mount_namespace() else {
+            return;
+        };
         tmpfs(&root, "outside", None, 0o755, None, None).unwrap();
         for dir in ["low:er,1", "lower2", "upper", "work"] {
             fs::create_dir(t.0.join("outside").join(dir)).unwrap();
@@ -199,12 +211,14 @@ fn overlay_of_directories_with_separators() {
 }
 
 #[test]
-fn pivoting_leaves_nothing_of_the_old_root() {
-    isolated(module_path!(), "pivoting_leaves_nothing_of_the_old_root", || {
-        let Some((t, root)) = stage() else { return };
+fn pivot_root_removes_old_root() {
+    isolated(module_path!(), "pivot_root_removes_old_root", || {
+        let Some((t, root)) = setup_mount_namespace() else {
+            return;
+        };
         let source = root.open_dir("source").unwrap();
-        bind(source.as_fd(), &root, "target", true, Flags::empty()).unwrap();
-        let new = Root::open(t.0.join("target")).unwrap();
+        bind(source.as_fd(), &root, "target", true, MountFlags::empty()).unwrap();
+        let new = ConfinedRoot::open(t.0.join("target")).unwrap();
         // Keep a descriptor for the old root. The test directory is shared with the parent process and could
         // not be cleaned up from inside the new root.
         let outside = nix::fcntl::open("/", OFlag::O_PATH, nix::sys::stat::Mode::empty()).unwrap();
@@ -222,9 +236,11 @@ fn pivoting_leaves_nothing_of_the_old_root() {
 }
 
 #[test]
-fn new_file_systems_without_proc() {
-    isolated(module_path!(), "new_file_systems_without_proc", || {
-        let Some((t, root)) = stage() else { return };
+fn mounts_file_system_without_proc() {
+    isolated(module_path!(), "mounts_file_system_without_proc", || {
+        let Some((t, root)) = setup_mount_namespace() else {
+            return;
+        };
         call::mount(Some("none".as_ref()), "/proc".as_ref(), Some("tmpfs"), 0, None).unwrap();
         tmpfs(&root, "target", Some(4096), 0o711, None, None).unwrap();
         assert_eq!(fs::metadata(t.0.join("target")).unwrap().mode() & 0o7777, 0o711);
@@ -234,12 +250,14 @@ fn new_file_systems_without_proc() {
 }
 
 #[test]
-fn removal_spares_what_is_mounted_below() {
-    isolated(module_path!(), "removal_spares_what_is_mounted_below", || {
-        let Some((t, root)) = stage() else { return };
+fn tree_removal_skips_mount_points() {
+    isolated(module_path!(), "tree_removal_skips_mount_points", || {
+        let Some((t, root)) = setup_mount_namespace() else {
+            return;
+        };
         fs::write(t.0.join("outside/precious"), "").unwrap();
         let outside = root.open_dir("outside").unwrap();
-        bind(outside.as_fd(), &root, "source/below", false, Flags::empty()).unwrap();
+        bind(outside.as_fd(), &root, "source/below", false, MountFlags::empty()).unwrap();
         let error = root.remove_all("source").unwrap_err();
         assert_eq!(error.raw_os_error(), Some(libc::EBUSY));
         assert!(!root.exists("source/f"), "the rest is gone");
@@ -256,12 +274,14 @@ fn removal_spares_what_is_mounted_below() {
 
 /// Checks that writes through `clone_tree` reach the underlying directory rather than its submounts, and that
 /// no new mount becomes visible.
-fn copies_without_mounts() {
-    let Some((t, root)) = stage() else { return };
+fn check_clone_tree() {
+    let Some((t, root)) = setup_mount_namespace() else {
+        return;
+    };
     tmpfs(&root, "source/below", None, 0o755, None, None).unwrap();
     let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap();
     let source = root.open_dir("source").unwrap();
-    let copy = Root::from_fd(clone_tree(source.as_fd()).unwrap().unwrap(), t.0.clone());
+    let copy = ConfinedRoot::from_fd(clone_tree(source.as_fd()).unwrap().unwrap(), t.0.clone());
     assert_eq!(fs::read_to_string("/proc/self/mountinfo").unwrap(), mounts);
     fs::write(t.0.join("source/below/mounted"), "").unwrap();
     assert!(!copy.exists("below/mounted") && copy.exists("f"));
@@ -272,25 +292,21 @@ fn copies_without_mounts() {
 }
 
 #[test]
-fn a_directory_without_what_is_mounted_in_it() {
-    isolated(
-        module_path!(),
-        "a_directory_without_what_is_mounted_in_it",
-        copies_without_mounts,
-    );
+fn clone_tree_excludes_submounts() {
+    isolated(module_path!(), "clone_tree_excludes_submounts", check_clone_tree);
 }
 
 #[test]
-fn a_directory_without_what_is_mounted_in_it_by_mount_2() {
+fn clone_tree_excludes_submounts_with_legacy_mount_syscall() {
     isolated(
         module_path!(),
-        "a_directory_without_what_is_mounted_in_it_by_mount_2",
+        "clone_tree_excludes_submounts_with_legacy_mount_syscall",
         || {
             if !nix::unistd::geteuid().is_root() {
                 return skip("needs root");
             }
-            refuse_young_calls(libc::ENOSYS);
-            copies_without_mounts();
+            block_newer_syscalls(libc::ENOSYS);
+            check_clone_tree();
         },
     );
 }

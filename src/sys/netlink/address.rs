@@ -4,66 +4,63 @@ use std::fmt;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 
-use super::message::Message;
-use super::Netlink;
+use super::message::NetlinkMessageBuilder;
+use super::NetlinkSocket;
 
 const IFA_ADDRESS: u16 = 1;
 const IFA_LOCAL: u16 = 2;
 
 /// An IP address with a network prefix length, as in CIDR notation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Address {
+pub struct CidrAddress {
     pub ip: IpAddr,
     /// Length of the network prefix, in bits.
     pub prefix: u8,
 }
 
-impl Address {
+impl CidrAddress {
     /// Creates an IPv4 address with the given prefix length.
-    pub fn v4(ip: Ipv4Addr, prefix: u8) -> Address {
-        Address {
+    pub fn v4(ip: Ipv4Addr, prefix: u8) -> CidrAddress {
+        CidrAddress {
             ip: IpAddr::V4(ip),
             prefix,
         }
     }
 }
 
-impl fmt::Display for Address {
+impl fmt::Display for CidrAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.ip, self.prefix)
     }
 }
 
-impl Netlink {
+impl NetlinkSocket {
     /// Assigns an address to a device. The kernel adds the route to the address's network once the device is
     /// up.
     ///
     /// Fails with `NotFound` if the device does not exist, or with `AlreadyExists`.
-    pub fn add_address(&mut self, device: &str, address: Address) -> io::Result<()> {
+    pub fn add_address(&mut self, device: &str, address: CidrAddress) -> io::Result<()> {
         let flags = libc::NLM_F_REQUEST | libc::NLM_F_ACK | libc::NLM_F_CREATE | libc::NLM_F_EXCL;
-        let m = self.about(libc::RTM_NEWADDR, flags, device, address)?;
+        let m = self.address_message(libc::RTM_NEWADDR, flags, device, address)?;
         self.request(&format!("add address {address} to device {device}"), m)
     }
 
-    fn about(&mut self, kind: u16, flags: i32, device: &str, address: Address) -> io::Result<Message> {
+    fn address_message(
+        &mut self,
+        kind: u16,
+        flags: i32,
+        device: &str,
+        address: CidrAddress,
+    ) -> io::Result<NetlinkMessageBuilder> {
         let index = self.index(device)?;
         // Disable duplicate address detection, which would make an IPv6 address unusable for a second.
-        let flags_of_address = match address.ip {
+        let address_flags = match address.ip {
             IpAddr::V4(_) => 0,
             IpAddr::V6(_) => libc::IFA_F_NODAD as u8,
         };
-        let mut fixed = [
-            family(address.ip),
-            address.prefix,
-            flags_of_address,
-            0,
-            0,
-            0,
-            0,
-            0,
-        ];
-        fixed[4..8].copy_from_slice(&index.to_ne_bytes());
-        let mut m = Message::new(kind, flags as u16, &fixed);
+        let mut family_header = [family(address.ip), address.prefix, address_flags, 0, 0, 0, 0, 0];
+        family_header[4..8].copy_from_slice(&index.to_ne_bytes());
+        let mut m = NetlinkMessageBuilder::new(kind, flags as u16, &family_header);
         m.put(IFA_LOCAL, &octets(address.ip))
             .put(IFA_ADDRESS, &octets(address.ip));
         Ok(m)

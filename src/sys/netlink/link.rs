@@ -5,8 +5,8 @@ use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::time::{Duration, Instant};
 
-use super::message::{attribute, read_u16, read_u32, text, Message};
-use super::{refused, Netlink};
+use super::message::{attribute, read_string, read_u16, read_u32, NetlinkMessageBuilder};
+use super::{operation_error, NetlinkSocket};
 
 const IFLA_ADDRESS: u16 = 1;
 const IFLA_IFNAME: u16 = 3;
@@ -21,16 +21,16 @@ const IFLA_INFO_DATA: u16 = 2;
 const VETH_INFO_PEER: u16 = 1;
 const IFLA_INET_CONF: u16 = 1;
 /// Size of `struct ifinfomsg`.
-const IFINFOMSG: usize = 16;
-const OPERATIONAL: u8 = 6;
+const IFINFOMSG_BYTES: usize = 16;
+const IF_OPER_UP: u8 = 6;
 /// Polling interval while waiting for a device to become operational.
-const PAUSE: Duration = Duration::from_millis(2);
+const LINK_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Maximum length of a device name, excluding the NUL terminator.
-const LONGEST_NAME: usize = 15;
+const MAX_DEVICE_NAME_BYTES: usize = 15;
 
 /// A network device as reported by the kernel.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Link {
+pub struct NetworkLink {
     /// Interface index within the network namespace.
     pub index: u32,
     /// Interface name, such as `eth0`.
@@ -83,16 +83,16 @@ impl Ipv4Option {
     }
 }
 
-impl Netlink {
+impl NetlinkSocket {
     /// Creates a device, which is initially down.
     ///
     /// Fails with `AlreadyExists`, `Unsupported` (the kernel lacks this device type), `InvalidInput` (invalid
     /// name) or `PermissionDenied`.
     pub fn add_link(&mut self, name: &str, kind: LinkKind<'_>) -> io::Result<()> {
         let flags = libc::NLM_F_REQUEST | libc::NLM_F_ACK | libc::NLM_F_CREATE | libc::NLM_F_EXCL;
-        let mut m = Message::new(libc::RTM_NEWLINK, flags as u16, &[0; IFINFOMSG]);
+        let mut m = NetlinkMessageBuilder::new(libc::RTM_NEWLINK, flags as u16, &[0; IFINFOMSG_BYTES]);
         m.put_str(IFLA_IFNAME, name);
-        let info = m.open(IFLA_LINKINFO);
+        let info = m.open_nested(IFLA_LINKINFO);
         let label = match kind {
             LinkKind::Bridge => "bridge",
             LinkKind::Veth { .. } => "veth",
@@ -100,16 +100,16 @@ impl Netlink {
         m.put_str(IFLA_INFO_KIND, label);
         if let LinkKind::Veth { peer, netns } = kind {
             check_name(peer)?;
-            let data = m.open(IFLA_INFO_DATA);
-            let other = m.open(VETH_INFO_PEER);
-            m.raw(&[0; IFINFOMSG]).put_str(IFLA_IFNAME, peer);
+            let data = m.open_nested(IFLA_INFO_DATA);
+            let peer_info = m.open_nested(VETH_INFO_PEER);
+            m.put_raw(&[0; IFINFOMSG_BYTES]).put_str(IFLA_IFNAME, peer);
             if let Some(fd) = netns {
                 m.put_u32(IFLA_NET_NS_FD, fd.as_raw_fd() as u32);
             }
-            m.close(other);
-            m.close(data);
+            m.close_nested(peer_info);
+            m.close_nested(data);
         }
-        m.close(info);
+        m.close_nested(info);
         check_name(name)?;
         self.request(&format!("add {label} device {name}"), m)
     }
@@ -117,13 +117,13 @@ impl Netlink {
     /// Deletes a device. Deleting one end of a veth pair deletes both. Fails with `NotFound` if the device
     /// does not exist.
     pub fn delete_link(&mut self, name: &str) -> io::Result<()> {
-        let m = named(libc::RTM_DELLINK, name, 0)?;
+        let m = link_message(libc::RTM_DELLINK, name, 0)?;
         self.request(&format!("delete device {name}"), m)
     }
 
     /// Brings a device up or down.
     pub fn set_up(&mut self, name: &str, up: bool) -> io::Result<()> {
-        let m = named(libc::RTM_NEWLINK, name, if up { libc::IFF_UP as u32 } else { 0 })?;
+        let m = link_message(libc::RTM_NEWLINK, name, if up { libc::IFF_UP as u32 } else { 0 })?;
         self.request(
             &format!("set device {name} {}", if up { "up" } else { "down" }),
             m,
@@ -133,18 +133,18 @@ impl Netlink {
     /// Attaches a device to the bridge `master`, or detaches it if `master` is `None`.
     pub fn set_master(&mut self, name: &str, master: Option<&str>) -> io::Result<()> {
         let index = master.map(|m| self.index(m)).transpose()?.unwrap_or(0);
-        let mut m = named(libc::RTM_SETLINK, name, 0)?;
+        let mut m = link_message(libc::RTM_SETLINK, name, 0)?;
         m.put_u32(IFLA_MASTER, index);
-        let what = match master {
+        let operation = match master {
             Some(bridge) => format!("attach device {name} to bridge {bridge}"),
             None => format!("detach device {name} from its bridge"),
         };
-        self.request(&what, m)
+        self.request(&operation, m)
     }
 
     /// Sets the hardware address of a device. Ethernet-like devices take six bytes.
     pub fn set_hardware_address(&mut self, name: &str, address: &[u8]) -> io::Result<()> {
-        let mut m = named(libc::RTM_SETLINK, name, 0)?;
+        let mut m = link_message(libc::RTM_SETLINK, name, 0)?;
         m.put(IFLA_ADDRESS, address);
         self.request(&format!("set the hardware address of device {name}"), m)
     }
@@ -155,42 +155,48 @@ impl Netlink {
         while !alias.is_char_boundary(end) {
             end -= 1;
         }
-        let mut m = named(libc::RTM_SETLINK, name, 0)?;
+        let mut m = link_message(libc::RTM_SETLINK, name, 0)?;
         m.put(IFLA_IFALIAS, alias.get(..end).unwrap_or_default().as_bytes());
         self.request(&format!("set the alias of device {name}"), m)
     }
 
     /// Sets an IPv4 option of one device.
     pub fn set_ipv4_option(&mut self, name: &str, option: Ipv4Option, on: bool) -> io::Result<()> {
-        let mut m = named(libc::RTM_SETLINK, name, 0)?;
-        let families = m.open(IFLA_AF_SPEC);
-        let ipv4 = m.open(libc::AF_INET as u16);
-        let options = m.open(IFLA_INET_CONF);
+        let mut m = link_message(libc::RTM_SETLINK, name, 0)?;
+        let families = m.open_nested(IFLA_AF_SPEC);
+        let ipv4 = m.open_nested(libc::AF_INET as u16);
+        let options = m.open_nested(IFLA_INET_CONF);
         m.put_u32(option.number(), on.into());
-        m.close(options);
-        m.close(ipv4);
-        m.close(families);
+        m.close_nested(options);
+        m.close_nested(ipv4);
+        m.close_nested(families);
         self.request(&format!("set {option:?} of device {name}"), m)
     }
 
     /// Looks up a device by name. Fails with `NotFound` if it does not exist.
-    pub fn link(&mut self, name: &str) -> io::Result<Link> {
-        let what = format!("find device {name}");
-        let m = named(libc::RTM_GETLINK, name, 0)?;
-        let found = self.query(&what, m, read_link)?;
-        let missing = || refused(&what, io::Error::from_raw_os_error(libc::ENODEV), String::new());
-        found.into_iter().next().ok_or_else(missing)
+    pub fn link(&mut self, name: &str) -> io::Result<NetworkLink> {
+        let operation = format!("find device {name}");
+        let m = link_message(libc::RTM_GETLINK, name, 0)?;
+        let links = self.query(&operation, m, read_link)?;
+        let missing = || {
+            operation_error(
+                &operation,
+                io::Error::from_raw_os_error(libc::ENODEV),
+                String::new(),
+            )
+        };
+        links.into_iter().next().ok_or_else(missing)
     }
 
     /// Waits until a device can carry packets, which happens shortly after it is brought up. Returns `false`
     /// on timeout.
-    pub fn wait_running(&mut self, name: &str, longest: Duration) -> io::Result<bool> {
-        let end = Instant::now() + longest;
+    pub fn wait_running(&mut self, name: &str, timeout: Duration) -> io::Result<bool> {
+        let deadline = Instant::now() + timeout;
         while !self.link(name)?.running {
-            if Instant::now() > end {
+            if Instant::now() > deadline {
                 return Ok(false);
             }
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(LINK_POLL_INTERVAL);
         }
         Ok(true)
     }
@@ -202,25 +208,29 @@ impl Netlink {
 
 /// Builds a request for the device `name`. `up` is the desired value of the `IFF_UP` flag and only applies to
 /// `RTM_NEWLINK`.
-fn named(kind: u16, name: &str, up: u32) -> io::Result<Message> {
+fn link_message(kind: u16, name: &str, up: u32) -> io::Result<NetlinkMessageBuilder> {
     check_name(name)?;
-    let mut fixed = [0; IFINFOMSG];
+    let mut family_header = [0; IFINFOMSG_BYTES];
     let change = match kind {
         libc::RTM_NEWLINK => libc::IFF_UP as u32,
         _ => 0,
     };
-    fixed[8..12].copy_from_slice(&up.to_ne_bytes());
-    fixed[12..16].copy_from_slice(&change.to_ne_bytes());
-    let mut m = Message::new(kind, (libc::NLM_F_REQUEST | libc::NLM_F_ACK) as u16, &fixed);
+    family_header[8..12].copy_from_slice(&up.to_ne_bytes());
+    family_header[12..16].copy_from_slice(&change.to_ne_bytes());
+    let mut m = NetlinkMessageBuilder::new(
+        kind,
+        (libc::NLM_F_REQUEST | libc::NLM_F_ACK) as u16,
+        &family_header,
+    );
     m.put_str(IFLA_IFNAME, name);
     Ok(m)
 }
 
 /// Rejects device names that the kernel would misinterpret. The kernel rejects other invalid names itself.
 fn check_name(name: &str) -> io::Result<()> {
-    if name.is_empty() || name.len() > LONGEST_NAME || name.contains(['\0', '%', '/']) {
+    if name.is_empty() || name.len() > MAX_DEVICE_NAME_BYTES || name.contains(['\0', '%', '/']) {
         let error = io::Error::from_raw_os_error(libc::EINVAL);
-        return Err(refused(
+        return Err(operation_error(
             &format!("device name {name:?}"),
             error,
             "must be 1 to 15 bytes long and contain no / or %".into(),
@@ -229,20 +239,22 @@ fn check_name(name: &str) -> io::Result<()> {
     Ok(())
 }
 
-fn read_link(body: &[u8]) -> Option<Link> {
-    let rest = body.get(IFINFOMSG..)?;
+fn read_link(body: &[u8]) -> Option<NetworkLink> {
+    let rest = body.get(IFINFOMSG_BYTES..)?;
     // The device type is read only to check that the `ifinfomsg` header is complete.
     read_u16(body, 2)?;
-    let word = |kind| attribute(rest, kind).map(text).unwrap_or_default();
+    let string_attribute = |kind| attribute(rest, kind).map(read_string).unwrap_or_default();
     let info = attribute(rest, IFLA_LINKINFO).unwrap_or_default();
-    Some(Link {
+    Some(NetworkLink {
         index: read_u32(body, 4)?,
-        name: word(IFLA_IFNAME),
+        name: string_attribute(IFLA_IFNAME),
         up: read_u32(body, 8)? & libc::IFF_UP as u32 != 0,
-        running: attribute(rest, IFLA_OPERSTATE) == Some(&[OPERATIONAL]),
+        running: attribute(rest, IFLA_OPERSTATE) == Some(&[IF_OPER_UP]),
         master: attribute(rest, IFLA_MASTER).and_then(|v| read_u32(v, 0)),
-        kind: attribute(info, IFLA_INFO_KIND).map(text).unwrap_or_default(),
-        alias: word(IFLA_IFALIAS),
+        kind: attribute(info, IFLA_INFO_KIND)
+            .map(read_string)
+            .unwrap_or_default(),
+        alias: string_attribute(IFLA_IFALIAS),
         address: attribute(rest, IFLA_ADDRESS).unwrap_or_default().to_vec(),
     })
 }

@@ -23,19 +23,22 @@ use std::io;
 use std::mem;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 
-use super::process::check;
-use message::{attribute, messages, read_u32, text, Message, Received, HEADER};
+use super::process::check_errno;
+use message::{
+    attribute, messages, read_string, read_u32, NetlinkMessageBuilder, ReceivedNetlinkMessage,
+    MESSAGE_HEADER_BYTES,
+};
 
-pub use address::Address;
+pub use address::CidrAddress;
 pub use link::{Ipv4Option, LinkKind};
-pub use route::Route;
+pub use route::NetworkRoute;
 
 /// Receive timeout. The kernel responds either immediately or never.
-const PATIENCE: i64 = 10;
+const RECEIVE_TIMEOUT_SECS: i64 = 10;
 /// Maximum number of attempts to read a dump that keeps being interrupted by concurrent changes.
-const TRIES: u32 = 20;
+const MAX_DUMP_ATTEMPTS: u32 = 20;
 /// Buffer size for one response datagram. The kernel sends at most 32 KiB per datagram.
-const DATAGRAM: usize = 64 << 10;
+const RECEIVE_BUFFER_BYTES: usize = 64 << 10;
 /// Message flag that marks a dump as inconsistent because the data changed during the dump.
 const NLM_F_DUMP_INTR: i32 = 0x10;
 /// Attribute that holds the kernel's error message in an extended acknowledgement.
@@ -43,7 +46,7 @@ const NLMSGERR_ATTR_MSG: u16 = 1;
 
 /// A netlink socket attached to one network namespace.
 #[derive(Debug)]
-pub struct Netlink {
+pub struct NetlinkSocket {
     fd: OwnedFd,
     sequence: u32,
 }
@@ -51,85 +54,95 @@ pub struct Netlink {
 /// A failed netlink operation and its cause. This is the payload of the `io::Error`s that this module
 /// returns.
 #[derive(Debug)]
-struct Refused {
-    what: String,
+struct NetlinkError {
+    operation: String,
     error: io::Error,
-    words: String,
+    kernel_message: String,
 }
 
-impl fmt::Display for Refused {
+impl fmt::Display for NetlinkError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.what, self.error)?;
-        match self.words.as_str() {
+        write!(f, "{}: {}", self.operation, self.error)?;
+        match self.kernel_message.as_str() {
             "" => Ok(()),
-            words => write!(f, " ({words})"),
+            kernel_message => write!(f, " ({kernel_message})"),
         }
     }
 }
 
-impl std::error::Error for Refused {}
+impl std::error::Error for NetlinkError {}
 
 /// Returns the errno of an error that was returned by this module.
 pub fn errno(error: &io::Error) -> Option<i32> {
-    let inner = error.get_ref().and_then(|e| e.downcast_ref::<Refused>());
-    inner.map_or(error, |refused| &refused.error).raw_os_error()
+    let inner = error.get_ref().and_then(|e| e.downcast_ref::<NetlinkError>());
+    inner
+        .map_or(error, |netlink_error| &netlink_error.error)
+        .raw_os_error()
 }
 
 /// Wraps `error` with the name of the failed operation and maps its errno to an `io::ErrorKind`.
-fn refused(what: &str, error: io::Error, words: String) -> io::Error {
+fn operation_error(operation: &str, error: io::Error, kernel_message: String) -> io::Error {
     let kind = match error.raw_os_error() {
         Some(libc::ENODEV | libc::ENXIO) => io::ErrorKind::NotFound,
         Some(libc::EAFNOSUPPORT | libc::EPROTONOSUPPORT | libc::EOPNOTSUPP) => io::ErrorKind::Unsupported,
         _ => error.kind(),
     };
-    let what = what.to_string();
-    io::Error::new(kind, Refused { what, error, words })
+    let operation = operation.to_string();
+    io::Error::new(
+        kind,
+        NetlinkError {
+            operation,
+            error,
+            kernel_message,
+        },
+    )
 }
 
-impl Netlink {
+impl NetlinkSocket {
     /// Opens an rtnetlink socket for configuring links, addresses and routes in the current network
     /// namespace.
-    pub fn route() -> io::Result<Netlink> {
-        Netlink::open(libc::NETLINK_ROUTE).map_err(|e| refused("netlink", e, String::new()))
+    pub fn route() -> io::Result<NetlinkSocket> {
+        NetlinkSocket::open(libc::NETLINK_ROUTE).map_err(|e| operation_error("netlink", e, String::new()))
     }
 
     /// Opens an nfnetlink socket for configuring packet filters in the current network namespace. Fails with
     /// `Unsupported` if the kernel lacks nfnetlink.
-    pub fn netfilter() -> io::Result<Netlink> {
-        Netlink::open(libc::NETLINK_NETFILTER).map_err(|e| refused("nftables", e, String::new()))
+    pub fn netfilter() -> io::Result<NetlinkSocket> {
+        NetlinkSocket::open(libc::NETLINK_NETFILTER)
+            .map_err(|e| operation_error("nftables", e, String::new()))
     }
 
-    fn open(protocol: i32) -> io::Result<Netlink> {
+    fn open(protocol: i32) -> io::Result<NetlinkSocket> {
         // SAFETY: integer arguments only.
         let fd = unsafe { libc::socket(libc::AF_NETLINK, libc::SOCK_RAW | libc::SOCK_CLOEXEC, protocol) };
-        check(fd)?;
+        check_errno(fd)?;
         // SAFETY: `socket` has just returned this descriptor, so nothing else owns it.
         let fd = unsafe { OwnedFd::from_raw_fd(fd) };
-        let patience = libc::timeval {
-            tv_sec: PATIENCE,
+        let timeout = libc::timeval {
+            tv_sec: RECEIVE_TIMEOUT_SECS,
             tv_usec: 0,
         };
-        set_option(&fd, libc::SOL_SOCKET, libc::SO_RCVTIMEO, &patience)?;
+        set_option(&fd, libc::SOL_SOCKET, libc::SO_RCVTIMEO, &timeout)?;
         // Request extended error messages, and error responses that do not echo the request. Failures are
         // ignored because older kernels work without these options, only with less detailed errors.
         let _ = set_option(&fd, libc::SOL_NETLINK, libc::NETLINK_EXT_ACK, &1i32);
         let _ = set_option(&fd, libc::SOL_NETLINK, libc::NETLINK_CAP_ACK, &1i32);
-        Ok(Netlink { fd, sequence: 0 })
+        Ok(NetlinkSocket { fd, sequence: 0 })
     }
 
     /// Sends one request and waits for its acknowledgement. `operation` describes the request in error
     /// messages.
-    fn request(&mut self, what: &str, message: Message) -> io::Result<()> {
+    fn request(&mut self, operation: &str, message: NetlinkMessageBuilder) -> io::Result<()> {
         self.sequence += 1;
         let bytes = message.finish(self.sequence);
         self.send(&bytes)
-            .and_then(|()| self.acknowledged(self.sequence, self.sequence))
-            .map_err(|(e, words)| refused(what, e, words))
+            .and_then(|()| self.wait_for_ack(self.sequence, self.sequence))
+            .map_err(|(e, kernel_message)| operation_error(operation, e, kernel_message))
     }
 
     /// Sends several messages in one datagram as an nfnetlink transaction. The second-to-last message must
     /// request an acknowledgement, which the kernel sends once all messages have succeeded.
-    fn transact(&mut self, what: &str, batch: Vec<Message>) -> io::Result<()> {
+    fn transact(&mut self, operation: &str, batch: Vec<NetlinkMessageBuilder>) -> io::Result<()> {
         let first = self.sequence + 1;
         let mut bytes = Vec::new();
         for message in batch {
@@ -138,29 +151,31 @@ impl Netlink {
         }
         let last = self.sequence - 1;
         self.send(&bytes)
-            .and_then(|()| self.acknowledged(first, last))
-            .map_err(|(e, words)| refused(what, e, words))
+            .and_then(|()| self.wait_for_ack(first, last))
+            .map_err(|(e, kernel_message)| operation_error(operation, e, kernel_message))
     }
 
     /// Sends a request and parses the whole response, which is either a dump or a single message. Retries if
     /// a concurrent change interrupted the dump, because entries may then be missing.
     fn query<T>(
         &mut self,
-        what: &str,
-        message: Message,
-        read: impl Fn(&[u8]) -> Option<T>,
+        operation: &str,
+        message: NetlinkMessageBuilder,
+        parse: impl Fn(&[u8]) -> Option<T>,
     ) -> io::Result<Vec<T>> {
-        for _ in 0..TRIES {
+        for _ in 0..MAX_DUMP_ATTEMPTS {
             self.sequence += 1;
             let bytes = message.clone().finish(self.sequence);
-            let answer = self.send(&bytes).and_then(|()| self.answers(&read));
-            if let Some(found) = answer.map_err(|(e, words)| refused(what, e, words))? {
-                return Ok(found);
+            let response = self.send(&bytes).and_then(|()| self.read_dump(&parse));
+            if let Some(items) =
+                response.map_err(|(e, kernel_message)| operation_error(operation, e, kernel_message))?
+            {
+                return Ok(items);
             }
         }
         let error = io::Error::from_raw_os_error(libc::EINTR);
-        Err(refused(
-            what,
+        Err(operation_error(
+            operation,
             error,
             "the list kept changing while it was being read".into(),
         ))
@@ -171,21 +186,21 @@ impl Netlink {
         // kernel.
         let n = unsafe { libc::send(self.fd.as_raw_fd(), bytes.as_ptr().cast(), bytes.len(), 0) };
         match n {
-            -1 => Err(plain(io::Error::last_os_error())),
+            -1 => Err(without_kernel_message(io::Error::last_os_error())),
             _ => Ok(()),
         }
     }
 
     /// Reads responses until sequence number `last` is acknowledged or a request in `first..=last` fails.
-    fn acknowledged(&self, first: u32, last: u32) -> Result<(), (io::Error, String)> {
-        let mut buffer = vec![0; DATAGRAM];
+    fn wait_for_ack(&self, first: u32, last: u32) -> Result<(), (io::Error, String)> {
+        let mut buffer = vec![0; RECEIVE_BUFFER_BYTES];
         loop {
             for m in messages(self.receive(&mut buffer)?) {
                 // Skip leftover responses to earlier requests.
                 if !(first..=last).contains(&m.sequence) || i32::from(m.kind) != libc::NLMSG_ERROR {
                     continue;
                 }
-                outcome(&m)?;
+                parse_ack(&m)?;
                 if m.sequence == last {
                     return Ok(());
                 }
@@ -195,11 +210,14 @@ impl Netlink {
 
     /// Reads all responses to the current request. Returns `None` if a concurrent change interrupted the
     /// dump.
-    fn answers<T>(&self, read: impl Fn(&[u8]) -> Option<T>) -> Result<Option<Vec<T>>, (io::Error, String)> {
-        let mut buffer = vec![0; DATAGRAM];
-        let mut list = List::new(self.sequence);
-        while !list.take(self.receive(&mut buffer)?, &read)? {}
-        Ok((!list.changed).then_some(list.found))
+    fn read_dump<T>(
+        &self,
+        parse: impl Fn(&[u8]) -> Option<T>,
+    ) -> Result<Option<Vec<T>>, (io::Error, String)> {
+        let mut buffer = vec![0; RECEIVE_BUFFER_BYTES];
+        let mut dump = NetlinkDump::new(self.sequence);
+        while !dump.add_datagram(self.receive(&mut buffer)?, &parse)? {}
+        Ok((!dump.interrupted).then_some(dump.items))
     }
 
     fn receive<'a>(&self, buffer: &'a mut [u8]) -> Result<&'a [u8], (io::Error, String)> {
@@ -218,90 +236,92 @@ impl Netlink {
                         "the kernel did not respond".into(),
                     ))
                 }
-                _ => return Err(plain(e)),
+                _ => return Err(without_kernel_message(e)),
             }
         }
     }
 }
 
 /// Collects the response messages for one netlink request.
-struct List<T> {
+struct NetlinkDump<T> {
     sequence: u32,
-    found: Vec<T>,
+    items: Vec<T>,
     /// True if any message of the dump had the `NLM_F_DUMP_INTR` flag.
-    changed: bool,
+    interrupted: bool,
 }
 
-impl<T> List<T> {
-    fn new(sequence: u32) -> List<T> {
-        List {
+impl<T> NetlinkDump<T> {
+    fn new(sequence: u32) -> NetlinkDump<T> {
+        NetlinkDump {
             sequence,
-            found: Vec::new(),
-            changed: false,
+            items: Vec::new(),
+            interrupted: false,
         }
     }
 
     /// Adds the messages in `datagram` to the dump. Returns `true` if the dump is complete.
-    fn take(
+    fn add_datagram(
         &mut self,
         datagram: &[u8],
-        read: impl Fn(&[u8]) -> Option<T>,
+        parse: impl Fn(&[u8]) -> Option<T>,
     ) -> Result<bool, (io::Error, String)> {
         for m in messages(datagram).filter(|m| m.sequence == self.sequence) {
-            self.changed |= i32::from(m.flags) & NLM_F_DUMP_INTR != 0;
+            self.interrupted |= i32::from(m.flags) & NLM_F_DUMP_INTR != 0;
             match i32::from(m.kind) {
                 // Both message types start with an errno, although `NLMSG_DONE` may omit it.
-                libc::NLMSG_DONE | libc::NLMSG_ERROR => return outcome(&m).map(|()| true),
-                _ => self.found.extend(read(m.body)),
+                libc::NLMSG_DONE | libc::NLMSG_ERROR => return parse_ack(&m).map(|()| true),
+                _ => self.items.extend(parse(m.body)),
             }
         }
         Ok(false)
     }
 }
 
-impl AsFd for Netlink {
+impl AsFd for NetlinkSocket {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.fd.as_fd()
     }
 }
 
 /// Wraps a socket that another process opened in its own network namespace.
-impl From<OwnedFd> for Netlink {
-    fn from(fd: OwnedFd) -> Netlink {
+impl From<OwnedFd> for NetlinkSocket {
+    fn from(fd: OwnedFd) -> NetlinkSocket {
         // Start above the sequence numbers of any pending responses to the process that opened the socket.
         let sequence = 1 << 16;
-        Netlink { fd, sequence }
+        NetlinkSocket { fd, sequence }
     }
 }
 
-fn plain(e: io::Error) -> (io::Error, String) {
+fn without_kernel_message(e: io::Error) -> (io::Error, String) {
     (e, String::new())
 }
 
 /// Converts an `NLMSG_ERROR` or `NLMSG_DONE` message into a result. An errno of 0 is an acknowledgement.
-fn outcome(m: &Received<'_>) -> Result<(), (io::Error, String)> {
+fn parse_ack(m: &ReceivedNetlinkMessage<'_>) -> Result<(), (io::Error, String)> {
     let errno = read_u32(m.body, 0).unwrap_or_default() as i32;
     if errno == 0 {
         return Ok(());
     }
     let error = io::Error::from_raw_os_error(errno.wrapping_neg());
     if i32::from(m.flags) & libc::NLM_F_ACK_TLVS == 0 {
-        return Err(plain(error));
+        return Err(without_kernel_message(error));
     }
-    let echoed = match i32::from(m.flags) & libc::NLM_F_CAPPED {
+    let echoed_len = match i32::from(m.flags) & libc::NLM_F_CAPPED {
         0 => read_u32(m.body, 4).unwrap_or_default() as usize,
-        _ => HEADER,
+        _ => MESSAGE_HEADER_BYTES,
     };
-    let words = m.body.get(4 + echoed..).unwrap_or_default();
+    let ack_attributes = m.body.get(4 + echoed_len..).unwrap_or_default();
     Err((
         error,
-        attribute(words, NLMSGERR_ATTR_MSG).map(text).unwrap_or_default(),
+        attribute(ack_attributes, NLMSGERR_ATTR_MSG)
+            .map(read_string)
+            .unwrap_or_default(),
     ))
 }
 
 fn set_option<T>(fd: &OwnedFd, level: i32, name: i32, value: &T) -> io::Result<()> {
     // SAFETY: `value` is plain data and is valid for the given size.
-    check(unsafe {
+    check_errno(unsafe {
         libc::setsockopt(
             fd.as_raw_fd(),
             level,

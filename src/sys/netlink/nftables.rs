@@ -9,8 +9,8 @@ use std::fmt;
 use std::io;
 use std::net::Ipv4Addr;
 
-use super::message::Message;
-use super::Netlink;
+use super::message::NetlinkMessageBuilder;
+use super::NetlinkSocket;
 
 /// `NFNL_SUBSYS_NFTABLES`, shifted into the high byte of the nfnetlink message type.
 const SUBSYSTEM: u16 = 10 << 8;
@@ -32,7 +32,7 @@ const RULE_CHAIN: u16 = 2;
 const RULE_EXPRESSIONS: u16 = 4;
 /// Table flag that makes the kernel delete the table when the socket that created it is closed. Requires
 /// Linux 5.12.
-const OWNED: u32 = 2;
+const NFT_TABLE_F_OWNER: u32 = 2;
 /// Attribute types from `NFTA_EXPR_*`, `NFTA_LIST_ELEM`, `NFTA_DATA_*` and `NFTA_VERDICT_CODE`.
 const LIST_ELEMENT: u16 = 1;
 const EXPRESSION_NAME: u16 = 1;
@@ -41,19 +41,19 @@ const DATA_VALUE: u16 = 1;
 const DATA_VERDICT: u16 = 2;
 const VERDICT_CODE: u16 = 1;
 /// Register numbers of the nf_tables virtual machine.
-const VERDICT: u32 = 0;
-const FIRST: u32 = 1;
-const SECOND: u32 = 2;
+const NFT_REG_VERDICT: u32 = 0;
+const NFT_REG_1: u32 = 1;
+const NFT_REG_2: u32 = 2;
 /// Packet metadata keys from `NFT_META_*`.
 const META_IIFNAME: u32 = 6;
 const META_OIFNAME: u32 = 7;
 const META_L4PROTO: u32 = 16;
 /// Size of a device name in a register.
-const NAME: usize = 16;
+const DEVICE_NAME_BYTES: usize = 16;
 
 /// The address family of an nftables table, which selects the packets that the table processes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Family {
+pub enum NftablesFamily {
     /// IPv4 packets.
     Ip,
     /// All frames that a bridge forwards between its ports.
@@ -62,7 +62,7 @@ pub enum Family {
 
 /// The netfilter hook that a chain is attached to. Each hook uses its conventional priority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Hook {
+pub enum NetfilterHook {
     /// Packets addressed to this host (`type filter`).
     Input,
     /// Destination NAT before routing (`type nat`).
@@ -75,11 +75,11 @@ pub enum Hook {
 
 /// A condition on a packet. A rule applies only if all its conditions match.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Match {
+pub enum PacketMatch {
     /// The packet arrived on the named device (`iifname`).
-    From(String),
+    InputDevice(String),
     /// The packet leaves through the named device (`oifname`).
-    To(String),
+    OutputDevice(String),
     /// The IPv4 source address is in the given network (address and prefix length).
     Source(Ipv4Addr, u8),
     /// The IPv4 destination address is in the given network (address and prefix length).
@@ -92,7 +92,7 @@ pub enum Match {
 
 /// The action that a rule takes on a matching packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum PacketVerdict {
     /// Lets the packet through.
     Accept,
     /// Discards the packet without notifying the sender.
@@ -105,70 +105,70 @@ pub enum Verdict {
 
 /// A packet filter rule, made of match conditions and a verdict.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Rule {
+pub struct NftablesRule {
     /// Conditions, in evaluation order.
-    pub matches: Vec<Match>,
+    pub matches: Vec<PacketMatch>,
     /// Action to take if all conditions match.
-    pub verdict: Verdict,
+    pub verdict: PacketVerdict,
 }
 
 /// A chain of packet filter rules. The chain is named after its hook.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Chain {
-    pub hook: Hook,
+pub struct NftablesChain {
+    pub hook: NetfilterHook,
     /// Rules in evaluation order. A packet that matches no rule is accepted.
-    pub rules: Vec<Rule>,
+    pub rules: Vec<NftablesRule>,
 }
 
 /// A named set of packet filter chains for one address family.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Table {
-    pub family: Family,
+pub struct NftablesTable {
+    pub family: NftablesFamily,
     pub name: String,
-    pub chains: Vec<Chain>,
+    pub chains: Vec<NftablesChain>,
 }
 
-impl Family {
+impl NftablesFamily {
     fn number(self) -> u8 {
         match self {
-            Family::Ip => libc::NFPROTO_IPV4 as u8,
-            Family::Bridge => libc::NFPROTO_BRIDGE as u8,
+            NftablesFamily::Ip => libc::NFPROTO_IPV4 as u8,
+            NftablesFamily::Bridge => libc::NFPROTO_BRIDGE as u8,
         }
     }
 }
 
-impl Hook {
+impl NetfilterHook {
     /// Returns the chain name, chain type, `NF_INET_*` hook number and priority for this hook.
-    fn place(self) -> (&'static str, &'static str, u32, i32) {
+    fn chain_parameters(self) -> (&'static str, &'static str, u32, i32) {
         match self {
-            Hook::Input => ("input", "filter", 1, 0),
-            Hook::Prerouting => ("prerouting", "nat", 0, -100),
-            Hook::Forward => ("forward", "filter", 2, 0),
-            Hook::Postrouting => ("postrouting", "nat", 4, 100),
+            NetfilterHook::Input => ("input", "filter", 1, 0),
+            NetfilterHook::Prerouting => ("prerouting", "nat", 0, -100),
+            NetfilterHook::Forward => ("forward", "filter", 2, 0),
+            NetfilterHook::Postrouting => ("postrouting", "nat", 4, 100),
         }
     }
 }
 
-impl Netlink {
+impl NetlinkSocket {
     /// Creates `table`, atomically replacing any table of the same name. If `owned` is true, the kernel
     /// deletes the table when this socket is closed, even if the process is killed.
     ///
     /// Fails with `Unsupported` or `NotFound` if the kernel lacks nf_tables, the family or a rule type. Fails
     /// with `InvalidInput` if `owned` is set on a kernel older than Linux 5.12.
-    pub fn replace_table(&mut self, table: &Table, owned: bool) -> io::Result<()> {
+    pub fn replace_table(&mut self, table: &NftablesTable, owned: bool) -> io::Result<()> {
         let family = table.family.number();
-        let mut batch = vec![batch_mark(BATCH_BEGIN)];
+        let mut batch = vec![batch_marker(BATCH_BEGIN)];
         // Create the table before deleting it. Deleting a missing table fails, but creating an existing one
         // does not.
         for kind in [NEW_TABLE, DELETE_TABLE, NEW_TABLE] {
-            let mut m = of_family(
+            let mut m = nftables_message(
                 kind,
                 family,
                 if kind == NEW_TABLE { libc::NLM_F_CREATE } else { 0 },
             );
             m.put_str(TABLE_NAME, &table.name);
             if owned && kind == NEW_TABLE {
-                m.put_be32(TABLE_FLAGS, OWNED);
+                m.put_be32(TABLE_FLAGS, NFT_TABLE_F_OWNER);
             }
             batch.push(m);
         }
@@ -185,98 +185,98 @@ impl Netlink {
     }
 
     /// Deletes a table. Fails with `NotFound` if it does not exist.
-    pub fn delete_table(&mut self, family: Family, name: &str) -> io::Result<()> {
-        let mut m = of_family(DELETE_TABLE, family.number(), 0);
+    pub fn delete_table(&mut self, family: NftablesFamily, name: &str) -> io::Result<()> {
+        let mut m = nftables_message(DELETE_TABLE, family.number(), 0);
         m.put_str(TABLE_NAME, name);
         self.commit(
             &format!("delete nftables table {name}"),
-            vec![batch_mark(BATCH_BEGIN), m],
+            vec![batch_marker(BATCH_BEGIN), m],
         )
     }
 
     /// Terminates `batch` and sends it as one transaction. Only the last command requests an acknowledgement.
-    fn commit(&mut self, what: &str, mut batch: Vec<Message>) -> io::Result<()> {
+    fn commit(&mut self, operation: &str, mut batch: Vec<NetlinkMessageBuilder>) -> io::Result<()> {
         if let Some(last) = batch.last_mut() {
             last.add_flags(libc::NLM_F_ACK as u16);
         }
-        batch.push(batch_mark(BATCH_END));
-        self.transact(what, batch)
+        batch.push(batch_marker(BATCH_END));
+        self.transact(operation, batch)
     }
 }
 
 /// Starts a message with a `struct nfgenmsg` header (family, version, resource ID).
-fn of_family(kind: u16, family: u8, flags: i32) -> Message {
-    Message::new(kind, (libc::NLM_F_REQUEST | flags) as u16, &[family, 0, 0, 0])
+fn nftables_message(kind: u16, family: u8, flags: i32) -> NetlinkMessageBuilder {
+    NetlinkMessageBuilder::new(kind, (libc::NLM_F_REQUEST | flags) as u16, &[family, 0, 0, 0])
 }
 
 /// Builds the begin or end marker of a transaction. These markers carry the subsystem in the resource ID
 /// field.
-fn batch_mark(kind: u16) -> Message {
-    Message::new(
+fn batch_marker(kind: u16) -> NetlinkMessageBuilder {
+    NetlinkMessageBuilder::new(
         kind,
         libc::NLM_F_REQUEST as u16,
         &[0, 0, 0, (SUBSYSTEM >> 8) as u8],
     )
 }
 
-fn new_chain(family: u8, table: &str, chain: &Chain) -> Message {
-    let (name, kind, number, priority) = chain.hook.place();
-    let mut m = of_family(NEW_CHAIN, family, libc::NLM_F_CREATE);
+fn new_chain(family: u8, table: &str, chain: &NftablesChain) -> NetlinkMessageBuilder {
+    let (name, kind, number, priority) = chain.hook.chain_parameters();
+    let mut m = nftables_message(NEW_CHAIN, family, libc::NLM_F_CREATE);
     m.put_str(CHAIN_TABLE, table).put_str(CHAIN_NAME, name);
-    let hook = m.open(CHAIN_HOOK);
+    let hook = m.open_nested(CHAIN_HOOK);
     m.put_be32(1, number).put(2, &priority.to_be_bytes());
-    m.close(hook);
+    m.close_nested(hook);
     m.put_str(CHAIN_TYPE, kind);
     m
 }
 
-fn new_rule(family: u8, table: &str, chain: &Chain, rule: &Rule) -> Message {
-    let mut m = of_family(NEW_RULE, family, libc::NLM_F_CREATE | libc::NLM_F_APPEND);
+fn new_rule(family: u8, table: &str, chain: &NftablesChain, rule: &NftablesRule) -> NetlinkMessageBuilder {
+    let mut m = nftables_message(NEW_RULE, family, libc::NLM_F_CREATE | libc::NLM_F_APPEND);
     m.put_str(RULE_TABLE, table)
-        .put_str(RULE_CHAIN, chain.hook.place().0);
-    let list = m.open(RULE_EXPRESSIONS);
+        .put_str(RULE_CHAIN, chain.hook.chain_parameters().0);
+    let list = m.open_nested(RULE_EXPRESSIONS);
     for condition in &rule.matches {
         add_match(&mut m, condition);
     }
     add_verdict(&mut m, rule.verdict);
-    m.close(list);
+    m.close_nested(list);
     m
 }
 
-fn add_match(m: &mut Message, condition: &Match) {
+fn add_match(m: &mut NetlinkMessageBuilder, condition: &PacketMatch) {
     match condition {
-        Match::From(device) => compare_device(m, META_IIFNAME, device),
-        Match::To(device) => compare_device(m, META_OIFNAME, device),
+        PacketMatch::InputDevice(device) => compare_device(m, META_IIFNAME, device),
+        PacketMatch::OutputDevice(device) => compare_device(m, META_OIFNAME, device),
         // 12 and 16 are the offsets of the source and destination addresses in the IPv4 header.
-        Match::Source(ip, prefix) => compare_network(m, 12, *ip, *prefix),
-        Match::Destination(ip, prefix) => compare_network(m, 16, *ip, *prefix),
-        Match::TcpPort(port) => compare_port(m, libc::IPPROTO_TCP as u8, *port),
-        Match::UdpPort(port) => compare_port(m, libc::IPPROTO_UDP as u8, *port),
+        PacketMatch::Source(ip, prefix) => compare_network(m, 12, *ip, *prefix),
+        PacketMatch::Destination(ip, prefix) => compare_network(m, 16, *ip, *prefix),
+        PacketMatch::TcpPort(port) => compare_port(m, libc::IPPROTO_TCP as u8, *port),
+        PacketMatch::UdpPort(port) => compare_port(m, libc::IPPROTO_UDP as u8, *port),
     }
 }
 
 /// Appends the expression `name` to a rule. `fill` writes the expression's attributes.
-fn expression(m: &mut Message, name: &str, fill: impl FnOnce(&mut Message)) {
-    let element = m.open(LIST_ELEMENT);
+fn add_expression(m: &mut NetlinkMessageBuilder, name: &str, fill: impl FnOnce(&mut NetlinkMessageBuilder)) {
+    let element = m.open_nested(LIST_ELEMENT);
     m.put_str(EXPRESSION_NAME, name);
-    let data = m.open(EXPRESSION_DATA);
+    let data = m.open_nested(EXPRESSION_DATA);
     fill(m);
-    m.close(data);
-    m.close(element);
+    m.close_nested(data);
+    m.close_nested(element);
 }
 
 /// Appends an expression that loads the packet metadata `key` into register 1.
-fn load_meta(m: &mut Message, key: u32) {
-    expression(m, "meta", |m| {
-        m.put_be32(1, FIRST).put_be32(2, key);
+fn load_meta(m: &mut NetlinkMessageBuilder, key: u32) {
+    add_expression(m, "meta", |m| {
+        m.put_be32(1, NFT_REG_1).put_be32(2, key);
     });
 }
 
 /// Appends an expression that loads packet bytes into register 1. `base` is 1 for the network header and 2
 /// for the transport header.
-fn load_payload(m: &mut Message, base: u32, offset: u32, length: u32) {
-    expression(m, "payload", |m| {
-        m.put_be32(1, FIRST)
+fn load_payload(m: &mut NetlinkMessageBuilder, base: u32, offset: u32, length: u32) {
+    add_expression(m, "payload", |m| {
+        m.put_be32(1, NFT_REG_1)
             .put_be32(2, base)
             .put_be32(3, offset)
             .put_be32(4, length);
@@ -284,42 +284,42 @@ fn load_payload(m: &mut Message, base: u32, offset: u32, length: u32) {
 }
 
 /// Appends a nested attribute that holds a register value.
-fn put_data(m: &mut Message, kind: u16, value: &[u8]) {
-    let data = m.open(kind);
+fn put_data(m: &mut NetlinkMessageBuilder, kind: u16, value: &[u8]) {
+    let data = m.open_nested(kind);
     m.put(DATA_VALUE, value);
-    m.close(data);
+    m.close_nested(data);
 }
 
 /// Appends a comparison of register 1 with `value`. The rule continues only if the two are equal (or differ,
 /// if `equal` is false).
-fn compare(m: &mut Message, value: &[u8], equal: bool) {
-    expression(m, "cmp", |m| {
-        m.put_be32(1, FIRST).put_be32(2, u32::from(!equal));
+fn compare(m: &mut NetlinkMessageBuilder, value: &[u8], equal: bool) {
+    add_expression(m, "cmp", |m| {
+        m.put_be32(1, NFT_REG_1).put_be32(2, u32::from(!equal));
         put_data(m, 3, value);
     });
 }
 
-fn compare_device(m: &mut Message, key: u32, device: &str) {
-    let mut name = [0; NAME];
-    for (to, from) in name.iter_mut().zip(device.bytes().take(NAME - 1)) {
+fn compare_device(m: &mut NetlinkMessageBuilder, key: u32, device: &str) {
+    let mut name = [0; DEVICE_NAME_BYTES];
+    for (to, from) in name.iter_mut().zip(device.bytes().take(DEVICE_NAME_BYTES - 1)) {
         *to = from;
     }
     load_meta(m, key);
     compare(m, &name, true);
 }
 
-fn compare_network(m: &mut Message, offset: u32, ip: Ipv4Addr, prefix: u8) {
+fn compare_network(m: &mut NetlinkMessageBuilder, offset: u32, ip: Ipv4Addr, prefix: u8) {
     let mask = u32::MAX.checked_shl(32 - u32::from(prefix.min(32))).unwrap_or(0);
     load_payload(m, 1, offset, 4);
-    expression(m, "bitwise", |m| {
-        m.put_be32(1, FIRST).put_be32(2, FIRST).put_be32(3, 4);
+    add_expression(m, "bitwise", |m| {
+        m.put_be32(1, NFT_REG_1).put_be32(2, NFT_REG_1).put_be32(3, 4);
         put_data(m, 4, &mask.to_be_bytes());
         put_data(m, 5, &[0; 4]);
     });
     compare(m, &(u32::from(ip) & mask).to_be_bytes(), true);
 }
 
-fn compare_port(m: &mut Message, protocol: u8, port: u16) {
+fn compare_port(m: &mut NetlinkMessageBuilder, protocol: u8, port: u16) {
     load_meta(m, META_L4PROTO);
     compare(m, &[protocol], true);
     load_payload(m, 2, 2, 2);
@@ -327,51 +327,51 @@ fn compare_port(m: &mut Message, protocol: u8, port: u16) {
 }
 
 /// Appends an expression that loads a constant into `register`.
-fn immediate(m: &mut Message, register: u32, value: &[u8]) {
-    expression(m, "immediate", |m| {
+fn load_immediate(m: &mut NetlinkMessageBuilder, register: u32, value: &[u8]) {
+    add_expression(m, "immediate", |m| {
         m.put_be32(1, register);
         put_data(m, 2, value);
     });
 }
 
-fn add_verdict(m: &mut Message, verdict: Verdict) {
+fn add_verdict(m: &mut NetlinkMessageBuilder, verdict: PacketVerdict) {
     match verdict {
-        Verdict::Drop => end_with(m, 0),
-        Verdict::Accept => end_with(m, 1),
-        Verdict::Masquerade => expression(m, "masq", |_| {}),
-        Verdict::Redirect(ip, port) => {
-            immediate(m, FIRST, &ip.octets());
-            immediate(m, SECOND, &port.to_be_bytes());
+        PacketVerdict::Drop => add_verdict_code(m, 0),
+        PacketVerdict::Accept => add_verdict_code(m, 1),
+        PacketVerdict::Masquerade => add_expression(m, "masq", |_| {}),
+        PacketVerdict::Redirect(ip, port) => {
+            load_immediate(m, NFT_REG_1, &ip.octets());
+            load_immediate(m, NFT_REG_2, &port.to_be_bytes());
             // NAT type 1 is destination NAT.
-            expression(m, "nat", |m| {
+            add_expression(m, "nat", |m| {
                 m.put_be32(1, 1).put_be32(2, libc::NFPROTO_IPV4 as u32);
-                m.put_be32(3, FIRST).put_be32(5, SECOND);
+                m.put_be32(3, NFT_REG_1).put_be32(5, NFT_REG_2);
             });
         }
     }
 }
 
-fn end_with(m: &mut Message, code: u32) {
-    expression(m, "immediate", |m| {
-        m.put_be32(1, VERDICT);
-        let data = m.open(2);
-        let verdict = m.open(DATA_VERDICT);
+fn add_verdict_code(m: &mut NetlinkMessageBuilder, code: u32) {
+    add_expression(m, "immediate", |m| {
+        m.put_be32(1, NFT_REG_VERDICT);
+        let data = m.open_nested(2);
+        let verdict = m.open_nested(DATA_VERDICT);
         m.put_be32(VERDICT_CODE, code);
-        m.close(verdict);
-        m.close(data);
+        m.close_nested(verdict);
+        m.close_nested(data);
     });
 }
 
 /// Formats the table as input for `nft -f`.
-impl fmt::Display for Table {
+impl fmt::Display for NftablesTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let family = match self.family {
-            Family::Ip => "ip",
-            Family::Bridge => "bridge",
+            NftablesFamily::Ip => "ip",
+            NftablesFamily::Bridge => "bridge",
         };
         writeln!(f, "table {family} {} {{", self.name)?;
         for chain in &self.chains {
-            let (name, kind, _, priority) = chain.hook.place();
+            let (name, kind, _, priority) = chain.hook.chain_parameters();
             writeln!(f, "    chain {name} {{")?;
             writeln!(f, "        type {kind} hook {name} priority {priority};")?;
             chain
@@ -384,23 +384,23 @@ impl fmt::Display for Table {
     }
 }
 
-impl fmt::Display for Rule {
+impl fmt::Display for NftablesRule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for condition in &self.matches {
             match condition {
-                Match::From(device) => write!(f, "iifname \"{device}\" "),
-                Match::To(device) => write!(f, "oifname \"{device}\" "),
-                Match::Source(ip, prefix) => write!(f, "ip saddr {ip}/{prefix} "),
-                Match::Destination(ip, prefix) => write!(f, "ip daddr {ip}/{prefix} "),
-                Match::TcpPort(port) => write!(f, "tcp dport {port} "),
-                Match::UdpPort(port) => write!(f, "udp dport {port} "),
+                PacketMatch::InputDevice(device) => write!(f, "iifname \"{device}\" "),
+                PacketMatch::OutputDevice(device) => write!(f, "oifname \"{device}\" "),
+                PacketMatch::Source(ip, prefix) => write!(f, "ip saddr {ip}/{prefix} "),
+                PacketMatch::Destination(ip, prefix) => write!(f, "ip daddr {ip}/{prefix} "),
+                PacketMatch::TcpPort(port) => write!(f, "tcp dport {port} "),
+                PacketMatch::UdpPort(port) => write!(f, "udp dport {port} "),
             }?;
         }
         match self.verdict {
-            Verdict::Accept => f.write_str("accept"),
-            Verdict::Drop => f.write_str("drop"),
-            Verdict::Masquerade => f.write_str("masquerade"),
-            Verdict::Redirect(ip, port) => write!(f, "dnat to {ip}:{port}"),
+            PacketVerdict::Accept => f.write_str("accept"),
+            PacketVerdict::Drop => f.write_str("drop"),
+            PacketVerdict::Masquerade => f.write_str("masquerade"),
+            PacketVerdict::Redirect(ip, port) => write!(f, "dnat to {ip}:{port}"),
         }
     }
 }

@@ -4,9 +4,9 @@ use std::fmt;
 use std::io;
 use std::net::IpAddr;
 
-use super::address::{family, octets, Address};
-use super::message::Message;
-use super::Netlink;
+use super::address::{family, octets, CidrAddress};
+use super::message::NetlinkMessageBuilder;
+use super::NetlinkSocket;
 
 const RTA_DST: u16 = 1;
 const RTA_OIF: u16 = 4;
@@ -14,29 +14,29 @@ const RTA_GATEWAY: u16 = 5;
 
 /// A route in the main routing table.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Route {
+pub struct NetworkRoute {
     /// Destination network. `None` means the default route.
-    pub to: Option<Address>,
+    pub destination: Option<CidrAddress>,
     /// Gateway address. `None` means that the destination is directly reachable.
     pub via: Option<IpAddr>,
     /// Outgoing device. If `None`, the kernel derives it from the gateway address.
     pub device: Option<String>,
 }
 
-impl Route {
+impl NetworkRoute {
     /// Creates a default route through `gateway`.
-    pub fn default_via(router: IpAddr) -> Route {
-        Route {
-            to: None,
-            via: Some(router),
+    pub fn default_via(gateway: IpAddr) -> NetworkRoute {
+        NetworkRoute {
+            destination: None,
+            via: Some(gateway),
             device: None,
         }
     }
 }
 
-impl fmt::Display for Route {
+impl fmt::Display for NetworkRoute {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.to {
+        match &self.destination {
             Some(to) => write!(f, "{to}")?,
             None => f.write_str("default")?,
         }
@@ -50,25 +50,30 @@ impl fmt::Display for Route {
     }
 }
 
-impl Netlink {
+impl NetlinkSocket {
     /// Adds a route. Fails with `AlreadyExists`, or with `NetworkUnreachable` if there is no route to the
     /// gateway.
-    pub fn add_route(&mut self, route: &Route) -> io::Result<()> {
+    pub fn add_route(&mut self, route: &NetworkRoute) -> io::Result<()> {
         let flags = libc::NLM_F_REQUEST | libc::NLM_F_ACK | libc::NLM_F_CREATE | libc::NLM_F_EXCL;
         let m = self.route_message(libc::RTM_NEWROUTE, flags, route)?;
         self.request(&format!("add route {route}"), m)
     }
 
-    fn route_message(&mut self, kind: u16, flags: i32, route: &Route) -> io::Result<Message> {
-        let ip = route.to.map(|to| to.ip).or(route.via);
+    fn route_message(
+        &mut self,
+        kind: u16,
+        flags: i32,
+        route: &NetworkRoute,
+    ) -> io::Result<NetlinkMessageBuilder> {
+        let ip = route.destination.map(|to| to.ip).or(route.via);
         let ip = ip.ok_or(io::ErrorKind::InvalidInput)?;
         let scope = match route.via {
             Some(_) => libc::RT_SCOPE_UNIVERSE,
             None => libc::RT_SCOPE_LINK,
         };
-        let prefix = route.to.map_or(0, |to| to.prefix);
+        let prefix = route.destination.map_or(0, |to| to.prefix);
         let (table, protocol) = (libc::RT_TABLE_MAIN, libc::RTPROT_BOOT);
-        let fixed = [
+        let family_header = [
             family(ip),
             prefix,
             0,
@@ -82,8 +87,8 @@ impl Netlink {
             0,
             0,
         ];
-        let mut m = Message::new(kind, flags as u16, &fixed);
-        if let Some(to) = route.to {
+        let mut m = NetlinkMessageBuilder::new(kind, flags as u16, &family_header);
+        if let Some(to) = route.destination {
             m.put(RTA_DST, &octets(to.ip));
         }
         if let Some(via) = route.via {

@@ -14,62 +14,62 @@ use nix::errno::Errno;
 use nix::fcntl::OFlag;
 use nix::sys::stat::Mode;
 
-use super::{regular, Root};
+use super::{require_regular_file, ConfinedRoot};
 use crate::sys::at;
 
-impl Root {
+impl ConfinedRoot {
     /// Opens `path` with `O_PATH`, following symlinks as the host would. The containment check is made on the
     /// opened file rather than on the path, so a concurrently changed symlink cannot cause an escape.
     ///
     /// Fails with `EXDEV` if the file is outside the root.
     pub fn open_inside(&self, path: impl AsRef<Path>) -> io::Result<OwnedFd> {
-        self.find_inside(path.as_ref()).map(|(fd, _)| fd)
+        self.resolve_inside(path.as_ref()).map(|(fd, _)| fd)
     }
 
-    fn find_inside(&self, path: &Path) -> io::Result<(OwnedFd, PathBuf)> {
+    fn resolve_inside(&self, path: &Path) -> io::Result<(OwnedFd, PathBuf)> {
         let flags = OFlag::O_PATH | OFlag::O_CLOEXEC;
         let fd = nix::fcntl::openat(&self.fd, path, flags, Mode::empty())?;
-        let place = whereabouts(fd.as_fd())?;
-        if place.starts_with(whereabouts(self.fd.as_fd())?) {
-            Ok((fd, place))
+        let host_path = host_path_of_fd(fd.as_fd())?;
+        if host_path.starts_with(host_path_of_fd(self.fd.as_fd())?) {
+            Ok((fd, host_path))
         } else {
             Err(Errno::EXDEV.into())
         }
     }
 
     /// Returns the canonical host path of `path`. Fails with `EXDEV` if the file is outside the root.
-    pub fn path_inside(&self, path: impl AsRef<Path>) -> io::Result<PathBuf> {
-        self.find_inside(path.as_ref()).map(|(_, place)| place)
+    pub fn canonicalize_inside(&self, path: impl AsRef<Path>) -> io::Result<PathBuf> {
+        self.resolve_inside(path.as_ref()).map(|(_, host_path)| host_path)
     }
 
     /// Opens a regular file for reading, following symlinks as the host would. Fails with `EXDEV` if the file
     /// is outside the root.
     pub fn read_inside(&self, path: impl AsRef<Path>) -> io::Result<File> {
-        let file = regular(self.open_inside(path)?)?;
-        File::open(at::handle(file.as_fd()))
+        let file = require_regular_file(self.open_inside(path)?)?;
+        File::open(at::proc_fd_path(file.as_fd()))
     }
 }
 
 /// Returns `true` if `error` means that a path resolved outside the root.
-pub fn leads_out(error: &io::Error) -> bool {
+pub fn is_escape_error(error: &io::Error) -> bool {
     error.raw_os_error() == Some(libc::EXDEV)
 }
 
-fn whereabouts(fd: BorrowedFd<'_>) -> io::Result<PathBuf> {
-    fs::read_link(at::handle(fd))
+fn host_path_of_fd(fd: BorrowedFd<'_>) -> io::Result<PathBuf> {
+    fs::read_link(at::proc_fd_path(fd))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::Scratch;
+    use crate::sys::fs::LockedTempDir;
     use std::io::Read;
     use std::os::unix::fs::symlink;
     use std::sync::atomic::{AtomicBool, Ordering};
 
     #[test]
-    fn links_may_lead_anywhere_inside_and_never_out() {
-        let t = Scratch::new(&std::env::temp_dir(), "inside").unwrap();
+    fn accepts_symlinks_within_root_and_rejects_escapes() {
+        let t = LockedTempDir::new(&std::env::temp_dir(), "inside").unwrap();
         let top = t.path().join("project");
         fs::create_dir_all(top.join("sub")).unwrap();
         // A sibling directory whose name has the root's name as a prefix.
@@ -87,15 +87,21 @@ mod tests {
             ("chain-out", PathBuf::from("out"), false),
             ("dir", PathBuf::from(".."), false),
         ];
-        let root = Root::open(&top).unwrap();
-        for (name, target, good) in links {
+        let root = ConfinedRoot::open(&top).unwrap();
+        for (name, target, is_inside) in links {
             symlink(target, top.join(name)).unwrap();
             let opened = root.open_inside(name);
-            assert_eq!(opened.as_ref().err().is_some_and(leads_out), !good, "{name}");
-            assert_eq!(root.read_inside(name).is_ok(), good, "{name}");
+            assert_eq!(
+                opened.as_ref().err().is_some_and(is_escape_error),
+                !is_inside,
+                "{name}"
+            );
+            assert_eq!(root.read_inside(name).is_ok(), is_inside, "{name}");
         }
-        assert!(leads_out(&root.open_inside("dir/b").unwrap_err()));
-        assert!(leads_out(&root.open_inside(t.path().join("b")).unwrap_err()));
+        assert!(is_escape_error(&root.open_inside("dir/b").unwrap_err()));
+        assert!(is_escape_error(
+            &root.open_inside(t.path().join("b")).unwrap_err()
+        ));
         assert!(root.open_inside("sub").is_ok() && root.read_inside("sub").is_err());
         assert_eq!(
             root.open_inside("gone").unwrap_err().kind(),
@@ -104,13 +110,13 @@ mod tests {
     }
 
     #[test]
-    fn a_link_that_changes_all_the_time_never_leads_out() {
-        let t = Scratch::new(&std::env::temp_dir(), "inside").unwrap();
+    fn concurrently_swapped_symlink_cannot_escape() {
+        let t = LockedTempDir::new(&std::env::temp_dir(), "inside").unwrap();
         let top = t.path().join("project");
         fs::create_dir(&top).unwrap();
         fs::write(top.join("a"), "inside").unwrap();
         fs::write(t.path().join("b"), "outside").unwrap();
-        let (root, done) = (Root::open(&top).unwrap(), AtomicBool::new(false));
+        let (root, done) = (ConfinedRoot::open(&top).unwrap(), AtomicBool::new(false));
         std::thread::scope(|threads| {
             threads.spawn(|| {
                 while !done.load(Ordering::Relaxed) {

@@ -22,15 +22,15 @@ use nix::fcntl::{OFlag, OpenHow, ResolveFlag};
 use nix::sys::stat::Mode;
 
 use super::at;
-pub use super::at::DirEntry;
-use super::fs::{Kind, Stat, Time};
-pub use inside::leads_out;
+pub use super::at::TypedDirEntry;
+use super::fs::{FileKind, FileStatus, FileTimestamp};
+pub use inside::is_escape_error;
 
 /// Maximum path length in bytes that the kernel accepts, including the NUL terminator.
 const PATH_MAX: usize = 4096;
 /// Number of `openat2` attempts before falling back to the userspace walk. Concurrent renames make the call
 /// fail with `EAGAIN`.
-const RETRIES: u32 = 32;
+const MAX_OPENAT2_ATTEMPTS: u32 = 32;
 
 /// A directory that acts as `/` for every path passed to its methods. `/x` and `x` are equivalent, `..`
 /// cannot escape, and absolute symlinks resolve from this directory.
@@ -39,47 +39,47 @@ const RETRIES: u32 = 32;
 /// otherwise, a symlink in the last path component is not followed. Symlinks in earlier components are
 /// followed within the root.
 #[derive(Debug)]
-pub struct Root {
+pub struct ConfinedRoot {
     fd: OwnedFd,
     path: PathBuf,
 }
 
 /// A resolved path, split into an open parent directory and a file name, for use with the `*at` system calls.
-pub struct Place<'a> {
-    dir: Dir<'a>,
+pub struct ParentDirAndName<'a> {
+    dir: ParentDirFd<'a>,
     /// Last component of the path, or `.` if the path does not end in a file name.
     pub name: &'a OsStr,
 }
 
-enum Dir<'a> {
+enum ParentDirFd<'a> {
     Root(BorrowedFd<'a>),
-    Below(OwnedFd),
+    Subdirectory(OwnedFd),
 }
 
-impl Place<'_> {
+impl ParentDirAndName<'_> {
     /// Returns the directory that contains the entry.
     pub fn dir(&self) -> BorrowedFd<'_> {
         match &self.dir {
-            Dir::Root(fd) => *fd,
-            Dir::Below(fd) => fd.as_fd(),
+            ParentDirFd::Root(fd) => *fd,
+            ParentDirFd::Subdirectory(fd) => fd.as_fd(),
         }
     }
 }
 
-impl Root {
+impl ConfinedRoot {
     /// Opens the host directory `path` as a root, following symlinks.
-    pub fn open(path: impl AsRef<Path>) -> io::Result<Root> {
+    pub fn open(path: impl AsRef<Path>) -> io::Result<ConfinedRoot> {
         let path = path.as_ref();
         let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
-        Ok(Root {
+        Ok(ConfinedRoot {
             fd: nix::fcntl::open(path, flags, Mode::empty())?,
             path: path.to_path_buf(),
         })
     }
 
     /// Wraps an open directory descriptor (`O_PATH` is sufficient). `path` is used only in messages.
-    pub fn from_fd(fd: OwnedFd, path: PathBuf) -> Root {
-        Root { fd, path }
+    pub fn from_fd(fd: OwnedFd, path: PathBuf) -> ConfinedRoot {
+        ConfinedRoot { fd, path }
     }
 
     /// Returns the path that the root was opened with, for use in messages.
@@ -88,17 +88,17 @@ impl Root {
     }
 
     /// Returns a second handle to the same directory.
-    pub fn try_clone(&self) -> io::Result<Root> {
-        Ok(Root {
+    pub fn try_clone(&self) -> io::Result<ConfinedRoot> {
+        Ok(ConfinedRoot {
             fd: self.fd.try_clone()?,
             path: self.path.clone(),
         })
     }
 
     /// Opens a subdirectory as a new root.
-    pub fn sub(&self, path: impl AsRef<Path>) -> io::Result<Root> {
+    pub fn subroot(&self, path: impl AsRef<Path>) -> io::Result<ConfinedRoot> {
         let path = path.as_ref();
-        Ok(Root {
+        Ok(ConfinedRoot {
             fd: self.open_dir(path)?,
             path: self.path.join(path.strip_prefix("/").unwrap_or(path)),
         })
@@ -107,7 +107,7 @@ impl Root {
     /// Opens `path` with the given `openat(2)` flags plus `O_CLOEXEC`. Symlinks are followed within the root
     /// unless `O_NOFOLLOW` is set.
     pub fn open_with(&self, path: impl AsRef<Path>, flags: OFlag, mode: u32) -> io::Result<OwnedFd> {
-        let path = trim(path.as_ref());
+        let path = trim_trailing_slashes(path.as_ref());
         let flags = flags | OFlag::O_CLOEXEC;
         match self.openat2(path, flags, mode) {
             Some(result) => result,
@@ -124,7 +124,7 @@ impl Root {
     /// without blocking.
     pub fn open_read(&self, path: impl AsRef<Path>) -> io::Result<File> {
         let flags = OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_NOCTTY;
-        regular(self.open_with(path, flags, 0)?)
+        require_regular_file(self.open_with(path, flags, 0)?)
     }
 
     /// Creates or truncates a regular file and opens it for writing. Follows symlinks, including dangling
@@ -134,30 +134,30 @@ impl Root {
         let fd = self
             .open_with(path, flags, mode)
             .map_err(|e| match e.raw_os_error() {
-                Some(libc::ENXIO) => not_regular(),
+                Some(libc::ENXIO) => not_regular_file_error(),
                 _ => e,
             })?;
-        let file = regular(fd)?;
+        let file = require_regular_file(fd)?;
         file.set_len(0)?;
         Ok(file)
     }
 
     /// Creates a new file. Fails if `path` exists, even as a dangling symlink.
     pub fn create_new(&self, path: impl AsRef<Path>, mode: u32) -> io::Result<File> {
-        let place = self.place(path.as_ref())?;
+        let entry = self.resolve_parent(path.as_ref())?;
         let flags = OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL;
-        Ok(File::from(at::open(place.dir(), place.name, flags, mode)?))
+        Ok(File::from(at::open(entry.dir(), entry.name, flags, mode)?))
     }
 
     /// Returns the metadata of `path`, following symlinks.
-    pub fn stat(&self, path: impl AsRef<Path>) -> io::Result<Stat> {
+    pub fn stat(&self, path: impl AsRef<Path>) -> io::Result<FileStatus> {
         at::fstat(self.open_with(path, OFlag::O_PATH, 0)?.as_fd())
     }
 
     /// Returns the metadata of `path` without following a final symlink.
-    pub fn lstat(&self, path: impl AsRef<Path>) -> io::Result<Stat> {
-        let place = self.place(path.as_ref())?;
-        at::stat(place.dir(), place.name)
+    pub fn lstat(&self, path: impl AsRef<Path>) -> io::Result<FileStatus> {
+        let entry = self.resolve_parent(path.as_ref())?;
+        at::stat(entry.dir(), entry.name)
     }
 
     /// Returns `true` if `path` exists, even as a dangling symlink. Returns `false` on any error.
@@ -167,36 +167,36 @@ impl Root {
 
     /// Returns the target of a symlink.
     pub fn read_link(&self, path: impl AsRef<Path>) -> io::Result<PathBuf> {
-        let place = self.place(path.as_ref())?;
-        Ok(PathBuf::from(at::read_link(place.dir(), place.name)?))
+        let entry = self.resolve_parent(path.as_ref())?;
+        Ok(PathBuf::from(at::read_link(entry.dir(), entry.name)?))
     }
 
     /// Lists a directory in file system order, following symlinks.
-    pub fn read_dir(&self, path: impl AsRef<Path>) -> io::Result<Vec<DirEntry>> {
+    pub fn read_dir(&self, path: impl AsRef<Path>) -> io::Result<Vec<TypedDirEntry>> {
         let dir = self.open_with(path, OFlag::O_RDONLY | OFlag::O_DIRECTORY, 0)?;
         at::list(dir.as_fd())
     }
 
     /// Creates a directory. Fails with `EEXIST` if `path` exists.
     pub fn mkdir(&self, path: impl AsRef<Path>, mode: u32) -> io::Result<()> {
-        let place = self.place(path.as_ref())?;
-        at::mkdir(place.dir(), place.name, mode)
+        let entry = self.resolve_parent(path.as_ref())?;
+        at::mkdir(entry.dir(), entry.name, mode)
     }
 
     /// Creates a directory and its missing parents, all with `mode`. Existing directories and symlinks to
     /// directories are left unchanged.
     pub fn mkdir_all(&self, path: impl AsRef<Path>, mode: u32) -> io::Result<()> {
-        let path = trim(path.as_ref());
+        let path = trim_trailing_slashes(path.as_ref());
         match self.mkdir(path, mode) {
             Ok(()) => return Ok(()),
             Err(e) if e.raw_os_error() == Some(libc::ENOENT) => {}
-            Err(e) => return self.is_dir(path).or(Err(e)),
+            Err(e) => return self.check_is_dir(path).or(Err(e)),
         }
         let mut prefix = PathBuf::new();
         for part in path.components() {
             prefix.push(part);
             if let Err(e) = self.mkdir(&prefix, mode) {
-                self.is_dir(&prefix).or(Err(e))?;
+                self.check_is_dir(&prefix).or(Err(e))?;
             }
         }
         Ok(())
@@ -204,54 +204,54 @@ impl Root {
 
     /// Creates a symlink at `path` that points to `target`.
     pub fn symlink(&self, target: impl AsRef<Path>, path: impl AsRef<Path>) -> io::Result<()> {
-        let place = self.place(path.as_ref())?;
-        at::symlink(target.as_ref().as_os_str(), place.dir(), place.name)
+        let entry = self.resolve_parent(path.as_ref())?;
+        at::symlink(target.as_ref().as_os_str(), entry.dir(), entry.name)
     }
 
     /// Creates a hard link to `existing` at `path`. If `existing` is a symlink, the symlink itself is linked.
     pub fn hard_link(&self, existing: impl AsRef<Path>, path: impl AsRef<Path>) -> io::Result<()> {
-        let from = self.place(existing.as_ref())?;
-        let to = self.place(path.as_ref())?;
+        let from = self.resolve_parent(existing.as_ref())?;
+        let to = self.resolve_parent(path.as_ref())?;
         at::hard_link(from.dir(), from.name, to.dir(), to.name)
     }
 
     /// Renames `from` to `to`, replacing any existing entry as `rename(2)` does.
     pub fn rename(&self, from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Result<()> {
-        let from = self.place(from.as_ref())?;
-        let to = self.place(to.as_ref())?;
+        let from = self.resolve_parent(from.as_ref())?;
+        let to = self.resolve_parent(to.as_ref())?;
         at::rename(from.dir(), from.name, to.dir(), to.name)
     }
 
     /// Renames `from` to `to`, which must not exist. Falls back to a plain rename if the file system does not
     /// support `RENAME_NOREPLACE`. In that case a directory can replace an empty directory.
     pub fn rename_new(&self, from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Result<()> {
-        let from = self.place(from.as_ref())?;
-        let to = self.place(to.as_ref())?;
+        let from = self.resolve_parent(from.as_ref())?;
+        let to = self.resolve_parent(to.as_ref())?;
         let flags = nix::fcntl::RenameFlags::RENAME_NOREPLACE;
         match nix::fcntl::renameat2(from.dir(), from.name, to.dir(), to.name, flags) {
             Err(Errno::EINVAL | Errno::ENOSYS) => at::rename(from.dir(), from.name, to.dir(), to.name),
-            done => Ok(done?),
+            result => Ok(result?),
         }
     }
 
     /// Removes an entry that is not a directory.
     pub fn unlink(&self, path: impl AsRef<Path>) -> io::Result<()> {
-        let place = self.place(path.as_ref())?;
-        at::unlink(place.dir(), place.name)
+        let entry = self.resolve_parent(path.as_ref())?;
+        at::unlink(entry.dir(), entry.name)
     }
 
     /// Removes an empty directory.
     pub fn rmdir(&self, path: impl AsRef<Path>) -> io::Result<()> {
-        let place = self.place(path.as_ref())?;
-        at::rmdir(place.dir(), place.name)
+        let entry = self.resolve_parent(path.as_ref())?;
+        at::rmdir(entry.dir(), entry.name)
     }
 
     /// Removes `path` recursively without following symlinks. Succeeds if `path` does not exist. If `path` is
     /// the root itself, only its contents are removed.
     pub fn remove_all(&self, path: impl AsRef<Path>) -> io::Result<()> {
-        match self.place(path.as_ref()) {
-            Ok(place) if place.name == "." => super::fs::remove_contents(place.dir()),
-            Ok(place) => super::fs::remove_at(place.dir(), place.name),
+        match self.resolve_parent(path.as_ref()) {
+            Ok(entry) if entry.name == "." => super::fs::remove_contents(entry.dir()),
+            Ok(entry) => super::fs::remove_at(entry.dir(), entry.name),
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
             Err(e) => Err(e),
         }
@@ -260,45 +260,50 @@ impl Root {
     /// Changes the owner and group. The kernel clears a file's setuid and setgid bits on `chown`, so set the
     /// mode afterwards.
     pub fn chown(&self, path: impl AsRef<Path>, uid: u32, gid: u32) -> io::Result<()> {
-        let place = self.place(path.as_ref())?;
-        at::chown(place.dir(), place.name, Some(uid), Some(gid))
+        let entry = self.resolve_parent(path.as_ref())?;
+        at::chown(entry.dir(), entry.name, Some(uid), Some(gid))
     }
 
     /// Sets all 12 mode bits, ignoring the umask. Fails with `EOPNOTSUPP` on a symlink.
     pub fn chmod(&self, path: impl AsRef<Path>, mode: u32) -> io::Result<()> {
-        let place = self.place(path.as_ref())?;
-        at::chmod(place.dir(), place.name, mode)
+        let entry = self.resolve_parent(path.as_ref())?;
+        at::chmod(entry.dir(), entry.name, mode)
     }
 
     /// Sets the access and modification times.
-    pub fn set_times(&self, path: impl AsRef<Path>, atime: Time, mtime: Time) -> io::Result<()> {
-        let place = self.place(path.as_ref())?;
-        at::set_times(place.dir(), place.name, atime, mtime)
+    pub fn set_times(
+        &self,
+        path: impl AsRef<Path>,
+        atime: FileTimestamp,
+        mtime: FileTimestamp,
+    ) -> io::Result<()> {
+        let entry = self.resolve_parent(path.as_ref())?;
+        at::set_times(entry.dir(), entry.name, atime, mtime)
     }
 
     /// Returns the value of an extended attribute, or `None` if it is not set.
     pub fn get_xattr(&self, path: impl AsRef<Path>, name: &OsStr) -> io::Result<Option<Vec<u8>>> {
-        let place = self.place(path.as_ref())?;
-        let file = at::open(place.dir(), place.name, OFlag::O_PATH, 0)?;
+        let entry = self.resolve_parent(path.as_ref())?;
+        let file = at::open(entry.dir(), entry.name, OFlag::O_PATH, 0)?;
         super::fs::xattr::get(file.as_fd(), name)
     }
 
     /// Sets an extended attribute.
     pub fn set_xattr(&self, path: impl AsRef<Path>, name: &OsStr, value: &[u8]) -> io::Result<()> {
-        let place = self.place(path.as_ref())?;
-        let file = at::open(place.dir(), place.name, OFlag::O_PATH, 0)?;
+        let entry = self.resolve_parent(path.as_ref())?;
+        let file = at::open(entry.dir(), entry.name, OFlag::O_PATH, 0)?;
         super::fs::xattr::set(file.as_fd(), name, value)
     }
 
     /// Creates a FIFO, socket or device node. `mode` must include the file type bits (`S_IFMT`).
     pub fn mknod(&self, path: impl AsRef<Path>, mode: u32, dev: u64) -> io::Result<()> {
-        let place = self.place(path.as_ref())?;
-        at::mknod(place.dir(), place.name, mode, dev)
+        let entry = self.resolve_parent(path.as_ref())?;
+        at::mknod(entry.dir(), entry.name, mode, dev)
     }
 
     /// Resolves all but the last component of `path` and returns the parent directory with the file name.
-    pub fn place<'a>(&'a self, path: &'a Path) -> io::Result<Place<'a>> {
-        let path = trim(path);
+    pub fn resolve_parent<'a>(&'a self, path: &'a Path) -> io::Result<ParentDirAndName<'a>> {
+        let path = trim_trailing_slashes(path);
         let bytes = path.as_os_str().as_bytes();
         let split = bytes.iter().rposition(|b| *b == b'/').map_or(0, |at| at + 1);
         let (parent, name) = bytes.split_at(split);
@@ -307,20 +312,20 @@ impl Root {
             name => (parent, OsStr::from_bytes(name)),
         };
         let dir = match parent {
-            b"" | b"." | b"/" => Dir::Root(self.fd.as_fd()),
-            parent => Dir::Below(self.open_dir(Path::new(OsStr::from_bytes(parent)))?),
+            b"" | b"." | b"/" => ParentDirFd::Root(self.fd.as_fd()),
+            parent => ParentDirFd::Subdirectory(self.open_dir(Path::new(OsStr::from_bytes(parent)))?),
         };
-        Ok(Place { dir, name })
+        Ok(ParentDirAndName { dir, name })
     }
 
-    fn is_dir(&self, path: &Path) -> io::Result<()> {
+    fn check_is_dir(&self, path: &Path) -> io::Result<()> {
         self.open_dir(path).map(drop)
     }
 
     /// Opens `path` with `openat2(2)`. Returns `None` if the caller must fall back to the userspace walk.
     fn openat2(&self, path: &Path, flags: OFlag, mode: u32) -> Option<io::Result<OwnedFd>> {
-        static MISSING: AtomicBool = AtomicBool::new(false);
-        if MISSING.load(Ordering::Relaxed) || path.as_os_str().len() >= PATH_MAX {
+        static OPENAT2_UNSUPPORTED: AtomicBool = AtomicBool::new(false);
+        if OPENAT2_UNSUPPORTED.load(Ordering::Relaxed) || path.as_os_str().len() >= PATH_MAX {
             return None;
         }
         let mode = match flags.contains(OFlag::O_CREAT) {
@@ -329,31 +334,31 @@ impl Root {
         };
         let resolve = ResolveFlag::RESOLVE_IN_ROOT | ResolveFlag::RESOLVE_NO_MAGICLINKS;
         let how = OpenHow::new().flags(flags).mode(mode).resolve(resolve);
-        for _ in 0..RETRIES {
+        for _ in 0..MAX_OPENAT2_ATTEMPTS {
             match nix::fcntl::openat2(&self.fd, path, how) {
                 Err(Errno::EAGAIN) | Err(Errno::EINTR) => {}
                 Err(Errno::ENOSYS) => {
-                    MISSING.store(true, Ordering::Relaxed);
+                    OPENAT2_UNSUPPORTED.store(true, Ordering::Relaxed);
                     return None;
                 }
                 // Older outer sandboxes return `EPERM` for unknown system calls. If the error is genuine, the
                 // fallback will report it too.
                 Err(Errno::EPERM) => return None,
-                done => return Some(done.map_err(io::Error::from)),
+                result => return Some(result.map_err(io::Error::from)),
             }
         }
         None
     }
 }
 
-impl AsFd for Root {
+impl AsFd for ConfinedRoot {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.fd.as_fd()
     }
 }
 
 /// Removes trailing slashes. Returns `.` (the root) if nothing remains.
-fn trim(path: &Path) -> &Path {
+fn trim_trailing_slashes(path: &Path) -> &Path {
     let bytes = path.as_os_str().as_bytes();
     let end = bytes.iter().rposition(|b| *b != b'/').map_or(0, |at| at + 1);
     match bytes.get(..end) {
@@ -362,15 +367,15 @@ fn trim(path: &Path) -> &Path {
     }
 }
 
-fn regular(fd: OwnedFd) -> io::Result<File> {
+fn require_regular_file(fd: OwnedFd) -> io::Result<File> {
     match at::fstat(fd.as_fd())?.kind() {
-        Kind::File => Ok(File::from(fd)),
-        Kind::Dir => Err(Errno::EISDIR.into()),
-        _ => Err(not_regular()),
+        FileKind::File => Ok(File::from(fd)),
+        FileKind::Dir => Err(Errno::EISDIR.into()),
+        _ => Err(not_regular_file_error()),
     }
 }
 
-fn not_regular() -> io::Error {
+fn not_regular_file_error() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidInput, "not a regular file")
 }
 

@@ -9,14 +9,14 @@ use std::os::unix::fs::PermissionsExt;
 use proptest::prelude::*;
 
 use super::*;
-use crate::sys::fs::tests::{isolated, Temp};
+use crate::sys::fs::tests::{isolated, TestTempDir};
 use crate::sys::seccomp;
 
-fn tree() -> (Temp, Root) {
-    let t = Temp::new();
+fn temp_root() -> (TestTempDir, ConfinedRoot) {
+    let t = TestTempDir::new();
     fs::create_dir(t.0.join("root")).unwrap();
     fs::write(t.0.join("secret"), "outside").unwrap();
-    let root = Root::open(t.0.join("root")).unwrap();
+    let root = ConfinedRoot::open(t.0.join("root")).unwrap();
     (t, root)
 }
 
@@ -26,7 +26,7 @@ fn errno<T: std::fmt::Debug>(result: io::Result<T>) -> Option<i32> {
 
 #[test]
 fn paths_cannot_leave_the_root() {
-    let (t, root) = tree();
+    let (t, root) = temp_root();
     fs::write(t.0.join("root/secret"), "inside").unwrap();
     for link in ["/secret", "../secret", "../../../secret"] {
         let _ = root.unlink("link");
@@ -41,7 +41,7 @@ fn paths_cannot_leave_the_root() {
 
 #[test]
 fn dangling_link_creates_inside() {
-    let (t, root) = tree();
+    let (t, root) = temp_root();
     root.symlink("/../../made", "link").unwrap();
     root.create("link", 0o644).unwrap().write_all(b"x").unwrap();
     assert_eq!(fs::read(t.0.join("root/made")).unwrap(), b"x");
@@ -51,8 +51,8 @@ fn dangling_link_creates_inside() {
 }
 
 #[test]
-fn directories_are_made_through_links_inside_only() {
-    let (t, root) = tree();
+fn mkdir_all_follows_symlinks_within_root() {
+    let (t, root) = temp_root();
     root.mkdir("usr", 0o755).unwrap();
     root.symlink("usr/lib", "lib").unwrap();
     assert!(root.mkdir_all("lib/x", 0o755).is_err(), "dangling");
@@ -67,12 +67,12 @@ fn directories_are_made_through_links_inside_only() {
 }
 
 #[test]
-fn last_component_is_not_followed_by_changes() {
-    let (t, root) = tree();
+fn modifications_do_not_follow_final_symlink() {
+    let (t, root) = temp_root();
     root.create("f", 0o600).unwrap();
     root.symlink("f", "link").unwrap();
     assert_eq!(errno(root.chmod("link", 0o777)), Some(libc::EOPNOTSUPP));
-    let time = Time { sec: 5, nsec: 7 };
+    let time = FileTimestamp { sec: 5, nsec: 7 };
     root.set_times("link", time, time).unwrap();
     assert_eq!(root.lstat("link").unwrap().mtime, time);
     assert_ne!(root.stat("link").unwrap().mtime, time);
@@ -89,7 +89,7 @@ fn last_component_is_not_followed_by_changes() {
 
 #[test]
 fn only_regular_files_are_read_and_written() {
-    let (_t, root) = tree();
+    let (_t, root) = temp_root();
     root.mknod("fifo", libc::S_IFIFO | 0o644, 0).unwrap();
     root.mkdir("dir", 0o755).unwrap();
     assert!(root.open_read("fifo").is_err());
@@ -99,14 +99,14 @@ fn only_regular_files_are_read_and_written() {
 }
 
 #[test]
-fn the_root_itself_is_addressed_in_many_ways() {
-    let (_t, root) = tree();
+fn different_spellings_resolve_to_root() {
+    let (_t, root) = temp_root();
     root.mkdir("d", 0o755).unwrap();
     for path in ["/", "", ".", "d/..", "/../.", "//", "d/../"] {
         root.chmod(path, 0o711).unwrap();
-        let own = at::fstat(root.as_fd()).unwrap();
-        assert!(root.lstat(path).unwrap().same_file(&own), "{path:?}");
-        assert!(root.stat(path).unwrap().same_file(&own), "{path:?}");
+        let root_stat = at::fstat(root.as_fd()).unwrap();
+        assert!(root.lstat(path).unwrap().same_file(&root_stat), "{path:?}");
+        assert!(root.stat(path).unwrap().same_file(&root_stat), "{path:?}");
         assert_eq!(root.read_dir(path).unwrap().len(), 1, "{path:?}");
     }
     root.remove_all("/").unwrap();
@@ -114,15 +114,15 @@ fn the_root_itself_is_addressed_in_many_ways() {
 }
 
 #[test]
-fn attributes_of_files_and_names_with_nul() {
-    let (_t, root) = tree();
+fn xattrs_round_trip_and_nul_in_path_is_rejected() {
+    let (_t, root) = temp_root();
     root.create("f", 0o644).unwrap();
     let name = OsStr::new("user.test");
     match root.set_xattr("f", name, b"value") {
         Err(e) if e.raw_os_error() == Some(libc::EOPNOTSUPP) => {
             return crate::skip::skip("the file system has no extended attributes")
         }
-        done => done.unwrap(),
+        result => result.unwrap(),
     }
     assert_eq!(root.get_xattr("f", name).unwrap().unwrap(), b"value");
     assert_eq!(root.get_xattr("f", OsStr::new("user.none")).unwrap(), None);
@@ -130,14 +130,14 @@ fn attributes_of_files_and_names_with_nul() {
 }
 
 #[test]
-fn paths_longer_than_the_kernel_takes() {
-    let (_t, root) = tree();
+fn supports_paths_longer_than_path_max() {
+    let (_t, root) = temp_root();
     let name = "n".repeat(250);
     let mut path = PathBuf::new();
     let mut dir = root.try_clone().unwrap();
     for _ in 0..20 {
         dir.mkdir(&name, 0o755).unwrap();
-        dir = dir.sub(&name).unwrap();
+        dir = dir.subroot(&name).unwrap();
         path.push(&name);
     }
     assert!(path.as_os_str().len() > 4096);
@@ -149,39 +149,35 @@ fn paths_longer_than_the_kernel_takes() {
 }
 
 #[test]
-fn everything_works_without_young_system_calls() {
-    isolated(
-        module_path!(),
-        "everything_works_without_young_system_calls",
-        || {
-            seccomp::refuse(&[libc::SYS_openat2, 452], libc::ENOSYS).unwrap();
-            paths_cannot_leave_the_root();
-            dangling_link_creates_inside();
-            directories_are_made_through_links_inside_only();
-            last_component_is_not_followed_by_changes();
-            only_regular_files_are_read_and_written();
-            the_root_itself_is_addressed_in_many_ways();
-            paths_longer_than_the_kernel_takes();
-        },
-    );
+fn works_when_new_syscalls_return_enosys() {
+    isolated(module_path!(), "works_when_new_syscalls_return_enosys", || {
+        seccomp::deny_syscalls(&[libc::SYS_openat2, 452], libc::ENOSYS).unwrap();
+        paths_cannot_leave_the_root();
+        dangling_link_creates_inside();
+        mkdir_all_follows_symlinks_within_root();
+        modifications_do_not_follow_final_symlink();
+        only_regular_files_are_read_and_written();
+        different_spellings_resolve_to_root();
+        supports_paths_longer_than_path_max();
+    });
 }
 
 #[test]
-fn everything_works_in_old_sandboxes() {
-    isolated(module_path!(), "everything_works_in_old_sandboxes", || {
-        seccomp::refuse(&[libc::SYS_openat2, 452], libc::EPERM).unwrap();
+fn works_when_new_syscalls_return_eperm() {
+    isolated(module_path!(), "works_when_new_syscalls_return_eperm", || {
+        seccomp::deny_syscalls(&[libc::SYS_openat2, 452], libc::EPERM).unwrap();
         paths_cannot_leave_the_root();
         dangling_link_creates_inside();
-        directories_are_made_through_links_inside_only();
-        last_component_is_not_followed_by_changes();
+        mkdir_all_follows_symlinks_within_root();
+        modifications_do_not_follow_final_symlink();
         only_regular_files_are_read_and_written();
-        the_root_itself_is_addressed_in_many_ways();
-        paths_longer_than_the_kernel_takes();
+        different_spellings_resolve_to_root();
+        supports_paths_longer_than_path_max();
     });
 }
 
 /// An entry of a random tree: its path, its target if it is a symlink, and whether it is a directory.
-type Seed = (String, Option<String>, bool);
+type RandomTreeEntry = (String, Option<String>, bool);
 
 fn name() -> impl Strategy<Value = &'static str> {
     prop::sample::select(vec!["a", "b", "c", "."])
@@ -200,9 +196,9 @@ fn path() -> impl Strategy<Value = String> {
         })
 }
 
-fn plant(root: &Path, seeds: &[Seed]) {
+fn create_tree(root: &Path, seeds: &[RandomTreeEntry]) {
     fs::create_dir(root).unwrap();
-    let root = Root::open(root).unwrap();
+    let root = ConfinedRoot::open(root).unwrap();
     for (path, link, dir) in seeds {
         // Errors are expected, because most entries collide with another entry or have no parent.
         let _ = match (link, dir) {
@@ -214,7 +210,7 @@ fn plant(root: &Path, seeds: &[Seed]) {
 }
 
 /// Returns the path of the opened file relative to `root`, or the errno.
-fn opened(result: io::Result<OwnedFd>, root: &Path) -> Result<PathBuf, Option<i32>> {
+fn opened_path(result: io::Result<OwnedFd>, root: &Path) -> Result<PathBuf, Option<i32>> {
     let fd = result.map_err(|e| e.raw_os_error())?;
     let path = fs::read_link(format!("/proc/self/fd/{}", fd.as_raw_fd())).unwrap();
     Ok(path
@@ -223,14 +219,14 @@ fn opened(result: io::Result<OwnedFd>, root: &Path) -> Result<PathBuf, Option<i3
         .to_path_buf())
 }
 
-fn listing(dir: &Path, into: &mut Vec<String>) {
+fn list_recursively(dir: &Path, into: &mut Vec<String>) {
     let mut entries: Vec<_> = fs::read_dir(dir).unwrap().map(|e| e.unwrap().path()).collect();
     entries.sort();
     for path in entries {
         let link = fs::read_link(&path).ok();
         into.push(format!("{:?} {link:?}", path.file_name()));
         if link.is_none() && path.is_dir() {
-            listing(&path, into);
+            list_recursively(&path, into);
         }
     }
 }
@@ -243,12 +239,12 @@ proptest! {
         seeds in prop::collection::vec((path(), prop::option::weighted(0.5, path()), any::<bool>()), 1..12),
         queries in prop::collection::vec((path(), 0..5usize), 1..12),
     ) {
-        let t = Temp::new();
+        let t = TestTempDir::new();
         let base = t.0.canonicalize().unwrap();
         let (one, two) = (base.join("1"), base.join("2"));
-        plant(&one, &seeds);
-        plant(&two, &seeds);
-        let (kernel, ours) = (Root::open(&one).unwrap(), Root::open(&two).unwrap());
+        create_tree(&one, &seeds);
+        create_tree(&two, &seeds);
+        let (kernel, ours) = (ConfinedRoot::open(&one).unwrap(), ConfinedRoot::open(&two).unwrap());
         for (path, flags) in queries {
             let flags = OFlag::O_CLOEXEC | [
                 OFlag::O_PATH,
@@ -257,24 +253,24 @@ proptest! {
                 OFlag::O_WRONLY | OFlag::O_CREAT,
                 OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL,
             ][flags];
-            let path = trim(Path::new(&path));
+            let path = trim_trailing_slashes(Path::new(&path));
             let Some(by_kernel) = kernel.openat2(path, flags, 0o644) else {
                 return Ok(());
             };
             let by_us = walk::open(ours.as_fd(), path, flags, 0o644);
-            prop_assert_eq!(opened(by_kernel, &one), opened(by_us, &two), "{:?} {:?}", path, flags);
+            prop_assert_eq!(opened_path(by_kernel, &one), opened_path(by_us, &two), "{:?} {:?}", path, flags);
         }
         let (mut first, mut second) = (Vec::new(), Vec::new());
-        listing(&one, &mut first);
-        listing(&two, &mut second);
+        list_recursively(&one, &mut first);
+        list_recursively(&two, &mut second);
         prop_assert_eq!(first, second);
         prop_assert_eq!(fs::read_dir(&base).unwrap().count(), 2);
     }
 }
 
 #[test]
-fn forty_links_and_not_more() {
-    let (_t, root) = tree();
+fn follows_at_most_forty_symlinks() {
+    let (_t, root) = temp_root();
     root.create("l0", 0o644).unwrap();
     for n in 1..=41 {
         root.symlink(format!("l{}", n - 1), format!("l{n}")).unwrap();

@@ -14,11 +14,11 @@ use nix::errno::Errno;
 use nix::fcntl::OFlag;
 
 use crate::sys::at;
-use crate::sys::fs::descent::Descent;
-use crate::sys::fs::Kind;
+use crate::sys::fs::descent::DirStack;
+use crate::sys::fs::FileKind;
 
 /// Maximum number of symlinks followed in one resolution. Matches the kernel's `MAXSYMLINKS`.
-const MAX_LINKS: u32 = 40;
+const MAX_SYMLINKS: u32 = 40;
 
 /// Opens `path` below `root` as `openat2(2)` with `RESOLVE_IN_ROOT` would.
 pub fn open(root: BorrowedFd<'_>, path: &Path, flags: OFlag, mode: u32) -> io::Result<OwnedFd> {
@@ -27,75 +27,75 @@ pub fn open(root: BorrowedFd<'_>, path: &Path, flags: OFlag, mode: u32) -> io::R
         return Err(Errno::ENOENT.into());
     }
     let exclusive = flags.contains(OFlag::O_CREAT | OFlag::O_EXCL);
-    let mut walk = Walk {
-        stack: Descent::from_top(root)?,
-        rest: Vec::new(),
-        links: 0,
+    let mut walk = PathResolver {
+        stack: DirStack::with_root(root)?,
+        remaining: Vec::new(),
+        symlinks_followed: 0,
         follow_last: !flags.contains(OFlag::O_NOFOLLOW) && !exclusive,
         creates: flags.contains(OFlag::O_CREAT),
     };
     walk.push(bytes);
     let name = walk.run()?;
     match name {
-        Some(name) => at::open(walk.stack.here()?, &name, flags, mode),
+        Some(name) => at::open(walk.stack.current()?, &name, flags, mode),
         None if exclusive => Err(Errno::EEXIST.into()),
         None if walk.creates => Err(Errno::EISDIR.into()),
-        None => at::open(walk.stack.here()?, OsStr::new("."), flags, mode),
+        None => at::open(walk.stack.current()?, OsStr::new("."), flags, mode),
     }
 }
 
-struct Walk {
+struct PathResolver {
     /// Directories from the root to the current one.
-    stack: Descent,
+    stack: DirStack,
     /// Remaining path components in reverse order, so that the next one can be popped.
-    rest: Vec<OsString>,
-    links: u32,
+    remaining: Vec<OsString>,
+    symlinks_followed: u32,
     follow_last: bool,
     creates: bool,
 }
 
-impl Walk {
+impl PathResolver {
     /// Inserts the components of a path or symlink target before the remaining components.
-    fn push(&mut self, text: &[u8]) {
-        if text.first() == Some(&b'/') {
-            self.stack.leave_to_top();
+    fn push(&mut self, path: &[u8]) {
+        if path.first() == Some(&b'/') {
+            self.stack.leave_to_root();
         }
         // An empty last component represents a trailing slash, which requires a directory.
-        if text.ends_with(b"/") {
-            self.rest.push(OsString::new());
+        if path.ends_with(b"/") {
+            self.remaining.push(OsString::new());
         }
-        let parts = text.split(|b| *b == b'/').filter(|part| !part.is_empty());
+        let parts = path.split(|b| *b == b'/').filter(|part| !part.is_empty());
         let parts: Vec<_> = parts.map(|part| OsStr::from_bytes(part).to_os_string()).collect();
-        self.rest.extend(parts.into_iter().rev());
+        self.remaining.extend(parts.into_iter().rev());
     }
 
     /// Resolves components until only a final name remains that is not a symlink to follow, and returns that
     /// name. Returns `None` if the path resolves to the directory on top of `stack`.
     fn run(&mut self) -> io::Result<Option<OsString>> {
-        while let Some(part) = self.rest.pop() {
+        while let Some(part) = self.remaining.pop() {
             if part == "." || part.is_empty() {
                 continue;
             }
             if part == ".." {
-                self.stack.leave_below_top()?;
+                self.stack.leave_unless_root()?;
                 continue;
             }
-            if self.creates && matches!(self.rest.as_slice(), [slash] if slash.is_empty()) {
+            if self.creates && matches!(self.remaining.as_slice(), [slash] if slash.is_empty()) {
                 return Err(Errno::EISDIR.into());
             }
-            let last = self.rest.is_empty();
+            let last = self.remaining.is_empty();
             if last && !self.follow_last {
                 return Ok(Some(part));
             }
-            let entry = match at::open(self.stack.here()?, &part, OFlag::O_PATH, 0) {
+            let entry = match at::open(self.stack.current()?, &part, OFlag::O_PATH, 0) {
                 // The caller may be about to create this file.
                 Err(e) if last && e.kind() == io::ErrorKind::NotFound => return Ok(Some(part)),
                 entry => entry?,
             };
             match at::fstat(entry.as_fd())?.kind() {
-                Kind::Symlink => self.follow(&entry)?,
+                FileKind::Symlink => self.follow(&entry)?,
                 _ if last => return Ok(Some(part)),
-                Kind::Dir => self.stack.enter(entry)?,
+                FileKind::Dir => self.stack.enter(entry)?,
                 _ => return Err(Errno::ENOTDIR.into()),
             }
         }
@@ -103,8 +103,8 @@ impl Walk {
     }
 
     fn follow(&mut self, link: &OwnedFd) -> io::Result<()> {
-        self.links += 1;
-        if self.links > MAX_LINKS {
+        self.symlinks_followed += 1;
+        if self.symlinks_followed > MAX_SYMLINKS {
             return Err(Errno::ELOOP.into());
         }
         let target = at::read_link(link.as_fd(), OsStr::new(""))?;

@@ -6,35 +6,37 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use super::{field, numbers, variable, Kept, Stat};
+use super::{find_env_var, find_field, parse_numbers, OpenProcFile, ProcessStat};
 
 /// Reads `/proc/PID/NAME`.
 fn read(pid: i32, name: &str) -> io::Result<Vec<u8>> {
     let mut text = Vec::new();
-    let length = open(pid, name)?.all(&mut text)?.len();
+    let length = open(pid, name)?.read_all(&mut text)?.len();
     text.truncate(length);
     Ok(text)
 }
 
-fn open(pid: i32, name: &str) -> io::Result<Kept> {
-    Kept::open(Path::new(&format!("/proc/{pid}/{name}")))
+fn open(pid: i32, name: &str) -> io::Result<OpenProcFile> {
+    OpenProcFile::open(Path::new(&format!("/proc/{pid}/{name}")))
 }
 
 /// Parses `/proc/PID/stat` and passes the result to `extract`.
-fn stat<T>(pid: i32, read: impl FnOnce(&Stat<'_>) -> Option<T>) -> Option<T> {
+fn with_stat<T>(pid: i32, extract: impl FnOnce(&ProcessStat<'_>) -> Option<T>) -> Option<T> {
     let mut line = Vec::new();
-    read(&Stat::parse(open(pid, "stat").ok()?.record(&mut line).ok()?)?)
+    extract(&ProcessStat::parse(
+        open(pid, "stat").ok()?.read_record(&mut line).ok()?,
+    )?)
 }
 
 /// Returns the start time of the process in clock ticks since boot.
 pub fn start_time(pid: i32) -> Option<u64> {
-    stat(pid, |stat| Some(stat.start))
+    with_stat(pid, |stat| Some(stat.start_ticks))
 }
 
 /// Returns the name (`comm`) of a running process, or `None` if the process does not exist or is a zombie.
 pub fn running_name(pid: i32) -> Option<String> {
-    let name = |stat: &Stat<'_>| String::from_utf8_lossy(stat.name).into_owned();
-    stat(pid, |stat| stat.is_alive().then(|| name(stat)))
+    let name = |stat: &ProcessStat<'_>| String::from_utf8_lossy(stat.name).into_owned();
+    with_stat(pid, |stat| stat.is_alive().then(|| name(stat)))
 }
 
 /// Returns `true` if the process exists and is not a zombie.
@@ -44,23 +46,23 @@ pub fn is_alive(pid: i32) -> bool {
 
 /// Returns `true` if the process no longer exists, or has crashed or exited and is still being torn down by
 /// the kernel.
-pub fn is_ending(pid: i32) -> bool {
+pub fn is_exiting(pid: i32) -> bool {
     // A multithreaded process can keep running after its main thread has exited.
-    let ends = |stat: &Stat<'_>| stat.threads <= 1 && (stat.is_ending || !stat.is_alive());
-    stat(pid, |stat| Some(ends(stat))).unwrap_or(true)
+    let exiting = |stat: &ProcessStat<'_>| stat.threads <= 1 && (stat.is_exiting || !stat.is_alive());
+    with_stat(pid, |stat| Some(exiting(stat))).unwrap_or(true)
 }
 
 /// Returns `true` if the process's cgroup path in any hierarchy has a component called `name`.
-pub fn is_in_group(pid: i32, name: &str) -> bool {
+pub fn is_in_cgroup(pid: i32, name: &str) -> bool {
     let text = read(pid, "cgroup").unwrap_or_default();
     let mut parts = text.split(|b| matches!(b, b'\n' | b'/'));
     parts.any(|part| part == name.as_bytes())
 }
 
 /// Returns an environment variable that the process was started with.
-pub fn variable_of(pid: i32, name: &str) -> Option<String> {
+pub fn env_var(pid: i32, name: &str) -> Option<String> {
     let environment = read(pid, "environ").ok()?;
-    String::from_utf8(variable(&environment, name)?.to_vec()).ok()
+    String::from_utf8(find_env_var(&environment, name)?.to_vec()).ok()
 }
 
 /// Returns the command line as NUL-terminated arguments. The command line is briefly empty during execve(2).
@@ -69,7 +71,7 @@ pub fn command_line(pid: i32) -> Option<Vec<u8>> {
 }
 
 /// Returns the path of the process's executable, even if the file has since been deleted or replaced.
-pub fn program(pid: i32) -> Option<PathBuf> {
+pub fn executable_path(pid: i32) -> Option<PathBuf> {
     let path = fs::read_link(format!("/proc/{pid}/exe")).ok()?;
     Some(path.to_str()?.trim_end_matches(" (deleted)").into())
 }
@@ -77,18 +79,20 @@ pub fn program(pid: i32) -> Option<PathBuf> {
 /// Returns the process's PID in each PID namespace, from the caller's namespace down to the process's own.
 pub fn namespace_pids(pid: i32) -> Option<Vec<u64>> {
     let status = read(pid, "status").ok()?;
-    Some(numbers(field(&status, "NSpid")?).collect())
+    Some(parse_numbers(find_field(&status, "NSpid")?).collect())
 }
 
 /// Returns the PIDs of the process's direct children (see proc_pid_task_children(5)).
 pub fn children(pid: i32) -> Vec<i32> {
     let text = read(pid, &format!("task/{pid}/children")).unwrap_or_default();
-    numbers(&text).filter_map(|pid| pid.try_into().ok()).collect()
+    parse_numbers(&text)
+        .filter_map(|pid| pid.try_into().ok())
+        .collect()
 }
 
 /// Returns the descriptor numbers of the sockets that the process has open.
-pub fn sockets(pid: i32) -> Vec<i32> {
-    let found = fs::read_dir(format!("/proc/{pid}/fd"))
+pub fn socket_fds(pid: i32) -> Vec<i32> {
+    let entries = fs::read_dir(format!("/proc/{pid}/fd"))
         .into_iter()
         .flatten()
         .flatten();
@@ -96,17 +100,17 @@ pub fn sockets(pid: i32) -> Vec<i32> {
         let link = fs::read_link(entry.path()).unwrap_or_default();
         link.to_string_lossy().starts_with("socket:")
     };
-    let numbers = found.filter(is_socket);
-    numbers
+    let socket_entries = entries.filter(is_socket);
+    socket_entries
         .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
         .collect()
 }
 
 /// Returns the number of open descriptors of the current process. Since Linux 6.2 this is the size of
 /// `/proc/self/fd`, which avoids a slow directory listing.
-pub fn open_files() -> u64 {
+pub fn open_fd_count() -> u64 {
     let dir = "/proc/self/fd";
-    match fs::metadata(dir).map_or(0, |about| about.len()) {
+    match fs::metadata(dir).map_or(0, |metadata| metadata.len()) {
         0 => fs::read_dir(dir).map_or(0, Iterator::count) as u64,
         count => count,
     }
@@ -115,14 +119,14 @@ pub fn open_files() -> u64 {
 /// Returns the kernel's boot ID, or an empty string if it is unavailable.
 pub fn boot_id() -> String {
     // Cached because every container start needs the boot ID.
-    static KNOWN: OnceLock<String> = OnceLock::new();
-    if let Some(id) = KNOWN.get() {
+    static BOOT_ID: OnceLock<String> = OnceLock::new();
+    if let Some(id) = BOOT_ID.get() {
         return id.clone();
     }
     let text = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     match text.trim() {
         "" => String::new(),
-        id => KNOWN.get_or_init(|| id.to_string()).clone(),
+        id => BOOT_ID.get_or_init(|| id.to_string()).clone(),
     }
 }
 
@@ -131,23 +135,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn own_process_is_seen() {
+    fn queries_own_process() {
         let me = std::process::id() as i32;
         assert!(start_time(me).unwrap() > 0 && is_alive(me));
-        assert!(!boot_id().is_empty() && !is_in_group(me, "no-such-group"));
+        assert!(!boot_id().is_empty() && !is_in_cgroup(me, "no-such-group"));
         assert_eq!((start_time(-1), is_alive(-1)), (None, false));
-        assert!(variable_of(me, "PATH").is_some() && variable_of(me, "PAT").is_none());
-        assert_eq!(program(me), std::env::current_exe().ok());
+        assert!(env_var(me, "PATH").is_some() && env_var(me, "PAT").is_none());
+        assert_eq!(executable_path(me), std::env::current_exe().ok());
         assert_eq!(namespace_pids(me).unwrap().first(), Some(&(me as u64)));
         assert!(!command_line(me).unwrap().is_empty());
         let many: Vec<_> = (0..100).map(|_| fs::File::open("/").unwrap()).collect();
-        assert!(open_files() > many.len() as u64);
+        assert!(open_fd_count() > many.len() as u64);
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        assert!(sockets(me).contains(&std::os::fd::AsRawFd::as_raw_fd(&listener)));
+        assert!(socket_fds(me).contains(&std::os::fd::AsRawFd::as_raw_fd(&listener)));
         let mut child = std::process::Command::new("sleep").arg("60").spawn().unwrap();
         let id = child.id() as i32;
         // Check the parent PID instead of `children`, which lists only the children of the main thread.
-        let parent = stat(id, |stat| Some(stat.parent)).unwrap();
+        let parent = with_stat(id, |stat| Some(stat.parent_pid)).unwrap();
         assert_eq!(parent, std::process::id());
         child.kill().unwrap();
         assert!(children(id).is_empty());

@@ -8,24 +8,31 @@ use std::path::{Path, PathBuf};
 
 /// The FUSE mount points under `/proc` and `/sys`.
 #[derive(Debug, Default)]
-pub struct Served(Vec<PathBuf>);
+pub struct ProcFuseMounts(Vec<PathBuf>);
 
-impl Served {
+impl ProcFuseMounts {
     /// Parses the contents of `/proc/PID/mountinfo`.
-    pub fn new(mountinfo: &[u8]) -> Served {
-        let place = |line: &[u8]| {
+    pub fn new(mountinfo: &[u8]) -> ProcFuseMounts {
+        let fuse_mount_point = |line: &[u8]| {
             let mut fields = line.split(|b| *b == b' ');
-            let place = Path::new(OsStr::from_bytes(fields.nth(4)?));
-            let kind = fields.skip_while(|field| *field != b"-").nth(1)?;
-            let is_ours = place.starts_with("/proc") || place.starts_with("/sys");
-            (is_ours && kind.starts_with(b"fuse")).then(|| place.into())
+            let mount_point = Path::new(OsStr::from_bytes(fields.nth(4)?));
+            let fs_type = fields.skip_while(|field| *field != b"-").nth(1)?;
+            let is_proc_or_sys = mount_point.starts_with("/proc") || mount_point.starts_with("/sys");
+            (is_proc_or_sys && fs_type.starts_with(b"fuse")).then(|| mount_point.into())
         };
-        Served(mountinfo.split(|b| *b == b'\n').filter_map(place).collect())
+        ProcFuseMounts(
+            mountinfo
+                .split(|b| *b == b'\n')
+                .filter_map(fuse_mount_point)
+                .collect(),
+        )
     }
 
     /// Returns `true` if `path` is at or below one of the FUSE mount points.
-    pub fn has(&self, path: impl AsRef<Path>) -> bool {
-        self.0.iter().any(|place| path.as_ref().starts_with(place))
+    pub fn contains(&self, path: impl AsRef<Path>) -> bool {
+        self.0
+            .iter()
+            .any(|mount_point| path.as_ref().starts_with(mount_point))
     }
 }
 
@@ -34,8 +41,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_fuse_below_proc_and_sys_counts() {
-        let served = Served::new(
+    fn detects_only_fuse_mounts_under_proc_and_sys() {
+        let mounts = ProcFuseMounts::new(
             b"1 0 0:1 / / rw - fuse.overlayfs x rw\n\
               2 1 0:2 / /proc rw - proc proc rw\n\
               3 2 0:3 /proc/stat /proc/stat rw shared:5 master:8 - fuse.lxcfs lxcfs rw\n\
@@ -48,6 +55,6 @@ mod tests {
             "/proc/net/dev",
             "/proc/statm",
         ];
-        assert_eq!(all.map(|path| served.has(path)), [true, true, false, false]);
+        assert_eq!(all.map(|path| mounts.contains(path)), [true, true, false, false]);
     }
 }

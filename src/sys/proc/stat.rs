@@ -1,57 +1,57 @@
 //! Parser for `/proc/PID/stat` (see proc_pid_stat(5)).
 
-use super::text::number;
+use super::text::parse_number;
 
 /// Process flag that marks a kernel thread.
-const KERNEL_THREAD: u64 = 0x0020_0000;
+const PF_KTHREAD: u64 = 0x0020_0000;
 /// Process flag that is set between `fork` and the first `execve`.
-const ONLY_FORKED: u64 = 0x40;
+const PF_FORKNOEXEC: u64 = 0x40;
 /// Process flag that is set while the process is exiting.
-const ENDING: u64 = 0x4;
+const PF_EXITING: u64 = 0x4;
 
 /// The fields of `/proc/PID/stat` that this project uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Stat<'a> {
+pub struct ProcessStat<'a> {
     pub pid: u32,
     /// Process name (`comm`): up to 15 arbitrary bytes, or more for kernel threads.
     pub name: &'a [u8],
     /// State letter, such as `R`, `S`, `D` or `Z`.
     pub state: u8,
     /// PID of the parent process, or 0 for the init process.
-    pub parent: u32,
+    pub parent_pid: u32,
     /// Process group ID.
-    pub group: u32,
+    pub process_group: u32,
     /// True for a kernel thread, which has no memory, files or command line.
-    pub is_kernel: bool,
+    pub is_kernel_thread: bool,
     /// True if the process has called execve(2) since it was forked.
     pub has_executed: bool,
     /// True if the process is exiting. An exiting process opens no more files, and only root can see its open
     /// files.
-    pub is_ending: bool,
+    pub is_exiting: bool,
     /// User and system CPU time, in clock ticks.
-    pub times: [u64; 2],
+    pub cpu_ticks: [u64; 2],
     /// User and system CPU time of reaped children, in clock ticks.
-    pub child_times: [u64; 2],
+    pub child_cpu_ticks: [u64; 2],
     /// Number of threads.
     pub threads: u64,
     /// Start time in clock ticks since boot.
-    pub start: u64,
+    pub start_ticks: u64,
     /// Virtual memory size in bytes.
     pub virtual_memory: u64,
     /// Resident set size in pages.
-    pub resident: u64,
+    pub resident_pages: u64,
     /// Memory address of the command-line arguments (`arg_start`), which every execve(2) randomizes. 0 if the
     /// caller is not permitted to read it.
-    pub arguments: u64,
+    pub arg_start: u64,
 }
 
-impl<'a> Stat<'a> {
+impl<'a> ProcessStat<'a> {
     /// Parses the contents of `/proc/PID/stat`. Returns `None` if the line is malformed or truncated.
-    pub fn parse(line: &'a [u8]) -> Option<Stat<'a>> {
+    pub fn parse(line: &'a [u8]) -> Option<ProcessStat<'a>> {
         // The process name may contain any byte, including parentheses and newlines.
         let open = line.iter().position(|b| *b == b'(')?;
         let close = line.iter().rposition(|b| *b == b')')?;
-        let pid = number(line.get(..open)?.trim_ascii_end())?;
+        let pid = parse_number(line.get(..open)?.trim_ascii_end())?;
         let name = line.get(open + 1..close)?;
         // Indexed by the field numbers in proc_pid_stat(5). Field 3 is the first one after the name.
         let mut fields = [0u64; 49];
@@ -62,27 +62,27 @@ impl<'a> Stat<'a> {
             // Some fields, such as child CPU times and priorities, are signed. Negative values are read as 0.
             *fields.get_mut(index)? = match word.first()? {
                 b'-' => 0,
-                _ => number(word)?,
+                _ => parse_number(word)?,
             };
             count = index;
         }
         // All fields up to the resident set size (24) have existed since Linux 2.6.
-        (count >= 24).then_some(Stat {
+        (count >= 24).then_some(ProcessStat {
             pid,
             name,
             state,
-            parent: u32::try_from(fields[4]).ok()?,
-            group: u32::try_from(fields[5]).ok()?,
-            is_kernel: fields[9] & KERNEL_THREAD != 0,
-            has_executed: fields[9] & ONLY_FORKED == 0,
-            is_ending: fields[9] & ENDING != 0,
-            times: [fields[14], fields[15]],
-            child_times: [fields[16], fields[17]],
+            parent_pid: u32::try_from(fields[4]).ok()?,
+            process_group: u32::try_from(fields[5]).ok()?,
+            is_kernel_thread: fields[9] & PF_KTHREAD != 0,
+            has_executed: fields[9] & PF_FORKNOEXEC == 0,
+            is_exiting: fields[9] & PF_EXITING != 0,
+            cpu_ticks: [fields[14], fields[15]],
+            child_cpu_ticks: [fields[16], fields[17]],
             threads: fields[20],
-            start: fields[22],
+            start_ticks: fields[22],
             virtual_memory: fields[23],
-            resident: fields[24],
-            arguments: fields[48],
+            resident_pages: fields[24],
+            arg_start: fields[48],
         })
     }
 
@@ -100,29 +100,32 @@ mod tests {
         "7 (a) b\n(c) S 3 7 7 0 -1 4194560 1 2 3 4 11 12 -13 14 20 0 5 0 900 4096 2 18446744073709551615";
 
     #[test]
-    fn the_name_may_be_anything() {
-        let stat = Stat::parse(LINE.as_bytes()).unwrap();
-        assert_eq!((stat.pid, stat.parent, stat.threads, stat.start), (7, 3, 5, 900));
+    fn parses_name_with_parentheses_and_newline() {
+        let stat = ProcessStat::parse(LINE.as_bytes()).unwrap();
+        assert_eq!(
+            (stat.pid, stat.parent_pid, stat.threads, stat.start_ticks),
+            (7, 3, 5, 900)
+        );
         assert_eq!(stat.name, b"a) b\n(c");
-        assert_eq!((stat.times, stat.child_times), ([11, 12], [0, 14]));
-        assert_eq!((stat.virtual_memory, stat.resident), (4096, 2));
-        assert!(stat.is_alive() && !stat.is_kernel);
+        assert_eq!((stat.cpu_ticks, stat.child_cpu_ticks), ([11, 12], [0, 14]));
+        assert_eq!((stat.virtual_memory, stat.resident_pages), (4096, 2));
+        assert!(stat.is_alive() && !stat.is_kernel_thread);
         let zombie = LINE.replace(" S 3", " Z 3");
-        assert!(!Stat::parse(zombie.as_bytes()).unwrap().is_alive());
+        assert!(!ProcessStat::parse(zombie.as_bytes()).unwrap().is_alive());
         let ending = LINE.replace("4194560", "4194564");
-        assert!(!stat.is_ending && Stat::parse(ending.as_bytes()).unwrap().is_ending);
+        assert!(!stat.is_exiting && ProcessStat::parse(ending.as_bytes()).unwrap().is_exiting);
     }
 
     #[test]
-    fn what_is_no_such_line() {
+    fn rejects_malformed_and_truncated_lines() {
         for end in 0..LINE.len() {
             // A line truncated at any point must either be rejected or yield correct values.
-            if let Some(stat) = Stat::parse(&LINE.as_bytes()[..end]) {
-                assert_eq!(stat.start, 900, "{end}");
+            if let Some(stat) = ProcessStat::parse(&LINE.as_bytes()[..end]) {
+                assert_eq!(stat.start_ticks, 900, "{end}");
             }
         }
         for bad in ["", "7", "x (a) S 1", "7 )a( S 1 2 3", "7 (a) S x 7 7 0 -1 4"] {
-            assert_eq!(Stat::parse(bad.as_bytes()), None, "{bad}");
+            assert_eq!(ProcessStat::parse(bad.as_bytes()), None, "{bad}");
         }
     }
 }

@@ -3,13 +3,13 @@
 use std::io;
 use std::ptr;
 
-use super::check;
+use super::check_errno;
 
 /// Highest Linux signal number on the supported architectures.
-pub(super) const LAST_SIGNAL: i32 = 64;
+pub(super) const MAX_SIGNAL: i32 = 64;
 
 /// Builds a signal mask from `signals`, ignoring numbers outside 1 to 64.
-pub(super) fn mask_of(signals: &[i32]) -> u64 {
+pub(super) fn signal_mask(signals: &[i32]) -> u64 {
     let valid = signals.iter().filter(|s| (1..=64).contains(*s));
     valid.fold(0, |mask, signal| mask | (1 << (signal - 1)))
 }
@@ -17,7 +17,7 @@ pub(super) fn mask_of(signals: &[i32]) -> u64 {
 /// Returns the mask of signals that this process ignores (bit n-1 is signal n). All bits are set if `/proc`
 /// cannot be read.
 pub fn ignored_signals() -> u64 {
-    signals_of_status(|status| signals(status, "SigIgn:")).unwrap_or(u64::MAX)
+    mask_from_proc_status(|status| parse_signal_mask(status, "SigIgn:")).unwrap_or(u64::MAX)
 }
 
 /// Resets every signal to its default action and clears the signal mask, so that the next program starts as
@@ -25,33 +25,33 @@ pub fn ignored_signals() -> u64 {
 /// other signals.
 pub fn reset_signals() -> io::Result<()> {
     // Reset all signals if `/proc` cannot be read.
-    let changed = signals_of_status(changed_signals).unwrap_or(u64::MAX);
-    for signal in 1..=LAST_SIGNAL {
-        let fixed = signal == libc::SIGKILL || signal == libc::SIGSTOP;
-        if changed & (1 << (signal - 1)) != 0 && !fixed {
-            default_action(signal)?;
+    let changed = mask_from_proc_status(non_default_signals).unwrap_or(u64::MAX);
+    for signal in 1..=MAX_SIGNAL {
+        let is_unchangeable = signal == libc::SIGKILL || signal == libc::SIGSTOP;
+        if changed & (1 << (signal - 1)) != 0 && !is_unchangeable {
+            set_default_action(signal)?;
         }
     }
     set_mask(0).map(drop)
 }
 
 /// Reads `/proc/self/status` and passes its contents to `parse`.
-fn signals_of_status(read: impl FnOnce(&str) -> Option<u64>) -> Option<u64> {
+fn mask_from_proc_status(parse: impl FnOnce(&str) -> Option<u64>) -> Option<u64> {
     // Use a single read, because this runs every time a program is started.
     let mut status = [0; 4096];
     let n = std::fs::File::open("/proc/self/status")
         .and_then(|mut file| io::Read::read(&mut file, &mut status))
         .ok()?;
-    read(&String::from_utf8_lossy(status.get(..n)?))
+    parse(&String::from_utf8_lossy(status.get(..n)?))
 }
 
 /// Returns the mask of ignored or caught signals, given the contents of `/proc/PID/status`.
-pub(super) fn changed_signals(status: &str) -> Option<u64> {
-    Some(signals(status, "SigIgn:")? | signals(status, "SigCgt:")?)
+pub(super) fn non_default_signals(status: &str) -> Option<u64> {
+    Some(parse_signal_mask(status, "SigIgn:")? | parse_signal_mask(status, "SigCgt:")?)
 }
 
 /// Parses a signal mask field of `/proc/PID/status` (see proc_pid_status(5)).
-pub(super) fn signals(status: &str, field: &str) -> Option<u64> {
+pub(super) fn parse_signal_mask(status: &str, field: &str) -> Option<u64> {
     let line = status.lines().find_map(|line| line.strip_prefix(field))?.trim();
     // A value with fewer than 16 digits was truncated at the end of the read buffer.
     (line.len() == 16).then(|| u64::from_str_radix(line, 16).ok())?
@@ -59,7 +59,7 @@ pub(super) fn signals(status: &str, field: &str) -> Option<u64> {
 
 /// Sets the action of `signal` to `SIG_DFL`. Uses the raw system call because libc rejects the two signals
 /// that it reserves for itself.
-pub(crate) fn default_action(signal: i32) -> io::Result<()> {
+pub(crate) fn set_default_action(signal: i32) -> io::Result<()> {
     // On every architecture, an all-zero kernel `sigaction` means `SIG_DFL` with no flags, and the struct
     // fits in 64 bytes.
     let action = [0u64; 8];
@@ -74,7 +74,7 @@ pub(crate) fn default_action(signal: i32) -> io::Result<()> {
             8,
         )
     };
-    check(r as i32)
+    check_errno(r as i32)
 }
 
 /// Replaces the signal mask (bit n-1 is signal n) and returns the previous mask.
@@ -88,6 +88,6 @@ pub(crate) fn change_mask(how: i32, mask: u64) -> io::Result<u64> {
     // SAFETY: both masks are 8 bytes long, which is the kernel's mask size on all architectures with 64
     // signals.
     let r = unsafe { libc::syscall(libc::SYS_rt_sigprocmask, how, &mask, &mut old, 8) };
-    check(r as i32)?;
+    check_errno(r as i32)?;
     Ok(old)
 }

@@ -7,34 +7,34 @@ use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::ptr;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::dispositions::{default_action, mask_of, set_mask};
-use super::parent::{now_child_of, watch_self};
-use super::{Child, Namespaces};
+use super::dispositions::{set_default_action, set_mask, signal_mask};
+use super::parent::{init_child_state, open_self_exit_fd};
+use super::{ChildProcess, NamespaceFlags};
 use crate::sys::pidfd;
 
 /// The result of [`fork`], which distinguishes the parent from the child.
 #[derive(Debug)]
-pub enum Fork {
+pub enum ForkOutcome {
     /// Returned in the parent, with a handle to the new child.
-    Parent(Child),
+    Parent(ChildProcess),
     /// Returned in the new child process.
     Child,
 }
 
 /// Options for creating a child process with [`fork`].
 #[derive(Debug, Clone, Copy)]
-pub struct Options<'a> {
+pub struct ForkOptions<'a> {
     /// Namespaces to create for the child.
-    pub namespaces: Namespaces,
+    pub namespaces: NamespaceFlags,
     /// Signals that start out blocked in the child. Without this, the init process of a PID namespace would
     /// lose signals that arrive before it starts handling them (see pid_namespaces(7)).
-    pub blocked: &'a [i32],
+    pub blocked_signals: &'a [i32],
     /// Makes the new process a sibling of the caller (`CLONE_PARENT`). The caller's parent must reap it and
     /// must be in the same PID namespace.
     pub clone_parent: bool,
     /// True if the child starts in a PID namespace that the caller joined with setns(2). The parent has no
     /// PID in that namespace.
-    pub in_entered_pids: bool,
+    pub in_joined_pid_namespace: bool,
     /// Open directory of the cgroup v2 in which the child starts (`CLONE_INTO_CGROUP`, Linux 5.7). A new
     /// cgroup namespace is rooted at the caller's cgroup.
     ///
@@ -48,22 +48,22 @@ pub struct Options<'a> {
     pub cgroup: Option<BorrowedFd<'a>>,
 }
 
-impl From<Namespaces> for Options<'_> {
-    fn from(namespaces: Namespaces) -> Self {
-        Options {
+impl From<NamespaceFlags> for ForkOptions<'_> {
+    fn from(namespaces: NamespaceFlags) -> Self {
+        ForkOptions {
             namespaces,
-            blocked: &[],
+            blocked_signals: &[],
             clone_parent: false,
-            in_entered_pids: false,
+            in_joined_pid_namespace: false,
             cgroup: None,
         }
     }
 }
 
 /// Set once the kernel or an outer sandbox has rejected clone3(2) with `ENOSYS`.
-static NO_CLONE3: AtomicBool = AtomicBool::new(false);
+static CLONE3_UNSUPPORTED: AtomicBool = AtomicBool::new(false);
 /// True once `SIGCHLD` has been reset to its default action in this process.
-static REAPS: AtomicBool = AtomicBool::new(false);
+static SIGCHLD_IS_DEFAULT: AtomicBool = AtomicBool::new(false);
 
 /// Forks the current process using clone3(2) with a pidfd, or clone(2) if clone3 is unavailable. Must be
 /// called from a single-threaded process.
@@ -78,24 +78,38 @@ static REAPS: AtomicBool = AtomicBool::new(false);
 /// * `EBUSY`: the cgroup enables controllers for its children, so it cannot contain processes.
 /// * `ENODEV`: the cgroup has been removed.
 /// * `EACCES` or `EOPNOTSUPP`.
-pub fn fork<'a>(options: impl Into<Options<'a>>) -> io::Result<Fork> {
+pub fn fork<'a>(options: impl Into<ForkOptions<'a>>) -> io::Result<ForkOutcome> {
     let options = options.into();
-    keep_children()?;
+    ensure_default_sigchld()?;
     // A child in a different PID namespace cannot see its parent's PID.
-    let apart = options.in_entered_pids || options.namespaces.contains(Namespaces::PID);
+    let in_other_pid_ns = options.in_joined_pid_namespace || options.namespaces.contains(NamespaceFlags::PID);
     let (parent, watch) = if options.clone_parent {
         // SAFETY: no arguments, cannot fail.
         let parent = unsafe { libc::getppid() };
-        (parent, if apart { pidfd::open(parent).ok() } else { None })
+        (
+            parent,
+            if in_other_pid_ns {
+                pidfd::open(parent).ok()
+            } else {
+                None
+            },
+        )
     } else {
         let parent = std::process::id() as i32;
-        (parent, if apart { Some(watch_self(parent)?) } else { None })
+        (
+            parent,
+            if in_other_pid_ns {
+                Some(open_self_exit_fd(parent)?)
+            } else {
+                None
+            },
+        )
     };
     let old = set_mask(u64::MAX)?;
     let result = clone_process(&options);
-    if let Ok(Fork::Child) = result {
-        now_child_of(if apart { 0 } else { parent }, watch);
-        set_mask(mask_of(options.blocked))?;
+    if let Ok(ForkOutcome::Child) = result {
+        init_child_state(if in_other_pid_ns { 0 } else { parent }, watch);
+        set_mask(signal_mask(options.blocked_signals))?;
     } else {
         set_mask(old)?;
     }
@@ -104,32 +118,34 @@ pub fn fork<'a>(options: impl Into<Options<'a>>) -> io::Result<Fork> {
 
 /// Resets `SIGCHLD` to its default action, once per process. If the signal was inherited as ignored, the
 /// kernel would reap children automatically and discard their exit status.
-pub(super) fn keep_children() -> io::Result<()> {
-    if REAPS.swap(true, Ordering::Relaxed) {
+pub(super) fn ensure_default_sigchld() -> io::Result<()> {
+    if SIGCHLD_IS_DEFAULT.swap(true, Ordering::Relaxed) {
         Ok(())
     } else {
-        default_action(libc::SIGCHLD)
+        set_default_action(libc::SIGCHLD)
     }
 }
 
 /// Clears the `SIGCHLD_IS_DEFAULT` flag in a new child process, so that its first fork resets `SIGCHLD`
 /// again.
-pub(super) fn forget_children() {
-    REAPS.store(false, Ordering::Relaxed);
+pub(super) fn clear_sigchld_flag() {
+    SIGCHLD_IS_DEFAULT.store(false, Ordering::Relaxed);
 }
 
 /// Creates the child with clone3(2), falling back to clone(2).
-fn clone_process(options: &Options<'_>) -> io::Result<Fork> {
+fn clone_process(options: &ForkOptions<'_>) -> io::Result<ForkOutcome> {
     #[cfg(test)]
     if options.namespaces.bits() == 0 && !options.clone_parent && options.cgroup.is_none() {
-        return fork_among_threads();
+        return fork_with_libc();
     }
-    if !NO_CLONE3.load(Ordering::Relaxed) {
+    if !CLONE3_UNSUPPORTED.load(Ordering::Relaxed) {
         match clone3(options) {
             // Docker's seccomp profile returns `ENOSYS` so that callers fall back. A few other sandboxes
             // return `EPERM`, but the kernel also uses that for real permission errors, so only `ENOSYS`
             // triggers the fallback.
-            Err(e) if e.raw_os_error() == Some(libc::ENOSYS) => NO_CLONE3.store(true, Ordering::Relaxed),
+            Err(e) if e.raw_os_error() == Some(libc::ENOSYS) => {
+                CLONE3_UNSUPPORTED.store(true, Ordering::Relaxed)
+            }
             result => return result,
         }
     }
@@ -142,12 +158,12 @@ fn clone_process(options: &Options<'_>) -> io::Result<Fork> {
 /// Forks through libc. Unit tests are multithreaded, and a child would deadlock if another thread held an
 /// allocator lock during the fork. The libc fork(3) wrapper acquires those locks first.
 #[cfg(test)]
-fn fork_among_threads() -> io::Result<Fork> {
+fn fork_with_libc() -> io::Result<ForkOutcome> {
     // SAFETY: the child only makes system calls and uses the allocator, which fork(3) keeps usable.
     match unsafe { libc::fork() } {
         -1 => Err(io::Error::last_os_error()),
-        0 => Ok(Fork::Child),
-        pid => Ok(Fork::Parent(Child {
+        0 => Ok(ForkOutcome::Child),
+        pid => Ok(ForkOutcome::Parent(ChildProcess {
             pid,
             pidfd: pidfd::open(pid).ok(),
         })),
@@ -158,7 +174,7 @@ fn fork_among_threads() -> io::Result<Fork> {
 const CLONE_INTO_CGROUP: u64 = 0x2_0000_0000;
 
 /// Creates the child with clone3(2), which requires Linux 5.3.
-fn clone3(options: &Options<'_>) -> io::Result<Fork> {
+fn clone3(options: &ForkOptions<'_>) -> io::Result<ForkOutcome> {
     let mut pidfd: libc::c_int = -1;
     // SAFETY: clone_args is plain data; zero is a valid value of every field.
     let mut args: libc::clone_args = unsafe { mem::zeroed() };
@@ -170,17 +186,17 @@ fn clone3(options: &Options<'_>) -> io::Result<Fork> {
         true => args.flags |= libc::CLONE_PARENT as u64,
         false => args.exit_signal = libc::SIGCHLD as u64,
     }
-    if let Some(group) = options.cgroup {
+    if let Some(cgroup_fd) = options.cgroup {
         args.flags |= CLONE_INTO_CGROUP;
-        args.cgroup = group.as_raw_fd() as u64;
+        args.cgroup = cgroup_fd.as_raw_fd() as u64;
     }
     // SAFETY: `args` is valid for the given size. Without a stack or `CLONE_VM` this is a plain fork. `fork`
     // requires a single-threaded process, so the child's memory is consistent.
     let pid = unsafe { libc::syscall(libc::SYS_clone3, &mut args, mem::size_of::<libc::clone_args>()) };
     match pid {
         -1 => Err(io::Error::last_os_error()),
-        0 => Ok(Fork::Child),
-        pid => Ok(Fork::Parent(Child {
+        0 => Ok(ForkOutcome::Child),
+        pid => Ok(ForkOutcome::Parent(ChildProcess {
             pid: pid as i32,
             // SAFETY: on success the kernel stored a new descriptor that has no other owner.
             pidfd: (pidfd >= 0).then(|| unsafe { OwnedFd::from_raw_fd(pidfd) }),
@@ -189,7 +205,7 @@ fn clone3(options: &Options<'_>) -> io::Result<Fork> {
 }
 
 /// Creates the child with clone(2), then opens a pidfd for it if the kernel supports that.
-pub(super) fn clone(options: &Options<'_>) -> io::Result<Fork> {
+pub(super) fn clone(options: &ForkOptions<'_>) -> io::Result<ForkOutcome> {
     let parent = if options.clone_parent {
         libc::CLONE_PARENT
     } else {
@@ -202,8 +218,8 @@ pub(super) fn clone(options: &Options<'_>) -> io::Result<Fork> {
     let pid = unsafe { libc::syscall(libc::SYS_clone, flags, 0usize, 0usize, 0usize, 0usize) };
     match pid {
         -1 => Err(io::Error::last_os_error()),
-        0 => Ok(Fork::Child),
-        pid => Ok(Fork::Parent(Child {
+        0 => Ok(ForkOutcome::Child),
+        pid => Ok(ForkOutcome::Parent(ChildProcess {
             pid: pid as i32,
             pidfd: pidfd::open(pid as i32).ok(),
         })),

@@ -24,44 +24,44 @@ mod spawn;
 mod vfork;
 
 use super::pidfd;
-pub use super::wait::{wait, Status, WaitOptions};
-pub(super) use dispositions::{change_mask, default_action, set_mask};
+pub use super::wait::{wait, ChildWaitStatus, WaitOptions};
+pub(super) use dispositions::{change_mask, set_default_action, set_mask};
 pub use dispositions::{ignored_signals, reset_signals};
-pub use fork::{fork, Fork, Options};
+pub use fork::{fork, ForkOptions, ForkOutcome};
 pub use parent::set_parent_death_signal;
 pub use signal::{
-    kill, kill_group, kill_namespace, kill_others, kill_own_group, name_of_signal, signal_by_name,
+    kill, kill_all_except_init, kill_group, kill_namespace, kill_own_group, name_of_signal, signal_by_name,
 };
-pub use spawn::{spawn, Start};
+pub use spawn::{spawn, SpawnOptions};
 pub use vfork::{vfork, vfork_into};
 
 /// A set of Linux namespace types, stored as `CLONE_NEW*` flags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Namespaces(u64);
+pub struct NamespaceFlags(u64);
 
-impl Namespaces {
+impl NamespaceFlags {
     /// User namespace: user and group IDs and capabilities.
-    pub const USER: Namespaces = Namespaces(libc::CLONE_NEWUSER as u64);
+    pub const USER: NamespaceFlags = NamespaceFlags(libc::CLONE_NEWUSER as u64);
     /// Mount namespace.
-    pub const MOUNT: Namespaces = Namespaces(libc::CLONE_NEWNS as u64);
+    pub const MOUNT: NamespaceFlags = NamespaceFlags(libc::CLONE_NEWNS as u64);
     /// PID namespace.
-    pub const PID: Namespaces = Namespaces(libc::CLONE_NEWPID as u64);
+    pub const PID: NamespaceFlags = NamespaceFlags(libc::CLONE_NEWPID as u64);
     /// IPC namespace: System V IPC and POSIX message queues.
-    pub const IPC: Namespaces = Namespaces(libc::CLONE_NEWIPC as u64);
+    pub const IPC: NamespaceFlags = NamespaceFlags(libc::CLONE_NEWIPC as u64);
     /// Network namespace: devices, routes and abstract sockets.
-    pub const NET: Namespaces = Namespaces(libc::CLONE_NEWNET as u64);
+    pub const NET: NamespaceFlags = NamespaceFlags(libc::CLONE_NEWNET as u64);
     /// UTS namespace: the hostname.
-    pub const UTS: Namespaces = Namespaces(libc::CLONE_NEWUTS as u64);
+    pub const UTS: NamespaceFlags = NamespaceFlags(libc::CLONE_NEWUTS as u64);
     /// Cgroup namespace: the visible root of the cgroup hierarchy.
-    pub const CGROUP: Namespaces = Namespaces(libc::CLONE_NEWCGROUP as u64);
+    pub const CGROUP: NamespaceFlags = NamespaceFlags(libc::CLONE_NEWCGROUP as u64);
 
     /// Returns the empty set.
-    pub const fn empty() -> Namespaces {
-        Namespaces(0)
+    pub const fn empty() -> NamespaceFlags {
+        NamespaceFlags(0)
     }
 
     /// Returns `true` if every namespace in `other` is also in this set.
-    pub const fn contains(self, other: Namespaces) -> bool {
+    pub const fn contains(self, other: NamespaceFlags) -> bool {
         self.0 & other.0 == other.0
     }
 
@@ -71,16 +71,16 @@ impl Namespaces {
     }
 }
 
-impl BitOr for Namespaces {
-    type Output = Namespaces;
-    fn bitor(self, other: Namespaces) -> Namespaces {
-        Namespaces(self.0 | other.0)
+impl BitOr for NamespaceFlags {
+    type Output = NamespaceFlags;
+    fn bitor(self, other: NamespaceFlags) -> NamespaceFlags {
+        NamespaceFlags(self.0 | other.0)
     }
 }
 
 /// A handle to a forked child process. Dropping the handle neither kills nor reaps the child.
 #[derive(Debug)]
-pub struct Child {
+pub struct ChildProcess {
     /// PID of the child in the caller's PID namespace.
     pub pid: i32,
     /// A pidfd that becomes readable when the child exits. `None` if the kernel or sandbox does not support
@@ -88,7 +88,7 @@ pub struct Child {
     pub pidfd: Option<OwnedFd>,
 }
 
-impl Child {
+impl ChildProcess {
     /// Sends a signal to the child, through its pidfd if available. Fails with `ESRCH` if the child has
     /// exited, or with `EPERM`.
     pub fn signal(&self, signal: i32) -> io::Result<()> {
@@ -108,7 +108,7 @@ impl Child {
 /// Returns only on failure, with the errno of execve(2) or with `InvalidInput` if a string contains a NUL
 /// byte.
 pub fn exec(program: &Path, argv: &[OsString], env: &[(OsString, OsString)]) -> io::Error {
-    match Program::new(program, argv, env) {
+    match PreparedExec::new(program, argv, env) {
         Ok(program) => program.exec(),
         Err(e) => e,
     }
@@ -116,7 +116,7 @@ pub fn exec(program: &Path, argv: &[OsString], env: &[(OsString, OsString)]) -> 
 
 /// A program path, arguments and environment, converted in advance to the form that execve(2) takes.
 #[derive(Debug)]
-pub struct Program {
+pub struct PreparedExec {
     path: CString,
     /// Owns the strings that `argv` and `env` point to.
     _strings: Vec<CString>,
@@ -124,10 +124,10 @@ pub struct Program {
     env: Vec<*const libc::c_char>,
 }
 
-impl Program {
+impl PreparedExec {
     /// Converts the arguments, which have the same meaning as for [`exec`]. Fails with `InvalidInput` if a
     /// string contains a NUL byte.
-    pub fn new(path: &Path, argv: &[OsString], env: &[(OsString, OsString)]) -> io::Result<Program> {
+    pub fn new(path: &Path, argv: &[OsString], env: &[(OsString, OsString)]) -> io::Result<PreparedExec> {
         let c_string = |s: &OsStr| CString::new(s.as_bytes()).map_err(io::Error::from);
         let pair = |(name, value): &(OsString, OsString)| {
             c_string(&[name, value].map(|s| s.as_os_str()).join("=".as_ref()))
@@ -135,7 +135,7 @@ impl Program {
         let words = argv.iter().map(|s| c_string(s));
         let strings: Vec<CString> = words.chain(env.iter().map(pair)).collect::<io::Result<_>>()?;
         let (words, variables) = strings.split_at(argv.len());
-        Ok(Program {
+        Ok(PreparedExec {
             path: c_string(path.as_os_str())?,
             argv: pointers(words),
             env: pointers(variables),
@@ -166,7 +166,7 @@ pub fn exit_now(code: i32) -> ! {
 pub fn pipe() -> io::Result<(OwnedFd, OwnedFd)> {
     let mut fds = [-1; 2];
     // SAFETY: `fds` has space for two descriptors.
-    check(unsafe { libc::pipe2(fds.as_mut_ptr(), libc::O_CLOEXEC) })?;
+    check_errno(unsafe { libc::pipe2(fds.as_mut_ptr(), libc::O_CLOEXEC) })?;
     // SAFETY: `pipe2` has just created both descriptors, so nothing else owns them.
     Ok(unsafe { (OwnedFd::from_raw_fd(fds[0]), OwnedFd::from_raw_fd(fds[1])) })
 }
@@ -177,10 +177,10 @@ pub fn dup_to(fd: BorrowedFd<'_>, target: i32) -> io::Result<()> {
     if fd == target {
         // `dup2` would not clear the close-on-exec flag in this case.
         // SAFETY: integer arguments only.
-        return check(unsafe { libc::fcntl(fd, libc::F_SETFD, 0) });
+        return check_errno(unsafe { libc::fcntl(fd, libc::F_SETFD, 0) });
     }
     // SAFETY: integer arguments only. Any file previously open as `target` is closed, as the caller intends.
-    check(unsafe { libc::dup2(fd, target) })
+    check_errno(unsafe { libc::dup2(fd, target) })
 }
 
 /// Closes all descriptors numbered `first` or higher. Uses close_range(2), falling back to the entries of
@@ -225,7 +225,7 @@ fn descriptor_limit() -> i32 {
 /// creates a new group led by the process.
 pub fn set_process_group(pid: i32, pgid: i32) -> io::Result<()> {
     // SAFETY: integer arguments only.
-    check(unsafe { libc::setpgid(pid, pgid) })
+    check_errno(unsafe { libc::setpgid(pid, pgid) })
 }
 
 /// Sets the supplementary groups, then the GID, then the UID (real, effective and saved).
@@ -240,19 +240,19 @@ pub fn set_ids(uid: u32, gid: u32, groups: Option<&[u32]>) -> io::Result<()> {
         // Use raw system calls because the libc wrappers would apply the change to all threads.
         // SAFETY: `groups` is valid for reads of the given length.
         let r = unsafe { libc::syscall(libc::SYS_setgroups, groups.len(), groups.as_ptr()) };
-        match check(r as i32) {
+        match check_errno(r as i32) {
             Err(e) if groups.is_empty() && e.raw_os_error() == Some(libc::EPERM) => {}
             result => result?,
         }
     }
     // SAFETY: integer arguments only.
-    check(unsafe { libc::syscall(libc::SYS_setresgid, gid, gid, gid) } as i32)?;
+    check_errno(unsafe { libc::syscall(libc::SYS_setresgid, gid, gid, gid) } as i32)?;
     // SAFETY: integer arguments only.
-    check(unsafe { libc::syscall(libc::SYS_setresuid, uid, uid, uid) } as i32)
+    check_errno(unsafe { libc::syscall(libc::SYS_setresuid, uid, uid, uid) } as i32)
 }
 
 /// Converts a system call result of -1 into the current errno.
-pub(super) fn check(result: i32) -> io::Result<()> {
+pub(super) fn check_errno(result: i32) -> io::Result<()> {
     if result == -1 {
         return Err(io::Error::last_os_error());
     }

@@ -5,58 +5,58 @@ use std::io;
 use std::os::fd::{BorrowedFd, FromRawFd, IntoRawFd, OwnedFd};
 use std::sync::atomic::{AtomicI32, Ordering};
 
-use super::{check, exit_now, pipe};
+use super::{check_errno, exit_now, pipe};
 use crate::sys::pidfd;
 
 /// In a child, the PID of the parent, or 0 if the parent is in another PID namespace.
-static PARENT: AtomicI32 = AtomicI32::new(0);
+static PARENT_PID: AtomicI32 = AtomicI32::new(0);
 /// In a child in a new PID namespace, a descriptor that becomes ready when the parent exits. Otherwise -1.
-static PARENT_WATCH: AtomicI32 = AtomicI32::new(-1);
+static PARENT_EXIT_FD: AtomicI32 = AtomicI32::new(-1);
 /// Write end of the liveness pipe, which substitutes for a pidfd of this process. It stays open until the
 /// process exits.
-static LIFELINE: AtomicI32 = AtomicI32::new(-1);
+static LIVENESS_PIPE_WRITE_FD: AtomicI32 = AtomicI32::new(-1);
 /// Read end of the liveness pipe. Every child receives a duplicate, so all children watch the same pipe.
-static LIFELINE_END: AtomicI32 = AtomicI32::new(-1);
+static LIVENESS_PIPE_READ_FD: AtomicI32 = AtomicI32::new(-1);
 
 /// Initializes the process-wide state of a newly forked child. `parent` is 0 if the parent is in another PID
 /// namespace. `watch` becomes ready when the parent exits.
-pub(super) fn now_child_of(parent: i32, watch: Option<OwnedFd>) {
-    PARENT.store(parent, Ordering::Relaxed);
-    PARENT_WATCH.store(watch.map_or(-1, OwnedFd::into_raw_fd), Ordering::Relaxed);
-    close_lifeline();
-    super::fork::forget_children();
+pub(super) fn init_child_state(parent: i32, watch: Option<OwnedFd>) {
+    PARENT_PID.store(parent, Ordering::Relaxed);
+    PARENT_EXIT_FD.store(watch.map_or(-1, OwnedFd::into_raw_fd), Ordering::Relaxed);
+    close_liveness_pipe();
+    super::fork::clear_sigchld_flag();
 }
 
 /// Sets up the parent-tracking state for a child that shares this process's memory, and restores the state
 /// after `run` returns.
-pub(super) fn lend_to_child<T>(run: impl FnOnce() -> T) -> T {
-    let parent = PARENT.swap(std::process::id() as i32, Ordering::Relaxed);
-    let watch = PARENT_WATCH.swap(-1, Ordering::Relaxed);
+pub(super) fn with_vfork_child_state<T>(run: impl FnOnce() -> T) -> T {
+    let parent = PARENT_PID.swap(std::process::id() as i32, Ordering::Relaxed);
+    let watch = PARENT_EXIT_FD.swap(-1, Ordering::Relaxed);
     let result = run();
-    PARENT.store(parent, Ordering::Relaxed);
-    PARENT_WATCH.store(watch, Ordering::Relaxed);
+    PARENT_PID.store(parent, Ordering::Relaxed);
+    PARENT_EXIT_FD.store(watch, Ordering::Relaxed);
     result
 }
 
 /// Returns a descriptor that becomes ready (`POLLIN` or `POLLHUP`) when this process exits.
-pub(super) fn watch_self(pid: i32) -> io::Result<OwnedFd> {
+pub(super) fn open_self_exit_fd(pid: i32) -> io::Result<OwnedFd> {
     if let Ok(fd) = pidfd::open(pid) {
         return Ok(fd);
     }
-    if LIFELINE_END.load(Ordering::Relaxed) < 0 {
+    if LIVENESS_PIPE_READ_FD.load(Ordering::Relaxed) < 0 {
         let (read, write) = pipe()?;
-        LIFELINE.store(write.into_raw_fd(), Ordering::Relaxed);
-        LIFELINE_END.store(read.into_raw_fd(), Ordering::Relaxed);
+        LIVENESS_PIPE_WRITE_FD.store(write.into_raw_fd(), Ordering::Relaxed);
+        LIVENESS_PIPE_READ_FD.store(read.into_raw_fd(), Ordering::Relaxed);
     }
     // SAFETY: `LIVENESS_PIPE_READ_FD` owns the descriptor and keeps it open in this process.
-    let end = unsafe { BorrowedFd::borrow_raw(LIFELINE_END.load(Ordering::Relaxed)) };
+    let end = unsafe { BorrowedFd::borrow_raw(LIVENESS_PIPE_READ_FD.load(Ordering::Relaxed)) };
     end.try_clone_to_owned()
 }
 
 /// Closes the inherited liveness pipe. A child that kept the write end open would hide the parent's exit.
-fn close_lifeline() {
-    close_owned(LIFELINE.swap(-1, Ordering::Relaxed));
-    close_owned(LIFELINE_END.swap(-1, Ordering::Relaxed));
+fn close_liveness_pipe() {
+    close_owned(LIVENESS_PIPE_WRITE_FD.swap(-1, Ordering::Relaxed));
+    close_owned(LIVENESS_PIPE_READ_FD.swap(-1, Ordering::Relaxed));
 }
 
 /// Closes a descriptor that was taken out of one of this module's statics. Does nothing for -1.
@@ -75,7 +75,7 @@ fn close_owned(fd: i32) {
 /// Fails with `EINVAL` if `signal` is invalid.
 pub fn set_parent_death_signal(signal: i32) -> io::Result<()> {
     // SAFETY: integer arguments only.
-    check(unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, signal as libc::c_ulong, 0, 0, 0) })?;
+    check_errno(unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, signal as libc::c_ulong, 0, 0, 0) })?;
     if parent_is_dead() {
         exit_now(128 + signal);
     }
@@ -84,12 +84,12 @@ pub fn set_parent_death_signal(signal: i32) -> io::Result<()> {
 
 /// Returns `true` if the process that forked this one has exited.
 fn parent_is_dead() -> bool {
-    let parent = PARENT.load(Ordering::Relaxed);
+    let parent = PARENT_PID.load(Ordering::Relaxed);
     // SAFETY: no arguments, cannot fail.
     if parent != 0 && unsafe { libc::getppid() } != parent {
         return true;
     }
-    let watch = PARENT_WATCH.load(Ordering::Relaxed);
+    let watch = PARENT_EXIT_FD.load(Ordering::Relaxed);
     if watch < 0 {
         return false;
     }

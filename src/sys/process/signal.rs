@@ -5,22 +5,22 @@ use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
 
-use super::{check, exit_now, fork, wait, Fork, Namespaces, Status, WaitOptions};
+use super::{check_errno, exit_now, fork, wait, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
 use crate::sys::namespace;
 
 /// `SIGRTMIN` and `SIGRTMAX` as defined by glibc (see signal(7)), which most images use. These values apply
 /// regardless of the libc that this program is linked with. For example, systemd halts on `SIGRTMIN+3`, which
 /// must be 37.
-const REAL_TIME: (i32, i32) = (34, 64);
+const REALTIME_SIGNAL_RANGE: (i32, i32) = (34, 64);
 
-/// Parses a signal name or number such as `TERM`, `SIGTERM`, `SIGRTMIN+3`, `SIGRTMAX-1` or `15`. Returns
+/// Parses a signal name or number such as `TERM_VARIABLE`, `SIGTERM`, `SIGRTMIN+3`, `SIGRTMAX-1` or `15`. Returns
 /// `None` if it is invalid.
 pub fn signal_by_name(text: &str) -> Option<i32> {
     if text.bytes().all(|b| b.is_ascii_digit()) {
         return text.parse().ok().filter(|n| (1..=64).contains(n));
     }
     if let Some(real_time) = text.strip_prefix("SIG").unwrap_or(text).strip_prefix("RTM") {
-        return real_time_signal(real_time);
+        return parse_realtime_signal(real_time);
     }
     let name = match text.strip_prefix("SIG") {
         Some(_) => text.to_string(),
@@ -30,8 +30,8 @@ pub fn signal_by_name(text: &str) -> Option<i32> {
 }
 
 /// Parses the part of a real-time signal name that follows `RTM`, such as `IN+3` or `AX-1`.
-fn real_time_signal(text: &str) -> Option<i32> {
-    let (first, last) = REAL_TIME;
+fn parse_realtime_signal(text: &str) -> Option<i32> {
+    let (first, last) = REALTIME_SIGNAL_RANGE;
     let (from, sign, distance) = match (text.strip_prefix("IN"), text.strip_prefix("AX")) {
         (Some(rest), _) => (first, '+', rest),
         (_, Some(rest)) => (last, '-', rest),
@@ -42,8 +42,8 @@ fn real_time_signal(text: &str) -> Option<i32> {
         None if distance.is_empty() => 0,
         _ => return None,
     };
-    let far = distance <= last - first;
-    far.then_some(if sign == '+' {
+    let in_range = distance <= last - first;
+    in_range.then_some(if sign == '+' {
         from + distance
     } else {
         from - distance
@@ -94,13 +94,13 @@ fn send_to_others(signal: i32) -> io::Result<()> {
 /// caller must be in an ancestor namespace.
 ///
 /// Fails with `ESRCH` if there is no other process, or with `EPERM`.
-pub fn kill_others(first: i32, signal: i32) -> io::Result<()> {
-    let pids = File::open(format!("/proc/{first}/ns/pid"))?;
-    let users = namespace::owner(pids.as_fd())?;
+pub fn kill_all_except_init(init_pid: i32, signal: i32) -> io::Result<()> {
+    let pid_ns = File::open(format!("/proc/{init_pid}/ns/pid"))?;
+    let user_ns = namespace::owner(pid_ns.as_fd())?;
     // Fork again, because joining a PID namespace only affects the children of the calling process.
-    let inside = || match fork(Namespaces::empty())? {
-        Fork::Parent(child) => code_of(child.pid),
-        Fork::Child => exit_now(match nix::unistd::getppid().as_raw() {
+    let signal_from_inside = || match fork(NamespaceFlags::empty())? {
+        ForkOutcome::Parent(child) => wait_for_errno(child.pid),
+        ForkOutcome::Child => exit_now(match nix::unistd::getppid().as_raw() {
             0 => send_to_others(signal)
                 .err()
                 .and_then(|e| e.raw_os_error())
@@ -108,15 +108,15 @@ pub fn kill_others(first: i32, signal: i32) -> io::Result<()> {
             _ => libc::EPERM,
         }),
     };
-    match fork(Namespaces::empty())? {
-        Fork::Parent(child) => match code_of(child.pid)? {
+    match fork(NamespaceFlags::empty())? {
+        ForkOutcome::Parent(child) => match wait_for_errno(child.pid)? {
             0 => Ok(()),
             code => Err(io::Error::from_raw_os_error(code)),
         },
-        Fork::Child => {
-            let sent = namespace::setns(users.as_fd(), Namespaces::USER)
-                .and_then(|()| namespace::setns(pids.as_fd(), Namespaces::PID))
-                .and_then(|()| inside());
+        ForkOutcome::Child => {
+            let sent = namespace::setns(user_ns.as_fd(), NamespaceFlags::USER)
+                .and_then(|()| namespace::setns(pid_ns.as_fd(), NamespaceFlags::PID))
+                .and_then(|()| signal_from_inside());
             exit_now(sent.unwrap_or_else(|e| e.raw_os_error().unwrap_or(libc::EPERM)))
         }
     }
@@ -124,9 +124,9 @@ pub fn kill_others(first: i32, signal: i32) -> io::Result<()> {
 
 /// Waits for `child` and returns its exit code, which is an errno. Returns `EPERM` if the child did not exit
 /// normally.
-fn code_of(child: i32) -> io::Result<i32> {
+fn wait_for_errno(child: i32) -> io::Result<i32> {
     match wait(Some(child), WaitOptions::default())? {
-        Some((_, Status::Exited(code))) => Ok(code.into()),
+        Some((_, ChildWaitStatus::Exited(code))) => Ok(code.into()),
         _ => Ok(libc::EPERM),
     }
 }
@@ -138,7 +138,7 @@ pub fn kill_own_group(signal: i32) -> io::Result<()> {
 
 fn send(pid: i32, signal: i32) -> io::Result<()> {
     // SAFETY: integer arguments only.
-    check(unsafe { libc::kill(pid, signal) })
+    check_errno(unsafe { libc::kill(pid, signal) })
 }
 
 /// Sends a signal to every process in a process group. Fails with `ESRCH` if the group does not exist, or
@@ -156,7 +156,7 @@ mod tests {
     use super::signal_by_name;
 
     #[test]
-    fn signals_have_the_names_and_numbers_that_images_know() {
+    fn parses_signal_names_with_glibc_numbering() {
         for (name, number) in [
             ("TERM", 15),
             ("SIGTERM", 15),
@@ -168,10 +168,10 @@ mod tests {
         ] {
             assert_eq!(signal_by_name(name), Some(number), "{name}");
         }
-        for none in [
+        for invalid in [
             "", "SIG", "0", "65", "RTM", "RTMIN+", "RTMIN-1", "RTMIN+31", "RTMIN++1", "RTMAX+1", "RTMAX-31",
         ] {
-            assert_eq!(signal_by_name(none), None, "{none:?}");
+            assert_eq!(signal_by_name(invalid), None, "{invalid:?}");
         }
     }
 }

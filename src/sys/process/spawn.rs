@@ -5,13 +5,13 @@ use std::io;
 use std::os::fd::BorrowedFd;
 use std::path::Path;
 
-use super::dispositions::{default_action, set_mask, LAST_SIGNAL};
-use super::{vfork, wait, Child, Program, WaitOptions};
-use crate::sys::descriptors::arrange;
+use super::dispositions::{set_default_action, set_mask, MAX_SIGNAL};
+use super::{vfork, wait, ChildProcess, PreparedExec, WaitOptions};
+use crate::sys::descriptors::remap_for_exec;
 
 /// The program, arguments, environment and descriptors of a process to start with [`spawn`].
 #[derive(Debug, Clone, Copy)]
-pub struct Start<'a> {
+pub struct SpawnOptions<'a> {
     /// Path of the executable. `PATH` is not searched.
     pub program: &'a Path,
     /// Arguments, including the program name.
@@ -23,20 +23,20 @@ pub struct Start<'a> {
     pub descriptors: &'a [(BorrowedFd<'a>, i32)],
     /// Mask of signals that this process ignores and that must be reset to their default action in the child.
     /// Bit n-1 is signal n (see `ignored_signals`).
-    pub ignored: u64,
+    pub signals_to_reset: u64,
 }
 
 /// Starts a program with an empty signal mask. Returns a handle with a pidfd once the exec has succeeded.
 ///
 /// Fails with the errno of clone(2), fcntl(2), dup2(2) or execve(2), and leaves no child behind. Fails with
 /// `InvalidInput` if a string contains a NUL byte.
-pub fn spawn(start: &Start<'_>) -> io::Result<Child> {
-    let program = Program::new(start.program, start.argv, start.env)?;
-    let (child, failed) = vfork(|| match prepare(start) {
+pub fn spawn(options: &SpawnOptions<'_>) -> io::Result<ChildProcess> {
+    let program = PreparedExec::new(options.program, options.argv, options.env)?;
+    let (child, exec_error) = vfork(|| match prepare(options) {
         Ok(()) => program.exec(),
         Err(e) => e,
     })?;
-    match failed {
+    match exec_error {
         None => Ok(child),
         Some(e) => {
             let _ = wait(Some(child.pid), WaitOptions::default());
@@ -46,33 +46,33 @@ pub fn spawn(start: &Start<'_>) -> io::Result<Child> {
 }
 
 /// Sets up descriptors and signals in the child before the exec.
-fn prepare(start: &Start<'_>) -> io::Result<()> {
-    arrange(start.descriptors)?;
-    let mut ignored = (1..=LAST_SIGNAL).filter(|signal| start.ignored & (1 << (signal - 1)) != 0);
-    ignored.try_for_each(default_action)?;
+fn prepare(options: &SpawnOptions<'_>) -> io::Result<()> {
+    remap_for_exec(options.descriptors)?;
+    let mut ignored = (1..=MAX_SIGNAL).filter(|signal| options.signals_to_reset & (1 << (signal - 1)) != 0);
+    ignored.try_for_each(set_default_action)?;
     set_mask(0).map(drop)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::process::{pipe, Status};
+    use crate::sys::process::{pipe, ChildWaitStatus};
     use std::fs::File;
     use std::io::Read;
     use std::os::fd::{AsFd, AsRawFd};
 
-    fn run(program: &str, argv: &[&str]) -> io::Result<(String, Status)> {
+    fn run(program: &str, argv: &[&str]) -> io::Result<(String, ChildWaitStatus)> {
         let (read, write) = pipe()?;
         let argv: Vec<OsString> = argv.iter().map(OsString::from).collect();
         let env = [("WORD".into(), "there".into())];
         let other = File::open("/proc/self/status")?;
-        let child = spawn(&Start {
+        let child = spawn(&SpawnOptions {
             program: Path::new(program),
             argv: &argv,
             env: &env,
             // Map one descriptor to stderr and also over a number that is already open in the parent.
             descriptors: &[(write.as_fd(), 2), (write.as_fd(), other.as_raw_fd())],
-            ignored: 1 << (libc::SIGPIPE - 1),
+            signals_to_reset: 1 << (libc::SIGPIPE - 1),
         })?;
         assert!(child.pidfd.is_some());
         drop(write);
@@ -83,13 +83,16 @@ mod tests {
     }
 
     #[test]
-    fn a_program_gets_its_arguments_its_environment_and_the_pipe() {
+    fn passes_arguments_environment_and_descriptors() {
         let (text, status) = run("/bin/sh", &["sh", "-c", "echo $0 $1 $WORD >&2; exit 3", "a", "b"]).unwrap();
-        assert_eq!((text.as_str(), status), ("a b there\n", Status::Exited(3)));
+        assert_eq!(
+            (text.as_str(), status),
+            ("a b there\n", ChildWaitStatus::Exited(3))
+        );
     }
 
     #[test]
-    fn a_missing_program_is_an_error_and_leaves_no_child() {
+    fn fails_for_missing_program_or_nul_in_argument() {
         let e = run("/nowhere/at/all", &["x"]).unwrap_err();
         assert_eq!(e.raw_os_error(), Some(libc::ENOENT));
         let e = run("/bin/sh", &["a\0b"]).unwrap_err();

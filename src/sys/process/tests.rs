@@ -5,25 +5,28 @@ use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
-use super::dispositions::changed_signals;
+use super::dispositions::non_default_signals;
 use super::*;
 
 /// Runs `f` in a child process and returns the child's exit status. The exit code is 99 if `f` fails.
-fn in_child(ns: Namespaces, f: impl FnOnce() -> io::Result<i32>) -> Status {
+fn in_child(ns: NamespaceFlags, f: impl FnOnce() -> io::Result<i32>) -> ChildWaitStatus {
     match fork(ns).unwrap() {
-        Fork::Child => exit_now(f().unwrap_or(99)),
-        Fork::Parent(child) => wait(Some(child.pid), WaitOptions::default()).unwrap().unwrap().1,
+        ForkOutcome::Child => exit_now(f().unwrap_or(99)),
+        ForkOutcome::Parent(child) => wait(Some(child.pid), WaitOptions::default()).unwrap().unwrap().1,
     }
 }
 
 #[test]
-fn exit_codes_and_signals_are_told_apart() {
-    assert_eq!(in_child(Namespaces::empty(), || Ok(7)), Status::Exited(7));
-    let killed = in_child(Namespaces::empty(), || {
+fn distinguishes_exit_codes_from_signals() {
+    assert_eq!(
+        in_child(NamespaceFlags::empty(), || Ok(7)),
+        ChildWaitStatus::Exited(7)
+    );
+    let killed = in_child(NamespaceFlags::empty(), || {
         kill(std::process::id() as i32, libc::SIGKILL)?;
         Ok(0)
     });
-    assert_eq!(killed, Status::Signaled(libc::SIGKILL));
+    assert_eq!(killed, ChildWaitStatus::Signaled(libc::SIGKILL));
     assert_eq!(killed.exit_code(), 137);
     assert_eq!(
         wait(Some(i32::MAX), WaitOptions::default())
@@ -34,17 +37,17 @@ fn exit_codes_and_signals_are_told_apart() {
 }
 
 #[test]
-fn clone_does_what_clone3_does() {
-    let status = match fork::clone(&Namespaces::empty().into()).unwrap() {
-        Fork::Child => exit_now(3),
-        Fork::Parent(child) => wait(Some(child.pid), WaitOptions::default()).unwrap().unwrap().1,
+fn clone_fallback_creates_child() {
+    let status = match fork::clone(&NamespaceFlags::empty().into()).unwrap() {
+        ForkOutcome::Child => exit_now(3),
+        ForkOutcome::Parent(child) => wait(Some(child.pid), WaitOptions::default()).unwrap().unwrap().1,
     };
-    assert_eq!(status, Status::Exited(3));
+    assert_eq!(status, ChildWaitStatus::Exited(3));
 }
 
 #[test]
-fn pidfd_becomes_ready_when_the_child_ends() {
-    let Fork::Parent(child) = fork(Namespaces::empty()).unwrap() else {
+fn pidfd_becomes_ready_when_child_exits() {
+    let ForkOutcome::Parent(child) = fork(NamespaceFlags::empty()).unwrap() else {
         exit_now(0)
     };
     if let Some(fd) = &child.pidfd {
@@ -59,11 +62,11 @@ fn pidfd_becomes_ready_when_the_child_ends() {
 
 #[test]
 fn exec_passes_arguments_and_environment() {
-    let status = in_child(Namespaces::empty(), || {
+    let status = in_child(NamespaceFlags::empty(), || {
         let argv = ["sh", "-c", "test \"$A-$1-$#\" = 'x y-b c-1'", "-", "b c"].map(OsString::from);
         Err(exec(Path::new("/bin/sh"), &argv, &[("A".into(), "x y".into())]))
     });
-    assert_eq!(status, Status::Exited(0));
+    assert_eq!(status, ChildWaitStatus::Exited(0));
     assert_eq!(
         exec(Path::new("/no/such"), &[], &[]).raw_os_error(),
         Some(libc::ENOENT)
@@ -76,7 +79,7 @@ fn exec_passes_arguments_and_environment() {
 
 #[test]
 fn exec_after_reset_starts_with_clean_signals() {
-    let status = in_child(Namespaces::empty(), || {
+    let status = in_child(NamespaceFlags::empty(), || {
         change_mask(libc::SIG_BLOCK, u64::MAX)?;
         reset_signals()?;
         let script = "grep -q 'SigIgn:[[:space:]]*0*$' /proc/self/status && grep -q 'SigBlk:[[:space:]]*0*$' /proc/self/status";
@@ -86,23 +89,23 @@ fn exec_after_reset_starts_with_clean_signals() {
             &[],
         ))
     });
-    assert_eq!(status, Status::Exited(0));
+    assert_eq!(status, ChildWaitStatus::Exited(0));
 }
 
 #[test]
-fn a_first_process_loses_no_signal_before_it_collects_them() {
-    let status = in_child(Namespaces::empty(), || {
+fn init_process_keeps_signals_sent_before_it_is_ready() {
+    let status = in_child(NamespaceFlags::empty(), || {
         let (read, write) = pipe()?;
-        let ns = Namespaces::USER | Namespaces::PID;
-        let first = Options {
-            blocked: &[libc::SIGTERM],
+        let ns = NamespaceFlags::USER | NamespaceFlags::PID;
+        let first = ForkOptions {
+            blocked_signals: &[libc::SIGTERM],
             ..ns.into()
         };
-        let Fork::Parent(child) = fork(first)? else {
+        let ForkOutcome::Parent(child) = fork(first)? else {
             drop(write);
-            let mut told = Vec::new();
-            File::from(read).read_to_end(&mut told)?;
-            let signals = crate::sys::poll::Signals::new(&[libc::SIGTERM])?.drain()?;
+            let mut buffer = Vec::new();
+            File::from(read).read_to_end(&mut buffer)?;
+            let signals = crate::sys::poll::SignalReceiver::new(&[libc::SIGTERM])?.drain()?;
             exit_now(if signals == [libc::SIGTERM] { 0 } else { 3 });
         };
         child.signal(libc::SIGTERM)?;
@@ -110,19 +113,19 @@ fn a_first_process_loses_no_signal_before_it_collects_them() {
         let (_, status) = wait(Some(child.pid), WaitOptions::default())?.ok_or(io::ErrorKind::Other)?;
         Ok(status.exit_code().into())
     });
-    assert_eq!(status, Status::Exited(0));
+    assert_eq!(status, ChildWaitStatus::Exited(0));
 }
 
 #[test]
-fn changed_signals_are_ignored_or_caught_ones() {
+fn non_default_signals_include_ignored_and_caught() {
     let status = "Name:\tx\nSigIgn:\t0000000000001000\nSigCgt:\t0000000000000440\n";
-    assert_eq!(changed_signals(status), Some(0x1440));
-    assert_eq!(changed_signals("SigIgn:\tzz\nSigCgt:\t0\n"), None);
+    assert_eq!(non_default_signals(status), Some(0x1440));
+    assert_eq!(non_default_signals("SigIgn:\tzz\nSigCgt:\t0\n"), None);
 }
 
 #[test]
-fn close_from_leaves_the_lower_ones() {
-    let status = in_child(Namespaces::empty(), || {
+fn close_from_keeps_lower_descriptors() {
+    let status = in_child(NamespaceFlags::empty(), || {
         let (read, write) = pipe()?;
         dup_to(write.as_fd(), 1)?;
         let ids = (
@@ -134,18 +137,18 @@ fn close_from_leaves_the_lower_ones() {
         let closed = |fd| unsafe { libc::fcntl(fd, libc::F_GETFD) } == -1;
         Ok(i32::from(!(closed(ids.0) && closed(ids.1) && !closed(1))))
     });
-    assert_eq!(status, Status::Exited(0));
+    assert_eq!(status, ChildWaitStatus::Exited(0));
 }
 
 /// Returns the output of a process that calls `set_parent_death_signal` after its parent (a child of the
 /// test) has exited. `prepare` runs in that parent. Returns `None` if the namespaces cannot be created.
-fn orphan_says(ns: Namespaces, prepare: impl FnOnce() -> io::Result<()>) -> Option<String> {
+fn orphan_output(ns: NamespaceFlags, prepare: impl FnOnce() -> io::Result<()>) -> Option<String> {
     let (read, write) = pipe().unwrap();
-    let status = in_child(Namespaces::empty(), || {
+    let status = in_child(NamespaceFlags::empty(), || {
         prepare()?;
         match fork(ns)? {
-            Fork::Parent(_) => Ok(0),
-            Fork::Child => {
+            ForkOutcome::Parent(_) => Ok(0),
+            ForkOutcome::Child => {
                 std::thread::sleep(Duration::from_millis(100));
                 set_parent_death_signal(libc::SIGKILL)?;
                 File::from(write.try_clone()?).write_all(b"survived")?;
@@ -156,35 +159,38 @@ fn orphan_says(ns: Namespaces, prepare: impl FnOnce() -> io::Result<()>) -> Opti
     drop(write);
     let mut text = String::new();
     File::from(read).read_to_string(&mut text).unwrap();
-    (status == Status::Exited(0)).then_some(text)
+    (status == ChildWaitStatus::Exited(0)).then_some(text)
 }
 
 #[test]
-fn child_of_a_dead_parent_ends_even_in_another_pid_namespace() {
-    assert_eq!(orphan_says(Namespaces::empty(), || Ok(())), Some(String::new()));
-    let text = orphan_says(Namespaces::USER | Namespaces::PID, || Ok(()));
+fn orphan_exits_even_in_another_pid_namespace() {
+    assert_eq!(
+        orphan_output(NamespaceFlags::empty(), || Ok(())),
+        Some(String::new())
+    );
+    let text = orphan_output(NamespaceFlags::USER | NamespaceFlags::PID, || Ok(()));
     assert_eq!(text.unwrap_or_default(), "");
 }
 
 #[test]
-fn death_of_the_parent_is_noticed_without_pidfds() {
-    let text = orphan_says(Namespaces::USER | Namespaces::PID, || {
-        super::super::seccomp::refuse(&[libc::SYS_pidfd_open, libc::SYS_clone3], libc::ENOSYS)
+fn detects_parent_death_without_pidfds() {
+    let text = orphan_output(NamespaceFlags::USER | NamespaceFlags::PID, || {
+        super::super::seccomp::deny_syscalls(&[libc::SYS_pidfd_open, libc::SYS_clone3], libc::ENOSYS)
     });
     assert_eq!(text.unwrap_or_default(), "");
 }
 
 #[test]
-fn child_of_a_living_parent_goes_on() {
-    let status = in_child(Namespaces::empty(), || {
+fn child_of_live_parent_keeps_running() {
+    let status = in_child(NamespaceFlags::empty(), || {
         set_parent_death_signal(libc::SIGKILL)?;
         Ok(5)
     });
-    assert_eq!(status, Status::Exited(5));
+    assert_eq!(status, ChildWaitStatus::Exited(5));
 }
 
 #[test]
-fn groups_that_mean_everybody_are_refused() {
+fn kill_group_rejects_special_group_ids() {
     for group in [-1, 0, 1] {
         assert_eq!(
             kill_group(group, 0).unwrap_err().raw_os_error(),
@@ -194,7 +200,7 @@ fn groups_that_mean_everybody_are_refused() {
 }
 
 #[test]
-fn numbers_that_mean_many_processes_are_refused() {
+fn kill_rejects_pids_that_target_multiple_processes() {
     for pid in [0, -1, -5, i32::MIN] {
         assert_eq!(
             kill(pid, 0).unwrap_err().raw_os_error(),
@@ -203,46 +209,46 @@ fn numbers_that_mean_many_processes_are_refused() {
         );
     }
     assert_eq!(kill_namespace(0).unwrap_err().raw_os_error(), Some(libc::EPERM));
-    let status = in_child(Namespaces::USER | Namespaces::PID, || {
+    let status = in_child(NamespaceFlags::USER | NamespaceFlags::PID, || {
         // The new PID namespace contains no other process.
         Ok(kill_namespace(0)
             .is_err_and(|e| e.raw_os_error() == Some(libc::ESRCH))
             .into())
     });
-    assert_eq!(status, Status::Exited(1));
+    assert_eq!(status, ChildWaitStatus::Exited(1));
 }
 
 #[test]
-fn a_mask_cut_off_is_not_believed() {
+fn rejects_truncated_signal_mask() {
     let line = "SigIgn:\t0000000000001000\nSigCgt:\t0000000000000001\n";
-    assert_eq!(changed_signals(line), Some(0x1001));
-    assert_eq!(changed_signals(&line[..line.len() - 3]), None);
+    assert_eq!(non_default_signals(line), Some(0x1001));
+    assert_eq!(non_default_signals(&line[..line.len() - 3]), None);
 }
 
 #[test]
-fn the_parent_waits_for_the_sibling() {
+fn clone_parent_child_is_reaped_by_callers_parent() {
     // Use a separate process, because this test waits for any child and other tests run in parallel.
-    let Fork::Parent(outer) = fork(Namespaces::empty()).unwrap() else {
-        let Ok(Fork::Parent(_)) = fork(Namespaces::empty()).inspect(|side| {
-            if matches!(side, Fork::Child) {
-                let sibling = Options {
+    let ForkOutcome::Parent(outer) = fork(NamespaceFlags::empty()).unwrap() else {
+        let Ok(ForkOutcome::Parent(_)) = fork(NamespaceFlags::empty()).inspect(|side| {
+            if matches!(side, ForkOutcome::Child) {
+                let sibling = ForkOptions {
                     clone_parent: true,
-                    ..Namespaces::empty().into()
+                    ..NamespaceFlags::empty().into()
                 };
                 match fork(sibling) {
-                    Ok(Fork::Child) => {
-                        let asked = set_parent_death_signal(libc::SIGKILL);
-                        exit_now(if asked.is_ok() { 7 } else { 1 })
+                    Ok(ForkOutcome::Child) => {
+                        let result = set_parent_death_signal(libc::SIGKILL);
+                        exit_now(if result.is_ok() { 7 } else { 1 })
                     }
-                    Ok(Fork::Parent(_)) => exit_now(5),
+                    Ok(ForkOutcome::Parent(_)) => exit_now(5),
                     Err(_) => exit_now(1),
                 }
             }
         }) else {
             exit_now(1)
         };
-        let ends: Vec<_> = (0..2).map(|_| wait(None, WaitOptions::default())).collect();
-        let mut codes: Vec<_> = ends
+        let statuses: Vec<_> = (0..2).map(|_| wait(None, WaitOptions::default())).collect();
+        let mut codes: Vec<_> = statuses
             .iter()
             .flatten()
             .flatten()
@@ -252,5 +258,5 @@ fn the_parent_waits_for_the_sibling() {
         exit_now(if codes == [5, 7] { 0 } else { 1 })
     };
     let (_, status) = wait(Some(outer.pid), WaitOptions::default()).unwrap().unwrap();
-    assert_eq!(status, Status::Exited(0));
+    assert_eq!(status, ChildWaitStatus::Exited(0));
 }

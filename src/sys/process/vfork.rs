@@ -11,12 +11,12 @@ use std::ptr;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use super::dispositions::set_mask;
-use super::fork::keep_children;
-use super::parent::lend_to_child;
-use super::{check, exit_now, pipe, wait, Child, Namespaces, WaitOptions};
+use super::fork::ensure_default_sigchld;
+use super::parent::with_vfork_child_state;
+use super::{check_errno, exit_now, pipe, wait, ChildProcess, NamespaceFlags, WaitOptions};
 
 /// Size of the child's stack mapping. Only the pages that the child touches use memory.
-const STACK: usize = 256 << 10;
+const CHILD_STACK_BYTES: usize = 256 << 10;
 
 /// Runs `work` in a child process that shares this process's memory but has its own stack. Returns once the
 /// child has called exec or exited. The result of `work` is `None` if the child called exec or was killed.
@@ -26,10 +26,11 @@ const STACK: usize = 256 << 10;
 /// owned by the caller. Must be called from a single-threaded process.
 ///
 /// Fails with `EAGAIN` at the process limit, or with `ENOMEM`.
-pub fn vfork<T>(work: impl FnOnce() -> T) -> io::Result<(Child, Option<T>)> {
-    let mut job = Job::new(work, None);
+pub fn vfork<T>(work: impl FnOnce() -> T) -> io::Result<(ChildProcess, Option<T>)> {
+    let mut job = VforkTask::new(work, None);
     // SAFETY: with `CLONE_VFORK`, the call returns only after the child has called exec or exited.
-    let child = lend(|stack| unsafe { clone(stack, &raw mut job, libc::CLONE_VFORK, ptr::null_mut()) })?;
+    let child =
+        with_child_stack(|stack| unsafe { clone(stack, &raw mut job, libc::CLONE_VFORK, ptr::null_mut()) })?;
     Ok((child, job.result))
 }
 
@@ -39,26 +40,26 @@ pub fn vfork<T>(work: impl FnOnce() -> T) -> io::Result<(Child, Option<T>)> {
 ///
 /// If clone(2) or `prepare` fails, `work` is not run and no child is left behind.
 pub fn vfork_into<T>(
-    namespaces: Namespaces,
+    namespaces: NamespaceFlags,
     prepare: impl FnOnce(i32) -> io::Result<()>,
     work: impl FnOnce() -> T,
-) -> io::Result<(Child, Option<T>)> {
-    let (gate, opener) = pipe()?;
-    let mut job = Job::new(work, Some([gate.as_raw_fd(), opener.as_raw_fd()]));
+) -> io::Result<(ChildProcess, Option<T>)> {
+    let (start_read, start_write) = pipe()?;
+    let mut job = VforkTask::new(work, Some([start_read.as_raw_fd(), start_write.as_raw_fd()]));
     // The kernel clears this futex word and wakes the parent when the child calls exec or exits.
-    let is_here = AtomicU32::new(1);
-    let child = lend(|stack| {
+    let child_shares_memory = AtomicU32::new(1);
+    let child = with_child_stack(|stack| {
         let flags = namespaces.bits() as libc::c_int | libc::CLONE_CHILD_CLEARTID;
         // SAFETY: the child only reads from the start pipe until a byte arrives. This closure does not return
         // before the child has stopped using the shared memory.
-        let child = unsafe { clone(stack, &raw mut job, flags, is_here.as_ptr()) }?;
-        let begun = prepare(child.pid).and_then(|()| Ok(nix::unistd::write(&opener, b"g")?));
-        if begun.is_err() {
+        let child = unsafe { clone(stack, &raw mut job, flags, child_shares_memory.as_ptr()) }?;
+        let started = prepare(child.pid).and_then(|()| Ok(nix::unistd::write(&start_write, b"g")?));
+        if started.is_err() {
             // This cannot fail, because the child has not been reaped yet.
             let _ = child.signal(libc::SIGKILL);
         }
-        wait_until_cleared(&is_here);
-        match begun {
+        wait_until_cleared(&child_shares_memory);
+        match started {
             Ok(_) => Ok(child),
             Err(e) => wait(Some(child.pid), WaitOptions::default()).and(Err(e)),
         }
@@ -68,12 +69,12 @@ pub fn vfork_into<T>(
 
 /// Allocates a stack and calls `start` to create a child that shares this process's memory. The child must
 /// have called exec or exited by the time `start` returns.
-fn lend(start: impl FnOnce(&Stack) -> io::Result<Child>) -> io::Result<Child> {
-    let stack = Stack::new(STACK)?;
-    keep_children()?;
+fn with_child_stack(start: impl FnOnce(&VforkStack) -> io::Result<ChildProcess>) -> io::Result<ChildProcess> {
+    let stack = VforkStack::new(CHILD_STACK_BYTES)?;
+    ensure_default_sigchld()?;
     // Block all signals so that none of the parent's handlers runs on the child's stack.
     let old = set_mask(u64::MAX)?;
-    let child = lend_to_child(|| start(&stack));
+    let child = with_vfork_child_state(|| start(&stack));
     set_mask(old)?;
     child
 }
@@ -89,17 +90,17 @@ fn wait_until_cleared(word: &AtomicU32) {
 }
 
 /// The closure that a vfork child runs and its result, in memory shared with the parent.
-struct Job<F, T> {
+struct VforkTask<F, T> {
     /// Read and write ends of a pipe. If set, the child waits for one byte before it runs `work`.
-    gate: Option<[libc::c_int; 2]>,
+    start_pipe: Option<[libc::c_int; 2]>,
     work: Option<F>,
     result: Option<T>,
 }
 
-impl<F, T> Job<F, T> {
-    fn new(work: F, gate: Option<[libc::c_int; 2]>) -> Self {
-        Job {
-            gate,
+impl<F, T> VforkTask<F, T> {
+    fn new(work: F, start_pipe: Option<[libc::c_int; 2]>) -> Self {
+        VforkTask {
+            start_pipe,
             work: Some(work),
             result: None,
         }
@@ -111,11 +112,11 @@ impl<F, T> Job<F, T> {
 /// SAFETY: the caller must keep `stack`, `job` and `cleared` valid until the child has called exec or exited,
 /// and must not run while the child is working.
 unsafe fn clone<F: FnOnce() -> T, T>(
-    stack: &Stack,
-    job: *mut Job<F, T>,
+    stack: &VforkStack,
+    job: *mut VforkTask<F, T>,
     flags: libc::c_int,
     cleared: *mut u32,
-) -> io::Result<Child> {
+) -> io::Result<ChildProcess> {
     let mut pidfd: libc::c_int = -1;
     let flags = flags | libc::CLONE_VM | libc::CLONE_PIDFD | libc::SIGCHLD;
     let no_tls = ptr::null_mut::<libc::c_void>();
@@ -123,7 +124,7 @@ unsafe fn clone<F: FnOnce() -> T, T>(
     // `pidfd`. The caller guarantees the remaining requirements.
     let pid = unsafe {
         libc::clone(
-            child::<F, T>,
+            child_main::<F, T>,
             stack.top(),
             flags,
             job.cast(),
@@ -134,7 +135,7 @@ unsafe fn clone<F: FnOnce() -> T, T>(
     };
     match pid {
         -1 => Err(io::Error::last_os_error()),
-        pid => Ok(Child {
+        pid => Ok(ChildProcess {
             pid,
             // SAFETY: kernels that support `CLONE_PIDFD` (Linux 5.2) have stored a new descriptor that has no
             // other owner.
@@ -144,11 +145,11 @@ unsafe fn clone<F: FnOnce() -> T, T>(
 }
 
 /// Entry point of the child process.
-extern "C" fn child<F: FnOnce() -> T, T>(job: *mut libc::c_void) -> libc::c_int {
+extern "C" fn child_main<F: FnOnce() -> T, T>(job: *mut libc::c_void) -> libc::c_int {
     // SAFETY: `clone` passes a `VforkTask<F, T>` that outlives this function, and the parent does not access
     // it in the meantime.
-    let job = unsafe { &mut *job.cast::<Job<F, T>>() };
-    if job.gate.is_none_or(pass) {
+    let job = unsafe { &mut *job.cast::<VforkTask<F, T>>() };
+    if job.start_pipe.is_none_or(wait_for_start) {
         job.result = job.work.take().map(|work| work());
     }
     exit_now(127)
@@ -157,39 +158,45 @@ extern "C" fn child<F: FnOnce() -> T, T>(job: *mut libc::c_void) -> libc::c_int 
 /// Blocks until the parent writes a byte to the start pipe. Returns `false` if the parent has died.
 ///
 /// The parent runs concurrently and shares `errno` with the child, so none of these calls may fail.
-fn pass([gate, opener]: [libc::c_int; 2]) -> bool {
+fn wait_for_start([read_fd, write_fd]: [libc::c_int; 2]) -> bool {
     let mut byte = 0u8;
     // SAFETY: the descriptors are the child's own copies, and `byte` has space for one byte.
     unsafe {
-        libc::syscall(libc::SYS_close, opener);
-        let read = libc::syscall(libc::SYS_read, gate, &raw mut byte, 1usize);
-        libc::syscall(libc::SYS_close, gate);
+        libc::syscall(libc::SYS_close, write_fd);
+        let read = libc::syscall(libc::SYS_read, read_fd, &raw mut byte, 1usize);
+        libc::syscall(libc::SYS_close, read_fd);
         read == 1
     }
 }
 
 /// Size of the inaccessible guard region at the low end of the stack. This is a multiple of every page size.
-const GUARD: usize = 64 << 10;
+const STACK_GUARD_BYTES: usize = 64 << 10;
 
 /// A memory-mapped stack for a vfork child, with a guard region at its low end.
-struct Stack {
+struct VforkStack {
     start: *mut libc::c_void,
     size: usize,
 }
 
-impl Stack {
+impl VforkStack {
     /// Maps a stack of `size` bytes. Only the pages that are touched use memory.
-    fn new(size: usize) -> io::Result<Stack> {
+    fn new(size: usize) -> io::Result<VforkStack> {
         let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE | libc::MAP_STACK;
         // SAFETY: this creates a new mapping at an address chosen by the kernel.
         let start = unsafe { libc::mmap(ptr::null_mut(), size, libc::PROT_NONE, flags, -1, 0) };
         if start == libc::MAP_FAILED {
             return Err(io::Error::last_os_error());
         }
-        let stack = Stack { start, size };
+        let stack = VforkStack { start, size };
         let access = libc::PROT_READ | libc::PROT_WRITE;
         // SAFETY: the range lies within the new mapping, which is not in use yet.
-        check(unsafe { libc::mprotect(start.byte_add(GUARD), size - GUARD, access) })?;
+        check_errno(unsafe {
+            libc::mprotect(
+                start.byte_add(STACK_GUARD_BYTES),
+                size - STACK_GUARD_BYTES,
+                access,
+            )
+        })?;
         Ok(stack)
     }
 
@@ -201,7 +208,7 @@ impl Stack {
     }
 }
 
-impl Drop for Stack {
+impl Drop for VforkStack {
     fn drop(&mut self) {
         // SAFETY: `self` owns the mapping, and no process is running on it any more.
         unsafe { libc::munmap(self.start, self.size) };
@@ -211,28 +218,28 @@ impl Drop for Stack {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::process::{Program, Status};
+    use crate::sys::process::{ChildWaitStatus, PreparedExec};
     use std::path::Path;
 
-    fn status(child: &Child) -> Status {
+    fn status(child: &ChildProcess) -> ChildWaitStatus {
         wait(Some(child.pid), WaitOptions::default()).unwrap().unwrap().1
     }
 
     #[test]
-    fn what_the_child_says_arrives_and_its_descriptors_are_its_own() {
+    fn returns_child_result_and_does_not_share_descriptors() {
         let file = std::fs::File::open("/dev/null").unwrap();
-        let (child, said) = vfork(|| {
+        let (child, result) = vfork(|| {
             nix::unistd::close(std::os::fd::AsRawFd::as_raw_fd(&file)).unwrap();
             format!("{} was here", "child")
         })
         .unwrap();
-        assert_eq!(said.as_deref(), Some("child was here"));
+        assert_eq!(result.as_deref(), Some("child was here"));
         assert!(file.metadata().is_ok() && child.pidfd.is_some());
-        assert_eq!(status(&child), Status::Exited(127));
+        assert_eq!(status(&child), ChildWaitStatus::Exited(127));
     }
 
     #[test]
-    fn a_child_that_has_to_wait_begins_when_it_is_prepared_or_never() {
+    fn child_runs_only_after_prepare_succeeds() {
         let prepared = std::cell::Cell::new(0);
         let prepare = |pid| {
             std::thread::sleep(std::time::Duration::from_millis(20));
@@ -243,30 +250,33 @@ mod tests {
             std::thread::sleep(std::time::Duration::from_millis(20));
             prepared.get()
         };
-        let (child, seen) = vfork_into(Namespaces::empty(), prepare, work).unwrap();
-        assert_eq!((seen, status(&child)), (Some(child.pid), Status::Exited(127)));
-        let refuse = |pid| {
+        let (child, seen) = vfork_into(NamespaceFlags::empty(), prepare, work).unwrap();
+        assert_eq!(
+            (seen, status(&child)),
+            (Some(child.pid), ChildWaitStatus::Exited(127))
+        );
+        let failing_prepare = |pid| {
             prepared.set(pid);
             Err(io::Error::other("no"))
         };
-        let e = vfork_into(Namespaces::empty(), refuse, || prepared.set(0)).unwrap_err();
+        let e = vfork_into(NamespaceFlags::empty(), failing_prepare, || prepared.set(0)).unwrap_err();
         assert_eq!(e.to_string(), "no");
         assert!(prepared.get() > 0 && !Path::new(&format!("/proc/{}", prepared.get())).exists());
     }
 
     #[test]
-    fn a_program_is_executed_and_its_words_are_freed_here() {
-        let mut words = None;
-        let (child, failed) = vfork(|| {
+    fn child_execs_with_arguments_owned_by_parent() {
+        let mut prepared_exec = None;
+        let (child, exec_error) = vfork(|| {
             let argv = ["sh", "-c", "exit $CODE"].map(Into::into);
             let env = [("CODE".into(), "5".into())];
-            match Program::new(Path::new("/bin/sh"), &argv, &env) {
-                Ok(program) => words.insert(program).exec(),
+            match PreparedExec::new(Path::new("/bin/sh"), &argv, &env) {
+                Ok(program) => prepared_exec.insert(program).exec(),
                 Err(e) => e,
             }
         })
         .unwrap();
-        assert!(failed.is_none() && words.is_some());
-        assert_eq!(status(&child), Status::Exited(5));
+        assert!(exec_error.is_none() && prepared_exec.is_some());
+        assert_eq!(status(&child), ChildWaitStatus::Exited(5));
     }
 }

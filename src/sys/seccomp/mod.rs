@@ -9,17 +9,17 @@ mod program;
 use std::io;
 use std::ptr;
 
-use super::process::check;
-use program::{allowing, allowing_all, Foreign};
-pub use program::{Condition, Exception};
+use super::process::check_errno;
+use program::{allowlist_filter, denylist_filter, ForeignArchPolicy};
+pub use program::{SeccompRule, SyscallArgCondition};
 
 /// Operation code from `linux/seccomp.h`.
-const SET_MODE_FILTER: u32 = 1;
+const SECCOMP_SET_MODE_FILTER: u32 = 1;
 
 /// System calls added since Linux 5.1 for which this project has a fallback. Older kernels and some outer
 /// sandboxes reject them.
 #[cfg(any(test, feature = "test-tools"))]
-pub const YOUNG_CALLS: &[(&str, i64)] = &[
+pub const RECENT_SYSCALLS: &[(&str, i64)] = &[
     ("openat2", libc::SYS_openat2),
     ("clone3", libc::SYS_clone3),
     ("close_range", libc::SYS_close_range),
@@ -45,7 +45,7 @@ const OLD_CHOWN: &[i64] = &[libc::SYS_chown, libc::SYS_lchown];
 const OLD_CHOWN: &[i64] = &[];
 
 /// System calls that change file ownership or process credentials and exist on every architecture.
-const OWNERSHIP: &[i64] = &[
+const OWNERSHIP_SYSCALLS: &[i64] = &[
     libc::SYS_fchown,
     libc::SYS_fchownat,
     libc::SYS_setgroups,
@@ -68,9 +68,9 @@ const IOCTL_X32: i64 = 514;
 const X32_BIT: i64 = 0x4000_0000;
 /// Matches the `ioctl` requests that inject terminal input. `TIOCSTI` pushes characters into the input queue,
 /// and `TIOCLINUX` pastes the selection of a virtual console.
-pub const TYPING: [Condition; 2] = [
-    Condition::value(1, libc::TIOCSTI as u32),
-    Condition::value(1, 0x541c),
+pub const TTY_INJECTION_IOCTLS: [SyscallArgCondition; 2] = [
+    SyscallArgCondition::equals(1, libc::TIOCSTI as u32),
+    SyscallArgCondition::equals(1, 0x541c),
 ];
 
 /// Installs a filter that allows only the system calls in `calls`. `exceptions` take precedence and may name
@@ -78,31 +78,31 @@ pub const TYPING: [Condition; 2] = [
 ///
 /// Other calls fail with `EPERM`. Calls numbered above all listed ones fail with `ENOSYS`, so that programs
 /// assume an older kernel. Calls from other ABIs (32-bit, x32) also fail with `ENOSYS`.
-pub fn allow_only(calls: &[&[i64]], exceptions: &[Exception]) -> io::Result<()> {
-    install(&allowing(calls, exceptions))
+pub fn allow_only(calls: &[&[i64]], exceptions: &[SeccompRule]) -> io::Result<()> {
+    install(&allowlist_filter(calls, exceptions))
 }
 
 /// Makes `syscalls` fail with `errno` in this process and its descendants. If `errno` is 0, the calls succeed
 /// without doing anything. Programs of another architecture, such as 32-bit programs on a 64-bit kernel, are
 /// not filtered.
-pub fn refuse(syscalls: &[i64], errno: i32) -> io::Result<()> {
+pub fn deny_syscalls(syscalls: &[i64], errno: i32) -> io::Result<()> {
     let refused: Vec<_> = syscalls
         .iter()
-        .map(|call| Exception::always(*call, errno))
+        .map(|call| SeccompRule::always(*call, errno))
         .collect();
-    install(&allowing_all(&refused, Foreign::Free))
+    install(&denylist_filter(&refused, ForeignArchPolicy::Allow))
 }
 
 /// Makes socket(2) fail for the given domain and protocol in this process and its descendants, as on a kernel
 /// without that protocol.
 #[cfg(any(test, feature = "test-tools"))]
-pub fn refuse_sockets(domain: i32, protocol: i32) -> io::Result<()> {
-    let both = [
-        Condition::value(0, domain as u32),
-        Condition::value(2, protocol as u32),
+pub fn deny_sockets(domain: i32, protocol: i32) -> io::Result<()> {
+    let conditions = [
+        SyscallArgCondition::equals(0, domain as u32),
+        SyscallArgCondition::equals(2, protocol as u32),
     ];
-    let refused = Exception::both(libc::SYS_socket, both, libc::EPROTONOSUPPORT);
-    install(&allowing_all(&[refused], Foreign::Free))
+    let refused = SeccompRule::with_conditions(libc::SYS_socket, conditions, libc::EPROTONOSUPPORT);
+    install(&denylist_filter(&[refused], ForeignArchPolicy::Allow))
 }
 
 /// Makes system calls that change file ownership, change process credentials or create device nodes succeed
@@ -111,42 +111,46 @@ pub fn refuse_sockets(domain: i32, protocol: i32) -> io::Result<()> {
 /// This is for builds in a user namespace with a single mapped ID, where dpkg, apt, apk and tar would
 /// otherwise fail. All files then belong to the invoking user.
 pub fn fake_ownership() -> io::Result<()> {
-    install(&faking())
+    install(&fake_ownership_filter())
 }
 
 /// Blocks terminal input injection (`TIOCSTI`, see ioctl_tty(2)) in this process and its descendants, for all
 /// architectures. Otherwise a program that shares the controlling terminal of the user's shell could make
 /// that shell run commands outside the sandbox.
-pub fn refuse_typing() -> io::Result<()> {
-    install(&not_typing())
+pub fn deny_tty_injection() -> io::Result<()> {
+    install(&tty_injection_filter())
 }
 
-fn faking() -> Vec<libc::sock_filter> {
-    let calls = OWNERSHIP.iter().chain(OLD_CHOWN);
-    let mut faked: Vec<_> = calls.map(|call| Exception::always(*call, 0)).collect();
+fn fake_ownership_filter() -> Vec<libc::sock_filter> {
+    let calls = OWNERSHIP_SYSCALLS.iter().chain(OLD_CHOWN);
+    let mut faked: Vec<_> = calls.map(|call| SeccompRule::always(*call, 0)).collect();
     #[cfg(target_arch = "x86_64")]
-    faked.extend(devices(libc::SYS_mknod, 1));
-    faked.extend(devices(libc::SYS_mknodat, 2));
-    allowing_all(&faked, Foreign::Free)
+    faked.extend(fake_mknod_rules(libc::SYS_mknod, 1));
+    faked.extend(fake_mknod_rules(libc::SYS_mknodat, 2));
+    denylist_filter(&faked, ForeignArchPolicy::Allow)
 }
 
 /// Returns rules that fake the creation of character and block devices. `mode_arg` is the index of the mode
 /// argument, and the device number is the next argument. Nodes with device number 0 are really created,
 /// because that needs no privileges.
-fn devices(call: i64, mode: u32) -> [Exception; 2] {
+fn fake_mknod_rules(call: i64, mode_arg: u32) -> [SeccompRule; 2] {
     [libc::S_IFCHR, libc::S_IFBLK].map(|kind| {
-        let kind = Condition::value(mode, kind).of(libc::S_IFMT);
-        Exception::both(call, [kind, Condition::within(mode + 1, 1, u32::MAX)], 0)
+        let kind = SyscallArgCondition::equals(mode_arg, kind).masked(libc::S_IFMT);
+        SeccompRule::with_conditions(
+            call,
+            [kind, SyscallArgCondition::within(mode_arg + 1, 1, u32::MAX)],
+            0,
+        )
     })
 }
 
-fn not_typing() -> Vec<libc::sock_filter> {
+fn tty_injection_filter() -> Vec<libc::sock_filter> {
     let numbers = [libc::SYS_ioctl, IOCTL_32, IOCTL_X32];
     let all = numbers.iter().flat_map(|call| [*call, *call | X32_BIT]);
     let refused: Vec<_> = all
-        .flat_map(|call| TYPING.map(|request| Exception::when(call, request)))
+        .flat_map(|call| TTY_INJECTION_IOCTLS.map(|request| SeccompRule::deny_if(call, request)))
         .collect();
-    allowing_all(&refused, Foreign::Alike)
+    denylist_filter(&refused, ForeignArchPolicy::SameRules)
 }
 
 /// Installs `program`. Sets `no_new_privs` only if the kernel requires it, so that setuid programs keep
@@ -155,7 +159,7 @@ fn install(program: &[libc::sock_filter]) -> io::Result<()> {
     match set_filter(program) {
         Err(e) if e.raw_os_error() == Some(libc::EACCES) => {
             // SAFETY: integer arguments only.
-            check(unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) })?;
+            check_errno(unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) })?;
             set_filter(program)
         }
         result => result,
@@ -168,40 +172,49 @@ fn set_filter(program: &[libc::sock_filter]) -> io::Result<()> {
         filter: program.as_ptr().cast_mut(),
     };
     // SAFETY: `program` is valid for the given length during the call, and the kernel only reads it.
-    check(unsafe { libc::syscall(libc::SYS_seccomp, SET_MODE_FILTER, 0, ptr::from_ref(&fprog)) } as i32)
+    check_errno(unsafe {
+        libc::syscall(
+            libc::SYS_seccomp,
+            SECCOMP_SET_MODE_FILTER,
+            0,
+            ptr::from_ref(&fprog),
+        )
+    } as i32)
 }
 
 #[cfg(test)]
 mod tests {
     use super::program::tests::errno as answer;
     use super::*;
-    use crate::sys::process::{exit_now, fork, set_ids, wait, Fork, Namespaces, Status, WaitOptions};
+    use crate::sys::process::{
+        exit_now, fork, set_ids, wait, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions,
+    };
     use std::os::unix::fs::{chown, MetadataExt};
 
     /// Runs `f` in a child process, because filters cannot be removed. Returns `true` if `f` returned
     /// `Ok(true)`.
     fn in_child(f: impl FnOnce() -> io::Result<bool>) -> bool {
-        match fork(Namespaces::empty()).unwrap() {
-            Fork::Child => exit_now(if matches!(f(), Ok(true)) { 0 } else { 1 }),
-            Fork::Parent(child) => {
+        match fork(NamespaceFlags::empty()).unwrap() {
+            ForkOutcome::Child => exit_now(if matches!(f(), Ok(true)) { 0 } else { 1 }),
+            ForkOutcome::Parent(child) => {
                 let (_, status) = wait(Some(child.pid), WaitOptions::default()).unwrap().unwrap();
-                status == Status::Exited(0)
+                status == ChildWaitStatus::Exited(0)
             }
         }
     }
 
     #[test]
-    fn refused_calls_fail_and_forking_falls_back() {
+    fn denied_syscalls_fail_and_fork_falls_back() {
         assert!(in_child(|| {
-            let calls: Vec<i64> = YOUNG_CALLS.iter().map(|(_, number)| *number).collect();
-            refuse(&calls, libc::ENOSYS)?;
+            let calls: Vec<i64> = RECENT_SYSCALLS.iter().map(|(_, number)| *number).collect();
+            deny_syscalls(&calls, libc::ENOSYS)?;
             let refused = crate::sys::pidfd::open(1).unwrap_err().raw_os_error() == Some(libc::ENOSYS);
-            let status = match fork(Namespaces::empty())? {
-                Fork::Child => exit_now(6),
-                Fork::Parent(child) => wait(Some(child.pid), WaitOptions::default())?.map(|(_, s)| s),
+            let status = match fork(NamespaceFlags::empty())? {
+                ForkOutcome::Child => exit_now(6),
+                ForkOutcome::Parent(child) => wait(Some(child.pid), WaitOptions::default())?.map(|(_, s)| s),
             };
             crate::sys::process::close_from(1000)?;
-            Ok(refused && status == Some(Status::Exited(6)))
+            Ok(refused && status == Some(ChildWaitStatus::Exited(6)))
         }));
     }
 
@@ -238,11 +251,11 @@ mod tests {
     }
 
     #[test]
-    fn ownership_has_no_effect_and_other_calls_are_executed() {
-        let program = faking();
+    fn fake_ownership_filter_affects_only_ownership_syscalls() {
+        let program = fake_ownership_filter();
         let (file, device) = (libc::S_IFREG, libc::S_IFBLK | 0o644);
         for call in (0..1000).chain([X32_BIT | libc::SYS_fchown]) {
-            let is_faked = OWNERSHIP.contains(&call) || OLD_CHOWN.contains(&call);
+            let is_faked = OWNERSHIP_SYSCALLS.contains(&call) || OLD_CHOWN.contains(&call);
             assert_eq!(
                 answer(&program, true, call, [0; 4]),
                 is_faked.then_some(0),
@@ -272,15 +285,15 @@ mod tests {
     }
 
     #[test]
-    fn typing_is_refused_on_every_architecture() {
-        let program = not_typing();
+    fn tty_injection_is_denied_on_every_architecture() {
+        let program = tty_injection_filter();
         let calls = [libc::SYS_ioctl, 54, 514].map(|call| [call, call | X32_BIT]);
         for call in (0..1000).chain(X32_BIT..X32_BIT + 1000) {
             let refused = calls.as_flattened().contains(&call).then_some(libc::EPERM);
-            for is_ours in [true, false] {
+            for is_native in [true, false] {
                 for (request, expected) in [(0x5412, refused), (0x541c, refused), (0x5413, None)] {
-                    let found = answer(&program, is_ours, call, [0, request, 0x5412, 0]);
-                    assert_eq!(found, expected, "{call} {request:x}");
+                    let actual = answer(&program, is_native, call, [0, request, 0x5412, 0]);
+                    assert_eq!(actual, expected, "{call} {request:x}");
                 }
             }
         }
@@ -296,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_listed_works_and_with_its_exceptions() {
+    fn allowlist_permits_only_listed_syscalls_and_applies_exceptions() {
         assert!(in_child(|| {
             let list = [
                 libc::SYS_exit_group,
@@ -306,12 +319,12 @@ mod tests {
                 libc::SYS_getpgid,
             ];
             let exceptions = [
-                Exception::when(libc::SYS_dup, Condition::value(0, 77)),
-                Exception::when(libc::SYS_getpgid, Condition::bits(0, 0x100)),
-                Exception::always(libc::SYS_clone3, libc::ENOSYS),
+                SeccompRule::deny_if(libc::SYS_dup, SyscallArgCondition::equals(0, 77)),
+                SeccompRule::deny_if(libc::SYS_getpgid, SyscallArgCondition::any_bits(0, 0x100)),
+                SeccompRule::always(libc::SYS_clone3, libc::ENOSYS),
             ];
             allow_only(&[&list], &exceptions)?;
-            let right = [
+            let checks = [
                 errno(libc::SYS_getpid, 0).is_none(),
                 errno(libc::SYS_dup, 77) == Some(libc::EPERM),
                 errno(libc::SYS_dup, 78) == Some(libc::EBADF),
@@ -321,7 +334,7 @@ mod tests {
                 errno(libc::SYS_getuid, 0) == Some(libc::EPERM),
                 errno(5000, 0) == Some(libc::ENOSYS),
             ];
-            Ok(right.iter().all(|r| *r))
+            Ok(checks.iter().all(|r| *r))
         }));
     }
 
@@ -333,9 +346,9 @@ mod tests {
     }
 
     #[test]
-    fn typing_is_refused_and_other_ioctls_are_not() {
+    fn tty_injection_is_denied_but_other_ioctls_work() {
         assert!(in_child(|| {
-            refuse_typing()?;
+            deny_tty_injection()?;
             Ok(ioctl(libc::TIOCSTI) == Some(libc::EPERM)
                 && ioctl(0x541c) == Some(libc::EPERM)
                 && ioctl(libc::TIOCGWINSZ) == Some(libc::EBADF))

@@ -12,48 +12,48 @@ const JUMP_EQ: u16 = 0x15;
 const JUMP_GT: u16 = 0x25;
 const JUMP_GE: u16 = 0x35;
 /// Maximum number of instructions that a conditional jump can skip, minus one.
-const FARTHEST: usize = 254;
+const MAX_CONDITIONAL_JUMP: usize = 254;
 /// An already emitted action is reused if it is fewer than this many instructions away.
-const NEAR: usize = 120;
-const ALLOW: u32 = 0x7fff_0000;
-const ERRNO: u32 = 0x0005_0000;
+const MAX_REUSE_DISTANCE: usize = 120;
+const SECCOMP_RET_ALLOW: u32 = 0x7fff_0000;
+const SECCOMP_RET_ERRNO: u32 = 0x0005_0000;
 /// Field offsets in `struct seccomp_data`.
-const NUMBER: u32 = 0;
-const ARCHITECTURE: u32 = 4;
+const SYSCALL_NUMBER_OFFSET: u32 = 0;
+const ARCH_OFFSET: u32 = 4;
 /// Offset of the low 32 bits of argument 0. Each argument occupies 8 bytes.
-const ARGUMENTS: u32 = if cfg!(target_endian = "little") { 16 } else { 20 };
+const ARGUMENTS_OFFSET: u32 = if cfg!(target_endian = "little") { 16 } else { 20 };
 
 #[cfg(target_arch = "x86_64")]
-const OURS: u32 = 0xc000_003e;
+const NATIVE_AUDIT_ARCH: u32 = 0xc000_003e;
 #[cfg(target_arch = "aarch64")]
-const OURS: u32 = 0xc000_00b7;
+const NATIVE_AUDIT_ARCH: u32 = 0xc000_00b7;
 #[cfg(target_arch = "riscv64")]
-const OURS: u32 = 0xc000_00f3;
+const NATIVE_AUDIT_ARCH: u32 = 0xc000_00f3;
 
 /// A condition on one system call argument. It holds if the argument's low 32 bits, ANDed with `mask`, are in
 /// `first..=last`. `argument` is a zero-based index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Condition {
+pub struct SyscallArgCondition {
     argument: u32,
     mask: u32,
     first: u32,
     last: u32,
 }
 
-impl Condition {
-    const ALWAYS: Condition = Condition::within(0, 0, u32::MAX);
+impl SyscallArgCondition {
+    const ALWAYS: SyscallArgCondition = SyscallArgCondition::within(0, 0, u32::MAX);
 
     /// Matches if the argument has any of `bits` set.
-    pub const fn bits(argument: u32, bits: u32) -> Condition {
-        Condition::within(argument, 1, u32::MAX).of(bits)
+    pub const fn any_bits(argument: u32, any_bits: u32) -> SyscallArgCondition {
+        SyscallArgCondition::within(argument, 1, u32::MAX).masked(any_bits)
     }
 
-    pub const fn value(argument: u32, value: u32) -> Condition {
-        Condition::within(argument, value, value)
+    pub const fn equals(argument: u32, equals: u32) -> SyscallArgCondition {
+        SyscallArgCondition::within(argument, equals, equals)
     }
 
-    pub const fn within(argument: u32, first: u32, last: u32) -> Condition {
-        Condition {
+    pub const fn within(argument: u32, first: u32, last: u32) -> SyscallArgCondition {
+        SyscallArgCondition {
             argument,
             mask: u32::MAX,
             first,
@@ -62,13 +62,13 @@ impl Condition {
     }
 
     /// Restricts the comparison to the bits in `mask`.
-    pub const fn of(self, mask: u32) -> Condition {
-        Condition { mask, ..self }
+    pub const fn masked(self, mask: u32) -> SyscallArgCondition {
+        SyscallArgCondition { mask, ..self }
     }
 
     /// Compiles the condition to BPF instructions in reverse order. If the condition does not hold, the code
     /// jumps over `skipped` instructions to the next rule.
-    fn reversed(self, skipped: u8) -> Vec<libc::sock_filter> {
+    fn compile_reversed(self, skipped: u8) -> Vec<libc::sock_filter> {
         let mut program = match (self.first, self.last) {
             (first, last) if first == last => vec![op(JUMP_EQ, 0, skipped, first)],
             (first, u32::MAX) => vec![op(JUMP_GE, 0, skipped, first)],
@@ -77,56 +77,56 @@ impl Condition {
         if self.mask != u32::MAX {
             program.push(op(AND, 0, 0, self.mask));
         }
-        program.push(op(LOAD, 0, 0, ARGUMENTS + 8 * self.argument));
+        program.push(op(LOAD, 0, 0, ARGUMENTS_OFFSET + 8 * self.argument));
         program
     }
 }
 
 /// A rule that overrides the result of one system call, either always or for certain arguments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Exception {
+pub struct SeccompRule {
     call: i64,
-    check: Check,
+    check: SyscallArgCheck,
 }
 
 /// Returns `errno` from a system call if both conditions hold. An errno of 0 makes the call succeed without
 /// being executed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Check {
-    conditions: [Condition; 2],
+struct SyscallArgCheck {
+    conditions: [SyscallArgCondition; 2],
     errno: i32,
 }
 
-impl Exception {
+impl SeccompRule {
     /// Makes `call` always return `errno`, where 0 means success.
-    pub const fn always(call: i64, errno: i32) -> Exception {
-        Exception::both(call, [Condition::ALWAYS; 2], errno)
+    pub const fn always(call: i64, errno: i32) -> SeccompRule {
+        SeccompRule::with_conditions(call, [SyscallArgCondition::ALWAYS; 2], errno)
     }
 
     /// Makes `call` fail with `EPERM` if `condition` holds.
-    pub const fn when(call: i64, condition: Condition) -> Exception {
-        Exception::both(call, [condition, Condition::ALWAYS], libc::EPERM)
+    pub const fn deny_if(call: i64, condition: SyscallArgCondition) -> SeccompRule {
+        SeccompRule::with_conditions(call, [condition, SyscallArgCondition::ALWAYS], libc::EPERM)
     }
 
     /// Makes `call` return `errno` if both conditions hold.
-    pub const fn both(call: i64, conditions: [Condition; 2], errno: i32) -> Exception {
-        let check = Check { conditions, errno };
-        Exception { call, check }
+    pub const fn with_conditions(call: i64, conditions: [SyscallArgCondition; 2], errno: i32) -> SeccompRule {
+        let check = SyscallArgCheck { conditions, errno };
+        SeccompRule { call, check }
     }
 }
 
-impl Check {
+impl SyscallArgCheck {
     fn is_unconditional(&self) -> bool {
-        self.conditions == [Condition::ALWAYS; 2]
+        self.conditions == [SyscallArgCondition::ALWAYS; 2]
     }
 
     /// Compiles the check to BPF instructions in reverse order. The code may overwrite the accumulator,
     /// because the system call number is no longer needed.
-    fn reversed(&self) -> Vec<libc::sock_filter> {
-        let mut program = vec![refuse(self.errno)];
+    fn compile_reversed(&self) -> Vec<libc::sock_filter> {
+        let mut program = vec![return_errno(self.errno)];
         for condition in self.conditions.iter().rev() {
-            if *condition != Condition::ALWAYS {
-                program.extend(condition.reversed(program.len() as u8));
+            if *condition != SyscallArgCondition::ALWAYS {
+                program.extend(condition.compile_reversed(program.len() as u8));
             }
         }
         program
@@ -136,65 +136,73 @@ impl Check {
 /// The treatment of programs from another architecture, such as 32-bit programs, which use different system
 /// call numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Foreign {
+pub enum ForeignArchPolicy {
     /// All system calls fail with `ENOSYS`.
-    Refused,
+    Deny,
     /// No system calls are filtered.
-    Free,
+    Allow,
     /// The same rules apply by system call number, regardless of the architecture.
-    Alike,
+    SameRules,
 }
 
 /// Builds a filter that allows the system calls in `calls`. Other calls fail with `EPERM`. Calls numbered
 /// above all listed ones fail with `ENOSYS`, so that programs assume an older kernel.
-pub fn allowing(calls: &[&[i64]], exceptions: &[Exception]) -> Vec<libc::sock_filter> {
-    program(&ranges(calls), exceptions, Foreign::Refused)
+pub fn allowlist_filter(calls: &[&[i64]], exceptions: &[SeccompRule]) -> Vec<libc::sock_filter> {
+    build_filter(&merge_into_ranges(calls), exceptions, ForeignArchPolicy::Deny)
 }
 
 /// Builds a filter that allows every system call except those matched by `exceptions`.
-pub fn allowing_all(exceptions: &[Exception], foreign: Foreign) -> Vec<libc::sock_filter> {
-    program(&[(0, u32::MAX)], exceptions, foreign)
+pub fn denylist_filter(exceptions: &[SeccompRule], foreign: ForeignArchPolicy) -> Vec<libc::sock_filter> {
+    build_filter(&[(0, u32::MAX)], exceptions, foreign)
 }
 
 fn op(code: u16, jt: u8, jf: u8, k: u32) -> libc::sock_filter {
     libc::sock_filter { code, jt, jf, k }
 }
 
-fn refuse(errno: i32) -> libc::sock_filter {
-    op(RETURN, 0, 0, ERRNO | errno as u32)
+fn return_errno(errno: i32) -> libc::sock_filter {
+    op(RETURN, 0, 0, SECCOMP_RET_ERRNO | errno as u32)
 }
 
-const fn allow() -> libc::sock_filter {
+const fn return_allow() -> libc::sock_filter {
     libc::sock_filter {
         code: RETURN,
         jt: 0,
         jf: 0,
-        k: ALLOW,
+        k: SECCOMP_RET_ALLOW,
     }
 }
 
-fn program(ranges: &[(u32, u32)], exceptions: &[Exception], foreign: Foreign) -> Vec<libc::sock_filter> {
-    let mut tail = Tail::default();
-    tail.search(&stretches(ranges, exceptions));
-    let others = match foreign {
-        Foreign::Refused => Some(refuse(libc::ENOSYS)),
-        Foreign::Free => Some(allow()),
-        Foreign::Alike => None,
+fn build_filter(
+    ranges: &[(u32, u32)],
+    exceptions: &[SeccompRule],
+    foreign: ForeignArchPolicy,
+) -> Vec<libc::sock_filter> {
+    let mut assembler = ReverseBpfAssembler::default();
+    assembler.emit_search(&action_segments(ranges, exceptions));
+    let foreign_action = match foreign {
+        ForeignArchPolicy::Deny => Some(return_errno(libc::ENOSYS)),
+        ForeignArchPolicy::Allow => Some(return_allow()),
+        ForeignArchPolicy::SameRules => None,
     };
-    let mut program = Vec::with_capacity(4 + tail.reversed.len());
-    if let Some(answer) = others {
-        program.extend([op(LOAD, 0, 0, ARCHITECTURE), op(JUMP_EQ, 1, 0, OURS), answer]);
+    let mut program = Vec::with_capacity(4 + assembler.reversed.len());
+    if let Some(action) = foreign_action {
+        program.extend([
+            op(LOAD, 0, 0, ARCH_OFFSET),
+            op(JUMP_EQ, 1, 0, NATIVE_AUDIT_ARCH),
+            action,
+        ]);
     }
-    program.push(op(LOAD, 0, 0, NUMBER));
-    program.extend(tail.reversed.into_iter().rev());
+    program.push(op(LOAD, 0, 0, SYSCALL_NUMBER_OFFSET));
+    program.extend(assembler.reversed.into_iter().rev());
     program
 }
 
 /// The filter's action for a range of system call numbers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Answer {
+struct SyscallAction {
     /// Argument checks, which are evaluated first.
-    checks: Vec<Check>,
+    checks: Vec<SyscallArgCheck>,
     /// The errno to return if no check matches. `None` allows the call.
     errno: Option<i32>,
 }
@@ -203,61 +211,61 @@ struct Answer {
 /// lets a jump reuse an action that was already emitted. Program size matters because the kernel compiles the
 /// filter on every container start.
 #[derive(Default)]
-struct Tail {
+struct ReverseBpfAssembler {
     reversed: Vec<libc::sock_filter>,
     /// Emitted actions, nearest last, each with the index of its first instruction in `reversed`.
-    answers: Vec<(Answer, usize)>,
+    actions: Vec<(SyscallAction, usize)>,
 }
 
-impl Tail {
+impl ReverseBpfAssembler {
     /// Emits a binary search that dispatches the system call number in the accumulator to its action. Returns
     /// the index of the entry point, which is the last emitted instruction unless an existing action was
     /// reused.
     ///
     /// The kernel evaluates every number when it installs a filter, so a linear scan would cost more than the
     /// rest of the container start.
-    fn search(&mut self, stretches: &[(u32, Answer)]) -> usize {
-        let (low, high) = stretches.split_at(stretches.len() / 2);
-        let Some((middle, answer)) = high.first() else {
+    fn emit_search(&mut self, segments: &[(u32, SyscallAction)]) -> usize {
+        let (low, high) = segments.split_at(segments.len() / 2);
+        let Some((middle, action)) = high.first() else {
             return 0;
         };
         if low.is_empty() {
-            return self.answer(answer);
+            return self.emit_action(action);
         }
-        let high = self.search(high);
-        let low = self.search(low);
+        let high = self.emit_search(high);
+        let low = self.emit_search(low);
         let (high, low) = (self.within_reach(high), self.within_reach(low));
         let (up, down) = (self.distance(high) as u8, self.distance(low) as u8);
         self.push(op(JUMP_GE, up, down, *middle))
     }
 
-    fn answer(&mut self, answer: &Answer) -> usize {
-        let known = self.answers.iter().rfind(|(other, _)| other == answer);
-        if let Some((_, place)) = known.filter(|(_, place)| self.distance(*place) < NEAR) {
-            return *place;
+    fn emit_action(&mut self, emit_action: &SyscallAction) -> usize {
+        let existing = self.actions.iter().rfind(|(other, _)| other == emit_action);
+        if let Some((_, index)) = existing.filter(|(_, index)| self.distance(*index) < MAX_REUSE_DISTANCE) {
+            return *index;
         }
-        self.push(answer.errno.map_or(allow(), refuse));
-        for check in answer.checks.iter().rev() {
-            self.reversed.extend(check.reversed());
+        self.push(emit_action.errno.map_or(return_allow(), return_errno));
+        for check in emit_action.checks.iter().rev() {
+            self.reversed.extend(check.compile_reversed());
         }
-        let place = self.reversed.len() - 1;
-        self.answers.push((answer.clone(), place));
-        place
+        let index = self.reversed.len() - 1;
+        self.actions.push((emit_action.clone(), index));
+        index
     }
 
     /// Returns `index` if a conditional jump can reach it. Otherwise emits an unconditional jump to `index`
     /// and returns the index of that jump.
-    fn within_reach(&mut self, place: usize) -> usize {
-        match self.distance(place) {
+    fn within_reach(&mut self, index: usize) -> usize {
+        match self.distance(index) {
             // The limit leaves space for one more jump that may be inserted in between.
-            ..=FARTHEST => place,
+            ..=MAX_CONDITIONAL_JUMP => index,
             skipped => self.push(op(JUMP, 0, 0, skipped as u32)),
         }
     }
 
     /// Returns the number of instructions between `index` and the next instruction to be pushed.
-    fn distance(&self, place: usize) -> usize {
-        self.reversed.len().saturating_sub(place + 1)
+    fn distance(&self, index: usize) -> usize {
+        self.reversed.len().saturating_sub(index + 1)
     }
 
     fn push(&mut self, instruction: libc::sock_filter) -> usize {
@@ -268,19 +276,19 @@ impl Tail {
 
 /// Partitions all system call numbers into ascending segments. Returns the first number and the action of
 /// each segment.
-fn stretches(ranges: &[(u32, u32)], exceptions: &[Exception]) -> Vec<(u32, Answer)> {
-    let listed = ranges.last().map_or(0, |(_, last)| last.saturating_add(1));
-    let mut firsts = Vec::with_capacity(2 + 2 * (ranges.len() + exceptions.len()));
-    firsts.extend([0, listed]);
-    firsts.extend(
+fn action_segments(ranges: &[(u32, u32)], exceptions: &[SeccompRule]) -> Vec<(u32, SyscallAction)> {
+    let first_unlisted = ranges.last().map_or(0, |(_, last)| last.saturating_add(1));
+    let mut boundaries = Vec::with_capacity(2 + 2 * (ranges.len() + exceptions.len()));
+    boundaries.extend([0, first_unlisted]);
+    boundaries.extend(
         ranges
             .iter()
             .flat_map(|(first, last)| [*first, last.saturating_add(1)]),
     );
     let excepted = exceptions.iter().map(|exception| exception.call as u32);
-    firsts.extend(excepted.flat_map(|call| [call, call.saturating_add(1)]));
-    firsts.sort_unstable();
-    firsts.dedup();
+    boundaries.extend(excepted.flat_map(|call| [call, call.saturating_add(1)]));
+    boundaries.sort_unstable();
+    boundaries.dedup();
     let allowed = |call: u32| {
         ranges
             .iter()
@@ -288,25 +296,28 @@ fn stretches(ranges: &[(u32, u32)], exceptions: &[Exception]) -> Vec<(u32, Answe
     };
     let errno = |call: u32| match call {
         _ if allowed(call) => None,
-        _ if call >= listed => Some(libc::ENOSYS),
+        _ if call >= first_unlisted => Some(libc::ENOSYS),
         _ => Some(libc::EPERM),
     };
-    let answer = |call: u32| {
-        let of_call = exceptions.iter().filter(|e| e.call as u32 == call);
-        let mut checks: Vec<Check> = of_call.map(|e| e.check).collect();
+    let action_for = |call: u32| {
+        let rules = exceptions.iter().filter(|e| e.call as u32 == call);
+        let mut checks: Vec<SyscallArgCheck> = rules.map(|e| e.check).collect();
         // Checks that follow an unconditional check are unreachable.
-        let end = checks.iter().position(Check::is_unconditional);
+        let end = checks.iter().position(SyscallArgCheck::is_unconditional);
         let last = end.and_then(|end| checks.drain(end..).next());
         let errno = last.map_or_else(|| errno(call), |check| Some(check.errno));
-        Answer { checks, errno }
+        SyscallAction { checks, errno }
     };
-    let mut stretches: Vec<_> = firsts.into_iter().map(|call| (call, answer(call))).collect();
-    stretches.dedup_by(|next, before| next.1 == before.1);
-    stretches
+    let mut segments: Vec<_> = boundaries
+        .into_iter()
+        .map(|call| (call, action_for(call)))
+        .collect();
+    segments.dedup_by(|next, before| next.1 == before.1);
+    segments
 }
 
 /// Merges system call numbers into ascending, disjoint and non-adjacent inclusive ranges.
-fn ranges(calls: &[&[i64]]) -> Vec<(u32, u32)> {
+fn merge_into_ranges(calls: &[&[i64]]) -> Vec<(u32, u32)> {
     let mut all = Vec::with_capacity(calls.iter().map(|list| list.len()).sum());
     all.extend(
         calls
@@ -331,41 +342,44 @@ pub(super) mod tests {
     use super::*;
 
     #[test]
-    fn ranges_join_neighbours() {
-        assert_eq!(ranges(&[&[5, 1, 2], &[2, 3, 9]]), [(1, 3), (5, 5), (9, 9)]);
-        assert!(ranges(&[]).is_empty());
+    fn merges_adjacent_numbers_into_ranges() {
+        assert_eq!(
+            merge_into_ranges(&[&[5, 1, 2], &[2, 3, 9]]),
+            [(1, 3), (5, 5), (9, 9)]
+        );
+        assert!(merge_into_ranges(&[]).is_empty());
     }
 
     /// Runs `program` for a native system call with the given low argument halves. Returns the filter's
     /// result and the number of instructions executed.
     fn evaluate(program: &[libc::sock_filter], call: u32, arguments: [u32; 2]) -> (u32, usize) {
-        run(program, OURS, call, &arguments)
+        run(program, NATIVE_AUDIT_ARCH, call, &arguments)
     }
 
     /// Returns the errno that `program` produces for a system call, or `None` if the call is allowed.
     pub fn errno(
         program: &[libc::sock_filter],
-        is_ours: bool,
+        is_native: bool,
         call: i64,
         arguments: [u32; 4],
     ) -> Option<i32> {
-        let architecture = if is_ours { OURS } else { 0x4000_0003 };
-        let (answer, _) = run(program, architecture, call as u32, &arguments);
-        (answer != ALLOW).then_some((answer ^ ERRNO) as i32)
+        let architecture = if is_native { NATIVE_AUDIT_ARCH } else { 0x4000_0003 };
+        let (result, _) = run(program, architecture, call as u32, &arguments);
+        (result != SECCOMP_RET_ALLOW).then_some((result ^ SECCOMP_RET_ERRNO) as i32)
     }
 
     fn run(program: &[libc::sock_filter], architecture: u32, call: u32, arguments: &[u32]) -> (u32, usize) {
-        let (mut at, mut accumulator) = (0, 0);
+        let (mut pc, mut accumulator) = (0, 0);
         for steps in 1.. {
-            let i = program[at];
-            at += 1;
+            let i = program[pc];
+            pc += 1;
             let holds = match i.code {
                 RETURN => return (i.k, steps),
                 JUMP_EQ => accumulator == i.k,
                 JUMP_GE => accumulator >= i.k,
                 JUMP_GT => accumulator > i.k,
                 JUMP => {
-                    at += i.k as usize;
+                    pc += i.k as usize;
                     continue;
                 }
                 AND => {
@@ -374,43 +388,43 @@ pub(super) mod tests {
                 }
                 _ => {
                     accumulator = match i.k {
-                        NUMBER => call,
-                        ARCHITECTURE => architecture,
-                        argument => arguments[(argument - ARGUMENTS) as usize / 8],
+                        SYSCALL_NUMBER_OFFSET => call,
+                        ARCH_OFFSET => architecture,
+                        argument => arguments[(argument - ARGUMENTS_OFFSET) as usize / 8],
                     };
                     continue;
                 }
             };
-            at += usize::from(if holds { i.jt } else { i.jf });
+            pc += usize::from(if holds { i.jt } else { i.jf });
         }
         unreachable!()
     }
 
     #[test]
-    fn every_number_has_its_answer_after_few_steps() {
+    fn resolves_every_syscall_in_few_steps() {
         let calls: Vec<i64> = (0..600).filter(|n| n % 7 < 3 || n % 5 == 0).collect();
         let exceptions = [
-            Exception::when(41, Condition::value(0, 40)),
-            Exception::when(41, Condition::value(0, 38)),
-            Exception::when(42, Condition::within(1, 9, 11)),
-            Exception::when(14, Condition::bits(1, 6)),
-            Exception::always(599, 38),
-            Exception::always(700, 5),
+            SeccompRule::deny_if(41, SyscallArgCondition::equals(0, 40)),
+            SeccompRule::deny_if(41, SyscallArgCondition::equals(0, 38)),
+            SeccompRule::deny_if(42, SyscallArgCondition::within(1, 9, 11)),
+            SeccompRule::deny_if(14, SyscallArgCondition::any_bits(1, 6)),
+            SeccompRule::always(599, 38),
+            SeccompRule::always(700, 5),
         ];
-        let program = allowing(&[&calls], &exceptions);
+        let program = allowlist_filter(&[&calls], &exceptions);
         for call in (0..800).chain([0x4000_0000, 0x4000_0001, u32::MAX]) {
             let (plain, steps) = evaluate(&program, call, [0, 0]);
             let expected = match i64::from(call) {
-                599 => ERRNO | 38,
-                700 => ERRNO | 5,
-                n if calls.contains(&n) => ALLOW,
-                n if n > 597 => ERRNO | libc::ENOSYS as u32,
-                _ => ERRNO | libc::EPERM as u32,
+                599 => SECCOMP_RET_ERRNO | 38,
+                700 => SECCOMP_RET_ERRNO | 5,
+                n if calls.contains(&n) => SECCOMP_RET_ALLOW,
+                n if n > 597 => SECCOMP_RET_ERRNO | libc::ENOSYS as u32,
+                _ => SECCOMP_RET_ERRNO | libc::EPERM as u32,
             };
             assert_eq!(plain, expected, "{call}");
             assert!(steps <= 20, "{call}: {steps}");
         }
-        let eperm = ERRNO | libc::EPERM as u32;
+        let eperm = SECCOMP_RET_ERRNO | libc::EPERM as u32;
         for (call, arguments) in [
             (41, [40, 0]),
             (41, [38, 9]),
@@ -421,30 +435,38 @@ pub(super) mod tests {
         ] {
             assert_eq!(evaluate(&program, call, arguments).0, eperm, "{call}");
         }
-        assert_eq!(evaluate(&program, 14, [6, 1]).0, ALLOW);
+        assert_eq!(evaluate(&program, 14, [6, 1]).0, SECCOMP_RET_ALLOW);
         for argument in [8, 12, u32::MAX] {
-            assert_eq!(evaluate(&program, 42, [10, argument]).0, ALLOW);
+            assert_eq!(evaluate(&program, 42, [10, argument]).0, SECCOMP_RET_ALLOW);
         }
     }
 
     #[test]
-    fn answers_are_shared_and_far_ones_are_reached() {
+    fn reuses_actions_and_reaches_distant_jump_targets() {
         let every_third: Vec<i64> = (0..300).filter(|n| n % 3 == 0).collect();
-        let shared = allowing(&[&every_third], &[]);
+        let shared = allowlist_filter(&[&every_third], &[]);
         assert!(
             shared.len() < 220,
             "{} instructions for 200 stretches",
             shared.len()
         );
         let calls: Vec<i64> = (0..4000).filter(|n| n % 2 == 0).collect();
-        let exceptions: Vec<Exception> = (0..2000)
-            .map(|n| Exception::when(2 * n, Condition::bits(0, n as u32 | 1)))
+        let exceptions: Vec<SeccompRule> = (0..2000)
+            .map(|n| SeccompRule::deny_if(2 * n, SyscallArgCondition::any_bits(0, n as u32 | 1)))
             .collect();
-        let long = allowing(&[&calls], &exceptions);
+        let long = allowlist_filter(&[&calls], &exceptions);
         for call in 0..3999 {
-            let expected = if call % 2 == 0 { ALLOW } else { ERRNO | 1 };
+            let expected = if call % 2 == 0 {
+                SECCOMP_RET_ALLOW
+            } else {
+                SECCOMP_RET_ERRNO | 1
+            };
             assert_eq!(evaluate(&long, call, [0, 0]).0, expected, "{call}");
-            assert_eq!(evaluate(&long, call, [u32::MAX, 0]).0, ERRNO | 1, "{call}");
+            assert_eq!(
+                evaluate(&long, call, [u32::MAX, 0]).0,
+                SECCOMP_RET_ERRNO | 1,
+                "{call}"
+            );
         }
     }
 }

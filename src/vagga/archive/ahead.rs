@@ -13,38 +13,38 @@ use std::io::{self, ErrorKind, Read};
 use std::sync::mpsc::{channel, sync_channel, Receiver, Sender, SyncSender};
 use std::thread::{Builder, JoinHandle};
 
-const CHUNK: usize = 256 * 1024;
+const CHUNK_BYTES: usize = 256 * 1024;
 /// Maximum number of queued chunks. Together with the chunks being filled and read, they use 1.5 MiB.
-const WAITING: usize = 4;
+const MAX_QUEUED_CHUNKS: usize = 4;
 
 /// A message from the decompression thread: a buffer and its filled length (0 at EOF), or an error.
-type Message = io::Result<(Vec<u8>, usize)>;
+type DecompressedChunkResult = io::Result<(Vec<u8>, usize)>;
 
 /// A reader that receives its data from a background decompression thread.
-pub struct Ahead {
+pub struct ReadAheadReader {
     /// The channel from the thread, or `None` after EOF or an error.
-    messages: Option<Receiver<Message>>,
+    messages: Option<Receiver<DecompressedChunkResult>>,
     /// Returns consumed buffers to the thread for reuse.
-    used: Sender<Vec<u8>>,
+    recycled_sender: Sender<Vec<u8>>,
     chunk: Vec<u8>,
-    at: usize,
+    position: usize,
     filled: usize,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Ahead {
+impl ReadAheadReader {
     /// Starts a thread that reads `stream`. Fails if the thread cannot be spawned.
-    pub fn new(stream: impl Read + Send + 'static) -> io::Result<Ahead> {
-        let (sender, messages) = sync_channel(WAITING);
-        let (used, empty) = channel();
+    pub fn new(stream: impl Read + Send + 'static) -> io::Result<ReadAheadReader> {
+        let (sender, messages) = sync_channel(MAX_QUEUED_CHUNKS);
+        let (recycled_sender, recycled) = channel();
         let thread = Builder::new()
             .name("decompression".to_string())
-            .spawn(move || pass(stream, &sender, &empty))?;
-        Ok(Ahead {
+            .spawn(move || send_chunks(stream, &sender, &recycled))?;
+        Ok(ReadAheadReader {
             messages: Some(messages),
-            used,
+            recycled_sender,
             chunk: Vec::new(),
-            at: 0,
+            position: 0,
             filled: 0,
             thread: Some(thread),
         })
@@ -57,7 +57,7 @@ impl Ahead {
         let chunk = std::mem::take(&mut self.chunk);
         if !chunk.is_empty() {
             // Sending fails if the thread has already finished, which is harmless.
-            let _ = self.used.send(chunk);
+            let _ = self.recycled_sender.send(chunk);
         }
         let message = messages.recv().unwrap_or_else(|_| {
             Err(io::Error::other(
@@ -67,25 +67,25 @@ impl Ahead {
         if !matches!(&message, Ok((_, filled)) if *filled > 0) {
             self.messages = None;
         }
-        (self.at, self.filled) = (0, 0);
+        (self.position, self.filled) = (0, 0);
         (self.chunk, self.filled) = message?;
         Ok(())
     }
 }
 
-impl Read for Ahead {
+impl Read for ReadAheadReader {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        if self.at == self.filled {
+        if self.position == self.filled {
             self.next_chunk()?;
         }
-        let mut rest = self.chunk.get(self.at..self.filled).unwrap_or_default();
+        let mut rest = self.chunk.get(self.position..self.filled).unwrap_or_default();
         let n = rest.read(buf)?;
-        self.at += n;
+        self.position += n;
         Ok(n)
     }
 }
 
-impl Drop for Ahead {
+impl Drop for ReadAheadReader {
     fn drop(&mut self) {
         // Dropping the receiver unblocks the thread if it is waiting to send.
         self.messages = None;
@@ -96,9 +96,13 @@ impl Drop for Ahead {
 }
 
 /// Runs in the background thread. Sends chunks until EOF, an error, or until the receiver is dropped.
-fn pass(mut stream: impl Read, sender: &SyncSender<Message>, empty: &Receiver<Vec<u8>>) {
+fn send_chunks(
+    mut stream: impl Read,
+    sender: &SyncSender<DecompressedChunkResult>,
+    recycled: &Receiver<Vec<u8>>,
+) {
     loop {
-        let mut chunk = empty.try_recv().unwrap_or_else(|_| vec![0; CHUNK]);
+        let mut chunk = recycled.try_recv().unwrap_or_else(|_| vec![0; CHUNK_BYTES]);
         let message = fill(&mut stream, &mut chunk).map(|filled| (chunk, filled));
         let more = matches!(&message, Ok((_, filled)) if *filled > 0);
         if sender.send(message).is_err() || !more {
@@ -126,9 +130,9 @@ mod tests {
     use super::*;
 
     /// A reader that yields the given number of bytes in odd-sized pieces and then fails.
-    struct Broken(usize);
+    struct ReaderThatFails(usize);
 
-    impl Read for Broken {
+    impl Read for ReaderThatFails {
         fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
             if self.0 == 0 {
                 return Err(io::Error::other("broken"));
@@ -141,40 +145,47 @@ mod tests {
     }
 
     #[test]
-    fn passes_everything_on() {
-        for length in [0, 1, CHUNK - 1, CHUNK, CHUNK + 1, 20 * CHUNK + 3] {
+    fn yields_all_data_unchanged() {
+        for length in [
+            0,
+            1,
+            CHUNK_BYTES - 1,
+            CHUNK_BYTES,
+            CHUNK_BYTES + 1,
+            20 * CHUNK_BYTES + 3,
+        ] {
             let data: Vec<u8> = (0..length).map(|n| (n % 251) as u8).collect();
-            let mut found = Vec::new();
-            let mut ahead = Ahead::new(io::Cursor::new(data.clone())).unwrap();
-            ahead.read_to_end(&mut found).unwrap();
-            assert!(found == data, "{length}");
+            let mut actual = Vec::new();
+            let mut ahead = ReadAheadReader::new(io::Cursor::new(data.clone())).unwrap();
+            ahead.read_to_end(&mut actual).unwrap();
+            assert!(actual == data, "{length}");
             assert_eq!(ahead.read(&mut [0; 8]).unwrap(), 0, "the end stays the end");
         }
     }
 
     #[test]
-    fn an_error_is_no_end() {
-        let mut ahead = Ahead::new(Broken(3 * CHUNK)).unwrap();
+    fn read_error_is_not_reported_as_eof() {
+        let mut ahead = ReadAheadReader::new(ReaderThatFails(3 * CHUNK_BYTES)).unwrap();
         let error = io::copy(&mut ahead, &mut io::sink()).unwrap_err();
         assert_eq!(error.to_string(), "broken");
     }
 
     #[test]
-    fn a_reader_may_stop_in_the_middle() {
-        let mut ahead = Ahead::new(io::repeat(1)).unwrap();
+    fn reader_can_be_dropped_mid_stream() {
+        let mut ahead = ReadAheadReader::new(io::repeat(1)).unwrap();
         ahead.read_exact(&mut [0; 100]).unwrap();
         drop(ahead);
     }
 
     #[test]
-    fn a_thread_that_dies_is_no_end() {
-        struct Panics;
-        impl Read for Panics {
+    fn thread_panic_is_not_reported_as_eof() {
+        struct PanickingReader;
+        impl Read for PanickingReader {
             fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
                 panic!("on purpose")
             }
         }
-        let mut ahead = Ahead::new(Panics).unwrap();
+        let mut ahead = ReadAheadReader::new(PanickingReader).unwrap();
         let error = ahead.read(&mut [0; 8]).unwrap_err();
         assert!(error.to_string().contains("exited unexpectedly"));
     }

@@ -3,22 +3,27 @@
 use std::io::{self, Read};
 use std::path::PathBuf;
 
-use super::writer::Meta;
+use super::writer::ArchiveEntryMetadata;
 use super::ArchiveError;
 
 /// A hook that can redirect or skip each archive entry and observe the contents of files.
-pub trait Clerk {
+pub trait ArchiveEntryHook {
     /// Returns the path to write the entry to, or `None` to skip it. `path` is the default, relative to the
     /// destination.
-    fn place(&mut self, path: PathBuf, what: &What, meta: &Meta) -> Result<Option<PathBuf>, ArchiveError>;
+    fn target_path(
+        &mut self,
+        path: PathBuf,
+        kind: &ArchiveEntryKind,
+        meta: &ArchiveEntryMetadata,
+    ) -> Result<Option<PathBuf>, ArchiveError>;
 
     /// Receives the next bytes of the file that was last passed to `target_path`.
-    fn content(&mut self, bytes: &[u8]);
+    fn on_content(&mut self, bytes: &[u8]);
 }
 
 /// The kind of file that an archive entry creates.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum What {
+pub enum ArchiveEntryKind {
     Dir,
     File,
     /// A symbolic link with this target.
@@ -30,26 +35,31 @@ pub enum What {
 }
 
 /// A hook that writes every entry to its default path.
-pub struct Everywhere;
+pub struct DefaultEntryHook;
 
-impl Clerk for Everywhere {
-    fn place(&mut self, path: PathBuf, _: &What, _: &Meta) -> Result<Option<PathBuf>, ArchiveError> {
+impl ArchiveEntryHook for DefaultEntryHook {
+    fn target_path(
+        &mut self,
+        path: PathBuf,
+        _: &ArchiveEntryKind,
+        _: &ArchiveEntryMetadata,
+    ) -> Result<Option<PathBuf>, ArchiveError> {
         Ok(Some(path))
     }
 
-    fn content(&mut self, _: &[u8]) {}
+    fn on_content(&mut self, _: &[u8]) {}
 }
 
 /// A reader that passes all data that it reads to an [`ArchiveEntryHook`].
-pub struct Seen<'a, R> {
+pub struct HookedContentReader<'a, R> {
     pub inner: R,
-    pub clerk: &'a mut dyn Clerk,
+    pub hook: &'a mut dyn ArchiveEntryHook,
 }
 
-impl<R: Read> Read for Seen<'_, R> {
+impl<R: Read> Read for HookedContentReader<'_, R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         let n = self.inner.read(buf)?;
-        self.clerk.content(buf.get(..n).unwrap_or_default());
+        self.hook.on_content(buf.get(..n).unwrap_or_default());
         Ok(n)
     }
 }

@@ -7,17 +7,17 @@ use flate2::bufread::GzDecoder;
 use liblzma::read::XzDecoder;
 use liblzma::stream::{Stream, CONCATENATED};
 
-use super::ahead::Ahead;
+use super::ahead::ReadAheadReader;
 
 /// Size of the read buffer for compressed input.
-const BUFFER: usize = 128 * 1024;
+const READ_BUFFER_BYTES: usize = 128 * 1024;
 /// Memory limit of the xz decoder. It is enough for `xz -9` (65 MiB), but rejects maliciously large
 /// dictionaries.
-const XZ_MEMORY: u64 = 256 << 20;
+const XZ_MEMORY_LIMIT_BYTES: u64 = 256 << 20;
 /// Base-2 logarithm of the maximum zstd window size. It matches `zstd --long=27`, which Debian and Arch use.
-const ZSTD_WINDOW: u32 = 27;
+const ZSTD_MAX_WINDOW_LOG: u32 = 27;
 
-type Input<R> = Chain<Cursor<Vec<u8>>, BufReader<R>>;
+type InputWithMagicBytes<R> = Chain<Cursor<Vec<u8>>, BufReader<R>>;
 
 /// Returns a reader for the decompressed contents of `file`.
 ///
@@ -25,52 +25,52 @@ type Input<R> = Chain<Cursor<Vec<u8>>, BufReader<R>>;
 /// Any other data is passed through unchanged. Fails if the magic bytes cannot be read or the decoder cannot
 /// be created.
 pub fn decompress<R: Read + Send + 'static>(file: R) -> io::Result<Box<dyn Read>> {
-    Ok(match decoder(file)? {
-        Decoder::Plain(input) => Box::new(input),
-        Decoder::Of(stream) => stream,
+    Ok(match detect_decoder(file)? {
+        DetectedCompressionStream::Plain(input) => Box::new(input),
+        DetectedCompressionStream::Compressed(stream) => stream,
     })
 }
 
 /// Like [`decompress`], but decompresses in a background thread, which is faster for large archives. The
 /// process must not fork until the reader is dropped.
 pub fn decompress_ahead<R: Read + Send + 'static>(file: R) -> io::Result<Box<dyn Read>> {
-    Ok(match decoder(file)? {
-        Decoder::Plain(input) => Box::new(input),
-        Decoder::Of(stream) => Box::new(Ahead::new(stream)?),
+    Ok(match detect_decoder(file)? {
+        DetectedCompressionStream::Plain(input) => Box::new(input),
+        DetectedCompressionStream::Compressed(stream) => Box::new(ReadAheadReader::new(stream)?),
     })
 }
 
 /// An input stream after detecting its compression format.
-enum Decoder<R> {
+enum DetectedCompressionStream<R> {
     /// The input is not compressed.
-    Plain(Input<R>),
-    Of(Box<dyn Read + Send>),
+    Plain(InputWithMagicBytes<R>),
+    Compressed(Box<dyn Read + Send>),
 }
 
-fn decoder<R: Read + Send + 'static>(file: R) -> io::Result<Decoder<R>> {
-    let mut reader = BufReader::with_capacity(BUFFER, file);
+fn detect_decoder<R: Read + Send + 'static>(file: R) -> io::Result<DetectedCompressionStream<R>> {
+    let mut reader = BufReader::with_capacity(READ_BUFFER_BYTES, file);
     let mut magic = Vec::with_capacity(6);
     (&mut reader).take(6).read_to_end(&mut magic)?;
     let kind = magic.clone();
-    let input: Input<R> = Cursor::new(magic).chain(reader);
-    Ok(Decoder::Of(match kind.as_slice() {
-        [0x1f, 0x8b, ..] => Box::new(Gzip::new(input)),
+    let input: InputWithMagicBytes<R> = Cursor::new(magic).chain(reader);
+    Ok(DetectedCompressionStream::Compressed(match kind.as_slice() {
+        [0x1f, 0x8b, ..] => Box::new(MultiMemberGzipDecoder::new(input)),
         [0x42, 0x5a, 0x68, ..] => Box::new(MultiBzDecoder::new(input)),
         [0xfd, 0x37, 0x7a, 0x58, 0x5a, 0x00] => Box::new(XzDecoder::new_stream(input, xz()?)),
         [0x28, 0xb5, 0x2f, 0xfd, ..] => Box::new(zstd(input)?),
         // A skippable frame, which pzstd(1) writes first (RFC 8878 §3.1.2).
         [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Box::new(zstd(input)?),
-        _ => return Ok(Decoder::Plain(input)),
+        _ => return Ok(DetectedCompressionStream::Plain(input)),
     }))
 }
 
 fn xz() -> io::Result<Stream> {
-    Ok(Stream::new_stream_decoder(XZ_MEMORY, CONCATENATED)?)
+    Ok(Stream::new_stream_decoder(XZ_MEMORY_LIMIT_BYTES, CONCATENATED)?)
 }
 
 fn zstd<R: Read + Send + 'static>(input: R) -> io::Result<impl Read + Send> {
     let mut decoder = zstd::stream::read::Decoder::new(input)?;
-    decoder.window_log_max(ZSTD_WINDOW)?;
+    decoder.window_log_max(ZSTD_MAX_WINDOW_LOG)?;
     Ok(decoder)
 }
 
@@ -78,14 +78,14 @@ fn zstd<R: Read + Send + 'static>(input: R) -> io::Result<impl Read + Send> {
 ///
 /// Zeros after the last member are accepted as tape padding. Any other trailing data is an error, because
 /// data may have been lost. gzip(1) also warns and exits with code 2 in that case.
-struct Gzip<R> {
+struct MultiMemberGzipDecoder<R> {
     /// The decoder of the current member, or `None` at EOF.
     member: Option<GzDecoder<R>>,
 }
 
-impl<R: BufRead> Gzip<R> {
-    fn new(input: R) -> Gzip<R> {
-        Gzip {
+impl<R: BufRead> MultiMemberGzipDecoder<R> {
+    fn new(input: R) -> MultiMemberGzipDecoder<R> {
+        MultiMemberGzipDecoder {
             member: Some(GzDecoder::new(input)),
         }
     }
@@ -114,13 +114,16 @@ impl<R: BufRead> Gzip<R> {
     }
 }
 
-impl<R: BufRead> Read for Gzip<R> {
+impl<R: BufRead> Read for MultiMemberGzipDecoder<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         while let Some(member) = &mut self.member {
             match member.read(buf)? {
                 0 if !buf.is_empty() => {
                     let input = self.member.take().map(GzDecoder::into_inner);
-                    self.member = input.map(Gzip::next_member).transpose()?.flatten();
+                    self.member = input
+                        .map(MultiMemberGzipDecoder::next_member)
+                        .transpose()?
+                        .flatten();
                 }
                 n => return Ok(n),
             }
@@ -151,10 +154,10 @@ mod tests {
     }
 
     #[test]
-    fn gzip_members_padding_and_garbage() {
+    fn gzip_accepts_members_and_padding_but_rejects_garbage() {
         let two = [member("a"), member(""), member("b")].concat();
         assert_eq!(read(two.clone()).as_deref(), Ok("ab"));
-        let padded = [two.clone(), vec![0; 2 * BUFFER + 7]].concat();
+        let padded = [two.clone(), vec![0; 2 * READ_BUFFER_BYTES + 7]].concat();
         assert_eq!(read(padded.clone()).as_deref(), Ok("ab"));
         for garbage in [
             [two.clone(), b"x".to_vec()].concat(),
@@ -164,12 +167,12 @@ mod tests {
                 .unwrap_err()
                 .contains("after the end of the gzip data"));
         }
-        let mut cut = two;
-        cut.pop();
-        assert!(read(cut).is_err());
+        let mut truncated = two;
+        truncated.pop();
+        assert!(read(truncated).is_err());
     }
     #[test]
-    fn zstd_with_frames_to_skip() {
+    fn zstd_ignores_skippable_frames() {
         let skipped = [&[0x50, 0x2a, 0x4d, 0x18, 4, 0, 0, 0][..], b"size"].concat();
         let frame = |text: &str| zstd::encode_all(text.as_bytes(), 1).unwrap();
         let file = [skipped.clone(), frame("a"), skipped, frame("b")].concat();

@@ -6,9 +6,9 @@ use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use nix::sys::statvfs::fstatvfs;
 
 /// Size of the buffer used for copying file contents.
-pub const CHUNK: usize = 128 * 1024;
+pub const COPY_BUFFER_BYTES: usize = 128 * 1024;
 /// Minimum file size at which all-zero chunks are written as holes.
-const SPARSE_FROM: u64 = 1 << 20;
+const MIN_SPARSE_FILE_BYTES: u64 = 1 << 20;
 
 /// Copies `data` to `file` through `buffer`, and returns the number of bytes written. `size` is the size
 /// declared by the archive. In large files, all-zero chunks become holes, which use no disk space and are not
@@ -24,21 +24,21 @@ pub fn copy(
 ) -> io::Result<u64> {
     let (mut length, mut written) = (0u64, 0u64);
     let mut hole = false;
-    if size >= SPARSE_FROM {
-        fits(file, size)?;
+    if size >= MIN_SPARSE_FILE_BYTES {
+        check_capacity(file, size)?;
     }
     loop {
         let n = read_full(data, buffer)?;
         let Some(chunk) = buffer.get(..n).filter(|chunk| !chunk.is_empty()) else {
             break;
         };
-        hole = size >= SPARSE_FROM && chunk.iter().all(|byte| *byte == 0);
+        hole = size >= MIN_SPARSE_FILE_BYTES && chunk.iter().all(|byte| *byte == 0);
         if hole {
             file.seek(SeekFrom::Current(n as i64))?;
         } else {
             written += n as u64;
             if written > limit {
-                return Err(too_much());
+                return Err(size_limit_error());
             }
             file.write_all(chunk)?;
         }
@@ -51,7 +51,7 @@ pub fn copy(
 }
 
 /// Returns the error for an archive that exceeds `max-unpacked-size`.
-fn too_much() -> io::Error {
+fn size_limit_error() -> io::Error {
     io::Error::new(
         ErrorKind::QuotaExceeded,
         "the unpacked files exceed the `max-unpacked-size` setting; raise it if you trust this archive",
@@ -62,11 +62,11 @@ fn too_much() -> io::Error {
 ///
 /// Holes take no space in an archive, so a tiny archive can declare a file whose zeros would take years to
 /// process. Some file systems, such as tmpfs, have no file size limit that would prevent this.
-fn fits(file: &mut File, size: u64) -> io::Result<()> {
+fn check_capacity(file: &mut File, size: u64) -> io::Result<()> {
     file.set_len(size)?;
     file.set_len(0)?;
-    let system = fstatvfs(&*file)?;
-    let capacity = system.blocks().saturating_mul(system.fragment_size());
+    let fs_stats = fstatvfs(&*file)?;
+    let capacity = fs_stats.blocks().saturating_mul(fs_stats.fragment_size());
     if size <= capacity {
         return Ok(());
     }

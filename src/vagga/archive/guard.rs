@@ -6,78 +6,78 @@
 
 use std::io::{self, Read};
 
-const BLOCK: usize = 512;
+const BLOCK_BYTES: usize = 512;
 /// Maximum size of a long name or a set of pax records.
-const LIMIT: u64 = 1 << 20;
+const MAX_EXTENSION_BYTES: u64 = 1 << 20;
 /// Maximum number of blocks in a GNU sparse map. Each block describes 21 segments of a file.
-const MAP_LIMIT: u32 = 1 << 14;
+const MAX_SPARSE_MAP_BLOCKS: u32 = 1 << 14;
 
 /// The part of a tar stream that the next bytes belong to.
-enum At {
+enum TarParserState {
     /// A header block, which may be partly read.
     Header,
     /// The GNU sparse map extension block with this index.
     SparseMap(u32),
     /// Entry contents and padding. If `pax` is true, the contents are pax records, which are buffered because
     /// they may set the next file's size.
-    Data { left: u64, pax: bool },
+    Data { remaining: u64, pax: bool },
 }
 
 /// A reader that passes a tar stream through and fails on oversized extension headers.
-pub struct Guard<R> {
+pub struct TarHeaderSizeGuard<R> {
     inner: R,
-    at: At,
+    state: TarParserState,
     block: Vec<u8>,
-    pax: Vec<u8>,
+    pax_records: Vec<u8>,
     /// The size of the next file, if a pax record has set it.
-    size: Option<u64>,
+    pax_file_size: Option<u64>,
     /// Size of the contents that follow the current sparse map.
-    after_map: u64,
+    sparse_data_size: u64,
 }
 
-impl<R: Read> Guard<R> {
+impl<R: Read> TarHeaderSizeGuard<R> {
     /// Wraps `inner`, which must be positioned at the start of the tar stream.
-    pub fn new(inner: R) -> Guard<R> {
-        Guard {
+    pub fn new(inner: R) -> TarHeaderSizeGuard<R> {
+        TarHeaderSizeGuard {
             inner,
-            at: At::Header,
-            block: Vec::with_capacity(BLOCK),
-            pax: Vec::new(),
-            size: None,
-            after_map: 0,
+            state: TarParserState::Header,
+            block: Vec::with_capacity(BLOCK_BYTES),
+            pax_records: Vec::new(),
+            pax_file_size: None,
+            sparse_data_size: 0,
         }
     }
 
-    fn watch(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+    fn inspect(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
-            let want = match self.at {
-                At::Data { left, .. } => usize::try_from(left).unwrap_or(usize::MAX),
-                At::Header | At::SparseMap(_) => BLOCK - self.block.len(),
+            let needed = match self.state {
+                TarParserState::Data { remaining: left, .. } => usize::try_from(left).unwrap_or(usize::MAX),
+                TarParserState::Header | TarParserState::SparseMap(_) => BLOCK_BYTES - self.block.len(),
             };
-            let (now, later) = bytes.split_at(want.min(bytes.len()));
-            bytes = later;
-            self.take(now)?;
+            let (current, rest) = bytes.split_at(needed.min(bytes.len()));
+            bytes = rest;
+            self.advance(current)?;
         }
         Ok(())
     }
 
-    fn take(&mut self, bytes: &[u8]) -> io::Result<()> {
-        match &mut self.at {
-            At::Data { left, pax } => {
+    fn advance(&mut self, bytes: &[u8]) -> io::Result<()> {
+        match &mut self.state {
+            TarParserState::Data { remaining: left, pax } => {
                 if *pax {
-                    self.pax.extend_from_slice(bytes);
+                    self.pax_records.extend_from_slice(bytes);
                 }
                 *left -= bytes.len() as u64;
                 if *left == 0 {
                     if *pax {
-                        self.size = pax_size(&self.pax);
+                        self.pax_file_size = pax_size(&self.pax_records);
                     }
-                    self.at = At::Header;
+                    self.state = TarParserState::Header;
                 }
             }
-            At::Header | At::SparseMap(_) => {
+            TarParserState::Header | TarParserState::SparseMap(_) => {
                 self.block.extend_from_slice(bytes);
-                if self.block.len() == BLOCK {
+                if self.block.len() == BLOCK_BYTES {
                     self.block_complete()?;
                     self.block.clear();
                 }
@@ -88,61 +88,61 @@ impl<R: Read> Guard<R> {
 
     fn block_complete(&mut self) -> io::Result<()> {
         let byte = |at: usize| self.block.get(at).copied().unwrap_or(0);
-        if let At::SparseMap(nth) = self.at {
-            if nth >= MAP_LIMIT {
+        if let TarParserState::SparseMap(nth) = self.state {
+            if nth >= MAX_SPARSE_MAP_BLOCKS {
                 return Err(too_large(
                     "a sparse file has too many segments; recreate the archive without `tar --sparse`",
                 ));
             }
-            self.at = match byte(504) {
-                1 => At::SparseMap(nth + 1),
-                _ => data(self.after_map, false),
+            self.state = match byte(504) {
+                1 => TarParserState::SparseMap(nth + 1),
+                _ => data_state(self.sparse_data_size, false),
             };
             return Ok(());
         }
         let kind = byte(156);
-        let announced = number(self.block.get(124..136).unwrap_or_default());
+        let declared_size = parse_size_field(self.block.get(124..136).unwrap_or_default());
         if matches!(kind, b'L' | b'K' | b'x' | b'g') {
-            if announced > LIMIT {
+            if declared_size > MAX_EXTENSION_BYTES {
                 let text = format!(
-                    "the tar archive is probably corrupt: an extension header of {announced} bytes \
+                    "the tar archive is probably corrupt: an extension header of {declared_size} bytes \
                      is too large"
                 );
                 return Err(too_large(&text));
             }
-            self.pax.clear();
-            self.at = data(announced, kind == b'x');
+            self.pax_records.clear();
+            self.state = data_state(declared_size, kind == b'x');
             return Ok(());
         }
-        let size = self.size.take().unwrap_or(announced);
+        let size = self.pax_file_size.take().unwrap_or(declared_size);
         if kind == b'S' && byte(482) == 1 {
-            self.after_map = size;
-            self.at = At::SparseMap(0);
+            self.sparse_data_size = size;
+            self.state = TarParserState::SparseMap(0);
         } else {
-            self.at = data(size, false);
+            self.state = data_state(size, false);
         }
         Ok(())
     }
 }
 
-fn too_large(why: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, why)
+fn too_large(message: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
 /// Returns the parser state for `size` bytes of contents plus padding.
-fn data(size: u64, pax: bool) -> At {
-    match size.checked_next_multiple_of(BLOCK as u64) {
-        Some(0) => At::Header,
-        Some(left) => At::Data { left, pax },
-        None => At::Data {
-            left: u64::MAX,
+fn data_state(size: u64, pax: bool) -> TarParserState {
+    match size.checked_next_multiple_of(BLOCK_BYTES as u64) {
+        Some(0) => TarParserState::Header,
+        Some(remaining) => TarParserState::Data { remaining, pax },
+        None => TarParserState::Data {
+            remaining: u64::MAX,
             pax: false,
         },
     }
 }
 
 /// Parses a size field, which is octal, or base 256 if the high bit is set (GNU tar).
-fn number(field: &[u8]) -> u64 {
+fn parse_size_field(field: &[u8]) -> u64 {
     match field.first() {
         Some(first) if first & 0x80 != 0 => field
             .iter()
@@ -164,10 +164,10 @@ fn pax_size(records: &[u8]) -> Option<u64> {
     size.value().ok()?.parse().ok()
 }
 
-impl<R: Read> Read for Guard<R> {
+impl<R: Read> Read for TarHeaderSizeGuard<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         let n = self.inner.read(buf)?;
-        self.watch(buf.get(..n).unwrap_or_default())?;
+        self.inspect(buf.get(..n).unwrap_or_default())?;
         Ok(n)
     }
 }

@@ -19,11 +19,11 @@ mod writer;
 mod zip;
 
 pub use compression::{decompress, decompress_ahead};
-pub use guard::Guard;
-pub use options::{Options, Owners, Package, UNPACKED_LIMIT};
+pub use guard::TarHeaderSizeGuard;
+pub use options::{DebUnpackOptions, UnpackOptions, UnpackOwnership, DEFAULT_MAX_UNPACKED_BYTES};
 pub use tar::unpack_tar;
-pub use whiteouts::Whiteouts;
-pub use writer::Writer;
+pub use whiteouts::OciLayerWhiteouts;
+pub use writer::ArchiveEntryWriter;
 pub use zip::unpack_zip;
 
 use std::fmt;
@@ -66,7 +66,7 @@ impl From<io::Error> for ArchiveError {
 
 /// Statistics and file lists collected while unpacking an archive.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Summary {
+pub struct UnpackSummary {
     /// Number of entries written.
     pub entries: u64,
     /// Number of content bytes written, excluding holes.
@@ -75,7 +75,7 @@ pub struct Summary {
     pub devices: u64,
     /// All paths of a Debian package in archive order, in dpkg's list format: one per line, each starting
     /// with `/`.
-    pub list: String,
+    pub package_file_list: String,
     /// The top-level names that were unpacked, sorted and limited to 64.
-    pub top: Vec<PathBuf>,
+    pub top_level_names: Vec<PathBuf>,
 }

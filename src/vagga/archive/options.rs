@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 /// Determines the owner of unpacked files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Owners {
+pub enum UnpackOwnership {
     /// All files are owned by root.
     Root,
     /// Files keep the UID and GID from the archive.
@@ -17,40 +17,40 @@ pub enum Owners {
 
 /// Options for unpacking an archive.
 #[derive(Debug, Clone)]
-pub struct Options {
-    pub owners: Owners,
+pub struct UnpackOptions {
+    pub owners: UnpackOwnership,
     /// The subdirectory of the archive whose contents are unpacked directly into the destination. An empty
     /// path or `.` selects everything.
     pub subdir: PathBuf,
     /// Archive paths to skip, including everything below them.
     pub skip: Vec<PathBuf>,
     /// Set if the archive is a Debian package.
-    pub package: Option<Package>,
+    pub package: Option<DebUnpackOptions>,
     /// Whether the archive is an image layer applied over existing files. A layer can replace directories
     /// with other file types and vice versa, and sets the mode and owner of existing directories. Its
     /// whiteouts are not unpacked as files.
-    pub layer: bool,
+    pub is_layer: bool,
     /// Whether to apply the mode, owner, time and attributes of the archive's root entry to the destination
     /// directory.
-    pub top: bool,
+    pub apply_root_metadata: bool,
     /// Maximum number of content bytes to write, excluding holes. Exceeding it is an error, because an
     /// archive of a few megabytes can fill a disk.
-    pub limit: u64,
+    pub max_bytes: u64,
 }
 
 /// Default value of [`UnpackOptions::max_bytes`] and of the `max-unpacked-size` setting: 64 GiB.
-pub const UNPACKED_LIMIT: u64 = 64 << 30;
+pub const DEFAULT_MAX_UNPACKED_BYTES: u64 = 64 << 30;
 
-impl Default for Options {
-    fn default() -> Options {
-        Options {
-            owners: Owners::Root,
+impl Default for UnpackOptions {
+    fn default() -> UnpackOptions {
+        UnpackOptions {
+            owners: UnpackOwnership::Root,
             subdir: PathBuf::new(),
             skip: Vec::new(),
             package: None,
-            layer: false,
-            top: false,
-            limit: UNPACKED_LIMIT,
+            is_layer: false,
+            apply_root_metadata: false,
+            max_bytes: DEFAULT_MAX_UNPACKED_BYTES,
         }
     }
 }
@@ -61,7 +61,7 @@ impl Default for Options {
 /// the package is configured. Directory timestamps are not restored, and packages cannot contain devices or
 /// FIFOs. All paths are listed in the `package_file_list` of the summary.
 #[derive(Debug, Clone, Default)]
-pub struct Package {
+pub struct DebUnpackOptions {
     /// Paths of the package's configuration files, relative to the destination.
     pub conffiles: HashSet<PathBuf>,
 }

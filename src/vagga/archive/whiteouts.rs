@@ -8,42 +8,42 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use super::{tar, ArchiveError};
-use crate::sys::fs::Kind;
-use crate::sys::path::Root;
+use crate::sys::fs::FileKind;
+use crate::sys::path::ConfinedRoot;
 
-const PREFIX: &[u8] = b".wh.";
+const WHITEOUT_PREFIX: &[u8] = b".wh.";
 /// File name of an opaque whiteout, which hides all lower-layer contents of its directory.
-const OPAQUE: &[u8] = b".wh..wh..opq";
+const OPAQUE_WHITEOUT_NAME: &[u8] = b".wh..wh..opq";
 /// Maximum number of whiteouts in one layer.
-const MAX: usize = 1 << 20;
+const MAX_WHITEOUTS: usize = 1 << 20;
 
 /// Returns whether `path` is a whiteout or AUFS metadata (such as `.wh..wh.plnk`) instead of a real file.
 pub fn is_whiteout(path: &Path) -> bool {
     path.components()
-        .any(|part| part.as_os_str().as_bytes().starts_with(PREFIX))
+        .any(|part| part.as_os_str().as_bytes().starts_with(WHITEOUT_PREFIX))
 }
 
 /// The paths that an OCI layer deletes from the layers below it.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Whiteouts {
-    gone: HashSet<PathBuf>,
-    emptied: HashSet<PathBuf>,
+pub struct OciLayerWhiteouts {
+    deleted_paths: HashSet<PathBuf>,
+    opaque_dirs: HashSet<PathBuf>,
 }
 
-impl Whiteouts {
+impl OciLayerWhiteouts {
     /// Collects the whiteouts from the entry names of a tar stream. Reads the stream to its end.
-    pub fn read(stream: impl Read) -> Result<Whiteouts, ArchiveError> {
-        let mut found = Whiteouts::default();
-        tar::names(stream, |name| found.add(name))?;
-        Ok(found)
+    pub fn read(stream: impl Read) -> Result<OciLayerWhiteouts, ArchiveError> {
+        let mut whiteouts = OciLayerWhiteouts::default();
+        tar::for_each_name(stream, |name| whiteouts.add(name))?;
+        Ok(whiteouts)
     }
 
     fn add(&mut self, name: &Path) -> Result<(), ArchiveError> {
         let bytes = name.file_name().map(OsStr::as_bytes).unwrap_or_default();
         let dir = name.parent().unwrap_or(Path::new(""));
-        if bytes == OPAQUE {
-            self.emptied.insert(dir.to_owned());
-        } else if let Some(hidden) = bytes.strip_prefix(PREFIX) {
+        if bytes == OPAQUE_WHITEOUT_NAME {
+            self.opaque_dirs.insert(dir.to_owned());
+        } else if let Some(hidden) = bytes.strip_prefix(WHITEOUT_PREFIX) {
             match hidden {
                 b"" | b"." | b".." => {
                     return Err(ArchiveError::new(format!(
@@ -52,11 +52,11 @@ impl Whiteouts {
                     )))
                 }
                 // Ignore AUFS metadata.
-                hidden if hidden.starts_with(PREFIX) => {}
-                hidden => drop(self.gone.insert(dir.join(OsStr::from_bytes(hidden)))),
+                hidden if hidden.starts_with(WHITEOUT_PREFIX) => {}
+                hidden => drop(self.deleted_paths.insert(dir.join(OsStr::from_bytes(hidden)))),
             }
         }
-        if self.gone.len() + self.emptied.len() > MAX {
+        if self.deleted_paths.len() + self.opaque_dirs.len() > MAX_WHITEOUTS {
             return Err(ArchiveError::new(
                 "the layer has too many whiteout (file deletion) entries; the limit is 1048576, so \
                  flatten the image into a single layer",
@@ -69,20 +69,20 @@ impl Whiteouts {
     ///
     /// A symlink in the last path component is not followed, and other symlinks are resolved inside `root`.
     /// Filesystems mounted below `root` are not affected.
-    pub fn apply(&self, root: &Root) -> Result<(), ArchiveError> {
+    pub fn apply(&self, root: &ConfinedRoot) -> Result<(), ArchiveError> {
         let root = super::writer::without_mounts(root).map_err(|e| ArchiveError::io(root.path(), &e))?;
-        for path in &self.gone {
-            tolerant(root.remove_all(path)).map_err(|e| ArchiveError::io(path, &e))?;
+        for path in &self.deleted_paths {
+            ignore_missing(root.remove_all(path)).map_err(|e| ArchiveError::io(path, &e))?;
         }
-        for dir in &self.emptied {
-            tolerant(empty(&root, dir)).map_err(|e| ArchiveError::io(dir, &e))?;
+        for dir in &self.opaque_dirs {
+            ignore_missing(clear_dir(&root, dir)).map_err(|e| ArchiveError::io(dir, &e))?;
         }
         Ok(())
     }
 }
 
-fn empty(root: &Root, dir: &Path) -> io::Result<()> {
-    if root.lstat(dir)?.kind() != Kind::Dir {
+fn clear_dir(root: &ConfinedRoot, dir: &Path) -> io::Result<()> {
+    if root.lstat(dir)?.kind() != FileKind::Dir {
         return Ok(());
     }
     for entry in root.read_dir(dir)? {
@@ -93,7 +93,7 @@ fn empty(root: &Root, dir: &Path) -> io::Result<()> {
 
 /// Ignores errors caused by a parent that is missing or is not a directory, because there is nothing to
 /// delete in that case.
-fn tolerant(result: io::Result<()>) -> io::Result<()> {
+fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
     match result {
         Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(()),
         result => result,
@@ -104,17 +104,20 @@ fn tolerant(result: io::Result<()>) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    fn read(names: &[&str]) -> Result<Whiteouts, ArchiveError> {
-        let mut found = Whiteouts::default();
-        names.iter().try_for_each(|n| found.add(Path::new(n)))?;
-        Ok(found)
+    fn read(names: &[&str]) -> Result<OciLayerWhiteouts, ArchiveError> {
+        let mut whiteouts = OciLayerWhiteouts::default();
+        names.iter().try_for_each(|n| whiteouts.add(Path::new(n)))?;
+        Ok(whiteouts)
     }
 
     #[test]
-    fn names() {
-        let found = read(&["a/.wh.b", "a/c", ".wh.top", "d/.wh..wh..opq", ".wh..wh.plnk"]).unwrap();
-        assert_eq!(found.gone, HashSet::from(["a/b".into(), "top".into()]));
-        assert_eq!(found.emptied, HashSet::from(["d".into()]));
+    fn parses_whiteout_names() {
+        let whiteouts = read(&["a/.wh.b", "a/c", ".wh.top", "d/.wh..wh..opq", ".wh..wh.plnk"]).unwrap();
+        assert_eq!(
+            whiteouts.deleted_paths,
+            HashSet::from(["a/b".into(), "top".into()])
+        );
+        assert_eq!(whiteouts.opaque_dirs, HashSet::from(["d".into()]));
         for bad in ["x/.wh.", "x/.wh..", "x/.wh..."] {
             assert!(read(&[bad]).is_err(), "{bad}");
         }

@@ -10,20 +10,20 @@ use std::os::unix::fs::{fchown, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use super::content::{self, CHUNK};
+use super::content::{self, COPY_BUFFER_BYTES};
 use super::whiteouts::is_whiteout;
-use super::{ArchiveError, Options, Owners, Summary};
+use super::{ArchiveError, UnpackOptions, UnpackOwnership, UnpackSummary};
 use crate::sys::at::fstat;
-use crate::sys::fs::{Kind, Time};
+use crate::sys::fs::{FileKind, FileTimestamp};
 use crate::sys::mount::clone_tree;
-use crate::sys::path::Root;
+use crate::sys::path::ConfinedRoot;
 
 /// Maximum number of top-level names recorded in the unpack summary.
-const TOP: usize = 64;
+const MAX_TOP_LEVEL_NAMES: usize = 64;
 
 /// The permissions, owner and modification time of an archive entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Meta {
+pub struct ArchiveEntryMetadata {
     /// Permission bits, including setuid, setgid and sticky.
     pub mode: u32,
     /// User ID and group ID.
@@ -34,28 +34,28 @@ pub struct Meta {
 }
 
 /// An open directory into which archive entries are written.
-struct Parent {
+struct OpenParentDir {
     path: PathBuf,
-    root: Root,
+    root: ConfinedRoot,
     /// Whether the directory has the setgid bit, so that new files inherit its group instead of the process's
     /// group.
     setgid: bool,
 }
 
-impl Parent {
+impl OpenParentDir {
     /// Sets the owner of an entry according to the `owners` policy. Skips `chown` for root-owned entries,
     /// because new files already belong to root unless the directory has the setgid bit.
     fn set_owner(
         &self,
-        owners: Owners,
+        owners: UnpackOwnership,
         (uid, gid): (u32, u32),
         chown: impl FnOnce(u32, u32) -> io::Result<()>,
     ) -> io::Result<()> {
-        if owners == Owners::Root || (uid, gid) == (0, 0) && !self.setgid {
+        if owners == UnpackOwnership::Root || (uid, gid) == (0, 0) && !self.setgid {
             return Ok(());
         }
         match chown(uid, gid) {
-            Err(e) if owners == Owners::KeepWherePossible && is_unmapped(&e) => Ok(()),
+            Err(e) if owners == UnpackOwnership::KeepWherePossible && is_unmapped(&e) => Ok(()),
             Err(e) if is_unmapped(&e) => Err(io::Error::other(format!(
                 "owner {uid}:{gid} is not mapped in this container; check the container's `uids` and `gids`"
             ))),
@@ -65,39 +65,43 @@ impl Parent {
 }
 
 /// Writes archive entries below a destination directory. Call `finish` after the last entry.
-pub struct Writer<'a> {
-    dest: Root,
-    options: &'a Options,
+pub struct ArchiveEntryWriter<'a> {
+    dest: ConfinedRoot,
+    options: &'a UnpackOptions,
     /// The parent directory of the previous entry. It stays open because archives list the files of a
     /// directory together.
-    parent: Option<Parent>,
+    cached_parent: Option<OpenParentDir>,
     /// Directories that this writer created.
-    made: HashSet<PathBuf>,
+    created_dirs: HashSet<PathBuf>,
     hard_links: Vec<(PathBuf, PathBuf)>,
     dir_times: Vec<(PathBuf, i64)>,
-    top: HashSet<OsString>,
-    summary: Summary,
+    top_level_names: HashSet<OsString>,
+    summary: UnpackSummary,
     buffer: Vec<u8>,
 }
 
-impl<'a> Writer<'a> {
+impl<'a> ArchiveEntryWriter<'a> {
     /// Creates a writer that unpacks into `path` inside `root`. Missing directories are created with mode
     /// 755.
-    pub fn new(root: &Root, path: &Path, options: &'a Options) -> Result<Writer<'a>, ArchiveError> {
-        let open = || -> io::Result<Root> {
+    pub fn new(
+        root: &ConfinedRoot,
+        path: &Path,
+        options: &'a UnpackOptions,
+    ) -> Result<ArchiveEntryWriter<'a>, ArchiveError> {
+        let open = || -> io::Result<ConfinedRoot> {
             root.mkdir_all(path, 0o755)?;
-            without_mounts(&root.sub(path)?)
+            without_mounts(&root.subroot(path)?)
         };
-        Ok(Writer {
+        Ok(ArchiveEntryWriter {
             dest: open().map_err(|e| ArchiveError::io(path, &e))?,
             options,
-            parent: None,
-            made: HashSet::new(),
+            cached_parent: None,
+            created_dirs: HashSet::new(),
             hard_links: Vec::new(),
             dir_times: Vec::new(),
-            top: HashSet::new(),
-            summary: Summary::default(),
-            buffer: vec![0; CHUNK],
+            top_level_names: HashSet::new(),
+            summary: UnpackSummary::default(),
+            buffer: vec![0; COPY_BUFFER_BYTES],
         })
     }
 
@@ -105,17 +109,17 @@ impl<'a> Writer<'a> {
     /// skipped.
     ///
     /// Fails if `name` contains `..`.
-    pub fn locate(&mut self, name: &Path) -> Result<Option<PathBuf>, ArchiveError> {
+    pub fn resolve_entry_path(&mut self, name: &Path) -> Result<Option<PathBuf>, ArchiveError> {
         let path = normalize(name)?;
         if self.options.package.is_some() {
-            self.list(&path)?;
+            self.add_to_file_list(&path)?;
         }
-        self.place(path)
+        self.destination_path(path)
     }
 
     /// Appends `path` to the package's dpkg file list. The list is line-based text, so the path must be UTF-8
     /// without newlines.
-    fn list(&mut self, path: &Path) -> Result<(), ArchiveError> {
+    fn add_to_file_list(&mut self, path: &Path) -> Result<(), ArchiveError> {
         let line =
             match path.to_str() {
                 Some("") => ".",
@@ -126,17 +130,21 @@ impl<'a> Writer<'a> {
                       record it; use another version of the package",
                 )),
             };
-        let list = &mut self.summary.list;
+        let list = &mut self.summary.package_file_list;
         list.extend(["/", line, "\n"]);
         Ok(())
     }
 
-    fn place(&self, path: PathBuf) -> Result<Option<PathBuf>, ArchiveError> {
+    fn destination_path(&self, path: PathBuf) -> Result<Option<PathBuf>, ArchiveError> {
         if let Some(package) = &self.options.package {
             let conffile = package.conffiles.contains(&path);
-            return Ok(Some(if conffile { with_suffix(&path) } else { path }));
+            return Ok(Some(if conffile {
+                with_dpkg_new_suffix(&path)
+            } else {
+                path
+            }));
         }
-        if self.options.layer && is_whiteout(&path) {
+        if self.options.is_layer && is_whiteout(&path) {
             return Ok(None);
         }
         if self.options.skip.iter().any(|skip| path.starts_with(skip)) {
@@ -148,52 +156,61 @@ impl<'a> Writer<'a> {
         Ok(Some(path.to_owned()))
     }
 
-    fn count(&mut self, path: &Path) {
+    fn record_entry(&mut self, path: &Path) {
         self.summary.entries += 1;
-        if self.options.layer && self.parent.as_ref().is_some_and(|p| p.path.starts_with(path)) {
+        if self.options.is_layer
+            && self
+                .cached_parent
+                .as_ref()
+                .is_some_and(|p| p.path.starts_with(path))
+        {
             // This entry may replace the cached parent directory.
-            self.parent = None;
+            self.cached_parent = None;
         }
         if let Some(Component::Normal(first)) = path.components().next() {
-            if self.top.len() < TOP && !self.top.contains(first) {
-                self.top.insert(first.to_owned());
+            if self.top_level_names.len() < MAX_TOP_LEVEL_NAMES && !self.top_level_names.contains(first) {
+                self.top_level_names.insert(first.to_owned());
             }
         }
     }
 
     /// Opens the parent directory of `path`, and returns it with the last component of `path`.
-    fn parent_of<'p>(&mut self, path: &'p Path) -> io::Result<(&Parent, &'p OsStr)> {
+    fn open_parent<'p>(&mut self, path: &'p Path) -> io::Result<(&OpenParentDir, &'p OsStr)> {
         let name = path
             .file_name()
             .ok_or_else(|| io::Error::from(ErrorKind::InvalidInput))?;
         let dir = path.parent().unwrap_or(Path::new(""));
-        if self.parent.as_ref().is_none_or(|known| known.path != dir) {
-            self.parent = None;
+        if self
+            .cached_parent
+            .as_ref()
+            .is_none_or(|cached| cached.path != dir)
+        {
+            self.cached_parent = None;
             let root = self.open_dir(dir)?;
-            self.parent = Some(Parent {
+            self.cached_parent = Some(OpenParentDir {
                 path: dir.to_owned(),
                 setgid: fstat(root.as_fd())?.mode & libc::S_ISGID != 0,
                 root,
             });
         }
-        match &self.parent {
+        match &self.cached_parent {
             Some(parent) => Ok((parent, name)),
             None => Err(ErrorKind::NotFound.into()),
         }
     }
 
-    fn open_dir(&mut self, dir: &Path) -> io::Result<Root> {
+    fn open_dir(&mut self, dir: &Path) -> io::Result<ConfinedRoot> {
         if dir.as_os_str().is_empty() {
             return self.dest.try_clone();
         }
-        match self.dest.sub(dir) {
+        match self.dest.subroot(dir) {
             Err(e) if e.kind() == ErrorKind::NotFound => {
                 let missing = dir
                     .ancestors()
                     .take_while(|d| !d.as_os_str().is_empty() && !self.dest.exists(d));
-                self.made.extend(missing.map(Path::to_owned));
+                self.created_dirs.extend(missing.map(Path::to_owned));
                 self.dest.mkdir_all(dir, 0o755)?;
-                self.dest.sub(dir)
+                self.dest.subroot(dir)
             }
             result => result,
         }
@@ -201,19 +218,22 @@ impl<'a> Writer<'a> {
 
     /// Creates a directory. An existing directory, or a symlink to one, keeps its mode and owner. Any other
     /// file at `path` is replaced.
-    pub fn dir(&mut self, path: &Path, meta: Meta) -> Result<(), ArchiveError> {
-        self.count(path);
+    pub fn write_dir(&mut self, path: &Path, meta: ArchiveEntryMetadata) -> Result<(), ArchiveError> {
+        self.record_entry(path);
         if path.as_os_str().is_empty() {
-            return self.try_top(meta).map_err(|e| ArchiveError::io(path, &e));
+            return self
+                .apply_destination_metadata(meta)
+                .map_err(|e| ArchiveError::io(path, &e));
         }
-        self.try_dir(path, meta).map_err(|e| ArchiveError::io(path, &e))
+        self.try_write_dir(path, meta)
+            .map_err(|e| ArchiveError::io(path, &e))
     }
 
-    fn try_top(&mut self, meta: Meta) -> io::Result<()> {
-        if !self.options.top {
+    fn apply_destination_metadata(&mut self, meta: ArchiveEntryMetadata) -> io::Result<()> {
+        if !self.options.apply_root_metadata {
             return Ok(());
         }
-        let parent = Parent {
+        let parent = OpenParentDir {
             path: PathBuf::new(),
             root: self.dest.try_clone()?,
             // Force `chown`, because the current owner of the destination is unknown.
@@ -228,20 +248,20 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    fn try_dir(&mut self, path: &Path, meta: Meta) -> io::Result<()> {
+    fn try_write_dir(&mut self, path: &Path, meta: ArchiveEntryMetadata) -> io::Result<()> {
         let (owners, in_package) = (self.options.owners, self.options.package.is_some());
-        let (parent, name) = self.parent_of(path)?;
+        let (parent, name) = self.open_parent(path)?;
         let fresh = match parent.root.mkdir(name, meta.mode & 0o777) {
-            Err(e) if e.kind() == ErrorKind::AlreadyExists => self.existing_dir(path, meta)?,
+            Err(e) if e.kind() == ErrorKind::AlreadyExists => self.ensure_existing_is_dir(path, meta)?,
             result => result.map(|()| true)?,
         };
-        if !fresh && !self.made.contains(path) {
+        if !fresh && !self.created_dirs.contains(path) {
             return Ok(());
         }
-        let (parent, name) = self.parent_of(path)?;
+        let (parent, name) = self.open_parent(path)?;
         parent.set_owner(owners, meta.owner, |uid, gid| parent.root.chown(name, uid, gid))?;
         parent.root.chmod(name, meta.mode & 0o7777)?;
-        self.made.insert(path.to_owned());
+        self.created_dirs.insert(path.to_owned());
         if let Some(mtime) = meta.mtime.filter(|_| !in_package) {
             self.dir_times.push((path.to_owned(), mtime));
         }
@@ -250,19 +270,22 @@ impl<'a> Writer<'a> {
 
     /// Replaces the existing file at `path` with a directory if necessary. Returns whether the entry's
     /// metadata should be applied to it.
-    fn existing_dir(&mut self, path: &Path, meta: Meta) -> io::Result<bool> {
-        let layer = self.options.layer;
-        let (parent, name) = self.parent_of(path)?;
+    fn ensure_existing_is_dir(&mut self, path: &Path, meta: ArchiveEntryMetadata) -> io::Result<bool> {
+        let layer = self.options.is_layer;
+        let (parent, name) = self.open_parent(path)?;
         let is_dir = match parent.root.lstat(name)?.kind() {
             // An OCI layer overrides the metadata of directories in lower layers.
-            Kind::Dir if layer => return Ok(true),
-            Kind::Dir => true,
+            FileKind::Dir if layer => return Ok(true),
+            FileKind::Dir => true,
             // Resolve from the destination root, because the symlink may point above its own directory.
-            Kind::Symlink if !layer => self.dest.stat(path).is_ok_and(|stat| stat.kind() == Kind::Dir),
+            FileKind::Symlink if !layer => self
+                .dest
+                .stat(path)
+                .is_ok_and(|stat| stat.kind() == FileKind::Dir),
             _ => false,
         };
         if !is_dir {
-            let (parent, name) = self.parent_of(path)?;
+            let (parent, name) = self.open_parent(path)?;
             parent.root.unlink(name)?;
             parent.root.mkdir(name, meta.mode & 0o777)?;
         }
@@ -271,30 +294,36 @@ impl<'a> Writer<'a> {
 
     /// Writes a regular file with the content of `data`. Replaces any existing file at `path` except a
     /// non-empty directory, which only an OCI layer may replace.
-    pub fn file(
+    pub fn write_file(
         &mut self,
         path: &Path,
-        meta: Meta,
+        meta: ArchiveEntryMetadata,
         size: u64,
         data: &mut dyn Read,
     ) -> Result<(), ArchiveError> {
-        self.count(path);
-        self.try_file(path, meta, size, data)
+        self.record_entry(path);
+        self.try_write_file(path, meta, size, data)
             .map_err(|e| ArchiveError::io(path, &e))
     }
 
-    fn try_file(&mut self, path: &Path, meta: Meta, size: u64, data: &mut dyn Read) -> io::Result<()> {
-        let (owners, layer) = (self.options.owners, self.options.layer);
-        let left = self.options.limit.saturating_sub(self.summary.bytes);
+    fn try_write_file(
+        &mut self,
+        path: &Path,
+        meta: ArchiveEntryMetadata,
+        size: u64,
+        data: &mut dyn Read,
+    ) -> io::Result<()> {
+        let (owners, layer) = (self.options.owners, self.options.is_layer);
+        let remaining_bytes = self.options.max_bytes.saturating_sub(self.summary.bytes);
         let mut buffer = std::mem::take(&mut self.buffer);
         let result: io::Result<u64> = (|| {
-            let (parent, name) = self.parent_of(path)?;
+            let (parent, name) = self.open_parent(path)?;
             let root = &parent.root;
-            let mut file = replacing(root, name, layer, || root.create_new(name, 0o600))?;
-            let written = content::copy(data, &mut file, size, &mut buffer, left)?;
+            let mut file = create_or_replace(root, name, layer, || root.create_new(name, 0o600))?;
+            let written = content::copy(data, &mut file, size, &mut buffer, remaining_bytes)?;
             parent.set_owner(owners, meta.owner, |uid, gid| fchown(&file, Some(uid), Some(gid)))?;
             file.set_permissions(Permissions::from_mode(meta.mode & 0o7777))?;
-            if let Some(time) = meta.mtime.map(time) {
+            if let Some(time) = meta.mtime.map(system_time_from_unix) {
                 file.set_times(FileTimes::new().set_accessed(time).set_modified(time))?;
             }
             Ok(written)
@@ -305,23 +334,32 @@ impl<'a> Writer<'a> {
     }
 
     /// Creates a symlink to `target`. This writer never follows the symlink outside the destination.
-    pub fn symlink(&mut self, path: &Path, target: &Path, meta: Meta) -> Result<(), ArchiveError> {
-        self.count(path);
+    pub fn symlink(
+        &mut self,
+        path: &Path,
+        target: &Path,
+        meta: ArchiveEntryMetadata,
+    ) -> Result<(), ArchiveError> {
+        self.record_entry(path);
         self.try_symlink(path, target, meta)
             .map_err(|e| ArchiveError::io(path, &e))
     }
 
-    fn try_symlink(&mut self, path: &Path, target: &Path, meta: Meta) -> io::Result<()> {
+    fn try_symlink(&mut self, path: &Path, target: &Path, meta: ArchiveEntryMetadata) -> io::Result<()> {
         let (owners, in_package) = (self.options.owners, self.options.package.is_some());
-        let layer = self.options.layer;
-        let (parent, name) = self.parent_of(path)?;
+        let layer = self.options.is_layer;
+        let (parent, name) = self.open_parent(path)?;
         let root = &parent.root;
-        if in_package && root.lstat(name).is_ok_and(|there| there.kind() == Kind::Dir) {
+        if in_package
+            && root
+                .lstat(name)
+                .is_ok_and(|existing| existing.kind() == FileKind::Dir)
+        {
             return Ok(());
         }
-        replacing(root, name, layer, || root.symlink(target, name))?;
+        create_or_replace(root, name, layer, || root.symlink(target, name))?;
         parent.set_owner(owners, meta.owner, |uid, gid| root.chown(name, uid, gid))?;
-        match meta.mtime.map(|sec| Time { sec, nsec: 0 }) {
+        match meta.mtime.map(|sec| FileTimestamp { sec, nsec: 0 }) {
             Some(time) => root.set_times(name, time, time),
             None => Ok(()),
         }
@@ -329,15 +367,15 @@ impl<'a> Writer<'a> {
 
     /// Sets an extended attribute on an entry that has already been written. Like other extractors, skips
     /// attributes that the filesystem does not support or that the process may not set.
-    pub fn attribute(&mut self, path: &Path, name: &OsStr, value: &[u8]) -> Result<(), ArchiveError> {
+    pub fn set_xattr(&mut self, path: &Path, name: &OsStr, value: &[u8]) -> Result<(), ArchiveError> {
         let mut set = || {
             if path.as_os_str().is_empty() {
-                return match self.options.top {
+                return match self.options.apply_root_metadata {
                     true => self.dest.set_xattr(".", name, value),
                     false => Ok(()),
                 };
             }
-            let (parent, last) = self.parent_of(path)?;
+            let (parent, last) = self.open_parent(path)?;
             parent.root.set_xattr(last, name, value)
         };
         match set() {
@@ -351,8 +389,8 @@ impl<'a> Writer<'a> {
     /// Records a hard link to the archive entry `target`. The link is created by `finish`, when all other
     /// entries exist.
     pub fn hard_link(&mut self, path: &Path, target: &Path) -> Result<(), ArchiveError> {
-        self.count(path);
-        match self.place(normalize(target)?)? {
+        self.record_entry(path);
+        match self.destination_path(normalize(target)?)? {
             Some(target) if !target.as_os_str().is_empty() => {
                 self.hard_links.push((path.to_owned(), target));
                 Ok(())
@@ -368,30 +406,30 @@ impl<'a> Writer<'a> {
     }
 
     /// Creates a named pipe.
-    pub fn fifo(&mut self, path: &Path, meta: Meta) -> Result<(), ArchiveError> {
-        self.count(path);
-        self.refuse_in_package(path)?;
-        let (owners, layer) = (self.options.owners, self.options.layer);
-        let mut make = || -> io::Result<()> {
-            let (parent, name) = self.parent_of(path)?;
+    pub fn fifo(&mut self, path: &Path, meta: ArchiveEntryMetadata) -> Result<(), ArchiveError> {
+        self.record_entry(path);
+        self.reject_special_file_in_package(path)?;
+        let (owners, layer) = (self.options.owners, self.options.is_layer);
+        let mut create = || -> io::Result<()> {
+            let (parent, name) = self.open_parent(path)?;
             let root = &parent.root;
-            replacing(root, name, layer, || {
+            create_or_replace(root, name, layer, || {
                 root.mknod(name, libc::S_IFIFO | (meta.mode & 0o777), 0)
             })?;
             parent.set_owner(owners, meta.owner, |uid, gid| root.chown(name, uid, gid))?;
             root.chmod(name, meta.mode & 0o7777)
         };
-        make().map_err(|e| ArchiveError::io(path, &e))
+        create().map_err(|e| ArchiveError::io(path, &e))
     }
 
     /// Skips a device node and counts it in the summary.
-    pub fn device(&mut self, path: &Path) -> Result<(), ArchiveError> {
-        self.refuse_in_package(path)?;
+    pub fn skip_device(&mut self, path: &Path) -> Result<(), ArchiveError> {
+        self.reject_special_file_in_package(path)?;
         self.summary.devices += 1;
         Ok(())
     }
 
-    fn refuse_in_package(&self, path: &Path) -> Result<(), ArchiveError> {
+    fn reject_special_file_in_package(&self, path: &Path) -> Result<(), ArchiveError> {
         match self.options.package {
             Some(_) => Err(ArchiveError::entry(
                 path,
@@ -405,7 +443,7 @@ impl<'a> Writer<'a> {
     /// Creates the hard links and sets the modification times of directories.
     ///
     /// Also fails if the requested `subdir` is not in the archive.
-    pub fn finish(mut self) -> Result<Summary, ArchiveError> {
+    pub fn finish(mut self) -> Result<UnpackSummary, ArchiveError> {
         let subdir = &self.options.subdir;
         if self.summary.entries == 0 && !normalize(subdir)?.as_os_str().is_empty() {
             return Err(ArchiveError::new(format!(
@@ -414,13 +452,13 @@ impl<'a> Writer<'a> {
         }
         for (path, target) in std::mem::take(&mut self.hard_links) {
             let dest = self.dest.try_clone()?;
-            let layer = self.options.layer;
-            let mut make = || -> io::Result<()> {
+            let layer = self.options.is_layer;
+            let mut create_link = || -> io::Result<()> {
                 if path == target {
                     return Ok(());
                 }
                 dest.lstat(&target)?;
-                let (parent, name) = self.parent_of(&path)?;
+                let (parent, name) = self.open_parent(&path)?;
                 let removed = match layer {
                     true => parent.root.remove_all(name),
                     false => parent.root.unlink(name),
@@ -430,18 +468,21 @@ impl<'a> Writer<'a> {
                     _ => dest.hard_link(&target, &path),
                 }
             };
-            make().map_err(|e| {
+            create_link().map_err(|e| {
                 ArchiveError::entry(&path, &format!("cannot create a hard link to {target:?}: {e}"))
             })?;
         }
         for (path, mtime) in self.dir_times.iter().rev() {
             // Ignore errors, because a later entry may have replaced the directory.
-            let time = Time { sec: *mtime, nsec: 0 };
+            let time = FileTimestamp { sec: *mtime, nsec: 0 };
             let _ = self.dest.set_times(path, time, time);
         }
-        let mut top: Vec<PathBuf> = self.top.into_iter().map(PathBuf::from).collect();
+        let mut top: Vec<PathBuf> = self.top_level_names.into_iter().map(PathBuf::from).collect();
         top.sort();
-        Ok(Summary { top, ..self.summary })
+        Ok(UnpackSummary {
+            top_level_names: top,
+            ..self.summary
+        })
     }
 }
 
@@ -465,7 +506,7 @@ pub fn normalize(name: &Path) -> Result<PathBuf, ArchiveError> {
 }
 
 /// Appends `.dpkg-new`, which dpkg uses for the configuration files of a package that is not configured yet.
-fn with_suffix(path: &Path) -> PathBuf {
+fn with_dpkg_new_suffix(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_os_string();
     name.push(".dpkg-new");
     PathBuf::from(name)
@@ -473,9 +514,9 @@ fn with_suffix(path: &Path) -> PathBuf {
 
 /// Returns a view of `dir` without its submounts, so that writes cannot reach the project directory or a
 /// cache.
-pub(super) fn without_mounts(dir: &Root) -> io::Result<Root> {
+pub(super) fn without_mounts(dir: &ConfinedRoot) -> io::Result<ConfinedRoot> {
     match clone_tree(dir.as_fd()) {
-        Ok(Some(fd)) => Ok(Root::from_fd(fd, dir.path().to_owned())),
+        Ok(Some(fd)) => Ok(ConfinedRoot::from_fd(fd, dir.path().to_owned())),
         // This process lacks permission to mount, so it cannot have mounted anything below `dir`.
         Ok(None) => dir.try_clone(),
         // Mounts inherited from outside the user namespace are locked and cannot be detached.
@@ -486,12 +527,17 @@ pub(super) fn without_mounts(dir: &Root) -> io::Result<Root> {
 
 /// Calls `create`. If `name` already exists, removes it and calls `create` again. A non-empty directory is
 /// removed only if `recursive` is set.
-fn replacing<T>(parent: &Root, name: &OsStr, whole: bool, make: impl Fn() -> io::Result<T>) -> io::Result<T> {
-    match make() {
+fn create_or_replace<T>(
+    parent: &ConfinedRoot,
+    name: &OsStr,
+    recursive: bool,
+    create: impl Fn() -> io::Result<T>,
+) -> io::Result<T> {
+    match create() {
         Err(e) if e.kind() == ErrorKind::AlreadyExists => {
-            if whole {
+            if recursive {
                 parent.remove_all(name)?;
-            } else if parent.lstat(name)?.kind() == Kind::Dir {
+            } else if parent.lstat(name)?.kind() == FileKind::Dir {
                 parent.rmdir(name).map_err(|_| {
                     io::Error::other(
                         "a directory with that name already exists and is not empty, so the \
@@ -501,7 +547,7 @@ fn replacing<T>(parent: &Root, name: &OsStr, whole: bool, make: impl Fn() -> io:
             } else {
                 parent.unlink(name)?;
             }
-            make()
+            create()
         }
         result => result,
     }
@@ -513,13 +559,13 @@ fn is_unmapped(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EINVAL | libc::EPERM))
 }
 
-fn time(seconds: i64) -> SystemTime {
-    let distance = Duration::from_secs(seconds.unsigned_abs());
+fn system_time_from_unix(seconds: i64) -> SystemTime {
+    let offset = Duration::from_secs(seconds.unsigned_abs());
     let epoch = SystemTime::UNIX_EPOCH;
     if seconds < 0 {
-        epoch.checked_sub(distance)
+        epoch.checked_sub(offset)
     } else {
-        epoch.checked_add(distance)
+        epoch.checked_add(offset)
     }
     .unwrap_or(epoch)
 }

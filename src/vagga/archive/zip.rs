@@ -11,24 +11,24 @@ use ::zip::extra_fields::ExtraField;
 use ::zip::read::ZipFile;
 use ::zip::{DateTime, HasZipMetadata, ZipArchive};
 
-use super::writer::{Meta, Writer};
-use super::{ArchiveError, Summary};
-use crate::sys::calendar::Date;
+use super::writer::{ArchiveEntryMetadata, ArchiveEntryWriter};
+use super::{ArchiveError, UnpackSummary};
+use crate::sys::calendar::UtcDateTime;
 
 /// Maximum length of a symlink target (`PATH_MAX`).
-const LINK_MAX: u64 = 4096;
+const MAX_LINK_TARGET_BYTES: u64 = 4096;
 const S_IFMT: u32 = 0o170000;
 const S_IFLNK: u32 = 0o120000;
 /// The host system code of entries created on Windows. See "version made by" in the zip specification.
-const FAT: u8 = 0;
+const HOST_SYSTEM_FAT: u8 = 0;
 
 /// Unpacks a zip file through `writer`. The writer's `subdir` option is compared literally with the entry
 /// names.
 ///
 /// Fails if the archive is corrupt or encrypted, uses an unsupported compression method, or has paths that
 /// escape the destination.
-pub fn unpack_zip(file: File, mut writer: Writer) -> Result<Summary, ArchiveError> {
-    let mut archive = ZipArchive::new(Window::new(file)?).map_err(|e| {
+pub fn unpack_zip(file: File, mut writer: ArchiveEntryWriter) -> Result<UnpackSummary, ArchiveError> {
+    let mut archive = ZipArchive::new(BufferedSeekReader::new(file)?).map_err(|e| {
         ArchiveError::new(format!(
             "cannot read the zip archive: {e}; check that the file is a complete zip archive"
         ))
@@ -40,7 +40,7 @@ pub fn unpack_zip(file: File, mut writer: Writer) -> Result<Summary, ArchiveErro
                  again"
             ))
         })?;
-        let (name, encrypted) = (name(&raw), raw.encrypted());
+        let (name, encrypted) = (entry_path(&raw), raw.encrypted());
         drop(raw);
         if encrypted {
             return Err(ArchiveError::entry(
@@ -48,72 +48,72 @@ pub fn unpack_zip(file: File, mut writer: Writer) -> Result<Summary, ArchiveErro
                 &"is encrypted, which is not supported; use an archive without a password",
             ));
         }
-        if let Some(target) = writer.locate(&name)? {
+        if let Some(target) = writer.resolve_entry_path(&name)? {
             let entry = archive
                 .by_index(index)
                 .map_err(|e| ArchiveError::entry(&name, &e))?;
-            one(entry, &name, target, &mut writer)?;
+            unpack_entry(entry, &name, target, &mut writer)?;
         }
     }
     writer.finish()
 }
 
-const WINDOW: usize = 64 * 1024;
+const READ_BUFFER_BYTES: usize = 64 * 1024;
 
 /// A buffered file reader that keeps its buffer across short seeks, because the zip reader seeks often.
-struct Window {
+struct BufferedSeekReader {
     file: File,
     size: u64,
-    at: u64,
-    start: u64,
-    bytes: Vec<u8>,
+    position: u64,
+    buffer_start: u64,
+    buffer: Vec<u8>,
 }
 
-impl Window {
-    fn new(file: File) -> io::Result<Window> {
-        Ok(Window {
+impl BufferedSeekReader {
+    fn new(file: File) -> io::Result<BufferedSeekReader> {
+        Ok(BufferedSeekReader {
             size: file.metadata()?.len(),
             file,
-            at: 0,
-            start: 0,
-            bytes: Vec::new(),
+            position: 0,
+            buffer_start: 0,
+            buffer: Vec::new(),
         })
     }
 
     /// Returns the buffered bytes from the current position onwards.
-    fn here(&self) -> &[u8] {
+    fn buffered(&self) -> &[u8] {
         let skip = self
-            .at
-            .checked_sub(self.start)
+            .position
+            .checked_sub(self.buffer_start)
             .and_then(|n| usize::try_from(n).ok());
-        skip.and_then(|n| self.bytes.get(n..)).unwrap_or_default()
+        skip.and_then(|n| self.buffer.get(n..)).unwrap_or_default()
     }
 }
 
-impl Read for Window {
+impl Read for BufferedSeekReader {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        if self.here().is_empty() {
-            self.bytes.resize(WINDOW, 0);
-            self.start = self.at;
-            let n = self.file.read_at(&mut self.bytes, self.at);
-            self.bytes.truncate(n.as_ref().copied().unwrap_or(0));
+        if self.buffered().is_empty() {
+            self.buffer.resize(READ_BUFFER_BYTES, 0);
+            self.buffer_start = self.position;
+            let n = self.file.read_at(&mut self.buffer, self.position);
+            self.buffer.truncate(n.as_ref().copied().unwrap_or(0));
             n?;
         }
-        let n = self.here().read(buf)?;
-        self.at += n as u64;
+        let n = self.buffered().read(buf)?;
+        self.position += n as u64;
         Ok(n)
     }
 }
 
-impl Seek for Window {
-    fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
-        let at = match to {
+impl Seek for BufferedSeekReader {
+    fn seek(&mut self, target: SeekFrom) -> io::Result<u64> {
+        let position = match target {
             SeekFrom::Start(at) => Some(at),
             SeekFrom::End(distance) => self.size.checked_add_signed(distance),
-            SeekFrom::Current(distance) => self.at.checked_add_signed(distance),
+            SeekFrom::Current(distance) => self.position.checked_add_signed(distance),
         };
-        self.at = at.ok_or_else(|| io::Error::from(io::ErrorKind::InvalidInput))?;
-        Ok(self.at)
+        self.position = position.ok_or_else(|| io::Error::from(io::ErrorKind::InvalidInput))?;
+        Ok(self.position)
     }
 }
 
@@ -122,32 +122,32 @@ impl Seek for Window {
 ///
 /// Backslashes are converted because some Windows programs (PowerShell 5, .NET before 4.6.1) use them as path
 /// separators.
-fn name<R: Read>(entry: &ZipFile<'_, R>) -> PathBuf {
-    let is_of_windows = entry.get_metadata().system as u8 == FAT;
+fn entry_path<R: Read>(entry: &ZipFile<'_, R>) -> PathBuf {
+    let created_on_windows = entry.get_metadata().system as u8 == HOST_SYSTEM_FAT;
     match std::str::from_utf8(entry.name_raw()) {
-        Ok(name) if is_of_windows && !name.contains('/') => name.replace('\\', "/").into(),
+        Ok(name) if created_on_windows && !name.contains('/') => name.replace('\\', "/").into(),
         Ok(_) => PathBuf::from(OsStr::from_bytes(entry.name_raw())),
         Err(_) => PathBuf::from(entry.name()),
     }
 }
 
-fn one<R: Read>(
+fn unpack_entry<R: Read>(
     mut entry: ZipFile<'_, R>,
     name: &Path,
     target: PathBuf,
-    writer: &mut Writer,
+    writer: &mut ArchiveEntryWriter,
 ) -> Result<(), ArchiveError> {
     let is_link = entry.unix_mode().is_some_and(|mode| mode & S_IFMT == S_IFLNK);
     // Archivers that do not support Unix modes store zero.
     let mode = entry.unix_mode().filter(|mode| mode & 0o777 != 0);
     let mtime = mtime(&entry);
-    let meta = |default| Meta {
+    let meta = |default| ArchiveEntryMetadata {
         mode: mode.unwrap_or(default) & 0o7777,
         owner: (0, 0),
         mtime,
     };
     if entry.is_dir() {
-        return writer.dir(&target, meta(0o755));
+        return writer.write_dir(&target, meta(0o755));
     }
     if target.as_os_str().is_empty() {
         return Err(ArchiveError::entry(name, &"is not a directory"));
@@ -155,14 +155,14 @@ fn one<R: Read>(
     if is_link {
         let mut text = Vec::new();
         (&mut entry)
-            .take(LINK_MAX)
+            .take(MAX_LINK_TARGET_BYTES)
             .read_to_end(&mut text)
             .map_err(|e| ArchiveError::io(name, &e))?;
         let text = PathBuf::from(OsString::from_vec(text));
         return writer.symlink(&target, &text, meta(0o777));
     }
     let size = entry.size();
-    writer.file(&target, meta(0o644), size, &mut entry)
+    writer.write_file(&target, meta(0o644), size, &mut entry)
 }
 
 /// Returns the modification time in seconds since the Unix epoch. Uses the extended timestamp if present,
@@ -174,13 +174,13 @@ fn mtime<R: Read>(entry: &ZipFile<'_, R>) -> Option<i64> {
     });
     match exact {
         Some(seconds) => Some(i64::from(seconds)),
-        None => entry.last_modified().map(|time| seconds(&time)),
+        None => entry.last_modified().map(|time| to_unix_seconds(&time)),
     }
 }
 
 /// Converts `time`, read as UTC, to seconds since the Unix epoch.
-fn seconds(time: &DateTime) -> i64 {
-    let date = Date {
+fn to_unix_seconds(time: &DateTime) -> i64 {
+    let date = UtcDateTime {
         year: time.year().into(),
         month: time.month(),
         day: time.day(),
@@ -196,14 +196,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_of_dos() {
+    fn converts_dos_times_to_unix_seconds() {
         for (year, month, day, expected) in [
             (1980, 1, 1, 315_532_800),
             (2000, 2, 29, 951_782_400),
             (2024, 12, 31, 1_735_603_200),
         ] {
             let time = DateTime::from_date_and_time(year, month, day, 1, 2, 4).unwrap();
-            assert_eq!(seconds(&time), expected + 3724);
+            assert_eq!(to_unix_seconds(&time), expected + 3724);
         }
     }
 }

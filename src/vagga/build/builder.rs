@@ -13,83 +13,83 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-use super::basis::Basis;
-use super::distro::Distribution;
-use super::job::Job;
-use super::mounts::{self, MountSource, Mounted};
-use super::progress::Progress;
-use super::snapshot::{self, Snapshot};
-use super::stack::{self, Stack};
-use super::state::State;
+use super::basis::BuildInputState;
+use super::distro::BaseDistribution;
+use super::job::ContainerBuildJob;
+use super::mounts::{self, BuildMountSource, BuildTimeMount};
+use super::progress::BuildProgressReporter;
+use super::snapshot::{self, BuildStateSnapshot};
+use super::stack::{self, BuildLayerStack};
+use super::state::SharedBuildState;
 use super::surroundings;
-use crate::sys::path::Root;
+use crate::sys::path::ConfinedRoot;
 use crate::sys::seccomp;
-use crate::vagga::config::Project;
-use crate::vagga::failure::{Failure, IoContext};
+use crate::vagga::config::VaggaProject;
+use crate::vagga::failure::{IoContext, VaggaError};
 use crate::vagga::fetch;
-use crate::vagga::ids::IdMaps;
-use crate::vagga::storage::{Image, Storage};
-use crate::vagga::version::Digest;
+use crate::vagga::ids::ContainerIdMaps;
+use crate::vagga::storage::{ContainerImage, ProjectStorage};
+use crate::vagga::version::VersionHasher;
 
 /// The state of one container build, which is passed to every build step.
-pub struct Builder<'a> {
+pub struct ImageBuilder<'a> {
     /// The project being built. Its files are accessed by their host paths.
-    pub project: &'a Project,
+    pub project: &'a VaggaProject,
     /// The image store and caches, accessed by their host paths.
-    pub storage: &'a Storage,
+    pub storage: &'a ProjectStorage,
     /// The container's UID and GID maps.
-    pub ids: &'a IdMaps,
+    pub ids: &'a ContainerIdMaps,
     /// Name of the container.
     pub name: String,
     /// The root filesystem being built.
-    pub root: Root,
+    pub root: ConfinedRoot,
     /// The image directory that contains the root filesystem. Package lists are written here.
     pub image_dir: PathBuf,
     /// Environment variables for commands that run in the container.
     pub environ: BTreeMap<String, String>,
     /// State that build steps pass on to later steps.
-    pub state: State,
+    pub state: SharedBuildState,
     /// The progress display.
-    pub progress: Progress,
+    pub progress: BuildProgressReporter,
     /// Images of the containers that this container is built from, by container name.
-    pub(super) images: BTreeMap<String, Image>,
+    pub(super) images: BTreeMap<String, ContainerImage>,
     /// Caches and temporary mounts in the root filesystem, in mount order.
-    pub(super) mounted: Vec<Mounted>,
-    /// The value of `mounted` at the checkpoint that `Builder::undo` restores.
-    pub(super) undone: Option<Vec<Mounted>>,
+    pub(super) mounted: Vec<BuildTimeMount>,
+    /// The value of `mounted` at the checkpoint that `ImageBuilder::undo` restores.
+    pub(super) checkpoint_mounts: Option<Vec<BuildTimeMount>>,
     /// Directories that were created only to serve as mount points.
-    pub(super) made: Vec<PathBuf>,
+    pub(super) created_mount_points: Vec<PathBuf>,
     /// The environment variables as they were before the first step.
     pub(super) initial_environ: BTreeMap<String, String>,
     /// The overlay layers that form the root filesystem, or `None` if it is a plain directory.
-    pub(super) stack: Option<Stack>,
+    pub(super) stack: Option<BuildLayerStack>,
     /// The version digest before each step and after the last one. Contains only the digests known so far.
-    pub(super) boundaries: Vec<Digest>,
+    pub(super) step_digests: Vec<VersionHasher>,
     /// Whether the files from which `step_digests` were computed have changed during the build.
-    pub(super) basis: Basis,
+    pub(super) input_state: BuildInputState,
     /// Whether any later step runs programs in the container. See `BuildStep::runs_programs`.
-    pub(super) programs_follow: bool,
+    pub(super) later_steps_run_programs: bool,
     /// Whether this is a forced rebuild, which must not reuse results of earlier builds.
-    anew: bool,
+    force_rebuild: bool,
     /// Network namespace for commands with network isolation, created on first use.
     pub(super) network: Option<OwnedFd>,
     /// HTTP client for downloads, created on first use.
-    client: Option<fetch::Client>,
+    client: Option<fetch::DownloadClient>,
 }
 
-impl<'a> Builder<'a> {
+impl<'a> ImageBuilder<'a> {
     /// Opens the root filesystem, sets up its mounts and initializes the environment variables.
-    pub(super) fn start(job: &Job<'a>) -> Result<Builder<'a>, Failure> {
-        let (stack, state, root) = match job.keeps_layers().then(|| on_layers(job)) {
+    pub(super) fn start(job: &ContainerBuildJob<'a>) -> Result<ImageBuilder<'a>, VaggaError> {
+        let (stack, state, root) = match job.uses_layer_cache().then(|| open_layered_root(job)) {
             Some(Ok((stack, state, root))) => (Some(stack), state, root),
             other => {
                 if let Some(Err(e)) = other {
                     log::info!("building without the layer cache: {e}");
                 }
-                (None, None, plain(job)?)
+                (None, None, open_plain_root(job)?)
             }
         };
-        let mut b = Builder {
+        let mut b = ImageBuilder {
             project: job.project,
             storage: job.storage,
             ids: job.ids,
@@ -97,8 +97,8 @@ impl<'a> Builder<'a> {
             root,
             image_dir: job.dir.to_path_buf(),
             environ: BTreeMap::new(),
-            state: State::default(),
-            progress: Progress::new(
+            state: SharedBuildState::default(),
+            progress: BuildProgressReporter::new(
                 job.name,
                 job.config.setup.len(),
                 job.dir,
@@ -106,14 +106,14 @@ impl<'a> Builder<'a> {
             ),
             images: job.images.clone(),
             mounted: Vec::new(),
-            undone: None,
-            made: Vec::new(),
+            checkpoint_mounts: None,
+            created_mount_points: Vec::new(),
             initial_environ: BTreeMap::new(),
             stack,
-            boundaries: job.boundaries.clone(),
-            basis: Basis::default(),
-            programs_follow: false,
-            anew: job.force,
+            step_digests: job.step_digests.clone(),
+            input_state: BuildInputState::default(),
+            later_steps_run_programs: false,
+            force_rebuild: job.force,
             network: None,
             client: None,
         };
@@ -124,10 +124,10 @@ impl<'a> Builder<'a> {
         if let Some(state) = state {
             snapshot::restore(&mut b, state)?;
         }
-        if job.ids.is_single() {
+        if job.ids.is_single_id() {
             // From now on, `chown` calls by this process and its children succeed without any effect.
             seccomp::fake_ownership().map_err(|e| {
-                Failure::new(format!(
+                VaggaError::new(format!(
                     "cannot install the seccomp filter: {e}; vagga needs it to emulate file \
                      ownership without subordinate IDs, so run `vagga _doctor` to set those up"
                 ))
@@ -137,23 +137,23 @@ impl<'a> Builder<'a> {
     }
 
     /// Runs `call` while the directory `hidden` is covered by an empty temporary in-memory directory.
-    pub fn without<T>(
+    pub fn with_hidden_dir<T>(
         &mut self,
         hidden: &Path,
-        call: impl FnOnce(&mut Self) -> Result<T, Failure>,
-    ) -> Result<T, Failure> {
-        let made = match self.root.mkdir(hidden, 0o755) {
+        call: impl FnOnce(&mut Self) -> Result<T, VaggaError>,
+    ) -> Result<T, VaggaError> {
+        let created = match self.root.mkdir(hidden, 0o755) {
             Ok(()) => true,
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => false,
-            Err(e) => return Err(Failure::io("create directory", hidden, &e)),
+            Err(e) => return Err(VaggaError::io("create directory", hidden, &e)),
         };
         let result = mounts::hide(&self.root, hidden).and_then(|()| {
             let result = call(self);
-            mounts::show(&self.root, hidden)?;
+            mounts::unhide(&self.root, hidden)?;
             result
         });
-        if made {
-            let removed = self.root.rmdir(hidden).at("remove directory", hidden);
+        if created {
+            let removed = self.root.rmdir(hidden).with_path("remove directory", hidden);
             return result.and_then(|value| removed.map(|()| value));
         }
         result
@@ -164,38 +164,38 @@ impl<'a> Builder<'a> {
     ///
     /// A forced rebuild downloads files without a checksum again, and falls back to the cached file if that
     /// fails.
-    pub fn fetch(&mut self, urls: &[String], sha256: Option<&str>) -> Result<PathBuf, Failure> {
-        let request = fetch::Request {
+    pub fn fetch(&mut self, urls: &[String], sha256: Option<&str>) -> Result<PathBuf, VaggaError> {
+        let request = fetch::FetchRequest {
             urls,
             sha256,
             cache: &self.storage.cache,
             project: &self.project.root,
             external_volumes: &self.project.settings.external_volumes,
         };
-        let proxies = fetch::Proxies::by_setting(self.project.settings.proxy_env_vars);
-        let failed = |e: fetch::FetchError| Failure::new(e.to_string());
-        let client = || fetch::Client::new(&proxies);
+        let proxies = fetch::ProxyMode::from_setting(self.project.settings.proxy_env_vars);
+        let to_failure = |e: fetch::FetchError| VaggaError::new(e.to_string());
+        let client = || fetch::DownloadClient::new(&proxies);
         let progress = &mut self.progress;
-        if self.anew && sha256.is_none() {
-            let mut show = |done, total| progress.bytes("downloaded", done, total);
-            match fetch::refresh(&mut self.client, &request, client, &mut show) {
+        if self.force_rebuild && sha256.is_none() {
+            let mut on_progress = |done, total| progress.report_bytes("downloaded", done, total);
+            match fetch::refresh(&mut self.client, &request, client, &mut on_progress) {
                 Err(e) if fetch::is_cached(&request) => {
                     progress.warn(&format!("{e}; using the cached file from an earlier build"));
                 }
-                result => return result.map_err(failed),
+                result => return result.map_err(to_failure),
             }
         }
-        let mut show = |done, total| progress.bytes("downloaded", done, total);
-        fetch::fetch(&mut self.client, &request, client, &mut show).map_err(failed)
+        let mut on_progress = |done, total| progress.report_bytes("downloaded", done, total);
+        fetch::fetch(&mut self.client, &request, client, &mut on_progress).map_err(to_failure)
     }
 
     /// Returns the host directory that a local source (`./x`, `/volumes/NAME/x`) refers to, or `None` if
     /// `url` is not a local directory.
-    pub fn directory_at(&self, address: &str) -> Result<Option<PathBuf>, Failure> {
+    pub fn local_source_dir(&self, url: &str) -> Result<Option<PathBuf>, VaggaError> {
         let volumes = &self.project.settings.external_volumes;
-        match fetch::local_path(address, &self.project.root, volumes) {
+        match fetch::local_path(url, &self.project.root, volumes) {
             Some(path) => {
-                let path = path.map_err(|e| Failure::new(e.to_string()))?;
+                let path = path.map_err(|e| VaggaError::new(e.to_string()))?;
                 Ok(path.is_dir().then_some(path))
             }
             None => Ok(None),
@@ -203,50 +203,50 @@ impl<'a> Builder<'a> {
     }
 
     /// Returns the host directory of a named cache, creating it if necessary.
-    pub fn cache_dir(&self, name: &Path) -> Result<PathBuf, Failure> {
+    pub fn cache_dir(&self, name: &Path) -> Result<PathBuf, VaggaError> {
         self.storage.make_cache_dir(name)
     }
 
     /// Mounts a named cache at `mount_point` for the rest of the build, deleting any existing contents of
     /// that directory. Does nothing if something is already mounted there.
-    pub fn mount_cache(&mut self, at: &Path, name: &Path) -> Result<(), Failure> {
-        if self.mounted.iter().any(|m| m.at == at) {
+    pub fn mount_cache(&mut self, mount_point: &Path, name: &Path) -> Result<(), VaggaError> {
+        if self.mounted.iter().any(|m| m.mount_point == mount_point) {
             return Ok(());
         }
         let dir = self.cache_dir(name)?;
-        super::finish::ensure_dir(&self.root, at)?;
-        super::finish::empty_dir(&self.root, at)?;
-        self.mount_dir(at, &dir, false)
+        super::finish::ensure_dir(&self.root, mount_point)?;
+        super::finish::empty_dir(&self.root, mount_point)?;
+        self.mount_dir(mount_point, &dir, false)
     }
 
     /// Mounts a host directory over an existing directory in the root filesystem for the rest of the build.
-    pub fn mount_dir(&mut self, at: &Path, host: &Path, read_only: bool) -> Result<(), Failure> {
+    pub fn mount_dir(&mut self, mount_point: &Path, host: &Path, read_only: bool) -> Result<(), VaggaError> {
         let cached = host.strip_prefix(&self.storage.cache).ok().filter(|_| !read_only);
         let source = match cached {
-            Some(name) => MountSource::Cache(name.to_path_buf()),
-            None => MountSource::Host {
+            Some(name) => BuildMountSource::Cache(name.to_path_buf()),
+            None => BuildMountSource::Host {
                 path: host.to_path_buf(),
                 read_only,
             },
         };
-        self.mount_again(Mounted {
-            at: at.to_path_buf(),
+        self.add_mount(BuildTimeMount {
+            mount_point: mount_point.to_path_buf(),
             source,
         })
     }
 
     /// Mounts a host directory read-only at the same path in the root filesystem for the rest of the build.
     /// Directories created for the mount point are removed when it is unmounted.
-    pub fn show_dir(&mut self, host: &Path) -> Result<(), Failure> {
-        if self.mounted.iter().any(|m| m.at == host) {
+    pub fn expose_host_dir(&mut self, host: &Path) -> Result<(), VaggaError> {
+        if self.mounted.iter().any(|m| m.mount_point == host) {
             return Ok(());
         }
         let parents: Vec<&Path> = host.ancestors().collect();
         for dir in parents.into_iter().rev().filter(|dir| dir.parent().is_some()) {
             match self.root.mkdir(dir, 0o755) {
-                Ok(()) => self.made.push(dir.to_path_buf()),
+                Ok(()) => self.created_mount_points.push(dir.to_path_buf()),
                 Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
-                Err(e) => return Err(Failure::io("create directory", dir, &e)),
+                Err(e) => return Err(VaggaError::io("create directory", dir, &e)),
             }
         }
         self.mount_dir(host, host, true)
@@ -255,11 +255,11 @@ impl<'a> Builder<'a> {
     /// Runs `call` with the active distribution. Fails if the container has no base system yet.
     pub fn with_distribution<T>(
         &mut self,
-        call: impl FnOnce(&mut dyn Distribution, &mut Self) -> Result<T, Failure>,
-    ) -> Result<T, Failure> {
+        call: impl FnOnce(&mut dyn BaseDistribution, &mut Self) -> Result<T, VaggaError>,
+    ) -> Result<T, VaggaError> {
         let mut distribution = self.state.distribution.take().ok_or_else(|| {
-            Failure::new("this step requires a Linux distribution, but the container has none yet")
-                .with_hint(NO_BASE)
+            VaggaError::new("this step requires a Linux distribution, but the container has none yet")
+                .with_hint(NO_BASE_SYSTEM_HINT)
         })?;
         let result = call(distribution.as_mut(), self);
         self.state.distribution = Some(distribution);
@@ -267,34 +267,34 @@ impl<'a> Builder<'a> {
     }
 
     /// Returns the image of a container that this build depends on.
-    pub fn image(&self, container: &str) -> Result<Image, Failure> {
+    pub fn image(&self, container: &str) -> Result<ContainerImage, VaggaError> {
         self.images
             .get(container)
             .cloned()
-            .or_else(|| self.storage.current(container))
+            .or_else(|| self.storage.current_image(container))
             .ok_or_else(|| {
-                Failure::new(format!(
+                VaggaError::new(format!(
                     "container {container:?} is not built; run `vagga _build {container}` first"
                 ))
             })
     }
 
     /// Returns the root directory of the image of `container`.
-    pub fn image_root(&self, container: &str) -> Result<PathBuf, Failure> {
+    pub fn image_root(&self, container: &str) -> Result<PathBuf, VaggaError> {
         self.image(container).map(|image| image.root())
     }
 
     /// Unmounts everything in the root filesystem and removes the temporary mount points.
-    pub(super) fn unmount_all(&mut self) -> Result<(), Failure> {
+    pub(super) fn unmount_all(&mut self) -> Result<(), VaggaError> {
         mounts::detach(&self.root, &std::mem::take(&mut self.mounted))?;
-        for dir in std::mem::take(&mut self.made).iter().rev() {
+        for dir in std::mem::take(&mut self.created_mount_points).iter().rev() {
             match self.root.rmdir(dir) {
                 // A step may have added files to the directory or removed it.
                 Err(e)
                     if e.kind() != io::ErrorKind::NotFound
                         && e.kind() != io::ErrorKind::DirectoryNotEmpty =>
                 {
-                    return Err(Failure::io("remove directory", dir, &e))
+                    return Err(VaggaError::io("remove directory", dir, &e))
                 }
                 _ => {}
             }
@@ -304,32 +304,35 @@ impl<'a> Builder<'a> {
 }
 
 /// Sets up the root filesystem as a plain directory, without layers.
-fn plain(job: &Job) -> Result<Root, Failure> {
+fn open_plain_root(job: &ContainerBuildJob) -> Result<ConfinedRoot, VaggaError> {
     let path = job.dir.join("root");
-    let root = Root::open(&path).at("open", &path)?;
-    stack::standard_directories(&root).at("create the directories of", &path)?;
+    let root = ConfinedRoot::open(&path).with_path("open", &path)?;
+    stack::create_standard_directories(&root).with_path("create the directories of", &path)?;
     mounts::attach(&root, &job.project.root)?;
     Ok(root)
 }
 
 /// Sets up the root filesystem as an overlay of the layers cached by earlier builds. Also returns the builder
 /// state saved with those layers.
-fn on_layers(job: &Job) -> Result<(Stack, Option<Snapshot>, Root), Failure> {
-    let (mut stack, state) = Stack::begin(job)?;
+fn open_layered_root(
+    job: &ContainerBuildJob,
+) -> Result<(BuildLayerStack, Option<BuildStateSnapshot>, ConfinedRoot), VaggaError> {
+    let (mut stack, state) = BuildLayerStack::begin(job)?;
     let mounted = stack
         .make_stage(&job.project.root)
-        .and_then(|()| stack.mount().at("mount", "layers"));
+        .and_then(|()| stack.mount().with_path("mount", "layers"));
     match mounted {
         Ok(root) => {
             mounts::attach_staged(&root, &stack.stage()?)?;
             Ok((stack, state, root))
         }
         Err(e) => {
-            stack.end();
+            stack.cleanup();
             Err(e)
         }
     }
 }
 
 /// Hint shown when the container has no shell or package manager.
-pub(super) const NO_BASE: &str = "start `setup` with a base system, for example `- !Debian bookworm`";
+pub(super) const NO_BASE_SYSTEM_HINT: &str =
+    "start `setup` with a base system, for example `- !Debian bookworm`";

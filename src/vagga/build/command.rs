@@ -5,16 +5,16 @@ use std::ffi::OsString;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
-use super::builder::{Builder, NO_BASE};
-use super::guest::{self, Guest, Outcome};
+use super::builder::{ImageBuilder, NO_BASE_SYSTEM_HINT};
+use super::guest::{self, GuestCommandLauncher, GuestCommandOutput};
 use super::network;
-use crate::config::logins::without_logins;
-use crate::vagga::failure::Failure;
+use crate::config::logins::redact_url_credentials;
+use crate::vagga::failure::VaggaError;
 use crate::vagga::session;
 
 /// If this environment variable is set and not empty, error messages for failed commands include the
 /// command's environment.
-pub const SHOW_ENVIRON: &str = "VAGGA_DEBUG_CMDENV";
+pub const DEBUG_ENVIRON_VAR: &str = "VAGGA_DEBUG_CMDENV";
 
 /// A program to run inside the root filesystem being built.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,12 +36,12 @@ pub struct GuestCommand {
     pub isolate_network: bool,
     /// Whether the project directory is unmounted, as it is for Dockerfile commands. No project paths need to
     /// be masked in that case.
-    pub alone: bool,
+    pub without_project: bool,
     /// Whether `fsync` and related calls are turned into no-ops. An interrupted build is discarded anyway, so
     /// package managers need not wait for the disk.
     pub skip_sync: bool,
     /// Whether stderr is also captured when stdout is captured.
-    pub capture_errors: bool,
+    pub capture_stderr: bool,
 }
 
 impl GuestCommand {
@@ -60,9 +60,9 @@ impl GuestCommand {
             supplementary_gids: Vec::new(),
             external_user_id: None,
             isolate_network: false,
-            alone: false,
+            without_project: false,
             skip_sync: false,
-            capture_errors: false,
+            capture_stderr: false,
         }
     }
 
@@ -73,24 +73,24 @@ impl GuestCommand {
 
     /// Formats the command line for messages. Quotes arguments where necessary and truncates long output.
     pub fn display(&self) -> String {
-        const MAX: usize = 300;
+        const MAX_CHARS: usize = 300;
         let mut text = String::new();
         for word in &self.argv {
             let word = word.to_string_lossy();
-            let word = without_logins(&word);
-            let plain = !word.is_empty()
+            let word = redact_url_credentials(&word);
+            let needs_no_quotes = !word.is_empty()
                 && word
                     .chars()
                     .all(|c| c.is_alphanumeric() || "-_./=:+,@%".contains(c));
             if !text.is_empty() {
                 text.push(' ');
             }
-            match plain {
+            match needs_no_quotes {
                 true => text.push_str(&word),
                 false => text.push_str(&format!("{word:?}")),
             }
         }
-        if let Some((cut, _)) = text.char_indices().nth(MAX) {
+        if let Some((cut, _)) = text.char_indices().nth(MAX_CHARS) {
             text.truncate(cut);
             text.push('…');
         }
@@ -98,72 +98,74 @@ impl GuestCommand {
     }
 }
 
-impl Builder<'_> {
+impl ImageBuilder<'_> {
     /// Runs a command in the root filesystem and forwards its output to stderr. Fails if the exit code is not
     /// 0.
-    pub fn run(&mut self, c: &GuestCommand) -> Result<(), Failure> {
-        self.guest(c, false).map(|_| ())
+    pub fn run(&mut self, c: &GuestCommand) -> Result<(), VaggaError> {
+        self.run_checked(c, false).map(|_| ())
     }
 
     /// Runs a command in the root filesystem and returns its stdout. Fails if the exit code is not 0.
-    pub fn output_of(&mut self, c: &GuestCommand) -> Result<Vec<u8>, Failure> {
-        self.guest(c, true)
+    pub fn capture_output(&mut self, c: &GuestCommand) -> Result<Vec<u8>, VaggaError> {
+        self.run_checked(c, true)
     }
 
     /// Runs a command and returns its stdout and whether it exited with code 0.
-    pub fn answer_of(&mut self, c: &GuestCommand) -> Result<(Vec<u8>, bool), Failure> {
-        let outcome = self.outcome(c, true)?;
+    pub fn capture_output_and_status(&mut self, c: &GuestCommand) -> Result<(Vec<u8>, bool), VaggaError> {
+        let outcome = self.execute(c, true)?;
         Ok((outcome.output, outcome.code == 0))
     }
 
     /// Runs a command like `run`, but returns `false` instead of failing if the command exits with `code`.
-    pub fn run_unless(&mut self, c: &GuestCommand, code: u8) -> Result<bool, Failure> {
-        match self.outcome(c, false)?.code {
+    pub fn run_allowing_exit_code(&mut self, c: &GuestCommand, code: u8) -> Result<bool, VaggaError> {
+        match self.execute(c, false)?.code {
             0 => Ok(true),
-            found if found == code => Ok(false),
-            found => Err(self.failed(c, found)),
+            actual if actual == code => Ok(false),
+            actual => Err(self.command_failure(c, actual)),
         }
     }
 
-    fn guest(&mut self, c: &GuestCommand, capture: bool) -> Result<Vec<u8>, Failure> {
-        let outcome = self.outcome(c, capture)?;
+    fn run_checked(&mut self, c: &GuestCommand, capture: bool) -> Result<Vec<u8>, VaggaError> {
+        let outcome = self.execute(c, capture)?;
         match outcome.code {
             0 => Ok(outcome.output),
-            code => Err(self.failed(c, code)),
+            code => Err(self.command_failure(c, code)),
         }
     }
 
-    fn failed(&self, c: &GuestCommand, code: u8) -> Failure {
-        let (note, ended) = (self.environ_note(c), ended(code));
-        Failure::new(format!("command {} {ended}{note}", c.display()))
+    fn command_failure(&self, c: &GuestCommand, code: u8) -> VaggaError {
+        let (note, exit_description) = (self.environ_note(c), describe_exit(code));
+        VaggaError::new(format!("command {} {exit_description}{note}", c.display()))
     }
 
-    fn environ_of(&self, c: &GuestCommand) -> BTreeMap<String, String> {
+    fn command_environ(&self, c: &GuestCommand) -> BTreeMap<String, String> {
         let mut environ = self.environ.clone();
         environ.extend(c.environ.clone());
         environ
     }
 
     fn environ_note(&self, c: &GuestCommand) -> String {
-        environ_note(&self.environ_of(c), std::env::var_os(SHOW_ENVIRON))
+        environ_note(&self.command_environ(c), std::env::var_os(DEBUG_ENVIRON_VAR))
     }
 
-    fn outcome(&mut self, c: &GuestCommand, capture: bool) -> Result<Outcome, Failure> {
+    fn execute(&mut self, c: &GuestCommand, capture: bool) -> Result<GuestCommandOutput, VaggaError> {
         let name = c
             .argv
             .first()
-            .ok_or_else(|| Failure::new("the command is empty; specify a program to run in this step"))?;
-        let environ = self.environ_of(c);
-        let search = environ.get("PATH").map(String::as_str).unwrap_or_default();
-        let program = guest::find_program(&self.root, Path::new(name), search)?;
+            .ok_or_else(|| VaggaError::new("the command is empty; specify a program to run in this step"))?;
+        let environ = self.command_environ(c);
+        let search_path = environ.get("PATH").map(String::as_str).unwrap_or_default();
+        let program = guest::find_program(&self.root, Path::new(name), search_path)?;
         if c.isolate_network && self.network.is_none() {
-            self.network = Some(network::isolated()?);
+            self.network = Some(network::create_isolated_namespace()?);
         }
         let mut environ = environ.into_iter().map(|(k, v)| (k.into(), v.into())).collect();
         let mut plan = guest::plan(self.root.path());
-        plan.ops
-            .extend(session::agent_for_builds(&self.project.settings, &mut environ));
-        let outcome = Guest {
+        plan.ops.extend(session::forward_ssh_agent_to_build(
+            &self.project.settings,
+            &mut environ,
+        ));
+        let outcome = GuestCommandLauncher {
             command: c,
             program: program.clone(),
             environ: environ.into_iter().collect(),
@@ -181,9 +183,9 @@ impl Builder<'_> {
         // Suggest a base system only if the shell is missing. Another missing program may just be a typo.
         let has_shell = || self.root.stat(SHELL).is_ok();
         outcome.map_err(|e| {
-            let failure = Failure::new(format!("{}{}", e.message, self.environ_note(c)));
+            let failure = VaggaError::new(format!("{}{}", e.message, self.environ_note(c)));
             match program == Path::new(SHELL) && !has_shell() {
-                true => failure.with_hint(NO_BASE),
+                true => failure.with_hint(NO_BASE_SYSTEM_HINT),
                 false => failure,
             }
         })
@@ -191,7 +193,7 @@ impl Builder<'_> {
 }
 
 /// Describes an exit code for error messages.
-fn ended(code: u8) -> String {
+fn describe_exit(code: u8) -> String {
     match code.checked_sub(128) {
         Some(signal @ 1..=64) => format!("exited with code {code} (killed by signal {signal})"),
         _ => format!("exited with code {code}"),
@@ -204,8 +206,8 @@ const SHELL: &str = "/bin/sh";
 /// Formats a command's environment for an error message. Returns an empty string unless `debug_flag` (the
 /// value of `VAGGA_DEBUG_CMDENV`) is non-empty, because variables may contain secrets such as proxy
 /// passwords.
-pub fn environ_note(environ: &BTreeMap<String, String>, wanted: Option<OsString>) -> String {
-    match wanted.filter(|value| !value.is_empty()) {
+pub fn environ_note(environ: &BTreeMap<String, String>, debug_flag: Option<OsString>) -> String {
+    match debug_flag.filter(|value| !value.is_empty()) {
         Some(_) => {
             let words: Vec<String> = environ.iter().map(|(k, v)| format!("{k}={v:?}")).collect();
             format!("; its environment was: {}", words.join(" "))
@@ -229,10 +231,10 @@ mod tests {
     }
 
     #[test]
-    fn ends_are_named_with_their_signal() {
-        assert_eq!(ended(1), "exited with code 1");
-        assert_eq!(ended(137), "exited with code 137 (killed by signal 9)");
-        assert_eq!(ended(255), "exited with code 255");
+    fn exit_description_includes_signal() {
+        assert_eq!(describe_exit(1), "exited with code 1");
+        assert_eq!(describe_exit(137), "exited with code 137 (killed by signal 9)");
+        assert_eq!(describe_exit(255), "exited with code 255");
     }
 
     #[test]

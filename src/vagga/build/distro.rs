@@ -2,15 +2,15 @@
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::builder::Builder;
-use crate::vagga::build::alpine::system::{AlpineSystem, SavedAlpine};
+use super::builder::ImageBuilder;
+use crate::vagga::build::alpine::system::{AlpineSystem, SavedAlpineState};
 use crate::vagga::build::debian::system::AptSystem;
-use crate::vagga::failure::Failure;
+use crate::vagga::failure::VaggaError;
 
 /// A tool or runtime that a language build step needs from the base system, independent of the distribution's
 /// package names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Feature {
+pub enum BaseSystemFeature {
     /// A C compiler, make and the C library headers. Build-time only.
     BuildTools,
     /// CA certificates. Build-time only.
@@ -49,10 +49,10 @@ pub enum Feature {
     Mercurial,
 }
 
-impl Feature {
+impl BaseSystemFeature {
     /// Returns whether the feature's packages are removed at the end of the build.
-    pub fn is_for_build(self) -> bool {
-        use Feature::*;
+    pub fn is_build_only(self) -> bool {
+        use BaseSystemFeature::*;
         matches!(
             self,
             BuildTools
@@ -72,36 +72,36 @@ impl Feature {
 
 /// The package management operations of a base system (Debian, Ubuntu or Alpine).
 ///
-/// Call these methods through `Builder::with_distribution`, which moves the distribution out of the build
+/// Call these methods through `ImageBuilder::with_distribution`, which moves the distribution out of the build
 /// state for the duration of the call.
-pub trait Distribution {
+pub trait BaseDistribution {
     /// Returns a name for messages, such as `Debian bookworm`.
     fn name(&self) -> String;
     /// Installs `packages` permanently, in the given order and in a single package manager transaction.
-    fn install(&mut self, b: &mut Builder, packages: &[String]) -> Result<(), Failure>;
+    fn install(&mut self, b: &mut ImageBuilder, packages: &[String]) -> Result<(), VaggaError>;
     /// Installs `packages` for the build only. `finish` removes them unless they were also installed
     /// permanently.
-    fn build_deps(&mut self, b: &mut Builder, packages: &[String]) -> Result<(), Failure>;
+    fn build_deps(&mut self, b: &mut ImageBuilder, packages: &[String]) -> Result<(), VaggaError>;
     /// Implements `!Repo`. `repo` has the form `[suite-or-branch/]component`.
-    fn add_repo(&mut self, b: &mut Builder, repo: &str) -> Result<(), Failure>;
+    fn add_repo(&mut self, b: &mut ImageBuilder, repo: &str) -> Result<(), VaggaError>;
     /// Installs the packages that provide `feature`.
-    fn ensure_feature(&mut self, b: &mut Builder, feature: Feature) -> Result<(), Failure>;
+    fn ensure_feature(&mut self, b: &mut ImageBuilder, feature: BaseSystemFeature) -> Result<(), VaggaError>;
     /// Returns whether npm is unusable on this system, so that yarn must be installed without it.
     fn lacks_npm(&self) -> bool {
         false
     }
     /// Returns the packages that are known to be installed only for the build, including their dependencies.
-    fn leaving(&self) -> Vec<String> {
+    fn build_only_packages(&self) -> Vec<String> {
         Vec::new()
     }
     /// Finishes the build by removing build dependencies, writing the package list and cleaning up.
-    fn finish(&mut self, b: &mut Builder) -> Result<(), Failure>;
+    fn finish(&mut self, b: &mut ImageBuilder) -> Result<(), VaggaError>;
     /// Records the packages of an `!Install` step that a derived container inherits, without installing
     /// anything.
     fn replay_install(&mut self, _packages: &[String]) {}
     /// Returns the state that a later build needs to resume after the current step, or `None` if resuming is
     /// not possible.
-    fn save(&self) -> Option<Saved> {
+    fn save(&self) -> Option<SavedDistributionState> {
         None
     }
     /// Returns this system as an `AptSystem`, for steps that exist only on Debian and Ubuntu.
@@ -116,21 +116,21 @@ pub trait Distribution {
 
 /// The state of a base system that is stored with a cached layer.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub enum Saved {
+pub enum SavedDistributionState {
     /// Debian or Ubuntu.
     Apt(AptSystem),
-    Alpine(SavedAlpine),
+    Alpine(SavedAlpineState),
 }
 
-impl Saved {
+impl SavedDistributionState {
     /// Reactivates the saved base system.
     ///
     /// At this point the root filesystem has all of the system's files and its caches are mounted. However,
     /// `/run` is empty, host directories are not mounted, and previously downloaded data may be stale.
-    pub fn restore(self, b: &mut Builder) -> Result<Box<dyn Distribution>, Failure> {
+    pub fn restore(self, b: &mut ImageBuilder) -> Result<Box<dyn BaseDistribution>, VaggaError> {
         match self {
-            Saved::Apt(system) => Ok(Box::new(system.resume(b)?)),
-            Saved::Alpine(saved) => Ok(Box::new(AlpineSystem::resume(saved)?)),
+            SavedDistributionState::Apt(system) => Ok(Box::new(system.resume(b)?)),
+            SavedDistributionState::Alpine(saved) => Ok(Box::new(AlpineSystem::resume(saved)?)),
         }
     }
 }

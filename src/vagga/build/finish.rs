@@ -4,12 +4,12 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::builder::Builder;
+use super::builder::ImageBuilder;
 use super::{settle, step};
-use crate::sys::fs::Kind;
-use crate::sys::path::Root;
-use crate::vagga::config::Container;
-use crate::vagga::failure::{Failure, IoContext};
+use crate::sys::fs::FileKind;
+use crate::sys::path::ConfinedRoot;
+use crate::vagga::config::ContainerConfig;
+use crate::vagga::failure::{IoContext, VaggaError};
 
 /// Directories that must exist in every image.
 pub const STANDARD_DIRS: [&str; 6] = ["/dev", "/proc", "/run", "/sys", "/tmp", "/work"];
@@ -18,7 +18,7 @@ pub const STANDARD_DIRS: [&str; 6] = ["/dev", "/proc", "/run", "/sys", "/tmp", "
 const EMPTY_DIRS: [&str; 2] = ["/tmp", "/var/tmp"];
 
 /// Runs all finalization tasks after the last step, in the documented order.
-pub fn finish(b: &mut Builder, config: &Container) -> Result<(), Failure> {
+pub fn finish(b: &mut ImageBuilder, config: &ContainerConfig) -> Result<(), VaggaError> {
     step::finish(b)?;
     if b.state.distribution.is_some() {
         b.with_distribution(|d, b| d.finish(b))?;
@@ -26,14 +26,14 @@ pub fn finish(b: &mut Builder, config: &Container) -> Result<(), Failure> {
     b.unmount_all()?;
     empty_resolver_files(&b.root, config)?;
     for path in &b.state.remove {
-        b.root.remove_all(path).at("remove", path)?;
+        b.root.remove_all(path).with_path("remove", path)?;
     }
     // Dockerfile builds keep their temporary files, as Docker does, because other stages may copy from them.
-    let passing = match b.state.docker {
+    let temp_dirs = match b.state.docker {
         Some(_) => &[][..],
         None => &EMPTY_DIRS[..],
     };
-    for path in passing
+    for path in temp_dirs
         .iter()
         .map(Path::new)
         .chain(b.state.empty.iter().map(PathBuf::as_path))
@@ -58,20 +58,20 @@ pub fn finish(b: &mut Builder, config: &Container) -> Result<(), Failure> {
         warn_nested(b, &config.data_dirs);
         keep_only(&b.root, &config.data_dirs)?;
     }
-    settle::forget(&b.root, &b.name)
+    settle::remove_volatile_data(&b.root, &b.name)
 }
 
 /// Deletes the contents of `dir`. Does nothing if `dir` is missing or is not a directory.
-pub fn empty_dir(root: &Root, dir: &Path) -> Result<(), Failure> {
+pub fn empty_dir(root: &ConfinedRoot, dir: &Path) -> Result<(), VaggaError> {
     let entries = match root.lstat(dir) {
-        Ok(stat) if stat.kind() == Kind::Dir => root.read_dir(dir).at("read", dir)?,
+        Ok(stat) if stat.kind() == FileKind::Dir => root.read_dir(dir).with_path("read", dir)?,
         Ok(_) => return Ok(()),
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(e) => return Err(Failure::io("read", dir, &e)),
+        Err(e) => return Err(VaggaError::io("read", dir, &e)),
     };
     for entry in entries {
         let path = dir.join(entry.name);
-        root.remove_all(&path).at("remove", &path)?;
+        root.remove_all(&path).with_path("remove", &path)?;
     }
     Ok(())
 }
@@ -83,28 +83,32 @@ const MAX_LINKS: u32 = 40;
 ///
 /// If a component is a dangling symlink, its target is created. This happens with links into `/tmp`, which is
 /// emptied at the end of a build.
-pub fn ensure_dir(root: &Root, dir: &Path) -> Result<(), Failure> {
-    ensure(root, dir, MAX_LINKS)
+pub fn ensure_dir(root: &ConfinedRoot, dir: &Path) -> Result<(), VaggaError> {
+    ensure_dir_with_link_limit(root, dir, MAX_LINKS)
 }
 
-fn ensure(root: &Root, dir: &Path, links: u32) -> Result<(), Failure> {
+fn ensure_dir_with_link_limit(
+    root: &ConfinedRoot,
+    dir: &Path,
+    remaining_links: u32,
+) -> Result<(), VaggaError> {
     for part in dir.ancestors().collect::<Vec<_>>().into_iter().rev() {
         match root.stat(part) {
-            Ok(stat) if stat.kind() == Kind::Dir => {}
+            Ok(stat) if stat.kind() == FileKind::Dir => {}
             Ok(_) => {
-                return Err(Failure::new(format!(
+                return Err(VaggaError::new(format!(
                     "{part:?} exists but is not a directory; vagga needs a directory at this path in \
                  the image, so remove the file in a build step"
                 )))
             }
             Err(e) if e.kind() == io::ErrorKind::NotFound => match root.read_link(part) {
-                Ok(target) if links > 0 => {
+                Ok(target) if remaining_links > 0 => {
                     let target = part.parent().unwrap_or(Path::new("/")).join(target);
-                    ensure(root, &target, links - 1)?;
+                    ensure_dir_with_link_limit(root, &target, remaining_links - 1)?;
                 }
-                _ => root.mkdir(part, 0o755).at("create directory", part)?,
+                _ => root.mkdir(part, 0o755).with_path("create directory", part)?,
             },
-            Err(e) => return Err(Failure::io("create directory", part, &e)),
+            Err(e) => return Err(VaggaError::io("create directory", part, &e)),
         }
     }
     Ok(())
@@ -112,21 +116,21 @@ fn ensure(root: &Root, dir: &Path, links: u32) -> Result<(), Failure> {
 
 /// Truncates or creates `resolv.conf` and `hosts` as empty files. Paths that are not regular files are left
 /// unchanged.
-fn empty_resolver_files(root: &Root, config: &Container) -> Result<(), Failure> {
+fn empty_resolver_files(root: &ConfinedRoot, config: &ContainerConfig) -> Result<(), VaggaError> {
     let standard = ["/etc/resolv.conf", "/etc/hosts"].map(PathBuf::from);
     let configured = [&config.resolv_conf_path, &config.hosts_file_path];
     for path in standard.iter().chain(configured.into_iter().flatten()) {
         match root.lstat(path) {
-            Ok(stat) if stat.kind() != Kind::File => {}
-            Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(Failure::io("read", path, &e)),
+            Ok(stat) if stat.kind() != FileKind::File => {}
+            Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(VaggaError::io("read", path, &e)),
             Err(_) if path.parent().is_some_and(|dir| root.stat(dir).is_err()) => {}
-            _ => drop(root.create(path, 0o644).at("create", path)?),
+            _ => drop(root.create(path, 0o644).with_path("create", path)?),
         }
     }
     Ok(())
 }
 
-fn warn_nested(b: &mut Builder, keep: &[PathBuf]) {
+fn warn_nested(b: &mut ImageBuilder, keep: &[PathBuf]) {
     for (i, path) in keep.iter().enumerate() {
         let outer = keep
             .iter()
@@ -142,21 +146,21 @@ fn warn_nested(b: &mut Builder, keep: &[PathBuf]) {
 }
 
 /// Removes everything except the paths in `keep`, their contents and their parent directories.
-fn keep_only(root: &Root, keep: &[PathBuf]) -> Result<(), Failure> {
+fn keep_only(root: &ConfinedRoot, keep: &[PathBuf]) -> Result<(), VaggaError> {
     prune(root, Path::new("/"), keep)
 }
 
-fn prune(root: &Root, dir: &Path, keep: &[PathBuf]) -> Result<(), Failure> {
-    for entry in root.read_dir(dir).at("read", dir)? {
+fn prune(root: &ConfinedRoot, dir: &Path, keep: &[PathBuf]) -> Result<(), VaggaError> {
+    for entry in root.read_dir(dir).with_path("read", dir)? {
         let path = dir.join(entry.name);
         if keep.iter().any(|k| path.starts_with(k)) {
             continue;
         }
         let is_parent = keep.iter().any(|k| k.starts_with(&path));
-        if is_parent && root.lstat(&path).at("read", &path)?.kind() == Kind::Dir {
+        if is_parent && root.lstat(&path).with_path("read", &path)?.kind() == FileKind::Dir {
             prune(root, &path, keep)?;
         } else {
-            root.remove_all(&path).at("remove", &path)?;
+            root.remove_all(&path).with_path("remove", &path)?;
         }
     }
     Ok(())

@@ -19,26 +19,26 @@ use std::time::{Duration, Instant};
 use nix::fcntl::{fcntl, FcntlArg, OFlag};
 
 use super::command::GuestCommand;
-use super::progress::Progress;
-use crate::container::{dev, Base, Op, Plan, Source};
+use super::progress::BuildProgressReporter;
+use crate::container::{dev, MountOp, MountOpSource, MountPlan, RootfsBase};
 use crate::sys::namespace;
 use crate::sys::poll;
-use crate::sys::process::{self, Fork, Namespaces, Status, WaitOptions};
+use crate::sys::process::{self, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
 use crate::sys::seccomp;
-use crate::vagga::config::Project;
-use crate::vagga::cover::{self, Cover};
-use crate::vagga::failure::Failure;
-use crate::vagga::ids::{command, fix_mounts, IdMaps, Ids};
-use crate::vagga::repository::Repository;
+use crate::vagga::config::VaggaProject;
+use crate::vagga::cover::{self, MaskedDirs};
+use crate::vagga::failure::VaggaError;
+use crate::vagga::ids::{command, lock_mounts, CommandCredentials, ContainerIdMaps};
+use crate::vagga::repository::GitRepositoryMounts;
 use crate::vagga::sandbox;
 use crate::vagga::session;
 
 /// Exit code of init if the command could not be started. The error message is sent through a pipe.
-const NOT_STARTED: i32 = 127;
+const EXIT_NOT_STARTED: i32 = 127;
 
 /// Exit codes caused by SIGHUP, SIGINT, SIGQUIT and SIGTERM. When a build is interrupted, the command may
 /// exit before init receives the signal itself.
-const ENDED_BY_REQUEST: [i32; 4] = [129, 130, 131, 143];
+const INTERRUPT_EXIT_CODES: [i32; 4] = [129, 130, 131, 143];
 
 /// System calls that `GuestCommand::skip_sync` turns into successful no-ops.
 const SYNC_CALLS: [i64; 5] = [
@@ -50,74 +50,78 @@ const SYNC_CALLS: [i64; 5] = [
 ];
 
 /// A build command together with the environment and mounts needed to start it.
-pub(super) struct Guest<'a> {
+pub(super) struct GuestCommandLauncher<'a> {
     pub command: &'a GuestCommand,
     /// Path of the program inside the container.
     pub program: PathBuf,
     /// The command's complete set of environment variables.
     pub environ: Vec<(OsString, OsString)>,
     /// The mount plan for the command's root filesystem.
-    pub plan: Plan,
+    pub plan: MountPlan,
     /// The project being built. Its version control repository may be outside the project directory.
-    pub project: &'a Project,
+    pub project: &'a VaggaProject,
     /// The container's UID and GID maps.
-    pub ids: &'a IdMaps,
+    pub ids: &'a ContainerIdMaps,
     /// The network namespace to join, if the command's network is isolated.
     pub network: Option<BorrowedFd<'a>>,
 }
 
 /// The exit code of a build command, and its stdout if that was captured.
-pub(super) struct Outcome {
+pub(super) struct GuestCommandOutput {
     pub code: u8,
     pub output: Vec<u8>,
 }
 
-impl Guest<'_> {
+impl GuestCommandLauncher<'_> {
     /// Runs the command to completion. Collects its stdout if `capture` is set, and passes all other output
     /// to `progress`.
-    pub(super) fn run(&self, capture: bool, progress: &mut Progress) -> Result<Outcome, Failure> {
+    pub(super) fn run(
+        &self,
+        capture: bool,
+        progress: &mut BuildProgressReporter,
+    ) -> Result<GuestCommandOutput, VaggaError> {
         let (errors, error_end) = process::pipe()?;
-        let pipe_if = |wanted: bool| match wanted {
+        let pipe_if = |enabled: bool| match enabled {
             true => process::pipe().map(|(r, w)| (Some(r), Some(w))),
             false => Ok((None, None)),
         };
         let (output, output_end) = pipe_if(capture)?;
-        let (said, said_end) = pipe_if(!progress.is_verbose())?;
-        match process::fork(Namespaces::MOUNT | Namespaces::PID)? {
-            Fork::Child => {
-                let streams = Streams {
+        let (log_pipe, log_pipe_end) = pipe_if(!progress.is_verbose())?;
+        match process::fork(NamespaceFlags::MOUNT | NamespaceFlags::PID)? {
+            ForkOutcome::Child => {
+                let streams = GuestOutputStreams {
                     output: output_end.as_ref().map(AsFd::as_fd),
-                    errors: said_end.as_ref().map(AsFd::as_fd),
+                    errors: log_pipe_end.as_ref().map(AsFd::as_fd),
                 };
                 let reason = self.init(streams, &error_end);
                 let _ = File::from(error_end).write_all(reason.as_bytes());
-                process::exit_now(NOT_STARTED)
+                process::exit_now(EXIT_NOT_STARTED)
             }
-            Fork::Parent(child) => {
-                drop((error_end, output_end, said_end));
-                let output = listen(output, said, progress)?;
+            ForkOutcome::Parent(child) => {
+                drop((error_end, output_end, log_pipe_end));
+                let output = read_output_pipes(output, log_pipe, progress)?;
                 let mut reason = Vec::new();
                 File::from(errors).read_to_end(&mut reason)?;
-                let ended = process::wait(Some(child.pid), WaitOptions::default())?;
+                let wait_result = process::wait(Some(child.pid), WaitOptions::default())?;
                 if !reason.is_empty() {
-                    return Err(Failure::new(String::from_utf8_lossy(&reason).into_owned()));
+                    return Err(VaggaError::new(String::from_utf8_lossy(&reason).into_owned()));
                 }
-                let code = ended.map_or(0, |(_, status)| status.exit_code());
-                Ok(Outcome { code, output })
+                let code = wait_result.map_or(0, |(_, status)| status.exit_code());
+                Ok(GuestCommandOutput { code, output })
             }
         }
     }
 
     /// Runs as PID 1. Enters the root filesystem, starts the command and exits with the command's exit code.
     /// Returns only on failure, with the error message.
-    fn init(&self, streams: Streams, errors: &OwnedFd) -> String {
+    fn init(&self, streams: GuestOutputStreams, errors: &OwnedFd) -> String {
         match self.enter_and_start(streams, errors) {
             Ok(command) => {
                 // Close the file descriptors, which give access to the host. Init only waits from here on.
                 let _ = process::close_from(3);
                 let code = wait_for(command);
-                if sandbox::is_interrupted() || ENDED_BY_REQUEST.contains(&code) {
-                    let_others_end();
+                if sandbox::is_interrupted() || INTERRUPT_EXIT_CODES.contains(&code) {
+                    wait_for_remaining_processes();
                 }
                 process::exit_now(code)
             }
@@ -125,73 +129,77 @@ impl Guest<'_> {
         }
     }
 
-    fn enter_and_start(&self, streams: Streams, errors: &OwnedFd) -> Result<i32, String> {
+    fn enter_and_start(&self, streams: GuestOutputStreams, errors: &OwnedFd) -> Result<i32, String> {
         let what = |what: &'static str| move |e: io::Error| format!("{what}: {e}");
         process::set_parent_death_signal(libc::SIGKILL).map_err(what(
             "cannot make the build command exit together with vagga (PR_SET_PDEATHSIG)",
         ))?;
         if let Some(fd) = self.network {
-            namespace::setns(fd, Namespaces::NET).map_err(what(
+            namespace::setns(fd, NamespaceFlags::NET).map_err(what(
                 "cannot enter the isolated network for this build command (`vagga _doctor` checks \
                  network namespace support)",
             ))?;
         }
         let mut plan = self.plan.clone();
         // `repository` must stay alive until its file descriptors have been mounted.
-        let (ops, repository) = match self.command.alone {
+        let (ops, repository) = match self.command.without_project {
             true => {
                 session::add_certificates(&mut plan.ops);
                 (Vec::new(), None)
             }
-            false => (self.cover(), Repository::of(&self.project.root)),
+            false => (
+                self.masking_ops(),
+                GitRepositoryMounts::detect(&self.project.root),
+            ),
         };
         plan.ops.extend(ops);
-        plan.ops.extend(repository.iter().flat_map(Repository::ops));
+        plan.ops
+            .extend(repository.iter().flat_map(GitRepositoryMounts::ops));
         plan.enter().map_err(|e| e.to_string())?;
-        fix_mounts(self.ids, true).map_err(what(
+        lock_mounts(self.ids, true).map_err(what(
             "cannot lock the mounts for the command (`vagga _doctor` checks whether this host can \
              run containers)",
         ))?;
         match command::fork().map_err(what("cannot fork"))? {
-            Fork::Child => {
+            ForkOutcome::Child => {
                 let reason = self.exec(streams);
                 let _ = errors
                     .try_clone()
                     .map(|fd| File::from(fd).write_all(reason.as_bytes()));
-                process::exit_now(NOT_STARTED)
+                process::exit_now(EXIT_NOT_STARTED)
             }
-            Fork::Parent(child) => Ok(child.pid),
+            ForkOutcome::Parent(child) => Ok(child.pid),
         }
     }
 
     /// Returns the mount operations that hide protected parts of the project from the command.
-    fn cover(&self) -> Vec<Op> {
+    fn masking_ops(&self) -> Vec<MountOp> {
         let (command, work) = (self.command, Path::new("/work"));
-        let read = command.argv.iter().any(|word| cover::is_named(word))
+        let allow_reading = command.argv.iter().any(|word| cover::mentions_vagga_dir(word))
             || command.work_dir.starts_with("/work/.vagga");
-        Cover::of(self.project).ops(&self.project.root, work, read)
+        MaskedDirs::for_project(self.project).mount_ops(&self.project.root, work, allow_reading)
     }
 
     /// Sets up the command's process and calls `exec`. Returns only on failure, with the error message.
-    fn exec(&self, streams: Streams) -> String {
-        if let Err(reason) = self.become_command(streams) {
+    fn exec(&self, streams: GuestOutputStreams) -> String {
+        if let Err(reason) = self.prepare_process(streams) {
             return reason;
         }
         let error = process::exec(&self.program, &self.command.argv, &self.environ);
         format!("cannot run {:?}: {error}", self.program)
     }
 
-    fn become_command(&self, streams: Streams) -> Result<(), String> {
+    fn prepare_process(&self, streams: GuestOutputStreams) -> Result<(), String> {
         let c = self.command;
         if c.skip_sync {
-            seccomp::refuse(&SYNC_CALLS, 0).map_err(|e| {
+            seccomp::deny_syscalls(&SYNC_CALLS, 0).map_err(|e| {
                 format!(
                     "cannot install the seccomp filter: {e}; vagga uses it to skip disk syncs \
                  (`eatmydata`), which needs a kernel with CONFIG_SECCOMP_FILTER"
                 )
             })?;
         }
-        let unprepared = |e: io::Error| {
+        let redirect_error = |e: io::Error| {
             format!(
                 "cannot redirect the input and output of the build command: {e}; check the open file \
              limit (`ulimit -n`)"
@@ -200,15 +208,15 @@ impl Guest<'_> {
         let inherited = io::stderr();
         let errors = streams.errors.unwrap_or(inherited.as_fd());
         let output = streams.output.unwrap_or(errors);
-        process::dup_to(output, 1).map_err(unprepared)?;
-        process::dup_to(if c.capture_errors { output } else { errors }, 2).map_err(unprepared)?;
-        let ids = Ids {
+        process::dup_to(output, 1).map_err(redirect_error)?;
+        process::dup_to(if c.capture_stderr { output } else { errors }, 2).map_err(redirect_error)?;
+        let ids = CommandCredentials {
             uid: c.user_id,
             external: c.external_user_id,
             gid: c.group_id,
             groups: c.supplementary_gids.clone(),
         };
-        ids.take(self.ids, &c.work_dir, has_terminal(), 3)
+        ids.apply(self.ids, &c.work_dir, has_terminal(), 3)
             .map_err(|failure| failure.message)
     }
 }
@@ -229,18 +237,18 @@ fn has_terminal() -> bool {
 fn wait_for(command: i32) -> i32 {
     loop {
         match process::wait(None, WaitOptions::default()) {
-            Ok(Some((pid, Status::Exited(_) | Status::Signaled(_)))) if pid != command => {}
+            Ok(Some((pid, ChildWaitStatus::Exited(_) | ChildWaitStatus::Signaled(_)))) if pid != command => {}
             Ok(Some((_, status))) => return status.exit_code().into(),
             Ok(None) => {}
-            Err(_) => return NOT_STARTED,
+            Err(_) => return EXIT_NOT_STARTED,
         }
     }
 }
 
 /// Gives the remaining processes of an interrupted build a grace period to exit. A shell exits before its
 /// children, which may still need to remove a lock or finish writing a cache file.
-fn let_others_end() {
-    let deadline = Instant::now() + sandbox::GRACE;
+fn wait_for_remaining_processes() {
+    let deadline = Instant::now() + sandbox::DEFAULT_GRACE_PERIOD;
     let nohang = || WaitOptions {
         nohang: true,
         ..WaitOptions::default()
@@ -257,25 +265,33 @@ fn let_others_end() {
 /// The stdout and stderr of a build command. `None` means that the stream is not redirected to a pipe of its
 /// own.
 #[derive(Clone, Copy)]
-struct Streams<'a> {
+struct GuestOutputStreams<'a> {
     output: Option<BorrowedFd<'a>>,
     errors: Option<BorrowedFd<'a>>,
 }
 
 /// Reads both pipes until EOF. Returns the data from `output`, and forwards the data from `log_pipe` to
 /// `progress`.
-fn listen(output: Option<OwnedFd>, said: Option<OwnedFd>, progress: &mut Progress) -> io::Result<Vec<u8>> {
-    let (mut output, mut said) = (output.map(File::from), said.map(File::from));
+fn read_output_pipes(
+    output: Option<OwnedFd>,
+    log_pipe: Option<OwnedFd>,
+    progress: &mut BuildProgressReporter,
+) -> io::Result<Vec<u8>> {
+    let (mut output, mut log_pipe) = (output.map(File::from), log_pipe.map(File::from));
     let (mut collected, mut buffer) = (Vec::new(), vec![0; 1 << 16]);
-    while output.is_some() || said.is_some() {
-        let open: Vec<BorrowedFd> = [&output, &said].into_iter().flatten().map(AsFd::as_fd).collect();
-        let ready = poll::wait(&open, progress.next_wake())?;
+    while output.is_some() || log_pipe.is_some() {
+        let open: Vec<BorrowedFd> = [&output, &log_pipe]
+            .into_iter()
+            .flatten()
+            .map(AsFd::as_fd)
+            .collect();
+        let ready = poll::wait(&open, progress.idle_deadline())?;
         if ready.iter().all(|ready| !ready) {
-            progress.wake();
+            progress.on_idle();
             continue;
         }
         let mut ready = ready.into_iter();
-        for (stream, is_output) in [(&mut output, true), (&mut said, false)] {
+        for (stream, is_output) in [(&mut output, true), (&mut log_pipe, false)] {
             let Some(file) = stream.as_mut().filter(|_| ready.next() == Some(true)) else {
                 continue;
             };
@@ -284,7 +300,7 @@ fn listen(output: Option<OwnedFd>, said: Option<OwnedFd>, progress: &mut Progres
             match (read, is_output) {
                 (0, _) => *stream = None,
                 (_, true) => collected.extend_from_slice(data),
-                (_, false) => progress.hear(data),
+                (_, false) => progress.record_output(data),
             }
         }
     }
@@ -293,16 +309,16 @@ fn listen(output: Option<OwnedFd>, said: Option<OwnedFd>, progress: &mut Progres
 
 /// Returns the mount plan for a build command: the writable root filesystem with its submounts, plus `/dev`,
 /// `/proc` and `/sys`.
-pub(super) fn plan(root: &Path) -> Plan {
+pub(super) fn plan(root: &Path) -> MountPlan {
     let mut ops = dev::minimal();
-    ops.push(Op::Proc {
+    ops.push(MountOp::Proc {
         target: "/proc".into(),
         guard: true,
     });
-    ops.push(Op::read_only("/sys", "/sys"));
-    Plan {
-        base: Base::Bind {
-            source: Source::Host(root.to_path_buf()),
+    ops.push(MountOp::read_only("/sys", "/sys"));
+    MountPlan {
+        base: RootfsBase::Bind {
+            source: MountOpSource::Host(root.to_path_buf()),
             write: true,
         },
         ops,
@@ -325,24 +341,24 @@ pub(super) fn make_blocking() {
 /// Finds a program in `root` like execvp(3) does. A name with a slash is used as is, and any other name is
 /// looked up in `search_path`.
 pub(super) fn find_program(
-    root: &crate::sys::path::Root,
+    root: &crate::sys::path::ConfinedRoot,
     name: &Path,
-    search: &str,
-) -> Result<PathBuf, Failure> {
+    search_path: &str,
+) -> Result<PathBuf, VaggaError> {
     if name.as_os_str().as_encoded_bytes().contains(&b'/') {
         return Ok(name.to_path_buf());
     }
-    search
+    search_path
         .split(':')
         .filter(|dir| !dir.is_empty())
         .map(|dir| Path::new(dir).join(name))
         .find(|path| {
             root.stat(path)
-                .is_ok_and(|s| s.kind() == crate::sys::fs::Kind::File && s.mode & 0o111 != 0)
+                .is_ok_and(|s| s.kind() == crate::sys::fs::FileKind::File && s.mode & 0o111 != 0)
         })
         .ok_or_else(|| {
-            Failure::new(format!(
-                "command {:?} not found in the search path {search:?}; install it in an earlier \
+            VaggaError::new(format!(
+                "command {:?} not found in the search path {search_path:?}; install it in an earlier \
                      step, or use its absolute path",
                 name.to_string_lossy()
             ))

@@ -9,55 +9,55 @@ use std::path::{Path, PathBuf};
 
 use nix::sys::stat::{umask, Mode};
 
-use super::basis::Basis;
-use super::builder::Builder;
+use super::basis::BuildInputState;
+use super::builder::ImageBuilder;
 use super::finish;
-use super::timings::Timings;
-use crate::sys::path::Root;
-use crate::sys::process::{self, Status};
-use crate::vagga::config::{Container, Project};
-use crate::vagga::failure::{exit, Failure, IoContext};
-use crate::vagga::ids::IdMaps;
+use super::timings::BuildTimingLog;
+use crate::sys::path::ConfinedRoot;
+use crate::sys::process::{self, ChildWaitStatus};
+use crate::vagga::config::{ContainerConfig, VaggaProject};
+use crate::vagga::failure::{exit, IoContext, VaggaError};
+use crate::vagga::ids::ContainerIdMaps;
 use crate::vagga::image;
 use crate::vagga::sandbox;
-use crate::vagga::storage::{metadata, Image, Storage};
-use crate::vagga::version::Digest;
+use crate::vagga::storage::{metadata, ContainerImage, ProjectStorage};
+use crate::vagga::version::VersionHasher;
 
 /// Exit code of the builder process if a step fails.
-const FAILED: u8 = 1;
+const EXIT_BUILD_FAILED: u8 = 1;
 
 /// The inputs and build directory of one container build. The caller holds the build lock.
-pub(super) struct Job<'a> {
-    pub project: &'a Project,
-    pub storage: &'a Storage,
-    pub ids: &'a IdMaps,
+pub(super) struct ContainerBuildJob<'a> {
+    pub project: &'a VaggaProject,
+    pub storage: &'a ProjectStorage,
+    pub ids: &'a ContainerIdMaps,
     pub name: &'a str,
-    pub config: &'a Container,
+    pub config: &'a ContainerConfig,
     /// The build directory, `.roots/.tmp.NAME`.
     pub dir: &'a Path,
     /// Images of the containers that this container is built from, by container name.
-    pub images: BTreeMap<String, Image>,
+    pub images: BTreeMap<String, ContainerImage>,
     /// The version digest before each step and after the last one. If the full version is not known yet, only
     /// the digests of the leading steps are present.
-    pub boundaries: Vec<Digest>,
+    pub step_digests: Vec<VersionHasher>,
     /// Whether this is a forced rebuild, which must not reuse results of earlier builds.
     pub force: bool,
 }
 
-impl Job<'_> {
+impl ContainerBuildJob<'_> {
     /// Runs the build in a child process and returns the state of the inputs that it read. On failure, the
     /// build directory is left in place for inspection.
-    pub(super) fn run(&self) -> Result<Basis, Failure> {
-        let (told, tell) = process::pipe().map_err(|e| {
-            Failure::new(format!(
+    pub(super) fn run(&self) -> Result<BuildInputState, VaggaError> {
+        let (result_reader, result_writer) = process::pipe().map_err(|e| {
+            VaggaError::new(format!(
                 "cannot create a pipe: {e}; check the open file limit (`ulimit -n`)"
             ))
         })?;
-        let ended = sandbox::run(self.ids, || self.work(&tell));
-        drop(tell);
-        let (code, how) = match ended {
-            Ok(Status::Exited(0)) => return Ok(Basis::receive(told)),
-            Ok(Status::Exited(code)) => (
+        let status = sandbox::run(self.ids, || self.builder_main(&result_writer));
+        drop(result_writer);
+        let (code, reason) = match status {
+            Ok(ChildWaitStatus::Exited(0)) => return Ok(BuildInputState::receive(result_reader)),
+            Ok(ChildWaitStatus::Exited(code)) => (
                 exit::LAUNCHER,
                 format!("the build process exited with code {code}"),
             ),
@@ -71,7 +71,8 @@ impl Job<'_> {
             Err(interrupted) if interrupted.exit > 128 => (interrupted.exit, interrupted.message),
             Err(failure) => return Err(failure),
         };
-        let failure = Failure::new(format!("cannot build container {:?}: {how}", self.name)).with_exit(code);
+        let failure =
+            VaggaError::new(format!("cannot build container {:?}: {reason}", self.name)).with_exit(code);
         match self.dir.join("root").exists() {
             true => Err(failure.with_hint(format!(
                 "you can inspect the files of the unfinished build in {:?}",
@@ -82,125 +83,133 @@ impl Job<'_> {
     }
 
     /// Runs in the builder process and returns its exit code.
-    fn work(&self, tell: &OwnedFd) -> u8 {
-        let built = self.build().and_then(|basis| {
-            let told = tell.try_clone().and_then(|tell| basis.send(tell));
-            told.map_err(|e| {
-                Failure::new(format!(
+    fn builder_main(&self, result_writer: &OwnedFd) -> u8 {
+        let built = self.build().and_then(|input_state| {
+            let sent = result_writer
+                .try_clone()
+                .and_then(|writer| input_state.send(writer));
+            sent.map_err(|e| {
+                VaggaError::new(format!(
                     "the build process cannot report the build result: {e}; run the build again"
                 ))
             })
         });
         match built {
             Ok(()) => 0,
-            Err(_) if sandbox::is_interrupted() => FAILED,
+            Err(_) if sandbox::is_interrupted() => EXIT_BUILD_FAILED,
             Err(e) => {
                 crate::tell!("{}", e.report());
-                FAILED
+                EXIT_BUILD_FAILED
             }
         }
     }
 
-    fn build(&self) -> Result<Basis, Failure> {
+    fn build(&self) -> Result<BuildInputState, VaggaError> {
         umask(Mode::from_bits_truncate(0o022));
-        let at = |what: &str, e: Failure| e.about(format!("container {:?}: {what}", self.name));
+        let with_context =
+            |context: &str, e: VaggaError| e.with_context(format!("container {:?}: {context}", self.name));
         let mut timings = self
             .prepare()
-            .map_err(|e| at("cannot prepare the build directory", e))?;
-        let mut b = Builder::start(self).map_err(|e| at("cannot set up the root file system", e))?;
+            .map_err(|e| with_context("cannot prepare the build directory", e))?;
+        let mut b =
+            ImageBuilder::start(self).map_err(|e| with_context("cannot set up the root file system", e))?;
         timings.mark("Prepare");
-        let built = self.steps(&mut b, &mut timings, &at);
+        let built = self.run_steps(&mut b, &mut timings, &with_context);
         if built.is_err() {
             match sandbox::is_interrupted() {
                 true => b.progress.clear(),
-                false => b.progress.failed(),
+                false => b.progress.fail_step(),
             }
-            b.salvage(self.dir);
+            b.save_failed_root(self.dir);
         }
         built
     }
 
     /// Runs the steps that are not cached, then finalizes the image.
-    fn steps(
+    fn run_steps(
         &self,
-        b: &mut Builder,
-        timings: &mut Timings,
-        at: &dyn Fn(&str, Failure) -> Failure,
-    ) -> Result<Basis, Failure> {
+        b: &mut ImageBuilder,
+        timings: &mut BuildTimingLog,
+        with_context: &dyn Fn(&str, VaggaError) -> VaggaError,
+    ) -> Result<BuildInputState, VaggaError> {
         let total = self.config.setup.len();
-        b.progress.skip(b.steps_done());
+        b.progress.skip_cached_steps(b.steps_done());
         for (n, s) in self.config.setup.iter().enumerate() {
             let title = s.describe();
             if n < b.steps_done() {
                 timings.mark(&format!("Kept: {title}"));
                 continue;
             }
-            b.progress.step(&title);
-            b.foresee(n, s);
-            b.programs_follow = self.config.setup.iter().skip(n + 1).any(|s| s.runs_programs());
-            s.carry_out(b)
+            b.progress.start_step(&title);
+            b.update_step_digest(n, s);
+            b.later_steps_run_programs = self.config.setup.iter().skip(n + 1).any(|s| s.runs_programs());
+            s.execute(b)
                 .and_then(|()| match sandbox::is_interrupted() {
                     // The step's program may have exited successfully only because it received the interrupt
                     // signal.
-                    true => Err(Failure::new("interrupted")),
-                    false => b.keep_layer(n, s, &title),
+                    true => Err(VaggaError::new("interrupted")),
+                    false => b.commit_step_layer(n, s, &title),
                 })
-                .map_err(|e| at(&format!("step {} of {total} failed: {title}", n + 1), e))?;
-            b.progress.done();
+                .map_err(|e| with_context(&format!("step {} of {total} failed: {title}", n + 1), e))?;
+            b.progress.finish_step();
             timings.mark(&format!("Step: {title}"));
         }
-        let basis = b.basis(self);
+        let input_state = b.final_input_state(self);
         finish::finish(b, self.config)
-            .and_then(|()| b.materialise(self.dir))
-            .map_err(|e| at("cannot finalize the image", e))?;
+            .and_then(|()| b.flatten_layers(self.dir))
+            .map_err(|e| with_context("cannot finalize the image", e))?;
         metadata::write_environ(self.dir, &b.state.image_environ)
             .and_then(|()| b.state.startup.write(self.dir))
             .and_then(|()| metadata::write_preserved_time(self.dir, b.state.newest_preserved_time))
-            .map_err(|e| at("cannot finalize the image", e.into()))?;
-        self.index(timings).map_err(|e| at("cannot index the image", e))?;
+            .map_err(|e| with_context("cannot finalize the image", e.into()))?;
+        self.index(timings)
+            .map_err(|e| with_context("cannot index the image", e))?;
         timings.mark("Finish");
-        self.last_use().map_err(|e| at("cannot finalize the image", e))?;
-        Ok(basis)
+        self.write_usage_metadata()
+            .map_err(|e| with_context("cannot finalize the image", e))?;
+        Ok(input_state)
     }
 
     /// Writes the file index of the finished root filesystem if the `index-all-images` setting is enabled.
-    pub(super) fn index(&self, timings: &mut Timings) -> Result<(), Failure> {
+    pub(super) fn index(&self, timings: &mut BuildTimingLog) -> Result<(), VaggaError> {
         if !self.project.settings.index_all_images {
             return Ok(());
         }
         crate::tell!("Indexing container...");
         let root = self.dir.join("root");
-        let root = Root::open(&root).at("open", &root)?;
-        image::write_index(&root, self.dir).at("index", root.path())?;
+        let root = ConfinedRoot::open(&root).with_path("open", &root)?;
+        image::write_index(&root, self.dir).with_path("index", root.path())?;
         timings.mark("Indexing");
         Ok(())
     }
 
     /// Removes the leftovers of a failed build and creates an empty root directory.
-    pub(super) fn prepare(&self) -> Result<Timings, Failure> {
+    pub(super) fn prepare(&self) -> Result<BuildTimingLog, VaggaError> {
         match crate::sys::fs::remove_tree(self.dir) {
-            Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(Failure::io("remove", self.dir, &e)),
+            Err(e) if e.kind() != io::ErrorKind::NotFound => {
+                return Err(VaggaError::io("remove", self.dir, &e))
+            }
             _ => {}
         }
         for dir in [self.dir.to_path_buf(), self.dir.join("root")] {
-            fs::create_dir(&dir).at("create directory", &dir)?;
+            fs::create_dir(&dir).with_path("create directory", &dir)?;
         }
-        metadata::write_maps(self.dir, self.ids).at("write the ID maps in", self.dir)?;
+        metadata::write_maps(self.dir, self.ids).with_path("write the ID maps in", self.dir)?;
         let log: PathBuf = self.dir.join("timings.log");
-        Timings::start(&log).at("write", &log)
+        BuildTimingLog::start(&log).with_path("write", &log)
     }
 
     /// Returns whether this build can cache layers. This requires that layers are enabled in the settings and
     /// that at least the initial version digest is known.
-    pub(super) fn keeps_layers(&self) -> bool {
-        self.project.settings.layers && !self.boundaries.is_empty()
+    pub(super) fn uses_layer_cache(&self) -> bool {
+        self.project.settings.layers && !self.step_digests.is_empty()
     }
 
     /// Creates the `last_use` file, whose modification time tracks when the image was last used. Also records
     /// whether the image has files with several owners.
-    pub(super) fn last_use(&self) -> Result<(), Failure> {
-        metadata::write_owner(self.dir, self.ids).at("record the file owner in", self.dir)?;
+    pub(super) fn write_usage_metadata(&self) -> Result<(), VaggaError> {
+        metadata::write_owner_marker(self.dir, self.ids).with_path("record the file owner in", self.dir)?;
         let path = self.dir.join("last_use");
-        fs::File::create(&path).map(drop).at("write", &path)
+        fs::File::create(&path).map(drop).with_path("write", &path)
     }
 }

@@ -14,20 +14,20 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use super::builder::Builder;
+use super::builder::ImageBuilder;
 use super::command::GuestCommand;
-use super::mounts::{MountSource, Mounted};
+use super::mounts::{BuildMountSource, BuildTimeMount};
 use super::settle;
 use super::step::files::copy::FIXED_TIME;
-use crate::sys::fs::{walk, Kind, Moment, Time};
-use crate::sys::path::Root;
-use crate::vagga::failure::{Failure, IoContext};
+use crate::sys::fs::{walk, FileKind, FileTimestamp, WalkEvent};
+use crate::sys::path::ConfinedRoot;
+use crate::vagga::failure::{IoContext, VaggaError};
 
 /// Top-level directories that are mounted from outside the image and must not be modified.
-const OF_HOST: [&str; 2] = ["work", "run"];
+const HOST_MOUNT_DIRS: [&str; 2] = ["work", "run"];
 
 /// Names of the caches that hold package manager downloads, which do not depend on the image's files.
-const OF_PACKAGES: [&str; 6] = [
+const PACKAGE_CACHE_NAMES: [&str; 6] = [
     "alpine-cache",
     "apt-cache",
     "composer-cache",
@@ -38,15 +38,19 @@ const OF_PACKAGES: [&str; 6] = [
 
 /// Runs a command of the project. If a build output cache is mounted, source timestamps are refreshed while
 /// the command runs.
-pub fn run(b: &mut Builder, command: &GuestCommand) -> Result<(), Failure> {
-    match b.mounted.iter().any(keeps_products) {
-        true => with_new_copies(b, |b| b.run(command)),
+pub fn run(b: &mut ImageBuilder, command: &GuestCommand) -> Result<(), VaggaError> {
+    match b.mounted.iter().any(is_build_output_cache) {
+        true => with_fresh_source_mtimes(b, |b| b.run(command)),
         false => b.run(command),
     }
 }
 
 /// Runs a command like `run`, and also treats the directory `sources` as source files for that command only.
-pub fn run_in(b: &mut Builder, sources: &Path, command: &GuestCommand) -> Result<(), Failure> {
+pub fn run_with_sources(
+    b: &mut ImageBuilder,
+    sources: &Path,
+    command: &GuestCommand,
+) -> Result<(), VaggaError> {
     b.state.sources.insert(sources.to_path_buf());
     let result = run(b, command);
     b.state.sources.remove(sources);
@@ -54,32 +58,36 @@ pub fn run_in(b: &mut Builder, sources: &Path, command: &GuestCommand) -> Result
 }
 
 /// Runs `call` while all source files in the root filesystem have the current modification time.
-pub fn with_new_copies(
-    b: &mut Builder,
-    call: impl FnOnce(&mut Builder) -> Result<(), Failure>,
-) -> Result<(), Failure> {
+pub fn with_fresh_source_mtimes(
+    b: &mut ImageBuilder,
+    call: impl FnOnce(&mut ImageBuilder) -> Result<(), VaggaError>,
+) -> Result<(), VaggaError> {
     let now = now();
-    let old = exchange(&b.root, FIXED_TIME, now)
-        .and_then(|()| renew(&b.root, &b.state.sources, now))
-        .at("set timestamps in", "/")?;
+    let old = replace_mtime(&b.root, FIXED_TIME, now)
+        .and_then(|()| touch_sources(&b.root, &b.state.sources, now))
+        .with_path("set timestamps in", "/")?;
     let result = call(b);
-    let back = restore(&b.root, &old, now).and_then(|()| exchange(&b.root, now, FIXED_TIME));
-    result.and(back.at("set timestamps in", "/"))
+    let restored = restore(&b.root, &old, now).and_then(|()| replace_mtime(&b.root, now, FIXED_TIME));
+    result.and(restored.with_path("set timestamps in", "/"))
 }
 
 /// Sets the modification time of the files under `sources` to `now`, and returns their previous times. Python
 /// files are skipped, because Python invalidates its bytecode on any change of the timestamp.
-fn renew(root: &Root, sources: &BTreeSet<PathBuf>, now: Time) -> io::Result<Vec<(PathBuf, Time)>> {
+fn touch_sources(
+    root: &ConfinedRoot,
+    sources: &BTreeSet<PathBuf>,
+    now: FileTimestamp,
+) -> io::Result<Vec<(PathBuf, FileTimestamp)>> {
     let mut old = Vec::new();
     for top in sources.iter().filter(|path| path.parent().is_some()) {
         match root.lstat(top).map(|stat| (stat.kind(), stat.mtime)) {
-            Ok((Kind::File, time)) => old.push((top.clone(), time)),
-            Ok((Kind::Dir, _)) => walk(&root.sub(top)?, &mut |visit| {
+            Ok((FileKind::File, time)) => old.push((top.clone(), time)),
+            Ok((FileKind::Dir, _)) => walk(&root.subroot(top)?, &mut |visit| {
                 let python = visit
                     .path
                     .extension()
-                    .is_some_and(|end| end == "py" || end == "pyc");
-                if visit.moment == Moment::Entry && visit.stat.kind() == Kind::File && !python {
+                    .is_some_and(|extension| extension == "py" || extension == "pyc");
+                if visit.event == WalkEvent::NonDir && visit.stat.kind() == FileKind::File && !python {
                     old.push((top.join(visit.path), visit.stat.mtime));
                 }
                 Ok(())
@@ -94,7 +102,7 @@ fn renew(root: &Root, sources: &BTreeSet<PathBuf>, now: Time) -> io::Result<Vec<
 }
 
 /// Restores the times saved by `touch_sources`, except on files that were modified in the meantime.
-fn restore(root: &Root, old: &[(PathBuf, Time)], now: Time) -> io::Result<()> {
+fn restore(root: &ConfinedRoot, old: &[(PathBuf, FileTimestamp)], now: FileTimestamp) -> io::Result<()> {
     for (path, time) in old {
         if root.lstat(path).is_ok_and(|stat| stat.mtime == now) {
             root.set_times(path, *time, *time)?;
@@ -105,25 +113,28 @@ fn restore(root: &Root, old: &[(PathBuf, Time)], now: Time) -> io::Result<()> {
 
 /// Returns whether `mounted` is a project-defined cache, which may hold build outputs, and not a package
 /// manager cache.
-fn keeps_products(mounted: &Mounted) -> bool {
-    let MountSource::Cache(name) = &mounted.source else {
+fn is_build_output_cache(mounted: &BuildTimeMount) -> bool {
+    let BuildMountSource::Cache(name) = &mounted.source else {
         return false;
     };
     let name = name.to_string_lossy();
-    !OF_PACKAGES.contains(&name.as_ref()) && !name.starts_with("pip-cache-")
+    !PACKAGE_CACHE_NAMES.contains(&name.as_ref()) && !name.starts_with("pip-cache-")
 }
 
 /// Changes the modification time of every file in `root` that has the time `from` to the time `to`.
-fn exchange(root: &Root, from: Time, to: Time) -> io::Result<()> {
-    let new = |time: Time| (time == from).then_some(to);
+fn replace_mtime(root: &ConfinedRoot, from: FileTimestamp, to: FileTimestamp) -> io::Result<()> {
+    let new = |time: FileTimestamp| (time == from).then_some(to);
     for entry in root.read_dir("/")? {
         let name = &entry.name;
-        if OF_HOST.iter().any(|own| name == OsStr::new(own)) {
+        if HOST_MOUNT_DIRS
+            .iter()
+            .any(|host_dir| name == OsStr::new(host_dir))
+        {
             continue;
         }
         let stat = root.lstat(name)?;
         match (stat.kind(), new(stat.mtime)) {
-            (Kind::Dir, _) => settle::change_times(&root.sub(name)?, &|_, time| Ok(new(time)))?,
+            (FileKind::Dir, _) => settle::change_times(&root.subroot(name)?, &|_, time| Ok(new(time)))?,
             (_, Some(time)) => root.set_times(name, time, time)?,
             _ => {}
         }
@@ -131,9 +142,9 @@ fn exchange(root: &Root, from: Time, to: Time) -> io::Result<()> {
     Ok(())
 }
 
-fn now() -> Time {
+fn now() -> FileTimestamp {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Time {
+    FileTimestamp {
         sec: i64::try_from(now.as_secs()).unwrap_or(i64::MAX),
         nsec: now.subsec_nanos(),
     }
@@ -142,14 +153,14 @@ fn now() -> Time {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vagga::storage::tests::Temp;
+    use crate::vagga::storage::tests::StorageTestDir;
     use std::fs;
 
     #[test]
-    fn caches_of_package_managers_are_no_products() {
-        let mount = |name: &str| Mounted {
-            at: "/c".into(),
-            source: MountSource::Cache(name.into()),
+    fn package_caches_are_not_build_output_caches() {
+        let mount = |name: &str| BuildTimeMount {
+            mount_point: "/c".into(),
+            source: BuildMountSource::Cache(name.into()),
         };
         for (name, expected) in [
             ("target", true),
@@ -157,15 +168,15 @@ mod tests {
             ("apt-cache", false),
             ("pip-cache-http", false),
         ] {
-            assert_eq!(keeps_products(&mount(name)), expected, "{name}");
+            assert_eq!(is_build_output_cache(&mount(name)), expected, "{name}");
         }
     }
 
     #[test]
-    fn sources_become_new_and_old_again() {
-        let t = Temp::new("keeping");
-        let root = Root::open(&t.0).unwrap();
-        let other = Time { sec: 5, nsec: 0 };
+    fn refreshes_and_restores_source_mtimes() {
+        let t = StorageTestDir::new("keeping");
+        let root = ConfinedRoot::open(&t.0).unwrap();
+        let other = FileTimestamp { sec: 5, nsec: 0 };
         for (path, time) in [
             ("top", FIXED_TIME),
             ("src/copy", FIXED_TIME),
@@ -179,13 +190,13 @@ mod tests {
         let times =
             || ["top", "src/copy", "src/other", "work/own"].map(|p| root.lstat(Path::new(p)).unwrap().mtime);
         let now = now();
-        exchange(&root, FIXED_TIME, now).unwrap();
+        replace_mtime(&root, FIXED_TIME, now).unwrap();
         assert_eq!(times(), [now, now, other, FIXED_TIME]);
         let sources = ["/src", "/gone"].map(PathBuf::from).into();
-        let old = renew(&root, &sources, now).unwrap();
+        let old = touch_sources(&root, &sources, now).unwrap();
         assert_eq!(times(), [now, now, now, FIXED_TIME]);
         restore(&root, &old, now).unwrap();
-        exchange(&root, now, FIXED_TIME).unwrap();
+        replace_mtime(&root, now, FIXED_TIME).unwrap();
         assert_eq!(times(), [FIXED_TIME, FIXED_TIME, other, FIXED_TIME]);
     }
 }

@@ -3,38 +3,38 @@
 
 use std::path::Path;
 
-use super::builder::Builder;
-use super::distro::Feature;
-use super::mounts::{self, MountSource, Mounted};
-use super::stack::{Below, Stack};
+use super::builder::ImageBuilder;
+use super::distro::BaseSystemFeature;
+use super::mounts::{self, BuildMountSource, BuildTimeMount};
+use super::stack::{BuildLayerStack, OpenLowerLayers};
 use super::{settle, snapshot, tools};
-use crate::sys::path::Root;
+use crate::sys::path::ConfinedRoot;
 use crate::vagga::config::Step;
 use crate::vagga::cover;
-use crate::vagga::failure::{Failure, IoContext};
-use crate::vagga::layers::{of_image, Key};
-use crate::vagga::storage::Image;
+use crate::vagga::failure::{IoContext, VaggaError};
+use crate::vagga::layers::{of_image, LayerKey};
+use crate::vagga::storage::ContainerImage;
 
-impl Builder<'_> {
+impl ImageBuilder<'_> {
     /// Returns the number of completed steps, including steps restored from cached layers.
     pub(super) fn steps_done(&self) -> usize {
-        self.stack.as_ref().map_or(0, |stack| stack.done)
+        self.stack.as_ref().map_or(0, |stack| stack.steps_done)
     }
 
     /// Commits the changes of step `n` as a layer, on top of which the next step runs.
-    pub(super) fn keep_layer(&mut self, n: usize, step: &Step, title: &str) -> Result<(), Failure> {
-        let as_foreseen = self.is_as_foreseen(n, step);
-        if !self.stack.as_ref().is_some_and(|stack| stack.keyed) {
+    pub(super) fn commit_step_layer(&mut self, n: usize, step: &Step, title: &str) -> Result<(), VaggaError> {
+        let inputs_unchanged = self.step_inputs_unchanged(n, step);
+        if !self.stack.as_ref().is_some_and(|stack| stack.cacheable) {
             return Ok(());
         }
         let key = self.stack.as_ref().and_then(|stack| stack.key(n + 1));
-        let (Some(key), true) = (key, as_foreseen) else {
+        let (Some(key), true) = (key, inputs_unchanged) else {
             if let Some(stack) = &mut self.stack {
                 log::info!(
                     "files that the step depends on are missing or changed during {title}; the remaining \
                      steps are not cached as layers"
                 );
-                stack.keyed = false;
+                stack.cacheable = false;
             }
             return Ok(());
         };
@@ -46,47 +46,47 @@ impl Builder<'_> {
         if untouched {
             if let Some(stack) = &mut self.stack {
                 stack
-                    .record(&key, title, state)
-                    .at("save the layer", key.as_str())?;
-                stack.done = n + 1;
+                    .record_empty_step(&key, title, state)
+                    .with_path("save the layer", key.as_str())?;
+                stack.steps_done = n + 1;
             }
             return Ok(());
         }
         let preserved = self.state.newest_preserved_time;
-        self.on_stack(|stack| {
+        self.with_unmounted_stack(|stack| {
             stack.newest_preserved_time = preserved;
             stack
                 .commit(&key, title, state)
-                .at("save the layer", key.as_str())?;
-            stack.done = n + 1;
+                .with_path("save the layer", key.as_str())?;
+            stack.steps_done = n + 1;
             Ok(())
         })
     }
 
     /// Installs the base system `features` that a step needs. Call this before the step does anything else.
     /// See the `tools` module.
-    pub(super) fn provide(&mut self, features: &[Feature]) -> Result<(), Failure> {
+    pub(super) fn install_features(&mut self, features: &[BaseSystemFeature]) -> Result<(), VaggaError> {
         tools::provide(self, features)
     }
 
     /// Defers the installation of `features` until a step runs a program that could need them. See the
     /// `tools` module.
-    pub(super) fn announce(&mut self, features: &[Feature]) -> Result<(), Failure> {
+    pub(super) fn defer_features(&mut self, features: &[BaseSystemFeature]) -> Result<(), VaggaError> {
         tools::announce(self, features)
     }
 
     /// Installs all features that were deferred with `defer_features`.
-    pub(super) fn provide_announced(&mut self) -> Result<(), Failure> {
+    pub(super) fn install_deferred_features(&mut self) -> Result<(), VaggaError> {
         tools::provide_announced(self)
     }
 
     /// Commits the packages installed for a step as a separate layer below the step's own layer.
-    pub(super) fn keep_tools(
+    pub(super) fn commit_tools_layer(
         &mut self,
-        key: &Key,
+        key: &LayerKey,
         title: &str,
         state: serde_json::Value,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), VaggaError> {
         if self
             .stack
             .as_ref()
@@ -94,52 +94,56 @@ impl Builder<'_> {
         {
             return Ok(());
         }
-        self.on_stack(|stack| {
+        self.with_unmounted_stack(|stack| {
             stack
                 .commit(key, title, Some(state))
-                .at("save the layer", key.as_str())
+                .with_path("save the layer", key.as_str())
         })
     }
 
     /// Switches the root filesystem to the given lower layers, preserving the current mounts.
-    pub(super) fn lie_on(&mut self, below: Below) -> Result<(), Failure> {
-        self.on_stack(|stack| {
-            stack.lie_on(below);
+    pub(super) fn switch_layers(&mut self, layers: OpenLowerLayers) -> Result<(), VaggaError> {
+        self.with_unmounted_stack(|stack| {
+            stack.set_lower_layers(layers);
             Ok(())
         })
     }
 
     /// Sets a checkpoint for `undo`. This works only if nothing has changed since the last layer was
     /// committed.
-    pub(super) fn allow_undo(&mut self) {
-        let clean = |stack: &Stack| stack.keyed && stack.is_untouched().unwrap_or(false);
+    pub(super) fn set_checkpoint(&mut self) {
+        let clean = |stack: &BuildLayerStack| stack.cacheable && stack.is_untouched().unwrap_or(false);
         let clean = self.stack.as_ref().is_some_and(clean);
-        self.undone = clean.then(|| self.mounted.clone());
+        self.checkpoint_mounts = clean.then(|| self.mounted.clone());
     }
 
     /// Reverts all changes and mounts since `set_checkpoint`. Does nothing if no checkpoint could be set.
-    pub(super) fn undo(&mut self) -> Result<(), Failure> {
-        let Some(mounted) = self.undone.take() else {
+    pub(super) fn undo(&mut self) -> Result<(), VaggaError> {
+        let Some(mounted) = self.checkpoint_mounts.take() else {
             return Ok(());
         };
         let Some(mut stack) = self.stack.take() else {
             return Ok(());
         };
-        let undone = self.take_apart(&stack).and_then(|()| {
+        let result = self.unmount_root_and_submounts(&stack).and_then(|()| {
             self.mounted = mounted;
-            self.put_together(&mut stack)
+            self.remount_root(&mut stack)
         });
         self.stack = Some(stack);
-        undone
+        result
     }
 
     /// Drops the layers that contain only build-time packages, at the end of the build. Changes made since
-    /// the last step are discarded. See `Stack::leave_out`.
-    pub(super) fn leave_out_tools(&mut self, database: &str, lasting: &str) -> Result<(), Failure> {
+    /// the last step are discarded. See `BuildLayerStack::drop_tool_layers`.
+    pub(super) fn drop_tool_layers(
+        &mut self,
+        database: &str,
+        persistent_file: &str,
+    ) -> Result<(), VaggaError> {
         let tools = std::mem::take(&mut self.state.tools);
         match &self.stack {
-            Some(stack) if stack.keyed && !tools.is_empty() => self.on_stack(|stack| {
-                stack.leave_out(&tools, database, lasting);
+            Some(stack) if stack.cacheable && !tools.is_empty() => self.with_unmounted_stack(|stack| {
+                stack.drop_tool_layers(&tools, database, persistent_file);
                 Ok(())
             }),
             _ => Ok(()),
@@ -148,14 +152,14 @@ impl Builder<'_> {
 
     /// Bases the build on the layers of `image` instead of copying its files. Returns `false` if that is not
     /// possible.
-    pub(super) fn begin_on(&mut self, image: &Image) -> Result<bool, Failure> {
+    pub(super) fn rebase_on_image(&mut self, image: &ContainerImage) -> Result<bool, VaggaError> {
         match &self.stack {
-            Some(stack) if stack.keyed && self.mounted.is_empty() && stack.is_bare()? => {}
+            Some(stack) if stack.cacheable && self.mounted.is_empty() && stack.is_bare()? => {}
             _ => return Ok(false),
         }
         let ids = self.ids;
         let mut rebased = false;
-        self.on_stack(|stack| {
+        self.with_unmounted_stack(|stack| {
             rebased = stack.rebase(image, ids);
             Ok(())
         })?;
@@ -163,108 +167,121 @@ impl Builder<'_> {
     }
 
     /// Unmounts the root filesystem, calls `change` on the layer stack, and mounts the root filesystem again.
-    fn on_stack(&mut self, change: impl FnOnce(&mut Stack) -> Result<(), Failure>) -> Result<(), Failure> {
+    fn with_unmounted_stack(
+        &mut self,
+        change: impl FnOnce(&mut BuildLayerStack) -> Result<(), VaggaError>,
+    ) -> Result<(), VaggaError> {
         let Some(mut stack) = self.stack.take() else {
             return Ok(());
         };
         let changed = self
-            .take_apart(&stack)
+            .unmount_root_and_submounts(&stack)
             .and_then(|()| change(&mut stack))
-            .and_then(|()| self.put_together(&mut stack));
+            .and_then(|()| self.remount_root(&mut stack));
         self.stack = Some(stack);
         changed
     }
 
     /// Unmounts the root filesystem and all mounts inside it.
-    fn take_apart(&mut self, stack: &Stack) -> Result<(), Failure> {
+    fn unmount_root_and_submounts(&mut self, stack: &BuildLayerStack) -> Result<(), VaggaError> {
         mounts::detach(&self.root, &self.mounted)?;
-        self.leave_root(stack)
+        self.unmount_root(stack)
     }
 
     /// Unmounts the root filesystem, which must have no submounts left.
-    fn leave_root(&mut self, stack: &Stack) -> Result<(), Failure> {
+    fn unmount_root(&mut self, stack: &BuildLayerStack) -> Result<(), VaggaError> {
         // Close the root's file descriptor, which would keep the overlay alive.
-        self.root = Root::open("/").at("open", "/")?;
-        stack.unmount().at("unmount", "the build's root file system")
+        self.root = ConfinedRoot::open("/").with_path("open", "/")?;
+        stack
+            .unmount()
+            .with_path("unmount", "the build's root file system")
     }
 
-    fn put_together(&mut self, stack: &mut Stack) -> Result<(), Failure> {
-        self.root = stack.mount().at("mount", "the build's layers")?;
+    fn remount_root(&mut self, stack: &mut BuildLayerStack) -> Result<(), VaggaError> {
+        self.root = stack.mount().with_path("mount", "the build's layers")?;
         mounts::attach_staged(&self.root, &stack.stage()?)?;
         for mounted in &self.mounted {
             // The mount point may have been created in a layer that was dropped.
-            super::finish::ensure_dir(&self.root, &mounted.at)?;
+            super::finish::ensure_dir(&self.root, &mounted.mount_point)?;
             self.mount_one(mounted)?;
         }
         Ok(())
     }
 
     /// Performs a mount and records it, so that it is restored whenever the root filesystem is remounted.
-    pub(super) fn mount_again(&mut self, mounted: Mounted) -> Result<(), Failure> {
+    pub(super) fn add_mount(&mut self, mounted: BuildTimeMount) -> Result<(), VaggaError> {
         self.mount_one(&mounted)?;
         self.mounted.push(mounted);
         Ok(())
     }
 
-    fn mount_one(&self, mounted: &Mounted) -> Result<(), Failure> {
+    fn mount_one(&self, mounted: &BuildTimeMount) -> Result<(), VaggaError> {
         match &mounted.source {
-            MountSource::Cache(name) => {
-                let believed = cover::is_believed(name);
-                mounts::bind(&self.root, &self.cache_dir(name)?, &mounted.at, believed)
+            BuildMountSource::Cache(name) => {
+                let read_only = cover::is_trusted_cache(name);
+                mounts::bind(
+                    &self.root,
+                    &self.cache_dir(name)?,
+                    &mounted.mount_point,
+                    read_only,
+                )
             }
-            MountSource::Host { path, read_only } => mounts::bind(&self.root, path, &mounted.at, *read_only),
-            MountSource::Image { container, source } => {
+            BuildMountSource::Host { path, read_only } => {
+                mounts::bind(&self.root, path, &mounted.mount_point, *read_only)
+            }
+            BuildMountSource::Image { container, source } => {
                 let image = self.image_root(container)?;
-                let from = Root::open(&image).at("open", &image)?;
-                mounts::bind_image(&self.root, &from, source, &mounted.at)
+                let from = ConfinedRoot::open(&image).with_path("open", &image)?;
+                mounts::bind_image(&self.root, &from, source, &mounted.mount_point)
             }
         }
     }
 
     /// Flattens the finished root filesystem into the plain directory `dir/root`. Call this after
     /// `finish::finish`.
-    pub(super) fn materialise(&mut self, dir: &Path) -> Result<(), Failure> {
+    pub(super) fn flatten_layers(&mut self, dir: &Path) -> Result<(), VaggaError> {
         let epoch = self.project.settings.source_date_epoch;
         let preserved = self.state.newest_preserved_time;
         let Some(mut stack) = self.stack.take() else {
             return Ok(settle::clamp_after(&self.root, epoch, preserved)?);
         };
         stack.newest_preserved_time = preserved;
-        self.leave_root(&stack)?;
-        if stack.keyed {
-            let key = stack.finished();
+        self.unmount_root(&stack)?;
+        if stack.cacheable {
+            let key = stack.final_key();
             stack
                 .commit(&key, "end of the build", None)
-                .at("save the layer", key.as_str())?;
+                .with_path("save the layer", key.as_str())?;
         }
         let root = dir.join("root");
-        Root::open(&root)
+        ConfinedRoot::open(&root)
             .and_then(|root| {
                 stack.apply(&root)?;
                 // The timestamps of committed layers are already clamped.
-                match stack.keyed {
+                match stack.cacheable {
                     true => Ok(()),
                     false => settle::clamp_after(&root, epoch, preserved),
                 }
             })
-            .map_err(|e| Failure::io("create the image", &root, &e))?;
-        if stack.keyed {
-            of_image::write(dir, &stack.ids(), &stack.records()).at("write the list of layers in", dir)?;
+            .map_err(|e| VaggaError::io("create the image", &root, &e))?;
+        if stack.cacheable {
+            of_image::write(dir, &stack.ids(), &stack.used_keys())
+                .with_path("write the list of layers in", dir)?;
         }
-        stack.end();
+        stack.cleanup();
         Ok(())
     }
 
     /// Writes the root filesystem of a failed build to `dir/root`, so that the user can inspect it.
-    pub(super) fn salvage(&mut self, dir: &Path) {
+    pub(super) fn save_failed_root(&mut self, dir: &Path) {
         let Some(stack) = self.stack.take() else {
             return;
         };
         let root = dir.join("root");
-        let saved = self.take_apart(&stack).and_then(|()| {
-            Root::open(&root)
+        let saved = self.unmount_root_and_submounts(&stack).and_then(|()| {
+            ConfinedRoot::open(&root)
                 .and_then(|root| stack.apply(&root))
-                .at("write the files to", &root)
+                .with_path("write the files to", &root)
         });
         if let Err(e) = saved {
             log::warn!(
@@ -272,6 +289,6 @@ impl Builder<'_> {
                  inspection is incomplete"
             );
         }
-        stack.end();
+        stack.cleanup();
     }
 }

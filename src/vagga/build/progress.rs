@@ -10,28 +10,28 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use super::speech::Speech;
-use crate::cli::output::{complain_in_colour, replace_line};
+use super::speech::StepOutputTail;
+use crate::cli::output::{print_stderr_colored, replace_line};
 use crate::cli::units::{duration, seconds, size};
-use crate::config::problem::shown;
+use crate::config::problem::sanitize_for_terminal;
 use crate::sys::tty;
 
 /// Minimum time between redraws of the live status line.
-const REDRAW: Duration = Duration::from_millis(100);
+const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 
 /// An unterminated output line is treated as an input prompt after this much time without further output.
-const QUESTION: Duration = Duration::from_millis(500);
+const PROMPT_DETECTION_DELAY: Duration = Duration::from_millis(500);
 
 /// Interval between "still running" messages when stderr is not a terminal. CI services kill jobs that
 /// produce no output.
-const SIGN_OF_LIFE: Duration = Duration::from_secs(60);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Name of the file that holds the output of a build.
-const LOG: &str = "build.log";
+const BUILD_LOG_FILE: &str = "build.log";
 
 /// Displays the progress of one container build on stderr.
 #[derive(Debug)]
-pub struct Progress {
+pub struct BuildProgressReporter {
     container: String,
     total: usize,
     step: usize,
@@ -43,27 +43,31 @@ pub struct Progress {
     /// Whether the live status line is currently displayed.
     live: bool,
     last_draw: Option<Instant>,
-    last_sign: Instant,
-    log: Option<Log>,
-    speech: Speech,
+    last_heartbeat: Instant,
+    log: Option<BuildLogFile>,
+    recent_output: StepOutputTail,
     warnings: Vec<String>,
 }
 
 /// The log file that collects the output of a build.
 #[derive(Debug)]
-struct Log {
+struct BuildLogFile {
     path: PathBuf,
     file: File,
     /// File offset at which the output of the current step starts.
-    step: u64,
+    step_offset: u64,
 }
 
-impl Progress {
+impl BuildProgressReporter {
     /// Creates a reporter for a build with `total` steps, which logs command output to a file in `dir`.
-    pub fn new(container: &str, total: usize, dir: &Path, verbose: bool) -> Progress {
-        let path = dir.join(LOG);
-        let log = File::create(&path).map(|file| Log { path, file, step: 0 });
-        Progress {
+    pub fn new(container: &str, total: usize, dir: &Path, verbose: bool) -> BuildProgressReporter {
+        let path = dir.join(BUILD_LOG_FILE);
+        let log = File::create(&path).map(|file| BuildLogFile {
+            path,
+            file,
+            step_offset: 0,
+        });
+        BuildProgressReporter {
             container: container.to_string(),
             total,
             step: 0,
@@ -74,25 +78,25 @@ impl Progress {
             verbose: verbose || log.is_err(),
             live: false,
             last_draw: None,
-            last_sign: Instant::now(),
+            last_heartbeat: Instant::now(),
             log: log.ok(),
-            speech: Speech::default(),
+            recent_output: StepOutputTail::default(),
             warnings: Vec::new(),
         }
     }
 
     /// Starts reporting the next step.
-    pub fn step(&mut self, title: &str) {
+    pub fn start_step(&mut self, title: &str) {
         self.clear();
         self.step += 1;
         self.title = title.to_string();
         self.step_start = Instant::now();
-        self.last_sign = self.step_start;
+        self.last_heartbeat = self.step_start;
         self.last_draw = None;
-        self.speech = Speech::default();
+        self.recent_output = StepOutputTail::default();
         if let Some(log) = &mut self.log {
             let _ = writeln!(log.file, "# {title}");
-            log.step = log.file.stream_position().unwrap_or_default();
+            log.step_offset = log.file.stream_position().unwrap_or_default();
         }
         match (self.verbose, self.terminal) {
             (true, _) => crate::tell!("{}", self.prefix()),
@@ -102,28 +106,28 @@ impl Progress {
     }
 
     /// Prints the title and duration of the finished step.
-    pub fn done(&mut self) {
+    pub fn finish_step(&mut self) {
         self.clear();
         crate::tell!("{}  {}", self.prefix(), duration(self.step_start.elapsed()));
     }
 
     /// Reports that the current step failed, and prints its output unless that was already shown.
-    pub fn failed(&mut self) {
+    pub fn fail_step(&mut self) {
         self.clear();
-        self.tell_warnings();
+        self.print_warnings();
         if self.verbose || self.step == 0 {
             return;
         }
         crate::tell!("{}  {}", self.prefix(), duration(self.step_start.elapsed()));
         let Some(log) = &self.log else { return };
         let opened = File::open(&log.path).and_then(|mut file| {
-            file.seek(SeekFrom::Start(log.step))?;
+            file.seek(SeekFrom::Start(log.step_offset))?;
             Ok(BufReader::new(file))
         });
-        let Ok(mut said) = opened else { return };
+        let Ok(mut reader) = opened else { return };
         let mut line = Vec::new();
-        while said.read_until(b'\n', &mut line).is_ok_and(|read| read > 0) {
-            complain_in_colour(&(super::speech::seen(&line) + "\n"));
+        while reader.read_until(b'\n', &mut line).is_ok_and(|read| read > 0) {
+            print_stderr_colored(&(super::speech::visible_text(&line) + "\n"));
             line.clear();
         }
     }
@@ -131,11 +135,11 @@ impl Progress {
     /// Removes the status line and prints the collected warnings after the last step.
     pub fn end(&mut self) {
         self.clear();
-        self.tell_warnings();
+        self.print_warnings();
     }
 
     /// Reports that the first `steps` steps were restored from the cache.
-    pub fn skip(&mut self, steps: usize) {
+    pub fn skip_cached_steps(&mut self, steps: usize) {
         self.step = steps;
         if steps > 0 {
             let range = if steps == 1 {
@@ -153,60 +157,67 @@ impl Progress {
     }
 
     /// Records output from a build command, and updates the status line.
-    pub fn hear(&mut self, said: &[u8]) {
+    pub fn record_output(&mut self, output: &[u8]) {
         if let Some(log) = &mut self.log {
             // Ignore write errors. If the disk is full, the step itself fails.
-            let _ = log.file.write_all(said);
+            let _ = log.file.write_all(output);
         }
-        self.speech.hear(said);
-        if self.terminal && self.last_draw.is_none_or(|at| at.elapsed() >= REDRAW) {
-            self.draw_speech();
+        self.recent_output.push(output);
+        if self.terminal
+            && self
+                .last_draw
+                .is_none_or(|drawn_at| drawn_at.elapsed() >= REDRAW_INTERVAL)
+        {
+            self.draw_last_output();
         }
     }
 
     /// Returns the time at which `on_idle` should be called if there is no further output.
-    pub fn next_wake(&self) -> Option<Instant> {
+    pub fn idle_deadline(&self) -> Option<Instant> {
         match self.terminal {
-            true => self.speech.waits_since().map(|since| since + QUESTION),
-            false => Some(self.last_sign + SIGN_OF_LIFE),
+            true => self
+                .recent_output
+                .pending_prompt_since()
+                .map(|since| since + PROMPT_DETECTION_DELAY),
+            false => Some(self.last_heartbeat + HEARTBEAT_INTERVAL),
         }
     }
 
     /// Handles a period without output. Prints a heartbeat message or, on a terminal, displays a pending
     /// input prompt.
-    pub fn wake(&mut self) {
+    pub fn on_idle(&mut self) {
         if !self.terminal {
-            self.last_sign = Instant::now();
-            let last = self.speech.last();
+            self.last_heartbeat = Instant::now();
+            let last = self.recent_output.last_line();
             let colon = if last.is_empty() { "" } else { ": " };
             let time = duration(self.step_start.elapsed());
             crate::tell!("{}  still running after {time}{colon}{last}", self.prefix());
             return;
         }
         // The command may be waiting at a prompt. Also show the preceding lines, which may list the choices.
-        if let Some((before, question)) = self.speech.question() {
+        if let Some((before, prompt)) = self.recent_output.take_prompt() {
             replace_line("");
             before
                 .iter()
-                .for_each(|line| complain_in_colour(&format!("{line}\n")));
-            replace_line(&question);
+                .for_each(|line| print_stderr_colored(&format!("{line}\n")));
+            replace_line(&prompt);
             self.live = true;
         }
     }
 
     /// Shows transfer progress on the status line: `done` bytes of `total`, if the total is known.
-    pub fn bytes(&mut self, what: &str, done: u64, total: Option<u64>) {
-        if !self.terminal || self.last_draw.is_some_and(|t| t.elapsed() < REDRAW) {
+    pub fn report_bytes(&mut self, label: &str, done: u64, total: Option<u64>) {
+        if !self.terminal || self.last_draw.is_some_and(|t| t.elapsed() < REDRAW_INTERVAL) {
             return;
         }
         let amount = match total {
             Some(total) if total > 0 => format!(
-                "{what} {} of {} ({}%)",
+                "{label} {} of {} ({}%)",
                 size(done),
                 size(total),
                 done.saturating_mul(100) / total
             ),
-            _ => format!("{what} {}", size(done)),
+            _ => format!("{label} {}", size(done)),
         };
         self.draw(&amount);
     }
@@ -230,7 +241,7 @@ impl Progress {
         self.warnings.push(format!("hint: {text}"));
     }
 
-    fn tell_warnings(&mut self) {
+    fn print_warnings(&mut self) {
         let warnings = std::mem::take(&mut self.warnings);
         warnings.iter().for_each(|text| crate::tell!("{text}"));
     }
@@ -245,17 +256,17 @@ impl Progress {
 
     fn prefix(&self) -> String {
         let text = format!("{} [{}/{}] {}", self.container, self.step, self.total, self.title);
-        shown(&text)
+        sanitize_for_terminal(&text)
     }
 
-    fn draw_speech(&mut self) {
-        let last = self.speech.last();
+    fn draw_last_output(&mut self) {
+        let last = self.recent_output.last_line();
         self.draw(&last);
     }
 
-    fn draw(&mut self, what: &str) {
+    fn draw(&mut self, status: &str) {
         let elapsed = seconds(self.step_start.elapsed().as_secs());
-        let line = format!("{}  {elapsed}  {what}", self.prefix());
+        let line = format!("{}  {elapsed}  {status}", self.prefix());
         let width = terminal_width().saturating_sub(1);
         let line: String = line.chars().take(width).collect();
         replace_line(&line);
@@ -264,7 +275,7 @@ impl Progress {
     }
 }
 
-impl Drop for Progress {
+impl Drop for BuildProgressReporter {
     fn drop(&mut self) {
         self.end();
     }

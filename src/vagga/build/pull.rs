@@ -10,23 +10,25 @@ use std::fs::File;
 use std::io::{Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
-use super::job::Job;
-use super::progress::Progress;
+use super::job::ContainerBuildJob;
+use super::progress::BuildProgressReporter;
 use super::settle;
-use crate::config::document::outside;
-use crate::sys::path::{leads_out, Root};
-use crate::sys::process::Status;
-use crate::vagga::archive::{decompress_ahead, unpack_tar, Options, Owners, Writer};
-use crate::vagga::config::settings::Unsigned;
-use crate::vagga::config::{Container, Settings, Step};
-use crate::vagga::failure::{Failure, IoContext};
+use crate::config::document::symlink_escape_message;
+use crate::sys::path::{is_escape_error, ConfinedRoot};
+use crate::sys::process::ChildWaitStatus;
+use crate::vagga::archive::{
+    decompress_ahead, unpack_tar, ArchiveEntryWriter, UnpackOptions, UnpackOwnership,
+};
+use crate::vagga::config::settings::UnsignedImagePolicy;
+use crate::vagga::config::{ContainerConfig, Step, VaggaSettings};
+use crate::vagga::failure::{IoContext, VaggaError};
 use crate::vagga::fetch::{self, digest};
-use crate::vagga::image::manifest::{self, Manifest};
+use crate::vagga::image::manifest::{self, PackedImageManifest};
 use crate::vagga::sandbox;
-use crate::vagga::version::Version;
+use crate::vagga::version::ContainerVersion;
 
 /// Substitutes the container name and short version hash into an `image-cache-url` template.
-pub(super) fn address(template: &str, container: &str, short_hash: &str) -> String {
+pub(super) fn expand_url_template(template: &str, container: &str, short_hash: &str) -> String {
     template
         .replace("${container_name}", container)
         .replace("${short_hash}", short_hash)
@@ -34,47 +36,57 @@ pub(super) fn address(template: &str, container: &str, short_hash: &str) -> Stri
 
 /// The method used to verify a prebuilt image archive.
 #[derive(Debug, PartialEq, Eq)]
-enum Trust {
+enum PrebuiltImageVerification {
     /// Verify the archive's signed manifest against the keyring at this path.
-    Signature(PathBuf),
+    SignedManifest(PathBuf),
     /// Compare the archive with this SHA-256 digest, given as lowercase hex.
     Digest(String),
     /// Trust the source, which is a local file or an HTTPS server.
-    Source,
+    TrustedSource,
     /// Do not verify the archive (setting `image-cache-unsigned: always`).
-    Blind,
+    Unverified,
 }
 
-impl Trust {
+impl PrebuiltImageVerification {
     /// Selects the verification method for the archive at `url`. Fails if the configuration does not allow
     /// using the archive.
-    fn of(config: &Container, settings: &Settings, project: &Path, url: &str) -> Result<Trust, String> {
+    fn for_url(
+        config: &ContainerConfig,
+        settings: &VaggaSettings,
+        project: &Path,
+        url: &str,
+    ) -> Result<PrebuiltImageVerification, String> {
         if let Some(path) = &config.image_cache_keyring {
-            let keyring = Root::open(project).and_then(|top| top.path_inside(path));
-            return keyring.map(Trust::Signature).map_err(|e| match leads_out(&e) {
-                true => outside(path, project),
-                false => format!("cannot read the keyring {path:?} (image-cache-keyring): {e}"),
-            });
+            let keyring =
+                ConfinedRoot::open(project).and_then(|project_root| project_root.canonicalize_inside(path));
+            return keyring.map(PrebuiltImageVerification::SignedManifest).map_err(
+                |e| match is_escape_error(&e) {
+                    true => symlink_escape_message(path, project),
+                    false => format!("cannot read the keyring {path:?} (image-cache-keyring): {e}"),
+                },
+            );
         }
         if let Some(keyring) = &settings.image_cache_keyring {
-            return Ok(Trust::Signature(keyring.clone()));
+            return Ok(PrebuiltImageVerification::SignedManifest(keyring.clone()));
         }
         if let Some(digest) = &config.image_cache_sha256 {
             let digest = digest.to_ascii_lowercase();
-            let right = digest.len() == 64 && digest.bytes().all(|b| b.is_ascii_hexdigit());
-            return match right {
-                true => Ok(Trust::Digest(digest)),
+            let is_valid = digest.len() == 64 && digest.bytes().all(|b| b.is_ascii_hexdigit());
+            return match is_valid {
+                true => Ok(PrebuiltImageVerification::Digest(digest)),
                 false => Err("image-cache-sha256 must be 64 hex digits".into()),
             };
         }
         match settings.image_cache_unsigned {
-            Unsigned::always => Ok(Trust::Blind),
-            Unsigned::https if !url.starts_with("http://") => Ok(Trust::Source),
-            Unsigned::https => Err(format!(
+            UnsignedImagePolicy::always => Ok(PrebuiltImageVerification::Unverified),
+            UnsignedImagePolicy::https if !url.starts_with("http://") => {
+                Ok(PrebuiltImageVerification::TrustedSource)
+            }
+            UnsignedImagePolicy::https => Err(format!(
                 "{url}: an image downloaded over plain HTTP must be verified; set image-cache-keyring or \
                  image-cache-sha256 (or image-cache-unsigned: always in your settings)"
             )),
-            Unsigned::never => Err(format!(
+            UnsignedImagePolicy::never => Err(format!(
                 "{url}: your settings reject unverified images (image-cache-unsigned: never); set \
                  image-cache-keyring or image-cache-sha256"
             )),
@@ -82,10 +94,10 @@ impl Trust {
     }
 }
 
-impl Job<'_> {
+impl ContainerBuildJob<'_> {
     /// Downloads and unpacks the image into the build directory. On failure, prints the error and returns
     /// `false` so that the container is built locally.
-    pub(super) fn pull(&self, url: &str, version: &Version) -> Result<bool, Failure> {
+    pub(super) fn pull(&self, url: &str, version: &ContainerVersion) -> Result<bool, VaggaError> {
         let status = sandbox::run(self.ids, || match self.unpack_image(url, &version.short()) {
             Ok(()) => 0,
             Err(e) => {
@@ -100,23 +112,24 @@ impl Job<'_> {
                 1
             }
         })?;
-        Ok(status == Status::Exited(0))
+        Ok(status == ChildWaitStatus::Exited(0))
     }
 
-    fn unpack_image(&self, url: &str, short_hash: &str) -> Result<(), Failure> {
+    fn unpack_image(&self, url: &str, short_hash: &str) -> Result<(), VaggaError> {
         let settings = &self.project.settings;
-        let trust = Trust::of(self.config, settings, &self.project.root, url).map_err(Failure::new)?;
+        let trust = PrebuiltImageVerification::for_url(self.config, settings, &self.project.root, url)
+            .map_err(VaggaError::new)?;
         let mut timings = self.prepare()?;
         timings.mark("Prepare");
-        let mut progress = Progress::new(self.name, 1, self.dir, settings.verbose);
-        progress.step(&format!("Unpacking image {url}"));
+        let mut progress = BuildProgressReporter::new(self.name, 1, self.dir, settings.verbose);
+        progress.start_step(&format!("Unpacking image {url}"));
         let archive = self.fetch_image(url, short_hash, &trust, &mut progress)?;
         self.unpack(archive)?;
-        progress.done();
+        progress.finish_step();
         timings.mark("Unpack image");
         self.index(&mut timings)?;
         timings.mark("Finish");
-        self.last_use()
+        self.write_usage_metadata()
     }
 
     /// Downloads, verifies and opens the image archive. It is never stored in the cache, which other users
@@ -125,14 +138,15 @@ impl Job<'_> {
         &self,
         url: &str,
         short_hash: &str,
-        trust: &Trust,
-        progress: &mut Progress,
-    ) -> Result<File, Failure> {
+        trust: &PrebuiltImageVerification,
+        progress: &mut BuildProgressReporter,
+    ) -> Result<File, VaggaError> {
         let project = self.project;
-        let client = fetch::Client::new(&fetch::Proxies::by_setting(project.settings.proxy_env_vars));
-        let source = Source {
+        let client =
+            fetch::DownloadClient::new(&fetch::ProxyMode::from_setting(project.settings.proxy_env_vars));
+        let source = PrebuiltImageFetcher {
             // If trust depends only on the server's identity, redirects must also use HTTPS.
-            client: if *trust == Trust::Source {
+            client: if *trust == PrebuiltImageVerification::TrustedSource {
                 client.https_only()
             } else {
                 client
@@ -140,63 +154,63 @@ impl Job<'_> {
             job: self,
         };
         let (expected, limit) = match trust {
-            Trust::Signature(keyring) => {
+            PrebuiltImageVerification::SignedManifest(keyring) => {
                 let manifest = source.manifest(url, short_hash, keyring)?;
                 (Some(manifest.sha256), Some(manifest.size))
             }
-            Trust::Digest(digest) => (Some(digest.clone()), None),
-            Trust::Source | Trust::Blind => (None, None),
+            PrebuiltImageVerification::Digest(digest) => (Some(digest.clone()), None),
+            PrebuiltImageVerification::TrustedSource | PrebuiltImageVerification::Unverified => (None, None),
         };
-        let mut show = |done, total| progress.bytes("downloaded", done, total);
-        let path = source.file(url, "image.part", limit, &mut show)?;
-        let mut file = File::open(&path).at("open", &path)?;
+        let mut on_progress = |done, total| progress.report_bytes("downloaded", done, total);
+        let path = source.file(url, "image.part", limit, &mut on_progress)?;
+        let mut file = File::open(&path).with_path("open", &path)?;
         if let Some(expected) = expected {
-            let found = digest::sha256_of_open(&mut file).at("read", &path)?;
-            if found != expected {
-                return Err(Failure::new(format!(
-                    "checksum mismatch: expected {expected} but got {found} ({url}); the download is \
+            let actual = digest::sha256_of_open(&mut file).with_path("read", &path)?;
+            if actual != expected {
+                return Err(VaggaError::new(format!(
+                    "checksum mismatch: expected {expected} but got {actual} ({url}); the download is \
                      corrupt, or the expected checksum (from the signed manifest or image-cache-sha256) \
                      is out of date"
                 )));
             }
-            file.seek(SeekFrom::Start(0)).at("read", &path)?;
+            file.seek(SeekFrom::Start(0)).with_path("read", &path)?;
         }
         Ok(file)
     }
 
-    fn unpack(&self, archive: File) -> Result<(), Failure> {
+    fn unpack(&self, archive: File) -> Result<(), VaggaError> {
         let path = self.dir.join("root");
-        let root = Root::open(&path).at("open", &path)?;
-        let options = Options {
-            owners: match self.ids.is_single() {
-                true => Owners::KeepWherePossible,
-                false => Owners::Keep,
+        let root = ConfinedRoot::open(&path).with_path("open", &path)?;
+        let options = UnpackOptions {
+            owners: match self.ids.is_single_id() {
+                true => UnpackOwnership::KeepWherePossible,
+                false => UnpackOwnership::Keep,
             },
-            top: true,
-            limit: self.project.settings.max_unpacked_size,
-            ..Options::default()
+            apply_root_metadata: true,
+            max_bytes: self.project.settings.max_unpacked_size,
+            ..UnpackOptions::default()
         };
-        Writer::new(&root, Path::new("/"), &options)
+        ArchiveEntryWriter::new(&root, Path::new("/"), &options)
             .and_then(|writer| unpack_tar(decompress_ahead(archive)?, writer))
-            .map_err(|e| Failure::new(e.to_string()))?;
+            .map_err(|e| VaggaError::new(e.to_string()))?;
         for name in ["image.part", "image.asc"] {
-            crate::sys::fs::remove_tree(&self.dir.join(name)).at("remove", name)?;
+            crate::sys::fs::remove_tree(&self.dir.join(name)).with_path("remove", name)?;
         }
         let mut steps = self.config.setup.iter();
         if steps.any(|step| matches!(step, Step::Copy(copy) if copy.preserve_times)) {
             return Ok(());
         }
-        settle::clamp(&root, self.project.settings.source_date_epoch).at("set timestamps in", &path)
+        settle::clamp(&root, self.project.settings.source_date_epoch).with_path("set timestamps in", &path)
     }
 }
 
 /// Fetches the archive and manifest of a prebuilt image.
-struct Source<'a> {
-    client: fetch::Client,
-    job: &'a Job<'a>,
+struct PrebuiltImageFetcher<'a> {
+    client: fetch::DownloadClient,
+    job: &'a ContainerBuildJob<'a>,
 }
 
-impl Source<'_> {
+impl PrebuiltImageFetcher<'_> {
     /// Returns the path of the file at `url`. A local file is used in place. A remote file of at most `limit`
     /// bytes is downloaded to `name` in the build directory.
     fn file(
@@ -204,38 +218,45 @@ impl Source<'_> {
         url: &str,
         name: &str,
         limit: Option<u64>,
-        progress: fetch::OnProgress,
-    ) -> Result<PathBuf, Failure> {
+        progress: fetch::DownloadProgressCallback,
+    ) -> Result<PathBuf, VaggaError> {
         let project = self.job.project;
-        let refused = |e: fetch::FetchError| Failure::new(e.to_string());
+        let to_failure = |e: fetch::FetchError| VaggaError::new(e.to_string());
         if let Some(path) = fetch::local_path(url, &project.root, &project.settings.external_volumes) {
-            let path = path.map_err(refused)?;
+            let path = path.map_err(to_failure)?;
             return match path.is_file() {
                 true => Ok(path),
-                false => Err(Failure::new(format!(
+                false => Err(VaggaError::new(format!(
                     "{url}: not a regular file; check that the image archive exists at this path"
                 ))),
             };
         }
         if !url.starts_with("http://") && !url.starts_with("https://") {
-            return Err(Failure::new(format!(
+            return Err(VaggaError::new(format!(
                 "{url}: expected an http:// or https:// URL, or a file path (./… or /volumes/NAME/…)"
             )));
         }
         let path = self.job.dir.join(name);
         self.client
             .download(url, &path, false, limit, progress)
-            .map_err(refused)?;
+            .map_err(to_failure)?;
         Ok(path)
     }
 
-    fn manifest(&self, url: &str, short_hash: &str, keyring: &Path) -> Result<Manifest, Failure> {
-        let limit = Some(manifest::MANIFEST_MAX);
-        let file = self.file(&manifest::address(url), "image.asc", limit, &mut |_, _| ())?;
+    fn manifest(
+        &self,
+        url: &str,
+        short_hash: &str,
+        keyring: &Path,
+    ) -> Result<PackedImageManifest, VaggaError> {
+        let limit = Some(manifest::MAX_MANIFEST_BYTES);
+        let file = self.file(&manifest::manifest_url(url), "image.asc", limit, &mut |_, _| ())?;
         let path = std::env::var_os("PATH").unwrap_or_default();
-        let manifest = Manifest::signed(&file, keyring.to_path_buf(), &path, self.job.dir);
-        let manifest = manifest.map_err(Failure::new)?;
-        manifest.check(self.job.name, short_hash).map_err(Failure::new)?;
+        let manifest = PackedImageManifest::read_signed(&file, keyring.to_path_buf(), &path, self.job.dir);
+        let manifest = manifest.map_err(VaggaError::new)?;
+        manifest
+            .check(self.job.name, short_hash)
+            .map_err(VaggaError::new)?;
         Ok(manifest)
     }
 }
@@ -243,53 +264,65 @@ impl Source<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::Scratch;
+    use crate::sys::fs::LockedTempDir;
 
     #[test]
     fn template_is_filled_in() {
         assert_eq!(
-            address("./img/${container_name}.${short_hash}.tar.xz", "x", "0123abcd"),
+            expand_url_template("./img/${container_name}.${short_hash}.tar.xz", "x", "0123abcd"),
             "./img/x.0123abcd.tar.xz"
         );
     }
 
     #[test]
-    fn what_an_archive_must_prove() {
-        let project = Scratch::new(&std::env::temp_dir(), "vagga-pull").unwrap();
+    fn selects_verification_method_from_config() {
+        let project = LockedTempDir::new(&std::env::temp_dir(), "vagga-pull").unwrap();
         let mut config = crate::vagga::config::samples::container();
-        let mut settings = Settings::default();
-        let of = |config: &Container, settings: &Settings, url: &str| {
-            Trust::of(config, settings, project.path(), url).map_err(|e| {
+        let mut settings = VaggaSettings::default();
+        let method_for = |config: &ContainerConfig, settings: &VaggaSettings, url: &str| {
+            PrebuiltImageVerification::for_url(config, settings, project.path(), url).map_err(|e| {
                 assert!(e.contains("image-cache-"), "{e}");
             })
         };
-        assert_eq!(of(&config, &settings, "https://h/a"), Ok(Trust::Source));
-        assert_eq!(of(&config, &settings, "./a"), Ok(Trust::Source));
-        assert_eq!(of(&config, &settings, "http://h/a"), Err(()));
-        settings.image_cache_unsigned = Unsigned::never;
-        assert_eq!(of(&config, &settings, "https://h/a"), Err(()));
-        settings.image_cache_unsigned = Unsigned::always;
-        assert_eq!(of(&config, &settings, "http://h/a"), Ok(Trust::Blind));
+        assert_eq!(
+            method_for(&config, &settings, "https://h/a"),
+            Ok(PrebuiltImageVerification::TrustedSource)
+        );
+        assert_eq!(
+            method_for(&config, &settings, "./a"),
+            Ok(PrebuiltImageVerification::TrustedSource)
+        );
+        assert_eq!(method_for(&config, &settings, "http://h/a"), Err(()));
+        settings.image_cache_unsigned = UnsignedImagePolicy::never;
+        assert_eq!(method_for(&config, &settings, "https://h/a"), Err(()));
+        settings.image_cache_unsigned = UnsignedImagePolicy::always;
+        assert_eq!(
+            method_for(&config, &settings, "http://h/a"),
+            Ok(PrebuiltImageVerification::Unverified)
+        );
         config.image_cache_sha256 = Some("AB".repeat(32));
         assert_eq!(
-            of(&config, &settings, "http://h/a"),
-            Ok(Trust::Digest("ab".repeat(32)))
+            method_for(&config, &settings, "http://h/a"),
+            Ok(PrebuiltImageVerification::Digest("ab".repeat(32)))
         );
         config.image_cache_sha256 = Some("abc".into());
-        assert_eq!(of(&config, &settings, "http://h/a"), Err(()));
+        assert_eq!(method_for(&config, &settings, "http://h/a"), Err(()));
         settings.image_cache_keyring = Some("/k".into());
         assert_eq!(
-            of(&config, &settings, "http://h/a"),
-            Ok(Trust::Signature("/k".into()))
+            method_for(&config, &settings, "http://h/a"),
+            Ok(PrebuiltImageVerification::SignedManifest("/k".into()))
         );
         let keyring = project.path().canonicalize().unwrap().join("team.asc");
         config.image_cache_keyring = Some("team.asc".into());
-        assert_eq!(of(&config, &settings, "./a"), Err(()));
+        assert_eq!(method_for(&config, &settings, "./a"), Err(()));
         std::fs::write(&keyring, "").unwrap();
-        assert_eq!(of(&config, &settings, "./a"), Ok(Trust::Signature(keyring)));
+        assert_eq!(
+            method_for(&config, &settings, "./a"),
+            Ok(PrebuiltImageVerification::SignedManifest(keyring))
+        );
         std::os::unix::fs::symlink("/etc/passwd", project.path().join("link")).unwrap();
         config.image_cache_keyring = Some("link".into());
-        let e = Trust::of(&config, &settings, project.path(), "./a").unwrap_err();
+        let e = PrebuiltImageVerification::for_url(&config, &settings, project.path(), "./a").unwrap_err();
         assert!(e.contains("points outside"), "{e}");
     }
 }

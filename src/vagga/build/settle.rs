@@ -16,14 +16,14 @@ use blake2::{Blake2b512, Digest as _};
 use nix::fcntl::OFlag;
 
 use crate::sys::at;
-use crate::sys::fs::{walk, Kind, Moment, Time, Visit};
-use crate::sys::path::Root;
-use crate::vagga::failure::{Failure, IoContext};
+use crate::sys::fs::{walk, FileKind, FileTimestamp, WalkEntry, WalkEvent};
+use crate::sys::path::ConfinedRoot;
+use crate::vagga::failure::{IoContext, VaggaError};
 use crate::vagga::fetch::digest::hex;
 
 /// Files with host-specific or time-dependent content that programs recreate when needed: apk's log,
 /// ldconfig's auxiliary cache (which contains inode numbers) and random seeds.
-const PASSING: [&str; 4] = [
+const VOLATILE_FILES: [&str; 4] = [
     "/var/log/apk.log",
     "/var/cache/ldconfig/aux-cache",
     "/var/lib/systemd/random-seed",
@@ -31,26 +31,26 @@ const PASSING: [&str; 4] = [
 ];
 
 /// Paths of the machine ID files. See machine-id(5).
-const MACHINE_IDS: [&str; 2] = ["/etc/machine-id", "/var/lib/dbus/machine-id"];
+const MACHINE_ID_PATHS: [&str; 2] = ["/etc/machine-id", "/var/lib/dbus/machine-id"];
 /// Size of a machine ID file: 32 hex digits and a newline.
-const MACHINE_ID: usize = 33;
+const MACHINE_ID_FILE_BYTES: usize = 33;
 
 /// Removes non-reproducible files from `root`. If a package generated a machine ID, replaces it with an ID
 /// derived from the container name.
-pub fn forget(root: &Root, container: &str) -> Result<(), Failure> {
-    for path in PASSING {
-        root.remove_all(path).at("remove", path)?;
+pub fn remove_volatile_data(root: &ConfinedRoot, container: &str) -> Result<(), VaggaError> {
+    for path in VOLATILE_FILES {
+        root.remove_all(path).with_path("remove", path)?;
     }
-    for path in MACHINE_IDS {
-        let made = root
+    for path in MACHINE_ID_PATHS {
+        let has_machine_id = root
             .lstat(path)
-            .is_ok_and(|s| s.kind() == Kind::File && s.size == MACHINE_ID as u64);
-        if made {
+            .is_ok_and(|s| s.kind() == FileKind::File && s.size == MACHINE_ID_FILE_BYTES as u64);
+        if has_machine_id {
             let id = machine_id(container);
             let written = root
                 .create(path, 0o444)
                 .and_then(|file| file.write_all_at(id.as_bytes(), 0));
-            written.at("write", path)?;
+            written.with_path("write", path)?;
         }
     }
     Ok(())
@@ -59,21 +59,21 @@ pub fn forget(root: &Root, container: &str) -> Result<(), Failure> {
 fn machine_id(container: &str) -> String {
     let digest = Blake2b512::digest(format!("vagga container {container}"));
     let mut digits = hex(&digest);
-    digits.truncate(MACHINE_ID - 1);
+    digits.truncate(MACHINE_ID_FILE_BYTES - 1);
     digits + "\n"
 }
 
 /// Clamps all modification times in `root`, including that of the directory itself, to `epoch` (Unix
 /// seconds).
-pub fn clamp(root: &Root, epoch: i64) -> io::Result<()> {
+pub fn clamp(root: &ConfinedRoot, epoch: i64) -> io::Result<()> {
     clamp_after(root, epoch, 0)
 }
 
 /// Clamps modification times like `clamp`, but keeps times up to `newest_preserved` (Unix seconds). Files
 /// copied with `preserve-times` are older than the build, so files written by the build are still clamped.
-pub fn clamp_after(root: &Root, epoch: i64, newest_preserved: i64) -> io::Result<()> {
-    let limit = Time { sec: epoch, nsec: 0 };
-    let is_preserved = |time: Time| newest_preserved > epoch && time.sec <= newest_preserved;
+pub fn clamp_after(root: &ConfinedRoot, epoch: i64, newest_preserved: i64) -> io::Result<()> {
+    let limit = FileTimestamp { sec: epoch, nsec: 0 };
+    let is_preserved = |time: FileTimestamp| newest_preserved > epoch && time.sec <= newest_preserved;
     change_times(root, &|_, time| {
         Ok((time > limit && !is_preserved(time)).then_some(limit))
     })
@@ -81,25 +81,25 @@ pub fn clamp_after(root: &Root, epoch: i64, newest_preserved: i64) -> io::Result
 
 /// A callback that maps a file and its current modification time to a new time, or to `None` to keep the
 /// current one.
-pub type NewTime<'a> = &'a dyn Fn(&Visit<'_>, Time) -> io::Result<Option<Time>>;
+pub type MtimeRewriteFn<'a> = &'a dyn Fn(&WalkEntry<'_>, FileTimestamp) -> io::Result<Option<FileTimestamp>>;
 
 /// Updates the modification time of every file in `root`, including the directory itself. Files on read-only
 /// mounts are skipped.
-pub fn change_times(root: &Root, new: NewTime<'_>) -> io::Result<()> {
+pub fn change_times(root: &ConfinedRoot, new_time: MtimeRewriteFn<'_>) -> io::Result<()> {
     let mut sources = HashMap::new();
     walk(root, &mut |visit| {
-        let mut time = match visit.moment {
-            Moment::Enter => None,
-            Moment::Entry => new(visit, visit.stat.mtime)?,
+        let mut time = match visit.event {
+            WalkEvent::EnterDir => None,
+            WalkEvent::NonDir => new_time(visit, visit.stat.mtime)?,
             // The directory's time may have changed since the walk entered it.
-            Moment::Leave => new(visit, at::stat(visit.dir, visit.name)?.mtime)?,
+            WalkEvent::LeaveDir => new_time(visit, at::stat(visit.dir, visit.name)?.mtime)?,
         };
-        if visit.moment == Moment::Entry {
+        if visit.event == WalkEvent::NonDir {
             match (visit.path.extension().map(OsStr::as_bytes), time) {
                 (Some(b"py"), Some(time)) => {
                     sources.insert(visit.path.to_path_buf(), (visit.stat.mtime.sec, time.sec));
                 }
-                (Some(b"pyc"), _) if change_bytecode(visit, &sources)? => {
+                (Some(b"pyc"), _) if update_pyc_timestamp(visit, &sources)? => {
                     time = time.or(Some(visit.stat.mtime));
                 }
                 _ => {}
@@ -124,12 +124,12 @@ pub fn change_times(root: &Root, new: NewTime<'_>) -> io::Result<()> {
 ///
 /// Python discards bytecode whose recorded timestamp differs from the source's. The header has four
 /// little-endian 32-bit fields: magic number, flags, time and size (PEP 3147, PEP 552).
-fn change_bytecode(visit: &Visit<'_>, sources: &HashMap<PathBuf, (i64, i64)>) -> io::Result<bool> {
+fn update_pyc_timestamp(visit: &WalkEntry<'_>, sources: &HashMap<PathBuf, (i64, i64)>) -> io::Result<bool> {
     // Skip hard-linked files, because the change would also affect their other paths.
-    if visit.stat.kind() != Kind::File || visit.stat.nlink != 1 {
+    if visit.stat.kind() != FileKind::File || visit.stat.nlink != 1 {
         return Ok(false);
     }
-    let Some((old, new)) = source_of(visit.path).and_then(|source| sources.get(&source)) else {
+    let Some((old, new)) = pyc_source_path(visit.path).and_then(|source| sources.get(&source)) else {
         return Ok(false);
     };
     let flags = OFlag::O_RDWR | OFlag::O_NONBLOCK;
@@ -143,28 +143,28 @@ fn change_bytecode(visit: &Visit<'_>, sources: &HashMap<PathBuf, (i64, i64)>) ->
         read => read?,
     }
     let [.., f0, f1, f2, f3, t0, t1, t2, t3] = header;
-    let by_time = [f0, f1, f2, f3] == [0; 4];
+    let is_timestamp_based = [f0, f1, f2, f3] == [0; 4];
     // The header stores only the low 32 bits of the timestamp.
-    let right = by_time && [t0, t1, t2, t3] == (*old as u32).to_le_bytes();
-    if right {
+    let was_valid = is_timestamp_based && [t0, t1, t2, t3] == (*old as u32).to_le_bytes();
+    if was_valid {
         file.write_all_at(&(*new as u32).to_le_bytes(), 8)?;
     }
-    Ok(right)
+    Ok(was_valid)
 }
 
 /// Returns the source path of a bytecode file, for example `d/m.py` for `d/__pycache__/m.cpython-313.pyc`.
-fn source_of(path: &Path) -> Option<PathBuf> {
+fn pyc_source_path(path: &Path) -> Option<PathBuf> {
     let cache = path.parent()?;
     let module = path.file_name()?.as_bytes().split(|b| *b == b'.').next()?;
     let name = [module, b".py"].concat();
-    let beside = cache.file_name()? == "__pycache__";
-    beside.then(|| cache.with_file_name(OsStr::from_bytes(&name)))
+    let in_pycache = cache.file_name()? == "__pycache__";
+    in_pycache.then(|| cache.with_file_name(OsStr::from_bytes(&name)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vagga::storage::tests::Temp;
+    use crate::vagga::storage::tests::StorageTestDir;
     use std::fs;
     use std::os::unix::fs::MetadataExt;
     use std::time::{Duration, SystemTime};
@@ -181,15 +181,15 @@ mod tests {
     }
 
     #[test]
-    fn late_times_are_set_back_and_early_ones_stay() {
-        let t = Temp::new("settle");
+    fn clamps_only_times_after_epoch() {
+        let t = StorageTestDir::new("settle");
         let p = |name: &str| t.0.join(name);
         fs::create_dir_all(p("d/old")).unwrap();
         fs::write(p("d/old/f"), "").unwrap();
         std::os::unix::fs::symlink("/nowhere", p("d/link")).unwrap();
         set_time(&p("d/old/f"), 5);
         set_time(&p("d/old"), 6);
-        clamp(&Root::open(&t.0).unwrap(), EPOCH).unwrap();
+        clamp(&ConfinedRoot::open(&t.0).unwrap(), EPOCH).unwrap();
         for (name, expected) in [
             ("d/old/f", 5),
             ("d/old", 6),
@@ -202,45 +202,49 @@ mod tests {
     }
 
     #[test]
-    fn bytecode_follows_its_source() {
-        let t = Temp::new("settle");
+    fn updates_only_valid_pyc_timestamps() {
+        let t = StorageTestDir::new("settle");
         let p = |name: &str| t.0.join(name);
         fs::create_dir_all(p("__pycache__")).unwrap();
         let header = |flags: u32, time: u32| -> Vec<u8> {
             let fields = [0x0a0d_0df3, flags, time, 1].map(u32::to_le_bytes);
             fields.concat()
         };
-        for (name, flags, stated) in [
+        for (name, flags, recorded_time) in [
             ("a", 0, 2_000_000_000),
             ("b", 0, 1_999_999_999),
             ("c", 1, 2_000_000_000),
         ] {
             fs::write(p(&format!("{name}.py")), "1").unwrap();
             set_time(&p(&format!("{name}.py")), 2_000_000_000);
-            fs::write(p(&format!("__pycache__/{name}.x.pyc")), header(flags, stated)).unwrap();
+            fs::write(
+                p(&format!("__pycache__/{name}.x.pyc")),
+                header(flags, recorded_time),
+            )
+            .unwrap();
         }
-        clamp(&Root::open(&t.0).unwrap(), EPOCH).unwrap();
-        let found = |name: &str| fs::read(p(&format!("__pycache__/{name}.x.pyc"))).unwrap();
-        assert_eq!(found("a"), header(0, EPOCH as u32));
+        clamp(&ConfinedRoot::open(&t.0).unwrap(), EPOCH).unwrap();
+        let read_pyc = |name: &str| fs::read(p(&format!("__pycache__/{name}.x.pyc"))).unwrap();
+        assert_eq!(read_pyc("a"), header(0, EPOCH as u32));
         assert_eq!(
-            found("b"),
+            read_pyc("b"),
             header(0, 1_999_999_999),
             "outdated before, outdated now"
         );
-        assert_eq!(found("c"), header(1, 2_000_000_000), "not by time");
+        assert_eq!(read_pyc("c"), header(1, 2_000_000_000), "not by time");
     }
 
     #[test]
-    fn identities_of_machines_become_those_of_containers() {
-        let t = Temp::new("settle");
+    fn replaces_machine_id_with_container_specific_id() {
+        let t = StorageTestDir::new("settle");
         fs::create_dir_all(t.0.join("etc")).unwrap();
-        let root = Root::open(&t.0).unwrap();
-        forget(&root, "c").unwrap();
+        let root = ConfinedRoot::open(&t.0).unwrap();
+        remove_volatile_data(&root, "c").unwrap();
         assert!(!t.0.join("etc/machine-id").exists());
         fs::write(t.0.join("etc/machine-id"), format!("{}\n", "0".repeat(32))).unwrap();
-        forget(&root, "c").unwrap();
+        remove_volatile_data(&root, "c").unwrap();
         let text = fs::read_to_string(t.0.join("etc/machine-id")).unwrap();
         assert_eq!(text, machine_id("c"));
-        assert!(text.len() == MACHINE_ID && text != machine_id("d"));
+        assert!(text.len() == MACHINE_ID_FILE_BYTES && text != machine_id("d"));
     }
 }

@@ -10,23 +10,24 @@ use std::path::PathBuf;
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::builder::Builder;
-use super::distro::{self, Feature};
-use super::mounts::{MountSource, Mounted};
-use super::state::{Docker, State, Used};
-use super::step::python::pip::Pip;
+use super::builder::ImageBuilder;
+use super::distro::{self, BaseSystemFeature};
+use super::mounts::{BuildMountSource, BuildTimeMount};
+use super::state::{DockerfileBuildState, SharedBuildState, UsedPackageManagers};
+use super::step::python::pip::PipInstallation;
 use super::step::{ComposerConfig, GemConfig, NpmConfig, PipConfig};
-use crate::vagga::failure::Failure;
-use crate::vagga::storage::Startup;
+use crate::vagga::failure::VaggaError;
+use crate::vagga::storage::ImageStartupConfig;
 
 /// The builder state that later steps and finalization depend on, as stored with a cached layer.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Snapshot {
+pub(super) struct BuildStateSnapshot {
     /// Environment variables that steps have set (`Some`) or removed (`None`).
     environ: BTreeMap<String, Option<String>>,
-    mounted: Vec<Mounted>,
-    made: Vec<PathBuf>,
-    distribution: Option<distro::Saved>,
+    mounted: Vec<BuildTimeMount>,
+    #[serde(rename = "made")]
+    created_mount_points: Vec<PathBuf>,
+    distribution: Option<distro::SavedDistributionState>,
     remove: BTreeSet<PathBuf>,
     empty: BTreeSet<PathBuf>,
     ensure: BTreeSet<PathBuf>,
@@ -36,27 +37,27 @@ pub(super) struct Snapshot {
     image_environ: BTreeMap<String, String>,
     /// Missing in layers written by older vagga versions.
     #[serde(default)]
-    startup: Startup,
+    startup: ImageStartupConfig,
     #[serde(default)]
     newest_preserved_time: i64,
-    docker: Option<Docker>,
+    docker: Option<DockerfileBuildState>,
     pip: Option<PipConfig>,
-    pips: Vec<Pip>,
+    pips: Vec<PipInstallation>,
     npm: Option<NpmConfig>,
     gem: Option<GemConfig>,
     composer: Option<ComposerConfig>,
-    used: Used,
+    used: UsedPackageManagers,
     #[serde(default)]
     tools: BTreeSet<String>,
     /// Missing in layers written by older vagga versions.
     #[serde(default)]
-    features: BTreeMap<Feature, bool>,
+    features: BTreeMap<BaseSystemFeature, bool>,
 }
 
 /// Serializes the builder's state as JSON. Returns `None` if part of it cannot be saved, in which case no
 /// build can resume from this step.
-pub(super) fn take(b: &Builder) -> Option<serde_json::Value> {
-    let State {
+pub(super) fn take(b: &ImageBuilder) -> Option<serde_json::Value> {
+    let SharedBuildState {
         distribution,
         remove,
         empty,
@@ -75,10 +76,10 @@ pub(super) fn take(b: &Builder) -> Option<serde_json::Value> {
         tools,
         features,
     } = &b.state;
-    let snapshot = Snapshot {
-        environ: changes(&b.initial_environ, &b.environ),
-        mounted: b.mounted.iter().filter(|m| is_kept(m)).cloned().collect(),
-        made: b.made.clone(),
+    let snapshot = BuildStateSnapshot {
+        environ: environ_diff(&b.initial_environ, &b.environ),
+        mounted: b.mounted.iter().filter(|m| is_restorable(m)).cloned().collect(),
+        created_mount_points: b.created_mount_points.clone(),
         distribution: match distribution {
             Some(d) => Some(d.save()?),
             None => None,
@@ -104,20 +105,20 @@ pub(super) fn take(b: &Builder) -> Option<serde_json::Value> {
 }
 
 /// Parses a saved state. Returns `None` if its format is incompatible with this version of vagga.
-pub(super) fn parse(value: &serde_json::Value) -> Option<Snapshot> {
+pub(super) fn parse(value: &serde_json::Value) -> Option<BuildStateSnapshot> {
     serde_json::from_value(value.clone()).ok()
 }
 
 /// Restores the builder's state from `snapshot`. The root filesystem must consist of the snapshot's layers,
 /// without any mounts made by steps.
-pub(super) fn restore(b: &mut Builder, snapshot: Snapshot) -> Result<(), Failure> {
+pub(super) fn restore(b: &mut ImageBuilder, snapshot: BuildStateSnapshot) -> Result<(), VaggaError> {
     for (name, value) in snapshot.environ {
         match value {
             Some(value) => b.environ.insert(name, value),
             None => b.environ.remove(&name),
         };
     }
-    b.state = State {
+    b.state = SharedBuildState {
         distribution: None,
         remove: snapshot.remove,
         empty: snapshot.empty,
@@ -136,9 +137,9 @@ pub(super) fn restore(b: &mut Builder, snapshot: Snapshot) -> Result<(), Failure
         tools: snapshot.tools,
         features: snapshot.features,
     };
-    b.made = snapshot.made;
-    for mounted in snapshot.mounted.into_iter().filter(is_kept) {
-        b.mount_again(mounted)?;
+    b.created_mount_points = snapshot.created_mount_points;
+    for mounted in snapshot.mounted.into_iter().filter(is_restorable) {
+        b.add_mount(mounted)?;
     }
     if let Some(saved) = snapshot.distribution {
         b.state.distribution = Some(saved.restore(b)?);
@@ -148,13 +149,13 @@ pub(super) fn restore(b: &mut Builder, snapshot: Snapshot) -> Result<(), Failure
 
 /// Returns whether a mount may be restored from a snapshot. Host mounts are excluded and must be authorized
 /// again, because snapshots are stored in the project, which containers can write to.
-pub(super) fn is_kept(mounted: &Mounted) -> bool {
-    !matches!(mounted.source, MountSource::Host { .. })
+pub(super) fn is_restorable(mounted: &BuildTimeMount) -> bool {
+    !matches!(mounted.source, BuildMountSource::Host { .. })
 }
 
 /// Returns the variables that must be set (`Some`) or removed (`None`) to turn the environment `from` into
 /// `to`.
-pub(super) fn changes(
+pub(super) fn environ_diff(
     from: &BTreeMap<String, String>,
     to: &BTreeMap<String, String>,
 ) -> BTreeMap<String, Option<String>> {
@@ -171,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn environment_is_kept_as_changes() {
+    fn environ_diff_records_set_and_removed_variables() {
         let map = |pairs: &[(&str, &str)]| -> BTreeMap<String, String> {
             pairs
                 .iter()
@@ -180,9 +181,9 @@ mod tests {
         };
         let from = map(&[("A", "1"), ("B", "2"), ("C", "3")]);
         let to = map(&[("A", "1"), ("B", "x"), ("D", "4")]);
-        let found = changes(&from, &to);
+        let diff = environ_diff(&from, &to);
         let expected = [("B", Some("x")), ("C", None), ("D", Some("4"))];
         let expected = expected.map(|(k, v)| (k.to_string(), v.map(String::from)));
-        assert_eq!(found, BTreeMap::from(expected));
+        assert_eq!(diff, BTreeMap::from(expected));
     }
 }

@@ -12,111 +12,120 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use super::finish::STANDARD_DIRS;
-use super::job::Job;
+use super::job::ContainerBuildJob;
 use super::settle;
-use super::snapshot::{self, Snapshot};
+use super::snapshot::{self, BuildStateSnapshot};
 use super::step::repositories::tracked::is_tracked;
-use crate::sys::fs::Stat;
+use crate::sys::fs::FileStatus;
 use crate::sys::mount;
-use crate::sys::path::Root;
-use crate::vagga::config::{Container, Settings, Step};
-use crate::vagga::failure::{Failure, IoContext};
-use crate::vagga::ids::IdMaps;
-use crate::vagga::layers::{self, of_image, Chain, Content, Context, Draft, Id, Key, Marker, Store, DIFF};
-use crate::vagga::storage::{metadata, Image};
-use crate::vagga::version::Digest;
+use crate::sys::path::ConfinedRoot;
+use crate::vagga::config::{ContainerConfig, Step, VaggaSettings};
+use crate::vagga::failure::{IoContext, VaggaError};
+use crate::vagga::ids::ContainerIdMaps;
+use crate::vagga::layers::{
+    self, of_image, LayerFingerprint, LayerId, LayerKey, LayerKeyChain, LayerKeyContext, LayerMarker,
+    LayerStagingDir, LayerStore, DIFF_DIR,
+};
+use crate::vagga::storage::{metadata, ContainerImage};
+use crate::vagga::version::VersionHasher;
 
 /// Maximum number of layers in one overlay, above which they are merged into one. The kernel allows 500, but
 /// the mount options must fit in a page.
 const MAX_LAYERS: usize = 64;
 
 /// The stored and displayed title of the bottom layer, which contains the standard directories.
-const SKELETON: &str = "empty root";
+const SKELETON_LAYER_TITLE: &str = "empty root";
 
 /// The open lower layers of an overlay, from bottom to top.
-pub(super) type Below = Vec<(Id, Root)>;
+pub(super) type OpenLowerLayers = Vec<(LayerId, ConfinedRoot)>;
 
 /// The overlay layers that form the root filesystem of a build.
 #[derive(Debug)]
-pub(super) struct Stack {
-    store: Store,
-    draft: Draft,
-    chain: Chain,
+pub(super) struct BuildLayerStack {
+    store: LayerStore,
+    draft: LayerStagingDir,
+    chain: LayerKeyChain,
     /// The name and build identifier of each image that the steps refer to.
     images: Vec<(String, String)>,
     container: String,
     /// Whether existing layers are replaced instead of reused.
-    anew: bool,
+    replace_existing: bool,
     /// The layers below the upper directory, from bottom to top.
-    below: Vec<(Id, Root)>,
+    lower_layers: Vec<(LayerId, ConfinedRoot)>,
     /// Keys of the layers that the build used but that are not part of the image.
-    left_out: Vec<String>,
+    dropped_keys: Vec<String>,
     /// Sequence number of the current upper directory.
-    part: u32,
+    upper_number: u32,
     /// Metadata of the upper directory when it was created, or `None` if there is no uncommitted upper
     /// directory.
-    upper: Option<Stat>,
+    upper: Option<FileStatus>,
     /// Number of completed steps. The lower layers correspond to the key after this many steps.
-    pub done: usize,
+    pub steps_done: usize,
     /// The time, in Unix seconds, to which file modification times are clamped.
     epoch: i64,
     /// Modification times up to this value, in Unix seconds, are not clamped.
     pub newest_preserved_time: i64,
     /// Whether layer keys are still reliable. No more layers are committed once the inputs of a step cannot
     /// be determined.
-    pub keyed: bool,
+    pub cacheable: bool,
 }
 
-impl Stack {
+impl BuildLayerStack {
     /// Creates the stack from the last step that has a cached layer, or from an empty root filesystem. Does
     /// not mount anything.
     ///
     /// Fails if the layer cache cannot be used.
-    pub fn begin(job: &Job) -> Result<(Stack, Option<Snapshot>), Failure> {
+    pub fn begin(
+        job: &ContainerBuildJob,
+    ) -> Result<(BuildLayerStack, Option<BuildStateSnapshot>), VaggaError> {
         let dir = job.storage.layers();
         job.storage
             .create_dir(&dir)
-            .map_err(|e| Failure::new(e.message))?;
-        let store = Store::open(&dir).at("open the layer cache in", &dir)?;
-        let draft = store.draft().at("create a directory in", &dir)?;
-        let images = builds(job);
-        let context = Context {
+            .map_err(|e| VaggaError::new(e.message))?;
+        let store = LayerStore::open(&dir).with_path("open the layer cache in", &dir)?;
+        let draft = store
+            .create_staging_dir()
+            .with_path("create a directory in", &dir)?;
+        let images = dependency_build_ids(job);
+        let context = LayerKeyContext {
             ids: job.ids,
             settings: &job.project.settings,
             images: &images,
         };
         // Do not trust layers that were checked out from a git repository.
-        let anew = job.force || is_tracked(&dir);
-        let mut stack = Stack {
-            chain: Chain::new(context, job.name, job.config, &job.boundaries),
+        let replace_existing = job.force || is_tracked(&dir);
+        let mut stack = BuildLayerStack {
+            chain: LayerKeyChain::new(context, job.name, job.config, &job.step_digests),
             images: images.clone(),
             store,
             draft,
             container: job.name.to_string(),
-            anew,
-            below: Vec::new(),
-            left_out: Vec::new(),
-            part: 0,
+            replace_existing,
+            lower_layers: Vec::new(),
+            dropped_keys: Vec::new(),
+            upper_number: 0,
             upper: None,
-            done: 0,
+            steps_done: 0,
             newest_preserved_time: 0,
             epoch: job.project.settings.source_date_epoch,
-            keyed: true,
+            cacheable: true,
         };
-        let state = match anew {
+        let state = match replace_existing {
             true => None,
-            false => stack.find(steps_to_skip(job)),
+            false => stack.resume_from_cache(steps_to_skip(job)),
         };
         if state.is_none() {
-            stack.skeleton().at("create a layer in", &dir)?;
+            stack
+                .create_skeleton_layer()
+                .with_path("create a layer in", &dir)?;
         }
         Ok((stack, state))
     }
 
     /// Loads the layers of the last step that a build can resume from, considering at most `max_steps` steps.
     /// Returns the state saved with them.
-    fn find(&mut self, most: usize) -> Option<Snapshot> {
-        for done in (0..self.chain.steps.len().min(most.saturating_add(1))).rev() {
+    fn resume_from_cache(&mut self, max_steps: usize) -> Option<BuildStateSnapshot> {
+        for done in (0..self.chain.steps.len().min(max_steps.saturating_add(1))).rev() {
             let key = self.chain.steps.get(done)?.as_str();
             let Some(marker) = self.store.load(key) else {
                 continue;
@@ -124,11 +133,11 @@ impl Stack {
             let Some(state) = marker.state.as_ref().and_then(snapshot::parse) else {
                 continue;
             };
-            let Some(below) = self.open(&marker.stack()) else {
+            let Some(lower_layers) = self.open(&marker.stack()) else {
                 continue;
             };
-            self.below = below;
-            self.done = done;
+            self.lower_layers = lower_layers;
+            self.steps_done = done;
             for key in self.chain.steps.iter().take(done + 1).rev() {
                 self.store.touch(key.as_str());
             }
@@ -138,8 +147,10 @@ impl Stack {
     }
 
     /// Opens the layers `ids`. Returns `None` if any of them is missing or modified.
-    fn open(&self, ids: &[Id]) -> Option<Vec<(Id, Root)>> {
-        let opened = ids.iter().map(|id| Some((id.clone(), self.store.intact(id)?)));
+    fn open(&self, ids: &[LayerId]) -> Option<Vec<(LayerId, ConfinedRoot)>> {
+        let opened = ids
+            .iter()
+            .map(|id| Some((id.clone(), self.store.open_verified(id)?)));
         let all: Vec<_> = opened.collect::<Option<_>>()?;
         // Touch the bottom layer last, so that no layer expires before the layers that depend on it.
         ids.iter().rev().for_each(|id| self.store.touch(&id.key));
@@ -147,68 +158,73 @@ impl Stack {
     }
 
     /// Creates the bottom layer, which contains the standard directories.
-    fn skeleton(&mut self) -> io::Result<()> {
-        let part = self.new_part()?;
-        let root = part.sub(DIFF)?;
-        standard_directories(&root)?;
+    fn create_skeleton_layer(&mut self) -> io::Result<()> {
+        let part = self.create_upper_dir()?;
+        let root = part.subroot(DIFF_DIR)?;
+        create_standard_directories(&root)?;
         super::surroundings::write_resolver(&root, &mut |_| ())?;
         let key = self.chain.steps.first().cloned();
         match key {
-            Some(key) => self.keep(&key, SKELETON, None, false),
+            Some(key) => self.store_layer(&key, SKELETON_LAYER_TITLE, None, false),
             None => Err(io::ErrorKind::InvalidInput.into()),
         }
     }
 
     /// Looks up the cached tools layer for `key`, and returns its saved state and all of its layers. Returns
     /// `None` if existing layers must be replaced.
-    pub fn find_tools(&self, key: &Key) -> Option<(serde_json::Value, Below)> {
-        let marker = self.store.load(key.as_str()).filter(|_| !self.anew)?;
-        let below = self.open(&marker.stack())?;
-        Some((marker.state?, below))
+    pub fn find_tools(&self, key: &LayerKey) -> Option<(serde_json::Value, OpenLowerLayers)> {
+        let marker = self.store.load(key.as_str()).filter(|_| !self.replace_existing)?;
+        let lower_layers = self.open(&marker.stack())?;
+        Some((marker.state?, lower_layers))
     }
 
     /// Drops the topmost of the `tools` layers. Stops at the first layer that changes the file `database` and
     /// is not in `tools`, or that also contains `persistent_file`. The overlay must be unmounted.
-    pub fn leave_out(&mut self, tools: &BTreeSet<String>, database: &str, lasting: &str) {
-        let mut out = Vec::new();
-        for (nth, (id, root)) in self.below.iter().enumerate().rev() {
+    pub fn drop_tool_layers(&mut self, tools: &BTreeSet<String>, database: &str, persistent_file: &str) {
+        let mut to_drop = Vec::new();
+        for (index, (id, root)) in self.lower_layers.iter().enumerate().rev() {
             if !root.exists(database) {
                 continue;
             }
-            if !tools.contains(&id.key) || root.exists(lasting) {
+            if !tools.contains(&id.key) || root.exists(persistent_file) {
                 break;
             }
-            out.push(nth);
+            to_drop.push(index);
         }
-        for nth in out {
-            self.left_out.push(self.below.remove(nth).0.key);
+        for index in to_drop {
+            self.dropped_keys.push(self.lower_layers.remove(index).0.key);
         }
     }
 
     /// Replaces all lower layers. The overlay must be unmounted.
-    pub fn lie_on(&mut self, below: Below) {
-        self.below = below;
+    pub fn set_lower_layers(&mut self, lower_layers: OpenLowerLayers) {
+        self.lower_layers = lower_layers;
     }
 
     /// Mounts the overlay with a new, empty upper directory.
-    pub fn mount(&mut self) -> io::Result<Root> {
-        let part = self.new_part()?;
-        let upper = part.sub(DIFF)?;
-        if let Some((_, top)) = self.below.last() {
-            resemble(&upper, &top.stat("/")?)?;
+    pub fn mount(&mut self) -> io::Result<ConfinedRoot> {
+        let part = self.create_upper_dir()?;
+        let upper = part.subroot(DIFF_DIR)?;
+        if let Some((_, top)) = self.lower_layers.last() {
+            copy_mode_and_owner(&upper, &top.stat("/")?)?;
         }
         self.upper = Some(upper.stat("/")?);
         part.mkdir("work", 0o700)?;
-        let work = part.sub("work")?;
-        let lower: Vec<_> = self.below.iter().rev().map(|(_, root)| root.as_fd()).collect();
+        let work = part.subroot("work")?;
+        let lower: Vec<_> = self
+            .lower_layers
+            .iter()
+            .rev()
+            .map(|(_, root)| root.as_fd())
+            .collect();
         let draft = &self.draft.root;
         match draft.mkdir("root", 0o755) {
             Err(e) if e.kind() != io::ErrorKind::AlreadyExists => return Err(e),
             _ => {}
         }
         mount::overlay_volatile(draft, "root", &lower, upper.as_fd(), work.as_fd())?;
-        let root = draft.sub("root")?;
-        missing_directories(&root)?;
+        let root = draft.subroot("root")?;
+        create_missing_directories(&root)?;
         Ok(root)
     }
 
@@ -218,62 +234,66 @@ impl Stack {
     }
 
     /// Creates the staging directory and mounts `work` and `run` in it. Call this once per build.
-    pub fn make_stage(&self, project: &Path) -> Result<(), Failure> {
+    pub fn make_stage(&self, project: &Path) -> Result<(), VaggaError> {
         for dir in ["stage", "stage/work", "stage/run"] {
-            let made = self.draft.root.mkdir(dir, 0o755);
-            made.at("create directory", self.draft.root.path().join(dir))?;
+            let created = self.draft.root.mkdir(dir, 0o755);
+            created.with_path("create directory", self.draft.root.path().join(dir))?;
         }
         super::mounts::stage(&self.stage()?, project)
     }
 
     /// Opens the staging directory, in which `work` and `run` stay mounted for the whole build.
-    pub fn stage(&self) -> Result<Root, Failure> {
-        self.draft.root.sub("stage").at("open", self.draft.root.path())
+    pub fn stage(&self) -> Result<ConfinedRoot, VaggaError> {
+        self.draft
+            .root
+            .subroot("stage")
+            .with_path("open", self.draft.root.path())
     }
 
     /// Opens the upper directory, which contains the changes since the last layer.
-    pub fn changes(&self) -> io::Result<Root> {
-        self.draft.root.sub(self.part().join(DIFF))
+    pub fn changes(&self) -> io::Result<ConfinedRoot> {
+        self.draft.root.subroot(self.upper_dir_name().join(DIFF_DIR))
     }
 
     /// Returns whether the upper directory is unchanged since it was created.
     pub fn is_untouched(&self) -> io::Result<bool> {
         let upper = self.changes()?;
         let now = upper.stat("/")?;
-        let same = |old: &Stat| (old.mode, old.uid, old.gid) == (now.mode, now.uid, now.gid);
+        let same = |old: &FileStatus| (old.mode, old.uid, old.gid) == (now.mode, now.uid, now.gid);
         Ok(self.upper.as_ref().is_some_and(same) && upper.read_dir("/")?.is_empty())
     }
 
     /// Returns whether the root filesystem contains only the standard directories.
     pub fn is_bare(&self) -> io::Result<bool> {
-        let only = self.below.len() == 1
-            && self.below.first().map(|(id, _)| id.key.as_str()) == self.chain.steps.first().map(Key::as_str);
-        Ok(only && self.is_untouched()?)
+        let only_skeleton = self.lower_layers.len() == 1
+            && self.lower_layers.first().map(|(id, _)| id.key.as_str())
+                == self.chain.steps.first().map(LayerKey::as_str);
+        Ok(only_skeleton && self.is_untouched()?)
     }
 
     /// Replaces the lower layers with the layers of `image`. Returns `false` without changing anything if the
     /// image has no layers or uses different ID maps.
-    pub fn rebase(&mut self, image: &Image, job_ids: &IdMaps) -> bool {
+    pub fn rebase(&mut self, image: &ContainerImage, job_ids: &ContainerIdMaps) -> bool {
         if !metadata::same_maps(&image.dir, job_ids).unwrap_or(false) {
             return false;
         }
-        let Some(below) = of_image::stack(&image.dir).and_then(|ids| self.open(&ids)) else {
+        let Some(lower_layers) = of_image::stack(&image.dir).and_then(|ids| self.open(&ids)) else {
             return false;
         };
-        self.below = below;
+        self.lower_layers = lower_layers;
         true
     }
 
     /// Recomputes the layer key of step `n` after its version digest has become known or has changed.
-    pub fn extend(
+    pub fn update_step_key(
         &mut self,
-        (ids, settings): (&IdMaps, &Settings),
-        container: &Container,
+        (ids, settings): (&ContainerIdMaps, &VaggaSettings),
+        container: &ContainerConfig,
         (n, step): (usize, &Step),
-        after: &Digest,
+        after: &VersionHasher,
     ) {
         self.chain.steps.truncate(n + 1);
-        let context = Context {
+        let context = LayerKeyContext {
             ids,
             settings,
             images: &self.images,
@@ -283,73 +303,86 @@ impl Stack {
     }
 
     /// Returns the key of the layer after `done` steps.
-    pub fn key(&self, done: usize) -> Option<Key> {
+    pub fn key(&self, done: usize) -> Option<LayerKey> {
         self.chain.steps.get(done).cloned()
     }
 
     /// Records in the layer cache that a step changed no files.
-    pub fn record(&mut self, key: &Key, title: &str, state: Option<serde_json::Value>) -> io::Result<()> {
-        let name = format!("record-{}", self.done);
+    pub fn record_empty_step(
+        &mut self,
+        key: &LayerKey,
+        title: &str,
+        state: Option<serde_json::Value>,
+    ) -> io::Result<()> {
+        let name = format!("record-{}", self.steps_done);
         self.draft.root.mkdir(&name, 0o755)?;
         let marker = self.marker(key, title, None, state);
         self.store
-            .commit(&self.draft, &name, &marker, self.anew)
+            .commit(&self.draft, &name, &marker, self.replace_existing)
             .map(drop)
     }
 
     /// Commits the upper directory as a new top layer. The overlay must be unmounted.
-    pub fn commit(&mut self, key: &Key, title: &str, state: Option<serde_json::Value>) -> io::Result<()> {
-        self.keep(key, title, state, self.anew)?;
-        match self.below.len() > MAX_LAYERS {
+    pub fn commit(
+        &mut self,
+        key: &LayerKey,
+        title: &str,
+        state: Option<serde_json::Value>,
+    ) -> io::Result<()> {
+        self.store_layer(key, title, state, self.replace_existing)?;
+        match self.lower_layers.len() > MAX_LAYERS {
             true => self.merge(),
             false => Ok(()),
         }
     }
 
-    fn keep(
+    fn store_layer(
         &mut self,
-        key: &Key,
+        key: &LayerKey,
         title: &str,
         state: Option<serde_json::Value>,
-        anew: bool,
+        replace_existing: bool,
     ) -> io::Result<()> {
-        let part = self.draft.root.sub(self.part())?;
+        let part = self.draft.root.subroot(self.upper_dir_name())?;
         part.remove_all("work")?;
-        settle::clamp_after(&part.sub(DIFF)?, self.epoch, self.newest_preserved_time)?;
-        let content = Content::of(&part.sub(DIFF)?)?;
+        settle::clamp_after(&part.subroot(DIFF_DIR)?, self.epoch, self.newest_preserved_time)?;
+        let content = LayerFingerprint::compute(&part.subroot(DIFF_DIR)?)?;
         let marker = self.marker(key, title, Some(content), state);
-        let kept = self
-            .store
-            .commit(&self.draft, &self.part.to_string(), &marker, anew)?;
+        let stored = self.store.commit(
+            &self.draft,
+            &self.upper_number.to_string(),
+            &marker,
+            replace_existing,
+        )?;
         self.upper = None;
-        let ids = kept.stack();
-        match kept == marker {
+        let ids = stored.stack();
+        match stored == marker {
             true => {
-                let root = self.store.open_own(&kept.key)?;
-                self.below
+                let root = self.store.open_unverified(&stored.key)?;
+                self.lower_layers
                     .extend(ids.into_iter().next_back().map(|id| (id, root)));
             }
             // A concurrent build committed this key first. Use its layer, because later builds will find that
             // one.
-            false => self.change_to(&ids)?,
+            false => self.switch_to_layers(&ids)?,
         }
         Ok(())
     }
 
     /// Switches to the layers `ids`. Layers that are already open are reused without being verified again.
-    fn change_to(&mut self, ids: &[Id]) -> io::Result<()> {
-        let mut before = std::mem::take(&mut self.below);
+    fn switch_to_layers(&mut self, ids: &[LayerId]) -> io::Result<()> {
+        let mut before = std::mem::take(&mut self.lower_layers);
         for id in ids {
-            let root = match before.iter().position(|(known, _)| known == id) {
-                Some(at) => before.swap_remove(at).1,
-                None => self.store.intact(id).ok_or_else(|| {
+            let root = match before.iter().position(|(open_id, _)| open_id == id) {
+                Some(position) => before.swap_remove(position).1,
+                None => self.store.open_verified(id).ok_or_else(|| {
                     io::Error::other(
                         "a layer was removed while it was in use; run the build again, and do not \
                          delete cached layers while it runs",
                     )
                 })?,
             };
-            self.below.push((id.clone(), root));
+            self.lower_layers.push((id.clone(), root));
         }
         Ok(())
     }
@@ -357,27 +390,27 @@ impl Stack {
     /// Merges all layers into a single layer.
     fn merge(&mut self) -> io::Result<()> {
         let ids = self.ids();
-        let key = layers::merged(&ids);
+        let key = layers::merged_key(&ids);
         if let Some(found) = self
             .store
             .load(key.as_str())
             .and_then(|marker| self.open(&marker.stack()))
         {
-            self.below = found;
+            self.lower_layers = found;
             return Ok(());
         }
-        let part = self.new_part()?;
-        self.apply(&part.sub(DIFF)?)?;
-        self.below = Vec::new();
+        let part = self.create_upper_dir()?;
+        self.apply(&part.subroot(DIFF_DIR)?)?;
+        self.lower_layers = Vec::new();
         let title = format!("{} merged layers", ids.len());
-        self.keep(&key, &title, None, false)
+        self.store_layer(&key, &title, None, false)
     }
 
     /// Applies all layers, and the uncommitted upper directory if there is one, to `target`. `target` must be
     /// on the same filesystem.
-    pub fn apply(&self, target: &Root) -> io::Result<()> {
-        let method = layers::method(target);
-        for (n, (_, root)) in self.below.iter().enumerate() {
+    pub fn apply(&self, target: &ConfinedRoot) -> io::Result<()> {
+        let method = layers::copy_method(target);
+        for (n, (_, root)) in self.lower_layers.iter().enumerate() {
             layers::apply(root, target, n == 0, method)?;
         }
         match self.upper {
@@ -390,25 +423,25 @@ impl Stack {
     }
 
     /// Returns the IDs of the layers, from bottom to top.
-    pub fn ids(&self) -> Vec<Id> {
-        self.below.iter().map(|(id, _)| id.clone()).collect()
+    pub fn ids(&self) -> Vec<LayerId> {
+        self.lower_layers.iter().map(|(id, _)| id.clone()).collect()
     }
 
     /// Returns the keys of the completed steps and dropped layers. The image stores them so that cleanup can
     /// identify the cache entries that it uses.
-    pub fn records(&self) -> Vec<String> {
-        let done = self.chain.steps.iter().take(self.done + 1);
+    pub fn used_keys(&self) -> Vec<String> {
+        let done = self.chain.steps.iter().take(self.steps_done + 1);
         let done = done.map(|key| key.to_string());
-        done.chain(self.left_out.iter().cloned()).collect()
+        done.chain(self.dropped_keys.iter().cloned()).collect()
     }
 
     /// Returns the layer key of the finished image.
-    pub fn finished(&self) -> Key {
+    pub fn final_key(&self) -> LayerKey {
         self.chain.finished.clone()
     }
 
     /// Removes the draft directory. If that fails, the next build removes it.
-    pub fn end(self) {
+    pub fn cleanup(self) {
         let remove = || {
             let draft = &self.draft.root;
             for name in ["stage/work", "stage/run"] {
@@ -425,14 +458,14 @@ impl Stack {
 
     fn marker(
         &self,
-        key: &Key,
+        key: &LayerKey,
         title: &str,
-        content: Option<Content>,
+        content: Option<LayerFingerprint>,
         state: Option<serde_json::Value>,
-    ) -> Marker {
-        Marker {
+    ) -> LayerMarker {
+        LayerMarker {
             key: key.to_string(),
-            made: Marker::new_made(),
+            build_id: LayerMarker::new_build_id(),
             container: self.container.clone(),
             step: title.to_string(),
             below: self.ids(),
@@ -441,39 +474,42 @@ impl Stack {
         }
     }
 
-    fn part(&self) -> PathBuf {
-        PathBuf::from(self.part.to_string())
+    fn upper_dir_name(&self) -> PathBuf {
+        PathBuf::from(self.upper_number.to_string())
     }
 
-    fn new_part(&mut self) -> io::Result<Root> {
-        self.part += 1;
-        let (draft, name) = (&self.draft.root, self.part());
+    fn create_upper_dir(&mut self) -> io::Result<ConfinedRoot> {
+        self.upper_number += 1;
+        let (draft, name) = (&self.draft.root, self.upper_dir_name());
         draft.mkdir(&name, 0o755)?;
-        draft.mkdir(name.join(DIFF), 0o755)?;
-        draft.sub(&name)
+        draft.mkdir(name.join(DIFF_DIR), 0o755)?;
+        draft.subroot(&name)
     }
 }
 
 /// Returns the maximum number of steps that may be restored from the cache. This is normally all steps. If
 /// project files that the version depends on are missing, it is the steps before the first one that could
 /// create them.
-fn steps_to_skip(job: &Job) -> usize {
+fn steps_to_skip(job: &ContainerBuildJob) -> usize {
     let setup = &job.config.setup;
-    match job.boundaries.len() > setup.len() {
+    match job.step_digests.len() > setup.len() {
         true => setup.len(),
-        false => setup.iter().take_while(|step| step.spares_project()).count(),
+        false => setup
+            .iter()
+            .take_while(|step| step.never_writes_to_project())
+            .count(),
     }
 }
 
 /// Returns the name and build identifier of each image that the steps refer to.
-fn builds(job: &Job) -> Vec<(String, String)> {
-    let of = |image: &Image| of_image::build(&image.dir);
+fn dependency_build_ids(job: &ContainerBuildJob) -> Vec<(String, String)> {
+    let build_id = |image: &ContainerImage| of_image::build_identity(&image.dir);
     let all = job.images.iter();
-    all.map(|(name, image)| (name.clone(), of(image))).collect()
+    all.map(|(name, image)| (name.clone(), build_id(image))).collect()
 }
 
 /// Creates the standard directories in the empty directory `root`.
-pub(super) fn standard_directories(root: &Root) -> io::Result<()> {
+pub(super) fn create_standard_directories(root: &ConfinedRoot) -> io::Result<()> {
     for dir in STANDARD_DIRS {
         root.mkdir(dir, 0o755)?;
     }
@@ -482,7 +518,7 @@ pub(super) fn standard_directories(root: &Root) -> io::Result<()> {
 }
 
 /// Creates any standard directories that are missing from a base container's image.
-fn missing_directories(root: &Root) -> io::Result<()> {
+fn create_missing_directories(root: &ConfinedRoot) -> io::Result<()> {
     for dir in STANDARD_DIRS.into_iter().chain(["/etc"]) {
         if root.exists(dir) {
             continue;
@@ -497,10 +533,10 @@ fn missing_directories(root: &Root) -> io::Result<()> {
 
 /// Copies the mode and owner from `template` to `dir`, so that the root directory keeps the attributes of the
 /// top layer.
-fn resemble(dir: &Root, like: &Stat) -> io::Result<()> {
+fn copy_mode_and_owner(dir: &ConfinedRoot, template: &FileStatus) -> io::Result<()> {
     let now = dir.stat("/")?;
-    if (now.uid, now.gid) != (like.uid, like.gid) {
-        dir.chown("/", like.uid, like.gid)?;
+    if (now.uid, now.gid) != (template.uid, template.gid) {
+        dir.chown("/", template.uid, template.gid)?;
     }
-    dir.chmod("/", like.permissions())
+    dir.chmod("/", template.permissions())
 }

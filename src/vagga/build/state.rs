@@ -5,19 +5,19 @@ use std::path::PathBuf;
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::distro::{Distribution, Feature};
-use super::step::node::npm::Npm;
-use super::step::python::pip::Pip;
+use super::distro::{BaseDistribution, BaseSystemFeature};
+use super::step::node::npm::NpmInstallation;
+use super::step::python::pip::PipInstallation;
 use super::step::{ComposerConfig, GemConfig, NpmConfig, PipConfig};
-use crate::vagga::failure::Failure;
-use crate::vagga::storage::Startup;
+use crate::vagga::failure::VaggaError;
+use crate::vagga::storage::ImageStartupConfig;
 
 /// State that is shared between the steps of a build. A derived container restores it by replaying the steps
 /// of its base container.
 #[derive(Default)]
-pub struct State {
+pub struct SharedBuildState {
     /// The active base system, if one has been installed.
-    pub distribution: Option<Box<dyn Distribution>>,
+    pub distribution: Option<Box<dyn BaseDistribution>>,
     /// Paths to delete at the end of the build (`!Remove`).
     pub remove: BTreeSet<PathBuf>,
     /// Directories to empty at the end of the build (`!EmptyDir`), in addition to `/tmp` and `/var/tmp`.
@@ -29,16 +29,16 @@ pub struct State {
     /// Environment variables from the base image (`!FromImage`), which apply to the container's commands.
     pub image_environ: BTreeMap<String, String>,
     /// The image's startup configuration, from `!FromImage` or `!Dockerfile`.
-    pub startup: Startup,
+    pub startup: ImageStartupConfig,
     /// The latest modification time copied with `preserve-times`, in seconds since the Unix epoch, or 0 if
     /// there is none.
     pub newest_preserved_time: i64,
     /// State shared between Dockerfile instructions, or `None` if the build has none.
-    pub docker: Option<Docker>,
+    pub docker: Option<DockerfileBuildState>,
     /// Settings from the most recent `!PipConfig` step.
     pub pip: Option<PipConfig>,
     /// The pip installations that steps have used, one for each Python interpreter.
-    pub pips: Vec<Pip>,
+    pub pips: Vec<PipInstallation>,
     /// Settings from the most recent `!NpmConfig` step.
     pub npm: Option<NpmConfig>,
     /// Settings from the most recent `!GemConfig` step.
@@ -46,19 +46,19 @@ pub struct State {
     /// Settings from the most recent `!ComposerConfig` step.
     pub composer: Option<ComposerConfig>,
     /// The package managers whose installed packages are listed at the end of the build.
-    pub used: Used,
+    pub used: UsedPackageManagers,
     /// Keys of the layers that contain only build-time packages.
     pub tools: BTreeSet<String>,
     /// The base system features that language steps require. The value is `true` if the feature is installed,
     /// and `false` if it is deferred until a program could use it. See `tools.rs`.
-    pub features: BTreeMap<Feature, bool>,
+    pub features: BTreeMap<BaseSystemFeature, bool>,
 }
 
 /// The language package managers that build steps have used.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Used {
+pub struct UsedPackageManagers {
     /// The npm installation that was used.
-    pub npm: Option<Npm>,
+    pub npm: Option<NpmInstallation>,
     /// The `gem` command that was used.
     pub gem: Option<String>,
     /// Directories with a `composer.json` whose packages Composer has installed.
@@ -68,7 +68,7 @@ pub struct Used {
 /// Build-time state that Dockerfile instructions pass on to later instructions. Settings that stay with the
 /// image are in `SharedBuildState::startup`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Docker {
+pub struct DockerfileBuildState {
     /// The shell set by `SHELL`, or an empty list for the default shell.
     pub shell: Vec<String>,
     /// Values of the `ARG` variables in the current stage.
@@ -77,11 +77,11 @@ pub struct Docker {
     pub has_command: bool,
 }
 
-impl State {
+impl SharedBuildState {
     /// Sets the active base system. Fails if the container already has one.
-    pub fn set_distribution(&mut self, new: Box<dyn Distribution>) -> Result<(), Failure> {
+    pub fn set_distribution(&mut self, new: Box<dyn BaseDistribution>) -> Result<(), VaggaError> {
         if let Some(old) = &self.distribution {
-            return Err(Failure::new(format!(
+            return Err(VaggaError::new(format!(
                 "cannot install {}: this container is already based on {}; use only one base system step",
                 new.name(),
                 old.name()

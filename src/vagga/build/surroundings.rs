@@ -4,54 +4,54 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use super::builder::Builder;
-use crate::sys::fs::Kind;
-use crate::sys::path::Root;
-use crate::vagga::config::Project;
-use crate::vagga::failure::Failure;
+use super::builder::ImageBuilder;
+use crate::sys::fs::FileKind;
+use crate::sys::path::ConfinedRoot;
+use crate::vagga::config::VaggaProject;
+use crate::vagga::failure::VaggaError;
 use crate::vagga::network::hosts;
 use crate::vagga::session;
 
-impl Builder<'_> {
+impl ImageBuilder<'_> {
     /// Copies the host's `resolv.conf` and `hosts` into the build root. Called at the start of the build and
     /// by steps that replace `/etc`.
-    pub fn refresh_resolver(&mut self) -> Result<(), Failure> {
+    pub fn refresh_resolver(&mut self) -> Result<(), VaggaError> {
         let progress = &mut self.progress;
-        write_resolver(&self.root, &mut |text| progress.warn(text)).map_err(Failure::from)
+        write_resolver(&self.root, &mut |text| progress.warn(text)).map_err(VaggaError::from)
     }
 }
 
 /// Writes the host's `resolv.conf` and `hosts` into `root`. Skips a path that is not a regular file or
 /// already has the same contents.
-pub(super) fn write_resolver(root: &Root, warn: &mut dyn FnMut(&str)) -> io::Result<()> {
+pub(super) fn write_resolver(root: &ConfinedRoot, warn: &mut dyn FnMut(&str)) -> io::Result<()> {
     for (path, data) in hosts::files() {
         match root.lstat(path) {
-            Ok(stat) if stat.kind() != Kind::File => {
+            Ok(stat) if stat.kind() != FileKind::File => {
                 warn(&format!(
                     "not updating {path} in the image because it is not a regular file; host \
                          name lookups during the build may fail"
                 ));
                 continue;
             }
-            Ok(stat) if stat.size == data.len() as u64 && is_content(root, path, &data) => continue,
-            Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(named("read", path, &e)),
+            Ok(stat) if stat.size == data.len() as u64 && has_content(root, path, &data) => continue,
+            Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(error_with_path("read", path, &e)),
             _ => {}
         }
         root.create(path, 0o644)
             .and_then(|mut file| io::Write::write_all(&mut file, &data))
-            .map_err(|e| named("write", path, &e))?;
+            .map_err(|e| error_with_path("write", path, &e))?;
     }
     Ok(())
 }
 
-fn is_content(root: &Root, path: &str, data: &[u8]) -> bool {
-    let mut found = Vec::new();
+fn has_content(root: &ConfinedRoot, path: &str, data: &[u8]) -> bool {
+    let mut current = Vec::new();
     root.open_read(path)
-        .and_then(|mut file| io::Read::read_to_end(&mut file, &mut found))
-        .is_ok_and(|_| found == data)
+        .and_then(|mut file| io::Read::read_to_end(&mut file, &mut current))
+        .is_ok_and(|_| current == data)
 }
 
-fn named(verb: &str, path: &str, e: &io::Error) -> io::Error {
+fn error_with_path(verb: &str, path: &str, e: &io::Error) -> io::Error {
     io::Error::new(e.kind(), format!("cannot {verb} {path:?}: {e}"))
 }
 
@@ -61,9 +61,9 @@ const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/s
 /// Returns the initial environment of a build. From the caller's environment, only the session variables
 /// (such as proxy settings) are passed on.
 pub(super) fn environ(
-    project: &Project,
+    project: &VaggaProject,
     certificates: Option<&str>,
-    caller: &dyn Fn(&str) -> Option<String>,
+    caller_env: &dyn Fn(&str) -> Option<String>,
 ) -> BTreeMap<String, String> {
     let epoch = project.settings.source_date_epoch.to_string();
     let fixed = [
@@ -73,7 +73,7 @@ pub(super) fn environ(
         ("SOURCE_DATE_EPOCH", &epoch),
     ];
     let mut environ: BTreeMap<String, String> = fixed.map(|(k, v)| (k.to_string(), v.to_string())).into();
-    let session = session::variables(project.settings.proxy_env_vars, certificates, caller).into_iter();
+    let session = session::variables(project.settings.proxy_env_vars, certificates, caller_env).into_iter();
     environ.extend(session.map(|(name, value)| (name.to_string(), value)));
     environ
 }
@@ -81,29 +81,35 @@ pub(super) fn environ(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vagga::config::{Config, Settings};
+    use crate::vagga::config::{ProjectConfig, VaggaSettings};
     use std::path::PathBuf;
 
     #[test]
-    fn only_proxies_of_the_caller_reach_a_build() {
-        let mut project = Project {
+    fn passes_only_proxy_variables_from_the_caller() {
+        let mut project = VaggaProject {
             root: "/p".into(),
             work_dir: PathBuf::new(),
-            config: Config::default(),
+            config: ProjectConfig::default(),
             origins: Default::default(),
-            settings: Settings::default(),
+            settings: VaggaSettings::default(),
         };
-        let caller = |name: &str| match name {
+        let caller_env = |name: &str| match name {
             "FTP_PROXY" | "FOO" | "HOME" => Some("x".to_string()),
             _ => None,
         };
-        let names = |project: &Project| environ(project, None, &caller).into_keys().collect::<Vec<_>>();
+        let names = |project: &VaggaProject| {
+            environ(project, None, &caller_env)
+                .into_keys()
+                .collect::<Vec<_>>()
+        };
         assert_eq!(
             names(&project),
             ["HOME", "PATH", "SOURCE_DATE_EPOCH", "TERM", "ftp_proxy"]
         );
         assert_eq!(
-            environ(&project, None, &caller).get("HOME").map(String::as_str),
+            environ(&project, None, &caller_env)
+                .get("HOME")
+                .map(String::as_str),
             Some("/tmp")
         );
         project.settings.proxy_env_vars = false;

@@ -8,22 +8,22 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 /// A writer for `timings.log`. Each line has the total elapsed seconds, the phase's duration in seconds and a
 /// description.
 #[derive(Debug)]
-pub struct Timings {
+pub struct BuildTimingLog {
     file: File,
     start: Instant,
     last: Instant,
 }
 
-impl Timings {
+impl BuildTimingLog {
     /// Creates the log file and writes a `Start` line with the current Unix time.
-    pub fn start(path: &Path) -> io::Result<Timings> {
+    pub fn start(path: &Path) -> io::Result<BuildTimingLog> {
         let file = OpenOptions::new()
             .write(true)
             .create(true)
             .truncate(true)
             .open(path)?;
         let now = Instant::now();
-        let mut timings = Timings {
+        let mut timings = BuildTimingLog {
             file,
             start: now,
             last: now,
@@ -54,13 +54,13 @@ impl Timings {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vagga::storage::tests::Temp;
+    use crate::vagga::storage::tests::StorageTestDir;
 
     #[test]
-    fn one_line_per_phase() {
-        let t = Temp::new("timings");
+    fn writes_one_line_per_phase() {
+        let t = StorageTestDir::new("timings");
         let path = t.0.join("timings.log");
-        let mut log = Timings::start(&path).unwrap();
+        let mut log = BuildTimingLog::start(&path).unwrap();
         log.mark("Prepare");
         log.mark("Step: !Sh true");
         let text = std::fs::read_to_string(path).unwrap();

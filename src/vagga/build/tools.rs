@@ -19,29 +19,30 @@ use std::path::PathBuf;
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::builder::Builder;
-use super::distro::{Feature, Saved};
-use super::mounts::Mounted;
+use super::builder::ImageBuilder;
+use super::distro::{BaseSystemFeature, SavedDistributionState};
+use super::mounts::BuildTimeMount;
 use super::snapshot;
-use crate::vagga::failure::Failure;
-use crate::vagga::layers::Key;
+use crate::vagga::failure::VaggaError;
+use crate::vagga::layers::LayerKey;
 
 /// The changes that installing a tools layer made to the build state, apart from files.
 #[derive(Debug, Serialize, Deserialize)]
-struct Provided {
-    distribution: Saved,
+struct ToolsLayerState {
+    distribution: SavedDistributionState,
     environ: BTreeMap<String, Option<String>>,
-    mounted: Vec<Mounted>,
+    mounted: Vec<BuildTimeMount>,
     made: Vec<PathBuf>,
     remove: BTreeSet<PathBuf>,
 }
 
 /// Ensures that the base system has `features`. Must be called before the step makes any other change.
-pub(super) fn provide(b: &mut Builder, features: &[Feature]) -> Result<(), Failure> {
-    let (for_build, kept): (Vec<_>, Vec<_>) = features.iter().partition(|feature| feature.is_for_build());
-    for part in [kept, for_build] {
+pub(super) fn provide(b: &mut ImageBuilder, features: &[BaseSystemFeature]) -> Result<(), VaggaError> {
+    let (for_build, for_runtime): (Vec<_>, Vec<_>) =
+        features.iter().partition(|feature| feature.is_build_only());
+    for part in [for_runtime, for_build] {
         if !part.is_empty() {
-            provide_part(b, &part)?;
+            provide_as_layer(b, &part)?;
         }
     }
     b.state
@@ -54,11 +55,11 @@ pub(super) fn provide(b: &mut Builder, features: &[Feature]) -> Result<(), Failu
 ///
 /// If a later step runs programs, the features are installed immediately. They then end up below this step's
 /// layer and remain cached when this step changes.
-pub(super) fn announce(b: &mut Builder, features: &[Feature]) -> Result<(), Failure> {
+pub(super) fn announce(b: &mut ImageBuilder, features: &[BaseSystemFeature]) -> Result<(), VaggaError> {
     for feature in features {
         b.state.features.entry(*feature).or_insert(false);
     }
-    match b.programs_follow {
+    match b.later_steps_run_programs {
         true => provide_announced(b),
         false => Ok(()),
     }
@@ -66,91 +67,103 @@ pub(super) fn announce(b: &mut Builder, features: &[Feature]) -> Result<(), Fail
 
 /// Installs the announced features that are still missing. Like [`provide`], it must be called before the
 /// step makes any other change.
-pub(super) fn provide_announced(b: &mut Builder) -> Result<(), Failure> {
+pub(super) fn provide_announced(b: &mut ImageBuilder) -> Result<(), VaggaError> {
     let features = b.state.features.iter();
-    let missing: Vec<Feature> = features
-        .filter_map(|(feature, there)| (!there).then_some(*feature))
+    let missing: Vec<BaseSystemFeature> = features
+        .filter_map(|(feature, installed)| (!installed).then_some(*feature))
         .collect();
     provide(b, &missing)
 }
 
-fn provide_part(b: &mut Builder, features: &[Feature]) -> Result<(), Failure> {
-    let key = key(b, features)?;
-    if let Some(key) = key.as_ref().filter(|_| features.iter().all(|f| f.is_for_build())) {
+fn provide_as_layer(b: &mut ImageBuilder, features: &[BaseSystemFeature]) -> Result<(), VaggaError> {
+    let key = layer_key(b, features)?;
+    if let Some(key) = key
+        .as_ref()
+        .filter(|_| features.iter().all(|f| f.is_build_only()))
+    {
         b.state.tools.insert(key.to_string());
     }
     if let Some(key) = &key {
-        if let Some((provided, below)) = find(b, key) {
-            b.lie_on(below)?;
-            return take_over(b, provided);
+        if let Some((provided, below)) = find_cached_layer(b, key) {
+            b.switch_layers(below)?;
+            return restore_layer_state(b, provided);
         }
     }
     let before = (
         b.environ.clone(),
         b.mounted.clone(),
-        b.made.clone(),
+        b.created_mount_points.clone(),
         b.state.remove.clone(),
     );
     for feature in features {
         b.with_distribution(|d, b| d.ensure_feature(b, *feature))?;
     }
-    let (Some(key), Some(distribution)) = (key, saved(b)) else {
+    let (Some(key), Some(distribution)) = (key, distribution_snapshot(b)) else {
         return Ok(());
     };
     let (environ, mounted, made, remove) = before;
-    let provided = Provided {
+    let provided = ToolsLayerState {
         distribution,
-        environ: snapshot::changes(&environ, &b.environ),
-        mounted: new(&mounted, &b.mounted).filter(snapshot::is_kept).collect(),
-        made: new(&made, &b.made).collect(),
+        environ: snapshot::environ_diff(&environ, &b.environ),
+        mounted: added_items(&mounted, &b.mounted)
+            .filter(snapshot::is_restorable)
+            .collect(),
+        made: added_items(&made, &b.created_mount_points).collect(),
         remove: b.state.remove.difference(&remove).cloned().collect(),
     };
     match serde_json::to_value(provided) {
-        Ok(state) => b.keep_tools(&key, &format!("build tools for {features:?}"), state),
+        Ok(state) => b.commit_tools_layer(&key, &format!("build tools for {features:?}"), state),
         Err(_) => Ok(()),
     }
 }
 
 /// Returns the cache key of the tools layer, or `None` if the layer cannot be cached at this point in the
 /// build.
-fn key(b: &Builder, features: &[Feature]) -> Result<Option<Key>, Failure> {
-    let (Some(stack), Some(system)) = (&b.stack, saved(b)) else {
+fn layer_key(b: &ImageBuilder, features: &[BaseSystemFeature]) -> Result<Option<LayerKey>, VaggaError> {
+    let (Some(stack), Some(system)) = (&b.stack, distribution_snapshot(b)) else {
         return Ok(None);
     };
-    if !stack.keyed || !stack.is_untouched()? {
+    if !stack.cacheable || !stack.is_untouched()? {
         return Ok(None);
     }
-    let what = serde_json::to_vec(&system).unwrap_or_default();
+    let system_json = serde_json::to_vec(&system).unwrap_or_default();
     let features = format!("{features:?}");
-    Ok(Some(crate::vagga::layers::tools(&stack.ids(), &what, &features)))
+    Ok(Some(crate::vagga::layers::tools_key(
+        &stack.ids(),
+        &system_json,
+        &features,
+    )))
 }
 
-fn saved(b: &Builder) -> Option<Saved> {
+fn distribution_snapshot(b: &ImageBuilder) -> Option<SavedDistributionState> {
     b.state.distribution.as_ref()?.save()
 }
 
-fn find(b: &Builder, key: &Key) -> Option<(Provided, super::stack::Below)> {
+fn find_cached_layer(
+    b: &ImageBuilder,
+    key: &LayerKey,
+) -> Option<(ToolsLayerState, super::stack::OpenLowerLayers)> {
     let (state, below) = b.stack.as_ref()?.find_tools(key)?;
     Some((serde_json::from_value(state).ok()?, below))
 }
 
 /// Applies the state of a cached tools layer, as if this build had installed the packages itself.
-fn take_over(b: &mut Builder, provided: Provided) -> Result<(), Failure> {
+fn restore_layer_state(b: &mut ImageBuilder, provided: ToolsLayerState) -> Result<(), VaggaError> {
     for (name, value) in provided.environ {
         match value {
             Some(value) => b.environ.insert(name, value),
             None => b.environ.remove(&name),
         };
     }
-    b.made.extend(provided.made);
+    b.created_mount_points.extend(provided.made);
     b.state.remove.extend(provided.remove);
-    for mounted in provided.mounted.into_iter().filter(snapshot::is_kept) {
-        b.mount_again(mounted)?;
+    for mounted in provided.mounted.into_iter().filter(snapshot::is_restorable) {
+        b.add_mount(mounted)?;
     }
     b.state.distribution = Some(provided.distribution.restore(b)?);
     Ok(())
 }
 
-fn new<'a, T: Clone + PartialEq>(before: &'a [T], after: &'a [T]) -> impl Iterator<Item = T> + 'a {
+fn added_items<'a, T: Clone + PartialEq>(before: &'a [T], after: &'a [T]) -> impl Iterator<Item = T> + 'a {
     after.iter().filter(|item| !before.contains(item)).cloned()
 }

@@ -12,32 +12,34 @@ use std::collections::btree_map::Entry;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::config::cross::{self, Finding, Severity};
-use super::config::load::{self, Reading, Unread};
-use super::config::lookup::{self, Found};
-use super::config::{settings_files, Origins};
-use super::failure::Failure;
-use crate::config::problem::{Problem, Problems, Stage};
-use crate::config::source::START;
-use crate::config::Document;
+use super::config::cross::{self, ConfigFinding, FindingSeverity};
+use super::config::load::{self, InvalidConfigFile, LoadedConfig};
+use super::config::lookup::{self, ProjectConfigFiles};
+use super::config::{settings_files, DefinitionOrigins};
+use super::failure::VaggaError;
+use crate::config::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErrorStage};
+use crate::config::source::FILE_START;
+use crate::config::YamlDocument;
 
 /// The result of `vagga _check`: the formatted problems and their counts.
 #[derive(Debug, Default)]
-pub struct Report {
+pub struct ProjectCheckReport {
     /// The problems, formatted for display with one block each. Empty if there are none.
     pub text: String,
     pub errors: usize,
     pub warnings: usize,
 }
 
-impl Report {
-    fn add(&mut self, problems: &Problems) {
-        let is_warning = |p: &&Problem| p.stage == Stage::Finding { error: false };
+impl ProjectCheckReport {
+    fn add(&mut self, problems: &ConfigDiagnosticList) {
+        let is_warning = |p: &&ConfigDiagnostic| p.stage == ConfigErrorStage::Consistency { error: false };
         let warnings = problems.list.iter().filter(is_warning).count();
         self.warnings += warnings;
         // A missing key produces two entries but counts as one error.
-        let second_lines = |p: &&Problem| {
-            matches!(&p.stage, Stage::Decode(_)) && !p.excerpt && p.text.starts_with("missing field")
+        let second_lines = |p: &&ConfigDiagnostic| {
+            matches!(&p.stage, ConfigErrorStage::Decode(_))
+                && !p.excerpt
+                && p.text.starts_with("missing field")
         };
         self.errors += problems.list.len() - warnings - problems.list.iter().filter(second_lines).count();
         if !problems.list.is_empty() {
@@ -49,10 +51,13 @@ impl Report {
 /// Checks the configuration files, mixins and settings of the project that contains the absolute path `cwd`.
 ///
 /// Fails with exit code 126 if there is no project.
-pub fn project(cwd: &Path, env: &dyn Fn(&str) -> Option<String>) -> Result<Report, Failure> {
-    let found = lookup::find(cwd)?;
-    let mut report = files(&found, true);
-    if let Err(failure) = settings_files::read(&found.root, env) {
+pub fn check_project(
+    cwd: &Path,
+    env: &dyn Fn(&str) -> Option<String>,
+) -> Result<ProjectCheckReport, VaggaError> {
+    let project_files = lookup::find(cwd)?;
+    let mut report = check_files(&project_files, true);
+    if let Err(failure) = settings_files::read(&project_files.root, env) {
         report
             .text
             .push_str(&format!("{}\n", failure.report().trim_end()));
@@ -62,73 +67,84 @@ pub fn project(cwd: &Path, env: &dyn Fn(&str) -> Option<String>) -> Result<Repor
 }
 
 /// Checks one file and its mixins, as if it were the only configuration file of a project in its directory.
-pub fn file(path: &Path) -> Report {
+pub fn check_file(path: &Path) -> ProjectCheckReport {
     let root = match path.parent() {
         Some(dir) if !dir.as_os_str().is_empty() => dir,
         _ => Path::new("."),
     };
     let dir = std::path::absolute(root).unwrap_or_else(|_| root.to_path_buf());
-    let found = Found {
-        top: lookup::top(&dir).unwrap_or(&dir).to_path_buf(),
+    let project_files = ProjectConfigFiles {
+        boundary_dir: lookup::find_project_root(&dir).unwrap_or(&dir).to_path_buf(),
         root: root.to_path_buf(),
         main: Some(path.to_path_buf()),
         local: Vec::new(),
     };
-    files(&found, false)
+    check_files(&project_files, false)
 }
 
 /// Checks a set of configuration files. `is_complete` means that they are the whole configuration, so
 /// unreferenced containers can be reported as unused.
-fn files(found: &Found, complete: bool) -> Report {
-    let reading = load::read_files(found, true);
-    let mut findings = cross::findings(&reading.config);
-    let sound = reading.unread.is_empty();
-    findings.extend(lints::findings(&reading.config, &found.root, complete && sound));
-    let mut files = by_file(reading, findings, found);
+fn check_files(project_files: &ProjectConfigFiles, is_complete: bool) -> ProjectCheckReport {
+    let loaded = load::read_files(project_files, true);
+    let mut findings = cross::findings(&loaded.config);
+    let all_files_loaded = loaded.invalid_files.is_empty();
+    findings.extend(lints::run_lints(
+        &loaded.config,
+        &project_files.root,
+        is_complete && all_files_loaded,
+    ));
+    let mut files = problems_by_file(loaded, findings, project_files);
     for problems in files.values_mut() {
         problems.sort();
     }
-    let mut report = Report::default();
+    let mut report = ProjectCheckReport::default();
     files.values().for_each(|problems| report.add(problems));
     report
 }
 
 /// Groups load errors and findings by the file in which they occur.
-fn by_file(reading: Reading, findings: Vec<Finding>, found: &Found) -> BTreeMap<PathBuf, Problems> {
-    let Reading {
+fn problems_by_file(
+    loaded: LoadedConfig,
+    findings: Vec<ConfigFinding>,
+    project_files: &ProjectConfigFiles,
+) -> BTreeMap<PathBuf, ConfigDiagnosticList> {
+    let LoadedConfig {
         origins,
-        unread,
-        refused,
+        invalid_files: unread,
+        rejected_mixins: refused,
         ..
-    } = reading;
-    let main = found.main.clone().unwrap_or_else(|| found.root.clone());
-    let mut files: BTreeMap<PathBuf, Problems> = BTreeMap::new();
+    } = loaded;
+    let main = project_files
+        .main
+        .clone()
+        .unwrap_or_else(|| project_files.root.clone());
+    let mut files: BTreeMap<PathBuf, ConfigDiagnosticList> = BTreeMap::new();
     for file in unread {
         files.insert(file.path, file.problems);
     }
-    for Unread { path, problems } in refused {
+    for InvalidConfigFile { path, problems } in refused {
         match files.entry(path) {
-            Entry::Vacant(free) => drop(free.insert(problems)),
+            Entry::Vacant(vacant) => drop(vacant.insert(problems)),
             Entry::Occupied(mut file) => file.get_mut().list.extend(problems.list),
         }
     }
-    let mut documents: BTreeMap<PathBuf, Document> = BTreeMap::new();
+    let mut documents: BTreeMap<PathBuf, YamlDocument> = BTreeMap::new();
     for finding in findings {
-        let path = origin(&finding, &origins).unwrap_or(&main);
+        let path = defining_file(&finding, &origins).unwrap_or(&main);
         let document = documents
             .entry(path.clone())
-            .or_insert_with(|| load::document(found, path));
-        let problems = files.entry(path.clone()).or_insert_with(|| Problems {
+            .or_insert_with(|| load::read_document(project_files, path));
+        let problems = files.entry(path.clone()).or_insert_with(|| ConfigDiagnosticList {
             sources: document.sources().clone(),
             list: Vec::new(),
         });
-        problems.list.push(placed(&finding, document));
+        problems.list.push(locate_finding(&finding, document));
     }
     files
 }
 
 /// Returns the file that defines the command or container that `finding` refers to.
-fn origin<'a>(finding: &Finding, origins: &'a Origins) -> Option<&'a PathBuf> {
+fn defining_file<'a>(finding: &ConfigFinding, origins: &'a DefinitionOrigins) -> Option<&'a PathBuf> {
     let name = finding.path.get(1)?;
     match finding.path.first().map(String::as_str) {
         Some("commands") => origins.commands.get(name),
@@ -137,12 +153,12 @@ fn origin<'a>(finding: &Finding, origins: &'a Origins) -> Option<&'a PathBuf> {
     }
 }
 
-fn placed(finding: &Finding, document: &Document) -> Problem {
-    let stage = Stage::Finding {
-        error: finding.severity != Severity::Doubtful,
+fn locate_finding(finding: &ConfigFinding, document: &YamlDocument) -> ConfigDiagnostic {
+    let stage = ConfigErrorStage::Consistency {
+        error: finding.severity != FindingSeverity::Suspicious,
     };
-    let place = document.place_of(&finding.path).unwrap_or(START);
-    Problem::new(stage, place, finding.text.clone())
+    let position = document.location_of(&finding.path).unwrap_or(FILE_START);
+    ConfigDiagnostic::new(stage, position, finding.text.clone())
 }
 
 #[cfg(test)]

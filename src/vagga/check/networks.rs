@@ -3,38 +3,41 @@
 
 use std::collections::BTreeSet;
 
-use crate::vagga::config::cross::{Finding, Severity, Trail};
-use crate::vagga::config::{Config, MainCommand};
-use crate::vagga::run::watch::background::is_services;
+use crate::vagga::config::cross::{ConfigFinding, ConfigKeyPath, FindingSeverity};
+use crate::vagga::config::{MainCommand, ProjectConfig};
+use crate::vagga::run::watch::background::can_run_in_background;
 
 /// Adds one finding for each command whose prerequisites are not all in the same network.
-pub fn findings(config: &Config, list: &mut Vec<Finding>) {
+pub fn lint_networks(config: &ProjectConfig, findings: &mut Vec<ConfigFinding>) {
     for (name, command) in &config.commands {
-        let services: Vec<&str> = before(config, command)
+        let services: Vec<&str> = all_prerequisites(config, command)
             .into_iter()
-            .filter(|service| *service != name && config.commands.get(*service).is_some_and(is_services))
+            .filter(|service| {
+                *service != name && config.commands.get(*service).is_some_and(can_run_in_background)
+            })
             .collect();
         let Some((first, rest)) = services.split_first() else {
             continue;
         };
-        let mine = network(config, first, &mut BTreeSet::new());
-        let elsewhere = |other: &&&str| network(config, other, &mut BTreeSet::new()) != mine;
-        if let Some(other) = rest.iter().find(elsewhere) {
+        let first_network = network_owner(config, first, &mut BTreeSet::new());
+        let in_other_network =
+            |other: &&&str| network_owner(config, other, &mut BTreeSet::new()) != first_network;
+        if let Some(other) = rest.iter().find(in_other_network) {
             let text = format!(
                 "prerequisites {first:?} and {other:?} of command {name:?} use different networks, but a \
                  command can join only one"
             );
-            let at = Trail::of("commands", name).to("prerequisites");
-            list.push(at.finding(Severity::Fails, text));
+            let key_path = ConfigKeyPath::new("commands", name).join("prerequisites");
+            findings.push(key_path.finding(FindingSeverity::FailsOnUse, text));
         }
     }
 }
 
 /// Returns the names of the direct and transitive prerequisites of `command`.
-fn before<'a>(config: &'a Config, command: &'a MainCommand) -> BTreeSet<&'a str> {
-    let mut found = BTreeSet::new();
-    let mut next = vec![command];
-    while let Some(command) = next.pop() {
+fn all_prerequisites<'a>(config: &'a ProjectConfig, command: &'a MainCommand) -> BTreeSet<&'a str> {
+    let mut visited = BTreeSet::new();
+    let mut pending = vec![command];
+    while let Some(command) = pending.pop() {
         let children = match command {
             MainCommand::Supervise(group) => group.children.values().map(|c| &c.info().common).collect(),
             _ => Vec::new(),
@@ -43,24 +46,28 @@ fn before<'a>(config: &'a Config, command: &'a MainCommand) -> BTreeSet<&'a str>
             .into_iter()
             .chain([command.common()])
             .flat_map(|c| &c.prerequisites);
-        for (name, command) in names.filter_map(|typed| config.command(typed)) {
-            if found.insert(name) {
-                next.push(command);
+        for (name, command) in names.filter_map(|name_or_alias| config.command(name_or_alias)) {
+            if visited.insert(name) {
+                pending.push(command);
             }
         }
     }
-    found
+    visited
 }
 
 /// Returns the service group that owns the isolated network in which the group `name` runs, or `None` for the
 /// host's network.
-fn network<'a>(config: &'a Config, name: &'a str, seen: &mut BTreeSet<&'a str>) -> Option<&'a str> {
+fn network_owner<'a>(
+    config: &'a ProjectConfig,
+    name: &'a str,
+    seen: &mut BTreeSet<&'a str>,
+) -> Option<&'a str> {
     let command = config.commands.get(name)?;
     seen.insert(name);
-    for other in before(config, command) {
-        let is_group = config.commands.get(other).is_some_and(is_services);
+    for other in all_prerequisites(config, command) {
+        let is_group = config.commands.get(other).is_some_and(can_run_in_background);
         if is_group && !seen.contains(other) {
-            if let Some(network) = network(config, other, seen) {
+            if let Some(network) = network_owner(config, other, seen) {
                 return Some(network);
             }
         }

@@ -4,67 +4,76 @@
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
-use crate::config::document::outside;
-use crate::sys::path::{leads_out, Root};
-use crate::vagga::config::cross::{Finding, Severity, Trail};
-use crate::vagga::config::{Config, MainCommand, Volume};
+use crate::config::document::symlink_escape_message;
+use crate::sys::path::{is_escape_error, ConfinedRoot};
+use crate::vagga::config::cross::{ConfigFinding, ConfigKeyPath, FindingSeverity};
+use crate::vagga::config::{MainCommand, ProjectConfig, VolumeConfig};
 
-pub fn findings(config: &Config, root: &Path, list: &mut Vec<Finding>) {
-    let Ok(top) = Root::open(root) else {
+pub fn lint_paths(config: &ProjectConfig, root: &Path, findings: &mut Vec<ConfigFinding>) {
+    let Ok(project_root) = ConfinedRoot::open(root) else {
         return;
     };
-    let mut add = |at: Trail, severity, text: String| list.push(at.finding(severity, text));
+    let mut add =
+        |key_path: ConfigKeyPath, severity, text: String| findings.push(key_path.finding(severity, text));
     for (name, container) in &config.containers {
-        let trail = Trail::of("containers", name);
+        let trail = ConfigKeyPath::new("containers", name);
         let steps = container.setup.iter().enumerate();
-        let named =
+        let step_paths =
             steps.flat_map(|(n, step)| step.project_files().into_iter().map(move |path| (n, step, path)));
-        for (n, step, path) in named {
-            let at = trail.to("setup").to(n);
-            let whose = format!("!{} of container {name:?}", step.name());
+        for (n, step, path) in step_paths {
+            let key_path = trail.join("setup").join(n);
+            let subject = format!("!{} of container {name:?}", step.name());
             // Absolute paths and paths with `..` are validated by the step itself.
-            let plain = path
+            let is_plain_relative = path
                 .components()
                 .all(|c| matches!(c, Component::Normal(_) | Component::CurDir));
-            if is_outside(&top, &path, step.takes_links()) {
-                add(at, Severity::Fails, format!("{whose}: {}", outside(&path, root)));
-            } else if !path.starts_with(".vagga") && is_outside(&top, &path, false) {
+            if is_outside(&project_root, &path, step.accepts_symlinks()) {
+                add(
+                    key_path,
+                    FindingSeverity::FailsOnUse,
+                    format!("{subject}: {}", symlink_escape_message(&path, root)),
+                );
+            } else if !path.starts_with(".vagga") && is_outside(&project_root, &path, false) {
                 // The step uses the link itself instead of the file that the user probably means.
                 add(
-                    at,
-                    Severity::Doubtful,
-                    format!("{whose}: {}", outside(&path, root)),
+                    key_path,
+                    FindingSeverity::Suspicious,
+                    format!("{subject}: {}", symlink_escape_message(&path, root)),
                 );
-            } else if plain && !top.exists(&path) {
+            } else if is_plain_relative && !project_root.exists(&path) {
                 add(
-                    at,
-                    Severity::Doubtful,
-                    format!("{whose}: {path:?} does not exist"),
+                    key_path,
+                    FindingSeverity::Suspicious,
+                    format!("{subject}: {path:?} does not exist"),
                 );
             }
         }
         if let Some(path) = &container.image_cache_keyring {
-            if is_outside(&top, path, false) {
+            if is_outside(&project_root, path, false) {
                 let text = format!(
                     "`image-cache-keyring` of container {name:?}: {}",
-                    outside(path, root)
+                    symlink_escape_message(path, root)
                 );
-                add(trail.to("image_cache_keyring"), Severity::Fails, text);
+                add(
+                    trail.join("image_cache_keyring"),
+                    FindingSeverity::FailsOnUse,
+                    text,
+                );
             }
         }
     }
     for (trail, volumes) in volumes(config) {
         for (target, volume) in volumes {
-            let (Volume::BindRW(source) | Volume::BindRO(source)) = volume else {
+            let (VolumeConfig::BindRW(source) | VolumeConfig::BindRO(source)) = volume else {
                 continue;
             };
-            let below = source.strip_prefix("/work");
-            if below.is_ok_and(|path| is_outside(&top, path, false)) {
-                let at = trail.to("volumes").to(target.display());
+            let relative = source.strip_prefix("/work");
+            if relative.is_ok_and(|path| is_outside(&project_root, path, false)) {
+                let key_path = trail.join("volumes").join(target.display());
                 add(
-                    at,
-                    Severity::Fails,
-                    format!("volume {target:?}: {}", outside(source, root)),
+                    key_path,
+                    FindingSeverity::FailsOnUse,
+                    format!("volume {target:?}: {}", symlink_escape_message(source, root)),
                 );
             }
         }
@@ -73,8 +82,8 @@ pub fn findings(config: &Config, root: &Path, list: &mut Vec<Finding>) {
 
 /// Returns true if symlinks lead from the project path `path` to a location outside the project. With
 /// `no_follow`, a symlink in the last component is not followed.
-fn is_outside(top: &Root, path: &Path, as_it_is: bool) -> bool {
-    let path = match (as_it_is, path.parent()) {
+fn is_outside(project_root: &ConfinedRoot, path: &Path, no_follow: bool) -> bool {
+    let path = match (no_follow, path.parent()) {
         (true, Some(parent)) => parent,
         _ => path,
     };
@@ -83,23 +92,23 @@ fn is_outside(top: &Root, path: &Path, as_it_is: bool) -> bool {
     } else {
         path
     };
-    path.is_relative() && top.open_inside(path).is_err_and(|e| leads_out(&e))
+    path.is_relative() && project_root.open_inside(path).is_err_and(|e| is_escape_error(&e))
 }
 
 /// Returns the volumes of all containers, commands and services, each with the key path of its owner.
-fn volumes(config: &Config) -> Vec<(Trail, &BTreeMap<PathBuf, Volume>)> {
+fn volumes(config: &ProjectConfig) -> Vec<(ConfigKeyPath, &BTreeMap<PathBuf, VolumeConfig>)> {
     let containers = config.containers.iter();
     let mut all: Vec<_> = containers
-        .map(|(name, c)| (Trail::of("containers", name), &c.volumes))
+        .map(|(name, c)| (ConfigKeyPath::new("containers", name), &c.volumes))
         .collect();
     for (name, command) in &config.commands {
-        let trail = Trail::of("commands", name);
+        let trail = ConfigKeyPath::new("commands", name);
         match command {
             MainCommand::Command(info) => all.push((trail, &info.volumes)),
             MainCommand::Supervise(group) => {
-                let trail = trail.to("children");
+                let trail = trail.join("children");
                 let children = group.children.iter();
-                all.extend(children.map(|(child, c)| (trail.to(child), &c.info().volumes)));
+                all.extend(children.map(|(child, c)| (trail.join(child), &c.info().volumes)));
             }
             MainCommand::CapsuleCommand(_) => {}
         }

@@ -3,7 +3,7 @@
 use super::*;
 use std::fs;
 
-fn check(files: &[(&str, &str)]) -> (Report, Vec<String>) {
+fn check(files: &[(&str, &str)]) -> (ProjectCheckReport, Vec<String>) {
     let dir = std::env::temp_dir().join(format!(
         "vagga-check-{}-{:?}",
         std::process::id(),
@@ -13,7 +13,7 @@ fn check(files: &[(&str, &str)]) -> (Report, Vec<String>) {
     for (name, text) in files {
         fs::write(dir.join(name), text).unwrap();
     }
-    let report = project(&dir, &|_| None);
+    let report = check_project(&dir, &|_| None);
     fs::remove_dir_all(&dir).unwrap();
     let report = report.unwrap();
     let prefix = format!("{}/", dir.display());
@@ -23,7 +23,7 @@ fn check(files: &[(&str, &str)]) -> (Report, Vec<String>) {
 }
 
 #[test]
-fn a_sound_project_has_no_problems() {
+fn valid_project_has_no_problems() {
     let text = "containers: {c: {setup: [!Debian trixie]}}\ncommands: {a: !Command {container: c, run: x}}\n";
     let (report, lines) = check(&[("vagga.yaml", text)]);
     assert_eq!((report.errors, report.warnings), (0, 0), "{lines:?}");
@@ -31,7 +31,7 @@ fn a_sound_project_has_no_problems() {
 }
 
 #[test]
-fn variables_in_variables_are_not_replaced() {
+fn warns_about_unexpanded_variables_in_environ() {
     let text = "\
 containers:
   c: { setup: [!Debian trixie], environ: { PATH: \"/opt:${PATH}\" } }
@@ -47,7 +47,7 @@ commands:
 }
 
 #[test]
-fn everything_is_said_at_once_each_at_its_place() {
+fn reports_all_problems_with_their_positions() {
     let text = "\
 containers:
   unused:
@@ -102,7 +102,7 @@ commands:
 }
 
 #[test]
-fn what_nothing_uses_is_a_warning() {
+fn warns_about_unused_containers() {
     let text =
         "containers: {c: {setup: []}, d: {setup: []}}\ncommands: {_h: !Command {container: c, run: x}}\n";
     let (report, lines) = check(&[("vagga.yaml", text)]);
@@ -115,7 +115,7 @@ fn what_nothing_uses_is_a_warning() {
 }
 
 #[test]
-fn what_has_no_effect_is_said() {
+fn reports_settings_that_have_no_effect() {
     let text = "\
 containers:
   c: { setup: [], default-shell: [/bin/bash, -c] }
@@ -161,7 +161,7 @@ fn mixins_are_checked_in_their_own_files() {
 }
 
 #[test]
-fn a_file_that_is_no_yaml_is_one_problem() {
+fn invalid_yaml_is_a_single_error() {
     let (report, lines) = check(&[("vagga.yaml", "commands: [\n")]);
     assert_eq!((report.errors, report.warnings), (1, 0), "{lines:?}");
 }
@@ -169,16 +169,16 @@ fn a_file_that_is_no_yaml_is_one_problem() {
 proptest::proptest! {
     /// Checking arbitrary file contents produces a report and never panics.
     #[test]
-    fn no_text_can_hurt_it(text in "(containers|commands|mixins|  a|: |!Command|\\[|\\]|\\{|\\}|\n|-| |x|!Container|a|,|&a|\\*a){0,60}") {
+    fn arbitrary_input_does_not_panic(text in "(containers|commands|mixins|  a|: |!Command|\\[|\\]|\\{|\\}|\n|-| |x|!Container|a|,|&a|\\*a){0,60}") {
         let path = std::env::temp_dir().join(format!("vagga-check-{}-{:?}.yaml", std::process::id(), std::thread::current().id()));
         fs::write(&path, text).unwrap();
-        let _ = file(&path);
+        let _ = check_file(&path);
         fs::remove_file(&path).unwrap();
     }
 }
 
 #[test]
-fn a_command_cannot_be_in_two_networks() {
+fn rejects_prerequisites_in_different_networks() {
     let text = "\
 containers: {c: {setup: [!Debian trixie]}}
 commands:

@@ -10,14 +10,14 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use super::remove::Remover;
-use super::select::Entry;
-use super::{failed, list, Failure};
+use super::remove::StorageCleaner;
+use super::select::StorageDirEntry;
+use super::{io_failure, list_entries, VaggaError};
 use crate::sys::fs::lock;
 use crate::vagga::storage::lock::archive_lock;
 
 /// Minimum time since the last use when `--at-least` is not given.
-pub const AGE: Duration = Duration::from_secs(30 * 86400);
+pub const DEFAULT_MIN_IDLE_TIME: Duration = Duration::from_secs(30 * 86400);
 
 /// Lock file that builds hold while they run `apt-get`, relative to the cache.
 const APT_LOCK: &str = "apt-cache/apt-get-install.lock";
@@ -26,43 +26,46 @@ const APT_ARCHIVES: &str = "apt-cache/archives";
 
 /// Removes cache files that have not been used for `age`. A part of the cache that a running build has locked
 /// is skipped with a message.
-pub fn remove(cache: &Path, age: Duration, remover: &Remover) -> Result<(), Failure> {
-    let idle = |entries: Vec<Entry>| -> Vec<PathBuf> {
+pub fn remove(cache: &Path, age: Duration, remover: &StorageCleaner) -> Result<(), VaggaError> {
+    let idle_files = |entries: Vec<StorageDirEntry>| -> Vec<PathBuf> {
         let files = entries.into_iter().filter(|e| !e.is_dir);
         files.map(|e| e.path).filter(|path| is_idle(path, age)).collect()
     };
     let debian = cache.join("debian");
-    locked(&archive_lock(&debian), || {
+    with_lock_or_skip(&archive_lock(&debian), || {
         let mut files = Vec::new();
-        for dir in list(&debian.join("sha256"))?.into_iter().filter(|e| e.is_dir) {
-            files.extend(idle(list(&dir.path)?));
+        for dir in list_entries(&debian.join("sha256"))?
+            .into_iter()
+            .filter(|e| e.is_dir)
+        {
+            files.extend(idle_files(list_entries(&dir.path)?));
         }
         for name in ["plans", "releases", "systems"] {
-            files.extend(idle(list(&debian.join(name))?));
+            files.extend(idle_files(list_entries(&debian.join(name))?));
         }
         remover.remove_files(&files)?;
         // Killed builds also leave temporary directories behind.
-        let scratch = list(&debian.join("tmp"))?.into_iter().map(|e| e.path);
+        let scratch = list_entries(&debian.join("tmp"))?.into_iter().map(|e| e.path);
         remover.remove_paths(&scratch.filter(|path| is_idle(path, age)).collect::<Vec<_>>())
     })?;
-    locked(&cache.join(APT_LOCK), || {
-        remover.remove_files(&idle(list(&cache.join(APT_ARCHIVES))?))
+    with_lock_or_skip(&cache.join(APT_LOCK), || {
+        remover.remove_files(&idle_files(list_entries(&cache.join(APT_ARCHIVES))?))
     })?;
-    downloads(idle(list(&cache.join("downloads"))?), remover)
+    remove_downloads(idle_files(list_entries(&cache.join("downloads"))?), remover)
 }
 
 /// Removes downloads together with their lock files. Each download has its own lock.
-fn downloads(files: Vec<PathBuf>, remover: &Remover) -> Result<(), Failure> {
-    let (locks, files): (Vec<_>, Vec<_>) = files.into_iter().partition(|f| has_ending(f, "lock"));
+fn remove_downloads(files: Vec<PathBuf>, remover: &StorageCleaner) -> Result<(), VaggaError> {
+    let (locks, files): (Vec<_>, Vec<_>) = files.into_iter().partition(|f| has_extension(f, "lock"));
     for file in files {
-        let target = match has_ending(&file, "part") {
+        let target = match has_extension(&file, "part") {
             true => file.with_extension(""),
             false => file.clone(),
         };
         let mut name = target.into_os_string();
         name.push(".lock");
         let lock = PathBuf::from(name);
-        locked(&lock, || {
+        with_lock_or_skip(&lock, || {
             let with_lock = locks.contains(&lock).then(|| lock.clone());
             remover.remove_files(&[file].into_iter().chain(with_lock).collect::<Vec<_>>())
         })?;
@@ -70,18 +73,18 @@ fn downloads(files: Vec<PathBuf>, remover: &Remover) -> Result<(), Failure> {
     Ok(())
 }
 
-fn has_ending(path: &Path, ending: &str) -> bool {
-    path.extension().is_some_and(|e| e == ending)
+fn has_extension(path: &Path, extension: &str) -> bool {
+    path.extension().is_some_and(|e| e == extension)
 }
 
 /// Calls `clean` while holding the lock at `path`, or skips it if another process holds the lock. A missing
 /// lock file is not created, because no process can be holding it.
-fn locked(path: &Path, clean: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
+fn with_lock_or_skip(path: &Path, clean: impl FnOnce() -> Result<(), VaggaError>) -> Result<(), VaggaError> {
     if !path.is_file() || path.is_symlink() {
         return clean();
     }
-    match lock(path, true, false).map_err(|e| failed(path, &e))? {
-        Some(_held) => clean(),
+    match lock(path, true, false).map_err(|e| io_failure(path, &e))? {
+        Some(_guard) => clean(),
         None => {
             log::error!(
                 "skipping {path:?}: it is in use by another process; run the command again when that \
@@ -109,11 +112,11 @@ fn is_idle(path: &Path, age: Duration) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vagga::storage::tests::Temp;
+    use crate::vagga::storage::tests::StorageTestDir;
 
     #[test]
-    fn files_go_with_their_locks_and_busy_parts_stay() {
-        let t = Temp::new("cache");
+    fn removes_idle_files_with_their_locks_and_skips_locked_ones() {
+        let t = StorageTestDir::new("cache");
         let cache = t.0.join("cache");
         for name in [
             "debian/lock",
@@ -131,40 +134,40 @@ mod tests {
             fs::create_dir_all(cache.join(name).parent().unwrap()).unwrap();
             fs::write(cache.join(name), "").unwrap();
         }
-        let there = |name: &str| cache.join(name).exists();
-        let remover = Remover {
+        let exists = |name: &str| cache.join(name).exists();
+        let remover = StorageCleaner {
             dry_run: false,
             quiet: true,
         };
-        remove(&cache, AGE, &remover).unwrap();
+        remove(&cache, DEFAULT_MIN_IDLE_TIME, &remover).unwrap();
         remove(
             &cache,
             Duration::ZERO,
-            &Remover {
+            &StorageCleaner {
                 dry_run: true,
                 quiet: true,
             },
         )
         .unwrap();
-        assert!(there("debian/plans/x") && there("downloads/x"));
+        assert!(exists("debian/plans/x") && exists("downloads/x"));
         let building = lock(&cache.join("debian/lock"), false, false).unwrap();
         let fetching = lock(&cache.join("downloads/y.lock"), true, false).unwrap();
         assert!(building.is_some() && fetching.is_some());
         remove(&cache, Duration::ZERO, &remover).unwrap();
-        assert!(there("debian/sha256/ab/abcd") && there("downloads/y.part"));
-        assert!(!there("downloads/x") && !there("downloads/x.lock") && !there("apt-cache/archives/a.deb"));
+        assert!(exists("debian/sha256/ab/abcd") && exists("downloads/y.part"));
+        assert!(!exists("downloads/x") && !exists("downloads/x.lock") && !exists("apt-cache/archives/a.deb"));
         drop((building, fetching));
         // Retry, because processes forked by other tests briefly inherit the locks.
         for _ in 0..100 {
             remove(&cache, Duration::ZERO, &remover).unwrap();
-            if !there("debian/plans/x") && !there("downloads/y.part") {
+            if !exists("debian/plans/x") && !exists("downloads/y.part") {
                 break;
             }
             std::thread::sleep(Duration::from_millis(20));
         }
-        assert!(!there("debian/sha256/ab/abcd") && !there("debian/plans/x") && !there("downloads/y.part"));
-        assert!(!there("debian/tmp/verify.1") && there("debian/tmp"));
-        assert!(there("debian/lock") && there("debian/keys/k.asc") && there("git/clone"));
+        assert!(!exists("debian/sha256/ab/abcd") && !exists("debian/plans/x") && !exists("downloads/y.part"));
+        assert!(!exists("debian/tmp/verify.1") && exists("debian/tmp"));
+        assert!(exists("debian/lock") && exists("debian/keys/k.asc") && exists("git/clone"));
         remove(&cache.join("none"), Duration::ZERO, &remover).unwrap();
     }
 }

@@ -8,15 +8,17 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use super::select::Wanted;
+use super::select::CurrentContainerVersion;
 use crate::sys::process;
-use crate::vagga::config::{CommandInfo, Config, Container, MainCommand, Project, Run, Volume};
+use crate::vagga::config::{
+    CommandInfo, ContainerConfig, MainCommand, ProjectConfig, RunSpec, VaggaProject, VolumeConfig,
+};
 use crate::vagga::ids;
-use crate::vagga::storage::{Storage, VolumeOwner};
-use crate::vagga::version::{Memory, VersionError};
+use crate::vagga::storage::{AnonymousVolumeOwner, ProjectStorage};
+use crate::vagga::version::{VersionCache, VersionHashError};
 
 /// Returns the directory names of the images that symlinks in `.vagga` point to.
-pub fn linked(storage: &Storage) -> io::Result<BTreeSet<OsString>> {
+pub fn linked_images(storage: &ProjectStorage) -> io::Result<BTreeSet<OsString>> {
     let mut out = BTreeSet::new();
     for entry in fs::read_dir(&storage.vagga_dir)? {
         let name = entry?.file_name();
@@ -28,36 +30,39 @@ pub fn linked(storage: &Storage) -> io::Result<BTreeSet<OsString>> {
 
 /// Returns the current version of every configured container. A version that cannot be computed is reported
 /// as unknown, with a warning.
-pub fn versions(project: &Project, storage: &Storage) -> BTreeMap<String, Wanted> {
-    let memory = Memory::default();
+pub fn current_versions(
+    project: &VaggaProject,
+    storage: &ProjectStorage,
+) -> BTreeMap<String, CurrentContainerVersion> {
+    let memory = VersionCache::default();
     project
         .config
         .containers
         .iter()
         .map(|(name, container)| {
-            let wanted = short_version(&memory, project, storage, name, container).unwrap_or_else(|why| {
+            let version = short_version(&memory, project, storage, name, container).unwrap_or_else(|reason| {
                 log::warn!(
-                    "keeping all versions of {name:?} because its current version cannot be computed: {why}"
+                    "keeping all versions of {name:?} because its current version cannot be computed: {reason}"
                 );
-                Wanted::Unknown
+                CurrentContainerVersion::Unknown
             });
-            (name.clone(), wanted)
+            (name.clone(), version)
         })
         .collect()
 }
 
 fn short_version(
-    memory: &Memory,
-    project: &Project,
-    storage: &Storage,
+    memory: &VersionCache,
+    project: &VaggaProject,
+    storage: &ProjectStorage,
     name: &str,
-    container: &Container,
-) -> Result<Wanted, String> {
+    container: &ContainerConfig,
+) -> Result<CurrentContainerVersion, String> {
     let maps = ids::maps_for(&container.uids, &container.gids).map_err(|e| e.message)?;
     match memory.version(project, storage, &maps, name) {
-        Ok(version) => Ok(Wanted::Version(version.short())),
-        Err(VersionError::NotReady(why)) => Err(why),
-        Err(VersionError::Failed(e)) => Err(e.message),
+        Ok(version) => Ok(CurrentContainerVersion::Version(version.short())),
+        Err(VersionHashError::NotReady(reason)) => Err(reason),
+        Err(VersionHashError::Failed(e)) => Err(e.message),
     }
 }
 
@@ -67,18 +72,18 @@ pub fn is_running(pid: i32) -> bool {
 }
 
 /// Returns the names of the persistent volumes that any container or command refers to.
-pub fn mentioned_volumes(config: &Config) -> BTreeSet<String> {
-    let of_containers = config.containers.values().map(|c| &c.volumes);
-    let of_commands = config.commands.values().flat_map(|command| match command {
+pub fn referenced_volumes(config: &ProjectConfig) -> BTreeSet<String> {
+    let container_volumes = config.containers.values().map(|c| &c.volumes);
+    let command_volumes = config.commands.values().flat_map(|command| match command {
         MainCommand::Command(c) => vec![&c.volumes],
         MainCommand::Supervise(s) => s.children.values().map(|c| &c.info().volumes).collect(),
         MainCommand::CapsuleCommand(_) => Vec::new(),
     });
-    of_containers
-        .chain(of_commands)
+    container_volumes
+        .chain(command_volumes)
         .flat_map(BTreeMap::values)
         .filter_map(|volume| match volume {
-            Volume::Persistent(p) => Some(p.name.clone()),
+            VolumeConfig::Persistent(p) => Some(p.name.clone()),
             _ => None,
         })
         .collect()
@@ -86,18 +91,20 @@ pub fn mentioned_volumes(config: &Config) -> BTreeSet<String> {
 
 /// Returns the commands and services that own persistent `VOLUME`s of their images. Uses only the
 /// configuration, because the images may have been removed.
-pub fn image_volume_owners(config: &Config) -> Vec<VolumeOwner<'_>> {
-    let runs_image = |info: &CommandInfo| matches!(info.run, Run::Image(_));
+pub fn image_volume_owners(config: &ProjectConfig) -> Vec<AnonymousVolumeOwner<'_>> {
+    let runs_image = |info: &CommandInfo| matches!(info.run, RunSpec::Image(_));
     let mut owners = Vec::new();
     for (name, command) in &config.commands {
         match command {
-            MainCommand::Command(info) if runs_image(info) => owners.push(VolumeOwner::command(name)),
+            MainCommand::Command(info) if runs_image(info) => {
+                owners.push(AnonymousVolumeOwner::command(name))
+            }
             MainCommand::Supervise(group) => {
                 let services = group
                     .children
                     .iter()
                     .filter(|(_, child)| runs_image(child.info()));
-                owners.extend(services.map(|(service, _)| VolumeOwner::service(name, service)));
+                owners.extend(services.map(|(service, _)| AnonymousVolumeOwner::service(name, service)));
             }
             _ => {}
         }
@@ -109,7 +116,7 @@ pub fn image_volume_owners(config: &Config) -> Vec<VolumeOwner<'_>> {
 ///
 /// Falls back to the directory's modification time, so that an image without that file is not removed
 /// immediately.
-pub fn last_use(dir: &Path, now: SystemTime) -> Option<Duration> {
+pub fn time_since_last_use(dir: &Path, now: SystemTime) -> Option<Duration> {
     let used = fs::metadata(dir.join("last_use"))
         .or_else(|_| fs::symlink_metadata(dir))
         .and_then(|m| m.modified())

@@ -5,24 +5,24 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use super::remove::{remove_held, take, Remover};
-use super::select::{self, entries, Candidate};
-use super::{current, failed, foreign_storage, list, Failure, FAILED};
-use crate::sys::fs::Lock;
-use crate::vagga::storage::{is_project_dir, Storage};
+use super::remove::{remove_while_locked, try_lock_candidate, StorageCleaner};
+use super::select::{self, entries, RemovalCandidate};
+use super::{current, io_failure, list_entries, other_project_storage, VaggaError, EXIT_REMOVAL_FAILED};
+use crate::sys::fs::FileLock;
+use crate::vagga::storage::{is_project_dir, ProjectStorage};
 
 /// Files in `.vagga` that users write by hand.
 const USER_FILES: [&str; 3] = ["vagga.yaml", "local.yaml", "settings.yaml"];
 
 /// Removes the project's storage directory and its `.vagga` directory.
-pub fn remove_project(storage: &Storage, remover: &Remover) -> Result<(), Failure> {
-    let locks = match take_all(storage)? {
+pub fn remove_project(storage: &ProjectStorage, remover: &StorageCleaner) -> Result<(), VaggaError> {
+    let locks = match try_lock_all(storage)? {
         Ok(locks) => locks,
         Err(busy) => {
-            return Err(Failure::new(format!(
+            return Err(VaggaError::new(format!(
                 "_clean: {busy:?} is in use by another process; nothing was removed"
             ))
-            .with_exit(FAILED)
+            .with_exit(EXIT_REMOVAL_FAILED)
             .with_hint("stop this project's running commands and builds first"));
         }
     };
@@ -32,23 +32,23 @@ pub fn remove_project(storage: &Storage, remover: &Remover) -> Result<(), Failur
         }
         remove_vagga_dir(&storage.vagga_dir, remover)
     };
-    remove_held(locks, remove).map(drop)
+    remove_while_locked(locks, remove).map(drop)
 }
 
 /// Removes `.vagga`. If it contains user-written files, keeps those files and the directory.
-pub fn remove_vagga_dir(dir: &Path, remover: &Remover) -> Result<(), Failure> {
-    let all = list(dir)?;
-    let (kept, gone): (Vec<_>, Vec<_>) = all.into_iter().partition(|e| {
-        let is_users = |name: &std::ffi::OsStr| USER_FILES.iter().any(|user| name == *user);
-        !e.is_dir && e.path.file_name().is_some_and(is_users)
+pub fn remove_vagga_dir(dir: &Path, remover: &StorageCleaner) -> Result<(), VaggaError> {
+    let all = list_entries(dir)?;
+    let (user_files, generated): (Vec<_>, Vec<_>) = all.into_iter().partition(|e| {
+        let is_user_file = |name: &std::ffi::OsStr| USER_FILES.iter().any(|user| name == *user);
+        !e.is_dir && e.path.file_name().is_some_and(is_user_file)
     });
-    if kept.is_empty() {
+    if user_files.is_empty() {
         return remover.remove_paths(&[dir.to_path_buf()]);
     }
-    for entry in &kept {
+    for entry in &user_files {
         log::warn!("keeping {:?}: it was not created by vagga", entry.path);
     }
-    let paths: Vec<PathBuf> = gone.into_iter().map(|e| e.path).collect();
+    let paths: Vec<PathBuf> = generated.into_iter().map(|e| e.path).collect();
     remover.remove_paths(&paths)
 }
 
@@ -56,10 +56,10 @@ pub fn remove_vagga_dir(dir: &Path, remover: &Remover) -> Result<(), Failure> {
 pub fn remove_all_projects(
     storage_dir: &Path,
     cache_dir: Option<&Path>,
-    remover: &Remover,
-) -> Result<(), Failure> {
-    let projects = projects(storage_dir)?;
-    for entry in list(storage_dir)? {
+    remover: &StorageCleaner,
+) -> Result<(), VaggaError> {
+    let projects = project_dirs(storage_dir)?;
+    for entry in list_entries(storage_dir)? {
         if !projects.contains(&entry.path) {
             log::warn!(
                 "keeping {:?}: it is not a project's storage directory",
@@ -68,10 +68,10 @@ pub fn remove_all_projects(
         }
     }
     for base in projects {
-        match take_all(&foreign_storage(base.clone()))? {
+        match try_lock_all(&other_project_storage(base.clone()))? {
             Ok(locks) => {
                 let path = [base];
-                drop(remove_held(locks, || remover.remove_paths(&path))?);
+                drop(remove_while_locked(locks, || remover.remove_paths(&path))?);
             }
             Err(busy) => log::error!(
                 "skipping {base:?}: {busy:?} is in use by another process; run the command again when that \
@@ -79,15 +79,15 @@ pub fn remove_all_projects(
             ),
         }
     }
-    let cached = cache_dir.map(list).transpose()?.unwrap_or_default();
+    let cached = cache_dir.map(list_entries).transpose()?.unwrap_or_default();
     let paths: Vec<PathBuf> = cached.into_iter().map(|e| e.path).collect();
     remover.remove_paths(&paths)
 }
 
 /// Returns the project directories in the storage directory. A project directory has a symlink back to its
 /// project, or contains images.
-pub fn projects(storage_dir: &Path) -> Result<Vec<PathBuf>, Failure> {
-    Ok(list(storage_dir)?
+pub fn project_dirs(storage_dir: &Path) -> Result<Vec<PathBuf>, VaggaError> {
+    Ok(list_entries(storage_dir)?
         .into_iter()
         .filter(|e| e.is_dir && is_project_dir(&e.path))
         .map(|e| e.path)
@@ -95,27 +95,27 @@ pub fn projects(storage_dir: &Path) -> Result<Vec<PathBuf>, Failure> {
 }
 
 /// Locks all images, builds and volumes of `storage`. The inner error is the path of an item that is in use.
-fn take_all(storage: &Storage) -> Result<Result<Vec<Lock>, PathBuf>, Failure> {
+fn try_lock_all(storage: &ProjectStorage) -> Result<Result<Vec<FileLock>, PathBuf>, VaggaError> {
     let mut locks = Vec::new();
-    for candidate in everything(storage)? {
-        match take(storage, &candidate).map_err(|e| failed(&candidate.path, &e))? {
+    for candidate in lockable_candidates(storage)? {
+        match try_lock_candidate(storage, &candidate).map_err(|e| io_failure(&candidate.path, &e))? {
             Some(held) => locks.extend(held),
             None => return Ok(Err(candidate.path)),
         }
     }
-    let copies = list(&storage.base.join(".transient"))?;
-    let gone = select::transient(&copies, &current::is_running);
+    let copies = list_entries(&storage.base.join(".transient"))?;
+    let stale = select::transient(&copies, &current::is_running);
     let running = copies
         .into_iter()
-        .find(|e| e.is_dir && gone.iter().all(|c| c.path != e.path));
+        .find(|e| e.is_dir && stale.iter().all(|c| c.path != e.path));
     Ok(running.map_or(Ok(locks), |e| Err(e.path)))
 }
 
 /// Returns every build directory, image and volume that can be locked.
-fn everything(storage: &Storage) -> Result<Vec<Candidate>, Failure> {
-    let roots = list(&storage.roots())?;
+fn lockable_candidates(storage: &ProjectStorage) -> Result<Vec<RemovalCandidate>, VaggaError> {
+    let roots = list_entries(&storage.roots())?;
     let volumes = storage.base.join(".volumes");
-    let volumes = entries(&volumes).map_err(|e| failed(&volumes, &e))?;
+    let volumes = entries(&volumes).map_err(|e| io_failure(&volumes, &e))?;
     let mut out = select::temporary(&roots);
     out.extend(select::old(&roots, &BTreeSet::new()));
     out.extend(select::volumes(&volumes, &|_| false));

@@ -7,33 +7,33 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use super::current::linked;
-use super::remove::Remover;
-use super::select::Candidate;
-use super::{failed, list, Failure};
+use super::current::linked_images;
+use super::remove::StorageCleaner;
+use super::select::RemovalCandidate;
+use super::{io_failure, list_entries, VaggaError};
 use crate::cli::units::size;
 use crate::sys::fs::lock;
-use crate::vagga::layers::{chosen, inventory, Rule, MARKER};
-use crate::vagga::storage::Storage;
+use crate::vagga::layers::{inventory, select_for_pruning, LayerPrunePolicy, MARKER_FILE};
+use crate::vagga::storage::ProjectStorage;
 
 /// Time for which unused layers are kept, so that they are still cached when the user returns to another
 /// branch.
-const KEPT: Duration = Duration::from_secs(7 * 86400);
+const LAYER_RETENTION: Duration = Duration::from_secs(7 * 86400);
 
 /// Removes the layers that `rule` selects. The images in `excluded_images` are treated as already removed.
 pub fn remove(
-    storage: &Storage,
-    rule: Rule,
-    without: &BTreeSet<String>,
-    remover: &Remover,
-) -> Result<(), Failure> {
+    storage: &ProjectStorage,
+    rule: LayerPrunePolicy,
+    excluded_images: &BTreeSet<String>,
+    remover: &StorageCleaner,
+) -> Result<(), VaggaError> {
     let dir = storage.layers();
-    locked(&dir, || {
-        let all = inventory(storage, without).map_err(|e| failed(&dir, &e))?;
-        let gone = chosen(&all, rule)
+    with_exclusive_lock(&dir, || {
+        let all = inventory(storage, excluded_images).map_err(|e| io_failure(&dir, &e))?;
+        let selected = select_for_pruning(&all, rule)
             .into_iter()
             .map(|key| candidate(&dir.join(key)));
-        remover.remove(storage, gone.collect())
+        remover.remove(storage, selected.collect())
     })
 }
 
@@ -42,7 +42,7 @@ pub fn remove(
 ///
 /// Images are never removed. A failure is only logged as a warning. This function does not wait for other
 /// builds.
-pub fn remove_idle(storage: &Storage) {
+pub fn remove_idle(storage: &ProjectStorage) {
     if let Err(e) = try_remove_idle(storage) {
         log::warn!(
             "cannot remove old layers: {e}; the build is not affected, and `vagga _clean --layers` \
@@ -51,82 +51,88 @@ pub fn remove_idle(storage: &Storage) {
     }
 }
 
-fn try_remove_idle(storage: &Storage) -> Result<(), Failure> {
+fn try_remove_idle(storage: &ProjectStorage) -> Result<(), VaggaError> {
     let dir = storage.layers();
-    let at = |e| failed(&dir, &e);
+    let to_failure = |e| io_failure(&dir, &e);
     let now = SystemTime::now();
     let is_idle = |dir: &Path, file: &str| {
         let used = dir.join(file).symlink_metadata().and_then(|m| m.modified());
-        used.is_ok_and(|at| now.duration_since(at).is_ok_and(|idle| idle >= KEPT))
+        used.is_ok_and(|used_at| {
+            now.duration_since(used_at)
+                .is_ok_and(|idle| idle >= LAYER_RETENTION)
+        })
     };
     // Fast path: most builds have no idle layers, and finding that out costs one `stat` per layer.
-    if !list(&dir)?.iter().any(|entry| is_idle(&entry.path, MARKER)) {
+    if !list_entries(&dir)?
+        .iter()
+        .any(|entry| is_idle(&entry.path, MARKER_FILE))
+    {
         return Ok(());
     }
-    let Some(_alone) = lock(&dir.join(".lock"), true, false).map_err(at)? else {
+    let Some(_exclusive_lock) = lock(&dir.join(".lock"), true, false).map_err(to_failure)? else {
         return Ok(());
     };
-    let linked = linked(storage).map_err(at)?;
-    let unused = list(&storage.roots())?.into_iter().filter_map(|image| {
+    let linked = linked_images(storage).map_err(to_failure)?;
+    let unused = list_entries(&storage.roots())?.into_iter().filter_map(|image| {
         let name = image.path.file_name()?.to_os_string();
-        let counts = linked.contains(&name) || !is_idle(&image.path, "last_use");
-        (!counts).then(|| name.to_string_lossy().into_owned())
+        let is_active = linked.contains(&name) || !is_idle(&image.path, "last_use");
+        (!is_active).then(|| name.to_string_lossy().into_owned())
     });
-    let all = inventory(storage, &unused.collect()).map_err(at)?;
-    let rule = Rule {
-        at_least: Some(KEPT),
-        ..Rule::default()
+    let all = inventory(storage, &unused.collect()).map_err(to_failure)?;
+    let rule = LayerPrunePolicy {
+        min_idle: Some(LAYER_RETENTION),
+        ..LayerPrunePolicy::default()
     };
-    let gone = chosen(&all, rule);
-    if gone.is_empty() {
+    let selected = select_for_pruning(&all, rule);
+    if selected.is_empty() {
         return Ok(());
     }
-    let bytes = all.iter().filter(|kept| gone.contains(&kept.key.as_str()));
-    let bytes = bytes.fold(0u64, |sum, kept| sum.saturating_add(kept.bytes));
-    let remover = Remover {
+    let bytes = all.iter().filter(|layer| selected.contains(&layer.key.as_str()));
+    let bytes = bytes.fold(0u64, |sum, layer| sum.saturating_add(layer.bytes));
+    let remover = StorageCleaner {
         dry_run: false,
         quiet: true,
     };
     remover.remove(
         storage,
-        gone.iter().map(|key| candidate(&dir.join(key))).collect(),
+        selected.iter().map(|key| candidate(&dir.join(key))).collect(),
     )?;
     crate::tell!(
         "Removed {} cached layers ({}) that were unused for a week.",
-        gone.len(),
+        selected.len(),
         size(bytes)
     );
     Ok(())
 }
 
 /// Removes the temporary layer directories left by killed builds.
-pub fn remove_temporary(storage: &Storage, remover: &Remover) -> Result<(), Failure> {
+pub fn remove_temporary(storage: &ProjectStorage, remover: &StorageCleaner) -> Result<(), VaggaError> {
     let dir = storage.layers();
-    locked(&dir, || {
-        let left = list(&dir)?.into_iter().filter(|entry| {
+    with_exclusive_lock(&dir, || {
+        let leftovers = list_entries(&dir)?.into_iter().filter(|entry| {
             let name = entry.path.file_name().unwrap_or_default().to_string_lossy();
             entry.is_dir && name.starts_with(".tmp.")
         });
-        remover.remove(storage, left.map(|entry| candidate(&entry.path)).collect())
+        remover.remove(storage, leftovers.map(|entry| candidate(&entry.path)).collect())
     })
 }
 
-fn candidate(path: &Path) -> Candidate {
-    Candidate {
+fn candidate(path: &Path) -> RemovalCandidate {
+    RemovalCandidate {
         path: path.to_path_buf(),
         locks: Vec::new(),
-        has_users: false,
+        has_usage_lock: false,
     }
 }
 
 /// Calls `clean` while holding the exclusive layer lock, or skips it if a build is running.
-fn locked(dir: &Path, clean: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
-    if list(dir)?.is_empty() {
+fn with_exclusive_lock(dir: &Path, clean: impl FnOnce() -> Result<(), VaggaError>) -> Result<(), VaggaError> {
+    if list_entries(dir)?.is_empty() {
         return Ok(());
     }
     let path = dir.join(".lock");
-    match lock(&path, true, false).map_err(|e| failed(&path, &e))? {
-        Some(_alone) => clean(),
+    match lock(&path, true, false).map_err(|e| io_failure(&path, &e))? {
+        Some(_guard) => clean(),
         None => {
             log::error!(
                 "{dir:?} is in use by a build; no layers were removed, so run the command again when the \

@@ -24,25 +24,25 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use super::config::Project;
-use super::failure::{exit, Failure};
-use super::layers::Rule;
-use super::storage::{owner_of_linked, shared, Storage};
+use super::config::VaggaProject;
+use super::failure::{exit, VaggaError};
+use super::layers::LayerPrunePolicy;
+use super::storage::{foreign_owner, shared, ProjectStorage};
 
 pub use crate::config::duration::parse as parse_age;
 pub use layers::remove_idle as remove_idle_layers;
 pub use remove::remove_trees;
-use remove::Remover;
-use select::{entries, Candidate};
+use remove::StorageCleaner;
+use select::{entries, RemovalCandidate};
 
 /// Exit code when `--global` cannot be used.
-const NO_GLOBAL: u8 = 2;
+const EXIT_GLOBAL_UNSUPPORTED: u8 = 2;
 /// Exit code when a removal fails.
-const FAILED: u8 = 3;
+const EXIT_REMOVAL_FAILED: u8 = 3;
 
 /// A category of files that `vagga _clean` can remove.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Action {
+pub enum CleanAction {
     /// `--tmp`: temporary files left by failed builds.
     Tmp,
     /// `--old`: images that no symlink in `.vagga` points to.
@@ -67,9 +67,9 @@ pub enum Action {
 
 /// The parsed command line of `vagga _clean`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Actions {
+pub struct CleanOptions {
     /// The actions to run, in order. The first failure stops the remaining actions.
-    pub actions: Vec<Action>,
+    pub actions: Vec<CleanAction>,
     /// Minimum time since the last use (`--at-least`). Applies to `--unused`, `--layers` and `--cache`.
     pub at_least: Option<Duration>,
     /// Size limit in bytes (`--max-size`). Applies to `--layers`.
@@ -80,71 +80,80 @@ pub struct Actions {
     pub dry_run: bool,
 }
 
-impl Actions {
+impl CleanOptions {
     /// Rejects invalid combinations of options.
-    fn check(&self) -> Result<(), Failure> {
-        let usage = |text: &str| Err(Failure::new(format!("_clean: {text}")).with_exit(exit::USAGE));
+    fn validate(&self) -> Result<(), VaggaError> {
+        let usage = |text: &str| Err(VaggaError::new(format!("_clean: {text}")).with_exit(exit::USAGE));
         if self.actions.is_empty() {
             return usage(
                 "at least one of --tmp, --old, --unused, --transient, --volumes, --unused-volumes, --layers, \
                  --cache, --everything is required",
             );
         }
-        let has_age = |action: &Action| matches!(action, Action::Unused | Action::Layers | Action::Cache);
-        if self.at_least.is_some() && !self.actions.iter().any(has_age) {
+        let accepts_age = |action: &CleanAction| {
+            matches!(
+                action,
+                CleanAction::Unused | CleanAction::Layers | CleanAction::Cache
+            )
+        };
+        if self.at_least.is_some() && !self.actions.iter().any(accepts_age) {
             return usage("--at-least works only with --unused, --layers and --cache");
         }
-        if self.max_size.is_some() && !self.actions.contains(&Action::Layers) {
+        if self.max_size.is_some() && !self.actions.contains(&CleanAction::Layers) {
             return usage("--max-size works only with --layers");
         }
-        let supported = |action: &Action| match action {
-            Action::Everything => true,
-            Action::Unused => self.at_least.is_some(),
+        let supported = |action: &CleanAction| match action {
+            CleanAction::Everything => true,
+            CleanAction::Unused => self.at_least.is_some(),
             _ => false,
         };
         if self.global && !self.actions.iter().all(supported) {
-            return Err(Failure::new(
+            return Err(VaggaError::new(
                 "_clean: --global works only with --everything and with --unused --at-least DURATION",
             )
-            .with_exit(NO_GLOBAL)
+            .with_exit(EXIT_GLOBAL_UNSUPPORTED)
             .with_hint("run the other actions in each project"));
         }
         Ok(())
     }
 
     /// Returns the rule that selects layers for `--layers`.
-    fn layers(&self) -> Rule {
-        Rule {
-            needed: self.at_least.is_some() || self.max_size.is_some(),
-            at_least: self.at_least,
+    fn layer_rule(&self) -> LayerPrunePolicy {
+        LayerPrunePolicy {
+            include_in_use: self.at_least.is_some() || self.max_size.is_some(),
+            min_idle: self.at_least,
             max_size: self.max_size,
         }
     }
 }
 
 /// Runs the requested clean actions. The module documentation lists the exit codes of the errors.
-pub fn clean(project: &Project, actions: &Actions) -> Result<(), Failure> {
-    actions.check()?;
-    let remover = Remover {
-        dry_run: actions.dry_run,
+pub fn clean(project: &VaggaProject, options: &CleanOptions) -> Result<(), VaggaError> {
+    options.validate()?;
+    let remover = StorageCleaner {
+        dry_run: options.dry_run,
         quiet: false,
     };
-    if actions.global {
-        return clean_all_projects(project, actions, &remover);
+    if options.global {
+        return clean_all_projects(project, options, &remover);
     }
     let storage = find_storage(project)?;
-    for action in &actions.actions {
+    for action in &options.actions {
         match (action, &storage) {
-            (Action::Cache, _) => {
-                let own = project.settings.cache_dir.clone();
-                let own = own.or_else(|| storage.as_ref().map(|s| s.cache.clone()));
-                let shared = shared::of_user(&project.settings, &|name| std::env::var(name).ok());
-                for dir in own.into_iter().chain(shared) {
-                    cache::remove(&dir, actions.at_least.unwrap_or(cache::AGE), &remover)?;
+            (CleanAction::Cache, _) => {
+                let project_cache = project.settings.cache_dir.clone();
+                let project_cache = project_cache.or_else(|| storage.as_ref().map(|s| s.cache.clone()));
+                let shared = shared::user_cache_dir(&project.settings, &|name| std::env::var(name).ok());
+                for dir in project_cache.into_iter().chain(shared) {
+                    cache::remove(
+                        &dir,
+                        options.at_least.unwrap_or(cache::DEFAULT_MIN_IDLE_TIME),
+                        &remover,
+                    )?;
                 }
             }
-            (_, Some(storage)) => clean_project(project, storage, *action, actions, &remover)?,
-            (Action::Everything, None) => {
+            (_, Some(storage)) => clean_project(project, storage, *action, options, &remover)?,
+            (CleanAction::Everything, None) => {
                 everything::remove_vagga_dir(&project.root.join(".vagga"), &remover)?;
             }
             (_, None) => {}
@@ -155,7 +164,7 @@ pub fn clean(project: &Project, actions: &Actions) -> Result<(), Failure> {
 
 /// Opens the project's storage without creating it. Returns `None` if the project has no storage of its own
 /// yet.
-fn find_storage(project: &Project) -> Result<Option<Storage>, Failure> {
+fn find_storage(project: &VaggaProject) -> Result<Option<ProjectStorage>, VaggaError> {
     let vagga_dir = project.root.join(".vagga");
     if vagga_dir.symlink_metadata().is_err() {
         return Ok(None);
@@ -165,7 +174,7 @@ fn find_storage(project: &Project) -> Result<Option<Storage>, Failure> {
         return Ok(None);
     }
     if let Some(storage_dir) = &project.settings.storage_dir {
-        if let Some(owner) = owner_of_linked(&project.root, storage_dir)? {
+        if let Some(owner) = foreign_owner(&project.root, storage_dir)? {
             log::warn!(
                 "keeping the images and volumes of {owner:?}: this project is a copy of that project and \
                  has none of its own yet"
@@ -176,118 +185,133 @@ fn find_storage(project: &Project) -> Result<Option<Storage>, Failure> {
     // Ignore `cache-dir`, so that a missing cache directory does not prevent cleaning.
     let mut project = project.clone();
     project.settings.cache_dir = None;
-    Storage::open(&project).map(Some)
+    ProjectStorage::open(&project).map(Some)
 }
 
 fn clean_project(
-    project: &Project,
-    storage: &Storage,
-    action: Action,
-    actions: &Actions,
-    remover: &Remover,
-) -> Result<(), Failure> {
-    let at_least = actions.at_least;
+    project: &VaggaProject,
+    storage: &ProjectStorage,
+    action: CleanAction,
+    options: &CleanOptions,
+    remover: &StorageCleaner,
+) -> Result<(), VaggaError> {
+    let at_least = options.at_least;
     let roots = storage.roots();
     let volumes = storage.base.join(".volumes");
     let chosen = match action {
-        Action::Everything => return everything::remove_project(storage, remover),
+        CleanAction::Everything => return everything::remove_project(storage, remover),
         // The cache does not belong to a project, so the caller handles it.
-        Action::Cache => return Ok(()),
-        Action::Layers => return layers::remove(storage, actions.layers(), &BTreeSet::new(), remover),
-        Action::Tmp => {
+        CleanAction::Cache => return Ok(()),
+        CleanAction::Layers => {
+            return layers::remove(storage, options.layer_rule(), &BTreeSet::new(), remover)
+        }
+        CleanAction::Tmp => {
             layers::remove_temporary(storage, remover)?;
-            select::temporary(&list(&roots)?)
+            select::temporary(&list_entries(&roots)?)
         }
-        Action::Old => {
-            let linked = current::linked(storage).map_err(|e| failed(&storage.vagga_dir, &e))?;
-            select::old(&list(&roots)?, &linked)
+        CleanAction::Old => {
+            let linked = current::linked_images(storage).map_err(|e| io_failure(&storage.vagga_dir, &e))?;
+            select::old(&list_entries(&roots)?, &linked)
         }
-        Action::Unused => match at_least {
-            Some(age) => aged(&roots, age)?,
-            None => match list(&roots)? {
+        CleanAction::Unused => match at_least {
+            Some(age) => idle_images(&roots, age)?,
+            None => match list_entries(&roots)? {
                 images if images.is_empty() => Vec::new(),
-                images => select::unused(&images, &current::versions(project, storage)),
+                images => select::unused(&images, &current::current_versions(project, storage)),
             },
         },
-        Action::Transient => {
-            select::transient(&list(&storage.base.join(".transient"))?, &current::is_running)
-        }
-        Action::Volumes => select::volumes(&list(&volumes)?, &|_| false),
-        Action::UnusedVolumes => {
-            let mentioned = current::mentioned_volumes(&project.config);
+        CleanAction::Transient => select::transient(
+            &list_entries(&storage.base.join(".transient"))?,
+            &current::is_running,
+        ),
+        CleanAction::Volumes => select::volumes(&list_entries(&volumes)?, &|_| false),
+        CleanAction::UnusedVolumes => {
+            let mentioned = current::referenced_volumes(&project.config);
             let owners = current::image_volume_owners(&project.config);
             let is_used =
                 |name: &str| mentioned.contains(name) || owners.iter().any(|owner| owner.owns(name));
-            select::volumes(&list(&volumes)?, &is_used)
+            select::volumes(&list_entries(&volumes)?, &is_used)
         }
     };
     match action {
-        Action::Unused => {
+        CleanAction::Unused => {
             remove_unused(storage, chosen, at_least, remover)?;
-            remover.remove(storage, caches_of_nobody(project, storage)?)
+            remover.remove(storage, orphaned_home_caches(project, storage)?)
         }
         _ => remover.remove(storage, chosen),
     }
 }
 
 /// Returns the `~/.cache` directories of containers that are no longer in the configuration.
-fn caches_of_nobody(project: &Project, storage: &Storage) -> Result<Vec<Candidate>, Failure> {
-    let is_known = |name: &str| {
+fn orphaned_home_caches(
+    project: &VaggaProject,
+    storage: &ProjectStorage,
+) -> Result<Vec<RemovalCandidate>, VaggaError> {
+    let is_configured = |name: &str| {
         let container = name.rsplit_once('.').map(|(container, _user)| container);
         container.is_some_and(|name| project.config.containers.contains_key(name))
     };
-    Ok(select::volumes(&list(&storage.home_caches())?, &is_known))
+    Ok(select::volumes(
+        &list_entries(&storage.home_caches())?,
+        &is_configured,
+    ))
 }
 
 /// Removes `images`, followed by the layers that no remaining image uses.
 fn remove_unused(
-    storage: &Storage,
-    images: Vec<Candidate>,
+    storage: &ProjectStorage,
+    images: Vec<RemovalCandidate>,
     at_least: Option<Duration>,
-    remover: &Remover,
-) -> Result<(), Failure> {
+    remover: &StorageCleaner,
+) -> Result<(), VaggaError> {
     let names = images
         .iter()
         .filter_map(|image| Some(image.path.file_name()?.to_string_lossy().into_owned()));
     // A dry run leaves the images in place, so exclude them explicitly to list the layers that would be
     // freed. A real run must not exclude them, because images that are in use are kept.
-    let without = match remover.dry_run {
+    let excluded_images = match remover.dry_run {
         true => names.collect(),
         false => BTreeSet::new(),
     };
     remover.remove(storage, images)?;
-    let rule = Rule {
-        at_least,
-        ..Rule::default()
+    let rule = LayerPrunePolicy {
+        min_idle: at_least,
+        ..LayerPrunePolicy::default()
     };
-    layers::remove(storage, rule, &without, remover)
+    layers::remove(storage, rule, &excluded_images, remover)
 }
 
 /// Returns the images in `roots` that have not been used for at least `age`.
-fn aged(roots: &Path, age: Duration) -> Result<Vec<Candidate>, Failure> {
+fn idle_images(roots: &Path, age: Duration) -> Result<Vec<RemovalCandidate>, VaggaError> {
     let now = SystemTime::now();
-    let used = |dir: &Path| current::last_use(dir, now);
-    Ok(select::aged(&list(roots)?, age, &used))
+    let idle_time = |dir: &Path| current::time_since_last_use(dir, now);
+    Ok(select::idle(&list_entries(roots)?, age, &idle_time))
 }
 
-fn clean_all_projects(project: &Project, actions: &Actions, remover: &Remover) -> Result<(), Failure> {
+fn clean_all_projects(
+    project: &VaggaProject,
+    options: &CleanOptions,
+    remover: &StorageCleaner,
+) -> Result<(), VaggaError> {
     let Some(storage_dir) = &project.settings.storage_dir else {
-        return Err(Failure::new("_clean: --global requires the storage-dir setting")
-            .with_exit(NO_GLOBAL)
-            .with_hint(
-                "without storage-dir, each project stores its images in its own .vagga directory; run \
+        return Err(
+            VaggaError::new("_clean: --global requires the storage-dir setting")
+                .with_exit(EXIT_GLOBAL_UNSUPPORTED)
+                .with_hint(
+                    "without storage-dir, each project stores its images in its own .vagga directory; run \
                  `vagga _clean` in each project",
-            ));
+                ),
+        );
     };
-    for action in &actions.actions {
-        match (action, actions.at_least) {
-            (Action::Everything, _) => {
+    for action in &options.actions {
+        match (action, options.at_least) {
+            (CleanAction::Everything, _) => {
                 everything::remove_all_projects(storage_dir, project.settings.cache_dir.as_deref(), remover)?;
             }
             (_, Some(age)) => {
-                for base in everything::projects(storage_dir)? {
-                    let chosen = aged(&base.join(".roots"), age)?;
-                    remove_unused(&foreign_storage(base), chosen, Some(age), remover)?;
+                for base in everything::project_dirs(storage_dir)? {
+                    let chosen = idle_images(&base.join(".roots"), age)?;
+                    remove_unused(&other_project_storage(base), chosen, Some(age), remover)?;
                 }
             }
             (_, None) => {}
@@ -298,8 +322,8 @@ fn clean_all_projects(project: &Project, actions: &Actions, remover: &Remover) -
 
 /// Returns the storage of another project in the storage directory. That project's `.vagga` directory is
 /// unknown and not needed.
-fn foreign_storage(base: PathBuf) -> Storage {
-    Storage {
+fn other_project_storage(base: PathBuf) -> ProjectStorage {
+    ProjectStorage {
         vagga_dir: base.clone(),
         link_prefix: PathBuf::new(),
         cache: base.join(".cache"),
@@ -308,11 +332,11 @@ fn foreign_storage(base: PathBuf) -> Storage {
     }
 }
 
-fn list(dir: &Path) -> Result<Vec<select::Entry>, Failure> {
-    entries(dir).map_err(|e| failed(dir, &e))
+fn list_entries(dir: &Path) -> Result<Vec<select::StorageDirEntry>, VaggaError> {
+    entries(dir).map_err(|e| io_failure(dir, &e))
 }
 
 /// Converts an I/O error on `path` to a `_clean` failure.
-fn failed(path: &Path, e: &std::io::Error) -> Failure {
-    Failure::new(format!("_clean: {path:?}: {e}")).with_exit(FAILED)
+fn io_failure(path: &Path, e: &std::io::Error) -> VaggaError {
+    VaggaError::new(format!("_clean: {path:?}: {e}")).with_exit(EXIT_REMOVAL_FAILED)
 }

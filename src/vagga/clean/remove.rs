@@ -9,63 +9,67 @@ use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
-use super::select::Candidate;
-use super::{failed, Failure, FAILED};
+use super::select::RemovalCandidate;
+use super::{io_failure, VaggaError, EXIT_REMOVAL_FAILED};
 use crate::cli::output::{print, replace_line};
-use crate::sys::fs::{lock, remove_tree, Lock};
-use crate::sys::process::{self, Child, Fork, Namespaces, Status, WaitOptions};
+use crate::sys::fs::{lock, remove_tree, FileLock};
+use crate::sys::process::{self, ChildProcess, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
 use crate::sys::tty;
-use crate::vagga::ids::{self, IdMaps};
-use crate::vagga::sandbox::{hint_for, Stage};
-use crate::vagga::storage::Storage;
+use crate::vagga::ids::{self, ContainerIdMaps};
+use crate::vagga::sandbox::{hint_for, ContainerSetupStage};
+use crate::vagga::storage::ProjectStorage;
 
 /// Name prefix of directories that are being removed. `--tmp` cleans them up if this process is killed.
-const DOOMED: &str = ".tmp.clean.";
+const PENDING_REMOVAL_PREFIX: &str = ".tmp.clean.";
 
 /// Exit code of the child process when it lacks permission to remove a file.
-const DENIED: u8 = 2;
+const EXIT_PERMISSION_DENIED: u8 = 2;
 
 /// Removes files for `vagga _clean`, or only prints them in a dry run.
 #[derive(Debug, Clone, Copy)]
-pub struct Remover {
+pub struct StorageCleaner {
     /// Whether to only print the paths, without removing them.
     pub dry_run: bool,
     /// Whether to suppress the messages about removed paths.
     pub quiet: bool,
 }
 
-impl Remover {
+impl StorageCleaner {
     /// Removes every candidate that is not in use. Candidates in use are reported and kept.
-    pub fn remove(&self, storage: &Storage, candidates: Vec<Candidate>) -> Result<(), Failure> {
-        let mut doomed = Vec::new();
+    pub fn remove(
+        &self,
+        storage: &ProjectStorage,
+        candidates: Vec<RemovalCandidate>,
+    ) -> Result<(), VaggaError> {
+        let mut renamed = Vec::new();
         let mut held = Vec::new();
-        let mut gone = Vec::new();
+        let mut removed = Vec::new();
         for candidate in candidates {
             let path = &candidate.path;
-            match take(storage, &candidate).map_err(|e| failed(path, &e))? {
+            match try_lock_candidate(storage, &candidate).map_err(|e| io_failure(path, &e))? {
                 None => log::error!(
                     "skipping {path:?}: it is in use by another process; run the command again when that \
                      process has exited"
                 ),
                 Some(_) if self.dry_run => would_remove(path),
                 Some(locks) => {
-                    doomed.extend(rename(path).map_err(|e| failed(path, &e))?);
-                    gone.push(candidate.path);
+                    renamed.extend(rename_for_removal(path).map_err(|e| io_failure(path, &e))?);
+                    removed.push(candidate.path);
                     held.push((candidate.locks, locks));
                 }
             }
         }
         let (files, locks): (Vec<_>, Vec<_>) = held.into_iter().unzip();
-        let _locks = remove_held(locks, || remove_trees(&doomed))?;
+        let _locks = remove_while_locked(locks, || remove_trees(&renamed))?;
         for file in files.iter().flatten() {
-            unlink(file).map_err(|e| failed(file, &e))?;
+            unlink(file).map_err(|e| io_failure(file, &e))?;
         }
-        self.tell(&gone);
+        self.report_removed(&removed);
         Ok(())
     }
 
     /// Prints the removed paths unless `quiet` is set.
-    fn tell(&self, paths: &[PathBuf]) {
+    fn report_removed(&self, paths: &[PathBuf]) {
         if self.quiet {
             return;
         }
@@ -75,11 +79,11 @@ impl Remover {
     }
 
     /// Removes individual files that the current user owns.
-    pub fn remove_files(&self, files: &[PathBuf]) -> Result<(), Failure> {
+    pub fn remove_files(&self, files: &[PathBuf]) -> Result<(), VaggaError> {
         for file in files {
             match self.dry_run {
                 true => would_remove(file),
-                false => unlink(file).map_err(|e| failed(file, &e))?,
+                false => unlink(file).map_err(|e| io_failure(file, &e))?,
             }
         }
         if let (false, false, Some(first)) = (self.dry_run, self.quiet, files.first()) {
@@ -90,22 +94,22 @@ impl Remover {
     }
 
     /// Removes paths that need no locks, or whose locks the caller already holds.
-    pub fn remove_paths(&self, paths: &[PathBuf]) -> Result<(), Failure> {
+    pub fn remove_paths(&self, paths: &[PathBuf]) -> Result<(), VaggaError> {
         if self.dry_run {
             paths.iter().for_each(|path| would_remove(path));
             return Ok(());
         }
         // Show progress on a terminal, because removing images can take minutes.
-        let is_watched = !self.quiet && tty::is_terminal(io::stderr().as_fd());
-        if let Some(path) = paths.first().filter(|_| is_watched) {
+        let show_progress = !self.quiet && tty::is_terminal(io::stderr().as_fd());
+        if let Some(path) = paths.first().filter(|_| show_progress) {
             replace_line(&format!("Removing {path:?}..."));
         }
         let removed = remove_trees(paths);
-        if is_watched {
+        if show_progress {
             replace_line("");
         }
         removed?;
-        self.tell(paths);
+        self.report_removed(paths);
         Ok(())
     }
 }
@@ -117,7 +121,10 @@ fn would_remove(path: &Path) {
 
 /// Acquires all locks of `candidate`. Returns `None` if another process holds one of them. Never creates a
 /// lock file.
-pub fn take(storage: &Storage, candidate: &Candidate) -> io::Result<Option<Vec<Lock>>> {
+pub fn try_lock_candidate(
+    storage: &ProjectStorage,
+    candidate: &RemovalCandidate,
+) -> io::Result<Option<Vec<FileLock>>> {
     let mut out = Vec::new();
     for path in &candidate.locks {
         if !path.is_file() || path.is_symlink() {
@@ -128,7 +135,7 @@ pub fn take(storage: &Storage, candidate: &Candidate) -> io::Result<Option<Vec<L
             None => return Ok(None),
         }
     }
-    if candidate.has_users {
+    if candidate.has_usage_lock {
         match storage.lock_unused(&candidate.path) {
             Ok(Some(held)) => out.push(held),
             Ok(None) => return Ok(None),
@@ -142,14 +149,14 @@ pub fn take(storage: &Storage, candidate: &Candidate) -> io::Result<Option<Vec<L
 
 /// Renames a directory to a temporary name, so that an interrupted removal leaves nothing that looks
 /// complete. Returns `None` if the directory no longer exists.
-fn rename(path: &Path) -> io::Result<Option<PathBuf>> {
+fn rename_for_removal(path: &Path) -> io::Result<Option<PathBuf>> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     if name.starts_with(".tmp") {
         return Ok(Some(path.to_path_buf()));
     }
-    let doomed = path.with_file_name(format!("{DOOMED}{name}.{}", std::process::id()));
-    match fs::rename(path, &doomed) {
-        Ok(()) => Ok(Some(doomed)),
+    let temp_path = path.with_file_name(format!("{PENDING_REMOVAL_PREFIX}{name}.{}", std::process::id()));
+    match fs::rename(path, &temp_path) {
+        Ok(()) => Ok(Some(temp_path)),
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(e) => Err(e),
     }
@@ -166,7 +173,10 @@ fn unlink(path: &Path) -> io::Result<()> {
 ///
 /// Network file systems keep an open, deleted file in its directory under another name until it is closed. If
 /// the removal fails, this function therefore releases the locks, retries and returns `None`.
-pub fn remove_held<T>(locks: T, remove: impl Fn() -> Result<(), Failure>) -> Result<Option<T>, Failure> {
+pub fn remove_while_locked<T>(
+    locks: T,
+    remove: impl Fn() -> Result<(), VaggaError>,
+) -> Result<Option<T>, VaggaError> {
     match remove() {
         Ok(()) => Ok(Some(locks)),
         Err(_) => {
@@ -177,29 +187,33 @@ pub fn remove_held<T>(locks: T, remove: impl Fn() -> Result<(), Failure>) -> Res
 }
 
 /// Removes directory trees regardless of which subordinate IDs own their files. Missing paths are ignored.
-pub fn remove_trees(paths: &[PathBuf]) -> Result<(), Failure> {
+pub fn remove_trees(paths: &[PathBuf]) -> Result<(), VaggaError> {
     if paths.is_empty() {
         return Ok(());
     }
     if nix::unistd::geteuid().is_root() {
-        return directly(paths).map_err(|e| message(e.to_string()));
+        return remove_directly(paths).map_err(|e| removal_failure(e.to_string()));
     }
-    let maps = ids::maximal()?;
+    let maps = ids::maximal_maps()?;
     let pipes = process::pipe().and_then(|go| Ok((go, process::pipe()?)));
-    let ((go_read, go), (report, report_write)) = pipes.map_err(|e| message(e.to_string()))?;
-    match process::fork(Namespaces::USER) {
-        Ok(Fork::Child) => {
+    let ((go_read, go), (report, report_write)) = pipes.map_err(|e| removal_failure(e.to_string()))?;
+    match process::fork(NamespaceFlags::USER) {
+        Ok(ForkOutcome::Child) => {
             drop((go, report));
-            process::exit_now(as_child(paths, File::from(go_read), File::from(report_write)))
+            process::exit_now(remove_in_child(
+                paths,
+                File::from(go_read),
+                File::from(report_write),
+            ))
         }
-        Ok(Fork::Parent(child)) => {
+        Ok(ForkOutcome::Parent(child)) => {
             drop((go_read, report_write));
-            as_parent(&maps, &child, File::from(go), File::from(report))
+            supervise_removal(&maps, &child, File::from(go), File::from(report))
         }
         // Without user namespaces, this user cannot have built files owned by subordinate IDs.
-        Err(e) => directly(paths).map_err(|why| {
-            let failure = message(why.to_string());
-            match hint_for(Stage::Clone, &e) {
+        Err(e) => remove_directly(paths).map_err(|remove_error| {
+            let failure = removal_failure(remove_error.to_string());
+            match hint_for(ContainerSetupStage::Clone, &e) {
                 Some(hint) => failure.with_hint(hint),
                 None => failure,
             }
@@ -208,8 +222,13 @@ pub fn remove_trees(paths: &[PathBuf]) -> Result<(), Failure> {
 }
 
 /// Writes the child's ID mappings, signals it to start and waits for its result.
-fn as_parent(maps: &IdMaps, child: &Child, mut go: File, mut report: File) -> Result<(), Failure> {
-    let io = |e: io::Error| message(e.to_string());
+fn supervise_removal(
+    maps: &ContainerIdMaps,
+    child: &ChildProcess,
+    mut go: File,
+    mut report: File,
+) -> Result<(), VaggaError> {
+    let io = |e: io::Error| removal_failure(e.to_string());
     let written = maps.write(child.pid);
     if written.is_ok() {
         go.write_all(b"g").map_err(io)?;
@@ -220,39 +239,39 @@ fn as_parent(maps: &IdMaps, child: &Child, mut go: File, mut report: File) -> Re
     let status = process::wait(Some(child.pid), WaitOptions::default()).map_err(io)?;
     written?;
     match status {
-        Some((_, Status::Exited(0))) => Ok(()),
-        _ if text.is_empty() => Err(message(
+        Some((_, ChildWaitStatus::Exited(0))) => Ok(()),
+        _ if text.is_empty() => Err(removal_failure(
             "the process that removes files exited unexpectedly; some files may remain, so run \
                  the command again"
                 .to_string(),
         )),
-        Some((_, Status::Exited(DENIED))) => Err(message(text).with_hint(
+        Some((_, ChildWaitStatus::Exited(EXIT_PERMISSION_DENIED))) => Err(removal_failure(text).with_hint(
             "only root can remove files owned by subordinate IDs that you no longer have; use `sudo rm \
              -r`, or restore your entry in /etc/subuid",
         )),
-        _ => Err(message(text)),
+        _ => Err(removal_failure(text)),
     }
 }
 
 /// Removes `paths` from inside the new user namespace. Returns the child's exit code.
-fn as_child(paths: &[PathBuf], mut go: File, mut report: File) -> i32 {
+fn remove_in_child(paths: &[PathBuf], mut go: File, mut report: File) -> i32 {
     let result = process::set_parent_death_signal(libc::SIGKILL)
         .and_then(|()| go.read_exact(&mut [0]))
         .and_then(|()| process::set_ids(0, 0, None))
-        .and_then(|()| directly(paths));
+        .and_then(|()| remove_directly(paths));
     match result {
         Ok(()) => 0,
         Err(e) => {
             let _ = report.write_all(e.to_string().as_bytes());
             match e.kind() {
-                io::ErrorKind::PermissionDenied => DENIED.into(),
+                io::ErrorKind::PermissionDenied => EXIT_PERMISSION_DENIED.into(),
                 _ => 1,
             }
         }
     }
 }
 
-fn directly(paths: &[PathBuf]) -> io::Result<()> {
+fn remove_directly(paths: &[PathBuf]) -> io::Result<()> {
     for path in paths {
         match remove_tree(path) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => {
@@ -264,6 +283,6 @@ fn directly(paths: &[PathBuf]) -> io::Result<()> {
     Ok(())
 }
 
-fn message(text: String) -> Failure {
-    Failure::new(format!("_clean: {text}")).with_exit(FAILED)
+fn removal_failure(text: String) -> VaggaError {
+    VaggaError::new(format!("_clean: {text}")).with_exit(EXIT_REMOVAL_FAILED)
 }

@@ -9,17 +9,17 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Number of hex digits of the version hash in an image directory's name.
-const SHORT: usize = 8;
+const SHORT_HASH_LEN: usize = 8;
 
 /// An entry in one of vagga's storage directories.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Entry {
+pub struct StorageDirEntry {
     pub path: PathBuf,
     /// True for a directory, and false for anything else, including a symlink to a directory.
     pub is_dir: bool,
 }
 
-impl Entry {
+impl StorageDirEntry {
     /// Returns the file name. A name that is not UTF-8 is returned as an empty string, which matches none of
     /// vagga's patterns.
     fn name(&self) -> &str {
@@ -29,18 +29,18 @@ impl Entry {
 
 /// A path to remove, with the locks that protect it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Candidate {
+pub struct RemovalCandidate {
     pub path: PathBuf,
     /// Lock files that no process may hold during the removal. They are removed too, if they exist.
     pub locks: Vec<PathBuf>,
     /// True for an image or a transient copy, which running commands also lock.
-    pub has_users: bool,
+    pub has_usage_lock: bool,
 }
 
 /// Returns the entries of `dir`, sorted by name. A missing directory has no entries.
 ///
 /// Fails with `NotADirectory` if `dir` is a file or a symlink.
-pub fn entries(dir: &Path) -> io::Result<Vec<Entry>> {
+pub fn entries(dir: &Path) -> io::Result<Vec<StorageDirEntry>> {
     match fs::symlink_metadata(dir) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         Err(e) => return Err(e),
@@ -55,7 +55,7 @@ pub fn entries(dir: &Path) -> io::Result<Vec<Entry>> {
     let mut out = fs::read_dir(dir)?
         .map(|entry| {
             let entry = entry?;
-            Ok(Entry {
+            Ok(StorageDirEntry {
                 path: entry.path(),
                 is_dir: entry.file_type()?.is_dir(),
             })
@@ -66,70 +66,70 @@ pub fn entries(dir: &Path) -> io::Result<Vec<Entry>> {
 }
 
 /// Selects `.tmp.NAME` and `.tmp.NAME.old` directories, and orphaned temporary lock files.
-pub fn temporary(entries: &[Entry]) -> Vec<Candidate> {
-    let is_lock = |e: &Entry| !e.is_dir && e.name().ends_with(".lock");
+pub fn temporary(entries: &[StorageDirEntry]) -> Vec<RemovalCandidate> {
+    let is_lock = |e: &StorageDirEntry| !e.is_dir && e.name().ends_with(".lock");
     let dirs: BTreeSet<&Path> = entries
         .iter()
         .filter(|e| !is_lock(e))
         .map(|e| e.path.as_path())
         .collect();
-    let of_dir = |e: &Entry| dirs.contains(e.path.with_extension("").as_path());
+    let has_directory = |e: &StorageDirEntry| dirs.contains(e.path.with_extension("").as_path());
     entries
         .iter()
-        .filter(|e| e.name().starts_with(".tmp") && !(is_lock(e) && of_dir(e)))
+        .filter(|e| e.name().starts_with(".tmp") && !(is_lock(e) && has_directory(e)))
         .map(|e| match is_lock(e) {
-            true => Candidate {
+            true => RemovalCandidate {
                 path: e.path.clone(),
                 locks: vec![e.path.clone()],
-                has_users: false,
+                has_usage_lock: false,
             },
-            false => locked(e, e.name()),
+            false => with_lock_files(e, e.name()),
         })
         .collect()
 }
 
 /// Returns a candidate that is protected by the adjacent `NAME.lock`. A `.old` directory is also protected by
 /// the lock of the build that replaces it.
-fn locked(entry: &Entry, name: &str) -> Candidate {
+fn with_lock_files(entry: &StorageDirEntry, name: &str) -> RemovalCandidate {
     let mut locks = vec![entry.path.with_file_name(format!("{name}.lock"))];
     if let Some(building) = name.strip_suffix(".old") {
         locks.push(entry.path.with_file_name(format!("{building}.lock")));
     }
-    Candidate {
+    RemovalCandidate {
         path: entry.path.clone(),
         locks,
-        has_users: false,
+        has_usage_lock: false,
     }
 }
 
 /// Returns the image directories among `entries`, each with its container name and short version hash.
-fn images(entries: &[Entry]) -> impl Iterator<Item = (&Entry, &str, &str)> {
+fn images(entries: &[StorageDirEntry]) -> impl Iterator<Item = (&StorageDirEntry, &str, &str)> {
     entries.iter().filter(|e| e.is_dir).filter_map(|e| {
         let (name, short) = e.name().rsplit_once('.')?;
-        let is_hash = short.len() == SHORT && short.bytes().all(|b| b.is_ascii_hexdigit());
+        let is_hash = short.len() == SHORT_HASH_LEN && short.bytes().all(|b| b.is_ascii_hexdigit());
         (is_hash && !name.is_empty() && !name.starts_with(".tmp")).then_some((e, name, short))
     })
 }
 
 /// Returns a candidate for a directory that running commands lock while they use it.
-fn in_use(entry: &Entry) -> Candidate {
-    Candidate {
-        has_users: true,
-        ..locked(entry, entry.name())
+fn with_usage_lock(entry: &StorageDirEntry) -> RemovalCandidate {
+    RemovalCandidate {
+        has_usage_lock: true,
+        ..with_lock_files(entry, entry.name())
     }
 }
 
 /// Selects the images that no symlink points to.
-pub fn old(entries: &[Entry], linked: &BTreeSet<OsString>) -> Vec<Candidate> {
+pub fn old(entries: &[StorageDirEntry], linked: &BTreeSet<OsString>) -> Vec<RemovalCandidate> {
     images(entries)
         .filter(|(e, _, _)| !e.path.file_name().is_some_and(|name| linked.contains(name)))
-        .map(|(e, _, _)| in_use(e))
+        .map(|(e, _, _)| with_usage_lock(e))
         .collect()
 }
 
 /// The version of a container according to the current configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Wanted {
+pub enum CurrentContainerVersion {
     /// The short version hash.
     Version(String),
     /// The version cannot be computed, so all images of the container must be kept.
@@ -137,48 +137,55 @@ pub enum Wanted {
 }
 
 /// Selects the images whose container is not in the configuration or has a different current version.
-pub fn unused(entries: &[Entry], wanted: &BTreeMap<String, Wanted>) -> Vec<Candidate> {
+pub fn unused(
+    entries: &[StorageDirEntry],
+    current_versions: &BTreeMap<String, CurrentContainerVersion>,
+) -> Vec<RemovalCandidate> {
     images(entries)
-        .filter(|(_, name, short)| match wanted.get(*name) {
-            Some(Wanted::Unknown) => false,
-            Some(Wanted::Version(version)) => version != short,
+        .filter(|(_, name, short)| match current_versions.get(*name) {
+            Some(CurrentContainerVersion::Unknown) => false,
+            Some(CurrentContainerVersion::Version(version)) => version != short,
             None => true,
         })
-        .map(|(e, _, _)| in_use(e))
+        .map(|(e, _, _)| with_usage_lock(e))
         .collect()
 }
 
 /// Selects the images that have been idle for at least `age`. Keeps an image if `idle_time` returns `None`
 /// for it.
-pub fn aged(entries: &[Entry], age: Duration, since: &dyn Fn(&Path) -> Option<Duration>) -> Vec<Candidate> {
+pub fn idle(
+    entries: &[StorageDirEntry],
+    age: Duration,
+    idle_time: &dyn Fn(&Path) -> Option<Duration>,
+) -> Vec<RemovalCandidate> {
     images(entries)
-        .filter(|(e, _, _)| since(&e.path).is_some_and(|idle| idle >= age))
-        .map(|(e, _, _)| in_use(e))
+        .filter(|(e, _, _)| idle_time(&e.path).is_some_and(|idle| idle >= age))
+        .map(|(e, _, _)| with_usage_lock(e))
         .collect()
 }
 
 /// Selects the transient copies (`NAME.HASH.PID`) whose process has exited. Keeps entries whose name has no
 /// PID.
-pub fn transient(entries: &[Entry], is_running: &dyn Fn(i32) -> bool) -> Vec<Candidate> {
+pub fn transient(entries: &[StorageDirEntry], is_running: &dyn Fn(i32) -> bool) -> Vec<RemovalCandidate> {
     entries
         .iter()
         .filter(|e| {
             let pid = e.name().rsplit_once('.').and_then(|(_, pid)| pid.parse().ok());
             e.is_dir && pid.is_some_and(|pid| pid > 0 && !is_running(pid))
         })
-        .map(in_use)
+        .map(with_usage_lock)
         .collect()
 }
 
 /// Selects the volumes for which `keep` returns false, and the leftovers of their interrupted
 /// initializations.
-pub fn volumes(entries: &[Entry], keep: &dyn Fn(&str) -> bool) -> Vec<Candidate> {
+pub fn volumes(entries: &[StorageDirEntry], keep: &dyn Fn(&str) -> bool) -> Vec<RemovalCandidate> {
     entries
         .iter()
         .filter(|e| e.is_dir && !keep(e.name().strip_prefix(".tmp.").unwrap_or(e.name())))
         .map(|e| {
             let name = e.name();
-            let mut candidate = locked(e, name);
+            let mut candidate = with_lock_files(e, name);
             if !name.starts_with(".tmp.") {
                 candidate
                     .locks

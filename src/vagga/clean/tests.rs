@@ -5,38 +5,38 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
-use super::select::{Entry, Wanted};
+use super::select::{CurrentContainerVersion, StorageDirEntry};
 use super::*;
 use crate::sys::fs::lock;
-use crate::vagga::config::Settings;
-use crate::vagga::storage::tests::{project, Temp};
+use crate::vagga::config::VaggaSettings;
+use crate::vagga::storage::tests::{project, StorageTestDir};
 
-fn dirs(names: &[&str]) -> Vec<Entry> {
+fn dirs(names: &[&str]) -> Vec<StorageDirEntry> {
     names
         .iter()
-        .map(|name| Entry {
+        .map(|name| StorageDirEntry {
             path: Path::new("/r").join(name),
             is_dir: !name.ends_with(".lock"),
         })
         .collect()
 }
 
-fn names(candidates: &[Candidate]) -> Vec<&str> {
+fn names(candidates: &[RemovalCandidate]) -> Vec<&str> {
     candidates
         .iter()
         .filter_map(|c| c.path.file_name().and_then(|n| n.to_str()))
         .collect()
 }
 
-fn only(action: Action) -> Actions {
-    Actions {
+fn single_action(action: CleanAction) -> CleanOptions {
+    CleanOptions {
         actions: vec![action],
-        ..Actions::default()
+        ..CleanOptions::default()
     }
 }
 
 #[test]
-fn temporary_directories_bring_their_locks() {
+fn temporary_directories_are_selected_with_their_locks() {
     let chosen = select::temporary(&dirs(&[
         ".tmp.a",
         ".tmp.a.lock",
@@ -51,7 +51,7 @@ fn temporary_directories_bring_their_locks() {
 }
 
 #[test]
-fn only_versions_are_old_or_unused() {
+fn only_image_directories_are_selected_as_old_or_unused() {
     let all = dirs(&[
         "a.01234567",
         "a.89abcdef",
@@ -65,16 +65,19 @@ fn only_versions_are_old_or_unused() {
         names(&select::old(&all, &linked)),
         ["a.01234567", "v3.15.01234567"]
     );
-    let wanted = BTreeMap::from([
-        ("a".to_string(), Wanted::Version("01234567".to_string())),
-        ("v3.15".to_string(), Wanted::Unknown),
+    let current_versions = BTreeMap::from([
+        (
+            "a".to_string(),
+            CurrentContainerVersion::Version("01234567".to_string()),
+        ),
+        ("v3.15".to_string(), CurrentContainerVersion::Unknown),
     ]);
-    assert_eq!(names(&select::unused(&all, &wanted)), ["a.89abcdef"]);
+    assert_eq!(names(&select::unused(&all, &current_versions)), ["a.89abcdef"]);
     assert_eq!(names(&select::unused(&all, &BTreeMap::new())).len(), 3);
 }
 
 #[test]
-fn transient_copies_of_running_processes_stay() {
+fn keeps_transient_copies_of_running_processes() {
     let all = dirs(&[
         "v3.15.01234567.5",
         "v3.15.01234567.6",
@@ -89,7 +92,7 @@ fn transient_copies_of_running_processes_stay() {
 }
 
 #[test]
-fn mentioned_volumes_stay_with_their_leftovers() {
+fn keeps_referenced_volumes_and_their_leftovers() {
     let all = dirs(&["data", "junk", ".tmp.data", ".tmp.junk", ".tmp.junk.lock"]);
     assert_eq!(
         names(&select::volumes(&all, &|name| name == "data")),
@@ -98,75 +101,80 @@ fn mentioned_volumes_stay_with_their_leftovers() {
 }
 
 #[test]
-fn caches_go_with_their_containers() {
-    let t = Temp::new("clean");
-    let mut p = project(&t, Settings::default());
+fn removes_home_caches_of_deleted_containers() {
+    let t = StorageTestDir::new("clean");
+    let mut p = project(&t, VaggaSettings::default());
     p.config
         .containers
         .insert("py.3".into(), crate::vagga::config::samples::container());
-    let caches = Storage::open(&p).unwrap().home_caches();
+    let caches = ProjectStorage::open(&p).unwrap().home_caches();
     for name in ["py.3.0", "py.3.1000", "gone.0"] {
         fs::create_dir_all(caches.join(name)).unwrap();
     }
-    clean(&p, &only(Action::Unused)).unwrap();
+    clean(&p, &single_action(CleanAction::Unused)).unwrap();
     assert!(caches.join("py.3.0").exists() && caches.join("py.3.1000").exists());
     assert!(!caches.join("gone.0").exists());
 }
 
 #[test]
-fn command_lines_without_a_meaning() {
-    let t = Temp::new("clean");
-    let p = project(&t, Settings::default());
-    let code = |actions: &Actions| clean(&p, actions).unwrap_err().exit;
-    assert_eq!(code(&Actions::default()), exit::USAGE);
-    let mut odd = only(Action::Tmp);
-    odd.at_least = Some(Duration::ZERO);
-    assert_eq!(code(&odd), exit::USAGE);
-    for action in [Action::Tmp, Action::Unused, Action::Everything] {
-        let mut global = only(action);
+fn rejects_invalid_option_combinations() {
+    let t = StorageTestDir::new("clean");
+    let p = project(&t, VaggaSettings::default());
+    let code = |actions: &CleanOptions| clean(&p, actions).unwrap_err().exit;
+    assert_eq!(code(&CleanOptions::default()), exit::USAGE);
+    let mut invalid = single_action(CleanAction::Tmp);
+    invalid.at_least = Some(Duration::ZERO);
+    assert_eq!(code(&invalid), exit::USAGE);
+    for action in [CleanAction::Tmp, CleanAction::Unused, CleanAction::Everything] {
+        let mut global = single_action(action);
         global.global = true;
         assert_eq!(code(&global), 2, "{action:?}");
     }
 }
 
 #[test]
-fn project_that_was_never_built_stays_as_it_is() {
-    let t = Temp::new("clean");
-    let p = project(&t, Settings::default());
+fn leaves_unbuilt_project_unchanged() {
+    let t = StorageTestDir::new("clean");
+    let p = project(&t, VaggaSettings::default());
     for action in [
-        Action::Tmp,
-        Action::Old,
-        Action::Unused,
-        Action::Transient,
-        Action::Volumes,
-        Action::UnusedVolumes,
-        Action::Cache,
-        Action::Everything,
+        CleanAction::Tmp,
+        CleanAction::Old,
+        CleanAction::Unused,
+        CleanAction::Transient,
+        CleanAction::Volumes,
+        CleanAction::UnusedVolumes,
+        CleanAction::Cache,
+        CleanAction::Everything,
     ] {
-        clean(&p, &only(action)).unwrap();
+        clean(&p, &single_action(action)).unwrap();
     }
     assert_eq!(fs::read_dir(&p.root).unwrap().count(), 0);
 }
 
 /// Creates a project with one linked image, one old image and the leftovers of a failed build.
-fn built(t: &Temp, settings: Settings) -> (Project, Storage) {
+fn built_project(t: &StorageTestDir, settings: VaggaSettings) -> (VaggaProject, ProjectStorage) {
     let p = project(t, settings);
-    let s = Storage::open(&p).unwrap();
+    let s = ProjectStorage::open(&p).unwrap();
     for name in ["a.00000001", "a.00000002", ".tmp.a"] {
         fs::create_dir_all(s.roots().join(name).join("root/sub")).unwrap();
         fs::write(s.roots().join(name).join("root/sub/file"), "x").unwrap();
     }
     fs::write(s.roots().join(".tmp.a.lock"), "").unwrap();
-    symlink(s.link_prefix.join(".roots/a.00000002/root"), s.link("a")).unwrap();
+    symlink(s.link_prefix.join(".roots/a.00000002/root"), s.link_path("a")).unwrap();
     (p, s)
 }
 
 #[test]
 fn dry_run_removes_nothing_at_all() {
-    let t = Temp::new("clean");
-    let (p, s) = built(&t, Settings::default());
-    for action in [Action::Tmp, Action::Old, Action::Volumes, Action::Everything] {
-        let mut actions = only(action);
+    let t = StorageTestDir::new("clean");
+    let (p, s) = built_project(&t, VaggaSettings::default());
+    for action in [
+        CleanAction::Tmp,
+        CleanAction::Old,
+        CleanAction::Volumes,
+        CleanAction::Everything,
+    ] {
+        let mut actions = single_action(action);
         actions.dry_run = true;
         clean(&p, &actions).unwrap();
     }
@@ -174,67 +182,70 @@ fn dry_run_removes_nothing_at_all() {
 }
 
 #[test]
-fn old_versions_and_failed_builds_go() {
-    let t = Temp::new("clean");
-    let (p, s) = built(&t, Settings::default());
+fn removes_old_images_and_failed_builds() {
+    let t = StorageTestDir::new("clean");
+    let (p, s) = built_project(&t, VaggaSettings::default());
     let outside = t.0.join("precious");
     fs::create_dir(&outside).unwrap();
     fs::write(outside.join("file"), "").unwrap();
     symlink(&outside, s.roots().join("a.00000001/root/link")).unwrap();
     symlink(&outside, s.roots().join(".tmp.evil")).unwrap();
-    let mut actions = only(Action::Old);
-    actions.actions.push(Action::Tmp);
+    let mut actions = single_action(CleanAction::Old);
+    actions.actions.push(CleanAction::Tmp);
     clean(&p, &actions).unwrap();
-    let left: Vec<_> = fs::read_dir(s.roots())
+    let remaining: Vec<_> = fs::read_dir(s.roots())
         .unwrap()
         .map(|e| e.unwrap().file_name())
         .collect();
-    assert_eq!(left, ["a.00000002"]);
+    assert_eq!(remaining, ["a.00000002"]);
     assert!(outside.join("file").exists());
 }
 
 #[test]
-fn what_is_in_use_stays() {
-    let t = Temp::new("clean");
-    let (p, s) = built(&t, Settings::default());
-    let image = crate::vagga::storage::Image {
+fn keeps_images_and_builds_that_are_in_use() {
+    let t = StorageTestDir::new("clean");
+    let (p, s) = built_project(&t, VaggaSettings::default());
+    let image = crate::vagga::storage::ContainerImage {
         name: "a".to_string(),
         dir: s.roots().join("a.00000001"),
     };
     let used = s.use_image(&image);
     let building = lock(&s.roots().join(".tmp.a.lock"), true, false).unwrap();
-    for action in [Action::Old, Action::Tmp] {
-        clean(&p, &only(action)).unwrap();
+    for action in [CleanAction::Old, CleanAction::Tmp] {
+        clean(&p, &single_action(action)).unwrap();
     }
-    let e = clean(&p, &only(Action::Everything)).unwrap_err();
-    assert!(e.exit == FAILED && e.message.contains("in use"), "{e}");
+    let e = clean(&p, &single_action(CleanAction::Everything)).unwrap_err();
+    assert!(
+        e.exit == EXIT_REMOVAL_FAILED && e.message.contains("in use"),
+        "{e}"
+    );
     assert!(image.dir.exists() && s.roots().join(".tmp.a").exists());
     drop((used, building));
-    clean(&p, &only(Action::Everything)).unwrap();
+    clean(&p, &single_action(CleanAction::Everything)).unwrap();
     assert!(!p.root.join(".vagga").exists());
 }
 
 #[test]
-fn everything_leaves_what_the_user_wrote() {
-    let t = Temp::new("clean");
-    let (p, _) = built(&t, Settings::default());
+fn everything_keeps_user_written_files() {
+    let t = StorageTestDir::new("clean");
+    let (p, _) = built_project(&t, VaggaSettings::default());
     fs::write(p.root.join(".vagga/settings.yaml"), "{}").unwrap();
-    clean(&p, &only(Action::Everything)).unwrap();
-    let left: Vec<_> = fs::read_dir(p.root.join(".vagga"))
+    clean(&p, &single_action(CleanAction::Everything)).unwrap();
+    let remaining: Vec<_> = fs::read_dir(p.root.join(".vagga"))
         .unwrap()
         .map(|e| e.unwrap().file_name())
         .collect();
-    assert_eq!(left, ["settings.yaml"]);
+    assert_eq!(remaining, ["settings.yaml"]);
 }
 
 #[test]
-fn age_counts_from_the_last_use() {
-    let t = Temp::new("clean");
-    let (p, s) = built(&t, Settings::default());
+fn age_is_measured_from_the_last_use() {
+    let t = StorageTestDir::new("clean");
+    let (p, s) = built_project(&t, VaggaSettings::default());
     let hours = |n: u64| SystemTime::now() - Duration::from_secs(n * 3600);
     let file = fs::File::create(s.roots().join("a.00000001/last_use")).unwrap();
     file.set_modified(hours(2)).unwrap();
-    let mut actions = only(Action::Unused);
+    let mut actions = single_action(CleanAction::Unused);
     actions.at_least = Some(Duration::from_secs(3 * 3600));
     clean(&p, &actions).unwrap();
     assert!(s.roots().join("a.00000001").exists());
@@ -248,19 +259,19 @@ fn age_counts_from_the_last_use() {
 }
 
 #[test]
-fn global_empties_projects_only() {
-    let t = Temp::new("clean");
+fn global_removes_only_project_directories() {
+    let t = StorageTestDir::new("clean");
     let storage = t.0.join("S");
     let cache = t.0.join("C");
     fs::create_dir_all(storage.join("letters")).unwrap();
     fs::create_dir_all(cache.join("downloads")).unwrap();
-    let settings = Settings {
+    let settings = VaggaSettings {
         storage_dir: Some(storage.clone()),
         cache_dir: Some(cache.clone()),
-        ..Settings::default()
+        ..VaggaSettings::default()
     };
-    let (p, s) = built(&t, settings);
-    let mut actions = only(Action::Unused);
+    let (p, s) = built_project(&t, settings);
+    let mut actions = single_action(CleanAction::Unused);
     actions.global = true;
     actions.at_least = Some(Duration::from_secs(3600));
     clean(&p, &actions).unwrap();
@@ -268,7 +279,7 @@ fn global_empties_projects_only() {
     actions.at_least = Some(Duration::ZERO);
     clean(&p, &actions).unwrap();
     assert!(!s.roots().join("a.00000001").exists());
-    let mut actions = only(Action::Everything);
+    let mut actions = single_action(CleanAction::Everything);
     actions.global = true;
     clean(&p, &actions).unwrap();
     assert!(!s.base.exists() && storage.join("letters").exists());
@@ -276,29 +287,30 @@ fn global_empties_projects_only() {
 }
 
 #[test]
-fn unused_versions_go_by_their_hash() {
-    let t = Temp::new("clean");
-    let (mut p, s) = built(&t, Settings::default());
+fn removes_images_with_outdated_version_hash() {
+    let t = StorageTestDir::new("clean");
+    let (mut p, s) = built_project(&t, VaggaSettings::default());
     let container = crate::vagga::config::samples::container();
     p.config.containers.insert("a".to_string(), container);
-    let Some(Wanted::Version(current)) = current::versions(&p, &s).remove("a") else {
+    let Some(CurrentContainerVersion::Version(current)) = current::current_versions(&p, &s).remove("a")
+    else {
         panic!("the version of an empty container can always be computed");
     };
     let dir = s.image_dir("a", &current);
     fs::create_dir_all(dir.join("root")).unwrap();
     fs::create_dir_all(s.image_dir("gone", "00000001").join("root")).unwrap();
-    let mut dry = only(Action::Unused);
+    let mut dry = single_action(CleanAction::Unused);
     dry.dry_run = true;
     clean(&p, &dry).unwrap();
     assert!(s.roots().join("a.00000001").exists());
-    clean(&p, &only(Action::Unused)).unwrap();
-    let mut left: Vec<_> = fs::read_dir(s.roots())
+    clean(&p, &single_action(CleanAction::Unused)).unwrap();
+    let mut remaining: Vec<_> = fs::read_dir(s.roots())
         .unwrap()
         .map(|e| e.unwrap().file_name())
         .collect();
-    left.sort();
+    remaining.sort();
     assert_eq!(
-        left,
+        remaining,
         [
             ".tmp.a".into(),
             ".tmp.a.lock".into(),

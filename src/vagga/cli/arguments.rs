@@ -1,59 +1,62 @@
 //! Parses the arguments of project-defined commands and generates their help.
 
-use super::parser::{Grammar, Outcome};
-use super::table::{Flag, EXCLUDE, ONLY, SUPERVISE};
+use super::parser::{VaggaGrammar, VaggaParseOutcome};
+use super::table::{VaggaFlag, EXCLUDE, ONLY, SUPERVISE};
 use super::{compose_hints, globals};
-use crate::vagga::config::{MainCommand, Run};
-use crate::vagga::docopt::{Document, Reading};
-use crate::vagga::failure::{exit, Failure};
+use crate::vagga::config::{MainCommand, RunSpec};
+use crate::vagga::docopt::{DocoptOutcome, DocoptSpec};
+use crate::vagga::failure::{exit, VaggaError};
 use crate::vagga::options::BuildMode;
-use crate::vagga::run::Arguments;
+use crate::vagga::run::UserCommandArguments;
 
 /// The action that the arguments of a project command request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Request {
+pub enum ProjectCommandRequest {
     /// Print this help text and exit with code 0.
     Help(String),
     /// Run the command. The options of a service group may override the build mode.
-    Run(Arguments, Option<BuildMode>),
+    Run(UserCommandArguments, Option<BuildMode>),
 }
 
 /// Parses the arguments of the command `name`.
 ///
 /// Fails with exit code 121 if they do not match the command's `options`, and with 122 for other usage
 /// errors.
-pub fn read(name: &str, command: &MainCommand, args: &[String]) -> Result<Request, Failure> {
-    if let Some(document) = Document::of(name, command)? {
-        return with_options(&document, name, args);
+pub fn parse_arguments(
+    name: &str,
+    command: &MainCommand,
+    args: &[String],
+) -> Result<ProjectCommandRequest, VaggaError> {
+    if let Some(document) = DocoptSpec::for_command(name, command)? {
+        return parse_with_docopt(&document, name, args);
     }
-    let words = |run: &Run, accepts: Option<bool>| {
-        if accepts.unwrap_or(!matches!(run, Run::Shell(_))) {
+    let forward_or_parse = |run: &RunSpec, accepts: Option<bool>| {
+        if accepts.unwrap_or(!matches!(run, RunSpec::Shell(_))) {
             let words = args.to_vec();
-            let arguments = Arguments {
-                words,
-                ..Arguments::default()
+            let arguments = UserCommandArguments {
+                positional: words,
+                ..UserCommandArguments::default()
             };
-            Ok(Request::Run(arguments, None))
+            Ok(ProjectCommandRequest::Run(arguments, None))
         } else {
-            with_flags(name, command, &[], args)
+            parse_with_flags(name, command, &[], args)
         }
     };
     match command {
-        MainCommand::Command(c) => words(&c.run, c.accepts_arguments),
-        MainCommand::CapsuleCommand(c) => words(&c.run, c.accepts_arguments),
-        MainCommand::Supervise(_) => with_flags(name, command, SUPERVISE, args).map_err(|failure| match args
-            .iter()
-            .any(|arg| arg == "-d" || arg == "--detach")
-        {
-            true => failure.with_hint(compose_hints::DETACH),
-            false => failure,
+        MainCommand::Command(c) => forward_or_parse(&c.run, c.accepts_arguments),
+        MainCommand::CapsuleCommand(c) => forward_or_parse(&c.run, c.accepts_arguments),
+        MainCommand::Supervise(_) => parse_with_flags(name, command, SUPERVISE, args).map_err(|failure| {
+            match args.iter().any(|arg| arg == "-d" || arg == "--detach") {
+                true => failure.with_hint(compose_hints::DETACH),
+                false => failure,
+            }
         }),
     }
 }
 
 /// Returns the help text that `vagga _help NAME` prints.
-pub fn help(name: &str, command: &MainCommand) -> Result<String, Failure> {
-    if let Some(document) = Document::of(name, command)? {
+pub fn help(name: &str, command: &MainCommand) -> Result<String, VaggaError> {
+    if let Some(document) = DocoptSpec::for_command(name, command)? {
         return Ok(document.help().to_string());
     }
     let usage = format!("Usage:\n  vagga {name} <OPTIONS>\n");
@@ -63,59 +66,66 @@ pub fn help(name: &str, command: &MainCommand) -> Result<String, Failure> {
     })
 }
 
-fn with_options(document: &Document, name: &str, args: &[String]) -> Result<Request, Failure> {
-    match document.read(name, args) {
-        Ok(Reading::Help(text)) => Ok(Request::Help(text)),
-        Ok(Reading::Values(values)) => {
-            let arguments = Arguments {
-                words: Vec::new(),
+fn parse_with_docopt(
+    document: &DocoptSpec,
+    name: &str,
+    args: &[String],
+) -> Result<ProjectCommandRequest, VaggaError> {
+    match document.parse_args(name, args) {
+        Ok(DocoptOutcome::Help(text)) => Ok(ProjectCommandRequest::Help(text)),
+        Ok(DocoptOutcome::Values(values)) => {
+            let arguments = UserCommandArguments {
+                positional: Vec::new(),
                 variables: values.variables,
                 only: values.only,
                 exclude: values.exclude,
             };
-            Ok(Request::Run(arguments, None))
+            Ok(ProjectCommandRequest::Run(arguments, None))
         }
         Err(message) => {
             let usage = document.usage();
-            Err(Failure::new(format!("{message}\n\n{usage}")))
+            Err(VaggaError::new(format!("{message}\n\n{usage}")))
         }
     }
 }
 
 /// Parses the arguments of a command that takes no positional arguments. With empty `flags`, only `--help` is
 /// accepted.
-fn with_flags(
+fn parse_with_flags(
     name: &str,
     command: &MainCommand,
-    flags: &[Flag],
+    flags: &[VaggaFlag],
     args: &[String],
-) -> Result<Request, Failure> {
+) -> Result<ProjectCommandRequest, VaggaError> {
     let program = format!("vagga {name}");
-    let grammar = Grammar {
+    let grammar = VaggaGrammar {
         program: &program,
         about: command.common().description.as_deref().unwrap_or_default(),
         flags,
         positionals: &[],
-        stops: false,
-        keeps_dashes: false,
+        stop_at_first_positional: false,
+        keep_double_dash: false,
     };
     match grammar.parse(args) {
-        Outcome::Help(text) => Ok(Request::Help(text)),
-        Outcome::Wrong(text) => Err(usage_error(text)),
-        Outcome::Right(parsed) => {
-            let arguments = Arguments {
+        VaggaParseOutcome::Help(text) => Ok(ProjectCommandRequest::Help(text)),
+        VaggaParseOutcome::UsageError(text) => Err(usage_error(text)),
+        VaggaParseOutcome::Success(parsed) => {
+            let arguments = UserCommandArguments {
                 only: parsed.values(ONLY.key),
                 exclude: parsed.values(EXCLUDE.key),
-                ..Arguments::default()
+                ..UserCommandArguments::default()
             };
-            Ok(Request::Run(arguments, globals::build_mode(&parsed)))
+            Ok(ProjectCommandRequest::Run(
+                arguments,
+                globals::build_mode(&parsed),
+            ))
         }
     }
 }
 
 /// Wraps a message that the parser has already formatted in a usage error.
-pub fn usage_error(text: String) -> Failure {
-    Failure::new(text.trim_end()).with_exit(exit::USAGE)
+pub fn usage_error(text: String) -> VaggaError {
+    VaggaError::new(text.trim_end()).with_exit(exit::USAGE)
 }
 
 #[cfg(test)]
@@ -130,26 +140,26 @@ mod tests {
 
     fn shell() -> CommandInfo {
         CommandInfo {
-            run: Run::Shell("true".into()),
+            run: RunSpec::Shell("true".into()),
             ..command()
         }
     }
 
-    fn run(c: &MainCommand, line: &str) -> Arguments {
-        match read("cmd", c, &words(line)) {
-            Ok(Request::Run(arguments, _)) => arguments,
+    fn run(c: &MainCommand, line: &str) -> UserCommandArguments {
+        match parse_arguments("cmd", c, &words(line)) {
+            Ok(ProjectCommandRequest::Run(arguments, _)) => arguments,
             other => panic!("{line}: {other:?}"),
         }
     }
 
     #[test]
-    fn lists_take_everything_literally() {
+    fn argv_commands_receive_arguments_verbatim() {
         let c = MainCommand::Command(command());
-        assert_eq!(run(&c, "--help -x -- y").words, ["--help", "-x", "--", "y"]);
-        let mut closed = command();
-        closed.accepts_arguments = Some(false);
+        assert_eq!(run(&c, "--help -x -- y").positional, ["--help", "-x", "--", "y"]);
+        let mut without_arguments = command();
+        without_arguments.accepts_arguments = Some(false);
         assert_eq!(
-            read("cmd", &MainCommand::Command(closed), &words("x"))
+            parse_arguments("cmd", &MainCommand::Command(without_arguments), &words("x"))
                 .unwrap_err()
                 .exit,
             122
@@ -157,60 +167,67 @@ mod tests {
     }
 
     #[test]
-    fn shell_text_takes_help_only() {
+    fn shell_commands_accept_only_help_by_default() {
         let mut info = shell();
         info.common.description = Some("Does it".into());
         let c = MainCommand::Command(info);
-        let e = read("cmd", &c, &words("x")).unwrap_err();
+        let e = parse_arguments("cmd", &c, &words("x")).unwrap_err();
         assert_eq!(
             (e.exit, e.message.as_str()),
             (122, "Usage:\n  vagga cmd\nvagga cmd: Unexpected argument x")
         );
-        let e = read("cmd", &c, &words("--x")).unwrap_err();
+        let e = parse_arguments("cmd", &c, &words("--x")).unwrap_err();
         assert!(e.message.contains("Unknown option --x"), "{e}");
-        let Ok(Request::Help(text)) = read("cmd", &c, &words("--help")) else {
+        let Ok(ProjectCommandRequest::Help(text)) = parse_arguments("cmd", &c, &words("--help")) else {
             panic!()
         };
         assert!(text.starts_with("Usage:\n  vagga cmd\n\nDoes it\n"), "{text}");
-        let mut open = shell();
-        open.accepts_arguments = Some(true);
-        assert_eq!(run(&MainCommand::Command(open), "a b").words, ["a", "b"]);
+        let mut with_arguments = shell();
+        with_arguments.accepts_arguments = Some(true);
+        assert_eq!(
+            run(&MainCommand::Command(with_arguments), "a b").positional,
+            ["a", "b"]
+        );
     }
 
     #[test]
-    fn groups_take_selections_and_build_modes() {
+    fn service_groups_accept_selections_and_build_modes() {
         let c = MainCommand::Supervise(group([("a", command()), ("b", command())]));
-        let Ok(Request::Run(arguments, mode)) = read("g", &c, &words("--only a b --no-build --exclude c"))
+        let Ok(ProjectCommandRequest::Run(arguments, mode)) =
+            parse_arguments("g", &c, &words("--only a b --no-build --exclude c"))
         else {
             panic!()
         };
         assert_eq!(arguments.only, ["a", "b"]);
         assert_eq!(arguments.exclude, ["c"]);
         assert_eq!(mode, Some(BuildMode::NoBuild));
-        assert_eq!(read("g", &c, &words("x")).unwrap_err().exit, 122);
+        assert_eq!(parse_arguments("g", &c, &words("x")).unwrap_err().exit, 122);
     }
 
     #[test]
-    fn options_become_variables() {
+    fn options_become_environment_variables() {
         let mut info = command();
         info.common.options = Some("Usage: vagga cmd [options] [<x>]".into());
         let c = MainCommand::Command(info);
         let arguments = run(&c, "1");
-        assert!(arguments.words.is_empty());
+        assert!(arguments.positional.is_empty());
         assert!(arguments.variables.contains(&("VAGGAOPT_X".into(), "1".into())));
-        let e = read("cmd", &c, &words("1 2")).unwrap_err();
+        let e = parse_arguments("cmd", &c, &words("1 2")).unwrap_err();
         assert_eq!(
             (e.exit, e.message.as_str()),
             (121, "Invalid arguments.\n\nUsage: vagga cmd [options] [<x>]")
         );
-        assert!(matches!(read("cmd", &c, &words("-h")), Ok(Request::Help(_))));
+        assert!(matches!(
+            parse_arguments("cmd", &c, &words("-h")),
+            Ok(ProjectCommandRequest::Help(_))
+        ));
     }
 
     #[test]
-    fn broken_options_are_an_error_of_the_command() {
+    fn invalid_options_text_fails_the_command() {
         let mut info = command();
         info.common.options = Some("Usage: vagga cmd [<x>".into());
-        let e = read("cmd", &MainCommand::Command(info), &[]).unwrap_err();
+        let e = parse_arguments("cmd", &MainCommand::Command(info), &[]).unwrap_err();
         assert_eq!(e.exit, 121);
         assert!(
             e.message.starts_with("invalid `options` in command \"cmd\": "),
@@ -219,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn help_of_commands() {
+    fn help_shows_description_and_usage() {
         let mut info = command();
         assert_eq!(
             help("cmd", &MainCommand::Command(info.clone())).unwrap(),

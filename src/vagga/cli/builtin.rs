@@ -4,116 +4,122 @@ use super::arguments::usage_error;
 use super::commands;
 use super::dispatch;
 use super::output;
-use super::parser::{Grammar, Outcome, Parsed};
-use super::table::{Flag, Key};
-use crate::cli::{Command, Positional};
-use crate::vagga::config::Project;
-use crate::vagga::failure::Failure;
-use crate::vagga::options::Globals;
+use super::parser::{ParsedVaggaArgs, VaggaGrammar, VaggaParseOutcome};
+use super::table::{VaggaFlag, VaggaFlagKey};
+use crate::cli::{CliCommand, PositionalArg};
+use crate::vagga::config::VaggaProject;
+use crate::vagga::failure::VaggaError;
+use crate::vagga::options::VaggaGlobalOptions;
 
 /// The function that implements a built-in command. It returns the exit code.
 #[derive(Debug, Clone, Copy)]
-pub enum Work {
+pub enum BuiltinHandler {
     /// Requires a project. Configuration errors are reported before command-line errors.
-    Project(fn(&Project, &Globals, &Parsed) -> Result<u8, Failure>),
+    Project(fn(&VaggaProject, &VaggaGlobalOptions, &ParsedVaggaArgs) -> Result<u8, VaggaError>),
     /// Does not require a project.
-    Anywhere(fn(&Parsed) -> Result<u8, Failure>),
+    Standalone(fn(&ParsedVaggaArgs) -> Result<u8, VaggaError>),
     /// Parses its own arguments, including `--help`.
-    Words(fn(&Globals, &[String]) -> Result<u8, Failure>),
+    RawArgs(fn(&VaggaGlobalOptions, &[String]) -> Result<u8, VaggaError>),
 }
 
 /// The definition of a built-in command: its name, help, arguments and handler.
 #[derive(Debug, Clone, Copy)]
-pub struct BuiltIn {
+pub struct BuiltinCommand {
     /// The command's name, which starts with an underscore.
     pub name: &'static str,
     /// One-line summary, shown in the help and in command listings.
     pub about: &'static str,
-    pub work: Work,
+    pub handler: BuiltinHandler,
     /// Example command lines, shown at the end of the help.
     pub examples: &'static [&'static str],
     /// The command's options, apart from `--help`.
-    pub flags: &'static [Flag],
+    pub flags: &'static [VaggaFlag],
     /// The positional arguments, in order.
-    pub positionals: &'static [Positional],
+    pub positionals: &'static [PositionalArg],
     /// Whether option parsing stops at the first positional argument.
-    pub stops: bool,
+    pub stops_at_positional: bool,
     /// Whether all arguments except a leading `--help` are ignored.
-    pub lenient: bool,
+    pub ignores_arguments: bool,
     /// Whether shell completion offers the command as soon as `_` is typed. Otherwise, a letter must follow.
-    pub offered: bool,
+    pub is_common: bool,
     /// Whether a project command with the same name takes precedence. Such a command may predate the
     /// built-in.
-    pub yields: bool,
+    pub is_overridable: bool,
 }
 
-impl BuiltIn {
+impl BuiltinCommand {
     /// Creates a built-in command without options or positional arguments.
-    pub const fn new(name: &'static str, about: &'static str, work: Work) -> BuiltIn {
-        BuiltIn {
+    pub const fn new(name: &'static str, about: &'static str, handler: BuiltinHandler) -> BuiltinCommand {
+        BuiltinCommand {
             name,
             about,
-            work,
+            handler,
             examples: &[],
             flags: &[],
             positionals: &[],
-            stops: false,
-            lenient: false,
-            offered: true,
-            yields: false,
+            stops_at_positional: false,
+            ignores_arguments: false,
+            is_common: true,
+            is_overridable: false,
         }
     }
 
     /// Lets a project command with the same name take precedence, because earlier releases did not reserve
     /// the name.
-    pub const fn yields(self) -> BuiltIn {
-        BuiltIn { yields: true, ..self }
+    pub const fn overridable(self) -> BuiltinCommand {
+        BuiltinCommand {
+            is_overridable: true,
+            ..self
+        }
     }
 
     /// Sets the command lines that the help shows as examples.
-    pub const fn examples(self, examples: &'static [&'static str]) -> BuiltIn {
-        BuiltIn { examples, ..self }
+    pub const fn examples(self, examples: &'static [&'static str]) -> BuiltinCommand {
+        BuiltinCommand { examples, ..self }
     }
 
     /// Sets the command's options.
-    pub const fn flags(self, flags: &'static [Flag]) -> BuiltIn {
-        BuiltIn { flags, ..self }
+    pub const fn flags(self, flags: &'static [VaggaFlag]) -> BuiltinCommand {
+        BuiltinCommand { flags, ..self }
     }
 
     /// Sets the command's positional arguments.
-    pub const fn positionals(self, positionals: &'static [Positional]) -> BuiltIn {
-        BuiltIn { positionals, ..self }
+    pub const fn positionals(self, positionals: &'static [PositionalArg]) -> BuiltinCommand {
+        BuiltinCommand { positionals, ..self }
     }
 
     /// Stops option parsing at the first positional argument.
-    pub const fn stops(self) -> BuiltIn {
-        BuiltIn { stops: true, ..self }
+    pub const fn stop_at_positional(self) -> BuiltinCommand {
+        BuiltinCommand {
+            stops_at_positional: true,
+            ..self
+        }
     }
 
     /// Makes the command ignore extra arguments.
-    pub const fn lenient(self) -> BuiltIn {
-        BuiltIn {
-            lenient: true,
+    pub const fn ignore_arguments(self) -> BuiltinCommand {
+        BuiltinCommand {
+            ignores_arguments: true,
             ..self
         }
     }
 
     /// Hides the command from shell completion until a letter follows the underscore.
-    pub const fn rare(self) -> BuiltIn {
-        BuiltIn {
-            offered: false,
+    pub const fn uncommon(self) -> BuiltinCommand {
+        BuiltinCommand {
+            is_common: false,
             ..self
         }
     }
 
     /// Returns the built-in command called `name`.
-    pub fn find(name: &str) -> Option<&'static BuiltIn> {
+    pub fn find(name: &str) -> Option<&'static BuiltinCommand> {
         commands::ALL.iter().find(|b| b.name == name)
     }
 
     /// Converts this definition to the generic command description that the shared CLI code uses.
-    pub const fn command(&self) -> Command<Key> {
-        Command {
+    pub const fn command(&self) -> CliCommand<VaggaFlagKey> {
+        CliCommand {
             name: self.name,
             about: self.about,
             flags: self.flags,
@@ -122,31 +128,31 @@ impl BuiltIn {
     }
 
     /// Parses `args`, runs the command and returns its exit code.
-    pub fn run(&self, globals: &Globals, args: &[String]) -> Result<u8, Failure> {
-        match (self.work, self.parse(args)) {
-            (Work::Words(work), _) => work(globals, args),
-            (_, Outcome::Help(text)) => output::out(&text),
-            (Work::Anywhere(work), Outcome::Right(parsed)) => work(&parsed),
-            (Work::Anywhere(_), Outcome::Wrong(text)) => Err(usage_error(text)),
-            (Work::Project(work), Outcome::Right(parsed)) => {
-                work(&dispatch::checked_project(globals)?, globals, &parsed)
+    pub fn run(&self, globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> {
+        match (self.handler, self.parse(args)) {
+            (BuiltinHandler::RawArgs(handler), _) => handler(globals, args),
+            (_, VaggaParseOutcome::Help(text)) => output::out(&text),
+            (BuiltinHandler::Standalone(handler), VaggaParseOutcome::Success(parsed)) => handler(&parsed),
+            (BuiltinHandler::Standalone(_), VaggaParseOutcome::UsageError(text)) => Err(usage_error(text)),
+            (BuiltinHandler::Project(handler), VaggaParseOutcome::Success(parsed)) => {
+                handler(&dispatch::checked_project(globals)?, globals, &parsed)
             }
-            (Work::Project(_), Outcome::Wrong(text)) => {
+            (BuiltinHandler::Project(_), VaggaParseOutcome::UsageError(text)) => {
                 dispatch::checked_project(globals).and(Err(usage_error(text)))
             }
         }
     }
 
     /// Parses the command's arguments.
-    pub fn parse(&self, args: &[String]) -> Outcome {
-        if commands::asks_for_help(args) {
-            return Outcome::Help(self.help());
+    pub fn parse(&self, args: &[String]) -> VaggaParseOutcome {
+        if commands::is_help_request(args) {
+            return VaggaParseOutcome::Help(self.help());
         }
-        if self.lenient {
-            return Outcome::Right(Parsed::default());
+        if self.ignores_arguments {
+            return VaggaParseOutcome::Success(ParsedVaggaArgs::default());
         }
         match self.with_grammar(|grammar| grammar.parse(args)) {
-            Outcome::Help(_) => Outcome::Help(self.help()),
+            VaggaParseOutcome::Help(_) => VaggaParseOutcome::Help(self.help()),
             outcome => outcome,
         }
     }
@@ -158,18 +164,18 @@ impl BuiltIn {
     }
 
     /// Returns a usage error for a problem that the parser cannot detect.
-    pub fn wrong(&self, message: &str) -> Failure {
-        usage_error(self.with_grammar(|grammar| grammar.wrong(message)))
+    pub fn usage_failure(&self, message: &str) -> VaggaError {
+        usage_error(self.with_grammar(|grammar| grammar.usage_error(message)))
     }
 
-    fn with_grammar<T>(&self, f: impl FnOnce(&Grammar<'_>) -> T) -> T {
-        f(&Grammar {
+    fn with_grammar<T>(&self, f: impl FnOnce(&VaggaGrammar<'_>) -> T) -> T {
+        f(&VaggaGrammar {
             program: &format!("vagga {}", self.name),
             about: self.about,
             flags: self.flags,
             positionals: self.positionals,
-            stops: self.stops,
-            keeps_dashes: false,
+            stop_at_first_positional: self.stops_at_positional,
+            keep_double_dash: false,
         })
     }
 }

@@ -1,6 +1,6 @@
 //! Hints for users who type Docker Compose commands.
 
-use crate::vagga::config::{Config, MainCommand};
+use crate::vagga::config::{MainCommand, ProjectConfig};
 
 /// The hint shown when `-d` follows the name of a service group.
 pub const DETACH: &str =
@@ -8,8 +8,8 @@ pub const DETACH: &str =
                           then use `vagga _ps`, `vagga _logs` and `vagga _stop`";
 
 /// Returns a hint with vagga's equivalent of a Docker Compose command that the project does not define.
-pub fn for_command(typed: &str, config: &Config) -> Option<String> {
-    let hint = match typed {
+pub fn for_command(command_name: &str, config: &ProjectConfig) -> Option<String> {
+    let hint = match command_name {
         "up" | "start" => return Some(for_up(config)),
         "down" | "stop" => "to stop the running services, run `vagga _stop`",
         "logs" => "to show the output of the running services, run `vagga _logs`",
@@ -20,7 +20,7 @@ pub fn for_command(typed: &str, config: &Config) -> Option<String> {
     Some(hint.to_string())
 }
 
-fn for_up(config: &Config) -> String {
+fn for_up(config: &ProjectConfig) -> String {
     let groups = config
         .commands
         .iter()

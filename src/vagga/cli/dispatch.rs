@@ -7,51 +7,51 @@ use std::env;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use super::builtin::BuiltIn;
+use super::builtin::BuiltinCommand;
 use super::commands;
 use super::globals;
 use super::import;
 use super::invocation;
 use super::listing;
 use super::output;
-use super::parser::{Grammar, Outcome, Parsed};
-use super::run::{self, Wanted};
+use super::parser::{ParsedVaggaArgs, VaggaGrammar, VaggaParseOutcome};
+use super::run::{self, RequestedCommand};
 use super::table::{RUN_MULTI, TOOL, VERSION};
-use crate::vagga::config::{load_abandoned, load_project, owner, Project};
-use crate::vagga::failure::{exit, Failure};
+use crate::vagga::config::{load_orphaned_project, load_project, owner, VaggaProject};
+use crate::vagga::failure::{exit, VaggaError};
 use crate::vagga::log;
-use crate::vagga::options::Globals;
+use crate::vagga::options::VaggaGlobalOptions;
 
 /// Runs vagga with the process's arguments, environment and current directory, and returns the exit code.
 pub fn main() -> u8 {
-    log::start(&variable);
+    log::start(&env_var);
     let mut args = env::args_os();
     let program = args.next().unwrap_or_else(|| "vagga".into());
     let result = match invocation::link_name(&program) {
-        Some(name) => by_link(&name, args.collect()),
-        None => by_options(args.collect()),
+        Some(name) => run_via_symlink(&name, args.collect()),
+        None => run_command_line(args.collect()),
     };
     result.unwrap_or_else(|failure| {
-        output::failure(&failure);
+        output::print_failure(&failure);
         failure.exit
     })
 }
 
 /// Returns the value of an environment variable if it is set and is valid UTF-8.
-pub fn variable(name: &str) -> Option<String> {
+pub fn env_var(name: &str) -> Option<String> {
     env::var(name).ok()
 }
 
 /// Finds and loads the project that contains the current directory.
-pub fn project() -> Result<Project, Failure> {
+pub fn project() -> Result<VaggaProject, VaggaError> {
     let dir = current_dir()?;
-    load_project(&dir, &variable).map_err(|failure| import::advised(failure, &dir))
+    load_project(&dir, &env_var).map_err(|failure| import::with_import_hint(failure, &dir))
 }
 
 /// Returns the current directory. Fails with exit code 126.
-pub fn current_dir() -> Result<PathBuf, Failure> {
+pub fn current_dir() -> Result<PathBuf, VaggaError> {
     env::current_dir().map_err(|e| {
-        Failure::new(format!(
+        VaggaError::new(format!(
             "cannot determine the current directory: {e}; if it was deleted, change to the project \
              directory again"
         ))
@@ -60,51 +60,51 @@ pub fn current_dir() -> Result<PathBuf, Failure> {
 }
 
 /// Handles an invocation through a command's symlink. All arguments are passed to that command.
-fn by_link(name: &str, args: Vec<OsString>) -> Result<u8, Failure> {
+fn run_via_symlink(name: &str, args: Vec<OsString>) -> Result<u8, VaggaError> {
     let project = project()?;
     if !project.settings.run_symlinks_as_commands {
-        return by_options(args);
+        return run_command_line(args);
     }
     owner::check(&project)?;
-    let linked = |(_, c): &(&String, &_)| command_link(c) == Some(name);
+    let linked = |(_, c): &(&String, &_)| symlink_name(c) == Some(name);
     let Some((command, _)) = project.config.commands.iter().find(linked) else {
         let message = format!("cannot find a command for the symlink {name:?}");
-        return Err(Failure::new(message)
+        return Err(VaggaError::new(message)
             .with_exit(exit::NO_COMMAND)
             .with_hint(format!(
                 "no command in {:?} sets symlink-name: {name}",
                 project.root
             )));
     };
-    let wanted = Wanted {
-        typed: command.clone(),
-        args: invocation::utf8(args.into_iter())?,
+    let requested = RequestedCommand {
+        name_or_alias: command.clone(),
+        args: invocation::utf8_args(args.into_iter())?,
     };
-    run::commands(&project, Globals::default(), vec![wanted])
+    run::run_commands(&project, VaggaGlobalOptions::default(), vec![requested])
 }
 
-fn command_link(command: &crate::vagga::config::MainCommand) -> Option<&str> {
+fn symlink_name(command: &crate::vagga::config::MainCommand) -> Option<&str> {
     command.common().symlink_name.as_deref()
 }
 
 /// Handles a normal invocation as `vagga`.
-fn by_options(args: Vec<OsString>) -> Result<u8, Failure> {
-    let outcome = match invocation::utf8(args.into_iter()) {
-        Ok(args) => Grammar::GLOBAL.parse(&args),
+fn run_command_line(args: Vec<OsString>) -> Result<u8, VaggaError> {
+    let outcome = match invocation::utf8_args(args.into_iter()) {
+        Ok(args) => VaggaGrammar::GLOBAL.parse(&args),
         Err(failure) => return project().and(Err(failure)),
     };
     match outcome {
-        Outcome::Help(_) => output::out(&help()),
-        Outcome::Wrong(text) => project().and(Err(super::arguments::usage_error(text))),
-        Outcome::Right(parsed) if parsed.has(VERSION.key) => output::out(&version()),
-        Outcome::Right(parsed) => parsed_line(&parsed),
+        VaggaParseOutcome::Help(_) => output::out(&help()),
+        VaggaParseOutcome::UsageError(text) => project().and(Err(super::arguments::usage_error(text))),
+        VaggaParseOutcome::Success(parsed) if parsed.has(VERSION.key) => output::out(&version()),
+        VaggaParseOutcome::Success(parsed) => run_parsed(&parsed),
     }
 }
 
 /// Returns the text of `--help`. The built-in commands are listed before the options because more readers
 /// look for them.
 fn help() -> String {
-    let text = Grammar::GLOBAL.help();
+    let text = VaggaGrammar::GLOBAL.help();
     let (introduction, options) = text.split_at(text.find("\nPositional arguments:").unwrap_or(text.len()));
     [
         introduction,
@@ -121,39 +121,40 @@ pub fn version() -> String {
 }
 
 /// Runs the command selected by a successfully parsed command line.
-fn parsed_line(parsed: &Parsed) -> Result<u8, Failure> {
+fn run_parsed(parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     let globals = globals::read(parsed);
-    let several = parsed.values(RUN_MULTI.key);
-    let Some((typed, args)) = parsed.positionals.split_first() else {
+    let multi_commands = parsed.values(RUN_MULTI.key);
+    let Some((command_name, args)) = parsed.positionals.split_first() else {
         let project = checked_project(&globals)?;
-        return match several.is_empty() {
+        return match multi_commands.is_empty() {
             true => overview(&project),
-            false => multi(&project, globals, several),
+            false => run_multi(&project, globals, multi_commands),
         };
     };
-    if !several.is_empty() {
-        let text = Grammar::GLOBAL.wrong(&format!("Unexpected argument {typed}"));
+    if !multi_commands.is_empty() {
+        let text = VaggaGrammar::GLOBAL.usage_error(&format!("Unexpected argument {command_name}"));
         return project().and(Err(super::arguments::usage_error(text)));
     }
-    let is_free = |builtin: &&BuiltIn| {
-        let own = || project().is_ok_and(|project| project.config.command(typed).is_some());
-        !builtin.yields || !own()
+    let is_not_overridden = |builtin: &&BuiltinCommand| {
+        let is_project_command =
+            || project().is_ok_and(|project| project.config.command(command_name).is_some());
+        !builtin.is_overridable || !is_project_command()
     };
-    match BuiltIn::find(typed).filter(is_free) {
+    match BuiltinCommand::find(command_name).filter(is_not_overridden) {
         Some(builtin) => builtin.run(&globals, args),
         None => {
             let project = checked_project(&globals)?;
-            let wanted = Wanted {
-                typed: typed.clone(),
+            let requested = RequestedCommand {
+                name_or_alias: command_name.clone(),
                 args: args.to_vec(),
             };
-            run::commands(&project, globals, vec![wanted])
+            run::run_commands(&project, globals, vec![requested])
         }
     }
 }
 
 /// Loads the project and checks its owner, unless `--ignore-owner-check` is given.
-pub fn checked_project(globals: &Globals) -> Result<Project, Failure> {
+pub fn checked_project(globals: &VaggaGlobalOptions) -> Result<VaggaProject, VaggaError> {
     let mut project = project()?;
     project.settings.verbose |= globals.verbose;
     if !globals.ignore_owner_check {
@@ -164,8 +165,8 @@ pub fn checked_project(globals: &Globals) -> Result<Project, Failure> {
 
 /// Returns the project for `_clean --everything`. A project whose configuration file is missing is preferred
 /// over an enclosing project.
-pub fn project_to_remove(globals: &Globals) -> Result<Project, Failure> {
-    let Some(project) = load_abandoned(&current_dir()?, &variable)? else {
+pub fn project_to_remove(globals: &VaggaGlobalOptions) -> Result<VaggaProject, VaggaError> {
+    let Some(project) = load_orphaned_project(&current_dir()?, &env_var)? else {
         return checked_project(globals);
     };
     if !globals.ignore_owner_check {
@@ -175,21 +176,29 @@ pub fn project_to_remove(globals: &Globals) -> Result<Project, Failure> {
 }
 
 /// Prints the list of commands to stderr and returns exit code 127, as for a command that was not found.
-pub fn overview(project: &Project) -> Result<u8, Failure> {
+pub fn overview(project: &VaggaProject) -> Result<u8, VaggaError> {
     output::err(&listing::overview(&project.config));
     Ok(exit::NO_COMMAND)
 }
 
-fn multi(project: &Project, globals: Globals, several: Vec<String>) -> Result<u8, Failure> {
-    for typed in &several {
-        if BuiltIn::find(typed).is_some() && project.config.command(typed).is_none() {
-            let message = format!("built-in command {typed:?} cannot be used with --run-multi");
-            return Err(Failure::new(message));
+fn run_multi(
+    project: &VaggaProject,
+    globals: VaggaGlobalOptions,
+    multi_commands: Vec<String>,
+) -> Result<u8, VaggaError> {
+    for command_name in &multi_commands {
+        if BuiltinCommand::find(command_name).is_some() && project.config.command(command_name).is_none() {
+            let message = format!("built-in command {command_name:?} cannot be used with --run-multi");
+            return Err(VaggaError::new(message));
         }
     }
-    let wanted = |typed| Wanted {
-        typed,
+    let to_request = |command_name| RequestedCommand {
+        name_or_alias: command_name,
         args: Vec::new(),
     };
-    run::commands(project, globals, several.into_iter().map(wanted).collect())
+    run::run_commands(
+        project,
+        globals,
+        multi_commands.into_iter().map(to_request).collect(),
+    )
 }

@@ -1,19 +1,19 @@
 //! Reads the global options, which precede the command name.
 
-use super::parser::Parsed;
+use super::parser::ParsedVaggaArgs;
 use super::table::{
     CONTAINERS_ONLY, ENV, IGNORE_OWNER_CHECK, ISOLATE_NETWORK, NO_BUILD, NO_IMAGE_DOWNLOAD, NO_PREREQUISITES,
     NO_VERSION_CHECK, USE_ENV, VERBOSE,
 };
-use crate::vagga::options::{BuildMode, Globals};
+use crate::vagga::options::{BuildMode, VaggaGlobalOptions};
 
 /// Extracts the global options from a parsed command line.
-pub fn read(parsed: &Parsed) -> Globals {
+pub fn read(parsed: &ParsedVaggaArgs) -> VaggaGlobalOptions {
     let pair = |text: String| match text.split_once('=') {
         Some((name, value)) => (name.to_string(), Some(value.to_string())),
         None => (text, None),
     };
-    Globals {
+    VaggaGlobalOptions {
         environ: parsed.values(ENV.key).into_iter().map(pair).collect(),
         use_env: parsed.values(USE_ENV.key),
         ignore_owner_check: parsed.has(IGNORE_OWNER_CHECK.key),
@@ -26,7 +26,7 @@ pub fn read(parsed: &Parsed) -> Globals {
 }
 
 /// Returns the build mode selected by the last build mode flag, if any.
-pub fn build_mode(parsed: &Parsed) -> Option<BuildMode> {
+pub fn build_mode(parsed: &ParsedVaggaArgs) -> Option<BuildMode> {
     let modes = [
         (NO_IMAGE_DOWNLOAD, BuildMode::NoImageDownload),
         (NO_BUILD, BuildMode::NoBuild),
@@ -42,8 +42,8 @@ pub fn build_mode(parsed: &Parsed) -> Option<BuildMode> {
 }
 
 /// Returns `globals` with the build mode overridden by a built-in command's own flags.
-pub fn with_build_mode(globals: &Globals, parsed: &Parsed) -> Globals {
-    Globals {
+pub fn with_build_mode(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> VaggaGlobalOptions {
+    VaggaGlobalOptions {
         build_mode: build_mode(parsed).unwrap_or(globals.build_mode),
         ..globals.clone()
     }
@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn last_build_mode_wins_and_variables_keep_their_order() {
-        let parsed = Parsed {
+        let parsed = ParsedVaggaArgs {
             options: vec![
                 (NO_VERSION_CHECK.key, None),
                 (ENV.key, Some("A=b=c".into())),
@@ -67,6 +67,6 @@ mod tests {
         let g = read(&parsed);
         assert_eq!(g.build_mode, BuildMode::NoBuild);
         assert_eq!(g.environ, [("A".into(), Some("b=c".into())), ("Z".into(), None)]);
-        assert_eq!(read(&Parsed::default()), Globals::default());
+        assert_eq!(read(&ParsedVaggaArgs::default()), VaggaGlobalOptions::default());
     }
 }

@@ -5,47 +5,51 @@ use std::path::Path;
 
 use super::dispatch;
 use super::output;
-use super::parser::Parsed;
-use super::table::{flag, Flag};
+use super::parser::ParsedVaggaArgs;
+use super::table::{flag, VaggaFlag};
 use crate::vagga::config::{load_project, lookup};
-use crate::vagga::failure::Failure;
-use crate::vagga::import::{self, Found, Written};
-use crate::vagga::oci::Known;
+use crate::vagga::failure::VaggaError;
+use crate::vagga::import::{self, GeneratedVaggaConfig, ImportSourceFile};
+use crate::vagga::oci::HostRegistryConfig;
 
 /// The flag that prints the generated file instead of writing it.
-pub const STDOUT: Flag = flag(&["--stdout"], "Print the file instead of writing it");
+pub const STDOUT: VaggaFlag = flag(&["--stdout"], "Print the file instead of writing it");
 
 /// Writes the generated `vagga.yaml` and prints notes and next steps. With `--stdout`, only prints the file.
-pub fn finish(dir: &Path, written: &Written, parsed: &Parsed) -> Result<u8, Failure> {
+pub fn write_or_print(
+    dir: &Path,
+    generated: &GeneratedVaggaConfig,
+    parsed: &ParsedVaggaArgs,
+) -> Result<u8, VaggaError> {
     if parsed.has(STDOUT.key) {
-        return output::out(&written.text);
+        return output::out(&generated.text);
     }
-    import::write(dir, &written.text)?;
-    for note in &written.notes {
+    import::write(dir, &generated.text)?;
+    for note in &generated.notes {
         output::err(&format!("{note}\n"));
     }
-    if let Some(image) = &written.short_name {
-        let settings = load_project(dir, &dispatch::variable).map(|project| project.settings);
+    if let Some(image) = &generated.unqualified_image {
+        let settings = load_project(dir, &dispatch::env_var).map(|project| project.settings);
         let registry = settings.ok().and_then(|settings| settings.image_registry);
-        if let Err(e) = Known::of_host().places(image, registry.as_deref()) {
+        if let Err(e) = HostRegistryConfig::load().candidates(image, registry.as_deref()) {
             output::err(&format!("Fix this before the first run: {}\n", e.report()));
         }
     }
     output::out(&format!(
         "Created vagga.yaml. To get started, run: {}\n",
-        written.first
+        generated.first_command
     ))
 }
 
 /// Adds a hint to run `_import` or `_init` if `dir` has no vagga configuration but has a file from which one
 /// can be generated.
-pub fn advised(failure: Failure, dir: &Path) -> Failure {
-    if lookup::top(dir).is_some() {
+pub fn with_import_hint(failure: VaggaError, dir: &Path) -> VaggaError {
+    if lookup::find_project_root(dir).is_some() {
         return failure;
     }
-    let (name, command) = match import::found(dir) {
-        Some(Found::Compose(name) | Found::Procfile(name)) => (name, "_import"),
-        Some(Found::Project(name)) => (name, "_init"),
+    let (name, command) = match import::detect_source(dir) {
+        Some(ImportSourceFile::Compose(name) | ImportSourceFile::Procfile(name)) => (name, "_import"),
+        Some(ImportSourceFile::Project(name)) => (name, "_init"),
         None => return failure,
     };
     failure.with_hint(format!(

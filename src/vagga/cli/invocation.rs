@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use crate::vagga::failure::{exit, Failure};
+use crate::vagga::failure::{exit, VaggaError};
 
 /// Returns the name of the symlink through which vagga was invoked, if any.
 ///
@@ -15,17 +15,17 @@ pub fn link_name(program: &OsStr) -> Option<String> {
     }
     let name = Path::new(program).file_name()?;
     let with_slash = program.as_bytes().contains(&b'/');
-    let own = name == "vagga" || (with_slash && name.as_bytes().starts_with(b"vagga_"));
-    (!own).then(|| name.to_string_lossy().into_owned())
+    let is_vagga = name == "vagga" || (with_slash && name.as_bytes().starts_with(b"vagga_"));
+    (!is_vagga).then(|| name.to_string_lossy().into_owned())
 }
 
 /// Converts the arguments to strings. Fails with exit code 122, naming the first argument that is not valid
 /// UTF-8.
-pub fn utf8(args: impl Iterator<Item = std::ffi::OsString>) -> Result<Vec<String>, Failure> {
+pub fn utf8_args(args: impl Iterator<Item = std::ffi::OsString>) -> Result<Vec<String>, VaggaError> {
     let text = |(n, arg): (usize, std::ffi::OsString)| {
         arg.into_string().map_err(|arg| {
             let message = format!("argument {} is not valid UTF-8: {arg:?}", n + 1);
-            Failure::new(message).with_exit(exit::USAGE)
+            VaggaError::new(message).with_exit(exit::USAGE)
         })
     };
     args.enumerate().map(text).collect()
@@ -38,8 +38,8 @@ mod tests {
     use std::os::unix::ffi::OsStringExt;
 
     #[test]
-    fn names() {
-        for own in [
+    fn distinguishes_vagga_from_command_symlinks() {
+        for vagga_path in [
             "vagga",
             "/usr/bin/vagga",
             "./vagga_dev",
@@ -47,7 +47,7 @@ mod tests {
             "/",
             "",
         ] {
-            assert_eq!(link_name(OsStr::new(own)), None, "{own}");
+            assert_eq!(link_name(OsStr::new(vagga_path)), None, "{vagga_path}");
         }
         for (program, name) in [
             ("tool", "tool"),
@@ -62,8 +62,8 @@ mod tests {
     #[test]
     fn arguments_must_be_utf8() {
         let args = || ["a".into(), OsString::from_vec(vec![0xff])].into_iter();
-        assert_eq!(utf8(args().take(1)), Ok(vec!["a".to_string()]));
-        let e = utf8(args()).unwrap_err();
+        assert_eq!(utf8_args(args().take(1)), Ok(vec!["a".to_string()]));
+        let e = utf8_args(args()).unwrap_err();
         assert_eq!(
             (e.exit, e.message.as_str()),
             (122, "argument 2 is not valid UTF-8: \"\\xFF\"")

@@ -7,16 +7,16 @@ use std::path::PathBuf;
 use super::commands;
 use super::names;
 use crate::config::problem;
-use crate::vagga::config::{Config, MainCommand};
+use crate::vagga::config::{MainCommand, ProjectConfig};
 
 /// Heading for commands that have no `group`.
-const UNGROUPED: &str = "Available commands";
+const UNGROUPED_HEADING: &str = "Available commands";
 /// Width of the name column. A longer name has its description on the next line.
 const NAME_WIDTH: usize = 19;
 
 /// Options of `vagga _list`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Options {
+pub struct CommandListOptions {
     /// Whether to include hidden and built-in commands.
     pub all: bool,
     /// Whether to list only built-in commands.
@@ -32,10 +32,10 @@ pub struct Options {
 
 /// Returns the list that `vagga` prints without arguments. It has one section per group, starting with the
 /// ungrouped commands.
-pub fn overview(config: &Config) -> String {
-    let mut sections: Vec<(&str, String)> = vec![(UNGROUPED, String::new())];
+pub fn overview(config: &ProjectConfig) -> String {
+    let mut sections: Vec<(&str, String)> = vec![(UNGROUPED_HEADING, String::new())];
     for (name, command) in config.commands.iter().filter(|(n, _)| !names::is_hidden(n)) {
-        let title = command.common().group.as_deref().unwrap_or(UNGROUPED);
+        let title = command.common().group.as_deref().unwrap_or(UNGROUPED_HEADING);
         let entry = overview_entry(config, name, command);
         match sections.iter_mut().find(|(t, _)| *t == title) {
             Some((_, text)) => text.push_str(&entry),
@@ -43,19 +43,19 @@ pub fn overview(config: &Config) -> String {
         }
     }
     let used = sections.iter().filter(|(_, text)| !text.is_empty());
-    let mut shown: Vec<String> = used.map(|(title, text)| format!("{title}:\n{text}")).collect();
-    if shown.is_empty() {
-        shown.push(format!("{UNGROUPED}:\n"));
+    let mut rendered: Vec<String> = used.map(|(title, text)| format!("{title}:\n{text}")).collect();
+    if rendered.is_empty() {
+        rendered.push(format!("{UNGROUPED_HEADING}:\n"));
     }
-    problem::shown(&shown.join("\n"))
+    problem::sanitize_for_terminal(&rendered.join("\n"))
 }
 
-fn overview_entry(config: &Config, name: &str, command: &MainCommand) -> String {
+fn overview_entry(config: &ProjectConfig, name: &str, command: &MainCommand) -> String {
     let mut text = format!("    {name}");
     let mut lines = description_lines(command);
     if let Some(first) = lines.next() {
         match NAME_WIDTH.checked_sub(name.chars().count()) {
-            Some(blanks) => text.extend(std::iter::repeat_n(' ', blanks + 1)),
+            Some(padding) => text.extend(std::iter::repeat_n(' ', padding + 1)),
             None => text.push_str(&next_line(24)),
         }
         text.push_str(first);
@@ -80,7 +80,11 @@ fn description_lines(command: &MainCommand) -> std::str::Lines<'_> {
 }
 
 /// Returns the command list that `_list` prints. `origins` maps each command to the file that defines it.
-pub fn list(config: &Config, options: Options, origins: &BTreeMap<String, PathBuf>) -> String {
+pub fn list(
+    config: &ProjectConfig,
+    options: CommandListOptions,
+    origins: &BTreeMap<String, PathBuf>,
+) -> String {
     let mut text = String::new();
     let only_builtins = options.builtins && !options.all;
     let commands = config
@@ -107,10 +111,10 @@ pub fn list(config: &Config, options: Options, origins: &BTreeMap<String, PathBu
             );
         }
     }
-    problem::shown(&text)
+    problem::sanitize_for_terminal(&text)
 }
 
-fn row(text: &mut String, options: Options, name: &str, description: &[&str], origin: &str) {
+fn row(text: &mut String, options: CommandListOptions, name: &str, description: &[&str], origin: &str) {
     let first = description.first().copied().unwrap_or_default();
     if options.zsh {
         let _ = writeln!(text, "{}:{first}", name.replace(':', "\\:"));
@@ -131,7 +135,7 @@ fn row(text: &mut String, options: Options, name: &str, description: &[&str], or
 }
 
 /// Returns the output of `_list --containers`.
-pub fn containers(config: &Config) -> String {
+pub fn containers(config: &ProjectConfig) -> String {
     config.containers.keys().map(|name| format!("{name}\n")).collect()
 }
 
@@ -148,7 +152,7 @@ mod tests {
         MainCommand::Command(c)
     }
 
-    fn sample() -> Config {
+    fn sample() -> ProjectConfig {
         config([
             ("build", described("Compile everything", &[], None)),
             ("demo", described("Small demo", &[], Some("Examples"))),
@@ -210,24 +214,24 @@ Examples:
         ]);
         let origins = BTreeMap::from([("two".to_string(), PathBuf::from("/p/vagga.yaml"))]);
         assert_eq!(
-            list(&c, Options::default(), &origins),
+            list(&c, CommandListOptions::default(), &origins),
             "plain               \n\
              twenty-characters-xx\n                    Text\n\
              two                 One\n                    Two\n\
              t                   One\n                    Two\n"
         );
-        let zsh = Options {
+        let zsh = CommandListOptions {
             zsh: true,
             no_aliases: true,
-            ..Options::default()
+            ..CommandListOptions::default()
         };
         assert_eq!(
             list(&c, zsh, &origins),
             "plain:\ntwenty-characters-xx:Text\ntwo:One\n"
         );
-        let verbose = Options {
+        let verbose = CommandListOptions {
             verbose: true,
-            ..Options::default()
+            ..CommandListOptions::default()
         };
         let text = list(&c, verbose, &origins);
         assert!(
@@ -241,10 +245,10 @@ Examples:
     }
 
     #[test]
-    fn list_of_everything_ends_with_the_builtins() {
-        let all = Options {
+    fn list_all_ends_with_the_builtins() {
+        let all = CommandListOptions {
             all: true,
-            ..Options::default()
+            ..CommandListOptions::default()
         };
         let text = list(&sample(), all, &BTreeMap::new());
         assert!(
@@ -262,10 +266,10 @@ Examples:
         ] {
             assert!(text.contains(&format!("\n{name} ")), "{name}");
         }
-        let builtins = Options {
+        let builtins = CommandListOptions {
             builtins: true,
             verbose: true,
-            ..Options::default()
+            ..CommandListOptions::default()
         };
         let text = list(&sample(), builtins, &BTreeMap::new());
         assert!(

@@ -3,21 +3,21 @@
 use super::commands;
 use super::table::{SUPERVISE, TOOL};
 use crate::cli::manual::{self, flag};
-use crate::cli::Manual;
+use crate::cli::ManPageContent;
 
 /// The parts of the man page that are not generated from the command table.
-pub const MANUAL: Manual = Manual {
+pub const MANUAL: ManPageContent = ManPageContent {
     section: 1,
     description: &[
         "A project is a directory with a vagga.yaml file. The file declares containers, which describe how to build a root file system, and commands, which run in those containers.",
         "vagga COMMAND builds any missing or outdated containers that the command needs, and then runs the command. Without a command, vagga lists the project's commands on standard error and exits with code 127.",
         "Options for vagga go before COMMAND. All arguments after COMMAND are passed to the command. The names of built-in commands start with an underscore.",
     ],
-    lists: &[("EXIT STATUS", EXIT), ("ENVIRONMENT", ENVIRONMENT)],
+    lists: &[("EXIT STATUS", EXIT_CODES), ("ENVIRONMENT", ENVIRONMENT)],
     see_also: &[],
 };
 
-const EXIT: &[(&str, &str)] = &[
+const EXIT_CODES: &[(&str, &str)] = &[
     (
         "N",
         "The exit code of the command, or 128 + N if signal N killed it.",
@@ -71,7 +71,7 @@ pub fn page() -> String {
     text.push_str(".SH OPTIONS OF SUPERVISED GROUPS\n");
     SUPERVISE.iter().for_each(|f| flag(&mut text, f));
     text.push_str(".SH EXAMPLES\n.nf\n");
-    let builtins = commands::BY_TASK.iter().flat_map(|(_, builtins)| *builtins);
+    let builtins = commands::HELP_SECTIONS.iter().flat_map(|(_, builtins)| *builtins);
     for example in builtins.flat_map(|builtin| builtin.examples) {
         text += &(manual::escape(example) + "\n");
     }
@@ -82,10 +82,10 @@ pub fn page() -> String {
 /// special name `before` selects the global options.
 #[cfg(any(test, feature = "internals"))]
 pub fn reference(names: &str) -> String {
-    use super::builtin::BuiltIn;
+    use super::builtin::BuiltinCommand;
     use super::table::GLOBAL;
     use crate::cli::reference::{option, rows};
-    let rows = |name| BuiltIn::find(name).map(|builtin| rows(&builtin.command(), GLOBAL));
+    let rows = |name| BuiltinCommand::find(name).map(|builtin| rows(&builtin.command(), GLOBAL));
     match names {
         "before" => GLOBAL.iter().map(option).collect(),
         names => names.split(' ').filter_map(rows).collect(),
@@ -99,14 +99,14 @@ mod tests {
     use crate::cli::manual::escape;
 
     #[test]
-    fn everything_of_the_table_is_on_the_page() {
+    fn man_page_lists_every_option_and_builtin() {
         let page = page();
         assert!(page.starts_with(".TH VAGGA 1 "));
-        let of_builtins = commands::ALL.iter().flat_map(|b| b.flags);
+        let builtin_flags = commands::ALL.iter().flat_map(|b| b.flags);
         for name in GLOBAL
             .iter()
             .chain(SUPERVISE)
-            .chain(of_builtins)
+            .chain(builtin_flags)
             .flat_map(|f| f.names)
         {
             assert!(page.contains(&escape(name)), "{name}");

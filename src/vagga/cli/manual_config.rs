@@ -4,13 +4,15 @@
 use std::fmt::Write;
 
 use crate::cli::manual::escape;
-use crate::config::keys::Typed;
+use crate::config::keys::HasConfigSchema;
 use crate::config::reference;
-use crate::config::schema::{Default, Key, KeyRule, Kind, PathRule, Structure, Variant};
+use crate::config::schema::{
+    KeyDefault, KeySchema, MapKeyConstraint, PathConstraint, StructSchema, ValueSchema, YamlTagSchema,
+};
 use crate::vagga::config::schema::CONFIG;
-use crate::vagga::config::{Container, MainCommand, Step, Volume};
+use crate::vagga::config::{ContainerConfig, MainCommand, Step, VolumeConfig};
 
-const FRONT: &str = r#".SH NAME
+const INTRODUCTION: &str = r#".SH NAME
 vagga.yaml \- containers and commands of a project
 .SH DESCRIPTION
 vagga.yaml is a YAML file that uses tags such as \fI!Command\fR. Keys may be written with dashes or underscores. Keys that start
@@ -21,34 +23,34 @@ take units (\fI250ms\fR, \fI2m 30s\fR); a plain number means seconds.
 /// Returns the man page in roff format.
 pub fn page() -> String {
     let mut text = format!(
-        ".TH VAGGA.YAML 5 \"\" \"vagga {}\" \"\"\n{FRONT}",
+        ".TH VAGGA.YAML 5 \"\" \"vagga {}\" \"\"\n{INTRODUCTION}",
         env!("CARGO_PKG_VERSION")
     );
-    let sections: [(&str, &Kind); 5] = [
+    let sections: [(&str, &ValueSchema); 5] = [
         ("TOP LEVEL", &CONFIG),
-        ("CONTAINERS", &Container::KIND),
+        ("CONTAINERS", &ContainerConfig::KIND),
         ("BUILD STEPS", &Step::KIND),
         ("COMMANDS", &MainCommand::KIND),
-        ("VOLUMES", &Volume::KIND),
+        ("VOLUMES", &VolumeConfig::KIND),
     ];
     for (title, kind) in sections {
         // Writing to a `String` cannot fail.
         let _ = writeln!(text, ".SH {title}");
-        section(&mut text, kind);
+        write_section(&mut text, kind);
     }
     text
 }
 
-fn section(text: &mut String, kind: &Kind) {
+fn write_section(text: &mut String, kind: &ValueSchema) {
     match kind {
-        Kind::Structure(structure) => keys(text, structure, 0),
-        Kind::Map(_, value) => section(text, value),
-        Kind::Tagged { variants, .. } => variants.iter().for_each(|v| tag(text, v)),
+        ValueSchema::Structure(structure) => write_keys(text, structure, 0),
+        ValueSchema::Map(_, value) => write_section(text, value),
+        ValueSchema::Tagged { variants, .. } => variants.iter().for_each(|v| write_tag(text, v)),
         _ => {}
     }
 }
 
-fn tag(text: &mut String, variant: &Variant) {
+fn write_tag(text: &mut String, variant: &YamlTagSchema) {
     let _ = writeln!(
         text,
         ".SS !{} \\fI{}\\fR\n{}",
@@ -56,27 +58,29 @@ fn tag(text: &mut String, variant: &Variant) {
         escape(&summary(&variant.kind)),
         escape(variant.doc)
     );
-    if let Kind::Structure(structure) = &variant.kind {
-        keys(text, structure, 0);
+    if let ValueSchema::Structure(structure) = &variant.kind {
+        write_keys(text, structure, 0);
     }
 }
 
 /// Writes the keys of a structure, including nested structures that are not documented elsewhere.
-fn keys(text: &mut String, structure: &Structure, depth: u8) {
+fn write_keys(text: &mut String, structure: &StructSchema, depth: u8) {
     for key in structure.iter() {
         let name = escape(&key.name.replace('_', "-"));
         let _ = writeln!(
             text,
             ".TP\n\\fB{name}\\fR: \\fI{}\\fR{}\n{}",
             escape(&summary(&key.kind)),
-            escape(&default(key)),
+            escape(&default_suffix(key)),
             escape(key.doc)
         );
-        if let (Some(inner), true) = (inner(&key.kind), depth < 3) {
+        if let (Some(inner), true) = (nested_kind(&key.kind), depth < 3) {
             text.push_str(".RS\n");
             match inner {
-                Kind::Structure(structure) => keys(text, structure, depth + 1),
-                Kind::Tagged { variants, .. } => variants.iter().for_each(|v| within(text, v, depth)),
+                ValueSchema::Structure(structure) => write_keys(text, structure, depth + 1),
+                ValueSchema::Tagged { variants, .. } => {
+                    variants.iter().for_each(|v| write_nested_tag(text, v, depth))
+                }
                 _ => {}
             }
             text.push_str(".RE\n");
@@ -84,7 +88,7 @@ fn keys(text: &mut String, structure: &Structure, depth: u8) {
     }
 }
 
-fn within(text: &mut String, variant: &Variant, depth: u8) {
+fn write_nested_tag(text: &mut String, variant: &YamlTagSchema, depth: u8) {
     let kind = escape(&summary(&variant.kind));
     let _ = writeln!(
         text,
@@ -93,55 +97,59 @@ fn within(text: &mut String, variant: &Variant, depth: u8) {
         escape(variant.doc)
     );
     // Services accept the keys of commands and some additional ones.
-    if let (Kind::Structure(structure), true) = (&variant.kind, depth > 0 || variant.tag == "Command") {
+    if let (ValueSchema::Structure(structure), true) = (&variant.kind, depth > 0 || variant.tag == "Command")
+    {
         text.push_str(".RS\n");
-        keys(text, structure, depth + 1);
+        write_keys(text, structure, depth + 1);
         text.push_str(".RE\n");
     }
 }
 
 /// Returns the structure or tagged type to document below a key of this kind, unless that type has its own
 /// section.
-fn inner(kind: &'static Kind) -> Option<&'static Kind> {
-    let own = [&Step::KIND, &Volume::KIND, &MainCommand::KIND];
-    let same = |a: &Kind, b: &Kind| match (a, b) {
-        (Kind::Tagged { variants: a, .. }, Kind::Tagged { variants: b, .. }) => {
+fn nested_kind(kind: &'static ValueSchema) -> Option<&'static ValueSchema> {
+    let with_own_section = [&Step::KIND, &VolumeConfig::KIND, &MainCommand::KIND];
+    let same = |a: &ValueSchema, b: &ValueSchema| match (a, b) {
+        (ValueSchema::Tagged { variants: a, .. }, ValueSchema::Tagged { variants: b, .. }) => {
             a.iter().map(|v| v.tag).eq(b.iter().map(|v| v.tag))
         }
         _ => false,
     };
     match kind {
-        Kind::Map(KeyRule::Path(PathRule::Absolute | PathRule::Home), _) => None,
-        Kind::Nullable(kind) | Kind::List(kind) | Kind::FilledList(kind) | Kind::Map(_, kind) => inner(kind),
-        Kind::Structure(_) if matches!(&Container::KIND, Kind::Structure(c) if same_structure(c, kind)) => {
+        ValueSchema::Map(MapKeyConstraint::Path(PathConstraint::Absolute | PathConstraint::Home), _) => None,
+        ValueSchema::Nullable(kind)
+        | ValueSchema::List(kind)
+        | ValueSchema::NonEmptyList(kind)
+        | ValueSchema::Map(_, kind) => nested_kind(kind),
+        ValueSchema::Structure(_) if matches!(&ContainerConfig::KIND, ValueSchema::Structure(c) if same_structure(c, kind)) => {
             None
         }
-        Kind::Structure(_) => Some(kind),
-        Kind::Tagged { .. } if own.iter().any(|o| same(o, kind)) => None,
-        Kind::Tagged { .. } => Some(kind),
+        ValueSchema::Structure(_) => Some(kind),
+        ValueSchema::Tagged { .. } if with_own_section.iter().any(|o| same(o, kind)) => None,
+        ValueSchema::Tagged { .. } => Some(kind),
         _ => None,
     }
 }
 
-fn same_structure(a: &Structure, b: &Kind) -> bool {
-    matches!(b, Kind::Structure(b) if a.iter().map(|k| k.name).eq(b.iter().map(|k| k.name)))
+fn same_structure(a: &StructSchema, b: &ValueSchema) -> bool {
+    matches!(b, ValueSchema::Structure(b) if a.iter().map(|k| k.name).eq(b.iter().map(|k| k.name)))
 }
 
 /// Returns the text that follows a key's type: its default or ", required". Returns an empty string if the
 /// default is the usual one for the type.
-fn default(key: &Key) -> String {
-    match (&key.default, reference::default(key)) {
-        (Default::Required, _) => ", required".into(),
-        (Default::Bool(false), _) | (_, None) => String::new(),
+fn default_suffix(key: &KeySchema) -> String {
+    match (&key.default, reference::describe_default(key)) {
+        (KeyDefault::Required, _) => ", required".into(),
+        (KeyDefault::Bool(false), _) | (_, None) => String::new(),
         (_, Some(text)) => format!(", default {text}"),
     }
 }
 
-fn summary(kind: &Kind) -> String {
+fn summary(kind: &ValueSchema) -> String {
     match kind {
-        Kind::Nothing => String::new(),
-        Kind::PathDefault(path) => format!("path, by default {path}"),
-        _ => reference::value(kind),
+        ValueSchema::Nothing => String::new(),
+        ValueSchema::PathDefault(path) => format!("path, by default {path}"),
+        _ => reference::describe_type(kind),
     }
 }
 
@@ -152,8 +160,8 @@ mod tests {
     #[test]
     fn every_tag_and_key_is_on_the_page() {
         let page = page();
-        let tags = |kind: &Kind| match kind {
-            Kind::Tagged { variants, .. } => variants.iter().map(|v| v.tag).collect::<Vec<_>>(),
+        let tags = |kind: &ValueSchema| match kind {
+            ValueSchema::Tagged { variants, .. } => variants.iter().map(|v| v.tag).collect::<Vec<_>>(),
             _ => Vec::new(),
         };
         let all = [tags(&Step::KIND), tags(&MainCommand::KIND)].concat();

@@ -2,20 +2,20 @@
 
 use super::{commands, compose_hints};
 use crate::config::suggest;
-use crate::vagga::config::{Config, MainCommand};
-use crate::vagga::failure::Failure;
+use crate::vagga::config::{MainCommand, ProjectConfig};
+use crate::vagga::failure::VaggaError;
 
 /// Returns the aliases to list for a command. Omits hidden aliases and aliases that resolve to another
 /// command.
-pub fn visible_aliases<'a>(config: &'a Config, name: &str, command: &'a MainCommand) -> Vec<&'a str> {
-    let mut found: Vec<&str> = Vec::new();
+pub fn visible_aliases<'a>(config: &'a ProjectConfig, name: &str, command: &'a MainCommand) -> Vec<&'a str> {
+    let mut visible: Vec<&str> = Vec::new();
     for alias in &command.common().aliases {
-        let ours = config.command(alias).is_some_and(|(n, _)| n == name) && alias != name;
-        if ours && !is_hidden(alias) && !found.contains(&alias.as_str()) {
-            found.push(alias);
+        let resolves_here = config.command(alias).is_some_and(|(n, _)| n == name) && alias != name;
+        if resolves_here && !is_hidden(alias) && !visible.contains(&alias.as_str()) {
+            visible.push(alias);
         }
     }
-    found
+    visible
 }
 
 /// Returns true if `name` starts with an underscore, which hides it from listings.
@@ -25,36 +25,39 @@ pub fn is_hidden(name: &str) -> bool {
 
 /// Looks up a command by name or alias. If there is none, fails with exit code 121 and suggests the closest
 /// name.
-pub fn find<'a>(config: &'a Config, typed: &str) -> Result<(&'a str, &'a MainCommand), Failure> {
-    config.command(typed).ok_or_else(|| {
-        let failure = Failure::new(format!("unknown command {typed:?}"));
-        with_suggestion(failure, typed, config)
+pub fn find<'a>(
+    config: &'a ProjectConfig,
+    name_or_alias: &str,
+) -> Result<(&'a str, &'a MainCommand), VaggaError> {
+    config.command(name_or_alias).ok_or_else(|| {
+        let failure = VaggaError::new(format!("unknown command {name_or_alias:?}"));
+        with_suggestion(failure, name_or_alias, config)
     })
 }
 
 /// Adds a hint to `failure` that names the closest command, alias or built-in command.
-pub fn with_suggestion(failure: Failure, typed: &str, config: &Config) -> Failure {
-    if let Some(hint) = compose_hints::for_command(typed, config) {
+pub fn with_suggestion(failure: VaggaError, unknown_name: &str, config: &ProjectConfig) -> VaggaError {
+    if let Some(hint) = compose_hints::for_command(unknown_name, config) {
         return failure.with_hint(hint);
     }
     let aliases = config.commands.values().flat_map(|c| &c.common().aliases);
     let commands = config.commands.keys().chain(aliases).map(String::as_str);
-    let known = commands.chain(commands::ALL.iter().map(|b| b.name));
-    match suggest::closest(typed, known) {
-        Some(near) => failure.with_hint(format!("Did you mean {near:?}?")),
+    let candidates = commands.chain(commands::ALL.iter().map(|b| b.name));
+    match suggest::closest(unknown_name, candidates) {
+        Some(suggestion) => failure.with_hint(format!("Did you mean {suggestion:?}?")),
         None => failure.with_hint("run `vagga` without arguments to list the commands"),
     }
 }
 
 /// Checks that a container is defined. Otherwise, fails with exit code 121 and suggests the closest name.
-pub fn check_container(config: &Config, name: &str) -> Result<(), Failure> {
+pub fn check_container(config: &ProjectConfig, name: &str) -> Result<(), VaggaError> {
     if config.containers.contains_key(name) {
         return Ok(());
     }
-    let failure = Failure::new(format!("container {name:?} not found"));
-    let known = config.containers.keys().map(String::as_str);
-    Err(match suggest::closest(name, known) {
-        Some(near) => failure.with_hint(format!("Did you mean {near:?}?")),
+    let failure = VaggaError::new(format!("container {name:?} not found"));
+    let candidates = config.containers.keys().map(String::as_str);
+    Err(match suggest::closest(name, candidates) {
+        Some(suggestion) => failure.with_hint(format!("Did you mean {suggestion:?}?")),
         None => failure.with_hint("run `vagga _list --containers` to list the containers"),
     })
 }
@@ -71,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn names_beat_aliases_and_the_first_command_keeps_a_shared_alias() {
+    fn names_override_aliases_and_first_command_wins_shared_alias() {
         let c = config([
             ("a", with_aliases(&["b", "x", "_h", "x"])),
             ("b", with_aliases(&["x", "y"])),

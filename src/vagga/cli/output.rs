@@ -1,27 +1,27 @@
 //! Prints to stdout and stderr without panicking. A closed pipe is not treated as an error.
 
 use crate::cli::output;
-use crate::vagga::failure::{exit, Failure};
+use crate::vagga::failure::{exit, VaggaError};
 
 /// Prints `text` to stdout and returns exit code 0.
 ///
 /// Fails with exit code 121 if the write fails, for example on a full disk. A pipe that its reader has closed
 /// is not an error.
-pub fn out(text: &str) -> Result<u8, Failure> {
-    let fail = |e| Failure::new(format!("cannot write to stdout: {e}"));
+pub fn out(text: &str) -> Result<u8, VaggaError> {
+    let fail = |e| VaggaError::new(format!("cannot write to stdout: {e}"));
     output::print(text).map(|()| 0).map_err(fail)
 }
 
 /// Prints to stderr with a single write.
-pub use output::complain as err;
+pub use output::print_stderr as err;
 
 /// Prints a failure to stderr. Configuration and usage errors are printed verbatim. All others are prefixed
 /// with `vagga: `.
-pub fn failure(failure: &Failure) {
-    err(&failure_text(failure));
+pub fn print_failure(print_failure: &VaggaError) {
+    err(&failure_text(print_failure));
 }
 
-fn failure_text(failure: &Failure) -> String {
+fn failure_text(failure: &VaggaError) -> String {
     let verbatim = failure.exit == exit::CONFIG || failure.message.starts_with("Usage:");
     let prefix = if verbatim { "" } else { "vagga: " };
     format!("{prefix}{}\n", failure.report())
@@ -32,12 +32,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_of_failures() {
-        let f = Failure::new("no").with_hint("yes");
+    fn prefixes_failures_except_config_and_usage_errors() {
+        let f = VaggaError::new("no").with_hint("yes");
         assert_eq!(failure_text(&f), "vagga: no\nhint: yes\n");
-        let f = Failure::new("vagga.yaml:1:1: Parse Error: x\n").with_exit(exit::CONFIG);
+        let f = VaggaError::new("vagga.yaml:1:1: Parse Error: x\n").with_exit(exit::CONFIG);
         assert_eq!(failure_text(&f), "vagga.yaml:1:1: Parse Error: x\n\n");
-        let f = Failure::new("Usage:\n  vagga\nvagga: Unknown option --x").with_exit(exit::USAGE);
+        let f = VaggaError::new("Usage:\n  vagga\nvagga: Unknown option --x").with_exit(exit::USAGE);
         assert!(failure_text(&f).starts_with("Usage:"));
     }
 }

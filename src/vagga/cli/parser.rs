@@ -1,30 +1,30 @@
 //! Specializes the shared command-line parser for vagga's options.
 
-use super::table::{Key, GLOBAL, GLOBAL_POSITIONALS};
+use super::table::{VaggaFlagKey, GLOBAL, GLOBAL_POSITIONALS};
 
 /// The grammar of a vagga command line.
-pub type Grammar<'a> = crate::cli::Grammar<'a, Key>;
+pub type VaggaGrammar<'a> = crate::cli::CommandLineGrammar<'a, VaggaFlagKey>;
 /// The options and positional arguments of a parsed vagga command line.
-pub type Parsed = crate::cli::Parsed<Key>;
+pub type ParsedVaggaArgs = crate::cli::ParsedArgs<VaggaFlagKey>;
 /// The result of parsing a vagga command line.
-pub type Outcome = crate::cli::Outcome<Key>;
+pub type VaggaParseOutcome = crate::cli::ArgParseOutcome<VaggaFlagKey>;
 
-impl Grammar<'static> {
+impl VaggaGrammar<'static> {
     /// The grammar of the top-level `vagga` command line.
-    pub const GLOBAL: Grammar<'static> = Grammar {
+    pub const GLOBAL: VaggaGrammar<'static> = VaggaGrammar {
         program: "vagga",
         about: "Runs a project's commands in rootless containers, which it builds on demand. Without a command, vagga lists the commands in vagga.yaml. For options and examples of a built-in command, run `vagga COMMAND --help`.",
         flags: GLOBAL,
         positionals: GLOBAL_POSITIONALS,
-        stops: true,
-        keeps_dashes: true,
+        stop_at_first_positional: true,
+        keep_double_dash: true,
     };
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vagga::cli::builtin::BuiltIn;
+    use crate::vagga::cli::builtin::BuiltinCommand;
     use crate::vagga::cli::table::{
         ENV, EXCLUDE, ISOLATE_NETWORK, NO_BUILD, ONLY, RUN_MULTI, SUPERVISE, USE_ENV,
     };
@@ -34,22 +34,22 @@ mod tests {
         line.split_whitespace().map(String::from).collect()
     }
 
-    fn global(line: &str) -> Parsed {
-        match Grammar::GLOBAL.parse(&words(line)) {
-            Outcome::Right(parsed) => parsed,
+    fn global(line: &str) -> ParsedVaggaArgs {
+        match VaggaGrammar::GLOBAL.parse(&words(line)) {
+            VaggaParseOutcome::Success(parsed) => parsed,
             other => panic!("{line}: {other:?}"),
         }
     }
 
-    fn wrong(grammar: &Grammar<'_>, line: &str) -> String {
+    fn parse_error(grammar: &VaggaGrammar<'_>, line: &str) -> String {
         match grammar.parse(&words(line)) {
-            Outcome::Wrong(text) => text,
+            VaggaParseOutcome::UsageError(text) => text,
             other => panic!("{line}: {other:?}"),
         }
     }
 
-    fn builtin(name: &str, line: &str) -> Outcome {
-        BuiltIn::find(name).unwrap().parse(&words(line))
+    fn builtin(name: &str, line: &str) -> VaggaParseOutcome {
+        BuiltinCommand::find(name).unwrap().parse(&words(line))
     }
 
     #[test]
@@ -76,11 +76,11 @@ mod tests {
         assert!(p.has(ISOLATE_NETWORK.key) && p.positionals.is_empty());
         assert_eq!(global("-m").options, []);
         assert_eq!(global("-m a -- b").positionals, ["--", "b"]);
-        assert!(wrong(&Grammar::GLOBAL, "-m --no-build").contains("requires an argument"));
+        assert!(parse_error(&VaggaGrammar::GLOBAL, "-m --no-build").contains("requires an argument"));
     }
 
     #[test]
-    fn messages() {
+    fn usage_errors_name_the_problem() {
         for (line, part) in [
             ("--x", "vagga: Unknown option --x\n"),
             ("-x", "vagga: Unknown short option \"x\"\n"),
@@ -94,21 +94,21 @@ mod tests {
             ),
             ("--no-biuld", "hint: Did you mean --no-build?\n"),
         ] {
-            let text = wrong(&Grammar::GLOBAL, line);
+            let text = parse_error(&VaggaGrammar::GLOBAL, line);
             assert!(
                 text.starts_with("Usage:\n  vagga [OPTIONS] [COMMAND] [ARGS ...]\n"),
                 "{text}"
             );
             assert!(text.contains(part), "{text}");
         }
-        let Outcome::Wrong(text) = builtin("_build", "a b") else {
+        let VaggaParseOutcome::UsageError(text) = builtin("_build", "a b") else {
             panic!()
         };
         assert_eq!(
             text,
             "Usage:\n  vagga _build [OPTIONS] [CONTAINER]\nvagga _build: Unexpected argument b\n"
         );
-        let Outcome::Wrong(text) = builtin("_version_hash", "") else {
+        let VaggaParseOutcome::UsageError(text) = builtin("_version_hash", "") else {
             panic!()
         };
         assert!(
@@ -119,13 +119,13 @@ mod tests {
 
     #[test]
     fn help_lists_every_option() {
-        let Outcome::Help(text) = Grammar::GLOBAL.parse(&words("--no-build -h")) else {
+        let VaggaParseOutcome::Help(text) = VaggaGrammar::GLOBAL.parse(&words("--no-build -h")) else {
             panic!()
         };
         for name in GLOBAL.iter().flat_map(|f| f.names) {
             assert!(text.contains(name), "{name}");
         }
-        assert_eq!(text, Grammar::GLOBAL.help());
+        assert_eq!(text, VaggaGrammar::GLOBAL.help());
         assert!(
             text.contains("\nPositional arguments:\n  command               A project command or"),
             "{text}"
@@ -139,41 +139,43 @@ mod tests {
 
     #[test]
     fn run_passes_everything_after_the_container() {
-        let Outcome::Right(p) = builtin("_run", "-W --no-build bb sh -c -- x") else {
+        let VaggaParseOutcome::Success(p) = builtin("_run", "-W --no-build bb sh -c -- x") else {
             panic!()
         };
         assert!(p.options.len() == 2 && p.has(NO_BUILD.key));
         assert_eq!(p.positionals, ["bb", "sh", "-c", "--", "x"]);
         assert!(matches!(
             builtin("_run", "--writeable bb true"),
-            Outcome::Right(_)
+            VaggaParseOutcome::Success(_)
         ));
-        assert!(matches!(builtin("_run", "bb"), Outcome::Wrong(_)));
+        assert!(matches!(builtin("_run", "bb"), VaggaParseOutcome::UsageError(_)));
     }
 
     #[test]
-    fn groups_take_lists() {
-        let grammar = Grammar {
+    fn only_and_exclude_accept_multiple_values() {
+        let grammar = VaggaGrammar {
             program: "vagga s",
             about: "",
             flags: SUPERVISE,
             positionals: &[],
-            stops: false,
-            keeps_dashes: false,
+            stop_at_first_positional: false,
+            keep_double_dash: false,
         };
-        let Outcome::Right(p) = grammar.parse(&words("--only a b --no-build --exclude c --only d")) else {
+        let VaggaParseOutcome::Success(p) =
+            grammar.parse(&words("--only a b --no-build --exclude c --only d"))
+        else {
             panic!()
         };
         assert_eq!(p.values(ONLY.key), ["a", "b", "d"]);
         assert_eq!(p.values(EXCLUDE.key), ["c"]);
-        assert!(wrong(&grammar, "x").contains("Unexpected argument x"));
-        assert!(wrong(&grammar, "--only --exclude x").contains("requires an argument"));
+        assert!(parse_error(&grammar, "x").contains("Unexpected argument x"));
+        assert!(parse_error(&grammar, "--only --exclude x").contains("requires an argument"));
     }
 
     proptest! {
         #[test]
         fn never_panics(args in proptest::collection::vec("(-{0,3}[a-zA-Zé=]{0,3}|--env(=.?)?|.{0,5})", 0..6)) {
-            let _ = Grammar::GLOBAL.parse(&args);
+            let _ = VaggaGrammar::GLOBAL.parse(&args);
             for b in crate::vagga::cli::commands::ALL {
                 let _ = b.parse(&args);
             }

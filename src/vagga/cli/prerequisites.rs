@@ -6,16 +6,16 @@ use std::path::PathBuf;
 
 use super::names;
 use crate::vagga::config::cross;
-use crate::vagga::config::{CommandInfo, Config, MainCommand, SuperviseInfo, Volume};
-use crate::vagga::failure::Failure;
-use crate::vagga::run::Arguments;
+use crate::vagga::config::{CommandInfo, MainCommand, ProjectConfig, SuperviseInfo, VolumeConfig};
+use crate::vagga::failure::VaggaError;
+use crate::vagga::run::UserCommandArguments;
 
 /// A project command to run, with its arguments.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Task {
+pub struct CommandTask {
     /// The command's primary name, never an alias.
     pub name: String,
-    pub arguments: Arguments,
+    pub arguments: UserCommandArguments,
 }
 
 /// Inserts prerequisites and the init commands of missing volumes before the requested commands, depth first.
@@ -25,49 +25,54 @@ pub struct Task {
 ///
 /// Fails with exit code 121 for an unknown command name or an invalid init command.
 pub fn expand(
-    config: &Config,
-    requested: Vec<Task>,
+    config: &ProjectConfig,
+    requested: Vec<CommandTask>,
     is_missing: &dyn Fn(&str) -> bool,
-) -> Result<Vec<Task>, Failure> {
-    let mut expansion = Expansion {
+) -> Result<Vec<CommandTask>, VaggaError> {
+    let mut expander = PrerequisiteExpander {
         config,
         is_missing,
         visited: requested.iter().map(|t| t.name.clone()).collect(),
         tasks: Vec::new(),
     };
     for task in requested {
-        expansion.before(&task.name, &task.arguments, 0)?;
-        expansion.tasks.push(task);
+        expander.add_prerequisites(&task.name, &task.arguments, 0)?;
+        expander.tasks.push(task);
     }
-    Ok(expansion.tasks)
+    Ok(expander.tasks)
 }
 
 /// Maximum length of a chain of prerequisites.
 const MAX_DEPTH: usize = 1000;
 
-struct Expansion<'a> {
-    config: &'a Config,
+struct PrerequisiteExpander<'a> {
+    config: &'a ProjectConfig,
     is_missing: &'a dyn Fn(&str) -> bool,
     /// Commands that were requested or already added, and must not be added again.
     visited: BTreeSet<String>,
-    tasks: Vec<Task>,
+    tasks: Vec<CommandTask>,
 }
 
-impl Expansion<'_> {
+impl PrerequisiteExpander<'_> {
     /// Adds the commands that must run before the command `name`.
-    fn before(&mut self, name: &str, arguments: &Arguments, depth: usize) -> Result<(), Failure> {
+    fn add_prerequisites(
+        &mut self,
+        name: &str,
+        arguments: &UserCommandArguments,
+        depth: usize,
+    ) -> Result<(), VaggaError> {
         if depth > MAX_DEPTH {
             let message =
                 format!("the prerequisites of {name:?} are nested more than {MAX_DEPTH} levels deep");
-            return Err(Failure::new(message));
+            return Err(VaggaError::new(message));
         }
         let (name, command) = names::find(self.config, name)?;
-        for typed in prerequisites(command, arguments) {
-            let (found, _) = names::find(self.config, typed).map_err(|f| Failure {
+        for prerequisite in prerequisites(command, arguments) {
+            let (primary_name, _) = names::find(self.config, prerequisite).map_err(|f| VaggaError {
                 message: format!("{} (a prerequisite of {name:?})", f.message),
                 ..f
             })?;
-            self.add(found, depth)?;
+            self.add(primary_name, depth)?;
         }
         for (volume, init) in init_commands(self.config, command, arguments, self.is_missing) {
             self.add_init(init, volume, depth)?;
@@ -75,13 +80,13 @@ impl Expansion<'_> {
         Ok(())
     }
 
-    fn add(&mut self, name: &str, depth: usize) -> Result<(), Failure> {
+    fn add(&mut self, name: &str, depth: usize) -> Result<(), VaggaError> {
         if !self.visited.insert(name.to_string()) {
             return Ok(());
         }
-        let arguments = no_arguments(self.config, name)?;
-        self.before(name, &arguments, depth + 1)?;
-        self.tasks.push(Task {
+        let arguments = default_arguments(self.config, name)?;
+        self.add_prerequisites(name, &arguments, depth + 1)?;
+        self.tasks.push(CommandTask {
             name: name.to_string(),
             arguments,
         });
@@ -90,32 +95,35 @@ impl Expansion<'_> {
 
     /// Adds the init command of `volume`. Aliases are not accepted, because only a command with exactly this
     /// name may mount the uninitialized volume.
-    fn add_init(&mut self, name: &str, volume: &str, depth: usize) -> Result<(), Failure> {
-        let why = match self.config.commands.get(name) {
+    fn add_init(&mut self, name: &str, volume: &str, depth: usize) -> Result<(), VaggaError> {
+        let problem = match self.config.commands.get(name) {
             Some(MainCommand::Command(_)) => return self.add(name, depth),
             Some(_) => "is not a !Command",
             None => "not found",
         };
-        Err(Failure::new(format!(
-            "command {name:?} {why} (it is the init-command of volume {volume:?}); set `init-command` to \
+        Err(VaggaError::new(format!(
+            "command {name:?} {problem} (it is the init-command of volume {volume:?}); set `init-command` to \
              the name of a !Command in vagga.yaml"
         )))
     }
 }
 
 /// Returns the arguments of a command that is invoked without any, including the defaults from its `options`.
-pub fn no_arguments(config: &Config, name: &str) -> Result<Arguments, Failure> {
-    use super::arguments::{read, Request};
+pub fn default_arguments(config: &ProjectConfig, name: &str) -> Result<UserCommandArguments, VaggaError> {
+    use super::arguments::{parse_arguments, ProjectCommandRequest};
     let (name, command) = names::find(config, name)?;
-    match read(name, command, &[])? {
-        Request::Run(arguments, _) => Ok(arguments),
-        Request::Help(_) => Ok(Arguments::default()),
+    match parse_arguments(name, command, &[])? {
+        ProjectCommandRequest::Run(arguments, _) => Ok(arguments),
+        ProjectCommandRequest::Help(_) => Ok(UserCommandArguments::default()),
     }
 }
 
 /// Returns the services of `group` that `--only` and `--exclude` select by name or tag. `--only` takes
 /// precedence.
-pub fn selected<'a>(group: &'a SuperviseInfo, arguments: &Arguments) -> Vec<(&'a str, &'a CommandInfo)> {
+pub fn selected_services<'a>(
+    group: &'a SuperviseInfo,
+    arguments: &UserCommandArguments,
+) -> Vec<(&'a str, &'a CommandInfo)> {
     let matches = |name: &str, info: &CommandInfo, list: &[String]| {
         list.iter().any(|w| w == name || info.common.tags.contains(w))
     };
@@ -129,116 +137,123 @@ pub fn selected<'a>(group: &'a SuperviseInfo, arguments: &Arguments) -> Vec<(&'a
 }
 
 /// Returns the command itself, or the selected services if it is a service group.
-fn processes<'a>(command: &'a MainCommand, arguments: &Arguments) -> Vec<&'a CommandInfo> {
+fn processes<'a>(command: &'a MainCommand, arguments: &UserCommandArguments) -> Vec<&'a CommandInfo> {
     match command {
         MainCommand::Command(info) => vec![info],
-        MainCommand::Supervise(group) => selected(group, arguments).into_iter().map(|(_, c)| c).collect(),
+        MainCommand::Supervise(group) => selected_services(group, arguments)
+            .into_iter()
+            .map(|(_, c)| c)
+            .collect(),
         MainCommand::CapsuleCommand(_) => Vec::new(),
     }
 }
 
-fn prerequisites<'a>(command: &'a MainCommand, arguments: &Arguments) -> Vec<&'a str> {
-    let own = command.common().prerequisites.iter();
+fn prerequisites<'a>(command: &'a MainCommand, arguments: &UserCommandArguments) -> Vec<&'a str> {
+    let direct = command.common().prerequisites.iter();
     let children = match command {
-        MainCommand::Supervise(group) => selected(group, arguments),
+        MainCommand::Supervise(group) => selected_services(group, arguments),
         _ => Vec::new(),
     };
-    let of_children = children.into_iter().flat_map(|(_, c)| &c.common.prerequisites);
-    own.chain(of_children).map(String::as_str).collect()
+    let from_services = children.into_iter().flat_map(|(_, c)| &c.common.prerequisites);
+    direct.chain(from_services).map(String::as_str).collect()
 }
 
 /// Returns the names of the direct and transitive prerequisites of `task`.
 ///
 /// Commands that were requested together count as prerequisites of each other, as in `vagga -m services
 /// test`.
-pub fn all_before<'a>(config: &'a Config, task: &'a Task, typed: &'a [String]) -> BTreeSet<&'a str> {
+pub fn all_prerequisites<'a>(
+    config: &'a ProjectConfig,
+    task: &'a CommandTask,
+    requested: &'a [String],
+) -> BTreeSet<&'a str> {
     let find = |name: &str| names::find(config, name).ok();
-    let mut found = BTreeSet::new();
-    let mut next: Vec<&str> = match find(&task.name) {
+    let mut visited = BTreeSet::new();
+    let mut pending: Vec<&str> = match find(&task.name) {
         Some((_, command)) => prerequisites(command, &task.arguments),
         None => Vec::new(),
     };
-    if typed.contains(&task.name) {
-        next.extend(typed.iter().map(String::as_str));
+    if requested.contains(&task.name) {
+        pending.extend(requested.iter().map(String::as_str));
     }
-    while let Some(typed) = next.pop() {
-        if let Some((_, command)) = find(typed).filter(|(name, _)| found.insert(*name)) {
-            next.extend(prerequisites(command, &Arguments::default()));
+    while let Some(prerequisite) = pending.pop() {
+        if let Some((_, command)) = find(prerequisite).filter(|(name, _)| visited.insert(*name)) {
+            pending.extend(prerequisites(command, &UserCommandArguments::default()));
         }
     }
-    found
+    visited
 }
 
 /// Returns the volumes of a command or service. Its own volumes override its container's volumes.
-fn volumes<'a>(config: &'a Config, info: &'a CommandInfo) -> BTreeMap<&'a PathBuf, &'a Volume> {
+fn volumes<'a>(config: &'a ProjectConfig, info: &'a CommandInfo) -> BTreeMap<&'a PathBuf, &'a VolumeConfig> {
     let container = config.containers.get(&info.container);
-    let mut all: BTreeMap<&PathBuf, &Volume> = container.iter().flat_map(|c| &c.volumes).collect();
+    let mut all: BTreeMap<&PathBuf, &VolumeConfig> = container.iter().flat_map(|c| &c.volumes).collect();
     all.extend(&info.volumes);
     all
 }
 
 /// Returns each missing persistent volume together with the command that initializes it.
 fn init_commands<'a>(
-    config: &'a Config,
+    config: &'a ProjectConfig,
     command: &'a MainCommand,
-    arguments: &Arguments,
+    arguments: &UserCommandArguments,
     is_missing: &dyn Fn(&str) -> bool,
 ) -> Vec<(&'a str, &'a str)> {
-    let mut found: Vec<(&str, &str)> = Vec::new();
+    let mut missing: Vec<(&str, &str)> = Vec::new();
     for info in processes(command, arguments) {
         for volume in volumes(config, info).into_values() {
-            if let Volume::Persistent(p) = volume {
-                let own = p.init_command.as_deref();
-                let init = own.or_else(|| cross::init_commands(config, &p.name).next());
+            if let VolumeConfig::Persistent(p) = volume {
+                let declared = p.init_command.as_deref();
+                let init = declared.or_else(|| cross::init_commands(config, &p.name).next());
                 if let Some(init) = init.filter(|_| is_missing(&p.name)) {
-                    found.push((&p.name, init));
+                    missing.push((&p.name, init));
                 }
             }
         }
     }
-    found
+    missing
 }
 
 /// Returns the containers that a command needs, without duplicates. Containers mounted as volumes come before
 /// the container that the command runs in.
 ///
 /// Fails with exit code 121 if a container is not defined.
-pub fn containers(config: &Config, task: &Task) -> Result<Vec<String>, Failure> {
+pub fn containers(config: &ProjectConfig, task: &CommandTask) -> Result<Vec<String>, VaggaError> {
     let (_, command) = names::find(config, &task.name)?;
-    let mut found: Vec<String> = Vec::new();
+    let mut required: Vec<String> = Vec::new();
     for info in processes(command, &task.arguments) {
         let mounted = volumes(config, info).into_values().filter_map(|v| match v {
-            Volume::Container(name) => Some(name),
-            Volume::Snapshot(s) => s.container.as_ref(),
+            VolumeConfig::Container(name) => Some(name),
+            VolumeConfig::Snapshot(s) => s.container.as_ref(),
             _ => None,
         });
         for name in mounted.chain([&info.container]) {
             names::check_container(config, name)?;
-            if !found.contains(name) {
-                found.push(name.clone());
+            if !required.contains(name) {
+                required.push(name.clone());
             }
         }
     }
-    Ok(found)
+    Ok(required)
 }
 
 /// Returns the containers that `_run` needs: the containers mounted as volumes of `container`, followed by
 /// `container` itself.
-pub fn containers_of_run(config: &Config, container: &str) -> Result<Vec<String>, Failure> {
+pub fn containers_for_run(config: &ProjectConfig, container: &str) -> Result<Vec<String>, VaggaError> {
     names::check_container(config, container)?;
     let volumes = config.containers.get(container).map(|c| &c.volumes);
-    let mut found: Vec<String> = Vec::new();
+    let mut required: Vec<String> = Vec::new();
     for volume in volumes.into_iter().flat_map(BTreeMap::values) {
         let name = match volume {
-            Volume::Container(name) => Some(name),
-            Volume::Snapshot(s) => s.container.as_ref(),
+            VolumeConfig::Container(name) => Some(name),
+            VolumeConfig::Snapshot(s) => s.container.as_ref(),
             _ => None,
         };
-        if let Some(name) = name.filter(|n| *n != container && !found.contains(n)) {
+        if let Some(name) = name.filter(|n| *n != container && !required.contains(n)) {
             names::check_container(config, name)?;
-            found.push(name.clone());
+            required.push(name.clone());
         }
     }
-    found.push(container.to_string());
-    Ok(found)
+    required.push(container.to_string());
+    Ok(required)
 }

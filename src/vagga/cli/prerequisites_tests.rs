@@ -4,33 +4,33 @@ use proptest::prelude::*;
 
 use super::prerequisites::*;
 use crate::vagga::config::samples::{command, config, container, group};
-use crate::vagga::config::volume::{Persistent, Snapshot};
-use crate::vagga::config::{CommandInfo, Config, MainCommand, Volume};
-use crate::vagga::run::Arguments;
+use crate::vagga::config::volume::{PersistentVolume, SnapshotVolume};
+use crate::vagga::config::{CommandInfo, MainCommand, ProjectConfig, VolumeConfig};
+use crate::vagga::run::UserCommandArguments;
 
-fn needing(list: &[&str]) -> CommandInfo {
+fn with_prerequisites(list: &[&str]) -> CommandInfo {
     let mut c = command();
     c.common.prerequisites = list.iter().map(ToString::to_string).collect();
     c
 }
 
-fn chain(commands: &[(&str, &[&str])]) -> Config {
+fn chain(commands: &[(&str, &[&str])]) -> ProjectConfig {
     let mut c = config([]);
     for (name, list) in commands {
         c.commands
-            .insert(name.to_string(), MainCommand::Command(needing(list)));
+            .insert(name.to_string(), MainCommand::Command(with_prerequisites(list)));
     }
     c
 }
 
-fn task(name: &str) -> Task {
-    Task {
+fn task(name: &str) -> CommandTask {
+    CommandTask {
         name: name.into(),
-        arguments: Arguments::default(),
+        arguments: UserCommandArguments::default(),
     }
 }
 
-fn order_with(c: &Config, requested: Vec<Task>, missing: &[&str]) -> String {
+fn order_with(c: &ProjectConfig, requested: Vec<CommandTask>, missing: &[&str]) -> String {
     match expand(c, requested, &|volume| missing.contains(&volume)) {
         Ok(tasks) => tasks
             .iter()
@@ -41,12 +41,12 @@ fn order_with(c: &Config, requested: Vec<Task>, missing: &[&str]) -> String {
     }
 }
 
-fn order(c: &Config, requested: &str) -> String {
+fn order(c: &ProjectConfig, requested: &str) -> String {
     order_with(c, requested.split_whitespace().map(task).collect(), &[])
 }
 
 #[test]
-fn examples_of_the_manual() {
+fn order_matches_the_examples_in_the_manual() {
     let c = chain(&[("a", &[]), ("b", &["a"]), ("c", &["a"]), ("d", &["b", "c"])]);
     assert_eq!(order(&c, "d"), "a b c d");
     assert_eq!(order(&c, "d d"), "a b c d d");
@@ -66,7 +66,7 @@ fn examples_of_the_manual() {
 }
 
 #[test]
-fn aliases_are_resolved_and_unknown_names_refused() {
+fn resolves_aliases_and_rejects_unknown_names() {
     let mut c = chain(&[
         ("two", &["first"]),
         ("three", &["one", "first"]),
@@ -78,25 +78,28 @@ fn aliases_are_resolved_and_unknown_names_refused() {
     c.commands.insert("one".into(), MainCommand::Command(one));
     assert_eq!(order(&c, "two"), "one two");
     assert_eq!(order(&c, "three"), "one three");
-    let lost = "121 unknown command \"nosuch\" (a prerequisite of \"lost\")";
-    assert_eq!(order(&c, "two lost"), lost);
-    assert_eq!(order(&c, "far"), lost);
+    let expected_error = "121 unknown command \"nosuch\" (a prerequisite of \"lost\")";
+    assert_eq!(order(&c, "two lost"), expected_error);
+    assert_eq!(order(&c, "far"), expected_error);
 }
 
 #[test]
 fn prerequisites_of_filtered_children_do_not_run() {
     let mut c = chain(&[("p", &[]), ("q", &[]), ("r", &[])]);
-    let mut g = group([("a", needing(&["p"])), ("b", needing(&["q"]))]);
+    let mut g = group([
+        ("a", with_prerequisites(&["p"])),
+        ("b", with_prerequisites(&["q"])),
+    ]);
     g.common.prerequisites = vec!["r".into()];
     c.commands.insert("g".into(), MainCommand::Supervise(g));
     c.commands
-        .insert("h".into(), MainCommand::Command(needing(&["g"])));
+        .insert("h".into(), MainCommand::Command(with_prerequisites(&["g"])));
     assert_eq!(order(&c, "g"), "r p q g");
-    let only = |list: &str| Task {
+    let only = |list: &str| CommandTask {
         name: "g".into(),
-        arguments: Arguments {
+        arguments: UserCommandArguments {
             only: vec![list.into()],
-            ..Arguments::default()
+            ..UserCommandArguments::default()
         },
     };
     assert_eq!(order_with(&c, vec![only("b")], &[]), "r q g");
@@ -105,17 +108,17 @@ fn prerequisites_of_filtered_children_do_not_run() {
 }
 
 #[test]
-fn selection_by_name_and_tag() {
+fn selects_services_by_name_and_tag() {
     let mut tagged = command();
     tagged.common.tags = vec!["t".into()];
     let g = group([("a", tagged), ("b", command())]);
     let names = |only: &[&str], exclude: &[&str]| {
-        let arguments = Arguments {
+        let arguments = UserCommandArguments {
             only: only.iter().map(ToString::to_string).collect(),
             exclude: exclude.iter().map(ToString::to_string).collect(),
-            ..Arguments::default()
+            ..UserCommandArguments::default()
         };
-        selected(&g, &arguments)
+        selected_services(&g, &arguments)
             .iter()
             .map(|(n, _)| *n)
             .collect::<Vec<_>>()
@@ -128,8 +131,8 @@ fn selection_by_name_and_tag() {
     assert_eq!(names(&["nosuch"], &[]), "");
 }
 
-fn persistent(name: &str, init: Option<&str>) -> Volume {
-    Volume::Persistent(Persistent {
+fn persistent(name: &str, init: Option<&str>) -> VolumeConfig {
+    VolumeConfig::Persistent(PersistentVolume {
         name: name.into(),
         owner_uid: 0,
         owner_gid: 0,
@@ -147,7 +150,7 @@ fn missing_volumes_are_initialized_first() {
     ];
     c.containers.insert(
         "c".into(),
-        crate::vagga::config::Container {
+        crate::vagga::config::ContainerConfig {
             volumes: volumes.into(),
             ..container()
         },
@@ -175,28 +178,29 @@ fn init_commands_must_exist_and_be_commands() {
 }
 
 #[test]
-fn containers_of_volumes_come_first() {
+fn mounted_containers_come_first() {
     let mut c = config([]);
     for name in ["text", "snap", "hidden"] {
         c.containers.insert(name.into(), container());
     }
     let mut main = container();
-    main.volumes.insert("/t".into(), Volume::Container("text".into()));
     main.volumes
-        .insert("/h".into(), Volume::Container("hidden".into()));
+        .insert("/t".into(), VolumeConfig::Container("text".into()));
+    main.volumes
+        .insert("/h".into(), VolumeConfig::Container("hidden".into()));
     c.containers.insert("c".into(), main);
     let mut info = command();
-    info.volumes.insert("/h".into(), Volume::Empty);
-    let snapshot = Snapshot {
+    info.volumes.insert("/h".into(), VolumeConfig::Empty);
+    let snapshot = SnapshotVolume {
         size: 0,
         owner_uid: None,
         owner_gid: None,
         container: Some("snap".into()),
     };
-    info.volumes.insert("/s".into(), Volume::Snapshot(snapshot));
+    info.volumes.insert("/s".into(), VolumeConfig::Snapshot(snapshot));
     c.commands.insert("x".into(), MainCommand::Command(info.clone()));
     assert_eq!(containers(&c, &task("x")).unwrap(), ["snap", "text", "c"]);
-    assert_eq!(containers_of_run(&c, "c").unwrap(), ["hidden", "text", "c"]);
+    assert_eq!(containers_for_run(&c, "c").unwrap(), ["hidden", "text", "c"]);
     let mut lost = info;
     lost.container = "lost".into();
     let g = group([("a", command()), ("b", lost)]);
@@ -205,11 +209,11 @@ fn containers_of_volumes_come_first() {
         containers(&c, &task("g")).unwrap_err().message,
         "container \"lost\" not found"
     );
-    let only_a = Task {
+    let only_a = CommandTask {
         name: "g".into(),
-        arguments: Arguments {
+        arguments: UserCommandArguments {
             only: vec!["a".into()],
-            ..Arguments::default()
+            ..UserCommandArguments::default()
         },
     };
     assert_eq!(containers(&c, &only_a).unwrap(), ["hidden", "text", "c"]);
@@ -219,7 +223,7 @@ proptest! {
     /// For any dependency graph, requested commands keep their order and no other command appears twice. In
     /// an acyclic graph, every command also comes after its prerequisites.
     #[test]
-    fn order_is_sound(edges in proptest::collection::vec((0usize..8, 0usize..8), 0..20),
+    fn order_is_valid_for_any_graph(edges in proptest::collection::vec((0usize..8, 0usize..8), 0..20),
                       requested in proptest::collection::vec(0usize..8, 1..4), acyclic in any::<bool>()) {
         let name = |n: usize| format!("c{n}");
         let mut c = config([]);

@@ -4,26 +4,28 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
-use super::arguments::{self, Request};
+use super::arguments::{self, ProjectCommandRequest};
 use super::names;
 use super::output;
-use super::prerequisites::{self, Task};
-use crate::config::problem::shown;
+use super::prerequisites::{self, CommandTask};
+use crate::config::problem::sanitize_for_terminal;
 use crate::vagga::build;
-use crate::vagga::config::{cross, MainCommand, Project};
-use crate::vagga::failure::{exit, Failure};
-use crate::vagga::options::{BuildMode, Globals};
+use crate::vagga::config::{cross, MainCommand, VaggaProject};
+use crate::vagga::failure::{exit, VaggaError};
+use crate::vagga::options::{BuildMode, VaggaGlobalOptions};
 use crate::vagga::run;
 use crate::vagga::run::make::persistent;
-use crate::vagga::run::make::place::Inside;
-use crate::vagga::run::watch::background::{is_services, Begun, Behind, Services};
-use crate::vagga::storage::Storage;
+use crate::vagga::run::make::place::TargetNetwork;
+use crate::vagga::run::watch::background::{
+    can_run_in_background, BackgroundServices, PrerequisiteServices, ServiceStartOutcome,
+};
+use crate::vagga::storage::ProjectStorage;
 
 /// A project command as it appears on the command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Wanted {
+pub struct RequestedCommand {
     /// The command's name or alias.
-    pub typed: String,
+    pub name_or_alias: String,
     /// The arguments that follow the name.
     pub args: Vec<String>,
 }
@@ -33,33 +35,37 @@ pub struct Wanted {
 ///
 /// The arguments of all commands are parsed before anything is built, and all containers are built before
 /// anything runs.
-pub fn commands(project: &Project, mut globals: Globals, wanted: Vec<Wanted>) -> Result<u8, Failure> {
+pub fn run_commands(
+    project: &VaggaProject,
+    mut globals: VaggaGlobalOptions,
+    invocations: Vec<RequestedCommand>,
+) -> Result<u8, VaggaError> {
     let mut requested = Vec::new();
-    for Wanted { typed, args } in wanted {
-        let (name, command) = names::find(&project.config, &typed)?;
-        match arguments::read(name, command, &args)? {
-            Request::Help(text) => return output::out(&shown(&text)),
-            Request::Run(arguments, mode) => {
+    for RequestedCommand { name_or_alias, args } in invocations {
+        let (name, command) = names::find(&project.config, &name_or_alias)?;
+        match arguments::parse_arguments(name, command, &args)? {
+            ProjectCommandRequest::Help(text) => return output::out(&sanitize_for_terminal(&text)),
+            ProjectCommandRequest::Run(arguments, mode) => {
                 globals.build_mode = mode.unwrap_or(globals.build_mode);
                 let name = name.to_string();
-                requested.push(Task { name, arguments });
+                requested.push(CommandTask { name, arguments });
             }
         }
     }
     check_use_env(&globals)?;
-    let storage = Storage::open(project)?;
-    let typed: Vec<String> = requested.iter().map(|task| task.name.clone()).collect();
+    let storage = ProjectStorage::open(project)?;
+    let requested_names: Vec<String> = requested.iter().map(|task| task.name.clone()).collect();
     let missing = RefCell::new(BTreeSet::new());
     let tasks = match globals.no_prerequisites {
         true => requested,
         false => {
             let volumes = storage.base.join(".volumes");
             let is_missing = |name: &str| {
-                let is_there = volumes.join(name).symlink_metadata().is_ok();
-                if !is_there {
+                let exists = volumes.join(name).symlink_metadata().is_ok();
+                if !exists {
                     missing.borrow_mut().insert(name.to_string());
                 }
-                !is_there
+                !exists
             };
             prerequisites::expand(&project.config, requested, &is_missing)?
         }
@@ -72,51 +78,57 @@ pub fn commands(project: &Project, mut globals: Globals, wanted: Vec<Wanted>) ->
             }
         }
     }
-    ensure(project, &storage, &containers, globals.build_mode)?;
+    ensure_containers(project, &storage, &containers, globals.build_mode)?;
     if globals.containers_only {
         return Ok(0);
     }
-    let sequence = Sequence {
+    let sequence = CommandSequence {
         project,
         storage: &storage,
         globals: &globals,
-        typed,
-        missing: missing.into_inner(),
+        requested_names,
+        missing_volumes: missing.into_inner(),
     };
     sequence.run(&tasks)
 }
 
 /// The shared state for running a list of commands one after another.
-struct Sequence<'a> {
-    project: &'a Project,
-    storage: &'a Storage,
-    globals: &'a Globals,
+struct CommandSequence<'a> {
+    project: &'a VaggaProject,
+    storage: &'a ProjectStorage,
+    globals: &'a VaggaGlobalOptions,
     /// The commands that the user requested. All other tasks are their prerequisites.
-    typed: Vec<String>,
+    requested_names: Vec<String>,
     /// Persistent volumes that were not yet initialized when the sequence started.
-    missing: BTreeSet<String>,
+    missing_volumes: BTreeSet<String>,
 }
 
-impl Sequence<'_> {
+impl CommandSequence<'_> {
     /// Runs `tasks` in order. Service groups keep running in the background until the end, and are then
     /// stopped in reverse order.
-    fn run(&self, tasks: &[Task]) -> Result<u8, Failure> {
+    fn run(&self, tasks: &[CommandTask]) -> Result<u8, VaggaError> {
         let mut running = Vec::new();
-        let status = self.each(tasks, &mut running);
+        let status = self.run_tasks(tasks, &mut running);
         while let Some(services) = running.pop() {
             drop(services);
         }
         status
     }
 
-    fn each(&self, tasks: &[Task], running: &mut Vec<Services>) -> Result<u8, Failure> {
+    fn run_tasks(
+        &self,
+        tasks: &[CommandTask],
+        running: &mut Vec<BackgroundServices>,
+    ) -> Result<u8, VaggaError> {
         for (index, task) in tasks.iter().enumerate() {
-            running.iter_mut().try_for_each(Services::check)?;
-            if self.is_done(task)? {
+            running
+                .iter_mut()
+                .try_for_each(BackgroundServices::check_running)?;
+            if self.is_obsolete_init(task)? {
                 continue;
             }
             let is_last = index + 1 == tasks.len();
-            let status = self.one(task, is_last, running)?;
+            let status = self.run_task(task, is_last, running)?;
             if status != 0 {
                 return Ok(status);
             }
@@ -124,21 +136,29 @@ impl Sequence<'_> {
         Ok(0)
     }
 
-    fn one(&self, task: &Task, is_last: bool, running: &mut Vec<Services>) -> Result<u8, Failure> {
+    fn run_task(
+        &self,
+        task: &CommandTask,
+        is_last: bool,
+        running: &mut Vec<BackgroundServices>,
+    ) -> Result<u8, VaggaError> {
         let (project, globals) = (self.project, self.globals);
-        let needed = prerequisites::all_before(&project.config, task, &self.typed);
-        let needed: Vec<&Services> = running.iter().filter(|s| needed.contains(s.name())).collect();
-        let behind = Behind::new(&needed).map_err(|f| f.about(format!("command {:?}", task.name)))?;
+        let needed = prerequisites::all_prerequisites(&project.config, task, &self.requested_names);
+        let needed: Vec<&BackgroundServices> = running.iter().filter(|s| needed.contains(s.name())).collect();
+        let background = PrerequisiteServices::new(&needed)
+            .map_err(|f| f.with_context(format!("command {:?}", task.name)))?;
         let (name, arguments) = (task.name.as_str(), &task.arguments);
-        let begun = match project.config.commands.get(name) {
-            Some(command @ MainCommand::Supervise(group)) if !is_last && is_services(command) => {
-                run::services(project, globals, (name, group), arguments, &behind)?
+        let outcome = match project.config.commands.get(name) {
+            Some(command @ MainCommand::Supervise(group)) if !is_last && can_run_in_background(command) => {
+                run::start_or_join_services(project, globals, (name, group), arguments, &background)?
             }
-            _ => Begun::Ended(run::command(project, globals, name, arguments, &behind)?),
+            _ => {
+                ServiceStartOutcome::Exited(run::run_command(project, globals, name, arguments, &background)?)
+            }
         };
-        match begun {
-            Begun::Ended(status) => Ok(status),
-            Begun::Ready(services) => {
+        match outcome {
+            ServiceStartOutcome::Exited(status) => Ok(status),
+            ServiceStartOutcome::Ready(services) => {
                 running.push(services);
                 Ok(0)
             }
@@ -147,18 +167,18 @@ impl Sequence<'_> {
 
     /// Returns true if `task` was added to initialize volumes that another process has initialized in the
     /// meantime.
-    fn is_done(&self, task: &Task) -> Result<bool, Failure> {
-        if self.typed.contains(&task.name) {
+    fn is_obsolete_init(&self, task: &CommandTask) -> Result<bool, VaggaError> {
+        if self.requested_names.contains(&task.name) {
             return Ok(false);
         }
-        let fills =
+        let initializes =
             |volume: &&String| cross::init_commands(&self.project.config, volume).any(|c| c == task.name);
-        let mut volumes = self.missing.iter().filter(fills).peekable();
+        let mut volumes = self.missing_volumes.iter().filter(initializes).peekable();
         let any = volumes.peek().is_some();
-        let filled = |volume: &String| persistent::is_filled(self.storage, volume);
+        let is_initialized = |volume: &String| persistent::is_initialized(self.storage, volume);
         Ok(any
             && volumes
-                .map(filled)
+                .map(is_initialized)
                 .collect::<Result<Vec<_>, _>>()?
                 .iter()
                 .all(|f| *f))
@@ -167,30 +187,37 @@ impl Sequence<'_> {
 
 /// Builds the required containers and runs `argv` in `container`. Implements `vagga _run`.
 pub fn in_container(
-    project: &Project,
-    globals: &Globals,
+    project: &VaggaProject,
+    globals: &VaggaGlobalOptions,
     container: &str,
     writable: bool,
     argv: &[String],
-    inside: Option<&Inside>,
-) -> Result<u8, Failure> {
+    namespaces: Option<&TargetNetwork>,
+) -> Result<u8, VaggaError> {
     check_use_env(globals)?;
-    let containers = prerequisites::containers_of_run(&project.config, container)?;
-    let storage = Storage::open(project)?;
-    ensure(project, &storage, &containers, globals.build_mode)?;
+    let containers = prerequisites::containers_for_run(&project.config, container)?;
+    let storage = ProjectStorage::open(project)?;
+    ensure_containers(project, &storage, &containers, globals.build_mode)?;
     if globals.containers_only {
         return Ok(0);
     }
-    run::in_container((project, &storage), globals, container, writable, argv, inside)
+    run::run_in_container(
+        (project, &storage),
+        globals,
+        container,
+        writable,
+        argv,
+        namespaces,
+    )
 }
 
 /// Brings `containers` up to date, in order.
-fn ensure(
-    project: &Project,
-    storage: &Storage,
+fn ensure_containers(
+    project: &VaggaProject,
+    storage: &ProjectStorage,
     containers: &[String],
     mode: BuildMode,
-) -> Result<(), Failure> {
+) -> Result<(), VaggaError> {
     let mode = match mode {
         BuildMode::Normal if !project.settings.version_check => BuildMode::NoVersionCheck,
         mode => mode,
@@ -199,13 +226,13 @@ fn ensure(
 }
 
 /// Rejects `-e NAME=VALUE`, which is a common mistake for `-E`, with exit code 126.
-fn check_use_env(globals: &Globals) -> Result<(), Failure> {
+fn check_use_env(globals: &VaggaGlobalOptions) -> Result<(), VaggaError> {
     match globals.use_env.iter().find(|name| name.contains('=')) {
         None => Ok(()),
         Some(name) => {
             let message =
                 format!("invalid argument {name:?} for -e/--use-env: a variable name cannot contain `=`");
-            Err(Failure::new(message)
+            Err(VaggaError::new(message)
                 .with_exit(exit::CONFIG)
                 .with_hint("to set an environment variable, use -E/--env/--environ NAME=VALUE"))
         }
@@ -218,9 +245,9 @@ mod tests {
 
     #[test]
     fn use_env_takes_names_only() {
-        let globals = |name: &str| Globals {
+        let globals = |name: &str| VaggaGlobalOptions {
             use_env: vec![name.into()],
-            ..Globals::default()
+            ..VaggaGlobalOptions::default()
         };
         assert_eq!(check_use_env(&globals("A")), Ok(()));
         let e = check_use_env(&globals("key=value")).unwrap_err();

@@ -3,95 +3,95 @@
 
 use super::commands::ALL;
 use super::manual::MANUAL;
-use crate::cli::{Arity, Command, Offer, Positional, Tool};
+use crate::cli::{CliCommand, CliDefinition, CompletionSource, PositionalArg, PositionalArity};
 
 /// Identifies an option by its first name. Only [`flag`] creates a key, so code can look up only options that
 /// exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Key(&'static str);
+pub struct VaggaFlagKey(&'static str);
 
 /// Completes the name of any container.
-pub const CONTAINERS: Offer = Offer::Known("container");
+pub const CONTAINERS: CompletionSource = CompletionSource::Dynamic("container");
 /// Completes the name of a container that can run programs.
-pub const RUNNABLE: Offer = Offer::Known("container to run in");
+pub const RUNNABLE: CompletionSource = CompletionSource::Dynamic("container to run in");
 /// Completes the name of a command, service group or service.
-pub const RUNNING: Offer = Offer::Known("group or child");
+pub const RUNNING: CompletionSource = CompletionSource::Dynamic("group or child");
 /// Completes the name of a project command or built-in command.
-pub const COMMANDS: Offer = Offer::Known("command");
+pub const COMMANDS: CompletionSource = CompletionSource::Dynamic("command");
 
 /// A command-line option of vagga.
-pub type Flag = crate::cli::Flag<Key>;
+pub type VaggaFlag = crate::cli::CliOption<VaggaFlagKey>;
 
 /// Creates an option that takes no value.
-pub const fn flag(names: &'static [&'static str], help: &'static str) -> Flag {
-    Flag::new(Key(names[0]), names, help)
+pub const fn flag(names: &'static [&'static str], help: &'static str) -> VaggaFlag {
+    VaggaFlag::new(VaggaFlagKey(names[0]), names, help)
 }
 
-pub const NO_IMAGE_DOWNLOAD: Flag = flag(
+pub const NO_IMAGE_DOWNLOAD: VaggaFlag = flag(
     &["--no-image-download"],
     "Build images locally instead of downloading them from image-cache-url",
 );
-pub const NO_BUILD: Flag = flag(
+pub const NO_BUILD: VaggaFlag = flag(
     &["--no-build"],
     "Do not build; exit with code 29 if a container is outdated or missing",
 );
-pub const NO_VERSION_CHECK: Flag = flag(
+pub const NO_VERSION_CHECK: VaggaFlag = flag(
     &["--no-version-check"],
     "Use the latest build of each container even if it is outdated; implies --no-build",
 );
 /// The `--only` option of service groups.
-pub const ONLY: Flag =
+pub const ONLY: VaggaFlag =
     flag(&["--only"], "Run only the services with these names or tags").takes_many("PROCESS_NAME");
 /// The `--exclude` option of service groups.
-pub const EXCLUDE: Flag =
+pub const EXCLUDE: VaggaFlag =
     flag(&["--exclude"], "Skip the services with these names or tags").takes_many("PROCESS_NAME");
 
 /// The options of a service group that does not define its own `options`.
-pub const SUPERVISE: &[Flag] = &[ONLY, EXCLUDE, NO_IMAGE_DOWNLOAD, NO_BUILD, NO_VERSION_CHECK];
+pub const SUPERVISE: &[VaggaFlag] = &[ONLY, EXCLUDE, NO_IMAGE_DOWNLOAD, NO_BUILD, NO_VERSION_CHECK];
 
-pub const VERSION: Flag = flag(&["-V", "--version"], "Show the version and exit");
-pub const ENV: Flag = flag(
+pub const VERSION: VaggaFlag = flag(&["-V", "--version"], "Show the version and exit");
+pub const ENV: VaggaFlag = flag(
     &["-E", "--env", "--environ"],
     "Set an environment variable for the command; NAME without a value cancels -e NAME and VAGGAENV_NAME",
 )
 .takes("NAME=VALUE");
-pub const USE_ENV: Flag = flag(
+pub const USE_ENV: VaggaFlag = flag(
     &["-e", "--use-env"],
     "Pass an environment variable from your shell to the command",
 )
 .takes("VAR");
-pub const IGNORE_OWNER_CHECK: Flag = flag(
+pub const IGNORE_OWNER_CHECK: VaggaFlag = flag(
     &["--ignore-owner-check"],
     "Allow a project directory that belongs to another user",
 );
-pub const ISOLATE_NETWORK: Flag = flag(
+pub const ISOLATE_NETWORK: VaggaFlag = flag(
     &["--no-net", "--no-network", "--isolate-network"],
     "Run the command without network access, except for loopback",
 );
-pub const NO_PREREQUISITES: Flag = flag(
+pub const NO_PREREQUISITES: VaggaFlag = flag(
     &["--no-prerequisites"],
     "Run only the named commands, not their prerequisites",
 )
-.offered(0);
-pub const CONTAINERS_ONLY: Flag = flag(
+.suggest_first(0);
+pub const CONTAINERS_ONLY: VaggaFlag = flag(
     &["--containers-only"],
     "Build the containers that the commands need, without running the commands",
 )
-.offered(0);
-pub const VERBOSE: Flag = flag(
+.suggest_first(0);
+pub const VERBOSE: VaggaFlag = flag(
     &["-v", "--verbose"],
     "Show the full output of build steps, even if they succeed",
 )
-.offered(0);
-pub const RUN_MULTI: Flag = flag(
+.suggest_first(0);
+pub const RUN_MULTI: VaggaFlag = flag(
     &["-m", "--run-multi"],
     "Run several commands in sequence, without arguments",
 )
 .takes_many("CMD")
-.offered(0);
+.suggest_first(0);
 
 /// The global options, which precede the command name.
-pub const GLOBAL: &[Flag] = &[
+pub const GLOBAL: &[VaggaFlag] = &[
     VERSION,
     ENV,
     USE_ENV,
@@ -107,35 +107,35 @@ pub const GLOBAL: &[Flag] = &[
 ];
 
 /// The positional arguments that follow the global options.
-pub const GLOBAL_POSITIONALS: &[Positional] = &[
-    Positional {
+pub const GLOBAL_POSITIONALS: &[PositionalArg] = &[
+    PositionalArg {
         name: "command",
-        arity: Arity::Optional,
+        arity: PositionalArity::Optional,
         help: "A project command or a built-in command (default: list the project's commands)",
-        offer: COMMANDS,
+        completion: COMMANDS,
     },
-    Positional {
+    PositionalArg {
         name: "args",
-        arity: Arity::Rest,
+        arity: PositionalArity::Rest,
         help: "Arguments for the command",
-        offer: Offer::Nothing,
+        completion: CompletionSource::Nothing,
     },
 ];
 
 /// The description of vagga from which the help and the man page are generated.
-pub const TOOL: Tool<Key> = Tool {
+pub const TOOL: CliDefinition<VaggaFlagKey> = CliDefinition {
     flags: GLOBAL.split_at(1).1,
     positionals: GLOBAL_POSITIONALS,
     commands: &BUILT_IN,
     version_names: VERSION.names,
     manual: MANUAL,
-    ..Tool::new(
+    ..CliDefinition::new(
         "vagga",
         "runs a project's commands in rootless containers, which it builds on demand",
     )
 };
 
-const BUILT_IN: [Command<Key>; ALL.len()] = {
+const BUILT_IN: [CliCommand<VaggaFlagKey>; ALL.len()] = {
     let mut all = [ALL[0].command(); ALL.len()];
     let mut n = 0;
     while n < all.len() {
@@ -177,7 +177,7 @@ mod tests {
                 .iter()
                 .rev()
                 .skip(1)
-                .filter(|p| p.arity == Arity::Rest);
+                .filter(|p| p.arity == PositionalArity::Rest);
             assert_eq!(lists.count(), 0, "{}", b.name);
         }
     }

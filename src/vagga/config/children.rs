@@ -4,62 +4,62 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-use super::command::{ChildCommand, Ready, Restart, SuperviseInfo};
+use super::command::{ChildCommand, ServiceReadinessCheck, ServiceRestartPolicy, SuperviseInfo};
 
 /// A configuration error that prevents a service group from running.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Fault {
+pub struct ServiceConfigError {
     /// Name of the service that has the error.
-    pub child: String,
+    pub service: String,
     /// Configuration key that has the error, such as `after`.
     pub key: &'static str,
-    pub text: String,
+    pub message: String,
 }
 
 /// Returns all configuration errors in the services of `group`.
-pub fn faults(group: &SuperviseInfo) -> Vec<Fault> {
-    let mut found = Vec::new();
+pub fn validate_services(group: &SuperviseInfo) -> Vec<ServiceConfigError> {
+    let mut errors = Vec::new();
     for (name, child) in &group.children {
-        let mut fault = |key, text| {
-            found.push(Fault {
-                child: name.clone(),
+        let mut add_error = |key, text| {
+            errors.push(ServiceConfigError {
+                service: name.clone(),
                 key,
-                text,
+                message: text,
             })
         };
         let info = child.info();
-        for other in info.after.iter().filter(|o| !group.children.contains_key(*o)) {
-            fault("after", format!("{other:?} is not a service of this group"));
+        for dependency in info.after.iter().filter(|o| !group.children.contains_key(*o)) {
+            add_error("after", format!("{dependency:?} is not a service of this group"));
         }
-        if let Some(text) = info.ready.as_deref().and_then(ready_fault) {
-            fault("ready", text);
+        if let Some(text) = info.ready.as_deref().and_then(validate_readiness_check) {
+            add_error("ready", text);
         }
         if info.job && info.ready.is_some() {
             let text =
                 "`ready` cannot be combined with `job`, because a job is ready only when it exits with \
                  code 0; remove one of them";
-            fault("ready", text.into());
+            add_error("ready", text.into());
         }
-        if info.job && info.restart == Restart::always {
+        if info.job && info.restart == ServiceRestartPolicy::always {
             let text =
                 "a `job` with `always` would never finish; use `on-failure` to retry it until it succeeds";
-            fault("restart", text.into());
+            add_error("restart", text.into());
         }
     }
-    if let Some(ring) = waiting_ring(&group.children) {
-        let text = format!("services have a circular dependency: {}", ring.join(" -> "));
-        found.push(Fault {
-            child: ring.first().map(ToString::to_string).unwrap_or_default(),
+    if let Some(cycle) = find_dependency_cycle(&group.children) {
+        let text = format!("services have a circular dependency: {}", cycle.join(" -> "));
+        errors.push(ServiceConfigError {
+            service: cycle.first().map(ToString::to_string).unwrap_or_default(),
             key: "after",
-            text,
+            message: text,
         });
     }
-    found
+    errors
 }
 
-fn ready_fault(ready: &Ready) -> Option<String> {
-    let given = [ready.tcp.is_some(), ready.file.is_some(), ready.command.is_some()];
-    if given.iter().filter(|g| **g).count() != 1 {
+fn validate_readiness_check(ready: &ServiceReadinessCheck) -> Option<String> {
+    let is_set = [ready.tcp.is_some(), ready.file.is_some(), ready.command.is_some()];
+    if is_set.iter().filter(|g| **g).count() != 1 {
         return Some("set exactly one of `tcp`, `file` and `command`".into());
     }
     let tcp = ready.tcp.as_ref()?;
@@ -72,10 +72,10 @@ fn ready_fault(ready: &Ready) -> Option<String> {
 /// invalid.
 ///
 /// A bare port expands to both loopback addresses and `service_ip`.
-pub fn tcp_addresses(text: &str, own: Option<IpAddr>) -> Option<Vec<SocketAddr>> {
+pub fn tcp_addresses(text: &str, service_ip: Option<IpAddr>) -> Option<Vec<SocketAddr>> {
     if let Ok(port) = text.parse::<u16>() {
         let loopback = ["127.0.0.1", "::1"].iter().filter_map(|a| a.parse().ok());
-        let all = loopback.chain(own).map(|ip| SocketAddr::new(ip, port));
+        let all = loopback.chain(service_ip).map(|ip| SocketAddr::new(ip, port));
         return (port > 0).then(|| all.collect());
     }
     let address: SocketAddr = text.parse().ok()?;
@@ -84,27 +84,27 @@ pub fn tcp_addresses(text: &str, own: Option<IpAddr>) -> Option<Vec<SocketAddr>>
 
 /// Finds a cycle in the `after` dependencies and returns its services, with the first repeated at the end.
 /// The search is iterative.
-fn waiting_ring(children: &BTreeMap<String, ChildCommand>) -> Option<Vec<&str>> {
+fn find_dependency_cycle(children: &BTreeMap<String, ChildCommand>) -> Option<Vec<&str>> {
     let after = |name: &str| children.get(name).map_or(&[][..], |c| &c.info().after);
     let mut finished: Vec<&str> = Vec::new();
     for start in children.keys() {
-        let mut trail: Vec<(&str, usize)> = vec![(start, 0)];
-        while let Some((name, next)) = trail.last_mut() {
+        let mut stack: Vec<(&str, usize)> = vec![(start, 0)];
+        while let Some((name, next)) = stack.last_mut() {
             let other = after(name).get(*next).map(String::as_str);
             *next += 1;
             match other {
                 Some(other) => {
-                    if let Some(at) = trail.iter().position(|(n, _)| *n == other) {
-                        let ring = trail.get(at..).unwrap_or_default().iter().map(|(n, _)| *n);
-                        return Some(ring.chain([other]).collect());
+                    if let Some(at) = stack.iter().position(|(n, _)| *n == other) {
+                        let cycle = stack.get(at..).unwrap_or_default().iter().map(|(n, _)| *n);
+                        return Some(cycle.chain([other]).collect());
                     }
                     if !finished.contains(&other) {
-                        trail.push((other, 0));
+                        stack.push((other, 0));
                     }
                 }
                 None => {
                     finished.push(name);
-                    trail.pop();
+                    stack.pop();
                 }
             }
         }
@@ -117,16 +117,16 @@ mod tests {
     use super::*;
     use crate::config::load_text;
     use crate::vagga::config::schema::CONFIG;
-    use crate::vagga::config::{Config, MainCommand};
+    use crate::vagga::config::{MainCommand, ProjectConfig};
 
-    fn found(children: &str) -> Vec<String> {
+    fn error_messages(children: &str) -> Vec<String> {
         let text = format!("commands: {{g: !Supervise {{children: {{{children}}}}}}}");
-        let config: Config = load_text("t", &text, &CONFIG).unwrap();
+        let config: ProjectConfig = load_text("t", &text, &CONFIG).unwrap();
         let Some(MainCommand::Supervise(group)) = config.commands.get("g") else {
             panic!()
         };
-        let show = |f: Fault| format!("{}.{}: {}", f.child, f.key, f.text);
-        faults(group).into_iter().map(show).collect()
+        let show = |f: ServiceConfigError| format!("{}.{}: {}", f.service, f.key, f.message);
+        validate_services(group).into_iter().map(show).collect()
     }
 
     fn child(name: &str, keys: &str) -> String {
@@ -134,25 +134,25 @@ mod tests {
     }
 
     #[test]
-    fn sound_groups_have_no_faults() {
+    fn accepts_valid_group() {
         let text = child("a", "ready: {tcp: 80}")
             + &child("b", "ready: {file: /run/x, timeout: 5s}, after: [a]")
             + &child("c", "after: [a, b], restart: on-failure")
             + &child("d", "ready: {command: [x], interval: 1500ms, timeout: 30}")
             + &child("e", "job: true, restart: on-failure")
             + &child("f", "after: [e]");
-        assert_eq!(found(&text), [""; 0]);
+        assert_eq!(error_messages(&text), [""; 0]);
     }
 
     #[test]
-    fn faults_are_named() {
+    fn reports_service_and_key_of_each_error() {
         let text = child("a", "ready: {}")
             + &child("b", "ready: {tcp: 1, file: /x}")
             + &child("c", "ready: {tcp: \"localhost:80\"}")
             + &child("d", "after: [nobody]")
             + &child("e", "job: true, ready: {tcp: 1}")
             + &child("f", "job: true, restart: always");
-        let all = found(&text);
+        let all = error_messages(&text);
         assert_eq!(all.len(), 6, "{all:?}");
         assert!(all[4].starts_with("e.ready: `ready` cannot be combined with `job`"));
         assert!(all[5].starts_with("f.restart: a `job` with `always`"));
@@ -162,22 +162,22 @@ mod tests {
     }
 
     #[test]
-    fn rings_are_shown() {
+    fn reports_dependency_cycles() {
         let text = child("a", "after: [b]") + &child("b", "after: [c]") + &child("c", "after: [b]");
         assert_eq!(
-            found(&text),
+            error_messages(&text),
             ["b.after: services have a circular dependency: b -> c -> b"]
         );
-        assert!(found(&child("a", "after: [a]"))[0].ends_with("a -> a"));
+        assert!(error_messages(&child("a", "after: [a]"))[0].ends_with("a -> a"));
     }
 
     #[test]
-    fn addresses_of_ports() {
-        let own = "172.23.0.5".parse().ok();
-        let all = tcp_addresses("80", own).unwrap();
+    fn expands_bare_port_and_rejects_invalid_addresses() {
+        let service_ip = "172.23.0.5".parse().ok();
+        let all = tcp_addresses("80", service_ip).unwrap();
         let all: Vec<String> = all.iter().map(ToString::to_string).collect();
         assert_eq!(all, ["127.0.0.1:80", "[::1]:80", "172.23.0.5:80"]);
-        assert_eq!(tcp_addresses("10.0.0.1:1", own).unwrap().len(), 1);
+        assert_eq!(tcp_addresses("10.0.0.1:1", service_ip).unwrap().len(), 1);
         for bad in ["0", "x", "1.2.3.4", "1.2.3.4:0", "65536", "", "a:1"] {
             assert_eq!(tcp_addresses(bad, None), None, "{bad}");
         }

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::range::IdRange;
-use super::volume::Volume;
-use crate::config::keys::{keys, split, Typed};
-use crate::config::schema::{Default, Key, Kind, Structure, Variant, ABSOLUTE};
+use super::range::ConfiguredIdRange;
+use super::volume::VolumeConfig;
+use crate::config::keys::{keys, split, HasConfigSchema};
+use crate::config::schema::{KeyDefault, KeySchema, StructSchema, ValueSchema, YamlTagSchema, ABSOLUTE};
 
 keys! {
     /// A command. The tag selects its kind.
@@ -34,54 +34,54 @@ keys! {
 
 /// The keys of `CommonCommandOptions`, split into the keys that every command accepts and `options`, which
 /// services do not accept.
-const COMMON: (&[Key], &[Key]) = split(Common::KEYS, "options");
+const COMMON_KEYS: (&[KeySchema], &[KeySchema]) = split(CommonCommandOptions::KEYS, "options");
 /// The keys of `CommandInfo`, split into general process keys and service-only keys.
-const PROCESS: (&[Key], &[Key]) = split(CommandInfo::KEYS, "after");
+const PROCESS_KEYS: (&[KeySchema], &[KeySchema]) = split(CommandInfo::KEYS, "after");
 /// The service-only keys, split into the keys that every service accepts and `network`, which a
 /// `!BridgeCommand` does not accept.
-const OF_CHILD: (&[Key], &[Key]) = split(PROCESS.1, "network");
+const SERVICE_KEYS: (&[KeySchema], &[KeySchema]) = split(PROCESS_KEYS.1, "network");
 
-const COMMAND: Kind = Kind::Structure(&Structure {
-    keys: &[Common::KEYS, PROCESS.0],
+const COMMAND: ValueSchema = ValueSchema::Structure(&StructSchema {
+    keys: &[CommonCommandOptions::KEYS, PROCESS_KEYS.0],
     scalar: None,
 });
-const SUPERVISE: Kind = Kind::Structure(&Structure {
-    keys: &[Common::KEYS, SuperviseInfo::KEYS],
+const SUPERVISE: ValueSchema = ValueSchema::Structure(&StructSchema {
+    keys: &[CommonCommandOptions::KEYS, SuperviseInfo::KEYS],
     scalar: None,
 });
-const CAPSULE: Kind = Kind::Structure(&Structure {
-    keys: &[Common::KEYS, CapsuleInfo::KEYS],
+const CAPSULE: ValueSchema = ValueSchema::Structure(&StructSchema {
+    keys: &[CommonCommandOptions::KEYS, CapsuleInfo::KEYS],
     scalar: None,
 });
-const CHILD: Kind = Kind::Structure(&Structure {
-    keys: &[COMMON.0, CommandInfo::KEYS],
+const CHILD: ValueSchema = ValueSchema::Structure(&StructSchema {
+    keys: &[COMMON_KEYS.0, CommandInfo::KEYS],
     scalar: None,
 });
-const BRIDGE: Kind = Kind::Structure(&Structure {
-    keys: &[COMMON.0, PROCESS.0, OF_CHILD.0],
+const BRIDGE: ValueSchema = ValueSchema::Structure(&StructSchema {
+    keys: &[COMMON_KEYS.0, PROCESS_KEYS.0, SERVICE_KEYS.0],
     scalar: None,
 });
 
 /// The value of a `run` key: the script or program that a command executes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Run {
+pub enum RunSpec {
     /// A script for the container's shell (a scalar in YAML).
     Shell(String),
     /// A program and its fixed arguments (a sequence in YAML).
     Command(Vec<String>),
     /// The image's own entrypoint and command (`!Image` in YAML).
-    Image(OfImage),
+    Image(ImageRunOptions),
 }
 
-impl Typed for Run {
-    const KIND: Kind = Kind::ShellOrCommand;
+impl HasConfigSchema for RunSpec {
+    const KIND: ValueSchema = ValueSchema::ShellOrCommand;
 }
 
 keys! {
     /// Runs the image's own entrypoint and command, with its working directory and user. The container must be
     /// built with `!FromImage` or `!Dockerfile`.
     #[derive(Default, Eq)]
-    pub struct OfImage {
+    pub struct ImageRunOptions {
         /// Overrides the image's entrypoint. If this is set, the image's command is ignored.
         entrypoint: Option<Vec<String>>,
         /// Overrides the image's command, which is passed to the entrypoint. Command-line arguments override both.
@@ -92,11 +92,11 @@ keys! {
 }
 
 /// Schema of `run` for a process in a container, which also accepts `!Image`.
-const RUN: Kind = Kind::Or(
-    &Run::KIND,
-    &[Variant {
+const RUN: ValueSchema = ValueSchema::Or(
+    &RunSpec::KIND,
+    &[YamlTagSchema {
         tag: "Image",
-        kind: OfImage::KIND,
+        kind: ImageRunOptions::KIND,
         doc: "Runs the image's own entrypoint and command.",
     }],
 );
@@ -118,15 +118,15 @@ keys! {
 
 keys! {
     /// Restart policy of a service.
-    pub enum Restart = never | on_failure | always;
+    pub enum ServiceRestartPolicy = never | on_failure | always;
 }
 
-const DIGITS: Kind = Kind::Digits;
+const DIGITS: ValueSchema = ValueSchema::Digits;
 
 keys! {
     /// Keys shared by all kinds of commands.
     #[derive(Default)]
-    pub struct Common {
+    pub struct CommonCommandOptions {
         /// Description shown in the command list and by `vagga NAME --help`.
         description: Option<String>,
         /// Heading under which the command is listed. Commands without a heading come first.
@@ -159,8 +159,8 @@ keys! {
 }
 
 /// Schema of a command's user or group ID. The upper limit comes from the configuration language.
-const ID: Kind = Kind::Number { min: 0, max: 1 << 30 };
-const IDS: Kind = Kind::List(&ID);
+const ID: ValueSchema = ValueSchema::Number { min: 0, max: 1 << 30 };
+const IDS: ValueSchema = ValueSchema::List(&ID);
 
 keys! {
     /// A process in a container. `after` and the keys that follow it apply only to services of a group.
@@ -168,7 +168,7 @@ keys! {
         /// Container to run in. It is built first if necessary.
         container: String,
         /// Shell script, or a list of the program and its arguments. `!Image` runs the image's own command.
-        run: Run as RUN,
+        run: RunSpec as RUN,
         /// Passes command-line arguments to the command; a script receives them as `"$@"`. Defaults to true if
         /// `run` is a list and false if it is a string.
         accepts_arguments: Option<bool>,
@@ -178,7 +178,7 @@ keys! {
         /// Environment variables. They override those of the container.
         environ: BTreeMap<String, String>,
         /// Volumes by mount point. They override those of the container.
-        volumes: BTreeMap<PathBuf, Volume>,
+        volumes: BTreeMap<PathBuf, VolumeConfig>,
         /// `transient-hard-link-copy` makes the root file system writable. Changes are discarded on exit.
         write_mode: WriteMode,
         /// User ID inside the container. ID 0 maps to your user on the host.
@@ -198,23 +198,23 @@ keys! {
         after: Vec<String>,
         /// Readiness check: one of `tcp`, `file` and `command`. Without a check, the service is ready as soon as it
         /// starts.
-        ready: Option<Box<Ready>>,
+        ready: Option<Box<ServiceReadinessCheck>>,
         /// Marks a one-off job, such as a migration. Services that depend on it start after it exits with code 0,
         /// and the group keeps running.
         #[serde(default)]
         job: bool,
         /// Whether to restart the service when it exits.
         #[serde(default)]
-        restart: Restart,
+        restart: ServiceRestartPolicy,
         /// Gives the service its own network namespace and IP address.
-        network: Option<Network>,
-        ..common: Common,
+        network: Option<ServiceNetworkConfig>,
+        ..common: CommonCommandOptions,
     }
 }
 
 keys! {
     /// Network settings of a service.
-    pub struct Network {
+    pub struct ServiceNetworkConfig {
         /// IP address, from 172.23.0.1 to 172.23.0.253.
         ip: String,
         /// Hostname. Defaults to the name of the service.
@@ -225,21 +225,21 @@ keys! {
 }
 
 /// Allowed range of the readiness check timeout, in milliseconds.
-const TIMEOUT: Kind = Kind::Duration {
+const TIMEOUT: ValueSchema = ValueSchema::Duration {
     min: 1,
     max: 86_400_000,
 };
-const INTERVAL: Kind = Kind::Duration { min: 10, max: 60_000 };
+const INTERVAL: ValueSchema = ValueSchema::Duration { min: 10, max: 60_000 };
 
 keys! {
     /// Readiness check of a service. Set exactly one of `tcp`, `file` and `command`.
-    pub struct Ready {
+    pub struct ServiceReadinessCheck {
         /// Port or `ADDRESS:PORT` that must accept TCP connections.
         tcp: Option<String>,
         /// Path that must exist in the service's container.
         file: Option<PathBuf> as ABSOLUTE,
         /// Command that must exit with code 0 in the service's container.
-        command: Option<Run>,
+        command: Option<RunSpec>,
         /// The service fails if it is not ready within this time.
         timeout: u64 as TIMEOUT = 60_000,
         /// Maximum interval between two checks.
@@ -247,7 +247,7 @@ keys! {
     }
 }
 
-const PATIENCE: Kind = Kind::Number { min: 1, max: 86400 };
+const KILL_TIMEOUT_SECS: ValueSchema = ValueSchema::Number { min: 1, max: 86400 };
 
 keys! {
     /// A group of services that run together.
@@ -258,18 +258,18 @@ keys! {
         /// service fails.
         mode: SuperviseMode,
         /// Seconds to wait for services to stop before killing them with SIGKILL.
-        kill_unresponsive_after: u32 as PATIENCE = 2,
-        ..common: Common,
+        kill_unresponsive_after: u32 as KILL_TIMEOUT_SECS = 2,
+        ..common: CommonCommandOptions,
     }
 }
 
-const USUAL_IDS: Default = Default::Ids(65536);
+const DEFAULT_ID_RANGE: KeyDefault = KeyDefault::Ids(65536);
 
 keys! {
     /// A process that runs outside the project's containers.
     pub struct CapsuleInfo {
         /// Shell script, or a list of the program and its arguments.
-        run: Run,
+        run: RunSpec,
         /// Passes command-line arguments to the command; a script receives them as `"$@"`. Defaults to true if
         /// `run` is a list and false if it is a string.
         accepts_arguments: Option<bool>,
@@ -279,16 +279,16 @@ keys! {
         /// Environment variables.
         environ: BTreeMap<String, String>,
         /// User IDs to map for the command.
-        uids: Vec<IdRange> = USUAL_IDS,
+        uids: Vec<ConfiguredIdRange> = DEFAULT_ID_RANGE,
         /// Group IDs to map for the command.
-        gids: Vec<IdRange> = USUAL_IDS,
-        ..common: Common,
+        gids: Vec<ConfiguredIdRange> = DEFAULT_ID_RANGE,
+        ..common: CommonCommandOptions,
     }
 }
 
 impl MainCommand {
     /// Returns the options that all kinds of commands share.
-    pub fn common(&self) -> &Common {
+    pub fn common(&self) -> &CommonCommandOptions {
         match self {
             MainCommand::Command(c) => &c.common,
             MainCommand::Supervise(c) => &c.common,

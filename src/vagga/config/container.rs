@@ -4,19 +4,19 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use super::range::IdRange;
-use super::volume::Volume;
+use super::range::ConfiguredIdRange;
+use super::volume::VolumeConfig;
 use crate::config::keys::keys;
-use crate::config::schema::{Default, Kind, ABSOLUTE, RELATIVE};
+use crate::config::schema::{KeyDefault, ValueSchema, ABSOLUTE, RELATIVE};
 use crate::vagga::build::step::Step;
 
 /// The default ID range, 0 to 65535.
-const USUAL_IDS: Default = Default::Ids(65536);
-const ABSOLUTE_PATHS: Kind = Kind::List(&ABSOLUTE);
+const DEFAULT_ID_RANGE: KeyDefault = KeyDefault::Ids(65536);
+const ABSOLUTE_PATHS: ValueSchema = ValueSchema::List(&ABSOLUTE);
 
 keys! {
     /// A container definition.
-    pub struct Container {
+    pub struct ContainerConfig {
         /// Build steps, in the order they run.
         setup: Vec<Step>,
         /// Environment variables for all commands in this container.
@@ -24,14 +24,14 @@ keys! {
         /// Path in the container of a file with environment variables, one `NAME=VALUE` per line.
         environ_file: Option<PathBuf>,
         /// Volumes for all commands in this container, by mount point.
-        volumes: BTreeMap<PathBuf, Volume>,
+        volumes: BTreeMap<PathBuf, VolumeConfig>,
         /// Shell that runs `run` scripts. `$cmdline` is replaced with the script. Defaults to `/bin/sh -c SCRIPT
         /// --`.
         default_shell: Vec<String>,
         /// User IDs that must exist in the container.
-        uids: Vec<IdRange> = USUAL_IDS,
+        uids: Vec<ConfiguredIdRange> = DEFAULT_ID_RANGE,
         /// Group IDs that must exist in the container.
-        gids: Vec<IdRange> = USUAL_IDS,
+        gids: Vec<ConfiguredIdRange> = DEFAULT_ID_RANGE,
         /// Deletes the previous version after a build.
         auto_clean: bool,
         /// Keeps only these directories after the build. Such a data container can be mounted as a volume, but
@@ -44,13 +44,13 @@ keys! {
         /// Keyring file in the project, used to verify the signed manifests of prebuilt images.
         image_cache_keyring: Option<PathBuf> as RELATIVE,
         /// Path at which the host's `resolv.conf` is mounted. `null` disables the mount.
-        resolv_conf_path: Option<PathBuf> as ABSOLUTE = Default::TextOrNull("/etc/resolv.conf"),
+        resolv_conf_path: Option<PathBuf> as ABSOLUTE = KeyDefault::TextOrNull("/etc/resolv.conf"),
         /// Path at which the host's `hosts` file is mounted. `null` disables the mount.
-        hosts_file_path: Option<PathBuf> as ABSOLUTE = Default::TextOrNull("/etc/hosts"),
+        hosts_file_path: Option<PathBuf> as ABSOLUTE = KeyDefault::TextOrNull("/etc/hosts"),
     }
 }
 
-impl Container {
+impl ContainerConfig {
     /// Returns `true` if the image keeps only `data_dirs`, in which case it normally cannot run commands.
     pub fn is_data_container(&self) -> bool {
         !self.data_dirs.is_empty()

@@ -4,24 +4,26 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use super::{children, CommandInfo, Config, Container, MainCommand, SuperviseInfo, Volume};
-use crate::vagga::failure::{exit, Failure};
+use super::{
+    children, CommandInfo, ContainerConfig, MainCommand, ProjectConfig, SuperviseInfo, VolumeConfig,
+};
+use crate::vagga::failure::{exit, VaggaError};
 
 /// The severity of a configuration finding, from most to least severe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Severity {
+pub enum FindingSeverity {
     /// The whole configuration is rejected.
-    Refused,
+    Fatal,
     /// The affected command or container fails when it is used.
-    Fails,
+    FailsOnUse,
     /// The value has no effect or is probably a mistake.
-    Doubtful,
+    Suspicious,
 }
 
 /// A problem found by validating a configuration as a whole.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Finding {
-    pub severity: Severity,
+pub struct ConfigFinding {
+    pub severity: FindingSeverity,
     /// Keys from the root of the configuration to the offending value. Sequence elements appear as indices.
     pub path: Vec<String>,
     /// One-line message that also names the affected command or container.
@@ -30,24 +32,24 @@ pub struct Finding {
 
 /// The sequence of keys that leads to a value in the configuration.
 #[derive(Debug, Clone)]
-pub struct Trail(Vec<String>);
+pub struct ConfigKeyPath(Vec<String>);
 
-impl Trail {
+impl ConfigKeyPath {
     /// Returns the path of the command or container `name` in the top-level `section`.
-    pub fn of(section: &str, name: &str) -> Trail {
-        Trail(vec![section.into(), name.into()])
+    pub fn new(section: &str, name: &str) -> ConfigKeyPath {
+        ConfigKeyPath(vec![section.into(), name.into()])
     }
 
     /// Returns a copy of this path with `key` appended.
-    pub fn to(&self, step: impl ToString) -> Trail {
-        let mut steps = self.0.clone();
-        steps.push(step.to_string());
-        Trail(steps)
+    pub fn join(&self, key: impl ToString) -> ConfigKeyPath {
+        let mut keys = self.0.clone();
+        keys.push(key.to_string());
+        ConfigKeyPath(keys)
     }
 
     /// Creates a finding for the value at this path.
-    pub fn finding(self, severity: Severity, text: String) -> Finding {
-        Finding {
+    pub fn finding(self, severity: FindingSeverity, text: String) -> ConfigFinding {
+        ConfigFinding {
             severity,
             path: self.0,
             text,
@@ -59,10 +61,10 @@ impl Trail {
 /// other findings as warnings.
 ///
 /// Errors have exit code 126.
-pub fn check(config: &Config) -> Result<(), Failure> {
+pub fn check(config: &ProjectConfig) -> Result<(), VaggaError> {
     for finding in findings(config) {
         match finding.severity {
-            Severity::Refused => return Err(Failure::new(finding.text).with_exit(exit::CONFIG)),
+            FindingSeverity::Fatal => return Err(VaggaError::new(finding.text).with_exit(exit::CONFIG)),
             _ => log::warn!("{}", finding.text),
         }
     }
@@ -70,15 +72,15 @@ pub fn check(config: &Config) -> Result<(), Failure> {
 }
 
 /// Returns all findings for `config`, most severe first.
-pub fn findings(config: &Config) -> Vec<Finding> {
+pub fn findings(config: &ProjectConfig) -> Vec<ConfigFinding> {
     let mut list = build_findings(config);
     for (name, command) in &config.commands {
         command_findings(config, name, command, &mut list);
     }
     for (name, container) in &config.containers {
-        let trail = Trail::of("containers", name);
-        let whose = format!("container {name:?}");
-        volume_findings(config, &trail, &whose, &container.volumes, &mut list);
+        let key_path = ConfigKeyPath::new("containers", name);
+        let owner = format!("container {name:?}");
+        volume_findings(config, &key_path, &owner, &container.volumes, &mut list);
     }
     alias_findings(config, &mut list);
     list.sort_by_key(|finding| finding.severity);
@@ -86,7 +88,7 @@ pub fn findings(config: &Config) -> Vec<Finding> {
 }
 
 /// Reports build steps that refer to undefined containers, followed by dependency cycles.
-fn build_findings(config: &Config) -> Vec<Finding> {
+fn build_findings(config: &ProjectConfig) -> Vec<ConfigFinding> {
     let mut list = Vec::new();
     let mut graph: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (name, container) in &config.containers {
@@ -97,13 +99,13 @@ fn build_findings(config: &Config) -> Vec<Finding> {
                 continue;
             }
             let text = format!("container {base:?}, referenced by container {name:?}, is not defined");
-            let trail = Trail::of("containers", name).to("setup").to(step);
-            list.push(trail.finding(Severity::Refused, text));
+            let key_path = ConfigKeyPath::new("containers", name).join("setup").join(step);
+            list.push(key_path.finding(FindingSeverity::Fatal, text));
         }
     }
-    while let Some(name) = find_circle(&graph) {
+    while let Some(name) = find_cycle(&graph) {
         let text = format!("container {name:?} has a circular dependency");
-        list.push(Trail::of("containers", name).finding(Severity::Refused, text));
+        list.push(ConfigKeyPath::new("containers", name).finding(FindingSeverity::Fatal, text));
         // Remove this container and search again, because there may be other cycles.
         graph.remove(name);
     }
@@ -111,12 +113,12 @@ fn build_findings(config: &Config) -> Vec<Finding> {
 }
 
 /// Returns the names of the containers that must be built before `container`.
-pub fn build_references(container: &Container) -> impl Iterator<Item = &str> {
+pub fn build_references(container: &ContainerConfig) -> impl Iterator<Item = &str> {
     numbered_references(container).map(|(_, name)| name)
 }
 
 /// Returns the containers that the build steps of `container` refer to, each with the index of its step.
-fn numbered_references(container: &Container) -> impl Iterator<Item = (usize, &str)> {
+fn numbered_references(container: &ContainerConfig) -> impl Iterator<Item = (usize, &str)> {
     container
         .setup
         .iter()
@@ -127,25 +129,25 @@ fn numbered_references(container: &Container) -> impl Iterator<Item = (usize, &s
 /// Returns the first container on a dependency cycle, searching in order of name and build step.
 ///
 /// The search is iterative, because a dependency chain can be as long as the configuration.
-fn find_circle<'a>(graph: &BTreeMap<&'a str, Vec<&'a str>>) -> Option<&'a str> {
+fn find_cycle<'a>(graph: &BTreeMap<&'a str, Vec<&'a str>>) -> Option<&'a str> {
     let mut finished: BTreeSet<&str> = BTreeSet::new();
     for start in graph.keys() {
-        let mut trail: Vec<(&'a str, usize)> = vec![(start, 0)];
-        let mut on_trail = BTreeSet::from([*start]);
-        while let Some((name, next)) = trail.last_mut() {
+        let mut stack: Vec<(&'a str, usize)> = vec![(start, 0)];
+        let mut on_stack = BTreeSet::from([*start]);
+        while let Some((name, next)) = stack.last_mut() {
             let base = graph.get(name).and_then(|bases| bases.get(*next));
             *next += 1;
             match base {
-                Some(base) if on_trail.contains(base) => return Some(base),
+                Some(base) if on_stack.contains(base) => return Some(base),
                 Some(base) if !finished.contains(base) => {
-                    on_trail.insert(base);
-                    trail.push((base, 0));
+                    on_stack.insert(base);
+                    stack.push((base, 0));
                 }
                 Some(_) => {}
                 None => {
-                    on_trail.remove(name);
+                    on_stack.remove(name);
                     finished.insert(name);
-                    trail.pop();
+                    stack.pop();
                 }
             }
         }
@@ -153,51 +155,60 @@ fn find_circle<'a>(graph: &BTreeMap<&'a str, Vec<&'a str>>) -> Option<&'a str> {
     None
 }
 
-fn command_findings(config: &Config, name: &str, command: &MainCommand, list: &mut Vec<Finding>) {
-    let trail = Trail::of("commands", name);
-    let whose = format!("command {name:?}");
-    prerequisite_findings(config, &trail, &whose, &command.common().prerequisites, list);
+fn command_findings(
+    config: &ProjectConfig,
+    name: &str,
+    command: &MainCommand,
+    list: &mut Vec<ConfigFinding>,
+) {
+    let key_path = ConfigKeyPath::new("commands", name);
+    let owner = format!("command {name:?}");
+    prerequisite_findings(config, &key_path, &owner, &command.common().prerequisites, list);
     match command {
-        MainCommand::Command(info) => info_findings(config, &trail, &whose, info, list),
-        MainCommand::Supervise(group) => group_findings(config, &trail, &whose, group, list),
+        MainCommand::Command(info) => process_findings(config, &key_path, &owner, info, list),
+        MainCommand::Supervise(group) => group_findings(config, &key_path, &owner, group, list),
         MainCommand::CapsuleCommand(_) => {}
     }
 }
 
 fn group_findings(
-    config: &Config,
-    trail: &Trail,
-    whose: &str,
+    config: &ProjectConfig,
+    key_path: &ConfigKeyPath,
+    owner: &str,
     group: &SuperviseInfo,
-    list: &mut Vec<Finding>,
+    list: &mut Vec<ConfigFinding>,
 ) {
-    for fault in children::faults(group) {
-        let at = trail.to("children").to(&fault.child).to(fault.key);
+    for error in children::validate_services(group) {
+        let at = key_path.join("children").join(&error.service).join(error.key);
         let text = format!(
-            "`{}` of service {:?} of {whose}: {}",
-            fault.key, fault.child, fault.text
+            "`{}` of service {:?} of {owner}: {}",
+            error.key, error.service, error.message
         );
-        list.push(at.finding(Severity::Refused, text));
+        list.push(at.finding(FindingSeverity::Fatal, text));
     }
     if group.common.pass_tcp_socket.is_some() {
-        let text = format!("`pass-tcp-socket` of {whose} has no effect on !Supervise; set it on a service");
-        list.push(trail.to("pass_tcp_socket").finding(Severity::Doubtful, text));
+        let text = format!("`pass-tcp-socket` of {owner} has no effect on !Supervise; set it on a service");
+        list.push(
+            key_path
+                .join("pass_tcp_socket")
+                .finding(FindingSeverity::Suspicious, text),
+        );
     }
     for (child, info) in &group.children {
-        let trail = trail.to("children").to(child);
-        let whose = format!("service {child:?} of {whose}");
+        let key_path = key_path.join("children").join(child);
+        let owner = format!("service {child:?} of {owner}");
         let info = info.info();
-        prerequisite_findings(config, &trail, &whose, &info.common.prerequisites, list);
-        info_findings(config, &trail, &whose, info, list);
+        prerequisite_findings(config, &key_path, &owner, &info.common.prerequisites, list);
+        process_findings(config, &key_path, &owner, info, list);
     }
 }
 
 fn prerequisite_findings(
-    config: &Config,
-    trail: &Trail,
-    whose: &str,
+    config: &ProjectConfig,
+    key_path: &ConfigKeyPath,
+    owner: &str,
     names: &[String],
-    list: &mut Vec<Finding>,
+    list: &mut Vec<ConfigFinding>,
 ) {
     let is_alias = |name: &String| {
         config
@@ -207,52 +218,67 @@ fn prerequisite_findings(
     };
     for (n, missing) in names.iter().enumerate() {
         if !config.commands.contains_key(missing) && !is_alias(missing) {
-            let text = format!("prerequisite {missing:?} of {whose} is not defined");
-            list.push(trail.to("prerequisites").to(n).finding(Severity::Fails, text));
+            let text = format!("prerequisite {missing:?} of {owner} is not defined");
+            list.push(
+                key_path
+                    .join("prerequisites")
+                    .join(n)
+                    .finding(FindingSeverity::FailsOnUse, text),
+            );
         }
     }
 }
 
-fn info_findings(config: &Config, trail: &Trail, whose: &str, info: &CommandInfo, list: &mut Vec<Finding>) {
+fn process_findings(
+    config: &ProjectConfig,
+    key_path: &ConfigKeyPath,
+    owner: &str,
+    info: &CommandInfo,
+    list: &mut Vec<ConfigFinding>,
+) {
     if !config.containers.contains_key(&info.container) {
-        let text = format!("container {:?} of {whose} is not defined", info.container);
-        list.push(trail.to("container").finding(Severity::Fails, text));
+        let text = format!("container {:?} of {owner} is not defined", info.container);
+        list.push(
+            key_path
+                .join("container")
+                .finding(FindingSeverity::FailsOnUse, text),
+        );
     }
-    volume_findings(config, trail, whose, &info.volumes, list);
+    volume_findings(config, key_path, owner, &info.volumes, list);
 }
 
 fn volume_findings(
-    config: &Config,
-    trail: &Trail,
-    whose: &str,
-    volumes: &BTreeMap<PathBuf, Volume>,
-    list: &mut Vec<Finding>,
+    config: &ProjectConfig,
+    key_path: &ConfigKeyPath,
+    owner: &str,
+    volumes: &BTreeMap<PathBuf, VolumeConfig>,
+    list: &mut Vec<ConfigFinding>,
 ) {
     for (path, volume) in volumes {
-        let mut fails = |text| {
-            let at = trail.to("volumes").to(path.display());
-            list.push(at.finding(Severity::Fails, text));
+        let mut add_finding = |text| {
+            let at = key_path.join("volumes").join(path.display());
+            list.push(at.finding(FindingSeverity::FailsOnUse, text));
         };
-        let container = container_of(volume);
+        let container = source_container(volume);
         if let Some(name) = container.filter(|name| !config.containers.contains_key(*name)) {
-            fails(format!(
-                "container {name:?}, used by a volume of {whose}, is not defined"
+            add_finding(format!(
+                "container {name:?}, used by a volume of {owner}, is not defined"
             ));
         }
         let init = match volume {
-            Volume::Persistent(persistent) => persistent.init_command.as_ref(),
+            VolumeConfig::Persistent(persistent) => persistent.init_command.as_ref(),
             _ => None,
         };
         if let Some(name) = init.filter(|name| !config.commands.contains_key(*name)) {
-            fails(format!(
-                "init command {name:?}, used by a volume of {whose}, is not defined"
+            add_finding(format!(
+                "init command {name:?}, used by a volume of {owner}, is not defined"
             ));
         }
     }
 }
 
 /// Returns the container processes of all commands, including the services of groups.
-pub fn processes(config: &Config) -> impl Iterator<Item = &CommandInfo> {
+pub fn processes(config: &ProjectConfig) -> impl Iterator<Item = &CommandInfo> {
     config.commands.values().flat_map(|command| match command {
         MainCommand::Command(info) => vec![info],
         MainCommand::Supervise(group) => group.children.values().map(|c| c.info()).collect(),
@@ -261,41 +287,41 @@ pub fn processes(config: &Config) -> impl Iterator<Item = &CommandInfo> {
 }
 
 /// Returns the volumes of all commands and containers.
-pub fn volumes(config: &Config) -> impl Iterator<Item = &Volume> {
-    let of_containers = config.containers.values().flat_map(|c| c.volumes.values());
-    of_containers.chain(processes(config).flat_map(|info| info.volumes.values()))
+pub fn volumes(config: &ProjectConfig) -> impl Iterator<Item = &VolumeConfig> {
+    let container_volumes = config.containers.values().flat_map(|c| c.volumes.values());
+    container_volumes.chain(processes(config).flat_map(|info| info.volumes.values()))
 }
 
 /// Returns the init commands of the persistent volume named `volume`. An `init-command` on one mount applies
 /// to all mounts with that name.
-pub fn init_commands<'a>(config: &'a Config, volume: &'a str) -> impl Iterator<Item = &'a str> {
+pub fn init_commands<'a>(config: &'a ProjectConfig, volume: &'a str) -> impl Iterator<Item = &'a str> {
     volumes(config).filter_map(move |mount| match mount {
-        Volume::Persistent(p) if p.name == volume => p.init_command.as_deref(),
+        VolumeConfig::Persistent(p) if p.name == volume => p.init_command.as_deref(),
         _ => None,
     })
 }
 
 /// Returns the name of the container whose files `volume` mounts, if any.
-pub fn container_of(volume: &Volume) -> Option<&String> {
+pub fn source_container(volume: &VolumeConfig) -> Option<&String> {
     match volume {
-        Volume::Container(name) => Some(name),
-        Volume::Snapshot(snapshot) => snapshot.container.as_ref(),
+        VolumeConfig::Container(name) => Some(name),
+        VolumeConfig::Snapshot(snapshot) => snapshot.container.as_ref(),
         _ => None,
     }
 }
 
-fn alias_findings(config: &Config, list: &mut Vec<Finding>) {
-    let mut taken: BTreeMap<&str, &str> = BTreeMap::new();
+fn alias_findings(config: &ProjectConfig, list: &mut Vec<ConfigFinding>) {
+    let mut alias_owners: BTreeMap<&str, &str> = BTreeMap::new();
     for (name, command) in &config.commands {
         for (n, alias) in command.common().aliases.iter().enumerate() {
-            match taken.get(alias.as_str()) {
+            match alias_owners.get(alias.as_str()) {
                 Some(first) if *first != name.as_str() => {
                     let text = format!("alias {alias:?} of command {name:?} is already used by {first:?}");
-                    let at = Trail::of("commands", name).to("aliases").to(n);
-                    list.push(at.finding(Severity::Doubtful, text));
+                    let at = ConfigKeyPath::new("commands", name).join("aliases").join(n);
+                    list.push(at.finding(FindingSeverity::Suspicious, text));
                 }
                 _ => {
-                    taken.insert(alias, name);
+                    alias_owners.insert(alias, name);
                 }
             }
         }
@@ -306,8 +332,8 @@ fn alias_findings(config: &Config, list: &mut Vec<Finding>) {
 mod tests {
     use super::*;
 
-    fn circle(edges: &[(&'static str, &[&'static str])]) -> Option<&'static str> {
-        find_circle(
+    fn cycle_in(edges: &[(&'static str, &[&'static str])]) -> Option<&'static str> {
+        find_cycle(
             &edges
                 .iter()
                 .map(|(name, bases)| (*name, bases.to_vec()))
@@ -316,23 +342,26 @@ mod tests {
     }
 
     #[test]
-    fn circles_are_found_in_any_order_of_names() {
-        assert_eq!(circle(&[("crash", &["crash"])]), Some("crash"));
-        assert!(circle(&[("a", &["b"]), ("b", &["a"])]).is_some());
-        assert_eq!(circle(&[("a", &["b"]), ("b", &["c"]), ("c", &["b"])]), Some("b"));
-        assert!(circle(&[("c", &["b"]), ("b", &["a"]), ("a", &["b"])]).is_some());
-        assert_eq!(circle(&[("a", &["b", "c"]), ("b", &["c"]), ("c", &[])]), None);
+    fn finds_cycles_regardless_of_name_order() {
+        assert_eq!(cycle_in(&[("crash", &["crash"])]), Some("crash"));
+        assert!(cycle_in(&[("a", &["b"]), ("b", &["a"])]).is_some());
+        assert_eq!(
+            cycle_in(&[("a", &["b"]), ("b", &["c"]), ("c", &["b"])]),
+            Some("b")
+        );
+        assert!(cycle_in(&[("c", &["b"]), ("b", &["a"]), ("a", &["b"])]).is_some());
+        assert_eq!(cycle_in(&[("a", &["b", "c"]), ("b", &["c"]), ("c", &[])]), None);
     }
 
     #[test]
-    fn a_long_chain_needs_no_stack() {
+    fn long_dependency_chain_does_not_overflow_stack() {
         let names: Vec<String> = (0..100_000).map(|i| format!("{i:06}")).collect();
         let mut graph: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for pair in names.windows(2) {
             graph.insert(&pair[0], vec![&pair[1]]);
         }
-        assert_eq!(find_circle(&graph), None);
+        assert_eq!(find_cycle(&graph), None);
         graph.insert(&names[names.len() - 1], vec![&names[0]]);
-        assert!(find_circle(&graph).is_some());
+        assert!(find_cycle(&graph).is_some());
     }
 }

@@ -4,24 +4,24 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use super::lookup::{self, Found};
+use super::lookup::{self, ProjectConfigFiles};
 use super::schema::CONFIG;
-use super::{cross, salvage, settings_files, version, Config};
-use crate::config::document::{outside, plain_relative, read_inside, read_limited};
-use crate::config::problem::{Problem, Problems, Stage};
-use crate::config::source::START;
-use crate::config::Document;
-use crate::sys::path::leads_out;
+use super::{cross, salvage, settings_files, version, ProjectConfig};
+use crate::config::document::{normalize_relative, read_inside, read_limited, symlink_escape_message};
+use crate::config::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErrorStage};
+use crate::config::source::FILE_START;
+use crate::config::YamlDocument;
+use crate::sys::path::is_escape_error;
 use crate::vagga::build::dockerfile;
-use crate::vagga::config::Project;
-use crate::vagga::failure::{exit, Failure};
+use crate::vagga::config::VaggaProject;
+use crate::vagga::failure::{exit, VaggaError};
 
 /// Maximum number of configuration files that can be loaded through mixins.
 const MAX_MIXINS: usize = 200;
 
 /// The file in which each command and each container is defined.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Origins {
+pub struct DefinitionOrigins {
     /// Defining file by command name.
     pub commands: BTreeMap<String, PathBuf>,
     /// Defining file by container name.
@@ -32,18 +32,18 @@ pub struct Origins {
 /// looks up environment variables. Warnings are logged.
 ///
 /// If a file is invalid, the error has exit code 126 and lists all problems of the first such file.
-pub fn load_project(cwd: &Path, env: &dyn Fn(&str) -> Option<String>) -> Result<Project, Failure> {
-    let found = lookup::find(cwd)?;
-    let (mut config, origins) = read_all(&found)?;
+pub fn load_project(cwd: &Path, env: &dyn Fn(&str) -> Option<String>) -> Result<VaggaProject, VaggaError> {
+    let files = lookup::find(cwd)?;
+    let (mut config, origins) = read_all(&files)?;
     cross::check(&config)?;
-    dockerfile::expand_all(&mut config, &found.root);
-    let settings = settings_files::read(&found.root, env)?;
+    dockerfile::expand_all(&mut config, &files.root);
+    let settings = settings_files::read(&files.root, env)?;
     let work_dir = cwd
-        .strip_prefix(&found.root)
+        .strip_prefix(&files.root)
         .unwrap_or(Path::new(""))
         .to_path_buf();
-    Ok(Project {
-        root: found.root,
+    Ok(VaggaProject {
+        root: files.root,
         work_dir,
         config,
         origins,
@@ -53,26 +53,29 @@ pub fn load_project(cwd: &Path, env: &dyn Fn(&str) -> Option<String>) -> Result<
 
 /// Loads the nearest project if its images still exist but its configuration has been deleted. The result
 /// contains only the root directory and the settings.
-pub fn load_abandoned(cwd: &Path, env: &dyn Fn(&str) -> Option<String>) -> Result<Option<Project>, Failure> {
-    let Some(root) = lookup::abandoned(cwd) else {
+pub fn load_orphaned_project(
+    cwd: &Path,
+    env: &dyn Fn(&str) -> Option<String>,
+) -> Result<Option<VaggaProject>, VaggaError> {
+    let Some(root) = lookup::find_orphaned_project(cwd) else {
         return Ok(None);
     };
-    Ok(Some(Project {
+    Ok(Some(VaggaProject {
         settings: settings_files::read(&root, env)?,
         root,
-        ..Project::default()
+        ..VaggaProject::default()
     }))
 }
 
 /// Decodes a single configuration file and checks `minimum-vagga`. Does not load the file's mixins.
-pub fn load_file(mut document: Document) -> Result<Config, Problems> {
-    let demanded = document
+pub fn load_file(mut document: YamlDocument) -> Result<ProjectConfig, ConfigDiagnosticList> {
+    let minimum_version = document
         .scalar("minimum_vagga")
-        .map(|(v, place)| (v.to_string(), place));
-    if let Some((wanted, place)) = demanded {
-        if version::compare(&wanted, version::OWN).is_gt() {
-            let text = format!("this file requires vagga {wanted:?} or later; upgrade vagga");
-            let mut problem = Problem::new(Stage::Version, place, text);
+        .map(|(v, location)| (v.to_string(), location));
+    if let Some((required, location)) = minimum_version {
+        if version::compare(&required, version::CURRENT_VERSION).is_gt() {
+            let text = format!("this file requires vagga {required:?} or later; upgrade vagga");
+            let mut problem = ConfigDiagnostic::new(ConfigErrorStage::Version, location, text);
             problem.excerpt = false;
             document.add_problem(problem);
         }
@@ -81,106 +84,110 @@ pub fn load_file(mut document: Document) -> Result<Config, Problems> {
 }
 
 /// Converts the problems of a file into an error that lists them and ends with an empty line.
-pub fn failure(problems: &Problems) -> Failure {
-    Failure::new(format!("{problems}\n")).with_exit(exit::CONFIG)
+pub fn problems_to_failure(problems: &ConfigDiagnosticList) -> VaggaError {
+    VaggaError::new(format!("{problems}\n")).with_exit(exit::CONFIG)
 }
 
-fn read_all(found: &Found) -> Result<(Config, Origins), Failure> {
-    let reading = read_files(found, false);
-    for Unread { path, problems } in reading.unread {
-        if found.main.as_ref() == Some(&path) {
-            return Err(failure(&problems));
+fn read_all(files: &ProjectConfigFiles) -> Result<(ProjectConfig, DefinitionOrigins), VaggaError> {
+    let loaded = read_files(files, false);
+    for InvalidConfigFile { path, problems } in loaded.invalid_files {
+        if files.main.as_ref() == Some(&path) {
+            return Err(problems_to_failure(&problems));
         }
         log::warn!("skipping mixin: {problems}");
     }
-    for refused in &reading.refused {
-        log::warn!("skipping mixin: {}", refused.problems);
+    for rejected in &loaded.rejected_mixins {
+        log::warn!("skipping mixin: {}", rejected.problems);
     }
-    Ok((reading.config, reading.origins))
+    Ok((loaded.config, loaded.origins))
 }
 
 /// A configuration file that could not be loaded.
 #[derive(Debug)]
-pub struct Unread {
+pub struct InvalidConfigFile {
     pub path: PathBuf,
     /// All problems in the file. If a mixin requires a newer vagga, only that problem is listed.
-    pub problems: Problems,
+    pub problems: ConfigDiagnosticList,
 }
 
 /// The result of loading and merging all configuration files of a project.
 #[derive(Debug, Default)]
-pub struct Reading {
+pub struct LoadedConfig {
     /// The merged configuration.
-    pub config: Config,
+    pub config: ProjectConfig,
     /// The file that defines each command and container.
-    pub origins: Origins,
+    pub origins: DefinitionOrigins,
     /// Files that failed to load.
-    pub unread: Vec<Unread>,
+    pub invalid_files: Vec<InvalidConfigFile>,
     /// Mixin references that were rejected without reading the mixin. Each entry has the path of the
     /// referring file.
-    pub refused: Vec<Unread>,
+    pub rejected_mixins: Vec<InvalidConfigFile>,
 }
 
 /// Loads all configuration files in order of precedence, continuing past invalid files.
 ///
 /// If `salvage` is set, the valid commands and containers of invalid files are included too. Invalid
 /// definitions become empty placeholders, so that references to their names still resolve.
-pub fn read_files(found: &Found, salvage: bool) -> Reading {
-    let mut merge = Merge {
+pub fn read_files(files: &ProjectConfigFiles, salvage: bool) -> LoadedConfig {
+    let mut merge = ConfigMerger {
         salvage,
-        found,
-        reading: Reading::default(),
+        files,
+        loaded: LoadedConfig::default(),
         visited: BTreeSet::new(),
     };
-    for path in &found.local {
+    for path in &files.local {
         if merge.visited.insert(path.clone()) {
-            merge.mixin(path, document(found, path));
+            merge.add_mixin(path, read_document(files, path));
         }
     }
-    if let Some(path) = &found.main {
+    if let Some(path) = &files.main {
         merge.visited.insert(path.clone());
-        match load_file(document(found, path)) {
+        match load_file(read_document(files, path)) {
             Ok(config) => {
-                merge.announce_overrides(&config, &found.local);
-                let all = &mut merge.reading.config;
+                merge.log_overrides(&config, &files.local);
+                let all = &mut merge.loaded.config;
                 all.minimum_vagga.clone_from(&config.minimum_vagga);
                 all.mixins.clone_from(&config.mixins);
                 merge.add(path, config);
             }
-            Err(problems) => merge.unread(path, problems),
+            Err(problems) => merge.add_invalid_file(path, problems),
         }
     }
-    merge.reading
+    merge.loaded
 }
 
 /// Reads the configuration file at `path`.
 ///
 /// Mixins must stay inside the project. The main and local files may be symlinks to any location, because
 /// their paths do not come from the project's contents.
-pub fn document(found: &Found, path: &Path) -> Document {
-    let own = found.main.iter().chain(&found.local).any(|own| own == path);
-    let bytes = if own {
+pub fn read_document(files: &ProjectConfigFiles, path: &Path) -> YamlDocument {
+    let is_top_level = files
+        .main
+        .iter()
+        .chain(&files.local)
+        .any(|is_top_level| is_top_level == path);
+    let bytes = if is_top_level {
         read_limited(path)
     } else {
-        read_inside(&found.top, path)
+        read_inside(&files.boundary_dir, path)
     };
-    Document::read_within(&found.top, path, bytes)
+    YamlDocument::read_within(&files.boundary_dir, path, bytes)
 }
 
 /// Accumulates configuration files into one configuration. The first definition of a name wins.
-struct Merge<'a> {
-    found: &'a Found,
-    reading: Reading,
+struct ConfigMerger<'a> {
+    files: &'a ProjectConfigFiles,
+    loaded: LoadedConfig,
     visited: BTreeSet<PathBuf>,
     salvage: bool,
 }
 
-impl Merge<'_> {
+impl ConfigMerger<'_> {
     /// Merges `config`, then recursively merges its mixins in reverse order.
-    fn add(&mut self, path: &Path, config: Config) {
-        let Reading {
+    fn add(&mut self, path: &Path, config: ProjectConfig) {
+        let LoadedConfig {
             config: all, origins, ..
-        } = &mut self.reading;
+        } = &mut self.loaded;
         for (name, command) in config.commands {
             if let Entry::Vacant(free) = all.commands.entry(name) {
                 origins.commands.insert(free.key().clone(), path.to_path_buf());
@@ -194,10 +201,10 @@ impl Merge<'_> {
             }
         }
         let base = path.parent().unwrap_or(Path::new("/"));
-        for (number, mixin) in config.mixins.iter().enumerate().rev() {
-            let Some(relative) = plain_relative(mixin) else {
-                let why = "the path must be relative and must not contain `..`";
-                self.refuse(path, number, format!("{mixin:?}: {why}"));
+        for (index, mixin) in config.mixins.iter().enumerate().rev() {
+            let Some(relative) = normalize_relative(mixin) else {
+                let reason = "the path must be relative and must not contain `..`";
+                self.reject_mixin(path, index, format!("{mixin:?}: {reason}"));
                 continue;
             };
             let file = base.join(relative);
@@ -207,64 +214,72 @@ impl Merge<'_> {
                 continue;
             }
             if self.visited.len() > MAX_MIXINS {
-                self.refuse(
+                self.reject_mixin(
                     path,
-                    number,
+                    index,
                     format!("{mixin:?}: too many mixins; the limit is {MAX_MIXINS} files"),
                 );
                 continue;
             }
-            let top = &self.found.top;
-            match read_inside(top, &file) {
-                Err(e) if leads_out(&e) => self.refuse(path, number, outside(mixin, top)),
-                bytes => self.mixin(&file, Document::read_within(top, &file, bytes)),
+            let boundary = &self.files.boundary_dir;
+            match read_inside(boundary, &file) {
+                Err(e) if is_escape_error(&e) => {
+                    self.reject_mixin(path, index, symlink_escape_message(mixin, boundary))
+                }
+                bytes => self.add_mixin(&file, YamlDocument::read_within(boundary, &file, bytes)),
             }
         }
     }
 
     /// Records that the mixin at `index` in the file `path` was rejected.
-    fn refuse(&mut self, path: &Path, number: usize, text: String) {
-        let document = document(self.found, path);
-        let keys = ["mixins".to_string(), number.to_string()];
-        let place = document.place_of(&keys).unwrap_or(START);
-        self.reading.refused.push(Unread {
+    fn reject_mixin(&mut self, path: &Path, index: usize, text: String) {
+        let document = read_document(self.files, path);
+        let keys = ["mixins".to_string(), index.to_string()];
+        let location = document.location_of(&keys).unwrap_or(FILE_START);
+        self.loaded.rejected_mixins.push(InvalidConfigFile {
             path: path.to_path_buf(),
-            problems: Problems {
+            problems: ConfigDiagnosticList {
                 sources: document.sources().clone(),
-                list: vec![Problem::new(Stage::Finding { error: true }, place, text)],
+                list: vec![ConfigDiagnostic::new(
+                    ConfigErrorStage::Consistency { error: true },
+                    location,
+                    text,
+                )],
             },
         });
     }
 
-    fn mixin(&mut self, path: &Path, document: Document) {
+    fn add_mixin(&mut self, path: &Path, document: YamlDocument) {
         match load_file(document) {
             Ok(config) => self.add(path, config),
             Err(mut problems) => {
-                if problems.list.iter().any(|p| p.stage == Stage::Version) {
-                    problems.list.retain(|p| p.stage == Stage::Version);
+                if problems.list.iter().any(|p| p.stage == ConfigErrorStage::Version) {
+                    problems.list.retain(|p| p.stage == ConfigErrorStage::Version);
                 }
-                self.unread(path, problems);
+                self.add_invalid_file(path, problems);
             }
         }
     }
 
-    fn unread(&mut self, path: &Path, problems: Problems) {
+    fn add_invalid_file(&mut self, path: &Path, problems: ConfigDiagnosticList) {
         let path = path.to_path_buf();
         if self.salvage {
-            let config = salvage::config(&document(self.found, &path));
+            let config = salvage::recover_config(&read_document(self.files, &path));
             self.add(&path, config);
         }
-        self.reading.unread.push(Unread { path, problems });
+        self.loaded
+            .invalid_files
+            .push(InvalidConfigFile { path, problems });
     }
 
-    fn announce_overrides(&self, main: &Config, local: &[PathBuf]) {
+    fn log_overrides(&self, main: &ProjectConfig, local: &[PathBuf]) {
         let commands = main
             .commands
             .keys()
-            .filter_map(|name| Some((name, self.reading.origins.commands.get(name)?)));
+            .filter_map(|name| Some((name, self.loaded.origins.commands.get(name)?)));
         let containers = main.containers.keys();
         let containers =
-            containers.filter_map(|name| Some((name, self.reading.origins.containers.get(name)?)));
+            containers.filter_map(|name| Some((name, self.loaded.origins.containers.get(name)?)));
         for (name, file) in commands.chain(containers) {
             if !local.is_empty() {
                 log::info!("{} overrides {name:?}", file.display());

@@ -27,22 +27,22 @@ pub mod volume;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use crate::config::keys::{keys, Typed};
-use crate::config::schema::{KeyRule, Kind};
+use crate::config::keys::{keys, HasConfigSchema};
+use crate::config::schema::{MapKeyConstraint, ValueSchema};
 
 pub use super::build::step::Step;
-pub use command::{ChildCommand, CommandInfo, MainCommand, Run, SuperviseInfo};
-pub use container::Container;
-pub use load::{load_abandoned, load_file, load_project, Origins};
-pub use project::Project;
-pub use range::IdRange;
-pub use settings::Settings;
-pub use volume::Volume;
+pub use command::{ChildCommand, CommandInfo, MainCommand, RunSpec, SuperviseInfo};
+pub use container::ContainerConfig;
+pub use load::{load_file, load_orphaned_project, load_project, DefinitionOrigins};
+pub use project::VaggaProject;
+pub use range::ConfiguredIdRange;
+pub use settings::VaggaSettings;
+pub use volume::VolumeConfig;
 
 /// Schema of the `containers` map. Container names are used as file names in `.vagga`, so they must not
 /// collide with these reserved entries.
-const CONTAINERS: Kind = Kind::Map(
-    KeyRule::FileName(&[
+const CONTAINERS: ValueSchema = ValueSchema::Map(
+    MapKeyConstraint::FileName(&[
         ".cache",
         ".gitignore",
         ".ignore",
@@ -57,15 +57,15 @@ const CONTAINERS: Kind = Kind::Map(
         "settings.yaml",
         "vagga.yaml",
     ]),
-    &Container::KIND,
+    &ContainerConfig::KIND,
 );
 
 keys! {
     /// A complete `vagga.yaml`, merged with its mixins and local overrides.
     #[derive(Default)]
-    pub struct Config {
+    pub struct ProjectConfig {
         /// Containers by name.
-        containers: BTreeMap<String, Container> as CONTAINERS,
+        containers: BTreeMap<String, ContainerConfig> as CONTAINERS,
         /// Commands by name: `!Command`, `!Supervise` or `!CapsuleCommand`.
         commands: BTreeMap<String, MainCommand>,
         /// Files from which to include containers and commands. Later files override earlier ones, and this file
@@ -76,15 +76,15 @@ keys! {
     }
 }
 
-impl Config {
+impl ProjectConfig {
     /// Looks up a command by name, and then by alias. If several commands share an alias, the alphabetically
     /// first one wins.
-    pub fn command(&self, typed: &str) -> Option<(&str, &MainCommand)> {
+    pub fn command(&self, name_or_alias: &str) -> Option<(&str, &MainCommand)> {
         let by_alias = || {
-            let has_alias = |c: &MainCommand| c.common().aliases.iter().any(|a| a == typed);
+            let has_alias = |c: &MainCommand| c.common().aliases.iter().any(|a| a == name_or_alias);
             self.commands.iter().find(|(_, c)| has_alias(c))
         };
-        let found = self.commands.get_key_value(typed).or_else(by_alias);
-        found.map(|(name, command)| (name.as_str(), command))
+        let entry = self.commands.get_key_value(name_or_alias).or_else(by_alias);
+        entry.map(|(name, command)| (name.as_str(), command))
     }
 }

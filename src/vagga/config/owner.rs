@@ -6,34 +6,34 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use super::Project;
+use super::VaggaProject;
 use crate::sys::fs::read_small;
 use crate::sys::namespace::IdMap;
-use crate::vagga::failure::{exit, Failure};
+use crate::vagga::failure::{exit, VaggaError};
 
 /// Checks that the calling user owns the project directory. For root, also checks the configuration files.
 ///
 /// Fails with exit code 122 if root runs vagga in another user's project, or with a configuration file that
 /// another user has placed in a world-writable directory.
-pub fn check(project: &Project) -> Result<(), Failure> {
+pub fn check(project: &VaggaProject) -> Result<(), VaggaError> {
     let root = &project.root;
     let metadata = fs::metadata(root).map_err(|e| {
-        Failure::new(format!(
+        VaggaError::new(format!(
             "cannot check the owner of {}: {e}; check that you can access this directory and its parents",
             root.display()
         ))
         .with_exit(exit::CONFIG)
     })?;
     let caller = nix::unistd::getuid().as_raw();
-    decide(root, metadata.uid(), caller)?;
+    check_owner(root, metadata.uid(), caller)?;
     if caller != 0 {
         return Ok(());
     }
     let origins = &project.origins;
     let files = origins.commands.values().chain(origins.containers.values());
     for file in files.collect::<BTreeSet<_>>() {
-        match stranger(file) {
-            Some(owner) if is_root_of_the_host() => decide(file, owner, caller)?,
+        match non_root_owner(file) {
+            Some(owner) if is_host_root() => check_owner(file, owner, caller)?,
             _ => {}
         }
     }
@@ -42,10 +42,10 @@ pub fn check(project: &Project) -> Result<(), Failure> {
 
 /// Returns the owner of `file` or of its symlink target, if that owner is not root. A file that was deleted
 /// after it was read yields `None`.
-fn stranger(file: &Path) -> Option<u32> {
-    let found = fs::symlink_metadata(file).ok()?;
-    let owner = match found.uid() {
-        0 if found.is_symlink() => fs::metadata(file).ok()?.uid(),
+fn non_root_owner(file: &Path) -> Option<u32> {
+    let metadata = fs::symlink_metadata(file).ok()?;
+    let owner = match metadata.uid() {
+        0 if metadata.is_symlink() => fs::metadata(file).ok()?.uid(),
         owner => owner,
     };
     (owner != 0).then_some(owner)
@@ -55,27 +55,27 @@ fn stranger(file: &Path) -> Option<u32> {
 ///
 /// Root in a user namespace has no more privileges than the namespace's creator, and cannot see the real
 /// owners of other users' files.
-fn is_root_of_the_host() -> bool {
+fn is_host_root() -> bool {
     let map = read_small("/proc/self/uid_map").and_then(|text| IdMap::parse(&String::from_utf8_lossy(&text)));
     map.map_or(true, |map| map.to_inside(0) == Some(0))
 }
 
-fn decide(root: &Path, owner: u32, caller: u32) -> Result<(), Failure> {
+fn check_owner(path: &Path, owner: u32, caller: u32) -> Result<(), VaggaError> {
     if owner == caller {
         return Ok(());
     }
     if caller == 0 {
         let message = format!(
             "refusing to run as root: {} belongs to user {owner}",
-            root.display()
+            path.display()
         );
         let hint = "run vagga as that user, or add --ignore-owner-check";
-        return Err(Failure::new(message).with_exit(exit::USAGE).with_hint(hint));
+        return Err(VaggaError::new(message).with_exit(exit::USAGE).with_hint(hint));
     }
     log::warn!(
         "running as user {caller}, but {} belongs to user {owner}; the project's owner may be unable to \
          change or remove the files that vagga creates",
-        root.display()
+        path.display()
     );
     Ok(())
 }
@@ -85,11 +85,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_root_in_a_foreign_project_is_refused() {
+    fn rejects_only_root_in_another_users_project() {
         let root = Path::new("/project");
-        assert!(decide(root, 0, 0).is_ok());
-        assert!(decide(root, 1000, 1000).is_ok());
-        assert!(decide(root, 1000, 1001).is_ok());
-        assert_eq!(decide(root, 1000, 0).map_err(|f| f.exit), Err(exit::USAGE));
+        assert!(check_owner(root, 0, 0).is_ok());
+        assert!(check_owner(root, 1000, 1000).is_ok());
+        assert!(check_owner(root, 1000, 1001).is_ok());
+        assert_eq!(check_owner(root, 1000, 0).map_err(|f| f.exit), Err(exit::USAGE));
     }
 }

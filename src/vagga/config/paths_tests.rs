@@ -8,13 +8,13 @@ use std::path::Path;
 
 use super::*;
 use crate::config::load_text;
-use crate::config::schema::{Default, Key, KeyRule, Variant};
-use crate::sys::fs::Scratch;
-use crate::vagga::version::fixture::{owners, storage_in};
+use crate::config::schema::{KeyDefault, KeySchema, MapKeyConstraint, YamlTagSchema};
+use crate::sys::fs::LockedTempDir;
+use crate::vagga::version::fixture::{owner_as_root_maps, storage_in};
 use crate::vagga::version::version;
 
 /// File names that build steps look for in a directory.
-const NAMES: [&str; 11] = [
+const STEP_INPUT_FILES: [&str; 11] = [
     "Gemfile",
     "Gemfile.lock",
     "composer.json",
@@ -30,36 +30,38 @@ const NAMES: [&str; 11] = [
 
 /// Returns file contents in the three formats that build steps parse. Each contains `marker`, so that
 /// changing the marker changes the container's version.
-fn contents(mark: &str) -> [String; 3] {
+fn contents(marker: &str) -> [String; 3] {
     [
-        format!(r#"{{"dependencies": {{"a": "{mark}"}}, "require": {{"a": "{mark}"}}}}"#),
-        format!("containers: {{ text: {{ setup: [ !Text {{ /x: '{mark}' }} ] }} }}"),
-        format!("{mark}==1"),
+        format!(r#"{{"dependencies": {{"a": "{marker}"}}, "require": {{"a": "{marker}"}}}}"#),
+        format!("containers: {{ text: {{ setup: [ !Text {{ /x: '{marker}' }} ] }} }}"),
+        format!("{marker}==1"),
     ]
 }
 
 /// Returns the YAML template for a value of `kind` if it can hold a path or a list of paths.
-fn written(kind: &Kind) -> Option<&'static str> {
+fn path_template(kind: &ValueSchema) -> Option<&'static str> {
     match kind {
-        Kind::Path(_) | Kind::PathDefault(_) | Kind::Text => Some("VALUE"),
-        Kind::List(inner) | Kind::FilledList(inner) => written(inner).map(|_| "[VALUE]"),
+        ValueSchema::Path(_) | ValueSchema::PathDefault(_) | ValueSchema::Text => Some("VALUE"),
+        ValueSchema::List(inner) | ValueSchema::NonEmptyList(inner) => {
+            path_template(inner).map(|_| "[VALUE]")
+        }
         _ => None,
     }
 }
 
-fn is_path(kind: &Kind) -> bool {
+fn is_path(kind: &ValueSchema) -> bool {
     match kind {
-        Kind::List(inner) | Kind::FilledList(inner) => is_path(inner),
-        kind => matches!(kind, Kind::Path(_) | Kind::PathDefault(_)),
+        ValueSchema::List(inner) | ValueSchema::NonEmptyList(inner) => is_path(inner),
+        kind => matches!(kind, ValueSchema::Path(_) | ValueSchema::PathDefault(_)),
     }
 }
 
 /// Returns a minimal sample of `step` for each key that can hold a path, with `VALUE` as that key's value.
 ///
 /// Each tuple contains the key's name, the YAML and whether the schema declares the key as a path.
-fn samples(step: &Variant) -> Vec<(String, String, bool)> {
-    let Kind::Structure(structure) = &step.kind else {
-        let value = written(&step.kind).into_iter();
+fn samples(step: &YamlTagSchema) -> Vec<(String, String, bool)> {
+    let ValueSchema::Structure(structure) = &step.kind else {
+        let value = path_template(&step.kind).into_iter();
         let sample = |value| {
             (
                 step.tag.into(),
@@ -69,16 +71,16 @@ fn samples(step: &Variant) -> Vec<(String, String, bool)> {
         };
         return value.map(sample).collect();
     };
-    let needed = |key: &&Key| key.default == Default::Required;
-    let sample = |chosen: &'static Key| {
-        let value = |key: &Key| match &key.kind {
-            kind if key.name == chosen.name => written(kind).unwrap_or("VALUE"),
-            Kind::Path(_) => "/a",
-            Kind::List(_) | Kind::FilledList(_) => "[text]",
+    let is_required = |key: &&KeySchema| key.default == KeyDefault::Required;
+    let sample = |chosen: &'static KeySchema| {
+        let value = |key: &KeySchema| match &key.kind {
+            kind if key.name == chosen.name => path_template(kind).unwrap_or("VALUE"),
+            ValueSchema::Path(_) => "/a",
+            ValueSchema::List(_) | ValueSchema::NonEmptyList(_) => "[text]",
             _ => "text",
         };
         let others = structure.iter().filter(|key| key.name != chosen.name);
-        let keys = others.filter(needed).chain([chosen]);
+        let keys = others.filter(is_required).chain([chosen]);
         let keys: Vec<String> = keys.map(|key| format!("{}: {}", key.name, value(key))).collect();
         (
             format!("{}.{}", step.tag, chosen.name),
@@ -88,26 +90,27 @@ fn samples(step: &Variant) -> Vec<(String, String, bool)> {
     };
     structure
         .iter()
-        .filter(|key| written(&key.kind).is_some())
+        .filter(|key| path_template(&key.kind).is_some())
         .map(sample)
         .collect()
 }
 
 /// Returns the key name and step YAML for every valid combination of a path key and a path notation.
-fn containers() -> Vec<(String, String)> {
-    let Kind::Tagged { variants, .. } = Step::KIND else {
+fn sample_steps() -> Vec<(String, String)> {
+    let ValueSchema::Tagged { variants, .. } = Step::KIND else {
         panic!("steps have tags");
     };
     let mut all = Vec::new();
     for (name, step, is_path) in variants.iter().flat_map(samples) {
-        let ways = ["./file", "/work/file", "./dir", "/work/dir", "dir/file"];
-        let steps = ways.iter().map(|way| step.replace("VALUE", way));
-        let good = steps.filter(|step| {
+        let notations = ["./file", "/work/file", "./dir", "/work/dir", "dir/file"];
+        let steps = notations.iter().map(|notation| step.replace("VALUE", notation));
+        let valid = steps.filter(|step| {
             let text = format!("containers: {{ text: {{ setup: [] }}, c: {{ setup: [ {step} ] }} }}");
-            load_text::<Config>("sample", &text, &schema::CONFIG).is_ok_and(|c| cross::check(&c).is_ok())
+            load_text::<ProjectConfig>("sample", &text, &schema::CONFIG)
+                .is_ok_and(|c| cross::check(&c).is_ok())
         });
         let before = all.len();
-        all.extend(good.map(|step| (name.clone(), step)));
+        all.extend(valid.map(|step| (name.clone(), step)));
         // A string key may hold a container name, in which case no path is valid.
         let sampled = all.len() > before || !is_path;
         assert!(sampled, "no path is good for {name}: {step}");
@@ -117,19 +120,19 @@ fn containers() -> Vec<(String, String)> {
 
 /// Returns the versions of the first `count` sample containers, with `None` where the version cannot be
 /// computed.
-fn versions(dir: &Path, number: usize) -> Vec<Option<String>> {
+fn versions(dir: &Path, count: usize) -> Vec<Option<String>> {
     let project = load_project(dir, &|_| None).unwrap();
-    let (ids, storage) = (owners(dir), storage_in(dir));
-    let of = |n| version(&project, &storage, &ids, &format!("c{n}"));
-    (0..number).map(|n| of(n).ok().map(|v| v.hex())).collect()
+    let (ids, storage) = (owner_as_root_maps(dir), storage_in(dir));
+    let version_of = |n| version(&project, &storage, &ids, &format!("c{n}"));
+    (0..count).map(|n| version_of(n).ok().map(|v| v.hex())).collect()
 }
 
 /// Creates symlinks from the project to `target` and returns the step keys whose container version depends on
 /// the files there.
-fn readers(dir: &Path, target: &Path, containers: &[(String, String)]) -> BTreeSet<String> {
+fn keys_that_read(dir: &Path, target: &Path, containers: &[(String, String)]) -> BTreeSet<String> {
     let data = dir.join(target);
     fs::create_dir_all(&data).unwrap();
-    for name in NAMES.iter().filter(|name| **name != "vagga.yaml") {
+    for name in STEP_INPUT_FILES.iter().filter(|name| **name != "vagga.yaml") {
         let _ = fs::remove_file(dir.join(name));
         symlink(target.join(name), dir.join(name)).unwrap();
     }
@@ -137,9 +140,9 @@ fn readers(dir: &Path, target: &Path, containers: &[(String, String)]) -> BTreeS
     symlink(target, dir.join("dir")).unwrap();
     let mut found = BTreeSet::new();
     for format in 0..3 {
-        let [one, two] = ["one", "two"].map(|mark| {
-            for name in NAMES {
-                fs::write(data.join(name), &contents(mark)[format]).unwrap();
+        let [one, two] = ["one", "two"].map(|marker| {
+            for name in STEP_INPUT_FILES {
+                fs::write(data.join(name), &contents(marker)[format]).unwrap();
             }
             versions(dir, containers.len())
         });
@@ -154,11 +157,11 @@ fn readers(dir: &Path, target: &Path, containers: &[(String, String)]) -> BTreeS
 }
 
 #[test]
-fn no_step_reads_what_links_of_the_project_lead_to_outside() {
-    let t = Scratch::new(&std::env::temp_dir(), "vagga-paths").unwrap();
+fn no_step_follows_symlinks_out_of_project() {
+    let t = LockedTempDir::new(&std::env::temp_dir(), "vagga-paths").unwrap();
     let project = t.path().join("project");
     fs::create_dir(&project).unwrap();
-    let containers = containers();
+    let containers = sample_steps();
     let lines = containers.iter().enumerate();
     let lines: String = lines
         .map(|(n, (_, step))| format!("  c{n}: {{ setup: [ {step} ] }}\n"))
@@ -170,50 +173,54 @@ fn no_step_reads_what_links_of_the_project_lead_to_outside() {
     )
     .unwrap();
     // As a control, point the symlinks inside the project to show that the test detects reads.
-    let inside = readers(&project, Path::new("data"), &containers);
+    let inside = keys_that_read(&project, Path::new("data"), &containers);
     assert!(inside.len() > 10, "{inside:?}");
     for outside in [Path::new("../outside"), &t.path().join("outside")] {
         assert_eq!(
-            readers(&project, outside, &containers),
+            keys_that_read(&project, outside, &containers),
             BTreeSet::new(),
             "{outside:?}"
         );
     }
     // `_check` must report each of these keys and name its container.
-    let text = crate::vagga::check::project(&project, &|_| None).unwrap().text;
+    let text = crate::vagga::check::check_project(&project, &|_| None)
+        .unwrap()
+        .text;
     let lines: Vec<&str> = text
         .lines()
         .filter(|line| line.contains("points outside"))
         .collect();
-    let is_said = |n: usize| {
+    let is_reported = |n: usize| {
         lines
             .iter()
             .any(|line| line.contains(&format!("container \"c{n}\":")))
     };
-    let said = containers.iter().enumerate().filter(|(n, _)| is_said(*n));
-    let said: BTreeSet<String> = said.map(|(_, (name, _))| name.clone()).collect();
-    assert_eq!(inside.difference(&said).collect::<Vec<_>>(), [""; 0]);
+    let reported = containers.iter().enumerate().filter(|(n, _)| is_reported(*n));
+    let reported: BTreeSet<String> = reported.map(|(_, (name, _))| name.clone()).collect();
+    assert_eq!(inside.difference(&reported).collect::<Vec<_>>(), [""; 0]);
 }
 
 /// Collects the full names of all keys under `kind` that hold paths.
-fn paths(kind: &Kind, at: &str, found: &mut BTreeSet<String>) {
+fn collect_path_keys(kind: &ValueSchema, prefix: &str, found: &mut BTreeSet<String>) {
     match kind {
-        Kind::Path(_) | Kind::PathDefault(_) => drop(found.insert(at.into())),
-        Kind::List(inner) | Kind::FilledList(inner) | Kind::Nullable(inner) => paths(inner, at, found),
-        Kind::Map(rule, inner) => {
-            if matches!(rule, KeyRule::Path(_)) {
-                found.insert(format!("{at}.PATH"));
-            }
-            paths(inner, &format!("{at}.*"), found);
+        ValueSchema::Path(_) | ValueSchema::PathDefault(_) => drop(found.insert(prefix.into())),
+        ValueSchema::List(inner) | ValueSchema::NonEmptyList(inner) | ValueSchema::Nullable(inner) => {
+            collect_path_keys(inner, prefix, found)
         }
-        Kind::Structure(structure) => {
+        ValueSchema::Map(rule, inner) => {
+            if matches!(rule, MapKeyConstraint::Path(_)) {
+                found.insert(format!("{prefix}.PATH"));
+            }
+            collect_path_keys(inner, &format!("{prefix}.*"), found);
+        }
+        ValueSchema::Structure(structure) => {
             for key in structure.keys.iter().flat_map(|group| group.iter()) {
-                paths(&key.kind, &format!("{at}.{}", key.name), found);
+                collect_path_keys(&key.kind, &format!("{prefix}.{}", key.name), found);
             }
         }
-        Kind::Tagged { variants, .. } => {
+        ValueSchema::Tagged { variants, .. } => {
             for variant in *variants {
-                paths(&variant.kind, &format!("{at}!{}", variant.tag), found);
+                collect_path_keys(&variant.kind, &format!("{prefix}!{}", variant.tag), found);
             }
         }
         _ => {}
@@ -221,7 +228,7 @@ fn paths(kind: &Kind, at: &str, found: &mut BTreeSet<String>) {
 }
 
 /// Keys whose paths are resolved inside the container's root or inside the cache.
-const INSIDE: [&str; 10] = [
+const CONTAINER_PATH_KEYS: [&str; 10] = [
     "!CacheDir",
     "!Tmpfs.files.PATH",
     "!Tmpfs.subdirs.PATH",
@@ -234,8 +241,8 @@ const INSIDE: [&str; 10] = [
     ".work_dir",
 ];
 /// Keys whose paths refer to the project. `SYMLINK_CONFIG` points each of them at a symlink.
-const OF_PROJECT: [&str; 4] = ["!BindRO", "!BindRW", ".image_cache_keyring", ".mixins"];
-const LINKS: &str = "
+const PROJECT_PATH_KEYS: [&str; 4] = ["!BindRO", "!BindRW", ".image_cache_keyring", ".mixins"];
+const SYMLINK_CONFIG: &str = "
 mixins: [file]
 containers:
   c: { setup: [], image-cache-keyring: file, volumes: { /a: !BindRO /work/file } }
@@ -245,34 +252,39 @@ commands:
 ";
 
 #[test]
-fn every_other_path_is_in_the_container_or_checked() {
+fn non_step_paths_are_container_paths_or_checked() {
     let mut found = BTreeSet::new();
-    paths(&schema::CONFIG, "", &mut found);
+    collect_path_keys(&schema::CONFIG, "", &mut found);
     let others = found
         .iter()
         .filter(|path| !path.starts_with(".containers.*.setup"));
     for path in others {
-        let is_known = INSIDE.iter().chain(&OF_PROJECT).any(|end| path.ends_with(end));
+        let is_known = CONTAINER_PATH_KEYS
+            .iter()
+            .chain(&PROJECT_PATH_KEYS)
+            .any(|end| path.ends_with(end));
         assert!(
             is_known,
             "{path}: is it a path of the container or of the project?"
         );
     }
-    let t = Scratch::new(&std::env::temp_dir(), "vagga-paths").unwrap();
+    let t = LockedTempDir::new(&std::env::temp_dir(), "vagga-paths").unwrap();
     let (project, outside) = (t.path().join("project"), t.path().join("outside"));
     fs::create_dir(&project).unwrap();
     fs::create_dir(&outside).unwrap();
     fs::write(outside.join("file"), "").unwrap();
     symlink("../outside", project.join("dir")).unwrap();
     symlink("../outside/file", project.join("file")).unwrap();
-    fs::write(project.join("vagga.yaml"), LINKS).unwrap();
-    let text = crate::vagga::check::project(&project, &|_| None).unwrap().text;
+    fs::write(project.join("vagga.yaml"), SYMLINK_CONFIG).unwrap();
+    let text = crate::vagga::check::check_project(&project, &|_| None)
+        .unwrap()
+        .text;
     assert_eq!(text.matches("points outside").count(), 5, "{text}");
 }
 
 #[test]
-fn a_file_beneath_the_project_with_the_path_of_a_link_does_not_hide_where_it_leads() {
-    let t = Scratch::new(&std::env::temp_dir(), "vagga-paths").unwrap();
+fn rejects_escaping_symlink_even_if_same_path_exists_in_project() {
+    let t = LockedTempDir::new(&std::env::temp_dir(), "vagga-paths").unwrap();
     let root = t.path().canonicalize().unwrap().join("project");
     for dir in [root.join("keys"), t.path().join("keys")] {
         fs::create_dir_all(&dir).unwrap();
@@ -280,15 +292,15 @@ fn a_file_beneath_the_project_with_the_path_of_a_link_does_not_hide_where_it_lea
     }
     symlink("../keys/id", root.join("out")).unwrap();
     symlink(root.join("keys/id"), root.join("in")).unwrap();
-    let project = Project {
+    let project = VaggaProject {
         root: root.clone(),
-        ..Project::default()
+        ..VaggaProject::default()
     };
-    let e = project.file(Path::new("out")).unwrap_err();
+    let e = project.resolve_path(Path::new("out")).unwrap_err();
     assert!(e.message.contains("points outside"), "{}", e.message);
     for good in ["in", "keys/id", "/keys/id"] {
         assert_eq!(
-            project.file(Path::new(good)).unwrap(),
+            project.resolve_path(Path::new(good)).unwrap(),
             root.join("keys/id"),
             "{good}"
         );

@@ -3,35 +3,35 @@
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use super::{Config, Origins, Settings};
-use crate::config::document::outside;
-use crate::sys::path::{leads_out, Root};
-use crate::vagga::failure::{Failure, IoContext};
+use super::{DefinitionOrigins, ProjectConfig, VaggaSettings};
+use crate::config::document::symlink_escape_message;
+use crate::sys::path::{is_escape_error, ConfinedRoot};
+use crate::vagga::failure::{IoContext, VaggaError};
 
 /// Size limit for a project file that a build step reads. Lock files of large projects are a few megabytes.
-const LARGEST: u64 = 256 << 20;
+const MAX_FILE_BYTES: u64 = 256 << 20;
 
 /// A loaded project. Immutable for the rest of the invocation.
 #[derive(Debug, Clone, Default)]
-pub struct Project {
+pub struct VaggaProject {
     /// Absolute path of the directory that contains `vagga.yaml` or `.vagga/`.
     pub root: PathBuf,
     /// Current directory relative to `root`. Empty in the project root.
     pub work_dir: PathBuf,
     /// The merged configuration (main file, mixins, local files).
-    pub config: Config,
+    pub config: ProjectConfig,
     /// The file that defines each command and container.
-    pub origins: Origins,
+    pub origins: DefinitionOrigins,
     /// The merged settings (user, environment, project).
-    pub settings: Settings,
+    pub settings: VaggaSettings,
 }
 
-impl Project {
+impl VaggaProject {
     /// Resolves a path from the configuration to a host path. Symlinks may point anywhere inside the project.
     ///
     /// Fails with exit code 121 if the file does not exist or is outside the project.
-    pub fn file(&self, path: &Path) -> Result<PathBuf, Failure> {
-        self.inside(path, |top, below| top.path_inside(below))
+    pub fn resolve_path(&self, path: &Path) -> Result<PathBuf, VaggaError> {
+        self.open_inside(path, |root_dir, relative| root_dir.canonicalize_inside(relative))
     }
 
     /// Reads a file inside the project. The path is checked and opened in one step, because a concurrent
@@ -39,27 +39,33 @@ impl Project {
     ///
     /// Fails with exit code 121 if the file does not exist, is outside the project or exceeds
     /// `MAX_FILE_BYTES`.
-    pub fn read(&self, path: &Path) -> Result<Vec<u8>, Failure> {
-        let file = self.inside(path, |top, below| top.read_inside(below))?;
+    pub fn read(&self, path: &Path) -> Result<Vec<u8>, VaggaError> {
+        let file = self.open_inside(path, |root_dir, relative| root_dir.read_inside(relative))?;
         let mut bytes = Vec::new();
-        match file.take(LARGEST + 1).read_to_end(&mut bytes).at("read", path)? as u64 > LARGEST {
-            true => Err(Failure::new(format!(
+        match file
+            .take(MAX_FILE_BYTES + 1)
+            .read_to_end(&mut bytes)
+            .with_path("read", path)? as u64
+            > MAX_FILE_BYTES
+        {
+            true => Err(VaggaError::new(format!(
                 "{path:?} is too large; the limit is 256 MiB"
             ))),
             false => Ok(bytes),
         }
     }
 
-    fn inside<T>(
+    fn open_inside<T>(
         &self,
         path: &Path,
-        open: impl FnOnce(&Root, PathBuf) -> io::Result<T>,
-    ) -> Result<T, Failure> {
-        let below = path.strip_prefix("/").unwrap_or(path);
-        let found = Root::open(&self.root).and_then(|top| open(&top, Path::new(".").join(below)));
-        found.map_err(|e| match leads_out(&e) {
-            true => Failure::new(outside(path, &self.root)),
-            false => Failure::io("read", self.root.join(below), &e),
+        open: impl FnOnce(&ConfinedRoot, PathBuf) -> io::Result<T>,
+    ) -> Result<T, VaggaError> {
+        let relative = path.strip_prefix("/").unwrap_or(path);
+        let result = ConfinedRoot::open(&self.root)
+            .and_then(|root_dir| open(&root_dir, Path::new(".").join(relative)));
+        result.map_err(|e| match is_escape_error(&e) {
+            true => VaggaError::new(symlink_escape_message(path, &self.root)),
+            false => VaggaError::io("read", self.root.join(relative), &e),
         })
     }
 }
@@ -70,11 +76,11 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     use super::*;
-    use crate::sys::fs::Scratch;
+    use crate::sys::fs::LockedTempDir;
 
     #[test]
-    fn files_are_read_in_the_project_alone() {
-        let t = Scratch::new(&std::env::temp_dir(), "vagga-project").unwrap();
+    fn reads_only_regular_files_inside_project() {
+        let t = LockedTempDir::new(&std::env::temp_dir(), "vagga-project").unwrap();
         let root = t.path().join("project");
         fs::create_dir_all(root.join("dir")).unwrap();
         fs::write(t.path().join("key"), "private").unwrap();
@@ -82,11 +88,11 @@ mod tests {
         symlink(t.path().join("key"), root.join("absolute")).unwrap();
         symlink("../key", root.join("relative")).unwrap();
         symlink("dir/key", root.join("inside")).unwrap();
-        let endless = fs::File::create(root.join("endless")).unwrap();
-        endless.set_len(LARGEST + 1).unwrap();
-        let project = Project {
+        let oversized = fs::File::create(root.join("endless")).unwrap();
+        oversized.set_len(MAX_FILE_BYTES + 1).unwrap();
+        let project = VaggaProject {
             root,
-            ..Project::default()
+            ..VaggaProject::default()
         };
         for path in ["dir/key", "inside"] {
             assert_eq!(project.read(Path::new(path)).unwrap(), b"public", "{path}");

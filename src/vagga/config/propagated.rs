@@ -4,9 +4,9 @@
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
-use super::Settings;
+use super::VaggaSettings;
 
-impl Settings {
+impl VaggaSettings {
     /// Returns `true` if a `propagate-environ` pattern matches the whole variable name.
     pub fn propagates(&self, name: &OsStr) -> bool {
         let patterns = &self.propagate_environ;
@@ -43,7 +43,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn stars_match_any_text() {
+    fn star_matches_any_substring() {
         for (pattern, text, expected) in [
             ("CI_*", "CI_X", true),
             ("CI_*", "XCI_", false),

@@ -2,23 +2,23 @@
 
 use serde_derive::{Deserialize, Serialize};
 
-use crate::config::keys::Typed;
-use crate::config::Kind;
+use crate::config::keys::HasConfigSchema;
+use crate::config::ValueSchema;
 
 /// A half-open range of IDs, `start..end`. Written as `N` or `A-B` (inclusive) in YAML.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct IdRange {
+pub struct ConfiguredIdRange {
     /// First ID in the range.
     pub start: u32,
     /// One past the last ID.
     pub end: u32,
 }
 
-impl Typed for IdRange {
-    const KIND: Kind = Kind::IdRange;
+impl HasConfigSchema for ConfiguredIdRange {
+    const KIND: ValueSchema = ValueSchema::IdRange;
 }
 
-impl IdRange {
+impl ConfiguredIdRange {
     /// Returns the number of IDs in the range.
     pub fn len(&self) -> u32 {
         self.end - self.start
@@ -31,6 +31,6 @@ impl IdRange {
 }
 
 /// Returns the default range, IDs 0 to 65535.
-pub fn default_ranges() -> Vec<IdRange> {
-    vec![IdRange { start: 0, end: 65536 }]
+pub fn default_ranges() -> Vec<ConfiguredIdRange> {
+    vec![ConfiguredIdRange { start: 0, end: 65536 }]
 }

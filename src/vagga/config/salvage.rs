@@ -6,47 +6,49 @@ use std::path::PathBuf;
 
 use serde::de::DeserializeOwned;
 
-use super::command::{CapsuleInfo, Common, MainCommand, Run};
+use super::command::{CapsuleInfo, CommonCommandOptions, MainCommand, RunSpec};
 use super::schema::CONFIG;
-use super::{Config, Container};
-use crate::config::keys::Typed;
-use crate::config::{Document, Kind, PathRule};
+use super::{ContainerConfig, ProjectConfig};
+use crate::config::keys::HasConfigSchema;
+use crate::config::{PathConstraint, ValueSchema, YamlDocument};
 
 /// Returns the valid parts of `document`. Invalid commands and containers are replaced by empty placeholders
 /// with the same names.
-pub fn config(document: &Document) -> Config {
-    let paths = Kind::List(&Kind::Path(PathRule::Any));
-    let mixins: Option<Vec<PathBuf>> = document.part("mixins", &paths).and_then(|v| v.decode().ok());
-    Config {
+pub fn recover_config(document: &YamlDocument) -> ProjectConfig {
+    let paths = ValueSchema::List(&ValueSchema::Path(PathConstraint::Any));
+    let mixins: Option<Vec<PathBuf>> = document
+        .top_level_value("mixins", &paths)
+        .and_then(|v| v.decode().ok());
+    ProjectConfig {
         minimum_vagga: None,
         mixins: mixins.unwrap_or_default(),
-        commands: section(document, "commands", &MainCommand::KIND, nothing),
+        commands: recover_section(document, "commands", &MainCommand::KIND, placeholder_command),
         containers: match empty_container() {
-            Some(empty) => section(document, "containers", &Container::KIND, || empty.clone()),
+            Some(empty) => recover_section(document, "containers", &ContainerConfig::KIND, || empty.clone()),
             None => BTreeMap::new(),
         },
     }
 }
 
-fn section<T: DeserializeOwned>(
-    document: &Document,
+fn recover_section<T: DeserializeOwned>(
+    document: &YamlDocument,
     name: &str,
-    kind: &Kind,
-    stand_in: impl Fn() -> T,
+    kind: &ValueSchema,
+    placeholder: impl Fn() -> T,
 ) -> BTreeMap<String, T> {
-    let parts = document.parts(name, kind).into_iter();
+    let parts = document.top_level_entries(name, kind).into_iter();
     parts
         .map(|(name, value)| {
             let value = value.and_then(|v| v.decode().ok());
-            (name, value.unwrap_or_else(&stand_in))
+            (name, value.unwrap_or_else(&placeholder))
         })
         .collect()
 }
 
-fn nothing() -> MainCommand {
+fn placeholder_command() -> MainCommand {
     MainCommand::CapsuleCommand(CapsuleInfo {
-        common: Common::default(),
-        run: Run::Shell(String::new()),
+        common: CommonCommandOptions::default(),
+        run: RunSpec::Shell(String::new()),
         work_dir: None,
         accepts_arguments: None,
         environ: BTreeMap::new(),
@@ -56,8 +58,8 @@ fn nothing() -> MainCommand {
 }
 
 /// Returns a container with no build steps and the schema's default values.
-fn empty_container() -> Option<Container> {
+fn empty_container() -> Option<ContainerConfig> {
     let text = "containers: {empty: {setup: []}}";
-    let mut config: Config = Document::parse("", text).decode(&CONFIG).ok()?;
+    let mut config: ProjectConfig = YamlDocument::parse("", text).decode(&CONFIG).ok()?;
     config.containers.remove("empty")
 }

@@ -2,15 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use crate::vagga::config::command::Common;
-use crate::vagga::config::{CommandInfo, Config, Container, MainCommand, Run, SuperviseInfo};
+use crate::vagga::config::command::CommonCommandOptions;
+use crate::vagga::config::{
+    CommandInfo, ContainerConfig, MainCommand, ProjectConfig, RunSpec, SuperviseInfo,
+};
 
 /// Returns a command that runs `true` in container `c` with default options.
 pub fn command() -> CommandInfo {
     CommandInfo {
-        common: Common::default(),
+        common: CommonCommandOptions::default(),
         container: "c".into(),
-        run: Run::Command(vec!["true".into()]),
+        run: RunSpec::Command(vec!["true".into()]),
         work_dir: None,
         accepts_arguments: None,
         environ: BTreeMap::new(),
@@ -33,7 +35,7 @@ pub fn command() -> CommandInfo {
 pub fn group<const N: usize>(children: [(&str, CommandInfo); N]) -> SuperviseInfo {
     let child = |(n, c): (&str, CommandInfo)| (n.to_string(), crate::vagga::config::ChildCommand::Command(c));
     SuperviseInfo {
-        common: Common::default(),
+        common: CommonCommandOptions::default(),
         mode: Default::default(),
         children: children.into_iter().map(child).collect(),
         kill_unresponsive_after: 2,
@@ -41,8 +43,8 @@ pub fn group<const N: usize>(children: [(&str, CommandInfo); N]) -> SuperviseInf
 }
 
 /// Returns a container with no build steps.
-pub fn container() -> Container {
-    Container {
+pub fn container() -> ContainerConfig {
+    ContainerConfig {
         setup: Vec::new(),
         data_dirs: Vec::new(),
         image_cache_url: None,
@@ -61,10 +63,10 @@ pub fn container() -> Container {
 }
 
 /// Returns a configuration with the given commands and an empty container named `c`.
-pub fn config<const N: usize>(commands: [(&str, MainCommand); N]) -> Config {
-    Config {
+pub fn config<const N: usize>(commands: [(&str, MainCommand); N]) -> ProjectConfig {
+    ProjectConfig {
         commands: commands.into_iter().map(|(n, c)| (n.to_string(), c)).collect(),
         containers: BTreeMap::from([("c".to_string(), container())]),
-        ..Config::default()
+        ..ProjectConfig::default()
     }
 }

@@ -6,32 +6,37 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use crate::config::keys::{keys, split, unset};
-use crate::config::schema::{optional, Key, KeyRule, Kind, PathRule, Structure};
-use crate::config::value::{Error, Value};
-use crate::vagga::archive::UNPACKED_LIMIT;
+use crate::config::keys::{keys, split, without_defaults};
+use crate::config::schema::{
+    optional, KeySchema, MapKeyConstraint, PathConstraint, StructSchema, ValueSchema,
+};
+use crate::config::value::{ConfigDecodeError, ValidatedConfigValue};
+use crate::vagga::archive::DEFAULT_MAX_UNPACKED_BYTES;
 
 /// Default for `source_date_epoch`: 2026-01-01. The date is recent so that most packaged files keep their
 /// timestamps, and fixed so that builds are reproducible.
 pub const SOURCE_DATE_EPOCH: i64 = 1_767_225_600;
 
 /// Schema of `source_date_epoch`. Some file formats store timestamps in 32 bits.
-const EPOCH: Kind = Kind::Number {
+const EPOCH: ValueSchema = ValueSchema::Number {
     min: 0,
     max: u32::MAX as i64,
 };
-const DIRECTORIES: Kind = Kind::Map(KeyRule::Path(PathRule::Relative), &Kind::Path(PathRule::Home));
+const DIRECTORIES: ValueSchema = ValueSchema::Map(
+    MapKeyConstraint::Path(PathConstraint::Relative),
+    &ValueSchema::Path(PathConstraint::Home),
+);
 
 keys! {
     /// Allowed sources of prebuilt images that have no signature or digest: local files and HTTPS servers with a
     /// trusted certificate, none, or any.
-    pub enum Unsigned = https | never | always;
+    pub enum UnsignedImagePolicy = https | never | always;
 }
 
 keys! {
     /// The merged settings of one project. `cache-dir` and the keys that follow it can affect the host outside the
     /// project.
-    pub struct Settings {
+    pub struct VaggaSettings {
         /// Environment variables for all commands.
         environ: BTreeMap<String, String>,
         /// If `false`, uses the latest build of each container even if it is outdated.
@@ -81,7 +86,7 @@ keys! {
         /// Passes proxy environment variables such as `https_proxy` to containers, in lower or upper case.
         proxy_env_vars: bool = true,
         /// Maximum unpacked size of one archive or image.
-        max_unpacked_size: u64 = UNPACKED_LIMIT as i64,
+        max_unpacked_size: u64 = DEFAULT_MAX_UNPACKED_BYTES as i64,
         /// Writes a file index after each build, for use by `_verify`.
         index_all_images: bool,
         /// Saves disk space by hard-linking identical files across images.
@@ -97,62 +102,64 @@ keys! {
         /// Keyring used to verify the signed manifests of prebuilt images.
         image_cache_keyring: Option<PathBuf>,
         /// Allowed sources of prebuilt images that have no signature or digest.
-        image_cache_unsigned: Unsigned,
+        image_cache_unsigned: UnsignedImagePolicy,
         /// Uses sudo to raise the inotify limit to `expect-inotify-limit` instead of printing a warning.
         auto_apply_sysctl: bool,
     }
 }
 
 /// Undecoded setting values by key, merged from several sources.
-pub type Merged = BTreeMap<String, Value>;
+pub type MergedSettings = BTreeMap<String, ValidatedConfigValue>;
 
-impl Settings {
+impl VaggaSettings {
     /// Decodes `values`, using defaults for missing keys.
     ///
     /// Fails if a value has the wrong type, which schema validation should already have prevented.
-    pub fn of(mut set: Merged) -> Result<Settings, Error> {
-        let entries = Settings::KEYS.iter().filter_map(|key| {
-            let value = set.remove(key.name).or_else(|| Value::of_default(&key.default));
-            Some((Value::Word(key.name), value?))
+    pub fn from_values(mut values: MergedSettings) -> Result<VaggaSettings, ConfigDecodeError> {
+        let entries = VaggaSettings::KEYS.iter().filter_map(|key| {
+            let value = values
+                .remove(key.name)
+                .or_else(|| ValidatedConfigValue::from_default(&key.default));
+            Some((ValidatedConfigValue::Word(key.name), value?))
         });
-        Value::Map(entries.collect()).decode()
+        ValidatedConfigValue::Map(entries.collect()).decode()
     }
 }
 
-impl Default for Settings {
-    fn default() -> Settings {
-        Settings::of(Merged::new()).expect("every setting has a default")
+impl Default for VaggaSettings {
+    fn default() -> VaggaSettings {
+        VaggaSettings::from_values(MergedSettings::new()).expect("every setting has a default")
     }
 }
 
 /// The settings keys, split into keys allowed in any file and keys that affect the host outside the project.
-pub const GROUPS: (&[Key], &[Key]) = split(Settings::KEYS, "cache_dir");
+pub const KEY_GROUPS: (&[KeySchema], &[KeySchema]) = split(VaggaSettings::KEYS, "cache_dir");
 
 // These keys have no defaults, so that a file that omits a key does not override the value from another file.
-const GENERAL: [Key; GROUPS.0.len()] = unset(GROUPS.0);
-const OUTSIDE: [Key; GROUPS.1.len()] = unset(GROUPS.1);
+const GENERAL_KEYS: [KeySchema; KEY_GROUPS.0.len()] = without_defaults(KEY_GROUPS.0);
+const HOST_KEYS: [KeySchema; KEY_GROUPS.1.len()] = without_defaults(KEY_GROUPS.1);
 
 /// The `site-settings` key, which is allowed only in the user's settings.
-pub const SITES: &[Key] = &[optional(
+pub const USER_ONLY_KEYS: &[KeySchema] = &[optional(
     "site_settings",
-    Kind::Map(KeyRule::Path(PathRule::Home), &SITE_SETTINGS),
+    ValueSchema::Map(MapKeyConstraint::Path(PathConstraint::Home), &SITE_SETTINGS),
     "Settings for individual projects, by project directory.",
 )];
 
 /// Schema of the user's settings files and of `VAGGA_SETTINGS`.
-pub const USER_SETTINGS: Kind = Kind::Structure(&Structure {
-    keys: &[&GENERAL, &OUTSIDE, SITES],
+pub const USER_SETTINGS: ValueSchema = ValueSchema::Structure(&StructSchema {
+    keys: &[&GENERAL_KEYS, &HOST_KEYS, USER_ONLY_KEYS],
     scalar: None,
 });
 
 /// Schema of one project's entry under `site-settings`.
-pub const SITE_SETTINGS: Kind = Kind::Structure(&Structure {
-    keys: &[&GENERAL, &OUTSIDE],
+pub const SITE_SETTINGS: ValueSchema = ValueSchema::Structure(&StructSchema {
+    keys: &[&GENERAL_KEYS, &HOST_KEYS],
     scalar: None,
 });
 
 /// Schema of a project's settings files.
-pub const PROJECT_SETTINGS: Kind = Kind::Structure(&Structure {
-    keys: &[&GENERAL],
+pub const PROJECT_SETTINGS: ValueSchema = ValueSchema::Structure(&StructSchema {
+    keys: &[&GENERAL_KEYS],
     scalar: None,
 });

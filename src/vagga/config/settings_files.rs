@@ -3,13 +3,13 @@
 
 use std::path::{Path, PathBuf};
 
-use super::load::failure;
-use super::lookup::warn_of_misspelt;
-use super::settings::{Merged, GROUPS, PROJECT_SETTINGS, USER_SETTINGS};
-use super::Settings;
-use crate::config::problem::{Problems, Stage};
-use crate::config::{Document, Value};
-use crate::vagga::failure::{exit, Failure};
+use super::load::problems_to_failure;
+use super::lookup::warn_about_yml_files;
+use super::settings::{MergedSettings, KEY_GROUPS, PROJECT_SETTINGS, USER_SETTINGS};
+use super::VaggaSettings;
+use crate::config::problem::{ConfigDiagnosticList, ConfigErrorStage};
+use crate::config::{ValidatedConfigValue, YamlDocument};
+use crate::vagga::failure::{exit, VaggaError};
 
 /// The user's settings files, relative to `$HOME`.
 const USER_FILES: [&str; 3] = [
@@ -20,45 +20,45 @@ const USER_FILES: [&str; 3] = [
 /// The project's settings files, relative to the project root.
 const PROJECT_FILES: [&str; 2] = [".vagga.settings.yaml", ".vagga/settings.yaml"];
 /// Environment variable that contains settings in YAML.
-const VARIABLE: &str = "VAGGA_SETTINGS";
+const SETTINGS_ENV_VAR: &str = "VAGGA_SETTINGS";
 
 /// Keys whose values accumulate instead of replacing each other.
-const ACCUMULATING: [&str; 3] = ["environ", "external_volumes", "propagate_environ"];
+const ACCUMULATING_KEYS: [&str; 3] = ["environ", "external_volumes", "propagate_environ"];
 
 /// Reads all settings that apply to the project in `root`.
 ///
 /// If a source is invalid, the error has exit code 126 and lists all problems of the first such source.
-pub fn read(root: &Path, env: &dyn Fn(&str) -> Option<String>) -> Result<Settings, Failure> {
+pub fn read(root: &Path, env: &dyn Fn(&str) -> Option<String>) -> Result<VaggaSettings, VaggaError> {
     let home = env("HOME").filter(|home| !home.is_empty()).map(PathBuf::from);
-    let mut merged = Merged::new();
+    let mut merged = MergedSettings::new();
     if let Some(home) = &home {
-        warn_of_misspelt(home, USER_FILES.get(2..).unwrap_or_default());
+        warn_about_yml_files(home, USER_FILES.get(2..).unwrap_or_default());
     }
-    warn_of_misspelt(root, PROJECT_FILES.get(..1).unwrap_or_default());
+    warn_about_yml_files(root, PROJECT_FILES.get(..1).unwrap_or_default());
     for name in USER_FILES {
         if let Some(path) = home
             .as_ref()
             .map(|home| home.join(name))
             .filter(|path| path.exists())
         {
-            merge_user(&mut merged, Document::read(&path), root, home.as_deref())?;
+            merge_user(&mut merged, YamlDocument::read(&path), root, home.as_deref())?;
         }
     }
-    if let Some(text) = env(VARIABLE).filter(|text| !text.is_empty()) {
+    if let Some(text) = env(SETTINGS_ENV_VAR).filter(|text| !text.is_empty()) {
         merge_user(
             &mut merged,
-            Document::parse("<env:VAGGA_SETTINGS>", &text),
+            YamlDocument::parse("<env:VAGGA_SETTINGS>", &text),
             root,
             home.as_deref(),
         )?;
     }
     // The home directory can itself be a project. Skip files that were already read as user settings.
-    let of_user = |path: &Path| home.is_some() && is_file_of(home.as_deref(), path);
+    let is_user_file = |path: &Path| home.is_some() && is_user_settings_file(home.as_deref(), path);
     for name in PROJECT_FILES {
         let path = root.join(name);
-        if path.exists() && !of_user(&path) {
-            let value = Document::read(&path).check(&PROJECT_SETTINGS);
-            let value = value.map_err(|problems| failure(&explain_refusal(problems)))?;
+        if path.exists() && !is_user_file(&path) {
+            let value = YamlDocument::read(&path).check(&PROJECT_SETTINGS);
+            let value = value.map_err(|problems| problems_to_failure(&explain_forbidden_keys(problems)))?;
             merge(&mut merged, value);
         }
     }
@@ -66,21 +66,21 @@ pub fn read(root: &Path, env: &dyn Fn(&str) -> Option<String>) -> Result<Setting
 }
 
 /// Returns `true` if `path` resolves to one of the user's settings files in `home`.
-fn is_file_of(home: Option<&Path>, path: &Path) -> bool {
-    let real = |path: &Path| std::fs::canonicalize(path).ok();
-    let own = USER_FILES.iter().filter_map(|name| real(&home?.join(name)));
-    own.into_iter().any(|file| Some(file) == real(path))
+fn is_user_settings_file(home: Option<&Path>, path: &Path) -> bool {
+    let canonical = |path: &Path| std::fs::canonicalize(path).ok();
+    let user_files = USER_FILES.iter().filter_map(|name| canonical(&home?.join(name)));
+    user_files.into_iter().any(|file| Some(file) == canonical(path))
 }
 
 /// Replaces the "unknown key" error with an explanation when a project file contains a key that only the user
 /// may set.
-fn explain_refusal(mut problems: Problems) -> Problems {
+fn explain_forbidden_keys(mut problems: ConfigDiagnosticList) -> ConfigDiagnosticList {
     for problem in &mut problems.list {
-        if problem.stage != Stage::Validation {
+        if problem.stage != ConfigErrorStage::Validation {
             continue;
         }
-        let refused = GROUPS.1.iter().map(|key| key.name.replace('_', "-"));
-        for key in refused.chain(["site-settings".to_string()]) {
+        let forbidden = KEY_GROUPS.1.iter().map(|key| key.name.replace('_', "-"));
+        for key in forbidden.chain(["site-settings".to_string()]) {
             let dashed = problem.text.replace('_', "-");
             let text = format!("unknown key {key:?}");
             if dashed.starts_with(&text) {
@@ -95,25 +95,28 @@ fn explain_refusal(mut problems: Problems) -> Problems {
 }
 
 fn merge_user(
-    merged: &mut Merged,
-    document: Document,
+    merged: &mut MergedSettings,
+    document: YamlDocument,
     root: &Path,
     home: Option<&Path>,
-) -> Result<(), Failure> {
+) -> Result<(), VaggaError> {
     let value = document
         .check(&USER_SETTINGS)
-        .map_err(|problems| failure(&problems))?;
+        .map_err(|problems| problems_to_failure(&problems))?;
     let (sites, general): (Vec<_>, Vec<_>) = value
         .into_entries()
         .into_iter()
         .partition(|(key, _)| key.as_str() == Some("site_settings"));
-    merge(merged, Value::Map(general));
+    merge(merged, ValidatedConfigValue::Map(general));
     for (_, sites) in sites {
-        let here = |key: &Value| {
+        let is_this_project = |key: &ValidatedConfigValue| {
             let dir = key.as_str().and_then(|dir| expand_home(dir, home).ok());
             dir.is_some_and(|dir| Path::new(&dir) == root)
         };
-        let site = sites.into_entries().into_iter().find(|(key, _)| here(key));
+        let site = sites
+            .into_entries()
+            .into_iter()
+            .find(|(key, _)| is_this_project(key));
         if let Some((_, site)) = site {
             merge(merged, site);
         }
@@ -123,18 +126,20 @@ fn merge_user(
 
 /// Merges the non-null keys of `value` into `merged`. Existing values are replaced, except for
 /// `ACCUMULATING_KEYS`.
-fn merge(merged: &mut Merged, value: Value) {
+fn merge(merged: &mut MergedSettings, value: ValidatedConfigValue) {
     for (key, value) in value.into_entries() {
-        let Some(key) = key.as_str().filter(|_| value != Value::Null) else {
+        let Some(key) = key.as_str().filter(|_| value != ValidatedConfigValue::Null) else {
             continue;
         };
-        let accumulates = ACCUMULATING.contains(&key);
+        let accumulates = ACCUMULATING_KEYS.contains(&key);
         match (merged.get_mut(key), value) {
-            (Some(Value::Map(old)), Value::Map(new)) if accumulates => {
+            (Some(ValidatedConfigValue::Map(old)), ValidatedConfigValue::Map(new)) if accumulates => {
                 old.retain(|(key, _)| new.iter().all(|(other, _)| other != key));
                 old.extend(new);
             }
-            (Some(Value::List(old)), Value::List(new)) if accumulates => old.extend(new),
+            (Some(ValidatedConfigValue::List(old)), ValidatedConfigValue::List(new)) if accumulates => {
+                old.extend(new)
+            }
             (_, value) => {
                 merged.insert(key.to_string(), value);
             }
@@ -142,26 +147,26 @@ fn merge(merged: &mut Merged, value: Value) {
     }
 }
 
-fn decode(mut merged: Merged, home: Option<&Path>) -> Result<Settings, Failure> {
+fn decode(mut merged: MergedSettings, home: Option<&Path>) -> Result<VaggaSettings, VaggaError> {
     let shared = merged.get("shared_cache").cloned();
     for key in ["storage_dir", "cache_dir", "image_cache_keyring", "deploy_key"] {
-        let text = merged.get(key).and_then(Value::as_str);
+        let text = merged.get(key).and_then(ValidatedConfigValue::as_str);
         if let Some(path) = text.map(|text| expand_home(text, home)) {
-            merged.insert(key.into(), Value::Text(path?));
+            merged.insert(key.into(), ValidatedConfigValue::Text(path?));
         }
     }
-    if let Some(Value::Map(volumes)) = merged.get_mut("external_volumes") {
+    if let Some(ValidatedConfigValue::Map(volumes)) = merged.get_mut("external_volumes") {
         for (_, path) in volumes {
             if let Some(text) = path.as_str() {
-                *path = Value::Text(expand_home(text, home)?);
+                *path = ValidatedConfigValue::Text(expand_home(text, home)?);
             }
         }
     }
-    if shared == Some(Value::Bool(false)) {
+    if shared == Some(ValidatedConfigValue::Bool(false)) {
         merged.remove("cache_dir");
     }
-    Settings::of(merged).map_err(|e| {
-        Failure::new(format!(
+    VaggaSettings::from_values(merged).map_err(|e| {
+        VaggaError::new(format!(
             "cannot merge the settings: {e}; check ~/.vagga.yaml, ~/.config/vagga/settings.yaml, \
              ~/.vagga/settings.yaml, VAGGA_SETTINGS, and the project's .vagga.settings.yaml and \
              .vagga/settings.yaml"
@@ -171,14 +176,14 @@ fn decode(mut merged: Merged, home: Option<&Path>) -> Result<Settings, Failure> 
 }
 
 /// Replaces a leading `~` with the home directory.
-fn expand_home(text: &str, home: Option<&Path>) -> Result<String, Failure> {
+fn expand_home(text: &str, home: Option<&Path>) -> Result<String, VaggaError> {
     let rest = match text.strip_prefix('~') {
         Some(rest) if rest.is_empty() || rest.starts_with('/') => rest,
         _ => return Ok(text.to_string()),
     };
     match home.and_then(Path::to_str) {
         Some(home) => Ok(format!("{}{rest}", home.trim_end_matches('/'))),
-        None => Err(Failure::new(format!(
+        None => Err(VaggaError::new(format!(
             "cannot resolve {text:?} in the settings: HOME is not set; set it, or use an absolute path \
              instead of `~`"
         ))

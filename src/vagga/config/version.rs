@@ -3,14 +3,14 @@
 use std::cmp::Ordering;
 
 /// The version of this program, as `vagga --version` prints it.
-pub const OWN: &str = env!("CARGO_PKG_VERSION");
+pub const CURRENT_VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Suffixes that mark a pre-release, so that `v1-rc < v1`. Git hashes have the same effect.
-const EARLIER: [&str; 7] = ["a", "b", "c", "rc", "pre", "dev", "dirty"];
+const PRERELEASE_SUFFIXES: [&str; 7] = ["a", "b", "c", "rc", "pre", "dev", "dirty"];
 
 /// One part of a version string: a run of digits, or an alphanumeric run that starts with a letter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Component<'a> {
+enum VersionComponent<'a> {
     Number(&'a str),
     Text(&'a str),
 }
@@ -24,8 +24,8 @@ pub fn compare(a: &str, b: &str) -> Ordering {
     loop {
         match (a.next(), b.next()) {
             (None, None) => return Ordering::Equal,
-            (Some(extra), None) => return against_end(extra),
-            (None, Some(extra)) => return against_end(extra).reverse(),
+            (Some(extra), None) => return compare_to_shorter(extra),
+            (None, Some(extra)) => return compare_to_shorter(extra).reverse(),
             (Some(x), Some(y)) => match compare_component(x, y) {
                 Ordering::Equal => {}
                 order => return order,
@@ -34,27 +34,29 @@ pub fn compare(a: &str, b: &str) -> Ordering {
     }
 }
 
-fn compare_component(a: Component<'_>, b: Component<'_>) -> Ordering {
+fn compare_component(a: VersionComponent<'_>, b: VersionComponent<'_>) -> Ordering {
     match (a, b) {
-        (Component::Number(a), Component::Number(b)) => {
+        (VersionComponent::Number(a), VersionComponent::Number(b)) => {
             let (a, b) = (a.trim_start_matches('0'), b.trim_start_matches('0'));
             a.len().cmp(&b.len()).then_with(|| a.cmp(b))
         }
-        (Component::Text(a), Component::Text(b)) => a.cmp(b),
-        (Component::Number(_), Component::Text(_)) => Ordering::Greater,
-        (Component::Text(_), Component::Number(_)) => Ordering::Less,
+        (VersionComponent::Text(a), VersionComponent::Text(b)) => a.cmp(b),
+        (VersionComponent::Number(_), VersionComponent::Text(_)) => Ordering::Greater,
+        (VersionComponent::Text(_), VersionComponent::Number(_)) => Ordering::Less,
     }
 }
 
 /// Compares a version that continues with `extra` to the same version without it.
-fn against_end(extra: Component<'_>) -> Ordering {
+fn compare_to_shorter(extra: VersionComponent<'_>) -> Ordering {
     match extra {
-        Component::Text(text) if EARLIER.contains(&text) || text.starts_with('g') => Ordering::Less,
+        VersionComponent::Text(text) if PRERELEASE_SUFFIXES.contains(&text) || text.starts_with('g') => {
+            Ordering::Less
+        }
         _ => Ordering::Greater,
     }
 }
 
-fn components(version: &str) -> impl Iterator<Item = Component<'_>> {
+fn components(version: &str) -> impl Iterator<Item = VersionComponent<'_>> {
     let mut rest = version.strip_prefix('v').unwrap_or(version);
     std::iter::from_fn(move || {
         rest = rest.trim_start_matches(|c: char| !c.is_alphanumeric());
@@ -72,9 +74,9 @@ fn components(version: &str) -> impl Iterator<Item = Component<'_>> {
         let (run, tail) = rest.split_at(end);
         rest = tail;
         Some(if numeric {
-            Component::Number(run)
+            VersionComponent::Number(run)
         } else {
-            Component::Text(run)
+            VersionComponent::Text(run)
         })
     })
 }
@@ -85,7 +87,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn documented_order() {
+    fn orders_versions_as_documented() {
         let ascending = [
             "v0.4.0-rc",
             "0.4.0",
@@ -110,7 +112,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn antisymmetric(a in "[v0-9a-zé.-]{0,12}", b in "[v0-9a-zé.-]{0,12}") {
+        fn comparison_is_antisymmetric(a in "[v0-9a-zé.-]{0,12}", b in "[v0-9a-zé.-]{0,12}") {
             prop_assert_eq!(compare(&a, &b), compare(&b, &a).reverse());
             prop_assert_eq!(compare(&a, &a), Ordering::Equal);
         }

@@ -3,17 +3,23 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use crate::config::keys::{keys, Typed};
-use crate::config::schema::{KeyRule, Kind, PathRule, MODE};
+use crate::config::keys::{keys, HasConfigSchema};
+use crate::config::schema::{MapKeyConstraint, PathConstraint, ValueSchema, MODE};
 
-const SUBDIRS: Kind = Kind::Map(KeyRule::Path(PathRule::Relative), &Subdir::KIND);
-const FILES: Kind = Kind::Map(KeyRule::Path(PathRule::Relative), &Kind::Nullable(&Kind::Text));
+const SUBDIRS: ValueSchema = ValueSchema::Map(
+    MapKeyConstraint::Path(PathConstraint::Relative),
+    &TmpfsSubdir::KIND,
+);
+const FILES: ValueSchema = ValueSchema::Map(
+    MapKeyConstraint::Path(PathConstraint::Relative),
+    &ValueSchema::Nullable(&ValueSchema::Text),
+);
 
 keys! {
     /// A volume. The tag selects its kind.
-    pub enum Volume {
+    pub enum VolumeConfig {
         /// An empty in-memory file system.
-        Tmpfs(Tmpfs),
+        Tmpfs(TmpfsVolume),
         /// A writable bind mount of a file or directory in the project (`/work/…`) or in an external volume
         /// (`/volumes/NAME`). A missing project directory is created.
         BindRW(PathBuf),
@@ -28,23 +34,23 @@ keys! {
         Empty,
         /// A private, writable view of the directory. Changes are kept in memory and discarded when the command
         /// exits.
-        Snapshot(Snapshot),
+        Snapshot(SnapshotVolume),
         /// The root file system of another container, read-only.
         Container(String),
         /// A directory whose data is kept between runs, in `.vagga/.volumes`.
-        Persistent(Persistent),
+        Persistent(PersistentVolume),
     }
 }
 
 keys! {
     /// Options of `!Tmpfs`.
-    pub struct Tmpfs {
+    pub struct TmpfsVolume {
         /// Maximum size in bytes. Defaults to half of the host's memory.
         size: Option<u64>,
         /// Permissions of the root directory.
         mode: u32 as MODE = 0o1777,
         /// Directories to create in the volume.
-        subdirs: BTreeMap<PathBuf, Subdir> as SUBDIRS,
+        subdirs: BTreeMap<PathBuf, TmpfsSubdir> as SUBDIRS,
         /// Files to create in the volume, with their contents.
         files: BTreeMap<PathBuf, Option<String>> as FILES,
     }
@@ -52,7 +58,7 @@ keys! {
 
 keys! {
     /// Options of a directory in a `!Tmpfs`.
-    pub struct Subdir {
+    pub struct TmpfsSubdir {
         /// Permissions of the directory.
         mode: u32 as MODE = 0o755,
     }
@@ -60,7 +66,7 @@ keys! {
 
 keys! {
     /// Options of `!Snapshot`.
-    pub struct Snapshot {
+    pub struct SnapshotVolume {
         /// Maximum size in bytes of the changes, or of the whole copy if overlayfs is unavailable.
         size: u64 = 100 << 20,
         /// Takes the snapshot from the same path in another container.
@@ -75,7 +81,7 @@ keys! {
 keys! {
     /// Options of `!Persistent`.
     #[scalar(name)]
-    pub struct Persistent {
+    pub struct PersistentVolume {
         /// Name of the volume. Volumes with the same name share their data.
         name: String,
         /// Command that initializes the volume before its first use.

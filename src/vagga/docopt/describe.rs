@@ -1,11 +1,11 @@
 //! Parses docopt option descriptions (lines that start with `-`), including their defaults and vagga's
 //! built-in options.
 
-use super::element::{Element, Elements, Kind};
-use super::lexer::{self, Token};
+use super::element::{UsageElement, UsageElementKind, UsageElements};
+use super::lexer::{self, UsageToken};
 
 /// Parses all option descriptions in `text` and adds them to `elements`.
-pub(super) fn read(elements: &mut Elements, text: &str) -> Result<(), String> {
+pub(super) fn parse_descriptions(elements: &mut UsageElements, text: &str) -> Result<(), String> {
     let mut last = None;
     for line in text.lines() {
         let line = strip_header(line.trim());
@@ -14,7 +14,7 @@ pub(super) fn read(elements: &mut Elements, text: &str) -> Result<(), String> {
             check_names(elements, id)?;
             last = Some(id);
         }
-        if let Some(value) = default_of(line)? {
+        if let Some(value) = parse_default(line)? {
             set_default(elements, last, value, line)?;
         }
     }
@@ -22,11 +22,11 @@ pub(super) fn read(elements: &mut Elements, text: &str) -> Result<(), String> {
 }
 
 /// Adds vagga's built-in options, except for names that the user's text already defines.
-pub(super) fn add_builtin(elements: &mut Elements, text: &str) -> Result<(), String> {
+pub(super) fn add_builtin(elements: &mut UsageElements, text: &str) -> Result<(), String> {
     for line in text.lines().map(str::trim).filter(|l| is_option(l)) {
         let mut element = parse(line)?;
         element.builtin = true;
-        if let Kind::Option { short, long, .. } = &mut element.kind {
+        if let UsageElementKind::Option { short, long, .. } = &mut element.kind {
             if long.as_deref().is_some_and(|l| elements.find_long(l).is_some()) {
                 continue;
             }
@@ -53,17 +53,17 @@ fn is_option(line: &str) -> bool {
 }
 
 /// Parses a description line such as `-k, --keyword <expr> ...  text`.
-fn parse(line: &str) -> Result<Element, String> {
+fn parse(line: &str) -> Result<UsageElement, String> {
     let end = [line.find("  "), line.find('\t')].into_iter().flatten().min();
     let names = line.get(..end.unwrap_or(line.len())).unwrap_or(line);
     let (mut short, mut long, mut takes_value, mut repeatable) = (None, None, false, false);
-    for token in lexer::tokens(names)? {
+    for token in lexer::tokenize(names)? {
         let word = match token {
-            Token::Dots => {
+            UsageToken::Dots => {
                 repeatable = true;
                 continue;
             }
-            Token::Word(word) => word.trim_end_matches(','),
+            UsageToken::Word(word) => word.trim_end_matches(','),
             _ => {
                 return Err(format!(
                     "brackets are not supported in the option description {names:?}; use them only in the \
@@ -83,7 +83,7 @@ fn parse(line: &str) -> Result<Element, String> {
             takes_value |= check_value(Some(word), names)?;
         }
     }
-    let mut element = Element::option(short, long, takes_value);
+    let mut element = UsageElement::option(short, long, takes_value);
     element.repeatable = repeatable;
     element.described = true;
     Ok(element)
@@ -120,7 +120,7 @@ pub(super) fn check_letter(letter: char) -> Result<(), String> {
 fn check_value(value: Option<&str>, names: &str) -> Result<bool, String> {
     match value {
         None => Ok(false),
-        Some(word) if lexer::positional(word).is_some() => Ok(true),
+        Some(word) if lexer::positional_name(word).is_some() => Ok(true),
         Some(word) => Err(format!(
             "{word:?} in the option description {names:?} is neither ARG nor <arg>; put two spaces \
              before the help text"
@@ -128,28 +128,28 @@ fn check_value(value: Option<&str>, names: &str) -> Result<bool, String> {
     }
 }
 
-fn set_once<T: PartialEq>(slot: &mut Option<T>, value: T, what: &str, names: &str) -> Result<(), String> {
+fn set_once<T: PartialEq>(slot: &mut Option<T>, value: T, form: &str, names: &str) -> Result<(), String> {
     if slot.replace(value).is_some() {
         return Err(format!(
-            "the option description {names:?} has two {what} forms; describe each option on its own line"
+            "the option description {names:?} has two {form} forms; describe each option on its own line"
         ));
     }
     Ok(())
 }
 
 /// Rejects an option whose long name is empty or whose names are already described.
-fn check_names(elements: &Elements, id: usize) -> Result<(), String> {
-    let Some(Element {
-        kind: Kind::Option { short, long, .. },
+fn check_names(elements: &UsageElements, id: usize) -> Result<(), String> {
+    let Some(UsageElement {
+        kind: UsageElementKind::Option { short, long, .. },
         ..
     }) = elements.0.get(id)
     else {
         return Ok(());
     };
-    let twice = |name: String| Err(format!("option {name:?} is described twice"));
+    let duplicate_error = |name: String| Err(format!("option {name:?} is described twice"));
     if let Some(letter) = short {
         if elements.find_short(*letter) != Some(id) {
-            return twice(format!("-{letter}"));
+            return duplicate_error(format!("-{letter}"));
         }
     }
     if let Some(name) = long {
@@ -161,29 +161,34 @@ fn check_names(elements: &Elements, id: usize) -> Result<(), String> {
             );
         }
         if elements.find_long(name) != Some(id) {
-            return twice(format!("--{name}"));
+            return duplicate_error(format!("--{name}"));
         }
     }
     Ok(())
 }
 
 /// Extracts `v` from `[default: v]` in `line`.
-fn default_of(line: &str) -> Result<Option<&str>, String> {
-    const MARK: &str = "[default:";
-    let Some(at) = line.to_ascii_lowercase().find(MARK) else {
+fn parse_default(line: &str) -> Result<Option<&str>, String> {
+    const DEFAULT_PREFIX: &str = "[default:";
+    let Some(at) = line.to_ascii_lowercase().find(DEFAULT_PREFIX) else {
         return Ok(None);
     };
-    let value = line.get(at + MARK.len()..).unwrap_or_default();
+    let value = line.get(at + DEFAULT_PREFIX.len()..).unwrap_or_default();
     match value.split_once(']') {
         Some((value, _)) => Ok(Some(value.trim())),
         None => Err(format!("`[default:` without `]` in {line:?}")),
     }
 }
 
-fn set_default(elements: &mut Elements, last: Option<usize>, value: &str, line: &str) -> Result<(), String> {
+fn set_default(
+    elements: &mut UsageElements,
+    last: Option<usize>,
+    value: &str,
+    line: &str,
+) -> Result<(), String> {
     let element = last.and_then(|id| elements.0.get_mut(id));
-    let Some(Element {
-        kind: Kind::Option {
+    let Some(UsageElement {
+        kind: UsageElementKind::Option {
             takes_value, default, ..
         },
         ..

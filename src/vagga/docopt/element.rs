@@ -1,10 +1,10 @@
 //! The elements of a docopt text: options, positional arguments and literal words.
 
-use super::matcher::Given;
+use super::matcher::ProvidedOptions;
 
 /// The kind of a docopt element, with its name.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum UsageElementKind {
     /// An option with a short form (`-x`), a long form (`--xyz`) or both.
     Option {
         /// The ASCII letter of the short form.
@@ -23,8 +23,8 @@ pub(super) enum Kind {
 
 /// An option, positional argument or literal word in a docopt text.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Element {
-    pub kind: Kind,
+pub(super) struct UsageElement {
+    pub kind: UsageElementKind,
     /// Whether the element may occur more than once.
     pub repeatable: bool,
     /// Whether the option has a description line, which includes it in `[options]`.
@@ -33,11 +33,11 @@ pub(super) struct Element {
     pub builtin: bool,
 }
 
-impl Element {
+impl UsageElement {
     /// Creates an option that has no description line.
-    pub fn option(short: Option<char>, long: Option<String>, takes_value: bool) -> Element {
-        Element {
-            kind: Kind::Option {
+    pub fn option(short: Option<char>, long: Option<String>, takes_value: bool) -> UsageElement {
+        UsageElement {
+            kind: UsageElementKind::Option {
                 short,
                 long,
                 takes_value,
@@ -49,8 +49,8 @@ impl Element {
         }
     }
 
-    fn other(kind: Kind) -> Element {
-        Element {
+    fn from_kind(kind: UsageElementKind) -> UsageElement {
+        UsageElement {
             kind,
             repeatable: false,
             described: false,
@@ -61,62 +61,64 @@ impl Element {
     /// Returns the forms of an option, `-x` before `--xyz`. Other elements have none.
     pub fn spellings(&self) -> Vec<String> {
         match &self.kind {
-            Kind::Option { short, long, .. } => {
+            UsageElementKind::Option { short, long, .. } => {
                 let short = short.map(|c| format!("-{c}"));
                 short
                     .into_iter()
                     .chain(long.as_ref().map(|l| format!("--{l}")))
                     .collect()
             }
-            Kind::Positional(_) | Kind::Word(_) => Vec::new(),
+            UsageElementKind::Positional(_) | UsageElementKind::Word(_) => Vec::new(),
         }
     }
 }
 
 /// All elements of a docopt text, identified by their index.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Elements(pub Vec<Element>);
+pub(super) struct UsageElements(pub Vec<UsageElement>);
 
-impl Elements {
+impl UsageElements {
     /// Appends `element` and returns its index.
-    pub fn add(&mut self, element: Element) -> usize {
+    pub fn add(&mut self, element: UsageElement) -> usize {
         self.0.push(element);
         self.0.len() - 1
     }
 
     /// Returns the options with their indices.
-    pub fn options(&self) -> impl Iterator<Item = (usize, &Element)> {
+    pub fn options(&self) -> impl Iterator<Item = (usize, &UsageElement)> {
         self.0
             .iter()
             .enumerate()
-            .filter(|(_, e)| matches!(e.kind, Kind::Option { .. }))
+            .filter(|(_, e)| matches!(e.kind, UsageElementKind::Option { .. }))
     }
 
     /// Returns the index of the option whose short form is `letter`.
     pub fn find_short(&self, letter: char) -> Option<usize> {
         self.options()
-            .find(|(_, e)| matches!(&e.kind, Kind::Option { short, .. } if *short == Some(letter)))
+            .find(
+                |(_, e)| matches!(&e.kind, UsageElementKind::Option { short, .. } if *short == Some(letter)),
+            )
             .map(|(id, _)| id)
     }
 
     /// Returns the index of the option whose long form is `name`.
     pub fn find_long(&self, name: &str) -> Option<usize> {
         self.options()
-            .find(|(_, e)| matches!(&e.kind, Kind::Option { long, .. } if long.as_deref() == Some(name)))
+            .find(|(_, e)| matches!(&e.kind, UsageElementKind::Option { long, .. } if long.as_deref() == Some(name)))
             .map(|(id, _)| id)
     }
 
     /// Returns the index of the built-in option whose long form is `name`.
-    pub fn builtin(&self, name: &str) -> Option<usize> {
+    pub fn find_builtin(&self, name: &str) -> Option<usize> {
         self.find_long(name)
             .filter(|id| self.0.get(*id).is_some_and(|e| e.builtin))
     }
 
     /// Returns the index of a positional argument or literal word, adding it if it is new.
-    pub fn intern(&mut self, kind: Kind) -> usize {
+    pub fn intern(&mut self, kind: UsageElementKind) -> usize {
         match self.0.iter().position(|e| e.kind == kind) {
             Some(id) => id,
-            None => self.add(Element::other(kind)),
+            None => self.add(UsageElement::from_kind(kind)),
         }
     }
 
@@ -124,7 +126,7 @@ impl Elements {
     pub fn is_flag(&self, id: usize) -> bool {
         matches!(
             self.0.get(id).map(|e| &e.kind),
-            Some(Kind::Option {
+            Some(UsageElementKind::Option {
                 takes_value: false,
                 ..
             })
@@ -135,7 +137,7 @@ impl Elements {
     pub fn takes_value(&self, id: usize) -> bool {
         matches!(
             self.0.get(id).map(|e| &e.kind),
-            Some(Kind::Option {
+            Some(UsageElementKind::Option {
                 takes_value: true,
                 ..
             })
@@ -149,7 +151,7 @@ impl Elements {
 
     /// Returns the values of each element, using the default for options that were not given. A flag has one
     /// empty value per occurrence.
-    pub fn values(&self, given: &Given, words: &[(usize, String)]) -> Vec<Vec<String>> {
+    pub fn values(&self, given: &ProvidedOptions, words: &[(usize, String)]) -> Vec<Vec<String>> {
         let mut values: Vec<Vec<String>> = vec![Vec::new(); self.0.len()];
         for (id, word) in words {
             if let Some(list) = values.get_mut(*id) {
@@ -161,7 +163,7 @@ impl Elements {
             *list = given.values(id).to_vec();
             if let (
                 true,
-                Kind::Option {
+                UsageElementKind::Option {
                     default: Some(text), ..
                 },
             ) = (list.is_empty(), &element.kind)

@@ -2,11 +2,11 @@
 
 /// A token of a docopt usage line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Token<'a> {
+pub(super) enum UsageToken<'a> {
     /// `[`
-    Open,
+    OpenBracket,
     /// `]`
-    Close,
+    CloseBracket,
     /// `(`
     OpenGroup,
     /// `)`
@@ -20,30 +20,30 @@ pub(super) enum Token<'a> {
 }
 
 /// Splits a usage line into tokens. Fails on a `<` without a matching `>`.
-pub(super) fn tokens(mut text: &str) -> Result<Vec<Token<'_>>, String> {
-    let mut found = Vec::new();
+pub(super) fn tokenize(mut text: &str) -> Result<Vec<UsageToken<'_>>, String> {
+    let mut tokens = Vec::new();
     loop {
         text = text.trim_start();
         let Some(first) = text.chars().next() else {
-            return Ok(found);
+            return Ok(tokens);
         };
         let simple = match first {
-            '[' => Some(Token::Open),
-            ']' => Some(Token::Close),
-            '(' => Some(Token::OpenGroup),
-            ')' => Some(Token::CloseGroup),
-            '|' => Some(Token::Bar),
+            '[' => Some(UsageToken::OpenBracket),
+            ']' => Some(UsageToken::CloseBracket),
+            '(' => Some(UsageToken::OpenGroup),
+            ')' => Some(UsageToken::CloseGroup),
+            '|' => Some(UsageToken::Bar),
             _ => None,
         };
         let (token, rest) = if let Some(token) = simple {
             (token, text.get(1..).unwrap_or_default())
         } else if let Some(rest) = text.strip_prefix("...") {
-            (Token::Dots, rest)
+            (UsageToken::Dots, rest)
         } else {
             let (word, rest) = text.split_at(word_length(text)?);
-            (Token::Word(word), rest)
+            (UsageToken::Word(word), rest)
         };
-        found.push(token);
+        tokens.push(token);
         text = rest;
     }
 }
@@ -75,7 +75,7 @@ fn ends_word(c: char, rest: &str) -> bool {
 }
 
 /// Returns the name of a positional argument: `x` for `<x>`, and `X` for `X`. Returns `None` for other words.
-pub(super) fn positional(word: &str) -> Option<&str> {
+pub(super) fn positional_name(word: &str) -> Option<&str> {
     if let Some(inner) = word.strip_prefix('<').and_then(|w| w.strip_suffix('>')) {
         return (!inner.is_empty()).then_some(inner);
     }

@@ -1,8 +1,8 @@
 //! Matches command-line options and words against a usage pattern, using a backtracking virtual machine with
 //! an explicit stack and a step budget.
 
-use super::element::{Elements, Kind};
-use super::pattern::Pattern;
+use super::element::{UsageElementKind, UsageElements};
+use super::pattern::UsagePattern;
 
 /// Base step budget for matching one usage line. Typical command lines need a few dozen steps.
 const MAX_STEPS: usize = 200_000;
@@ -13,9 +13,9 @@ const STEPS_PER_WORD: usize = 16;
 /// The option values on a command line, indexed by element and in the order given. Each occurrence of a flag
 /// is an empty string.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Given(pub Vec<Vec<String>>);
+pub(super) struct ProvidedOptions(pub Vec<Vec<String>>);
 
-impl Given {
+impl ProvidedOptions {
     /// Returns how many times option `id` was given.
     pub fn count(&self, id: usize) -> usize {
         self.values(id).len()
@@ -29,7 +29,7 @@ impl Given {
 
 /// An instruction of the usage matcher's virtual machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Op {
+enum MatchInstruction {
     /// Continues at the first address, and backtracks to the second on failure.
     Split(usize, usize),
     Jump(usize),
@@ -51,69 +51,69 @@ enum Op {
 
 /// A usage line compiled to matcher instructions.
 #[derive(Debug, Clone)]
-pub(super) struct Program {
-    ops: Vec<Op>,
-    marks: usize,
+pub(super) struct UsageProgram {
+    ops: Vec<MatchInstruction>,
+    mark_slots: usize,
     /// The options that `[options]` covers. Empty if the line has no `[options]`.
     shortcut: Vec<usize>,
     /// Sorted indices of the elements that the line names explicitly.
     explicit: Vec<usize>,
 }
 
-impl Program {
+impl UsageProgram {
     /// Compiles `pattern` to matcher instructions.
-    pub fn compile(pattern: &Pattern, elements: &Elements) -> Program {
+    pub fn compile(pattern: &UsagePattern, elements: &UsageElements) -> UsageProgram {
         let mut explicit = Vec::new();
         pattern.each_element(&mut |id| explicit.push(id));
         explicit.sort_unstable();
         explicit.dedup();
-        let mut program = Program {
+        let mut program = UsageProgram {
             ops: Vec::new(),
-            marks: 0,
+            mark_slots: 0,
             shortcut: Vec::new(),
             explicit,
         };
         program.emit(pattern, elements);
-        program.ops.push(Op::End);
-        if program.ops.contains(&Op::Options) {
-            let free = |id: &usize| program.explicit.binary_search(id).is_err();
+        program.ops.push(MatchInstruction::End);
+        if program.ops.contains(&MatchInstruction::Options) {
+            let is_implicit = |id: &usize| program.explicit.binary_search(id).is_err();
             program.shortcut = elements
                 .options()
                 .filter(|(_, e)| e.described)
                 .map(|(id, _)| id)
-                .filter(free)
+                .filter(is_implicit)
                 .collect();
         }
         program
     }
 
     /// Returns `true` if the usage line accepts option `id`.
-    pub fn takes(&self, id: usize) -> bool {
+    pub fn accepts(&self, id: usize) -> bool {
         self.shortcut.contains(&id) || self.explicit.binary_search(&id).is_ok()
     }
 
-    fn emit(&mut self, pattern: &Pattern, elements: &Elements) {
+    fn emit(&mut self, pattern: &UsagePattern, elements: &UsageElements) {
         match pattern {
-            Pattern::Element(id) => self.ops.push(match elements.0.get(*id).map(|e| &e.kind) {
-                Some(Kind::Word(_)) => Op::Word(*id),
-                Some(Kind::Positional(_)) => Op::Positional(*id),
-                _ => Op::Option(*id),
+            UsagePattern::Element(id) => self.ops.push(match elements.0.get(*id).map(|e| &e.kind) {
+                Some(UsageElementKind::Word(_)) => MatchInstruction::Word(*id),
+                Some(UsageElementKind::Positional(_)) => MatchInstruction::Positional(*id),
+                _ => MatchInstruction::Option(*id),
             }),
-            Pattern::Options => self.ops.push(Op::Options),
-            Pattern::Sequence(list) => list.iter().for_each(|p| self.emit(p, elements)),
-            Pattern::Optional(list) => {
+            UsagePattern::Options => self.ops.push(MatchInstruction::Options),
+            UsagePattern::Sequence(list) => list.iter().for_each(|p| self.emit(p, elements)),
+            UsagePattern::Optional(list) => {
                 for item in list {
                     let split = self.reserve();
                     self.emit(item, elements);
-                    self.set(split, Op::Split(split + 1, self.ops.len()));
+                    self.set(split, MatchInstruction::Split(split + 1, self.ops.len()));
                 }
             }
-            Pattern::Alternatives(list) => self.alternatives(list, elements),
-            Pattern::Repeat(inner) => self.repeat(inner, elements),
+            UsagePattern::Alternatives(list) => self.emit_alternatives(list, elements),
+            UsagePattern::Repeat(inner) => self.emit_repeat(inner, elements),
         }
     }
 
-    fn alternatives(&mut self, list: &[Pattern], elements: &Elements) {
+    fn emit_alternatives(&mut self, list: &[UsagePattern], elements: &UsageElements) {
         let mut exits = Vec::new();
         for (n, branch) in list.iter().enumerate() {
             if n + 1 == list.len() {
@@ -123,32 +123,32 @@ impl Program {
             let split = self.reserve();
             self.emit(branch, elements);
             exits.push(self.reserve());
-            self.set(split, Op::Split(split + 1, self.ops.len()));
+            self.set(split, MatchInstruction::Split(split + 1, self.ops.len()));
         }
         for exit in exits {
-            self.set(exit, Op::Jump(self.ops.len()));
+            self.set(exit, MatchInstruction::Jump(self.ops.len()));
         }
     }
 
     /// Emits a loop that matches `inner` once and then repeats it for as long as it consumes input.
-    fn repeat(&mut self, inner: &Pattern, elements: &Elements) {
-        let slot = self.marks;
-        self.marks += 1;
+    fn emit_repeat(&mut self, inner: &UsagePattern, elements: &UsageElements) {
+        let slot = self.mark_slots;
+        self.mark_slots += 1;
         let start = self.ops.len();
-        self.ops.push(Op::Mark(slot));
+        self.ops.push(MatchInstruction::Mark(slot));
         self.emit(inner, elements);
         let split = self.reserve();
-        self.ops.push(Op::Progress(slot));
-        self.ops.push(Op::Jump(start));
-        self.set(split, Op::Split(split + 1, self.ops.len()));
+        self.ops.push(MatchInstruction::Progress(slot));
+        self.ops.push(MatchInstruction::Jump(start));
+        self.set(split, MatchInstruction::Split(split + 1, self.ops.len()));
     }
 
     fn reserve(&mut self) -> usize {
-        self.ops.push(Op::End);
+        self.ops.push(MatchInstruction::End);
         self.ops.len() - 1
     }
 
-    fn set(&mut self, at: usize, op: Op) {
+    fn set(&mut self, at: usize, op: MatchInstruction) {
         if let Some(slot) = self.ops.get_mut(at) {
             *slot = op;
         }
@@ -159,17 +159,17 @@ impl Program {
     /// A `None` in `words` is the `--` that ended the options. Only a literal `--` in the pattern matches it.
     pub fn run(
         &self,
-        elements: &Elements,
+        elements: &UsageElements,
         words: &[Option<&str>],
-        given: &Given,
+        given: &ProvidedOptions,
     ) -> Option<Vec<(usize, usize)>> {
-        let mut matcher = Matcher {
+        let mut matcher = UsageMatcher {
             program: self,
             elements,
             words,
-            left: (0..elements.0.len()).map(|id| given.count(id)).collect(),
-            marks: vec![0; self.marks],
-            state: State::default(),
+            remaining: (0..elements.0.len()).map(|id| given.count(id)).collect(),
+            marks: vec![0; self.mark_slots],
+            state: MatcherState::default(),
             captures: Vec::new(),
             undo: Vec::new(),
         };
@@ -178,49 +178,49 @@ impl Program {
 }
 
 #[derive(Debug, Clone, Copy, Default)]
-struct State {
+struct MatcherState {
     pc: usize,
     /// Index of the next word.
     word: usize,
     /// Number of words and options consumed so far.
-    taken: usize,
+    consumed: usize,
 }
 
-enum Undo {
+enum MatcherUndoEntry {
     Options(usize, usize),
     Mark(usize, usize),
 }
 
-struct Matcher<'a> {
-    program: &'a Program,
-    elements: &'a Elements,
+struct UsageMatcher<'a> {
+    program: &'a UsageProgram,
+    elements: &'a UsageElements,
     words: &'a [Option<&'a str>],
     /// Number of unmatched occurrences of each option.
-    left: Vec<usize>,
+    remaining: Vec<usize>,
     marks: Vec<usize>,
-    state: State,
+    state: MatcherState,
     captures: Vec<(usize, usize)>,
-    undo: Vec<Undo>,
+    undo: Vec<MatcherUndoEntry>,
 }
 
 /// A saved matcher state from which matching resumes after a failure.
-struct Choice {
-    state: State,
+struct BacktrackPoint {
+    state: MatcherState,
     captures: usize,
     undo: usize,
 }
 
-impl Matcher<'_> {
+impl UsageMatcher<'_> {
     fn run(&mut self) -> Option<Vec<(usize, usize)>> {
-        let mut choices: Vec<Choice> = Vec::new();
+        let mut choices: Vec<BacktrackPoint> = Vec::new();
         for _ in 0..MAX_STEPS + STEPS_PER_WORD * self.words.len() {
             let op = self.program.ops.get(self.state.pc).copied()?;
-            if op == Op::End && self.complete() {
+            if op == MatchInstruction::End && self.is_complete() {
                 return Some(std::mem::take(&mut self.captures));
             }
-            if let Op::Split(first, second) = op {
-                choices.push(Choice {
-                    state: State {
+            if let MatchInstruction::Split(first, second) = op {
+                choices.push(BacktrackPoint {
+                    state: MatcherState {
                         pc: second,
                         ..self.state
                     },
@@ -229,63 +229,65 @@ impl Matcher<'_> {
                 });
                 self.state.pc = first;
             } else if !self.step(op) {
-                self.back(&choices.pop()?);
+                self.backtrack(&choices.pop()?);
             }
         }
         None
     }
 
-    fn complete(&self) -> bool {
-        self.state.word == self.words.len() && self.left.iter().all(|n| *n == 0)
+    fn is_complete(&self) -> bool {
+        self.state.word == self.words.len() && self.remaining.iter().all(|n| *n == 0)
     }
 
     /// Executes one instruction. Returns `false` if it does not match.
-    fn step(&mut self, op: Op) -> bool {
+    fn step(&mut self, op: MatchInstruction) -> bool {
         let word = self.words.get(self.state.word).copied();
-        let fits = match op {
-            Op::Word(id) => match self.elements.0.get(id).map(|e| &e.kind) {
-                Some(Kind::Word(text)) => {
+        let matched = match op {
+            MatchInstruction::Word(id) => match self.elements.0.get(id).map(|e| &e.kind) {
+                Some(UsageElementKind::Word(text)) => {
                     word.is_some_and(|w| w.unwrap_or("--") == text.as_str()) && self.take_word(id)
                 }
                 _ => false,
             },
-            Op::Positional(id) => word.flatten().is_some() && self.take_word(id),
-            Op::Option(id) => self.take_option(id, 1),
-            Op::Options => {
+            MatchInstruction::Positional(id) => word.flatten().is_some() && self.take_word(id),
+            MatchInstruction::Option(id) => self.take_option(id, 1),
+            MatchInstruction::Options => {
                 self.take_shortcut();
                 true
             }
-            Op::Mark(slot) => {
+            MatchInstruction::Mark(slot) => {
                 if let Some(mark) = self.marks.get_mut(slot) {
-                    self.undo.push(Undo::Mark(slot, *mark));
-                    *mark = self.state.taken;
+                    self.undo.push(MatcherUndoEntry::Mark(slot, *mark));
+                    *mark = self.state.consumed;
                 }
                 true
             }
-            Op::Progress(slot) => self.marks.get(slot).is_some_and(|m| *m < self.state.taken),
-            Op::Jump(_) => true,
-            Op::Split(..) | Op::End => false,
+            MatchInstruction::Progress(slot) => {
+                self.marks.get(slot).is_some_and(|m| *m < self.state.consumed)
+            }
+            MatchInstruction::Jump(_) => true,
+            MatchInstruction::Split(..) | MatchInstruction::End => false,
         };
         self.state.pc = match op {
-            Op::Jump(target) => target,
+            MatchInstruction::Jump(target) => target,
             _ => self.state.pc + 1,
         };
-        fits
+        matched
     }
 
     fn take_word(&mut self, id: usize) -> bool {
         self.captures.push((id, self.state.word));
         self.state.word += 1;
-        self.state.taken += 1;
+        self.state.consumed += 1;
         true
     }
 
     fn take_option(&mut self, id: usize, n: usize) -> bool {
-        match self.left.get_mut(id) {
-            Some(left) if *left >= n => {
-                *left -= n;
-                self.state.taken += n;
-                self.undo.push(Undo::Options(id, n));
+        match self.remaining.get_mut(id) {
+            Some(remaining) if *remaining >= n => {
+                *remaining -= n;
+                self.state.consumed += n;
+                self.undo.push(MatcherUndoEntry::Options(id, n));
                 true
             }
             _ => false,
@@ -295,23 +297,27 @@ impl Matcher<'_> {
     fn take_shortcut(&mut self) {
         let program = self.program;
         for id in &program.shortcut {
-            let left = self.left.get(*id).copied().unwrap_or(0);
-            let most = if self.elements.is_repeatable(*id) { left } else { 1 };
-            if left > 0 {
-                self.take_option(*id, left.min(most));
+            let remaining = self.remaining.get(*id).copied().unwrap_or(0);
+            let max_count = if self.elements.is_repeatable(*id) {
+                remaining
+            } else {
+                1
+            };
+            if remaining > 0 {
+                self.take_option(*id, remaining.min(max_count));
             }
         }
     }
 
-    fn back(&mut self, choice: &Choice) {
+    fn backtrack(&mut self, choice: &BacktrackPoint) {
         while self.undo.len() > choice.undo {
             match self.undo.pop() {
-                Some(Undo::Options(id, n)) => {
-                    if let Some(left) = self.left.get_mut(id) {
-                        *left += n;
+                Some(MatcherUndoEntry::Options(id, n)) => {
+                    if let Some(remaining) = self.remaining.get_mut(id) {
+                        *remaining += n;
                     }
                 }
-                Some(Undo::Mark(slot, old)) => {
+                Some(MatcherUndoEntry::Mark(slot, old)) => {
                     if let Some(mark) = self.marks.get_mut(slot) {
                         *mark = old;
                     }

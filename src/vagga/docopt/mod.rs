@@ -17,28 +17,28 @@ mod pattern;
 mod tests;
 mod variables;
 
-use self::element::Elements;
-use self::matcher::{Given, Program};
-use self::pattern::Pattern;
+use self::element::UsageElements;
+use self::matcher::{ProvidedOptions, UsageProgram};
+use self::pattern::UsagePattern;
 
 /// Maximum length of a docopt text.
-const MAX_TEXT: usize = 32 * 1024;
+const MAX_TEXT_BYTES: usize = 32 * 1024;
 
 /// The set of built-in options that is appended to a command's docopt text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Section {
+pub enum BuiltinOptionSet {
     /// Options for `!Command` and `!CapsuleCommand`.
     Common,
     /// Options for `!Supervise`.
     Supervise,
 }
 
-impl Section {
+impl BuiltinOptionSet {
     /// Returns the help text of the built-in options.
     fn text(self) -> &'static str {
         match self {
-            Section::Common => "Common options:\n  -h, --help  Show this help and exit\n",
-            Section::Supervise => concat!(
+            BuiltinOptionSet::Common => "Common options:\n  -h, --help  Show this help and exit\n",
+            BuiltinOptionSet::Supervise => concat!(
                 "Supervise options:\n",
                 "  -h, --help           Show this help and exit\n",
                 "  --only <tag> ...     Run only the services with this name or tag (repeatable)\n",
@@ -50,28 +50,28 @@ impl Section {
 
 /// A parsed docopt text, which defines the valid arguments of one user command.
 #[derive(Debug, Clone)]
-pub struct Document {
+pub struct DocoptSpec {
     /// The full help text: description, docopt text and built-in options.
     help: String,
     /// The usage section, printed when the arguments are invalid.
     usage: String,
-    elements: Elements,
+    elements: UsageElements,
     /// One compiled pattern for each usage line.
-    programs: Vec<Program>,
+    programs: Vec<UsageProgram>,
 }
 
 /// The result of successfully parsing a command's arguments.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Reading {
+pub enum DocoptOutcome {
     /// `--help` was given. Contains the help text.
     Help(String),
     /// The parsed values to pass to the command.
-    Values(Values),
+    Values(DocoptValues),
 }
 
 /// The values extracted from a command's arguments.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Values {
+pub struct DocoptValues {
     /// Environment variables: one `VAGGAOPT_*` and one `VAGGACLI_*` for each element of the docopt text.
     pub variables: Vec<(String, String)>,
     /// Values of the built-in `--only`.
@@ -80,35 +80,38 @@ pub struct Values {
     pub exclude: Vec<String>,
 }
 
-impl Document {
+impl DocoptSpec {
     /// Parses the `options` text of the command `name`. Returns an error message if the text is invalid.
     pub fn new(
         name: &str,
         description: Option<&str>,
         text: &str,
-        section: Section,
-    ) -> Result<Document, String> {
-        if text.len() > MAX_TEXT {
-            return Err(format!("the text is longer than {MAX_TEXT} bytes"));
+        section: BuiltinOptionSet,
+    ) -> Result<DocoptSpec, String> {
+        if text.len() > MAX_TEXT_BYTES {
+            return Err(format!("the text is longer than {MAX_TEXT_BYTES} bytes"));
         }
         let parts = split_text(text)?;
-        let mut elements = Elements::default();
-        describe::read(&mut elements, parts.before)?;
-        describe::read(&mut elements, parts.after)?;
+        let mut elements = UsageElements::default();
+        describe::parse_descriptions(&mut elements, parts.before)?;
+        describe::parse_descriptions(&mut elements, parts.after)?;
         describe::add_builtin(&mut elements, section.text())?;
         let patterns = pattern::usage_lines(parts.usage)?
             .iter()
             .map(|line| pattern::parse(line, &mut elements))
-            .collect::<Result<Vec<Pattern>, String>>()?;
+            .collect::<Result<Vec<UsagePattern>, String>>()?;
         pattern::mark_repeatable(&patterns, &mut elements);
         let title = match description {
             Some(text) => text.trim_end().to_string(),
             None => format!("vagga {name}"),
         };
-        Ok(Document {
+        Ok(DocoptSpec {
             help: format!("{title}\n\n{}\n\n{}", text.trim_end(), section.text()),
             usage: format!("{}{}", parts.head, parts.usage),
-            programs: patterns.iter().map(|p| Program::compile(p, &elements)).collect(),
+            programs: patterns
+                .iter()
+                .map(|p| UsageProgram::compile(p, &elements))
+                .collect(),
             elements,
         })
     }
@@ -125,7 +128,7 @@ impl Document {
 
     /// Returns the short and long forms of all accepted options, in the order of the docopt text.
     pub fn option_names(&self) -> Vec<String> {
-        let reachable = |id: &usize| self.programs.iter().any(|p| p.takes(*id));
+        let reachable = |id: &usize| self.programs.iter().any(|p| p.accepts(*id));
         self.elements
             .options()
             .filter(|(id, _)| reachable(id))
@@ -135,29 +138,31 @@ impl Document {
 
     /// Parses the arguments that follow the command name. On error, returns the message to print before the
     /// usage section.
-    pub fn read(&self, name: &str, args: &[String]) -> Result<Reading, String> {
+    pub fn parse_args(&self, name: &str, args: &[String]) -> Result<DocoptOutcome, String> {
         let split = options::split(&self.elements, args)?;
         if self.wants_help(&split.given) {
-            return Ok(Reading::Help(self.help.clone()));
+            return Ok(DocoptOutcome::Help(self.help.clone()));
         }
-        let fits = self.fit(name, &split).ok_or("Invalid arguments.")?;
-        let values = self.elements.values(&split.given, &fits);
-        let of_builtin = |long: &str| match self.elements.builtin(long) {
+        let matched_words = self.match_usage(name, &split).ok_or("Invalid arguments.")?;
+        let values = self.elements.values(&split.given, &matched_words);
+        let builtin_values = |long: &str| match self.elements.find_builtin(long) {
             Some(id) => values.get(id).cloned().unwrap_or_default(),
             None => Vec::new(),
         };
-        Ok(Reading::Values(Values {
+        Ok(DocoptOutcome::Values(DocoptValues {
             variables: variables::variables(&self.elements, &values),
-            only: of_builtin("only"),
-            exclude: of_builtin("exclude"),
+            only: builtin_values("only"),
+            exclude: builtin_values("exclude"),
         }))
     }
 
     /// Returns `true` if `--help` was given and a usage line accepts it.
-    fn wants_help(&self, given: &Given) -> bool {
+    fn wants_help(&self, given: &ProvidedOptions) -> bool {
         match self.elements.find_long("help") {
             Some(id) => {
-                self.elements.is_flag(id) && given.count(id) > 0 && self.programs.iter().any(|p| p.takes(id))
+                self.elements.is_flag(id)
+                    && given.count(id) > 0
+                    && self.programs.iter().any(|p| p.accepts(id))
             }
             None => false,
         }
@@ -167,20 +172,20 @@ impl Document {
     /// pairs.
     ///
     /// A `--` is first tried as a word, because the pattern may require it, and is then dropped.
-    fn fit(&self, name: &str, split: &options::Split) -> Option<Vec<(usize, String)>> {
+    fn match_usage(&self, name: &str, split: &options::SplitArguments) -> Option<Vec<(usize, String)>> {
         let mut words: Vec<Option<&str>> = vec![Some(name)];
         words.extend(split.words.iter().map(|w| Some(w.as_str())));
         let mut with_dashes = words.clone();
         if let Some(at) = split.dashes {
             with_dashes.insert((at + 1).min(words.len()), None);
-            if let Some(found) = self.fit_words(&with_dashes, &split.given) {
+            if let Some(found) = self.match_words(&with_dashes, &split.given) {
                 return Some(found);
             }
         }
-        self.fit_words(&words, &split.given)
+        self.match_words(&words, &split.given)
     }
 
-    fn fit_words(&self, words: &[Option<&str>], given: &Given) -> Option<Vec<(usize, String)>> {
+    fn match_words(&self, words: &[Option<&str>], given: &ProvidedOptions) -> Option<Vec<(usize, String)>> {
         let captures = self
             .programs
             .iter()
@@ -191,7 +196,7 @@ impl Document {
 }
 
 /// A docopt text split around its usage section.
-struct Parts<'a> {
+struct DocoptSections<'a> {
     before: &'a str,
     /// The keyword `usage:` as the user wrote it, including the whitespace after it.
     head: &'a str,
@@ -201,17 +206,17 @@ struct Parts<'a> {
 }
 
 /// Splits the text at its usage section, which ends at the first blank line.
-fn split_text(text: &str) -> Result<Parts<'_>, String> {
-    const WORD: &str = "usage:";
-    let cut = |from: usize, to: usize| text.get(from..to).unwrap_or_default();
+fn split_text(text: &str) -> Result<DocoptSections<'_>, String> {
+    const USAGE_KEYWORD: &str = "usage:";
+    let slice = |from: usize, to: usize| text.get(from..to).unwrap_or_default();
     let at = text
         .to_ascii_lowercase()
-        .find(WORD)
+        .find(USAGE_KEYWORD)
         .ok_or("there is no `Usage:` section")?;
-    let rest = cut(at + WORD.len(), text.len());
+    let rest = slice(at + USAGE_KEYWORD.len(), text.len());
     let start = text.len() - rest.trim_start().len();
     let mut end = start;
-    for line in cut(start, text.len()).split_inclusive('\n') {
+    for line in slice(start, text.len()).split_inclusive('\n') {
         if line.trim().is_empty() || is_header(line) {
             break;
         }
@@ -222,11 +227,11 @@ fn split_text(text: &str) -> Result<Parts<'_>, String> {
             "there is no usage line after `Usage:`; add one such as `vagga NAME [options]`".to_string(),
         );
     }
-    Ok(Parts {
-        before: cut(0, at),
-        head: cut(at, start),
-        usage: cut(start, end).trim_end(),
-        after: cut(end, text.len()),
+    Ok(DocoptSections {
+        before: slice(0, at),
+        head: slice(at, start),
+        usage: slice(start, end).trim_end(),
+        after: slice(end, text.len()),
     })
 }
 

@@ -2,14 +2,14 @@
 
 use getopts::{Fail, HasArg, Matches, Occur, Options};
 
-use super::element::{Element, Elements, Kind};
-use super::matcher::Given;
+use super::element::{UsageElement, UsageElementKind, UsageElements};
+use super::matcher::ProvidedOptions;
 use crate::config::suggest;
 
 /// Command-line arguments separated into options and positional words.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Split {
-    pub given: Given,
+pub(super) struct SplitArguments {
+    pub given: ProvidedOptions,
     /// All arguments that are not options.
     pub words: Vec<String>,
     /// Number of words before the `--` that ended the options, if there is one.
@@ -17,37 +17,39 @@ pub(super) struct Split {
 }
 
 /// Splits `args` into options and words. On error, returns a message for the user.
-pub(super) fn split(elements: &Elements, args: &[String]) -> Result<Split, String> {
+pub(super) fn split(elements: &UsageElements, args: &[String]) -> Result<SplitArguments, String> {
     let mut options = Options::new();
     for (_, element) in elements.options() {
-        if let Kind::Option {
+        if let UsageElementKind::Option {
             short,
             long,
             takes_value,
             ..
         } = &element.kind
         {
-            let (short, long) = names(*short, long.as_deref());
+            let (short, long) = getopts_names(*short, long.as_deref());
             let value = if *takes_value { HasArg::Yes } else { HasArg::No };
             options.opt(&short, &long, "", "", value, Occur::Multi);
         }
     }
-    let matches = options.parse(args).map_err(|e| explain(&e, elements))?;
-    let mut given = Given(vec![Vec::new(); elements.0.len()]);
+    let matches = options.parse(args).map_err(|e| error_message(&e, elements))?;
+    let mut given = ProvidedOptions(vec![Vec::new(); elements.0.len()]);
     for (id, element) in elements.options() {
-        if let (Kind::Option { short, long, .. }, Some(slot)) = (&element.kind, given.0.get_mut(id)) {
-            let (short, long) = names(*short, long.as_deref());
+        if let (UsageElementKind::Option { short, long, .. }, Some(slot)) =
+            (&element.kind, given.0.get_mut(id))
+        {
+            let (short, long) = getopts_names(*short, long.as_deref());
             let name = if long.is_empty() { short } else { long };
             *slot = occurrences(&matches, &name, elements.takes_value(id));
         }
     }
-    let last = args
+    let trailing_dashes = args
         .last()
         .is_some_and(|a| a == "--")
         .then_some(matches.free.len());
-    Ok(Split {
+    Ok(SplitArguments {
         given,
-        dashes: matches.free_trailing_start().or(last),
+        dashes: matches.free_trailing_start().or(trailing_dashes),
         words: matches.free,
     })
 }
@@ -61,7 +63,7 @@ fn occurrences(matches: &Matches, name: &str, takes_value: bool) -> Vec<String> 
 
 /// Returns the short and long names to register with `getopts`, which treats a one-letter long name as a
 /// short name.
-fn names(short: Option<char>, long: Option<&str>) -> (String, String) {
+fn getopts_names(short: Option<char>, long: Option<&str>) -> (String, String) {
     let mut short = short.map(String::from).unwrap_or_default();
     let mut long = long.unwrap_or_default().to_string();
     if long.len() == 1 {
@@ -74,13 +76,13 @@ fn names(short: Option<char>, long: Option<&str>) -> (String, String) {
     (short, long)
 }
 
-fn explain(fail: &Fail, elements: &Elements) -> String {
+fn error_message(fail: &Fail, elements: &UsageElements) -> String {
     match fail {
         Fail::UnrecognizedOption(name) => {
             let known = elements.options().filter_map(|(_, e)| long_name(e));
             let message = format!("Unknown flag: '{}'", dashed(name));
             match suggest::closest(name, known).filter(|_| name.chars().count() > 2) {
-                Some(near) => format!("{message}. Did you mean '--{near}'?"),
+                Some(suggestion) => format!("{message}. Did you mean '--{suggestion}'?"),
                 None => message,
             }
         }
@@ -90,10 +92,10 @@ fn explain(fail: &Fail, elements: &Elements) -> String {
     }
 }
 
-fn long_name(element: &Element) -> Option<&str> {
+fn long_name(element: &UsageElement) -> Option<&str> {
     match &element.kind {
-        Kind::Option { long, .. } => long.as_deref(),
-        Kind::Positional(_) | Kind::Word(_) => None,
+        UsageElementKind::Option { long, .. } => long.as_deref(),
+        UsageElementKind::Positional(_) | UsageElementKind::Word(_) => None,
     }
 }
 

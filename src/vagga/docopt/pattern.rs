@@ -1,39 +1,41 @@
 //! Parses docopt usage lines into syntax trees.
 
 use super::describe;
-use super::element::{Element, Elements, Kind};
-use super::lexer::{self, Token};
+use super::element::{UsageElement, UsageElementKind, UsageElements};
+use super::lexer::{self, UsageToken};
 
 /// Maximum nesting depth of brackets.
 const MAX_DEPTH: usize = 40;
 
 /// The syntax tree of a docopt usage line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Pattern {
+pub(super) enum UsagePattern {
     /// A single element, by index.
     Element(usize),
     /// `[options]`: any described option that the line does not name explicitly.
     Options,
     /// All subpatterns in order. Options may appear at any position.
-    Sequence(Vec<Pattern>),
+    Sequence(Vec<UsagePattern>),
     /// Subpatterns that are each optional, independently of the others.
-    Optional(Vec<Pattern>),
+    Optional(Vec<UsagePattern>),
     /// Exactly one of the subpatterns.
-    Alternatives(Vec<Pattern>),
+    Alternatives(Vec<UsagePattern>),
     /// One or more repetitions of the subpattern.
-    Repeat(Box<Pattern>),
+    Repeat(Box<UsagePattern>),
 }
 
-impl Pattern {
+impl UsagePattern {
     /// Calls `f` with the index of every element in the tree.
     pub fn each_element(&self, f: &mut dyn FnMut(usize)) {
         match self {
-            Pattern::Element(id) => f(*id),
-            Pattern::Options => {}
-            Pattern::Sequence(list) | Pattern::Optional(list) | Pattern::Alternatives(list) => {
+            UsagePattern::Element(id) => f(*id),
+            UsagePattern::Options => {}
+            UsagePattern::Sequence(list)
+            | UsagePattern::Optional(list)
+            | UsagePattern::Alternatives(list) => {
                 list.iter().for_each(|p| p.each_element(f));
             }
-            Pattern::Repeat(inner) => inner.each_element(f),
+            UsagePattern::Repeat(inner) => inner.each_element(f),
         }
     }
 }
@@ -65,11 +67,11 @@ fn strip_program<'a>(line: &'a str, program: &str) -> Option<&'a str> {
 }
 
 /// Parses one usage line. Adds the line's arguments, words and undescribed options to `elements`.
-pub(super) fn parse(line: &str, elements: &mut Elements) -> Result<Pattern, String> {
-    let tokens = lexer::tokens(line)?;
-    let mut parser = Parser {
+pub(super) fn parse(line: &str, elements: &mut UsageElements) -> Result<UsagePattern, String> {
+    let tokens = lexer::tokenize(line)?;
+    let mut parser = UsageLineParser {
         tokens: &tokens,
-        at: 0,
+        position: 0,
         elements,
     };
     let pattern = parser.alternatives(0)?;
@@ -79,67 +81,67 @@ pub(super) fn parse(line: &str, elements: &mut Elements) -> Result<Pattern, Stri
     }
 }
 
-struct Parser<'a> {
-    tokens: &'a [Token<'a>],
-    at: usize,
-    elements: &'a mut Elements,
+struct UsageLineParser<'a> {
+    tokens: &'a [UsageToken<'a>],
+    position: usize,
+    elements: &'a mut UsageElements,
 }
 
-impl<'a> Parser<'a> {
-    fn peek(&self) -> Option<Token<'a>> {
-        self.tokens.get(self.at).copied()
+impl<'a> UsageLineParser<'a> {
+    fn peek(&self) -> Option<UsageToken<'a>> {
+        self.tokens.get(self.position).copied()
     }
 
-    fn next(&mut self) -> Option<Token<'a>> {
+    fn next(&mut self) -> Option<UsageToken<'a>> {
         let token = self.peek();
-        self.at += 1;
+        self.position += 1;
         token
     }
 
     /// Parses sequences separated by `|`, up to a closing bracket or the end of the line.
-    fn alternatives(&mut self, depth: usize) -> Result<Pattern, String> {
+    fn alternatives(&mut self, depth: usize) -> Result<UsagePattern, String> {
         if depth > MAX_DEPTH {
             return Err(format!(
                 "brackets are nested more than {MAX_DEPTH} levels deep; simplify the usage line"
             ));
         }
         let mut list = vec![self.sequence(depth)?];
-        while self.peek() == Some(Token::Bar) {
-            self.at += 1;
+        while self.peek() == Some(UsageToken::Bar) {
+            self.position += 1;
             list.push(self.sequence(depth)?);
         }
         Ok(match list.pop() {
             Some(only) if list.is_empty() => only,
             Some(last) => {
                 list.push(last);
-                Pattern::Alternatives(list)
+                UsagePattern::Alternatives(list)
             }
-            None => Pattern::Sequence(Vec::new()),
+            None => UsagePattern::Sequence(Vec::new()),
         })
     }
 
-    fn sequence(&mut self, depth: usize) -> Result<Pattern, String> {
+    fn sequence(&mut self, depth: usize) -> Result<UsagePattern, String> {
         let mut list = Vec::new();
         loop {
             let item = match self.peek() {
-                None | Some(Token::Close | Token::CloseGroup | Token::Bar) => {
-                    return Ok(Pattern::Sequence(list));
+                None | Some(UsageToken::CloseBracket | UsageToken::CloseGroup | UsageToken::Bar) => {
+                    return Ok(UsagePattern::Sequence(list));
                 }
-                Some(Token::Dots) => {
+                Some(UsageToken::Dots) => {
                     return Err("`...` must follow an argument, an option or a group".to_string())
                 }
-                Some(Token::Open) => {
-                    self.at += 1;
+                Some(UsageToken::OpenBracket) => {
+                    self.position += 1;
                     self.optional(depth)?
                 }
-                Some(Token::OpenGroup) => {
-                    self.at += 1;
+                Some(UsageToken::OpenGroup) => {
+                    self.position += 1;
                     let group = self.alternatives(depth + 1)?;
-                    self.expect(Token::CloseGroup, ")")?;
+                    self.expect(UsageToken::CloseGroup, ")")?;
                     group
                 }
-                Some(Token::Word(word)) => {
-                    self.at += 1;
+                Some(UsageToken::Word(word)) => {
+                    self.position += 1;
                     self.word(word)?
                 }
             };
@@ -148,59 +150,61 @@ impl<'a> Parser<'a> {
     }
 
     /// Parses the rest of an optional group after its `[`.
-    fn optional(&mut self, depth: usize) -> Result<Pattern, String> {
-        if let [Token::Word("options"), Token::Close, ..] = self.tokens.get(self.at..).unwrap_or_default() {
-            self.at += 2;
-            return Ok(Pattern::Options);
+    fn optional(&mut self, depth: usize) -> Result<UsagePattern, String> {
+        if let [UsageToken::Word("options"), UsageToken::CloseBracket, ..] =
+            self.tokens.get(self.position..).unwrap_or_default()
+        {
+            self.position += 2;
+            return Ok(UsagePattern::Options);
         }
         let inner = self.alternatives(depth + 1)?;
-        self.expect(Token::Close, "]")?;
+        self.expect(UsageToken::CloseBracket, "]")?;
         Ok(match inner {
-            Pattern::Sequence(list) => Pattern::Optional(list),
-            other => Pattern::Optional(vec![other]),
+            UsagePattern::Sequence(list) => UsagePattern::Optional(list),
+            other => UsagePattern::Optional(vec![other]),
         })
     }
 
-    fn expect(&mut self, token: Token<'_>, shown: &str) -> Result<(), String> {
+    fn expect(&mut self, token: UsageToken<'_>, shown: &str) -> Result<(), String> {
         if self.next() == Some(token) {
             return Ok(());
         }
         Err(format!("`{shown}` is missing"))
     }
 
-    fn repeated(&mut self, item: Pattern) -> Pattern {
+    fn repeated(&mut self, item: UsagePattern) -> UsagePattern {
         let mut item = item;
-        while self.peek() == Some(Token::Dots) {
-            self.at += 1;
-            if !matches!(item, Pattern::Repeat(_)) {
-                item = Pattern::Repeat(Box::new(item));
+        while self.peek() == Some(UsageToken::Dots) {
+            self.position += 1;
+            if !matches!(item, UsagePattern::Repeat(_)) {
+                item = UsagePattern::Repeat(Box::new(item));
             }
         }
         item
     }
 
-    fn word(&mut self, word: &str) -> Result<Pattern, String> {
+    fn word(&mut self, word: &str) -> Result<UsagePattern, String> {
         if let Some(rest) = word.strip_prefix("--").filter(|r| !r.is_empty()) {
-            return self.long(rest);
+            return self.long_option(rest);
         }
         if let Some(rest) = word.strip_prefix('-').filter(|r| !r.is_empty() && *r != "-") {
-            return self.stack(rest);
+            return self.short_options(rest);
         }
-        if word.contains(['<', '>']) && lexer::positional(word).is_none() {
+        if word.contains(['<', '>']) && lexer::positional_name(word).is_none() {
             return Err(format!(
                 "{word:?} is not an option, ARG, <arg> or a command; put spaces around each <arg> in the \
                  usage line"
             ));
         }
-        let kind = match lexer::positional(word) {
-            Some(name) => Kind::Positional(name.to_string()),
-            None => Kind::Word(word.to_string()),
+        let kind = match lexer::positional_name(word) {
+            Some(name) => UsageElementKind::Positional(name.to_string()),
+            None => UsageElementKind::Word(word.to_string()),
         };
-        Ok(Pattern::Element(self.elements.intern(kind)))
+        Ok(UsagePattern::Element(self.elements.intern(kind)))
     }
 
     /// Parses a long option: `--name`, `--name=<x>`, or `--name <x>` if its description declares a value.
-    fn long(&mut self, rest: &str) -> Result<Pattern, String> {
+    fn long_option(&mut self, rest: &str) -> Result<UsagePattern, String> {
         let (name, value) = describe::split_value(rest);
         if name.is_empty() {
             return Err(format!(
@@ -209,9 +213,11 @@ impl<'a> Parser<'a> {
         }
         let id = match self.elements.find_long(name) {
             Some(id) => id,
-            None => self
-                .elements
-                .add(Element::option(None, Some(name.to_string()), value.is_some())),
+            None => self.elements.add(UsageElement::option(
+                None,
+                Some(name.to_string()),
+                value.is_some(),
+            )),
         };
         if value.is_some() && !self.elements.takes_value(id) {
             return Err(format!(
@@ -220,31 +226,34 @@ impl<'a> Parser<'a> {
             ));
         }
         if value.is_none() && self.elements.takes_value(id) {
-            self.value_follows(&format!("--{name}"))?;
+            self.expect_value(&format!("--{name}"))?;
         }
-        Ok(Pattern::Element(id))
+        Ok(UsagePattern::Element(id))
     }
 
     /// Parses short options: `-abc`, `-a<x>`, or `-aX` and `-a X` if the description declares a value.
-    fn stack(&mut self, letters: &str) -> Result<Pattern, String> {
+    fn short_options(&mut self, letters: &str) -> Result<UsagePattern, String> {
         let mut list = Vec::new();
         for (at, letter) in letters.char_indices() {
             describe::check_letter(letter)?;
             let rest = letters.get(at + letter.len_utf8()..).unwrap_or_default();
             let inline = rest.strip_prefix('=').unwrap_or(rest);
-            let angle = lexer::positional(inline).is_some() && (rest != inline || inline.starts_with('<'));
+            let has_inline_value =
+                lexer::positional_name(inline).is_some() && (rest != inline || inline.starts_with('<'));
             let id = match self.elements.find_short(letter) {
                 Some(id) => id,
-                None => self.elements.add(Element::option(Some(letter), None, angle)),
+                None => self
+                    .elements
+                    .add(UsageElement::option(Some(letter), None, has_inline_value)),
             };
-            list.push(Pattern::Element(id));
+            list.push(UsagePattern::Element(id));
             if self.elements.takes_value(id) {
                 if rest.is_empty() {
-                    self.value_follows(&format!("-{letter}"))?;
+                    self.expect_value(&format!("-{letter}"))?;
                 }
                 break;
             }
-            if angle {
+            if has_inline_value {
                 return Err(format!(
                     "\"-{letter}\" has a value in the usage line, but not in its description; add the value \
                      to the description, or remove it from the usage line"
@@ -255,16 +264,16 @@ impl<'a> Parser<'a> {
             Some(only) if list.is_empty() => only,
             Some(last) => {
                 list.push(last);
-                Pattern::Sequence(list)
+                UsagePattern::Sequence(list)
             }
-            None => Pattern::Sequence(list),
+            None => UsagePattern::Sequence(list),
         })
     }
 
-    fn value_follows(&mut self, option: &str) -> Result<(), String> {
+    fn expect_value(&mut self, option: &str) -> Result<(), String> {
         match self.peek() {
-            Some(Token::Word(word)) if lexer::positional(word).is_some() => {
-                self.at += 1;
+            Some(UsageToken::Word(word)) if lexer::positional_name(word).is_some() => {
+                self.position += 1;
                 Ok(())
             }
             _ => Err(format!(
@@ -276,7 +285,7 @@ impl<'a> Parser<'a> {
 }
 
 /// Marks every element that can occur more than once in any usage line.
-pub(super) fn mark_repeatable(lines: &[Pattern], elements: &mut Elements) {
+pub(super) fn mark_repeatable(lines: &[UsagePattern], elements: &mut UsageElements) {
     let described: Vec<usize> = elements
         .options()
         .filter(|(_, e)| e.described)
@@ -295,7 +304,7 @@ pub(super) fn mark_repeatable(lines: &[Pattern], elements: &mut Elements) {
             .filter(|id| mentioned.get(*id) == Some(&false))
             .collect();
         let mut counts = vec![0; elements.0.len()];
-        count(line, &shortcut, 1, &mut counts);
+        count_occurrences(line, &shortcut, 1, &mut counts);
         for (element, n) in elements.0.iter_mut().zip(counts) {
             element.repeatable |= n > 1;
         }
@@ -304,28 +313,29 @@ pub(super) fn mark_repeatable(lines: &[Pattern], elements: &mut Elements) {
 
 /// Adds to `counts` how many times `pattern` can match each element, capped at 2. For alternatives, the
 /// largest count of any branch is used.
-fn count(pattern: &Pattern, shortcut: &[usize], times: u8, counts: &mut [u8]) {
+fn count_occurrences(pattern: &UsagePattern, shortcut: &[usize], times: u8, counts: &mut [u8]) {
     let mut bump = |id: usize| {
         if let Some(n) = counts.get_mut(id) {
             *n = n.saturating_add(times).min(2);
         }
     };
     match pattern {
-        Pattern::Element(id) => bump(*id),
-        Pattern::Options => shortcut.iter().for_each(|id| bump(*id)),
-        Pattern::Sequence(list) | Pattern::Optional(list) => {
-            list.iter().for_each(|p| count(p, shortcut, times, counts));
+        UsagePattern::Element(id) => bump(*id),
+        UsagePattern::Options => shortcut.iter().for_each(|id| bump(*id)),
+        UsagePattern::Sequence(list) | UsagePattern::Optional(list) => {
+            list.iter()
+                .for_each(|p| count_occurrences(p, shortcut, times, counts));
         }
-        Pattern::Alternatives(list) => {
+        UsagePattern::Alternatives(list) => {
             let before = counts.to_vec();
             for branch in list {
-                let mut own = before.clone();
-                count(branch, shortcut, times, &mut own);
-                for (n, o) in counts.iter_mut().zip(own) {
+                let mut branch_counts = before.clone();
+                count_occurrences(branch, shortcut, times, &mut branch_counts);
+                for (n, o) in counts.iter_mut().zip(branch_counts) {
                     *n = (*n).max(o);
                 }
             }
         }
-        Pattern::Repeat(inner) => count(inner, shortcut, 2, counts),
+        UsagePattern::Repeat(inner) => count_occurrences(inner, shortcut, 2, counts),
     }
 }

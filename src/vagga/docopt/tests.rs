@@ -9,29 +9,29 @@ fn words(line: &str) -> Vec<String> {
     line.split_whitespace().map(String::from).collect()
 }
 
-fn document(text: &str) -> Document {
-    Document::new("t", None, text, Section::Common).unwrap()
+fn document(text: &str) -> DocoptSpec {
+    DocoptSpec::new("t", None, text, BuiltinOptionSet::Common).unwrap()
 }
 
-fn read(text: &str, line: &str) -> Result<Values, String> {
-    match document(text).read("t", &words(line))? {
-        Reading::Values(values) => Ok(values),
-        Reading::Help(_) => Err("help".to_string()),
+fn read(text: &str, line: &str) -> Result<DocoptValues, String> {
+    match document(text).parse_args("t", &words(line))? {
+        DocoptOutcome::Values(values) => Ok(values),
+        DocoptOutcome::Help(_) => Err("help".to_string()),
     }
 }
 
-fn var(values: &Values, name: &str) -> String {
+fn var(values: &DocoptValues, name: &str) -> String {
     let found = values.variables.iter().find(|(n, _)| n == name);
     found
         .map(|(_, v)| v.clone())
         .unwrap_or_else(|| "unset".to_string())
 }
 
-fn fits(text: &str, line: &str) -> bool {
+fn accepts(text: &str, line: &str) -> bool {
     read(text, line).is_ok()
 }
 
-const TEST: &str = "\
+const EXAMPLE_USAGE: &str = "\
 Usage: vagga t [options] [<files>...]
 
 Options:
@@ -40,9 +40,9 @@ Options:
 ";
 
 #[test]
-fn example_of_the_manual() {
+fn documented_example_sets_expected_variables() {
     let args = ["-v".to_string(), "a b.py".to_string()];
-    let Ok(Reading::Values(v)) = document(TEST).read("t", &args) else {
+    let Ok(DocoptOutcome::Values(v)) = document(EXAMPLE_USAGE).parse_args("t", &args) else {
         panic!("does not fit");
     };
     for (name, value) in [
@@ -63,7 +63,7 @@ fn example_of_the_manual() {
 }
 
 #[test]
-fn spellings_of_values() {
+fn accepts_all_option_value_syntaxes() {
     let text =
         "Usage: vagga t [options]\n\nOptions:\n  -F, --first <x>  One\n  --second X  Two\n  -t=<n>  Three\n";
     let v = read(text, "-Fhello --second world -t 3").unwrap();
@@ -78,8 +78,8 @@ fn spellings_of_values() {
         read(text, "--first").unwrap_err(),
         "Flag '--first' needs a value."
     );
-    assert!(!fits(text, "--first a --first b"));
-    assert!(!fits(text, "extra"));
+    assert!(!accepts(text, "--first a --first b"));
+    assert!(!accepts(text, "extra"));
 }
 
 #[test]
@@ -131,8 +131,8 @@ fn words_are_escaped_for_the_shell() {
 #[test]
 fn help_needs_options_in_some_usage_line() {
     for arg in ["--help", "-h"] {
-        match document(TEST).read("t", &words(arg)) {
-            Ok(Reading::Help(text)) => {
+        match document(EXAMPLE_USAGE).parse_args("t", &words(arg)) {
+            Ok(DocoptOutcome::Help(text)) => {
                 assert!(text.starts_with("vagga t\n\nUsage: vagga t [options]"), "{text}");
                 assert!(
                     text.ends_with("Common options:\n  -h, --help  Show this help and exit\n"),
@@ -143,8 +143,8 @@ fn help_needs_options_in_some_usage_line() {
         }
     }
     assert!(matches!(
-        document("Usage: vagga t [options] <x>").read("t", &words("-h")),
-        Ok(Reading::Help(_))
+        document("Usage: vagga t [options] <x>").parse_args("t", &words("-h")),
+        Ok(DocoptOutcome::Help(_))
     ));
     assert_eq!(
         read("Usage: vagga t [<x>]", "--help").unwrap_err(),
@@ -153,7 +153,7 @@ fn help_needs_options_in_some_usage_line() {
 }
 
 #[test]
-fn own_meaning_of_h_wins() {
+fn user_defined_h_overrides_builtin_help() {
     let text = "Usage: vagga t [options]\n\nOptions:\n  -h, --host <h>  Where\n";
     let v = read(text, "-h here").unwrap();
     assert_eq!(var(&v, "VAGGAOPT_HOST"), "here");
@@ -162,25 +162,28 @@ fn own_meaning_of_h_wins() {
 
 #[test]
 fn unknown_flags_are_named_with_a_suggestion() {
-    assert_eq!(read(TEST, "--bad-arg").unwrap_err(), "Unknown flag: '--bad-arg'");
     assert_eq!(
-        read(TEST, "--keywrd").unwrap_err(),
+        read(EXAMPLE_USAGE, "--bad-arg").unwrap_err(),
+        "Unknown flag: '--bad-arg'"
+    );
+    assert_eq!(
+        read(EXAMPLE_USAGE, "--keywrd").unwrap_err(),
         "Unknown flag: '--keywrd'. Did you mean '--keyword'?"
     );
-    assert_eq!(read(TEST, "-z").unwrap_err(), "Unknown flag: '-z'");
-    assert!(read(TEST, "--verb").is_err(), "no abbreviations");
+    assert_eq!(read(EXAMPLE_USAGE, "-z").unwrap_err(), "Unknown flag: '-z'");
+    assert!(read(EXAMPLE_USAGE, "--verb").is_err(), "no abbreviations");
 }
 
 #[test]
-fn supervise_options() {
-    let d = Document::new(
+fn parses_builtin_supervise_options() {
+    let d = DocoptSpec::new(
         "t",
         Some("Text"),
         "Usage: vagga t [options] <c>",
-        Section::Supervise,
+        BuiltinOptionSet::Supervise,
     )
     .unwrap();
-    let Ok(Reading::Values(v)) = d.read("t", &words("--only a --only b --exclude=c x")) else {
+    let Ok(DocoptOutcome::Values(v)) = d.parse_args("t", &words("--only a --only b --exclude=c x")) else {
         panic!("does not fit");
     };
     assert_eq!(v.only, ["a", "b"]);
@@ -195,19 +198,19 @@ fn supervise_options() {
 fn groups_alternatives_and_commands() {
     let text =
         "Usage:\n  vagga t add <name> [--force]\n  vagga t (del|rm) <name>...\n  vagga t list [-a | -b]\n";
-    assert!(fits(text, "add x --force"));
-    assert!(fits(text, "--force add x"));
-    assert!(!fits(text, "add"));
-    assert!(!fits(text, "del --force x"));
+    assert!(accepts(text, "add x --force"));
+    assert!(accepts(text, "--force add x"));
+    assert!(!accepts(text, "add"));
+    assert!(!accepts(text, "del --force x"));
     let v = read(text, "rm x y").unwrap();
     assert_eq!(var(&v, "VAGGAOPT_NAME"), "x y");
     assert_eq!(
         (var(&v, "VAGGAOPT_RM"), var(&v, "VAGGAOPT_DEL")),
         ("true".into(), "".into())
     );
-    assert!(fits(text, "list -b"));
-    assert!(!fits(text, "list -ab"));
-    assert!(!fits(text, "other"));
+    assert!(accepts(text, "list -b"));
+    assert!(!accepts(text, "list -ab"));
+    assert!(!accepts(text, "other"));
     assert_eq!(document(text).usage(), text.trim_end());
 }
 
@@ -215,7 +218,7 @@ fn groups_alternatives_and_commands() {
 fn alternatives_share_a_flag_with_two_names() {
     let text = "Usage:\n  vagga t [--watch|-w]\n\nOptions:\n  --watch, -w          enable watch\n";
     assert_eq!(var(&read(text, "-w").unwrap(), "VAGGACLI_WATCH"), "--watch");
-    assert!(fits(text, "--watch") && fits(text, ""));
+    assert!(accepts(text, "--watch") && accepts(text, ""));
 }
 
 #[test]
@@ -229,48 +232,48 @@ fn double_dash_ends_options() {
         var(&read("Usage: vagga t [<x>]", "-- -v").unwrap(), "VAGGAOPT_X"),
         "-v"
     );
-    assert!(fits("Usage: vagga t -- <x>", "-- y"));
-    assert!(!fits("Usage: vagga t -- <x>", "y"));
-    assert!(fits("Usage: vagga t --", "--"));
-    assert!(fits("Usage: vagga t [-]", "-"));
+    assert!(accepts("Usage: vagga t -- <x>", "-- y"));
+    assert!(!accepts("Usage: vagga t -- <x>", "y"));
+    assert!(accepts("Usage: vagga t --", "--"));
+    assert!(accepts("Usage: vagga t [-]", "-"));
 }
 
 #[test]
 fn optional_brackets_hold_independent_items() {
     let text = "Usage: vagga t [<x> <y>] [(a b)]";
-    assert!(fits(text, "1") && fits(text, "1 2") && fits(text, "1 a b"));
-    assert!(!fits("Usage: vagga t [(a b)]", "a"));
+    assert!(accepts(text, "1") && accepts(text, "1 2") && accepts(text, "1 a b"));
+    assert!(!accepts("Usage: vagga t [(a b)]", "a"));
 }
 
 #[test]
-fn loops_over_nothing_end() {
+fn repetition_of_empty_match_terminates() {
     for text in [
         "Usage: vagga t [options]...",
         "Usage: vagga t [[<x>]...]...",
         "Usage: vagga t ()...",
     ] {
-        assert!(fits(text, ""), "{text}");
+        assert!(accepts(text, ""), "{text}");
     }
-    assert!(!fits("Usage: vagga t [[-a]...]...", "x"));
+    assert!(!accepts("Usage: vagga t [[-a]...]...", "x"));
 }
 
 #[test]
-fn long_lists_fit() {
+fn accepts_long_argument_lists() {
     let args: Vec<String> = (0..60_000).map(|n| n.to_string()).collect();
     assert!(document("Usage: vagga t [options] <x>...")
-        .read("t", &args)
+        .parse_args("t", &args)
         .is_ok());
 }
 
 #[test]
-fn ambiguous_patterns_end_in_time() {
+fn ambiguous_pattern_exhausts_step_budget() {
     let text = format!("Usage: vagga t {} end", "(<x>...)... ".repeat(12));
     let args: Vec<String> = (0..40).map(|n| n.to_string()).collect();
-    assert!(document(&text).read("t", &args).is_err());
+    assert!(document(&text).parse_args("t", &args).is_err());
 }
 
 #[test]
-fn broken_texts_are_explained() {
+fn invalid_usage_texts_have_specific_errors() {
     let deep = format!("Usage: vagga t {}", "[".repeat(5000));
     for (text, part) in [
         ("Options: -x", "no `Usage:` section"),
@@ -294,7 +297,7 @@ fn broken_texts_are_explained() {
         ),
         (deep.as_str(), "nested more than"),
     ] {
-        let error = Document::new("t", None, text, Section::Common).unwrap_err();
+        let error = DocoptSpec::new("t", None, text, BuiltinOptionSet::Common).unwrap_err();
         assert!(error.contains(part), "{text:.40}: {error}");
     }
 }
@@ -302,23 +305,23 @@ fn broken_texts_are_explained() {
 #[test]
 fn usage_lines_continue_and_options_may_follow_directly() {
     let text = "usage: vagga t [options]\n           <x>\nOptions:\n  -a  A\n";
-    assert!(fits(text, "-a 1"));
-    assert!(!fits(text, "-a"));
+    assert!(accepts(text, "-a 1"));
+    assert!(!accepts(text, "-a"));
 }
 
 #[test]
-fn option_beside_shortcut_is_required() {
+fn explicit_option_next_to_options_shortcut_is_required() {
     let text = "Usage: vagga t [options] --name=<n>\n\nOptions:\n  --name=<n>  Name\n  -q  Quiet\n";
-    assert!(fits(text, "-q --name x"));
-    assert!(!fits(text, "-q"));
+    assert!(accepts(text, "-q --name x"));
+    assert!(!accepts(text, "-q"));
 }
 
 proptest! {
     #[test]
-    fn no_text_panics(text in "(?s)(.{0,20}usage: vagga t)?[-a-cA-C<>\\[\\]()|. =:\n]{0,60}(options|\\[default: x\\]|[^\0]){0,5}",
+    fn arbitrary_usage_text_does_not_panic(text in "(?s)(.{0,20}usage: vagga t)?[-a-cA-C<>\\[\\]()|. =:\n]{0,60}(options|\\[default: x\\]|[^\0]){0,5}",
                       args in proptest::collection::vec("[-a-c=é ]{0,5}", 0..6)) {
-        if let Ok(d) = Document::new("t", Some("- x"), &text, Section::Supervise) {
-            let _ = d.read("t", &args);
+        if let Ok(d) = DocoptSpec::new("t", Some("- x"), &text, BuiltinOptionSet::Supervise) {
+            let _ = d.parse_args("t", &args);
             let _ = d.option_names();
         }
     }
@@ -328,16 +331,16 @@ proptest! {
         prop_oneof![Just("[options]"), Just("<x>..."), Just("[-a]"), Just("(b|[c])"), Just("--d=<e>"), Just("[--]")], 0..12),
         args in proptest::collection::vec("-a|b|c|--d=1|--|x", 0..8)) {
         let text = format!("Usage: vagga t {}\n\n  -f  F\n", items.join(" "));
-        let d = Document::new("t", None, &text, Section::Common).unwrap();
-        let _ = d.read("t", &args);
+        let d = DocoptSpec::new("t", None, &text, BuiltinOptionSet::Common).unwrap();
+        let _ = d.parse_args("t", &args);
     }
 
     #[test]
-    fn escaped_words_have_no_loose_characters(word in "[^\0]{0,20}") {
+    fn shell_escaping_round_trips(word in "[^\0]{0,20}") {
         let text = escape(&word);
         // Inside the outer quotes, every quote belongs to an escape sequence.
         let inner = text.strip_prefix('\'').and_then(|t| t.strip_suffix('\''));
-        let undone = inner.map_or(text.clone(), |t| t.replace("'\"'\"'", "'"));
-        prop_assert_eq!(undone, word);
+        let unescaped = inner.map_or(text.clone(), |t| t.replace("'\"'\"'", "'"));
+        prop_assert_eq!(unescaped, word);
     }
 }

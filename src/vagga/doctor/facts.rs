@@ -6,38 +6,38 @@ use std::path::{Path, PathBuf};
 
 use nix::sys::statvfs::{statvfs, FsFlags};
 
-use super::networks::Networks;
-use super::probe::{attempt, attempt_overlay, Trial};
+use super::networks::HostNetworkSupport;
+use super::probe::{probe_container, probe_overlay, NamespaceProbeResult};
 use crate::vagga::config::range::default_ranges;
-use crate::vagga::failure::Failure;
+use crate::vagga::failure::VaggaError;
 use crate::vagga::fetch::ca_bundle;
-use crate::vagga::ids::{self, Caller, Helpers, IdMaps};
-use crate::vagga::sandbox::surroundings::{number, text, Surroundings};
+use crate::vagga::ids::{self, CallingUser, ContainerIdMaps, IdMapHelpers};
+use crate::vagga::sandbox::surroundings::{read_proc_number, read_proc_text, HostRestrictions};
 
 /// All information about the host that `_doctor` evaluates.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Facts {
+pub struct DoctorHostFacts {
     /// Host settings that can restrict user namespaces and mounts.
-    pub surroundings: Surroundings,
+    pub surroundings: HostRestrictions,
     /// Kernel release, such as `6.12.0-1-amd64`.
     pub kernel: String,
     /// Name of the calling user.
     pub user: String,
     /// ID maps for the default `uids` and `gids`, and the warnings from computing them.
-    pub ids: Result<(IdMaps, Vec<String>), Failure>,
+    pub ids: Result<(ContainerIdMaps, Vec<String>), VaggaError>,
     /// Result of the namespace probe, or `None` if the ID maps could not be computed.
-    pub trial: Option<Trial>,
+    pub probe: Option<NamespaceProbeResult>,
     /// Host support for services that have their own network.
-    pub networks: Networks,
+    pub networks: HostNetworkSupport,
     /// Locations of `newuidmap` and `newgidmap`. They are not looked up for root.
-    pub helpers: Helpers,
+    pub helpers: IdMapHelpers,
     /// Value of `fs.inotify.max_user_watches`.
     pub inotify_watches: Option<i64>,
     /// Value of `fs.inotify.max_user_instances`.
     pub inotify_instances: Option<i64>,
-    pub cgroups: Cgroups,
+    pub cgroups: HostCgroupMode,
     /// The file system that stores the images.
-    pub disk: Option<Disk>,
+    pub disk: Option<StorageDiskInfo>,
     /// Path of `gpgv` or `sqv`, whichever is found first.
     pub signature_checker: Option<PathBuf>,
     /// Path of the `git` executable.
@@ -45,12 +45,12 @@ pub struct Facts {
     /// Path of the CA bundle for HTTPS.
     pub certificates: Option<PathBuf>,
     /// External object directory that the current Git repository uses, as after `git clone --shared`.
-    pub borrowed: Option<PathBuf>,
+    pub git_alternates: Option<PathBuf>,
 }
 
 /// The cgroup hierarchies that are mounted on the host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Cgroups {
+pub enum HostCgroupMode {
     /// No cgroup file system is mounted.
     None,
     /// Only cgroup v1 controllers are mounted.
@@ -63,7 +63,7 @@ pub enum Cgroups {
 
 /// Free space and capabilities of the file system that stores the images.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Disk {
+pub struct StorageDiskInfo {
     /// The directory that was queried: the storage directory or its nearest existing ancestor.
     pub path: PathBuf,
     /// Bytes available to the user.
@@ -76,63 +76,63 @@ pub struct Disk {
     pub overlay: Option<i32>,
 }
 
-impl Facts {
+impl DoctorHostFacts {
     /// Inspects the host and runs the probes. `storage` does not have to exist yet.
-    pub fn collect(storage: &Path) -> Facts {
-        let caller = Caller::read();
+    pub fn collect(storage: &Path) -> DoctorHostFacts {
+        let caller = CallingUser::read();
         let mut warnings = Vec::new();
-        let ids = ids::maps_of(&caller, &default_ranges(), &default_ranges(), &mut warnings);
+        let ids = ids::compute_maps(&caller, &default_ranges(), &default_ranges(), &mut warnings);
         let maps = ids.as_ref().ok();
-        let trial = maps.map(attempt);
-        let networks = Networks::look(maps);
-        let disk = storage.ancestors().find_map(|path| disk(path, maps));
-        Facts {
-            surroundings: Surroundings::read(),
-            kernel: text("/proc/sys/kernel/osrelease"),
+        let probe = maps.map(probe_container);
+        let networks = HostNetworkSupport::collect(maps);
+        let disk = storage.ancestors().find_map(|path| disk_info(path, maps));
+        DoctorHostFacts {
+            surroundings: HostRestrictions::read(),
+            kernel: read_proc_text("/proc/sys/kernel/osrelease"),
             user: caller.name,
             ids: ids.map(|maps| (maps, warnings)),
-            trial,
+            probe,
             networks,
             helpers: caller.helpers,
-            inotify_watches: number("/proc/sys/fs/inotify/max_user_watches"),
-            inotify_instances: number("/proc/sys/fs/inotify/max_user_instances"),
-            cgroups: cgroups(&text("/proc/self/mounts")),
+            inotify_watches: read_proc_number("/proc/sys/fs/inotify/max_user_watches"),
+            inotify_instances: read_proc_number("/proc/sys/fs/inotify/max_user_instances"),
+            cgroups: cgroup_mode(&read_proc_text("/proc/self/mounts")),
             disk,
-            signature_checker: ["gpgv", "sqv", "gpgv-sq"].into_iter().find_map(program),
-            git: program("git"),
+            signature_checker: ["gpgv", "sqv", "gpgv-sq"].into_iter().find_map(find_program),
+            git: find_program("git"),
             certificates: ca_bundle(),
-            borrowed: borrowed(&env::current_dir().unwrap_or_default()),
+            git_alternates: git_alternates(&env::current_dir().unwrap_or_default()),
         }
     }
 }
 
 /// Determines the cgroup mode from the contents of `/proc/self/mounts`.
-fn cgroups(mounts: &str) -> Cgroups {
+fn cgroup_mode(mounts: &str) -> HostCgroupMode {
     let has = |kind| mounts.lines().any(|line| line.split(' ').nth(2) == Some(kind));
     match (has("cgroup"), has("cgroup2")) {
-        (false, false) => Cgroups::None,
-        (true, false) => Cgroups::V1,
-        (true, true) => Cgroups::Hybrid,
-        (false, true) => Cgroups::V2,
+        (false, false) => HostCgroupMode::None,
+        (true, false) => HostCgroupMode::V1,
+        (true, true) => HostCgroupMode::Hybrid,
+        (false, true) => HostCgroupMode::V2,
     }
 }
 
 #[allow(clippy::useless_conversion)] // The fields are narrower on some architectures.
-fn disk(path: &Path, maps: Option<&IdMaps>) -> Option<Disk> {
+fn disk_info(path: &Path, maps: Option<&ContainerIdMaps>) -> Option<StorageDiskInfo> {
     if path.as_os_str().is_empty() {
         return None;
     }
     let s = statvfs(path).ok()?;
-    Some(Disk {
+    Some(StorageDiskInfo {
         path: path.to_path_buf(),
         bytes: u64::from(s.blocks_available()).saturating_mul(u64::from(s.fragment_size())),
         inodes: (s.files() > 0).then(|| u64::from(s.files_available())),
         noexec: s.flags().contains(FsFlags::ST_NOEXEC),
-        overlay: maps.and_then(|maps| attempt_overlay(maps, path)),
+        overlay: maps.and_then(|maps| probe_overlay(maps, path)),
     })
 }
 
-pub(super) fn program(name: &str) -> Option<PathBuf> {
+pub(super) fn find_program(name: &str) -> Option<PathBuf> {
     let path = env::var_os("PATH").unwrap_or_default();
     env::split_paths(&path)
         .map(|dir| dir.join(name))
@@ -140,7 +140,7 @@ pub(super) fn program(name: &str) -> Option<PathBuf> {
 }
 
 /// Returns the first absolute path in `objects/info/alternates` of the Git repository that contains `dir`.
-fn borrowed(dir: &Path) -> Option<PathBuf> {
+fn git_alternates(dir: &Path) -> Option<PathBuf> {
     let repository = dir
         .ancestors()
         .map(|dir| dir.join(".git"))
@@ -157,29 +157,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn objects_of_another_repository_are_seen() {
-        let temp = crate::sys::fs::tests::Temp::new();
+    fn detects_git_alternates() {
+        let temp = crate::sys::fs::tests::TestTempDir::new();
         let info = temp.0.join(".git/objects/info");
         fs::create_dir_all(&info).unwrap();
-        assert_eq!(borrowed(&temp.0), None);
+        assert_eq!(git_alternates(&temp.0), None);
         fs::write(info.join("alternates"), "# x\n../x\n/srv/a.git/objects\n").unwrap();
-        assert_eq!(borrowed(&info), Some("/srv/a.git/objects".into()));
+        assert_eq!(git_alternates(&info), Some("/srv/a.git/objects".into()));
     }
 
     #[test]
-    fn cgroup_versions() {
-        assert_eq!(cgroups("cgroup2 /sys/fs/cgroup cgroup2 rw 0 0"), Cgroups::V2);
+    fn detects_cgroup_mode() {
         assert_eq!(
-            cgroups("c /a cgroup rw 0 0\nd /b cgroup2 rw 0 0"),
-            Cgroups::Hybrid
+            cgroup_mode("cgroup2 /sys/fs/cgroup cgroup2 rw 0 0"),
+            HostCgroupMode::V2
         );
-        assert_eq!(cgroups("c /a cgroup rw 0 0"), Cgroups::V1);
-        assert_eq!(cgroups("proc /proc proc rw 0 0"), Cgroups::None);
+        assert_eq!(
+            cgroup_mode("c /a cgroup rw 0 0\nd /b cgroup2 rw 0 0"),
+            HostCgroupMode::Hybrid
+        );
+        assert_eq!(cgroup_mode("c /a cgroup rw 0 0"), HostCgroupMode::V1);
+        assert_eq!(cgroup_mode("proc /proc proc rw 0 0"), HostCgroupMode::None);
     }
 
     #[test]
-    fn facts_of_this_host_can_be_collected() {
-        let facts = Facts::collect(Path::new("/no/such/directory"));
+    fn collects_facts_for_missing_storage_dir() {
+        let facts = DoctorHostFacts::collect(Path::new("/no/such/directory"));
         assert!(!facts.kernel.is_empty());
         assert_eq!(facts.disk.unwrap().path, Path::new("/"));
     }

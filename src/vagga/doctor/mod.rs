@@ -13,13 +13,13 @@ use std::fmt;
 use std::io;
 use std::path::Path;
 
-use super::failure::{exit, Failure};
-use super::sandbox::Stage;
+use super::failure::{exit, VaggaError};
+use super::sandbox::ContainerSetupStage;
 use crate::cli::output::print;
 
 /// The outcome of a `_doctor` check, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Level {
+pub enum DoctorCheckStatus {
     /// No action is needed.
     Ok,
     /// vagga works, but with missing features or reduced performance.
@@ -30,26 +30,26 @@ pub enum Level {
 
 /// The result of one `_doctor` check, printed as one line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Finding {
-    pub level: Level,
+pub struct DoctorFinding {
+    pub level: DoctorCheckStatus,
     /// Short name of the check, such as `user namespaces`.
     pub check: &'static str,
     /// Description of the result.
-    pub what: String,
+    pub message: String,
     /// The fix: a command to run, or a change to request from the administrator.
-    pub remedy: Option<String>,
+    pub hint: Option<String>,
 }
 
-impl fmt::Display for Finding {
+impl fmt::Display for DoctorFinding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let level = match self.level {
-            Level::Ok => "ok",
-            Level::Warn => "warn",
-            Level::Fail => "fail",
+            DoctorCheckStatus::Ok => "ok",
+            DoctorCheckStatus::Warn => "warn",
+            DoctorCheckStatus::Fail => "fail",
         };
-        write!(f, "{level:<5} {}: {}", self.check, self.what)?;
-        match &self.remedy {
-            Some(remedy) => write!(f, "; fix: {remedy}"),
+        write!(f, "{level:<5} {}: {}", self.check, self.message)?;
+        match &self.hint {
+            Some(hint) => write!(f, "; fix: {hint}"),
             None => Ok(()),
         }
     }
@@ -60,42 +60,43 @@ impl fmt::Display for Finding {
 ///
 /// Returns exit code 0 if vagga can work and 1 otherwise.
 pub fn run(storage: &Path) -> u8 {
-    let findings = findings::judge(&facts::Facts::collect(storage));
-    let mut worst = Level::Ok;
+    let findings = findings::evaluate(&facts::DoctorHostFacts::collect(storage));
+    let mut worst = DoctorCheckStatus::Ok;
     for finding in &findings {
         // Ignore write errors, such as a pipe closed by `head`.
         let _ = print(&format!("{finding}\n"));
         worst = worst.max(finding.level);
     }
     match worst {
-        Level::Fail => 1,
-        Level::Ok | Level::Warn => 0,
+        DoctorCheckStatus::Fail => 1,
+        DoctorCheckStatus::Ok | DoctorCheckStatus::Warn => 0,
     }
 }
 
 /// Tests whether overlayfs can be mounted and used in a container. Fails with exit code 122 if no container
 /// can be created at all.
-pub fn overlay_support() -> Result<bool, Failure> {
-    let setup =
-        |why: String| Failure::new(format!("cannot set up a container: {why}")).with_exit(exit::USAGE);
-    let trial = probe::attempt(&super::ids::maximal().map_err(|f| setup(f.message))?);
-    if let Err(errno) = trial.clone {
-        return Err(setup(format!(
+pub fn overlay_support() -> Result<bool, VaggaError> {
+    let setup_error = |reason: String| {
+        VaggaError::new(format!("cannot set up a container: {reason}")).with_exit(exit::USAGE)
+    };
+    let result = probe::probe_container(&super::ids::maximal_maps().map_err(|f| setup_error(f.message))?);
+    if let Err(errno) = result.clone {
+        return Err(setup_error(format!(
             "the namespace test failed: {}; run `vagga _doctor` for details",
             io::Error::from_raw_os_error(errno)
         )));
     }
-    trial.maps.map_err(setup)?;
-    let errno = |wanted| {
-        trial
-            .inside
+    result.maps.map_err(setup_error)?;
+    let errno = |stage| {
+        result
+            .stages
             .iter()
-            .find(|(s, _)| *s == wanted)
+            .find(|(s, _)| *s == stage)
             .map(|(_, errno)| *errno)
     };
-    match errno(Stage::Overlay) {
+    match errno(ContainerSetupStage::Overlay) {
         Some(errno) => Ok(errno == 0),
-        None => Err(setup(
+        None => Err(setup_error(
             "mounting is not permitted; run `vagga _doctor` for details".into(),
         )),
     }

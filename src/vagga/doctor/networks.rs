@@ -6,28 +6,30 @@
 use std::io;
 use std::path::PathBuf;
 
-use crate::sys::netlink::nftables::{Chain, Family, Hook, Match, Rule, Table, Verdict};
-use crate::sys::netlink::{LinkKind, Netlink};
-use crate::vagga::ids::IdMaps;
-use crate::vagga::network::gateway::Gateway;
+use crate::sys::netlink::nftables::{
+    NetfilterHook, NftablesChain, NftablesFamily, NftablesRule, NftablesTable, PacketMatch, PacketVerdict,
+};
+use crate::sys::netlink::{LinkKind, NetlinkSocket};
+use crate::vagga::ids::ContainerIdMaps;
+use crate::vagga::network::gateway::NetworkGateway;
 use crate::vagga::network::legacy;
-use crate::vagga::sandbox::remedy::{self, Stage};
-use crate::vagga::sandbox::surroundings::{number, Surroundings};
+use crate::vagga::sandbox::remedy::{self, ContainerSetupStage};
+use crate::vagga::sandbox::surroundings::{read_proc_number, HostRestrictions};
 
-use super::facts::program;
+use super::facts::find_program;
 use super::findings::finding;
-use super::probe::{attempt_networks, Trial};
-use super::{Finding, Level};
+use super::probe::{probe_networks, NamespaceProbeResult};
+use super::{DoctorCheckStatus, DoctorFinding};
 
 /// Name of the bridge and the nftables tables that the probe creates. They are destroyed with the probe's
 /// namespace.
-const TRIAL: &str = "doctor";
+const PROBE_NAME: &str = "doctor";
 
 /// Facts about the host's support for service networks.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Networks {
+pub struct HostNetworkSupport {
     /// Result of the network probe, or `None` if the ID maps could not be computed.
-    pub trial: Option<Trial>,
+    pub probe: Option<NamespaceProbeResult>,
     /// Value of `net.ipv4.ip_forward`.
     pub ip_forward: Option<i64>,
     /// Whether `vagga _create_netns` has set up the gateway.
@@ -36,25 +38,27 @@ pub struct Networks {
     pub sudo: Option<PathBuf>,
 }
 
-impl Networks {
+impl HostNetworkSupport {
     /// Inspects the host and runs the network probe.
-    pub fn look(maps: Option<&IdMaps>) -> Networks {
-        Networks {
-            trial: maps.map(attempt_networks),
-            ip_forward: number("/proc/sys/net/ipv4/ip_forward"),
-            gateway: Gateway::of_caller().open().is_some(),
-            sudo: program("sudo"),
+    pub fn collect(maps: Option<&ContainerIdMaps>) -> HostNetworkSupport {
+        HostNetworkSupport {
+            probe: maps.map(probe_networks),
+            ip_forward: read_proc_number("/proc/sys/net/ipv4/ip_forward"),
+            gateway: NetworkGateway::for_current_user().open().is_some(),
+            sudo: find_program("sudo"),
         }
     }
 
     /// Returns the facts of a host that supports every network feature.
     #[cfg(test)]
-    pub fn healthy() -> Networks {
-        Networks {
-            trial: Some(Trial {
+    pub fn healthy() -> HostNetworkSupport {
+        HostNetworkSupport {
+            probe: Some(NamespaceProbeResult {
                 clone: Ok(()),
                 maps: Ok(()),
-                inside: Stage::NETWORKS.map(|stage| (stage, 0)).to_vec(),
+                stages: ContainerSetupStage::IN_NETWORK_NAMESPACE
+                    .map(|stage| (stage, 0))
+                    .to_vec(),
             }),
             ip_forward: Some(1),
             gateway: true,
@@ -64,98 +68,121 @@ impl Networks {
 }
 
 /// Runs one probe stage in the current network namespace.
-pub fn attempt(stage: Stage) -> io::Result<()> {
+pub fn run_stage(stage: ContainerSetupStage) -> io::Result<()> {
     match stage {
-        Stage::Bridge => Netlink::route()?.add_link(TRIAL, LinkKind::Bridge),
-        Stage::Cable => {
+        ContainerSetupStage::Bridge => NetlinkSocket::route()?.add_link(PROBE_NAME, LinkKind::Bridge),
+        ContainerSetupStage::Veth => {
             let (peer, netns) = ("doctor_peer", None);
-            Netlink::route()?.add_link("doctor_cable", LinkKind::Veth { peer, netns })
+            NetlinkSocket::route()?.add_link("doctor_cable", LinkKind::Veth { peer, netns })
         }
-        Stage::Filter => filter(Family::Ip, Hook::Postrouting, Verdict::Masquerade),
-        Stage::BridgeFilter => filter(Family::Bridge, Hook::Forward, Verdict::Drop),
+        ContainerSetupStage::Filter => install_filter(
+            NftablesFamily::Ip,
+            NetfilterHook::Postrouting,
+            PacketVerdict::Masquerade,
+        ),
+        ContainerSetupStage::BridgeFilter => install_filter(
+            NftablesFamily::Bridge,
+            NetfilterHook::Forward,
+            PacketVerdict::Drop,
+        ),
         _ => Ok(()),
     }
 }
 
-fn filter(family: Family, hook: Hook, verdict: Verdict) -> io::Result<()> {
-    let rules = vec![Rule {
-        matches: vec![Match::To(TRIAL.into())],
+fn install_filter(family: NftablesFamily, hook: NetfilterHook, verdict: PacketVerdict) -> io::Result<()> {
+    let rules = vec![NftablesRule {
+        matches: vec![PacketMatch::OutputDevice(PROBE_NAME.into())],
         verdict,
     }];
-    let table = Table {
+    let table = NftablesTable {
         family,
-        name: TRIAL.into(),
-        chains: vec![Chain { hook, rules }],
+        name: PROBE_NAME.into(),
+        chains: vec![NftablesChain { hook, rules }],
     };
-    let older = |e| match family {
-        Family::Ip => legacy::install(&table).map_err(|_| e),
-        Family::Bridge => Err(e),
+    let try_legacy = |e| match family {
+        NftablesFamily::Ip => legacy::install(&table).map_err(|_| e),
+        NftablesFamily::Bridge => Err(e),
     };
-    Netlink::netfilter()
+    NetlinkSocket::netfilter()
         .and_then(|mut filter| filter.replace_table(&table, false))
-        .or_else(older)
+        .or_else(try_legacy)
 }
 
 /// Returns one finding per network check. Returns no findings if the ID maps are unusable, which a separate
 /// check reports.
-pub fn judge(facts: &Networks, s: &Surroundings) -> Vec<Finding> {
-    let Some(trial) = facts.trial.as_ref() else {
+pub fn evaluate(facts: &HostNetworkSupport, host: &HostRestrictions) -> Vec<DoctorFinding> {
+    let Some(probe) = facts.probe.as_ref() else {
         return Vec::new();
     };
-    if let Err(errno) = trial.clone {
-        return vec![failed("networks", Stage::Network, errno, s)];
+    if let Err(errno) = probe.clone {
+        return vec![stage_failure(
+            "networks",
+            ContainerSetupStage::Network,
+            errno,
+            host,
+        )];
     }
-    if trial.maps.is_err() {
+    if probe.maps.is_err() {
         return Vec::new();
     }
-    let mut out: Vec<Finding> = trial.inside.iter().map(|t| device(*t, s)).collect();
-    out.push(gateway(facts, s));
+    let mut out: Vec<DoctorFinding> = probe.stages.iter().map(|t| check_stage(*t, host)).collect();
+    out.push(check_gateway(facts, host));
     out
 }
 
-fn failed(check: &'static str, stage: Stage, errno: i32, s: &Surroundings) -> Finding {
+fn stage_failure(
+    check: &'static str,
+    stage: ContainerSetupStage,
+    errno: i32,
+    host: &HostRestrictions,
+) -> DoctorFinding {
     let e = io::Error::from_raw_os_error(errno);
-    let what = format!("{} failed: {e}: {}", stage.what(), lost(stage));
-    finding(Level::Warn, check, what, remedy::remedy(stage, errno, s))
+    let message = format!("{} failed: {e}: {}", stage.description(), consequence(stage));
+    finding(
+        DoctorCheckStatus::Warn,
+        check,
+        message,
+        remedy::suggest_fix(stage, errno, host),
+    )
 }
 
 /// Describes the feature that is unavailable if `stage` fails.
-fn lost(stage: Stage) -> &'static str {
+fn consequence(stage: ContainerSetupStage) -> &'static str {
     match stage {
-        Stage::Filter => "services with `network` cannot reach external hosts",
-        Stage::BridgeFilter => "`vagga _network` cannot simulate network partitions",
-        Stage::Network => "isolate-network and services with `network` will fail",
+        ContainerSetupStage::Filter => "services with `network` cannot reach external hosts",
+        ContainerSetupStage::BridgeFilter => "`vagga _network` cannot simulate network partitions",
+        ContainerSetupStage::Network => "isolate-network and services with `network` will fail",
         _ => "services with `network` will fail",
     }
 }
 
-fn device((stage, errno): (Stage, i32), s: &Surroundings) -> Finding {
-    let (check, good) = match stage {
-        Stage::Bridge => ("bridge", "can be created in network namespaces"),
-        Stage::Cable => ("veth", "can be created in network namespaces"),
-        Stage::BridgeFilter => ("nf_tables bridge", "can filter bridged traffic"),
+fn check_stage((stage, errno): (ContainerSetupStage, i32), host: &HostRestrictions) -> DoctorFinding {
+    let (check, success_message) = match stage {
+        ContainerSetupStage::Bridge => ("bridge", "can be created in network namespaces"),
+        ContainerSetupStage::Veth => ("veth", "can be created in network namespaces"),
+        ContainerSetupStage::BridgeFilter => ("nf_tables bridge", "can filter bridged traffic"),
         _ => ("nf_tables", "NAT works in network namespaces"),
     };
     match errno {
-        0 => finding(Level::Ok, check, good, None),
-        errno => failed(check, stage, errno, s),
+        0 => finding(DoctorCheckStatus::Ok, check, success_message, None),
+        errno => stage_failure(check, stage, errno, host),
     }
 }
 
 /// Checks the gateway for external access. The gateway is optional, so this warns only if IP forwarding is
 /// off or if `sudo` is missing for the setup.
-fn gateway(facts: &Networks, s: &Surroundings) -> Finding {
+fn check_gateway(facts: &HostNetworkSupport, host: &HostRestrictions) -> DoctorFinding {
     const CHECK: &str = "gateway";
     match (facts.gateway, facts.ip_forward) {
         (true, Some(0)) => finding(
-            Level::Warn,
+            DoctorCheckStatus::Warn,
             CHECK,
             "set up, but net.ipv4.ip_forward is 0, so services with `network` cannot reach external hosts",
-            Some(remedy::sysctl("net.ipv4.ip_forward", 1)),
+            Some(remedy::sysctl_command("net.ipv4.ip_forward", 1)),
         ),
-        (true, _) => finding(Level::Ok, CHECK, "set up", None),
-        (false, _) if !s.root && facts.sudo.is_none() => finding(
-            Level::Warn,
+        (true, _) => finding(DoctorCheckStatus::Ok, CHECK, "set up", None),
+        (false, _) if !host.root && facts.sudo.is_none() => finding(
+            DoctorCheckStatus::Warn,
             CHECK,
             "not set up; `vagga _create_netns` requires sudo, which is not installed",
             Some(
@@ -164,7 +191,7 @@ fn gateway(facts: &Networks, s: &Surroundings) -> Finding {
             ),
         ),
         (false, _) => finding(
-            Level::Ok,
+            DoctorCheckStatus::Ok,
             CHECK,
             "not set up (run `vagga _create_netns` if services with `network` require internet access)",
             None,
@@ -176,20 +203,20 @@ fn gateway(facts: &Networks, s: &Surroundings) -> Finding {
 mod tests {
     use super::*;
 
-    fn lines(facts: &Networks) -> String {
-        let findings = judge(facts, &Surroundings::default());
+    fn report(facts: &HostNetworkSupport) -> String {
+        let findings = evaluate(facts, &HostRestrictions::default());
         findings.iter().map(|f| format!("{f}\n")).collect()
     }
 
     #[test]
-    fn nothing_to_say_against_a_healthy_host() {
-        let shown = lines(&Networks::healthy());
+    fn healthy_host_passes_all_checks() {
+        let shown = report(&HostNetworkSupport::healthy());
         assert!(shown.lines().all(|l| l.starts_with("ok ")), "{shown}");
         assert_eq!(shown.lines().count(), 5);
     }
 
     #[test]
-    fn every_missing_part_has_its_remedy() {
+    fn each_missing_feature_has_a_hint() {
         for (index, part) in [
             "modprobe -a bridge",
             "modprobe -a veth",
@@ -199,9 +226,9 @@ mod tests {
         .iter()
         .enumerate()
         {
-            let mut facts = Networks::healthy();
-            facts.trial.as_mut().unwrap().inside[index].1 = libc::EOPNOTSUPP;
-            let shown = lines(&facts);
+            let mut facts = HostNetworkSupport::healthy();
+            facts.probe.as_mut().unwrap().stages[index].1 = libc::EOPNOTSUPP;
+            let shown = report(&facts);
             let line = shown.lines().nth(index).unwrap();
             assert!(line.starts_with("warn") && line.contains(part), "{shown}");
             assert_eq!(shown.matches("; fix: ").count(), 1);
@@ -209,32 +236,36 @@ mod tests {
     }
 
     #[test]
-    fn no_namespace_is_one_line() {
-        let mut facts = Networks::healthy();
-        facts.trial.as_mut().unwrap().clone = Err(libc::ENOSPC);
-        let shown = lines(&facts);
+    fn namespace_failure_is_reported_once() {
+        let mut facts = HostNetworkSupport::healthy();
+        facts.probe.as_mut().unwrap().clone = Err(libc::ENOSPC);
+        let shown = report(&facts);
         assert!(shown.contains("sysctl user.max_net_namespaces=15000"), "{shown}");
         assert_eq!(shown.lines().count(), 1);
-        facts.trial = None;
-        assert_eq!(lines(&facts), "");
+        facts.probe = None;
+        assert_eq!(report(&facts), "");
     }
 
     #[test]
-    fn half_a_gateway_is_a_fault() {
-        let mut facts = Networks::healthy();
+    fn warns_if_gateway_lacks_forwarding_or_sudo() {
+        let mut facts = HostNetworkSupport::healthy();
         facts.ip_forward = Some(0);
-        assert!(lines(&facts).contains("sudo sysctl net.ipv4.ip_forward=1"));
+        assert!(report(&facts).contains("sudo sysctl net.ipv4.ip_forward=1"));
         facts.gateway = false;
-        assert!(lines(&facts).contains("ok    gateway: not set up"));
+        assert!(report(&facts).contains("ok    gateway: not set up"));
         facts.sudo = None;
-        assert!(lines(&facts).contains("apt install sudo"));
+        assert!(report(&facts).contains("apt install sudo"));
     }
 
     #[test]
-    fn every_stage_can_be_tried_here() {
-        let maps = crate::vagga::ids::maximal().unwrap();
-        let trial = attempt_networks(&maps);
-        assert_eq!(trial.clone, Ok(()));
-        assert_eq!(trial.inside.len(), Stage::NETWORKS.len(), "{trial:?}");
+    fn probe_reaches_every_stage() {
+        let maps = crate::vagga::ids::maximal_maps().unwrap();
+        let probe = probe_networks(&maps);
+        assert_eq!(probe.clone, Ok(()));
+        assert_eq!(
+            probe.stages.len(),
+            ContainerSetupStage::IN_NETWORK_NAMESPACE.len(),
+            "{probe:?}"
+        );
     }
 }

@@ -11,96 +11,122 @@ use nix::mount::{mount, MsFlags};
 
 use super::networks;
 use crate::sys::netlink;
-use crate::sys::process::{self, Child, Fork, Namespaces, WaitOptions};
-use crate::vagga::ids::IdMaps;
-use crate::vagga::sandbox::Stage;
+use crate::sys::process::{self, ChildProcess, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::vagga::ids::ContainerIdMaps;
+use crate::vagga::sandbox::ContainerSetupStage;
 
 /// The result of each step of a namespace probe.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Trial {
+pub struct NamespaceProbeResult {
     /// Result of `clone(2)`, with the errno on failure.
     pub clone: Result<(), i32>,
     /// Result of writing the ID maps, with the error message on failure.
     pub maps: Result<(), String>,
     /// The stages that the child ran, each with its errno (0 on success).
-    pub inside: Vec<(Stage, i32)>,
+    pub stages: Vec<(ContainerSetupStage, i32)>,
 }
 
 /// Creates the namespaces of a container with the ID maps `maps` and runs the mount stages.
-pub fn attempt(maps: &IdMaps) -> Trial {
-    experiment(of_container(), maps, &std::env::temp_dir(), &Stage::INSIDE)
+pub fn probe_container(maps: &ContainerIdMaps) -> NamespaceProbeResult {
+    run_probe(
+        container_namespaces(),
+        maps,
+        &std::env::temp_dir(),
+        &ContainerSetupStage::IN_USER_NAMESPACE,
+    )
 }
 
 /// Creates user and network namespaces with the ID maps `maps` and tests the features that service networks
 /// need.
-pub fn attempt_networks(maps: &IdMaps) -> Trial {
-    let namespaces = Namespaces::USER | Namespaces::NET;
-    experiment(namespaces, maps, &std::env::temp_dir(), &Stage::NETWORKS)
+pub fn probe_networks(maps: &ContainerIdMaps) -> NamespaceProbeResult {
+    let namespaces = NamespaceFlags::USER | NamespaceFlags::NET;
+    run_probe(
+        namespaces,
+        maps,
+        &std::env::temp_dir(),
+        &ContainerSetupStage::IN_NETWORK_NAMESPACE,
+    )
 }
 
 /// Tests whether the file system of `dir` can hold overlay layers, and removes the test files afterwards.
 ///
 /// Returns the errno (0 on success), or `None` if the mount was not attempted.
-pub fn attempt_overlay(maps: &IdMaps, dir: &Path) -> Option<i32> {
+pub fn probe_overlay(maps: &ContainerIdMaps, dir: &Path) -> Option<i32> {
     let dir = dir.join(format!(".tmp.doctor.{}", std::process::id()));
     // These characters have a special meaning in overlayfs mount options.
     if dir.to_string_lossy().contains([',', ':', '\\']) {
         return None;
     }
     fs::create_dir(&dir).ok()?;
-    let trial = experiment(of_container(), maps, &dir, &[Stage::Ids, Stage::Overlay]);
+    let outcome = run_probe(
+        container_namespaces(),
+        maps,
+        &dir,
+        &[ContainerSetupStage::Ids, ContainerSetupStage::Overlay],
+    );
     if let Err(e) = crate::vagga::clean::remove_trees(std::slice::from_ref(&dir)) {
         log::warn!("{}", e.message);
     }
-    let found = trial
-        .inside
+    let found = outcome
+        .stages
         .into_iter()
-        .find(|(stage, _)| *stage == Stage::Overlay);
+        .find(|(stage, _)| *stage == ContainerSetupStage::Overlay);
     found.map(|(_, errno)| errno)
 }
 
-fn of_container() -> Namespaces {
-    Namespaces::USER | Namespaces::MOUNT | Namespaces::PID | Namespaces::IPC
+fn container_namespaces() -> NamespaceFlags {
+    NamespaceFlags::USER | NamespaceFlags::MOUNT | NamespaceFlags::PID | NamespaceFlags::IPC
 }
 
 /// Creates `namespaces` and runs `stages` in them, using `dir` for mounts.
-fn experiment(namespaces: Namespaces, maps: &IdMaps, dir: &Path, stages: &[Stage]) -> Trial {
-    let mut trial = Trial {
+fn run_probe(
+    namespaces: NamespaceFlags,
+    maps: &ContainerIdMaps,
+    dir: &Path,
+    stages: &[ContainerSetupStage],
+) -> NamespaceProbeResult {
+    let mut outcome = NamespaceProbeResult {
         clone: Ok(()),
         maps: Ok(()),
-        inside: Vec::new(),
+        stages: Vec::new(),
     };
-    match try_all(namespaces, maps, dir, stages, &mut trial) {
+    match fork_and_probe(namespaces, maps, dir, stages, &mut outcome) {
         Ok(()) => {}
-        Err(e) => trial.clone = Err(e.raw_os_error().unwrap_or(libc::EINVAL)),
+        Err(e) => outcome.clone = Err(e.raw_os_error().unwrap_or(libc::EINVAL)),
     }
-    trial
+    outcome
 }
 
-fn try_all(
-    namespaces: Namespaces,
-    maps: &IdMaps,
+fn fork_and_probe(
+    namespaces: NamespaceFlags,
+    maps: &ContainerIdMaps,
     dir: &Path,
-    stages: &[Stage],
-    trial: &mut Trial,
+    stages: &[ContainerSetupStage],
+    outcome: &mut NamespaceProbeResult,
 ) -> io::Result<()> {
     let (go_read, go_write) = process::pipe()?;
     let (report_read, report_write) = process::pipe()?;
     match process::fork(namespaces)? {
-        Fork::Child => {
+        ForkOutcome::Child => {
             drop(go_write);
             drop(report_read);
             let _ = process::set_parent_death_signal(libc::SIGKILL);
             process::exit_now(i32::from(
-                inside(dir, stages, File::from(go_read), File::from(report_write)).is_err(),
+                run_child(dir, stages, File::from(go_read), File::from(report_write)).is_err(),
             ));
         }
-        Fork::Parent(child) => {
+        ForkOutcome::Parent(child) => {
             drop(go_read);
             drop(report_write);
-            let report = direct(&child, maps, trial, File::from(go_write), File::from(report_read));
+            let report = run_parent(
+                &child,
+                maps,
+                outcome,
+                File::from(go_write),
+                File::from(report_read),
+            );
             process::wait(Some(child.pid), WaitOptions::default())?;
-            trial.inside = parse(stages, &report?);
+            outcome.stages = parse_report(stages, &report?);
             Ok(())
         }
     }
@@ -108,16 +134,16 @@ fn try_all(
 
 /// Runs the parent side of the probe: writes the ID maps, signals the child through `go` and reads its
 /// report. If `go` is closed without a write, the child exits.
-fn direct(
-    child: &Child,
-    maps: &IdMaps,
-    trial: &mut Trial,
+fn run_parent(
+    child: &ChildProcess,
+    maps: &ContainerIdMaps,
+    outcome: &mut NamespaceProbeResult,
     mut go: File,
     mut report: File,
 ) -> io::Result<Vec<u8>> {
     match maps.write(child.pid) {
         Ok(()) => go.write_all(b"g")?,
-        Err(e) => trial.maps = Err(e.message),
+        Err(e) => outcome.maps = Err(e.message),
     }
     drop(go);
     let mut out = Vec::new();
@@ -126,7 +152,7 @@ fn direct(
 }
 
 /// Parses the child's report, which has two bytes per stage: the index in `stages` and the errno.
-fn parse(stages: &[Stage], report: &[u8]) -> Vec<(Stage, i32)> {
+fn parse_report(stages: &[ContainerSetupStage], report: &[u8]) -> Vec<(ContainerSetupStage, i32)> {
     report
         .chunks_exact(2)
         .filter_map(|pair| match *pair {
@@ -137,23 +163,26 @@ fn parse(stages: &[Stage], report: &[u8]) -> Vec<(Stage, i32)> {
 }
 
 /// Runs the child side of the probe. The probe continues after a failed overlay or `/proc` mount.
-fn inside(dir: &Path, stages: &[Stage], mut go: File, mut report: File) -> io::Result<()> {
+fn run_child(dir: &Path, stages: &[ContainerSetupStage], mut go: File, mut report: File) -> io::Result<()> {
     go.read_exact(&mut [0])?;
     for (index, &stage) in stages.iter().enumerate() {
         let result = match stage {
-            Stage::Ids => process::set_ids(0, 0, Some(&[])),
-            Stage::Mount => mount_tmpfs(dir),
-            Stage::Proc => mount_proc(dir),
-            Stage::Overlay => mount_overlay(dir),
-            Stage::Bridge | Stage::Cable | Stage::Filter | Stage::BridgeFilter => networks::attempt(stage),
-            Stage::Clone | Stage::Maps | Stage::Network => Ok(()),
+            ContainerSetupStage::Ids => process::set_ids(0, 0, Some(&[])),
+            ContainerSetupStage::Mount => mount_tmpfs(dir),
+            ContainerSetupStage::Proc => mount_proc(dir),
+            ContainerSetupStage::Overlay => mount_overlay(dir),
+            ContainerSetupStage::Bridge
+            | ContainerSetupStage::Veth
+            | ContainerSetupStage::Filter
+            | ContainerSetupStage::BridgeFilter => networks::run_stage(stage),
+            ContainerSetupStage::Clone | ContainerSetupStage::Maps | ContainerSetupStage::Network => Ok(()),
         };
         let errno = match &result {
             Ok(()) => 0,
             Err(e) => netlink::errno(e).unwrap_or(libc::EINVAL),
         };
         report.write_all(&[index as u8, u8::try_from(errno).unwrap_or(u8::MAX)])?;
-        if result.is_err() && matches!(stage, Stage::Ids | Stage::Mount) {
+        if result.is_err() && matches!(stage, ContainerSetupStage::Ids | ContainerSetupStage::Mount) {
             break;
         }
     }
@@ -174,9 +203,15 @@ fn mount_tmpfs(dir: &Path) -> io::Result<()> {
 }
 
 fn mount_proc(dir: &Path) -> io::Result<()> {
-    let at = dir.join("proc");
-    fs::create_dir(&at)?;
-    mount(Some("proc"), &at, Some("proc"), MsFlags::empty(), None::<&str>)?;
+    let target = dir.join("proc");
+    fs::create_dir(&target)?;
+    mount(
+        Some("proc"),
+        &target,
+        Some("proc"),
+        MsFlags::empty(),
+        None::<&str>,
+    )?;
     Ok(())
 }
 
@@ -204,8 +239,11 @@ mod tests {
     #[test]
     fn reports_are_pairs_of_stage_and_errno() {
         assert_eq!(
-            parse(&Stage::INSIDE, &[0, 0, 1, 13, 77, 0, 3]),
-            [(Stage::Ids, 0), (Stage::Mount, libc::EACCES)]
+            parse_report(&ContainerSetupStage::IN_USER_NAMESPACE, &[0, 0, 1, 13, 77, 0, 3]),
+            [
+                (ContainerSetupStage::Ids, 0),
+                (ContainerSetupStage::Mount, libc::EACCES)
+            ]
         );
     }
 }

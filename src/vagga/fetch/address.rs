@@ -22,14 +22,14 @@ pub fn join(base: &str, location: &str) -> Option<String> {
         let dir = path.rsplit_once('/').map_or("", |(dir, _)| dir);
         format!(
             "{scheme}://{authority}{}",
-            without_dots(&format!("{dir}/{location}"))
+            remove_dot_segments(&format!("{dir}/{location}"))
         )
     };
-    let known = ["http://", "https://"].iter().any(|scheme| {
+    let is_http = ["http://", "https://"].iter().any(|scheme| {
         let start = joined.get(..scheme.len());
         start.is_some_and(|start| start.eq_ignore_ascii_case(scheme))
     });
-    known.then_some(joined)
+    is_http.then_some(joined)
 }
 
 /// Returns `true` if `text` starts with a URL scheme and a colon.
@@ -43,7 +43,7 @@ fn has_scheme(text: &str) -> bool {
 }
 
 /// Resolves the `.` and `..` segments of a URL path. The query is unchanged.
-fn without_dots(path_and_query: &str) -> String {
+fn remove_dot_segments(path_and_query: &str) -> String {
     let (path, query) = match path_and_query.find('?') {
         Some(at) => path_and_query
             .split_at_checked(at)
@@ -63,7 +63,7 @@ fn without_dots(path_and_query: &str) -> String {
 
 /// Splits `user:password@` off `url` (RFC 3986 §3.2.1). Returns the remaining URL and the percent-decoded
 /// credentials.
-pub fn split_user(url: &str) -> (String, Option<Vec<u8>>) {
+pub fn split_userinfo(url: &str) -> (String, Option<Vec<u8>>) {
     let Some((scheme, rest)) = url.split_once("://") else {
         return (url.to_owned(), None);
     };
@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn redirects() {
+    fn resolves_redirect_targets() {
         for (base, location, expected) in [
             ("http://h/a/b?c", "http://g/x", Some("http://g/x")),
             ("http://h/a/b?c", "https://g/x#f", Some("https://g/x")),
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn users_in_addresses() {
+    fn splits_and_decodes_userinfo() {
         for (url, rest, user) in [
             (
                 "https://bob:p%40s%ZZ:@h:1/a@b",
@@ -141,12 +141,12 @@ mod tests {
             ("http://h/a?b=c@d", "http://h/a?b=c@d", None),
         ] {
             let expected = user.map(|user| user.as_bytes().to_vec());
-            assert_eq!(split_user(url), (rest.to_owned(), expected), "{url}");
+            assert_eq!(split_userinfo(url), (rest.to_owned(), expected), "{url}");
         }
     }
 
     #[test]
-    fn escaping() {
+    fn percent_encodes_unsafe_characters() {
         assert_eq!(escape("http://h/a b/ä?x=%20#y"), "http://h/a%20b/%C3%A4?x=%20#y");
     }
 }

@@ -5,17 +5,17 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use super::client::Client;
+use super::client::DownloadClient;
 use super::digest::sha256_of;
-use super::{FetchError, OnProgress};
-use crate::sys::process::{self, exit_now, fork, Fork, Namespaces, Status, WaitOptions};
+use super::{DownloadProgressCallback, FetchError};
+use crate::sys::process::{self, exit_now, fork, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
 
 /// Number of parallel download processes.
 const WORKERS: usize = 4;
 
 /// One file to download in a batch, such as a package from a repository.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Wanted {
+pub struct BatchDownload {
     pub url: String,
     /// Expected SHA-256 digest as 64 lowercase hex digits. If `None`, the caller must verify the file.
     pub sha256: Option<String>,
@@ -25,10 +25,10 @@ pub struct Wanted {
     pub target: PathBuf,
 }
 
-impl Wanted {
+impl BatchDownload {
     /// Returns `true` if the target exists and has the expected size. Its digest was verified when it was
     /// written.
-    fn is_there(&self) -> bool {
+    fn is_downloaded(&self) -> bool {
         fs::metadata(&self.target).is_ok_and(|m| m.is_file() && m.len() == self.size)
     }
 }
@@ -40,12 +40,12 @@ impl Wanted {
 ///
 /// The error names the URL of the first failed download. Completed files are kept.
 pub fn fetch_all(
-    make: &dyn Fn() -> Client,
-    files: &[Wanted],
+    make_client: &dyn Fn() -> DownloadClient,
+    files: &[BatchDownload],
     scratch: &Path,
-    progress: OnProgress,
+    progress: DownloadProgressCallback,
 ) -> Result<(), FetchError> {
-    let missing: Vec<&Wanted> = files.iter().filter(|f| !f.is_there()).collect();
+    let missing: Vec<&BatchDownload> = files.iter().filter(|f| !f.is_downloaded()).collect();
     let total: u64 = missing.iter().map(|f| f.size).sum();
     for file in &missing {
         if let Some(dir) = file.target.parent() {
@@ -53,60 +53,61 @@ pub fn fetch_all(
         }
     }
     if missing.len() <= 2 {
-        return in_this_process(&make(), &missing, scratch, total, progress);
+        return fetch_sequentially(&make_client(), &missing, scratch, total, progress);
     }
-    in_workers(make, &missing, scratch, total, progress)
+    fetch_in_workers(make_client, &missing, scratch, total, progress)
 }
 
-fn in_this_process(
-    client: &Client,
-    files: &[&Wanted],
+fn fetch_sequentially(
+    client: &DownloadClient,
+    files: &[&BatchDownload],
     scratch: &Path,
     total: u64,
-    progress: OnProgress,
+    progress: DownloadProgressCallback,
 ) -> Result<(), FetchError> {
-    let mut before = 0;
+    let mut completed_bytes = 0;
     for file in files {
         fetch_one(client, file, scratch, &mut |done, _| {
-            progress(before + done, Some(total))
+            progress(completed_bytes + done, Some(total))
         })?;
-        before += file.size;
+        completed_bytes += file.size;
     }
     Ok(())
 }
 
 /// Forks worker processes that each download every n-th file, and polls the targets to report progress.
-fn in_workers(
-    make: &dyn Fn() -> Client,
-    files: &[&Wanted],
+fn fetch_in_workers(
+    make_client: &dyn Fn() -> DownloadClient,
+    files: &[&BatchDownload],
     scratch: &Path,
     total: u64,
-    progress: OnProgress,
+    progress: DownloadProgressCallback,
 ) -> Result<(), FetchError> {
     let mut running = Vec::new();
     for worker in 0..WORKERS {
-        match fork(Namespaces::empty()).map_err(|e| {
+        match fork(NamespaceFlags::empty()).map_err(|e| {
             FetchError(format!(
                 "cannot start a download process: {e}; check the process limit (`ulimit -u`) and \
                  free memory"
             ))
         })? {
-            Fork::Child => {
+            ForkOutcome::Child => {
                 let _ = process::set_parent_death_signal(libc::SIGKILL);
-                let share: Vec<&Wanted> = files.iter().skip(worker).step_by(WORKERS).copied().collect();
-                let result = in_this_process(&make(), &share, scratch, 0, &mut |_, _| ());
+                let share: Vec<&BatchDownload> =
+                    files.iter().skip(worker).step_by(WORKERS).copied().collect();
+                let result = fetch_sequentially(&make_client(), &share, scratch, 0, &mut |_, _| ());
                 if let Err(error) = &result {
                     log::info!("{error}");
                 }
                 exit_now(i32::from(result.is_err()));
             }
-            Fork::Parent(child) => running.push(child),
+            ForkOutcome::Parent(child) => running.push(child),
         }
     }
     let mut failed = false;
     for child in running {
         loop {
-            progress(arrived(files), Some(total));
+            progress(downloaded_bytes(files), Some(total));
             match process::wait(
                 Some(child.pid),
                 WaitOptions {
@@ -114,7 +115,7 @@ fn in_workers(
                     ..WaitOptions::default()
                 },
             ) {
-                Ok(Some((_, Status::Exited(0)))) => break,
+                Ok(Some((_, ChildWaitStatus::Exited(0)))) => break,
                 Ok(None) => std::thread::sleep(std::time::Duration::from_millis(50)),
                 _ => {
                     failed = true;
@@ -123,20 +124,25 @@ fn in_workers(
             }
         }
     }
-    progress(arrived(files), Some(total));
+    progress(downloaded_bytes(files), Some(total));
     if failed {
         // Retry the failed downloads in this process to obtain their error.
-        let rest: Vec<&Wanted> = files.iter().filter(|f| !f.is_there()).copied().collect();
-        return in_this_process(&make(), &rest, scratch, total, progress);
+        let rest: Vec<&BatchDownload> = files.iter().filter(|f| !f.is_downloaded()).copied().collect();
+        return fetch_sequentially(&make_client(), &rest, scratch, total, progress);
     }
     Ok(())
 }
 
-fn arrived(files: &[&Wanted]) -> u64 {
-    files.iter().filter(|f| f.is_there()).map(|f| f.size).sum()
+fn downloaded_bytes(files: &[&BatchDownload]) -> u64 {
+    files.iter().filter(|f| f.is_downloaded()).map(|f| f.size).sum()
 }
 
-fn fetch_one(client: &Client, file: &Wanted, scratch: &Path, progress: OnProgress) -> Result<(), FetchError> {
+fn fetch_one(
+    client: &DownloadClient,
+    file: &BatchDownload,
+    scratch: &Path,
+    progress: DownloadProgressCallback,
+) -> Result<(), FetchError> {
     // Include the PID, because workers share the scratch directory and may download the same file.
     let name = file.target.file_name().unwrap_or_default().to_string_lossy();
     let part = scratch.join(format!("{name}.{}.part", std::process::id()));

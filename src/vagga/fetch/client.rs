@@ -12,36 +12,36 @@ use ureq::http::{HeaderMap, Response, StatusCode};
 use ureq::tls::RootCerts;
 use ureq::Body;
 
-use super::address::{escape, join, split_user};
+use super::address::{escape, join, split_userinfo};
 use super::digest::hex;
-use super::document::{self, Document};
-use super::identity::{Identity, Login};
-use super::patience::{Patience, Trouble};
-use super::route::{Proxies, Routes};
-use super::{trust, FetchError, OnProgress};
+use super::document::{self, BufferedHttpResponse};
+use super::identity::{HttpAuthenticator, OriginCredentials};
+use super::patience::{DownloadAttemptError, DownloadRetryBudget};
+use super::route::{HttpAgentPools, ProxyMode};
+use super::{trust, DownloadProgressCallback, FetchError};
 
 /// Amount of progress that resets the retry count. A long download may be interrupted any number of times as
 /// long as it keeps advancing.
-const GAIN: u64 = 1 << 20;
+const RETRY_RESET_BYTES: u64 = 1 << 20;
 /// Maximum number of redirects in one request.
-const REDIRECTS: u32 = 10;
-const CHUNK: usize = 128 * 1024;
+const MAX_REDIRECTS: u32 = 10;
+const READ_BUFFER_BYTES: usize = 128 * 1024;
 
 /// An HTTP client with a connection pool. Creating one reads the trust store, so reuse it for many files.
 #[derive(Debug, Clone)]
-pub struct Client {
-    routes: Routes,
+pub struct DownloadClient {
+    routes: HttpAgentPools,
     /// Whether any CA certificates were found for verifying servers.
-    trusts: bool,
+    has_ca_certificates: bool,
     /// Whether redirects to unencrypted URLs are rejected.
     https_only: bool,
     /// Credentials for one server. They are never sent to other servers.
-    identity: Option<Identity>,
+    credentials: Option<OriginCredentials>,
 }
 
 /// The digest and size of a completed download.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Fetched {
+pub struct CompletedDownload {
     /// SHA-256 digest of the whole file, in lowercase hex.
     pub sha256: String,
     /// File size in bytes.
@@ -49,7 +49,7 @@ pub struct Fetched {
 }
 
 /// The means of verifying that a partial download still matches the file on the server.
-enum Validator {
+enum ResumeValidator {
     /// No validator is available, so a retry starts from the first byte.
     None,
     /// The server's `ETag` or `Last-Modified` value, sent as `If-Range`.
@@ -58,38 +58,38 @@ enum Validator {
     Digest,
 }
 
-impl Client {
+impl DownloadClient {
     /// Creates a client that trusts the host's CA certificates.
-    pub fn new(proxies: &Proxies) -> Client {
-        Client::trusting(proxies, &[])
+    pub fn new(proxies: &ProxyMode) -> DownloadClient {
+        DownloadClient::with_extra_certificates(proxies, &[])
     }
 
     /// Creates a client that also trusts the certificates in any `*.crt` files in `directories`.
-    pub fn trusting(proxies: &Proxies, directories: &[PathBuf]) -> Client {
+    pub fn with_extra_certificates(proxies: &ProxyMode, directories: &[PathBuf]) -> DownloadClient {
         let mut certificates = trust::certificates();
-        certificates.extend(directories.iter().flat_map(|dir| trust::in_directory(dir)));
-        Client {
-            trusts: !certificates.is_empty(),
-            identity: None,
+        certificates.extend(directories.iter().flat_map(|dir| trust::load_crt_files(dir)));
+        DownloadClient {
+            has_ca_certificates: !certificates.is_empty(),
+            credentials: None,
             https_only: false,
-            routes: Routes::new(proxies, &RootCerts::new_with_certs(&certificates)),
+            routes: HttpAgentPools::new(proxies, &RootCerts::new_with_certs(&certificates)),
         }
     }
 
     /// Returns a client that shares this connection pool and sends `value` as the `Authorization` header to
     /// the server of `url`.
-    pub fn authorized(&self, url: &str, value: Option<String>) -> Client {
-        Client {
-            identity: Some(Identity::new(url, value, None)),
+    pub fn with_authorization(&self, url: &str, value: Option<String>) -> DownloadClient {
+        DownloadClient {
+            credentials: Some(OriginCredentials::new(url, value, None)),
             ..self.clone()
         }
     }
 
     /// Returns a client that shares this connection pool and uses `authenticator` for 401 responses from the
     /// server of `url`.
-    pub fn known_to(&self, url: &str, login: Arc<dyn Login>) -> Client {
-        Client {
-            identity: Some(Identity::new(url, None, Some(login))),
+    pub fn with_authenticator(&self, url: &str, authenticator: Arc<dyn HttpAuthenticator>) -> DownloadClient {
+        DownloadClient {
+            credentials: Some(OriginCredentials::new(url, None, Some(authenticator))),
             ..self.clone()
         }
     }
@@ -98,24 +98,29 @@ impl Client {
     /// `Accept` header.
     ///
     /// Fails if the body exceeds `limit` bytes. Errors are one line and name the URL.
-    pub fn document(&self, url: &str, accept: &str, limit: u64) -> Result<Document, FetchError> {
+    pub fn get_buffered(
+        &self,
+        url: &str,
+        accept: &str,
+        limit: u64,
+    ) -> Result<BufferedHttpResponse, FetchError> {
         let headers = [("Accept", accept.to_owned())];
-        document::read(url, limit, || self.answer(url, &headers))
+        document::read(url, limit, || self.get_following_redirects(url, &headers))
     }
 
     /// Posts `form` to `url` without following redirects, and buffers the response like `get_buffered`.
-    pub fn post(&self, url: &str, form: &str, limit: u64) -> Result<Document, FetchError> {
-        let ask = || {
+    pub fn post(&self, url: &str, form: &str, limit: u64) -> Result<BufferedHttpResponse, FetchError> {
+        let send = || {
             let request = self.routes.agent_for(url).post(url);
             let request = request.header("Content-Type", "application/x-www-form-urlencoded");
-            request.send(form).map_err(|e| self.trouble(&e))
+            request.send(form).map_err(|e| self.classify_error(&e))
         };
-        document::read(url, limit, ask)
+        document::read(url, limit, send)
     }
 
     /// Makes the client reject redirects to unencrypted URLs.
-    pub fn https_only(self) -> Client {
-        Client {
+    pub fn https_only(self) -> DownloadClient {
+        DownloadClient {
             https_only: true,
             ..self
         }
@@ -134,26 +139,26 @@ impl Client {
         part: &Path,
         resume: bool,
         limit: Option<u64>,
-        progress: OnProgress,
-    ) -> Result<Fetched, FetchError> {
+        progress: DownloadProgressCallback,
+    ) -> Result<CompletedDownload, FetchError> {
         let mut file = open_part(part, resume).map_err(|e| FetchError(format!("{}: {e}", part.display())))?;
         let mut validator = if resume {
-            Validator::Digest
+            ResumeValidator::Digest
         } else {
-            Validator::None
+            ResumeValidator::None
         };
-        let (mut patience, mut most) = (Patience::default(), 0);
+        let (mut retries, mut last_reset_offset) = (DownloadRetryBudget::default(), 0);
         loop {
-            let trouble = match self.attempt(url, &mut file, &mut validator, limit, progress) {
+            let error = match self.attempt(url, &mut file, &mut validator, limit, progress) {
                 Ok(fetched) => return Ok(fetched),
-                Err(trouble) => trouble,
+                Err(error) => error,
             };
-            let have = file.metadata().map_or(0, |m| m.len());
-            if have >= most + GAIN {
-                patience.restore();
-                most = have;
+            let offset = file.metadata().map_or(0, |m| m.len());
+            if offset >= last_reset_offset + RETRY_RESET_BYTES {
+                retries.reset_attempts();
+                last_reset_offset = offset;
             }
-            patience.wait(url, trouble)?;
+            retries.wait(url, error)?;
         }
     }
 
@@ -161,53 +166,54 @@ impl Client {
         &self,
         url: &str,
         file: &mut File,
-        validator: &mut Validator,
+        validator: &mut ResumeValidator,
         limit: Option<u64>,
-        progress: OnProgress,
-    ) -> Result<Fetched, Trouble> {
-        let mut have = file.metadata().map_or(0, |m| m.len());
+        progress: DownloadProgressCallback,
+    ) -> Result<CompletedDownload, DownloadAttemptError> {
+        let mut offset = file.metadata().map_or(0, |m| m.len());
         let mut headers = Vec::new();
         match validator {
-            Validator::None => have = 0,
-            Validator::Tag(tag) => headers.push(("If-Range", tag.clone())),
-            Validator::Digest => {}
+            ResumeValidator::None => offset = 0,
+            ResumeValidator::Tag(tag) => headers.push(("If-Range", tag.clone())),
+            ResumeValidator::Digest => {}
         }
-        if have > 0 {
-            headers.push(("Range", format!("bytes={have}-")));
+        if offset > 0 {
+            headers.push(("Range", format!("bytes={offset}-")));
         } else {
             headers.clear();
         }
-        let mut response = self.answer(url, &headers)?;
-        if response.status() == StatusCode::RANGE_NOT_SATISFIABLE && have > 0 {
-            file.set_len(0).map_err(disk)?;
-            return Err(Trouble::Passing(
+        let mut response = self.get_following_redirects(url, &headers)?;
+        if response.status() == StatusCode::RANGE_NOT_SATISFIABLE && offset > 0 {
+            file.set_len(0).map_err(cache_write_error)?;
+            return Err(DownloadAttemptError::Transient(
                 "the file on the server is shorter than what was already downloaded, so the partial \
                  download was discarded"
                     .into(),
             ));
         }
-        Trouble::of(response.status(), response.headers())?;
-        if response.status() != StatusCode::PARTIAL_CONTENT || !continues_at(response.headers(), have) {
-            have = 0;
+        DownloadAttemptError::check_status(response.status(), response.headers())?;
+        if response.status() != StatusCode::PARTIAL_CONTENT || !continues_at(response.headers(), offset) {
+            offset = 0;
         }
-        if !matches!(validator, Validator::Digest) {
-            *validator = validator_of(response.headers()).map_or(Validator::None, Validator::Tag);
+        if !matches!(validator, ResumeValidator::Digest) {
+            *validator =
+                if_range_value(response.headers()).map_or(ResumeValidator::None, ResumeValidator::Tag);
         }
-        let total = response.body().content_length().map(|n| n + have);
+        let total = response.body().content_length().map(|n| n + offset);
         if limit.is_some_and(|limit| total.unwrap_or(0) > limit) {
-            return Err(Trouble::Final(too_large(limit)));
+            return Err(DownloadAttemptError::Permanent(too_large_message(limit)));
         }
-        let mut hash = restart(file, have).map_err(disk)?;
-        let size = copy(
+        let mut hash = truncate_and_hash(file, offset).map_err(cache_write_error)?;
+        let size = copy_body(
             response.body_mut().as_reader(),
             file,
-            have,
+            offset,
             total,
             limit,
             &mut hash,
             progress,
         )?;
-        Ok(Fetched {
+        Ok(CompletedDownload {
             sha256: hex(&hash.finalize()),
             size,
         })
@@ -215,69 +221,79 @@ impl Client {
 
     /// Sends a GET request, follows redirects and handles authentication challenges. Returns the final
     /// response.
-    fn answer(&self, url: &str, headers: &[(&str, String)]) -> Result<Response<Body>, Trouble> {
-        let (mut here, user) = split_user(&escape(url));
-        let user = user.map(|user| Identity::of_user(&here, user));
-        let known = user.as_ref().or(self.identity.as_ref());
-        for _ in 0..=REDIRECTS {
-            let identity = known.filter(|identity| identity.is_for(&here));
-            let mut response = self.request(&here, headers, identity)?;
+    fn get_following_redirects(
+        &self,
+        url: &str,
+        headers: &[(&str, String)],
+    ) -> Result<Response<Body>, DownloadAttemptError> {
+        let (mut current_url, user) = split_userinfo(&escape(url));
+        let user = user.map(|user| OriginCredentials::basic(&current_url, user));
+        let credentials = user.as_ref().or(self.credentials.as_ref());
+        for _ in 0..=MAX_REDIRECTS {
+            let identity = credentials.filter(|identity| identity.applies_to(&current_url));
+            let mut response = self.request(&current_url, headers, identity)?;
             if let (StatusCode::UNAUTHORIZED, Some(identity)) = (response.status(), identity) {
-                let learnt = identity.answer(response.headers());
-                if learnt.map_err(Trouble::Elsewhere)? {
-                    response = self.request(&here, headers, Some(identity))?;
+                let has_new_credentials = identity.handle_challenge(response.headers());
+                if has_new_credentials.map_err(DownloadAttemptError::Prerequisite)? {
+                    response = self.request(&current_url, headers, Some(identity))?;
                 }
             }
-            let Some(location) = redirect(&response) else {
+            let Some(location) = redirect_location(&response) else {
                 return Ok(response);
             };
-            here = join(&here, &escape(&location))
+            current_url = join(&current_url, &escape(&location))
                 .filter(|next| !self.https_only || next.starts_with("https://"))
                 .ok_or_else(|| {
-                    let wanted = if self.https_only {
+                    let expected_scheme = if self.https_only {
                         "an https"
                     } else {
                         "an http or https"
                     };
-                    Trouble::Final(format!(
-                        "the server redirects to {location:?}, which is not {wanted} URL"
+                    DownloadAttemptError::Permanent(format!(
+                        "the server redirects to {location:?}, which is not {expected_scheme} URL"
                     ))
                 })?;
         }
-        Err(Trouble::Final("too many redirects".into()))
+        Err(DownloadAttemptError::Permanent("too many redirects".into()))
     }
 
     fn request(
         &self,
         url: &str,
         headers: &[(&str, String)],
-        identity: Option<&Identity>,
-    ) -> Result<Response<Body>, Trouble> {
+        identity: Option<&OriginCredentials>,
+    ) -> Result<Response<Body>, DownloadAttemptError> {
         let mut request = self.routes.agent_for(url).get(url);
         for (name, value) in headers {
             request = request.header(*name, value);
         }
-        if let Some(value) = identity.and_then(Identity::value) {
+        if let Some(value) = identity.and_then(OriginCredentials::authorization) {
             request = request.header("Authorization", value);
         }
-        request.call().map_err(|e| self.trouble(&e))
+        request.call().map_err(|e| self.classify_error(&e))
     }
 
-    fn trouble(&self, error: &ureq::Error) -> Trouble {
+    fn classify_error(&self, error: &ureq::Error) -> DownloadAttemptError {
         use ureq::Error;
         let text = error.to_string();
         match error {
-            Error::Rustls(_) | Error::Tls(_) => Trouble::Final(self.about_trust(text)),
+            Error::Rustls(_) | Error::Tls(_) => {
+                DownloadAttemptError::Permanent(self.add_certificate_hint(text))
+            }
             // The TLS library reports errors during reads as `InvalidData`. The usual cause is an untrusted
             // certificate.
-            Error::Io(e) if e.kind() == io::ErrorKind::InvalidData => Trouble::Final(self.about_trust(text)),
-            Error::BadUri(_) | Error::Http(_) | Error::InvalidProxyUrl => Trouble::Final(text),
-            _ => Trouble::Passing(text),
+            Error::Io(e) if e.kind() == io::ErrorKind::InvalidData => {
+                DownloadAttemptError::Permanent(self.add_certificate_hint(text))
+            }
+            Error::BadUri(_) | Error::Http(_) | Error::InvalidProxyUrl => {
+                DownloadAttemptError::Permanent(text)
+            }
+            _ => DownloadAttemptError::Transient(text),
         }
     }
 
-    fn about_trust(&self, text: String) -> String {
-        if !self.trusts {
+    fn add_certificate_hint(&self, text: String) -> String {
+        if !self.has_ca_certificates {
             return format!(
                 "{text} (no CA certificates found on this host; install ca-certificates or set \
                  SSL_CERT_FILE)"
@@ -291,7 +307,7 @@ impl Client {
 }
 
 /// Returns the `Location` header if `response` is a redirect.
-fn redirect(response: &Response<Body>) -> Option<String> {
+fn redirect_location(response: &Response<Body>) -> Option<String> {
     let location = response.headers().get(LOCATION)?;
     matches!(response.status().as_u16(), 301 | 302 | 303 | 307 | 308)
         .then(|| String::from_utf8_lossy(location.as_bytes()).into_owned())
@@ -307,16 +323,16 @@ fn open_part(part: &Path, resume: bool) -> io::Result<File> {
 }
 
 /// Returns `true` if the `Content-Range` of a partial response starts at the requested `offset`.
-fn continues_at(headers: &HeaderMap, have: u64) -> bool {
+fn continues_at(headers: &HeaderMap, offset: u64) -> bool {
     let range = headers.get(CONTENT_RANGE).and_then(|v| v.to_str().ok());
     range.is_some_and(|r| {
         r.strip_prefix("bytes ")
-            .is_some_and(|r| r.starts_with(&format!("{have}-")))
+            .is_some_and(|r| r.starts_with(&format!("{offset}-")))
     })
 }
 
 /// Returns a value for `If-Range`: a strong entity tag, or else the modification date (RFC 9110 §13.1.5).
-fn validator_of(headers: &HeaderMap) -> Option<String> {
+fn if_range_value(headers: &HeaderMap) -> Option<String> {
     let text = |name| headers.get(name).and_then(|v| v.to_str().ok()).map(str::to_owned);
     text(ETAG)
         .filter(|tag| !tag.starts_with("W/"))
@@ -324,63 +340,65 @@ fn validator_of(headers: &HeaderMap) -> Option<String> {
 }
 
 /// Truncates `file` to `offset` bytes, seeks to its end and returns a hasher that has consumed those bytes.
-fn restart(file: &mut File, have: u64) -> io::Result<Sha256> {
-    file.set_len(have)?;
+fn truncate_and_hash(file: &mut File, offset: u64) -> io::Result<Sha256> {
+    file.set_len(offset)?;
     file.seek(SeekFrom::Start(0))?;
     let mut hash = Sha256::new();
-    io::copy(&mut file.take(have), &mut hash)?;
-    file.seek(SeekFrom::Start(have))?;
+    io::copy(&mut file.take(offset), &mut hash)?;
+    file.seek(SeekFrom::Start(offset))?;
     Ok(hash)
 }
 
 /// Appends `body` to `file` and checks the resulting size against `total` and `limit`.
-fn copy(
+fn copy_body(
     mut body: impl Read,
     file: &mut File,
-    mut have: u64,
+    mut offset: u64,
     total: Option<u64>,
     limit: Option<u64>,
     hash: &mut Sha256,
-    progress: OnProgress,
-) -> Result<u64, Trouble> {
-    let mut chunk = vec![0; CHUNK];
+    progress: DownloadProgressCallback,
+) -> Result<u64, DownloadAttemptError> {
+    let mut chunk = vec![0; READ_BUFFER_BYTES];
     loop {
-        progress(have, total);
-        let n = body
-            .read(&mut chunk)
-            .map_err(|e| Trouble::Passing(stopped(have, total, &e.to_string())))?;
+        progress(offset, total);
+        let n = body.read(&mut chunk).map_err(|e| {
+            DownloadAttemptError::Transient(interrupted_message(offset, total, &e.to_string()))
+        })?;
         let Some(data) = chunk.get(..n).filter(|data| !data.is_empty()) else {
             break;
         };
         hash.update(data);
-        file.write_all(data).map_err(disk)?;
-        have += n as u64;
-        if limit.is_some_and(|limit| have > limit) {
-            return Err(Trouble::Final(too_large(limit)));
+        file.write_all(data).map_err(cache_write_error)?;
+        offset += n as u64;
+        if limit.is_some_and(|limit| offset > limit) {
+            return Err(DownloadAttemptError::Permanent(too_large_message(limit)));
         }
     }
     match total {
-        Some(total) if total != have => {
-            Err(Trouble::Passing(stopped(have, Some(total), "connection closed")))
-        }
-        _ => Ok(have),
+        Some(total) if total != offset => Err(DownloadAttemptError::Transient(interrupted_message(
+            offset,
+            Some(total),
+            "connection closed",
+        ))),
+        _ => Ok(offset),
     }
 }
 
-pub(super) fn stopped(have: u64, total: Option<u64>, why: &str) -> String {
+pub(super) fn interrupted_message(offset: u64, total: Option<u64>, reason: &str) -> String {
     match total {
-        Some(total) => format!("the transfer stopped after {have} of {total} bytes: {why}"),
-        None => format!("the transfer stopped after {have} bytes: {why}"),
+        Some(total) => format!("the transfer stopped after {offset} of {total} bytes: {reason}"),
+        None => format!("the transfer stopped after {offset} bytes: {reason}"),
     }
 }
 
-pub(super) fn too_large(limit: Option<u64>) -> String {
+pub(super) fn too_large_message(limit: Option<u64>) -> String {
     format!(
         "the file is larger than the expected {} bytes",
         limit.unwrap_or(0)
     )
 }
 
-fn disk(error: io::Error) -> Trouble {
-    Trouble::Final(format!("cannot write to the cache: {error}"))
+fn cache_write_error(error: io::Error) -> DownloadAttemptError {
+    DownloadAttemptError::Permanent(format!("cannot write to the cache: {error}"))
 }

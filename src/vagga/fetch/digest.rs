@@ -7,7 +7,7 @@ use std::path::Path;
 use rustc_serialize::hex::ToHex;
 use sha2::{Digest, Sha256};
 
-const CHUNK: usize = 128 * 1024;
+const READ_BUFFER_BYTES: usize = 128 * 1024;
 
 /// Encodes `bytes` as lowercase hex.
 pub fn hex(bytes: &[u8]) -> String {
@@ -22,7 +22,7 @@ pub fn sha256_of(path: &Path) -> io::Result<String> {
 /// Returns the SHA-256 digest of `file` from its current position to the end.
 pub fn sha256_of_open(file: &mut File) -> io::Result<String> {
     let mut hash = Sha256::new();
-    let mut chunk = vec![0; CHUNK];
+    let mut chunk = vec![0; READ_BUFFER_BYTES];
     loop {
         match file.read(&mut chunk)? {
             0 => return Ok(hex(&hash.finalize())),
@@ -32,7 +32,7 @@ pub fn sha256_of_open(file: &mut File) -> io::Result<String> {
 }
 
 /// Hashes a list of strings. Each string is terminated with a NUL byte to keep the boundaries unambiguous.
-pub fn of_texts<'a, D: Digest>(texts: impl IntoIterator<Item = &'a str>) -> String {
+pub fn hash_strings<'a, D: Digest>(texts: impl IntoIterator<Item = &'a str>) -> String {
     let mut hash = D::new();
     for text in texts {
         hash.update(text);
@@ -46,11 +46,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_and_lists_of_texts() {
+    fn hashes_files_and_string_lists() {
         let empty = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
         assert_eq!(sha256_of(Path::new("/dev/null")).unwrap(), empty);
-        assert_eq!(of_texts::<Sha256>([]), empty);
-        assert_ne!(of_texts::<Sha256>(["ab", ""]), of_texts::<Sha256>(["a", "b"]));
+        assert_eq!(hash_strings::<Sha256>([]), empty);
+        assert_ne!(
+            hash_strings::<Sha256>(["ab", ""]),
+            hash_strings::<Sha256>(["a", "b"])
+        );
         assert_eq!(hex(&[0xAB, 1]), "ab01");
     }
 }

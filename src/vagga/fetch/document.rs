@@ -5,13 +5,13 @@ use std::io::Read;
 use ureq::http::Response;
 use ureq::Body;
 
-use super::client::{stopped, too_large};
-use super::patience::{Patience, Trouble};
+use super::client::{interrupted_message, too_large_message};
+use super::patience::{DownloadAttemptError, DownloadRetryBudget};
 use super::FetchError;
 
 /// The status and complete body of a small HTTP response.
 #[derive(Debug)]
-pub struct Document {
+pub struct BufferedHttpResponse {
     /// HTTP status code.
     pub status: u16,
     pub body: Vec<u8>,
@@ -22,15 +22,15 @@ pub struct Document {
 pub fn read(
     url: &str,
     limit: u64,
-    ask: impl Fn() -> Result<Response<Body>, Trouble>,
-) -> Result<Document, FetchError> {
-    let mut patience = Patience::default();
+    send: impl Fn() -> Result<Response<Body>, DownloadAttemptError>,
+) -> Result<BufferedHttpResponse, FetchError> {
+    let mut retries = DownloadRetryBudget::default();
     loop {
-        match ask().and_then(|response| whole(response, limit)) {
-            Err(trouble) => patience.wait(url, trouble)?,
+        match send().and_then(|response| read_body(response, limit)) {
+            Err(error) => retries.wait(url, error)?,
             Ok((document, None)) => return Ok(document),
-            Ok((document, Some(trouble))) => {
-                if patience.wait(url, trouble).is_err() {
+            Ok((document, Some(error))) => {
+                if retries.wait(url, error).is_err() {
                     return Ok(document);
                 }
             }
@@ -39,22 +39,25 @@ pub fn read(
 }
 
 /// Reads the whole response. Also returns the retryable error that its status indicates, if any.
-fn whole(mut response: Response<Body>, limit: u64) -> Result<(Document, Option<Trouble>), Trouble> {
+fn read_body(
+    mut response: Response<Body>,
+    limit: u64,
+) -> Result<(BufferedHttpResponse, Option<DownloadAttemptError>), DownloadAttemptError> {
     let mut body = Vec::new();
     let mut reader = response.body_mut().as_reader().take(limit + 1);
-    reader
-        .read_to_end(&mut body)
-        .map_err(|e| Trouble::Passing(stopped(body.len() as u64, None, &e.to_string())))?;
+    reader.read_to_end(&mut body).map_err(|e| {
+        DownloadAttemptError::Transient(interrupted_message(body.len() as u64, None, &e.to_string()))
+    })?;
     if body.len() as u64 > limit {
-        return Err(Trouble::Final(too_large(Some(limit))));
+        return Err(DownloadAttemptError::Permanent(too_large_message(Some(limit))));
     }
-    let trouble = Trouble::of(response.status(), response.headers()).err();
-    let document = Document {
+    let error = DownloadAttemptError::check_status(response.status(), response.headers()).err();
+    let document = BufferedHttpResponse {
         status: response.status().as_u16(),
         body,
     };
     Ok((
         document,
-        trouble.filter(|trouble| !matches!(trouble, Trouble::Final(_))),
+        error.filter(|error| !matches!(error, DownloadAttemptError::Permanent(_))),
     ))
 }

@@ -1,7 +1,7 @@
 //! Sends plain HTTP requests through a proxy, with the full URL in the request line (absolute form, RFC 9112
 //! §3.2.2).
 //!
-//! ureq supports only `CONNECT` tunnels, which proxies often refuse for port 80. This module provides a
+//! ureq supports only `CONNECT_TIMEOUT` tunnels, which proxies often refuse for port 80. This module provides a
 //! connector that connects to the proxy and rewrites each outgoing request line.
 
 use rustc_serialize::base64::{ToBase64, STANDARD};
@@ -13,7 +13,7 @@ use ureq::unversioned::transport::{
 };
 use ureq::{Agent, Error, Proxy};
 
-use super::resolver::Remembering;
+use super::resolver::CachingResolver;
 
 /// Creates an agent that sends plain HTTP requests through `proxy`.
 pub fn agent(config: Config, proxy: &Proxy) -> Agent {
@@ -25,10 +25,10 @@ pub fn agent(config: Config, proxy: &Proxy) -> Agent {
             pair.as_bytes().to_base64(STANDARD)
         )
     });
-    let connector = ().chain(TcpConnector::default()).chain(Forward { credentials });
-    let resolver = ProxyAddress {
+    let connector = ().chain(TcpConnector::default()).chain(ForwardProxyConnector { credentials });
+    let resolver = ProxyAddressResolver {
         address,
-        names: Remembering::default(),
+        resolver: CachingResolver::default(),
     };
     Agent::with_parts(config, connector, resolver)
 }
@@ -36,32 +36,32 @@ pub fn agent(config: Config, proxy: &Proxy) -> Agent {
 /// A resolver that always returns the proxy's address. The target host name may be resolvable only by the
 /// proxy.
 #[derive(Debug)]
-struct ProxyAddress {
+struct ProxyAddressResolver {
     address: String,
-    names: Remembering,
+    resolver: CachingResolver,
 }
 
-impl Resolver for ProxyAddress {
+impl Resolver for ProxyAddressResolver {
     fn resolve(&self, _: &Uri, config: &Config, timeout: NextTimeout) -> Result<ResolvedSocketAddrs, Error> {
         let proxy: Uri = self.address.parse().map_err(|_| Error::InvalidProxyUrl)?;
-        self.names.resolve(&proxy, config, timeout)
+        self.resolver.resolve(&proxy, config, timeout)
     }
 }
 
 /// A connector that wraps each proxy connection in a `ForwardProxyTransport`.
 #[derive(Debug)]
-struct Forward {
+struct ForwardProxyConnector {
     /// The complete `Proxy-Authorization` header line.
     credentials: Option<String>,
 }
 
-impl<In: Transport> Connector<In> for Forward {
-    type Out = Forwarded<In>;
+impl<In: Transport> Connector<In> for ForwardProxyConnector {
+    type Out = ForwardProxyTransport<In>;
 
     fn connect(&self, details: &ConnectionDetails, chained: Option<In>) -> Result<Option<Self::Out>, Error> {
         let authority = details.uri.authority().map_or("", |a| a.as_str());
         let host = authority.rsplit_once('@').map_or(authority, |(_, host)| host);
-        Ok(chained.map(|proxy| Forwarded {
+        Ok(chained.map(|proxy| ForwardProxyTransport {
             proxy,
             server: format!("http://{host}"),
             credentials: self.credentials.clone().unwrap_or_default(),
@@ -71,34 +71,34 @@ impl<In: Transport> Connector<In> for Forward {
 
 /// A proxy connection that rewrites requests for `/path` to `http://server/path`.
 #[derive(Debug)]
-struct Forwarded<T> {
+struct ForwardProxyTransport<T> {
     proxy: T,
     server: String,
     credentials: String,
 }
 
-impl<T: Transport> Transport for Forwarded<T> {
+impl<T: Transport> Transport for ForwardProxyTransport<T> {
     fn buffers(&mut self) -> &mut dyn Buffers {
         self.proxy.buffers()
     }
 
     fn transmit_output(&mut self, amount: usize, timeout: NextTimeout) -> Result<(), Error> {
         let output = self.proxy.buffers().output();
-        let Some(head) = completed(
+        let Some(head) = to_absolute_form(
             output.get(..amount).unwrap_or_default(),
             &self.server,
             &self.credentials,
         ) else {
             return self.proxy.transmit_output(amount, timeout);
         };
-        let room = output.get_mut(..head.len()).ok_or_else(|| {
+        let buffer = output.get_mut(..head.len()).ok_or_else(|| {
             Error::BadUri(
                 "the URL is too long to send through a proxy; use a shorter URL, or add its host to \
                  no_proxy"
                     .into(),
             )
         })?;
-        room.copy_from_slice(&head);
+        buffer.copy_from_slice(&head);
         self.proxy.transmit_output(head.len(), timeout)
     }
 
@@ -113,7 +113,7 @@ impl<T: Transport> Transport for Forwarded<T> {
 
 /// Rewrites a request head to absolute form and inserts the `credentials` header. Returns `None` if `head` is
 /// not the start of a request.
-fn completed(head: &[u8], server: &str, credentials: &str) -> Option<Vec<u8>> {
+fn to_absolute_form(head: &[u8], server: &str, credentials: &str) -> Option<Vec<u8>> {
     let method = [&b"GET "[..], b"POST "]
         .into_iter()
         .find(|method| head.starts_with(method))?;
@@ -125,21 +125,21 @@ fn completed(head: &[u8], server: &str, credentials: &str) -> Option<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
-    use super::completed;
+    use super::to_absolute_form;
 
     #[test]
     fn request_lines_become_absolute() {
         let head = b"GET /a?b HTTP/1.1\r\nhost: h\r\n\r\n";
         assert_eq!(
-            completed(head, "http://h:81", "P: x\r\n").unwrap(),
+            to_absolute_form(head, "http://h:81", "P: x\r\n").unwrap(),
             b"GET http://h:81/a?b HTTP/1.1\r\nP: x\r\nhost: h\r\n\r\n"
         );
         let form = b"POST /a HTTP/1.1\r\n\r\n";
         assert_eq!(
-            completed(form, "http://h", "").unwrap(),
+            to_absolute_form(form, "http://h", "").unwrap(),
             b"POST http://h/a HTTP/1.1\r\n\r\n"
         );
-        assert_eq!(completed(b"GET http://h/ HTTP/1.1\r\n", "", ""), None);
-        assert_eq!(completed(b"\r\n", "", ""), None);
+        assert_eq!(to_absolute_form(b"GET http://h/ HTTP/1.1\r\n", "", ""), None);
+        assert_eq!(to_absolute_form(b"\r\n", "", ""), None);
     }
 }

@@ -12,63 +12,67 @@ use super::FetchError;
 
 /// Responds to HTTP 401 challenges. It is called again whenever the server rejects the credentials, because
 /// tokens can expire during a large download.
-pub trait Login: Debug + Send + Sync {
+pub trait HttpAuthenticator: Debug + Send + Sync {
     /// Returns the `Authorization` value for `challenges`, which has one entry per `WWW-Authenticate` header.
     /// Returns `None` if no credentials are available.
-    fn answer(&self, challenges: &[&str]) -> Result<Option<String>, FetchError>;
+    fn authorize(&self, challenges: &[&str]) -> Result<Option<String>, FetchError>;
 }
 
 /// The credentials for one HTTP origin. Clones in the same process share updated credentials.
 #[derive(Debug, Clone)]
-pub struct Identity {
+pub struct OriginCredentials {
     /// Scheme, host and port, in lower case.
     origin: String,
-    value: Arc<Mutex<Option<String>>>,
-    login: Option<Arc<dyn Login>>,
+    header: Arc<Mutex<Option<String>>>,
+    authenticator: Option<Arc<dyn HttpAuthenticator>>,
 }
 
-impl Identity {
+impl OriginCredentials {
     /// Creates credentials for the origin of `url`, with `value` as the initial `Authorization` header.
-    pub fn new(url: &str, value: Option<String>, login: Option<Arc<dyn Login>>) -> Identity {
-        Identity {
+    pub fn new(
+        url: &str,
+        value: Option<String>,
+        authenticator: Option<Arc<dyn HttpAuthenticator>>,
+    ) -> OriginCredentials {
+        OriginCredentials {
             origin: origin(url),
-            value: Arc::new(Mutex::new(value)),
-            login,
+            header: Arc::new(Mutex::new(value)),
+            authenticator,
         }
     }
 
     /// Creates HTTP Basic credentials for the origin of `url`. `user` is `NAME:PASSWORD` or just a name.
-    pub fn of_user(url: &str, mut user: Vec<u8>) -> Identity {
+    pub fn basic(url: &str, mut user: Vec<u8>) -> OriginCredentials {
         if !user.contains(&b':') {
             user.push(b':');
         }
-        Identity::new(url, Some(format!("Basic {}", user.to_base64(STANDARD))), None)
+        OriginCredentials::new(url, Some(format!("Basic {}", user.to_base64(STANDARD))), None)
     }
 
     /// Returns `true` if `url` has the origin that these credentials belong to.
-    pub fn is_for(&self, url: &str) -> bool {
+    pub fn applies_to(&self, url: &str) -> bool {
         self.origin == origin(url)
     }
 
     /// Returns the current value of the `Authorization` header.
-    pub fn value(&self) -> Option<String> {
-        self.value.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    pub fn authorization(&self) -> Option<String> {
+        self.header.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Handles the challenges of a 401 response. Returns `true` if there are new credentials to retry with.
-    pub fn answer(&self, headers: &HeaderMap) -> Result<bool, FetchError> {
-        let Some(login) = &self.login else {
+    pub fn handle_challenge(&self, headers: &HeaderMap) -> Result<bool, FetchError> {
+        let Some(authenticator) = &self.authenticator else {
             return Ok(false);
         };
         let challenges = headers.get_all(WWW_AUTHENTICATE).iter();
         let challenges: Vec<&str> = challenges.filter_map(|v| v.to_str().ok()).collect();
-        let answer = login.answer(&challenges)?;
-        let mut value = self.value.lock().unwrap_or_else(PoisonError::into_inner);
-        let news = answer.is_some() && answer != *value;
-        if news {
-            *value = answer;
+        let new_value = authenticator.authorize(&challenges)?;
+        let mut value = self.header.lock().unwrap_or_else(PoisonError::into_inner);
+        let changed = new_value.is_some() && new_value != *value;
+        if changed {
+            *value = new_value;
         }
-        Ok(news)
+        Ok(changed)
     }
 }
 

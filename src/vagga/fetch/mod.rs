@@ -18,13 +18,13 @@ mod source;
 mod tests;
 mod trust;
 
-pub use address::split_user;
-pub use batch::{fetch_all, Wanted};
-pub use client::Client;
-pub use identity::Login;
-pub use route::{Fallback, Proxies};
-pub use source::{fetch, is_cached, local_path, refresh, Request};
-pub use trust::{ca_bundle, ca_file};
+pub use address::split_userinfo;
+pub use batch::{fetch_all, BatchDownload};
+pub use client::DownloadClient;
+pub use identity::HttpAuthenticator;
+pub use route::{FallbackProxies, ProxyMode};
+pub use source::{fetch, is_cached, local_path, refresh, FetchRequest};
+pub use trust::{ca_bundle, ca_bundle_with_metadata};
 
 use std::fmt;
 
@@ -41,4 +41,4 @@ impl fmt::Display for FetchError {
 impl std::error::Error for FetchError {}
 
 /// Progress callback. Receives the number of bytes downloaded and the total size, if known.
-pub type OnProgress<'a> = &'a mut dyn FnMut(u64, Option<u64>);
+pub type DownloadProgressCallback<'a> = &'a mut dyn FnMut(u64, Option<u64>);

@@ -11,39 +11,39 @@ use crate::cli::units;
 use crate::sys::calendar;
 
 /// Maximum number of attempts to start or resume a download.
-const ATTEMPTS: u32 = 4;
+const MAX_ATTEMPTS: u32 = 4;
 /// Maximum total delay that a server may request with `Retry-After`.
-const PATIENCE: Duration = Duration::from_secs(180);
+const MAX_TOTAL_RETRY_AFTER: Duration = Duration::from_secs(180);
 /// Retry delays of at least this length are logged as warnings.
-const LONG: Duration = Duration::from_secs(2);
+const WARN_DELAY: Duration = Duration::from_secs(2);
 
 /// The error of one download attempt, classified by whether a retry can help.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Trouble {
+pub enum DownloadAttemptError {
     /// A temporary error that is worth retrying.
-    Passing(String),
+    Transient(String),
     /// The server is overloaded. Contains the `Retry-After` delay, if any.
     Busy(String, Option<Duration>),
     /// An error that a retry cannot fix.
-    Final(String),
+    Permanent(String),
     /// A prerequisite request failed, such as fetching a token. The error already names that request.
-    Elsewhere(FetchError),
+    Prerequisite(FetchError),
 }
 
-impl Trouble {
+impl DownloadAttemptError {
     /// Classifies an HTTP response by its status. Only 200 and 206 count as success.
-    pub fn of(status: StatusCode, headers: &HeaderMap) -> Result<(), Trouble> {
-        let why = || format!("the server returned HTTP {status}");
+    pub fn check_status(status: StatusCode, headers: &HeaderMap) -> Result<(), DownloadAttemptError> {
+        let reason = || format!("the server returned HTTP {status}");
         let after = headers.get(RETRY_AFTER).and_then(|v| v.to_str().ok());
         let after = after.and_then(|text| retry_after(text, calendar::now()));
         match status.as_u16() {
             200 | 206 => Ok(()),
-            429 | 503 => Err(Trouble::Busy(why(), after)),
+            429 | 503 => Err(DownloadAttemptError::Busy(reason(), after)),
             408 | 425 | 500..=599 => match after {
-                Some(_) => Err(Trouble::Busy(why(), after)),
-                None => Err(Trouble::Passing(why())),
+                Some(_) => Err(DownloadAttemptError::Busy(reason(), after)),
+                None => Err(DownloadAttemptError::Transient(reason())),
             },
-            _ => Err(Trouble::Final(why())),
+            _ => Err(DownloadAttemptError::Permanent(reason())),
         }
     }
 }
@@ -52,62 +52,63 @@ impl Trouble {
 fn retry_after(text: &str, now: i64) -> Option<Duration> {
     let seconds = text.trim().parse().ok();
     let seconds =
-        seconds.or_else(|| u64::try_from(calendar::parse_mail_date(text)?.saturating_sub(now).max(0)).ok());
+        seconds.or_else(|| u64::try_from(calendar::parse_http_date(text)?.saturating_sub(now).max(0)).ok());
     seconds.map(Duration::from_secs)
 }
 
 /// Tracks the failed attempts and server-requested delays of one download.
 #[derive(Debug, Default)]
-pub struct Patience {
-    failed: u32,
+pub struct DownloadRetryBudget {
+    failed_attempts: u32,
     waited: Duration,
 }
 
-impl Patience {
+impl DownloadRetryBudget {
     /// Sleeps until the next attempt is due. Fails if `error` is permanent or the budget is exhausted.
-    pub fn wait(&mut self, url: &str, trouble: Trouble) -> Result<(), FetchError> {
-        let (pause, why) = match trouble {
-            Trouble::Elsewhere(error) => return Err(error),
-            trouble => self
-                .pause(trouble)
-                .map_err(|why| FetchError(format!("cannot download {url}: {why}")))?,
+    pub fn wait(&mut self, url: &str, error: DownloadAttemptError) -> Result<(), FetchError> {
+        let (delay, reason) = match error {
+            DownloadAttemptError::Prerequisite(error) => return Err(error),
+            error => self
+                .next_delay(error)
+                .map_err(|reason| FetchError(format!("cannot download {url}: {reason}")))?,
         };
-        match pause >= LONG {
-            true => log::warn!("{url}: {why}; retrying in {}", units::duration(pause)),
-            false => log::info!("{url}: {why}; retrying"),
+        match delay >= WARN_DELAY {
+            true => log::warn!("{url}: {reason}; retrying in {}", units::duration(delay)),
+            false => log::info!("{url}: {reason}; retrying"),
         }
-        thread::sleep(pause);
+        thread::sleep(delay);
         Ok(())
     }
 
     /// Resets the count of failed attempts after the download has made substantial progress.
-    pub fn restore(&mut self) {
-        self.failed = 0;
+    pub fn reset_attempts(&mut self) {
+        self.failed_attempts = 0;
     }
 
     /// Returns the delay before the next attempt and the reason for the retry. Returns the reason as an error
     /// if no retry is allowed.
-    fn pause(&mut self, trouble: Trouble) -> Result<(Duration, String), String> {
-        let (why, unit) = match trouble {
-            Trouble::Final(why) | Trouble::Elsewhere(FetchError(why)) => return Err(why),
-            Trouble::Busy(why, Some(asked)) => {
-                let pause = asked.max(Duration::from_secs(1));
-                if pause > PATIENCE.saturating_sub(self.waited) {
+    fn next_delay(&mut self, error: DownloadAttemptError) -> Result<(Duration, String), String> {
+        let (reason, unit) = match error {
+            DownloadAttemptError::Permanent(reason)
+            | DownloadAttemptError::Prerequisite(FetchError(reason)) => return Err(reason),
+            DownloadAttemptError::Busy(reason, Some(requested)) => {
+                let delay = requested.max(Duration::from_secs(1));
+                if delay > MAX_TOTAL_RETRY_AFTER.saturating_sub(self.waited) {
                     return Err(format!(
-                        "{why} and requested a delay of {}; try again later",
-                        units::duration(pause)
+                        "{reason} and requested a delay of {}; try again later",
+                        units::duration(delay)
                     ));
                 }
-                self.waited += pause;
-                return Ok((pause, why));
+                self.waited += delay;
+                return Ok((delay, reason));
             }
-            Trouble::Busy(why, None) => (why, Duration::from_secs(1)),
-            Trouble::Passing(why) => (why, Duration::from_millis(200)),
+            DownloadAttemptError::Busy(reason, None) => (reason, Duration::from_secs(1)),
+            DownloadAttemptError::Transient(reason) => (reason, Duration::from_millis(200)),
         };
-        self.failed += 1;
-        match self.failed < ATTEMPTS {
-            true => Ok((unit * (1 << self.failed), why)),
-            false => Err(why),
+        self.failed_attempts += 1;
+        match self.failed_attempts < MAX_ATTEMPTS {
+            true => Ok((unit * (1 << self.failed_attempts), reason)),
+            false => Err(reason),
         }
     }
 }
@@ -116,12 +117,12 @@ impl Patience {
 mod tests {
     use super::*;
 
-    fn busy(seconds: u64) -> Trouble {
-        Trouble::Busy("busy".into(), Some(Duration::from_secs(seconds)))
+    fn busy(seconds: u64) -> DownloadAttemptError {
+        DownloadAttemptError::Busy("busy".into(), Some(Duration::from_secs(seconds)))
     }
 
     #[test]
-    fn seconds_and_dates() {
+    fn parses_retry_after_seconds_and_dates() {
         let now = 784_111_777;
         for (text, expected) in [
             ("5", Some(5)),
@@ -140,26 +141,31 @@ mod tests {
     }
 
     #[test]
-    fn a_server_is_waited_for_as_long_as_it_asks_within_reason() {
-        let mut patience = Patience::default();
+    fn honors_retry_after_up_to_total_limit() {
+        let mut retries = DownloadRetryBudget::default();
         for _ in 0..3 {
-            assert_eq!(patience.pause(busy(60)).unwrap().0, Duration::from_secs(60));
+            assert_eq!(retries.next_delay(busy(60)).unwrap().0, Duration::from_secs(60));
         }
-        let error = patience.pause(busy(1)).unwrap_err();
+        let error = retries.next_delay(busy(1)).unwrap_err();
         assert_eq!(error, "busy and requested a delay of 1s; try again later");
-        assert!(Patience::default().pause(busy(3600)).is_err());
+        assert!(DownloadRetryBudget::default().next_delay(busy(3600)).is_err());
     }
 
     #[test]
-    fn attempts_are_few_and_further_and_further_apart() {
-        let mut patience = Patience::default();
-        let mut next = || patience.pause(Trouble::Passing("broken".into()));
-        let pauses = [next(), next(), next()].map(|pause| pause.unwrap().0.as_millis());
-        assert_eq!(pauses, [400, 800, 1600]);
+    fn backs_off_exponentially_for_limited_attempts() {
+        let mut retries = DownloadRetryBudget::default();
+        let mut next = || retries.next_delay(DownloadAttemptError::Transient("broken".into()));
+        let delays = [next(), next(), next()].map(|delay| delay.unwrap().0.as_millis());
+        assert_eq!(delays, [400, 800, 1600]);
         assert_eq!(next(), Err("broken".into()));
-        patience.restore();
-        let pause = patience.pause(Trouble::Busy("busy".into(), None)).unwrap().0;
-        assert_eq!(pause, Duration::from_secs(2));
-        assert!(patience.pause(Trouble::Final("no".into())).is_err());
+        retries.reset_attempts();
+        let delay = retries
+            .next_delay(DownloadAttemptError::Busy("busy".into(), None))
+            .unwrap()
+            .0;
+        assert_eq!(delay, Duration::from_secs(2));
+        assert!(retries
+            .next_delay(DownloadAttemptError::Permanent("no".into()))
+            .is_err());
     }
 }

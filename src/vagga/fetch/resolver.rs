@@ -14,20 +14,20 @@ use ureq::{Agent, Error};
 use crate::sys::names;
 
 /// Maximum number of addresses tried per host. This is the capacity of ureq's address list.
-const MOST: usize = 16;
+const MAX_ADDRESSES: usize = 16;
 
 /// Creates an agent that resolves each host name only once.
 pub fn agent(config: Config) -> Agent {
-    Agent::with_parts(config, DefaultConnector::new(), Remembering::default())
+    Agent::with_parts(config, DefaultConnector::new(), CachingResolver::default())
 }
 
 /// A resolver that caches the addresses of each `host:port`.
 #[derive(Debug, Default)]
-pub struct Remembering {
-    known: Mutex<HashMap<String, Vec<SocketAddr>>>,
+pub struct CachingResolver {
+    cache: Mutex<HashMap<String, Vec<SocketAddr>>>,
 }
 
-impl Resolver for Remembering {
+impl Resolver for CachingResolver {
     fn resolve(&self, uri: &Uri, _: &Config, _: NextTimeout) -> Result<ResolvedSocketAddrs, Error> {
         let server = uri.scheme().zip(uri.authority());
         let server = server.and_then(|(scheme, authority)| DefaultResolver::host_and_port(scheme, authority));
@@ -36,20 +36,22 @@ impl Resolver for Remembering {
                 "{uri} has no host name; expected a URL such as https://HOST/PATH"
             ))
         })?;
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        if !known.contains_key(&server) {
-            known.insert(server.clone(), look_up(&server)?);
+        let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        if !cache.contains_key(&server) {
+            cache.insert(server.clone(), resolve_host(&server)?);
         }
-        let mut answer = self.empty();
-        let addresses = known.get(&server).into_iter().flatten();
-        addresses.take(MOST).for_each(|address| answer.push(*address));
-        Ok(answer)
+        let mut resolved = self.empty();
+        let addresses = cache.get(&server).into_iter().flatten();
+        addresses
+            .take(MAX_ADDRESSES)
+            .for_each(|address| resolved.push(*address));
+        Ok(resolved)
     }
 }
 
 /// Resolves `host:port`. An IPv6 address must be in brackets.
-fn look_up(server: &str) -> Result<Vec<SocketAddr>, Error> {
+fn resolve_host(server: &str) -> Result<Vec<SocketAddr>, Error> {
     let (host, port) = server.rsplit_once(':').ok_or(Error::HostNotFound)?;
     let port = port.parse().map_err(|_| Error::HostNotFound)?;
-    Ok(names::addresses(host.trim_matches(['[', ']']), port)?)
+    Ok(names::resolve(host.trim_matches(['[', ']']), port)?)
 }

@@ -13,18 +13,18 @@ use crate::vagga::proxies;
 
 /// The source of the proxy settings for downloads.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Proxies {
+pub enum ProxyMode {
     /// Uses `http_proxy`, `https_proxy`, `all_proxy` and `no_proxy`, in lower or upper case. See [`proxies`].
     Environment,
     /// Uses the environment variables, and the given proxies where the environment sets none.
-    EnvironmentElse(Fallback),
+    EnvironmentWithFallback(FallbackProxies),
     /// Connects directly (the setting `proxy-env-vars: false`).
     None,
 }
 
 /// Proxies to use if the environment does not set any.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Fallback {
+pub struct FallbackProxies {
     /// Proxy URL for HTTP requests.
     pub http: Option<String>,
     /// Proxy URL for HTTPS requests.
@@ -33,12 +33,12 @@ pub struct Fallback {
     pub direct: Vec<String>,
 }
 
-impl Proxies {
+impl ProxyMode {
     /// Returns the mode for the value of the `proxy-env-vars` setting.
-    pub fn by_setting(on: bool) -> Proxies {
-        match on {
-            true => Proxies::Environment,
-            false => Proxies::None,
+    pub fn from_setting(enabled: bool) -> ProxyMode {
+        match enabled {
+            true => ProxyMode::Environment,
+            false => ProxyMode::None,
         }
     }
 }
@@ -50,34 +50,39 @@ const HTTPS_VARIABLES: [&str; 2] = ["https_proxy", "all_proxy"];
 
 /// The connection pools for direct, HTTP-proxied and HTTPS-proxied requests.
 #[derive(Debug, Clone)]
-pub struct Routes {
+pub struct HttpAgentPools {
     direct: Agent,
     http: Option<Agent>,
     https: Option<Agent>,
     no_proxy: String,
 }
 
-impl Routes {
+impl HttpAgentPools {
     /// Creates the pools, reading the proxy variables from the environment.
-    pub fn new(proxies: &Proxies, roots: &RootCerts) -> Routes {
-        let none = Fallback::default();
+    pub fn new(proxies: &ProxyMode, roots: &RootCerts) -> HttpAgentPools {
+        let no_fallback = FallbackProxies::default();
         let fallback = match proxies {
-            Proxies::EnvironmentElse(fallback) => fallback,
-            Proxies::Environment | Proxies::None => &none,
+            ProxyMode::EnvironmentWithFallback(fallback) => fallback,
+            ProxyMode::Environment | ProxyMode::None => &no_fallback,
         };
         let variable = |name: &str| proxies::value(name, &|name| std::env::var(name).ok());
-        let proxy = |names: &[&'static str], other: &Option<String>| match proxies {
-            Proxies::None => None,
+        let proxy = |names: &[&'static str], fallback_url: &Option<String>| match proxies {
+            ProxyMode::None => None,
             _ => names
                 .iter()
-                .find_map(|name| proxy_from(name, &variable(name)?))
-                .or_else(|| proxy_from("the proxy in the host's apt configuration", other.as_deref()?)),
+                .find_map(|name| parse_proxy(name, &variable(name)?))
+                .or_else(|| {
+                    parse_proxy(
+                        "the proxy in the host's apt configuration",
+                        fallback_url.as_deref()?,
+                    )
+                }),
         };
         let http = proxy(&HTTP_VARIABLES, &fallback.http);
         let https = proxy(&HTTPS_VARIABLES, &fallback.https);
         let listed = variable("no_proxy");
         let listed = listed.iter().chain(&fallback.direct).map(String::as_str);
-        Routes {
+        HttpAgentPools {
             direct: resolver::agent(config(roots, None)),
             http: http.map(|p| http_agent(roots, p)),
             https: https.map(|p| resolver::agent(config(roots, Some(p)))),
@@ -132,7 +137,7 @@ fn config(roots: &RootCerts, proxy: Option<Proxy>) -> Config {
         .build()
 }
 
-fn proxy_from(name: &str, value: &str) -> Option<Proxy> {
+fn parse_proxy(name: &str, value: &str) -> Option<Proxy> {
     let proxy = Proxy::new(value);
     if proxy.is_err() {
         log::warn!("ignoring {name}: not a valid proxy URL; expected a URL such as http://HOST:PORT");
@@ -145,7 +150,7 @@ fn proxy_from(name: &str, value: &str) -> Option<Proxy> {
 /// An entry is `*`, a host name, a domain with or without a leading dot, an IP address or a network such as
 /// `10.0.0.0/8`. All entries except networks may include a port.
 fn bypasses_proxy(url: &str, list: &str) -> bool {
-    let (host, port) = host_of(url);
+    let (host, port) = host_and_port(url);
     let host = host.trim_end_matches('.').to_ascii_lowercase();
     let address: Option<IpAddr> = host.parse().ok();
     let mut entries = list
@@ -153,16 +158,16 @@ fn bypasses_proxy(url: &str, list: &str) -> bool {
         .map(str::trim)
         .filter(|entry| !entry.is_empty());
     entries.any(|entry| match (entry.split_once('/'), address) {
-        (Some((network, bits)), Some(address)) => is_in(address, network, bits),
+        (Some((network, bits)), Some(address)) => is_in_network(address, network, bits),
         (Some(_), None) => false,
-        (None, _) => is_host(entry, &host, address, port),
+        (None, _) => matches_host(entry, &host, address, port),
     })
 }
 
 /// Returns `true` if the `no_proxy` entry matches `host`. If the entry has a port, the port must match too.
-fn is_host(entry: &str, host: &str, address: Option<IpAddr>, port: &str) -> bool {
+fn matches_host(entry: &str, host: &str, address: Option<IpAddr>, port: &str) -> bool {
     // The colons in a bare IPv6 address are not port separators.
-    let (name, wanted) = match entry.parse::<IpAddr>() {
+    let (name, entry_port) = match entry.parse::<IpAddr>() {
         Ok(_) => (entry, ""),
         Err(_) => split_port(entry),
     };
@@ -170,30 +175,30 @@ fn is_host(entry: &str, host: &str, address: Option<IpAddr>, port: &str) -> bool
         .trim_start_matches("*.")
         .trim_matches('.')
         .to_ascii_lowercase();
-    let is_named = match address {
+    let name_matches = match address {
         Some(address) => name.parse() == Ok(address),
         None => host == name || host.strip_suffix(&name).is_some_and(|rest| rest.ends_with('.')),
     };
-    (entry == "*" || is_named) && (wanted.is_empty() || wanted == port)
+    (entry == "*" || name_matches) && (entry_port.is_empty() || entry_port == port)
 }
 
 /// Returns `true` if `address` is in `network/bits`.
-fn is_in(address: IpAddr, network: &str, bits: &str) -> bool {
-    let number = |ip: IpAddr| match ip {
+fn is_in_network(address: IpAddr, network: &str, bits: &str) -> bool {
+    let to_bits = |ip: IpAddr| match ip {
         IpAddr::V4(ip) => (u128::from(ip.to_bits()) << 96, 32),
         IpAddr::V6(ip) => (ip.to_bits(), 128),
     };
     let (Ok(network), Ok(bits)) = (network.parse::<IpAddr>(), bits.parse::<u32>()) else {
         return false;
     };
-    let ((a, width), (b, same)) = (number(address), number(network));
+    let ((a, width), (b, network_width)) = (to_bits(address), to_bits(network));
     let differing = (a ^ b).checked_shr(128 - bits.min(128)).unwrap_or(0);
-    width == same && bits <= width && differing == 0
+    width == network_width && bits <= width && differing == 0
 }
 
 /// Returns the host of `url`, without credentials or brackets, and its port. The port defaults to that of the
 /// scheme.
-fn host_of(url: &str) -> (&str, &str) {
+fn host_and_port(url: &str) -> (&str, &str) {
     let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
     let authority = rest.split(['/', '?', '#']).next().unwrap_or(rest);
     let host_port = authority.rsplit_once('@').map_or(authority, |(_, host)| host);
@@ -220,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn http_proxies_are_given_the_whole_address() {
+    fn http_proxy_receives_absolute_urls() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let proxy = Proxy::new(&format!("http://user:pw@{}", listener.local_addr().unwrap())).unwrap();
         let server = std::thread::spawn(move || {
@@ -270,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn no_proxy_names_hosts_domains_and_networks() {
+    fn no_proxy_matches_hosts_domains_and_networks() {
         for (url, list, expected) in [
             ("http://a.example.org/x", "example.org", true),
             ("http://a.example.org:80/x", ".example.org", true),

@@ -7,23 +7,23 @@ use std::path::{Component, Path, PathBuf};
 
 use sha2::{Digest, Sha256};
 
-use super::client::{Client, Fetched};
+use super::client::{CompletedDownload, DownloadClient};
 use super::digest::{hex, sha256_of};
-use super::{FetchError, OnProgress};
-use crate::config::document::outside;
-use crate::sys::fs::{lock_waiting, Lock};
-use crate::sys::path::{leads_out, Root};
+use super::{DownloadProgressCallback, FetchError};
+use crate::config::document::symlink_escape_message;
+use crate::sys::fs::{lock_waiting, FileLock};
+use crate::sys::path::{is_escape_error, ConfinedRoot};
 
 /// Number of hex digits in a SHA-256 digest.
 const DIGEST_LEN: usize = 64;
 /// Minimum number of hex digits in a truncated digest. A shorter prefix would verify too little.
-const DIGEST_MIN: usize = 8;
+const MIN_DIGEST_LEN: usize = 8;
 /// Maximum length of a name in the cache, which leaves space for suffixes in the file name.
-const NAME_MAX: usize = 200;
+const MAX_CACHE_NAME_BYTES: usize = 200;
 
 /// Describes a file that a build step needs.
 #[derive(Debug, Clone)]
-pub struct Request<'a> {
+pub struct FetchRequest<'a> {
     /// Alternative URLs of the file, tried in order. The first one determines the name in the cache.
     pub urls: &'a [String],
     /// Expected SHA-256 digest in hex, in either case. The user may give only a prefix of the 64 digits.
@@ -41,27 +41,27 @@ pub struct Request<'a> {
 ///
 /// Errors are one line. A wrong digest is reported as `checksum mismatch: expected X but got Y`.
 pub fn fetch(
-    client: &mut Option<Client>,
-    request: &Request,
-    make: impl FnOnce() -> Client,
-    progress: OnProgress,
+    client: &mut Option<DownloadClient>,
+    request: &FetchRequest,
+    make_client: impl FnOnce() -> DownloadClient,
+    progress: DownloadProgressCallback,
 ) -> Result<PathBuf, FetchError> {
-    obtain(client, request, make, progress, true)
+    obtain(client, request, make_client, progress, true)
 }
 
 /// Like [`fetch`], but downloads the file even if it is cached. If the download fails, the cached file is
 /// kept.
 pub fn refresh(
-    client: &mut Option<Client>,
-    request: &Request,
-    make: impl FnOnce() -> Client,
-    progress: OnProgress,
+    client: &mut Option<DownloadClient>,
+    request: &FetchRequest,
+    make_client: impl FnOnce() -> DownloadClient,
+    progress: DownloadProgressCallback,
 ) -> Result<PathBuf, FetchError> {
-    obtain(client, request, make, progress, false)
+    obtain(client, request, make_client, progress, false)
 }
 
 /// Returns `true` if the download cache contains the requested file.
-pub fn is_cached(request: &Request) -> bool {
+pub fn is_cached(request: &FetchRequest) -> bool {
     let downloads = request.cache.join("downloads");
     let name = |url: &String| cache_name(url, request.sha256);
     request
@@ -71,11 +71,11 @@ pub fn is_cached(request: &Request) -> bool {
 }
 
 fn obtain(
-    client: &mut Option<Client>,
-    request: &Request,
-    make: impl FnOnce() -> Client,
-    progress: OnProgress,
-    cached: bool,
+    client: &mut Option<DownloadClient>,
+    request: &FetchRequest,
+    make_client: impl FnOnce() -> DownloadClient,
+    progress: DownloadProgressCallback,
+    use_cache: bool,
 ) -> Result<PathBuf, FetchError> {
     let expected = request.sha256.map(check_digest).transpose()?;
     let url = request
@@ -91,14 +91,14 @@ fn obtain(
         .cache
         .join("downloads")
         .join(cache_name(url, expected.as_deref()));
-    if cached && is_usable(&target, expected.as_deref()) {
+    if use_cache && is_usable(&target, expected.as_deref()) {
         return Ok(target);
     }
     let dir = request.cache.join("downloads");
     fs::create_dir_all(&dir).map_err(|e| FetchError(format!("{}: {e}", dir.display())))?;
     let _lock = lock_for(&target)?;
-    if !cached || !is_usable(&target, expected.as_deref()) {
-        let client = client.get_or_insert_with(make);
+    if !use_cache || !is_usable(&target, expected.as_deref()) {
+        let client = client.get_or_insert_with(make_client);
         download(client, request.urls, &target, expected.as_deref(), progress)?;
     }
     Ok(target)
@@ -106,17 +106,17 @@ fn obtain(
 
 /// Downloads to `target` from the first of `urls` that works.
 fn download(
-    client: &Client,
+    client: &DownloadClient,
     urls: &[String],
     target: &Path,
     expected: Option<&str>,
-    progress: OnProgress,
+    progress: DownloadProgressCallback,
 ) -> Result<(), FetchError> {
     let part = with_suffix(target, ".part");
-    let mut last = None;
+    let mut last_error = None;
     for url in urls {
         if !url.starts_with("http://") && !url.starts_with("https://") {
-            last = Some(FetchError(format!(
+            last_error = Some(FetchError(format!(
                 "{url}: expected an http:// or https:// URL; for a local file, use ./NAME (in the project) \
                  or /volumes/NAME/… (from `external-volumes` in your settings)"
             )));
@@ -127,10 +127,10 @@ fn download(
                 return fs::rename(&part, target)
                     .map_err(|e| FetchError(format!("{}: {e}", target.display())))
             }
-            Err(e) => last = Some(e),
+            Err(e) => last_error = Some(e),
         }
     }
-    Err(last.unwrap_or_else(|| FetchError("no URL specified".into())))
+    Err(last_error.unwrap_or_else(|| FetchError("no URL specified".into())))
 }
 
 /// Downloads `url` into `part`.
@@ -138,14 +138,14 @@ fn download(
 /// If the full digest is known, an interrupted download is kept so that the next build can resume it. If a
 /// resumed download has the wrong digest, it is retried once from the start.
 fn download_one(
-    client: &Client,
+    client: &DownloadClient,
     url: &str,
     part: &Path,
     expected: Option<&str>,
-    progress: OnProgress,
+    progress: DownloadProgressCallback,
 ) -> Result<(), FetchError> {
     let resume = expected.is_some_and(|digest| digest.len() == DIGEST_LEN);
-    let continued = resume && fs::metadata(part).is_ok_and(|m| m.len() > 0);
+    let resumed = resume && fs::metadata(part).is_ok_and(|m| m.len() > 0);
     let fetched = client
         .download(url, part, resume, None, progress)
         .inspect_err(|_| {
@@ -153,28 +153,28 @@ fn download_one(
                 let _ = fs::remove_file(part);
             }
         })?;
-    let result = matches(&fetched, expected, url);
+    let result = verify_download(&fetched, expected, url);
     if result.is_err() {
         let _ = fs::remove_file(part);
-        if continued {
+        if resumed {
             return download_one(client, url, part, expected, progress);
         }
     }
     result
 }
 
-fn matches(fetched: &Fetched, expected: Option<&str>, url: &str) -> Result<(), FetchError> {
+fn verify_download(fetched: &CompletedDownload, expected: Option<&str>, url: &str) -> Result<(), FetchError> {
     match expected {
         Some(expected) if !fetched.sha256.starts_with(expected) => {
-            Err(mismatch(expected, &fetched.sha256, url))
+            Err(mismatch_error(expected, &fetched.sha256, url))
         }
         _ => Ok(()),
     }
 }
 
-fn mismatch(expected: &str, actual: &str, what: &str) -> FetchError {
+fn mismatch_error(expected: &str, actual: &str, source: &str) -> FetchError {
     FetchError(format!(
-        "checksum mismatch: expected {expected} but got {actual} ({what}); the file is corrupt or has \
+        "checksum mismatch: expected {expected} but got {actual} ({source}); the file is corrupt or has \
          changed, so update `sha256` only if you trust the new contents"
     ))
 }
@@ -213,7 +213,7 @@ fn verify(path: &Path, expected: Option<&str>, name: &str) -> Result<(), FetchEr
     if actual.starts_with(expected) {
         Ok(())
     } else {
-        Err(mismatch(expected, &actual, name))
+        Err(mismatch_error(expected, &actual, name))
     }
 }
 
@@ -222,7 +222,7 @@ fn check_digest(text: &str) -> Result<String, FetchError> {
     let digits = text.to_ascii_lowercase();
     if !digits.bytes().all(|c| c.is_ascii_hexdigit())
         || digits.len() > DIGEST_LEN
-        || digits.len() < DIGEST_MIN
+        || digits.len() < MIN_DIGEST_LEN
     {
         return Err(FetchError(format!(
             "sha256: {text:?} is not a SHA-256 checksum; expected {DIGEST_LEN} hex digits"
@@ -242,7 +242,7 @@ pub fn local_path(
     volumes: &BTreeMap<PathBuf, PathBuf>,
 ) -> Option<Result<PathBuf, FetchError>> {
     if url.starts_with('.') {
-        return Some(below(project, Path::new(url), url));
+        return Some(resolve_beneath(project, Path::new(url), url));
     }
     let rest = Path::new(url.strip_prefix("/volumes/")?);
     let volume = volumes
@@ -250,7 +250,7 @@ pub fn local_path(
         .find_map(|(name, host)| Some((host, rest.strip_prefix(name).ok()?)));
     Some(match volume {
         Some((host, rest)) if rest.as_os_str().is_empty() => Ok(host.clone()),
-        Some((host, rest)) => below(host, rest, url),
+        Some((host, rest)) => resolve_beneath(host, rest, url),
         None => Err(FetchError(format!(
             "{url}: no such volume; add it to `external-volumes` in your settings"
         ))),
@@ -259,13 +259,13 @@ pub fn local_path(
 
 /// Resolves `path` inside `base`. Symlinks that leave `base` are rejected, because the file's contents end up
 /// in a container.
-fn below(base: &Path, path: &Path, url: &str) -> Result<PathBuf, FetchError> {
+fn resolve_beneath(base: &Path, path: &Path, url: &str) -> Result<PathBuf, FetchError> {
     if path.components().any(|c| c == Component::ParentDir) {
         return Err(FetchError(format!("{url}: the path must not contain `..`")));
     }
-    let found = Root::open(base).and_then(|base| base.path_inside(path));
-    found.map_err(|e| match leads_out(&e) {
-        true => FetchError(outside(url, base)),
+    let resolved = ConfinedRoot::open(base).and_then(|base| base.canonicalize_inside(path));
+    resolved.map_err(|e| match is_escape_error(&e) {
+        true => FetchError(symlink_escape_message(url, base)),
         false => FetchError(format!("cannot read {url:?}: {e} (in {})", base.display())),
     })
 }
@@ -274,10 +274,10 @@ fn below(base: &Path, path: &Path, url: &str) -> Result<PathBuf, FetchError> {
 /// digits come from `sha256`, or else from the SHA-256 digest of the URL.
 pub fn cache_name(url: &str, sha256: Option<&str>) -> String {
     let digits = match sha256 {
-        Some(digest) => digest.chars().take(DIGEST_MIN).collect::<String>(),
+        Some(digest) => digest.chars().take(MIN_DIGEST_LEN).collect::<String>(),
         None => hex(&Sha256::digest(url.as_bytes()))
             .chars()
-            .take(DIGEST_MIN)
+            .take(MIN_DIGEST_LEN)
             .collect(),
     };
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
@@ -291,17 +291,17 @@ pub fn cache_name(url: &str, sha256: Option<&str>) -> String {
         // Keep the end of a long name, because it contains the file extension.
         name => {
             let mut starts = name.char_indices().map(|(at, _)| at);
-            let start = starts.find(|at| name.len() - at <= NAME_MAX);
+            let start = starts.find(|at| name.len() - at <= MAX_CACHE_NAME_BYTES);
             format!("{digits}-{}", name.get(start.unwrap_or(0)..).unwrap_or(name))
         }
     }
 }
 
 /// Locks `TARGET.lock`, waiting for any concurrent download of the same file.
-fn lock_for(target: &Path) -> Result<Lock, FetchError> {
+fn lock_for(target: &Path) -> Result<FileLock, FetchError> {
     let path = with_suffix(target, ".lock");
-    let say = || crate::tell!("Another process is downloading {}. Waiting...", target.display());
-    lock_waiting(&path, say).map_err(|e| FetchError(format!("cannot lock {}: {e}", path.display())))
+    let on_wait = || crate::tell!("Another process is downloading {}. Waiting...", target.display());
+    lock_waiting(&path, on_wait).map_err(|e| FetchError(format!("cannot lock {}: {e}", path.display())))
 }
 
 fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
@@ -315,7 +315,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_in_the_cache() {
+    fn derives_cache_names_from_url_and_digest() {
         let digest = "0123456789abcdef".repeat(4);
         for (url, sha256, expected) in [
             ("http://example.org/tool.bin", None, "7a671f7f-tool.bin"),
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn local_sources() {
+    fn resolves_local_sources_and_rejects_escapes() {
         let dir = std::env::temp_dir().join(format!("vagga-local-{}", std::process::id()));
         fs::create_dir_all(dir.join("p/a")).unwrap();
         fs::create_dir_all(dir.join("v")).unwrap();
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn digests_are_checked_for_form() {
+    fn validates_digest_format() {
         assert_eq!(check_digest(&"AB".repeat(32)).unwrap(), "ab".repeat(32));
         for bad in ["", "abc", "xyzxyzxyz", &"a".repeat(65)] {
             assert!(check_digest(bad).is_err(), "{bad}");

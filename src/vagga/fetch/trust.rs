@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use ureq::tls::{parse_pem, Certificate, PemItem};
 
 /// Locations of the CA bundle on various distributions, most common first.
-const BUNDLES: [&str; 6] = [
+const CA_BUNDLE_PATHS: [&str; 6] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
     "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
@@ -20,13 +20,15 @@ const BUNDLES: [&str; 6] = [
 /// Returns the path of the host's PEM CA bundle: `SSL_CERT_FILE`, or else the first standard location that
 /// exists. As in OpenSSL's tools, an unusable `SSL_CERT_FILE` is ignored.
 pub fn ca_bundle() -> Option<PathBuf> {
-    ca_file().map(|(path, _)| path)
+    ca_bundle_with_metadata().map(|(path, _)| path)
 }
 
 /// Returns the path and file metadata of the host's CA bundle.
-pub fn ca_file() -> Option<(PathBuf, fs::Metadata)> {
-    let named = env::var_os("SSL_CERT_FILE").map(PathBuf::from);
-    let mut all = named.into_iter().chain(BUNDLES.iter().map(PathBuf::from));
+pub fn ca_bundle_with_metadata() -> Option<(PathBuf, fs::Metadata)> {
+    let from_env = env::var_os("SSL_CERT_FILE").map(PathBuf::from);
+    let mut all = from_env
+        .into_iter()
+        .chain(CA_BUNDLE_PATHS.iter().map(PathBuf::from));
     all.find_map(|path| {
         let file = fs::metadata(&path)
             .ok()
@@ -46,13 +48,13 @@ pub fn certificates() -> Vec<Certificate<'static>> {
     bundle
         .into_iter()
         .flatten()
-        .chain(in_directories(&listed))
+        .chain(load_directories(&listed))
         .collect()
 }
 
 /// Loads the certificates from the `*.crt` files in `dir`. Client certificates use a different extension and
 /// are skipped.
-pub fn in_directory(dir: &Path) -> Vec<Certificate<'static>> {
+pub fn load_crt_files(dir: &Path) -> Vec<Certificate<'static>> {
     let paths = fs::read_dir(dir)
         .into_iter()
         .flatten()
@@ -65,7 +67,7 @@ pub fn in_directory(dir: &Path) -> Vec<Certificate<'static>> {
 }
 
 /// Loads the certificates from all files in a colon-separated list of directories.
-fn in_directories(list: &OsStr) -> impl Iterator<Item = Certificate<'static>> + '_ {
+fn load_directories(list: &OsStr) -> impl Iterator<Item = Certificate<'static>> + '_ {
     let dirs = env::split_paths(list).filter_map(|dir| fs::read_dir(dir).ok());
     dirs.flatten().flatten().flat_map(|entry| read(&entry.path()))
 }
@@ -87,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn certificates_of_several_directories() {
+    fn loads_certificates_from_multiple_directories() {
         let dir = env::temp_dir().join(format!("vagga-trust-{}", std::process::id()));
         let dirs = ["a", "b"].map(|name| dir.join(name));
         for dir in &dirs {
@@ -97,10 +99,10 @@ mod tests {
             fs::write(dir.join("README"), "nothing").unwrap();
         }
         let list = env::join_paths(dirs.iter().chain([&dir.join("missing")])).unwrap();
-        assert_eq!(in_directories(&list).count(), 2);
-        assert_eq!(in_directories(OsStr::new("")).count(), 0);
+        assert_eq!(load_directories(&list).count(), 2);
+        assert_eq!(load_directories(OsStr::new("")).count(), 0);
         fs::copy(dir.join("a/one.pem"), dir.join("a/ca.crt")).unwrap();
-        assert_eq!(in_directory(&dir.join("a")).len(), 1);
+        assert_eq!(load_crt_files(&dir.join("a")).len(), 1);
         fs::remove_dir_all(&dir).unwrap();
     }
 }

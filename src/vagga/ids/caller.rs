@@ -14,11 +14,11 @@ use crate::sys::namespace::IdMap;
 use crate::sys::user::{parse_getsubids, parse_passwd, parse_subids};
 
 /// Directory to search for `newuidmap` and `newgidmap` if they are not in `PATH`.
-const USUAL_PLACE: &str = "/usr/bin";
+const FALLBACK_HELPER_DIR: &str = "/usr/bin";
 
 /// The result of reading `/etc/subuid` or `/etc/subgid`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum IdFile {
+pub enum SubordinateIdFile {
     /// The file does not exist.
     Missing,
     /// Reading failed with the given error message.
@@ -29,7 +29,7 @@ pub enum IdFile {
 
 /// Locations of the setuid programs that write ID maps for unprivileged users.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Helpers {
+pub struct IdMapHelpers {
     /// Path of `newuidmap(1)`.
     pub newuidmap: Option<PathBuf>,
     /// Path of `newgidmap(1)`.
@@ -40,7 +40,7 @@ pub struct Helpers {
 
 /// The identity, privileges and subordinate IDs of the user who runs vagga.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Caller {
+pub struct CallingUser {
     /// Effective user ID.
     pub uid: u32,
     /// Effective group ID.
@@ -48,43 +48,43 @@ pub struct Caller {
     /// User name, which is the lookup key in `/etc/subuid` and `/etc/subgid`.
     pub name: String,
     /// Contents of `/etc/subuid`.
-    pub subuid: IdFile,
+    pub subuid: SubordinateIdFile,
     /// Contents of `/etc/subgid`.
-    pub subgid: IdFile,
+    pub subgid: SubordinateIdFile,
     /// Contents of `/proc/self/uid_map`. Empty unless the caller is root.
     pub own_uid_map: IdMap,
     /// Contents of `/proc/self/gid_map`. Empty unless the caller is root.
     pub own_gid_map: IdMap,
     /// Whether the caller is root with `CAP_SETUID` and `CAP_SETGID`, which are needed to map other IDs. Root
     /// in a container may lack them.
-    pub is_mighty: bool,
+    pub can_map_other_ids: bool,
     /// Locations of `newuidmap` and `newgidmap`. They are not looked up for root.
-    pub helpers: Helpers,
+    pub helpers: IdMapHelpers,
 }
 
-impl Caller {
+impl CallingUser {
     /// Reads the information for the current process.
-    pub fn read() -> Caller {
+    pub fn read() -> CallingUser {
         let uid = nix::unistd::geteuid().as_raw();
         let gid = nix::unistd::getegid().as_raw();
-        let own = |file: &str| match uid {
+        let read_own_map = |file: &str| match uid {
             0 => read_small(file)
                 .and_then(|text| IdMap::parse(&String::from_utf8_lossy(&text)))
                 .unwrap_or_default(),
             _ => IdMap::default(),
         };
         let name = user_name(uid);
-        Caller {
+        CallingUser {
             uid,
             gid,
-            subuid: subordinate("/etc/subuid", &[], (uid, &name)),
-            subgid: subordinate("/etc/subgid", &["-g"], (uid, &name)),
+            subuid: read_subordinate_ids("/etc/subuid", &[], (uid, &name)),
+            subgid: read_subordinate_ids("/etc/subgid", &["-g"], (uid, &name)),
             name,
-            own_uid_map: own("/proc/self/uid_map"),
-            own_gid_map: own("/proc/self/gid_map"),
-            is_mighty: uid == 0 && capability::can_become_others(),
+            own_uid_map: read_own_map("/proc/self/uid_map"),
+            own_gid_map: read_own_map("/proc/self/gid_map"),
+            can_map_other_ids: uid == 0 && capability::can_set_uid_and_gid(),
             helpers: match uid {
-                0 => Helpers::default(),
+                0 => IdMapHelpers::default(),
                 _ => find_helpers(std::env::var_os("PATH").as_deref().unwrap_or_default()),
             },
         }
@@ -95,44 +95,44 @@ impl Caller {
 ///
 /// If it has no entry for the user and `subid:` in `nsswitch.conf(5)` names another source, such as FreeIPA,
 /// runs `getsubids(1)` and converts its output to the file's format.
-fn subordinate(file: &str, options: &[&str], (uid, name): (u32, &str)) -> IdFile {
-    let found = id_file(Path::new(file));
-    let has_some = match &found {
-        IdFile::Content(text) => {
+fn read_subordinate_ids(file: &str, options: &[&str], (uid, name): (u32, &str)) -> SubordinateIdFile {
+    let from_file = id_file(Path::new(file));
+    let has_entries = match &from_file {
+        SubordinateIdFile::Content(text) => {
             !parse_subids(text, &[name, &uid.to_string()]).is_ok_and(|all| all.is_empty())
         }
-        IdFile::Missing => false,
-        IdFile::Unreadable(_) => true,
+        SubordinateIdFile::Missing => false,
+        SubordinateIdFile::Unreadable(_) => true,
     };
     if uid == 0
-        || has_some
-        || names::sources("subid")
+        || has_entries
+        || names::nss_services("subid")
             .first()
             .is_none_or(|source| source == "files")
     {
-        return found;
+        return from_file;
     }
     match Command::new("getsubids").args(options).arg(name).output() {
         Ok(output) => {
             let ranges = parse_getsubids(&String::from_utf8_lossy(&output.stdout)).into_iter();
             let lines = ranges.map(|range| format!("{name}:{}:{}\n", range.start, range.count));
-            IdFile::Content(lines.collect::<String>().into_bytes())
+            SubordinateIdFile::Content(lines.collect::<String>().into_bytes())
         }
         Err(e) => {
             log::warn!(
                 "cannot run getsubids to look up the subordinate IDs: {e}; using only /etc/subuid \
                  and /etc/subgid"
             );
-            found
+            from_file
         }
     }
 }
 
-fn id_file(path: &Path) -> IdFile {
+fn id_file(path: &Path) -> SubordinateIdFile {
     match read_small(path) {
-        Ok(content) => IdFile::Content(content),
-        Err(e) if e.kind() == io::ErrorKind::NotFound => IdFile::Missing,
-        Err(e) => IdFile::Unreadable(e.to_string()),
+        Ok(content) => SubordinateIdFile::Content(content),
+        Err(e) if e.kind() == io::ErrorKind::NotFound => SubordinateIdFile::Missing,
+        Err(e) => SubordinateIdFile::Unreadable(e.to_string()),
     }
 }
 
@@ -152,17 +152,17 @@ fn user_name(uid: u32) -> String {
         .unwrap_or_else(|| uid.to_string())
 }
 
-fn find_helpers(path: &std::ffi::OsStr) -> Helpers {
+fn find_helpers(path: &std::ffi::OsStr) -> IdMapHelpers {
     let search = |dirs: &[PathBuf], name: &str| {
         dirs.iter()
             .map(|dir| dir.join(name))
-            .find(|file| is_program(file))
+            .find(|file| is_executable(file))
     };
     let dirs: Vec<PathBuf> = std::env::split_paths(path)
         .filter(|dir| dir.is_absolute())
         .collect();
-    let usual = [PathBuf::from(USUAL_PLACE)];
-    let mut helpers = Helpers {
+    let fallback_dirs = [PathBuf::from(FALLBACK_HELPER_DIR)];
+    let mut helpers = IdMapHelpers {
         newuidmap: search(&dirs, "newuidmap"),
         newgidmap: search(&dirs, "newgidmap"),
         fallback: false,
@@ -172,13 +172,13 @@ fn find_helpers(path: &std::ffi::OsStr) -> Helpers {
         (&mut helpers.newgidmap, "newgidmap"),
     ] {
         if found.is_none() {
-            *found = search(&usual, name);
+            *found = search(&fallback_dirs, name);
             helpers.fallback |= found.is_some();
         }
     }
     helpers
 }
 
-fn is_program(file: &Path) -> bool {
+fn is_executable(file: &Path) -> bool {
     fs::metadata(file).is_ok_and(|m| m.is_file() && m.permissions().mode() & 0o111 != 0)
 }

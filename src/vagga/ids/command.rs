@@ -6,15 +6,15 @@ use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
 use std::path::Path;
 
-use super::IdMaps;
-use crate::sys::namespace::{self, IdMap, IdMapping, MapMethod};
-use crate::sys::process::{self, Fork, Namespaces, Status, WaitOptions};
+use super::ContainerIdMaps;
+use crate::sys::namespace::{self, IdMap, IdMapMethod, IdMapping};
+use crate::sys::process::{self, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
 use crate::sys::{descriptors, keyring, seccomp};
-use crate::vagga::failure::{exit, Failure};
+use crate::vagga::failure::{exit, VaggaError};
 
 /// The user and group IDs that a command runs with.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Ids {
+pub struct CommandCredentials {
     /// User ID that the command sees.
     pub uid: u32,
     /// Container user ID that `uid` maps to through a nested user namespace (`external-user-id`).
@@ -29,9 +29,9 @@ pub struct Ids {
 ///
 /// The current process is made non-dumpable first, so that container processes cannot read the caller's
 /// environment from its memory.
-pub fn fork() -> io::Result<Fork> {
-    descriptors::hide()?;
-    process::fork(Namespaces::empty())
+pub fn fork() -> io::Result<ForkOutcome> {
+    descriptors::set_non_dumpable()?;
+    process::fork(NamespaceFlags::empty())
 }
 
 /// Allows other users to reopen stdin, stdout and stderr if they are pipes.
@@ -49,9 +49,13 @@ pub fn share_streams() {
 /// terminal with an outside shell, to block input injection.
 ///
 /// Errors have exit code 124, and the process must exit after one.
-pub fn leave(ids: (u32, u32, Option<&[u32]>), terminal: bool, first_closed: i32) -> Result<(), Failure> {
+pub fn drop_privileges(
+    ids: (u32, u32, Option<&[u32]>),
+    terminal: bool,
+    first_closed: i32,
+) -> Result<(), VaggaError> {
     if terminal {
-        seccomp::refuse_typing().map_err(|e| {
+        seccomp::deny_tty_injection().map_err(|e| {
             fail(format!(
                 "cannot block terminal input injection (TIOCSTI) for the command: {e}; this \
                      needs a kernel with seccomp filter support"
@@ -59,7 +63,7 @@ pub fn leave(ids: (u32, u32, Option<&[u32]>), terminal: bool, first_closed: i32)
         })?;
     }
     // Ignore errors: without keyring support, there are no keys to hide.
-    let _ = keyring::forget_session();
+    let _ = keyring::join_new_session_keyring();
     process::reset_signals().map_err(|e| {
         fail(format!(
             "cannot reset signals before starting the command: {e}; a seccomp policy on this host may \
@@ -84,20 +88,20 @@ pub fn leave(ids: (u32, u32, Option<&[u32]>), terminal: bool, first_closed: i32)
     })
 }
 
-impl Ids {
+impl CommandCredentials {
     /// Changes to `work_dir` and calls `drop_privileges` with these IDs. If there is an external user ID,
     /// enters a nested user namespace first.
     ///
     /// Errors have exit code 124, and the process must exit after one.
-    pub fn take(
+    pub fn apply(
         &self,
-        maps: &IdMaps,
+        maps: &ContainerIdMaps,
         work_dir: &Path,
         terminal: bool,
         first_closed: i32,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), VaggaError> {
         if let Some(external) = self.external {
-            self.nest(external, maps).map_err(|e| {
+            self.enter_nested_namespace(external, maps).map_err(|e| {
                 fail(format!(
                     "cannot map external-user-id {external}: {e}; run `vagga _doctor` to check this \
                      host's user namespace support"
@@ -113,51 +117,51 @@ impl Ids {
         if (self.uid, self.external) != (0, None) {
             share_streams();
         }
-        let groups = maps.groups(self.external.unwrap_or(self.uid), &self.groups);
-        leave((self.uid, self.gid, groups), terminal, first_closed)
+        let groups = maps.supplementary_groups(self.external.unwrap_or(self.uid), &self.groups);
+        drop_privileges((self.uid, self.gid, groups), terminal, first_closed)
     }
 
     /// Enters a nested user namespace that maps `self.uid` to `external` and leaves group IDs unchanged. A
     /// helper process stays in the outer namespace to write the maps.
-    fn nest(&self, external: u32, maps: &IdMaps) -> io::Result<()> {
+    fn enter_nested_namespace(&self, external: u32, maps: &ContainerIdMaps) -> io::Result<()> {
         let uid = IdMap(vec![IdMapping {
             inside: self.uid,
             outside: external,
             count: 1,
         }]);
-        let command = i32::try_from(std::process::id()).map_err(io::Error::other)?;
-        let (begun, begin) = process::pipe()?;
-        let (reason, failed) = process::pipe()?;
+        let command_pid = i32::try_from(std::process::id()).map_err(io::Error::other)?;
+        let (start_read, start_write) = process::pipe()?;
+        let (error_read, error_write) = process::pipe()?;
         // Become dumpable, because the ID map files of a non-dumpable process belong to the host's root. This
         // is safe during a readiness check too: the programs that already run are in other user namespaces
         // and cannot inspect this process.
-        descriptors::show()?;
-        match process::fork(Namespaces::empty())? {
-            Fork::Child => {
-                drop(begin);
-                let result = File::from(begun).read_exact(&mut [0]).and_then(|()| {
-                    namespace::write_maps(command, &uid, &maps.gid.identity(), &MapMethod::Direct)
+        descriptors::set_dumpable()?;
+        match process::fork(NamespaceFlags::empty())? {
+            ForkOutcome::Child => {
+                drop(start_write);
+                let result = File::from(start_read).read_exact(&mut [0]).and_then(|()| {
+                    namespace::write_maps(command_pid, &uid, &maps.gid.identity(), &IdMapMethod::Direct)
                 });
                 if let Err(e) = &result {
-                    let _ = File::from(failed).write_all(e.to_string().as_bytes());
+                    let _ = File::from(error_write).write_all(e.to_string().as_bytes());
                 }
                 process::exit_now(result.is_err().into())
             }
-            Fork::Parent(helper) => {
-                drop((begun, failed));
-                namespace::unshare(Namespaces::USER)?;
-                File::from(begin).write_all(b"x")?;
-                let mut why = String::new();
-                File::from(reason).read_to_string(&mut why)?;
+            ForkOutcome::Parent(helper) => {
+                drop((start_read, error_write));
+                namespace::unshare(NamespaceFlags::USER)?;
+                File::from(start_write).write_all(b"x")?;
+                let mut message = String::new();
+                File::from(error_read).read_to_string(&mut message)?;
                 match process::wait(Some(helper.pid), WaitOptions::default())? {
-                    Some((_, Status::Exited(0))) => descriptors::hide(),
-                    _ => Err(io::Error::other(why)),
+                    Some((_, ChildWaitStatus::Exited(0))) => descriptors::set_non_dumpable(),
+                    _ => Err(io::Error::other(message)),
                 }
             }
         }
     }
 }
 
-fn fail(message: String) -> Failure {
-    Failure::new(message).with_exit(exit::SETUP)
+fn fail(message: String) -> VaggaError {
+    VaggaError::new(message).with_exit(exit::SETUP)
 }

@@ -2,19 +2,20 @@
 
 use std::io;
 
-use super::IdMaps;
-use crate::sys::process::{self, Child};
+use super::ContainerIdMaps;
+use crate::sys::process::{self, ChildProcess};
 use crate::sys::{capability, descriptors, mount};
 
 /// Runs `work` in a child process ([`process::vfork`]) whose mounts are locked as by `lock_mounts`.
 ///
 /// The calling process stays outside the child's namespaces, and container processes cannot inspect it.
-pub fn vfork_fixed<T>(
-    maps: &IdMaps,
+pub fn vfork_with_locked_mounts<T>(
+    maps: &ContainerIdMaps,
     may_mount: bool,
     work: &dyn Fn() -> T,
-) -> io::Result<(Child, Option<T>)> {
-    let locked = (may_mount && !maps.reach_root()).then(|| mount::vfork_locked(&maps.uid, &maps.gid, work));
+) -> io::Result<(ChildProcess, Option<T>)> {
+    let locked =
+        (may_mount && !maps.maps_host_root()).then(|| mount::vfork_locked(&maps.uid, &maps.gid, work));
     let started = match locked {
         Some(Ok(started)) => started,
         _ => {
@@ -25,13 +26,13 @@ pub fn vfork_fixed<T>(
                 );
             }
             capability::forbid_mounting()?;
-            descriptors::hide()?;
+            descriptors::set_non_dumpable()?;
             process::vfork(work)?
         }
     };
     // The child changed IDs while sharing this process's memory, which reset the dumpable flag to
     // `fs.suid_dumpable`.
-    descriptors::hide()?;
+    descriptors::set_non_dumpable()?;
     Ok(started)
 }
 
@@ -41,8 +42,8 @@ pub fn vfork_fixed<T>(
 /// If `may_mount` is set, the container's root user can still add mounts, unless it maps to the host's root
 /// or owns a network namespace. In those cases, mounting requires a new user namespace (`unshare --user
 /// --mount`).
-pub fn fix_mounts(maps: &IdMaps, may_mount: bool) -> io::Result<()> {
-    if may_mount && !maps.reach_root() {
+pub fn lock_mounts(maps: &ContainerIdMaps, may_mount: bool) -> io::Result<()> {
+    if may_mount && !maps.maps_host_root() {
         match mount::lock(&maps.uid, &maps.gid, &maps.method) {
             Ok(()) => return Ok(()),
             Err(e) => log::info!(

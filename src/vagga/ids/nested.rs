@@ -2,27 +2,27 @@
 
 use std::io;
 
-use crate::sys::namespace::{IdMap, IdMapping, MapMethod};
+use crate::sys::namespace::{IdMap, IdMapMethod, IdMapping};
 
 /// Returns the method for writing maps from inside the outer user namespace. A process there may map all of
 /// that namespace's IDs, so it needs no helpers.
-pub fn method_inside(method: &MapMethod) -> MapMethod {
+pub fn method_inside(method: &IdMapMethod) -> IdMapMethod {
     match method {
-        MapMethod::SingleId => MapMethod::SingleId,
-        _ => MapMethod::Direct,
+        IdMapMethod::SingleId => IdMapMethod::SingleId,
+        _ => IdMapMethod::Direct,
     }
 }
 
 /// Translates the outside IDs of `map` from host IDs to the IDs of a namespace whose own map is `outer`.
-pub fn nested(map: &IdMap, outer: &IdMap) -> io::Result<IdMap> {
-    let ours = IdMap(outer.0.iter().map(swap).collect());
+pub fn translate_to_namespace(map: &IdMap, outer: &IdMap) -> io::Result<IdMap> {
+    let inverse = IdMap(outer.0.iter().map(swap).collect());
     let translate = |m: &IdMapping| {
         let first = outer.to_inside(m.outside)?;
         let last = outer.to_inside(m.outside.checked_add(m.count - 1)?)?;
         (last.checked_sub(first)? == m.count - 1).then_some(IdMapping { outside: first, ..*m })
     };
     // First split any line of the container's map that spans two lines of `outer`.
-    let lines: Option<Vec<_>> = map.split_by(&ours).0.iter().map(translate).collect();
+    let lines: Option<Vec<_>> = map.split_by(&inverse).0.iter().map(translate).collect();
     lines.map(IdMap).ok_or_else(|| {
         io::Error::other(format!(
             "the container's IDs are not available in this user namespace; check the container's `uids` \
@@ -51,10 +51,16 @@ mod tests {
         let map = |text| IdMap::parse(text).unwrap();
         let outer = map("0 1000 1\n200000 200000 65536\n");
         let inner = map("0 1000 1\n1 200000 65535\n");
-        assert_eq!(nested(&inner, &outer).unwrap(), map("0 0 1\n1 200000 65535\n"));
+        assert_eq!(
+            translate_to_namespace(&inner, &outer).unwrap(),
+            map("0 0 1\n1 200000 65535\n")
+        );
         let outer = map("0 0 1\n1 1 65535\n");
-        assert_eq!(nested(&map("0 0 5\n"), &outer).unwrap(), map("0 0 1\n1 1 4\n"));
-        assert!(nested(&map("0 70000 1\n"), &outer).is_err());
-        assert!(nested(&map("0 65535 2\n"), &outer).is_err());
+        assert_eq!(
+            translate_to_namespace(&map("0 0 5\n"), &outer).unwrap(),
+            map("0 0 1\n1 1 4\n")
+        );
+        assert!(translate_to_namespace(&map("0 70000 1\n"), &outer).is_err());
+        assert!(translate_to_namespace(&map("0 65535 2\n"), &outer).is_err());
     }
 }

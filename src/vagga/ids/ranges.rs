@@ -1,70 +1,78 @@
 //! ID range arithmetic: assigns requested IDs to available IDs in order and without overlaps.
 
-use super::{fail, Caller, Failure, IdFile, Kind};
+use super::{fail, CallingUser, SubordinateIdFile, SubordinateIdKind, VaggaError};
 use crate::sys::namespace::{IdMap, IdMapping};
 use crate::sys::user::parse_subids;
-use crate::vagga::config::range::IdRange;
+use crate::vagga::config::range::ConfiguredIdRange;
 
 /// Subordinate ID range to suggest in hints. It is large enough for the default `uids`, and no distribution
 /// assigns it to real users.
-pub(super) const SUGGESTED: &str = "100000-165535";
+pub(super) const SUGGESTED_RANGE: &str = "100000-165535";
 
 /// Returns the caller's ranges in `file`, in file order and with overlaps removed. A missing file counts as
 /// empty.
-pub(super) fn of_user(caller: &Caller, kind: Kind, file: &IdFile) -> Result<Vec<IdRange>, Failure> {
+pub(super) fn caller_ranges(
+    caller: &CallingUser,
+    kind: SubordinateIdKind,
+    file: &SubordinateIdFile,
+) -> Result<Vec<ConfiguredIdRange>, VaggaError> {
     let path = kind.file();
     let content = match file {
-        IdFile::Missing => return Ok(Vec::new()),
-        IdFile::Unreadable(e) => return Err(fail(format!("cannot read {path}: {e}"))),
-        IdFile::Content(content) => content,
+        SubordinateIdFile::Missing => return Ok(Vec::new()),
+        SubordinateIdFile::Unreadable(e) => return Err(fail(format!("cannot read {path}: {e}"))),
+        SubordinateIdFile::Content(content) => content,
     };
-    let number = caller.uid.to_string();
-    let mine = parse_subids(content, &[&caller.name, &number]).map_err(|bad| {
+    let uid_text = caller.uid.to_string();
+    let entries = parse_subids(content, &[&caller.name, &uid_text]).map_err(|bad| {
         fail(format!("{path}:{}: invalid subordinate ID entry", bad.line))
             .with_hint("each line must be NAME:START:COUNT, with COUNT greater than zero")
     })?;
-    Ok(disjoint(mine.iter().map(|line| IdRange {
+    Ok(disjoint(entries.iter().map(|line| ConfiguredIdRange {
         start: line.start,
         end: line.start.saturating_add(line.count),
     })))
 }
 
 /// Returns the inside IDs of `map` except `caller_id`, in ascending order.
-pub(super) fn mapped_except(map: &IdMap, own: u32) -> Vec<IdRange> {
-    let mut ranges: Vec<IdRange> = map
+pub(super) fn mapped_except(map: &IdMap, caller_id: u32) -> Vec<ConfiguredIdRange> {
+    let mut ranges: Vec<ConfiguredIdRange> = map
         .0
         .iter()
-        .map(|m| IdRange {
+        .map(|m| ConfiguredIdRange {
             start: m.inside,
             end: m.inside.saturating_add(m.count),
         })
         .collect();
     ranges.sort_by_key(|r| r.start);
-    without(&ranges, own)
+    without(&ranges, caller_id)
 }
 
 /// Builds a map from ID 0 to `caller_id`, and from the other `requested` IDs to the `available` IDs in order.
 /// Returns `None` if too few IDs are available.
-pub(super) fn lay(own: u32, requested: &[IdRange], have: &[IdRange]) -> Option<IdMap> {
-    let mut map = vec![caller_line(own)];
-    let mut free = have.iter().copied();
-    let mut current = IdRange { start: 0, end: 0 };
-    for mut want in without(&disjoint(requested.iter().copied()), 0) {
-        while !want.is_empty() {
+pub(super) fn allocate(
+    caller_id: u32,
+    requested: &[ConfiguredIdRange],
+    available: &[ConfiguredIdRange],
+) -> Option<IdMap> {
+    let mut map = vec![caller_line(caller_id)];
+    let mut free = available.iter().copied();
+    let mut current = ConfiguredIdRange { start: 0, end: 0 };
+    for mut pending in without(&disjoint(requested.iter().copied()), 0) {
+        while !pending.is_empty() {
             if current.is_empty() {
                 current = free.next()?;
                 continue;
             }
-            let count = want.len().min(current.len());
+            let count = pending.len().min(current.len());
             push(
                 &mut map,
                 IdMapping {
-                    inside: want.start,
+                    inside: pending.start,
                     outside: current.start,
                     count,
                 },
             );
-            want.start += count;
+            pending.start += count;
             current.start += count;
         }
     }
@@ -72,9 +80,9 @@ pub(super) fn lay(own: u32, requested: &[IdRange], have: &[IdRange]) -> Option<I
 }
 
 /// Builds a map from ID 0 to `caller_id`, and from every other `available` ID to itself.
-pub(super) fn identity(own: u32, have: &[IdRange]) -> IdMap {
-    let mut map = vec![caller_line(own)];
-    for r in without(have, 0) {
+pub(super) fn identity(caller_id: u32, available: &[ConfiguredIdRange]) -> IdMap {
+    let mut map = vec![caller_line(caller_id)];
+    for r in without(available, 0) {
         push(
             &mut map,
             IdMapping {
@@ -87,10 +95,10 @@ pub(super) fn identity(own: u32, have: &[IdRange]) -> IdMap {
     IdMap(map)
 }
 
-fn caller_line(own: u32) -> IdMapping {
+fn caller_line(caller_id: u32) -> IdMapping {
     IdMapping {
         inside: 0,
-        outside: own,
+        outside: caller_id,
         count: 1,
     }
 }
@@ -109,8 +117,8 @@ fn push(map: &mut Vec<IdMapping>, line: IdMapping) {
 }
 
 /// Removes from each range the IDs that an earlier range contains, preserving the order.
-fn disjoint(ranges: impl Iterator<Item = IdRange>) -> Vec<IdRange> {
-    let mut out: Vec<IdRange> = Vec::new();
+fn disjoint(ranges: impl Iterator<Item = ConfiguredIdRange>) -> Vec<ConfiguredIdRange> {
+    let mut out: Vec<ConfiguredIdRange> = Vec::new();
     for range in ranges {
         let mut rest = vec![range];
         for seen in &out {
@@ -122,8 +130,8 @@ fn disjoint(ranges: impl Iterator<Item = IdRange>) -> Vec<IdRange> {
 }
 
 /// Removes `id` from `ranges`, preserving the order.
-fn without(ranges: &[IdRange], id: u32) -> Vec<IdRange> {
-    let one = IdRange {
+fn without(ranges: &[ConfiguredIdRange], id: u32) -> Vec<ConfiguredIdRange> {
+    let one = ConfiguredIdRange {
         start: id,
         end: id.saturating_add(1),
     };
@@ -131,12 +139,12 @@ fn without(ranges: &[IdRange], id: u32) -> Vec<IdRange> {
 }
 
 /// Returns the non-empty parts of `a` that lie before and after `b`.
-fn subtract(a: IdRange, b: IdRange) -> impl Iterator<Item = IdRange> {
-    let before = IdRange {
+fn subtract(a: ConfiguredIdRange, b: ConfiguredIdRange) -> impl Iterator<Item = ConfiguredIdRange> {
+    let before = ConfiguredIdRange {
         start: a.start,
         end: a.end.min(b.start),
     };
-    let after = IdRange {
+    let after = ConfiguredIdRange {
         start: a.start.max(b.end),
         end: a.end,
     };
@@ -144,7 +152,7 @@ fn subtract(a: IdRange, b: IdRange) -> impl Iterator<Item = IdRange> {
 }
 
 /// Counts the distinct requested IDs other than 0.
-pub(super) fn wanted(requested: &[IdRange]) -> u64 {
+pub(super) fn count_requested(requested: &[ConfiguredIdRange]) -> u64 {
     without(&disjoint(requested.iter().copied()), 0)
         .iter()
         .map(|r| u64::from(r.len()))
@@ -152,10 +160,10 @@ pub(super) fn wanted(requested: &[IdRange]) -> u64 {
 }
 
 /// Formats ranges in `vagga.yaml` notation, such as `0-65535, 100`.
-pub(super) fn show(ranges: &[IdRange]) -> String {
-    let one = |r: &IdRange| match r.len() {
+pub(super) fn format_ranges(ranges: &[ConfiguredIdRange]) -> String {
+    let format_range = |r: &ConfiguredIdRange| match r.len() {
         1 => r.start.to_string(),
         _ => format!("{}-{}", r.start, r.end.saturating_sub(1)),
     };
-    ranges.iter().map(one).collect::<Vec<_>>().join(", ")
+    ranges.iter().map(format_range).collect::<Vec<_>>().join(", ")
 }

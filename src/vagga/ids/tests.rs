@@ -7,17 +7,17 @@ use proptest::prelude::*;
 use super::*;
 use crate::vagga::failure::exit;
 
-fn alice(subuid: &str, subgid: &str) -> Caller {
-    Caller {
+fn alice(subuid: &str, subgid: &str) -> CallingUser {
+    CallingUser {
         uid: 1000,
         gid: 1001,
         name: "alice".to_string(),
-        subuid: IdFile::Content(subuid.into()),
-        subgid: IdFile::Content(subgid.into()),
+        subuid: SubordinateIdFile::Content(subuid.into()),
+        subgid: SubordinateIdFile::Content(subgid.into()),
         own_uid_map: IdMap::default(),
         own_gid_map: IdMap::default(),
-        is_mighty: false,
-        helpers: Helpers {
+        can_map_other_ids: false,
+        helpers: IdMapHelpers {
             newuidmap: Some(PathBuf::from("/usr/bin/newuidmap")),
             newgidmap: Some(PathBuf::from("/usr/bin/newgidmap")),
             fallback: false,
@@ -25,8 +25,8 @@ fn alice(subuid: &str, subgid: &str) -> Caller {
     }
 }
 
-fn root(subuid: IdFile, map: &str) -> Caller {
-    Caller {
+fn root(subuid: SubordinateIdFile, map: &str) -> CallingUser {
+    CallingUser {
         uid: 0,
         gid: 0,
         name: "root".to_string(),
@@ -34,29 +34,35 @@ fn root(subuid: IdFile, map: &str) -> Caller {
         subuid,
         own_uid_map: IdMap::parse(map).unwrap(),
         own_gid_map: IdMap::parse(map).unwrap(),
-        is_mighty: true,
-        helpers: Helpers::default(),
+        can_map_other_ids: true,
+        helpers: IdMapHelpers::default(),
     }
 }
 
-fn range(start: u32, last: u32) -> IdRange {
-    IdRange { start, end: last + 1 }
+fn range(start: u32, last: u32) -> ConfiguredIdRange {
+    ConfiguredIdRange { start, end: last + 1 }
 }
 
-const DEFAULT: [IdRange; 1] = [IdRange { start: 0, end: 65536 }];
+const DEFAULT: [ConfiguredIdRange; 1] = [ConfiguredIdRange { start: 0, end: 65536 }];
 
 /// Returns the formatted UID map and the warnings when `requested` is used for both `uids` and `gids`.
-fn uid_map(caller: &Caller, want: &[IdRange]) -> Result<(String, Vec<String>), Failure> {
+fn uid_map(
+    caller: &CallingUser,
+    requested: &[ConfiguredIdRange],
+) -> Result<(String, Vec<String>), VaggaError> {
     let mut warnings = Vec::new();
-    let maps = maps_of(caller, want, want, &mut warnings)?;
+    let maps = compute_maps(caller, requested, requested, &mut warnings)?;
     Ok((maps.uid.to_string(), warnings))
 }
 
 #[test]
 fn root_without_capabilities_has_one_id() {
-    let caller = Caller {
-        is_mighty: false,
-        ..root(IdFile::Content("root:100000:65536".into()), "0 0 4294967295\n")
+    let caller = CallingUser {
+        can_map_other_ids: false,
+        ..root(
+            SubordinateIdFile::Content("root:100000:65536".into()),
+            "0 0 4294967295\n",
+        )
     };
     let (map, warnings) = uid_map(&caller, &DEFAULT).unwrap();
     assert_eq!(map, "0 0 1\n");
@@ -64,14 +70,14 @@ fn root_without_capabilities_has_one_id() {
 }
 
 #[test]
-fn default_over_one_range() {
+fn maps_default_ids_to_one_range() {
     let (map, warnings) = uid_map(&alice("alice:200000:65536", "alice:300000:65536"), &DEFAULT).unwrap();
     assert_eq!(map, "0 1000 1\n1 200000 65535\n");
     assert!(warnings.is_empty(), "{warnings:?}");
 }
 
 #[test]
-fn several_lines_add_up_and_comments_do_not_count() {
+fn combines_multiple_entries_and_ignores_comments() {
     let file = "#alice:1:1\nbob:500000:9\nalice:200000:10\nalice:300000:65536\n";
     let (map, _) = uid_map(&alice(file, file), &DEFAULT).unwrap();
     assert_eq!(map, "0 1000 1\n1 200000 10\n11 300000 65525\n");
@@ -80,13 +86,13 @@ fn several_lines_add_up_and_comments_do_not_count() {
 #[test]
 fn requested_ranges_are_mapped_consecutively() {
     let file = "alice:200000:65536";
-    let want = [range(0, 10), range(100, 100), range(200, 300)];
-    let (map, _) = uid_map(&alice(file, file), &want).unwrap();
+    let requested = [range(0, 10), range(100, 100), range(200, 300)];
+    let (map, _) = uid_map(&alice(file, file), &requested).unwrap();
     assert_eq!(map, "0 1000 1\n1 200000 10\n100 200010 1\n200 200011 101\n");
 }
 
 #[test]
-fn only_id_zero_needs_nothing_more() {
+fn requesting_only_id_zero_uses_no_subordinate_ids() {
     let file = "alice:200000:5";
     assert_eq!(
         uid_map(&alice(file, file), &[range(0, 0)]).unwrap().0,
@@ -95,7 +101,7 @@ fn only_id_zero_needs_nothing_more() {
 }
 
 #[test]
-fn too_few_ids_name_both_sides() {
+fn too_few_ids_error_shows_required_and_available_ranges() {
     let e = uid_map(
         &alice("alice:200000:65536", "alice:200000:65536"),
         &[range(0, 1_000_000_000)],
@@ -112,7 +118,7 @@ fn too_few_ids_name_both_sides() {
 }
 
 #[test]
-fn own_id_in_a_range_is_refused_also_as_the_last_one() {
+fn rejects_range_containing_callers_id() {
     for line in ["alice:1000:65536", "alice:500:501", "alice:0:65536"] {
         let e = uid_map(&alice(line, "alice:200000:65536"), &DEFAULT).unwrap_err();
         assert!(
@@ -137,7 +143,7 @@ fn own_id_in_a_range_is_refused_also_as_the_last_one() {
 fn syntax_errors_name_file_and_line() {
     let mut warnings = Vec::new();
     let caller = alice("alice:200000:65536\nalice:x:1\n", "");
-    let e = maps_of(&caller, &DEFAULT, &DEFAULT, &mut warnings).unwrap_err();
+    let e = compute_maps(&caller, &DEFAULT, &DEFAULT, &mut warnings).unwrap_err();
     assert_eq!(e.exit, exit::LAUNCHER);
     assert!(
         e.message.contains("/etc/subuid:2: invalid subordinate ID entry"),
@@ -145,23 +151,23 @@ fn syntax_errors_name_file_and_line() {
     );
     assert_eq!(warnings, ["cannot read /etc/subuid or /etc/subgid"]);
     let mut caller = alice("", "");
-    caller.subgid = IdFile::Unreadable("Permission denied".to_string());
+    caller.subgid = SubordinateIdFile::Unreadable("Permission denied".to_string());
     let e = uid_map(&caller, &DEFAULT).unwrap_err();
     assert!(e.message.contains("/etc/subgid: Permission denied"), "{e}");
 }
 
 #[test]
-fn single_id_mode_without_ranges_or_programs() {
+fn falls_back_to_single_id_without_ranges_or_helpers() {
     let absent = alice("bob:1:1", "");
     let mut no_programs = alice("alice:200000:65536", "alice:200000:65536");
-    no_programs.helpers = Helpers::default();
+    no_programs.helpers = IdMapHelpers::default();
     for (caller, text) in [
         (&absent, "cannot find the user \"alice\""),
         (&no_programs, "cannot find `newuidmap` or `newgidmap`"),
     ] {
         let mut warnings = Vec::new();
-        let maps = maps_of(caller, &DEFAULT, &DEFAULT, &mut warnings).unwrap();
-        assert!(maps.is_single());
+        let maps = compute_maps(caller, &DEFAULT, &DEFAULT, &mut warnings).unwrap();
+        assert!(maps.is_single_id());
         assert_eq!(
             (maps.uid.to_string(), maps.gid.to_string()),
             ("0 1000 1\n".into(), "0 1001 1\n".into())
@@ -173,7 +179,7 @@ fn single_id_mode_without_ranges_or_programs() {
 }
 
 #[test]
-fn programs_outside_of_path_are_used_with_a_warning() {
+fn helpers_outside_path_are_used_with_a_warning() {
     let mut caller = alice("alice:200000:65536", "alice:200000:65536");
     caller.helpers.fallback = true;
     let (map, warnings) = uid_map(&caller, &DEFAULT).unwrap();
@@ -182,56 +188,70 @@ fn programs_outside_of_path_are_used_with_a_warning() {
 }
 
 #[test]
-fn root_uses_its_own_namespace_unless_the_files_name_it() {
-    for file in [IdFile::Missing, IdFile::Content(b"bob:1:1".to_vec())] {
+fn root_without_subid_entry_uses_current_namespace() {
+    for file in [
+        SubordinateIdFile::Missing,
+        SubordinateIdFile::Content(b"bob:1:1".to_vec()),
+    ] {
         let mut warnings = Vec::new();
-        let maps = maps_of(&root(file, "0 0 4294967295"), &DEFAULT, &DEFAULT, &mut warnings).unwrap();
+        let maps = compute_maps(&root(file, "0 0 4294967295"), &DEFAULT, &DEFAULT, &mut warnings).unwrap();
         assert_eq!(
             (maps.uid.to_string().as_str(), maps.method),
-            ("0 0 65536\n", MapMethod::Direct)
+            ("0 0 65536\n", IdMapMethod::Direct)
         );
         assert!(warnings.is_empty());
     }
-    let nested = root(IdFile::Missing, "0 1000 1\n1 100000 65535");
+    let nested = root(SubordinateIdFile::Missing, "0 1000 1\n1 100000 65535");
     assert_eq!(uid_map(&nested, &DEFAULT).unwrap().0, "0 0 1\n1 1 65535\n");
-    let named = root(IdFile::Content(b"root:100000:65536".to_vec()), "0 0 4294967295");
+    let named = root(
+        SubordinateIdFile::Content(b"root:100000:65536".to_vec()),
+        "0 0 4294967295",
+    );
     assert_eq!(uid_map(&named, &DEFAULT).unwrap().0, "0 0 1\n1 100000 65535\n");
-    let e = uid_map(&root(IdFile::Missing, "0 1000 1\n1 100000 99"), &DEFAULT).unwrap_err();
+    let e = uid_map(
+        &root(SubordinateIdFile::Missing, "0 1000 1\n1 100000 99"),
+        &DEFAULT,
+    )
+    .unwrap_err();
     assert!(e.message.contains("allowed [1-99]"), "{e}");
     let mut warnings = Vec::new();
-    let maps = maps_of(
-        &root(IdFile::Missing, "0 1000 1"),
+    let maps = compute_maps(
+        &root(SubordinateIdFile::Missing, "0 1000 1"),
         &DEFAULT,
         &DEFAULT,
         &mut warnings,
     )
     .unwrap();
-    assert!(maps.is_single() && !warnings.is_empty());
+    assert!(maps.is_single_id() && !warnings.is_empty());
 }
 
 #[test]
 fn maximal_map_keeps_every_subordinate_id() {
     let caller = alice("alice:200000:65536\nalice:400000:5", "alice:300000:65536");
-    let maps = maximal_of(&caller, &mut Vec::new()).unwrap();
+    let maps = compute_maximal_maps(&caller, &mut Vec::new()).unwrap();
     assert_eq!(
         maps.uid.to_string(),
         "0 1000 1\n200000 200000 65536\n400000 400000 5\n"
     );
     assert_eq!(maps.gid.to_string(), "0 1001 1\n300000 300000 65536\n");
-    let maps = maximal_of(&root(IdFile::Missing, "0 0 4294967295"), &mut Vec::new()).unwrap();
+    let maps = compute_maximal_maps(
+        &root(SubordinateIdFile::Missing, "0 0 4294967295"),
+        &mut Vec::new(),
+    )
+    .unwrap();
     assert_eq!(maps.uid.to_string(), "0 0 4294967295\n");
 }
 
 #[test]
-fn endless_lists_are_refused_before_the_kernel_does() {
+fn rejects_maps_over_kernel_line_limit() {
     let file = "alice:200000:65536";
-    let want: Vec<IdRange> = (0..400).map(|n| range(n * 2, n * 2)).collect();
-    let e = uid_map(&alice(file, file), &want).unwrap_err();
+    let requested: Vec<ConfiguredIdRange> = (0..400).map(|n| range(n * 2, n * 2)).collect();
+    let e = uid_map(&alice(file, file), &requested).unwrap_err();
     assert!(e.message.contains("340"), "{e}");
 }
 
-fn some_ranges(from: u32) -> impl Strategy<Value = Vec<IdRange>> {
-    let one = (0u32..5000, 1u32..500).prop_map(move |(start, len)| IdRange {
+fn arbitrary_ranges(from: u32) -> impl Strategy<Value = Vec<ConfiguredIdRange>> {
+    let one = (0u32..5000, 1u32..500).prop_map(move |(start, len)| ConfiguredIdRange {
         start: from + start,
         end: from + start + len,
     });
@@ -242,9 +262,9 @@ proptest! {
     /// Checks for arbitrary ranges that ID 0 maps to the caller, every requested ID is mapped, no ID is
     /// mapped twice and only available IDs are used.
     #[test]
-    fn maps_are_sound(want in some_ranges(0), have in some_ranges(100_000)) {
-        let file: String = have.iter().map(|r| format!("alice:{}:{}\n", r.start, r.len())).collect();
-        let Ok((text, _)) = uid_map(&alice(&file, &file), &want) else {
+    fn maps_are_complete_and_one_to_one(requested in arbitrary_ranges(0), available in arbitrary_ranges(100_000)) {
+        let file: String = available.iter().map(|r| format!("alice:{}:{}\n", r.start, r.len())).collect();
+        let Ok((text, _)) = uid_map(&alice(&file, &file), &requested) else {
             return Ok(());
         };
         let map = IdMap::parse(&text).unwrap();
@@ -256,14 +276,14 @@ proptest! {
                 prop_assert!(inside.insert(m.inside + n) && outside.insert(m.outside + n));
             }
         }
-        if !have.is_empty() {
-            for id in want.iter().flat_map(|r| r.start..r.end) {
+        if !available.is_empty() {
+            for id in requested.iter().flat_map(|r| r.start..r.end) {
                 prop_assert!(map.to_outside(id).is_some());
             }
         }
         outside.remove(&1000);
         for id in outside {
-            prop_assert!(have.iter().any(|r| (r.start..r.end).contains(&id)));
+            prop_assert!(available.iter().any(|r| (r.start..r.end).contains(&id)));
         }
     }
 }

@@ -10,34 +10,34 @@ use std::io;
 use std::os::fd::AsFd;
 use std::path::Path;
 
-use super::digest::{self, HashKind, DIGEST};
+use super::digest::{self, IndexHashAlgorithm, DIGEST_BYTES};
 use crate::sys::at;
-use crate::sys::fs::{xattr, Kind, Moment, Stat, Visit};
-use crate::sys::path::{Place, Root};
+use crate::sys::fs::{xattr, FileKind, FileStatus, WalkEntry, WalkEvent};
+use crate::sys::path::{ConfinedRoot, ParentDirAndName};
 
 /// An open image that is the source or target of hard links.
 #[derive(Debug)]
-pub struct Side {
+pub struct LinkableImage {
     /// The image's directory.
-    pub dir: Root,
+    pub dir: ConfinedRoot,
     /// The image's root file system.
-    pub root: Root,
+    pub root: ConfinedRoot,
 }
 
-impl Side {
+impl LinkableImage {
     /// Opens the image named `version` in the image directory `roots`.
-    pub fn open(roots: &Root, version: impl AsRef<Path>) -> io::Result<Side> {
-        let dir = roots.sub(version)?;
-        let root = dir.sub("root")?;
-        Ok(Side { dir, root })
+    pub fn open(roots: &ConfinedRoot, version: impl AsRef<Path>) -> io::Result<LinkableImage> {
+        let dir = roots.subroot(version)?;
+        let root = dir.subroot("root")?;
+        Ok(LinkableImage { dir, root })
     }
 }
 
 /// The size and block digests of a file, as recorded in an image index.
 #[derive(Debug, Clone, Copy)]
-pub struct Content<'a> {
+pub struct IndexedFileContent<'a> {
     /// Hash algorithm of the digests.
-    pub hash: HashKind,
+    pub hash: IndexHashAlgorithm,
     /// Number of bytes that each digest covers.
     pub block_size: u64,
     /// File size in bytes.
@@ -48,18 +48,18 @@ pub struct Content<'a> {
 
 /// The result of trying to hard-link two files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Outcome {
+pub enum HardLinkOutcome {
     /// The target was replaced with a hard link.
     Linked,
     /// The files already shared an inode.
-    Shared,
+    AlreadyLinked,
     /// The files differ, or the file system cannot link them.
-    Unlike,
+    Skipped,
 }
 
 /// Replaces identical image files with hard links and keeps statistics.
 #[derive(Debug, Default)]
-pub struct Linker {
+pub struct ImageHardLinker {
     /// Number of files replaced with links.
     pub files: u64,
     /// Total size of the source files, counting each inode once.
@@ -69,7 +69,7 @@ pub struct Linker {
     checked: HashMap<(u64, u64), bool>,
 }
 
-impl Linker {
+impl ImageHardLinker {
     /// Replaces `path` in `target` with a hard link to `path` in `source`. The source is always verified
     /// against `content`, and the target only if `check_target` is set.
     ///
@@ -78,14 +78,14 @@ impl Linker {
     pub fn link(
         &mut self,
         path: &Path,
-        content: Content<'_>,
-        source: &Side,
-        target: &Side,
+        content: IndexedFileContent<'_>,
+        source: &LinkableImage,
+        target: &LinkableImage,
         check_target: bool,
-    ) -> io::Result<Outcome> {
+    ) -> io::Result<HardLinkOutcome> {
         let result = self.try_link(path, content, source, target, check_target);
         match &result {
-            Err(e) if is_passing(e) => Ok(Outcome::Unlike),
+            Err(e) if is_skippable(e) => Ok(HardLinkOutcome::Skipped),
             _ => result,
         }
     }
@@ -93,52 +93,55 @@ impl Linker {
     fn try_link(
         &mut self,
         path: &Path,
-        content: Content<'_>,
-        source: &Side,
-        target: &Side,
+        content: IndexedFileContent<'_>,
+        source: &LinkableImage,
+        target: &LinkableImage,
         check_target: bool,
-    ) -> io::Result<Outcome> {
-        let (from, to) = (source.root.place(path)?, target.root.place(path)?);
+    ) -> io::Result<HardLinkOutcome> {
+        let (from, to) = (
+            source.root.resolve_parent(path)?,
+            target.root.resolve_parent(path)?,
+        );
         let (old, new) = (at::stat(from.dir(), from.name)?, at::stat(to.dir(), to.name)?);
         if old.same_file(&new) {
-            return Ok(Outcome::Shared);
+            return Ok(HardLinkOutcome::AlreadyLinked);
         }
-        let like = alike(&old, &new)
+        let metadata_matches = same_metadata(&old, &new)
             && old.size == content.size
             && xattr::portable(visit(&from, path, old).open()?.as_fd())?
                 == xattr::portable(visit(&to, path, new).open()?.as_fd())?;
-        if !like
+        if !metadata_matches
             || !self.is_intact(&from, path, old, content)?
             || (check_target && !self.is_intact(&to, path, new, content)?)
         {
-            return Ok(Outcome::Unlike);
+            return Ok(HardLinkOutcome::Skipped);
         }
-        if !swap(&from, old, &to, target)? {
-            return Ok(Outcome::Unlike);
+        if !replace_with_link(&from, old, &to, target)? {
+            return Ok(HardLinkOutcome::Skipped);
         }
         self.files += 1;
         if self.counted.insert((old.dev, old.ino)) {
             self.bytes += old.size;
         }
-        Ok(Outcome::Linked)
+        Ok(HardLinkOutcome::Linked)
     }
 
     /// Returns `true` if the file's content matches the index. Each inode is read only once.
     fn is_intact(
         &mut self,
-        place: &Place<'_>,
+        location: &ParentDirAndName<'_>,
         path: &Path,
-        stat: Stat,
-        content: Content<'_>,
+        stat: FileStatus,
+        content: IndexedFileContent<'_>,
     ) -> io::Result<bool> {
         let key = (stat.dev, stat.ino);
-        if let Some(known) = self.checked.get(&key) {
-            return Ok(*known);
+        if let Some(cached) = self.checked.get(&key) {
+            return Ok(*cached);
         }
-        let mut file = File::from(visit(place, path, stat).open()?);
+        let mut file = File::from(visit(location, path, stat).open()?);
         let mut block = vec![0; usize::try_from(content.block_size).map_err(io::Error::other)?];
-        let found = digest::of_file(&mut file, stat.size, content.hash, &mut block, &mut |_| ())?;
-        let intact = found.iter().eq(content.digests.chunks(DIGEST));
+        let digests = digest::hash_file_blocks(&mut file, stat.size, content.hash, &mut block, &mut |_| ())?;
+        let intact = digests.iter().eq(content.digests.chunks(DIGEST_BYTES));
         if !intact {
             log::warn!(
                 "not hard-linking {path:?}: its checksum does not match the image's index; the file \
@@ -150,27 +153,32 @@ impl Linker {
     }
 }
 
-fn visit<'a>(place: &'a Place<'_>, path: &'a Path, stat: Stat) -> Visit<'a> {
-    Visit {
-        moment: Moment::Entry,
-        dir: place.dir(),
-        name: place.name,
+fn visit<'a>(location: &'a ParentDirAndName<'_>, path: &'a Path, stat: FileStatus) -> WalkEntry<'a> {
+    WalkEntry {
+        event: WalkEvent::NonDir,
+        dir: location.dir(),
+        name: location.name,
         path,
         stat,
     }
 }
 
 /// Returns `true` for regular files with the same mode, owner, size, modification time and device.
-fn alike(a: &Stat, b: &Stat) -> bool {
-    let seen = |s: &Stat| (s.mode, s.uid, s.gid, s.size, s.mtime.sec, s.dev);
-    a.kind() == Kind::File && seen(a) == seen(b)
+fn same_metadata(a: &FileStatus, b: &FileStatus) -> bool {
+    let key = |s: &FileStatus| (s.mode, s.uid, s.gid, s.size, s.mtime.sec, s.dev);
+    a.kind() == FileKind::File && key(a) == key(b)
 }
 
 /// Replaces `to` with a hard link to `from`. Returns `false` if the source was replaced after it was checked.
 ///
 /// The link is created outside the root file system and then renamed, so that the image stays intact if the
 /// process is killed.
-fn swap(from: &Place<'_>, checked: Stat, to: &Place<'_>, target: &Side) -> io::Result<bool> {
+fn replace_with_link(
+    from: &ParentDirAndName<'_>,
+    checked: FileStatus,
+    to: &ParentDirAndName<'_>,
+    target: &LinkableImage,
+) -> io::Result<bool> {
     let temporary = std::ffi::OsString::from(format!(".link.{}", std::process::id()));
     let dir = target.dir.as_fd();
     match at::unlink(dir, &temporary) {
@@ -182,18 +190,18 @@ fn swap(from: &Place<'_>, checked: Stat, to: &Place<'_>, target: &Side) -> io::R
     }
     // Restore the directory's timestamps after the rename, because image comparisons include them.
     let parent = at::fstat(to.dir())?;
-    let done = at::rename(dir, &temporary, to.dir(), to.name)
+    let result = at::rename(dir, &temporary, to.dir(), to.name)
         .and_then(|()| at::set_times(to.dir(), std::ffi::OsStr::new("."), parent.atime, parent.mtime));
-    if done.is_err() {
+    if result.is_err() {
         let _ = at::unlink(dir, &temporary);
     }
-    done.map(|()| true)
+    result.map(|()| true)
 }
 
 /// Returns `true` if the error only means that this file cannot be linked: it was deleted, it has too many
 /// links, or linking is not permitted.
-fn is_passing(e: &io::Error) -> bool {
-    let refused = [
+fn is_skippable(e: &io::Error) -> bool {
+    let skippable = [
         libc::EMLINK,
         libc::EXDEV,
         libc::EPERM,
@@ -201,18 +209,18 @@ fn is_passing(e: &io::Error) -> bool {
         libc::ENOTDIR,
         libc::ELOOP,
     ];
-    e.raw_os_error().is_some_and(|errno| refused.contains(&errno))
+    e.raw_os_error().is_some_and(|errno| skippable.contains(&errno))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vagga::storage::tests::Temp;
+    use crate::vagga::storage::tests::StorageTestDir;
     use std::fs;
     use std::os::unix::fs::{MetadataExt, PermissionsExt};
     use std::time::{Duration, SystemTime};
 
-    fn image(t: &Temp, name: &str, content: &str) -> Side {
+    fn image(t: &StorageTestDir, name: &str, content: &str) -> LinkableImage {
         let root = t.0.join(name).join("root/etc");
         fs::create_dir_all(&root).unwrap();
         let file = fs::File::create(root.join("f")).unwrap();
@@ -223,22 +231,27 @@ mod tests {
             .unwrap()
             .set_modified(SystemTime::UNIX_EPOCH)
             .unwrap();
-        Side::open(&Root::open(&t.0).unwrap(), name).unwrap()
+        LinkableImage::open(&ConfinedRoot::open(&t.0).unwrap(), name).unwrap()
     }
 
-    fn link(t: &Temp, source: &Side, target: &Side, text: &[u8]) -> Outcome {
-        let digests = HashKind::Sha512.of(text);
-        let content = Content {
-            hash: HashKind::Sha512,
+    fn link(
+        t: &StorageTestDir,
+        source: &LinkableImage,
+        target: &LinkableImage,
+        text: &[u8],
+    ) -> HardLinkOutcome {
+        let digests = IndexHashAlgorithm::Sha512.digest(text);
+        let content = IndexedFileContent {
+            hash: IndexHashAlgorithm::Sha512,
             block_size: 1024,
             size: text.len() as u64,
             digests: &digests,
         };
-        let mut linker = Linker::default();
+        let mut linker = ImageHardLinker::default();
         let outcome = linker
             .link(Path::new("/etc/f"), content, source, target, true)
             .unwrap();
-        assert_eq!(linker.files, u64::from(outcome == Outcome::Linked));
+        assert_eq!(linker.files, u64::from(outcome == HardLinkOutcome::Linked));
         for name in ["a", "b"] {
             assert_eq!(
                 fs::read_dir(t.0.join(name)).unwrap().count(),
@@ -250,33 +263,33 @@ mod tests {
     }
 
     #[test]
-    fn alike_files_are_linked_and_the_directory_keeps_its_time() {
-        let t = Temp::new("linker");
+    fn links_identical_files_and_preserves_directory_mtime() {
+        let t = StorageTestDir::new("linker");
         let (a, b) = (image(&t, "a", "text"), image(&t, "b", "text"));
-        assert_eq!(link(&t, &a, &b, b"text"), Outcome::Linked);
+        assert_eq!(link(&t, &a, &b, b"text"), HardLinkOutcome::Linked);
         let dir = fs::metadata(t.0.join("b/root/etc")).unwrap();
         assert_eq!((dir.mtime(), dir.mtime_nsec()), (0, 0));
         assert_eq!(fs::metadata(t.0.join("a/root/etc/f")).unwrap().nlink(), 2);
-        assert_eq!(link(&t, &a, &b, b"text"), Outcome::Shared);
+        assert_eq!(link(&t, &a, &b, b"text"), HardLinkOutcome::AlreadyLinked);
     }
 
     #[test]
-    fn files_that_differ_in_anything_stay_apart() {
-        let t = Temp::new("linker");
+    fn skips_files_that_differ() {
+        let t = StorageTestDir::new("linker");
         let (a, b) = (image(&t, "a", "text"), image(&t, "b", "text"));
         let f = t.0.join("b/root/etc/f");
-        assert_eq!(link(&t, &a, &b, b"tent"), Outcome::Unlike);
+        assert_eq!(link(&t, &a, &b, b"tent"), HardLinkOutcome::Skipped);
         fs::set_permissions(&f, fs::Permissions::from_mode(0o600)).unwrap();
-        assert_eq!(link(&t, &a, &b, b"text"), Outcome::Unlike);
+        assert_eq!(link(&t, &a, &b, b"text"), HardLinkOutcome::Skipped);
         fs::set_permissions(&f, fs::Permissions::from_mode(0o644)).unwrap();
         fs::File::open(&f)
             .unwrap()
             .set_modified(SystemTime::now())
             .unwrap();
-        assert_eq!(link(&t, &a, &b, b"text"), Outcome::Unlike);
+        assert_eq!(link(&t, &a, &b, b"text"), HardLinkOutcome::Skipped);
         fs::remove_file(&f).unwrap();
-        assert_eq!(link(&t, &a, &b, b"text"), Outcome::Unlike);
+        assert_eq!(link(&t, &a, &b, b"text"), HardLinkOutcome::Skipped);
         std::os::unix::fs::symlink("/etc/passwd", &f).unwrap();
-        assert_eq!(link(&t, &a, &b, b"text"), Outcome::Unlike);
+        assert_eq!(link(&t, &a, &b, b"text"), HardLinkOutcome::Skipped);
     }
 }

@@ -6,18 +6,18 @@
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
-use crate::vagga::signature::{verify, Keyring, Verifier};
+use crate::vagga::signature::{verify, OpenPgpKeyring, OpenPgpVerifier};
 
 /// The first line of every manifest.
-const TITLE: &str = "vagga image 1";
+const HEADER: &str = "vagga image 1";
 /// Size limit for a signed manifest.
-pub const MANIFEST_MAX: u64 = 64 << 10;
+pub const MAX_MANIFEST_BYTES: u64 = 64 << 10;
 /// Suffix that turns an archive's URL into the URL of its signed manifest.
 pub const SUFFIX: &str = ".asc";
 
 /// The identity and digest of a packed image archive.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Manifest {
+pub struct PackedImageManifest {
     /// Name of the container.
     pub container: String,
     /// The container's version hash, shortened to 8 hex digits.
@@ -28,25 +28,25 @@ pub struct Manifest {
     pub size: u64,
 }
 
-impl Manifest {
+impl PackedImageManifest {
     /// Serializes the manifest.
-    pub fn text(&self) -> String {
+    pub fn to_text(&self) -> String {
         format!(
-            "{TITLE}\ncontainer: {}\nversion: {}\nsha256: {}\nsize: {}\n",
+            "{HEADER}\ncontainer: {}\nversion: {}\nsha256: {}\nsize: {}\n",
             self.container, self.short_hash, self.sha256, self.size
         )
     }
 
     /// Parses a serialized manifest. Errors are one-line messages.
-    pub fn parse(text: &[u8]) -> Result<Manifest, String> {
+    pub fn parse(text: &[u8]) -> Result<PackedImageManifest, String> {
         let text = std::str::from_utf8(text).map_err(|_| {
             "the manifest is not valid UTF-8; publish the image again with a push-image-script that \
              signs $manifest_path unchanged"
         })?;
         let mut lines = text.lines().map(str::trim_end);
-        if lines.next() != Some(TITLE) {
+        if lines.next() != Some(HEADER) {
             return Err(format!(
-                "the manifest does not begin with {TITLE:?}, so the signed file is not a vagga image \
+                "the manifest does not begin with {HEADER:?}, so the signed file is not a vagga image \
                  manifest"
             ));
         }
@@ -61,7 +61,7 @@ impl Manifest {
                 )
             })
         };
-        Ok(Manifest {
+        Ok(PackedImageManifest {
             container: field("container")?,
             short_hash: field("version")?,
             sha256: field("sha256")?,
@@ -74,21 +74,26 @@ impl Manifest {
 
     /// Verifies that a key in `keyring` signed `file` and parses the manifest in it. `path` is the `PATH` in
     /// which to find the verifier, and `scratch` is a directory for temporary files.
-    pub fn signed(file: &Path, keyring: PathBuf, path: &OsStr, scratch: &Path) -> Result<Manifest, String> {
+    pub fn read_signed(
+        file: &Path,
+        keyring: PathBuf,
+        path: &OsStr,
+        scratch: &Path,
+    ) -> Result<PackedImageManifest, String> {
         let verifier =
-            Verifier::find(path).ok_or("cannot verify signatures; install gpgv or sqv on the host")?;
+            OpenPgpVerifier::find(path).ok_or("cannot verify signatures; install gpgv or sqv on the host")?;
         if !keyring.is_file() {
             return Err(format!(
                 "the keyring {keyring:?} is missing; check `image-cache-keyring`"
             ));
         }
-        let text = verify(&verifier, &Keyring::Files(vec![keyring]), file, scratch).map_err(|e| {
+        let text = verify(&verifier, &OpenPgpKeyring::Files(vec![keyring]), file, scratch).map_err(|e| {
             format!(
                 "cannot verify the signed manifest: {e}; the image must be signed with a valid key from \
                  `image-cache-keyring`"
             )
         })?;
-        Manifest::parse(&text)
+        PackedImageManifest::parse(&text)
     }
 
     /// Checks that the manifest is for the requested container and version.
@@ -106,7 +111,7 @@ impl Manifest {
 
 /// Returns the URL of the signed manifest for the archive at `url`. The suffix is inserted before any query
 /// or fragment.
-pub fn address(url: &str) -> String {
+pub fn manifest_url(url: &str) -> String {
     let end = url.find(['?', '#']).unwrap_or(url.len());
     let (path, query) = url.split_at_checked(end).unwrap_or((url, ""));
     format!("{path}{SUFFIX}{query}")
@@ -117,16 +122,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn manifests_come_back_from_their_text() {
-        let m = Manifest {
+    fn manifest_round_trips_and_rejects_invalid_text() {
+        let m = PackedImageManifest {
             container: "py 3".into(),
             short_hash: "0123abcd".into(),
             sha256: "ab".repeat(32),
             size: 17,
         };
-        assert_eq!(Manifest::parse(m.text().as_bytes()), Ok(m.clone()));
+        assert_eq!(PackedImageManifest::parse(m.to_text().as_bytes()), Ok(m.clone()));
         assert_eq!(
-            Manifest::parse(m.text().replace('\n', "\r\n").as_bytes()),
+            PackedImageManifest::parse(m.to_text().replace('\n', "\r\n").as_bytes()),
             Ok(m.clone())
         );
         assert_eq!(m.check("py 3", "0123abcd"), Ok(()));
@@ -143,7 +148,9 @@ mod tests {
             ),
         ] {
             assert!(
-                Manifest::parse(bad.as_bytes()).unwrap_err().contains(part),
+                PackedImageManifest::parse(bad.as_bytes())
+                    .unwrap_err()
+                    .contains(part),
                 "{bad}"
             );
         }
@@ -155,7 +162,7 @@ mod tests {
             ("./a.tar", "./a.tar.asc"),
             ("https://h/a.tar?token=1", "https://h/a.tar.asc?token=1"),
         ] {
-            assert_eq!(address(url), expected);
+            assert_eq!(manifest_url(url), expected);
         }
     }
 }

@@ -14,18 +14,18 @@ pub mod verify;
 
 use std::path::Path;
 
-use crate::sys::path::Root;
-use digest::HashKind;
+use crate::sys::path::ConfinedRoot;
+use digest::IndexHashAlgorithm;
 
 pub use crate::image::{digest, index};
-pub use ids::View;
+pub use ids::ImageUserNamespace;
 
 /// File name of the index in an image's directory.
-pub const INDEX: &str = "index.ds1";
+pub const INDEX_FILE: &str = "index.ds1";
 
 /// Indexes the files under `root` and writes the index atomically to `dir`. Must run with the container's ID
 /// maps, so that the recorded owners are correct.
-pub fn write_index(root: &Root, dir: &Path) -> std::io::Result<()> {
-    let text = scan::scan(root, HashKind::Blake2b, index::BLOCK_SIZE)?;
-    crate::sys::fs::replace(&dir.join(INDEX), text.as_bytes(), 0o644)
+pub fn write_index(root: &ConfinedRoot, dir: &Path) -> std::io::Result<()> {
+    let text = scan::scan(root, IndexHashAlgorithm::Blake2b, index::BLOCK_SIZE_BYTES)?;
+    crate::sys::fs::replace(&dir.join(INDEX_FILE), text.as_bytes(), 0o644)
 }

@@ -16,28 +16,28 @@ use std::path::Path;
 
 use tar::{Builder, EntryType, Header};
 
-use super::ids::View;
+use super::ids::ImageUserNamespace;
 use crate::sys::at;
-use crate::sys::fs::{walk, xattr, Kind, Moment, Visit};
-use crate::sys::path::Root;
-use crate::sys::process::Status;
-use crate::vagga::failure::Failure;
-use crate::vagga::storage::{metadata::read_environ, Image};
+use crate::sys::fs::{walk, xattr, FileKind, WalkEntry, WalkEvent};
+use crate::sys::path::ConfinedRoot;
+use crate::sys::process::ChildWaitStatus;
+use crate::vagga::failure::VaggaError;
+use crate::vagga::storage::{metadata::read_environ, ContainerImage};
 
 /// Size of the name field in a tar header.
-const NAME_MAX: usize = 100;
+const HEADER_NAME_BYTES: usize = 100;
 /// Name of the opaque whiteout, which hides a whole lower directory, without the leading `.wh.` of all
 /// whiteouts.
-const OPAQUE: &[u8] = b".wh..opq";
+const OPAQUE_WHITEOUT: &[u8] = b".wh..opq";
 /// Name of the GNU tar entry that holds the long name of the next entry.
-const LONG: &str = "././@LongLink";
+const LONG_NAME_ENTRY: &str = "././@LongLink";
 /// Compression level for xz, equal to the default of the `xz` program.
 const XZ_LEVEL: u32 = 6;
 const ZSTD_LEVEL: i32 = 9;
 
 /// The compression format of a packed image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Compression {
+pub enum PackCompression {
     #[default]
     None,
     Gzip,
@@ -50,9 +50,14 @@ pub enum Compression {
 /// Unix seconds.
 ///
 /// Errors have exit code 121 and leave the output incomplete.
-pub fn pack(image: &Image, compression: Compression, epoch: i64, out: &File) -> Result<(), Failure> {
-    let view = View::of_image(&image.dir)?;
-    if !view.own {
+pub fn pack(
+    image: &ContainerImage,
+    compression: PackCompression,
+    epoch: i64,
+    out: &File,
+) -> Result<(), VaggaError> {
+    let namespace = ImageUserNamespace::for_image(&image.dir)?;
+    if !namespace.has_build_maps {
         return Err(fail(format!(
             "{:?} was built with user or group IDs that are not available to the current user",
             image.dir
@@ -66,8 +71,9 @@ pub fn pack(image: &Image, compression: Compression, epoch: i64, out: &File) -> 
             image.name
         );
     }
-    let status = view.run(|| {
-        let written = Root::open(image.root()).and_then(|root| compressed(&root, compression, epoch, out));
+    let status = namespace.run(|| {
+        let written = ConfinedRoot::open(image.root())
+            .and_then(|root| write_compressed(&root, compression, epoch, out));
         match written {
             Ok(()) => 0,
             Err(e) => {
@@ -77,7 +83,7 @@ pub fn pack(image: &Image, compression: Compression, epoch: i64, out: &File) -> 
         }
     })?;
     match status {
-        Status::Exited(0) => Ok(()),
+        ChildWaitStatus::Exited(0) => Ok(()),
         _ => Err(fail(format!(
             "cannot pack container {:?}; see the error above",
             image.name
@@ -85,33 +91,38 @@ pub fn pack(image: &Image, compression: Compression, epoch: i64, out: &File) -> 
     }
 }
 
-fn fail(message: String) -> Failure {
-    Failure::new(message)
+fn fail(message: String) -> VaggaError {
+    VaggaError::new(message)
 }
 
-fn compressed(root: &Root, compression: Compression, epoch: i64, out: &File) -> io::Result<()> {
+fn write_compressed(
+    root: &ConfinedRoot,
+    compression: PackCompression,
+    epoch: i64,
+    out: &File,
+) -> io::Result<()> {
     let mut out = io::BufWriter::with_capacity(1 << 17, out);
     match compression {
-        Compression::None => archive(root, epoch, &mut out)?,
-        Compression::Gzip => {
+        PackCompression::None => write_archive(root, epoch, &mut out)?,
+        PackCompression::Gzip => {
             let encoder = flate2::GzBuilder::new().write(&mut out, flate2::Compression::default());
-            archive(root, epoch, encoder)?.finish()?;
+            write_archive(root, epoch, encoder)?.finish()?;
             return out.flush();
         }
-        Compression::Bzip2 => {
+        PackCompression::Bzip2 => {
             let encoder = bzip2::write::BzEncoder::new(&mut out, bzip2::Compression::best());
-            archive(root, epoch, encoder)?.finish()?;
+            write_archive(root, epoch, encoder)?.finish()?;
             return out.flush();
         }
-        Compression::Xz => {
+        PackCompression::Xz => {
             let encoder = liblzma::write::XzEncoder::new(&mut out, XZ_LEVEL);
-            archive(root, epoch, encoder)?.finish()?;
+            write_archive(root, epoch, encoder)?.finish()?;
             return out.flush();
         }
-        Compression::Zstd => {
+        PackCompression::Zstd => {
             let mut encoder = zstd::stream::write::Encoder::new(&mut out, ZSTD_LEVEL)?;
             encoder.include_checksum(true)?;
-            archive(root, epoch, encoder)?.finish()?;
+            write_archive(root, epoch, encoder)?.finish()?;
             return out.flush();
         }
     }
@@ -119,101 +130,105 @@ fn compressed(root: &Root, compression: Compression, epoch: i64, out: &File) -> 
 }
 
 /// Writes an uncompressed archive of everything under `root`. Must run with the container's ID maps.
-pub fn plain(root: &Root, epoch: i64, out: impl Write) -> io::Result<()> {
-    archive(root, epoch, out).map(drop)
+pub fn write_uncompressed(root: &ConfinedRoot, epoch: i64, out: impl Write) -> io::Result<()> {
+    write_archive(root, epoch, out).map(drop)
 }
 
 /// Name resolution files that a build copies from the host.
-const RESOLVER: [&str; 2] = ["etc/resolv.conf", "etc/hosts"];
+const HOST_RESOLVER_FILES: [&str; 2] = ["etc/resolv.conf", "etc/hosts"];
 
 /// Writes a cached layer as an OCI layer tar stream and returns `out`. Overlayfs deletion markers become OCI
 /// whiteouts. Must run with the container's ID maps.
-pub fn layer<W: Write>(root: &Root, epoch: i64, out: W) -> io::Result<W> {
-    entries(root, epoch, true, out)
+pub fn write_layer<W: Write>(root: &ConfinedRoot, epoch: i64, out: W) -> io::Result<W> {
+    write_entries(root, epoch, true, out)
 }
 
 /// Writes an uncompressed archive of everything under `root` and returns `out`.
-fn archive<W: Write>(root: &Root, epoch: i64, out: W) -> io::Result<W> {
-    entries(root, epoch, false, out)
+fn write_archive<W: Write>(root: &ConfinedRoot, epoch: i64, out: W) -> io::Result<W> {
+    write_entries(root, epoch, false, out)
 }
 
-fn entries<W: Write>(root: &Root, epoch: i64, whiteouts: bool, out: W) -> io::Result<W> {
-    let mut packer = Packer {
+fn write_entries<W: Write>(root: &ConfinedRoot, epoch: i64, whiteouts: bool, out: W) -> io::Result<W> {
+    let mut packer = ImageTarWriter {
         whiteouts,
         tar: Builder::new(out),
         epoch,
-        names: HashMap::new(),
+        hard_links: HashMap::new(),
     };
-    walk(root, &mut |visit| match visit.moment {
-        Moment::Leave => Ok(()),
+    walk(root, &mut |visit| match visit.event {
+        WalkEvent::LeaveDir => Ok(()),
         _ => packer
-            .entry(visit)
+            .append_entry(visit)
             .map_err(|e| io::Error::new(e.kind(), format!("{:?}: {e}", visit.path))),
     })?;
     packer.tar.into_inner()
 }
 
-struct Packer<W: Write> {
+struct ImageTarWriter<W: Write> {
     /// Whether the tree is an overlayfs upper directory, whose deletion markers are converted to whiteouts.
     whiteouts: bool,
     tar: Builder<W>,
     epoch: i64,
     /// The first archived name of each hard-linked file, by device and inode number.
-    names: HashMap<(u64, u64), Vec<u8>>,
+    hard_links: HashMap<(u64, u64), Vec<u8>>,
 }
 
-impl<W: Write> Packer<W> {
-    fn entry(&mut self, visit: &Visit<'_>) -> io::Result<()> {
+impl<W: Write> ImageTarWriter<W> {
+    fn append_entry(&mut self, visit: &WalkEntry<'_>) -> io::Result<()> {
         let stat = &visit.stat;
         let mut name = [b"./", visit.path.as_os_str().as_bytes()].concat();
-        if stat.kind() == Kind::Dir && name.last() != Some(&b'/') {
+        if stat.kind() == FileKind::Dir && name.last() != Some(&b'/') {
             name.push(b'/');
         }
-        if self.whiteouts && stat.kind() == Kind::CharDevice && stat.rdev == 0 {
-            return self.whiteout(
+        if self.whiteouts && stat.kind() == FileKind::CharDevice && stat.rdev == 0 {
+            return self.append_whiteout(
                 visit.path.parent().unwrap_or(Path::new("")),
                 visit.name.as_bytes(),
             );
         }
         let mut header = self.header(visit);
-        if stat.kind() != Kind::Dir && stat.nlink > 1 {
-            let known = self
-                .names
+        if stat.kind() != FileKind::Dir && stat.nlink > 1 {
+            let first_name = self
+                .hard_links
                 .entry((stat.dev, stat.ino))
                 .or_insert_with(|| name.clone())
                 .clone();
-            if known != name {
+            if first_name != name {
                 header.set_entry_type(EntryType::Link);
                 header.set_size(0);
-                return self.append(&mut header, &name, &known, &mut io::empty());
+                return self.append(&mut header, &name, &first_name, &mut io::empty());
             }
         }
         match stat.kind() {
-            Kind::Dir => {
+            FileKind::Dir => {
                 let dir = visit.open()?;
-                self.attributes(&xattr::portable(dir.as_fd())?)?;
+                self.append_xattrs(&xattr::portable(dir.as_fd())?)?;
                 self.append(&mut header, &name, b"", &mut io::empty())?;
                 match self.whiteouts && is_opaque(&dir)? {
-                    true => self.whiteout(visit.path, OPAQUE),
+                    true => self.append_whiteout(visit.path, OPAQUE_WHITEOUT),
                     false => Ok(()),
                 }
             }
-            Kind::File => {
+            FileKind::File => {
                 let file = visit.open()?;
-                self.attributes(&xattr::portable(file.as_fd())?)?;
-                let size = if self.is_of_host(visit.path) { 0 } else { stat.size };
+                self.append_xattrs(&xattr::portable(file.as_fd())?)?;
+                let size = if self.is_host_resolver_file(visit.path) {
+                    0
+                } else {
+                    stat.size
+                };
                 header.set_size(size);
-                let mut data = Exactly {
+                let mut data = ExactSizeFileReader {
                     file: File::from(file),
-                    left: size,
+                    remaining: size,
                 };
                 self.append(&mut header, &name, b"", &mut data)
             }
-            Kind::Symlink => {
+            FileKind::Symlink => {
                 let target = at::read_link(visit.dir, visit.name)?;
                 self.append(&mut header, &name, target.as_bytes(), &mut io::empty())
             }
-            Kind::Socket | Kind::Unknown => {
+            FileKind::Socket | FileKind::Unknown => {
                 log::warn!(
                     "skipping {:?}: unsupported file type {:?}; a tar archive cannot store it, and the \
                      other files are still packed",
@@ -228,15 +243,15 @@ impl<W: Write> Packer<W> {
 
     /// Returns `true` for a layer file that must be archived as empty. These files are cleared at the end of
     /// a build, but earlier layers still contain the build host's copies.
-    fn is_of_host(&self, path: &Path) -> bool {
-        self.whiteouts && RESOLVER.iter().any(|file| path == Path::new(file))
+    fn is_host_resolver_file(&self, path: &Path) -> bool {
+        self.whiteouts && HOST_RESOLVER_FILES.iter().any(|file| path == Path::new(file))
     }
 
     /// Appends a whiteout, which marks `name` in a lower layer as deleted (OCI image specification, "Layer").
-    fn whiteout(&mut self, dir: &Path, name: &[u8]) -> io::Result<()> {
-        let mut mark = b".wh.".to_vec();
-        mark.extend_from_slice(name);
-        let path = Path::new(".").join(dir).join(OsStr::from_bytes(&mark));
+    fn append_whiteout(&mut self, dir: &Path, name: &[u8]) -> io::Result<()> {
+        let mut file_name = b".wh.".to_vec();
+        file_name.extend_from_slice(name);
+        let path = Path::new(".").join(dir).join(OsStr::from_bytes(&file_name));
         let mut header = Header::new_gnu();
         header.set_entry_type(EntryType::Regular);
         header.set_mode(0o644);
@@ -247,23 +262,27 @@ impl<W: Write> Packer<W> {
         self.append(&mut header, path.as_os_str().as_bytes(), b"", &mut io::empty())
     }
 
-    fn header(&self, visit: &Visit<'_>) -> Header {
+    fn header(&self, visit: &WalkEntry<'_>) -> Header {
         let stat = &visit.stat;
         let mut header = Header::new_gnu();
         header.set_entry_type(match stat.kind() {
-            Kind::Dir => EntryType::Directory,
-            Kind::Symlink => EntryType::Symlink,
-            Kind::Fifo => EntryType::Fifo,
-            Kind::CharDevice => EntryType::Char,
-            Kind::BlockDevice => EntryType::Block,
+            FileKind::Dir => EntryType::Directory,
+            FileKind::Symlink => EntryType::Symlink,
+            FileKind::Fifo => EntryType::Fifo,
+            FileKind::CharDevice => EntryType::Char,
+            FileKind::BlockDevice => EntryType::Block,
             _ => EntryType::Regular,
         });
         header.set_mode(stat.permissions());
         header.set_uid(stat.uid.into());
         header.set_gid(stat.gid.into());
         header.set_mtime(u64::try_from(stat.mtime.sec.min(self.epoch)).unwrap_or(0));
-        header.set_size(if stat.kind() == Kind::File { stat.size } else { 0 });
-        if matches!(stat.kind(), Kind::CharDevice | Kind::BlockDevice) {
+        header.set_size(if stat.kind() == FileKind::File {
+            stat.size
+        } else {
+            0
+        });
+        if matches!(stat.kind(), FileKind::CharDevice | FileKind::BlockDevice) {
             // These calls cannot fail: GNU headers have both fields, and device numbers fit in them.
             let _ = header.set_device_major(nix::sys::stat::major(stat.rdev) as u32);
             let _ = header.set_device_minor(nix::sys::stat::minor(stat.rdev) as u32);
@@ -278,30 +297,30 @@ impl<W: Write> Packer<W> {
         link: &[u8],
         data: &mut dyn Read,
     ) -> io::Result<()> {
-        self.long(EntryType::GNULongName, name)?;
-        self.long(EntryType::GNULongLink, link)?;
+        self.append_long_name(EntryType::GNULongName, name)?;
+        self.append_long_name(EntryType::GNULongLink, link)?;
         if let Some(fields) = header.as_gnu_mut() {
-            put(&mut fields.name, name);
-            put(&mut fields.linkname, link);
+            copy_truncated(&mut fields.name, name);
+            copy_truncated(&mut fields.linkname, link);
         }
         header.set_cksum();
         self.tar.append(header, data)
     }
 
     /// Appends a GNU long-name entry if `name` does not fit in a tar header.
-    fn long(&mut self, kind: EntryType, name: &[u8]) -> io::Result<()> {
-        if name.len() <= NAME_MAX {
+    fn append_long_name(&mut self, kind: EntryType, name: &[u8]) -> io::Result<()> {
+        if name.len() <= HEADER_NAME_BYTES {
             return Ok(());
         }
         let text = [name, b"\0"].concat();
-        self.preceding(kind, LONG.as_bytes(), &text)
+        self.append_extension_entry(kind, LONG_NAME_ENTRY.as_bytes(), &text)
     }
 
     /// Appends extended attributes as pax records. Each record starts with its length, including the length
     /// field itself.
-    fn attributes(&mut self, attributes: &[(Vec<u8>, Vec<u8>)]) -> io::Result<()> {
+    fn append_xattrs(&mut self, append_xattrs: &[(Vec<u8>, Vec<u8>)]) -> io::Result<()> {
         let mut text = Vec::new();
-        for (name, value) in attributes {
+        for (name, value) in append_xattrs {
             let rest = [b" SCHILY.xattr.", name.as_slice(), b"=", value, b"\n"].concat();
             let mut length = rest.len();
             while length != rest.len() + length.to_string().len() {
@@ -312,11 +331,11 @@ impl<W: Write> Packer<W> {
         }
         match text.is_empty() {
             true => Ok(()),
-            false => self.preceding(EntryType::XHeader, b"././@PaxHeader", &text),
+            false => self.append_extension_entry(EntryType::XHeader, b"././@PaxHeader", &text),
         }
     }
 
-    fn preceding(&mut self, kind: EntryType, name: &[u8], text: &[u8]) -> io::Result<()> {
+    fn append_extension_entry(&mut self, kind: EntryType, name: &[u8], text: &[u8]) -> io::Result<()> {
         let mut header = Header::new_gnu();
         header.set_entry_type(kind);
         header.set_mode(0o644);
@@ -325,7 +344,7 @@ impl<W: Write> Packer<W> {
         header.set_mtime(0);
         header.set_size(text.len() as u64);
         if let Some(fields) = header.as_gnu_mut() {
-            put(&mut fields.name, name);
+            copy_truncated(&mut fields.name, name);
         }
         header.set_cksum();
         self.tar.append(&header, text)
@@ -339,32 +358,32 @@ fn is_opaque(dir: &OwnedFd) -> io::Result<bool> {
 }
 
 /// Copies `text` into `field`, truncating it if necessary.
-fn put(field: &mut [u8], text: &[u8]) {
+fn copy_truncated(field: &mut [u8], text: &[u8]) {
     for (to, from) in field.iter_mut().zip(text) {
         *to = *from;
     }
 }
 
 /// Reads exactly the number of bytes declared in the tar header. Fails if the file is shorter.
-struct Exactly {
+struct ExactSizeFileReader {
     file: File,
-    left: u64,
+    remaining: u64,
 }
 
-impl Read for Exactly {
+impl Read for ExactSizeFileReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let most = usize::try_from(self.left).map_or(buffer.len(), |left| left.min(buffer.len()));
-        if most == 0 {
+        let max_len = usize::try_from(self.remaining).map_or(buffer.len(), |left| left.min(buffer.len()));
+        if max_len == 0 {
             return Ok(0);
         }
-        match self.file.read(buffer.get_mut(..most).unwrap_or_default())? {
+        match self.file.read(buffer.get_mut(..max_len).unwrap_or_default())? {
             0 => Err(io::Error::new(
                 io::ErrorKind::UnexpectedEof,
                 "the file was truncated while it was being read; stop the processes that modify the image \
                  and pack it again",
             )),
             n => {
-                self.left -= n as u64;
+                self.remaining -= n as u64;
                 Ok(n)
             }
         }
@@ -374,20 +393,20 @@ impl Read for Exactly {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vagga::archive::{unpack_tar, Options, Writer};
-    use crate::vagga::storage::tests::Temp;
+    use crate::vagga::archive::{unpack_tar, ArchiveEntryWriter, UnpackOptions};
+    use crate::vagga::storage::tests::StorageTestDir;
     use std::fs;
     use std::os::unix::fs::{symlink, MetadataExt, PermissionsExt};
     use std::path::Path;
 
-    fn fill(dir: &Path) {
+    fn create_sample_tree(dir: &Path) {
         let deep = dir.join("n".repeat(90)).join("m".repeat(90));
         fs::create_dir_all(&deep).unwrap();
         fs::write(deep.join("file"), vec![7; 100_000]).unwrap();
         fs::hard_link(deep.join("file"), dir.join("again")).unwrap();
         symlink("t".repeat(300), dir.join("link")).unwrap();
         fs::set_permissions(dir.join("again"), fs::Permissions::from_mode(0o4751)).unwrap();
-        let root = Root::open(dir).unwrap();
+        let root = ConfinedRoot::open(dir).unwrap();
         let name = std::ffi::OsStr::new("user.test");
         // Ignore errors, because some file systems do not support extended attributes.
         let _ = root.set_xattr("again", name, &[b'='; 90]);
@@ -397,27 +416,27 @@ mod tests {
     }
 
     #[test]
-    fn archive_is_the_same_every_time_and_comes_back_whole() {
-        let t = Temp::new("pack");
+    fn archive_is_reproducible_and_round_trips() {
+        let t = StorageTestDir::new("pack");
         let (from, to) = (t.0.join("from"), t.0.join("to"));
         for dir in [&from, &to] {
             fs::create_dir(dir).unwrap();
         }
-        fill(&from);
-        let root = Root::open(&from).unwrap();
-        let bytes = archive(&root, 1000, Vec::new()).unwrap();
-        assert_eq!(archive(&root, 1000, Vec::new()).unwrap(), bytes);
-        let options = Options {
-            top: true,
-            ..Options::default()
+        create_sample_tree(&from);
+        let root = ConfinedRoot::open(&from).unwrap();
+        let bytes = write_archive(&root, 1000, Vec::new()).unwrap();
+        assert_eq!(write_archive(&root, 1000, Vec::new()).unwrap(), bytes);
+        let options = UnpackOptions {
+            apply_root_metadata: true,
+            ..UnpackOptions::default()
         };
-        let target = Root::open(&to).unwrap();
-        let writer = Writer::new(&target, Path::new("/"), &options).unwrap();
+        let target = ConfinedRoot::open(&to).unwrap();
+        let writer = ArchiveEntryWriter::new(&target, Path::new("/"), &options).unwrap();
         unpack_tar(bytes.as_slice(), writer).unwrap();
-        assert_eq!(archive(&target, 1000, Vec::new()).unwrap(), bytes);
-        let again = fs::metadata(to.join("again")).unwrap();
+        assert_eq!(write_archive(&target, 1000, Vec::new()).unwrap(), bytes);
+        let hard_link = fs::metadata(to.join("again")).unwrap();
         assert_eq!(
-            (again.mode() & 0o7777, again.nlink(), again.mtime()),
+            (hard_link.mode() & 0o7777, hard_link.nlink(), hard_link.mtime()),
             (0o4751, 2, 1000)
         );
         assert_eq!(
@@ -427,26 +446,26 @@ mod tests {
     }
 
     #[test]
-    fn every_compressor_makes_what_the_unpacker_reads() {
-        let t = Temp::new("pack");
+    fn every_compression_format_round_trips() {
+        let t = StorageTestDir::new("pack");
         fs::write(t.0.join("f"), "text").unwrap();
-        let root = Root::open(&t.0).unwrap();
-        let plain = archive(&root, 0, Vec::new()).unwrap();
+        let root = ConfinedRoot::open(&t.0).unwrap();
+        let plain = write_archive(&root, 0, Vec::new()).unwrap();
         for (compression, magic) in [
-            (Compression::Gzip, &b"\x1f\x8b"[..]),
-            (Compression::Bzip2, b"BZh"),
-            (Compression::Xz, b"\xfd7zXZ"),
-            (Compression::Zstd, b"\x28\xb5\x2f\xfd"),
+            (PackCompression::Gzip, &b"\x1f\x8b"[..]),
+            (PackCompression::Bzip2, b"BZh"),
+            (PackCompression::Xz, b"\xfd7zXZ"),
+            (PackCompression::Zstd, b"\x28\xb5\x2f\xfd"),
         ] {
             let path = std::env::temp_dir().join(format!("vagga-pack-{}", std::process::id()));
-            compressed(&root, compression, 0, &File::create(&path).unwrap()).unwrap();
+            write_compressed(&root, compression, 0, &File::create(&path).unwrap()).unwrap();
             let packed = fs::read(&path).unwrap();
             fs::remove_file(&path).unwrap();
             assert!(packed.starts_with(magic), "{compression:?}");
-            let mut back = Vec::new();
+            let mut unpacked = Vec::new();
             let mut reader = crate::vagga::archive::decompress(io::Cursor::new(packed)).unwrap();
-            reader.read_to_end(&mut back).unwrap();
-            assert_eq!(back, plain);
+            reader.read_to_end(&mut unpacked).unwrap();
+            assert_eq!(unpacked, plain);
         }
     }
 }

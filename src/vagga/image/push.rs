@@ -6,21 +6,21 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use super::manifest::Manifest;
-use super::pack::{pack, Compression};
+use super::manifest::PackedImageManifest;
+use super::pack::{pack, PackCompression};
 use crate::sys::fs::lock_waiting;
-use crate::vagga::failure::Failure;
+use crate::vagga::failure::VaggaError;
 use crate::vagga::fetch::digest::sha256_of;
-use crate::vagga::storage::Image;
+use crate::vagga::storage::ContainerImage;
 use crate::vagga::version;
 
 /// File name of the temporary archive in the image's directory.
-const ARCHIVE: &str = "image.tar.xz";
+const ARCHIVE_FILE: &str = "image.tar.xz";
 
 /// Deletes files when dropped, ignoring missing ones.
-struct Removed(Vec<PathBuf>);
+struct RemoveFilesOnDrop(Vec<PathBuf>);
 
-impl Drop for Removed {
+impl Drop for RemoveFilesOnDrop {
     fn drop(&mut self) {
         for path in &self.0 {
             match fs::remove_file(path) {
@@ -33,7 +33,7 @@ impl Drop for Removed {
 
 /// Returns the `push-image-script` setting, or an error if it is missing. Call this before building, so that
 /// the command fails early.
-pub fn script(setting: Option<&str>) -> Result<&str, Failure> {
+pub fn require_script(setting: Option<&str>) -> Result<&str, VaggaError> {
     setting.ok_or_else(|| {
         fail("_push_image: the push-image-script setting is missing".into())
             .with_hint("set it in ~/.vagga.yaml, e.g. push-image-script: 'cp \"$image_path\" /srv/images/$container_name.$short_hash.tar.xz'")
@@ -41,13 +41,13 @@ pub fn script(setting: Option<&str>) -> Result<&str, Failure> {
 }
 
 /// Packs `image` and runs `script` on the host. The archive is deleted afterwards, even on failure.
-pub fn push(image: &Image, script: &str, epoch: i64) -> Result<(), Failure> {
-    let path = image.dir.join(ARCHIVE);
+pub fn push(image: &ContainerImage, script: &str, epoch: i64) -> Result<(), VaggaError> {
+    let path = image.dir.join(ARCHIVE_FILE);
     let manifest_path = with_suffix(&path, ".manifest");
-    let say = || crate::tell!("Another process is pushing {:?}. Waiting...", image.name);
-    let lock = lock_waiting(&path, say).map_err(|e| fail(format!("cannot lock {path:?}: {e}")))?;
+    let on_wait = || crate::tell!("Another process is pushing {:?}. Waiting...", image.name);
+    let lock = lock_waiting(&path, on_wait).map_err(|e| fail(format!("cannot lock {path:?}: {e}")))?;
     // This guard is dropped before the lock, so it cannot delete the archive of another process.
-    let _removed = Removed(vec![
+    let _cleanup = RemoveFilesOnDrop(vec![
         path.clone(),
         manifest_path.clone(),
         with_suffix(&manifest_path, ".asc"),
@@ -60,26 +60,31 @@ pub fn push(image: &Image, script: &str, epoch: i64) -> Result<(), Failure> {
         "Packing and compressing the image of {}, this may take a while...",
         image.name
     );
-    pack(image, Compression::Xz, epoch, lock.file())?;
+    pack(image, PackCompression::Xz, epoch, lock.file())?;
     let manifest = manifest(image, &path)?;
-    fs::write(&manifest_path, manifest.text())
+    fs::write(&manifest_path, manifest.to_text())
         .map_err(|e| fail(format!("cannot write {manifest_path:?}: {e}")))?;
     run(script, &manifest, &path, &manifest_path)
 }
 
-fn manifest(image: &Image, archive: &Path) -> Result<Manifest, Failure> {
-    let cant = |e: io::Error| fail(format!("cannot read {archive:?}: {e}"));
+fn manifest(image: &ContainerImage, archive: &Path) -> Result<PackedImageManifest, VaggaError> {
+    let read_error = |e: io::Error| fail(format!("cannot read {archive:?}: {e}"));
     let version = image.dir.file_name().unwrap_or_default().to_string_lossy();
-    let at = version.len().saturating_sub(version::SHORT);
-    Ok(Manifest {
+    let hash_start = version.len().saturating_sub(version::SHORT_HASH_LEN);
+    Ok(PackedImageManifest {
         container: image.name.clone(),
-        short_hash: version.get(at..).unwrap_or_default().to_string(),
-        sha256: sha256_of(archive).map_err(cant)?,
-        size: fs::metadata(archive).map_err(cant)?.len(),
+        short_hash: version.get(hash_start..).unwrap_or_default().to_string(),
+        sha256: sha256_of(archive).map_err(read_error)?,
+        size: fs::metadata(archive).map_err(read_error)?.len(),
     })
 }
 
-fn run(script: &str, manifest: &Manifest, archive: &Path, manifest_path: &Path) -> Result<(), Failure> {
+fn run(
+    script: &str,
+    manifest: &PackedImageManifest,
+    archive: &Path,
+    manifest_path: &Path,
+) -> Result<(), VaggaError> {
     let status = Command::new("/bin/sh")
         .args(["-exc", script])
         .env("image_path", archive)
@@ -105,6 +110,6 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     name.into()
 }
 
-fn fail(message: String) -> Failure {
-    Failure::new(message)
+fn fail(message: String) -> VaggaError {
+    VaggaError::new(message)
 }

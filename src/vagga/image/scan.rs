@@ -9,26 +9,26 @@ use std::os::unix::ffi::OsStrExt;
 use blake2::digest::consts::U32;
 use blake2::{Blake2b, Digest as _};
 
-use super::digest::{self, HashKind};
-use super::index::IndexWriter;
+use super::digest::{self, IndexHashAlgorithm};
+use super::index::ImageIndexWriter;
 use crate::sys::at;
-use crate::sys::fs::{walk, xattr, Kind, Moment, Visit};
-use crate::sys::path::Root;
+use crate::sys::fs::{walk, xattr, FileKind, WalkEntry, WalkEvent};
+use crate::sys::path::ConfinedRoot;
 use crate::vagga::fetch::digest::hex;
 
 /// Returns the serialized index of everything under `root`, with digests computed by `hash`.
 ///
 /// Devices, FIFOs and sockets are not listed. Errors name the affected path.
-pub fn scan(root: &Root, hash: HashKind, block_size: u64) -> io::Result<String> {
-    let mut scan = Scan {
+pub fn scan(root: &ConfinedRoot, hash: IndexHashAlgorithm, block_size: u64) -> io::Result<String> {
+    let mut scan = ImageIndexScanner {
         hash,
-        index: IndexWriter::new(hash, block_size),
+        index: ImageIndexWriter::new(hash, block_size),
         attributes: Blake2b::new(),
         block: vec![0; usize::try_from(block_size).map_err(io::Error::other)?],
     };
     walk(root, &mut |visit| {
-        let result = match visit.moment {
-            Moment::Leave => Ok(()),
+        let result = match visit.event {
+            WalkEvent::LeaveDir => Ok(()),
             _ => scan.visit(visit),
         };
         result.map_err(|e| io::Error::new(e.kind(), format!("{:?}: {e}", visit.path)))
@@ -36,58 +36,59 @@ pub fn scan(root: &Root, hash: HashKind, block_size: u64) -> io::Result<String> 
     Ok(scan.index.finish(Some(&hex(&scan.attributes.finalize()))))
 }
 
-struct Scan {
-    hash: HashKind,
-    index: IndexWriter,
+struct ImageIndexScanner {
+    hash: IndexHashAlgorithm,
+    index: ImageIndexWriter,
     attributes: Blake2b<U32>,
     block: Vec<u8>,
 }
 
-impl Scan {
-    fn visit(&mut self, visit: &Visit<'_>) -> io::Result<()> {
+impl ImageIndexScanner {
+    fn visit(&mut self, visit: &WalkEntry<'_>) -> io::Result<()> {
         let stat = &visit.stat;
-        let mut more = Vec::new();
+        let mut xattrs = Vec::new();
         match stat.kind() {
-            Kind::Dir => {
-                more = xattr::portable(visit.open()?.as_fd())?;
+            FileKind::Dir => {
+                xattrs = xattr::portable(visit.open()?.as_fd())?;
                 self.index.dir(visit.path);
             }
-            Kind::File => {
+            FileKind::File => {
                 let mut file = File::from(visit.open()?);
-                more = xattr::portable(file.as_fd())?;
-                let digests = digest::of_file(&mut file, stat.size, self.hash, &mut self.block, &mut |_| ())?;
+                xattrs = xattr::portable(file.as_fd())?;
+                let digests =
+                    digest::hash_file_blocks(&mut file, stat.size, self.hash, &mut self.block, &mut |_| ())?;
                 self.index
                     .file(visit.name, stat.mode & 0o100 != 0, stat.size, &digests);
             }
-            Kind::Symlink => {
+            FileKind::Symlink => {
                 let target = at::read_link(visit.dir, visit.name)?;
                 self.index.link(visit.name, OsStr::new(&target));
             }
-            Kind::Socket => return Ok(()),
+            FileKind::Socket => return Ok(()),
             kind => log::warn!(
                 "cannot index {:?}: unsupported file type {kind:?}; the file stays in the image, \
                  but `vagga _verify` does not check it",
                 visit.path
             ),
         }
-        self.note(visit, &more);
+        self.hash_attributes(visit, &xattrs);
         Ok(())
     }
 
     /// Hashes the metadata that the index format omits: type, mode, owner, modification time in seconds,
     /// device number and extended attributes.
-    fn note(&mut self, visit: &Visit<'_>, more: &[(Vec<u8>, Vec<u8>)]) {
+    fn hash_attributes(&mut self, visit: &WalkEntry<'_>, xattrs: &[(Vec<u8>, Vec<u8>)]) {
         let s = &visit.stat;
         self.attributes.update(visit.path.as_os_str().as_bytes());
         // Symlink permissions are meaningless, so use a fixed mode.
-        let mode = if s.kind() == Kind::Symlink {
+        let mode = if s.kind() == FileKind::Symlink {
             0o120777
         } else {
             s.mode
         };
         let line = format!("\0{mode:o} {} {} {} {}\0", s.uid, s.gid, s.mtime.sec, s.rdev);
         self.attributes.update(line);
-        for (name, value) in more {
+        for (name, value) in xattrs {
             self.attributes.update(name);
             self.attributes.update(format!("={} ", hex(value)));
         }
@@ -96,14 +97,14 @@ impl Scan {
 
 #[cfg(test)]
 mod tests {
-    use super::super::index::{Index, BLOCK_SIZE};
+    use super::super::index::{ImageIndex, BLOCK_SIZE_BYTES};
     use super::*;
-    use crate::vagga::storage::tests::Temp;
+    use crate::vagga::storage::tests::StorageTestDir;
     use std::fs;
     use std::os::unix::fs::{symlink, PermissionsExt};
 
     /// Creates the directory tree of the example in the index format's documentation.
-    fn example(t: &Temp) -> Root {
+    fn example(t: &StorageTestDir) -> ConfinedRoot {
         for dir in ["bin", "data", "data/empty dir"] {
             fs::create_dir(t.0.join(dir)).unwrap();
         }
@@ -114,37 +115,39 @@ mod tests {
         fs::write(t.0.join("data/big"), big).unwrap();
         fs::set_permissions(t.0.join("bin/run"), fs::Permissions::from_mode(0o755)).unwrap();
         symlink("../notes.txt", t.0.join("bin/my link")).unwrap();
-        Root::open(&t.0).unwrap()
+        ConfinedRoot::open(&t.0).unwrap()
     }
 
     #[test]
-    fn footers_of_the_example() {
-        let t = Temp::new("scan");
+    fn example_tree_has_expected_footers() {
+        let t = StorageTestDir::new("scan");
         let root = example(&t);
         for (hash, footer) in [
             (
-                HashKind::Sha512,
+                IndexHashAlgorithm::Sha512,
                 "032c96384605fde21baf8004f5975c6987b022a68bfb21bb2426c202e55c19ee",
             ),
             (
-                HashKind::Blake2b,
+                IndexHashAlgorithm::Blake2b,
                 "cd5b7df16fbac662dd728568951a652fc646b3a1e843544855f89ebc2ac8c070",
             ),
             (
-                HashKind::Blake3,
+                IndexHashAlgorithm::Blake3,
                 "d4f37240cd6826b0b1e5e49644db6cc0d81527d72b59736bcb986ff7d6033794",
             ),
         ] {
-            let index = Index::parse(&scan(&root, hash, BLOCK_SIZE).unwrap()).unwrap();
+            let index = ImageIndex::parse(&scan(&root, hash, BLOCK_SIZE_BYTES).unwrap()).unwrap();
             assert_eq!(index.footer, footer);
         }
     }
 
     #[test]
-    fn modes_and_times_are_in_the_attributes_only() {
-        let t = Temp::new("scan");
+    fn mode_change_affects_only_attributes_digest() {
+        let t = StorageTestDir::new("scan");
         let root = example(&t);
-        let index = || Index::parse(&scan(&root, HashKind::Blake2b, BLOCK_SIZE).unwrap()).unwrap();
+        let index = || {
+            ImageIndex::parse(&scan(&root, IndexHashAlgorithm::Blake2b, BLOCK_SIZE_BYTES).unwrap()).unwrap()
+        };
         let before = index();
         fs::set_permissions(t.0.join("zero"), fs::Permissions::from_mode(0o600)).unwrap();
         let after = index();

@@ -1,7 +1,7 @@
 //! Selects the image files to deduplicate. After a build, the new image is compared with earlier ones.
 //! `_hardlink` compares all images with each other.
 //!
-//! Only files with the same path are compared. The indexes identify candidates, and `Linker` verifies and
+//! Only files with the same path are compared. The indexes identify candidates, and `ImageHardLinker` verifies and
 //! links them.
 
 use std::collections::{BTreeMap, HashMap};
@@ -12,36 +12,36 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use super::digest::{HashKind, DIGEST};
-use super::ids::View;
-use super::index::{Index, Node};
-use super::linker::{Content, Linker, Outcome, Side};
+use super::digest::{IndexHashAlgorithm, DIGEST_BYTES};
+use super::ids::ImageUserNamespace;
+use super::index::{ImageIndex, ImageIndexNode};
+use super::linker::{HardLinkOutcome, ImageHardLinker, IndexedFileContent, LinkableImage};
 use super::verify::read_index;
-use super::{write_index, INDEX};
+use super::{write_index, INDEX_FILE};
 use crate::cli::units;
-use crate::sys::path::Root;
-use crate::sys::process::Status;
-use crate::vagga::config::Project;
-use crate::vagga::failure::{exit, Failure};
-use crate::vagga::storage::{is_project_dir, Storage};
+use crate::sys::path::ConfinedRoot;
+use crate::sys::process::ChildWaitStatus;
+use crate::vagga::config::VaggaProject;
+use crate::vagga::failure::{exit, VaggaError};
+use crate::vagga::storage::{is_project_dir, ProjectStorage};
 use crate::vagga::version;
 
 /// Maximum number of versions per container that a new image is compared with.
-const VERSIONS: usize = 3;
+const MAX_CANDIDATE_VERSIONS: usize = 3;
 
 /// A finished image that is considered for deduplication.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Found {
+struct DedupCandidateImage {
     dir: PathBuf,
     /// Name of the image's container.
     container: OsString,
     /// Whether the image belongs to the current project.
-    own: bool,
+    in_current_project: bool,
     modified: SystemTime,
 }
 
 /// Lists the finished images in the image directory `roots`. A missing directory counts as empty.
-fn images(roots: &Path, own: bool) -> io::Result<Vec<Found>> {
+fn list_images(roots: &Path, in_current_project: bool) -> io::Result<Vec<DedupCandidateImage>> {
     let entries = match fs::read_dir(roots) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
@@ -51,17 +51,17 @@ fn images(roots: &Path, own: bool) -> io::Result<Vec<Found>> {
         let entry = entry?;
         let name = entry.file_name();
         let bytes = name.as_bytes();
-        let split = bytes.len().checked_sub(version::SHORT + 1);
+        let split = bytes.len().checked_sub(version::SHORT_HASH_LEN + 1);
         let Some((container, [b'.', hash @ ..])) = split.and_then(|at| bytes.split_at_checked(at)) else {
             continue;
         };
-        let named =
+        let is_image_name =
             !container.is_empty() && !container.starts_with(b".") && hash.iter().all(u8::is_ascii_hexdigit);
         match entry.metadata() {
-            Ok(meta) if named && meta.is_dir() => found.push(Found {
+            Ok(meta) if is_image_name && meta.is_dir() => found.push(DedupCandidateImage {
                 dir: entry.path(),
                 container: std::ffi::OsStr::from_bytes(container).to_owned(),
-                own,
+                in_current_project,
                 modified: meta.modified()?,
             }),
             _ => {}
@@ -73,16 +73,16 @@ fn images(roots: &Path, own: bool) -> io::Result<Vec<Found>> {
 
 /// Lists the project's images. If `global` is a storage directory, also lists the images of the other
 /// projects in it.
-fn all_images(storage: &Storage, global: Option<&Path>) -> io::Result<Vec<Found>> {
-    let mut found = images(&storage.roots(), true)?;
+fn all_images(storage: &ProjectStorage, global: Option<&Path>) -> io::Result<Vec<DedupCandidateImage>> {
+    let mut found = list_images(&storage.roots(), true)?;
     let Some(all) = global else {
         return Ok(found);
     };
-    let own = storage.base.canonicalize()?;
+    let current_project = storage.base.canonicalize()?;
     for entry in fs::read_dir(all)? {
         let dir = entry?.path();
-        if is_project_dir(&dir) && dir.canonicalize().is_ok_and(|dir| dir != own) {
-            found.extend(images(&dir.join(".roots"), false)?);
+        if is_project_dir(&dir) && dir.canonicalize().is_ok_and(|dir| dir != current_project) {
+            found.extend(list_images(&dir.join(".roots"), false)?);
         }
     }
     Ok(found)
@@ -90,7 +90,11 @@ fn all_images(storage: &Storage, global: Option<&Path>) -> io::Result<Vec<Found>
 
 /// Returns the images to compare a new image with, best first. Images of the current project rank first, then
 /// images of the same container, then newer ones.
-fn candidates(mut found: Vec<Found>, container: &str, replaced: &Path) -> Vec<Found> {
+fn candidates(
+    mut found: Vec<DedupCandidateImage>,
+    container: &str,
+    replaced: &Path,
+) -> Vec<DedupCandidateImage> {
     found.retain(|image| image.dir != replaced);
     found.sort_by_key(|image| std::cmp::Reverse(image.modified));
     let mut count: BTreeMap<(PathBuf, OsString), usize> = BTreeMap::new();
@@ -98,9 +102,14 @@ fn candidates(mut found: Vec<Found>, container: &str, replaced: &Path) -> Vec<Fo
         let project = image.dir.parent().unwrap_or(Path::new("")).to_path_buf();
         let versions = count.entry((project, image.container.clone())).or_default();
         *versions += 1;
-        *versions <= VERSIONS
+        *versions <= MAX_CANDIDATE_VERSIONS
     });
-    found.sort_by_key(|image| (!image.own, image.container.as_os_str() != container));
+    found.sort_by_key(|image| {
+        (
+            !image.in_current_project,
+            image.container.as_os_str() != container,
+        )
+    });
     found
 }
 
@@ -108,7 +117,13 @@ fn candidates(mut found: Vec<Found>, container: &str, replaced: &Path) -> Vec<Fo
 /// enable this. `replaced` is the image that the build replaces.
 ///
 /// Deduplication only saves space, so errors are logged and do not fail the build.
-pub fn after_build(project: &Project, storage: &Storage, container: &str, dir: &Path, replaced: &Path) {
+pub fn after_build(
+    project: &VaggaProject,
+    storage: &ProjectStorage,
+    container: &str,
+    dir: &Path,
+    replaced: &Path,
+) {
     let settings = &project.settings;
     if !settings.index_all_images || !settings.hard_link_identical_files {
         return;
@@ -125,24 +140,24 @@ pub fn after_build(project: &Project, storage: &Storage, container: &str, dir: &
             )
         }
     };
-    let link = || finish(link_new(dir, &found), " from other containers");
-    let linked = View::of_everything().and_then(|view| view.run(link));
-    if let Err(failure) = linked.and_then(check) {
+    let link = || report_result(link_new(dir, &found), " from other containers");
+    let linked = ImageUserNamespace::with_all_ids().and_then(|namespace| namespace.run(link));
+    if let Err(failure) = linked.and_then(check_status) {
         log::warn!("{}", failure.message);
     }
 }
 
 /// Runs `vagga _hardlink [--global]`.
-pub fn hardlink(project: &Project, storage: &Storage, global: bool) -> Result<u8, Failure> {
+pub fn hardlink(project: &VaggaProject, storage: &ProjectStorage, global: bool) -> Result<u8, VaggaError> {
     let storage_dir = project.settings.storage_dir.as_deref();
     if global && storage_dir.is_none() {
-        return Err(Failure::new("_hardlink: --global requires the storage-dir setting")
+        return Err(VaggaError::new("_hardlink: --global requires the storage-dir setting")
             .with_exit(exit::SETUP)
             .with_hint("set storage-dir in your settings; without it, each project stores its images in its own \
                  .vagga directory and cannot share files"));
     }
     let found = all_images(storage, storage_dir.filter(|_| global)).map_err(|e| {
-        Failure::new(format!(
+        VaggaError::new(format!(
             "_hardlink: cannot list the images: {e}; check that you can read {:?} and, with --global, the \
              projects under `storage-dir`",
             storage.roots()
@@ -152,12 +167,12 @@ pub fn hardlink(project: &Project, storage: &Storage, global: bool) -> Result<u8
     for image in &found {
         ensure_index(&image.dir)?;
     }
-    let status = View::of_everything()?.run(|| finish(link_all(&found), ""))?;
-    check(status).map(|()| 0)
+    let status = ImageUserNamespace::with_all_ids()?.run(|| report_result(link_all(&found), ""))?;
+    check_status(status).map(|()| 0)
 }
 
 /// Prints the result in the child process and returns the child's exit code.
-fn finish(result: io::Result<Linker>, from: &str) -> u8 {
+fn report_result(result: io::Result<ImageHardLinker>, from: &str) -> u8 {
     match result {
         Ok(linker) => {
             let size = units::size(linker.bytes);
@@ -173,28 +188,29 @@ fn finish(result: io::Result<Linker>, from: &str) -> u8 {
     }
 }
 
-fn check(status: Status) -> Result<(), Failure> {
+fn check_status(status: ChildWaitStatus) -> Result<(), VaggaError> {
     match status {
-        Status::Exited(0) => Ok(()),
+        ChildWaitStatus::Exited(0) => Ok(()),
         _ => Err(fail(
             "cannot hard-link identical files; see the error above".into(),
         )),
     }
 }
 
-fn fail(message: String) -> Failure {
-    Failure::new(message)
+fn fail(message: String) -> VaggaError {
+    VaggaError::new(message)
 }
 
 /// Indexes the image in `dir` unless it already has a usable index.
-fn ensure_index(dir: &Path) -> Result<(), Failure> {
-    let usable = read_index(&dir.join(INDEX)).is_ok_and(|index| index.is_some_and(|i| is_ours(&i)));
+fn ensure_index(dir: &Path) -> Result<(), VaggaError> {
+    let usable =
+        read_index(&dir.join(INDEX_FILE)).is_ok_and(|index| index.is_some_and(|i| is_compatible(&i)));
     if usable {
         return Ok(());
     }
     crate::tell!("Indexing container {dir:?}...");
-    let status = View::of_image(dir)?.run(|| {
-        let root = Root::open(dir).and_then(|dir| dir.sub("root"));
+    let status = ImageUserNamespace::for_image(dir)?.run(|| {
+        let root = ConfinedRoot::open(dir).and_then(|dir| dir.subroot("root"));
         match root.and_then(|root| write_index(&root, dir)) {
             Ok(()) => 0,
             // The image was deleted concurrently.
@@ -206,39 +222,41 @@ fn ensure_index(dir: &Path) -> Result<(), Failure> {
         }
     })?;
     match status {
-        Status::Exited(0) => Ok(()),
-        _ => Err(Failure::new(format!("cannot index {dir:?}; see the error above")).with_exit(exit::SETUP)),
+        ChildWaitStatus::Exited(0) => Ok(()),
+        _ => {
+            Err(VaggaError::new(format!("cannot index {dir:?}; see the error above")).with_exit(exit::SETUP))
+        }
     }
 }
 
 /// Returns `true` if `index` uses vagga's hash algorithm and block size, so that its digests are comparable.
-fn is_ours(index: &Index) -> bool {
-    (index.hash, index.block_size) == (HashKind::Blake2b, super::index::BLOCK_SIZE)
+fn is_compatible(index: &ImageIndex) -> bool {
+    (index.hash, index.block_size) == (IndexHashAlgorithm::Blake2b, super::index::BLOCK_SIZE_BYTES)
 }
 
 /// Opens an image and its index. Returns `None` if the image no longer exists or has no usable index.
-fn open(dir: &Path) -> Option<(Side, Index)> {
-    let index = match read_index(&dir.join(INDEX)) {
-        Ok(index) => index.filter(is_ours)?,
-        Err(why) => {
+fn open_with_index(dir: &Path) -> Option<(LinkableImage, ImageIndex)> {
+    let index = match read_index(&dir.join(INDEX_FILE)) {
+        Ok(index) => index.filter(is_compatible)?,
+        Err(reason) => {
             log::info!(
-                "{dir:?}: cannot use the image index: {why}; this image is not deduplicated until you run \
+                "{dir:?}: cannot use the image index: {reason}; this image is not deduplicated until you run \
                  `vagga _hardlink` in its project"
             );
             return None;
         }
     };
-    Some((side(dir)?, index))
+    Some((open_image(dir)?, index))
 }
 
-fn side(dir: &Path) -> Option<Side> {
-    let roots = Root::open(dir.parent()?).ok()?;
-    Side::open(&roots, dir.file_name()?).ok()
+fn open_image(dir: &Path) -> Option<LinkableImage> {
+    let roots = ConfinedRoot::open(dir.parent()?).ok()?;
+    LinkableImage::open(&roots, dir.file_name()?).ok()
 }
 
-fn content<'a>(index: &Index, node: &'a Node) -> Option<Content<'a>> {
+fn content<'a>(index: &ImageIndex, node: &'a ImageIndexNode) -> Option<IndexedFileContent<'a>> {
     match node {
-        Node::File { size, digests, .. } => Some(Content {
+        ImageIndexNode::File { size, digests, .. } => Some(IndexedFileContent {
             hash: index.hash,
             block_size: index.block_size,
             size: *size,
@@ -248,67 +266,70 @@ fn content<'a>(index: &Index, node: &'a Node) -> Option<Content<'a>> {
     }
 }
 
-fn link_new(dir: &Path, candidates: &[Found]) -> io::Result<Linker> {
-    let mut linker = Linker::default();
-    let Some((target, index)) = open(dir) else {
+fn link_new(dir: &Path, candidates: &[DedupCandidateImage]) -> io::Result<ImageHardLinker> {
+    let mut linker = ImageHardLinker::default();
+    let Some((target, index)) = open_with_index(dir) else {
         return Err(io::Error::other(
             "the new image has no index (the list of file checksums); run `vagga _hardlink` to \
              create it",
         ));
     };
-    let mut left: BTreeMap<&PathBuf, &Node> = index.nodes.iter().collect();
+    let mut remaining: BTreeMap<&PathBuf, &ImageIndexNode> = index.nodes.iter().collect();
     for candidate in candidates {
-        let Some((source, theirs)) = open(&candidate.dir) else {
+        let Some((source, source_index)) = open_with_index(&candidate.dir) else {
             continue;
         };
         let mut linked = Vec::new();
-        for (path, node) in &left {
-            let Some(content) = content(&index, node).filter(|_| theirs.nodes.get(*path) == Some(*node))
+        for (path, node) in &remaining {
+            let Some(content) =
+                content(&index, node).filter(|_| source_index.nodes.get(*path) == Some(*node))
             else {
                 continue;
             };
-            if linker.link(path, content, &source, &target, false)? != Outcome::Unlike {
+            if linker.link(path, content, &source, &target, false)? != HardLinkOutcome::Skipped {
                 linked.push(*path);
             }
         }
         for path in linked {
-            left.remove(path);
+            remaining.remove(path);
         }
     }
     Ok(linker)
 }
 
 /// Maps the digest of a file's index entry to the images that contain a separate copy of the file.
-type Holders = HashMap<[u8; DIGEST], Vec<usize>>;
+type ImagesByFileDigest = HashMap<[u8; DIGEST_BYTES], Vec<usize>>;
 
-fn link_all(found: &[Found]) -> io::Result<Linker> {
-    let mut linker = Linker::default();
-    let mut holders: Holders = HashMap::new();
+fn link_all(found: &[DedupCandidateImage]) -> io::Result<ImageHardLinker> {
+    let mut linker = ImageHardLinker::default();
+    let mut holders: ImagesByFileDigest = HashMap::new();
     for (n, image) in found.iter().enumerate() {
-        let Some((target, index)) = open(&image.dir) else {
+        let Some((target, index)) = open_with_index(&image.dir) else {
             continue;
         };
         // Keep only the last source image open. Consecutive files usually share a source, and file
         // descriptors are limited.
-        let mut opened: Option<(usize, Side)> = None;
+        let mut opened: Option<(usize, LinkableImage)> = None;
         for (path, node) in &index.nodes {
             let Some(content) = content(&index, node) else {
                 continue;
             };
-            let known = holders.entry(key(path, node)).or_default();
-            let mut alone = true;
-            for at in known.iter() {
-                if opened.as_ref().is_none_or(|(last, _)| last != at) {
-                    opened = found.get(*at).and_then(|image| Some((*at, side(&image.dir)?)));
+            let sources = holders.entry(file_key(path, node)).or_default();
+            let mut is_unique = true;
+            for source_index in sources.iter() {
+                if opened.as_ref().is_none_or(|(last, _)| last != source_index) {
+                    opened = found
+                        .get(*source_index)
+                        .and_then(|image| Some((*source_index, open_image(&image.dir)?)));
                 }
                 let Some((_, source)) = &opened else { continue };
-                if linker.link(path, content, source, &target, true)? != Outcome::Unlike {
-                    alone = false;
+                if linker.link(path, content, source, &target, true)? != HardLinkOutcome::Skipped {
+                    is_unique = false;
                     break;
                 }
             }
-            if alone {
-                known.push(n);
+            if is_unique {
+                sources.push(n);
             }
         }
     }
@@ -316,14 +337,14 @@ fn link_all(found: &[Found]) -> io::Result<Linker> {
 }
 
 /// Hashes a file's path, executable bit, size and block digests into a compact map key.
-fn key(path: &Path, node: &Node) -> [u8; DIGEST] {
+fn file_key(path: &Path, node: &ImageIndexNode) -> [u8; DIGEST_BYTES] {
     let mut text = path.as_os_str().as_bytes().to_vec();
-    if let Node::File { exec, size, digests } = node {
+    if let ImageIndexNode::File { exec, size, digests } = node {
         text.extend([0, u8::from(*exec)]);
         text.extend(size.to_le_bytes());
         text.extend(digests);
     }
-    HashKind::Blake2b.of(&text)
+    IndexHashAlgorithm::Blake2b.digest(&text)
 }
 
 #[cfg(test)]
@@ -333,10 +354,10 @@ mod tests {
 
     #[test]
     fn candidates_are_ranked_and_limited() {
-        let image = |dir: &str, container: &str, own: bool, age: u64| Found {
+        let image = |dir: &str, container: &str, in_current_project: bool, age: u64| DedupCandidateImage {
             dir: dir.into(),
             container: container.into(),
-            own,
+            in_current_project,
             modified: SystemTime::UNIX_EPOCH + Duration::from_secs(100 - age),
         };
         let found = vec![

@@ -10,23 +10,23 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use super::ids::View;
-use super::index::Index;
+use super::ids::ImageUserNamespace;
+use super::index::ImageIndex;
 use super::scan::scan;
-use super::INDEX;
-use crate::sys::path::Root;
-use crate::sys::process::Status;
-use crate::vagga::failure::{exit, Failure};
-use crate::vagga::storage::{Image, Storage};
+use super::INDEX_FILE;
+use crate::sys::path::ConfinedRoot;
+use crate::sys::process::ChildWaitStatus;
+use crate::vagga::failure::{exit, VaggaError};
+use crate::vagga::storage::{ContainerImage, ProjectStorage};
 
 /// Size limit for reading an index.
-const INDEX_MAX: u64 = 256 << 20;
+const MAX_INDEX_BYTES: u64 = 256 << 20;
 /// Exit code if the image differs from the index.
-const DIFFERS: u8 = 1;
+const EXIT_DIFFERS: u8 = 1;
 
 /// The differences between an image and an index. All path lists are sorted.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Difference {
+pub struct ImageIndexDiff {
     /// Paths that are only in the index.
     pub missing: Vec<PathBuf>,
     /// Paths that are only in the image.
@@ -34,27 +34,27 @@ pub struct Difference {
     /// Paths whose type, symlink target, content or executable bit differs.
     pub corrupted: Vec<PathBuf>,
     /// Whether only modes, owners, times or extended attributes differ.
-    pub attributes: bool,
+    pub attributes_differ: bool,
 }
 
-impl Difference {
+impl ImageIndexDiff {
     /// Compares two indexes. Attributes are compared only if both indexes record them.
-    pub fn between(expected: &Index, found: &Index) -> Difference {
-        let mut out = Difference::default();
+    pub fn between(expected: &ImageIndex, actual: &ImageIndex) -> ImageIndexDiff {
+        let mut out = ImageIndexDiff::default();
         for (path, node) in &expected.nodes {
-            match found.nodes.get(path) {
+            match actual.nodes.get(path) {
                 None => out.missing.push(path.clone()),
                 Some(other) if other != node => out.corrupted.push(path.clone()),
                 Some(_) => {}
             }
         }
-        let extra = found
+        let extra = actual
             .nodes
             .keys()
             .filter(|path| !expected.nodes.contains_key(*path));
         out.extra = extra.cloned().collect();
-        let attributes = (&expected.attributes, &found.attributes);
-        out.attributes = matches!(attributes, (Some(a), Some(b)) if a != b) && out.lists_are_empty();
+        let attributes = (&expected.attributes, &actual.attributes);
+        out.attributes_differ = matches!(attributes, (Some(a), Some(b)) if a != b) && out.lists_are_empty();
         out
     }
 
@@ -65,7 +65,7 @@ impl Difference {
     }
 
     /// Formats the differences for printing.
-    fn text(&self) -> Vec<u8> {
+    fn to_report(&self) -> Vec<u8> {
         let mut out = Vec::new();
         for (title, list) in [
             ("Missing", &self.missing),
@@ -84,7 +84,7 @@ impl Difference {
                 out.push(b'\n');
             }
         }
-        if self.attributes {
+        if self.attributes_differ {
             out.extend(b"Modes, owners, times or extended attributes differ\n");
         }
         out
@@ -95,7 +95,7 @@ impl Difference {
 ///
 /// Symlinks and FIFOs are rejected, because a program could have replaced the index with one. Errors are one
 /// line and omit the path.
-pub fn read_index(path: &Path) -> Result<Option<Index>, String> {
+pub fn read_index(path: &Path) -> Result<Option<ImageIndex>, String> {
     let flags = libc::O_NOFOLLOW | libc::O_NONBLOCK | libc::O_NOCTTY;
     let file = match OpenOptions::new().read(true).custom_flags(flags).open(path) {
         Ok(file) => file,
@@ -109,29 +109,29 @@ pub fn read_index(path: &Path) -> Result<Option<Index>, String> {
     }
 }
 
-fn parse(file: File) -> Result<Index, String> {
+fn parse(file: File) -> Result<ImageIndex, String> {
     let mut text = String::new();
-    let read = file.take(INDEX_MAX).read_to_string(&mut text);
+    let read = file.take(MAX_INDEX_BYTES).read_to_string(&mut text);
     read.map_err(|e| e.to_string())?;
-    Index::parse(&text)
+    ImageIndex::parse(&text)
 }
 
 /// Runs `vagga _verify NAME [--against FILE]` and returns the exit code.
-pub fn verify(storage: &Storage, name: &str, against: Option<&Path>) -> Result<u8, Failure> {
-    let image = storage.current(name).ok_or_else(|| {
+pub fn verify(storage: &ProjectStorage, name: &str, against: Option<&Path>) -> Result<u8, VaggaError> {
+    let image = storage.current_image(name).ok_or_else(|| {
         fail(format!("container {name:?} is not built"))
             .with_hint(format!("build it with `vagga _build {name}`"))
     })?;
-    let _used = storage.use_image(&image);
-    let own = image.dir.join(INDEX);
-    let path = against.unwrap_or(&own);
+    let _usage_guard = storage.use_image(&image);
+    let image_index = image.dir.join(INDEX_FILE);
+    let path = against.unwrap_or(&image_index);
     let read = match against {
         // The user chose this path explicitly, so any file type is allowed, including a pipe.
         Some(path) => File::open(path)
             .map_err(|e| e.to_string())
             .and_then(parse)
             .map(Some),
-        None => read_index(&own),
+        None => read_index(&image_index),
     };
     let index = match read {
         Ok(Some(index)) => index,
@@ -144,18 +144,26 @@ pub fn verify(storage: &Storage, name: &str, against: Option<&Path>) -> Result<u
                      create it on every build",
             ))
         }
-        Err(why) => {
+        Err(reason) => {
             return Err(fail(format!(
-                "cannot use the index {path:?}: {why}; to create a new index, run `vagga _build --force \
+                "cannot use the index {path:?}: {reason}; to create a new index, run `vagga _build --force \
                  {name}` and then `vagga _hardlink` (--against expects the index.ds1 file of an image)"
             )))
         }
     };
     let stdout = io::stdout().as_fd().try_clone_to_owned();
     let mut out = File::from(stdout.map_err(|e| fail(format!("cannot use stdout: {e}")))?);
-    let view = View::of_image(&image.dir)?;
-    match view.run(|| report(&image, index, view.own, against.is_some(), &mut out))? {
-        Status::Exited(code) => Ok(code),
+    let namespace = ImageUserNamespace::for_image(&image.dir)?;
+    match namespace.run(|| {
+        report(
+            &image,
+            index,
+            namespace.has_build_maps,
+            against.is_some(),
+            &mut out,
+        )
+    })? {
+        ChildWaitStatus::Exited(code) => Ok(code),
         _ => Err(fail(
             "the process that reads the image exited unexpectedly, so the image was not verified; check \
              the kernel log (`dmesg`) for the OOM killer, then run the command again"
@@ -166,25 +174,31 @@ pub fn verify(storage: &Storage, name: &str, against: Option<&Path>) -> Result<u
 
 /// Compares `image` with `index`, writes the result to `out` and returns the exit code. Must run with the
 /// container's ID maps.
-fn report(image: &Image, mut index: Index, owners: bool, elsewhere: bool, out: &mut File) -> u8 {
-    let compared = compare(image, &mut index, owners);
+fn report(
+    image: &ContainerImage,
+    mut index: ImageIndex,
+    check_attributes: bool,
+    is_external_index: bool,
+    out: &mut File,
+) -> u8 {
+    let compared = compare(image, &mut index, check_attributes);
     let mut text = format!("Checking container: {:?}\n", image.dir).into_bytes();
     let code = match compared {
-        Err(why) => {
-            crate::tell!("cannot read {:?}: {why}", image.root());
+        Err(reason) => {
+            crate::tell!("cannot read {:?}: {reason}", image.root());
             return exit::SETUP;
         }
-        Ok(difference) if difference == Difference::default() => {
+        Ok(difference) if difference == ImageIndexDiff::default() => {
             text.extend(b"Ok\n");
             0
         }
         Ok(difference) => {
-            text.extend(match elsewhere {
+            text.extend(match is_external_index {
                 true => "Container differs from the index\n".bytes(),
                 false => "Container is corrupted\n".bytes(),
             });
-            text.extend(difference.text());
-            DIFFERS
+            text.extend(difference.to_report());
+            EXIT_DIFFERS
         }
     };
     match out.write_all(&text) {
@@ -196,41 +210,45 @@ fn report(image: &Image, mut index: Index, owners: bool, elsewhere: bool, out: &
     }
 }
 
-fn compare(image: &Image, index: &mut Index, owners: bool) -> Result<Difference, String> {
-    let root = Root::open(image.root()).map_err(|e| e.to_string())?;
+fn compare(
+    image: &ContainerImage,
+    index: &mut ImageIndex,
+    check_attributes: bool,
+) -> Result<ImageIndexDiff, String> {
+    let root = ConfinedRoot::open(image.root()).map_err(|e| e.to_string())?;
     let text = scan(&root, index.hash, index.block_size).map_err(|e| e.to_string())?;
-    if !owners {
+    if !check_attributes {
         index.attributes = None;
     }
-    Ok(Difference::between(index, &Index::parse(&text)?))
+    Ok(ImageIndexDiff::between(index, &ImageIndex::parse(&text)?))
 }
 
-fn fail(message: String) -> Failure {
-    Failure::new(message).with_exit(exit::SETUP)
+fn fail(message: String) -> VaggaError {
+    VaggaError::new(message).with_exit(exit::SETUP)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::digest::HashKind;
-    use super::super::index::IndexWriter;
+    use super::super::digest::IndexHashAlgorithm;
+    use super::super::index::ImageIndexWriter;
     use super::*;
     use std::ffi::OsStr;
 
-    fn index(attributes: Option<&str>, files: &[(&str, u64)]) -> Index {
-        let mut w = IndexWriter::new(HashKind::Sha512, 1 << 20);
+    fn index(attributes: Option<&str>, files: &[(&str, u64)]) -> ImageIndex {
+        let mut w = ImageIndexWriter::new(IndexHashAlgorithm::Sha512, 1 << 20);
         w.dir(Path::new(""));
         for (name, size) in files {
             let digests = vec![[0; 32]; (*size > 0).into()];
             w.file(OsStr::new(name), false, *size, &digests);
         }
-        Index::parse(&w.finish(attributes)).unwrap()
+        ImageIndex::parse(&w.finish(attributes)).unwrap()
     }
 
     #[test]
-    fn lists_are_printed_in_their_order() {
+    fn reports_missing_extra_and_corrupted_paths_in_order() {
         let a = index(Some("1"), &[("a", 0), ("b", 1), ("same", 2)]);
         let b = index(Some("2"), &[("b", 3), ("c\u{7}", 0), ("same", 2)]);
-        let text = Difference::between(&a, &b).text();
+        let text = ImageIndexDiff::between(&a, &b).to_report();
         assert_eq!(
             String::from_utf8(text).unwrap(),
             "Missing paths:\n\t/a\nExtra paths:\n\t\"/c\\u{7}\"\nCorrupted paths:\n\t/b\n"
@@ -238,16 +256,16 @@ mod tests {
     }
 
     #[test]
-    fn attributes_count_only_where_both_have_them() {
+    fn compares_attributes_only_if_both_indexes_have_them() {
         let files = [("a", 0)];
         let (one, two, none) = (
             index(Some("1"), &files),
             index(Some("2"), &files),
             index(None, &files),
         );
-        assert!(Difference::between(&one, &two).attributes);
+        assert!(ImageIndexDiff::between(&one, &two).attributes_differ);
         for (a, b) in [(&one, &none), (&none, &two), (&one, &one)] {
-            assert_eq!(Difference::between(a, b), Difference::default());
+            assert_eq!(ImageIndexDiff::between(a, b), ImageIndexDiff::default());
         }
     }
 }

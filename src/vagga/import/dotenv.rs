@@ -3,52 +3,52 @@
 
 use std::collections::BTreeMap;
 
-use super::interpolate::{fill, Filled, Variables};
-use crate::vagga::expansion::Budget;
+use super::interpolate::{interpolate_variables, InterpolatedText, VariableSource};
+use crate::vagga::expansion::ExpansionBudget;
 
 /// One variable assignment in a `.env` file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Assignment {
+pub struct DotenvAssignment {
     /// Line number, starting at 1.
     pub line: usize,
     pub name: String,
     /// The assigned value. `None` means that the variable is inherited from the caller's environment.
     pub value: Option<String>,
     /// Whether the value contains a `$` that does not start a variable reference.
-    pub odd: bool,
+    pub has_stray_dollar: bool,
 }
 
 /// The variables visible while a `.env` file is parsed. Assignments on earlier lines take precedence over
 /// `parent`.
-struct Known<'a> {
-    own: BTreeMap<String, String>,
-    before: &'a dyn Variables,
+struct DotenvScope<'a> {
+    assigned: BTreeMap<String, String>,
+    parent: &'a dyn VariableSource,
 }
 
-impl Variables for Known<'_> {
+impl VariableSource for DotenvScope<'_> {
     fn get(&self, name: &str) -> Option<&str> {
-        self.own
+        self.assigned
             .get(name)
             .map(String::as_str)
-            .or_else(|| self.before.get(name))
+            .or_else(|| self.parent.get(name))
     }
 
-    fn budget(&self) -> &Budget {
-        self.before.budget()
+    fn budget(&self) -> &ExpansionBudget {
+        self.parent.budget()
     }
 }
 
 /// Parses a `.env` file. Values can refer to variables from earlier lines and from `parent`.
 ///
 /// An error consists of the line number and a message.
-pub fn parse(text: &str, before: &dyn Variables) -> Result<Vec<Assignment>, (usize, String)> {
+pub fn parse(text: &str, parent: &dyn VariableSource) -> Result<Vec<DotenvAssignment>, (usize, String)> {
     let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
     let mut rest = text.as_str();
     let mut line = 1;
-    let mut all = Vec::new();
-    let mut known = Known {
-        own: BTreeMap::new(),
-        before,
+    let mut assignments = Vec::new();
+    let mut scope = DotenvScope {
+        assigned: BTreeMap::new(),
+        parent,
     };
     while !rest.is_empty() {
         let (first, next) = rest.split_once('\n').unwrap_or((rest, ""));
@@ -57,73 +57,78 @@ pub fn parse(text: &str, before: &dyn Variables) -> Result<Vec<Assignment>, (usi
             (rest, line) = (next, line + 1);
             continue;
         }
-        let fail = |why: String| (line, why);
+        let fail = |reason: String| (line, reason);
         let words = words.strip_prefix("export ").map_or(words, str::trim_start);
         let (name, value) = match words.split_once(['=', ':']) {
             Some((name, value)) => (name, Some(value.trim_start())),
             None => (words, None),
         };
-        let name = checked(name.trim()).map_err(fail)?;
+        let name = validate_name(name.trim()).map_err(fail)?;
         let (filled, lines) = match value {
             None => (None, 1),
             Some(value) if value.starts_with(['"', '\'']) => {
                 // A quoted value can span several lines.
                 let from = value.as_ptr() as usize - rest.as_ptr() as usize;
-                let (filled, lines) = quoted(rest.get(from..).unwrap_or_default(), &known)
-                    .map_err(|why| fail(format!("invalid value of {name}: {why}")))?;
+                let (filled, lines) = parse_quoted(rest.get(from..).unwrap_or_default(), &scope)
+                    .map_err(|reason| fail(format!("invalid value of {name}: {reason}")))?;
                 (Some(filled), lines)
             }
-            Some(value) => (Some(fill(without_comment(value), &known).map_err(fail)?), 1),
+            Some(value) => (
+                Some(interpolate_variables(strip_comment(value), &scope).map_err(fail)?),
+                1,
+            ),
         };
-        let odd = filled.as_ref().is_some_and(|filled| filled.odd);
+        let has_stray_dollar = filled.as_ref().is_some_and(|filled| filled.has_stray_dollar);
         let value = filled.map(|filled| filled.text);
-        known.own.extend(value.clone().map(|value| (name.clone(), value)));
-        all.push(Assignment {
+        scope
+            .assigned
+            .extend(value.clone().map(|value| (name.clone(), value)));
+        assignments.push(DotenvAssignment {
             line,
             name,
             value,
-            odd,
+            has_stray_dollar,
         });
         for _ in 0..lines {
             rest = rest.split_once('\n').map_or("", |(_, next)| next);
         }
         line += lines;
     }
-    Ok(all)
+    Ok(assignments)
 }
 
 /// Parses the quoted value at the start of `text`. Returns the value and the number of lines that it spans.
-fn quoted(text: &str, known: &Known<'_>) -> Result<(Filled, usize), String> {
+fn parse_quoted(text: &str, scope: &DotenvScope<'_>) -> Result<(InterpolatedText, usize), String> {
     let quote = if text.starts_with('"') { '"' } else { '\'' };
     let text = text.get(1..).unwrap_or_default();
-    let end = closing(text, quote).ok_or_else(|| format!("the closing {quote} is missing"))?;
+    let end = find_closing_quote(text, quote).ok_or_else(|| format!("the closing {quote} is missing"))?;
     let inner = text.get(..end).unwrap_or_default();
     let filled = match quote {
-        '"' => fill(&unescaped(inner), known)?,
-        _ => Filled {
+        '"' => interpolate_variables(&unescape(inner), scope)?,
+        _ => InterpolatedText {
             text: inner.to_string(),
-            ..Filled::default()
+            ..InterpolatedText::default()
         },
     };
     Ok((filled, inner.matches('\n').count() + 1))
 }
 
-fn without_comment(value: &str) -> &str {
+fn strip_comment(value: &str) -> &str {
     match value.starts_with('#') {
         true => "",
         false => value.split(" #").next().unwrap_or_default().trim_end(),
     }
 }
 
-fn checked(name: &str) -> Result<String, String> {
-    let fits = |c: char| c.is_ascii_alphanumeric() || "_.-".contains(c);
-    match !name.is_empty() && name.chars().all(fits) {
+fn validate_name(name: &str) -> Result<String, String> {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "_.-".contains(c);
+    match !name.is_empty() && name.chars().all(is_allowed) {
         true => Ok(name.into()),
         false => Err(format!("expected NAME=VALUE, found {name:?}")),
     }
 }
 
-fn closing(text: &str, quote: char) -> Option<usize> {
+fn find_closing_quote(text: &str, quote: char) -> Option<usize> {
     let mut escaped = false;
     text.char_indices().find_map(|(at, c)| {
         let ends = c == quote && !escaped;
@@ -133,7 +138,7 @@ fn closing(text: &str, quote: char) -> Option<usize> {
 }
 
 /// Resolves backslash escapes. `\$` becomes `$$`, which interpolation later turns into a literal dollar sign.
-fn unescaped(text: &str) -> String {
+fn unescape(text: &str) -> String {
     let mut out = String::new();
     let mut chars = text.chars();
     while let Some(c) = chars.next() {
@@ -159,14 +164,14 @@ mod tests {
     use crate::vagga::import::interpolate::VariableMap;
 
     fn read(text: &str) -> Vec<(usize, String, Option<String>)> {
-        let mut none = VariableMap::default();
-        none.values.insert("OUT".into(), "side".into());
-        let all = parse(text, &none).unwrap().into_iter();
+        let mut variables = VariableMap::default();
+        variables.values.insert("OUT".into(), "side".into());
+        let all = parse(text, &variables).unwrap().into_iter();
         all.map(|a| (a.line, a.name, a.value)).collect()
     }
 
     #[test]
-    fn quotes_comments_variables_and_lines() {
+    fn parses_quotes_comments_variables_and_multiline_values() {
         let text = "# note\r\nexport A=one # why\nB='$A # \"x\"'\nC=\"$A \\$A\\n\\\"q\\\"\" # c\n\nD=\"two\nlines\"\nE=${A}/$OUT\nF=\nG\nH: yaml\nI=a#b\nJ=#c\n";
         let value = |text: &str| Some(text.to_string());
         assert_eq!(
@@ -187,16 +192,16 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_have_their_line() {
-        let none = VariableMap::default();
+    fn errors_report_line_number() {
+        let variables = VariableMap::default();
         for (text, line, part) in [
             ("A=1\nB=\"x\nC=1\n", 2, "of B: the closing \" is missing"),
             ("\nA B=1\n", 2, "NAME=VALUE"),
             ("A=${B", 1, "invalid Compose variable syntax"),
             ("=1", 1, "NAME=VALUE"),
         ] {
-            let (at, why) = parse(text, &none).unwrap_err();
-            assert!(at == line && why.contains(part), "{text:?}: {at}: {why}");
+            let (at, reason) = parse(text, &variables).unwrap_err();
+            assert!(at == line && reason.contains(part), "{text:?}: {at}: {reason}");
         }
     }
 }

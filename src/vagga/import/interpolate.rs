@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use crate::vagga::expansion::{nest, Budget};
+use crate::vagga::expansion::{nest, ExpansionBudget};
 
 /// A source of variable values for interpolation.
-pub trait Variables {
+pub trait VariableSource {
     /// Returns the value of the variable `name`, or `None` if it is not set.
     fn get(&self, name: &str) -> Option<&str>;
 
     /// Returns the budget that limits the total size of all expansions of these variables.
-    fn budget(&self) -> &Budget;
+    fn budget(&self) -> &ExpansionBudget;
 }
 
 /// A variable source backed by a map.
@@ -18,22 +18,22 @@ pub trait Variables {
 pub struct VariableMap {
     /// Variable values, keyed by name.
     pub values: BTreeMap<String, String>,
-    budget: Budget,
+    budget: ExpansionBudget,
 }
 
-impl Variables for VariableMap {
+impl VariableSource for VariableMap {
     fn get(&self, name: &str) -> Option<&str> {
         self.values.get(name).map(String::as_str)
     }
 
-    fn budget(&self) -> &Budget {
+    fn budget(&self) -> &ExpansionBudget {
         &self.budget
     }
 }
 
 /// The result of interpolating the variables in a string.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Filled {
+pub struct InterpolatedText {
     /// The string with all variable references replaced.
     pub text: String,
     /// Names of the variables whose values were substituted.
@@ -42,33 +42,33 @@ pub struct Filled {
     pub unset: Vec<String>,
     /// Whether the string contains a `$` that does not start a variable reference. Such a `$` is kept
     /// literally.
-    pub odd: bool,
+    pub has_stray_dollar: bool,
 }
 
 /// Replaces the variable references in `text`. `$$` produces a literal dollar sign.
 ///
 /// Fails on a syntax error, or with the message of a `${NAME:?…}` whose variable is not set.
-pub fn fill(text: &str, variables: &dyn Variables) -> Result<Filled, String> {
-    let mut reader = Reader {
+pub fn interpolate_variables(text: &str, variables: &dyn VariableSource) -> Result<InterpolatedText, String> {
+    let mut reader = InterpolationParser {
         rest: text,
         depth: 0,
         variables,
-        out: Filled::default(),
+        out: InterpolatedText::default(),
     };
-    let text = reader.until(None)?;
-    Ok(Filled { text, ..reader.out })
+    let text = reader.expand_until(None)?;
+    Ok(InterpolatedText { text, ..reader.out })
 }
 
-struct Reader<'a> {
+struct InterpolationParser<'a> {
     rest: &'a str,
     /// Number of `${` expressions that are currently open.
     depth: u32,
-    variables: &'a dyn Variables,
-    out: Filled,
+    variables: &'a dyn VariableSource,
+    out: InterpolatedText,
 }
 
-impl<'a> Reader<'a> {
-    fn until(&mut self, end: Option<char>) -> Result<String, String> {
+impl<'a> InterpolationParser<'a> {
+    fn expand_until(&mut self, end: Option<char>) -> Result<String, String> {
         let mut text = String::new();
         while let Some(c) = self.rest.chars().next() {
             if Some(c) == end {
@@ -76,43 +76,43 @@ impl<'a> Reader<'a> {
             }
             self.rest = self.rest.get(c.len_utf8()..).unwrap_or_default();
             match c {
-                '$' => text.push_str(&self.variable()?),
+                '$' => text.push_str(&self.expand_variable()?),
                 c => text.push(c),
             }
         }
         Ok(text)
     }
 
-    fn takes(&mut self, wanted: &str) -> bool {
-        let rest = self.rest.strip_prefix(wanted);
+    fn consume(&mut self, prefix: &str) -> bool {
+        let rest = self.rest.strip_prefix(prefix);
         self.rest = rest.unwrap_or(self.rest);
         rest.is_some()
     }
 
-    fn name(&mut self) -> &'a str {
-        let fits =
+    fn parse_name(&mut self) -> &'a str {
+        let is_name_char =
             |(n, c): (usize, char)| c == '_' || c.is_ascii_alphabetic() || (n > 0 && c.is_ascii_digit());
         let end = self
             .rest
             .char_indices()
-            .find(|pair| !fits(*pair))
+            .find(|pair| !is_name_char(*pair))
             .map_or(self.rest.len(), |(n, _)| n);
         let (name, rest) = self.rest.split_at(end);
         self.rest = rest;
         name
     }
 
-    fn variable(&mut self) -> Result<String, String> {
-        if self.takes("$") {
+    fn expand_variable(&mut self) -> Result<String, String> {
+        if self.consume("$") {
             return Ok("$".into());
         }
-        let braces = self.takes("{");
-        let name = self.name();
+        let braces = self.consume("{");
+        let name = self.parse_name();
         if name.is_empty() {
             return match braces {
                 true => Err("expected a variable name after `${`".into()),
                 false => {
-                    self.out.odd = true;
+                    self.out.has_stray_dollar = true;
                     Ok("$".into())
                 }
             };
@@ -121,29 +121,33 @@ impl<'a> Reader<'a> {
         let value = variables.get(name);
         variables.budget().spend(value.map_or(0, str::len))?;
         if !braces {
-            return Ok(self.value(name, value));
+            return Ok(self.record_use(name, value));
         }
-        let colon = self.takes(":");
+        let colon = self.consume(":");
         let is_set = value.is_some_and(|value| !colon || !value.is_empty());
         let result = match self.rest.chars().next() {
-            Some('}') if !colon => self.value(name, value),
-            Some(sign @ ('-' | '+' | '?')) => {
+            Some('}') if !colon => self.record_use(name, value),
+            Some(operator @ ('-' | '+' | '?')) => {
                 self.rest = self.rest.get(1..).unwrap_or_default();
-                let (used, unset, odd) = (self.out.used.len(), self.out.unset.len(), self.out.odd);
+                let (used, unset, had_stray_dollar) = (
+                    self.out.used.len(),
+                    self.out.unset.len(),
+                    self.out.has_stray_dollar,
+                );
                 self.depth = nest(self.depth)?;
-                let word = self.until(Some('}'))?;
+                let word = self.expand_until(Some('}'))?;
                 self.depth -= 1;
-                match (sign, is_set) {
+                match (operator, is_set) {
                     ('-', false) | ('+', true) => word,
                     ('?', false) => return Err(format!("required variable {name} is not set: {word}")),
                     _ => {
                         // The operand is unused, so discard the variables recorded while expanding it.
                         self.out.used.truncate(used);
                         self.out.unset.truncate(unset);
-                        self.out.odd = odd;
-                        match sign {
+                        self.out.has_stray_dollar = had_stray_dollar;
+                        match operator {
                             '+' => String::new(),
-                            _ => self.value(name, value),
+                            _ => self.record_use(name, value),
                         }
                     }
                 }
@@ -155,21 +159,21 @@ impl<'a> Reader<'a> {
                 ))
             }
         };
-        match self.takes("}") {
+        match self.consume("}") {
             true => Ok(result),
             false => Err(format!("`${{{name}` has no closing brace")),
         }
     }
 
-    fn value(&mut self, name: &str, value: Option<&str>) -> String {
-        let list = match value {
+    fn record_use(&mut self, name: &str, record_use: Option<&str>) -> String {
+        let list = match record_use {
             Some(_) => &mut self.out.used,
             None => &mut self.out.unset,
         };
-        if !list.iter().any(|known| known == name) {
+        if !list.iter().any(|recorded| recorded == name) {
             list.push(name.into());
         }
-        value.unwrap_or_default().into()
+        record_use.unwrap_or_default().into()
     }
 }
 
@@ -181,12 +185,12 @@ mod tests {
         let values = [("A", "one"), ("EMPTY", ""), ("B", "two")].map(|(k, v)| (k.into(), v.into()));
         VariableMap {
             values: values.into(),
-            budget: Budget::default(),
+            budget: ExpansionBudget::default(),
         }
     }
 
     #[test]
-    fn values_defaults_and_what_is_not_set() {
+    fn expands_values_defaults_and_unset_variables() {
         for (text, expected) in [
             ("$A-${B}", "one-two"),
             ("$$A $${B}", "$A ${B}"),
@@ -197,23 +201,28 @@ mod tests {
             ("${NO}.", "."),
         ] {
             assert_eq!(
-                fill(text, &variables()).map(|f| f.text).as_deref(),
+                interpolate_variables(text, &variables())
+                    .map(|f| f.text)
+                    .as_deref(),
                 Ok(expected),
                 "{text}"
             );
         }
-        let filled = fill("$NO ${A:-$OTHER} ${NO}", &variables()).unwrap();
+        let filled = interpolate_variables("$NO ${A:-$OTHER} ${NO}", &variables()).unwrap();
         assert_eq!(
-            (filled.used, filled.unset, filled.odd),
+            (filled.used, filled.unset, filled.has_stray_dollar),
             (vec!["A".to_string()], vec!["NO".to_string()], false)
         );
         // Passwords and password hashes often contain a literal `$`.
-        let filled = fill("5$ ${NO:-$2a$14$x}", &variables()).unwrap();
-        assert_eq!((filled.text.as_str(), filled.odd), ("5$ $2a$14", true));
+        let filled = interpolate_variables("5$ ${NO:-$2a$14$x}", &variables()).unwrap();
+        assert_eq!(
+            (filled.text.as_str(), filled.has_stray_dollar),
+            ("5$ $2a$14", true)
+        );
     }
 
     #[test]
-    fn mistakes_are_named() {
+    fn errors_describe_the_problem() {
         for (text, part) in [
             (
                 "${NO:?it is secret}",
@@ -224,7 +233,7 @@ mod tests {
             ("${}", "expected a variable name"),
             ("${A!}", "invalid Compose variable syntax"),
         ] {
-            let error = fill(text, &variables()).unwrap_err();
+            let error = interpolate_variables(text, &variables()).unwrap_err();
             assert!(error.contains(part), "{text}: {error}");
         }
     }

@@ -15,52 +15,52 @@ mod yaml;
 use std::io::{self, Write};
 use std::path::Path;
 
-use crate::sys::path::{leads_out, Root};
-use crate::vagga::failure::{exit, Failure};
+use crate::sys::path::{is_escape_error, ConfinedRoot};
+use crate::vagga::failure::{exit, VaggaError};
 
 /// Size limit for an imported file.
-const MAX: u64 = 1 << 20;
+const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// A warning about an imported setting that vagga does not support or handles differently.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Note {
+pub struct ImportWarning {
     /// Source location as `FILE:LINE`.
-    pub at: String,
+    pub location: String,
     /// Description of the difference and the suggested action.
     pub text: String,
 }
 
-impl Note {
+impl ImportWarning {
     /// Creates a warning for the source line at `location`.
-    pub fn new(at: &str, text: impl Into<String>) -> Note {
-        Note {
-            at: at.into(),
+    pub fn new(location: &str, text: impl Into<String>) -> ImportWarning {
+        ImportWarning {
+            location: location.into(),
             text: text.into(),
         }
     }
 
     /// Formats the warning as `FILE:LINE: TEXT`.
-    fn line(&self) -> String {
-        format!("{}: {}", self.at, self.text)
+    fn to_line(&self) -> String {
+        format!("{}: {}", self.location, self.text)
     }
 }
 
 /// A generated `vagga.yaml` and the messages to show to the user.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Written {
+pub struct GeneratedVaggaConfig {
     /// Contents of `vagga.yaml`.
     pub text: String,
     /// Important messages to print immediately. Other warnings appear only as comments in the file.
     pub notes: Vec<String>,
     /// The command line that the user should run first.
-    pub first: String,
+    pub first_command: String,
     /// An image reference that has no registry host, if the configuration uses one.
-    pub short_name: Option<String>,
+    pub unqualified_image: Option<String>,
 }
 
 /// A file from which `vagga.yaml` can be generated. Each variant holds the file name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Found {
+pub enum ImportSourceFile {
     /// A Docker Compose file.
     Compose(&'static str),
     Procfile(&'static str),
@@ -73,39 +73,44 @@ const PROCFILES: [&str; 2] = ["Procfile.dev", "Procfile"];
 
 /// Returns the best source file in `dir`: a Compose file, then a Procfile, then a language marker or
 /// Dockerfile.
-pub fn found(dir: &Path) -> Option<Found> {
-    let is_there = |name: &&&'static str| dir.join(name).is_file();
-    let compose = compose::NAMES
+pub fn detect_source(dir: &Path) -> Option<ImportSourceFile> {
+    let exists = |name: &&&'static str| dir.join(name).is_file();
+    let compose = compose::COMPOSE_FILE_NAMES
         .iter()
-        .find(is_there)
-        .map(|name| Found::Compose(name));
-    let procfile = || PROCFILES.iter().find(is_there).map(|name| Found::Procfile(name));
-    let others = || {
-        language::SIGNS
+        .find(exists)
+        .map(|name| ImportSourceFile::Compose(name));
+    let procfile = || {
+        PROCFILES
             .iter()
-            .find(is_there)
-            .map(|name| Found::Project(name))
+            .find(exists)
+            .map(|name| ImportSourceFile::Procfile(name))
     };
-    compose.or_else(procfile).or_else(others)
+    let language_marker = || {
+        language::MARKER_FILES
+            .iter()
+            .find(exists)
+            .map(|name| ImportSourceFile::Project(name))
+    };
+    compose.or_else(procfile).or_else(language_marker)
 }
 
 /// Converts `files` in `dir`, or the detected Compose file or Procfile if `files` is empty.
 ///
 /// Fails with exit code 121 if there is nothing to import or a file cannot be read.
-pub fn import(dir: &Path, files: &[String]) -> Result<Written, Failure> {
-    let project = Root::open(dir).map_err(|e| fail(format!("{dir:?}: {e}")))?;
+pub fn import(dir: &Path, files: &[String]) -> Result<GeneratedVaggaConfig, VaggaError> {
+    let project = ConfinedRoot::open(dir).map_err(|e| fail(format!("{dir:?}: {e}")))?;
     let is_procfile = |name: &str| {
         let name = name.rsplit('/').next().unwrap_or_default();
         name.starts_with("Procfile")
     };
-    let written = match (files, found(dir)) {
+    let generated = match (files, detect_source(dir)) {
         ([file], _) if is_procfile(file) => procfile::translate(&project, file),
         ([_, ..], _) => compose::translate(&project, files),
-        (_, Some(Found::Compose(name))) => {
-            compose::usual(&project, dir, name).and_then(|files| compose::translate(&project, &files))
+        (_, Some(ImportSourceFile::Compose(name))) => {
+            compose::default_files(&project, dir, name).and_then(|files| compose::translate(&project, &files))
         }
-        (_, Some(Found::Procfile(name))) => procfile::translate(&project, name),
-        (_, Some(Found::Project(name))) => {
+        (_, Some(ImportSourceFile::Procfile(name))) => procfile::translate(&project, name),
+        (_, Some(ImportSourceFile::Project(name))) => {
             let text = format!("no Compose file or Procfile found in {dir:?}");
             return Err(
                 fail(text).with_hint(format!("run `vagga _init` to generate a vagga.yaml from {name}"))
@@ -116,27 +121,27 @@ pub fn import(dir: &Path, files: &[String]) -> Result<Written, Failure> {
             return Err(fail(text).with_hint("specify the file: `vagga _import FILE`"));
         }
     };
-    written.map_err(fail)
+    generated.map_err(fail)
 }
 
 /// Generates a starter configuration for the language of the project in `dir`.
 ///
 /// Fails with exit code 121 if no language is recognized.
-pub fn begin(dir: &Path) -> Result<Written, Failure> {
-    let project = Root::open(dir).map_err(|e| fail(format!("{dir:?}: {e}")))?;
-    language::translate(&project).map_err(|why| match found(dir) {
-        Some(Found::Compose(name) | Found::Procfile(name)) => {
-            fail(why).with_hint(format!("run `vagga _import` to convert {name}"))
+pub fn init_config(dir: &Path) -> Result<GeneratedVaggaConfig, VaggaError> {
+    let project = ConfinedRoot::open(dir).map_err(|e| fail(format!("{dir:?}: {e}")))?;
+    language::translate(&project).map_err(|reason| match detect_source(dir) {
+        Some(ImportSourceFile::Compose(name) | ImportSourceFile::Procfile(name)) => {
+            fail(reason).with_hint(format!("run `vagga _import` to convert {name}"))
         }
-        _ => fail(why),
+        _ => fail(reason),
     })
 }
 
 /// Writes `text` to `vagga.yaml` in `dir`. Fails with exit code 121 if the file already exists or cannot be
 /// written.
-pub fn write(dir: &Path, text: &str) -> Result<(), Failure> {
+pub fn write(dir: &Path, text: &str) -> Result<(), VaggaError> {
     const NAME: &str = "vagga.yaml";
-    let root = Root::open(dir).map_err(|e| fail(format!("{dir:?}: {e}")))?;
+    let root = ConfinedRoot::open(dir).map_err(|e| fail(format!("{dir:?}: {e}")))?;
     let mut file = root.create_new(NAME, 0o644).map_err(|e| match e.kind() {
         io::ErrorKind::AlreadyExists => fail(format!("{NAME} already exists and was not overwritten"))
             .with_hint("use `--stdout` to print the generated file instead"),
@@ -148,17 +153,17 @@ pub fn write(dir: &Path, text: &str) -> Result<(), Failure> {
     })
 }
 
-fn fail(message: String) -> Failure {
-    Failure::new(message).with_exit(exit::LAUNCHER)
+fn fail(message: String) -> VaggaError {
+    VaggaError::new(message).with_exit(exit::LAUNCHER)
 }
 
 /// Reads a UTF-8 file inside the project. Returns `None` if it does not exist.
-fn read(project: &Root, path: &str) -> Result<Option<String>, String> {
+fn read_project_file(project: &ConfinedRoot, path: &str) -> Result<Option<String>, String> {
     use io::Read;
     let mut bytes = Vec::new();
     let file = match project.read_inside(path) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(e) if leads_out(&e) => {
+        Err(e) if is_escape_error(&e) => {
             return Err(format!(
                 "{path}: the path points outside the project; copy the file into the project"
             ))
@@ -166,13 +171,13 @@ fn read(project: &Root, path: &str) -> Result<Option<String>, String> {
         Err(e) => return Err(format!("{path}: {e}")),
         Ok(file) => file,
     };
-    file.take(MAX + 1)
+    file.take(MAX_FILE_BYTES + 1)
         .read_to_end(&mut bytes)
         .map_err(|e| format!("{path}: {e}"))?;
     match String::from_utf8(bytes) {
-        Ok(text) if text.len() as u64 <= MAX => Ok(Some(text)),
+        Ok(text) if text.len() as u64 <= MAX_FILE_BYTES => Ok(Some(text)),
         Ok(_) => Err(format!(
-            "{path}: the file is larger than {MAX} bytes, which is the limit for an import; check that it \
+            "{path}: the file is larger than {MAX_FILE_BYTES} bytes, which is the limit for an import; check that it \
              is the right file"
         )),
         Err(_) => Err(format!(

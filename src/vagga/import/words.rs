@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quotes_hold_words_together() {
+    fn quotes_group_words() {
         let text = "sh -c \"a \\\"b\\\" $X\"  'c d'e\\ f ''";
         assert_eq!(split(text).unwrap(), ["sh", "-c", "a \"b\" $X", "c de f", ""]);
         assert!(split("a 'b").is_err() && split("\"").is_err());

@@ -4,38 +4,38 @@
 use std::fmt::Write;
 
 /// Maximum width of a value, including indentation, that is written on one line.
-const WIDE: usize = 96;
+const MAX_INLINE_WIDTH: usize = 96;
 
 /// A YAML value to be written to a generated `vagga.yaml`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Yaml {
+pub enum YamlValue {
     /// A string scalar.
     Text(String),
     /// A sequence.
-    List(Vec<Yaml>),
+    List(Vec<YamlValue>),
     /// A mapping, whose entries are written in order.
-    Map(Vec<Entry>),
+    Map(Vec<YamlEntry>),
     /// A value with a `!Tag`.
-    Tagged(&'static str, Box<Yaml>),
+    Tagged(&'static str, Box<YamlValue>),
     /// An alias (`*NAME`) that refers to an anchor.
     Alias(&'static str),
 }
 
 /// One key and value of a YAML mapping.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Entry {
+pub struct YamlEntry {
     /// Comment lines written above the key.
     pub comments: Vec<String>,
     pub key: String,
     /// The anchor (`&NAME`) written after the key.
     pub anchor: Option<String>,
-    pub value: Yaml,
+    pub value: YamlValue,
 }
 
-impl Entry {
+impl YamlEntry {
     /// Creates an entry without comments or an anchor.
-    pub fn new(key: impl Into<String>, value: Yaml) -> Entry {
-        Entry {
+    pub fn new(key: impl Into<String>, value: YamlValue) -> YamlEntry {
+        YamlEntry {
             comments: Vec::new(),
             key: key.into(),
             anchor: None,
@@ -44,49 +44,49 @@ impl Entry {
     }
 }
 
-impl Yaml {
+impl YamlValue {
     /// Creates a string scalar.
-    pub fn text(text: impl Into<String>) -> Yaml {
-        Yaml::Text(text.into())
+    pub fn text(text: impl Into<String>) -> YamlValue {
+        YamlValue::Text(text.into())
     }
 
     /// Creates a sequence of strings.
-    pub fn texts(list: impl IntoIterator<Item = impl Into<String>>) -> Yaml {
-        Yaml::List(list.into_iter().map(Yaml::text).collect())
+    pub fn texts(list: impl IntoIterator<Item = impl Into<String>>) -> YamlValue {
+        YamlValue::List(list.into_iter().map(YamlValue::text).collect())
     }
 
     /// Creates a mapping with string values.
-    pub fn pairs(pairs: impl IntoIterator<Item = (String, String)>) -> Yaml {
-        Yaml::Map(
+    pub fn pairs(pairs: impl IntoIterator<Item = (String, String)>) -> YamlValue {
+        YamlValue::Map(
             pairs
                 .into_iter()
-                .map(|(key, value)| Entry::new(key, Yaml::Text(value)))
+                .map(|(key, value)| YamlEntry::new(key, YamlValue::Text(value)))
                 .collect(),
         )
     }
 
     /// Creates a value with the tag `!tag`.
-    pub fn tagged(tag: &'static str, value: Yaml) -> Yaml {
-        Yaml::Tagged(tag, Box::new(value))
+    pub fn tagged(tag: &'static str, value: YamlValue) -> YamlValue {
+        YamlValue::Tagged(tag, Box::new(value))
     }
 
     fn is_empty(&self) -> bool {
         match self {
-            Yaml::List(list) => list.is_empty(),
-            Yaml::Map(map) => map.is_empty(),
+            YamlValue::List(list) => list.is_empty(),
+            YamlValue::Map(map) => map.is_empty(),
             _ => false,
         }
     }
 }
 
 /// Renders `entries` as the top-level mapping of a YAML document.
-pub fn document(entries: &[Entry]) -> String {
+pub fn render_document(entries: &[YamlEntry]) -> String {
     let mut out = String::new();
-    map(&mut out, entries, 0);
+    write_map(&mut out, entries, 0);
     out
 }
 
-fn map(out: &mut String, entries: &[Entry], depth: usize) {
+fn write_map(out: &mut String, entries: &[YamlEntry], depth: usize) {
     let indent = "  ".repeat(depth);
     for entry in entries {
         for line in entry.comments.iter().flat_map(|comment| comment.lines()) {
@@ -94,44 +94,46 @@ fn map(out: &mut String, entries: &[Entry], depth: usize) {
         }
         let key = match entry.value {
             // A quoted merge key (`<<`) would be read as an ordinary key.
-            Yaml::Alias(_) => entry.key.clone(),
-            _ => scalar(&entry.key, true),
+            YamlValue::Alias(_) => entry.key.clone(),
+            _ => format_scalar(&entry.key, true),
         };
         let _ = write!(out, "{indent}{key}:");
         if let Some(anchor) = &entry.anchor {
             let _ = write!(out, " &{anchor}");
         }
-        value(out, &entry.value, depth, depth + 1);
+        write_value(out, &entry.value, depth, depth + 1);
     }
 }
 
 /// Writes the value that follows a colon or a dash, including the final newline. List items are indented to
 /// the level of their key.
-fn value(out: &mut String, yaml: &Yaml, list_depth: usize, depth: usize) {
-    if let Some(line) = line(yaml, false).filter(|line| line.chars().count() + 2 * depth <= WIDE) {
+fn write_value(out: &mut String, yaml: &YamlValue, list_depth: usize, depth: usize) {
+    if let Some(line) =
+        format_inline(yaml, false).filter(|line| line.chars().count() + 2 * depth <= MAX_INLINE_WIDTH)
+    {
         let blank = if line.is_empty() { "" } else { " " };
         let _ = writeln!(out, "{blank}{line}");
         return;
     }
     match yaml {
-        Yaml::Tagged(tag, inner) => {
+        YamlValue::Tagged(tag, inner) => {
             let _ = write!(out, " !{tag}");
-            value(out, inner, list_depth, depth);
+            write_value(out, inner, list_depth, depth);
         }
-        Yaml::Map(entries) => {
+        YamlValue::Map(entries) => {
             out.push('\n');
-            map(out, entries, depth);
+            write_map(out, entries, depth);
         }
-        Yaml::List(items) => {
+        YamlValue::List(items) => {
             out.push('\n');
             for item in items {
                 let _ = write!(out, "{}-", "  ".repeat(list_depth));
-                value(out, item, list_depth + 1, list_depth + 1);
+                write_value(out, item, list_depth + 1, list_depth + 1);
             }
         }
-        Yaml::Text(text) if block(text).is_some() => {
-            let (sign, lines) = block(text).unwrap_or_default();
-            let _ = writeln!(out, " {sign}");
+        YamlValue::Text(text) if block_scalar(text).is_some() => {
+            let (indicator, lines) = block_scalar(text).unwrap_or_default();
+            let _ = writeln!(out, " {indicator}");
             let indent = "  ".repeat(depth);
             for line in lines.split('\n') {
                 let _ = match line {
@@ -141,39 +143,41 @@ fn value(out: &mut String, yaml: &Yaml, list_depth: usize, depth: usize) {
             }
         }
         other => {
-            let _ = writeln!(out, " {}", line(other, false).unwrap_or_default());
+            let _ = writeln!(out, " {}", format_inline(other, false).unwrap_or_default());
         }
     }
 }
 
 /// Formats a value on one line, or returns `None` if block style suits it better. `in_flow` is true inside
 /// brackets or braces.
-fn line(yaml: &Yaml, inside: bool) -> Option<String> {
+fn format_inline(yaml: &YamlValue, in_flow: bool) -> Option<String> {
     Some(match yaml {
-        Yaml::Alias(name) => format!("*{name}"),
-        Yaml::Text(text) if block(text).is_some() => return None,
-        Yaml::Text(text) => scalar(text, inside),
-        Yaml::Tagged(tag, inner) if inner.is_empty() && !inside => format!("!{tag}"),
-        Yaml::Tagged(tag, inner) => format!("!{tag} {}", line(inner, inside)?).trim_end().to_string(),
-        Yaml::List(items) => {
+        YamlValue::Alias(name) => format!("*{name}"),
+        YamlValue::Text(text) if block_scalar(text).is_some() => return None,
+        YamlValue::Text(text) => format_scalar(text, in_flow),
+        YamlValue::Tagged(tag, inner) if inner.is_empty() && !in_flow => format!("!{tag}"),
+        YamlValue::Tagged(tag, inner) => format!("!{tag} {}", format_inline(inner, in_flow)?)
+            .trim_end()
+            .to_string(),
+        YamlValue::List(items) => {
             let items: Option<Vec<String>> = items
                 .iter()
                 .map(|item| match item {
-                    Yaml::Text(_) => line(item, true),
+                    YamlValue::Text(_) => format_inline(item, true),
                     _ => None,
                 })
                 .collect();
             format!("[{}]", items?.join(", "))
         }
-        Yaml::Map(entries) => {
+        YamlValue::Map(entries) => {
             let small = entries.len() <= 4
                 && entries
                     .iter()
                     .all(|e| e.comments.is_empty() && e.anchor.is_none());
-            let pair = |entry: &Entry| {
-                let is_flat = !matches!(entry.value, Yaml::Tagged(..));
-                let value = line(&entry.value, true).filter(|_| is_flat)?;
-                Some(format!("{}: {value}", scalar(&entry.key, true)))
+            let pair = |entry: &YamlEntry| {
+                let is_flat = !matches!(entry.value, YamlValue::Tagged(..));
+                let value = format_inline(&entry.value, true).filter(|_| is_flat)?;
+                Some(format!("{}: {value}", format_scalar(&entry.key, true)))
             };
             let pairs: Option<Vec<String>> = entries.iter().filter(|_| small).map(pair).collect();
             match (small, entries.is_empty()) {
@@ -187,24 +191,25 @@ fn line(yaml: &Yaml, inside: bool) -> Option<String> {
 
 /// Returns the block scalar indicator and the body for a multi-line string such as a script, or `None` if
 /// `text` cannot be written as a block.
-fn block(text: &str) -> Option<(&'static str, &str)> {
-    let (sign, lines) = match text.strip_suffix('\n') {
+fn block_scalar(text: &str) -> Option<(&'static str, &str)> {
+    let (indicator, lines) = match text.strip_suffix('\n') {
         Some(lines) => ("|", lines),
         None => ("|-", text),
     };
-    let fits = lines.contains('\n')
+    let is_representable = lines.contains('\n')
         && lines.chars().all(|c| c == '\n' || !c.is_control())
         && !lines.starts_with([' ', '\n'])
         && !lines.ends_with('\n');
-    fits.then_some((sign, lines))
+    is_representable.then_some((indicator, lines))
 }
 
 /// Formats a string as a plain scalar if that is unambiguous, and in quotes otherwise.
-fn scalar(text: &str, inside: bool) -> String {
-    let first = |c: char| c.is_ascii_alphanumeric() || "/_.".contains(c);
-    let fits = |c: char| first(c) || "-+@".contains(c) || (!inside && "=: ".contains(c));
-    let plain = text.starts_with(first)
-        && text.chars().all(fits)
+fn format_scalar(text: &str, in_flow: bool) -> String {
+    let is_safe_first_char = |c: char| c.is_ascii_alphanumeric() || "/_.".contains(c);
+    let is_safe_char =
+        |c: char| is_safe_first_char(c) || "-+@".contains(c) || (!in_flow && "=: ".contains(c));
+    let plain = text.starts_with(is_safe_first_char)
+        && text.chars().all(is_safe_char)
         && !text.ends_with([' ', ':'])
         && !text.contains(": ")
         && !["null", "Null", "NULL"].contains(&text);
@@ -217,37 +222,37 @@ fn scalar(text: &str, inside: bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Document;
+    use crate::config::YamlDocument;
 
     #[test]
-    fn short_things_are_on_one_line_and_long_ones_are_blocks() {
+    fn short_values_are_inline_and_long_values_are_blocks() {
         let long = "x".repeat(60);
-        let mut web = Entry::new(
+        let mut web = YamlEntry::new(
             "web",
-            Yaml::tagged(
+            YamlValue::tagged(
                 "Command",
-                Yaml::Map(vec![
-                    Entry::new("run", Yaml::tagged("Image", Yaml::Map(vec![]))),
-                    Entry::new(
+                YamlValue::Map(vec![
+                    YamlEntry::new("run", YamlValue::tagged("Image", YamlValue::Map(vec![]))),
+                    YamlEntry::new(
                         "a",
-                        Yaml::pairs([("B".into(), "5 $ \"x\"".into()), ("C".into(), "".into())]),
+                        YamlValue::pairs([("B".into(), "5 $ \"x\"".into()), ("C".into(), "".into())]),
                     ),
-                    Entry::new("b", Yaml::texts([long.clone(), long.clone()])),
-                    Entry::new(
+                    YamlEntry::new("b", YamlValue::texts([long.clone(), long.clone()])),
+                    YamlEntry::new(
                         "c",
-                        Yaml::pairs([("D".into(), long.clone()), ("E".into(), long.clone())]),
+                        YamlValue::pairs([("D".into(), long.clone()), ("E".into(), long.clone())]),
                     ),
-                    Entry::new("d", Yaml::text("postgres:16")),
+                    YamlEntry::new("d", YamlValue::text("postgres:16")),
                 ]),
             ),
         );
         web.comments.push("why\n\nnot".into());
         web.anchor = Some("w".into());
-        let steps = Yaml::List(vec![
-            Yaml::tagged("FromImage", Yaml::text("a:b")),
-            Yaml::text("-x"),
+        let steps = YamlValue::List(vec![
+            YamlValue::tagged("FromImage", YamlValue::text("a:b")),
+            YamlValue::text("-x"),
         ]);
-        let text = document(&[Entry::new("setup", steps), web]);
+        let text = render_document(&[YamlEntry::new("setup", steps), web]);
         assert_eq!(
             text,
             format!(
@@ -255,19 +260,22 @@ mod tests {
                  b:\n  - {long}\n  - {long}\n  c:\n    D: {long}\n    E: {long}\n  d: postgres:16\n"
             )
         );
-        assert!(Document::parse("t", &text).is_parsed());
+        assert!(YamlDocument::parse("t", &text).is_parsed());
     }
 
     #[test]
-    fn scripts_keep_their_lines() {
+    fn multiline_strings_become_block_scalars() {
         let script = "set -e\nif a; then\n  b # c\n\nfi\n";
-        let command = Yaml::texts(["sh", "-c", script, "x\ny", " a\nb", "a\n\n"]);
-        let text = document(&[Entry::new("run", command), Entry::new("x", Yaml::text("a\nb"))]);
+        let command = YamlValue::texts(["sh", "-c", script, "x\ny", " a\nb", "a\n\n"]);
+        let text = render_document(&[
+            YamlEntry::new("run", command),
+            YamlEntry::new("x", YamlValue::text("a\nb")),
+        ]);
         assert_eq!(
             text,
             "run:\n- sh\n- \"-c\"\n- |\n  set -e\n  if a; then\n    b # c\n\n  fi\n- |-\n  x\n  y\n- \" a\\nb\"\n\
              - \"a\\n\\n\"\nx: |-\n  a\n  b\n"
         );
-        assert!(Document::parse("t", &text).is_parsed());
+        assert!(YamlDocument::parse("t", &text).is_parsed());
     }
 }

@@ -8,56 +8,69 @@ use std::ffi::OsStr;
 use std::io;
 use std::path::Path;
 
-use crate::sys::fs::{can_share, copy_selected, CopyOptions, Kind, Method, Stat, Verdict};
-use crate::sys::path::Root;
+use crate::sys::fs::{
+    copy_selected, supports_reflink, CopyFilterDecision, FileCopyMethod, FileKind, FileStatus,
+    TreeCopyOptions,
+};
+use crate::sys::path::ConfinedRoot;
 
-const OPAQUE: &str = "user.overlay.opaque";
+const OPAQUE_XATTR: &str = "user.overlay.opaque";
 
 /// Chooses how to copy files from a layer to an image: by reflink if the file system supports it, otherwise
 /// by hard link.
-pub fn method(dir: &Root) -> Method {
-    match can_share(dir) {
-        true => Method::Copy,
-        false => Method::HardLink,
+pub fn copy_method(dir: &ConfinedRoot) -> FileCopyMethod {
+    match supports_reflink(dir) {
+        true => FileCopyMethod::Copy,
+        false => FileCopyMethod::HardLink,
     }
 }
 
 /// Applies a layer's `diff` directory to `target`. If the layer is the `lowest`, `target` must be empty.
-pub fn apply(diff: &Root, target: &Root, lowest: bool, method: Method) -> io::Result<()> {
-    let options = CopyOptions {
+pub fn apply(
+    diff: &ConfinedRoot,
+    target: &ConfinedRoot,
+    lowest: bool,
+    method: FileCopyMethod,
+) -> io::Result<()> {
+    let options = TreeCopyOptions {
         method,
-        take_over_directories: true,
-        ..CopyOptions::default()
+        overwrite_dir_attributes: true,
+        ..TreeCopyOptions::default()
     };
-    let mut select = |path: &Path, stat: &Stat| {
+    let mut select = |path: &Path, stat: &FileStatus| {
         if is_whiteout(stat) {
             target.remove_all(path)?;
-            return Ok(Verdict::NONE);
+            return Ok(CopyFilterDecision::NONE);
         }
         if !lowest {
-            make_room(diff, target, path, stat)?;
+            remove_replaced_entry(diff, target, path, stat)?;
         }
-        Ok(Verdict::ALL)
+        Ok(CopyFilterDecision::ALL)
     };
     copy_selected(diff, "/", target, "/", &options, &mut select).map(drop)
 }
 
 /// Returns `true` for an overlayfs whiteout, which marks a removed file.
-fn is_whiteout(stat: &Stat) -> bool {
-    stat.kind() == Kind::CharDevice && stat.rdev == 0
+fn is_whiteout(stat: &FileStatus) -> bool {
+    stat.kind() == FileKind::CharDevice && stat.rdev == 0
 }
 
 /// Removes the entry at `path` in `target` if the layer replaces it entirely and copying cannot overwrite it.
 /// Directories that are merged stay.
-fn make_room(diff: &Root, target: &Root, path: &Path, stat: &Stat) -> io::Result<()> {
+fn remove_replaced_entry(
+    diff: &ConfinedRoot,
+    target: &ConfinedRoot,
+    path: &Path,
+    stat: &FileStatus,
+) -> io::Result<()> {
     let old = match target.lstat(path) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
         old => old?.kind(),
     };
     let stays = match (stat.kind(), old) {
-        (Kind::Dir, Kind::Dir) => !is_opaque(diff, path)?,
+        (FileKind::Dir, FileKind::Dir) => !is_opaque(diff, path)?,
         // Copying replaces a file with another file, so only conflicts with a directory need a removal.
-        (Kind::Dir, _) | (_, Kind::Dir) => false,
+        (FileKind::Dir, _) | (_, FileKind::Dir) => false,
         _ => true,
     };
     match stays {
@@ -66,20 +79,20 @@ fn make_room(diff: &Root, target: &Root, path: &Path, stat: &Stat) -> io::Result
     }
 }
 
-fn is_opaque(diff: &Root, path: &Path) -> io::Result<bool> {
-    Ok(diff.get_xattr(path, OsStr::new(OPAQUE))?.as_deref() == Some(b"y"))
+fn is_opaque(diff: &ConfinedRoot, path: &Path) -> io::Result<bool> {
+    Ok(diff.get_xattr(path, OsStr::new(OPAQUE_XATTR))?.as_deref() == Some(b"y"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vagga::storage::tests::Temp;
+    use crate::vagga::storage::tests::StorageTestDir;
     use std::fs;
     use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
     #[test]
     fn upper_layers_replace_merge_and_hide() {
-        let t = Temp::new("apply");
+        let t = StorageTestDir::new("apply");
         let dir = |name: &str| {
             let dir = t.0.join(name);
             fs::create_dir_all(&dir).unwrap();
@@ -99,11 +112,17 @@ mod tests {
         }
         fs::set_permissions(two.join("merged"), fs::Permissions::from_mode(0o2750)).unwrap();
         fs::write(two.join("was-dir"), "2").unwrap();
-        let upper = Root::open(&two).unwrap();
-        upper.set_xattr("hidden", OsStr::new(OPAQUE), b"y").unwrap();
-        let target = Root::open(&out).unwrap();
-        apply(&Root::open(&one).unwrap(), &target, true, Method::HardLink).unwrap();
-        apply(&upper, &target, false, Method::HardLink).unwrap();
+        let upper = ConfinedRoot::open(&two).unwrap();
+        upper.set_xattr("hidden", OsStr::new(OPAQUE_XATTR), b"y").unwrap();
+        let target = ConfinedRoot::open(&out).unwrap();
+        apply(
+            &ConfinedRoot::open(&one).unwrap(),
+            &target,
+            true,
+            FileCopyMethod::HardLink,
+        )
+        .unwrap();
+        apply(&upper, &target, false, FileCopyMethod::HardLink).unwrap();
         let names = |name: &str| {
             let mut all: Vec<String> = fs::read_dir(out.join(name))
                 .unwrap()
@@ -120,6 +139,9 @@ mod tests {
         assert_eq!(ino(&out.join("a")), ino(&one.join("b")));
         let mode = fs::metadata(out.join("merged")).unwrap().permissions().mode();
         assert_eq!(mode & 0o7777, 0o2750);
-        assert_eq!(target.get_xattr("hidden", OsStr::new(OPAQUE)).unwrap(), None);
+        assert_eq!(
+            target.get_xattr("hidden", OsStr::new(OPAQUE_XATTR)).unwrap(),
+            None
+        );
     }
 }

@@ -8,12 +8,12 @@ use blake2::{Blake2b512, Digest as _};
 use rustc_serialize::hex::ToHex;
 use serde_derive::{Deserialize, Serialize};
 
-use crate::sys::fs::{survey, Kind, Stat};
-use crate::sys::path::Root;
+use crate::sys::fs::{for_each_entry, FileKind, FileStatus};
+use crate::sys::path::ConfinedRoot;
 
 /// The fingerprint and total size of a layer's files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Content {
+pub struct LayerFingerprint {
     /// Number of files, directories, links and whiteouts.
     pub entries: u64,
     /// Total size of the regular files, in bytes.
@@ -22,23 +22,23 @@ pub struct Content {
     pub digest: String,
 }
 
-impl Content {
+impl LayerFingerprint {
     /// Computes the fingerprint of the directory `root` and of every entry below it.
-    pub fn of(root: &Root) -> io::Result<Content> {
+    pub fn compute(root: &ConfinedRoot) -> io::Result<LayerFingerprint> {
         let mut hasher = Blake2b512::new();
         let (mut entries, mut bytes) = (0, 0);
-        add(&mut hasher, b"", &root.stat("/")?);
-        survey(root, &mut |path, stat| {
-            add(&mut hasher, path.as_os_str().as_bytes(), stat);
+        hash_entry(&mut hasher, b"", &root.stat("/")?);
+        for_each_entry(root, &mut |path, stat| {
+            hash_entry(&mut hasher, path.as_os_str().as_bytes(), stat);
             entries += 1;
-            if stat.kind() == Kind::File {
+            if stat.kind() == FileKind::File {
                 bytes += stat.size;
             }
             Ok(())
         })?;
         let mut digest = hasher.finalize().as_slice().to_hex();
         digest.truncate(32);
-        Ok(Content {
+        Ok(LayerFingerprint {
             entries,
             bytes,
             digest,
@@ -46,7 +46,7 @@ impl Content {
     }
 }
 
-fn add(hasher: &mut Blake2b512, path: &[u8], stat: &Stat) {
+fn hash_entry(hasher: &mut Blake2b512, path: &[u8], stat: &FileStatus) {
     let size = (path.len() as u64).to_le_bytes();
     hasher.update(size);
     hasher.update(path);
@@ -54,7 +54,7 @@ fn add(hasher: &mut Blake2b512, path: &[u8], stat: &Stat) {
         hasher.update(n.to_le_bytes());
     }
     // A directory's mtime is not hashed, because it only changes when the names in the directory change.
-    if stat.kind() != Kind::Dir {
+    if stat.kind() != FileKind::Dir {
         hasher.update(stat.size.to_le_bytes());
         hasher.update(stat.mtime.sec.to_le_bytes());
         hasher.update(stat.mtime.nsec.to_le_bytes());
@@ -65,21 +65,21 @@ fn add(hasher: &mut Blake2b512, path: &[u8], stat: &Stat) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vagga::storage::tests::Temp;
+    use crate::vagga::storage::tests::StorageTestDir;
     use std::fs;
 
     #[test]
-    fn edits_are_noticed_and_further_names_are_not() {
-        let t = Temp::new("content");
+    fn detects_edits_but_ignores_new_hard_links() {
+        let t = StorageTestDir::new("content");
         let dir = t.0.join("diff");
         fs::create_dir(&dir).unwrap();
         fs::write(dir.join("f"), "one").unwrap();
-        let of = || Content::of(&Root::open(&dir).unwrap()).unwrap();
-        let before = of();
+        let fingerprint = || LayerFingerprint::compute(&ConfinedRoot::open(&dir).unwrap()).unwrap();
+        let before = fingerprint();
         assert_eq!((before.entries, before.bytes), (1, 3));
         fs::hard_link(dir.join("f"), t.0.join("elsewhere")).unwrap();
-        assert_eq!(of(), before);
+        assert_eq!(fingerprint(), before);
         fs::write(t.0.join("elsewhere"), "two").unwrap();
-        assert_ne!(of(), before);
+        assert_ne!(fingerprint(), before);
     }
 }

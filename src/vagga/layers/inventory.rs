@@ -8,17 +8,17 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_derive::Serialize;
 
-use super::key::Key;
-use super::marker::Marker;
+use super::key::LayerKey;
+use super::marker::LayerMarker;
 use super::of_image;
-use super::store::{self, MARKER};
-use crate::sys::path::Root;
+use super::store::{self, MARKER_FILE};
+use crate::sys::path::ConfinedRoot;
 
-use crate::vagga::storage::Storage;
+use crate::vagga::storage::ProjectStorage;
 
 /// Summary of one cached layer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Kept {
+pub struct LayerSummary {
     /// The layer's cache key.
     pub key: String,
     /// The container that the layer was built for. Empty if no container can use the layer.
@@ -35,7 +35,7 @@ pub struct Kept {
     pub images: Vec<String>,
 }
 
-impl Kept {
+impl LayerSummary {
     /// Returns the time since a build last used the layer.
     pub fn idle(&self) -> Duration {
         Duration::from_secs(self.idle)
@@ -43,28 +43,35 @@ impl Kept {
 }
 
 /// Lists all layers in `storage`, most recently used first. References from `excluded_images` are ignored.
-pub fn inventory(storage: &Storage, without: &BTreeSet<String>) -> io::Result<Vec<Kept>> {
-    let root = match Root::open(storage.layers()) {
+pub fn inventory(
+    storage: &ProjectStorage,
+    excluded_images: &BTreeSet<String>,
+) -> io::Result<Vec<LayerSummary>> {
+    let root = match ConfinedRoot::open(storage.layers()) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         root => root?,
     };
-    let images = images(&storage.roots(), without)?;
-    let mut all: Vec<Kept> = store::keys(&root)?
+    let images = images_by_layer(&storage.roots(), excluded_images)?;
+    let mut layers: Vec<LayerSummary> = store::keys(&root)?
         .iter()
-        .map(|key| kept(&root, key, &images))
+        .map(|key| summarize_layer(&root, key, &images))
         .collect();
-    all.sort_by(|a, b| (a.idle, &a.key).cmp(&(b.idle, &b.key)));
-    Ok(all)
+    layers.sort_by(|a, b| (a.idle, &a.key).cmp(&(b.idle, &b.key)));
+    Ok(layers)
 }
 
-fn kept(root: &Root, key: &Key, images: &BTreeMap<String, Vec<String>>) -> Kept {
-    let marker: Option<Marker> = store::load(root, key.as_str());
+fn summarize_layer(
+    root: &ConfinedRoot,
+    key: &LayerKey,
+    images: &BTreeMap<String, Vec<String>>,
+) -> LayerSummary {
+    let marker: Option<LayerMarker> = store::load(root, key.as_str());
     let content = marker.as_ref().and_then(|m| m.content.as_ref());
-    Kept {
+    LayerSummary {
         key: key.to_string(),
         bytes: content.map_or(0, |c| c.bytes),
         entries: content.map_or(0, |c| c.entries),
-        idle: idle(root, key).as_secs(),
+        idle: idle_time(root, key).as_secs(),
         images: images.get(key.as_str()).cloned().unwrap_or_default(),
         container: marker.as_ref().map(|m| m.container.clone()).unwrap_or_default(),
         step: marker.map_or_else(|| "invalid layer".to_string(), |m| m.step),
@@ -72,8 +79,8 @@ fn kept(root: &Root, key: &Key, images: &BTreeMap<String, Vec<String>>) -> Kept 
 }
 
 /// Returns the time since the layer was last used, or `Duration::MAX` if its marker cannot be read.
-fn idle(root: &Root, key: &Key) -> Duration {
-    let Ok(stat) = root.lstat(Path::new(key.as_str()).join(MARKER)) else {
+fn idle_time(root: &ConfinedRoot, key: &LayerKey) -> Duration {
+    let Ok(stat) = root.lstat(Path::new(key.as_str()).join(MARKER_FILE)) else {
         return Duration::MAX;
     };
     let used = UNIX_EPOCH + Duration::from_secs(u64::try_from(stat.mtime.sec).unwrap_or(0));
@@ -81,34 +88,37 @@ fn idle(root: &Root, key: &Key) -> Duration {
 }
 
 /// Maps each layer key to the names of the images that contain the layer.
-fn images(roots: &Path, without: &BTreeSet<String>) -> io::Result<BTreeMap<String, Vec<String>>> {
-    let mut found: BTreeMap<String, Vec<String>> = BTreeMap::new();
+fn images_by_layer(
+    roots: &Path,
+    excluded_images: &BTreeSet<String>,
+) -> io::Result<BTreeMap<String, Vec<String>>> {
+    let mut by_layer: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let entries = match fs::read_dir(roots) {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(found),
+        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(by_layer),
         entries => entries?,
     };
     let mut names: Vec<String> = entries
         .filter_map(|entry| entry.ok()?.file_name().into_string().ok())
-        .filter(|name| !name.starts_with(".tmp") && !without.contains(name))
+        .filter(|name| !name.starts_with(".tmp") && !excluded_images.contains(name))
         .collect();
     names.sort_unstable();
     for name in names {
         let layers = of_image::read(&roots.join(&name));
         let keys: BTreeSet<String> = layers.into_iter().flat_map(|layers| layers.keys()).collect();
         for key in keys {
-            found.entry(key).or_default().push(name.clone());
+            by_layer.entry(key).or_default().push(name.clone());
         }
     }
-    Ok(found)
+    Ok(by_layer)
 }
 
 /// Criteria for selecting the layers to remove from the cache.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Rule {
+pub struct LayerPrunePolicy {
     /// Whether to also remove layers that are part of an image. The images themselves stay intact.
-    pub needed: bool,
+    pub include_in_use: bool,
     /// If set, only layers unused for at least this long are removed.
-    pub at_least: Option<Duration>,
+    pub min_idle: Option<Duration>,
     /// If set, only the least recently used layers are removed, until the remaining layers fit into this many
     /// bytes.
     pub max_size: Option<u64>,
@@ -116,22 +126,23 @@ pub struct Rule {
 
 /// Returns the keys of the layers that `policy` selects for removal. `layers` must be sorted with the most
 /// recently used first.
-pub fn chosen(all: &[Kept], rule: Rule) -> Vec<&str> {
+pub fn select_for_pruning(layers: &[LayerSummary], policy: LayerPrunePolicy) -> Vec<&str> {
     let mut total = 0u64;
-    all.iter()
-        .filter(|kept| {
-            let may = rule.needed || kept.images.is_empty();
-            let old = rule.at_least.is_none_or(|age| kept.idle() >= age);
-            let mut goes = may && old && rule.max_size.is_none();
-            if let Some(max) = rule.max_size {
-                goes = may && old && total.saturating_add(kept.bytes) > max;
+    layers
+        .iter()
+        .filter(|layer| {
+            let is_eligible = policy.include_in_use || layer.images.is_empty();
+            let old = policy.min_idle.is_none_or(|age| layer.idle() >= age);
+            let mut remove = is_eligible && old && policy.max_size.is_none();
+            if let Some(max) = policy.max_size {
+                remove = is_eligible && old && total.saturating_add(layer.bytes) > max;
             }
-            if !goes {
-                total = total.saturating_add(kept.bytes);
+            if !remove {
+                total = total.saturating_add(layer.bytes);
             }
-            goes
+            remove
         })
-        .map(|kept| kept.key.as_str())
+        .map(|layer| layer.key.as_str())
         .collect()
 }
 
@@ -139,8 +150,8 @@ pub fn chosen(all: &[Kept], rule: Rule) -> Vec<&str> {
 mod tests {
     use super::*;
 
-    fn layer(key: &str, bytes: u64, idle: u64, images: &[&str]) -> Kept {
-        Kept {
+    fn layer(key: &str, bytes: u64, idle: u64, images: &[&str]) -> LayerSummary {
+        LayerSummary {
             key: key.into(),
             container: "c".into(),
             step: "!Sh".into(),
@@ -152,29 +163,35 @@ mod tests {
     }
 
     #[test]
-    fn rules_choose_by_need_age_and_size() {
-        let all = [
+    fn prune_policy_selects_by_use_age_and_size() {
+        let layers = [
             layer("new", 10, 1, &["c.1"]),
             layer("loose", 20, 2, &[]),
             layer("old", 30, 100, &["c.2"]),
             layer("older", 5, 200, &[]),
         ];
-        let rule = Rule::default();
-        assert_eq!(chosen(&all, rule), ["loose", "older"]);
-        let aged = Rule {
-            at_least: Some(Duration::from_secs(50)),
+        let rule = LayerPrunePolicy::default();
+        assert_eq!(select_for_pruning(&layers, rule), ["loose", "older"]);
+        let aged = LayerPrunePolicy {
+            min_idle: Some(Duration::from_secs(50)),
             ..rule
         };
-        assert_eq!(chosen(&all, aged), ["older"]);
-        let needed = Rule { needed: true, ..aged };
-        assert_eq!(chosen(&all, needed), ["old", "older"]);
-        let sized = |max_size| Rule {
-            needed: true,
-            at_least: None,
+        assert_eq!(select_for_pruning(&layers, aged), ["older"]);
+        let needed = LayerPrunePolicy {
+            include_in_use: true,
+            ..aged
+        };
+        assert_eq!(select_for_pruning(&layers, needed), ["old", "older"]);
+        let sized = |max_size| LayerPrunePolicy {
+            include_in_use: true,
+            min_idle: None,
             max_size: Some(max_size),
         };
-        assert_eq!(chosen(&all, sized(1000)), Vec::<&str>::new());
-        assert_eq!(chosen(&all, sized(40)), ["old"]);
-        assert_eq!(chosen(&all, sized(0)), ["new", "loose", "old", "older"]);
+        assert_eq!(select_for_pruning(&layers, sized(1000)), Vec::<&str>::new());
+        assert_eq!(select_for_pruning(&layers, sized(40)), ["old"]);
+        assert_eq!(
+            select_for_pruning(&layers, sized(0)),
+            ["new", "loose", "old", "older"]
+        );
     }
 }

@@ -10,27 +10,27 @@ use std::fmt;
 use blake2::{Blake2b512, Digest as _};
 use rustc_serialize::hex::ToHex;
 
-use crate::vagga::config::{Container, Settings, Step};
-use crate::vagga::ids::IdMaps;
-use crate::vagga::version::Digest;
+use crate::vagga::config::{ContainerConfig, Step, VaggaSettings};
+use crate::vagga::ids::ContainerIdMaps;
+use crate::vagga::version::VersionHasher;
 
 /// Prefix hashed into layer keys. It must not change between releases, or every layer would be rebuilt. If a
 /// step's output changes, raise its [`BuildStep::revision`](crate::vagga::build::step::BuildStep::revision)
 /// instead.
-const FORMAT: &str = "vagga layer 1, 0.9.0";
+const KEY_FORMAT_TAG: &str = "vagga layer 1, 0.9.0";
 
 /// Number of hex digits in a layer key.
-const LENGTH: usize = 32;
+const KEY_LENGTH: usize = 32;
 
 /// The cache key of a layer, which is also its directory name: 32 hex digits.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Key(String);
+pub struct LayerKey(String);
 
-impl Key {
+impl LayerKey {
     /// Parses a directory name. Returns `None` if the name is not a layer key.
-    pub fn parse(name: &str) -> Option<Key> {
+    pub fn parse(name: &str) -> Option<LayerKey> {
         let digits = |b: u8| b.is_ascii_digit() || (b'a'..=b'f').contains(&b);
-        (name.len() == LENGTH && name.bytes().all(digits)).then(|| Key(name.to_string()))
+        (name.len() == KEY_LENGTH && name.bytes().all(digits)).then(|| LayerKey(name.to_string()))
     }
 
     /// Returns the key's hex digits.
@@ -39,7 +39,7 @@ impl Key {
     }
 }
 
-impl fmt::Display for Key {
+impl fmt::Display for LayerKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
@@ -47,55 +47,63 @@ impl fmt::Display for Key {
 
 /// The inputs to layer keys that are the same for all steps of a build.
 #[derive(Debug, Clone, Copy)]
-pub struct Context<'a> {
+pub struct LayerKeyContext<'a> {
     /// The ID mappings, which determine the owners of files on disk.
-    pub ids: &'a IdMaps,
+    pub ids: &'a ContainerIdMaps,
     /// The user's settings. Mirrors and signing keys are written into the files of base systems.
-    pub settings: &'a Settings,
+    pub settings: &'a VaggaSettings,
     /// The names of the images that steps refer to, each with a string that identifies its specific build.
     pub images: &'a [(String, String)],
 }
 
 /// The cache keys of all layers of one container.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Chain {
+pub struct LayerKeyChain {
     /// The key of the empty root, followed by the key after each step.
-    pub steps: Vec<Key>,
+    pub steps: Vec<LayerKey>,
     /// The key of the finished image.
-    pub finished: Key,
+    pub finished: LayerKey,
 }
 
-impl Chain {
+impl LayerKeyChain {
     /// Computes the keys of the container `name`. `boundaries` holds the version digest before the first step
     /// and after each step. If it covers only the first steps, so does the chain.
-    pub fn new(context: Context, name: &str, container: &Container, boundaries: &[Digest]) -> Chain {
+    pub fn new(
+        context: LayerKeyContext,
+        name: &str,
+        container: &ContainerConfig,
+        boundaries: &[VersionHasher],
+    ) -> LayerKeyChain {
         let first = boundaries.first().cloned().unwrap_or_default();
-        let mut steps = vec![root(context, &first)];
-        let mut last = steps.first().cloned().unwrap_or_else(|| root(context, &first));
+        let mut steps = vec![root_key(context, &first)];
+        let mut last = steps
+            .first()
+            .cloned()
+            .unwrap_or_else(|| root_key(context, &first));
         for (step, after) in container.setup.iter().zip(boundaries.iter().skip(1)) {
-            last = next(context, &last, step, step.revision(), after);
+            last = step_key(context, &last, step, step.revision(), after);
             steps.push(last.clone());
         }
-        let finished = finished(&last, name, container);
-        Chain { steps, finished }
+        let finished = finished_key(&last, name, container);
+        LayerKeyChain { steps, finished }
     }
 
     /// Appends the key of one more step of `container`, once `after`, the version digest after that step, is
     /// known.
     pub fn extend(
         &mut self,
-        context: Context,
+        context: LayerKeyContext,
         name: &str,
-        container: &Container,
+        container: &ContainerConfig,
         step: &Step,
-        after: &Digest,
+        after: &VersionHasher,
     ) {
         if let Some(last) = self
             .steps
             .last()
-            .map(|last| next(context, last, step, step.revision(), after))
+            .map(|last| step_key(context, last, step, step.revision(), after))
         {
-            self.finished = finished(&last, name, container);
+            self.finished = finished_key(&last, name, container);
             self.steps.push(last);
         }
     }
@@ -103,25 +111,25 @@ impl Chain {
 
 /// Hashes length-prefixed fields, so that different sequences of fields never produce the same input.
 #[derive(Default)]
-struct Hasher(Blake2b512);
+struct LayerKeyHasher(Blake2b512);
 
-impl Hasher {
-    fn field(mut self, bytes: impl AsRef<[u8]>) -> Hasher {
+impl LayerKeyHasher {
+    fn field(mut self, bytes: impl AsRef<[u8]>) -> LayerKeyHasher {
         let bytes = bytes.as_ref();
         self.0.update((bytes.len() as u64).to_le_bytes());
         self.0.update(bytes);
         self
     }
 
-    fn finish(self) -> Key {
+    fn finish(self) -> LayerKey {
         let mut hex = self.0.finalize().as_slice().to_hex();
-        hex.truncate(LENGTH);
-        Key(hex)
+        hex.truncate(KEY_LENGTH);
+        LayerKey(hex)
     }
 }
 
-fn root(context: Context, before: &Digest) -> Key {
-    let Context { ids, settings, .. } = context;
+fn root_key(context: LayerKeyContext, before: &VersionHasher) -> LayerKey {
+    let LayerKeyContext { ids, settings, .. } = context;
     let keys = settings
         .alpine_keys
         .as_ref()
@@ -133,12 +141,12 @@ fn root(context: Context, before: &Digest) -> Key {
         &settings.image_registry,
         &keys,
     ];
-    let mut hasher = Hasher::default()
-        .field(FORMAT)
+    let mut hasher = LayerKeyHasher::default()
+        .field(KEY_FORMAT_TAG)
         .field(std::env::consts::ARCH)
         .field(ids.uid.to_string())
         .field(ids.gid.to_string())
-        .field([u8::from(ids.is_single())])
+        .field([u8::from(ids.is_single_id())])
         .field(settings.source_date_epoch.to_le_bytes())
         .field(before.clone().finish().0);
     for text in texts {
@@ -150,21 +158,27 @@ fn root(context: Context, before: &Digest) -> Key {
     hasher.finish()
 }
 
-fn next(context: Context, below: &Key, step: &Step, revision: u32, after: &Digest) -> Key {
+fn step_key(
+    context: LayerKeyContext,
+    parent: &LayerKey,
+    step: &Step,
+    revision: u32,
+    after: &VersionHasher,
+) -> LayerKey {
     // A configuration parsed from YAML can be serialized as JSON. If a step contains a non-UTF-8 name, only
     // its options are left out of the key.
     let options = serde_json::to_vec(step).unwrap_or_default();
-    let mut hasher = Hasher::default()
-        .field(&below.0)
+    let mut hasher = LayerKeyHasher::default()
+        .field(&parent.0)
         .field(after.clone().finish().0)
         .field(options);
-    let takes_files = |step: &Step| matches!(step, Step::Instruction(_)) && step.container().is_some();
-    if matches!(step, Step::Container(_) | Step::Build(_) | Step::SubConfig(_)) || takes_files(step) {
+    let copies_from_image = |step: &Step| matches!(step, Step::Instruction(_)) && step.container().is_some();
+    if matches!(step, Step::Container(_) | Step::Build(_) | Step::SubConfig(_)) || copies_from_image(step) {
         for (name, build) in context.images {
             hasher = hasher.field(name).field(build);
         }
     }
-    if let Some(others) = after.others() {
+    if let Some(others) = after.extra_hash() {
         hasher = hasher.field("beside the version").field(others);
     }
     if revision > 0 {
@@ -175,14 +189,14 @@ fn next(context: Context, below: &Key, step: &Step, revision: u32, after: &Diges
 
 /// Returns the key of the finished image. Finalization depends on the container's own options and on its
 /// name, from which the machine ID is derived.
-fn finished(last: &Key, name: &str, container: &Container) -> Key {
+fn finished_key(last: &LayerKey, name: &str, container: &ContainerConfig) -> LayerKey {
     let options = (
         name,
         &container.data_dirs,
         &container.resolv_conf_path,
         &container.hosts_file_path,
     );
-    Hasher::default()
+    LayerKeyHasher::default()
         .field(&last.0)
         .field("finished")
         .field(serde_json::to_vec(&options).unwrap_or_default())
@@ -191,59 +205,66 @@ fn finished(last: &Key, name: &str, container: &Container) -> Key {
 
 /// Returns the key of the layer in which a base system, in the state `system`, installs the tools for
 /// `features` on top of `layers`.
-pub fn tools(layers: &[super::Id], system: &[u8], features: &str) -> Key {
-    let hasher = Hasher::default().field(FORMAT).field("tools");
+pub fn tools_key(layers: &[super::LayerId], system: &[u8], features: &str) -> LayerKey {
+    let hasher = LayerKeyHasher::default().field(KEY_FORMAT_TAG).field("tools");
     let all = layers.iter().fold(hasher, |h, id| {
-        h.field(id.key.as_bytes()).field(id.made.as_bytes())
+        h.field(id.key.as_bytes()).field(id.build_id.as_bytes())
     });
     all.field(system).field(features).finish()
 }
 
 /// Returns the key of the single layer that results from merging `layers`.
-pub fn merged(layers: &[super::Id]) -> Key {
-    let all = layers.iter().fold(Hasher::default().field("merged"), |h, id| {
-        h.field(id.key.as_bytes()).field(id.made.as_bytes())
-    });
+pub fn merged_key(layers: &[super::LayerId]) -> LayerKey {
+    let all = layers
+        .iter()
+        .fold(LayerKeyHasher::default().field("merged"), |h, id| {
+            h.field(id.key.as_bytes()).field(id.build_id.as_bytes())
+        });
     all.finish()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::namespace::{IdMap, IdMapping, MapMethod};
+    use crate::sys::namespace::{IdMap, IdMapMethod, IdMapping};
     use crate::vagga::build::step::{Container as Base, Sh};
-    use crate::vagga::version::Sink;
+    use crate::vagga::version::VersionSink;
 
-    fn ids(outside: u32) -> IdMaps {
+    fn ids(outside: u32) -> ContainerIdMaps {
         let map = IdMap(vec![IdMapping {
             inside: 0,
             outside,
             count: 1,
         }]);
-        IdMaps {
+        ContainerIdMaps {
             uid: map.clone(),
             gid: map,
-            method: MapMethod::SingleId,
+            method: IdMapMethod::SingleId,
         }
     }
 
-    fn chain(setup: &[Step], ids: &IdMaps, settings: &Settings, images: &[(String, String)]) -> Chain {
-        let container = Container {
+    fn chain(
+        setup: &[Step],
+        ids: &ContainerIdMaps,
+        settings: &VaggaSettings,
+        images: &[(String, String)],
+    ) -> LayerKeyChain {
+        let container = ContainerConfig {
             setup: setup.to_vec(),
             ..crate::vagga::config::samples::container()
         };
-        let mut digest = Digest::new();
+        let mut digest = VersionHasher::new();
         let mut boundaries = vec![digest.clone()];
         for step in setup {
             digest.item(format!("{}\0", step.name()).as_bytes());
             boundaries.push(digest.clone());
         }
-        let context = Context {
+        let context = LayerKeyContext {
             ids,
             settings,
             images,
         };
-        Chain::new(context, "c", &container, &boundaries)
+        LayerKeyChain::new(context, "c", &container, &boundaries)
     }
 
     fn sh(text: &str) -> Step {
@@ -252,7 +273,7 @@ mod tests {
 
     #[test]
     fn a_changed_step_changes_its_key_and_those_after_it() {
-        let (ids, settings) = (ids(1000), Settings::default());
+        let (ids, settings) = (ids(1000), VaggaSettings::default());
         let one = chain(&[sh("a"), sh("b"), sh("c")], &ids, &settings, &[]);
         let two = chain(&[sh("a"), sh("x"), sh("c")], &ids, &settings, &[]);
         assert_eq!(one.steps.len(), 4);
@@ -267,16 +288,16 @@ mod tests {
     /// The expected keys come from release 0.9.0, whose layers must remain usable.
     #[test]
     #[cfg(target_arch = "x86_64")]
-    fn layers_of_earlier_versions_keep_their_names() {
+    fn keys_match_release_0_9_0() {
         let images = [("base".to_string(), "build".to_string())];
         let setup = [Step::Container(Base("base".into())), sh("a")];
-        let chain = chain(&setup, &ids(1000), &Settings::default(), &images);
-        let tools = tools(&[], b"system", "[Python3]");
+        let chain = chain(&setup, &ids(1000), &VaggaSettings::default(), &images);
+        let tools = tools_key(&[], b"system", "[Python3]");
         let keys: Vec<&str> = chain
             .steps
             .iter()
             .chain([&chain.finished, &tools])
-            .map(Key::as_str)
+            .map(LayerKey::as_str)
             .collect();
         let released = [
             "7a2aad2fb40f6cd36b592a09879ad71f",
@@ -289,28 +310,29 @@ mod tests {
     }
 
     #[test]
-    fn a_raised_revision_gives_new_keys_from_the_step_on() {
-        let (ids, settings) = (ids(1000), Settings::default());
-        let context = Context {
+    fn raising_revision_changes_keys_from_that_step_on() {
+        let (ids, settings) = (ids(1000), VaggaSettings::default());
+        let context = LayerKeyContext {
             ids: &ids,
             settings: &settings,
             images: &[],
         };
-        let below = root(context, &Digest::new());
-        let step = |below: &Key, revision| next(context, below, &sh("a"), revision, &Digest::new());
+        let below = root_key(context, &VersionHasher::new());
+        let step =
+            |below: &LayerKey, revision| step_key(context, below, &sh("a"), revision, &VersionHasher::new());
         let (old, one, two) = (step(&below, 0), step(&below, 1), step(&below, 2));
         assert!(old != one && one != two && two != old);
         assert_ne!(step(&old, 0), step(&one, 0));
     }
 
     #[test]
-    fn ids_mirrors_and_images_count() {
-        let settings = Settings::default();
+    fn keys_depend_on_ids_mirrors_and_images() {
+        let settings = VaggaSettings::default();
         let one = chain(&[sh("a")], &ids(1000), &settings, &[]);
         assert_ne!(one, chain(&[sh("a")], &ids(1001), &settings, &[]));
-        let mirror = Settings {
+        let mirror = VaggaSettings {
             debian_mirror: Some("http://m".into()),
-            ..Settings::default()
+            ..VaggaSettings::default()
         };
         assert_ne!(one, chain(&[sh("a")], &ids(1000), &mirror, &[]));
         let base = |build: &str| {
@@ -327,11 +349,11 @@ mod tests {
     }
 
     #[test]
-    fn names_of_layers() {
-        let key = chain(&[], &ids(0), &Settings::default(), &[]).finished;
-        assert_eq!(Key::parse(key.as_str()), Some(key));
+    fn parses_only_valid_keys() {
+        let key = chain(&[], &ids(0), &VaggaSettings::default(), &[]).finished;
+        assert_eq!(LayerKey::parse(key.as_str()), Some(key));
         for bad in ["", "..", ".lock", ".tmp.0", "ABCDEF"] {
-            assert_eq!(Key::parse(bad), None);
+            assert_eq!(LayerKey::parse(bad), None);
         }
     }
 }

@@ -2,50 +2,52 @@
 
 use std::time::Duration;
 
-use super::inventory::Kept;
+use super::inventory::LayerSummary;
 use crate::cli::columns::aligned_table;
-use crate::cli::columns::Align::{Left, Right};
+use crate::cli::columns::ColumnAlignment::{Left, Right};
 use crate::cli::units::{duration, size};
 
 /// Number of key digits shown to the user.
-const SHORT: usize = 12;
+const SHORT_KEY_LENGTH: usize = 12;
 
 /// Formats a table with two lines per layer, most recently used first, followed by a total.
-pub fn listing(all: &[Kept]) -> String {
+pub fn listing(layers: &[LayerSummary]) -> String {
     let mut rows = vec![["LAYER", "SIZE", "STEP"].map(String::from)];
-    for kept in all {
-        let why = why(&kept.images);
-        let key = kept.key.get(..SHORT).unwrap_or(&kept.key);
-        let used = ago(kept.idle());
+    for layer in layers {
+        let usage = describe_usage(&layer.images);
+        let key = layer.key.get(..SHORT_KEY_LENGTH).unwrap_or(&layer.key);
+        let used = format_last_use(layer.idle());
         rows.push([
             key.into(),
-            size(kept.bytes),
-            format!("{}: {}", kept.container, kept.step),
+            size(layer.bytes),
+            format!("{}: {}", layer.container, layer.step),
         ]);
-        rows.push([String::new(), String::new(), format!("last used {used}; {why}")]);
+        rows.push([String::new(), String::new(), format!("last used {used}; {usage}")]);
     }
-    let mut text = match all.is_empty() {
+    let mut text = match layers.is_empty() {
         true => String::new(),
         false => aligned_table([Left, Right, Left], &rows),
     };
-    let sum = all.iter().fold(0u64, |sum, kept| sum.saturating_add(kept.bytes));
-    text.push_str(&format!("{} layers, {}\n", all.len(), size(sum)));
+    let sum = layers
+        .iter()
+        .fold(0u64, |sum, layer| sum.saturating_add(layer.bytes));
+    text.push_str(&format!("{} layers, {}\n", layers.len(), size(sum)));
     text
 }
 
 /// Describes which images use a layer.
-fn why(images: &[String]) -> String {
-    const NAMED: usize = 3;
-    let named = images.get(..NAMED).unwrap_or(images).join(", ");
+fn describe_usage(images: &[String]) -> String {
+    const MAX_NAMED_IMAGES: usize = 3;
+    let named = images.get(..MAX_NAMED_IMAGES).unwrap_or(images).join(", ");
     match images.len() {
         0 => "no image uses it".to_string(),
-        n if n > NAMED => format!("part of {named} and {} more images", n - NAMED),
+        n if n > MAX_NAMED_IMAGES => format!("part of {named} and {} more images", n - MAX_NAMED_IMAGES),
         _ => format!("part of {named}"),
     }
 }
 
 /// Formats the time since the last use of a layer.
-fn ago(idle: Duration) -> String {
+fn format_last_use(idle: Duration) -> String {
     if idle == Duration::from_secs(Duration::MAX.as_secs()) {
         return "never".to_string();
     }
@@ -57,8 +59,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn layers_are_listed_with_their_reason() {
-        let kept = Kept {
+    fn lists_layers_with_their_images() {
+        let layer = LayerSummary {
             key: "0123456789abcdef0123456789abcdef".into(),
             container: "app".into(),
             step: "!Sh make".into(),
@@ -68,7 +70,7 @@ mod tests {
             images: vec!["app.01234567".into()],
         };
         assert_eq!(
-            listing(&[kept]),
+            listing(&[layer]),
             concat!(
                 "LAYER           SIZE  STEP\n",
                 "0123456789ab  1.5KiB  app: !Sh make\n",
@@ -76,7 +78,7 @@ mod tests {
                 "1 layers, 1.5KiB\n",
             )
         );
-        assert_eq!(ago(Duration::from_secs(100)), "1m40s ago");
-        assert_eq!(ago(Duration::from_secs(u64::MAX)), "never");
+        assert_eq!(format_last_use(Duration::from_secs(100)), "1m40s ago");
+        assert_eq!(format_last_use(Duration::from_secs(u64::MAX)), "never");
     }
 }

@@ -6,51 +6,53 @@ use std::hash::{BuildHasher, Hasher};
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::content::Content;
+use super::content::LayerFingerprint;
 
 /// Identifies one specific build of a layer. The key alone is not enough, because upper layers depend on the
 /// exact files that they were built on.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Id {
+pub struct LayerId {
     /// The layer's cache key.
     pub key: String,
     /// The `build_id` from the layer's marker.
-    pub made: String,
+    #[serde(rename = "made")]
+    pub build_id: String,
 }
 
 /// The contents of a layer's `layer.json`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Marker {
+pub struct LayerMarker {
     /// The layer's own key. A layer whose directory was renamed or copied does not match it and is rejected.
     pub key: String,
     /// 16 random hex digits that distinguish the results of two runs of the same step.
-    pub made: String,
+    #[serde(rename = "made")]
+    pub build_id: String,
     /// The container that the layer was built for.
     pub container: String,
     /// An abbreviated description of the build step.
     pub step: String,
     /// The layers that this layer was built on, lowest first.
-    pub below: Vec<Id>,
+    pub below: Vec<LayerId>,
     /// The fingerprint of the layer's files. `None` if the step did not change the root file system.
-    pub content: Option<Content>,
+    pub content: Option<LayerFingerprint>,
     /// The build state that later steps need (see `build::snapshot`). `None` if a build cannot resume from
     /// this layer.
     pub state: Option<serde_json::Value>,
 }
 
-impl Marker {
+impl LayerMarker {
     /// Generates a random value for the `build_id` field.
-    pub fn new_made() -> String {
+    pub fn new_build_id() -> String {
         // `RandomState` is seeded randomly, so it can serve as a source of random numbers.
         format!("{:016x}", RandomState::new().build_hasher().finish())
     }
 
     /// Returns the layers below this one, lowest first, followed by this layer if it has files.
-    pub fn stack(&self) -> Vec<Id> {
-        let own = self.content.as_ref().map(|_| Id {
+    pub fn stack(&self) -> Vec<LayerId> {
+        let this_layer = self.content.as_ref().map(|_| LayerId {
             key: self.key.clone(),
-            made: self.made.clone(),
+            build_id: self.build_id.clone(),
         });
-        self.below.iter().cloned().chain(own).collect()
+        self.below.iter().cloned().chain(this_layer).collect()
     }
 }

@@ -22,10 +22,10 @@ mod marker;
 pub mod of_image;
 mod store;
 
-pub use apply::{apply, method};
-pub use content::Content;
-pub use inventory::{chosen, inventory, Rule};
-pub use key::{merged, tools, Chain, Context, Key};
+pub use apply::{apply, copy_method};
+pub use content::LayerFingerprint;
+pub use inventory::{inventory, select_for_pruning, LayerPrunePolicy};
+pub use key::{merged_key, tools_key, LayerKey, LayerKeyChain, LayerKeyContext};
 pub use listing::listing;
-pub use marker::{Id, Marker};
-pub use store::{Draft, Store, DIFF, MARKER};
+pub use marker::{LayerId, LayerMarker};
+pub use store::{LayerStagingDir, LayerStore, DIFF_DIR, MARKER_FILE};

@@ -8,21 +8,21 @@ use std::path::Path;
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::Id;
+use super::LayerId;
 
 /// Name of the file that lists an image's layers.
-const LAYERS: &str = "layers.json";
+const LAYERS_FILE: &str = "layers.json";
 
 /// The layers that an image was built from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Layers {
+pub struct ImageLayerList {
     /// The layers that contain the image's files, lowest first.
-    pub stack: Vec<Id>,
+    pub stack: Vec<LayerId>,
     /// The keys of all build steps, including steps that changed no files.
     pub records: Vec<String>,
 }
 
-impl Layers {
+impl ImageLayerList {
     /// Returns the keys of all layers that the image refers to.
     pub fn keys(self) -> impl Iterator<Item = String> {
         self.stack.into_iter().map(|id| id.key).chain(self.records)
@@ -30,29 +30,29 @@ impl Layers {
 }
 
 /// Writes `layers.json` into the image directory `dir`.
-pub fn write(dir: &Path, stack: &[Id], records: &[String]) -> io::Result<()> {
-    let layers = Layers {
+pub fn write(dir: &Path, stack: &[LayerId], records: &[String]) -> io::Result<()> {
+    let layers = ImageLayerList {
         stack: stack.to_vec(),
         records: records.to_vec(),
     };
     let text = serde_json::to_vec(&layers).map_err(io::Error::other)?;
-    fs::write(dir.join(LAYERS), text)
+    fs::write(dir.join(LAYERS_FILE), text)
 }
 
 /// Reads `layers.json` from the image directory `dir`. Returns `None` if the file is missing or invalid.
-pub fn read(dir: &Path) -> Option<Layers> {
-    serde_json::from_slice(&fs::read(dir.join(LAYERS)).ok()?).ok()
+pub fn read(dir: &Path) -> Option<ImageLayerList> {
+    serde_json::from_slice(&fs::read(dir.join(LAYERS_FILE)).ok()?).ok()
 }
 
 /// Returns the layers that contain an image's files, or `None` if there are none.
-pub fn stack(dir: &Path) -> Option<Vec<Id>> {
+pub fn stack(dir: &Path) -> Option<Vec<LayerId>> {
     read(dir).map(|layers| layers.stack).filter(|all| !all.is_empty())
 }
 
 /// Returns a string that distinguishes builds of the same image version. It is based on the layer list, or on
 /// the build time if there is no list.
-pub fn build(dir: &Path) -> String {
-    if let Ok(text) = fs::read_to_string(dir.join(LAYERS)) {
+pub fn build_identity(dir: &Path) -> String {
+    if let Ok(text) = fs::read_to_string(dir.join(LAYERS_FILE)) {
         return text;
     }
     let log = fs::metadata(dir.join("timings.log")).map(|m| (m.ino(), m.mtime(), m.mtime_nsec()));

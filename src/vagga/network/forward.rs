@@ -10,18 +10,18 @@ use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::{AsFd, BorrowedFd};
 
-use crate::sys::poller::{Events, Interest, Poller};
-use crate::sys::process::{self, Child, Fork, Namespaces, WaitOptions};
+use crate::sys::poller::{EpollEventBuffer, EpollPoller, PollInterest};
+use crate::sys::process::{self, ChildProcess, ForkOutcome, NamespaceFlags, WaitOptions};
 use crate::sys::{connect, descriptors, listen, namespace, stream};
 
-use super::place::Place;
-use super::topology::Topology;
+use super::place::NetworkNamespaces;
+use super::topology::NetworkTopology;
 
 /// Maximum number of concurrent connections. Further connections wait in the kernel's backlog.
-const MOST: usize = 500;
+const MAX_CONNECTIONS: usize = 500;
 /// Size of the relay buffer for each direction of a connection.
-const BUFFER: usize = 64 * 1024;
-const OPTIONS: listen::Options = listen::Options {
+const BUFFER_BYTES: usize = 64 * 1024;
+const LISTEN_OPTIONS: listen::TcpListenOptions = listen::TcpListenOptions {
     reuse_addr: true,
     reuse_port: false,
     non_block: true,
@@ -31,38 +31,38 @@ const OPTIONS: listen::Options = listen::Options {
 
 /// Listening sockets on the host, each with the service address that it forwards to.
 #[derive(Debug, Default)]
-pub struct Ports(Vec<(TcpListener, SocketAddr)>);
+pub struct PublishedPorts(Vec<(TcpListener, SocketAddr)>);
 
 /// Handle to the port forwarding process. Dropping it kills the process.
 #[derive(Debug)]
-pub struct Forwarder(Child);
+pub struct PortForwarder(ChildProcess);
 
-impl Ports {
+impl PublishedPorts {
     /// Listens on the published ports of all services in a group. A port that cannot be bound is logged and
     /// skipped, because the other ports are still useful.
-    pub fn open(topology: &Topology) -> Ports {
-        let mut all = Vec::new();
+    pub fn open(topology: &NetworkTopology) -> PublishedPorts {
+        let mut listeners = Vec::new();
         for node in &topology.nodes {
-            for (outside, own) in &node.ports {
-                let at = SocketAddr::from((Ipv4Addr::LOCALHOST, *outside));
-                match listen::tcp(at, &OPTIONS) {
-                    Ok(fd) => all.push((fd.into(), SocketAddr::from((node.ip, *own)))),
-                    Err(e) => log::warn!("{}", refused(&node.name, at, *own, &e)),
+            for (host_port, service_port) in &node.ports {
+                let address = SocketAddr::from((Ipv4Addr::LOCALHOST, *host_port));
+                match listen::tcp(address, &LISTEN_OPTIONS) {
+                    Ok(fd) => listeners.push((fd.into(), SocketAddr::from((node.ip, *service_port)))),
+                    Err(e) => log::warn!("{}", bind_error_message(&node.name, address, *service_port, &e)),
                 }
             }
         }
-        Ports(all)
+        PublishedPorts(listeners)
     }
 
     /// Starts the forwarding process. Returns `None` if no ports are published.
-    pub fn forward(self, bridge: &Place) -> io::Result<Option<Forwarder>> {
+    pub fn forward(self, bridge: &NetworkNamespaces) -> io::Result<Option<PortForwarder>> {
         if self.0.is_empty() {
             return Ok(None);
         }
-        match process::fork(Namespaces::empty())? {
-            Fork::Parent(child) => Ok(Some(Forwarder(child))),
-            Fork::Child => {
-                let result = enter(bridge, &self).and_then(|()| Relay::new(self)?.run());
+        match process::fork(NamespaceFlags::empty())? {
+            ForkOutcome::Parent(child) => Ok(Some(PortForwarder(child))),
+            ForkOutcome::Child => {
+                let result = enter_bridge(bridge, &self).and_then(|()| PortRelay::new(self)?.run());
                 if let Err(e) = result {
                     crate::tell!(
                         "vagga: port forwarding to the services has stopped: {e}; restart the \
@@ -75,36 +75,36 @@ impl Ports {
     }
 }
 
-impl Drop for Forwarder {
+impl Drop for PortForwarder {
     fn drop(&mut self) {
         let _ = self.0.signal(libc::SIGKILL);
         let _ = process::wait(Some(self.0.pid), WaitOptions::default());
     }
 }
 
-fn refused(child: &str, at: SocketAddr, own: u16, e: &io::Error) -> String {
+fn bind_error_message(service: &str, address: SocketAddr, service_port: u16, e: &io::Error) -> String {
     let advice = match e.kind() {
         io::ErrorKind::PermissionDenied => format!(
-            "ports below 1024 require root; use a higher host port, such as `ports: {{ {}: {own} }}`",
-            8000 + u32::from(at.port())
+            "ports below 1024 require root; use a higher host port, such as `ports: {{ {}: {service_port} }}`",
+            8000 + u32::from(address.port())
         ),
         io::ErrorKind::AddrInUse => {
             "the port is already in use; stop the program that uses it, or choose another host port".into()
         }
         _ => e.to_string(),
     };
-    format!("cannot publish port {own} of service {child:?} on {at}: {advice}")
+    format!("cannot publish port {service_port} of service {service:?} on {address}: {advice}")
 }
 
 /// Enters the bridge's namespaces and closes the file descriptors inherited from the launcher, except the
 /// listeners.
-fn enter(bridge: &Place, ports: &Ports) -> io::Result<()> {
+fn enter_bridge(bridge: &NetworkNamespaces, ports: &PublishedPorts) -> io::Result<()> {
     process::set_parent_death_signal(libc::SIGKILL)?;
     process::set_process_group(0, 0)?;
     if let Some(user) = &bridge.user {
-        namespace::setns(user.as_fd(), Namespaces::USER)?;
+        namespace::setns(user.as_fd(), NamespaceFlags::USER)?;
     }
-    namespace::setns(bridge.net.as_fd(), Namespaces::NET)?;
+    namespace::setns(bridge.net.as_fd(), NamespaceFlags::NET)?;
     // Entering a user namespace clears the parent death signal.
     process::set_parent_death_signal(libc::SIGKILL)?;
     let keep: Vec<BorrowedFd<'_>> = ports.0.iter().map(|(listener, _)| listener.as_fd()).collect();
@@ -113,25 +113,25 @@ fn enter(bridge: &Place, ports: &Ports) -> io::Result<()> {
 
 /// The buffer and state for one direction of a relayed connection.
 #[derive(Debug)]
-struct Flow {
+struct RelayBuffer {
     bytes: Vec<u8>,
     /// Start of the range of `bytes` that has not been written yet.
     start: usize,
     end: usize,
     /// Whether the sender has closed its side of the connection.
-    ended: bool,
+    at_eof: bool,
     /// Whether the end of the stream was passed on to the receiver with `shutdown`.
-    told: bool,
+    shutdown_sent: bool,
 }
 
-impl Flow {
-    fn new() -> Flow {
-        Flow {
-            bytes: vec![0; BUFFER],
+impl RelayBuffer {
+    fn new() -> RelayBuffer {
+        RelayBuffer {
+            bytes: vec![0; BUFFER_BYTES],
             start: 0,
             end: 0,
-            ended: false,
-            told: false,
+            at_eof: false,
+            shutdown_sent: false,
         }
     }
 
@@ -140,7 +140,7 @@ impl Flow {
     }
 
     fn wants_to_read(&self) -> bool {
-        self.is_empty() && !self.ended
+        self.is_empty() && !self.at_eof
     }
 
     /// Copies as many bytes as possible without blocking.
@@ -148,15 +148,15 @@ impl Flow {
         loop {
             if self.wants_to_read() {
                 match from.read(&mut self.bytes) {
-                    Ok(0) => self.ended = true,
+                    Ok(0) => self.at_eof = true,
                     Ok(n) => (self.start, self.end) = (0, n),
                     Err(e) if e.kind() == io::ErrorKind::WouldBlock => return Ok(()),
                     Err(e) => return Err(e),
                 }
             }
             if self.is_empty() {
-                if !self.told {
-                    self.told = true;
+                if !self.shutdown_sent {
+                    self.shutdown_sent = true;
                     to.shutdown(Shutdown::Write)?;
                 }
                 return Ok(());
@@ -172,65 +172,65 @@ impl Flow {
 
 /// A client connection from the host, paired with the connection to the service.
 #[derive(Debug)]
-struct Pair {
-    near: TcpStream,
-    far: TcpStream,
+struct RelayedConnection {
+    client: TcpStream,
+    upstream: TcpStream,
     connected: bool,
-    there: Flow,
-    back: Flow,
+    to_service: RelayBuffer,
+    to_client: RelayBuffer,
     /// The interests registered with the poller. A socket without any interest is deregistered, or its
     /// hang-up would be reported forever.
-    known: [Interest; 2],
+    registered: [PollInterest; 2],
 }
 
-impl Pair {
-    fn new(near: TcpStream, to: SocketAddr) -> io::Result<Pair> {
-        let far = connect::begin(to)?;
-        near.set_nodelay(true)?;
-        far.set_nodelay(true)?;
-        Ok(Pair {
-            near,
-            far,
+impl RelayedConnection {
+    fn new(client: TcpStream, to: SocketAddr) -> io::Result<RelayedConnection> {
+        let upstream = connect::begin(to)?;
+        client.set_nodelay(true)?;
+        upstream.set_nodelay(true)?;
+        Ok(RelayedConnection {
+            client,
+            upstream,
             connected: false,
-            there: Flow::new(),
-            back: Flow::new(),
-            known: [Interest::Nothing; 2],
+            to_service: RelayBuffer::new(),
+            to_client: RelayBuffer::new(),
+            registered: [PollInterest::Nothing; 2],
         })
     }
 
     /// Relays data in both directions. Returns `false` once both directions are closed.
     fn step(&mut self) -> io::Result<bool> {
         if !self.connected {
-            self.connected = connect::is_connected(&self.far)?;
+            self.connected = connect::is_connected(&self.upstream)?;
         }
         if self.connected {
-            self.there.pump(&self.near, &self.far)?;
-            self.back.pump(&self.far, &self.near)?;
+            self.to_service.pump(&self.client, &self.upstream)?;
+            self.to_client.pump(&self.upstream, &self.client)?;
         }
-        Ok(!(self.there.told && self.back.told))
+        Ok(!(self.to_service.shutdown_sent && self.to_client.shutdown_sent))
     }
 
-    fn interests(&self) -> [Interest; 2] {
+    fn interests(&self) -> [PollInterest; 2] {
         match self.connected {
-            false => [Interest::Nothing, Interest::Write],
+            false => [PollInterest::Nothing, PollInterest::Write],
             true => [
-                Interest::of(self.there.wants_to_read(), !self.back.is_empty()),
-                Interest::of(self.back.wants_to_read(), !self.there.is_empty()),
+                PollInterest::from_flags(self.to_service.wants_to_read(), !self.to_client.is_empty()),
+                PollInterest::from_flags(self.to_client.wants_to_read(), !self.to_service.is_empty()),
             ],
         }
     }
 
-    fn watch(&mut self, poller: &Poller, token: u64) -> io::Result<()> {
-        let wanted = self.interests();
-        let sockets = [&self.near, &self.far];
-        for ((socket, now), known) in sockets.into_iter().zip(wanted).zip(&mut self.known) {
-            match (*known, now) {
+    fn update_interests(&mut self, poller: &EpollPoller, token: u64) -> io::Result<()> {
+        let desired = self.interests();
+        let sockets = [&self.client, &self.upstream];
+        for ((socket, interest), registered) in sockets.into_iter().zip(desired).zip(&mut self.registered) {
+            match (*registered, interest) {
                 (old, new) if old == new => {}
-                (Interest::Nothing, new) => poller.add(socket, token, new)?,
-                (_, Interest::Nothing) => poller.remove(socket)?,
-                (_, new) => poller.change(socket, token, new)?,
+                (PollInterest::Nothing, new) => poller.add(socket, token, new)?,
+                (_, PollInterest::Nothing) => poller.remove(socket)?,
+                (_, new) => poller.modify(socket, token, new)?,
             }
-            *known = now;
+            *registered = interest;
         }
         Ok(())
     }
@@ -238,32 +238,32 @@ impl Pair {
 
 /// The event loop that relays all connections. A listener's token is its index in `ports`. Connections use
 /// the tokens after that.
-struct Relay {
-    poller: Poller,
-    ports: Ports,
-    pairs: BTreeMap<u64, Pair>,
-    next: u64,
+struct PortRelay {
+    poller: EpollPoller,
+    ports: PublishedPorts,
+    connections: BTreeMap<u64, RelayedConnection>,
+    next_token: u64,
     /// Whether the connection limit is reached, so that no new connections are accepted.
     full: bool,
 }
 
-impl Relay {
-    fn new(ports: Ports) -> io::Result<Relay> {
-        let poller = Poller::new()?;
+impl PortRelay {
+    fn new(ports: PublishedPorts) -> io::Result<PortRelay> {
+        let poller = EpollPoller::new()?;
         for (token, (listener, _)) in (0..).zip(&ports.0) {
-            poller.add(listener, token, Interest::Read)?;
+            poller.add(listener, token, PollInterest::Read)?;
         }
-        Ok(Relay {
-            next: ports.0.len() as u64,
+        Ok(PortRelay {
+            next_token: ports.0.len() as u64,
             poller,
             ports,
-            pairs: BTreeMap::new(),
+            connections: BTreeMap::new(),
             full: false,
         })
     }
 
     fn run(mut self) -> io::Result<()> {
-        let mut events = Events::new();
+        let mut events = EpollEventBuffer::new();
         loop {
             self.poller.wait(&mut events, None)?;
             for event in events.iter() {
@@ -271,46 +271,46 @@ impl Relay {
                     .ok()
                     .and_then(|n| self.ports.0.get(n));
                 match listener.map(|(listener, to)| (stream::accept(listener), *to)) {
-                    Some((Ok(near), to)) => self.begin(near, to),
+                    Some((Ok(client), to)) => self.add_connection(client, to),
                     // The client has already disconnected, or no file descriptor is available at the moment.
                     Some((Err(_), _)) => {}
                     None => self.step(event.token),
                 }
             }
-            self.make_room()?;
+            self.apply_connection_limit()?;
         }
     }
 
     /// Starts relaying a new connection. If the service is not listening, the client is disconnected
     /// immediately.
-    fn begin(&mut self, near: TcpStream, to: SocketAddr) {
-        let token = self.next;
-        if let Ok(pair) = Pair::new(near, to) {
-            self.next += 1;
-            self.pairs.insert(token, pair);
+    fn add_connection(&mut self, client: TcpStream, to: SocketAddr) {
+        let token = self.next_token;
+        if let Ok(pair) = RelayedConnection::new(client, to) {
+            self.next_token += 1;
+            self.connections.insert(token, pair);
             self.step(token);
         }
     }
 
     fn step(&mut self, token: u64) {
-        let Some(pair) = self.pairs.get_mut(&token) else {
+        let Some(pair) = self.connections.get_mut(&token) else {
             return;
         };
-        let lives = pair.step().unwrap_or(false) && pair.watch(&self.poller, token).is_ok();
-        if !lives {
-            self.pairs.remove(&token);
+        let is_open = pair.step().unwrap_or(false) && pair.update_interests(&self.poller, token).is_ok();
+        if !is_open {
+            self.connections.remove(&token);
         }
     }
 
     /// Pauses the listeners when the connection limit is reached, and resumes them when there is capacity
     /// again.
-    fn make_room(&mut self) -> io::Result<()> {
-        let full = self.pairs.len() >= MOST;
+    fn apply_connection_limit(&mut self) -> io::Result<()> {
+        let full = self.connections.len() >= MAX_CONNECTIONS;
         if full != self.full {
             self.full = full;
-            let interest = Interest::of(!full, false);
+            let interest = PollInterest::from_flags(!full, false);
             for (token, (listener, _)) in (0..).zip(&self.ports.0) {
-                self.poller.change(listener, token, interest)?;
+                self.poller.modify(listener, token, interest)?;
             }
         }
         Ok(())
@@ -323,53 +323,53 @@ mod tests {
     use std::thread;
 
     /// Starts a relay in a thread. Returns the server that it forwards to and the relay's address.
-    fn relayed() -> (TcpListener, SocketAddr) {
+    fn start_relay() -> (TcpListener, SocketAddr) {
         let server = TcpListener::bind("127.0.0.1:0").unwrap();
-        let fd = listen::tcp("127.0.0.1:0".parse().unwrap(), &OPTIONS).unwrap();
+        let fd = listen::tcp("127.0.0.1:0".parse().unwrap(), &LISTEN_OPTIONS).unwrap();
         let outside = TcpListener::from(fd);
         let at = outside.local_addr().unwrap();
         let to = server.local_addr().unwrap();
-        thread::spawn(move || Relay::new(Ports(vec![(outside, to)])).unwrap().run());
+        thread::spawn(move || PortRelay::new(PublishedPorts(vec![(outside, to)])).unwrap().run());
         (server, at)
     }
 
     #[test]
-    fn much_goes_both_ways_and_each_end_is_passed_on() {
-        let (server, at) = relayed();
+    fn relays_large_transfers_and_eof_in_both_directions() {
+        let (server, at) = start_relay();
         let bytes: Vec<u8> = (0..3_000_000_u32).map(|n| n as u8).collect();
         let sent = bytes.clone();
         let client = thread::spawn(move || {
             let mut stream = TcpStream::connect(at).unwrap();
             stream.write_all(&sent).unwrap();
             stream.shutdown(Shutdown::Write).unwrap();
-            let mut back = Vec::new();
-            stream.read_to_end(&mut back).unwrap();
-            back
+            let mut response = Vec::new();
+            stream.read_to_end(&mut response).unwrap();
+            response
         });
         let (mut stream, _) = server.accept().unwrap();
-        let mut there = Vec::new();
-        stream.read_to_end(&mut there).unwrap();
-        assert!(there == bytes);
-        stream.write_all(&there).unwrap();
+        let mut request = Vec::new();
+        stream.read_to_end(&mut request).unwrap();
+        assert!(request == bytes);
+        stream.write_all(&request).unwrap();
         drop(stream);
         assert!(client.join().unwrap() == bytes);
     }
 
     #[test]
-    fn who_is_not_there_ends_the_connection() {
-        let (server, at) = relayed();
+    fn closes_connection_if_service_is_not_listening() {
+        let (server, at) = start_relay();
         drop(server);
         let mut stream = TcpStream::connect(at).unwrap();
         assert!(matches!(stream.read(&mut [0]), Ok(0) | Err(_)));
     }
 
     #[test]
-    fn what_cannot_be_had_says_what_to_do() {
+    fn bind_errors_suggest_a_fix() {
         let at = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        let refused = |port, kind: io::ErrorKind| refused("web", at(port), 80, &kind.into());
-        let text = refused(80, io::ErrorKind::PermissionDenied);
+        let message = |port, kind: io::ErrorKind| bind_error_message("web", at(port), 80, &kind.into());
+        let text = message(80, io::ErrorKind::PermissionDenied);
         assert!(text.ends_with("`ports: { 8080: 80 }`"), "{text}");
-        let text = refused(8080, io::ErrorKind::AddrInUse);
+        let text = message(8080, io::ErrorKind::AddrInUse);
         assert!(
             text.contains("127.0.0.1:8080: the port is already in use"),
             "{text}"

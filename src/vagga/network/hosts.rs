@@ -8,33 +8,36 @@ use std::collections::BTreeSet;
 use std::fs;
 
 /// The address for the hostname entry. Debian uses the same address.
-const OWN_ADDRESS: &str = "127.0.1.1";
+const HOSTNAME_ADDRESS: &str = "127.0.1.1";
 
 /// Returns the host's `/etc/hosts` with the hostname added, or `None` if the file is to be used unchanged.
-pub fn with_own_name() -> Option<String> {
+pub fn with_hostname() -> Option<String> {
     let name = nix::unistd::gethostname().ok()?.into_string().ok()?;
-    complete(&of_host()?, &name)
+    add_hostname(&read_host_file()?, &name)
 }
 
 /// Returns the contents of `/etc/hosts` for containers, with the hostname added if necessary.
-pub fn text() -> String {
-    with_own_name().or_else(of_host).unwrap_or_default()
+pub fn contents() -> String {
+    with_hostname().or_else(read_host_file).unwrap_or_default()
 }
 
 /// Returns the paths and contents of `/etc/resolv.conf` and `/etc/hosts` for use during builds.
 pub fn files() -> [(&'static str, Vec<u8>); 2] {
     let servers = fs::read("/etc/resolv.conf").unwrap_or_default();
-    [("/etc/resolv.conf", servers), ("/etc/hosts", text().into_bytes())]
+    [
+        ("/etc/resolv.conf", servers),
+        ("/etc/hosts", contents().into_bytes()),
+    ]
 }
 
-fn of_host() -> Option<String> {
+fn read_host_file() -> Option<String> {
     let text = fs::read("/etc/hosts").ok()?;
     Some(String::from_utf8_lossy(&text).into_owned())
 }
 
 /// Appends an entry for `name` to a hosts file. Returns `None` if the name is already listed or is not a
 /// valid hostname.
-fn complete(text: &str, name: &str) -> Option<String> {
+fn add_hostname(text: &str, name: &str) -> Option<String> {
     if !is_hostname(name) || names(text).contains(name) {
         return None;
     }
@@ -44,8 +47,8 @@ fn complete(text: &str, name: &str) -> Option<String> {
         .filter(|short| *short != name && !short.is_empty());
     let names: Vec<&str> = std::iter::once(name).chain(short).collect();
     Some(format!(
-        "{}{OWN_ADDRESS}\t{}\n",
-        whole_lines(text),
+        "{}{HOSTNAME_ADDRESS}\t{}\n",
+        with_trailing_newline(text),
         names.join(" ")
     ))
 }
@@ -59,7 +62,7 @@ pub fn names(text: &str) -> BTreeSet<&str> {
 }
 
 /// Returns `text` with a trailing newline (unless it is empty), so that another line can be appended.
-pub fn whole_lines(text: &str) -> String {
+pub fn with_trailing_newline(text: &str) -> String {
     let end = if text.is_empty() || text.ends_with('\n') {
         ""
     } else {
@@ -78,8 +81,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_own_name_is_added_where_it_is_missing() {
-        let with = |text: &str, name: &str| complete(text, name);
+    fn adds_hostname_only_if_missing() {
+        let with = |text: &str, name: &str| add_hostname(text, name);
         assert_eq!(with("127.0.0.1 localhost box # pc\n", "box"), None);
         assert_eq!(
             with("127.0.0.1 localhost # box", "box").as_deref(),

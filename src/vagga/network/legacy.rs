@@ -10,35 +10,40 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::sys::netlink::nftables::{Hook, Match, Rule, Table, Verdict};
+use crate::sys::netlink::nftables::{NetfilterHook, NftablesRule, NftablesTable, PacketMatch, PacketVerdict};
 
 /// Names of the restore program, in order of preference. The second may use nf_tables and then fails for the
 /// same reason as vagga did.
-const PROGRAMS: [&str; 2] = ["iptables-legacy-restore", "iptables-restore"];
+const RESTORE_PROGRAMS: [&str; 2] = ["iptables-legacy-restore", "iptables-restore"];
 /// Directories to search for the restore program, because they may be missing from an ordinary user's `PATH`.
-const SYSTEM: [&str; 2] = ["/usr/sbin", "/sbin"];
+const SBIN_DIRS: [&str; 2] = ["/usr/sbin", "/sbin"];
 /// Environment variable that disables the xtables lock. Only root can open the lock file, and it protects the
 /// host's network namespace, not vagga's.
-const LOCK: (&str, &str) = ("XTABLES_LOCKFILE", "/dev/null");
-const HOOKS: [Hook; 4] = [Hook::Input, Hook::Prerouting, Hook::Forward, Hook::Postrouting];
+const DISABLE_LOCK_ENV: (&str, &str) = ("XTABLES_LOCKFILE", "/dev/null");
+const HOOKS: [NetfilterHook; 4] = [
+    NetfilterHook::Input,
+    NetfilterHook::Prerouting,
+    NetfilterHook::Forward,
+    NetfilterHook::Postrouting,
+];
 
 /// Installs the rules of `table`, replacing earlier rules of the same name. On failure, returns the error of
 /// the last program tried.
-pub fn install(table: &Table) -> io::Result<()> {
+pub fn install(table: &NftablesTable) -> io::Result<()> {
     let hooks = HOOKS
         .into_iter()
         .filter(|hook| table.chains.iter().any(|c| c.hook == *hook));
     for hook in hooks {
         // `iptables-restore` cannot test whether a jump exists, so delete it and ignore the error if it is
         // missing.
-        let _ = feed(&removal(&table.name, hook));
+        let _ = restore(&removal_script(&table.name, hook));
     }
-    feed(&script(table))
+    restore(&script(table))
 }
 
 /// Removes the rules that `install` created for the table `name`. Fails if there were none.
 pub fn remove(name: &str) -> io::Result<()> {
-    let removed = HOOKS.map(|hook| feed(&removal(name, hook)));
+    let removed = HOOKS.map(|hook| restore(&removal_script(name, hook)));
     let mut errors = Vec::new();
     for result in removed {
         match result {
@@ -50,17 +55,17 @@ pub fn remove(name: &str) -> io::Result<()> {
 }
 
 /// Formats all chains and rules of `table` as input for iptables-restore(8).
-pub fn script(table: &Table) -> String {
+pub fn script(table: &NftablesTable) -> String {
     let mut text = String::new();
     for kind in ["nat", "filter"] {
-        let chains = table.chains.iter().filter(|c| kind_of(c.hook).0 == kind);
+        let chains = table.chains.iter().filter(|c| chain_names(c.hook).0 == kind);
         let mut body = String::new();
         for chain in chains {
-            let (_, hook, short) = kind_of(chain.hook);
+            let (_, hook, short) = chain_names(chain.hook);
             let name = format!("{}-{short}", table.name);
             body.push_str(&format!(":{name} - [0:0]\n-I {hook} -j {name}\n"));
             for rule in &chain.rules {
-                body.push_str(&format!("-A {name}{}\n", words(rule)));
+                body.push_str(&format!("-A {name}{}\n", rule_arguments(rule)));
             }
         }
         if !body.is_empty() {
@@ -70,65 +75,65 @@ pub fn script(table: &Table) -> String {
     text
 }
 
-fn removal(name: &str, hook: Hook) -> String {
-    let (kind, hook, short) = kind_of(hook);
+fn removal_script(name: &str, hook: NetfilterHook) -> String {
+    let (kind, hook, short) = chain_names(hook);
     format!("*{kind}\n-D {hook} -j {name}-{short}\n-F {name}-{short}\n-X {name}-{short}\nCOMMIT\n")
 }
 
 /// Returns the iptables table, the built-in chain and the suffix of vagga's chain for `hook`. A chain name
 /// has at most 28 bytes, of which a device name takes up to 15.
-fn kind_of(hook: Hook) -> (&'static str, &'static str, &'static str) {
+fn chain_names(hook: NetfilterHook) -> (&'static str, &'static str, &'static str) {
     match hook {
-        Hook::Input => ("filter", "INPUT", "in"),
-        Hook::Forward => ("filter", "FORWARD", "forward"),
-        Hook::Prerouting => ("nat", "PREROUTING", "pre"),
-        Hook::Postrouting => ("nat", "POSTROUTING", "post"),
+        NetfilterHook::Input => ("filter", "INPUT", "in"),
+        NetfilterHook::Forward => ("filter", "FORWARD", "forward"),
+        NetfilterHook::Prerouting => ("nat", "PREROUTING", "pre"),
+        NetfilterHook::Postrouting => ("nat", "POSTROUTING", "post"),
     }
 }
 
-fn words(rule: &Rule) -> String {
+fn rule_arguments(rule: &NftablesRule) -> String {
     let conditions = rule.matches.iter().map(|condition| match condition {
-        Match::From(device) => format!(" -i {device}"),
-        Match::To(device) => format!(" -o {device}"),
-        Match::Source(ip, prefix) => format!(" -s {ip}/{prefix}"),
-        Match::Destination(ip, prefix) => format!(" -d {ip}/{prefix}"),
-        Match::TcpPort(port) => format!(" -p tcp --dport {port}"),
-        Match::UdpPort(port) => format!(" -p udp --dport {port}"),
+        PacketMatch::InputDevice(device) => format!(" -i {device}"),
+        PacketMatch::OutputDevice(device) => format!(" -o {device}"),
+        PacketMatch::Source(ip, prefix) => format!(" -s {ip}/{prefix}"),
+        PacketMatch::Destination(ip, prefix) => format!(" -d {ip}/{prefix}"),
+        PacketMatch::TcpPort(port) => format!(" -p tcp --dport {port}"),
+        PacketMatch::UdpPort(port) => format!(" -p udp --dport {port}"),
     });
     let verdict = match rule.verdict {
-        Verdict::Accept => " -j ACCEPT".to_string(),
-        Verdict::Drop => " -j DROP".to_string(),
-        Verdict::Masquerade => " -j MASQUERADE".to_string(),
-        Verdict::Redirect(ip, port) => format!(" -j DNAT --to-destination {ip}:{port}"),
+        PacketVerdict::Accept => " -j ACCEPT".to_string(),
+        PacketVerdict::Drop => " -j DROP".to_string(),
+        PacketVerdict::Masquerade => " -j MASQUERADE".to_string(),
+        PacketVerdict::Redirect(ip, port) => format!(" -j DNAT --to-destination {ip}:{port}"),
     };
     conditions.chain([verdict]).collect()
 }
 
 /// Passes `script` to the first restore program that accepts it. Each table in the script is applied
 /// atomically.
-fn feed(script: &str) -> io::Result<()> {
-    let mut last = io::Error::new(
+fn restore(script: &str) -> io::Result<()> {
+    let mut last_error = io::Error::new(
         io::ErrorKind::NotFound,
         "iptables-restore is not installed; install the iptables package",
     );
-    for name in PROGRAMS {
-        let found = SYSTEM
+    for name in RESTORE_PROGRAMS {
+        let found = SBIN_DIRS
             .map(|dir| Path::new(dir).join(name))
             .into_iter()
             .find(|path| path.exists());
         match run(&found.unwrap_or_else(|| name.into()), script) {
             Ok(()) => return Ok(()),
             Err(e) if e.kind() == io::ErrorKind::NotFound => {}
-            Err(e) => last = io::Error::other(format!("{name}: {e}")),
+            Err(e) => last_error = io::Error::other(format!("{name}: {e}")),
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
 fn run(program: &Path, script: &str) -> io::Result<()> {
     let mut child = Command::new(program)
         .arg("--noflush")
-        .env(LOCK.0, LOCK.1)
+        .env(DISABLE_LOCK_ENV.0, DISABLE_LOCK_ENV.1)
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
@@ -153,43 +158,43 @@ fn one_line(text: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::netlink::nftables::{Chain, Family};
+    use crate::sys::netlink::nftables::{NftablesChain, NftablesFamily};
     use std::net::Ipv4Addr;
 
-    fn table(chains: Vec<Chain>) -> Table {
-        Table {
-            family: Family::Ip,
+    fn table(chains: Vec<NftablesChain>) -> NftablesTable {
+        NftablesTable {
+            family: NftablesFamily::Ip,
             name: "vagga".into(),
             chains,
         }
     }
 
     #[test]
-    fn rules_are_said_in_the_older_language() {
+    fn formats_rules_for_iptables_restore() {
         let ip = Ipv4Addr::new(127, 0, 0, 53);
-        let ask = Rule {
+        let redirect_dns = NftablesRule {
             matches: vec![
-                Match::From("vagga".into()),
-                Match::Destination(ip, 32),
-                Match::UdpPort(53),
+                PacketMatch::InputDevice("vagga".into()),
+                PacketMatch::Destination(ip, 32),
+                PacketMatch::UdpPort(53),
             ],
-            verdict: Verdict::Redirect(ip, 53),
+            verdict: PacketVerdict::Redirect(ip, 53),
         };
-        let accept = Rule {
+        let accept = NftablesRule {
             matches: vec![
-                Match::To("x".into()),
-                Match::Source(Ipv4Addr::new(10, 0, 0, 0), 8),
+                PacketMatch::OutputDevice("x".into()),
+                PacketMatch::Source(Ipv4Addr::new(10, 0, 0, 0), 8),
             ],
-            verdict: Verdict::Accept,
+            verdict: PacketVerdict::Accept,
         };
         let text = script(&table(vec![
-            Chain {
-                hook: Hook::Input,
+            NftablesChain {
+                hook: NetfilterHook::Input,
                 rules: vec![accept],
             },
-            Chain {
-                hook: Hook::Prerouting,
-                rules: vec![ask],
+            NftablesChain {
+                hook: NetfilterHook::Prerouting,
+                rules: vec![redirect_dns],
             },
         ]));
         assert_eq!(
@@ -202,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_of_programs_become_one_line() {
+    fn joins_multiline_stderr_into_one_line() {
         assert_eq!(one_line(b" a\n\nb \n"), "a; b");
     }
 }

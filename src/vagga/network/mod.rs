@@ -17,56 +17,56 @@ pub mod topology;
 
 use std::io;
 
-use crate::sys::netlink::nftables::{Family, Table};
-use crate::sys::netlink::Netlink;
+use crate::sys::netlink::nftables::{NftablesFamily, NftablesTable};
+use crate::sys::netlink::NetlinkSocket;
 
 /// Installs `table` in the current network namespace with nf_tables, falling back to ip_tables. An error
 /// names the missing kernel feature.
-fn install(table: &Table) -> io::Result<()> {
-    Netlink::netfilter()
+fn install_rules(table: &NftablesTable) -> io::Result<()> {
+    NetlinkSocket::netfilter()
         .and_then(|mut filter| filter.replace_table(table, false))
-        .or_else(|e| instead(e, table))
+        .or_else(|e| fall_back_to_ip_tables(e, table))
 }
 
 /// Installs NAT rules with ip_tables if the error `e` shows that the kernel lacks nf_tables.
-fn instead(e: io::Error, table: &Table) -> io::Result<()> {
-    if !unknown(&e) || table.family != Family::Ip {
-        return Err(lacking(e, table.family));
+fn fall_back_to_ip_tables(e: io::Error, table: &NftablesTable) -> io::Result<()> {
+    if !is_unsupported(&e) || table.family != NftablesFamily::Ip {
+        return Err(with_kernel_hint(e, table.family));
     }
-    legacy::install(table).map_err(|older| {
-        let newer = lacking(e, table.family);
+    legacy::install(table).map_err(|ip_tables_error| {
+        let nf_tables_error = with_kernel_hint(e, table.family);
         io::Error::new(
-            newer.kind(),
-            format!("{newer}; the fallback to ip_tables also failed: {older}"),
+            nf_tables_error.kind(),
+            format!("{nf_tables_error}; the fallback to ip_tables also failed: {ip_tables_error}"),
         )
     })
 }
 
 /// Returns `true` if the kernel has no nf_tables support at all.
-fn by_ip_tables() -> bool {
-    Netlink::netfilter().is_err_and(|e| unknown(&e))
+fn uses_ip_tables() -> bool {
+    NetlinkSocket::netfilter().is_err_and(|e| is_unsupported(&e))
 }
 
 /// Formats `table` in the syntax of the packet filter that `install_rules` would use.
-fn said(table: &Table) -> String {
-    match by_ip_tables() {
+fn format_rules(table: &NftablesTable) -> String {
+    match uses_ip_tables() {
         true => legacy::script(table),
         false => table.to_string(),
     }
 }
 
 /// Returns `true` if the error means that the kernel does not support the requested packet filter rules.
-fn unknown(e: &io::Error) -> bool {
+fn is_unsupported(e: &io::Error) -> bool {
     matches!(e.kind(), io::ErrorKind::Unsupported | io::ErrorKind::NotFound)
 }
 
 /// Adds a hint to `e` if the kernel does not support the requested packet filter rules.
-fn lacking(e: io::Error, family: Family) -> io::Error {
+fn with_kernel_hint(e: io::Error, family: NftablesFamily) -> io::Error {
     let missing = match family {
-        Family::Ip => "nf_tables with NAT support",
-        Family::Bridge => "nf_tables for bridges (CONFIG_NF_TABLES_BRIDGE)",
+        NftablesFamily::Ip => "nf_tables with NAT support",
+        NftablesFamily::Bridge => "nf_tables for bridges (CONFIG_NF_TABLES_BRIDGE)",
     };
-    match unknown(&e) {
+    match is_unsupported(&e) {
         true => io::Error::new(
             e.kind(),
             format!("{e}: this kernel lacks {missing}; run `vagga _doctor` for details"),
@@ -76,8 +76,8 @@ fn lacking(e: io::Error, family: Family) -> io::Error {
 }
 
 /// Directory in which bridge commands find the namespace files and the network table.
-pub const VISIBLE: &str = "/tmp/vagga";
+pub const BRIDGE_INFO_DIR: &str = "/tmp/vagga";
 /// Directory with the network and UTS namespace files of all services: `bridge`, `net.IP` and `uts.IP`.
-pub const NAMESPACES: &str = "/tmp/vagga/namespaces";
-/// File that lists the services of the network, as formatted by `Topology::table`.
-pub const TABLE: &str = "/tmp/vagga/network";
+pub const NAMESPACES_DIR: &str = "/tmp/vagga/namespaces";
+/// File that lists the services of the network, as formatted by `NetworkTopology::table`.
+pub const NETWORK_TABLE_FILE: &str = "/tmp/vagga/network";

@@ -13,21 +13,23 @@ use std::os::fd::AsFd;
 use std::path::Path;
 
 use crate::sys::namespace;
-use crate::sys::netlink::nftables::{Chain, Family, Hook, Match, Rule, Table, Verdict};
-use crate::sys::process::Namespaces;
-use crate::vagga::failure::{exit, Failure};
-use crate::vagga::program::{Program, Variables};
+use crate::sys::netlink::nftables::{
+    NetfilterHook, NftablesChain, NftablesFamily, NftablesRule, NftablesTable, PacketMatch, PacketVerdict,
+};
+use crate::sys::process::NamespaceFlags;
+use crate::vagga::failure::{exit, VaggaError};
+use crate::vagga::program::{OsEnvironment, ProgramInvocation};
 
-use super::{install, NAMESPACES, TABLE};
+use super::{install_rules, NAMESPACES_DIR, NETWORK_TABLE_FILE};
 
 /// Name of the packet filter tables that hold the partition rules.
-const CUTS: &str = "vagga_partition";
+const PARTITION_TABLE: &str = "vagga_partition";
 /// Command-line argument that separates groups of services.
 const SEPARATOR: &str = "--";
 
 /// A service attached to the bridge, as listed in the network table file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Node {
+struct BridgeMember {
     ip: Ipv4Addr,
     device: String,
     name: String,
@@ -35,104 +37,107 @@ struct Node {
 
 /// The connectivity between services in a simulated network partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Partition {
+struct NetworkPartition {
     /// Index pairs of services that can reach each other. Each pair is present in both orders.
-    joined: BTreeSet<(usize, usize)>,
+    connected: BTreeSet<(usize, usize)>,
     /// Indices of the services that can reach only the bridge.
     isolated: BTreeSet<usize>,
 }
 
 /// An error of the `vagga _network` command.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Fault {
+enum NetworkCommandError {
     /// The command line is invalid. Exits with code 2.
     Usage,
     /// The command failed with this message. Exits with code 1.
-    Wrong(String),
+    Failed(String),
 }
 
 /// Runs `vagga _network KIND …`.
 ///
 /// Exits with code 1 on failure, 2 for an invalid command line (printing `usage`), and 126 outside a
 /// container. The `run` subcommand exits with the code of its program.
-pub fn command(args: &[String], usage: &str) -> Result<u8, Failure> {
-    let nodes = nodes()?;
-    let fault = |fault| match fault {
-        Fault::Usage => Failure::new(usage).with_exit(exit::NETWORK_USAGE),
-        Fault::Wrong(text) => fail(text),
+pub fn command(args: &[String], usage: &str) -> Result<u8, VaggaError> {
+    let nodes = load_nodes()?;
+    let to_failure = |to_failure| match to_failure {
+        NetworkCommandError::Usage => VaggaError::new(usage).with_exit(exit::NETWORK_USAGE),
+        NetworkCommandError::Failed(text) => fail(text),
     };
     match args.split_first() {
-        Some((kind, rest)) if kind == "run" => run(&nodes, rest).map_err(fault),
+        Some((kind, rest)) if kind == "run" => run(&nodes, rest).map_err(to_failure),
         Some((kind, rest)) => {
-            let partition = decide(kind, rest, &nodes).map_err(fault)?;
+            let partition = parse_partition(kind, rest, &nodes).map_err(to_failure)?;
             apply(&tables(&partition, &nodes)).map_err(|e| fail(e.to_string()))?;
             Ok(0)
         }
-        None => Err(fault(Fault::Usage)),
+        None => Err(to_failure(NetworkCommandError::Usage)),
     }
 }
 
-fn fail(message: String) -> Failure {
-    Failure::new(format!("_network: {message}")).with_exit(exit::NETWORK)
+fn fail(message: String) -> VaggaError {
+    VaggaError::new(format!("_network: {message}")).with_exit(exit::NETWORK)
 }
 
 /// Reads the services of the current group from the network table file.
-fn nodes() -> Result<Vec<Node>, Failure> {
-    match fs::read_to_string(TABLE) {
-        Ok(text) => Ok(text.lines().filter_map(read_node).collect()),
-        Err(_) if !Path::new("/work").is_dir() => Err(Failure::new(
+fn load_nodes() -> Result<Vec<BridgeMember>, VaggaError> {
+    match fs::read_to_string(NETWORK_TABLE_FILE) {
+        Ok(text) => Ok(text.lines().filter_map(parse_node).collect()),
+        Err(_) if !Path::new("/work").is_dir() => Err(VaggaError::new(
             "_network: must run inside a !BridgeCommand, but this is not a vagga container (/work does \
              not exist)",
         )
         .with_exit(exit::CONFIG)),
         Err(e) => Err(fail(format!(
-            "not running inside a service group with a network: {TABLE}: {e}"
+            "not running inside a service group with a network: {NETWORK_TABLE_FILE}: {e}"
         ))
         .with_hint("run it from a !BridgeCommand in a !Supervise group whose services set `network`")),
     }
 }
 
 /// Parses a line of the form `IP DEVICE NAME`. The name is the rest of the line and may contain spaces.
-fn read_node(line: &str) -> Option<Node> {
+fn parse_node(line: &str) -> Option<BridgeMember> {
     let mut words = line.splitn(3, ' ');
-    Some(Node {
+    Some(BridgeMember {
         ip: words.next()?.parse().ok()?,
         device: words.next()?.to_string(),
         name: words.next()?.to_string(),
     })
 }
 
-fn index(nodes: &[Node], name: &str) -> Result<usize, Fault> {
-    let known: Vec<&str> = nodes.iter().map(|n| n.name.as_str()).collect();
-    known
-        .iter()
-        .position(|n| *n == name)
-        .ok_or_else(|| Fault::Wrong(format!("unknown service {name:?}; expected one of {known:?}")))
+fn index_of(nodes: &[BridgeMember], name: &str) -> Result<usize, NetworkCommandError> {
+    let names: Vec<&str> = nodes.iter().map(|n| n.name.as_str()).collect();
+    names.iter().position(|n| *n == name).ok_or_else(|| {
+        NetworkCommandError::Failed(format!("unknown service {name:?}; expected one of {names:?}"))
+    })
 }
 
 /// Parses the command line into the requested partition.
-fn decide(kind: &str, args: &[String], nodes: &[Node]) -> Result<Partition, Fault> {
-    let clusters: Vec<Vec<usize>> = args
+fn parse_partition(
+    kind: &str,
+    args: &[String],
+    nodes: &[BridgeMember],
+) -> Result<NetworkPartition, NetworkCommandError> {
+    let groups: Vec<Vec<usize>> = args
         .split(|word| word == SEPARATOR)
-        .map(|names| names.iter().map(|name| index(nodes, name)).collect())
+        .map(|names| names.iter().map(|name| index_of(nodes, name)).collect())
         .collect::<Result<_, _>>()?;
-    let everybody: Vec<usize> = (0..nodes.len()).collect();
+    let all_nodes: Vec<usize> = (0..nodes.len()).collect();
     match kind {
-        "fullmesh" if args.is_empty() => Ok(joined(nodes, &[everybody])),
-        "isolate" if !args.is_empty() && clusters.len() == 1 => {
-            let apart: Vec<usize> = clusters.into_iter().flatten().collect();
-            let others = everybody.into_iter().filter(|n| !apart.contains(n)).collect();
-            Ok(joined(nodes, &[others]))
+        "fullmesh" if args.is_empty() => Ok(connect_groups(nodes, &[all_nodes])),
+        "isolate" if !args.is_empty() && groups.len() == 1 => {
+            let isolated: Vec<usize> = groups.into_iter().flatten().collect();
+            let others = all_nodes.into_iter().filter(|n| !isolated.contains(n)).collect();
+            Ok(connect_groups(nodes, &[others]))
         }
         "disjoint" if !args.is_empty() => {
-            exactly_once(&clusters, nodes)?;
-            let mut partition = joined(nodes, &clusters);
+            check_listed_exactly_once(&groups, nodes)?;
+            let mut partition = connect_groups(nodes, &groups);
             partition.isolated.clear();
             Ok(partition)
         }
-        "split" if !args.is_empty() => Ok(joined(nodes, &clusters)),
-        "fullmesh" | "isolate" | "disjoint" | "split" => Err(Fault::Usage),
-        _ => Err(Fault::Wrong(format!(
+        "split" if !args.is_empty() => Ok(connect_groups(nodes, &groups)),
+        "fullmesh" | "isolate" | "disjoint" | "split" => Err(NetworkCommandError::Usage),
+        _ => Err(NetworkCommandError::Failed(format!(
             "unknown kind {kind:?}: expected fullmesh, isolate, disjoint, split or run"
         ))),
     }
@@ -140,29 +145,36 @@ fn decide(kind: &str, args: &[String], nodes: &[Node]) -> Result<Partition, Faul
 
 /// Builds a partition in which the services of each group can reach each other. Services in no group are
 /// isolated.
-fn joined(nodes: &[Node], clusters: &[Vec<usize>]) -> Partition {
+fn connect_groups(nodes: &[BridgeMember], groups: &[Vec<usize>]) -> NetworkPartition {
     let pairs = |cluster: &Vec<usize>| -> Vec<(usize, usize)> {
         let with_all = |a: &usize| cluster.iter().map(|b| (*a, *b)).collect::<Vec<_>>();
         cluster.iter().flat_map(with_all).collect()
     };
-    let seen = |n: &usize| clusters.iter().any(|c| c.contains(n));
-    Partition {
-        joined: clusters.iter().flat_map(pairs).filter(|(a, b)| a != b).collect(),
-        isolated: (0..nodes.len()).filter(|n| !seen(n)).collect(),
+    let is_in_a_group = |n: &usize| groups.iter().any(|c| c.contains(n));
+    NetworkPartition {
+        connected: groups.iter().flat_map(pairs).filter(|(a, b)| a != b).collect(),
+        isolated: (0..nodes.len()).filter(|n| !is_in_a_group(n)).collect(),
     }
 }
 
-fn exactly_once(clusters: &[Vec<usize>], nodes: &[Node]) -> Result<(), Fault> {
+fn check_listed_exactly_once(
+    groups: &[Vec<usize>],
+    nodes: &[BridgeMember],
+) -> Result<(), NetworkCommandError> {
     for (number, node) in nodes.iter().enumerate() {
         let name = &node.name;
-        match clusters.iter().flatten().filter(|n| **n == number).count() {
+        match groups.iter().flatten().filter(|n| **n == number).count() {
             0 => {
-                return Err(Fault::Wrong(format!(
+                return Err(NetworkCommandError::Failed(format!(
                     "service {name:?} is missing; list every service exactly once"
                 )))
             }
             1 => {}
-            _ => return Err(Fault::Wrong(format!("service {name:?} is listed more than once"))),
+            _ => {
+                return Err(NetworkCommandError::Failed(format!(
+                    "service {name:?} is listed more than once"
+                )))
+            }
         }
     }
     Ok(())
@@ -170,108 +182,123 @@ fn exactly_once(clusters: &[Vec<usize>], nodes: &[Node]) -> Result<(), Fault> {
 
 /// Builds the rule tables: one filters between bridge ports, and the other cuts isolated services off from
 /// the outside.
-fn tables(partition: &Partition, nodes: &[Node]) -> [Table; 2] {
-    let rule = |matches, verdict| Rule { matches, verdict };
-    let mut between = Vec::new();
-    let mut beyond = Vec::new();
+fn tables(partition: &NetworkPartition, nodes: &[BridgeMember]) -> [NftablesTable; 2] {
+    let rule = |matches, verdict| NftablesRule { matches, verdict };
+    let mut bridge_rules = Vec::new();
+    let mut routing_rules = Vec::new();
     for (a, node) in nodes.iter().enumerate() {
-        let from = || Match::From(node.device.clone());
-        let to = |b: usize| nodes.get(b).map(|n| Match::To(n.device.clone()));
+        let from = || PacketMatch::InputDevice(node.device.clone());
+        let to = |b: usize| nodes.get(b).map(|n| PacketMatch::OutputDevice(n.device.clone()));
         let others = || (0..nodes.len()).filter(move |b| *b != a);
-        let is_joined = |b: &usize| partition.joined.contains(&(a, *b));
+        let is_connected = |b: &usize| partition.connected.contains(&(a, *b));
         // Use an allow list or a deny list, whichever needs fewer rules.
-        if others().filter(is_joined).count() * 2 < others().count() {
-            let reached = others().filter(is_joined).filter_map(to);
-            between.extend(reached.map(|to| rule(vec![from(), to], Verdict::Accept)));
-            between.push(rule(vec![from()], Verdict::Drop));
+        if others().filter(is_connected).count() * 2 < others().count() {
+            let reached = others().filter(is_connected).filter_map(to);
+            bridge_rules.extend(reached.map(|to| rule(vec![from(), to], PacketVerdict::Accept)));
+            bridge_rules.push(rule(vec![from()], PacketVerdict::Drop));
         } else {
-            let cut = others().filter(|b| !is_joined(b)).filter_map(to);
-            between.extend(cut.map(|to| rule(vec![from(), to], Verdict::Drop)));
+            let cut = others().filter(|b| !is_connected(b)).filter_map(to);
+            bridge_rules.extend(cut.map(|to| rule(vec![from(), to], PacketVerdict::Drop)));
         }
         if partition.isolated.contains(&a) {
-            beyond.push(rule(vec![Match::Source(node.ip, 32)], Verdict::Drop));
-            beyond.push(rule(vec![Match::Destination(node.ip, 32)], Verdict::Drop));
+            routing_rules.push(rule(vec![PacketMatch::Source(node.ip, 32)], PacketVerdict::Drop));
+            routing_rules.push(rule(
+                vec![PacketMatch::Destination(node.ip, 32)],
+                PacketVerdict::Drop,
+            ));
         }
     }
-    [(Family::Bridge, between), (Family::Ip, beyond)].map(|(family, rules)| Table {
+    [
+        (NftablesFamily::Bridge, bridge_rules),
+        (NftablesFamily::Ip, routing_rules),
+    ]
+    .map(|(family, rules)| NftablesTable {
         family,
-        name: CUTS.into(),
-        chains: vec![Chain {
-            hook: Hook::Forward,
+        name: PARTITION_TABLE.into(),
+        chains: vec![NftablesChain {
+            hook: NetfilterHook::Forward,
             rules,
         }],
     })
 }
 
-fn apply(tables: &[Table]) -> io::Result<()> {
-    tables.iter().try_for_each(install)
+fn apply(tables: &[NftablesTable]) -> io::Result<()> {
+    tables.iter().try_for_each(install_rules)
 }
 
 /// Implements `run NODE CMD ARG…`. Executes the program in the service's network and UTS namespaces, but with
 /// the caller's file system.
-fn run(nodes: &[Node], args: &[String]) -> Result<u8, Fault> {
+fn run(nodes: &[BridgeMember], args: &[String]) -> Result<u8, NetworkCommandError> {
     let Some((name, words)) = args.split_first().filter(|(_, words)| !words.is_empty()) else {
-        return Err(Fault::Usage);
+        return Err(NetworkCommandError::Usage);
     };
-    let node = nodes.get(index(nodes, name)?).ok_or(Fault::Usage)?;
-    for (kind, namespace) in [("uts", Namespaces::UTS), ("net", Namespaces::NET)] {
-        let path = format!("{NAMESPACES}/{kind}.{}", node.ip);
+    let node = nodes
+        .get(index_of(nodes, name)?)
+        .ok_or(NetworkCommandError::Usage)?;
+    for (kind, namespace) in [("uts", NamespaceFlags::UTS), ("net", NamespaceFlags::NET)] {
+        let path = format!("{NAMESPACES_DIR}/{kind}.{}", node.ip);
         File::open(&path)
             .and_then(|file| namespace::setns(file.as_fd(), namespace))
             .map_err(|e| {
-                Fault::Wrong(format!(
+                NetworkCommandError::Failed(format!(
                     "cannot enter the service's namespace {path}: {e}; run this command from a \
                      !BridgeCommand of the running service group"
                 ))
             })?;
     }
-    let program = Program {
+    let program = ProgramInvocation {
         argv: words.iter().map(OsString::from).collect(),
         search: words.first().is_some_and(|w| !w.contains('/')),
-        script: None,
+        script_index: None,
     };
-    let environ: Variables = std::env::vars_os().collect();
-    Err(Fault::Wrong(program.exec(&environ).report()))
+    let environ: OsEnvironment = std::env::vars_os().collect();
+    Err(NetworkCommandError::Failed(program.exec(&environ).report()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn three() -> Vec<Node> {
+    fn three_nodes() -> Vec<BridgeMember> {
         let text = "172.23.0.1 child0 a\n172.23.0.2 child1 b\n172.23.0.3 child2 c c\n";
-        text.lines().filter_map(read_node).collect()
+        text.lines().filter_map(parse_node).collect()
     }
 
-    fn partition(line: &str) -> Result<Partition, Fault> {
+    fn partition(line: &str) -> Result<NetworkPartition, NetworkCommandError> {
         let words: Vec<String> = line.split(' ').map(|w| w.replace('~', " ")).collect();
-        decide(&words[0], &words[1..], &three())
+        parse_partition(&words[0], &words[1..], &three_nodes())
     }
 
-    fn shown(line: &str) -> (Vec<(usize, usize)>, Vec<usize>) {
+    fn links_and_isolated(line: &str) -> (Vec<(usize, usize)>, Vec<usize>) {
         let p = partition(line).unwrap();
         let half = p
-            .joined
+            .connected
             .iter()
             .filter(|(a, b)| a < b)
             .copied()
             .collect::<Vec<_>>();
-        assert_eq!(half.len() * 2, p.joined.len(), "both ways");
+        assert_eq!(half.len() * 2, p.connected.len(), "both ways");
         (half, p.isolated.into_iter().collect())
     }
 
     #[test]
-    fn kinds_say_who_sees_whom() {
-        assert_eq!(shown("fullmesh"), (vec![(0, 1), (0, 2), (1, 2)], vec![]));
-        assert_eq!(shown("isolate a"), (vec![(1, 2)], vec![0]));
-        assert_eq!(shown("isolate a b c~c"), (vec![], vec![0, 1, 2]));
-        assert_eq!(shown("disjoint a -- b c~c"), (vec![(1, 2)], vec![]));
-        assert_eq!(shown("split a b -- b c~c"), (vec![(0, 1), (1, 2)], vec![]));
-        assert_eq!(shown("split a b"), (vec![(0, 1)], vec![2]));
+    fn each_kind_yields_expected_connectivity() {
+        assert_eq!(
+            links_and_isolated("fullmesh"),
+            (vec![(0, 1), (0, 2), (1, 2)], vec![])
+        );
+        assert_eq!(links_and_isolated("isolate a"), (vec![(1, 2)], vec![0]));
+        assert_eq!(links_and_isolated("isolate a b c~c"), (vec![], vec![0, 1, 2]));
+        assert_eq!(links_and_isolated("disjoint a -- b c~c"), (vec![(1, 2)], vec![]));
+        assert_eq!(
+            links_and_isolated("split a b -- b c~c"),
+            (vec![(0, 1), (1, 2)], vec![])
+        );
+        assert_eq!(links_and_isolated("split a b"), (vec![(0, 1)], vec![2]));
     }
 
     #[test]
-    fn wrong_lines_have_their_messages() {
+    fn invalid_command_lines_are_reported() {
         for (line, part) in [
             (
                 "disjoint a",
@@ -282,32 +309,32 @@ mod tests {
             ("melt a", "unknown kind \"melt\""),
         ] {
             match partition(line) {
-                Err(Fault::Wrong(text)) => assert!(text.contains(part), "{text}"),
+                Err(NetworkCommandError::Failed(text)) => assert!(text.contains(part), "{text}"),
                 other => panic!("{line}: {other:?}"),
             }
         }
         for line in ["isolate", "disjoint", "split", "fullmesh a", "isolate a -- b"] {
-            assert_eq!(partition(line), Err(Fault::Usage), "{line}");
+            assert_eq!(partition(line), Err(NetworkCommandError::Usage), "{line}");
         }
     }
 
     #[test]
-    fn rules_are_few_and_cut_both_ways() {
+    fn rules_are_minimal_and_block_both_directions() {
         let text = |line: &str| {
-            let [between, beyond] = tables(&partition(line).unwrap(), &three());
-            let rules = |t: &Table| {
+            let [bridge_rules, routing_rules] = tables(&partition(line).unwrap(), &three_nodes());
+            let rules = |t: &NftablesTable| {
                 t.chains[0]
                     .rules
                     .iter()
                     .map(ToString::to_string)
                     .collect::<Vec<_>>()
             };
-            (rules(&between), rules(&beyond))
+            (rules(&bridge_rules), rules(&routing_rules))
         };
         assert_eq!(text("fullmesh"), (vec![], vec![]));
-        let (between, beyond) = text("isolate a");
+        let (bridge_rules, routing_rules) = text("isolate a");
         assert_eq!(
-            between,
+            bridge_rules,
             [
                 "iifname \"child0\" drop",
                 "iifname \"child1\" oifname \"child0\" drop",
@@ -315,7 +342,7 @@ mod tests {
             ]
         );
         assert_eq!(
-            beyond,
+            routing_rules,
             ["ip saddr 172.23.0.1/32 drop", "ip daddr 172.23.0.1/32 drop"]
         );
     }

@@ -6,7 +6,7 @@ use crate::sys::namespace::IdMap;
 
 /// Existing user, network and UTS namespaces in which a container is started.
 #[derive(Debug)]
-pub struct Place {
+pub struct NetworkNamespaces {
     /// The user namespace to enter first. `None` if the process is already in it.
     pub user: Option<OwnedFd>,
     /// The network namespace.
@@ -15,5 +15,5 @@ pub struct Place {
     pub uts: Option<OwnedFd>,
     /// The UID and GID maps of `user`, if containers get nested user namespaces. `None` if containers use
     /// `user` directly.
-    pub outer: Option<(IdMap, IdMap)>,
+    pub outer_id_maps: Option<(IdMap, IdMap)>,
 }

@@ -9,101 +9,110 @@ use std::path::{Path, PathBuf};
 
 use nix::mount::{mount, umount2, MntFlags, MsFlags};
 
-use crate::sys::netlink::nftables::{Family, Table};
-use crate::sys::netlink::{Address, Ipv4Option, LinkKind, Netlink};
+use crate::sys::netlink::nftables::{NftablesFamily, NftablesTable};
+use crate::sys::netlink::{CidrAddress, Ipv4Option, LinkKind, NetlinkSocket};
 
-use super::{by_ip_tables, install, legacy, said};
+use super::{format_rules, install_rules, legacy, uses_ip_tables};
 
 /// Name of the host's end of the veth pair to the gateway.
 pub const HOST_DEVICE: &str = "vagga";
 /// Name of the gateway's end of the veth pair to the host.
 pub const GUEST_DEVICE: &str = "vagga_guest";
 /// Address of the host's end of the veth pair to the gateway.
-pub const HOST: Ipv4Addr = Ipv4Addr::new(172, 23, 255, 1);
+pub const HOST_ADDRESS: Ipv4Addr = Ipv4Addr::new(172, 23, 255, 1);
 /// Address of the gateway. The host reaches forwarded ports at this address.
-pub const GUEST: Ipv4Addr = Ipv4Addr::new(172, 23, 255, 2);
+pub const GUEST_ADDRESS: Ipv4Addr = Ipv4Addr::new(172, 23, 255, 2);
 /// Network address and prefix length of the link between the host and the gateway.
-pub const CABLE: (Ipv4Addr, u8) = (Ipv4Addr::new(172, 23, 255, 0), 30);
+pub const GATEWAY_SUBNET: (Ipv4Addr, u8) = (Ipv4Addr::new(172, 23, 255, 0), 30);
 /// Name of vagga's packet filter tables.
-pub const TABLE: &str = "vagga";
+pub const FILTER_TABLE: &str = "vagga";
 /// The sysctl that enables IPv4 forwarding on the host.
 pub const IP_FORWARD: &str = "/proc/sys/net/ipv4/ip_forward";
 
 /// One change to the host that creates or destroys part of the gateway.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Step {
-    Forward,
-    Cable(i32),
-    HostAddress,
-    HostUp,
+pub enum GatewayStep {
+    EnableForwarding,
+    CreateVeth(i32),
+    AddHostAddress,
+    SetHostLinkUp,
     RouteLocalnet,
-    Keep(i32, &'static str, PathBuf),
-    Rules(Table),
-    Release(PathBuf),
-    RemoveCable,
+    MountNamespace(i32, &'static str, PathBuf),
+    InstallRules(NftablesTable),
+    UnmountNamespace(PathBuf),
+    RemoveVeth,
     RemoveRules,
 }
 
 /// Formats the step as the equivalent shell command.
-impl fmt::Display for Step {
+impl fmt::Display for GatewayStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Step::Forward => write!(f, "sysctl net.ipv4.ip_forward=1"),
-            Step::Cable(pid) => write!(
+            GatewayStep::EnableForwarding => write!(f, "sysctl net.ipv4.ip_forward=1"),
+            GatewayStep::CreateVeth(pid) => write!(
                 f,
                 "ip link add {HOST_DEVICE} type veth peer name {GUEST_DEVICE} netns {pid}"
             ),
-            Step::HostAddress => write!(f, "ip addr add {HOST}/{} dev {HOST_DEVICE}", CABLE.1),
-            Step::HostUp => write!(f, "ip link set {HOST_DEVICE} up"),
-            Step::RouteLocalnet => write!(f, "sysctl net.ipv4.conf.{HOST_DEVICE}.route_localnet=1"),
-            Step::Keep(pid, kind, path) => write!(f, "mount --bind /proc/{pid}/ns/{kind} {}", path.display()),
-            Step::Rules(table) => {
-                let program = match by_ip_tables() {
+            GatewayStep::AddHostAddress => write!(
+                f,
+                "ip addr add {HOST_ADDRESS}/{} dev {HOST_DEVICE}",
+                GATEWAY_SUBNET.1
+            ),
+            GatewayStep::SetHostLinkUp => write!(f, "ip link set {HOST_DEVICE} up"),
+            GatewayStep::RouteLocalnet => write!(f, "sysctl net.ipv4.conf.{HOST_DEVICE}.route_localnet=1"),
+            GatewayStep::MountNamespace(pid, kind, path) => {
+                write!(f, "mount --bind /proc/{pid}/ns/{kind} {}", path.display())
+            }
+            GatewayStep::InstallRules(table) => {
+                let program = match uses_ip_tables() {
                     true => "iptables-legacy-restore --noflush",
                     false => "nft -f -",
                 };
-                write!(f, "{program} <<'END'\n{}END", said(table))
+                write!(f, "{program} <<'END'\n{}END", format_rules(table))
             }
-            Step::Release(path) => write!(f, "umount {}", path.display()),
-            Step::RemoveCable => write!(f, "ip link delete {HOST_DEVICE}"),
-            Step::RemoveRules => match by_ip_tables() {
+            GatewayStep::UnmountNamespace(path) => write!(f, "umount {}", path.display()),
+            GatewayStep::RemoveVeth => write!(f, "ip link delete {HOST_DEVICE}"),
+            GatewayStep::RemoveRules => match uses_ip_tables() {
                 true => write!(
                     f,
-                    "iptables-legacy-restore --noflush  # -X {TABLE}-post and the other chains"
+                    "iptables-legacy-restore --noflush  # -X {FILTER_TABLE}-post and the other chains"
                 ),
-                false => write!(f, "nft delete table ip {TABLE}"),
+                false => write!(f, "nft delete table ip {FILTER_TABLE}"),
             },
         }
     }
 }
 
-impl Step {
+impl GatewayStep {
     pub fn run(&self) -> io::Result<()> {
         match self {
-            Step::Forward => fs::write(IP_FORWARD, "1"),
-            Step::Cable(pid) => {
+            GatewayStep::EnableForwarding => fs::write(IP_FORWARD, "1"),
+            GatewayStep::CreateVeth(pid) => {
                 let netns = File::open(format!("/proc/{pid}/ns/net"))?;
                 let (peer, netns) = (GUEST_DEVICE, Some(netns.as_fd()));
-                Netlink::route()?.add_link(HOST_DEVICE, LinkKind::Veth { peer, netns })
+                NetlinkSocket::route()?.add_link(HOST_DEVICE, LinkKind::Veth { peer, netns })
             }
-            Step::HostAddress => Netlink::route()?.add_address(HOST_DEVICE, Address::v4(HOST, CABLE.1)),
-            Step::HostUp => Netlink::route()?.set_up(HOST_DEVICE, true),
-            Step::RouteLocalnet => {
-                Netlink::route()?.set_ipv4_option(HOST_DEVICE, Ipv4Option::RouteLocalnet, true)
+            GatewayStep::AddHostAddress => NetlinkSocket::route()?
+                .add_address(HOST_DEVICE, CidrAddress::v4(HOST_ADDRESS, GATEWAY_SUBNET.1)),
+            GatewayStep::SetHostLinkUp => NetlinkSocket::route()?.set_up(HOST_DEVICE, true),
+            GatewayStep::RouteLocalnet => {
+                NetlinkSocket::route()?.set_ipv4_option(HOST_DEVICE, Ipv4Option::RouteLocalnet, true)
             }
-            Step::Keep(pid, kind, path) => keep(*pid, kind, path),
-            Step::Rules(table) => install(table),
-            Step::Release(path) => Ok(umount2(path, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW)?),
-            Step::RemoveCable => Netlink::route()?.delete_link(HOST_DEVICE),
-            Step::RemoveRules => Netlink::netfilter()
-                .and_then(|mut filter| filter.delete_table(Family::Ip, TABLE))
-                .or_else(|e| legacy::remove(TABLE).map_err(|_| e)),
+            GatewayStep::MountNamespace(pid, kind, path) => mount_namespace(*pid, kind, path),
+            GatewayStep::InstallRules(table) => install_rules(table),
+            GatewayStep::UnmountNamespace(path) => {
+                Ok(umount2(path, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW)?)
+            }
+            GatewayStep::RemoveVeth => NetlinkSocket::route()?.delete_link(HOST_DEVICE),
+            GatewayStep::RemoveRules => NetlinkSocket::netfilter()
+                .and_then(|mut filter| filter.delete_table(NftablesFamily::Ip, FILTER_TABLE))
+                .or_else(|e| legacy::remove(FILTER_TABLE).map_err(|_| e)),
         }
     }
 }
 
 /// Bind-mounts a namespace of the process `pid` onto `path`, which must not be a symlink.
-fn keep(pid: i32, kind: &str, path: &Path) -> io::Result<()> {
+fn mount_namespace(pid: i32, kind: &str, path: &Path) -> io::Result<()> {
     use std::os::fd::AsRawFd;
     use std::os::unix::fs::OpenOptionsExt;
     let target = fs::OpenOptions::new()

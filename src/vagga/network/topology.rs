@@ -4,31 +4,31 @@
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;
 
-use crate::vagga::config::command::Network;
-use crate::vagga::failure::Failure;
-use crate::vagga::network::hosts::{self, is_hostname, whole_lines};
+use crate::vagga::config::command::ServiceNetworkConfig;
+use crate::vagga::failure::VaggaError;
+use crate::vagga::network::hosts::{self, is_hostname, with_trailing_newline};
 
 /// Address of the bridge, which is the default gateway of the services.
-pub const BRIDGE: Ipv4Addr = Ipv4Addr::new(172, 23, 0, 254);
+pub const BRIDGE_ADDRESS: Ipv4Addr = Ipv4Addr::new(172, 23, 0, 254);
 /// Prefix length of the services' subnet.
-pub const PREFIX: u8 = 24;
+pub const SUBNET_PREFIX_LEN: u8 = 24;
 /// Name of the bridge device.
 pub const BRIDGE_DEVICE: &str = "children";
 /// Name of each service's network device, inside the service's namespace.
-pub const CHILD_DEVICE: &str = "eth0";
+pub const SERVICE_DEVICE: &str = "eth0";
 /// Maximum length of a hostname that the kernel accepts.
-const LONGEST_HOSTNAME: usize = 64;
+const MAX_HOSTNAME_BYTES: usize = 64;
 
 /// The veth pair between the gateway and the bridge of one service group. The number selects one of the 2048
 /// subnets of 172.23.192.0/19.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Uplink(pub u16);
+pub struct GatewayUplink(pub u16);
 
-impl Uplink {
+impl GatewayUplink {
     /// Maximum number of uplinks, and therefore of service groups that can use the gateway at the same time.
-    pub const MOST: u16 = 2048;
+    pub const MAX_COUNT: u16 = 2048;
     /// Prefix length of an uplink's subnet.
-    pub const PREFIX: u8 = 30;
+    pub const PREFIX_LEN: u8 = 30;
 
     /// Returns the device name of the gateway's end.
     pub fn device(self) -> String {
@@ -52,13 +52,13 @@ impl Uplink {
 
     fn address(self, host: u32) -> Ipv4Addr {
         let first = u32::from(Ipv4Addr::new(172, 23, 192, 0));
-        Ipv4Addr::from(first + u32::from(self.0 % Uplink::MOST) * 4 + host)
+        Ipv4Addr::from(first + u32::from(self.0 % GatewayUplink::MAX_COUNT) * 4 + host)
     }
 }
 
 /// A service that has its own network namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Node {
+pub struct NetworkedService {
     pub name: String,
     pub ip: Ipv4Addr,
     pub hostname: String,
@@ -68,21 +68,23 @@ pub struct Node {
 
 /// All services of a group that have their own network namespace, ordered by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Topology {
-    pub nodes: Vec<Node>,
+pub struct NetworkTopology {
+    pub nodes: Vec<NetworkedService>,
 }
 
-impl Topology {
+impl NetworkTopology {
     /// Builds the topology from the `network` settings of the services that will run.
     ///
     /// Fails (exit code 121) if an address is outside 172.23.0.1–172.23.0.253, if two services share an
     /// address or a host port, or if a hostname is invalid.
-    pub fn new<'a>(children: impl Iterator<Item = (&'a str, &'a Network)>) -> Result<Topology, Failure> {
-        let mut nodes: Vec<Node> = Vec::new();
-        for (name, network) in children {
-            let node = node(name, network)?;
+    pub fn new<'a>(
+        services: impl Iterator<Item = (&'a str, &'a ServiceNetworkConfig)>,
+    ) -> Result<NetworkTopology, VaggaError> {
+        let mut nodes: Vec<NetworkedService> = Vec::new();
+        for (name, network) in services {
+            let node = validate_service(name, network)?;
             if let Some(other) = nodes.iter().find(|n| n.ip == node.ip) {
-                return Err(fault(
+                return Err(service_failure(
                     name,
                     format!(
                         "ip {} is already used by service {:?}; give each service its own `ip`",
@@ -92,7 +94,7 @@ impl Topology {
             }
             let taken = |port: &u16| nodes.iter().any(|n| n.ports.iter().any(|(p, _)| p == port));
             if let Some((port, _)) = node.ports.iter().find(|(port, _)| taken(port)) {
-                return Err(fault(
+                return Err(service_failure(
                     name,
                     format!(
                         "host port {port} is already forwarded to another service; choose another host port \
@@ -102,18 +104,18 @@ impl Topology {
             }
             nodes.push(node);
         }
-        Ok(Topology { nodes })
+        Ok(NetworkTopology { nodes })
     }
 
     /// Returns the name of the bridge's end of the veth pair to the service at `index`. Service names are not
     /// necessarily valid device names.
-    pub fn port(index: usize) -> String {
+    pub fn bridge_port(index: usize) -> String {
         format!("child{index}")
     }
 
     /// Returns `/etc/hosts` for the services: `host_file`, followed by entries for each service.
-    pub fn hosts(&self, own: &str) -> String {
-        let mut text = whole_lines(own);
+    pub fn hosts(&self, host_file: &str) -> String {
+        let mut text = with_trailing_newline(host_file);
         for node in &self.nodes {
             let mut names = vec![&node.hostname, &node.name];
             names.dedup();
@@ -127,8 +129,14 @@ impl Topology {
 
     /// Returns the table that `vagga _network` reads, with one `IP DEVICE NAME` line per service.
     pub fn table(&self) -> String {
-        let line =
-            |(index, node): (usize, &Node)| format!("{} {} {}\n", node.ip, Topology::port(index), node.name);
+        let line = |(index, node): (usize, &NetworkedService)| {
+            format!(
+                "{} {} {}\n",
+                node.ip,
+                NetworkTopology::bridge_port(index),
+                node.name
+            )
+        };
         self.nodes.iter().enumerate().map(line).collect()
     }
 }
@@ -136,50 +144,50 @@ impl Topology {
 /// Returns `/etc/hosts` for services that share one network: `host_file`, plus the service names at the
 /// loopback address. Names that the host already lists are not overridden. Returns `None` if there is nothing
 /// to add.
-pub fn shared_hosts<'a>(own: &str, children: impl Iterator<Item = &'a str>) -> Option<String> {
-    let known = hosts::names(own);
-    let names: Vec<&str> = children
-        .filter(|name| is_hostname(name) && !known.contains(name))
+pub fn shared_hosts<'a>(host_file: &str, services: impl Iterator<Item = &'a str>) -> Option<String> {
+    let existing = hosts::names(host_file);
+    let names: Vec<&str> = services
+        .filter(|name| is_hostname(name) && !existing.contains(name))
         .collect();
     (!names.is_empty()).then(|| {
         format!(
             "{}{}\t{}\n",
-            whole_lines(own),
+            with_trailing_newline(host_file),
             Ipv4Addr::LOCALHOST,
             names.join(" ")
         )
     })
 }
 
-fn node(name: &str, network: &Network) -> Result<Node, Failure> {
+fn validate_service(name: &str, network: &ServiceNetworkConfig) -> Result<NetworkedService, VaggaError> {
     let ip = network.ip.parse::<Ipv4Addr>().ok().filter(|ip| {
         let [a, b, c, d] = ip.octets();
         (a, b, c) == (172, 23, 0) && (1..=253).contains(&d)
     });
-    let bad = || {
+    let invalid_ip = || {
         let text = format!(
             "ip {:?} must be an address from 172.23.0.1 to 172.23.0.253",
             network.ip
         );
-        fault(name, text)
+        service_failure(name, text)
     };
     let hostname = network.hostname.clone().unwrap_or_else(|| name.to_string());
-    let impossible = hostname.is_empty() || hostname.len() > LONGEST_HOSTNAME || hostname.contains('\0');
-    if impossible {
+    let is_invalid = hostname.is_empty() || hostname.len() > MAX_HOSTNAME_BYTES || hostname.contains('\0');
+    if is_invalid {
         let text =
-            format!("hostname {hostname:?} must be 1 to {LONGEST_HOSTNAME} bytes long and contain no NUL");
-        return Err(fault(name, text));
+            format!("hostname {hostname:?} must be 1 to {MAX_HOSTNAME_BYTES} bytes long and contain no NUL");
+        return Err(service_failure(name, text));
     }
-    Ok(Node {
+    Ok(NetworkedService {
         name: name.to_string(),
-        ip: ip.ok_or_else(bad)?,
+        ip: ip.ok_or_else(invalid_ip)?,
         hostname,
         ports: network.ports.iter().map(|(a, b)| (*a, *b)).collect(),
     })
 }
 
-fn fault(child: &str, text: String) -> Failure {
-    Failure::new(format!("network of service {child:?}: {text}"))
+fn service_failure(service: &str, text: String) -> VaggaError {
+    VaggaError::new(format!("network of service {service:?}: {text}"))
 }
 
 #[cfg(test)]
@@ -188,20 +196,20 @@ mod tests {
     use crate::vagga::failure::exit;
     use std::collections::BTreeMap;
 
-    fn network(ip: &str, ports: &[(u16, u16)]) -> Network {
-        Network {
+    fn network(ip: &str, ports: &[(u16, u16)]) -> ServiceNetworkConfig {
+        ServiceNetworkConfig {
             ip: ip.into(),
             hostname: None,
             ports: BTreeMap::from_iter(ports.iter().copied()),
         }
     }
 
-    fn build(children: &[(&str, Network)]) -> Result<Topology, Failure> {
-        Topology::new(children.iter().map(|(name, n)| (*name, n)))
+    fn build(services: &[(&str, ServiceNetworkConfig)]) -> Result<NetworkTopology, VaggaError> {
+        NetworkTopology::new(services.iter().map(|(name, n)| (*name, n)))
     }
 
     #[test]
-    fn names_and_addresses_become_files() {
+    fn generates_hosts_file_and_network_table() {
         let mut web = network("172.23.0.1", &[(8000, 80)]);
         web.hostname = Some("www".into());
         let t = build(&[("web", web), ("two words", network("172.23.0.2", &[]))]).unwrap();
@@ -213,26 +221,26 @@ mod tests {
     }
 
     #[test]
-    fn names_in_one_network_never_replace_those_of_the_host() {
-        let own = "127.0.0.1 localhost\n10.0.0.1 db.lan db # web";
-        let hosts = |names: &[&str]| shared_hosts(own, names.iter().copied());
+    fn shared_hosts_does_not_override_host_names() {
+        let host_file = "127.0.0.1 localhost\n10.0.0.1 db.lan db # web";
+        let hosts = |names: &[&str]| shared_hosts(host_file, names.iter().copied());
         assert_eq!(
             hosts(&["db", "two words", "web", "queue"]).unwrap(),
-            format!("{own}\n127.0.0.1\tweb queue\n")
+            format!("{host_file}\n127.0.0.1\tweb queue\n")
         );
         assert_eq!(hosts(&["db", "localhost"]), None);
     }
 
     #[test]
-    fn uplinks_have_networks_of_their_own() {
-        assert_eq!(Uplink(0).gateway_side().to_string(), "172.23.192.1");
-        assert_eq!(Uplink(65).gateway_side().to_string(), "172.23.193.5");
-        assert_eq!(Uplink(2047).bridge_side().to_string(), "172.23.223.254");
-        assert_eq!(Uplink(2047).peer(), "ch2047c");
+    fn uplinks_have_distinct_subnets() {
+        assert_eq!(GatewayUplink(0).gateway_side().to_string(), "172.23.192.1");
+        assert_eq!(GatewayUplink(65).gateway_side().to_string(), "172.23.193.5");
+        assert_eq!(GatewayUplink(2047).bridge_side().to_string(), "172.23.223.254");
+        assert_eq!(GatewayUplink(2047).peer(), "ch2047c");
     }
 
     #[test]
-    fn impossible_networks_are_refused() {
+    fn rejects_invalid_network_settings() {
         for bad in [
             "172.23.0.254",
             "172.23.0.0",

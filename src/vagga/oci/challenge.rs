@@ -2,7 +2,7 @@
 
 /// The authentication scheme that a registry requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Challenge {
+pub enum AuthChallenge {
     /// HTTP Basic authentication with a user name and password.
     Basic,
     /// A bearer token, issued by the server at `realm`.
@@ -16,21 +16,21 @@ pub enum Challenge {
     },
 }
 
-impl Challenge {
+impl AuthChallenge {
     /// Chooses among the challenges that a server offers. `Bearer` is preferred, because a token grants less
     /// access than a password.
-    pub fn choose(headers: &[&str]) -> Option<Challenge> {
-        let known = || headers.iter().filter_map(|header| Challenge::parse(header));
-        known()
-            .find(|c| *c != Challenge::Basic)
-            .or_else(|| known().next())
+    pub fn choose(headers: &[&str]) -> Option<AuthChallenge> {
+        let supported = || headers.iter().filter_map(|header| AuthChallenge::parse(header));
+        supported()
+            .find(|c| *c != AuthChallenge::Basic)
+            .or_else(|| supported().next())
     }
 
     /// Parses one header. Returns `None` for an unsupported scheme.
-    fn parse(header: &str) -> Option<Challenge> {
+    fn parse(header: &str) -> Option<AuthChallenge> {
         let (scheme, rest) = header.trim().split_once(' ').unwrap_or((header.trim(), ""));
         if scheme.eq_ignore_ascii_case("basic") {
-            return Some(Challenge::Basic);
+            return Some(AuthChallenge::Basic);
         }
         if !scheme.eq_ignore_ascii_case("bearer") {
             return None;
@@ -40,7 +40,7 @@ impl Challenge {
             let found = parameters.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
             found.map(|(_, value)| value.clone())
         };
-        Some(Challenge::Bearer {
+        Some(AuthChallenge::Bearer {
             realm: get("realm")?,
             service: get("service"),
             scope: get("scope"),
@@ -50,7 +50,7 @@ impl Challenge {
 
 /// Parses a comma-separated list of `name=value` and `name="quoted value"` parameters.
 fn parameters(text: &str) -> Vec<(String, String)> {
-    let mut found = Vec::new();
+    let mut parsed = Vec::new();
     let mut rest = text;
     while let Some((name, after)) = rest.split_once('=') {
         let name = name.trim_matches([' ', ',', '\t']).to_owned();
@@ -62,10 +62,10 @@ fn parameters(text: &str) -> Vec<(String, String)> {
                 (value.trim().to_owned(), after)
             }
         };
-        found.push((name, value));
+        parsed.push((name, value));
         rest = after;
     }
-    found
+    parsed
 }
 
 /// Returns the unescaped text up to the closing quote, and the remaining input.
@@ -91,11 +91,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bearer_with_all_parameters() {
+    fn parses_bearer_with_all_parameters() {
         let header = r#"Bearer realm="https://auth.example/t?x=1,2",service="a \"b\"", scope="repository:x:pull,push""#;
         assert_eq!(
-            Challenge::parse(header),
-            Some(Challenge::Bearer {
+            AuthChallenge::parse(header),
+            Some(AuthChallenge::Bearer {
                 realm: "https://auth.example/t?x=1,2".into(),
                 service: Some("a \"b\"".into()),
                 scope: Some("repository:x:pull,push".into()),
@@ -104,19 +104,19 @@ mod tests {
     }
 
     #[test]
-    fn others() {
-        assert_eq!(Challenge::parse("basic realm=x"), Some(Challenge::Basic));
-        assert_eq!(Challenge::parse("Basic"), Some(Challenge::Basic));
+    fn handles_basic_unsupported_and_multiple_challenges() {
+        assert_eq!(AuthChallenge::parse("basic realm=x"), Some(AuthChallenge::Basic));
+        assert_eq!(AuthChallenge::parse("Basic"), Some(AuthChallenge::Basic));
         for none in ["", "Negotiate abc", "Bearer", "Bearer service=x", "Bearer realm"] {
-            assert_eq!(Challenge::parse(none), None, "{none}");
+            assert_eq!(AuthChallenge::parse(none), None, "{none}");
         }
         let several = ["Negotiate", "Basic realm=x", "Bearer realm=y"];
         assert!(matches!(
-            Challenge::choose(&several),
-            Some(Challenge::Bearer { .. })
+            AuthChallenge::choose(&several),
+            Some(AuthChallenge::Bearer { .. })
         ));
-        assert_eq!(Challenge::choose(&several[..2]), Some(Challenge::Basic));
-        let open = Challenge::parse("Bearer realm=\"https://x");
-        assert!(matches!(open, Some(Challenge::Bearer { realm, .. }) if realm == "https://x"));
+        assert_eq!(AuthChallenge::choose(&several[..2]), Some(AuthChallenge::Basic));
+        let open = AuthChallenge::parse("Bearer realm=\"https://x");
+        assert!(matches!(open, Some(AuthChallenge::Bearer { realm, .. }) if realm == "https://x"));
     }
 }

@@ -12,15 +12,15 @@ use rustc_serialize::base64::{ToBase64, STANDARD};
 use serde_derive::Deserialize;
 
 use super::helper;
-use super::name::{Name, FILED};
-use crate::vagga::failure::Failure;
+use super::name::{RegistryImageRef, LOGIN_HOST_PREFIX};
+use crate::vagga::failure::VaggaError;
 
 /// Maximum size of a credentials file.
-const MAX_FILE: u64 = 1 << 20;
+const MAX_FILE_BYTES: u64 = 1 << 20;
 
 #[derive(Debug, Default, Deserialize)]
-struct File {
-    auths: Option<BTreeMap<String, Entry>>,
+struct RegistryAuthFile {
+    auths: Option<BTreeMap<String, RegistryCredentials>>,
     /// Credential helpers for specific registries, keyed by registry.
     #[serde(rename = "credHelpers")]
     helpers: Option<BTreeMap<String, String>>,
@@ -31,7 +31,7 @@ struct File {
 
 /// The credentials for one registry.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-pub struct Entry {
+pub struct RegistryCredentials {
     /// `NAME:PASSWORD` in base64, as used in `Authorization: Basic`.
     pub auth: Option<String>,
     /// A bearer token that is sent to the registry unchanged.
@@ -44,49 +44,53 @@ pub struct Entry {
     password: Option<String>,
 }
 
-impl Entry {
+impl RegistryCredentials {
     /// Creates credentials from a user name and a password.
-    pub fn of_password(name: &str, password: &str) -> Entry {
-        Entry {
+    pub fn from_password(name: &str, password: &str) -> RegistryCredentials {
+        RegistryCredentials {
             auth: Some(format!("{name}:{password}").as_bytes().to_base64(STANDARD)),
-            ..Entry::default()
+            ..RegistryCredentials::default()
         }
     }
 
     /// Creates credentials from an identity token, which is exchanged for access tokens.
-    pub fn of_identity(token: String) -> Entry {
-        Entry {
+    pub fn from_identity_token(token: String) -> RegistryCredentials {
+        RegistryCredentials {
             identity: Some(token),
-            ..Entry::default()
+            ..RegistryCredentials::default()
         }
     }
 
     /// Returns the normalized credentials, or `None` if the entry is empty. Docker writes empty entries when
     /// a credential helper holds the secret.
-    fn completed(&self) -> Option<Entry> {
-        let filled = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
+    fn normalized(&self) -> Option<RegistryCredentials> {
+        let non_empty = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
         // Remove whitespace, because some base64 encoders wrap their output in lines.
-        let auth = filled(&self.auth).map(|auth| auth.split_whitespace().collect());
-        let plain = filled(&self.username).zip(filled(&self.password));
-        let entry = Entry {
-            auth: auth.or_else(|| Entry::of_password(&plain.as_ref()?.0, &plain.as_ref()?.1).auth),
-            token: filled(&self.token),
-            identity: filled(&self.identity),
-            ..Entry::default()
+        let auth = non_empty(&self.auth).map(|auth| auth.split_whitespace().collect());
+        let plain = non_empty(&self.username).zip(non_empty(&self.password));
+        let entry = RegistryCredentials {
+            auth: auth
+                .or_else(|| RegistryCredentials::from_password(&plain.as_ref()?.0, &plain.as_ref()?.1).auth),
+            token: non_empty(&self.token),
+            identity: non_empty(&self.identity),
+            ..RegistryCredentials::default()
         };
-        (entry != Entry::default()).then_some(entry)
+        (entry != RegistryCredentials::default()).then_some(entry)
     }
 }
 
 /// Looks up the credentials for an image's repository. The first of `auth_files` that has a match wins.
 ///
 /// Fails with the file's name if a file is invalid.
-pub fn find(places: &[PathBuf], name: &Name) -> Result<Option<Entry>, Failure> {
-    for path in places {
+pub fn find(
+    auth_files: &[PathBuf],
+    name: &RegistryImageRef,
+) -> Result<Option<RegistryCredentials>, VaggaError> {
+    for path in auth_files {
         let Some(file) = read(path)? else { continue };
         let found = lookup(&file, name).or_else(|| {
-            let (program, server) = program_for(&file, name)?;
-            helper::ask(program, &server)
+            let (program, server) = helper_for(&file, name)?;
+            helper::query(program, &server)
         });
         if found.is_some() {
             return Ok(found);
@@ -97,42 +101,42 @@ pub fn find(places: &[PathBuf], name: &Name) -> Result<Option<Entry>, Failure> {
 
 /// Returns the default registry for image names without a host, if Docker has logged in to it. Docker stores
 /// this registry under a distinctive key that ends in `/v1/`.
-pub fn usual(places: &[PathBuf]) -> Option<String> {
-    let of_key = |key: &String| {
+pub fn default_registry(auth_files: &[PathBuf]) -> Option<String> {
+    let registry_from_key = |key: &String| {
         let host = host_of(key.strip_suffix("/v1/")?);
-        host.strip_prefix(FILED).map(str::to_string)
+        host.strip_prefix(LOGIN_HOST_PREFIX).map(str::to_string)
     };
-    let of_file = |path: &PathBuf| read(path).ok()??.auths?.keys().find_map(of_key);
-    places.iter().find_map(of_file)
+    let registry_from_file = |path: &PathBuf| read(path).ok()??.auths?.keys().find_map(registry_from_key);
+    auth_files.iter().find_map(registry_from_file)
 }
 
 /// Directory in which Podman keeps the credentials of users without `XDG_RUNTIME_DIR`.
-const SESSIONS: &str = "/run/containers";
+const PODMAN_RUNTIME_DIR: &str = "/run/containers";
 
 /// Returns the credentials files to search: only `REGISTRY_AUTH_FILE` if it is set, otherwise the standard
 /// locations. `uid` is the user's ID on the host.
-pub fn places(variable: &dyn Fn(&str) -> Option<PathBuf>, uid: u32) -> Vec<PathBuf> {
+pub fn auth_file_paths(variable: &dyn Fn(&str) -> Option<PathBuf>, uid: u32) -> Vec<PathBuf> {
     if let Some(path) = variable("REGISTRY_AUTH_FILE") {
         return vec![path];
     }
-    let below = |name: &str, path: &str| variable(name).map(|dir| dir.join(path));
-    let session = || Some(PathBuf::from(format!("{SESSIONS}/{uid}/auth.json")));
+    let under_variable = |name: &str, path: &str| variable(name).map(|dir| dir.join(path));
+    let session = || Some(PathBuf::from(format!("{PODMAN_RUNTIME_DIR}/{uid}/auth.json")));
     [
-        below("XDG_RUNTIME_DIR", "containers/auth.json").or_else(session),
-        below("XDG_CONFIG_HOME", "containers/auth.json"),
-        below("HOME", ".config/containers/auth.json"),
-        below("DOCKER_CONFIG", "config.json"),
-        below("HOME", ".docker/config.json"),
+        under_variable("XDG_RUNTIME_DIR", "containers/auth.json").or_else(session),
+        under_variable("XDG_CONFIG_HOME", "containers/auth.json"),
+        under_variable("HOME", ".config/containers/auth.json"),
+        under_variable("DOCKER_CONFIG", "config.json"),
+        under_variable("HOME", ".docker/config.json"),
     ]
     .into_iter()
     .flatten()
     .collect()
 }
 
-fn read(path: &Path) -> Result<Option<File>, Failure> {
-    let fail = |why: String| Failure::new(format!("{}: {why}", path.display()));
+fn read(path: &Path) -> Result<Option<RegistryAuthFile>, VaggaError> {
+    let fail = |reason: String| VaggaError::new(format!("{}: {reason}", path.display()));
     let bytes = match std::fs::metadata(path).map(|m| m.len()) {
-        Ok(length) if length > MAX_FILE => {
+        Ok(length) if length > MAX_FILE_BYTES => {
             return Err(fail(
                 "the credentials file is too large; the limit is 1 MiB, so move it away and log in to the \
                  registry again"
@@ -152,7 +156,7 @@ fn read(path: &Path) -> Result<Option<File>, Failure> {
         Err(e) if e.kind() == ErrorKind::NotFound => Ok(None),
         // A single `sudo podman` makes this directory inaccessible to all other users, whether or not they
         // have a file in it.
-        Err(e) if e.kind() == ErrorKind::PermissionDenied && path.starts_with(SESSIONS) => Ok(None),
+        Err(e) if e.kind() == ErrorKind::PermissionDenied && path.starts_with(PODMAN_RUNTIME_DIR) => Ok(None),
         // `sudo docker login` leaves unreadable files behind. Most images can be pulled without credentials.
         Err(e) if e.kind() == ErrorKind::PermissionDenied => {
             log::warn!(
@@ -167,19 +171,19 @@ fn read(path: &Path) -> Result<Option<File>, Failure> {
 
 /// Returns the credentials with the most specific matching key: the repository, then its parents, then the
 /// host. Keys can also be URLs, as Docker writes them.
-fn lookup(file: &File, name: &Name) -> Option<Entry> {
+fn lookup(file: &RegistryAuthFile, name: &RegistryImageRef) -> Option<RegistryCredentials> {
     let auths = file.auths.as_ref()?;
-    let hosts = name.hosts();
+    let hosts = name.credential_hosts();
     let direct = hosts.iter().find_map(|host| {
         let full = format!("{host}/{}", name.repository);
         let mut names = Path::new(&full).ancestors().filter_map(Path::to_str);
-        names.find_map(|name| auths.get(name)?.completed())
+        names.find_map(|name| auths.get(name)?.normalized())
     });
-    let by_address = || {
+    let by_url = || {
         let mut entries = auths.iter().filter(|(key, _)| key.contains("://"));
-        entries.find_map(|(key, entry)| is_among(&hosts, key).then(|| entry.completed())?)
+        entries.find_map(|(key, entry)| matches_any_host(&hosts, key).then(|| entry.normalized())?)
     };
-    direct.or_else(by_address)
+    direct.or_else(by_url)
 }
 
 fn host_of(key: &str) -> &str {
@@ -187,19 +191,25 @@ fn host_of(key: &str) -> &str {
     rest.split('/').next().unwrap_or_default()
 }
 
-fn is_among(hosts: &[String], key: &str) -> bool {
+fn matches_any_host(hosts: &[String], key: &str) -> bool {
     hosts.iter().any(|host| host == host_of(key))
 }
 
 /// Returns the credential helper for the registry and the server name to query, which is the key in the file
 /// or else the host.
-fn program_for<'f>(file: &'f File, name: &Name) -> Option<(&'f str, String)> {
-    let hosts = name.hosts();
+fn helper_for<'f>(file: &'f RegistryAuthFile, name: &RegistryImageRef) -> Option<(&'f str, String)> {
+    let hosts = name.credential_hosts();
     let mut helpers = file.helpers.iter().flatten();
-    let own = helpers.find(|(key, _)| is_among(&hosts, key));
-    let filed = || file.auths.iter().flatten().find(|(key, _)| is_among(&hosts, key));
-    let server = || filed().map_or_else(|| hosts.first().cloned(), |(key, _)| Some(key.clone()));
-    own.map(|(key, program)| (program.as_str(), key.clone()))
+    let specific = helpers.find(|(key, _)| matches_any_host(&hosts, key));
+    let auth_entry = || {
+        file.auths
+            .iter()
+            .flatten()
+            .find(|(key, _)| matches_any_host(&hosts, key))
+    };
+    let server = || auth_entry().map_or_else(|| hosts.first().cloned(), |(key, _)| Some(key.clone()));
+    specific
+        .map(|(key, program)| (program.as_str(), key.clone()))
         .or_else(|| Some((file.store.as_deref()?, server()?)))
         .filter(|(program, _)| !program.is_empty())
 }
@@ -208,16 +218,16 @@ fn program_for<'f>(file: &'f File, name: &Name) -> Option<(&'f str, String)> {
 mod tests {
     use super::*;
 
-    fn name(text: &str) -> Name {
-        Name::parse(text, None).unwrap()
+    fn name(text: &str) -> RegistryImageRef {
+        RegistryImageRef::parse(text, None).unwrap()
     }
 
-    fn file(text: &str) -> File {
+    fn file(text: &str) -> RegistryAuthFile {
         serde_json::from_str(text).unwrap()
     }
 
     #[test]
-    fn the_most_specific_entry_counts() {
+    fn most_specific_entry_wins() {
         let file = file(
             r#"{"auths":{"h.example/a":{"auth":"A"},"h.example":{"auth":"H\n"},"https://hub.example/v1/":{"auth":"U"},
             "t.example":{"registrytoken":"T"},"i.example":{"auth":"","identitytoken":"I"},"empty.example":{},
@@ -242,38 +252,41 @@ mod tests {
     }
 
     #[test]
-    fn a_login_counts_for_the_registry_behind_a_web_server() {
+    fn login_applies_to_registry_behind_web_server() {
         let file = file(r#"{"auths":{"https://index.hub.example/v1/":{"auth":"D"}},"credsStore":"s"}"#);
-        let behind = name("hub.example/debian").behind().unwrap();
+        let behind = name("hub.example/debian").on_api_host().unwrap();
         assert_eq!(lookup(&file, &behind).unwrap().auth.as_deref(), Some("D"));
-        let (program, server) = program_for(&file, &behind).unwrap();
+        let (program, server) = helper_for(&file, &behind).unwrap();
         assert_eq!((program, server.as_str()), ("s", "https://index.hub.example/v1/"));
     }
 
     #[test]
-    fn a_program_of_its_own_goes_before_the_common_one() {
+    fn registry_specific_helper_takes_precedence_over_store() {
         let file = file(r#"{"credHelpers":{"h.example":"own"},"credsStore":"common"}"#);
-        let ask =
-            |text| program_for(&file, &name(text)).map(|(program, server)| format!("{program} {server}"));
-        assert_eq!(ask("h.example/x").as_deref(), Some("own h.example"));
-        assert_eq!(ask("g.example:5000/x").as_deref(), Some("common g.example:5000"));
+        let helper_and_server =
+            |text| helper_for(&file, &name(text)).map(|(program, server)| format!("{program} {server}"));
+        assert_eq!(helper_and_server("h.example/x").as_deref(), Some("own h.example"));
+        assert_eq!(
+            helper_and_server("g.example:5000/x").as_deref(),
+            Some("common g.example:5000")
+        );
     }
 
     #[test]
-    fn one_variable_names_the_file() {
+    fn registry_auth_file_overrides_default_paths() {
         let only = |name: &str| (name == "REGISTRY_AUTH_FILE").then(|| "/x".into());
-        assert_eq!(places(&only, 0), [PathBuf::from("/x")]);
+        assert_eq!(auth_file_paths(&only, 0), [PathBuf::from("/x")]);
         let home = |name: &str| (name == "HOME").then(|| "/h".into());
         let expected = [
             "/run/containers/7/auth.json",
             "/h/.config/containers/auth.json",
             "/h/.docker/config.json",
         ];
-        assert_eq!(places(&home, 7), expected.map(PathBuf::from));
+        assert_eq!(auth_file_paths(&home, 7), expected.map(PathBuf::from));
     }
 
     #[test]
-    fn a_broken_file_is_named() {
+    fn error_names_invalid_file() {
         let path = std::env::temp_dir().join(format!("vagga-auth-{}", std::process::id()));
         std::fs::write(&path, "{").unwrap();
         let error = find(std::slice::from_ref(&path), &name("h.example/r"))

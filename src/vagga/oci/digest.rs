@@ -6,44 +6,45 @@ use std::path::Path;
 
 use sha2::{Digest as _, Sha256};
 
-use crate::vagga::failure::Failure;
+use crate::vagga::failure::VaggaError;
 use crate::vagga::fetch::digest::{hex, sha256_of};
 
 const ALGORITHM: &str = "sha256:";
-const DIGITS: usize = 64;
+const HEX_LENGTH: usize = 64;
 
 /// A SHA-256 digest.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Digest(String);
+pub struct OciDigest(String);
 
-impl Digest {
+impl OciDigest {
     /// Parses `sha256:HEX`. Fails for another algorithm or invalid digits.
-    pub fn parse(text: &str) -> Result<Digest, Failure> {
+    pub fn parse(text: &str) -> Result<OciDigest, VaggaError> {
         let digits = text.strip_prefix(ALGORITHM).ok_or_else(|| {
-            Failure::new(format!("unsupported digest {text:?}; only sha256:… is supported"))
+            VaggaError::new(format!("unsupported digest {text:?}; only sha256:… is supported"))
         })?;
-        let sound = digits.len() == DIGITS && digits.bytes().all(|c| matches!(c, b'0'..=b'9' | b'a'..=b'f'));
-        match sound {
-            true => Ok(Digest(digits.to_owned())),
-            false => Err(Failure::new(format!(
+        let is_valid =
+            digits.len() == HEX_LENGTH && digits.bytes().all(|c| matches!(c, b'0'..=b'9' | b'a'..=b'f'));
+        match is_valid {
+            true => Ok(OciDigest(digits.to_owned())),
+            false => Err(VaggaError::new(format!(
                 "digest {text:?} must have 64 lower-case hexadecimal digits"
             ))),
         }
     }
 
     /// Computes the digest of `bytes`.
-    pub fn of(bytes: &[u8]) -> Digest {
-        Digest(hex(&Sha256::digest(bytes)))
+    pub fn from_bytes(bytes: &[u8]) -> OciDigest {
+        OciDigest(hex(&Sha256::digest(bytes)))
     }
 
     /// Computes the digest of a file's contents.
-    pub fn of_file(path: &Path) -> io::Result<Digest> {
-        sha256_of(path).map(Digest)
+    pub fn from_file(path: &Path) -> io::Result<OciDigest> {
+        sha256_of(path).map(OciDigest)
     }
 
     /// Finalizes `hash` into a digest.
-    pub fn from_hash(hash: Sha256) -> Digest {
-        Digest(hex(&hash.finalize()))
+    pub fn from_hash(hash: Sha256) -> OciDigest {
+        OciDigest(hex(&hash.finalize()))
     }
 
     /// Returns the 64 hex digits without the `sha256:` prefix.
@@ -53,18 +54,18 @@ impl Digest {
 
     /// Checks that `actual` equals this expected digest. `subject` names the checked data in the error
     /// message.
-    pub fn check(&self, actual: &Digest, what: &str) -> Result<(), Failure> {
+    pub fn check(&self, actual: &OciDigest, subject: &str) -> Result<(), VaggaError> {
         match self == actual {
             true => Ok(()),
-            false => Err(Failure::new(format!(
-                "{what}: digest mismatch: expected {self} but got {actual}; the data is corrupt or was \
+            false => Err(VaggaError::new(format!(
+                "{subject}: digest mismatch: expected {self} but got {actual}; the data is corrupt or was \
                  modified, so get the image from another source or export it again"
             ))),
         }
     }
 }
 
-impl fmt::Display for Digest {
+impl fmt::Display for OciDigest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{ALGORITHM}{}", self.0)
     }
@@ -75,9 +76,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_whole_digests_of_one_kind() {
+    fn accepts_only_complete_sha256_digests() {
         let good = format!("sha256:{}", "0a".repeat(32));
-        assert_eq!(Digest::parse(&good).unwrap().to_string(), good);
+        assert_eq!(OciDigest::parse(&good).unwrap().to_string(), good);
         for bad in [
             "",
             "sha256:",
@@ -88,13 +89,13 @@ mod tests {
             "sha512:00",
             "sha256:../../../../etc/passwd",
         ] {
-            assert!(Digest::parse(bad).is_err(), "{bad}");
+            assert!(OciDigest::parse(bad).is_err(), "{bad}");
         }
     }
 
     #[test]
-    fn a_mismatch_names_both() {
-        let (a, b) = (Digest::of(b"a"), Digest::of(b"b"));
+    fn mismatch_error_contains_both_digests() {
+        let (a, b) = (OciDigest::from_bytes(b"a"), OciDigest::from_bytes(b"b"));
         assert!(a.check(&a, "x").is_ok());
         let error = a.check(&b, "layer 1").unwrap_err().message;
         assert!(error.contains("layer 1") && error.contains(a.hex()) && error.contains(b.hex()));

@@ -12,23 +12,23 @@ use std::path::{Path, PathBuf};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
-use super::image::{Execution, Manifest, RootFs, REF_NAME};
-use super::{Configuration, Descriptor, Digest, Index, Platform};
+use super::image::{OciManifest, OciRootFs, OciRuntimeDefaults, REF_NAME_ANNOTATION};
+use super::{OciDescriptor, OciDigest, OciImageConfig, OciImageIndex, OciPlatform};
 use crate::sys::fs::remove_tree;
-use crate::sys::path::Root;
-use crate::sys::process::Status;
-use crate::vagga::failure::Failure;
-use crate::vagga::image::{pack, View};
-use crate::vagga::layers::{of_image, Store};
-use crate::vagga::storage::Image;
+use crate::sys::path::ConfinedRoot;
+use crate::sys::process::ChildWaitStatus;
+use crate::vagga::failure::VaggaError;
+use crate::vagga::image::{pack, ImageUserNamespace};
+use crate::vagga::layers::{of_image, LayerStore};
+use crate::vagga::storage::ContainerImage;
 
-const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
-const CONFIGURATION: &str = "application/vnd.oci.image.config.v1+json";
-const LAYER: &str = "application/vnd.oci.image.layer.v1.tar";
+const MANIFEST_MEDIA_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
+const CONFIG_MEDIA_TYPE: &str = "application/vnd.oci.image.config.v1+json";
+const LAYER_MEDIA_TYPE: &str = "application/vnd.oci.image.layer.v1.tar";
 
 /// The compression format of exported layers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Packing {
+pub enum LayerCompression {
     /// Supported by all tools.
     Gzip,
     /// Smaller and faster than gzip. Supported by tools since about 2020.
@@ -36,9 +36,9 @@ pub enum Packing {
 }
 
 /// The parameters for exporting an image as an OCI layout.
-pub struct Export<'a> {
+pub struct OciExport<'a> {
     /// The image to export.
-    pub image: &'a Image,
+    pub image: &'a ContainerImage,
     /// The layer cache directory.
     pub layers: &'a Path,
     /// The image's tag in the layout.
@@ -47,14 +47,14 @@ pub struct Export<'a> {
     pub environ: BTreeMap<String, String>,
     /// Unix time in seconds. Later file timestamps are clamped to it.
     pub epoch: i64,
-    pub packing: Packing,
+    pub compression: LayerCompression,
 }
 
-impl Export<'_> {
+impl OciExport<'_> {
     /// Writes the layout to the new directory `target`, or to a tar archive if `target` ends in `.tar`.
     ///
     /// On failure (exit code 121), no partial output remains.
-    pub fn write(&self, target: &Path) -> Result<(), Failure> {
+    pub fn write(&self, target: &Path) -> Result<(), VaggaError> {
         if fs::symlink_metadata(target).is_ok() {
             return Err(fail(format!("{} already exists", target.display()))
                 .with_hint("choose another output path with -o"));
@@ -62,7 +62,7 @@ impl Export<'_> {
         let name = target.file_name().unwrap_or_default().to_string_lossy();
         let dir = target.with_file_name(format!(".tmp.{name}.{}", std::process::id()));
         let result = self
-            .in_container(&dir)
+            .write_in_namespace(&dir)
             .and_then(|()| finish(&dir, target).map_err(|e| fail(format!("{}: {e}", target.display()))));
         let removed = remove_tree(&dir);
         result?;
@@ -71,19 +71,19 @@ impl Export<'_> {
 
     /// Writes the layout from within the image's user namespace, so that file owners are recorded as the
     /// container sees them.
-    fn in_container(&self, dir: &Path) -> Result<(), Failure> {
-        let view = View::of_image(&self.image.dir)?;
-        if !view.own {
-            let why = format!(
+    fn write_in_namespace(&self, dir: &Path) -> Result<(), VaggaError> {
+        let view = ImageUserNamespace::for_image(&self.image.dir)?;
+        if !view.has_build_maps {
+            let reason = format!(
                 "{:?} was built with user or group IDs that are not available to the current user",
                 self.image.dir
             );
-            return Err(fail(why).with_hint(format!(
+            return Err(fail(reason).with_hint(format!(
                 "rebuild it with `vagga _build --force {}`",
                 self.image.name
             )));
         }
-        let status = view.run(|| match self.layout(dir) {
+        let status = view.run(|| match self.write_layout(dir) {
             Ok(()) => 0,
             Err(e) => {
                 crate::tell!("cannot export {:?}: {e}", self.image.name);
@@ -91,7 +91,7 @@ impl Export<'_> {
             }
         })?;
         match status {
-            Status::Exited(0) => Ok(()),
+            ChildWaitStatus::Exited(0) => Ok(()),
             _ => Err(fail(format!(
                 "cannot export container {:?}; see the error above",
                 self.image.name
@@ -99,37 +99,39 @@ impl Export<'_> {
         }
     }
 
-    fn layout(&self, dir: &Path) -> io::Result<()> {
-        let blobs = Blobs::new(dir)?;
+    fn write_layout(&self, dir: &Path) -> io::Result<()> {
+        let blobs = OciBlobDir::new(dir)?;
         let (mut layers, mut diff_ids) = (Vec::new(), Vec::new());
-        for root in self.roots()? {
-            let (layer, diff_id) = self.layer(&blobs, &root)?;
+        for root in self.layer_roots()? {
+            let (layer, diff_id) = self.write_layer(&blobs, &root)?;
             layers.push(layer);
             diff_ids.push(diff_id.to_string());
         }
-        let platform = Platform::host();
-        let configuration = Configuration {
+        let platform = OciPlatform::host();
+        let configuration = OciImageConfig {
             architecture: platform.architecture.clone(),
             os: platform.os.clone(),
-            config: Execution {
+            config: OciRuntimeDefaults {
                 env: self.environ.iter().map(|(k, v)| format!("{k}={v}")).collect(),
-                ..Execution::default()
+                ..OciRuntimeDefaults::default()
             },
-            rootfs: RootFs {
+            rootfs: OciRootFs {
                 kind: "layers".into(),
                 diff_ids,
             },
         };
-        let manifest = Manifest {
+        let manifest = OciManifest {
             schema_version: 2,
-            media_type: MANIFEST.into(),
-            config: blobs.json(CONFIGURATION, &configuration)?,
+            media_type: MANIFEST_MEDIA_TYPE.into(),
+            config: blobs.write_json(CONFIG_MEDIA_TYPE, &configuration)?,
             layers,
         };
-        let mut descriptor = blobs.json(MANIFEST, &manifest)?;
+        let mut descriptor = blobs.write_json(MANIFEST_MEDIA_TYPE, &manifest)?;
         descriptor.platform = Some(platform);
-        descriptor.annotations.insert(REF_NAME.into(), self.tag.into());
-        let index = Index {
+        descriptor
+            .annotations
+            .insert(REF_NAME_ANNOTATION.into(), self.tag.into());
+        let index = OciImageIndex {
             schema_version: 2,
             manifests: vec![descriptor],
         };
@@ -142,38 +144,41 @@ impl Export<'_> {
 
     /// Returns the directories of the image's layers if all of them pass verification. Otherwise returns the
     /// image's root as a single layer.
-    fn roots(&self) -> io::Result<Vec<Root>> {
-        let kept = of_image::read(&self.image.dir).and_then(|layers| {
-            let store = Store::open(self.layers).ok()?;
+    fn layer_roots(&self) -> io::Result<Vec<ConfinedRoot>> {
+        let cached = of_image::read(&self.image.dir).and_then(|layers| {
+            let store = LayerStore::open(self.layers).ok()?;
             layers
                 .stack
                 .iter()
-                .map(|id| store.intact(id))
-                .collect::<Option<Vec<Root>>>()
+                .map(|id| store.open_verified(id))
+                .collect::<Option<Vec<ConfinedRoot>>>()
         });
-        match kept {
+        match cached {
             Some(roots) if !roots.is_empty() => Ok(roots),
-            _ => Ok(vec![Root::open(self.image.root())?]),
+            _ => Ok(vec![ConfinedRoot::open(self.image.root())?]),
         }
     }
 
-    fn layer(&self, blobs: &Blobs, root: &Root) -> io::Result<(Descriptor, Digest)> {
+    fn write_layer(&self, blobs: &OciBlobDir, root: &ConfinedRoot) -> io::Result<(OciDescriptor, OciDigest)> {
         let file = blobs.begin()?;
-        let (file, diff_id, suffix) = match self.packing {
-            Packing::Gzip => {
+        let (file, diff_id, suffix) = match self.compression {
+            LayerCompression::Gzip => {
                 let encoder = flate2::GzBuilder::new().write(file, flate2::Compression::default());
-                let plain = pack::layer(root, self.epoch, Digesting::new(encoder))?;
-                let (encoder, diff_id, _) = plain.end();
+                let plain = pack::write_layer(root, self.epoch, OciDigestWriter::new(encoder))?;
+                let (encoder, diff_id, _) = plain.finish();
                 (encoder.finish()?, diff_id, "+gzip")
             }
-            Packing::Zstd => {
+            LayerCompression::Zstd => {
                 let encoder = zstd::stream::write::Encoder::new(file, 0)?;
-                let plain = pack::layer(root, self.epoch, Digesting::new(encoder))?;
-                let (encoder, diff_id, _) = plain.end();
+                let plain = pack::write_layer(root, self.epoch, OciDigestWriter::new(encoder))?;
+                let (encoder, diff_id, _) = plain.finish();
                 (encoder.finish()?, diff_id, "+zstd")
             }
         };
-        Ok((blobs.end(file, &format!("{LAYER}{suffix}"))?, diff_id))
+        Ok((
+            blobs.commit(file, &format!("{LAYER_MEDIA_TYPE}{suffix}"))?,
+            diff_id,
+        ))
     }
 }
 
@@ -186,7 +191,7 @@ fn finish(dir: &Path, target: &Path) -> io::Result<()> {
     let file = dir.with_extension("archive");
     let write = || {
         let mut out = io::BufWriter::new(File::create(&file)?);
-        pack::plain(&Root::open(dir)?, 0, &mut out)?;
+        pack::write_uncompressed(&ConfinedRoot::open(dir)?, 0, &mut out)?;
         out.flush()?;
         fs::rename(&file, target)
     };
@@ -194,29 +199,33 @@ fn finish(dir: &Path, target: &Path) -> io::Result<()> {
 }
 
 /// The `blobs/sha256` directory of an OCI layout that is being written.
-struct Blobs {
+struct OciBlobDir {
     dir: PathBuf,
 }
 
-impl Blobs {
-    fn new(layout: &Path) -> io::Result<Blobs> {
+impl OciBlobDir {
+    fn new(layout: &Path) -> io::Result<OciBlobDir> {
         let dir = layout.join("blobs/sha256");
         fs::create_dir_all(&dir)?;
-        Ok(Blobs { dir })
+        Ok(OciBlobDir { dir })
     }
 
     /// Starts writing a blob under a temporary name, because its digest is not known yet.
-    fn begin(&self) -> io::Result<Digesting<io::BufWriter<File>>> {
+    fn begin(&self) -> io::Result<OciDigestWriter<io::BufWriter<File>>> {
         let file = File::create(self.dir.join(".new"))?;
-        Ok(Digesting::new(io::BufWriter::with_capacity(1 << 17, file)))
+        Ok(OciDigestWriter::new(io::BufWriter::with_capacity(1 << 17, file)))
     }
 
     /// Finishes a blob by renaming it to its digest, and returns its descriptor.
-    fn end(&self, blob: Digesting<io::BufWriter<File>>, media_type: &str) -> io::Result<Descriptor> {
-        let (mut file, digest, size) = blob.end();
+    fn commit(
+        &self,
+        blob: OciDigestWriter<io::BufWriter<File>>,
+        media_type: &str,
+    ) -> io::Result<OciDescriptor> {
+        let (mut file, digest, size) = blob.finish();
         file.flush()?;
         fs::rename(self.dir.join(".new"), self.dir.join(digest.hex()))?;
-        Ok(Descriptor {
+        Ok(OciDescriptor {
             media_type: media_type.into(),
             digest: digest.to_string(),
             size,
@@ -225,35 +234,35 @@ impl Blobs {
         })
     }
 
-    fn json(&self, media_type: &str, value: &impl serde::Serialize) -> io::Result<Descriptor> {
+    fn write_json(&self, media_type: &str, value: &impl serde::Serialize) -> io::Result<OciDescriptor> {
         let mut blob = self.begin()?;
         blob.write_all(&serde_json::to_vec(value)?)?;
-        self.end(blob, media_type)
+        self.commit(blob, media_type)
     }
 }
 
 /// A writer that computes the size and SHA-256 digest of the data passed through it.
-struct Digesting<W> {
+struct OciDigestWriter<W> {
     inner: W,
     hash: Sha256,
     size: u64,
 }
 
-impl<W: Write> Digesting<W> {
-    fn new(inner: W) -> Digesting<W> {
-        Digesting {
+impl<W: Write> OciDigestWriter<W> {
+    fn new(inner: W) -> OciDigestWriter<W> {
+        OciDigestWriter {
             inner,
             hash: Sha256::new(),
             size: 0,
         }
     }
 
-    fn end(self) -> (W, Digest, u64) {
-        (self.inner, Digest::from_hash(self.hash), self.size)
+    fn finish(self) -> (W, OciDigest, u64) {
+        (self.inner, OciDigest::from_hash(self.hash), self.size)
     }
 }
 
-impl<W: Write> Write for Digesting<W> {
+impl<W: Write> Write for OciDigestWriter<W> {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
         let n = self.inner.write(data)?;
         self.hash.update(data.get(..n).unwrap_or_default());
@@ -266,6 +275,6 @@ impl<W: Write> Write for Digesting<W> {
     }
 }
 
-fn fail(message: String) -> Failure {
-    Failure::new(message)
+fn fail(message: String) -> VaggaError {
+    VaggaError::new(message)
 }

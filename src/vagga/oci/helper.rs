@@ -6,33 +6,33 @@ use std::process::{Command, Output, Stdio};
 
 use serde_derive::Deserialize;
 
-use super::credentials::Entry;
+use super::credentials::RegistryCredentials;
 
 /// The user name that marks the secret as an identity token.
-const TOKEN: &str = "<token>";
+const IDENTITY_TOKEN_USERNAME: &str = "<token>";
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Answer {
+struct CredentialHelperResponse {
     username: String,
     secret: String,
 }
 
 /// Queries the credential helper `name` for `server`. A failure is only logged, because most images are
 /// public.
-pub fn ask(name: &str, server: &str) -> Option<Entry> {
+pub fn query(name: &str, server: &str) -> Option<RegistryCredentials> {
     let program = format!("docker-credential-{name}");
-    let trouble = match run(&program, server) {
-        Ok(output) if output.status.success() => match entry(&output.stdout) {
+    let error = match run(&program, server) {
+        Ok(output) if output.status.success() => match parse_response(&output.stdout) {
             Ok(entry) => return Some(entry),
             Err(e) => e.to_string(),
         },
         Ok(output) => String::from_utf8_lossy(&output.stdout).trim().to_owned(),
         Err(e) => e.to_string(),
     };
-    if !trouble.starts_with("credentials not found") {
+    if !error.starts_with("credentials not found") {
         log::warn!(
-            "{program} returned no credentials for {server}: {trouble}; continuing without \
+            "{program} returned no credentials for {server}: {error}; continuing without \
              logging in; if the image is private, check that this program is installed and works"
         );
     }
@@ -52,11 +52,11 @@ fn run(program: &str, server: &str) -> io::Result<Output> {
     child.wait_with_output()
 }
 
-fn entry(answer: &[u8]) -> serde_json::Result<Entry> {
-    let Answer { username, secret } = serde_json::from_slice(answer)?;
+fn parse_response(response: &[u8]) -> serde_json::Result<RegistryCredentials> {
+    let CredentialHelperResponse { username, secret } = serde_json::from_slice(response)?;
     Ok(match username.as_str() {
-        TOKEN => Entry::of_identity(secret),
-        name => Entry::of_password(name, &secret),
+        IDENTITY_TOKEN_USERNAME => RegistryCredentials::from_identity_token(secret),
+        name => RegistryCredentials::from_password(name, &secret),
     })
 }
 
@@ -65,12 +65,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers() {
+    fn parses_helper_responses_and_tolerates_missing_helper() {
         let text = br#"{"ServerURL":"https://h.example","Username":"bob","Secret":"secret"}"#;
-        assert_eq!(entry(text).unwrap(), Entry::of_password("bob", "secret"));
+        assert_eq!(
+            parse_response(text).unwrap(),
+            RegistryCredentials::from_password("bob", "secret")
+        );
         let text = br#"{"Username":"<token>","Secret":"long-lived"}"#;
-        assert_eq!(entry(text).unwrap().identity.as_deref(), Some("long-lived"));
-        assert!(entry(b"").is_err());
-        assert_eq!(ask("no-such-program", "h.example"), None);
+        assert_eq!(
+            parse_response(text).unwrap().identity.as_deref(),
+            Some("long-lived")
+        );
+        assert!(parse_response(b"").is_err());
+        assert_eq!(query("no-such-program", "h.example"), None);
     }
 }

@@ -6,23 +6,23 @@ use std::path::PathBuf;
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::{Digest, MAX_LAYERS};
-use crate::vagga::failure::Failure;
+use super::{OciDigest, MAX_LAYERS};
+use crate::vagga::failure::VaggaError;
 
 /// The `Accept` header for manifest requests: the media types of image manifests and image indexes.
-pub const ACCEPT: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
+pub const MANIFEST_ACCEPT_HEADER: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
      application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.docker.distribution.manifest.v2+json";
 
 /// Annotation that holds the tag of an image in a layout.
-pub const REF_NAME: &str = "org.opencontainers.image.ref.name";
+pub const REF_NAME_ANNOTATION: &str = "org.opencontainers.image.ref.name";
 
 /// Annotation that `docker save` adds with the image's full name.
-pub const FULL_NAME: &str = "io.containerd.image.name";
+pub const FULL_NAME_ANNOTATION: &str = "io.containerd.image.name";
 
 /// A reference to a blob by digest, size and media type.
 #[derive(Debug, Clone, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Descriptor {
+pub struct OciDescriptor {
     #[serde(default)]
     pub media_type: String,
     /// The blob's digest, as `sha256:HEX`.
@@ -34,19 +34,19 @@ pub struct Descriptor {
     pub annotations: BTreeMap<String, String>,
     /// The platform that the image runs on. Only set in an index.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub platform: Option<Platform>,
+    pub platform: Option<OciPlatform>,
 }
 
-impl Descriptor {
+impl OciDescriptor {
     /// Parses the digest. It must be validated because it becomes part of a file path.
-    pub fn digest(&self) -> Result<Digest, Failure> {
-        Digest::parse(&self.digest)
+    pub fn digest(&self) -> Result<OciDigest, VaggaError> {
+        OciDigest::parse(&self.digest)
     }
 }
 
 /// The operating system and CPU architecture of an image.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
-pub struct Platform {
+pub struct OciPlatform {
     /// The operating system, such as `linux`.
     pub os: String,
     /// The CPU architecture in Go's naming, such as `amd64` or `arm64`.
@@ -56,35 +56,35 @@ pub struct Platform {
     pub variant: Option<String>,
 }
 
-impl Platform {
+impl OciPlatform {
     /// Returns the platform that this program was compiled for.
-    pub fn host() -> Platform {
-        Platform {
+    pub fn host() -> OciPlatform {
+        OciPlatform {
             os: "linux".into(),
-            architecture: architecture(std::env::consts::ARCH).into(),
+            architecture: go_architecture(std::env::consts::ARCH).into(),
             variant: None,
         }
     }
 
     /// Parses a platform such as `linux/arm64` or `linux/arm64/v8`.
-    pub fn parse(text: &str) -> Result<Platform, Failure> {
+    pub fn parse(text: &str) -> Result<OciPlatform, VaggaError> {
         let mut parts = text.split('/').map(str::to_owned);
         match (parts.next(), parts.next(), parts.next(), parts.next()) {
             (Some(os), Some(architecture), variant, None) if os == "linux" && !architecture.is_empty() => {
-                Ok(Platform {
+                Ok(OciPlatform {
                     os,
-                    architecture: self::architecture(&architecture).into(),
+                    architecture: self::go_architecture(&architecture).into(),
                     variant,
                 })
             }
-            _ => Err(Failure::new(format!(
+            _ => Err(VaggaError::new(format!(
                 "invalid platform {text:?}; use linux/ARCHITECTURE, such as linux/arm64"
             ))),
         }
     }
 
     /// Returns `true` if an image built for `other` matches this requested platform.
-    fn accepts(&self, other: &Platform) -> bool {
+    fn accepts(&self, other: &OciPlatform) -> bool {
         self.os == other.os
             && self.architecture == other.architecture
             && (self.variant.is_none() || self.variant == other.variant)
@@ -92,7 +92,7 @@ impl Platform {
 }
 
 /// Converts an architecture name from Rust or `uname -m` to Go's name (`GOARCH`).
-fn architecture(name: &str) -> &str {
+fn go_architecture(name: &str) -> &str {
     match name {
         "x86_64" => "amd64",
         "x86" | "i386" | "i686" => "386",
@@ -104,7 +104,7 @@ fn architecture(name: &str) -> &str {
     }
 }
 
-impl std::fmt::Display for Platform {
+impl std::fmt::Display for OciPlatform {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}/{}", self.os, self.architecture)?;
         self.variant.as_ref().map_or(Ok(()), |v| write!(f, "/{v}"))
@@ -114,34 +114,37 @@ impl std::fmt::Display for Platform {
 /// A list of image manifests, distinguished by platform or by tag.
 #[derive(Debug, Clone, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Index {
+pub struct OciImageIndex {
     /// The schema version, which is always 2.
     #[serde(default)]
     pub schema_version: u32,
     /// The manifests of the listed images.
-    pub manifests: Vec<Descriptor>,
+    pub manifests: Vec<OciDescriptor>,
 }
 
-impl Index {
+impl OciImageIndex {
     /// Returns the manifest for `platform`.
-    pub fn choose(&self, platform: &Platform) -> Result<&Descriptor, Failure> {
+    pub fn choose(&self, platform: &OciPlatform) -> Result<&OciDescriptor, VaggaError> {
         choose(&self.manifests.iter().collect::<Vec<_>>(), platform)
     }
 }
 
 /// Returns the manifest for `platform`, or else a manifest that specifies no platform.
-pub fn choose<'m>(manifests: &[&'m Descriptor], platform: &Platform) -> Result<&'m Descriptor, Failure> {
+pub fn choose<'m>(
+    manifests: &[&'m OciDescriptor],
+    platform: &OciPlatform,
+) -> Result<&'m OciDescriptor, VaggaError> {
     let exact = manifests
         .iter()
         .find(|m| m.platform.as_ref().is_some_and(|p| platform.accepts(p)));
-    let silent = || manifests.iter().find(|m| m.platform.is_none());
-    exact.or_else(silent).copied().ok_or_else(|| {
+    let without_platform = || manifests.iter().find(|m| m.platform.is_none());
+    exact.or_else(without_platform).copied().ok_or_else(|| {
         let offered: Vec<String> = manifests
             .iter()
             .filter_map(|m| Some(m.platform.as_ref()?.to_string()))
             .filter(|p| !p.starts_with("unknown"))
             .collect();
-        Failure::new(format!(
+        VaggaError::new(format!(
             "the image is not available for {platform}; available platforms: {}",
             offered.join(", ")
         ))
@@ -151,7 +154,7 @@ pub fn choose<'m>(manifests: &[&'m Descriptor], platform: &Platform) -> Result<&
 /// The manifest of a single image.
 #[derive(Debug, Clone, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Manifest {
+pub struct OciManifest {
     /// The schema version, which is always 2.
     #[serde(default)]
     pub schema_version: u32,
@@ -159,46 +162,48 @@ pub struct Manifest {
     #[serde(default)]
     pub media_type: String,
     /// The image's configuration blob.
-    pub config: Descriptor,
+    pub config: OciDescriptor,
     /// The image's layers, lowest first.
-    pub layers: Vec<Descriptor>,
+    pub layers: Vec<OciDescriptor>,
 }
 
 /// A JSON document from a registry or layout: an image manifest, or an index that refers to manifests.
-pub enum Document {
-    Index(Index),
-    Manifest(Manifest),
+pub enum ManifestOrIndex {
+    Index(OciImageIndex),
+    Manifest(OciManifest),
 }
 
-impl Document {
+impl ManifestOrIndex {
     /// Parses a manifest or an index. Fails for any other JSON, including the schema version 1 manifests from
     /// before 2016.
-    pub fn parse(bytes: &[u8]) -> Result<Document, Failure> {
+    pub fn parse(bytes: &[u8]) -> Result<ManifestOrIndex, VaggaError> {
         #[derive(Deserialize)]
-        struct Either {
+        struct ManifestKindProbe {
             manifests: Option<serde_json::Value>,
             config: Option<serde_json::Value>,
         }
-        let broken = |e: serde_json::Error| {
-            Failure::new(format!(
+        let invalid = |e: serde_json::Error| {
+            VaggaError::new(format!(
                 "cannot parse the image manifest: {e}; the image is corrupt or is not an OCI or Docker \
              image"
             ))
         };
-        let either: Either = serde_json::from_slice(bytes).map_err(broken)?;
-        match (either.manifests, either.config) {
-            (Some(_), _) => serde_json::from_slice(bytes).map(Document::Index).map_err(broken),
+        let probe: ManifestKindProbe = serde_json::from_slice(bytes).map_err(invalid)?;
+        match (probe.manifests, probe.config) {
+            (Some(_), _) => serde_json::from_slice(bytes)
+                .map(ManifestOrIndex::Index)
+                .map_err(invalid),
             (None, Some(_)) => {
-                let manifest: Manifest = serde_json::from_slice(bytes).map_err(broken)?;
+                let manifest: OciManifest = serde_json::from_slice(bytes).map_err(invalid)?;
                 if manifest.layers.len() > MAX_LAYERS {
-                    return Err(Failure::new(format!(
+                    return Err(VaggaError::new(format!(
                         "the image has more than {MAX_LAYERS} layers, which is the limit; \
                              flatten it into fewer layers"
                     )));
                 }
-                Ok(Document::Manifest(manifest))
+                Ok(ManifestOrIndex::Manifest(manifest))
             }
-            (None, None) => Err(Failure::new(
+            (None, None) => Err(VaggaError::new(
                 "the document is neither an image manifest nor an image index (schema version 1 manifests \
                  are not supported); use a newer tag, or push the image again with a current tool",
             )),
@@ -208,7 +213,7 @@ impl Document {
 
 /// An image's configuration blob: its platform, runtime settings and layer digests.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize, Serialize)]
-pub struct Configuration {
+pub struct OciImageConfig {
     /// The CPU architecture, such as `amd64`.
     #[serde(default)]
     pub architecture: String,
@@ -217,16 +222,16 @@ pub struct Configuration {
     pub os: String,
     /// Default settings for running a container from the image.
     #[serde(default)]
-    pub config: Execution,
+    pub config: OciRuntimeDefaults,
     /// The digests of the uncompressed layers.
     #[serde(default)]
-    pub rootfs: RootFs,
+    pub rootfs: OciRootFs,
 }
 
 /// An image's default settings for running a container.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub struct Execution {
+pub struct OciRuntimeDefaults {
     /// Environment variables, as `NAME=VALUE`.
     #[serde(deserialize_with = "or_empty")]
     pub env: Vec<String>,
@@ -258,7 +263,7 @@ fn or_empty<'de, D: serde::Deserializer<'de>>(d: D) -> Result<Vec<String>, D::Er
 
 /// The layers of an image, identified by the digests of their uncompressed tar streams.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize, Serialize)]
-pub struct RootFs {
+pub struct OciRootFs {
     /// The root file system type, which is always `layers`.
     #[serde(rename = "type", default)]
     pub kind: String,
@@ -267,11 +272,11 @@ pub struct RootFs {
     pub diff_ids: Vec<String>,
 }
 
-impl Configuration {
+impl OciImageConfig {
     /// Parses an image configuration from JSON.
-    pub fn parse(bytes: &[u8]) -> Result<Configuration, Failure> {
+    pub fn parse(bytes: &[u8]) -> Result<OciImageConfig, VaggaError> {
         serde_json::from_slice(bytes).map_err(|e| {
-            Failure::new(format!(
+            VaggaError::new(format!(
                 "cannot parse the image configuration: {e}; the image is corrupt or is not an OCI \
                  or Docker image"
             ))
@@ -287,33 +292,33 @@ impl Configuration {
 
 /// An image layer that is stored in a local file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Layer {
+pub struct OciLayerFile {
     /// Path of the tar archive, which may be compressed.
     pub path: PathBuf,
     /// Digest of the file as stored. `None` for `docker save` archives, which refer to layers by file name.
-    pub digest: Option<Digest>,
+    pub digest: Option<OciDigest>,
     /// Digest of the uncompressed tar stream.
-    pub diff_id: Digest,
+    pub diff_id: OciDigest,
 }
 
 /// An OCI image whose layers are all available locally.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Image {
-    pub configuration: Configuration,
+pub struct LocalOciImage {
+    pub configuration: OciImageConfig,
     /// The image's layers, lowest first.
-    pub layers: Vec<Layer>,
+    pub layers: Vec<OciLayerFile>,
 }
 
-impl Image {
+impl LocalOciImage {
     /// Assembles an image from its configuration and from `layers`, the layer files with their digests. Fails
     /// if the configuration lists a different number of layers.
     pub fn new(
-        configuration: Configuration,
-        layers: Vec<(PathBuf, Option<Digest>)>,
-    ) -> Result<Image, Failure> {
+        configuration: OciImageConfig,
+        layers: Vec<(PathBuf, Option<OciDigest>)>,
+    ) -> Result<LocalOciImage, VaggaError> {
         let ids = &configuration.rootfs.diff_ids;
         if ids.len() != layers.len() {
-            return Err(Failure::new(format!(
+            return Err(VaggaError::new(format!(
                 "the image has {} layers, but its configuration lists {}; the image is corrupt, \
                      so rebuild it or use another tag",
                 layers.len(),
@@ -321,14 +326,14 @@ impl Image {
             )));
         }
         let layers = layers.into_iter().zip(ids).map(|((path, digest), id)| {
-            Ok(Layer {
+            Ok(OciLayerFile {
                 path,
                 digest,
-                diff_id: Digest::parse(id)?,
+                diff_id: OciDigest::parse(id)?,
             })
         });
-        let layers = layers.collect::<Result<_, Failure>>()?;
-        Ok(Image {
+        let layers = layers.collect::<Result<_, VaggaError>>()?;
+        Ok(LocalOciImage {
             configuration,
             layers,
         })
@@ -339,15 +344,15 @@ impl Image {
 mod tests {
     use super::*;
 
-    fn index(text: &str) -> Index {
-        match Document::parse(text.as_bytes()).unwrap() {
-            Document::Index(index) => index,
-            Document::Manifest(_) => panic!("not an index"),
+    fn index(text: &str) -> OciImageIndex {
+        match ManifestOrIndex::parse(text.as_bytes()).unwrap() {
+            ManifestOrIndex::Index(index) => index,
+            ManifestOrIndex::Manifest(_) => panic!("not an index"),
         }
     }
 
     #[test]
-    fn an_index_is_asked_for_the_platform() {
+    fn index_selects_manifest_by_platform() {
         let entry = |os, arch| {
             format!(r#"{{"digest":"{arch}","size":1,"platform":{{"os":"{os}","architecture":"{arch}"}}}}"#)
         };
@@ -358,25 +363,25 @@ mod tests {
             entry("unknown", "unknown")
         );
         let index = index(&text);
-        let arm = Platform::parse("linux/arm64").unwrap();
+        let arm = OciPlatform::parse("linux/arm64").unwrap();
         assert_eq!(index.choose(&arm).unwrap().digest, "arm64");
         let error = index
-            .choose(&Platform::parse("linux/amd64").unwrap())
+            .choose(&OciPlatform::parse("linux/amd64").unwrap())
             .unwrap_err()
             .message;
         assert!(
             error.ends_with("available platforms: windows/amd64, linux/arm64"),
             "{error}"
         );
-        assert_eq!(Platform::parse("linux/aarch64").unwrap(), arm);
-        assert_eq!(architecture("loongarch64"), "loong64");
+        assert_eq!(OciPlatform::parse("linux/aarch64").unwrap(), arm);
+        assert_eq!(go_architecture("loongarch64"), "loong64");
         for bad in ["", "linux", "windows/amd64", "linux/", "linux/a/b/c"] {
-            assert!(Platform::parse(bad).is_err(), "{bad}");
+            assert!(OciPlatform::parse(bad).is_err(), "{bad}");
         }
     }
 
     #[test]
-    fn documents_that_are_neither_are_errors() {
+    fn rejects_documents_that_are_neither_manifest_nor_index() {
         for bad in [
             "",
             "[]",
@@ -384,16 +389,16 @@ mod tests {
             r#"{"schemaVersion":1,"fsLayers":[]}"#,
             r#"{"config":{},"layers":[]}"#,
         ] {
-            assert!(Document::parse(bad.as_bytes()).is_err(), "{bad}");
+            assert!(ManifestOrIndex::parse(bad.as_bytes()).is_err(), "{bad}");
         }
     }
 
     #[test]
-    fn docker_writes_null_for_empty_lists() {
+    fn accepts_null_as_empty_list() {
         let text = r#"{"config":{"Env":["A=1=2","B"],"Cmd":null},"rootfs":{"type":"layers","diff_ids":[]}}"#;
-        let c = Configuration::parse(text.as_bytes()).unwrap();
+        let c = OciImageConfig::parse(text.as_bytes()).unwrap();
         assert_eq!(c.environ(), BTreeMap::from([("A".into(), "1=2".into())]));
-        let error = Image::new(c, vec![("x".into(), None)]).unwrap_err();
+        let error = LocalOciImage::new(c, vec![("x".into(), None)]).unwrap_err();
         assert!(error.message.contains("1 layers"));
     }
 }

@@ -10,25 +10,25 @@ use std::path::{Path, PathBuf};
 use serde_derive::Deserialize;
 
 use super::credentials;
-use super::login::{logins, variable};
-use super::name::{names_host, Name, OWN};
-use super::toml::{self, Table};
+use super::login::{path_from_env, user_auth_files};
+use super::name::{has_registry_host, RegistryImageRef, OFFICIAL_IMAGE_PREFIX};
+use super::toml::{self, TomlTable};
 use crate::sys::fs::read_small;
-use crate::vagga::failure::Failure;
+use crate::vagga::failure::VaggaError;
 
 /// The system-wide registries.conf(5).
-const SYSTEM: &str = "/etc/containers/registries.conf";
-const DAEMON: &str = "/etc/docker/daemon.json";
+const SYSTEM_REGISTRIES_CONF: &str = "/etc/containers/registries.conf";
+const DOCKER_DAEMON_CONF: &str = "/etc/docker/daemon.json";
 
 /// The host's combined configuration of search registries, aliases and mirrors.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Known {
+pub struct HostRegistryConfig {
     /// Registries that are searched for image names without a host.
     search: Vec<String>,
     /// Full image names, keyed by short name.
     aliases: BTreeMap<String, String>,
     /// Rules keyed by image name prefix. A later rule for the same prefix replaces the earlier one.
-    rules: BTreeMap<String, Rule>,
+    rules: BTreeMap<String, RegistryPrefixRule>,
     /// The Docker daemon's mirrors, which apply to image names without a host.
     mirrors: Vec<String>,
 }
@@ -36,7 +36,7 @@ pub struct Known {
 /// A `[[registry]]` entry of `registries.conf`, which redirects or blocks all images with a given name
 /// prefix.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Rule {
+struct RegistryPrefixRule {
     /// The replacement for the matched prefix.
     location: Option<String>,
     /// Replacements for the matched prefix that are tried before `location`.
@@ -44,41 +44,44 @@ struct Rule {
     blocked: bool,
 }
 
-impl Known {
+impl HostRegistryConfig {
     /// Loads the configuration from the host's files.
-    pub fn of_host() -> Known {
-        Known::read(&variable, &logins())
+    pub fn load() -> HostRegistryConfig {
+        HostRegistryConfig::read(&path_from_env, &user_auth_files())
     }
 
     /// Reads the configuration files that exist. `variable` looks up the environment variables that locate
     /// them.
-    fn read(variable: &dyn Fn(&str) -> Option<PathBuf>, logins: &[PathBuf]) -> Known {
-        let below = |path: &str| variable("HOME").map(|home| home.join(path));
-        let own = below(".config/containers/registries.conf");
-        let system = PathBuf::from(SYSTEM);
+    fn read(variable: &dyn Fn(&str) -> Option<PathBuf>, auth_files: &[PathBuf]) -> HostRegistryConfig {
+        let in_home = |path: &str| variable("HOME").map(|home| home.join(path));
+        let user_file = in_home(".config/containers/registries.conf");
+        let system = PathBuf::from(SYSTEM_REGISTRIES_CONF);
         // A user's `registries.conf` replaces the system-wide file and its drop-in directory.
-        let (main, parts) = match own.clone().filter(|own| own.exists()) {
-            Some(own) => (own.clone(), vec![own]),
-            None => (system.clone(), std::iter::once(system).chain(own).collect()),
+        let (main, parts) = match user_file.clone().filter(|user_file| user_file.exists()) {
+            Some(user_file) => (user_file.clone(), vec![user_file]),
+            None => (system.clone(), std::iter::once(system).chain(user_file).collect()),
         };
         let mut files = vec![variable("CONTAINERS_REGISTRIES_CONF").unwrap_or(main)];
         for file in parts {
-            files.extend(files_in(&file.with_extension("conf.d")));
+            files.extend(drop_in_files(&file.with_extension("conf.d")));
         }
         // The aliases that Podman recorded after prompting the user.
-        files.extend(below(".cache/containers/short-name-aliases.conf"));
-        let daemons = [Some(DAEMON.into()), below(".config/docker/daemon.json")];
-        let mut known = Known::default();
-        known.read_files(&files, &daemons.into_iter().flatten().collect::<Vec<_>>());
-        known.guess(logins);
-        known
+        files.extend(in_home(".cache/containers/short-name-aliases.conf"));
+        let daemons = [
+            Some(DOCKER_DAEMON_CONF.into()),
+            in_home(".config/docker/daemon.json"),
+        ];
+        let mut config = HostRegistryConfig::default();
+        config.read_files(&files, &daemons.into_iter().flatten().collect::<Vec<_>>());
+        config.infer_search_registry(auth_files);
+        config
     }
 
     /// Reads `registries.conf` files and Docker daemon files. An unreadable file is only a warning, because
     /// most images can be pulled without it.
     fn read_files(&mut self, files: &[PathBuf], daemons: &[PathBuf]) {
         for file in files {
-            let Some(text) = text(file) else { continue };
+            let Some(text) = read_optional(file) else { continue };
             match toml::read(&text) {
                 Ok(tables) => self.add(&tables),
                 Err(line) => log::warn!(
@@ -88,22 +91,25 @@ impl Known {
                 ),
             }
         }
-        let texts = daemons.iter().filter_map(|file| text(file));
+        let texts = daemons.iter().filter_map(|file| read_optional(file));
         self.mirrors
-            .extend(texts.flat_map(|text| mirrors_of_daemon(&text)));
+            .extend(texts.flat_map(|text| parse_daemon_mirrors(&text)));
     }
 
     /// If no search registry is configured, infers one from Docker's login, or else from an alias for an
     /// official image.
-    fn guess(&mut self, logins: &[PathBuf]) {
+    fn infer_search_registry(&mut self, auth_files: &[PathBuf]) {
         if self.search.is_empty() {
-            let official = || self.aliases.values().find_map(|name| official(name));
-            self.search = credentials::usual(logins).or_else(official).into_iter().collect();
+            let official = || self.aliases.values().find_map(|name| official_image_host(name));
+            self.search = credentials::default_registry(auth_files)
+                .or_else(official)
+                .into_iter()
+                .collect();
         }
     }
 
-    fn add(&mut self, tables: &[Table]) {
-        let mut last = None;
+    fn add(&mut self, tables: &[TomlTable]) {
+        let mut last_prefix = None;
         for table in tables {
             let location = table.text("location").map(str::to_string);
             match table.name.as_str() {
@@ -113,19 +119,20 @@ impl Known {
                     self.search = hosts.map_or_else(|| self.search.clone(), <[String]>::to_vec);
                 }
                 "registry" => {
-                    last = table
+                    last_prefix = table
                         .text("prefix")
                         .or(table.text("location"))
                         .map(str::to_string);
-                    let rule = Rule {
+                    let rule = RegistryPrefixRule {
                         location,
                         mirrors: Vec::new(),
                         blocked: table.is_set("blocked"),
                     };
-                    self.rules.extend(last.clone().map(|prefix| (prefix, rule)));
+                    self.rules
+                        .extend(last_prefix.clone().map(|prefix| (prefix, rule)));
                 }
                 "registry.mirror" => {
-                    let rule = last.as_ref().and_then(|prefix| self.rules.get_mut(prefix));
+                    let rule = last_prefix.as_ref().and_then(|prefix| self.rules.get_mut(prefix));
                     if let Some(rule) = rule {
                         rule.mirrors.extend(location);
                     }
@@ -145,88 +152,94 @@ impl Known {
     /// configured registry for names without a host.
     ///
     /// Fails if the name is invalid or cannot be resolved to a registry.
-    pub fn places(&self, text: &str, setting: Option<&str>) -> Result<Vec<Name>, Failure> {
-        if names_host(text) || setting.is_some() {
-            return self.mirrored(Name::parse(text, setting)?);
+    pub fn candidates(&self, text: &str, setting: Option<&str>) -> Result<Vec<RegistryImageRef>, VaggaError> {
+        if has_registry_host(text) || setting.is_some() {
+            return self.with_mirrors(RegistryImageRef::parse(text, setting)?);
         }
         let end = text.find([':', '@']).unwrap_or(text.len());
         let (short, tag) = text.split_at(end);
-        if let Some(whole) = self.aliases.get(short) {
-            return self.mirrored(Name::parse(&format!("{whole}{tag}"), None)?);
+        if let Some(full_name) = self.aliases.get(short) {
+            return self.with_mirrors(RegistryImageRef::parse(&format!("{full_name}{tag}"), None)?);
         }
-        let mut places = Vec::new();
+        let mut candidates = Vec::new();
         for mirror in &self.mirrors {
-            let name = Name::parse(text, Some(mirror))?;
-            places.extend(at(&name, mirror, &name.repository));
+            let name = RegistryImageRef::parse(text, Some(mirror))?;
+            candidates.extend(relocate(&name, mirror, &name.repository));
         }
         for host in &self.search {
-            places.extend(self.mirrored(Name::parse(text, Some(host))?)?);
+            candidates.extend(self.with_mirrors(RegistryImageRef::parse(text, Some(host))?)?);
         }
-        match places.is_empty() {
-            false => Ok(places),
+        match candidates.is_empty() {
+            false => Ok(candidates),
             // Parsing without a registry produces the error with a hint for the user.
-            true => Name::parse(text, None).map(|name| vec![name]),
+            true => RegistryImageRef::parse(text, None).map(|name| vec![name]),
         }
     }
 
     /// Returns the mirrors for `name`, followed by its primary location.
-    fn mirrored(&self, name: Name) -> Result<Vec<Name>, Failure> {
-        let whole = format!("{}/{}", name.registry, name.repository);
+    fn with_mirrors(&self, name: RegistryImageRef) -> Result<Vec<RegistryImageRef>, VaggaError> {
+        let full_name = format!("{}/{}", name.registry, name.repository);
         // Returns the length of the part of the name that `prefix` matches.
-        let fits = |prefix: &str| match prefix.strip_prefix('*') {
+        let matched_len = |prefix: &str| match prefix.strip_prefix('*') {
             Some(domain) => name.registry.ends_with(domain).then_some(name.registry.len()),
             None => {
-                let rest = whole.strip_prefix(prefix)?;
+                let rest = full_name.strip_prefix(prefix)?;
                 (rest.is_empty() || rest.starts_with('/')).then_some(prefix.len())
             }
         };
-        let found = self.rules.iter();
-        let found = found.filter_map(|(prefix, rule)| Some((fits(prefix)?, prefix, rule)));
-        let Some((length, prefix, rule)) = found.max_by_key(|(_, prefix, _)| prefix.len()) else {
+        let matching = self.rules.iter();
+        let matching = matching.filter_map(|(prefix, rule)| Some((matched_len(prefix)?, prefix, rule)));
+        let Some((length, prefix, rule)) = matching.max_by_key(|(_, prefix, _)| prefix.len()) else {
             return Ok(vec![name]);
         };
         if rule.blocked {
             let text = format!("{name}: {prefix:?} is blocked by the host's registries.conf");
-            return Err(Failure::new(text));
+            return Err(VaggaError::new(text));
         }
-        let rest = whole.get(length..).unwrap_or_default().trim_start_matches('/');
-        let mirrors = rule.mirrors.iter().flat_map(|mirror| at(&name, mirror, rest));
-        let mut places: Vec<Name> = mirrors.collect();
+        let rest = full_name
+            .get(length..)
+            .unwrap_or_default()
+            .trim_start_matches('/');
+        let mirrors = rule
+            .mirrors
+            .iter()
+            .flat_map(|mirror| relocate(&name, mirror, rest));
+        let mut candidates: Vec<RegistryImageRef> = mirrors.collect();
         match &rule.location {
-            Some(location) if location != prefix => places.extend(at(&name, location, rest)),
-            _ => places.push(name),
+            Some(location) if location != prefix => candidates.extend(relocate(&name, location, rest)),
+            _ => candidates.push(name),
         }
-        Ok(places)
+        Ok(candidates)
     }
 }
 
 /// Returns the image's names under `location`, a `HOST[/PATH]`. Mirrors keep official images in `library/`,
 /// which users omit, so both forms are tried.
-fn at(name: &Name, location: &str, rest: &str) -> Vec<Name> {
+fn relocate(name: &RegistryImageRef, location: &str, rest: &str) -> Vec<RegistryImageRef> {
     let folders = match rest.is_empty() || rest.contains('/') {
         true => &[""][..],
-        false => &["", OWN],
+        false => &["", OFFICIAL_IMAGE_PREFIX],
     };
-    let place = |folder: &&str| {
-        let whole = format!("{location}/{folder}{rest}");
-        let (registry, repository) = whole.trim_end_matches('/').split_once('/')?;
-        Some(Name {
+    let in_folder = |folder: &&str| {
+        let full_name = format!("{location}/{folder}{rest}");
+        let (registry, repository) = full_name.trim_end_matches('/').split_once('/')?;
+        Some(RegistryImageRef {
             registry: registry.into(),
             repository: repository.into(),
             ..name.clone()
         })
     };
-    folders.iter().filter_map(place).collect()
+    folders.iter().filter_map(in_folder).collect()
 }
 
 /// Returns the host part of `name` if it refers to an official image (in `library/`).
-fn official(name: &str) -> Option<String> {
+fn official_image_host(name: &str) -> Option<String> {
     let (host, rest) = name.split_once('/')?;
-    rest.starts_with(OWN).then(|| host.to_string())
+    rest.starts_with(OFFICIAL_IMAGE_PREFIX).then(|| host.to_string())
 }
 
 /// Reads a configuration file. Returns `None` if the file is missing or unreadable.
-fn text(path: &Path) -> Option<String> {
+fn read_optional(path: &Path) -> Option<String> {
     match read_small(path) {
         Ok(bytes) => Some(String::from_utf8_lossy(&bytes).into_owned()),
         Err(e) if e.kind() == ErrorKind::NotFound => None,
@@ -242,7 +255,7 @@ fn text(path: &Path) -> Option<String> {
 }
 
 /// Returns the `.conf` files in a drop-in directory, sorted by name.
-fn files_in(dir: &Path) -> Vec<PathBuf> {
+fn drop_in_files(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let mut files: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
     files.retain(|path| path.extension().is_some_and(|end| end == "conf"));
@@ -250,87 +263,97 @@ fn files_in(dir: &Path) -> Vec<PathBuf> {
     files
 }
 
-fn mirrors_of_daemon(text: &str) -> Vec<String> {
+fn parse_daemon_mirrors(text: &str) -> Vec<String> {
     #[derive(Deserialize)]
-    struct Daemon {
+    struct DockerDaemonConfig {
         #[serde(rename = "registry-mirrors", default)]
         mirrors: Vec<String>,
     }
-    let mirrors = serde_json::from_str::<Daemon>(text).map(|daemon| daemon.mirrors);
-    let place = |address: String| {
-        let place = address
+    let mirrors = serde_json::from_str::<DockerDaemonConfig>(text).map(|daemon| daemon.mirrors);
+    let strip_scheme = |address: String| {
+        let location = address
             .split_once("://")
-            .map_or(address.as_str(), |(_, place)| place);
-        place.trim_end_matches('/').to_string()
+            .map_or(address.as_str(), |(_, location)| location);
+        location.trim_end_matches('/').to_string()
     };
-    mirrors.unwrap_or_default().into_iter().map(place).collect()
+    mirrors
+        .unwrap_or_default()
+        .into_iter()
+        .map(strip_scheme)
+        .collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::Scratch;
+    use crate::sys::fs::LockedTempDir;
 
     /// Loads a configuration from `files` in a temporary directory, ignoring the system-wide files.
-    fn known(files: &[(&str, &str)]) -> Known {
-        let dir = Scratch::new(&std::env::temp_dir(), "registries").unwrap();
+    fn load_config(files: &[(&str, &str)]) -> HostRegistryConfig {
+        let dir = LockedTempDir::new(&std::env::temp_dir(), "registries").unwrap();
         for (name, text) in files {
             let path = dir.path().join(name);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, text).unwrap();
         }
         let home = dir.path().to_path_buf();
-        let mut known = Known::default();
-        known.read_files(&[home.join("main.conf")], &[home.join("daemon.json")]);
-        known.guess(&[home.join("config.json")]);
-        known
+        let mut config = HostRegistryConfig::default();
+        config.read_files(&[home.join("main.conf")], &[home.join("daemon.json")]);
+        config.infer_search_registry(&[home.join("config.json")]);
+        config
     }
 
-    fn places(known: &Known, text: &str) -> Vec<String> {
-        let names = known.places(text, None).unwrap().into_iter();
+    fn candidate_names(config: &HostRegistryConfig, text: &str) -> Vec<String> {
+        let names = config.candidates(text, None).unwrap().into_iter();
         names.map(|name| name.to_string()).collect()
     }
 
     #[test]
-    fn short_names_mean_what_they_mean_to_other_tools() {
-        let searched = known(&[(
+    fn short_names_resolve_as_in_docker_and_podman() {
+        let searched = load_config(&[(
             "main.conf",
             "unqualified-search-registries = ['one.example', 'two.example']\n[aliases]\nbase = 'three.example/team/base'\n",
         )]);
         assert_eq!(
-            places(&searched, "db:16"),
+            candidate_names(&searched, "db:16"),
             ["one.example/db:16", "two.example/db:16"]
         );
-        assert_eq!(places(&searched, "base:1"), ["three.example/team/base:1"]);
-        assert_eq!(places(&searched, "four.example/x"), ["four.example/x:latest"]);
+        assert_eq!(
+            candidate_names(&searched, "base:1"),
+            ["three.example/team/base:1"]
+        );
+        assert_eq!(
+            candidate_names(&searched, "four.example/x"),
+            ["four.example/x:latest"]
+        );
         let login = r#"{"auths":{"other.example":{},"https://index.hub.example/v1/":{}}}"#;
         assert_eq!(
-            places(&known(&[("config.json", login)]), "a/b"),
+            candidate_names(&load_config(&[("config.json", login)]), "a/b"),
             ["hub.example/a/b:latest"]
         );
-        let list = known(&[(
+        let list = load_config(&[(
             "main.conf",
             "[aliases]\nx='a.example/x'\ndebian='hub.example/library/debian'\n",
         )]);
-        assert_eq!(places(&list, "db"), ["hub.example/db:latest"]);
-        let setting = list.places("db", Some("mine.example")).unwrap();
+        assert_eq!(candidate_names(&list, "db"), ["hub.example/db:latest"]);
+        let setting = list.candidates("db", Some("mine.example")).unwrap();
         assert_eq!(setting[0].registry, "mine.example");
-        let error = known(&[]).places("db", None).unwrap_err();
+        let error = load_config(&[]).candidates("db", None).unwrap_err();
         assert!(error.hint.unwrap().contains("image-registry"));
     }
 
     #[test]
-    fn mirrors_are_asked_first() {
+    fn mirrors_are_tried_first() {
         let rules = "unqualified-search-registries = ['hub.example']\n\
                      [[registry]]\nprefix='hub.example'\n[[registry.mirror]]\nlocation='m.example:5000/hub'\n\
                      [[registry]]\nprefix='hub.example/team'\nlocation='team.example'\n\
                      [[registry]]\nprefix='*.bad.example'\nblocked=true\n";
-        let known = known(&[
+        let config = load_config(&[
             ("main.conf", rules),
             ("daemon.json", r#"{"registry-mirrors":["https://d.example/"]}"#),
         ]);
         assert_eq!(
-            places(&known, "hub.example/db"),
+            candidate_names(&config, "hub.example/db"),
             [
                 "m.example:5000/hub/db:latest",
                 "m.example:5000/hub/library/db:latest",
@@ -338,14 +361,14 @@ mod tests {
             ]
         );
         assert_eq!(
-            places(&known, "hub.example/team/x:1"),
+            candidate_names(&config, "hub.example/team/x:1"),
             ["team.example/x:1", "team.example/library/x:1"]
         );
         assert_eq!(
-            places(&known, "db")[..2],
+            candidate_names(&config, "db")[..2],
             ["d.example/db:latest", "d.example/library/db:latest"]
         );
-        let error = known.places("a.bad.example/x", None).unwrap_err();
+        let error = config.candidates("a.bad.example/x", None).unwrap_err();
         assert!(error.message.contains("is blocked"), "{error}");
     }
 }

@@ -5,72 +5,76 @@ use std::path::PathBuf;
 
 use serde_derive::Deserialize;
 
-use super::challenge::Challenge;
-use super::credentials::{self, Entry};
-use super::name::{is_loopback, Name};
-use super::MAX_DOCUMENT;
+use super::challenge::AuthChallenge;
+use super::credentials::{self, RegistryCredentials};
+use super::name::{is_loopback, RegistryImageRef};
+use super::MAX_DOCUMENT_BYTES;
 use crate::sys::fs::read_small;
 use crate::sys::namespace::IdMap;
-use crate::vagga::fetch::{self, Client, FetchError};
+use crate::vagga::fetch::{self, DownloadClient, FetchError};
 
 /// The `client_id` that vagga sends to token servers.
 const CLIENT_ID: &str = "vagga";
 
 /// Answers the authentication challenges for one repository of a registry.
 #[derive(Debug)]
-pub struct Login {
+pub struct RegistryLogin {
     /// The HTTP client for requests to token servers.
-    client: Client,
-    name: Name,
+    client: DownloadClient,
+    name: RegistryImageRef,
     /// Files that may contain credentials.
-    places: Vec<PathBuf>,
+    auth_files: Vec<PathBuf>,
 }
 
 /// The parameters of a request to a registry's token server.
-struct Request<'a> {
+struct RegistryTokenRequest<'a> {
     realm: &'a str,
     service: Option<&'a str>,
     scope: &'a str,
 }
 
-impl Login {
+impl RegistryLogin {
     /// Creates a login for `name`. No credentials are read or sent until the registry requests
     /// authentication.
-    pub fn new(client: Client, name: Name) -> Login {
-        Login {
+    pub fn new(client: DownloadClient, name: RegistryImageRef) -> RegistryLogin {
+        RegistryLogin {
             client,
             name,
-            places: logins(),
+            auth_files: user_auth_files(),
         }
     }
 
     /// Requests a token from the token server. Returns `None` if the server refuses to issue one.
-    fn token(&self, request: &Request, known: &Entry) -> Result<Option<String>, FetchError> {
+    fn request_token(
+        &self,
+        request: &RegistryTokenRequest,
+        credentials: &RegistryCredentials,
+    ) -> Result<Option<String>, FetchError> {
         #[derive(Deserialize)]
-        struct Answer {
+        struct RegistryTokenResponse {
             token: Option<String>,
             access_token: Option<String>,
         }
         let realm = request.realm;
         self.check_realm(realm)?;
-        let answer = match &known.identity {
+        let response = match &credentials.identity {
             Some(identity) => {
                 let form = format!(
                     "grant_type=refresh_token&client_id={CLIENT_ID}&{}&refresh_token={}",
                     request.query(),
-                    percent(identity)
+                    percent_encode(identity)
                 );
-                self.client.post(realm, &form, MAX_DOCUMENT)?
+                self.client.post(realm, &form, MAX_DOCUMENT_BYTES)?
             }
             None => {
                 let separator = if realm.contains('?') { '&' } else { '?' };
                 let url = format!("{realm}{separator}{}", request.query());
-                let basic = known.auth.as_ref().map(|auth| format!("Basic {auth}"));
-                let client = self.client.authorized(&url, basic);
-                client.document(&url, "application/json", MAX_DOCUMENT)?
+                let basic = credentials.auth.as_ref().map(|auth| format!("Basic {auth}"));
+                let client = self.client.with_authorization(&url, basic);
+                client.get_buffered(&url, "application/json", MAX_DOCUMENT_BYTES)?
             }
         };
-        match answer.status {
+        match response.status {
             200 => {}
             400 | 401 | 403 => return Ok(None),
             status => {
@@ -80,13 +84,13 @@ impl Login {
                 )))
             }
         }
-        let answer: Answer = serde_json::from_slice(&answer.body).map_err(|e| {
+        let parsed: RegistryTokenResponse = serde_json::from_slice(&response.body).map_err(|e| {
             FetchError(format!(
                 "cannot log in to the registry: {realm}: invalid token response: {e}; try again \
                  later, or check the registry's authentication service"
             ))
         })?;
-        let token = answer.token.or(answer.access_token);
+        let token = parsed.token.or(parsed.access_token);
         match token.filter(|t| t.bytes().all(|c| c.is_ascii_graphic())) {
             Some(token) => Ok(Some(token)),
             None => Err(FetchError(format!(
@@ -111,67 +115,73 @@ impl Login {
     }
 }
 
-impl fetch::Login for Login {
-    fn answer(&self, challenges: &[&str]) -> Result<Option<String>, FetchError> {
-        let Some(challenge) = Challenge::choose(challenges) else {
+impl fetch::HttpAuthenticator for RegistryLogin {
+    fn authorize(&self, challenges: &[&str]) -> Result<Option<String>, FetchError> {
+        let Some(challenge) = AuthChallenge::choose(challenges) else {
             return Ok(None);
         };
-        let known = credentials::find(&self.places, &self.name);
-        let known = known.map_err(|e| FetchError(e.message))?.unwrap_or_default();
-        if let Some(token) = known.token {
+        let credentials = credentials::find(&self.auth_files, &self.name);
+        let credentials = credentials
+            .map_err(|e| FetchError(e.message))?
+            .unwrap_or_default();
+        if let Some(token) = credentials.token {
             return Ok(Some(format!("Bearer {token}")));
         }
         match &challenge {
-            Challenge::Basic => Ok(known.auth.map(|auth| format!("Basic {auth}"))),
-            Challenge::Bearer {
+            AuthChallenge::Basic => Ok(credentials.auth.map(|auth| format!("Basic {auth}"))),
+            AuthChallenge::Bearer {
                 realm,
                 service,
                 scope,
             } => {
                 let default = format!("repository:{}:pull", self.name.repository);
-                let request = Request {
+                let request = RegistryTokenRequest {
                     realm,
                     service: service.as_deref(),
                     scope: scope.as_ref().unwrap_or(&default),
                 };
-                let token = self.token(&request, &known)?;
+                let token = self.request_token(&request, &credentials)?;
                 Ok(token.map(|token| format!("Bearer {token}")))
             }
         }
     }
 }
 
-impl Request<'_> {
+impl RegistryTokenRequest<'_> {
     fn query(&self) -> String {
         let service = self
             .service
-            .map(|service| format!("&service={}", percent(service)));
-        format!("scope={}{}", percent(self.scope), service.unwrap_or_default())
+            .map(|service| format!("&service={}", percent_encode(service)));
+        format!(
+            "scope={}{}",
+            percent_encode(self.scope),
+            service.unwrap_or_default()
+        )
     }
 }
 
 /// Returns the path in the environment variable `name`, unless the variable is unset or empty.
-pub fn variable(name: &str) -> Option<PathBuf> {
+pub fn path_from_env(name: &str) -> Option<PathBuf> {
     std::env::var_os(name)
         .filter(|v| !v.is_empty())
         .map(PathBuf::from)
 }
 
 /// Returns the files that may contain the current user's registry credentials.
-pub fn logins() -> Vec<PathBuf> {
-    credentials::places(&variable, host_uid())
+pub fn user_auth_files() -> Vec<PathBuf> {
+    credentials::auth_file_paths(&path_from_env, host_uid())
 }
 
 /// Returns the user's ID on the host. A build runs as UID 0 of a user namespace, so the ID is mapped back.
 fn host_uid() -> u32 {
-    let own = nix::unistd::getuid().as_raw();
+    let uid = nix::unistd::getuid().as_raw();
     let map = read_small("/proc/self/uid_map").unwrap_or_default();
     let map = IdMap::parse(&String::from_utf8_lossy(&map)).unwrap_or_default();
-    map.to_outside(own).unwrap_or(own)
+    map.to_outside(uid).unwrap_or(uid)
 }
 
 /// Percent-encodes a value for a URL query (RFC 3986 §3.4).
-fn percent(text: &str) -> String {
+fn percent_encode(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for byte in text.bytes() {
         match byte {
@@ -190,7 +200,10 @@ mod tests {
 
     #[test]
     fn queries_are_escaped() {
-        assert_eq!(percent("repository:a/b:pull,push"), "repository:a/b:pull,push");
-        assert_eq!(percent("a b&c=d#"), "a%20b%26c%3Dd%23");
+        assert_eq!(
+            percent_encode("repository:a/b:pull,push"),
+            "repository:a/b:pull,push"
+        );
+        assert_eq!(percent_encode("a b&c=d#"), "a%20b%26c%3Dd%23");
     }
 }

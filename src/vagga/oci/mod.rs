@@ -20,15 +20,15 @@ mod registry;
 mod rootfs;
 mod toml;
 
-pub use digest::Digest;
-pub use image::{Configuration, Descriptor, Image, Index, Layer, Platform};
-pub use known::Known;
-pub use layout::Layout;
-pub use name::{is_file, names_host, Name};
-pub use registry::Registry;
+pub use digest::OciDigest;
+pub use image::{LocalOciImage, OciDescriptor, OciImageConfig, OciImageIndex, OciLayerFile, OciPlatform};
+pub use known::HostRegistryConfig;
+pub use layout::OciLayoutDir;
+pub use name::{has_registry_host, is_file, RegistryImageRef};
+pub use registry::OciRegistryClient;
 pub use rootfs::unpack;
 
 /// Maximum size of an index, manifest or configuration. Registries accept 4 MiB.
-pub const MAX_DOCUMENT: u64 = 4 << 20;
+pub const MAX_DOCUMENT_BYTES: u64 = 4 << 20;
 /// Maximum number of layers in an image.
 pub const MAX_LAYERS: usize = 1000;

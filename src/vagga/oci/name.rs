@@ -1,37 +1,37 @@
 //! Parses image references, which are either `HOST[:PORT]/PATH[:TAG][@sha256:…]` or a file.
 
-use super::Digest;
-use crate::vagga::failure::Failure;
+use super::OciDigest;
+use crate::vagga::failure::VaggaError;
 
 /// The tag that is used if a reference has none.
-const LATEST: &str = "latest";
+const DEFAULT_TAG: &str = "latest";
 /// Maximum length of a repository name (OCI distribution specification).
-const MAX_NAME: usize = 255;
+const MAX_REPOSITORY_LEN: usize = 255;
 
 /// Prefix of the API host of registries such as Docker Hub, whose public name is only a web server. Docker
 /// and Podman hard-code these conventions for their default registry, whereas vagga detects them.
-const BEHIND: &str = "registry-1.";
+const API_HOST_PREFIX: &str = "registry-1.";
 /// Prefix of the host under which `docker login` stores the credentials for a registry such as Docker Hub.
-pub const FILED: &str = "index.";
+pub const LOGIN_HOST_PREFIX: &str = "index.";
 /// Repository prefix of official images, whose names have a single component.
-pub const OWN: &str = "library/";
+pub const OFFICIAL_IMAGE_PREFIX: &str = "library/";
 
 /// Returns `true` if `text` is a path in the project or in an external volume, or the URL of an archive.
 /// Otherwise `text` names an image in a registry.
 pub fn is_file(text: &str) -> bool {
     ["http://", "https://", ".", "/"]
         .iter()
-        .any(|begin| text.starts_with(begin))
+        .any(|prefix| text.starts_with(prefix))
 }
 
 /// Returns `true` if an image name includes its registry.
-pub fn names_host(text: &str) -> bool {
+pub fn has_registry_host(text: &str) -> bool {
     text.split_once('/').is_some_and(|(host, _)| is_host(host))
 }
 
 /// A reference to an image in a registry.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Name {
+pub struct RegistryImageRef {
     /// The registry's host and optional port, without a scheme. See `base_url`.
     pub registry: String,
     /// The repository path, such as `library/debian`.
@@ -39,17 +39,17 @@ pub struct Name {
     /// The image's tag. Ignored if `digest` is set.
     pub tag: String,
     /// The digest of the image's manifest or index.
-    pub digest: Option<Digest>,
+    pub digest: Option<OciDigest>,
 }
 
-impl Name {
+impl RegistryImageRef {
     /// Parses an image reference. `registry` is the default for names without a host.
     ///
     /// Fails if the name is invalid, or if it has no host and `registry` is `None`.
-    pub fn parse(text: &str, registry: Option<&str>) -> Result<Name, Failure> {
-        let bad = |why: &str| Failure::new(format!("image name {text:?}: {why}"));
+    pub fn parse(text: &str, registry: Option<&str>) -> Result<RegistryImageRef, VaggaError> {
+        let invalid = |reason: &str| VaggaError::new(format!("image name {text:?}: {reason}"));
         let (rest, digest) = match text.split_once('@') {
-            Some((rest, digest)) => (rest, Some(Digest::parse(digest)?)),
+            Some((rest, digest)) => (rest, Some(OciDigest::parse(digest)?)),
             None => (text, None),
         };
         let (host, rest) =
@@ -57,7 +57,7 @@ impl Name {
                 Some((host, rest)) if is_host(host) => (host, rest),
                 _ => match registry {
                     Some(registry) => (registry, rest),
-                    None => return Err(bad("no registry specified").with_hint(
+                    None => return Err(invalid("no registry specified").with_hint(
                         "set `image-registry: HOST` in ~/.vagga.yaml, or run `docker login` so that vagga \
                          finds Docker Hub in Docker's configuration",
                     )),
@@ -65,20 +65,20 @@ impl Name {
             };
         let (repository, tag) = match rest.split_once(':') {
             Some((repository, tag)) => (repository, tag),
-            None => (rest, LATEST),
+            None => (rest, DEFAULT_TAG),
         };
         if !is_repository(repository) {
-            return Err(bad(
+            return Err(invalid(
                 "names may contain only lower-case letters, digits, `.`, `_`, `-` and `/`",
             ));
         }
         if !is_tag(tag) {
-            return Err(bad(
+            return Err(invalid(
                 "a tag may contain up to 128 letters, digits, `.`, `_` and `-`, and must not start with \
                  `.` or `-`",
             ));
         }
-        Ok(Name {
+        Ok(RegistryImageRef {
             registry: host.to_owned(),
             repository: repository.to_owned(),
             tag: tag.to_owned(),
@@ -90,11 +90,11 @@ impl Name {
     pub fn reference(&self) -> String {
         self.digest
             .as_ref()
-            .map_or_else(|| self.tag.clone(), Digest::to_string)
+            .map_or_else(|| self.tag.clone(), OciDigest::to_string)
     }
 
     /// Returns the registry's scheme and host. Only registries on the loopback interface use plain HTTP.
-    pub fn base(&self) -> String {
+    pub fn base_url(&self) -> String {
         match is_loopback(&self.registry) {
             true => format!("http://{}", self.registry),
             false => format!("https://{}", self.registry),
@@ -103,27 +103,35 @@ impl Name {
 
     /// Returns the same image on the `registry-1.` API host, for a host that is only a web server. Returns
     /// `None` if the host cannot have such an API host.
-    pub fn behind(&self) -> Option<Name> {
-        let can_be = !self.registry.contains(':') && !is_loopback(&self.registry);
-        let own = if self.repository.contains('/') { "" } else { OWN };
-        let is_behind = self.registry.starts_with(BEHIND);
-        (can_be && !is_behind).then(|| Name {
-            registry: format!("{BEHIND}{}", self.registry),
-            repository: format!("{own}{}", self.repository),
+    pub fn on_api_host(&self) -> Option<RegistryImageRef> {
+        let is_eligible = !self.registry.contains(':') && !is_loopback(&self.registry);
+        let prefix = if self.repository.contains('/') {
+            ""
+        } else {
+            OFFICIAL_IMAGE_PREFIX
+        };
+        let is_api_host = self.registry.starts_with(API_HOST_PREFIX);
+        (is_eligible && !is_api_host).then(|| RegistryImageRef {
+            registry: format!("{API_HOST_PREFIX}{}", self.registry),
+            repository: format!("{prefix}{}", self.repository),
             ..self.clone()
         })
     }
 
     /// Returns the host names under which a credentials file may list this registry.
-    pub fn hosts(&self) -> Vec<String> {
-        match self.registry.strip_prefix(BEHIND) {
-            Some(host) => vec![host.into(), format!("{FILED}{host}"), self.registry.clone()],
+    pub fn credential_hosts(&self) -> Vec<String> {
+        match self.registry.strip_prefix(API_HOST_PREFIX) {
+            Some(host) => vec![
+                host.into(),
+                format!("{LOGIN_HOST_PREFIX}{host}"),
+                self.registry.clone(),
+            ],
             None => vec![self.registry.clone()],
         }
     }
 }
 
-impl std::fmt::Display for Name {
+impl std::fmt::Display for RegistryImageRef {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}/{}:{}", self.registry, self.repository, self.tag)
     }
@@ -134,29 +142,31 @@ impl std::fmt::Display for Name {
 ///
 /// Docker omits the host and `library/` for Docker Hub images, but other tools do not. Users may also write
 /// only the end of the name, or only the tag.
-pub fn means(wanted: &str, there: &str) -> bool {
-    let (wanted, there) = (short(wanted), short(there));
+pub fn matches_archive_name(requested: &str, stored: &str) -> bool {
+    let (requested, stored) = (short_name(requested), short_name(stored));
     let ends = |name: &str| {
-        let rest = there.strip_suffix(name);
+        let rest = stored.strip_suffix(name);
         rest.is_some_and(|rest| rest.is_empty() || rest.ends_with([':', '/']))
     };
-    ends(wanted) || ends(&format!("{wanted}:{LATEST}"))
+    ends(requested) || ends(&format!("{requested}:{DEFAULT_TAG}"))
 }
 
 /// Shortens the name of an official image as `docker save` does, by removing the host and `library/`.
-fn short(name: &str) -> &str {
+fn short_name(name: &str) -> &str {
     let rest = name.split_once('/').filter(|(host, _)| is_host(host));
-    let own = rest.and_then(|(_, rest)| rest.strip_prefix(OWN));
-    own.or_else(|| name.strip_prefix(OWN)).unwrap_or(name)
+    let official = rest.and_then(|(_, rest)| rest.strip_prefix(OFFICIAL_IMAGE_PREFIX));
+    official
+        .or_else(|| name.strip_prefix(OFFICIAL_IMAGE_PREFIX))
+        .unwrap_or(name)
 }
 
 /// Returns `true` if the first component of a name is a host. As in Docker, a host has a dot or a port, or is
 /// `localhost`.
 fn is_host(text: &str) -> bool {
-    let sound = text
+    let is_valid = text
         .bytes()
         .all(|c| c.is_ascii_alphanumeric() || b".:-[]".contains(&c));
-    sound && (text.contains(['.', ':']) || text == "localhost")
+    is_valid && (text.contains(['.', ':']) || text == "localhost")
 }
 
 /// Returns `true` for `localhost`, `127.0.0.0/8` and `::1`, with or without a port.
@@ -169,15 +179,15 @@ pub fn is_loopback(host: &str) -> bool {
 }
 
 fn is_repository(text: &str) -> bool {
-    let sound = |part: &str| {
-        let edge = |c: Option<char>| c.is_some_and(|c| c.is_ascii_lowercase() || c.is_ascii_digit());
-        edge(part.chars().next())
-            && edge(part.chars().last())
+    let is_valid = |part: &str| {
+        let is_valid_edge = |c: Option<char>| c.is_some_and(|c| c.is_ascii_lowercase() || c.is_ascii_digit());
+        is_valid_edge(part.chars().next())
+            && is_valid_edge(part.chars().last())
             && part
                 .bytes()
                 .all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || b"._-".contains(&c))
     };
-    text.len() <= MAX_NAME && text.split('/').all(sound)
+    text.len() <= MAX_REPOSITORY_LEN && text.split('/').all(is_valid)
 }
 
 fn is_tag(text: &str) -> bool {
@@ -192,29 +202,29 @@ fn is_tag(text: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn name(text: &str) -> Name {
-        Name::parse(text, Some("hub.example")).unwrap()
+    fn name(text: &str) -> RegistryImageRef {
+        RegistryImageRef::parse(text, Some("hub.example")).unwrap()
     }
 
     #[test]
-    fn hosts_tags_and_digests() {
+    fn parses_hosts_tags_and_digests() {
         let n = name("quay.example:5000/a/b-c:1.2");
         assert_eq!(
             (n.registry.as_str(), n.repository.as_str(), n.tag.as_str()),
             ("quay.example:5000", "a/b-c", "1.2")
         );
-        assert_eq!(n.base(), "https://quay.example:5000");
+        assert_eq!(n.base_url(), "https://quay.example:5000");
         let n = name("library/debian");
         assert_eq!(n.to_string(), "hub.example/library/debian:latest");
         let digest = format!("sha256:{}", "ab".repeat(32));
         assert_eq!(name(&format!("h.example/x@{digest}")).reference(), digest);
-        assert_eq!(name("localhost:5000/x").base(), "http://localhost:5000");
-        assert_eq!(name("127.0.0.1:5000/x:y").base(), "http://127.0.0.1:5000");
-        assert_eq!(name("[::1]:5000/x:y").base(), "http://[::1]:5000");
+        assert_eq!(name("localhost:5000/x").base_url(), "http://localhost:5000");
+        assert_eq!(name("127.0.0.1:5000/x:y").base_url(), "http://127.0.0.1:5000");
+        assert_eq!(name("[::1]:5000/x:y").base_url(), "http://[::1]:5000");
     }
 
     #[test]
-    fn a_registry_may_be_behind_a_web_server() {
+    fn derives_api_host_from_web_server_name() {
         for (text, expected) in [
             (
                 "hub.example/debian:12",
@@ -228,10 +238,10 @@ mod tests {
             ("hub.example:5000/app", None),
             ("localhost/app", None),
         ] {
-            let behind = name(text).behind().map(|name| name.to_string());
-            assert_eq!(behind.as_deref(), expected, "{text}");
+            let api_name = name(text).on_api_host().map(|name| name.to_string());
+            assert_eq!(api_name.as_deref(), expected, "{text}");
         }
-        let hosts = name("hub.example/x").behind().unwrap().hosts();
+        let hosts = name("hub.example/x").on_api_host().unwrap().credential_hosts();
         assert_eq!(
             hosts,
             ["hub.example", "index.hub.example", "registry-1.hub.example"]
@@ -239,8 +249,8 @@ mod tests {
     }
 
     #[test]
-    fn names_in_archives() {
-        for (wanted, there, expected) in [
+    fn matches_names_in_archives() {
+        for (requested, stored, expected) in [
             ("app:x", "example/app:x", true),
             ("x", "example/app:x", true),
             ("hub.example/library/debian:12", "debian:12", true),
@@ -251,12 +261,16 @@ mod tests {
             ("h.example/debian:12", "debian:12", false),
             ("debian:12", "debian:13", false),
         ] {
-            assert_eq!(means(wanted, there), expected, "{wanted} {there}");
+            assert_eq!(
+                matches_archive_name(requested, stored),
+                expected,
+                "{requested} {stored}"
+            );
         }
     }
 
     #[test]
-    fn files_and_bad_names() {
+    fn recognizes_files_and_rejects_invalid_names() {
         for file in ["./x.tar", "/volumes/i/x", "https://x/y.tar", "../x"] {
             assert!(is_file(file), "{file}");
         }
@@ -273,9 +287,12 @@ mod tests {
             "h.example/a?x",
             "",
         ] {
-            assert!(Name::parse(bad, Some("hub.example")).is_err(), "{bad}");
+            assert!(
+                RegistryImageRef::parse(bad, Some("hub.example")).is_err(),
+                "{bad}"
+            );
         }
-        let error = Name::parse("debian", None).unwrap_err();
+        let error = RegistryImageRef::parse("debian", None).unwrap_err();
         assert!(error.hint.unwrap().contains("image-registry"));
     }
 }

@@ -3,43 +3,47 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::image::{Configuration, Document, Image, Manifest, Platform, ACCEPT};
-use super::login::Login;
-use super::name::{is_loopback, Name};
-use super::{Descriptor, Digest, MAX_DOCUMENT};
-use crate::sys::fs::Scratch;
-use crate::vagga::failure::Failure;
-use crate::vagga::fetch::{self, Client, Fallback, Proxies, Wanted};
+use super::image::{
+    LocalOciImage, ManifestOrIndex, OciImageConfig, OciManifest, OciPlatform, MANIFEST_ACCEPT_HEADER,
+};
+use super::login::RegistryLogin;
+use super::name::{is_loopback, RegistryImageRef};
+use super::{OciDescriptor, OciDigest, MAX_DOCUMENT_BYTES};
+use crate::sys::fs::LockedTempDir;
+use crate::vagga::failure::VaggaError;
+use crate::vagga::fetch::{self, BatchDownload, DownloadClient, FallbackProxies, ProxyMode};
 
 /// System directories that contain one subdirectory of TLS certificates per registry.
-const CERTIFICATES: [&str; 2] = ["/etc/containers/certs.d", "/etc/docker/certs.d"];
+const CERTIFICATE_DIRS: [&str; 2] = ["/etc/containers/certs.d", "/etc/docker/certs.d"];
 
 /// A client for one repository of an image registry.
-pub struct Registry<'a> {
+pub struct OciRegistryClient<'a> {
     /// The HTTP client. It answers authentication challenges, including during layer downloads.
-    client: Client,
-    name: &'a Name,
+    client: DownloadClient,
+    name: &'a RegistryImageRef,
 }
 
-impl<'a> Registry<'a> {
+impl<'a> OciRegistryClient<'a> {
     /// Creates a client without sending a request. If `proxies` is set, the proxy environment variables are
     /// honoured.
-    pub fn new(proxies: bool, name: &'a Name) -> Registry<'a> {
+    pub fn new(proxies: bool, name: &'a RegistryImageRef) -> OciRegistryClient<'a> {
         let client = client(proxies, name);
-        let login = Login::new(client.clone(), name.clone());
-        Registry {
-            client: client.known_to(&name.base(), Arc::new(login)),
+        let login = RegistryLogin::new(client.clone(), name.clone());
+        OciRegistryClient {
+            client: client.with_authenticator(&name.base_url(), Arc::new(login)),
             name,
         }
     }
 
     /// Returns `true` if the host responds to HTTP requests but is not a registry.
-    pub fn is_none(&self) -> bool {
-        let answer = self
-            .client
-            .document(&format!("{}/v2/", self.name.base()), "*/*", MAX_DOCUMENT);
-        answer.is_ok_and(|answer| match answer.status {
-            200 => answer.body.trim_ascii_start().starts_with(b"<"),
+    pub fn is_plain_web_server(&self) -> bool {
+        let response = self.client.get_buffered(
+            &format!("{}/v2/", self.name.base_url()),
+            "*/*",
+            MAX_DOCUMENT_BYTES,
+        );
+        response.is_ok_and(|response| match response.status {
+            200 => response.body.trim_ascii_start().starts_with(b"<"),
             status => status == 404 || status == 405,
         })
     }
@@ -48,42 +52,42 @@ impl<'a> Registry<'a> {
     ///
     /// The error is one line that names the image. It occurs if the image is missing or unavailable for the
     /// platform, if access is denied, or if a digest is wrong.
-    pub fn resolve(&self, platform: &Platform) -> Result<(Manifest, Configuration), Failure> {
+    pub fn resolve(&self, platform: &OciPlatform) -> Result<(OciManifest, OciImageConfig), VaggaError> {
         let digest = self.name.digest.clone();
         let mut bytes = self.manifest(&self.name.reference(), digest.as_ref())?;
         // An index may refer to another index, but deeper nesting is very unlikely.
         for _ in 0..3 {
-            match Document::parse(&bytes).map_err(|e| self.about(e))? {
-                Document::Manifest(manifest) => {
+            match ManifestOrIndex::parse(&bytes).map_err(|e| self.with_image_name(e))? {
+                ManifestOrIndex::Manifest(manifest) => {
                     let configuration = self.configuration(&manifest.config)?;
                     return Ok((manifest, configuration));
                 }
-                Document::Index(index) => {
-                    let chosen = index.choose(platform).map_err(|e| self.about(e))?;
-                    let digest = chosen.digest().map_err(|e| self.about(e))?;
+                ManifestOrIndex::Index(index) => {
+                    let chosen = index.choose(platform).map_err(|e| self.with_image_name(e))?;
+                    let digest = chosen.digest().map_err(|e| self.with_image_name(e))?;
                     bytes = self.manifest(&digest.to_string(), Some(&digest))?;
                 }
             }
         }
-        Err(self.about(Failure::new(
+        Err(self.with_image_name(VaggaError::new(
             "image indexes are nested too deeply; use the digest of the image for a single platform",
         )))
     }
 
     /// Downloads the layers that are missing from `cache`. Layers that are already cached are verified too.
-    pub fn layers(
+    pub fn fetch_layers(
         &self,
-        manifest: &Manifest,
-        configuration: Configuration,
+        manifest: &OciManifest,
+        configuration: OciImageConfig,
         cache: &Path,
-        progress: fetch::OnProgress,
-    ) -> Result<Image, Failure> {
-        let mut wanted = Vec::new();
+        progress: fetch::DownloadProgressCallback,
+    ) -> Result<LocalOciImage, VaggaError> {
+        let mut downloads = Vec::new();
         for layer in &manifest.layers {
-            let digest = layer.digest().map_err(|e| self.about(e))?;
+            let digest = layer.digest().map_err(|e| self.with_image_name(e))?;
             let target = blob_path(cache, &digest);
-            drop_if_damaged(&target, &digest);
-            wanted.push(Wanted {
+            remove_if_corrupt(&target, &digest);
+            downloads.push(BatchDownload {
                 url: self.url("blobs", &digest.to_string()),
                 sha256: Some(digest.hex().to_owned()),
                 size: layer.size,
@@ -92,60 +96,60 @@ impl<'a> Registry<'a> {
         }
         let dir = cache.join("oci");
         let scratch = std::fs::create_dir_all(&dir)
-            .and_then(|()| Scratch::new(&dir, "fetch"))
-            .map_err(|e| Failure::new(format!("{}: {e}", dir.display())))?;
-        fetch::fetch_all(&|| self.client.clone(), &wanted, scratch.path(), progress)
-            .map_err(|e| Failure::new(e.0))?;
-        let files = wanted
+            .and_then(|()| LockedTempDir::new(&dir, "fetch"))
+            .map_err(|e| VaggaError::new(format!("{}: {e}", dir.display())))?;
+        fetch::fetch_all(&|| self.client.clone(), &downloads, scratch.path(), progress)
+            .map_err(|e| VaggaError::new(e.0))?;
+        let files = downloads
             .into_iter()
             .zip(&manifest.layers)
             .map(|(w, l)| Ok((w.target, Some(l.digest()?))))
-            .collect::<Result<_, Failure>>()
-            .map_err(|e| self.about(e))?;
-        Image::new(configuration, files).map_err(|e| self.about(e))
+            .collect::<Result<_, VaggaError>>()
+            .map_err(|e| self.with_image_name(e))?;
+        LocalOciImage::new(configuration, files).map_err(|e| self.with_image_name(e))
     }
 
-    fn manifest(&self, reference: &str, digest: Option<&Digest>) -> Result<Vec<u8>, Failure> {
+    fn manifest(&self, reference: &str, digest: Option<&OciDigest>) -> Result<Vec<u8>, VaggaError> {
         let url = self.url("manifests", reference);
-        self.document(&url, ACCEPT, digest)
+        self.document(&url, MANIFEST_ACCEPT_HEADER, digest)
     }
 
-    fn configuration(&self, descriptor: &Descriptor) -> Result<Configuration, Failure> {
-        let digest = descriptor.digest().map_err(|e| self.about(e))?;
+    fn configuration(&self, descriptor: &OciDescriptor) -> Result<OciImageConfig, VaggaError> {
+        let digest = descriptor.digest().map_err(|e| self.with_image_name(e))?;
         let url = self.url("blobs", &digest.to_string());
         let bytes = self.document(&url, "*/*", Some(&digest))?;
-        Configuration::parse(&bytes).map_err(|e| self.about(e))
+        OciImageConfig::parse(&bytes).map_err(|e| self.with_image_name(e))
     }
 
     /// Fetches a document and verifies it against `digest`, if one is given.
-    fn document(&self, url: &str, accept: &str, digest: Option<&Digest>) -> Result<Vec<u8>, Failure> {
-        let answer = self.client.document(url, accept, MAX_DOCUMENT);
-        let answer = answer.map_err(|e| self.about(Failure::new(e.0)))?;
-        match answer.status {
+    fn document(&self, url: &str, accept: &str, digest: Option<&OciDigest>) -> Result<Vec<u8>, VaggaError> {
+        let response = self.client.get_buffered(url, accept, MAX_DOCUMENT_BYTES);
+        let response = response.map_err(|e| self.with_image_name(VaggaError::new(e.0)))?;
+        match response.status {
             200 => {}
-            401 | 403 => return Err(self.refused()),
+            401 | 403 => return Err(self.access_denied_error()),
             404 => {
-                return Err(Failure::new(format!(
+                return Err(VaggaError::new(format!(
                     "{}: not found in the registry ({url}); check the image name and tag",
                     self.name
                 )))
             }
-            429 => return Err(self.too_often()),
+            429 => return Err(self.rate_limit_error()),
             status => {
-                return Err(Failure::new(format!(
+                return Err(VaggaError::new(format!(
                     "cannot download the image manifest {url}: the server returned HTTP {status}; check \
                      the image name and the registry's status"
                 )))
             }
         }
         if let Some(digest) = digest {
-            digest.check(&Digest::of(&answer.body), url)?;
+            digest.check(&OciDigest::from_bytes(&response.body), url)?;
         }
-        Ok(answer.body)
+        Ok(response.body)
     }
 
-    fn refused(&self) -> Failure {
-        self.about(Failure::new("the registry denied access"))
+    fn access_denied_error(&self) -> VaggaError {
+        self.with_image_name(VaggaError::new("the registry denied access"))
             .with_hint(format!(
                 "check the image name; if the image is private, log in with `skopeo login {0}` or `docker \
              login {0}` (vagga uses those credentials)",
@@ -153,22 +157,24 @@ impl<'a> Registry<'a> {
             ))
     }
 
-    fn too_often(&self) -> Failure {
-        self.about(Failure::new("the registry's rate limit was exceeded (HTTP 429)"))
-            .with_hint(format!(
-                "try again later, or log in for a higher limit: `skopeo login {0}` or `docker login {0}`",
-                self.name.registry
-            ))
+    fn rate_limit_error(&self) -> VaggaError {
+        self.with_image_name(VaggaError::new(
+            "the registry's rate limit was exceeded (HTTP 429)",
+        ))
+        .with_hint(format!(
+            "try again later, or log in for a higher limit: `skopeo login {0}` or `docker login {0}`",
+            self.name.registry
+        ))
     }
 
-    fn about(&self, e: Failure) -> Failure {
-        e.about(self.name)
+    fn with_image_name(&self, e: VaggaError) -> VaggaError {
+        e.with_context(self.name)
     }
 
     fn url(&self, kind: &str, reference: &str) -> String {
         format!(
             "{}/v2/{}/{kind}/{reference}",
-            self.name.base(),
+            self.name.base_url(),
             self.name.repository
         )
     }
@@ -176,30 +182,30 @@ impl<'a> Registry<'a> {
 
 /// Builds an HTTP client that behaves like Docker and Podman. It bypasses the proxy for loopback registries
 /// and uses the registry's certificates from containers-certs.d(5).
-fn client(proxies: bool, name: &Name) -> Client {
+fn client(proxies: bool, name: &RegistryImageRef) -> DownloadClient {
     let local = is_loopback(&name.registry).then(|| name.registry.clone());
     let proxies = match proxies {
-        true => Proxies::EnvironmentElse(Fallback {
+        true => ProxyMode::EnvironmentWithFallback(FallbackProxies {
             direct: local.into_iter().collect(),
-            ..Fallback::default()
+            ..FallbackProxies::default()
         }),
-        false => Proxies::None,
+        false => ProxyMode::None,
     };
     let home = std::env::var_os("HOME").map(|home| Path::new(&home).join(".config/containers/certs.d"));
-    let places = home.into_iter().chain(CERTIFICATES.map(PathBuf::from));
-    let directories: Vec<PathBuf> = places.map(|place| place.join(&name.registry)).collect();
-    Client::trusting(&proxies, &directories)
+    let cert_roots = home.into_iter().chain(CERTIFICATE_DIRS.map(PathBuf::from));
+    let directories: Vec<PathBuf> = cert_roots.map(|root| root.join(&name.registry)).collect();
+    DownloadClient::with_extra_certificates(&proxies, &directories)
 }
 
 /// Returns the path of a blob in the cache.
-fn blob_path(cache: &Path, digest: &Digest) -> PathBuf {
+fn blob_path(cache: &Path, digest: &OciDigest) -> PathBuf {
     cache.join("oci/sha256").join(digest.hex())
 }
 
 /// Removes a cached blob that does not match `digest`, so that other programs writing to the cache cannot
 /// change an image's contents.
-fn drop_if_damaged(path: &Path, digest: &Digest) {
-    if path.exists() && Digest::of_file(path).ok().as_ref() != Some(digest) {
+fn remove_if_corrupt(path: &Path, digest: &OciDigest) {
+    if path.exists() && OciDigest::from_file(path).ok().as_ref() != Some(digest) {
         log::warn!(
             "{}: the cached file is corrupt; downloading it again",
             path.display()

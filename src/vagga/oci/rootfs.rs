@@ -6,16 +6,17 @@ use std::path::Path;
 
 use sha2::{Digest as _, Sha256};
 
-use super::{Digest, Image, Layer};
-use crate::sys::path::Root;
+use super::{LocalOciImage, OciDigest, OciLayerFile};
+use crate::sys::path::ConfinedRoot;
 use crate::vagga::archive::{
-    decompress, decompress_ahead, unpack_tar, ArchiveError, Options, Owners, Whiteouts, Writer,
+    decompress, decompress_ahead, unpack_tar, ArchiveEntryWriter, ArchiveError, OciLayerWhiteouts,
+    UnpackOptions, UnpackOwnership,
 };
-use crate::vagga::failure::Failure;
+use crate::vagga::failure::VaggaError;
 
 /// Statistics about an unpacked image.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Unpacked {
+pub struct ImageUnpackSummary {
     /// Number of entries written.
     pub entries: u64,
     /// Number of device nodes that were skipped.
@@ -30,66 +31,72 @@ pub struct Unpacked {
 ///
 /// Fails if an archive is corrupt, if a path escapes `root`, or if a layer does not match its digest in the
 /// configuration.
-pub fn unpack(image: &Image, root: &Root, owners: Owners, limit: u64) -> Result<Unpacked, Failure> {
-    let mut done = Unpacked::default();
-    let mut left = limit;
+pub fn unpack(
+    image: &LocalOciImage,
+    root: &ConfinedRoot,
+    owners: UnpackOwnership,
+    limit: u64,
+) -> Result<ImageUnpackSummary, VaggaError> {
+    let mut total = ImageUnpackSummary::default();
+    let mut remaining = limit;
     for (n, layer) in image.layers.iter().enumerate() {
         if n > 0 {
-            let whiteouts =
-                Whiteouts::read(decompress(open(layer)?).map_err(unreadable)?).map_err(|e| about(n, &e))?;
-            whiteouts.apply(root).map_err(|e| about(n, &e))?;
+            let whiteouts = OciLayerWhiteouts::read(decompress(open(layer)?).map_err(read_failure)?)
+                .map_err(|e| layer_failure(n, &e))?;
+            whiteouts.apply(root).map_err(|e| layer_failure(n, &e))?;
         }
-        let summary = unpack_layer(layer, root, (owners, left), n)?;
-        left = left.saturating_sub(summary.bytes);
-        done.entries += summary.entries;
-        done.devices += summary.devices;
+        let summary = unpack_layer(layer, root, (owners, remaining), n)?;
+        remaining = remaining.saturating_sub(summary.bytes);
+        total.entries += summary.entries;
+        total.devices += summary.devices;
     }
-    Ok(done)
+    Ok(total)
 }
 
 fn unpack_layer(
-    layer: &Layer,
-    root: &Root,
-    (owners, limit): (Owners, u64),
+    layer: &OciLayerFile,
+    root: &ConfinedRoot,
+    (owners, limit): (UnpackOwnership, u64),
     n: usize,
-) -> Result<crate::vagga::archive::Summary, Failure> {
-    let options = Options {
+) -> Result<crate::vagga::archive::UnpackSummary, VaggaError> {
+    let options = UnpackOptions {
         owners,
-        layer: true,
-        limit,
-        ..Options::default()
+        is_layer: true,
+        max_bytes: limit,
+        ..UnpackOptions::default()
     };
-    let writer = Writer::new(root, Path::new("/"), &options).map_err(|e| about(n, &e))?;
-    let mut plain = Hashing {
-        inner: decompress_ahead(open(layer)?).map_err(unreadable)?,
+    let writer = ArchiveEntryWriter::new(root, Path::new("/"), &options).map_err(|e| layer_failure(n, &e))?;
+    let mut plain = OciDigestReader {
+        inner: decompress_ahead(open(layer)?).map_err(read_failure)?,
         hash: Sha256::new(),
     };
-    let summary = unpack_tar(&mut plain, writer).map_err(|e| about(n, &e))?;
-    let actual = Digest::from_hash(plain.hash);
+    let summary = unpack_tar(&mut plain, writer).map_err(|e| layer_failure(n, &e))?;
+    let actual = OciDigest::from_hash(plain.hash);
     layer.diff_id.check(&actual, &format!("layer {}", n + 1))?;
     Ok(summary)
 }
 
-fn open(layer: &Layer) -> Result<File, Failure> {
-    File::open(&layer.path)
-        .map_err(|e| Failure::from(e).about(format!("cannot open the image layer {:?}", layer.path)))
+fn open(layer: &OciLayerFile) -> Result<File, VaggaError> {
+    File::open(&layer.path).map_err(|e| {
+        VaggaError::from(e).with_context(format!("cannot open the image layer {:?}", layer.path))
+    })
 }
 
-fn unreadable(e: io::Error) -> Failure {
-    Failure::from(e).about("cannot read a layer of the image")
+fn read_failure(e: io::Error) -> VaggaError {
+    VaggaError::from(e).with_context("cannot read a layer of the image")
 }
 
-fn about(n: usize, error: &ArchiveError) -> Failure {
-    Failure::new(format!("layer {}: {error}", n + 1))
+fn layer_failure(n: usize, error: &ArchiveError) -> VaggaError {
+    VaggaError::new(format!("layer {}: {error}", n + 1))
 }
 
 /// A reader that computes the SHA-256 digest of the data read through it.
-struct Hashing<R> {
+struct OciDigestReader<R> {
     inner: R,
     hash: Sha256,
 }
 
-impl<R: Read> Read for Hashing<R> {
+impl<R: Read> Read for OciDigestReader<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         let n = self.inner.read(buf)?;
         self.hash.update(buf.get(..n).unwrap_or_default());

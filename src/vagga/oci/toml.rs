@@ -3,7 +3,7 @@
 
 /// A value in a TOML file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Value {
+pub enum TomlValue {
     /// A string.
     Text(String),
     /// An array of strings.
@@ -14,18 +14,18 @@ pub enum Value {
 
 /// A TOML table, or one element of an array of tables. The root table has an empty name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Table {
+pub struct TomlTable {
     /// The table's name, without brackets.
     pub name: String,
     /// The table's keys and values, in file order.
-    pub entries: Vec<(String, Value)>,
+    pub entries: Vec<(String, TomlValue)>,
 }
 
-impl Table {
+impl TomlTable {
     /// Returns the value of `key` if it is a string.
     pub fn text(&self, key: &str) -> Option<&str> {
         self.entries.iter().find_map(|(name, value)| match value {
-            Value::Text(text) if name == key => Some(text.as_str()),
+            TomlValue::Text(text) if name == key => Some(text.as_str()),
             _ => None,
         })
     }
@@ -33,14 +33,14 @@ impl Table {
     /// Returns the value of `key` if it is an array of strings.
     pub fn list(&self, key: &str) -> Option<&[String]> {
         self.entries.iter().find_map(|(name, value)| match value {
-            Value::List(list) if name == key => Some(list.as_slice()),
+            TomlValue::List(list) if name == key => Some(list.as_slice()),
             _ => None,
         })
     }
 
     /// Returns `true` if `key` has the value `true`.
     pub fn is_set(&self, key: &str) -> bool {
-        let is_true = |value: &Value| matches!(value, Value::Other(text) if text == "true");
+        let is_true = |value: &TomlValue| matches!(value, TomlValue::Other(text) if text == "true");
         self.entries
             .iter()
             .any(|(name, value)| name == key && is_true(value))
@@ -49,24 +49,24 @@ impl Table {
 
 /// Parses a TOML file into its tables, starting with the root table. The error is the 1-based number of the
 /// invalid line.
-pub fn read(text: &str) -> Result<Vec<Table>, usize> {
-    let mut reader = Reader { rest: text };
-    let mut tables = vec![Table::default()];
+pub fn read(text: &str) -> Result<Vec<TomlTable>, usize> {
+    let mut reader = TomlParser { rest: text };
+    let mut tables = vec![TomlTable::default()];
     while reader.skip() {
-        let done = reader.item(&mut tables);
-        done.ok_or_else(|| {
-            let read = text.len() - reader.rest.len();
-            text.get(..read).unwrap_or_default().matches('\n').count() + 1
+        let parsed = reader.item(&mut tables);
+        parsed.ok_or_else(|| {
+            let consumed = text.len() - reader.rest.len();
+            text.get(..consumed).unwrap_or_default().matches('\n').count() + 1
         })?;
     }
     Ok(tables)
 }
 
-struct Reader<'a> {
+struct TomlParser<'a> {
     rest: &'a str,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> TomlParser<'a> {
     /// Skips whitespace and comments. Returns `false` at the end of the input.
     fn skip(&mut self) -> bool {
         loop {
@@ -78,14 +78,14 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn takes(&mut self, wanted: &str) -> bool {
-        let rest = self.rest.strip_prefix(wanted);
+    fn consume(&mut self, prefix: &str) -> bool {
+        let rest = self.rest.strip_prefix(prefix);
         self.rest = rest.unwrap_or(self.rest);
         rest.is_some()
     }
 
     /// Returns the text before the next `end` on the current line, and consumes both.
-    fn before(&mut self, end: char) -> Option<&'a str> {
+    fn take_until(&mut self, end: char) -> Option<&'a str> {
         let (text, rest) = self
             .rest
             .split_once(end)
@@ -94,15 +94,15 @@ impl<'a> Reader<'a> {
         Some(text)
     }
 
-    fn item(&mut self, tables: &mut Vec<Table>) -> Option<()> {
-        if self.takes("[") {
-            let several = self.takes("[");
-            let name = self.before(']')?.trim().to_string();
-            tables.push(Table {
+    fn item(&mut self, tables: &mut Vec<TomlTable>) -> Option<()> {
+        if self.consume("[") {
+            let is_array = self.consume("[");
+            let name = self.take_until(']')?.trim().to_string();
+            tables.push(TomlTable {
                 name,
                 entries: Vec::new(),
             });
-            return (!several || self.takes("]")).then_some(());
+            return (!is_array || self.consume("]")).then_some(());
         }
         let key = match self.rest.starts_with(['"', '\'']) {
             true => self.text()?,
@@ -114,7 +114,7 @@ impl<'a> Reader<'a> {
             }
         };
         self.rest = self.rest.trim_start_matches([' ', '\t']);
-        if !self.takes("=") {
+        if !self.consume("=") {
             return None;
         }
         self.rest = self.rest.trim_start_matches([' ', '\t']);
@@ -123,24 +123,24 @@ impl<'a> Reader<'a> {
         Some(())
     }
 
-    fn value(&mut self) -> Option<Value> {
+    fn value(&mut self) -> Option<TomlValue> {
         if self.rest.starts_with(['"', '\'']) {
-            return self.text().map(Value::Text);
+            return self.text().map(TomlValue::Text);
         }
-        if !self.takes("[") {
+        if !self.consume("[") {
             let line = self.rest.split('\n').next().unwrap_or_default();
             self.rest = self.rest.get(line.len()..)?;
             let plain = line.split('#').next().unwrap_or_default();
-            return Some(Value::Other(plain.trim().to_string()));
+            return Some(TomlValue::Other(plain.trim().to_string()));
         }
-        let mut all = Vec::new();
+        let mut items = Vec::new();
         while self.skip() {
-            if self.takes("]") {
-                return Some(Value::List(all));
+            if self.consume("]") {
+                return Some(TomlValue::List(items));
             }
-            all.push(self.text()?);
+            items.push(self.text()?);
             self.skip();
-            if !self.takes(",") && !self.rest.starts_with(']') {
+            if !self.consume(",") && !self.rest.starts_with(']') {
                 break;
             }
         }
@@ -149,10 +149,10 @@ impl<'a> Reader<'a> {
 
     /// Parses a basic string (`"…"`, with backslash escapes) or a literal string (`'…'`).
     fn text(&mut self) -> Option<String> {
-        if self.takes("'") {
-            return self.before('\'').map(str::to_string);
+        if self.consume("'") {
+            return self.take_until('\'').map(str::to_string);
         }
-        if !self.takes("\"") {
+        if !self.consume("\"") {
             return None;
         }
         let mut text = String::new();
@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tables_texts_and_lists() {
+    fn parses_tables_strings_and_arrays() {
         let text = "# all\nsearch = [\"a.example\", # first\n  'b.example',\n]\nmode=\"x\\\"y\"\r\n[[registry]]\nblocked = true # no\n\
                     [[registry.mirror]]\nlocation = \"m\"\n\n[aliases]\n\"a/b\" = \"c\"\n";
         let tables = read(text).unwrap();
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_toml_has_its_line() {
+    fn syntax_errors_report_line_number() {
         for (text, line) in [
             ("a", 1),
             ("\na = [1]", 2),

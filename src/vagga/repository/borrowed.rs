@@ -16,119 +16,123 @@ use std::time::{Duration, UNIX_EPOCH};
 use nix::fcntl::OFlag;
 
 use super::{bind, dir, path, read};
-use crate::container::dev::MADE;
-use crate::container::{Op, Source};
-use crate::sys::path::Root;
+use crate::container::dev::GENERATED_FILES_DIR;
+use crate::container::{MountOp, MountOpSource};
+use crate::sys::path::ConfinedRoot;
 
 /// Path of the alternates file within an object directory.
-const LIST: &str = "info/alternates";
+const ALTERNATES_FILE: &str = "info/alternates";
 /// Maximum number of alternate object directories. Git itself follows alternates five levels deep.
-const MOST: usize = 16;
+const MAX_ALTERNATES: usize = 16;
 /// Entries that every Git object directory contains.
-const PARTS: [&str; 2] = ["info", "pack"];
+const REQUIRED_ENTRIES: [&str; 2] = ["info", "pack"];
 
 /// A Git object directory outside the project.
 #[derive(Debug)]
-struct Store {
+struct AlternateObjectDir {
     /// A descriptor opened during validation, so that the mounted directory is the one that was validated.
     dir: OwnedFd,
     /// Whether the directory has its own alternates file.
-    has_list: bool,
+    has_alternates: bool,
 }
 
 /// All object directories from which a Git repository borrows objects.
 #[derive(Debug)]
-pub(super) struct Borrowed(Vec<Store>);
+pub(super) struct GitAlternates(Vec<AlternateObjectDir>);
 
-impl Borrowed {
+impl GitAlternates {
     /// Finds the alternates of the repository at the host path `git_dir`. Returns `None` if it has none that
     /// can be trusted.
-    pub fn of(own: &Path, project: &Path) -> Option<Borrowed> {
-        let objects = own.join("objects");
-        let list = fs::symlink_metadata(objects.join(LIST))
+    pub fn detect(git_dir: &Path, project: &Path) -> Option<GitAlternates> {
+        let objects = git_dir.join("objects");
+        let list = fs::symlink_metadata(objects.join(ALTERNATES_FILE))
             .ok()
             .filter(|list| list.is_file())?;
-        let first = fs::metadata(project.join(".vagga")).and_then(|dir| dir.created());
-        let (seconds, rest) = (
+        let vagga_created = fs::metadata(project.join(".vagga")).and_then(|dir| dir.created());
+        let (seconds, nanoseconds) = (
             u64::try_from(list.ctime()).ok()?,
             u32::try_from(list.ctime_nsec()).ok()?,
         );
-        if !first.is_ok_and(|first| UNIX_EPOCH + Duration::new(seconds, rest) <= first) {
+        if !vagga_created.is_ok_and(|created| UNIX_EPOCH + Duration::new(seconds, nanoseconds) <= created) {
             log::warn!(
                 "not mounting the Git alternate object directories listed in {:?}: the file is newer than \
                  the project's first container, so a program in a container could have written it. To make \
                  the repository self-contained, run `git repack -ad` and then remove that file",
-                objects.join(LIST)
+                objects.join(ALTERNATES_FILE)
             );
             return None;
         }
-        let (mut found, mut stores) = (vec![objects], Vec::new());
+        let (mut visited, mut stores) = (vec![objects], Vec::new());
         let mut next = 0;
-        while let Some(objects) = found.get(next).cloned() {
+        while let Some(objects) = visited.get(next).cloned() {
             next += 1;
-            for place in listed(&objects) {
-                if found.len() <= MOST && !found.contains(&place) {
-                    stores.extend(Store::of(&place));
-                    found.push(place);
+            for alternate in read_alternates(&objects) {
+                if visited.len() <= MAX_ALTERNATES && !visited.contains(&alternate) {
+                    stores.extend(AlternateObjectDir::open(&alternate));
+                    visited.push(alternate);
                 }
             }
         }
-        (!stores.is_empty()).then_some(Borrowed(stores))
+        (!stores.is_empty()).then_some(GitAlternates(stores))
     }
 
     /// Returns the operations that mount the alternates for the repository at the container path `git_dir`.
     /// `/dev` must already be mounted.
-    pub fn ops(&self, own: &Path) -> Vec<Op> {
-        let near = Path::new(MADE).join("objects");
-        let file = |name: &str, content: Vec<u8>| Op::File {
-            path: near.join(name),
+    pub fn ops(&self, git_dir: &Path) -> Vec<MountOp> {
+        let mount_root = Path::new(GENERATED_FILES_DIR).join("objects");
+        let file = |name: &str, content: Vec<u8>| MountOp::File {
+            path: mount_root.join(name),
             mode: 0o644,
             content,
         };
         let (mut text, mut mounts) = (Vec::new(), Vec::new());
         for (n, store) in self.0.iter().enumerate() {
-            let place = near.join(n.to_string());
-            text.extend(place.as_os_str().as_bytes());
+            let mount_point = mount_root.join(n.to_string());
+            text.extend(mount_point.as_os_str().as_bytes());
             text.push(b'\n');
-            let source = Source::Host(format!("/proc/self/fd/{}", store.dir.as_raw_fd()).into());
-            mounts.extend([dir(&place), bind(source, &place, false)]);
-            if store.has_list {
-                mounts.push(bind(Source::Root(near.join("none")), &place.join(LIST), false));
+            let source = MountOpSource::Host(format!("/proc/self/fd/{}", store.dir.as_raw_fd()).into());
+            mounts.extend([dir(&mount_point), bind(source, &mount_point, false)]);
+            if store.has_alternates {
+                mounts.push(bind(
+                    MountOpSource::Root(mount_root.join("none")),
+                    &mount_point.join(ALTERNATES_FILE),
+                    false,
+                ));
             }
         }
         let mut ops = vec![
-            dir(MADE.as_ref()),
-            dir(&near),
+            dir(GENERATED_FILES_DIR.as_ref()),
+            dir(&mount_root),
             file("list", text),
             file("none", Vec::new()),
         ];
         ops.extend(mounts);
-        let list = own.join("objects").join(LIST);
-        ops.push(bind(Source::Root(near.join("list")), &list, false));
+        let list = git_dir.join("objects").join(ALTERNATES_FILE);
+        ops.push(bind(MountOpSource::Root(mount_root.join("list")), &list, false));
         ops
     }
 }
 
-impl Store {
+impl AlternateObjectDir {
     /// Opens the object directory at `object_dir`. Returns `None` if it is not the object directory of a
     /// repository.
-    fn of(place: &Path) -> Option<Store> {
-        let root = Root::open(place).ok()?;
-        let is_whole = PARTS.iter().all(|name| root.stat(name).is_ok());
-        let of_repository = place.ends_with("objects") && place.with_file_name("HEAD").exists();
-        if !is_whole || !of_repository {
+    fn open(object_dir: &Path) -> Option<AlternateObjectDir> {
+        let root = ConfinedRoot::open(object_dir).ok()?;
+        let is_complete = REQUIRED_ENTRIES.iter().all(|name| root.stat(name).is_ok());
+        let is_in_repository = object_dir.ends_with("objects") && object_dir.with_file_name("HEAD").exists();
+        if !is_complete || !is_in_repository {
             return None;
         }
-        Some(Store {
-            has_list: root.stat(LIST).is_ok(),
+        Some(AlternateObjectDir {
+            has_alternates: root.stat(ALTERNATES_FILE).is_ok(),
             dir: root.open_with(".", OFlag::O_PATH, 0).ok()?,
         })
     }
 }
 
 /// Returns the directories listed in an object directory's alternates file. See gitrepository-layout(5).
-fn listed(objects: &Path) -> Vec<PathBuf> {
-    let text = fs::File::open(objects.join(LIST))
+fn read_alternates(objects: &Path) -> Vec<PathBuf> {
+    let text = fs::File::open(objects.join(ALTERNATES_FILE))
         .and_then(read)
         .unwrap_or_default();
     let lines = text
@@ -142,14 +146,14 @@ fn listed(objects: &Path) -> Vec<PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
-    fn lists_are_followed_unless_a_container_could_have_written_them() {
-        let temp = Temp::new();
+    fn alternates_are_followed_unless_a_container_could_have_written_them() {
+        let temp = TestTempDir::new();
         let top = fs::canonicalize(&temp.0).unwrap();
         for name in ["a", "b", "tree/.git", "home"] {
-            for part in PARTS {
+            for part in REQUIRED_ENTRIES {
                 fs::create_dir_all(top.join(name).join("objects").join(part)).unwrap();
             }
         }
@@ -157,9 +161,10 @@ mod tests {
             fs::write(top.join(name), "").unwrap();
         }
         let tree = top.join("tree");
-        let list =
-            |name: &str, text: &str| fs::write(top.join(name).join("objects").join(LIST), text).unwrap();
-        assert!(Borrowed::of(&tree.join(".git"), &tree).is_none());
+        let list = |name: &str, text: &str| {
+            fs::write(top.join(name).join("objects").join(ALTERNATES_FILE), text).unwrap()
+        };
+        assert!(GitAlternates::detect(&tree.join(".git"), &tree).is_none());
         list(
             "tree/.git",
             &format!(
@@ -173,16 +178,16 @@ mod tests {
         if fs::metadata(tree.join(".vagga")).unwrap().created().is_err() {
             return crate::skip::skip("the file system does not record creation times");
         }
-        let found = Borrowed::of(&tree.join(".git"), &tree).unwrap();
-        let has_list: Vec<bool> = found.0.iter().map(|store| store.has_list).collect();
+        let alternates = GitAlternates::detect(&tree.join(".git"), &tree).unwrap();
+        let has_list: Vec<bool> = alternates.0.iter().map(|store| store.has_alternates).collect();
         assert_eq!(has_list, [true, false]);
-        let last = found
+        let last = alternates
             .ops("/work/.git".as_ref())
             .pop()
             .map(|op| op.target().to_path_buf());
         assert_eq!(last, Some("/work/.git/objects/info/alternates".into()));
         std::thread::sleep(Duration::from_millis(20));
         list("tree/.git", "/elsewhere\n");
-        assert!(Borrowed::of(&tree.join(".git"), &tree).is_none());
+        assert!(GitAlternates::detect(&tree.join(".git"), &tree).is_none());
     }
 }

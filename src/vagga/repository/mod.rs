@@ -17,155 +17,162 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::OFlag;
 
-use crate::container::dev::MADE;
-use crate::container::plan::Owner;
-use crate::container::{Op, Source};
-use crate::sys::path::Root;
-use borrowed::Borrowed;
+use crate::container::dev::GENERATED_FILES_DIR;
+use crate::container::plan::OwnerOverride;
+use crate::container::{MountOp, MountOpSource};
+use crate::sys::path::ConfinedRoot;
+use borrowed::GitAlternates;
 
 /// The project's mount point inside a container.
-const WORK: &str = "/work";
+const WORK_DIR: &str = "/work";
 /// Maximum number of bytes read from a Git pointer file or configuration file.
-const LONGEST: u64 = 64 << 10;
+const MAX_FILE_BYTES: u64 = 64 << 10;
 /// Entries that every Git repository contains.
-const PARTS: [&str; 3] = ["HEAD", "objects", "refs"];
+const REQUIRED_ENTRIES: [&str; 3] = ["HEAD", "objects", "refs"];
 
 /// The host directories outside the project that Git needs in order to work in a container.
 #[derive(Debug)]
-pub struct Repository {
-    elsewhere: Option<Elsewhere>,
-    borrowed: Option<Borrowed>,
+pub struct GitRepositoryMounts {
+    external: Option<ExternalGitDir>,
+    alternates: Option<GitAlternates>,
 }
 
 /// A Git directory that lies outside the project.
 #[derive(Debug)]
-struct Elsewhere {
+struct ExternalGitDir {
     /// The directory's path on the host.
     host: PathBuf,
     /// A descriptor opened during validation, so that the mounted directory is the one that was validated.
     dir: OwnedFd,
     /// The paths of the Git directory and (in `project`) of the project, relative to their nearest common
     /// ancestor. Git stores some links between the two as relative paths.
-    place: PathBuf,
+    relative_path: PathBuf,
     project: PathBuf,
     /// The subdirectory for this worktree within the Git directory. Empty for a submodule.
-    part: PathBuf,
+    worktree_subdir: PathBuf,
 }
 
-impl Repository {
+impl GitRepositoryMounts {
     /// Detects the external parts of the project's repository. Returns `None` if the repository is
     /// self-contained, missing, or does not record this project as its worktree.
-    pub fn of(project: &Path) -> Option<Repository> {
-        let own = project.join(".git");
-        let kind = fs::symlink_metadata(&own).ok()?.file_type();
+    pub fn detect(project: &Path) -> Option<GitRepositoryMounts> {
+        let git_dir = project.join(".git");
+        let kind = fs::symlink_metadata(&git_dir).ok()?.file_type();
         if kind.is_dir() {
-            return Some(Repository {
-                borrowed: Some(Borrowed::of(&own, project)?),
-                elsewhere: None,
+            return Some(GitRepositoryMounts {
+                alternates: Some(GitAlternates::detect(&git_dir, project)?),
+                external: None,
             });
         }
-        let elsewhere = kind.is_file().then(|| Elsewhere::of(project)).flatten()?;
-        Some(Repository {
-            borrowed: Borrowed::of(&elsewhere.host, project),
-            elsewhere: Some(elsewhere),
+        let external = kind
+            .is_file()
+            .then(|| ExternalGitDir::detect(project))
+            .flatten()?;
+        Some(GitRepositoryMounts {
+            alternates: GitAlternates::detect(&external.host, project),
+            external: Some(external),
         })
     }
 
     /// Returns the operations that mount the repository and point Git at it. `/dev` and `/work` must already
     /// be mounted. The operations are valid only while this value exists, and only in the mount namespace
     /// where it was detected.
-    pub fn ops(&self) -> Vec<Op> {
-        let own = match &self.elsewhere {
-            Some(elsewhere) => elsewhere.place_inside(),
-            None => Path::new(WORK).join(".git"),
+    pub fn ops(&self) -> Vec<MountOp> {
+        let git_dir = match &self.external {
+            Some(external) => external.container_path(),
+            None => Path::new(WORK_DIR).join(".git"),
         };
-        let mut ops: Vec<Op> = self.elsewhere.iter().flat_map(Elsewhere::ops).collect();
-        ops.extend(self.borrowed.iter().flat_map(|borrowed| borrowed.ops(&own)));
+        let mut ops: Vec<MountOp> = self.external.iter().flat_map(ExternalGitDir::ops).collect();
+        ops.extend(self.alternates.iter().flat_map(|borrowed| borrowed.ops(&git_dir)));
         ops
     }
 }
 
-impl Elsewhere {
-    fn of(project: &Path) -> Option<Elsewhere> {
+impl ExternalGitDir {
+    fn detect(project: &Path) -> Option<ExternalGitDir> {
         let link = project.join(".git");
         let project = fs::canonicalize(project).ok()?;
         let text = read(fs::File::open(link).ok()?).ok()?;
-        let named = text.strip_prefix(b"gitdir:")?;
-        let own = fs::canonicalize(project.join(path(named))).ok()?;
-        if own.starts_with(&project) {
+        let target = text.strip_prefix(b"gitdir:")?;
+        let git_dir = fs::canonicalize(project.join(path(target))).ok()?;
+        if git_dir.starts_with(&project) {
             return None;
         }
-        let above = own.parent().filter(|dir| dir.ends_with("worktrees"));
-        let (dir, part) = match above.and_then(Path::parent) {
-            Some(dir) => (dir, own.strip_prefix(dir).ok()?),
-            None => (own.as_path(), Path::new("")),
+        let worktrees_dir = git_dir.parent().filter(|dir| dir.ends_with("worktrees"));
+        let (dir, worktree_subdir) = match worktrees_dir.and_then(Path::parent) {
+            Some(dir) => (dir, git_dir.strip_prefix(dir).ok()?),
+            None => (git_dir.as_path(), Path::new("")),
         };
-        let root = Root::open(dir).ok()?;
-        let whole = PARTS.iter().all(|name| root.stat(name).is_ok());
-        if !whole || !knows(&root, &own, part, &project) {
+        let root = ConfinedRoot::open(dir).ok()?;
+        let is_complete = REQUIRED_ENTRIES.iter().all(|name| root.stat(name).is_ok());
+        if !is_complete || !is_worktree_of(&root, &git_dir, worktree_subdir, &project) {
             return None;
         }
         let shared = dir.components().zip(project.components());
         let shared = shared.take_while(|(a, b)| a == b).count();
-        let below = |path: &Path| path.components().skip(shared).collect::<PathBuf>();
-        Some(Elsewhere {
+        let relative = |path: &Path| path.components().skip(shared).collect::<PathBuf>();
+        Some(ExternalGitDir {
             host: dir.to_path_buf(),
-            place: below(dir),
-            project: below(&project),
-            part: part.to_path_buf(),
+            relative_path: relative(dir),
+            project: relative(&project),
+            worktree_subdir: worktree_subdir.to_path_buf(),
             dir: root.open_with(".", OFlag::O_PATH, 0).ok()?,
         })
     }
 
     /// Returns the mount point of the Git directory inside the container.
-    fn place_inside(&self) -> PathBuf {
-        let near = Path::new(MADE).join("git");
-        match self.place.as_os_str().is_empty() {
+    fn container_path(&self) -> PathBuf {
+        let mount_root = Path::new(GENERATED_FILES_DIR).join("git");
+        match self.relative_path.as_os_str().is_empty() {
             // The project is inside the Git directory.
-            true => near.join("repository"),
-            false => near.join(&self.place),
+            true => mount_root.join("repository"),
+            false => mount_root.join(&self.relative_path),
         }
     }
 
-    fn ops(&self) -> Vec<Op> {
-        let (near, place) = (Path::new(MADE).join("git"), self.place_inside());
-        let mut ops = vec![dir(MADE.as_ref()), dir(&near)];
-        ops.extend(between(&near, &place).map(dir));
-        ops.push(dir(&place));
-        if !self.place.as_os_str().is_empty() {
-            let project = near.join(&self.project);
-            ops.extend(between(&near, &project).map(dir));
-            ops.push(Op::Symlink {
+    fn ops(&self) -> Vec<MountOp> {
+        let (mount_root, mount_point) = (Path::new(GENERATED_FILES_DIR).join("git"), self.container_path());
+        let mut ops = vec![dir(GENERATED_FILES_DIR.as_ref()), dir(&mount_root)];
+        ops.extend(intermediate_dirs(&mount_root, &mount_point).map(dir));
+        ops.push(dir(&mount_point));
+        if !self.relative_path.as_os_str().is_empty() {
+            let project = mount_root.join(&self.project);
+            ops.extend(intermediate_dirs(&mount_root, &project).map(dir));
+            ops.push(MountOp::Symlink {
                 path: project.clone(),
-                to: WORK.into(),
+                to: WORK_DIR.into(),
             });
         }
-        let link = Path::new(MADE).join("gitdir");
+        let link = Path::new(GENERATED_FILES_DIR).join("gitdir");
         let mut text = b"gitdir: ".to_vec();
-        text.extend(place.join(&self.part).as_os_str().as_bytes());
+        text.extend(mount_point.join(&self.worktree_subdir).as_os_str().as_bytes());
         text.push(b'\n');
         ops.extend([
-            Op::File {
+            MountOp::File {
                 path: link.clone(),
                 mode: 0o644,
                 content: text,
             },
             bind(
-                Source::Host(format!("/proc/self/fd/{}", self.dir.as_raw_fd()).into()),
-                &place,
+                MountOpSource::Host(format!("/proc/self/fd/{}", self.dir.as_raw_fd()).into()),
+                &mount_point,
                 true,
             ),
-            bind(Source::Root(link), &Path::new(WORK).join(".git"), false),
+            bind(
+                MountOpSource::Root(link),
+                &Path::new(WORK_DIR).join(".git"),
+                false,
+            ),
         ]);
         ops
     }
 }
 
 /// Returns `true` if the repository records `project` as its worktree.
-fn knows(root: &Root, own: &Path, part: &Path, project: &Path) -> bool {
-    let tree = |text: &[u8]| fs::canonicalize(own.join(path(text))).ok();
+fn is_worktree_of(root: &ConfinedRoot, git_dir: &Path, worktree_subdir: &Path, project: &Path) -> bool {
+    let tree = |text: &[u8]| fs::canonicalize(git_dir.join(path(text))).ok();
     let text = |name: &Path| root.open_read(name).and_then(read).ok();
-    match part.as_os_str().is_empty() {
+    match worktree_subdir.as_os_str().is_empty() {
         true => {
             let config = text("config".as_ref()).unwrap_or_default();
             work_tree(&config)
@@ -173,8 +180,8 @@ fn knows(root: &Root, own: &Path, part: &Path, project: &Path) -> bool {
                 .is_some_and(|tree| tree == project)
         }
         false => {
-            let back = text(&part.join("gitdir")).and_then(|text| tree(&text));
-            back.is_some_and(|link| link == project.join(".git"))
+            let back_link = text(&worktree_subdir.join("gitdir")).and_then(|text| tree(&text));
+            back_link.is_some_and(|link| link == project.join(".git"))
         }
     }
 }
@@ -200,7 +207,7 @@ fn work_tree(config: &[u8]) -> Option<&[u8]> {
 
 fn read(file: fs::File) -> io::Result<Vec<u8>> {
     let mut text = Vec::new();
-    file.take(LONGEST).read_to_end(&mut text)?;
+    file.take(MAX_FILE_BYTES).read_to_end(&mut text)?;
     Ok(text)
 }
 
@@ -209,21 +216,21 @@ fn path(text: &[u8]) -> &Path {
 }
 
 /// Returns the directories strictly between `top` and `path`, parents first.
-fn between<'a>(top: &'a Path, path: &'a Path) -> impl Iterator<Item = &'a Path> {
+fn intermediate_dirs<'a>(top: &'a Path, path: &'a Path) -> impl Iterator<Item = &'a Path> {
     let all: Vec<&Path> = path.ancestors().skip(1).take_while(|dir| *dir != top).collect();
     all.into_iter().rev()
 }
 
-fn dir(path: &Path) -> Op {
-    Op::Dir {
+fn dir(path: &Path) -> MountOp {
+    MountOp::Dir {
         path: path.into(),
         mode: 0o755,
-        owner: Owner::default(),
+        owner: OwnerOverride::default(),
     }
 }
 
-fn bind(source: Source, target: &Path, write: bool) -> Op {
-    Op::Bind {
+fn bind(source: MountOpSource, target: &Path, write: bool) -> MountOp {
+    MountOp::Bind {
         source,
         target: target.into(),
         write,
@@ -233,47 +240,48 @@ fn bind(source: Source, target: &Path, write: bool) -> Op {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
 
     /// Creates a repository in `dir` under a temporary directory, and a project `tree` whose `.git` file
     /// points to `git_dir`.
-    fn set_up(dir: &str, own: &str, record: (&str, &str)) -> (Temp, PathBuf) {
-        let temp = Temp::new();
+    fn set_up(dir: &str, git_dir: &str, record: (&str, &str)) -> (TestTempDir, PathBuf) {
+        let temp = TestTempDir::new();
         let top = fs::canonicalize(&temp.0).unwrap();
         for name in [
             "objects",
             "refs",
             &format!("{dir}/objects"),
             &format!("{dir}/refs"),
-            own,
+            git_dir,
             "tree",
         ] {
             fs::create_dir_all(top.join(name)).unwrap();
         }
         fs::write(top.join(dir).join("HEAD"), "").unwrap();
         fs::write(
-            top.join(own).join(record.0),
+            top.join(git_dir).join(record.0),
             record.1.replace("TOP", top.to_str().unwrap()),
         )
         .unwrap();
-        let link = format!("gitdir: {}\n", top.join(own).display());
+        let link = format!("gitdir: {}\n", top.join(git_dir).display());
         fs::write(top.join("tree/.git"), link).unwrap();
         (temp, top.join("tree"))
     }
 
-    fn shown(repository: &Elsewhere) -> Vec<String> {
+    fn formatted_ops(repository: &ExternalGitDir) -> Vec<String> {
         let ops = repository.ops().into_iter();
-        ops.map(|op| op.to_string().replace(MADE, "M")).collect()
+        ops.map(|op| op.to_string().replace(GENERATED_FILES_DIR, "M"))
+            .collect()
     }
 
     #[test]
-    fn a_further_work_tree_finds_the_repository_of_the_first() {
-        let own = "main/.git/worktrees/x";
-        for back in ["TOP/tree/.git\n", "../../../../tree/.git\n"] {
-            let (_temp, tree) = set_up("main/.git", own, ("gitdir", back));
-            let repository = Elsewhere::of(&tree).unwrap();
-            assert_eq!(repository.part, Path::new("worktrees/x"));
-            let ops = shown(&repository);
+    fn linked_worktree_mounts_main_repository() {
+        let git_dir = "main/.git/worktrees/x";
+        for back_link in ["TOP/tree/.git\n", "../../../../tree/.git\n"] {
+            let (_temp, tree) = set_up("main/.git", git_dir, ("gitdir", back_link));
+            let repository = ExternalGitDir::detect(&tree).unwrap();
+            assert_eq!(repository.worktree_subdir, Path::new("worktrees/x"));
+            let ops = formatted_ops(&repository);
             assert_eq!(
                 ops[..5],
                 [
@@ -286,38 +294,42 @@ mod tests {
             );
             assert_eq!(
                 ops[7],
-                "bind (root)/dev/.vagga/gitdir /work/.git ro".replace(MADE, "M")
+                "bind (root)/dev/.vagga/gitdir /work/.git ro".replace(GENERATED_FILES_DIR, "M")
             );
         }
     }
 
     #[test]
-    fn a_submodule_by_itself_finds_its_own() {
+    fn submodule_finds_its_git_dir() {
         let config = "[core]\n\tbare = false\n\tworktree = ../../../tree\n";
         let (_temp, tree) = set_up(".git/modules/tree", ".git/modules/tree", ("config", config));
-        assert!(Elsewhere::of(&tree).unwrap().part.as_os_str().is_empty());
+        assert!(ExternalGitDir::detect(&tree)
+            .unwrap()
+            .worktree_subdir
+            .as_os_str()
+            .is_empty());
     }
 
     #[test]
-    fn what_does_not_know_the_project_stays_out() {
-        let own = "main/.git/worktrees/x";
-        for back in ["TOP/other/.git\n", "", "/"] {
-            let (_temp, tree) = set_up("main/.git", own, ("gitdir", back));
-            assert!(Elsewhere::of(&tree).is_none(), "{back}");
+    fn ignores_repository_that_does_not_record_the_project() {
+        let git_dir = "main/.git/worktrees/x";
+        for back_link in ["TOP/other/.git\n", "", "/"] {
+            let (_temp, tree) = set_up("main/.git", git_dir, ("gitdir", back_link));
+            assert!(ExternalGitDir::detect(&tree).is_none(), "{back_link}");
         }
         // A directory whose path ends in `worktrees/x` but that is not inside a repository.
         let (temp, tree) = set_up("main/.git", "home/worktrees/x", ("gitdir", "TOP/tree/.git"));
-        assert!(Elsewhere::of(&tree).is_none());
+        assert!(ExternalGitDir::detect(&tree).is_none());
         fs::write(tree.join(".git"), "gitdir: .\n").unwrap();
-        assert!(Elsewhere::of(&tree).is_none());
+        assert!(ExternalGitDir::detect(&tree).is_none());
         fs::remove_file(tree.join(".git")).unwrap();
         fs::create_dir(tree.join(".git")).unwrap();
-        assert!(Elsewhere::of(&tree).is_none());
+        assert!(ExternalGitDir::detect(&tree).is_none());
         drop(temp);
     }
 
     #[test]
-    fn the_work_tree_of_a_configuration() {
+    fn parses_core_worktree() {
         let tree = |text: &'static str| work_tree(text.as_bytes()).map(|t| std::str::from_utf8(t).unwrap());
         assert_eq!(tree("[Core]\nWorkTree = \"a b\"\n"), Some("a b"));
         assert_eq!(tree("[other]\nworktree = x\n[core]\nbare = true"), None);

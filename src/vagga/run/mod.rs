@@ -16,27 +16,29 @@ pub mod watch;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 
-use crate::cli::output::print_in_colour;
+use crate::cli::output::print_colored;
 
-use super::config::command::{CommandInfo, Common, Pid1Mode, Restart, Run, WriteMode};
-use super::config::{MainCommand, Project, SuperviseInfo};
-use super::failure::Failure;
-use super::options::Globals;
-use super::storage::Storage;
+use super::config::command::{
+    CommandInfo, CommonCommandOptions, Pid1Mode, RunSpec, ServiceRestartPolicy, WriteMode,
+};
+use super::config::{MainCommand, SuperviseInfo, VaggaProject};
+use super::failure::VaggaError;
+use super::options::VaggaGlobalOptions;
+use super::storage::ProjectStorage;
 
 use decide::inotify;
-use decide::spec::{check_external_volumes, Context};
-use make::place::Inside;
-use shared::Claim;
-use watch::background::{self, Begun, Behind};
-use watch::door::Door;
+use decide::spec::{check_external_volumes, CommandRunContext};
+use make::place::TargetNetwork;
+use shared::ServiceGroupClaim;
+use watch::background::{self, PrerequisiteServices, ServiceStartOutcome};
+use watch::door::GroupControlSocket;
 use watch::{single, supervise};
 
 /// The parsed and validated command-line arguments of a user command.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Arguments {
+pub struct UserCommandArguments {
     /// Arguments appended to the command line. Empty if the command defines `options`.
-    pub words: Vec<String>,
+    pub positional: Vec<String>,
     /// The `VAGGAOPT_*` and `VAGGACLI_*` environment variables, in order. Only set if the command defines
     /// `options`.
     pub variables: Vec<(String, String)>,
@@ -50,100 +52,100 @@ pub struct Arguments {
 /// be up to date.
 ///
 /// Returns the program's exit code, or 128 plus the signal number.
-pub fn command(
-    project: &Project,
-    globals: &Globals,
+pub fn run_command(
+    project: &VaggaProject,
+    globals: &VaggaGlobalOptions,
     name: &str,
-    args: &Arguments,
-    behind: &Behind<'_>,
-) -> Result<u8, Failure> {
-    attended(project, globals, name, args, behind, None)
+    args: &UserCommandArguments,
+    prerequisites: &PrerequisiteServices<'_>,
+) -> Result<u8, VaggaError> {
+    run_with_control_socket(project, globals, name, args, prerequisites, None)
 }
 
 /// Starts a service group as a prerequisite, or joins it if it is already running, and waits until its
 /// services are ready. The group's containers must be up to date.
-pub fn services(
-    project: &Project,
-    globals: &Globals,
+pub fn start_or_join_services(
+    project: &VaggaProject,
+    globals: &VaggaGlobalOptions,
     (name, info): (&str, &SuperviseInfo),
-    args: &Arguments,
-    behind: &Behind<'_>,
-) -> Result<Begun, Failure> {
-    let wanted = shared::group(
+    args: &UserCommandArguments,
+    prerequisites: &PrerequisiteServices<'_>,
+) -> Result<ServiceStartOutcome, VaggaError> {
+    let requested = shared::group_record(
         project,
-        &Storage::open(project)?,
+        &ProjectStorage::open(project)?,
         globals,
         (name, info),
         args,
-        behind,
+        prerequisites,
     )?;
-    let claim = match shared::use_or_claim(project, wanted)? {
-        Claim::Used(begun) => return Ok(begun),
-        Claim::Free(claim) => claim,
+    let claim = match shared::join_or_claim(project, requested)? {
+        ServiceGroupClaim::Joined(outcome) => return Ok(outcome),
+        ServiceGroupClaim::MayStart(claim) => claim,
     };
-    background::start(name, claim, behind, &mut |door| {
-        let behind = Behind {
+    background::start(name, claim, prerequisites, &mut |control_socket| {
+        let prerequisites = PrerequisiteServices {
             services: &[],
-            ..*behind
+            ..*prerequisites
         };
-        attended(project, globals, name, args, &behind, Some(door))
+        run_with_control_socket(project, globals, name, args, &prerequisites, Some(control_socket))
     })
 }
 
 /// Runs a command. Other commands that depend on its services connect through `control_socket`.
-fn attended(
-    project: &Project,
-    globals: &Globals,
+fn run_with_control_socket(
+    project: &VaggaProject,
+    globals: &VaggaGlobalOptions,
     name: &str,
-    args: &Arguments,
-    behind: &Behind<'_>,
-    door: Option<Door>,
-) -> Result<u8, Failure> {
+    args: &UserCommandArguments,
+    prerequisites: &PrerequisiteServices<'_>,
+    control_socket: Option<GroupControlSocket>,
+) -> Result<u8, VaggaError> {
     let command = project
         .config
         .commands
         .get(name)
-        .ok_or_else(|| Failure::new(format!("unknown command {name:?}")))?;
+        .ok_or_else(|| VaggaError::new(format!("unknown command {name:?}")))?;
     let common = command.common();
     if let Some(limit) = inotify_limit(command) {
         inotify::check(limit, project.settings.auto_apply_sysctl);
     }
-    let storage = Storage::open(project)?;
-    let caller: Vec<(OsString, OsString)> = std::env::vars_os().collect();
-    let context = Context {
+    let storage = ProjectStorage::open(project)?;
+    let caller_env: Vec<(OsString, OsString)> = std::env::vars_os().collect();
+    let context = CommandRunContext {
         project,
         storage: &storage,
         globals,
-        caller: &caller,
+        caller_env: &caller_env,
         command: Some(name),
         service: None,
-        lookup: None,
+        name_resolution: None,
     };
     check_external_volumes(project)?;
-    let mention = || shared::mention(&storage, project, name);
+    let register = || shared::register_command(&storage, project, name);
     let code = match command {
         MainCommand::Command(info) => {
-            let process = context.process(info, &args.words, &args.variables)?;
-            single::run(process, common, behind, mention)?
+            let process = context.plan_process(info, &args.positional, &args.variables)?;
+            single::run(process, common, prerequisites, register)?
         }
         MainCommand::Supervise(info) => {
-            let door = match door {
-                Some(door) => Some(door),
-                None => shared::announce(
+            let control_socket = match control_socket {
+                Some(control_socket) => Some(control_socket),
+                None => shared::register_group(
                     project,
-                    shared::group(project, &storage, globals, (name, info), args, behind)?,
+                    shared::group_record(project, &storage, globals, (name, info), args, prerequisites)?,
                 )?,
             };
-            supervise::run(&context, name, info, args, behind, door)?
+            supervise::run(&context, name, info, args, prerequisites, control_socket)?
         }
         MainCommand::CapsuleCommand(info) => {
-            let process = context.capsule(info, &args.words, &args.variables)?;
-            single::run(process, common, behind, mention)?
+            let process = context.plan_capsule(info, &args.positional, &args.variables)?;
+            single::run(process, common, prerequisites, register)?
         }
     };
     if let (0, Some(epilog)) = (code, &common.epilog) {
         // A closed pipe is not an error.
-        let _ = print_in_colour(epilog);
+        let _ = print_colored(epilog);
     }
     Ok(code)
 }
@@ -166,40 +168,40 @@ fn inotify_limit(command: &MainCommand) -> Option<u64> {
 
 /// Implements `vagga _run [-W] CONTAINER COMMAND [ARG…]`. The container must be up to date. If
 /// `target_network` is given, the command joins those namespaces.
-pub fn in_container(
-    (project, storage): (&Project, &Storage),
-    globals: &Globals,
+pub fn run_in_container(
+    (project, storage): (&VaggaProject, &ProjectStorage),
+    globals: &VaggaGlobalOptions,
     container: &str,
     writable: bool,
     argv: &[String],
-    inside: Option<&Inside>,
-) -> Result<u8, Failure> {
-    let caller: Vec<(OsString, OsString)> = std::env::vars_os().collect();
-    let context = Context {
+    target_network: Option<&TargetNetwork>,
+) -> Result<u8, VaggaError> {
+    let caller_env: Vec<(OsString, OsString)> = std::env::vars_os().collect();
+    let context = CommandRunContext {
         project,
         storage,
         globals,
-        caller: &caller,
+        caller_env: &caller_env,
         command: None,
         service: None,
-        lookup: inside.and_then(|i| i.lookup.as_ref()),
+        name_resolution: target_network.and_then(|i| i.name_resolution.as_ref()),
     };
     check_external_volumes(project)?;
-    let info = anonymous(container, writable, argv);
-    let process = context.process(&info, &[], &[])?;
-    let behind = Behind {
+    let info = ad_hoc_command(container, writable, argv);
+    let process = context.plan_process(&info, &[], &[])?;
+    let prerequisites = PrerequisiteServices {
         services: &[],
-        place: inside.map(|i| &i.place),
+        network: target_network.map(|i| &i.namespaces),
     };
-    single::run(process, &info.common, &behind, || None)
+    single::run(process, &info.common, &prerequisites, || None)
 }
 
 /// Builds a command definition that sets only `container`, `run` and `write-mode`.
-fn anonymous(container: &str, writable: bool, argv: &[String]) -> CommandInfo {
+fn ad_hoc_command(container: &str, writable: bool, argv: &[String]) -> CommandInfo {
     CommandInfo {
-        common: Common::default(),
+        common: CommonCommandOptions::default(),
         container: container.to_string(),
-        run: Run::Command(argv.to_vec()),
+        run: RunSpec::Command(argv.to_vec()),
         work_dir: None,
         accepts_arguments: None,
         environ: BTreeMap::new(),
@@ -217,6 +219,6 @@ fn anonymous(container: &str, writable: bool, argv: &[String]) -> CommandInfo {
         after: Vec::new(),
         ready: None,
         job: false,
-        restart: Restart::never,
+        restart: ServiceRestartPolicy::never,
     }
 }

@@ -6,91 +6,91 @@ use std::os::unix::net::UnixStream;
 use std::thread;
 use std::time::Duration;
 
-use super::make::registry::{Found, Registry};
-use super::watch::control::{self, Answer, Child, Request};
+use super::make::registry::{RegisteredGroup, RunningGroupRegistry};
+use super::watch::control::{self, GroupControlRequest, GroupControlResponse, ServiceStatusResponse};
 use crate::config::suggest;
-use crate::vagga::config::Project;
-use crate::vagga::failure::Failure;
-use crate::vagga::storage::Storage;
+use crate::vagga::config::VaggaProject;
+use crate::vagga::failure::VaggaError;
+use crate::vagga::storage::ProjectStorage;
 
 /// Time that an exiting process is given to release its registry file.
 const LOCK_RELEASE_DELAY: Duration = Duration::from_millis(100);
 
 /// All running service groups and single commands of a project.
 #[derive(Debug)]
-pub struct Groups(Vec<Found>);
+pub struct RunningGroups(Vec<RegisteredGroup>);
 
 /// The service group or service that a control command applies to.
 #[derive(Debug, Clone, Copy)]
-pub struct Target<'a> {
-    pub group: &'a Found,
+pub struct ControlTarget<'a> {
+    pub group: &'a RegisteredGroup,
     /// Name of the service, or `None` if the whole group is the target.
     pub child: Option<&'a str>,
 }
 
-impl Groups {
+impl RunningGroups {
     /// Lists the running groups of `project`. Groups of other checkouts that share its volumes are excluded.
-    pub fn of(project: &Project) -> Result<Groups, Failure> {
-        let registry = Registry::open(&Storage::open(project)?)?;
-        let mut found = registry.running()?;
-        found.retain(|group| group.running.project == project.root);
-        found.sort_by(|a, b| {
+    pub fn for_project(project: &VaggaProject) -> Result<RunningGroups, VaggaError> {
+        let registry = RunningGroupRegistry::open(&ProjectStorage::open(project)?)?;
+        let mut groups = registry.list()?;
+        groups.retain(|group| group.record.project == project.root);
+        groups.sort_by(|a, b| {
             a.name()
                 .cmp(b.name())
-                .then(a.running.process.cmp(&b.running.process))
+                .then(a.record.process.cmp(&b.record.process))
         });
-        Ok(Groups(found))
+        Ok(RunningGroups(groups))
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = &Found> {
+    pub fn iter(&self) -> impl Iterator<Item = &RegisteredGroup> {
         self.0.iter()
     }
 
     /// Returns whether at least one service group is running. Single commands do not count.
     pub fn has_group(&self) -> bool {
-        self.iter().any(|one| !one.running.single)
+        self.iter().any(|entry| !entry.record.single)
     }
 
     /// Resolves names of the form `COMMAND`, `SERVICE` or `GROUP/SERVICE`. Returns all groups if `names` is
     /// empty.
     ///
     /// Fails with exit code 121 if a name is ambiguous or matches nothing that is running.
-    pub fn targets<'a>(&'a self, names: &'a [String]) -> Result<Vec<Target<'a>>, Failure> {
+    pub fn targets<'a>(&'a self, names: &'a [String]) -> Result<Vec<ControlTarget<'a>>, VaggaError> {
         if self.0.is_empty() || (names.is_empty() && !self.has_group()) {
-            return Err(Failure::new("no service groups are running in this project")
+            return Err(VaggaError::new("no service groups are running in this project")
                 .with_hint("start one in another terminal; run `vagga` to list the commands"));
         }
         if names.is_empty() {
-            let groups = self.iter().filter(|one| !one.running.single);
-            return Ok(groups.map(|group| Target { group, child: None }).collect());
+            let groups = self.iter().filter(|entry| !entry.record.single);
+            return Ok(groups.map(|group| ControlTarget { group, child: None }).collect());
         }
         names.iter().map(|name| self.target(name)).collect()
     }
 
-    fn target<'a>(&'a self, name: &'a str) -> Result<Target<'a>, Failure> {
-        let of_group = |group: &'a Found| {
+    fn target<'a>(&'a self, name: &'a str) -> Result<ControlTarget<'a>, VaggaError> {
+        let match_group = |group: &'a RegisteredGroup| {
             let child = match name.split_once('/') {
-                Some((of, child)) if of == group.name() => child,
+                Some((group_name, child)) if group_name == group.name() => child,
                 _ => name,
             };
-            match group.running.children.contains_key(child) {
-                true => Some(Target {
+            match group.record.children.contains_key(child) {
+                true => Some(ControlTarget {
                     group,
                     child: Some(child),
                 }),
-                false => (name == group.name()).then_some(Target { group, child: None }),
+                false => (name == group.name()).then_some(ControlTarget { group, child: None }),
             }
         };
-        let found: Vec<Target<'a>> = self.iter().filter_map(of_group).collect();
-        match found[..] {
-            [one] => Ok(one),
-            [] => Err(self.unknown(name)),
+        let candidates: Vec<ControlTarget<'a>> = self.iter().filter_map(match_group).collect();
+        match candidates[..] {
+            [only] => Ok(only),
+            [] => Err(self.unknown_name_error(name)),
             [first, ..] => {
-                let processes = found
+                let processes = candidates
                     .iter()
-                    .map(|t| format!("{:?} (process {})", t.group.name(), t.group.running.process));
+                    .map(|t| format!("{:?} (process {})", t.group.name(), t.group.record.process));
                 let processes: Vec<String> = processes.collect();
-                let failure = Failure::new(format!(
+                let failure = VaggaError::new(format!(
                     "{name:?} is ambiguous: it is running in {}",
                     processes.join(" and ")
                 ));
@@ -102,35 +102,35 @@ impl Groups {
         }
     }
 
-    fn unknown(&self, name: &str) -> Failure {
-        let children = self.iter().flat_map(|group| group.running.children.keys());
-        let known: Vec<&str> = self
+    fn unknown_name_error(&self, name: &str) -> VaggaError {
+        let children = self.iter().flat_map(|group| group.record.children.keys());
+        let running_names: Vec<&str> = self
             .iter()
-            .map(Found::name)
+            .map(RegisteredGroup::name)
             .chain(children.map(String::as_str))
             .collect();
-        let failure = Failure::new(format!("no running command or service is named {name:?}"));
-        failure.with_hint(match suggest::closest(name, known.iter().copied()) {
-            Some(near) => format!("Did you mean {near:?}?"),
+        let failure = VaggaError::new(format!("no running command or service is named {name:?}"));
+        failure.with_hint(match suggest::closest(name, running_names.iter().copied()) {
+            Some(suggestion) => format!("Did you mean {suggestion:?}?"),
             None => "run `vagga _ps` to list the running commands and services".into(),
         })
     }
 }
 
-impl Found {
+impl RegisteredGroup {
     /// Returns the name of the command.
     pub fn name(&self) -> &str {
-        &self.running.command
+        &self.record.command
     }
 
     /// Sends `request` and waits for the response. Returns `None` if the group has exited.
-    pub fn ask(&self, request: &Request) -> Result<Option<Answer>, Failure> {
-        let answer = self.begin(request).and_then(control::receive);
-        self.check(answer)
+    pub fn call(&self, request: &GroupControlRequest) -> Result<Option<GroupControlResponse>, VaggaError> {
+        let response = self.send_request(request).and_then(control::receive);
+        self.check_response(response)
     }
 
     /// Sends `request` and returns the connection from which to read the response.
-    pub fn begin(&self, request: &Request) -> io::Result<UnixStream> {
+    pub fn send_request(&self, request: &GroupControlRequest) -> io::Result<UnixStream> {
         let stream = self.connect()?;
         control::send(&stream, request)?;
         Ok(stream)
@@ -139,16 +139,19 @@ impl Found {
     /// Interprets the result of a request. Returns `None` if the group has exited.
     ///
     /// Fails with exit code 121 if the group rejected the request or is unreachable.
-    pub fn check(&self, answer: io::Result<Option<Answer>>) -> Result<Option<Answer>, Failure> {
-        let (name, process) = (self.name(), self.running.process);
-        match answer {
-            Ok(Some(Answer {
+    pub fn check_response(
+        &self,
+        response: io::Result<Option<GroupControlResponse>>,
+    ) -> Result<Option<GroupControlResponse>, VaggaError> {
+        let (name, process) = (self.name(), self.record.process);
+        match response {
+            Ok(Some(GroupControlResponse {
                 error: Some(error), ..
-            })) => Err(Failure::new(format!("{name:?}: {error}"))),
-            Ok(answer) => Ok(answer),
+            })) => Err(VaggaError::new(format!("{name:?}: {error}"))),
+            Ok(response) => Ok(response),
             // A missing socket proves nothing: each user and each container has a separate socket directory.
             Err(_) if self.has_exited() => Ok(None),
-            Err(e) => Err(Failure::new(format!(
+            Err(e) => Err(VaggaError::new(format!(
                 "{name:?} is running as process {process}, but cannot be reached: {e}"
             ))
             .with_hint(
@@ -169,16 +172,16 @@ impl Found {
     }
 
     /// Returns the status of each service, or an empty list if the group has exited.
-    pub fn children(&self) -> Result<Vec<Child>, Failure> {
-        let answer = self.ask(&Request::Children)?;
-        Ok(answer.map(|answer| answer.children).unwrap_or_default())
+    pub fn service_statuses(&self) -> Result<Vec<ServiceStatusResponse>, VaggaError> {
+        let response = self.call(&GroupControlRequest::Children)?;
+        Ok(response.map(|response| response.children).unwrap_or_default())
     }
 }
 
-impl Target<'_> {
+impl ControlTarget<'_> {
     /// Returns the status of the targeted service or single command, or `None` if it has exited.
-    pub fn state(&self) -> Result<Option<Child>, Failure> {
-        let mut children = self.group.children()?.into_iter();
-        Ok(children.find(|child| self.group.running.single || Some(child.name.as_str()) == self.child))
+    pub fn state(&self) -> Result<Option<ServiceStatusResponse>, VaggaError> {
+        let mut children = self.group.service_statuses()?.into_iter();
+        Ok(children.find(|child| self.group.record.single || Some(child.name.as_str()) == self.child))
     }
 }

@@ -7,52 +7,52 @@ use std::panic::{catch_unwind, AssertUnwindSafe};
 use std::time::{Duration, Instant};
 
 use super::namespaces_refused;
-use crate::sys::poll::{self, Signals};
-use crate::sys::process::{self, Fork, Namespaces, Status, WaitOptions};
+use crate::sys::poll::{self, SignalReceiver};
+use crate::sys::process::{self, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
 use crate::sys::tty;
-use crate::vagga::failure::Failure;
-use crate::vagga::ids::IdMaps;
+use crate::vagga::failure::VaggaError;
+use crate::vagga::ids::ContainerIdMaps;
 
 /// Exit code of a child process whose setup failed.
-const NOT_SET_UP: i32 = 124;
+const EXIT_SETUP_FAILED: i32 = 124;
 
 /// Exit code of a child process that panicked.
-const CRASHED: i32 = 101;
+const EXIT_PANICKED: i32 = 101;
 
 /// Runs `work` in a child process as UID 0 of new user, mount, PID and IPC namespaces, and returns the
 /// child's exit status.
 ///
 /// The child's stdin is `/dev/null` and its stdout goes to stderr. The child is killed when its parent exits,
 /// along with every process that it started.
-pub fn run(ids: &IdMaps, work: impl FnOnce() -> u8) -> Result<Status, Failure> {
-    let failed = |what: &str, e: io::Error| Failure::new(format!("{what}: {e}"));
+pub fn run(ids: &ContainerIdMaps, work: impl FnOnce() -> u8) -> Result<ChildWaitStatus, VaggaError> {
+    let failed = |context: &str, e: io::Error| VaggaError::new(format!("{context}: {e}"));
     let (ready, go) = process::pipe().map_err(|e| {
         failed(
             "cannot start a worker process: cannot create a pipe (check `ulimit -n`)",
             e,
         )
     })?;
-    let namespaces = Namespaces::USER | Namespaces::MOUNT | Namespaces::PID | Namespaces::IPC;
+    let namespaces = NamespaceFlags::USER | NamespaceFlags::MOUNT | NamespaceFlags::PID | NamespaceFlags::IPC;
     match process::fork(namespaces)
         .map_err(|e| namespaces_refused("cannot create namespaces for the build", &e))?
     {
-        Fork::Child => {
+        ForkOutcome::Child => {
             drop(go);
-            let code = catch_unwind(AssertUnwindSafe(|| child(ready, work)));
-            process::exit_now(code.unwrap_or(CRASHED));
+            let code = catch_unwind(AssertUnwindSafe(|| child_main(ready, work)));
+            process::exit_now(code.unwrap_or(EXIT_PANICKED));
         }
-        Fork::Parent(child) => {
+        ForkOutcome::Parent(child) => {
             drop(ready);
             let started = ids.write(child.pid).and_then(|()| {
-                let watched: Vec<i32> = ending().chain([libc::SIGCHLD]).collect();
-                let signals = Signals::new(&watched).map_err(|e| {
+                let watched: Vec<i32> = termination_signals().chain([libc::SIGCHLD]).collect();
+                let signals = SignalReceiver::new(&watched).map_err(|e| {
                     failed(
                         "cannot set up signal handling for a worker process (check `ulimit -n`)",
                         e,
                     )
                 })?;
-                let told = File::from(go).write_all(b"g");
-                told.map_err(|e| {
+                let notified = File::from(go).write_all(b"g");
+                notified.map_err(|e| {
                     failed(
                         "vagga's worker process exited before it could start (run `vagga _doctor`)",
                         e,
@@ -62,7 +62,7 @@ pub fn run(ids: &IdMaps, work: impl FnOnce() -> u8) -> Result<Status, Failure> {
             });
             match started {
                 Ok(signals) => {
-                    let ended = watch(child.pid, &signals).map_err(|e| {
+                    let outcome = wait_for_child(child.pid, &signals).map_err(|e| {
                         failed(
                             "cannot wait for vagga's worker process, so the operation may be \
                              incomplete (run the command again)",
@@ -76,7 +76,7 @@ pub fn run(ids: &IdMaps, work: impl FnOnce() -> u8) -> Result<Status, Failure> {
                             e,
                         )
                     })?;
-                    ended?
+                    outcome?
                 }
                 Err(failure) => {
                     let _ = process::wait(Some(child.pid), WaitOptions::default());
@@ -89,33 +89,37 @@ pub fn run(ids: &IdMaps, work: impl FnOnce() -> u8) -> Result<Status, Failure> {
 
 /// Signals that interrupt a build, whether they come from the terminal or are sent to vagga. Signals that the
 /// caller ignores (`nohup`, background jobs of scripts) stay ignored.
-const ENDING: [i32; 4] = [libc::SIGINT, libc::SIGQUIT, libc::SIGTERM, libc::SIGHUP];
+const TERMINATION_SIGNALS: [i32; 4] = [libc::SIGINT, libc::SIGQUIT, libc::SIGTERM, libc::SIGHUP];
 
-fn ending() -> impl Iterator<Item = i32> {
-    ENDING.into_iter().filter(|signal| !poll::is_ignored(*signal))
+fn termination_signals() -> impl Iterator<Item = i32> {
+    TERMINATION_SIGNALS
+        .into_iter()
+        .filter(|signal| !poll::is_ignored(*signal))
 }
 
 /// Default time that processes get to exit after SIGTERM before they are killed.
-pub const GRACE: Duration = Duration::from_secs(2);
+pub const DEFAULT_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 /// Waits for the child to exit. On a termination signal, sends SIGTERM to all processes in the child's PID
 /// namespace. After the grace period or a second signal, kills the child and with it all of its processes.
 ///
 /// The outer error is a system error. The inner error is the interruption, with exit code 128 + signal.
-fn watch(child: i32, signals: &Signals) -> io::Result<Result<Status, Failure>> {
+fn wait_for_child(child: i32, signals: &SignalReceiver) -> io::Result<Result<ChildWaitStatus, VaggaError>> {
     let mut interrupted = None;
     let mut deadline: Option<Instant> = None;
     loop {
         let arrived = signals.drain()?;
-        let signal = arrived.into_iter().find(|signal| ENDING.contains(signal));
+        let signal = arrived
+            .into_iter()
+            .find(|signal| TERMINATION_SIGNALS.contains(signal));
         if signal.is_some() || deadline.is_some_and(|at| at <= Instant::now()) {
             // The child itself does not exit on SIGTERM. The signal only stays pending for `is_interrupted`.
-            let asked = interrupted.is_none()
+            let sent_sigterm = interrupted.is_none()
                 && process::kill(child, libc::SIGTERM).is_ok()
-                && process::kill_others(child, libc::SIGTERM).is_ok();
+                && process::kill_all_except_init(child, libc::SIGTERM).is_ok();
             interrupted = interrupted.or(signal);
-            deadline = asked.then(|| Instant::now() + GRACE);
-            if !asked {
+            deadline = sent_sigterm.then(|| Instant::now() + DEFAULT_GRACE_PERIOD);
+            if !sent_sigterm {
                 process::kill(child, libc::SIGKILL)?;
             }
         }
@@ -130,52 +134,55 @@ fn watch(child: i32, signals: &Signals) -> io::Result<Result<Status, Failure>> {
         // The signal that terminated the child's programs may have reached this process after the check at
         // the top of the loop.
         let late = signals.drain()?.into_iter();
-        let signal = interrupted.or_else(|| late.into_iter().find(|signal| ENDING.contains(signal)));
+        let signal = interrupted.or_else(|| {
+            late.into_iter()
+                .find(|signal| TERMINATION_SIGNALS.contains(signal))
+        });
         return Ok(signal.map_or(Ok(status), |signal| Err(interruption(signal))));
     }
 }
 
-fn interruption(signal: i32) -> Failure {
+fn interruption(signal: i32) -> VaggaError {
     let code = u8::try_from(signal).unwrap_or_default();
     if tty::is_terminal(io::stderr().as_fd()) {
         // Finish the current line, which holds the build's status line or the terminal's `^C`.
         crate::tell!("");
     }
-    let why = match signal {
+    let message = match signal {
         libc::SIGINT => "interrupted".to_string(),
         _ => format!("interrupted by signal {signal}"),
     };
-    Failure::new(why).with_exit(code.saturating_add(128))
+    VaggaError::new(message).with_exit(code.saturating_add(128))
 }
 
 /// Returns `true` in the builder if a termination signal is pending. The parent also received the signal and
 /// will kill the builder. Until then, commands terminated by the same signal should not be reported as
 /// failures.
 pub fn is_interrupted() -> bool {
-    poll::is_pending(&ENDING)
+    poll::is_pending(&TERMINATION_SIGNALS)
 }
 
 /// Runs in the child. Waits until the ID maps are written (end of file means that writing them failed),
 /// becomes UID 0 and calls `work`.
-fn child(ready: OwnedFd, work: impl FnOnce() -> u8) -> i32 {
+fn child_main(ready: OwnedFd, work: impl FnOnce() -> u8) -> i32 {
     let mut byte = [0];
     match File::from(ready).read(&mut byte) {
         Ok(1) => {}
-        _ => return NOT_SET_UP,
+        _ => return EXIT_SETUP_FAILED,
     }
     // Block the signals so that they stay pending. Otherwise the kernel would not deliver them to PID 1 of a
     // namespace at all.
-    let held = ending().collect::<Vec<_>>();
-    let _signals = Signals::new(&held);
+    let held = termination_signals().collect::<Vec<_>>();
+    let _signals = SignalReceiver::new(&held);
     let result = process::set_ids(0, 0, None)
         .and_then(|()| process::set_parent_death_signal(libc::SIGKILL))
-        .and_then(|()| standard_streams());
+        .and_then(|()| redirect_stdio());
     if let Err(e) = result {
         crate::tell!(
             "cannot set up vagga's worker process in its user namespace: {e}; run `vagga _doctor` \
              to check this host"
         );
-        return NOT_SET_UP;
+        return EXIT_SETUP_FAILED;
     }
     // Images must not depend on the umask of the user who builds them.
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
@@ -183,7 +190,7 @@ fn child(ready: OwnedFd, work: impl FnOnce() -> u8) -> i32 {
 }
 
 /// Redirects stdin from `/dev/null` and stdout to stderr.
-fn standard_streams() -> io::Result<()> {
+fn redirect_stdio() -> io::Result<()> {
     let null = File::open("/dev/null")?;
     process::dup_to(null.as_fd(), 0)?;
     process::dup_to(io::stderr().as_fd(), 1)

@@ -6,16 +6,16 @@ pub mod surroundings;
 
 use std::io;
 
-use super::failure::Failure;
+use super::failure::VaggaError;
 
-pub use child::{is_interrupted, run, GRACE};
-pub use remedy::Stage;
+pub use child::{is_interrupted, run, DEFAULT_GRACE_PERIOD};
+pub use remedy::ContainerSetupStage;
 
 /// Converts a failed clone(2) into a `CONTEXT: ERROR` failure with exit code 121. The hint suggests a fix, or
 /// else running `vagga _doctor`.
-pub fn namespaces_refused(what: &str, error: &io::Error) -> Failure {
-    let hint = hint_for(Stage::Clone, error);
-    Failure::new(format!("{what}: {error}")).with_hint(
+pub fn namespaces_refused(context: &str, error: &io::Error) -> VaggaError {
+    let hint = hint_for(ContainerSetupStage::Clone, error);
+    VaggaError::new(format!("{context}: {error}")).with_hint(
         hint.unwrap_or_else(|| {
             "run `vagga _doctor` to check whether this host can run containers".to_string()
         }),
@@ -23,7 +23,7 @@ pub fn namespaces_refused(what: &str, error: &io::Error) -> Failure {
 }
 
 /// Returns a hint for an `error` at `stage` of container setup, or `None` if no fix is known.
-pub fn hint_for(stage: Stage, error: &io::Error) -> Option<String> {
+pub fn hint_for(stage: ContainerSetupStage, error: &io::Error) -> Option<String> {
     let errno = error.raw_os_error()?;
-    remedy::remedy(stage, errno, &surroundings::Surroundings::read())
+    remedy::suggest_fix(stage, errno, &surroundings::HostRestrictions::read())
 }

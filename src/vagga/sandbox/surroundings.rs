@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 /// The host settings and conditions that affect user namespaces.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Surroundings {
+pub struct HostRestrictions {
     /// The sysctl `kernel.unprivileged_userns_clone` (Debian, Arch), or `None` if it does not exist.
     pub unprivileged_userns_clone: Option<i64>,
     /// The sysctl `user.max_user_namespaces`.
@@ -32,9 +32,9 @@ pub struct Surroundings {
     pub program: PathBuf,
 }
 
-impl Surroundings {
+impl HostRestrictions {
     /// Reads the restrictions that apply to the current process.
-    pub fn read() -> Surroundings {
+    pub fn read() -> HostRestrictions {
         let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
         let field = |name: &str| {
             status
@@ -43,13 +43,13 @@ impl Surroundings {
                 .map(str::trim)
         };
         let root = nix::unistd::geteuid().is_root();
-        Surroundings {
-            unprivileged_userns_clone: number("/proc/sys/kernel/unprivileged_userns_clone"),
-            max_user_namespaces: number("/proc/sys/user/max_user_namespaces"),
-            apparmor_restrict: number("/proc/sys/kernel/apparmor_restrict_unprivileged_userns"),
+        HostRestrictions {
+            unprivileged_userns_clone: read_proc_number("/proc/sys/kernel/unprivileged_userns_clone"),
+            max_user_namespaces: read_proc_number("/proc/sys/user/max_user_namespaces"),
+            apparmor_restrict: read_proc_number("/proc/sys/kernel/apparmor_restrict_unprivileged_userns"),
             root,
-            privileged: root && is_whole(&text("/proc/self/uid_map")),
-            chroot: fs::read_to_string("/proc/self/mountinfo").is_ok_and(|text| !has_root(&text)),
+            privileged: root && is_initial_namespace_map(&read_proc_text("/proc/self/uid_map")),
+            chroot: fs::read_to_string("/proc/self/mountinfo").is_ok_and(|text| !has_root_mount(&text)),
             container: ["/.dockerenv", "/run/.containerenv"]
                 .iter()
                 .any(|f| Path::new(f).exists())
@@ -62,23 +62,23 @@ impl Surroundings {
 }
 
 /// Returns `true` if `uid_map` is the full identity mapping of the initial user namespace.
-fn is_whole(uid_map: &str) -> bool {
+fn is_initial_namespace_map(uid_map: &str) -> bool {
     uid_map.split_whitespace().eq(["0", "0", "4294967295"])
 }
 
 /// Returns `true` if `mountinfo` lists a mount at `/`. There is none in a chroot into a plain directory.
-fn has_root(mountinfo: &str) -> bool {
+fn has_root_mount(mountinfo: &str) -> bool {
     mountinfo.lines().any(|line| line.split(' ').nth(4) == Some("/"))
 }
 
 /// Reads and trims a small file in `/proc`. Returns an empty string if the file cannot be read.
-pub fn text(path: &str) -> String {
+pub fn read_proc_text(path: &str) -> String {
     fs::read_to_string(path).unwrap_or_default().trim().to_string()
 }
 
 /// Reads a file in `/proc` that contains a single number.
-pub fn number(path: &str) -> Option<i64> {
-    text(path).parse().ok()
+pub fn read_proc_number(path: &str) -> Option<i64> {
+    read_proc_text(path).parse().ok()
 }
 
 #[cfg(test)]
@@ -86,16 +86,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn chroot_is_seen_in_mountinfo() {
-        assert!(has_root(
+    fn detects_chroot_from_mountinfo() {
+        assert!(has_root_mount(
             "21 1 8:1 / / rw - ext4 /dev/sda1 rw\n22 21 0:5 / /proc rw - proc proc rw"
         ));
-        assert!(!has_root("22 21 0:5 / /proc rw - proc proc rw"));
+        assert!(!has_root_mount("22 21 0:5 / /proc rw - proc proc rw"));
     }
 
     #[test]
     fn root_of_a_nested_namespace_is_not_privileged() {
-        assert!(is_whole("         0          0 4294967295"));
-        assert!(!is_whole("0 1000 1\n1 100000 65535"));
+        assert!(is_initial_namespace_map("         0          0 4294967295"));
+        assert!(!is_initial_namespace_map("0 1000 1\n1 100000 65535"));
     }
 }

@@ -3,14 +3,14 @@
 
 use regex::Regex;
 
-use super::Decision;
+use super::SelectionDecision;
 
 /// An ordered list of glob rules, in which later rules take precedence.
 #[derive(Debug, Default)]
-pub(super) struct Rules(Vec<Rule>);
+pub(super) struct GlobRules(Vec<GlobRule>);
 
 #[derive(Debug)]
-struct Rule {
+struct GlobRule {
     include: bool,
     /// Whether the rule ends in a slash. Such a rule matches only directories and selects them even if they
     /// are empty.
@@ -22,13 +22,13 @@ struct Rule {
 
 /// The effect of a glob rule on a directory entry.
 #[derive(Clone, Copy, PartialEq)]
-enum Match {
+enum GlobRuleMatch {
     Exclude,
     Include { directory: bool },
     Traverse,
 }
 
-impl Rules {
+impl GlobRules {
     /// Parses and appends a rule.
     pub(super) fn add(&mut self, text: &str) -> Result<(), String> {
         let (include, body) = match text.strip_prefix('!') {
@@ -43,11 +43,11 @@ impl Rules {
             ));
         }
         let directory = body.ends_with('/');
-        let crossing = !body.contains('/');
+        let match_slashes = !body.contains('/');
         let body = body.trim_matches('/');
         let compile = |glob: &str, anchored: bool| {
             let start = if anchored { "^" } else { "(?:^|/)" };
-            let regex = format!("(?s){start}{}$", translate(glob, crossing)?);
+            let regex = format!("(?s){start}{}$", translate(glob, match_slashes)?);
             Regex::new(&regex)
                 .map_err(|_| format!("invalid rule {text:?}; expected a glob pattern such as `/src/**/*.py`"))
         };
@@ -57,7 +57,7 @@ impl Rules {
                 leading.push(compile(body.get(..i).unwrap_or_default(), true)?);
             }
         }
-        self.0.push(Rule {
+        self.0.push(GlobRule {
             include,
             directory,
             pattern: compile(body, anchored)?,
@@ -73,22 +73,22 @@ impl Rules {
 
     /// Decides whether to select an entry. A rule that matches the entry itself takes precedence over a rule
     /// that matches a parent directory. Otherwise the later rule wins.
-    pub(super) fn decide(&self, path: &str, is_dir: bool) -> Decision {
+    pub(super) fn decide(&self, path: &str, is_dir: bool) -> SelectionDecision {
         let direct = self.0.iter().rev().find_map(|rule| rule.direct(path, is_dir));
         let applied = direct.or_else(|| self.0.iter().rev().find_map(|rule| rule.inherited(path)));
         match applied {
-            None | Some(Match::Exclude) => Decision {
+            None | Some(GlobRuleMatch::Exclude) => SelectionDecision {
                 select: false,
                 descend: false,
             },
-            Some(Match::Traverse) => Decision {
+            Some(GlobRuleMatch::Traverse) => SelectionDecision {
                 // The rules that match its parent directories decide whether a traversed directory is
                 // selected.
                 select: self.0.iter().rev().find_map(|rule| rule.inherited(path))
-                    == Some(Match::Include { directory: true }),
+                    == Some(GlobRuleMatch::Include { directory: true }),
                 descend: is_dir,
             },
-            Some(Match::Include { directory }) => Decision {
+            Some(GlobRuleMatch::Include { directory }) => SelectionDecision {
                 select: !is_dir || directory,
                 descend: is_dir,
             },
@@ -96,45 +96,49 @@ impl Rules {
     }
 }
 
-impl Rule {
-    fn direct(&self, path: &str, is_dir: bool) -> Option<Match> {
+impl GlobRule {
+    fn direct(&self, path: &str, is_dir: bool) -> Option<GlobRuleMatch> {
         if self.pattern.is_match(path) && (is_dir || !self.directory) {
-            return Some(self.full());
+            return Some(self.effect());
         }
-        (is_dir && self.leading.iter().any(|r| r.is_match(path))).then_some(Match::Traverse)
+        (is_dir && self.leading.iter().any(|r| r.is_match(path))).then_some(GlobRuleMatch::Traverse)
     }
 
     /// Returns the rule's effect if it matches a parent directory of `path`. The source directory, whose path
     /// is empty, counts as a parent.
-    fn inherited(&self, path: &str) -> Option<Match> {
-        let above = path.match_indices('/').map(|(i, _)| i).chain([0]);
-        above
+    fn inherited(&self, path: &str) -> Option<GlobRuleMatch> {
+        let parent_ends = path.match_indices('/').map(|(i, _)| i).chain([0]);
+        parent_ends
             .filter_map(|i| path.get(..i))
             .any(|dir| (!dir.is_empty() || self.include) && self.pattern.is_match(dir))
-            .then(|| self.full())
+            .then(|| self.effect())
     }
 
-    fn full(&self) -> Match {
+    fn effect(&self) -> GlobRuleMatch {
         match self.include {
-            true => Match::Include {
+            true => GlobRuleMatch::Include {
                 directory: self.directory,
             },
-            false => Match::Exclude,
+            false => GlobRuleMatch::Exclude,
         }
     }
 }
 
 /// Compiles a glob that matches whole paths. Wildcards do not match slashes, as in fnmatch(3) with
 /// `FNM_PATHNAME`.
-pub fn whole_path(glob: &str) -> Result<Regex, String> {
+pub fn compile_path_glob(glob: &str) -> Result<Regex, String> {
     Regex::new(&format!("(?s)^{}$", translate(glob, false)?))
         .map_err(|_| format!("invalid pattern {glob:?}; expected a glob such as `src/*.py`"))
 }
 
 /// Translates a glob into the body of a regular expression. If `match_slashes` is set, wildcards also match
 /// slashes.
-fn translate(glob: &str, crossing: bool) -> Result<String, String> {
-    let (any, one) = if crossing { (".*", ".") } else { ("[^/]*", "[^/]") };
+fn translate(glob: &str, match_slashes: bool) -> Result<String, String> {
+    let (any, one) = if match_slashes {
+        (".*", ".")
+    } else {
+        ("[^/]*", "[^/]")
+    };
     let mut out = String::new();
     let mut depth = 0u32;
     let mut chars = glob.chars().peekable();
@@ -150,7 +154,7 @@ fn translate(glob: &str, crossing: bool) -> Result<String, String> {
             }
             '*' => out.push_str(any),
             '?' => out.push_str(one),
-            '[' => class(&mut chars, crossing, &mut out)
+            '[' => translate_class(&mut chars, match_slashes, &mut out)
                 .ok_or_else(|| format!("invalid rule: unclosed `[` in {glob:?}"))?,
             '{' => {
                 depth += 1;
@@ -176,14 +180,14 @@ fn translate(glob: &str, crossing: bool) -> Result<String, String> {
 
 /// Translates a character class (`[abc]`, `[a-z]` or `[!abc]`) whose opening bracket has been consumed.
 /// Returns `None` if the class is not closed.
-fn class(
+fn translate_class(
     chars: &mut std::iter::Peekable<std::str::Chars<'_>>,
-    crossing: bool,
+    match_slashes: bool,
     out: &mut String,
 ) -> Option<()> {
     out.push('[');
     if chars.next_if(|c| *c == '!' || *c == '^').is_some() {
-        out.push_str(if crossing { "^" } else { "^/" });
+        out.push_str(if match_slashes { "^" } else { "^/" });
     }
     let mut first = true;
     loop {

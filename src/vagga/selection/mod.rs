@@ -13,21 +13,21 @@ use std::path::Path;
 
 use regex::Regex;
 
-use crate::sys::fs::{Kind, Stat};
+use crate::sys::fs::{FileKind, FileStatus};
 
-pub use filter::Filter;
-pub use glob::whole_path;
-use glob::Rules;
-pub use ignored::IgnoreFile;
-use ignored::Ignored;
-pub use walk::{walk, WalkError};
+pub use filter::FileFilter;
+pub use glob::compile_path_glob;
+use glob::GlobRules;
+pub use ignored::DockerignoreFile;
+use ignored::DockerignoreMatcher;
+pub use walk::{walk, SelectionWalkError};
 
 /// The default value of `ignore-regex`.
-const DEFAULT_IGNORE: &str =
+const DEFAULT_IGNORE_REGEX: &str =
     r"(^|/)\.(git|hg|svn|vagga)($|/)|~$|\.bak$|\.orig$|^#.*#$|(^|/)(\.#[^/]*|\.[^/]*\.sw[a-p])$";
 
 /// Matches `.vagga`, which holds the project's images. It is excluded even if the default rules are disabled.
-const IMAGES: &str = r"(^|/)\.vagga($|/)";
+const VAGGA_DIR_REGEX: &str = r"(^|/)\.vagga($|/)";
 
 /// Rules that precede the user's rules unless `no-default-rules` is true.
 const DEFAULT_RULES: [&str; 10] = [
@@ -44,21 +44,21 @@ const DEFAULT_RULES: [&str; 10] = [
 ];
 
 /// Name of the empty file that Vim creates on every save to test whether a directory is writable.
-const PROBE: &str = "4913";
+const VIM_PROBE_FILE: &str = "4913";
 
 /// Returns `true` for entries that exist only while a program runs: sockets, named pipes and Vim's probe
 /// file. They are never copied, regardless of the rules.
-pub fn is_passing(path: &Path, stat: &Stat) -> bool {
+pub fn is_transient(path: &Path, stat: &FileStatus) -> bool {
     match stat.kind() {
-        Kind::Socket | Kind::Fifo => true,
-        Kind::File => stat.size == 0 && path.file_name() == Some(PROBE.as_ref()),
+        FileKind::Socket | FileKind::Fifo => true,
+        FileKind::File => stat.size == 0 && path.file_name() == Some(VIM_PROBE_FILE.as_ref()),
         _ => false,
     }
 }
 
 /// The result of applying a file selection to one directory entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Decision {
+pub struct SelectionDecision {
     /// Whether the entry is selected. Selecting an entry also includes its parent directories.
     pub select: bool,
     /// Whether to visit the entries of this directory.
@@ -67,23 +67,23 @@ pub struct Decision {
 
 /// A compiled filter that selects files by their relative path.
 #[derive(Debug)]
-pub struct Selection(Mode);
+pub struct FileSelection(FileSelectionMode);
 
 #[derive(Debug)]
-enum Mode {
+enum FileSelectionMode {
     Everything,
     Regex { ignore: Regex, include: Option<Regex> },
-    Rules(Rules),
-    Ignored(Ignored),
+    Rules(GlobRules),
+    Ignored(DockerignoreMatcher),
 }
 
-impl Selection {
+impl FileSelection {
     /// Compiles the filter options of a build step. Globs are used if `rules` is not empty, and regular
     /// expressions otherwise.
     ///
     /// Fails if both kinds of options are set, or with a message that names an invalid regular expression or
     /// rule.
-    pub fn new(filter: &Filter) -> Result<Selection, String> {
+    pub fn new(filter: &FileFilter) -> Result<FileSelection, String> {
         let has_regex = filter.ignore_regex.is_some() || filter.include_regex.is_some();
         let has_rules = !filter.rules.is_empty() || filter.no_default_rules.is_some();
         if has_regex && has_rules {
@@ -94,11 +94,11 @@ impl Selection {
         }
         if filter.rules.is_empty() {
             let default = match filter.no_default_rules {
-                Some(true) => IMAGES,
-                _ => DEFAULT_IGNORE,
+                Some(true) => VAGGA_DIR_REGEX,
+                _ => DEFAULT_IGNORE_REGEX,
             };
             let ignore = filter.ignore_regex.as_deref().unwrap_or(default);
-            return Ok(Selection(Mode::Regex {
+            return Ok(FileSelection(FileSelectionMode::Regex {
                 ignore: compile("ignore-regex", ignore)?,
                 include: match &filter.include_regex {
                     Some(text) => Some(compile("include-regex", text)?),
@@ -106,7 +106,7 @@ impl Selection {
                 },
             }));
         }
-        let mut rules = Rules::default();
+        let mut rules = GlobRules::default();
         if filter.no_default_rules != Some(true) {
             for rule in DEFAULT_RULES {
                 rules.add(rule)?;
@@ -115,61 +115,66 @@ impl Selection {
         for rule in &filter.rules {
             rules.add(rule)?;
         }
-        Ok(Selection(Mode::Rules(rules)))
+        Ok(FileSelection(FileSelectionMode::Rules(rules)))
     }
 
     /// Compiles glob rules without the default rules, as `!Build` needs them. An empty list selects
     /// everything.
-    pub fn from_rules(list: &[String]) -> Result<Selection, String> {
+    pub fn from_rules(list: &[String]) -> Result<FileSelection, String> {
         if list.is_empty() {
-            return Ok(Selection(Mode::Everything));
+            return Ok(FileSelection(FileSelectionMode::Everything));
         }
-        let mut rules = Rules::default();
+        let mut rules = GlobRules::default();
         for rule in list {
             rules.add(rule)?;
         }
-        Ok(Selection(Mode::Rules(rules)))
+        Ok(FileSelection(FileSelectionMode::Rules(rules)))
     }
 
     /// Selects the entries that neither `file` nor the `extra` lines exclude. `source_dir` is the path of the
     /// source, relative to the build context.
-    pub fn unless_ignored(file: &IgnoreFile, extra: &[String], below: &str) -> Result<Selection, String> {
-        Ignored::new(file, extra, below).map(|ignored| Selection(Mode::Ignored(ignored)))
+    pub fn unless_ignored(
+        file: &DockerignoreFile,
+        extra: &[String],
+        source_dir: &str,
+    ) -> Result<FileSelection, String> {
+        DockerignoreMatcher::new(file, extra, source_dir)
+            .map(|ignored| FileSelection(FileSelectionMode::Ignored(ignored)))
     }
 
     /// Returns `true` if the source directory itself is selected.
-    pub fn takes_source(&self) -> bool {
+    pub fn selects_source(&self) -> bool {
         match &self.0 {
-            Mode::Ignored(ignored) => ignored.decide("", false).select,
+            FileSelectionMode::Ignored(ignored) => ignored.decide("", false).select,
             _ => true,
         }
     }
 
     /// Decides whether to select an entry. `path` is relative to the source, is not empty and has no leading
     /// slash.
-    pub fn decide(&self, path: &str, is_dir: bool) -> Decision {
+    pub fn decide(&self, path: &str, is_dir: bool) -> SelectionDecision {
         match &self.0 {
-            Mode::Everything => Decision {
+            FileSelectionMode::Everything => SelectionDecision {
                 select: true,
                 descend: is_dir,
             },
-            Mode::Regex { ignore, .. } if ignore.is_match(path) => Decision {
+            FileSelectionMode::Regex { ignore, .. } if ignore.is_match(path) => SelectionDecision {
                 select: false,
                 descend: false,
             },
-            Mode::Regex { include, .. } => Decision {
+            FileSelectionMode::Regex { include, .. } => SelectionDecision {
                 select: include.as_ref().is_none_or(|r| r.is_match(path)),
                 descend: is_dir,
             },
-            Mode::Rules(rules) => rules.decide(path, is_dir),
-            Mode::Ignored(ignored) => ignored.decide(path, is_dir),
+            FileSelectionMode::Rules(rules) => rules.decide(path, is_dir),
+            FileSelectionMode::Ignored(ignored) => ignored.decide(path, is_dir),
         }
     }
 
     /// Returns a warning if the rules cannot select any file.
     pub fn warning(&self) -> Option<&'static str> {
         match &self.0 {
-            Mode::Rules(rules) if !rules.has_include() => {
+            FileSelectionMode::Rules(rules) if !rules.has_include() => {
                 Some("`rules` has no include rule, so no files are selected; add \"/\" to include everything")
             }
             _ => None,
@@ -177,15 +182,15 @@ impl Selection {
     }
 }
 
-fn compile(what: &str, text: &str) -> Result<Regex, String> {
+fn compile(option: &str, text: &str) -> Result<Regex, String> {
     Regex::new(text).map_err(|e| {
-        let why = e.to_string();
-        let why = why
+        let message = e.to_string();
+        let message = message
             .lines()
             .last()
             .unwrap_or("syntax error")
             .trim_start_matches("error: ");
-        format!("invalid {what} {text:?}: {why}")
+        format!("invalid {option} {text:?}: {message}")
     })
 }
 

@@ -18,25 +18,25 @@ const TREE: [&str; 12] = [
     "hello",
 ];
 
-fn rules(list: &[&str]) -> Filter {
-    Filter {
+fn rules(list: &[&str]) -> FileFilter {
+    FileFilter {
         rules: list.iter().map(|s| s.to_string()).collect(),
-        ..Filter::default()
+        ..FileFilter::default()
     }
 }
 
 /// Returns the entries of `TREE` that `s` selects, skipping directories that it does not descend into.
-fn selected(s: &Selection) -> Vec<&'static str> {
-    let mut closed: Vec<&str> = Vec::new();
+fn selected(s: &FileSelection) -> Vec<&'static str> {
+    let mut skipped_dirs: Vec<&str> = Vec::new();
     let mut out = Vec::new();
     for entry in TREE {
-        if closed.iter().any(|dir| entry.starts_with(dir)) {
+        if skipped_dirs.iter().any(|dir| entry.starts_with(dir)) {
             continue;
         }
         let is_dir = entry.ends_with('/');
         let d = s.decide(entry.trim_end_matches('/'), is_dir);
         if is_dir && !d.descend {
-            closed.push(entry);
+            skipped_dirs.push(entry);
         }
         if d.select {
             out.push(entry);
@@ -46,12 +46,12 @@ fn selected(s: &Selection) -> Vec<&'static str> {
 }
 
 fn by_rules(list: &[&str]) -> Vec<&'static str> {
-    selected(&Selection::new(&rules(list)).unwrap())
+    selected(&FileSelection::new(&rules(list)).unwrap())
 }
 
 #[test]
 fn default_filter_skips_version_control_and_backups() {
-    let s = Selection::new(&Filter::default()).unwrap();
+    let s = FileSelection::new(&FileFilter::default()).unwrap();
     let expected: Vec<&str> = TREE
         .into_iter()
         .filter(|e| !e.starts_with(".git/") && *e != "a.bak")
@@ -61,10 +61,10 @@ fn default_filter_skips_version_control_and_backups() {
 }
 
 #[test]
-fn without_any_rules_everything_but_images_is_taken() {
-    let s = Selection::new(&Filter {
+fn no_default_rules_selects_everything_except_dot_vagga() {
+    let s = FileSelection::new(&FileFilter {
         no_default_rules: Some(true),
-        ..Filter::default()
+        ..FileFilter::default()
     })
     .unwrap();
     assert_eq!(selected(&s), TREE);
@@ -73,9 +73,9 @@ fn without_any_rules_everything_but_images_is_taken() {
 
 #[test]
 fn include_regex_selects_but_directories_are_descended() {
-    let s = Selection::new(&Filter {
+    let s = FileSelection::new(&FileFilter {
         include_regex: Some("(^hello|(^|.*/)file)$".into()),
-        ..Filter::default()
+        ..FileFilter::default()
     })
     .unwrap();
     assert_eq!(selected(&s), ["dir/sub/file", "file", "hello"]);
@@ -126,32 +126,32 @@ fn direct_match_beats_inherited_and_later_beats_earlier() {
 
 #[test]
 fn built_in_rules_can_be_dropped() {
-    let s = Selection::new(&Filter {
+    let s = FileSelection::new(&FileFilter {
         no_default_rules: Some(true),
         ..rules(&["/"])
     })
     .unwrap();
     assert_eq!(selected(&s), TREE);
-    assert_eq!(selected(&Selection::from_rules(&[]).unwrap()), TREE);
+    assert_eq!(selected(&FileSelection::from_rules(&[]).unwrap()), TREE);
 }
 
 #[test]
 fn errors_and_warnings() {
-    let e = Selection::new(&rules(&["hello"])).unwrap_err();
+    let e = FileSelection::new(&rules(&["hello"])).unwrap_err();
     assert!(e.contains("only exclude rules may be relative"), "{e}");
-    let both = Filter {
+    let both = FileFilter {
         ignore_regex: Some("x".into()),
         ..rules(&["/"])
     };
-    assert!(Selection::new(&both).unwrap_err().contains("not both"));
-    let bad = Filter {
+    assert!(FileSelection::new(&both).unwrap_err().contains("not both"));
+    let bad = FileFilter {
         ignore_regex: Some("(".into()),
-        ..Filter::default()
+        ..FileFilter::default()
     };
-    assert!(Selection::new(&bad).unwrap_err().contains("ignore-regex"));
-    assert!(Selection::new(&rules(&["/[a"])).is_err());
-    assert!(Selection::new(&rules(&["/{a"])).is_err());
-    let only_excludes = Selection::new(&rules(&["!file"])).unwrap();
+    assert!(FileSelection::new(&bad).unwrap_err().contains("ignore-regex"));
+    assert!(FileSelection::new(&rules(&["/[a"])).is_err());
+    assert!(FileSelection::new(&rules(&["/{a"])).is_err());
+    let only_excludes = FileSelection::new(&rules(&["!file"])).unwrap();
     assert!(only_excludes
         .warning()
         .unwrap()
@@ -161,7 +161,7 @@ fn errors_and_warnings() {
 
 #[test]
 fn literal_exclamation_mark_and_escapes() {
-    let s = Selection::new(&rules(&["/\\!x", "!\\*"])).unwrap();
+    let s = FileSelection::new(&rules(&["/\\!x", "!\\*"])).unwrap();
     assert!(s.decide("!x", false).select);
     assert!(!s.decide("ax", false).select);
 }
@@ -169,7 +169,7 @@ fn literal_exclamation_mark_and_escapes() {
 proptest::proptest! {
     #[test]
     fn any_rule_is_accepted_or_refused_without_panic(text in "[!/*?\\[\\]{}a-c,\\\\-]{0,12}", path in "[a-c/]{1,8}") {
-        if let Ok(s) = Selection::new(&rules(&[&format!("/{text}")])) {
+        if let Ok(s) = FileSelection::new(&rules(&[&format!("/{text}")])) {
             s.decide(&path, true);
             s.decide(&path, false);
         }
@@ -180,7 +180,7 @@ proptest::proptest! {
 #[test]
 fn very_deep_trees_are_walked() {
     use crate::sys::at;
-    use crate::sys::path::Root;
+    use crate::sys::path::ConfinedRoot;
     use nix::fcntl::OFlag;
     use std::ffi::OsStr;
     use std::os::fd::AsFd;
@@ -189,7 +189,7 @@ fn very_deep_trees_are_walked() {
     const DEPTH: usize = 5000;
     let dir = std::env::temp_dir().join(format!("vagga-deep-{}", std::process::id()));
     std::fs::create_dir_all(&dir).unwrap();
-    let root = Root::open(&dir).unwrap();
+    let root = ConfinedRoot::open(&dir).unwrap();
     let mut here = root.open_dir("/").unwrap();
     for _ in 0..DEPTH {
         at::mkdir(here.as_fd(), OsStr::new("d"), 0o755).unwrap();
@@ -202,22 +202,22 @@ fn very_deep_trees_are_walked() {
         .unwrap();
     }
     at::mkdir(here.as_fd(), OsStr::new("end"), 0o755).unwrap();
-    let count = |filter: &Filter| {
-        let selection = Selection::new(filter).unwrap();
+    let count = |filter: &FileFilter| {
+        let selection = FileSelection::new(filter).unwrap();
         let (mut seen, mut longest) = (0, 0);
         walk(&root, Path::new("/"), &selection, &mut |path, _| {
             seen += 1;
             longest = longest.max(path.as_os_str().len());
-            Ok::<_, WalkError>(())
+            Ok::<_, SelectionWalkError>(())
         })
         .unwrap();
         (seen, longest)
     };
     let everything = (DEPTH + 2, 2 * DEPTH + 3);
     // Only the innermost directory is selected, but all of its parents are visited too.
-    let innermost = Filter {
+    let innermost = FileFilter {
         include_regex: Some("end$".into()),
-        ..Filter::default()
+        ..FileFilter::default()
     };
     assert_eq!(count(&innermost), everything);
     assert_eq!(count(&rules(&["/none"])), (1, 0));

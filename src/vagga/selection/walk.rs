@@ -8,82 +8,82 @@ use std::vec;
 
 use nix::fcntl::OFlag;
 
-use super::{is_passing, Selection};
+use super::{is_transient, FileSelection};
 use crate::sys::at;
-use crate::sys::fs::{Descent, Kind, Stat};
-use crate::sys::path::Root;
+use crate::sys::fs::{DirStack, FileKind, FileStatus};
+use crate::sys::path::ConfinedRoot;
 
 /// Flags for opening a directory in order to list it.
-const DIRECTORY: OFlag = OFlag::O_RDONLY.union(OFlag::O_DIRECTORY).union(OFlag::O_NOFOLLOW);
+const OPEN_DIR_FLAGS: OFlag = OFlag::O_RDONLY.union(OFlag::O_DIRECTORY).union(OFlag::O_NOFOLLOW);
 
 /// An I/O error that stopped the walk of a directory tree.
 #[derive(Debug)]
-pub struct WalkError {
+pub struct SelectionWalkError {
     /// Path of the entry that failed, within the root.
     pub path: PathBuf,
     /// The cause. Its kind is `InvalidData` for a file name that is not UTF-8.
     pub error: io::Error,
 }
 
-impl fmt::Display for WalkError {
+impl fmt::Display for SelectionWalkError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "cannot read {:?}: {}", self.path, self.error)
     }
 }
 
-impl std::error::Error for WalkError {}
+impl std::error::Error for SelectionWalkError {}
 
 /// Visits `source` itself and then every selected entry, each after its parent directories. The entries of a
 /// directory are sorted by byte order. Each entry is visited once, with its path relative to `source` (empty
 /// for `source` itself). Symlinks are never followed.
 ///
 /// Fails with `NotFound` and the path `source` if `source` does not exist.
-pub fn walk<E: From<WalkError>>(
-    root: &Root,
+pub fn walk<E: From<SelectionWalkError>>(
+    root: &ConfinedRoot,
     source: &Path,
-    selection: &Selection,
-    visit: &mut dyn FnMut(&Path, &Stat) -> Result<(), E>,
+    selection: &FileSelection,
+    visit: &mut dyn FnMut(&Path, &FileStatus) -> Result<(), E>,
 ) -> Result<(), E> {
-    let stat = root.lstat(source).map_err(|error| WalkError {
+    let stat = root.lstat(source).map_err(|error| SelectionWalkError {
         path: source.to_path_buf(),
         error,
     })?;
     visit(Path::new(""), &stat)?;
-    if stat.kind() != Kind::Dir {
+    if stat.kind() != FileKind::Dir {
         return Ok(());
     }
-    let mut walk = Walk {
+    let mut walk = SelectionWalker {
         source,
         selection,
         visit,
-        dirs: Descent::default(),
+        dirs: DirStack::default(),
         frames: Vec::new(),
         relative: String::new(),
         pending: Vec::new(),
     };
-    let top = root.open_with(source, DIRECTORY, 0);
+    let top = root.open_with(source, OPEN_DIR_FLAGS, 0);
     top.and_then(|top| walk.dirs.enter(top))
         .map_err(|e| walk.fail(e))?;
     walk.run()
 }
 
-struct Walk<'a, E> {
+struct SelectionWalker<'a, E> {
     source: &'a Path,
-    selection: &'a Selection,
-    visit: &'a mut dyn FnMut(&Path, &Stat) -> Result<(), E>,
+    selection: &'a FileSelection,
+    visit: &'a mut dyn FnMut(&Path, &FileStatus) -> Result<(), E>,
     /// The open directories from `source` down to the current one. Using descriptors avoids limits on tree
     /// depth and path length.
-    dirs: Descent,
+    dirs: DirStack,
     /// For each open directory, the length of its path and its remaining entries.
     frames: Vec<(usize, vec::IntoIter<(String, bool)>)>,
     /// Path of the current entry, relative to `source`.
     relative: String,
     /// Path lengths and metadata of the parent directories that have not been visited yet, because nothing in
     /// them has been selected.
-    pending: Vec<(usize, Stat)>,
+    pending: Vec<(usize, FileStatus)>,
 }
 
-impl<E: From<WalkError>> Walk<'_, E> {
+impl<E: From<SelectionWalkError>> SelectionWalker<'_, E> {
     fn run(&mut self) -> Result<(), E> {
         self.list()?;
         while let Some((length, names)) = self.frames.last_mut() {
@@ -92,7 +92,7 @@ impl<E: From<WalkError>> Walk<'_, E> {
                 Some((name, is_dir)) => self.entry(&name, is_dir)?,
                 None => {
                     self.frames.pop();
-                    self.forget();
+                    self.discard_pending();
                     self.dirs.leave().map_err(|e| self.fail(e))?;
                 }
             }
@@ -102,14 +102,14 @@ impl<E: From<WalkError>> Walk<'_, E> {
 
     /// Lists the directory that was just entered and pushes its entries onto `frames`.
     fn list(&mut self) -> Result<(), E> {
-        let entries = self.dirs.here().and_then(at::list).map_err(|e| self.fail(e))?;
+        let entries = self.dirs.current().and_then(at::list).map_err(|e| self.fail(e))?;
         let mut names = Vec::with_capacity(entries.len());
         for entry in entries {
-            let name = entry.name.into_string().map_err(|name| WalkError {
-                path: self.full().join(name),
+            let name = entry.name.into_string().map_err(|name| SelectionWalkError {
+                path: self.current_path().join(name),
                 error: io::Error::new(io::ErrorKind::InvalidData, "the file name is not valid UTF-8"),
             })?;
-            names.push((name, entry.kind == Kind::Dir));
+            names.push((name, entry.kind == FileKind::Dir));
         }
         names.sort_unstable();
         self.frames.push((self.relative.len(), names.into_iter()));
@@ -127,31 +127,34 @@ impl<E: From<WalkError>> Walk<'_, E> {
             return Ok(());
         }
         let name = OsStr::new(name);
-        let stat = match self.dirs.here().and_then(|dir| at::stat(dir, name)) {
+        let stat = match self.dirs.current().and_then(|dir| at::stat(dir, name)) {
             // Editors and compilers remove files at any time.
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
             stat => stat.map_err(|e| self.fail(e))?,
         };
-        if is_passing(Path::new(name), &stat) {
+        if is_transient(Path::new(name), &stat) {
             return Ok(());
         }
-        let descend = decision.descend && stat.kind() == Kind::Dir;
+        let descend = decision.descend && stat.kind() == FileKind::Dir;
         self.pending.push((self.relative.len(), stat));
         if decision.select {
-            self.flush()?;
+            self.visit_pending()?;
         }
         if !descend {
-            self.forget();
+            self.discard_pending();
             return Ok(());
         }
-        let dir = self.dirs.here().and_then(|dir| at::open(dir, name, DIRECTORY, 0));
+        let dir = self
+            .dirs
+            .current()
+            .and_then(|dir| at::open(dir, name, OPEN_DIR_FLAGS, 0));
         dir.and_then(|dir| self.dirs.enter(dir))
             .map_err(|e| self.fail(e))?;
         self.list()
     }
 
     /// Visits the pending parent directories, followed by the current entry.
-    fn flush(&mut self) -> Result<(), E> {
+    fn visit_pending(&mut self) -> Result<(), E> {
         for (length, stat) in self.pending.drain(..) {
             let relative = self.relative.get(..length).unwrap_or_default();
             (self.visit)(Path::new(relative), &stat)?;
@@ -160,23 +163,23 @@ impl<E: From<WalkError>> Walk<'_, E> {
     }
 
     /// Removes the current entry from `pending` if it was never visited.
-    fn forget(&mut self) {
+    fn discard_pending(&mut self) {
         let length = self.relative.len();
         if self.pending.last().is_some_and(|(last, _)| *last == length) {
             self.pending.pop();
         }
     }
 
-    fn full(&self) -> PathBuf {
+    fn current_path(&self) -> PathBuf {
         match self.relative.as_str() {
             "" => self.source.to_path_buf(),
             relative => self.source.join(relative),
         }
     }
 
-    fn fail(&self, error: io::Error) -> WalkError {
-        WalkError {
-            path: self.full(),
+    fn fail(&self, error: io::Error) -> SelectionWalkError {
+        SelectionWalkError {
+            path: self.current_path(),
             error,
         }
     }

@@ -9,7 +9,7 @@ const END_SIGNATURE: &str = "-----END PGP SIGNATURE-----";
 
 /// A clear-signed OpenPGP message, split into text and signature.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Signed {
+pub struct ClearSignedMessage {
     /// The signed text, with dash escaping removed and a trailing newline.
     pub text: Vec<u8>,
     /// The armored signature.
@@ -18,7 +18,7 @@ pub struct Signed {
 
 /// Splits `message` into text and signature. Returns `None` unless it is exactly one clear-signed message
 /// with nothing before or after it.
-pub fn split(message: &[u8]) -> Option<Signed> {
+pub fn split(message: &[u8]) -> Option<ClearSignedMessage> {
     let message = std::str::from_utf8(message).ok()?;
     let mut lines = message.lines();
     if lines.next()?.trim_end() != BEGIN_MESSAGE {
@@ -55,7 +55,7 @@ pub fn split(message: &[u8]) -> Option<Signed> {
         }
     }
     let clean = lines.all(|l| l.trim().is_empty());
-    clean.then(|| Signed {
+    clean.then(|| ClearSignedMessage {
         text: text.into_bytes(),
         signature: signature.into_bytes(),
     })
@@ -68,7 +68,7 @@ pub fn append(mut text: Vec<u8>, signature: &[u8]) -> Vec<u8> {
 }
 
 /// Splits the output of `append` into text and signature. The text consists of fields, so it cannot contain
-/// the signature's `BEGIN` line.
+/// the signature's `PEM_BEGIN` line.
 pub fn split_detached(message: &[u8]) -> Option<(&[u8], &[u8])> {
     let mut at = 0;
     for line in message.split_inclusive(|byte| *byte == b'\n') {

@@ -15,7 +15,7 @@ use armor::{dearmor, is_armored, split, split_detached, BEGIN_MESSAGE};
 
 /// The reason why signature verification of a file failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Refusal {
+pub enum SignatureVerifyError {
     /// Neither `gpgv` nor `sqv` is installed.
     NoVerifier,
     /// The file has no signature.
@@ -28,30 +28,30 @@ pub enum Refusal {
     Bad(String),
 }
 
-impl std::fmt::Display for Refusal {
+impl std::fmt::Display for SignatureVerifyError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Refusal::NoVerifier => {
+            SignatureVerifyError::NoVerifier => {
                 f.write_str("neither gpgv nor sqv is installed, so signatures cannot be verified")
             }
-            Refusal::Unsigned => f.write_str("the file is not signed"),
-            Refusal::UnknownKey(keys) if keys.is_empty() => {
+            SignatureVerifyError::Unsigned => f.write_str("the file is not signed"),
+            SignatureVerifyError::UnknownKey(keys) if keys.is_empty() => {
                 f.write_str("it is not signed by any key in the keyring")
             }
-            Refusal::UnknownKey(keys) => write!(
+            SignatureVerifyError::UnknownKey(keys) => write!(
                 f,
                 "it is signed by {}, which is not in the keyring",
                 keys.join(", ")
             ),
-            Refusal::ExpiredKey => f.write_str("the signing key has expired"),
-            Refusal::Bad(why) => f.write_str(why),
+            SignatureVerifyError::ExpiredKey => f.write_str("the signing key has expired"),
+            SignatureVerifyError::Bad(reason) => f.write_str(reason),
         }
     }
 }
 
 /// The OpenPGP keys that are trusted to sign a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Keyring {
+pub enum OpenPgpKeyring {
     /// Key files in binary or armored form. A signature by a key in any of them is accepted.
     Files(Vec<PathBuf>),
     /// Binary keys that are embedded in this program.
@@ -60,44 +60,44 @@ pub enum Keyring {
 
 /// The external program that verifies OpenPGP signatures, with its path.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Verifier {
+pub enum OpenPgpVerifier {
     Gpgv(PathBuf),
     Sqv(PathBuf),
 }
 
-impl Verifier {
+impl OpenPgpVerifier {
     /// Searches `path` (the value of `PATH`) for `gpgv`, and then for `sqv`.
-    pub fn find(path: &std::ffi::OsStr) -> Option<Verifier> {
+    pub fn find(path: &std::ffi::OsStr) -> Option<OpenPgpVerifier> {
         let find = |name: &str| {
             std::env::split_paths(path)
                 .map(|d| d.join(name))
                 .find(|p| p.is_file())
         };
         find("gpgv")
-            .map(Verifier::Gpgv)
-            .or_else(|| find("sqv").map(Verifier::Sqv))
+            .map(OpenPgpVerifier::Gpgv)
+            .or_else(|| find("sqv").map(OpenPgpVerifier::Sqv))
     }
 }
 
 /// Verifies the clear-signed `file` and returns the signed text. `scratch` must be an existing directory that
 /// is private to the caller. Temporary files in it are removed afterwards.
 pub fn verify(
-    verifier: &Verifier,
-    keyring: &Keyring,
+    verifier: &OpenPgpVerifier,
+    keyring: &OpenPgpKeyring,
     file: &Path,
     scratch: &Path,
-) -> Result<Vec<u8>, Refusal> {
+) -> Result<Vec<u8>, SignatureVerifyError> {
     let message = read(file)?;
     let signed = split(&message).ok_or_else(|| {
-        Refusal::Bad(
+        SignatureVerifyError::Bad(
             "it is not a single clear-signed message; expected one `BEGIN PGP SIGNED MESSAGE` block with \
              its signature"
                 .into(),
         )
     })?;
     with_keys(keyring, scratch, |keys, dir| match verifier {
-        Verifier::Gpgv(program) => gpgv(program, keys, &message, dir),
-        Verifier::Sqv(program) => {
+        OpenPgpVerifier::Gpgv(program) => gpgv(program, keys, &message, dir),
+        OpenPgpVerifier::Sqv(program) => {
             // The final newline belongs to the cleartext signature framework, not to the signed text (RFC
             // 9580 §7).
             let text = signed.text.strip_suffix(b"\n").unwrap_or(&signed.text);
@@ -110,38 +110,39 @@ pub fn verify(
 /// Verifies the release file of a Debian suite and returns the signed text. `file` is either an `InRelease`
 /// file or a `Release` file with its signature appended.
 pub fn verify_release(
-    verifier: &Verifier,
-    keyring: &Keyring,
+    verifier: &OpenPgpVerifier,
+    keyring: &OpenPgpKeyring,
     file: &Path,
     scratch: &Path,
-) -> Result<Vec<u8>, Refusal> {
+) -> Result<Vec<u8>, SignatureVerifyError> {
     let message = read(file)?;
     if message.starts_with(BEGIN_MESSAGE.as_bytes()) {
         return verify(verifier, keyring, file, scratch);
     }
-    let (text, signature) = split_detached(&message).ok_or(Refusal::Unsigned)?;
+    let (text, signature) = split_detached(&message).ok_or(SignatureVerifyError::Unsigned)?;
     with_keys(keyring, scratch, |keys, dir| {
         match verifier {
-            Verifier::Gpgv(program) => gpgv_detached(program, keys, text, signature, dir)?,
-            Verifier::Sqv(program) => sqv(program, keys, text, signature, dir)?,
+            OpenPgpVerifier::Gpgv(program) => gpgv_detached(program, keys, text, signature, dir)?,
+            OpenPgpVerifier::Sqv(program) => sqv(program, keys, text, signature, dir)?,
         }
         Ok(text.to_vec())
     })
 }
 
-fn read(file: &Path) -> Result<Vec<u8>, Refusal> {
-    fs::read(file).map_err(|e| Refusal::Bad(format!("cannot read the file {}: {e}", file.display())))
+fn read(file: &Path) -> Result<Vec<u8>, SignatureVerifyError> {
+    fs::read(file)
+        .map_err(|e| SignatureVerifyError::Bad(format!("cannot read the file {}: {e}", file.display())))
 }
 
 /// Calls `check` with key files in a format that the verifiers can read, and with a temporary directory.
 fn with_keys(
-    keyring: &Keyring,
+    keyring: &OpenPgpKeyring,
     scratch: &Path,
-    check: impl FnOnce(&[PathBuf], &Path) -> Result<Vec<u8>, Refusal>,
-) -> Result<Vec<u8>, Refusal> {
+    check: impl FnOnce(&[PathBuf], &Path) -> Result<Vec<u8>, SignatureVerifyError>,
+) -> Result<Vec<u8>, SignatureVerifyError> {
     let dir = scratch.join("verify");
     fs::create_dir_all(&dir).map_err(|e| {
-        Refusal::Bad(format!(
+        SignatureVerifyError::Bad(format!(
             "cannot create the temporary directory {}: {e}",
             dir.display()
         ))
@@ -153,15 +154,20 @@ fn with_keys(
     result
 }
 
-fn gpgv(program: &Path, keys: &[PathBuf], message: &[u8], dir: &Path) -> Result<Vec<u8>, Refusal> {
+fn gpgv(
+    program: &Path,
+    keys: &[PathBuf],
+    message: &[u8],
+    dir: &Path,
+) -> Result<Vec<u8>, SignatureVerifyError> {
     let (input, output) = (dir.join("InRelease"), dir.join("Release"));
     write(&input, message)?;
-    let mut args = options_of_gpgv(keys, dir);
+    let mut args = gpgv_options(keys, dir);
     args.extend(["--output".into(), (&output).into(), "--".into(), input.into()]);
-    let done = run(program, &args)?;
-    judge(&String::from_utf8_lossy(&done.stdout), 1)?;
+    let finished = run(program, &args)?;
+    parse_gpgv_status(&String::from_utf8_lossy(&finished.stdout), 1)?;
     fs::read(&output).map_err(|e| {
-        Refusal::Bad(format!(
+        SignatureVerifyError::Bad(format!(
             "gpgv did not write the verified text: {e}; check free disk space and the gpgv installation"
         ))
     })
@@ -173,26 +179,32 @@ fn gpgv_detached(
     text: &[u8],
     signature: &[u8],
     dir: &Path,
-) -> Result<(), Refusal> {
-    let mut args = options_of_gpgv(keys, dir);
+) -> Result<(), SignatureVerifyError> {
+    let mut args = gpgv_options(keys, dir);
     args.push("--".into());
     args.extend(write_detached(text, signature, dir)?);
-    let done = run(program, &args)?;
-    judge(&String::from_utf8_lossy(&done.stdout), 0).map(drop)
+    let finished = run(program, &args)?;
+    parse_gpgv_status(&String::from_utf8_lossy(&finished.stdout), 0).map(drop)
 }
 
-fn sqv(program: &Path, keys: &[PathBuf], text: &[u8], signature: &[u8], dir: &Path) -> Result<(), Refusal> {
+fn sqv(
+    program: &Path,
+    keys: &[PathBuf],
+    text: &[u8],
+    signature: &[u8],
+    dir: &Path,
+) -> Result<(), SignatureVerifyError> {
     let mut args = keyring_options(keys);
     args.extend(write_detached(text, signature, dir)?);
-    let done = run(program, &args)?;
-    match done.status.success() {
+    let finished = run(program, &args)?;
+    match finished.status.success() {
         true => Ok(()),
-        false => Err(refusal_of_sqv(&String::from_utf8_lossy(&done.stderr))),
+        false => Err(parse_sqv_error(&String::from_utf8_lossy(&finished.stderr))),
     }
 }
 
 /// Returns the `gpgv` arguments that send status lines to stdout and ignore the user's configuration.
-fn options_of_gpgv(keys: &[PathBuf], dir: &Path) -> Vec<OsString> {
+fn gpgv_options(keys: &[PathBuf], dir: &Path) -> Vec<OsString> {
     let mut args = vec!["--status-fd".into(), "1".into(), "--homedir".into(), dir.into()];
     args.extend(keyring_options(keys));
     args
@@ -205,7 +217,7 @@ fn keyring_options(keys: &[PathBuf]) -> Vec<OsString> {
 }
 
 /// Writes the signature and the text to files. Returns their paths in the order that the verifiers expect.
-fn write_detached(text: &[u8], signature: &[u8], dir: &Path) -> Result<[OsString; 2], Refusal> {
+fn write_detached(text: &[u8], signature: &[u8], dir: &Path) -> Result<[OsString; 2], SignatureVerifyError> {
     let files = [dir.join("Release.gpg"), dir.join("Release")];
     write(&files[0], signature)?;
     write(&files[1], text)?;
@@ -214,30 +226,30 @@ fn write_detached(text: &[u8], signature: &[u8], dir: &Path) -> Result<[OsString
 
 /// Converts the stderr of a failed `sqv` into an error. `sqv` prints `Missing key FINGERPRINT, which is
 /// needed…` for each unknown key.
-fn refusal_of_sqv(stderr: &str) -> Refusal {
+fn parse_sqv_error(stderr: &str) -> SignatureVerifyError {
     let lower = stderr.to_ascii_lowercase();
     let unknown = lower.contains("missing key") || lower.contains("no key");
     if !unknown || lower.contains("bad signature") {
         let words: Vec<&str> = stderr.split_whitespace().collect();
-        return Refusal::Bad(format!("sqv: {}", words.join(" ")));
+        return SignatureVerifyError::Bad(format!("sqv: {}", words.join(" ")));
     }
     let is_key = |word: &&str| word.len() >= 16 && word.bytes().all(|b| b.is_ascii_hexdigit());
     let words = stderr.split(|c: char| !c.is_ascii_alphanumeric());
-    Refusal::UnknownKey(words.filter(is_key).map(str::to_string).collect())
+    SignatureVerifyError::UnknownKey(words.filter(is_key).map(str::to_string).collect())
 }
 
-fn run(program: &Path, args: &[OsString]) -> Result<std::process::Output, Refusal> {
+fn run(program: &Path, args: &[OsString]) -> Result<std::process::Output, SignatureVerifyError> {
     Command::new(program)
         .args(args)
         .env("LC_ALL", "C")
         .stdin(Stdio::null())
         .output()
-        .map_err(|e| Refusal::Bad(format!("cannot run {}: {e}", program.display())))
+        .map_err(|e| SignatureVerifyError::Bad(format!("cannot run {}: {e}", program.display())))
 }
 
 /// Parses the status lines of `gpgv` (GnuPG `doc/DETAILS`) and returns the fingerprints of the valid
 /// signatures. At least one is required. `messages` is the expected number of inline signed texts.
-fn judge(status: &str, messages: usize) -> Result<Vec<String>, Refusal> {
+fn parse_gpgv_status(status: &str, messages: usize) -> Result<Vec<String>, SignatureVerifyError> {
     let (mut good, mut unknown, mut other, mut expired) = (Vec::new(), Vec::new(), None, false);
     let (mut texts, mut announced) = (0, false);
     for line in status.lines().filter_map(|l| l.strip_prefix("[GNUPG:] ")) {
@@ -258,7 +270,7 @@ fn judge(status: &str, messages: usize) -> Result<Vec<String>, Refusal> {
                 }
             }
             "BADSIG" => {
-                return Err(Refusal::Bad(
+                return Err(SignatureVerifyError::Bad(
                     "bad signature: the file was corrupted or modified after it was signed".into(),
                 ))
             }
@@ -272,52 +284,52 @@ fn judge(status: &str, messages: usize) -> Result<Vec<String>, Refusal> {
     }
     match (good.is_empty(), texts, other) {
         (false, n, _) if n == messages => Ok(good),
-        (false, _, _) => Err(Refusal::Bad(
+        (false, _, _) => Err(SignatureVerifyError::Bad(
             "the file contains several signed messages, but exactly one is expected".into(),
         )),
-        (true, _, Some(why)) => Err(Refusal::Bad(why.into())),
-        (true, _, None) if expired => Err(Refusal::ExpiredKey),
-        (true, _, None) => Err(Refusal::UnknownKey(unknown)),
+        (true, _, Some(reason)) => Err(SignatureVerifyError::Bad(reason.into())),
+        (true, _, None) if expired => Err(SignatureVerifyError::ExpiredKey),
+        (true, _, None) => Err(SignatureVerifyError::UnknownKey(unknown)),
     }
 }
 
 /// Returns the keyring as binary key files, as `gpgv` requires. Armored files are decoded and embedded keys
 /// are written to `dir`.
-fn binary_keyrings(keyring: &Keyring, dir: &Path) -> Result<Vec<PathBuf>, Refusal> {
+fn binary_keyrings(keyring: &OpenPgpKeyring, dir: &Path) -> Result<Vec<PathBuf>, SignatureVerifyError> {
     let files = match keyring {
-        Keyring::Shipped(keys) => {
+        OpenPgpKeyring::Shipped(keys) => {
             let path = dir.join("shipped.gpg");
             write(&path, keys)?;
             return Ok(vec![path]);
         }
-        Keyring::Files(files) => files,
+        OpenPgpKeyring::Files(files) => files,
     };
-    let mut all = Vec::new();
+    let mut paths = Vec::new();
     for (nth, file) in files.iter().enumerate() {
         let read = fs::read(file).and_then(|b| Ok((b, fs::canonicalize(file)?)));
-        let (bytes, path) =
-            read.map_err(|e| Refusal::Bad(format!("cannot read keyring {}: {e}", file.display())))?;
+        let (bytes, path) = read
+            .map_err(|e| SignatureVerifyError::Bad(format!("cannot read keyring {}: {e}", file.display())))?;
         if !is_armored(&bytes) {
-            all.push(path);
+            paths.push(path);
             continue;
         }
         let binary = dearmor(&bytes).ok_or_else(|| {
-            Refusal::Bad(format!(
+            SignatureVerifyError::Bad(format!(
                 "keyring {} is not a valid armored key; export it again with `gpg --export --armor`",
                 file.display()
             ))
         })?;
         let path = dir.join(format!("key{nth}.gpg"));
         write(&path, &binary)?;
-        all.push(path);
+        paths.push(path);
     }
-    Ok(all)
+    Ok(paths)
 }
 
-fn write(path: &Path, bytes: &[u8]) -> Result<(), Refusal> {
+fn write(path: &Path, bytes: &[u8]) -> Result<(), SignatureVerifyError> {
     fs::File::create(path)
         .and_then(|mut f| f.write_all(bytes))
-        .map_err(|e| Refusal::Bad(format!("cannot write {}: {e}", path.display())))
+        .map_err(|e| SignatureVerifyError::Bad(format!("cannot write {}: {e}", path.display())))
 }
 
 #[cfg(test)]
@@ -326,48 +338,57 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn sqv_names_missing_keys() {
+    fn parses_missing_keys_from_sqv_output() {
         let key = "8338E8A2373583C10EDA78BFF58B00D8EEC9A9B9";
         let missing = format!("Missing key {key}, which is needed to verify signature.\n");
         assert_eq!(
-            refusal_of_sqv(&missing),
-            Refusal::UnknownKey(vec![key.to_string()])
+            parse_sqv_error(&missing),
+            SignatureVerifyError::UnknownKey(vec![key.to_string()])
         );
         let bad = format!("{missing}Bad signature from X:\n  Message has been manipulated\n");
-        assert!(matches!(refusal_of_sqv(&bad), Refusal::Bad(why) if why.contains("manipulated")));
-        assert!(matches!(refusal_of_sqv(""), Refusal::Bad(_)));
+        assert!(
+            matches!(parse_sqv_error(&bad), SignatureVerifyError::Bad(reason) if reason.contains("manipulated"))
+        );
+        assert!(matches!(parse_sqv_error(""), SignatureVerifyError::Bad(_)));
     }
 
     const VALID: &str = "[GNUPG:] VALIDSIG FPR 2026-09-12 1 0 4 0 1 8 01 PRIMARY\n";
 
     #[test]
-    fn judges_status_lines() {
+    fn parses_gpgv_status_lines() {
         let good = format!("[GNUPG:] PLAINTEXT 74 0 \n[GNUPG:] NEWSIG\n[GNUPG:] GOODSIG K name\n{VALID}");
-        assert_eq!(judge(&good, 1).unwrap(), ["FPR"]);
+        assert_eq!(parse_gpgv_status(&good, 1).unwrap(), ["FPR"]);
         let with_unknown = format!("{good}[GNUPG:] NEWSIG\n[GNUPG:] ERRSIG K2\n[GNUPG:] NO_PUBKEY K2\n");
-        assert_eq!(judge(&with_unknown, 1).unwrap(), ["FPR"]);
+        assert_eq!(parse_gpgv_status(&with_unknown, 1).unwrap(), ["FPR"]);
         assert!(matches!(
-            judge(&format!("{good}[GNUPG:] BADSIG K2 x\n"), 1),
-            Err(Refusal::Bad(_))
+            parse_gpgv_status(&format!("{good}[GNUPG:] BADSIG K2 x\n"), 1),
+            Err(SignatureVerifyError::Bad(_))
         ));
-        assert!(judge(&format!("{good}[GNUPG:] PLAINTEXT 74 0 \n"), 1).is_err());
+        assert!(parse_gpgv_status(&format!("{good}[GNUPG:] PLAINTEXT 74 0 \n"), 1).is_err());
         assert_eq!(
-            judge("[GNUPG:] NO_PUBKEY K2\n", 1),
-            Err(Refusal::UnknownKey(vec!["K2".into()]))
+            parse_gpgv_status("[GNUPG:] NO_PUBKEY K2\n", 1),
+            Err(SignatureVerifyError::UnknownKey(vec!["K2".into()]))
         );
-        assert!(judge("", 0).is_err());
+        assert!(parse_gpgv_status("", 0).is_err());
         let expired = format!("[GNUPG:] PLAINTEXT 74 0 \n[GNUPG:] EXPKEYSIG K name\n{VALID}");
-        assert_eq!(judge(&expired, 1), Err(Refusal::ExpiredKey));
+        assert_eq!(
+            parse_gpgv_status(&expired, 1),
+            Err(SignatureVerifyError::ExpiredKey)
+        );
         let detached = good.replace("[GNUPG:] PLAINTEXT 74 0 \n", "");
-        assert!(judge(&detached, 0).is_ok() && judge(&detached, 1).is_err() && judge(&good, 0).is_err());
+        assert!(
+            parse_gpgv_status(&detached, 0).is_ok()
+                && parse_gpgv_status(&detached, 1).is_err()
+                && parse_gpgv_status(&good, 0).is_err()
+        );
         let sha1 = good.replace(" 8 01 ", " 2 01 ");
-        assert!(judge(&sha1, 1).is_err());
+        assert!(parse_gpgv_status(&sha1, 1).is_err());
     }
 
     proptest! {
         #[test]
         fn never_panics(text in "[-A-Z ]{0,20}\n?[a-z\n -]{0,60}") {
-            let _ = judge(&text, 1);
+            let _ = parse_gpgv_status(&text, 1);
         }
     }
 }

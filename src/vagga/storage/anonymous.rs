@@ -15,15 +15,15 @@ const DIGEST_CHARS: usize = 8;
 
 /// The command or service that an anonymous volume belongs to.
 #[derive(Debug, Clone, Copy)]
-pub struct VolumeOwner<'a> {
+pub struct AnonymousVolumeOwner<'a> {
     command: &'a str,
     service: Option<&'a str>,
 }
 
-impl<'a> VolumeOwner<'a> {
+impl<'a> AnonymousVolumeOwner<'a> {
     /// Returns the owner for a top-level command.
-    pub fn command(command: &'a str) -> VolumeOwner<'a> {
-        VolumeOwner {
+    pub fn command(command: &'a str) -> AnonymousVolumeOwner<'a> {
+        AnonymousVolumeOwner {
             command,
             service: None,
         }
@@ -32,8 +32,8 @@ impl<'a> VolumeOwner<'a> {
     /// Returns the owner for a service in a group. Each group has separate volumes, so that tests cannot
     /// reset a development database. The exception is `up-PROFILE`, which `_import` generates for a Compose
     /// profile and which shares the volumes of `up`.
-    pub fn service(group: &'a str, service: &'a str) -> VolumeOwner<'a> {
-        VolumeOwner {
+    pub fn service(group: &'a str, service: &'a str) -> AnonymousVolumeOwner<'a> {
+        AnonymousVolumeOwner {
             command: if group.starts_with("up-") { "up" } else { group },
             service: Some(service),
         }
@@ -77,7 +77,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     fn name(group: &str, service: &str, path: &str) -> String {
-        VolumeOwner::service(group, service).volume_name(Path::new(path))
+        AnonymousVolumeOwner::service(group, service).volume_name(Path::new(path))
     }
 
     #[test]
@@ -97,7 +97,7 @@ mod tests {
             name("..", "../db", "/a/b"),
             name(&long, &long, &format!("/{long}/1")),
             name(&long, &long, &format!("/{long}/2")),
-            VolumeOwner::command("db").volume_name(Path::new("/a/b")),
+            AnonymousVolumeOwner::command("db").volume_name(Path::new("/a/b")),
         ];
         assert_eq!(BTreeSet::from(names.clone()).len(), names.len());
         for name in names {
@@ -110,9 +110,9 @@ mod tests {
 
     #[test]
     fn an_owner_recognizes_only_its_volumes() {
-        let owner = VolumeOwner::service("up", "db");
+        let owner = AnonymousVolumeOwner::service("up", "db");
         assert!(owner.owns(&name("up", "db", "/data.d")));
         assert!(!owner.owns(&name("up", "db2", "/data")) && !owner.owns("up.db.backup"));
-        assert!(!VolumeOwner::command("up").owns(&name("up", "db", "/data")));
+        assert!(!AnonymousVolumeOwner::command("up").owns(&name("up", "db", "/data")));
     }
 }

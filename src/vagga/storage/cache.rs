@@ -6,7 +6,7 @@
 use std::fs;
 use std::path::{Component, Path, PathBuf};
 
-use super::{check_real_dir, fail, Failure, Storage};
+use super::{check_real_dir, fail, ProjectStorage, VaggaError};
 
 /// The directories of the cache that vagga writes to by path, and the number of levels below each that must be free of
 /// symbolic links. Deeper levels hold checkouts and unpacked archives, where links are legitimate.
@@ -18,10 +18,10 @@ const DOWNLOAD_DIRS: [(&str, u32); 5] = [
     ("oci", 1),
 ];
 
-impl Storage {
+impl ProjectStorage {
     /// Checks that a cache inside the project contains no symlink that would redirect downloads out of the
     /// cache.
-    pub fn check_cache(&self) -> Result<(), Failure> {
+    pub fn check_cache(&self) -> Result<(), VaggaError> {
         if !self.cache.starts_with(&self.vagga_dir) || !check_real_dir(&self.cache)? {
             return Ok(());
         }
@@ -33,7 +33,7 @@ impl Storage {
 
     /// Creates the cache directory `name` if it is missing. Fails if the name is invalid, or if the path
     /// contains a symlink that someone other than the user may have created.
-    pub fn make_cache_dir(&self, name: &Path) -> Result<PathBuf, Failure> {
+    pub fn make_cache_dir(&self, name: &Path) -> Result<PathBuf, VaggaError> {
         let plain = name.components().all(|c| matches!(c, Component::Normal(_)));
         if !plain || name.as_os_str().is_empty() {
             return Err(fail(format!(
@@ -51,7 +51,8 @@ impl Storage {
                 return Err(link_in_cache(&path));
             }
         }
-        fs::create_dir_all(&dir).map_err(|e| super::refused("cannot create cache directory", &dir, &e))?;
+        fs::create_dir_all(&dir)
+            .map_err(|e| super::path_failure("cannot create cache directory", &dir, &e))?;
         Ok(dir)
     }
 }
@@ -67,7 +68,7 @@ fn find_link(path: &Path, levels: u32) -> Option<PathBuf> {
     candidates.find_map(|entry| find_link(&entry.path(), levels))
 }
 
-fn link_in_cache(path: &Path) -> Failure {
+fn link_in_cache(path: &Path) -> VaggaError {
     fail(format!(
         "{path:?} is a symlink, which is not allowed in a cache path"
     ))
@@ -78,28 +79,28 @@ fn link_in_cache(path: &Path) -> Failure {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{project, Temp};
+    use super::super::tests::{project, StorageTestDir};
     use super::*;
-    use crate::vagga::config::Settings;
+    use crate::vagga::config::VaggaSettings;
     use std::os::unix::fs::symlink;
 
     #[test]
-    fn links_of_programs_lead_nowhere() {
-        let t = Temp::new("cache");
+    fn rejects_symlinks_that_containers_could_have_created() {
+        let t = StorageTestDir::new("cache");
         let cache_dir = Some(t.0.join("cache"));
-        let shared = Settings {
+        let shared = VaggaSettings {
             cache_dir: cache_dir.clone(),
-            ..Settings::default()
+            ..VaggaSettings::default()
         };
         fs::create_dir_all(t.0.join("cache/a")).unwrap();
-        for (settings, trusts_the_top) in [(Settings::default(), false), (shared, true)] {
-            let storage = Storage::open(&project(&t, settings)).unwrap();
+        for (settings, allows_top_level_link) in [(VaggaSettings::default(), false), (shared, true)] {
+            let storage = ProjectStorage::open(&project(&t, settings)).unwrap();
             let make = |name: &str| storage.make_cache_dir(Path::new(name));
             make("a/b").unwrap();
             symlink(&t.0, storage.cache.join("a/link")).unwrap();
             symlink(&t.0, storage.cache.join("top")).unwrap();
             assert!(make("a/link").is_err() && make("a/link/x").is_err() && make("../a").is_err());
-            assert_eq!(make("top").is_ok(), trusts_the_top);
+            assert_eq!(make("top").is_ok(), allows_top_level_link);
         }
     }
 
@@ -113,8 +114,8 @@ mod tests {
             (".cache/git-config/checkout/link", false),
             (".cache/npm/link", false),
         ] {
-            let t = Temp::new("cache");
-            let storage = Storage::open(&project(&t, Settings::default())).unwrap();
+            let t = StorageTestDir::new("cache");
+            let storage = ProjectStorage::open(&project(&t, VaggaSettings::default())).unwrap();
             let link = storage.vagga_dir.join(path);
             fs::create_dir_all(link.parent().unwrap()).unwrap();
             symlink(&t.0, &link).unwrap();

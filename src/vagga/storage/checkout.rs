@@ -8,27 +8,27 @@ use std::path::PathBuf;
 use rustc_serialize::hex::ToHex;
 use sha2::{Digest, Sha256};
 
-use super::Storage;
-use crate::vagga::build::step::containers::sub_config::Repository;
+use super::ProjectStorage;
+use crate::vagga::build::step::containers::sub_config::SubConfigRepository;
 
-impl Storage {
+impl ProjectStorage {
     /// Returns the directory that holds all checkouts, `<cache>/git-config`. It may not exist.
     pub fn checkouts(&self) -> PathBuf {
         self.cache.join("git-config")
     }
 
     /// Returns the checkout directory for `source`. It does not exist until the repository has been fetched.
-    pub fn checkout(&self, source: &Repository) -> PathBuf {
+    pub fn checkout(&self, source: &SubConfigRepository) -> PathBuf {
         let mut digest = Sha256::new();
-        let words = [
+        let fields = [
             Some(&source.url),
             source.revision.as_ref(),
             source.branch.as_ref(),
         ];
-        for word in words {
+        for field in fields {
             // Hash missing fields too, so that a revision and a branch of the same name get different
             // directories.
-            digest.update(word.map_or(String::from("-"), |w| format!("+{w}")));
+            digest.update(field.map_or(String::from("-"), |w| format!("+{w}")));
             digest.update([0]);
         }
         self.checkouts().join(digest.finalize().as_slice().to_hex())

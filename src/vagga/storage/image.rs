@@ -7,19 +7,19 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Component, Path, PathBuf};
 use std::time::SystemTime;
 
-use super::{check_container_name, fail, is_real_dir, Failure, Storage};
-use crate::sys::fs::{lock_file, Lock};
+use super::{check_container_name, fail, is_real_dir, ProjectStorage, VaggaError};
+use crate::sys::fs::{try_lock_file, FileLock};
 
 /// One built version of a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Image {
+pub struct ContainerImage {
     /// Container name.
     pub name: String,
     /// Directory of the version, `<base>/.roots/NAME.HASH8`.
     pub dir: PathBuf,
 }
 
-impl Image {
+impl ContainerImage {
     /// Returns the path of the image's root file system.
     pub fn root(&self) -> PathBuf {
         self.dir.join("root")
@@ -27,17 +27,17 @@ impl Image {
 
     /// Returns the latest modification time allowed in an archive of the image: `epoch`, or a later time
     /// copied by `preserve-times`.
-    pub fn time_limit(&self, epoch: i64) -> i64 {
+    pub fn max_mtime(&self, epoch: i64) -> i64 {
         epoch.max(super::metadata::preserved_time(&self.dir))
     }
 }
 
-impl Storage {
+impl ProjectStorage {
     /// Returns the image that `.vagga/NAME` points to, if any.
-    pub fn current(&self, name: &str) -> Option<Image> {
+    pub fn current_image(&self, name: &str) -> Option<ContainerImage> {
         let version = self.linked_version(name)?;
         let dir = self.roots().join(version);
-        self.is_image_dir(&dir).then(|| Image {
+        self.is_image_dir(&dir).then(|| ContainerImage {
             name: name.to_string(),
             dir,
         })
@@ -52,7 +52,7 @@ impl Storage {
     /// Returns the directory name (`NAME.HASH8`) that the container's symlink points to. The directory may
     /// not exist.
     pub fn linked_version(&self, name: &str) -> Option<PathBuf> {
-        let target = fs::read_link(self.link(name)).ok()?;
+        let target = fs::read_link(self.link_path(name)).ok()?;
         let rest = target
             .strip_prefix(&self.link_prefix)
             .ok()?
@@ -66,16 +66,16 @@ impl Storage {
     }
 
     /// Returns the path of the container's symlink in the project, `.vagga/NAME`.
-    pub fn link(&self, name: &str) -> PathBuf {
+    pub fn link_path(&self, name: &str) -> PathBuf {
         self.vagga_dir.join(name)
     }
 
     /// Atomically points `.vagga/NAME` to `image`. Writes nothing if the symlink is already correct.
-    pub fn set_current(&self, image: &Image) -> Result<(), Failure> {
+    pub fn set_current(&self, image: &ContainerImage) -> Result<(), VaggaError> {
         check_container_name(&image.name)?;
         let version = image.dir.file_name().unwrap_or_default();
         let target = self.link_prefix.join(".roots").join(version).join("root");
-        let link = self.link(&image.name);
+        let link = self.link_path(&image.name);
         if fs::read_link(&link).is_ok_and(|old| old == target) {
             return Ok(());
         }
@@ -89,9 +89,9 @@ impl Storage {
     /// Updates the last-use time of `image` and returns a lock that protects the image from `vagga _clean`.
     ///
     /// A failure only logs a warning, because read-only storage must not prevent commands from running.
-    pub fn use_image(&self, image: &Image) -> Option<Lock> {
+    pub fn use_image(&self, image: &ContainerImage) -> Option<FileLock> {
         match mark_used(&image.dir) {
-            Ok(held) => held,
+            Ok(lock) => lock,
             Err(e) => {
                 log::warn!(
                     "cannot update {:?}: {e}; the command still runs, but `vagga _clean` may treat \
@@ -105,17 +105,17 @@ impl Storage {
 
     /// Locks the image in `dir` exclusively so that it can be removed. Returns `None` if a process is using
     /// the image.
-    pub fn lock_unused(&self, dir: &Path) -> io::Result<Option<Lock>> {
+    pub fn lock_unused(&self, dir: &Path) -> io::Result<Option<FileLock>> {
         match File::open(dir.join("last_use")) {
-            Ok(file) => lock_file(file, true),
-            Err(e) if e.kind() == io::ErrorKind::NotFound => lock_file(File::open(dir)?, true),
+            Ok(file) => try_lock_file(file, true),
+            Err(e) if e.kind() == io::ErrorKind::NotFound => try_lock_file(File::open(dir)?, true),
             Err(e) => Err(e),
         }
     }
 }
 
 /// Creates or touches the `last_use` file and takes a shared lock on it.
-fn mark_used(dir: &Path) -> io::Result<Option<Lock>> {
+fn mark_used(dir: &Path) -> io::Result<Option<FileLock>> {
     let file = OpenOptions::new()
         .write(true)
         .create(true)
@@ -126,7 +126,7 @@ fn mark_used(dir: &Path) -> io::Result<Option<Lock>> {
         .custom_flags(libc::O_NOFOLLOW)
         .open(dir.join("last_use"))?;
     file.set_modified(SystemTime::now())?;
-    lock_file(file, false)
+    try_lock_file(file, false)
 }
 
 /// Atomically replaces the symlink `link`. The temporary name contains the full link name and the PID to
@@ -146,14 +146,14 @@ fn replace_link(link: &Path, target: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{project, Temp};
+    use super::super::tests::{project, StorageTestDir};
     use super::*;
-    use crate::vagga::config::Settings;
+    use crate::vagga::config::VaggaSettings;
 
-    fn image(s: &Storage, name: &str, short: &str) -> Image {
+    fn image(s: &ProjectStorage, name: &str, short: &str) -> ContainerImage {
         let dir = s.image_dir(name, short);
         fs::create_dir_all(dir.join("root")).unwrap();
-        Image {
+        ContainerImage {
             name: name.into(),
             dir,
         }
@@ -161,46 +161,46 @@ mod tests {
 
     #[test]
     fn names_with_dots_do_not_share_a_temporary_link() {
-        let t = Temp::new("image");
-        let s = Storage::open(&project(&t, Settings::default())).unwrap();
+        let t = StorageTestDir::new("image");
+        let s = ProjectStorage::open(&project(&t, VaggaSettings::default())).unwrap();
         let (a, b) = (image(&s, "v3.15", "00000001"), image(&s, "v3.16", "00000002"));
         s.set_current(&a).unwrap();
         s.set_current(&b).unwrap();
         assert_eq!(
-            fs::read_link(s.link("v3.15")).unwrap(),
+            fs::read_link(s.link_path("v3.15")).unwrap(),
             Path::new(".roots/v3.15.00000001/root")
         );
-        assert_eq!(s.current("v3.16"), Some(b));
-        assert_eq!(s.current("nosuch"), None);
+        assert_eq!(s.current_image("v3.16"), Some(b));
+        assert_eq!(s.current_image("nosuch"), None);
     }
 
     #[test]
-    fn links_lead_through_the_storage_dir() {
-        let t = Temp::new("image");
+    fn links_point_into_the_storage_dir() {
+        let t = StorageTestDir::new("image");
         let dir = t.0.join("S");
         fs::create_dir(&dir).unwrap();
         let p = project(
             &t,
-            Settings {
+            VaggaSettings {
                 storage_dir: Some(dir),
-                ..Settings::default()
+                ..VaggaSettings::default()
             },
         );
-        let s = Storage::open(&p).unwrap();
+        let s = ProjectStorage::open(&p).unwrap();
         let i = image(&s, "x", "00000001");
         s.set_current(&i).unwrap();
         assert_eq!(
-            fs::read_link(s.link("x")).unwrap(),
+            fs::read_link(s.link_path("x")).unwrap(),
             Path::new(".lnk/.roots/x.00000001/root")
         );
-        assert!(s.link("x").is_dir());
-        assert_eq!(s.current("x"), Some(i));
+        assert!(s.link_path("x").is_dir());
+        assert_eq!(s.current_image("x"), Some(i));
     }
 
     #[test]
-    fn image_in_use_cannot_be_taken_for_removal() {
-        let t = Temp::new("image");
-        let s = Storage::open(&project(&t, Settings::default())).unwrap();
+    fn image_in_use_cannot_be_locked_for_removal() {
+        let t = StorageTestDir::new("image");
+        let s = ProjectStorage::open(&project(&t, VaggaSettings::default())).unwrap();
         let i = image(&s, "x", "00000001");
         let used = s.use_image(&i);
         assert!(used.is_some());
@@ -210,21 +210,21 @@ mod tests {
     }
 
     #[test]
-    fn an_image_behind_a_link_is_not_used() {
+    fn ignores_image_behind_a_symlink() {
         use std::os::unix::fs::symlink;
-        let t = Temp::new("image");
-        let s = Storage::open(&project(&t, Settings::default())).unwrap();
+        let t = StorageTestDir::new("image");
+        let s = ProjectStorage::open(&project(&t, VaggaSettings::default())).unwrap();
         let i = image(&s, "x", "00000001");
         s.set_current(&i).unwrap();
         for dir in [i.dir.clone(), s.roots()] {
             let outside = t.0.join("outside");
             fs::rename(&dir, &outside).unwrap();
             symlink(&outside, &dir).unwrap();
-            assert_eq!(s.current("x"), None, "{dir:?}");
+            assert_eq!(s.current_image("x"), None, "{dir:?}");
             fs::remove_file(&dir).unwrap();
             fs::rename(&outside, &dir).unwrap();
         }
-        symlink(".roots/../root", s.link("y")).unwrap();
-        assert_eq!((s.current("x"), s.current("y")), (Some(i), None));
+        symlink(".roots/../root", s.link_path("y")).unwrap();
+        assert_eq!((s.current_image("x"), s.current_image("y")), (Some(i), None));
     }
 }

@@ -8,18 +8,18 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::{fail, Failure};
+use super::{fail, VaggaError};
 
 /// Maximum number of projects that can share a directory through `_init_storage_dir --allow-multiple`.
-const MAX_SHARING: u32 = 100;
+const MAX_SHARING_PROJECTS: u32 = 100;
 
 /// Ownership of the storage directory that a project's `.vagga/.lnk` points to.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum StorageDirOwnership {
     /// The project has no `.lnk` symlink.
-    None,
+    Unlinked,
     /// The directory belongs to this project or is shared.
-    Own(PathBuf),
+    Owned(PathBuf),
     /// The directory belongs to this project, but its back link still names the project's previous location.
     Moved(PathBuf),
     /// The directory belongs to another project.
@@ -33,12 +33,12 @@ pub(super) enum Place {
 /// Returns the ownership of the directory that the project at `root` links to.
 ///
 /// Fails if the link target does not exist or is not a subdirectory of `storage`.
-pub(super) fn read(root: &Path, storage: &Path) -> Result<Place, Failure> {
+pub(super) fn read_ownership(root: &Path, storage: &Path) -> Result<StorageDirOwnership, VaggaError> {
     let vagga_dir = root.join(".vagga");
     let link = vagga_dir.join(".lnk");
     let target = match read_link(&link)? {
         Some(target) => vagga_dir.join(target),
-        None => return Ok(Place::None),
+        None => return Ok(StorageDirOwnership::Unlinked),
     };
     let inside = target.parent().is_some_and(|parent| same_dir(parent, storage));
     let Some(name) = target.file_name().filter(|_| inside) else {
@@ -57,21 +57,24 @@ pub(super) fn read(root: &Path, storage: &Path) -> Result<Place, Failure> {
             )),
         );
     }
-    belongs(storage.join(name), root)
+    ownership(storage.join(name), root)
 }
 
 /// Determines who owns `dir`, which the project at `root` links to.
-fn belongs(dir: PathBuf, root: &Path) -> Result<Place, Failure> {
+fn ownership(dir: PathBuf, root: &Path) -> Result<StorageDirOwnership, VaggaError> {
     let Some(owner) = read_link(&dir.join(".lnk"))? else {
         // A directory without a back link was created for several projects to share.
-        return Ok(Place::Own(dir));
+        return Ok(StorageDirOwnership::Owned(dir));
     };
-    if owner == root || same_dir(&owner, root) || sharing(&dir).any(|(_, other)| same_dir(&other, root)) {
-        return Ok(Place::Own(dir));
+    if owner == root
+        || same_dir(&owner, root)
+        || extra_back_links(&dir).any(|(_, other)| same_dir(&other, root))
+    {
+        return Ok(StorageDirOwnership::Owned(dir));
     }
     Ok(match is_used_by(&dir, &owner) {
-        true => Place::Foreign { dir, owner },
-        false => Place::Moved(dir),
+        true => StorageDirOwnership::Foreign { dir, owner },
+        false => StorageDirOwnership::Moved(dir),
     })
 }
 
@@ -88,24 +91,24 @@ fn is_used_by(dir: &Path, owner: &Path) -> bool {
 }
 
 /// Lets the project at `root` share `dir` with its owner by adding a `.lnk-N` back link.
-pub(super) fn share(dir: &Path, root: &Path) -> Result<(), Failure> {
-    let free = (1..=MAX_SHARING).map(|n| dir.join(format!(".lnk-{n}")));
-    for link in free {
+pub(super) fn share(dir: &Path, root: &Path) -> Result<(), VaggaError> {
+    let candidates = (1..=MAX_SHARING_PROJECTS).map(|n| dir.join(format!(".lnk-{n}")));
+    for link in candidates {
         match std::os::unix::fs::symlink(root, &link) {
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
-            Err(e) => return Err(super::refused("cannot create", &link, &e)),
+            Err(e) => return Err(super::path_failure("cannot create", &link, &e)),
             Ok(()) => return Ok(()),
         }
     }
     Err(fail(format!(
-        "{dir:?} is already shared by the maximum of {MAX_SHARING} projects; choose another storage \
+        "{dir:?} is already shared by the maximum of {MAX_SHARING_PROJECTS} projects; choose another storage \
          directory for this project"
     )))
 }
 
 /// Returns the additional back links (`.lnk-N`) in `dir`, each with the project that it points to.
-fn sharing(dir: &Path) -> impl Iterator<Item = (PathBuf, PathBuf)> {
-    let links = (1..=MAX_SHARING).map(|n| format!(".lnk-{n}"));
+fn extra_back_links(dir: &Path) -> impl Iterator<Item = (PathBuf, PathBuf)> {
+    let links = (1..=MAX_SHARING_PROJECTS).map(|n| format!(".lnk-{n}"));
     let dir = dir.to_path_buf();
     links.map_while(move |name| {
         let link = dir.join(name);
@@ -115,7 +118,7 @@ fn sharing(dir: &Path) -> impl Iterator<Item = (PathBuf, PathBuf)> {
 }
 
 /// Returns the target of `link`, or `None` if the link does not exist.
-pub(super) fn read_link(link: &Path) -> Result<Option<PathBuf>, Failure> {
+pub(super) fn read_link(link: &Path) -> Result<Option<PathBuf>, VaggaError> {
     match fs::read_link(link) {
         Ok(target) => Ok(Some(target)),
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -133,31 +136,31 @@ pub(super) fn same_dir(a: &Path, b: &Path) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::Temp;
+    use super::super::tests::StorageTestDir;
     use super::*;
     use std::os::unix::fs::symlink;
 
     #[test]
-    fn directory_belongs_to_the_project_it_links_back_to_as_long_as_that_uses_it() {
-        let t = Temp::new("link");
+    fn directory_belongs_to_back_linked_project_while_in_use() {
+        let t = StorageTestDir::new("link");
         let at = |path: &str| t.0.join(path);
         for dir in ["S/app", "S/shared", "app/.vagga", "copy/.vagga"] {
             fs::create_dir_all(at(dir)).unwrap();
         }
         symlink(at("app"), at("S/app/.lnk")).unwrap();
         symlink(at("S/app"), at("copy/.vagga/.lnk")).unwrap();
-        let whose = |project: &str| read(&at(project), &at("S")).unwrap();
-        assert_eq!(whose("app"), Place::None);
+        let ownership_of = |project: &str| read_ownership(&at(project), &at("S")).unwrap();
+        assert_eq!(ownership_of("app"), StorageDirOwnership::Unlinked);
         // `app` has no link, so it counts as a new project at the owner's old path.
-        assert_eq!(whose("copy"), Place::Moved(at("S/app")));
+        assert_eq!(ownership_of("copy"), StorageDirOwnership::Moved(at("S/app")));
         symlink("../../S/app", at("app/.vagga/.lnk")).unwrap();
-        assert_eq!(whose("app"), Place::Own(at("S/app")));
+        assert_eq!(ownership_of("app"), StorageDirOwnership::Owned(at("S/app")));
         let (dir, owner) = (at("S/app"), at("app"));
-        assert_eq!(whose("copy"), Place::Foreign { dir, owner });
+        assert_eq!(ownership_of("copy"), StorageDirOwnership::Foreign { dir, owner });
         share(&at("S/app"), &at("copy")).unwrap();
-        assert_eq!(whose("copy"), Place::Own(at("S/app")));
+        assert_eq!(ownership_of("copy"), StorageDirOwnership::Owned(at("S/app")));
         fs::remove_file(at("copy/.vagga/.lnk")).unwrap();
         symlink(at("S/shared"), at("copy/.vagga/.lnk")).unwrap();
-        assert_eq!(whose("copy"), Place::Own(at("S/shared")));
+        assert_eq!(ownership_of("copy"), StorageDirOwnership::Owned(at("S/shared")));
     }
 }

@@ -4,22 +4,22 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use super::{fail, refused, Failure, Storage};
+use super::{fail, path_failure, ProjectStorage, VaggaError};
 use crate::cli::units;
-use crate::sys::fs::{lock, lock_waiting, Lock};
+use crate::sys::fs::{lock, lock_waiting, FileLock};
 
 /// A wait for the build lock is reported to the user if it takes longer than this.
-const LONG_WAIT: u64 = 5;
+const LONG_WAIT_SECS: u64 = 5;
 
-impl Storage {
+impl ProjectStorage {
     /// Acquires the lock of the build directory `dir` (the sibling file `<dir>.lock`).
     ///
     /// If another process holds the lock, blocks when `wait` is set and fails otherwise.
-    pub fn lock_build(&self, dir: &Path, wait: bool) -> Result<Lock, Failure> {
+    pub fn lock_build(&self, dir: &Path, wait: bool) -> Result<FileLock, VaggaError> {
         let path = lock_path(dir);
-        let locked = |e: io::Error| refused("cannot acquire the build lock", &path, &e);
+        let lock_error = |e: io::Error| path_failure("cannot acquire the build lock", &path, &e);
         if !wait {
-            return lock(&path, true, false).map_err(locked)?.ok_or_else(|| {
+            return lock(&path, true, false).map_err(lock_error)?.ok_or_else(|| {
                 fail(format!(
                     "cannot acquire the build lock {path:?}: another process is building this container"
                 ))
@@ -29,18 +29,18 @@ impl Storage {
             });
         }
         let start = Instant::now();
-        let held = lock_waiting(&path, || {
+        let guard = lock_waiting(&path, || {
             crate::tell!(
                 "Another process is building this container ({}). Waiting...",
                 dir.display()
             );
         })
-        .map_err(locked)?;
+        .map_err(lock_error)?;
         let seconds = start.elapsed().as_secs();
-        if seconds > LONG_WAIT {
+        if seconds > LONG_WAIT_SECS {
             crate::tell!("Waited {} for the build lock.", units::seconds(seconds));
         }
-        Ok(held)
+        Ok(guard)
     }
 }
 
@@ -59,14 +59,14 @@ pub fn archive_lock(dir: &Path) -> PathBuf {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{project, Temp};
+    use super::super::tests::{project, StorageTestDir};
     use super::*;
-    use crate::vagga::config::Settings;
+    use crate::vagga::config::VaggaSettings;
 
     #[test]
-    fn second_build_is_refused_until_the_first_ends() {
-        let t = Temp::new("lock");
-        let s = Storage::open(&project(&t, Settings::default())).unwrap();
+    fn second_build_fails_until_the_first_releases_the_lock() {
+        let t = StorageTestDir::new("lock");
+        let s = ProjectStorage::open(&project(&t, VaggaSettings::default())).unwrap();
         s.create_dir(&s.roots()).unwrap();
         let dir = s.build_dir("x", None).unwrap();
         let first = s.lock_build(&dir, false).unwrap();

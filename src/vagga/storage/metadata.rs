@@ -6,16 +6,16 @@ use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use crate::sys::fs::{read_small, survey};
+use crate::sys::fs::{for_each_entry, read_small};
 use crate::sys::namespace::{IdMap, IdMapping};
-use crate::sys::path::Root;
-use crate::vagga::ids::{self, IdMaps};
+use crate::sys::path::ConfinedRoot;
+use crate::vagga::ids::{self, ContainerIdMaps};
 
 /// Writes `uid_map` and `gid_map` in the format of `/proc/PID/uid_map`.
 ///
 /// No `fsync` is needed: a file left empty by a power failure matches no ID map.
-pub fn write_maps(dir: &Path, ids: &IdMaps) -> io::Result<()> {
-    let (uid, gid) = ids::outermost(ids);
+pub fn write_maps(dir: &Path, ids: &ContainerIdMaps) -> io::Result<()> {
+    let (uid, gid) = ids::to_parent_namespace(ids);
     for (name, map) in [("uid_map", uid), ("gid_map", gid)] {
         fs::write(dir.join(name), map.to_string())?;
     }
@@ -25,8 +25,8 @@ pub fn write_maps(dir: &Path, ids: &IdMaps) -> io::Result<()> {
 /// Returns whether the image in `dir` was built with the ID maps `ids`.
 ///
 /// Fails with `NotFound` if the image or its map files do not exist.
-pub fn same_maps(dir: &Path, ids: &IdMaps) -> io::Result<bool> {
-    let (uid, gid) = ids::outermost(ids);
+pub fn same_maps(dir: &Path, ids: &ContainerIdMaps) -> io::Result<bool> {
+    let (uid, gid) = ids::to_parent_namespace(ids);
     for (name, map) in [("uid_map", uid), ("gid_map", gid)] {
         let text = read_small(dir.join(name))?;
         if IdMap::parse(&String::from_utf8_lossy(&text))? != map {
@@ -37,27 +37,26 @@ pub fn same_maps(dir: &Path, ids: &IdMaps) -> io::Result<bool> {
 }
 
 /// Name of the marker file that is owned by a non-root user of the container.
-const OWNER: &str = "owner";
+const OWNER_MARKER_FILE: &str = "owner";
 
 /// Writes the marker file that `is_copy` checks, unless root owns every file in the image.
 ///
 /// Must be called in the container's user namespace.
-pub fn write_owner(dir: &Path, ids: &IdMaps) -> io::Result<()> {
-    let Some(id) = other_user(ids) else {
+pub fn write_owner_marker(dir: &Path, ids: &ContainerIdMaps) -> io::Result<()> {
+    let Some(id) = first_non_root_uid(ids) else {
         return Ok(());
     };
-    let of_root = survey(
-        &Root::open(dir.join("root"))?,
-        &mut |_, stat| match (stat.uid, stat.gid) {
-            (0, 0) => Ok(()),
-            _ => Err(io::ErrorKind::Interrupted.into()),
-        },
-    );
-    match of_root {
+    let all_owned_by_root = for_each_entry(&ConfinedRoot::open(dir.join("root"))?, &mut |_, stat| match (
+        stat.uid, stat.gid,
+    ) {
+        (0, 0) => Ok(()),
+        _ => Err(io::ErrorKind::Interrupted.into()),
+    });
+    match all_owned_by_root {
         Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-        all => return all,
+        result => return result,
     }
-    let path = dir.join(OWNER);
+    let path = dir.join(OWNER_MARKER_FILE);
     fs::write(&path, "")?;
     std::os::unix::fs::chown(&path, Some(id), None)
 }
@@ -66,14 +65,14 @@ pub fn write_owner(dir: &Path, ids: &IdMaps) -> io::Result<()> {
 /// cache).
 ///
 /// Images built by earlier releases have no marker file, so copies of them are not detected.
-pub fn is_copy(dir: &Path, ids: &IdMaps) -> bool {
-    let expected = other_user(ids).and_then(|id| ids.uid.to_outside(id));
-    let found = fs::symlink_metadata(dir.join(OWNER)).ok();
-    found.zip(expected).is_some_and(|(file, uid)| file.uid() != uid)
+pub fn is_copy(dir: &Path, ids: &ContainerIdMaps) -> bool {
+    let expected = first_non_root_uid(ids).and_then(|id| ids.uid.to_outside(id));
+    let marker = fs::symlink_metadata(dir.join(OWNER_MARKER_FILE)).ok();
+    marker.zip(expected).is_some_and(|(file, uid)| file.uid() != uid)
 }
 
 /// Returns the first non-root UID that is mapped into the container.
-fn other_user(ids: &IdMaps) -> Option<u32> {
+fn first_non_root_uid(ids: &ContainerIdMaps) -> Option<u32> {
     let first = |line: &IdMapping| match (line.inside, line.count) {
         (0, 1) => None,
         (0, _) => Some(1),
@@ -83,16 +82,16 @@ fn other_user(ids: &IdMaps) -> Option<u32> {
 }
 
 /// Name of the file that stores the environment variables of the base OCI image.
-const ENVIRON: &str = "environ.json";
+const ENVIRON_FILE: &str = "environ.json";
 /// Maximum size of `environ.json`. An OCI image configuration is at most 4 MiB.
-const MAX_ENVIRON: u64 = 8 << 20;
+const MAX_ENVIRON_BYTES: u64 = 8 << 20;
 
 /// Writes `environ.json` into the image directory `dir`, unless `environ` is empty.
 pub fn write_environ(dir: &Path, environ: &BTreeMap<String, String>) -> io::Result<()> {
     match environ.is_empty() {
         true => Ok(()),
         false => fs::write(
-            dir.join(ENVIRON),
+            dir.join(ENVIRON_FILE),
             serde_json::to_vec(environ).map_err(io::Error::other)?,
         ),
     }
@@ -100,39 +99,39 @@ pub fn write_environ(dir: &Path, environ: &BTreeMap<String, String>) -> io::Resu
 
 /// Returns the environment variables of the base OCI image, or an empty map if none were recorded.
 pub fn read_environ(dir: &Path) -> io::Result<BTreeMap<String, String>> {
-    let file = match fs::File::open(dir.join(ENVIRON)) {
+    let file = match fs::File::open(dir.join(ENVIRON_FILE)) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(BTreeMap::new()),
         file => file?,
     };
     let mut text = Vec::new();
-    file.take(MAX_ENVIRON).read_to_end(&mut text)?;
+    file.take(MAX_ENVIRON_BYTES).read_to_end(&mut text)?;
     serde_json::from_slice(&text).map_err(io::Error::other)
 }
 
 /// Name of the file that stores the latest modification time copied into the image by `preserve-times`, as a
 /// Unix timestamp.
-const PRESERVED_TIME: &str = "preserved_time";
+const PRESERVED_TIME_FILE: &str = "preserved_time";
 
 /// Records the latest modification time copied by `preserve-times`, unless `seconds` is 0.
 pub fn write_preserved_time(dir: &Path, seconds: i64) -> io::Result<()> {
     match seconds {
         0 => Ok(()),
-        _ => fs::write(dir.join(PRESERVED_TIME), seconds.to_string()),
+        _ => fs::write(dir.join(PRESERVED_TIME_FILE), seconds.to_string()),
     }
 }
 
 /// Returns the latest modification time that `preserve-times` copied into the image, or 0 if none was
 /// recorded.
 pub fn preserved_time(dir: &Path) -> i64 {
-    let text = read_small(dir.join(PRESERVED_TIME)).unwrap_or_default();
+    let text = read_small(dir.join(PRESERVED_TIME_FILE)).unwrap_or_default();
     String::from_utf8_lossy(&text).parse().unwrap_or(0)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::namespace::MapMethod;
-    use crate::vagga::storage::tests::Temp;
+    use crate::sys::namespace::IdMapMethod;
+    use crate::vagga::storage::tests::StorageTestDir;
 
     #[test]
     fn both_maps_are_compared() {
@@ -143,12 +142,12 @@ mod tests {
                 count: 1,
             }])
         };
-        let ids = |uid, gid| IdMaps {
+        let ids = |uid, gid| ContainerIdMaps {
             uid: map(uid),
             gid: map(gid),
-            method: MapMethod::SingleId,
+            method: IdMapMethod::SingleId,
         };
-        let t = Temp::new("maps");
+        let t = StorageTestDir::new("maps");
         assert_eq!(
             same_maps(&t.0, &ids(1, 2)).unwrap_err().kind(),
             io::ErrorKind::NotFound

@@ -16,11 +16,11 @@ mod signs;
 mod startup;
 mod subdir;
 
-pub use anonymous::VolumeOwner;
-pub use image::Image;
+pub use anonymous::AnonymousVolumeOwner;
+pub use image::ContainerImage;
 pub use signs::IGNORE_FILES;
-pub use startup::Startup;
-pub use subdir::{init as init_storage_dir, owner_of_linked};
+pub use startup::ImageStartupConfig;
+pub use subdir::{foreign_owner, init as init_storage_dir};
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -28,12 +28,12 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use super::config::Project;
-use super::failure::Failure;
+use super::config::VaggaProject;
+use super::failure::VaggaError;
 
 /// The host directories in which vagga stores a project's images, volumes and caches.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Storage {
+pub struct ProjectStorage {
     /// The directory `PROJECT/.vagga`.
     pub vagga_dir: PathBuf,
     /// The directory that contains `.roots`, `.volumes` and `.transient`: either `vagga_dir` or a
@@ -48,40 +48,43 @@ pub struct Storage {
     pub shared: PathBuf,
 }
 
-impl Storage {
+impl ProjectStorage {
     /// Locates the project's directories and creates them if necessary. Failures exit with code 121 and
     /// suggest a fix.
-    pub fn open(project: &Project) -> Result<Storage, Failure> {
-        Storage::open_with(project, &|name| std::env::var(name).ok())
+    pub fn open(project: &VaggaProject) -> Result<ProjectStorage, VaggaError> {
+        ProjectStorage::open_with(project, &|name| std::env::var(name).ok())
     }
 
     /// Opens the storage like `open`, but reads environment variables (for `storage-subdir-from-env-var`)
     /// through `env`.
-    pub fn open_with(project: &Project, env: &dyn Fn(&str) -> Option<String>) -> Result<Storage, Failure> {
+    pub fn open_with(
+        project: &VaggaProject,
+        env: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<ProjectStorage, VaggaError> {
         let vagga_dir = project.root.join(".vagga");
-        internal_dir(&vagga_dir)?;
+        ensure_internal_dir(&vagga_dir)?;
         check_real_dir(&vagga_dir.join(".mnt"))?;
         let (base, link_prefix) = match &project.settings.storage_dir {
             Some(dir) => (
-                subdir::find(project, &vagga_dir, dir, env)?,
+                subdir::find_or_create(project, &vagga_dir, dir, env)?,
                 PathBuf::from(".lnk"),
             ),
             None => (vagga_dir.clone(), PathBuf::new()),
         };
         for dir in BTreeSet::from([&vagga_dir, &base]) {
-            closed::close(dir, &project.root);
+            closed::restrict_access(dir, &project.root);
         }
-        signs::put_up(&vagga_dir, &base);
+        signs::write_if_missing(&vagga_dir, &base);
         let cache = match &project.settings.cache_dir {
             Some(dir) if dir.is_dir() => dir.clone(),
             Some(dir) => return Err(missing_cache(dir)),
             None => base.join(".cache"),
         };
-        Ok(Storage {
+        Ok(ProjectStorage {
             vagga_dir,
             base,
             link_prefix,
-            shared: shared::of_user(&project.settings, env).unwrap_or_else(|| cache.clone()),
+            shared: shared::user_cache_dir(&project.settings, env).unwrap_or_else(|| cache.clone()),
             cache,
         })
     }
@@ -111,7 +114,7 @@ impl Storage {
 
     /// Returns the directory in which the container `name` is built. `short`, the abbreviated version hash,
     /// is given if `versioned-build-dir` is set.
-    pub fn build_dir(&self, name: &str, short: Option<&str>) -> Result<PathBuf, Failure> {
+    pub fn build_dir(&self, name: &str, short: Option<&str>) -> Result<PathBuf, VaggaError> {
         check_container_name(name)?;
         Ok(self.roots().join(match short {
             Some(short) => format!(".tmp.{name}.{short}"),
@@ -121,8 +124,8 @@ impl Storage {
 
     /// Creates an internal directory such as `.roots`, `.cache` or `.volumes`. Fails if `path` is a symlink
     /// or a file.
-    pub fn create_dir(&self, path: &Path) -> Result<(), Failure> {
-        internal_dir(path)
+    pub fn create_dir(&self, path: &Path) -> Result<(), VaggaError> {
+        ensure_internal_dir(path)
     }
 }
 
@@ -135,7 +138,7 @@ pub fn is_project_dir(dir: &Path) -> bool {
 
 /// Rejects a container name that is not a single path component. Such names can come from sources other than
 /// `vagga.yaml`: the command line, or the stages of a Dockerfile.
-pub fn check_container_name(name: &str) -> Result<(), Failure> {
+pub fn check_container_name(name: &str) -> Result<(), VaggaError> {
     match matches!(name, "" | "." | "..") || name.contains(['/', '\0']) {
         true => Err(fail(format!(
             "invalid container name {name:?}: it must not contain `/` or NUL, or be empty, `.` or `..`"
@@ -150,113 +153,117 @@ pub fn is_real_dir(path: &Path) -> bool {
 }
 
 /// Creates one of vagga's internal directories if it is missing. Fails if `path` is a symlink or a file.
-fn internal_dir(path: &Path) -> Result<(), Failure> {
+fn ensure_internal_dir(path: &Path) -> Result<(), VaggaError> {
     if check_real_dir(path)? {
         return Ok(());
     }
     match fs::DirBuilder::new().mode(0o755).create(path) {
         Ok(()) => {
-            signs::tag(path);
+            signs::tag_if_rebuildable(path);
             Ok(())
         }
         Err(e) if e.kind() == io::ErrorKind::AlreadyExists => check_real_dir(path).map(|_| ()),
-        Err(e) => Err(refused("cannot create directory", path, &e)),
+        Err(e) => Err(path_failure("cannot create directory", path, &e)),
     }
 }
 
 /// Builds the failure for an I/O error at `path`. If permission was denied, the hint names the directory's
 /// owner.
-fn refused(what: &str, path: &Path, e: &io::Error) -> Failure {
-    let failure = fail(format!("{what} {path:?}: {e}"));
-    let place = path
+fn path_failure(action: &str, path: &Path, e: &io::Error) -> VaggaError {
+    let failure = fail(format!("{action} {path:?}: {e}"));
+    let existing_ancestor = path
         .ancestors()
         .find_map(|dir| Some((dir, fs::metadata(dir).ok()?.uid())));
-    let own = nix::unistd::geteuid().as_raw();
-    match place.filter(|(_, owner)| e.kind() == io::ErrorKind::PermissionDenied && *owner != own) {
-        Some((dir, owner)) => failure.with_hint(ownership_hint(dir, owner, own)),
+    let current_uid = nix::unistd::geteuid().as_raw();
+    match existing_ancestor
+        .filter(|(_, owner)| e.kind() == io::ErrorKind::PermissionDenied && *owner != current_uid)
+    {
+        Some((dir, owner)) => failure.with_hint(ownership_hint(dir, owner, current_uid)),
         None => failure,
     }
 }
 
-fn ownership_hint(dir: &Path, owner: u32, own: u32) -> String {
+fn ownership_hint(dir: &Path, owner: u32, current_uid: u32) -> String {
     let project = dir
         .ancestors()
-        .find(|above| above.ends_with(".vagga"))
+        .find(|ancestor| ancestor.ends_with(".vagga"))
         .and_then(Path::parent);
-    let is_own_project = fs::metadata(project.unwrap_or(dir)).is_ok_and(|m| m.uid() == own);
+    let is_own_project = fs::metadata(project.unwrap_or(dir)).is_ok_and(|m| m.uid() == current_uid);
     match owner {
         0 => {
             format!(
                 "{dir:?} belongs to user 0 (root), probably because of sudo or docker; run: sudo chown -R \
-                 {own} {dir:?}"
+                 {current_uid} {dir:?}"
             )
         }
-        _ if is_own_project => format!("{dir:?} belongs to user {owner}; run: sudo chown -R {own} {dir:?}"),
+        _ if is_own_project => {
+            format!("{dir:?} belongs to user {owner}; run: sudo chown -R {current_uid} {dir:?}")
+        }
         _ => format!("{dir:?} belongs to user {owner}; run vagga as that user, or work in your own clone"),
     }
 }
 
 /// Returns `true` if `path` is a directory and `false` if it does not exist. Fails for a symlink or a file.
-fn check_real_dir(path: &Path) -> Result<bool, Failure> {
+fn check_real_dir(path: &Path) -> Result<bool, VaggaError> {
     match fs::symlink_metadata(path) {
         Ok(m) if m.is_dir() => Ok(true),
         Ok(m) => {
-            let what = if m.is_symlink() { "symlink" } else { "file" };
+            let kind = if m.is_symlink() { "symlink" } else { "file" };
             Err(
-                fail(format!("{path:?} must be a directory, but it is a {what}")).with_hint(format!(
+                fail(format!("{path:?} must be a directory, but it is a {kind}")).with_hint(format!(
                     "remove it with `rm {path:?}`; to store images elsewhere, use the storage-dir setting"
                 )),
             )
         }
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(false),
-        Err(e) => Err(refused("cannot read", path, &e)),
+        Err(e) => Err(path_failure("cannot read", path, &e)),
     }
 }
 
-fn missing_cache(dir: &Path) -> Failure {
+fn missing_cache(dir: &Path) -> VaggaError {
     fail(format!("cache-dir {dir:?} must exist and be a directory"))
         .with_hint(format!("run `mkdir -p {dir:?}`, or change the cache-dir setting"))
 }
 
-fn fail(message: String) -> Failure {
-    Failure::new(message)
+fn fail(message: String) -> VaggaError {
+    VaggaError::new(message)
 }
 
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::vagga::config::{Config, Settings};
+    use crate::vagga::config::{ProjectConfig, VaggaSettings};
     use crate::vagga::failure::exit;
     use std::os::unix::fs::symlink;
 
     /// A temporary directory that is removed at the end of the test.
-    pub(crate) struct Temp(pub PathBuf);
+    pub(crate) struct StorageTestDir(pub PathBuf);
 
-    impl Temp {
-        pub(crate) fn new(name: &str) -> Temp {
+    impl StorageTestDir {
+        pub(crate) fn new(name: &str) -> StorageTestDir {
             use std::sync::atomic::{AtomicU32, Ordering};
             static NEXT: AtomicU32 = AtomicU32::new(0);
             let n = NEXT.fetch_add(1, Ordering::Relaxed);
             let dir = std::env::temp_dir().join(format!("vagga-test-{name}-{}-{n}", std::process::id()));
             fs::create_dir_all(&dir).unwrap();
-            Temp(dir)
+            StorageTestDir(dir)
         }
     }
 
-    impl Drop for Temp {
+    impl Drop for StorageTestDir {
         fn drop(&mut self) {
             let _ = fs::remove_dir_all(&self.0);
         }
     }
 
     /// Creates a project in a new directory `app` under `t`.
-    pub(crate) fn project(t: &Temp, settings: Settings) -> Project {
+    pub(crate) fn project(t: &StorageTestDir, settings: VaggaSettings) -> VaggaProject {
         let root = t.0.join("app");
         fs::create_dir_all(&root).unwrap();
-        Project {
+        VaggaProject {
             root,
             work_dir: PathBuf::new(),
-            config: Config::default(),
+            config: ProjectConfig::default(),
             origins: Default::default(),
             settings,
         }
@@ -264,9 +271,9 @@ pub(crate) mod tests {
 
     #[test]
     fn plain_project_keeps_everything_below_dot_vagga() {
-        let t = Temp::new("storage");
-        let p = project(&t, Settings::default());
-        let s = Storage::open(&p).unwrap();
+        let t = StorageTestDir::new("storage");
+        let p = project(&t, VaggaSettings::default());
+        let s = ProjectStorage::open(&p).unwrap();
         assert_eq!(s.base, p.root.join(".vagga"));
         assert_eq!(s.cache, p.root.join(".vagga/.cache"));
         assert_eq!(
@@ -277,49 +284,49 @@ pub(crate) mod tests {
 
     #[test]
     fn linked_vagga_dir_is_refused() {
-        let t = Temp::new("storage");
-        let p = project(&t, Settings::default());
+        let t = StorageTestDir::new("storage");
+        let p = project(&t, VaggaSettings::default());
         symlink("/tmp", p.root.join(".vagga")).unwrap();
-        let e = Storage::open(&p).unwrap_err();
+        let e = ProjectStorage::open(&p).unwrap_err();
         assert_eq!(e.exit, exit::LAUNCHER);
         assert!(e.report().contains("remove it with `rm"), "{e}");
     }
 
     #[test]
     fn file_in_place_of_mnt_is_refused() {
-        let t = Temp::new("storage");
-        let p = project(&t, Settings::default());
+        let t = StorageTestDir::new("storage");
+        let p = project(&t, VaggaSettings::default());
         fs::create_dir(p.root.join(".vagga")).unwrap();
         fs::write(p.root.join(".vagga/.mnt"), "").unwrap();
-        assert!(Storage::open(&p).unwrap_err().to_string().contains(".mnt"));
+        assert!(ProjectStorage::open(&p).unwrap_err().to_string().contains(".mnt"));
     }
 
     #[test]
     fn cache_dir_must_exist() {
-        let t = Temp::new("storage");
+        let t = StorageTestDir::new("storage");
         let dir = t.0.join("cache");
         let p = project(
             &t,
-            Settings {
+            VaggaSettings {
                 cache_dir: Some(dir.clone()),
-                ..Settings::default()
+                ..VaggaSettings::default()
             },
         );
-        let e = Storage::open(&p).unwrap_err();
+        let e = ProjectStorage::open(&p).unwrap_err();
         assert!(
             e.message.contains("must exist") && e.message.contains("cache-dir"),
             "{e}"
         );
         fs::create_dir(&dir).unwrap();
-        assert_eq!(Storage::open(&p).unwrap().cache, dir);
+        assert_eq!(ProjectStorage::open(&p).unwrap().cache, dir);
     }
 
     #[test]
     fn container_names_cannot_leave_the_storage() {
-        let t = Temp::new("storage");
-        let s = Storage::open(&project(&t, Settings::default())).unwrap();
+        let t = StorageTestDir::new("storage");
+        let s = ProjectStorage::open(&project(&t, VaggaSettings::default())).unwrap();
         for name in ["x/../../../pictures", "/etc", "..", ""] {
-            let image = Image {
+            let image = ContainerImage {
                 name: name.into(),
                 dir: s.roots().join("x.00000001"),
             };
@@ -337,21 +344,21 @@ pub(crate) mod tests {
 
     #[test]
     fn no_backup_tag_is_written_through_a_link() {
-        let t = Temp::new("storage");
-        let p = project(&t, Settings::default());
+        let t = StorageTestDir::new("storage");
+        let p = project(&t, VaggaSettings::default());
         let pictures = t.0.join("pictures");
         fs::create_dir(&pictures).unwrap();
         fs::create_dir(p.root.join(".vagga")).unwrap();
         for name in [".roots", ".layers", ".cache", ".home-cache"] {
             symlink(&pictures, p.root.join(".vagga").join(name)).unwrap();
         }
-        Storage::open(&p).unwrap();
+        ProjectStorage::open(&p).unwrap();
         assert_eq!(fs::read_dir(&pictures).unwrap().count(), 0);
     }
 
     #[test]
     fn chown_is_suggested_only_in_the_users_own_project() {
-        let t = Temp::new("storage");
+        let t = StorageTestDir::new("storage");
         let dir = t.0.join(".vagga/.roots");
         let project_owner = fs::metadata(&t.0).unwrap().uid();
         assert!(ownership_hint(&dir, 4711, project_owner).contains("chown"));

@@ -9,14 +9,14 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use super::{signs, Storage};
-use crate::vagga::config::Settings;
+use super::{signs, ProjectStorage};
+use crate::vagga::config::VaggaSettings;
 
 /// Returns the path of the shared cache, which may not exist yet: `$XDG_CACHE_HOME/vagga`, or else
 /// `~/.cache/vagga`.
 ///
 /// Returns `None` if the settings select another cache or disable sharing, or if there is no home directory.
-pub fn of_user(settings: &Settings, env: &dyn Fn(&str) -> Option<String>) -> Option<PathBuf> {
+pub fn user_cache_dir(settings: &VaggaSettings, env: &dyn Fn(&str) -> Option<String>) -> Option<PathBuf> {
     if settings.cache_dir.is_some() || !settings.shared_cache {
         return None;
     }
@@ -25,13 +25,13 @@ pub fn of_user(settings: &Settings, env: &dyn Fn(&str) -> Option<String>) -> Opt
     Some(caches.join("vagga"))
 }
 
-impl Storage {
+impl ProjectStorage {
     /// Creates the shared cache directory. Falls back to the project's own cache on failure.
-    pub fn make_shared(&mut self) {
+    pub fn create_shared_cache(&mut self) {
         if self.shared == self.cache {
             return;
         }
-        if let Err(e) = make(&self.shared) {
+        if let Err(e) = create_private_dir(&self.shared) {
             log::info!(
                 "cannot share the package cache {:?} with other projects: {e}",
                 self.shared
@@ -41,25 +41,25 @@ impl Storage {
     }
 }
 
-fn make(dir: &Path) -> io::Result<()> {
-    let own = nix::unistd::geteuid().as_raw();
-    let is_own =
-        |dir: &Path| fs::metadata(dir).map(|m| m.is_dir() && m.uid() == own && m.mode() & 0o022 == 0);
-    let made = match is_own(dir) {
+fn create_private_dir(dir: &Path) -> io::Result<()> {
+    let euid = nix::unistd::geteuid().as_raw();
+    let is_private =
+        |dir: &Path| fs::metadata(dir).map(|m| m.is_dir() && m.uid() == euid && m.mode() & 0o022 == 0);
+    let usable = match is_private(dir) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
             // Under sudo, the home directory may belong to another user, who could not remove files created
             // by root.
-            let above = dir.ancestors().skip(1).find(|above| above.exists());
-            if above.is_none_or(|above| fs::metadata(above).is_ok_and(|m| m.uid() != own)) {
+            let ancestor = dir.ancestors().skip(1).find(|ancestor| ancestor.exists());
+            if ancestor.is_none_or(|ancestor| fs::metadata(ancestor).is_ok_and(|m| m.uid() != euid)) {
                 return Err(io::Error::other("the home directory belongs to another user"));
             }
             DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
             signs::tag_cache(dir);
-            is_own(dir)
+            is_private(dir)
         }
-        found => found,
+        result => result,
     };
-    match made? {
+    match usable? {
         true => Ok(()),
         false => Err(io::Error::other(
             "the directory is writable by other users or belongs to another user",
@@ -69,30 +69,30 @@ fn make(dir: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{project, Temp};
+    use super::super::tests::{project, StorageTestDir};
     use super::*;
     use std::os::unix::fs::PermissionsExt;
 
     #[test]
-    fn the_directory_is_the_users_alone() {
-        let t = Temp::new("shared");
+    fn shared_cache_must_be_private_to_the_user() {
+        let t = StorageTestDir::new("shared");
         let home = t.0.join("home");
         fs::create_dir(&home).unwrap();
         let env = |name: &str| (name == "HOME").then(|| home.display().to_string());
-        let open = |settings: Settings| Storage::open_with(&project(&t, settings), &env).unwrap();
-        let mut storage = open(Settings::default());
+        let open = |settings: VaggaSettings| ProjectStorage::open_with(&project(&t, settings), &env).unwrap();
+        let mut storage = open(VaggaSettings::default());
         assert_eq!(storage.shared, home.join(".cache/vagga"));
         assert!(!storage.shared.exists(), "only builds need it");
-        storage.make_shared();
+        storage.create_shared_cache();
         assert!(home.join(".cache/vagga/CACHEDIR.TAG").is_file());
-        let settings = Settings {
+        let settings = VaggaSettings {
             shared_cache: false,
-            ..Settings::default()
+            ..VaggaSettings::default()
         };
-        let own = open(settings);
-        assert_eq!(own.shared, own.cache);
+        let unshared = open(settings);
+        assert_eq!(unshared.shared, unshared.cache);
         fs::set_permissions(&storage.shared, fs::Permissions::from_mode(0o777)).unwrap();
-        storage.make_shared();
+        storage.create_shared_cache();
         assert_eq!(storage.shared, storage.cache);
     }
 }

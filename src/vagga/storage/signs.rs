@@ -14,7 +14,7 @@ use super::is_real_dir;
 ///
 /// Container symlinks and dotfiles belong to vagga and are ignored. Configuration files and directories may
 /// belong to the project.
-const IGNORED: &str = "\
+const IGNORE_FILE_CONTENTS: &str = "\
 # vagga stores images, layers, caches and volumes here. Do not commit or search them.
 /*
 !/*/
@@ -27,40 +27,40 @@ pub const IGNORE_FILES: [&str; 2] = [".gitignore", ".ignore"];
 
 /// Name of the file that excludes a directory from backups (Cache Directory Tagging Specification, used by
 /// borg, restic and `tar --exclude-caches`). Volumes hold user data and are never tagged.
-const TAG: &str = "CACHEDIR.TAG";
-const TAGGED: &str = "\
+const CACHEDIR_TAG_FILE: &str = "CACHEDIR.TAG";
+const CACHEDIR_TAG_CONTENTS: &str = "\
 Signature: 8a477f597d28d172789f06886806bc55
 # This directory is a cache. vagga rebuilds or downloads its contents when needed.
 ";
-const BUILT_AGAIN: [&str; 4] = [".roots", ".layers", ".cache", ".home-cache"];
+const REBUILDABLE_DIRS: [&str; 4] = [".roots", ".layers", ".cache", ".home-cache"];
 
 /// Writes the ignore files and cache tags if the project has none, regardless of which program created its
 /// directories. Costs one system call if they already exist.
-pub(super) fn put_up(vagga_dir: &Path, base: &Path) {
+pub(super) fn write_if_missing(vagga_dir: &Path, base: &Path) {
     let [first, ..] = IGNORE_FILES;
     match vagga_dir.join(first).symlink_metadata() {
         Err(e) if e.kind() == io::ErrorKind::NotFound => {}
         _ => return,
     }
-    for name in BUILT_AGAIN {
-        tag(&base.join(name));
+    for name in REBUILDABLE_DIRS {
+        tag_if_rebuildable(&base.join(name));
     }
     // Write `.gitignore` last, because its presence means that all markers were written.
     for name in IGNORE_FILES.into_iter().rev() {
-        write_new(&vagga_dir.join(name), IGNORED);
+        write_new(&vagga_dir.join(name), IGNORE_FILE_CONTENTS);
     }
 }
 
 /// Writes `CACHEDIR.TAG` into `dir` if the directory exists and is one of `REBUILDABLE_DIRS`.
-pub(super) fn tag(dir: &Path) {
-    if BUILT_AGAIN.iter().any(|name| dir.ends_with(name)) && is_real_dir(dir) {
-        write_new(&dir.join(TAG), TAGGED);
+pub(super) fn tag_if_rebuildable(dir: &Path) {
+    if REBUILDABLE_DIRS.iter().any(|name| dir.ends_with(name)) && is_real_dir(dir) {
+        write_new(&dir.join(CACHEDIR_TAG_FILE), CACHEDIR_TAG_CONTENTS);
     }
 }
 
 /// Writes `CACHEDIR.TAG` into the cache directory `dir`.
 pub(super) fn tag_cache(dir: &Path) {
-    write_new(&dir.join(TAG), TAGGED);
+    write_new(&dir.join(CACHEDIR_TAG_FILE), CACHEDIR_TAG_CONTENTS);
 }
 
 /// Creates a file with the contents `text`, unless `path` already exists.

@@ -10,15 +10,15 @@ use std::path::{Component, Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
 
-const FILE: &str = "startup.json";
+const STARTUP_FILE: &str = "startup.json";
 /// Maximum size of `startup.json`. An OCI image configuration is at most 4 MiB.
-const MAX: u64 = 8 << 20;
+const MAX_STARTUP_FILE_BYTES: u64 = 8 << 20;
 
 /// The default command, working directory, user and volumes of an image. Fields that the image does not set
 /// are empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Startup {
+pub struct ImageStartupConfig {
     /// The program and its leading arguments (`ENTRYPOINT`).
     pub entrypoint: Vec<String>,
     /// Additional arguments (`CMD`), or the whole command line if `entrypoint` is empty.
@@ -39,7 +39,7 @@ fn true_if_absent() -> bool {
     true
 }
 
-impl Startup {
+impl ImageStartupConfig {
     /// Records a `VOLUME`. As in Docker, a relative path starts at the root. The root itself is ignored.
     pub fn add_volume(&mut self, path: &str) {
         let mut normalized = PathBuf::from("/");
@@ -62,9 +62,9 @@ impl Startup {
 
     /// Returns `true` for containers that are not based on an OCI image or a Dockerfile.
     fn is_empty(&self) -> bool {
-        let empty = Startup {
+        let empty = ImageStartupConfig {
             predates_volumes: self.predates_volumes,
-            ..Startup::default()
+            ..ImageStartupConfig::default()
         };
         *self == empty
     }
@@ -74,7 +74,7 @@ impl Startup {
         match self.is_empty() {
             true => Ok(()),
             false => fs::write(
-                dir.join(FILE),
+                dir.join(STARTUP_FILE),
                 serde_json::to_vec(self).map_err(io::Error::other)?,
             ),
         }
@@ -82,13 +82,13 @@ impl Startup {
 
     /// Reads `startup.json` from the image directory `dir`. Returns an empty configuration if the file does
     /// not exist.
-    pub fn read(dir: &Path) -> io::Result<Startup> {
-        let file = match fs::File::open(dir.join(FILE)) {
-            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Startup::default()),
+    pub fn read(dir: &Path) -> io::Result<ImageStartupConfig> {
+        let file = match fs::File::open(dir.join(STARTUP_FILE)) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(ImageStartupConfig::default()),
             file => file?,
         };
         let mut text = Vec::new();
-        file.take(MAX).read_to_end(&mut text)?;
+        file.take(MAX_STARTUP_FILE_BYTES).read_to_end(&mut text)?;
         serde_json::from_slice(&text).map_err(io::Error::other)
     }
 }
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn volume_paths_are_normalized() {
-        let mut startup = Startup::default();
+        let mut startup = ImageStartupConfig::default();
         for path in ["/data/", "data", "/a/./b/../c", "../../x", "/", ""] {
             startup.add_volume(path);
         }
@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn records_of_earlier_releases_may_lack_volumes() {
-        let parse = |text: &str| serde_json::from_str::<Startup>(text).unwrap();
+        let parse = |text: &str| serde_json::from_str::<ImageStartupConfig>(text).unwrap();
         let old = parse(r#"{"entrypoint":[],"command":["postgres"],"work_dir":"","user":""}"#);
         assert!(old.may_lack_volumes());
         // The flag survives in containers that are derived from the old image.

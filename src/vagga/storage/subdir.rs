@@ -6,54 +6,56 @@ use std::io;
 use std::os::unix::fs::{symlink, DirBuilderExt};
 use std::path::{Path, PathBuf};
 
-use super::link::{self, read_link, same_dir, Place};
-use super::{fail, Failure};
+use super::link::{self, read_link, same_dir, StorageDirOwnership};
+use super::{fail, VaggaError};
 use crate::sys::fs::{lock, replace_symlink};
-use crate::vagga::config::Project;
+use crate::vagga::config::VaggaProject;
 
 /// Highest numeric suffix to try if a directory with the project's name already exists.
 const MAX_SUFFIX: u32 = 100;
 /// Exit code of `_init_storage_dir` for an invalid name or a missing `storage-dir` setting.
-const REFUSED: u8 = 1;
+const EXIT_INVALID_USAGE: u8 = 1;
 
 /// Returns the project's subdirectory of `storage`. Creates and links a new one on first use, or if the
 /// project is a copy of another project.
-pub(super) fn find(
-    project: &Project,
+pub(super) fn find_or_create(
+    project: &VaggaProject,
     vagga_dir: &Path,
     storage: &Path,
     env: &dyn Fn(&str) -> Option<String>,
-) -> Result<PathBuf, Failure> {
-    if let Place::Own(dir) = link::read(&project.root, storage)? {
+) -> Result<PathBuf, VaggaError> {
+    if let StorageDirOwnership::Owned(dir) = link::read_ownership(&project.root, storage)? {
         return Ok(dir);
     }
     if !storage.is_dir() {
-        return Err(missing(storage));
+        return Err(missing_storage_dir_error(storage));
     }
     // Some network file systems do not support locks. Ignore the error, because only the first use can race.
     let _lock = lock(&storage.join("."), true, true);
     let replace =
-        |link: &Path, target: &Path| replace_symlink(link, target).map_err(|e| cant_create(link, &e));
+        |link: &Path, target: &Path| replace_symlink(link, target).map_err(|e| create_error(link, &e));
     // Check again under the lock, because another process may have created the link.
-    match link::read(&project.root, storage)? {
-        Place::Own(dir) => return Ok(dir),
-        Place::Moved(dir) => {
+    match link::read_ownership(&project.root, storage)? {
+        StorageDirOwnership::Owned(dir) => return Ok(dir),
+        StorageDirOwnership::Moved(dir) => {
             replace(&dir.join(".lnk"), &project.root)?;
             return Ok(dir);
         }
-        Place::Foreign { dir, owner } => log::warn!("{}", copied(&project.root, &dir, &owner)),
-        Place::None => {}
+        StorageDirOwnership::Foreign { dir, owner } => {
+            log::warn!("{}", copied_project_warning(&project.root, &dir, &owner))
+        }
+        StorageDirOwnership::Unlinked => {}
     }
     let dir = match &project.settings.storage_subdir_from_env_var {
         Some(var) => shared_dir(storage, var, env)?,
-        None => own_dir(project, storage)?,
+        None => create_project_dir(project, storage)?,
     };
     replace(&vagga_dir.join(".lnk"), &dir)?;
     Ok(dir)
 }
 
 /// Returns the warning that is logged when a copied project gets its own storage directory.
-fn copied(root: &Path, dir: &Path, owner: &Path) -> String {
+fn copied_project_warning(root: &Path, dir: &Path, owner: &Path) -> String {
     let name = dir.file_name().unwrap_or_default();
     format!(
         "{dir:?} belongs to the project {owner:?}, so {root:?} gets its own images and volumes (to share \
@@ -63,9 +65,9 @@ fn copied(root: &Path, dir: &Path, owner: &Path) -> String {
 }
 
 /// Returns the owner of the storage directory that `root` links to, if the owner is a different project.
-pub fn owner_of_linked(root: &Path, storage: &Path) -> Result<Option<PathBuf>, Failure> {
-    Ok(match link::read(root, storage)? {
-        Place::Foreign { owner, .. } => Some(owner),
+pub fn foreign_owner(root: &Path, storage: &Path) -> Result<Option<PathBuf>, VaggaError> {
+    Ok(match link::read_ownership(root, storage)? {
+        StorageDirOwnership::Foreign { owner, .. } => Some(owner),
         _ => None,
     })
 }
@@ -76,28 +78,29 @@ pub fn owner_of_linked(root: &Path, storage: &Path) -> Result<Option<PathBuf>, F
 ///
 /// Fails with exit code 1 if `name` is invalid or `storage-dir` is not set, and with 121 if an existing link
 /// points elsewhere. Nothing is created in these cases.
-pub fn init(project: &Project, name: &str, allow_multiple: bool) -> Result<(), Failure> {
-    let refused = |text: String| Failure::new(format!("_init_storage_dir: {text}")).with_exit(REFUSED);
+pub fn init(project: &VaggaProject, name: &str, allow_multiple: bool) -> Result<(), VaggaError> {
+    let usage_error =
+        |text: String| VaggaError::new(format!("_init_storage_dir: {text}")).with_exit(EXIT_INVALID_USAGE);
     let Some(storage) = &project.settings.storage_dir else {
-        return Err(refused(
+        return Err(usage_error(
             "the storage-dir setting is missing; add it to ~/.vagga.yaml".into(),
         ));
     };
     if name.contains('/') || name.starts_with('.') || name.is_empty() {
-        return Err(refused(format!(
+        return Err(usage_error(format!(
             "{name:?} must be a plain directory name that contains no `/` and does not start with `.`"
         )));
     }
     if !storage.is_dir() {
-        return Err(missing(storage));
+        return Err(missing_storage_dir_error(storage));
     }
     let (vagga_dir, dir) = (project.root.join(".vagga"), storage.join(name));
-    super::internal_dir(&vagga_dir)?;
-    let (link, back) = (vagga_dir.join(".lnk"), dir.join(".lnk"));
-    let forth = is_link_missing(&link, &dir)?;
-    let back_missing = !allow_multiple && is_link_missing(&back, &project.root)?;
+    super::ensure_internal_dir(&vagga_dir)?;
+    let (link, back_link) = (vagga_dir.join(".lnk"), dir.join(".lnk"));
+    let link_missing = is_link_missing(&link, &dir)?;
+    let back_missing = !allow_multiple && is_link_missing(&back_link, &project.root)?;
     match make_dir(&dir) {
-        Err(e) if e.kind() != io::ErrorKind::AlreadyExists => return Err(cant_create(&dir, &e)),
+        Err(e) if e.kind() != io::ErrorKind::AlreadyExists => return Err(create_error(&dir, &e)),
         _ if !dir.is_dir() => {
             return Err(fail(format!(
                 "{dir:?} exists but is not a directory; remove it, or choose another name for the storage \
@@ -106,23 +109,26 @@ pub fn init(project: &Project, name: &str, allow_multiple: bool) -> Result<(), F
         }
         _ => {}
     }
-    for (needed, link, target) in [(back_missing, &back, &project.root), (forth, &link, &dir)] {
+    for (needed, link, target) in [
+        (back_missing, &back_link, &project.root),
+        (link_missing, &link, &dir),
+    ] {
         if needed {
-            symlink(target, link).map_err(|e| cant_create(link, &e))?;
+            symlink(target, link).map_err(|e| create_error(link, &e))?;
         }
     }
-    match owner_of_linked(&project.root, storage)? {
+    match foreign_owner(&project.root, storage)? {
         Some(_) => link::share(&dir, &project.root),
         None => Ok(()),
     }
 }
 
 /// Returns whether `link` needs to be created. Fails if it exists and does not point to `target`.
-fn is_link_missing(link: &Path, target: &Path) -> Result<bool, Failure> {
+fn is_link_missing(link: &Path, target: &Path) -> Result<bool, VaggaError> {
     match read_link(link)? {
-        Some(found) if same_dir(&found, target) => Ok(false),
-        Some(found) => Err(
-            fail(format!("{link:?} points to {found:?}, not to {target:?}")).with_hint(format!(
+        Some(actual) if same_dir(&actual, target) => Ok(false),
+        Some(actual) => Err(
+            fail(format!("{link:?} points to {actual:?}, not to {target:?}")).with_hint(format!(
                 "remove {link:?} if its current target is no longer needed; if the target is another \
                  project that should share the directory, pass --allow-multiple instead"
             )),
@@ -133,7 +139,11 @@ fn is_link_missing(link: &Path, target: &Path) -> Result<bool, Failure> {
 
 /// Creates and returns the subdirectory named by the environment variable `var`. Several checkouts may share
 /// it, so it has no back link.
-fn shared_dir(storage: &Path, var: &str, env: &dyn Fn(&str) -> Option<String>) -> Result<PathBuf, Failure> {
+fn shared_dir(
+    storage: &Path,
+    var: &str,
+    env: &dyn Fn(&str) -> Option<String>,
+) -> Result<PathBuf, VaggaError> {
     let name = env(var).map(|value| sanitize(&value)).unwrap_or_default();
     if name.is_empty() {
         return Err(fail(format!(
@@ -143,7 +153,7 @@ fn shared_dir(storage: &Path, var: &str, env: &dyn Fn(&str) -> Option<String>) -
     }
     let dir = storage.join(name);
     match make_dir(&dir) {
-        Err(e) if e.kind() != io::ErrorKind::AlreadyExists => Err(cant_create(&dir, &e)),
+        Err(e) if e.kind() != io::ErrorKind::AlreadyExists => Err(create_error(&dir, &e)),
         _ if dir.is_dir() => Ok(dir),
         _ => Err(fail(format!(
             "{dir:?} exists but is not a directory; remove it, or choose another name for the storage \
@@ -153,7 +163,7 @@ fn shared_dir(storage: &Path, var: &str, env: &dyn Fn(&str) -> Option<String>) -
 }
 
 /// Creates a new subdirectory that is named after the project and links back to it.
-fn own_dir(project: &Project, storage: &Path) -> Result<PathBuf, Failure> {
+fn create_project_dir(project: &VaggaProject, storage: &Path) -> Result<PathBuf, VaggaError> {
     let name = project.root.file_name().unwrap_or("root".as_ref());
     for suffix in 0..=MAX_SUFFIX {
         let mut candidate = name.to_os_string();
@@ -163,12 +173,12 @@ fn own_dir(project: &Project, storage: &Path) -> Result<PathBuf, Failure> {
         let dir = storage.join(candidate);
         match make_dir(&dir) {
             Ok(()) => {
-                let back = dir.join(".lnk");
-                symlink(&project.root, &back).map_err(|e| cant_create(&back, &e))?;
+                let back_link = dir.join(".lnk");
+                symlink(&project.root, &back_link).map_err(|e| create_error(&back_link, &e))?;
                 return Ok(dir);
             }
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
-            Err(e) => return Err(cant_create(&dir, &e)),
+            Err(e) => return Err(create_error(&dir, &e)),
         }
     }
     Err(fail(format!(
@@ -178,7 +188,7 @@ fn own_dir(project: &Project, storage: &Path) -> Result<PathBuf, Failure> {
     .with_hint("remove the directories of deleted projects, or set storage-subdir-from-env-var"))
 }
 
-fn missing(storage: &Path) -> Failure {
+fn missing_storage_dir_error(storage: &Path) -> VaggaError {
     fail(format!("storage-dir {storage:?} must exist and be a directory")).with_hint(format!(
         "run `mkdir -p {storage:?}`, or change the storage-dir setting"
     ))
@@ -188,8 +198,8 @@ fn make_dir(dir: &Path) -> io::Result<()> {
     fs::DirBuilder::new().mode(0o755).create(dir)
 }
 
-fn cant_create(path: &Path, e: &io::Error) -> Failure {
-    super::refused("cannot create", path, e)
+fn create_error(path: &Path, e: &io::Error) -> VaggaError {
+    super::path_failure("cannot create", path, e)
 }
 
 /// Replaces every run of characters outside `[A-Za-z0-9_-]` with a single dash.
@@ -197,33 +207,33 @@ fn sanitize(value: &str) -> String {
     let mut out = String::with_capacity(value.len());
     let mut in_run = false;
     for c in value.chars() {
-        let good = c.is_ascii_alphanumeric() || c == '-' || c == '_';
-        if good {
+        let is_allowed = c.is_ascii_alphanumeric() || c == '-' || c == '_';
+        if is_allowed {
             out.push(c);
         } else if !in_run {
             out.push('-');
         }
-        in_run = !good;
+        in_run = !is_allowed;
     }
     out
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{project, Temp};
-    use super::super::Storage;
+    use super::super::tests::{project, StorageTestDir};
+    use super::super::ProjectStorage;
     use super::*;
-    use crate::vagga::config::Settings;
+    use crate::vagga::config::VaggaSettings;
 
-    fn with_storage(t: &Temp, var: Option<&str>) -> Project {
+    fn with_storage(t: &StorageTestDir, var: Option<&str>) -> VaggaProject {
         let dir = t.0.join("S");
         fs::create_dir_all(&dir).unwrap();
         project(
             t,
-            Settings {
+            VaggaSettings {
                 storage_dir: Some(dir),
                 storage_subdir_from_env_var: var.map(String::from),
-                ..Settings::default()
+                ..VaggaSettings::default()
             },
         )
     }
@@ -237,32 +247,32 @@ mod tests {
 
     #[test]
     fn first_use_links_both_ways_and_is_remembered() {
-        let t = Temp::new("subdir");
+        let t = StorageTestDir::new("subdir");
         let p = with_storage(&t, None);
-        let s = Storage::open(&p).unwrap();
+        let s = ProjectStorage::open(&p).unwrap();
         assert_eq!(s.base, t.0.join("S/app"));
         assert_eq!(s.link_prefix, Path::new(".lnk"));
         assert_eq!(fs::read_link(p.root.join(".vagga/.lnk")).unwrap(), s.base);
         assert_eq!(fs::read_link(s.base.join(".lnk")).unwrap(), p.root);
-        assert_eq!(Storage::open(&p).unwrap(), s);
+        assert_eq!(ProjectStorage::open(&p).unwrap(), s);
         fs::remove_dir_all(p.root.join(".vagga")).unwrap();
-        assert_eq!(Storage::open(&p).unwrap().base, t.0.join("S/app-1"));
+        assert_eq!(ProjectStorage::open(&p).unwrap().base, t.0.join("S/app-1"));
     }
 
     #[test]
-    fn variable_names_a_directory_without_back_link() {
-        let t = Temp::new("subdir");
+    fn env_var_selects_a_directory_without_back_link() {
+        let t = StorageTestDir::new("subdir");
         let p = with_storage(&t, Some("V"));
-        let e = Storage::open_with(&p, &|_| None).unwrap_err();
+        let e = ProjectStorage::open_with(&p, &|_| None).unwrap_err();
         assert!(
             e.message.contains("cannot choose a subdirectory of storage-dir"),
             "{e}"
         );
-        let s = Storage::open_with(&p, &|_| Some("a b/c".into())).unwrap();
+        let s = ProjectStorage::open_with(&p, &|_| Some("a b/c".into())).unwrap();
         assert_eq!(s.base, t.0.join("S/a-b-c"));
         assert!(!s.base.join(".lnk").exists());
         assert_eq!(
-            Storage::open_with(&p, &|_| None).unwrap(),
+            ProjectStorage::open_with(&p, &|_| None).unwrap(),
             s,
             "the link wins over the variable"
         );
@@ -270,17 +280,20 @@ mod tests {
 
     #[test]
     fn foreign_and_dangling_links_are_errors() {
-        let t = Temp::new("subdir");
+        let t = StorageTestDir::new("subdir");
         let p = with_storage(&t, None);
         let link = p.root.join(".vagga/.lnk");
         fs::create_dir(p.root.join(".vagga")).unwrap();
         symlink("/nowhere/app", &link).unwrap();
-        assert!(Storage::open(&p)
+        assert!(ProjectStorage::open(&p)
             .unwrap_err()
             .message
             .contains("not a subdirectory"));
         fs::remove_file(&link).unwrap();
         symlink(t.0.join("S/gone"), &link).unwrap();
-        assert!(Storage::open(&p).unwrap_err().message.contains("does not exist"));
+        assert!(ProjectStorage::open(&p)
+            .unwrap_err()
+            .message
+            .contains("does not exist"));
     }
 }

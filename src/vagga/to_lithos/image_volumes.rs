@@ -8,14 +8,14 @@ use std::io;
 use std::path::Path;
 
 use super::filling;
-use super::processes::Found;
-use crate::sys::path::Root;
-use crate::vagga::config::volume::Persistent;
-use crate::vagga::config::{CommandInfo, Container, Run, Volume};
-use crate::vagga::failure::{Failure, IoContext};
-use crate::vagga::ids::IdMaps;
+use super::processes::ExportCandidate;
+use crate::sys::path::ConfinedRoot;
+use crate::vagga::config::volume::PersistentVolume;
+use crate::vagga::config::{CommandInfo, ContainerConfig, RunSpec, VolumeConfig};
+use crate::vagga::failure::{IoContext, VaggaError};
+use crate::vagga::ids::ContainerIdMaps;
 use crate::vagga::run::decide::image_volumes;
-use crate::vagga::storage::Image;
+use crate::vagga::storage::ContainerImage;
 
 /// Paths at which every exported process has a tmpfs.
 const TEMPORARY_DIRS: [&str; 2] = ["/tmp", "/run"];
@@ -23,20 +23,20 @@ const TEMPORARY_DIRS: [&str; 2] = ["/tmp", "/run"];
 /// Adds the image's `VOLUME`s to `resolved` and returns warnings. `resolved` is the configuration of
 /// `process` with the image's program and user applied.
 pub fn add_volumes(
-    process: &Found,
+    process: &ExportCandidate,
     resolved: &mut CommandInfo,
-    container: &Container,
-    image: &Image,
-    ids: &IdMaps,
-) -> Result<Vec<String>, Failure> {
-    if !matches!(process.info.run, Run::Image(_)) {
+    container: &ContainerConfig,
+    image: &ContainerImage,
+    ids: &ContainerIdMaps,
+) -> Result<Vec<String>, VaggaError> {
+    if !matches!(process.info.run, RunSpec::Image(_)) {
         return Ok(Vec::new());
     }
-    let root = Root::open(image.root()).at("open", image.root())?;
+    let root = ConfinedRoot::open(image.root()).with_path("open", image.root())?;
     let owner = process.volume_owner();
     let mut warnings = Vec::from_iter(image_volumes::unrecorded_warning(process.info, image));
     let mut volumes = image_volumes::find(owner, container, process.info, image)?;
-    let configured = filling::persistent(container, process.info);
+    let configured = filling::persistent_volumes(container, process.info);
     let seeded = configured.filter(|(_, volume)| volume.init_command.is_none());
     volumes.extend(seeded.map(|(path, volume)| (path.clone(), volume.clone())));
     for (path, mut volume) in volumes {
@@ -64,14 +64,20 @@ pub fn add_volumes(
             warn("starts empty; lithos does not copy the image's files into it");
         }
         set_owner(&mut volume, &root, &path, resolved, ids);
-        resolved.volumes.insert(path, Volume::Persistent(volume));
+        resolved.volumes.insert(path, VolumeConfig::Persistent(volume));
     }
     Ok(warnings)
 }
 
 /// Sets the owner of `volume` to the owner of the directory `path` in the image, unless an owner is
 /// configured.
-fn set_owner(volume: &mut Persistent, image: &Root, path: &Path, process: &CommandInfo, ids: &IdMaps) {
+fn set_owner(
+    volume: &mut PersistentVolume,
+    image: &ConfinedRoot,
+    path: &Path,
+    process: &CommandInfo,
+    ids: &ContainerIdMaps,
+) {
     if (volume.owner_uid, volume.owner_gid) != (0, 0) {
         return;
     }

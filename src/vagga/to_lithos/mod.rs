@@ -32,44 +32,47 @@ use std::fs;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
-use translate::{processes_file, translate, Input, Kind, Output, Process, CONFIG_DIR};
+use translate::{
+    processes_file, translate, ExportedProcess, ExportedProcessKind, GeneratedLithosConfig,
+    LithosTranslationInput, CONFIG_DIR,
+};
 
 use super::build::{self, settle};
 use super::config::command::CommandInfo;
-use super::config::{Container, Project};
-use super::failure::Failure;
-use super::ids::{self, IdMaps};
+use super::config::{ContainerConfig, VaggaProject};
+use super::failure::VaggaError;
+use super::ids::{self, ContainerIdMaps};
 use super::options::BuildMode;
-use super::program::Program;
+use super::program::ProgramInvocation;
 use super::run::decide::environ::DEFAULT_PATH;
 use super::run::decide::environ_file;
 use super::run::decide::of_image;
 use super::sandbox;
-use super::storage::{metadata, Image, Storage};
+use super::storage::{metadata, ContainerImage, ProjectStorage};
 use crate::image::scan::describe;
-use crate::sys::fs::{copy_tree, remove_tree, CopyOptions};
+use crate::sys::fs::{copy_tree, remove_tree, TreeCopyOptions};
 use crate::sys::namespace::IdMap;
-use crate::sys::path::Root;
-use crate::sys::process::{self, Status};
+use crate::sys::path::ConfinedRoot;
+use crate::sys::process::{self, ChildWaitStatus};
 
 /// Maximum size of an `environ-file`.
-const MAX_ENVIRON: u64 = 1 << 20;
+const MAX_ENVIRON_FILE_BYTES: u64 = 1 << 20;
 
 /// Names and contents of the files that make git, search tools and pytest ignore the export directory.
 ///
 /// An image contains thousands of files that are not part of the project, including Python tests.
-const PASSED_BY: [(&str, &str); 3] = [
+const EXPORT_IGNORE_FILES: [(&str, &str); 3] = [
     (".gitignore", "*\n"),
     (".ignore", "*\n"),
     ("conftest.py", "collect_ignore_glob = [\"*\"]\n"),
 ];
 
 /// The result of exporting a container for lithos.
-pub struct Exported {
+pub struct LithosExport {
     /// Path of the exported image directory.
     pub image: PathBuf,
     /// The ID maps under which the whole export is readable and has the file owners that its containers see.
-    pub ids: IdMaps,
+    pub ids: ContainerIdMaps,
     /// Path of each daemon's container configuration file inside the image, by process name.
     pub daemons: BTreeMap<String, String>,
     /// Names of the services that run to completion. Nothing starts them in production.
@@ -83,35 +86,42 @@ pub struct Exported {
 /// `selected` lists the processes to export. An empty list selects all of them. Errors have exit code 121 and
 /// name the affected file or process.
 pub fn export(
-    project: &Project,
-    storage: &Storage,
+    project: &VaggaProject,
+    storage: &ProjectStorage,
     name: &str,
-    chosen: &[String],
+    selected: &[String],
     dir: &Path,
     mode: BuildMode,
-) -> Result<Exported, Failure> {
+) -> Result<LithosExport, VaggaError> {
     let container = project
         .config
         .containers
         .get(name)
         .ok_or_else(|| fail(format!("container {name:?} not found")))?;
-    must_be_new(dir)?;
-    let (found, mut notes) = processes::find(&project.config, name, chosen)?;
+    check_does_not_exist(dir)?;
+    let (commands, mut notes) = processes::select(&project.config, name, selected)?;
     let image = build::ensure(project, storage, name, mode, false)?;
-    let _held = storage.use_image(&image);
+    let _image_lock = storage.use_image(&image);
     let ids = ids::maps_for(&container.uids, &container.gids)?;
-    let root = Root::open(image.root()).map_err(|e| fail(format!("{:?}: {e}", image.root())))?;
+    let root = ConfinedRoot::open(image.root()).map_err(|e| fail(format!("{:?}: {e}", image.root())))?;
     let environ = base_environ(&image, &root, container)?;
-    let said = found.iter().map(|one| {
-        let (mut info, _) = of_image::said(one.info, &image, &ids, &[]).map_err(|e| e.about(&one.name))?;
-        let warnings = image_volumes::add_volumes(one, &mut info, container, &image, &ids)?;
-        notes.extend(warnings.iter().map(|text| format!("{}: {text}", one.name)));
+    let resolved = commands.iter().map(|command| {
+        let (mut info, _) =
+            of_image::resolve(command.info, &image, &ids, &[]).map_err(|e| e.with_context(&command.name))?;
+        let warnings = image_volumes::add_volumes(command, &mut info, container, &image, &ids)?;
+        notes.extend(warnings.iter().map(|text| format!("{}: {text}", command.name)));
         Ok(info)
     });
-    let said: Vec<CommandInfo> = said.collect::<Result<_, Failure>>()?;
-    let line = |name: &str, info: &CommandInfo| argv(name, container, info, &environ, &root);
-    let processes = with_fillings((project, container, &root), &found, &said, &line, &mut notes)?;
-    let output = translate(&Input {
+    let resolved: Vec<CommandInfo> = resolved.collect::<Result<_, VaggaError>>()?;
+    let build_argv = |name: &str, info: &CommandInfo| resolve_argv(name, container, info, &environ, &root);
+    let processes = processes_with_init_commands(
+        (project, container, &root),
+        &commands,
+        &resolved,
+        &build_argv,
+        &mut notes,
+    )?;
+    let output = translate(&LithosTranslationInput {
         name,
         container,
         environ,
@@ -120,7 +130,7 @@ pub fn export(
         processes,
     });
     let epoch = project.settings.source_date_epoch;
-    let export = Export {
+    let export = ExportWriter {
         name,
         image: &image,
         output: &output,
@@ -129,111 +139,123 @@ pub fn export(
     };
     let image = dir.join("images").join(export.write(dir)?);
     notes.extend_from_slice(&output.notes);
-    Ok(Exported {
+    Ok(LithosExport {
         image,
         ids,
-        daemons: daemons(&output),
-        jobs: processes::jobs(&found),
-        notes: joined(notes),
+        daemons: daemon_config_paths(&output),
+        jobs: processes::jobs(&commands),
+        notes: merge_notes(notes),
     })
 }
 
 /// Builds the processes to export. Each command line comes from `build_argv` and is prefixed with the init
 /// commands of the process's volumes.
-fn with_fillings<'a>(
-    (project, container, root): (&Project, &Container, &Root),
-    found: &[processes::Found<'a>],
-    said: &'a [CommandInfo],
-    line: &impl Fn(&str, &CommandInfo) -> Result<Vec<String>, Failure>,
+fn processes_with_init_commands<'a>(
+    (project, container, root): (&VaggaProject, &ContainerConfig, &ConfinedRoot),
+    commands: &[processes::ExportCandidate<'a>],
+    resolved: &'a [CommandInfo],
+    build_argv: &impl Fn(&str, &CommandInfo) -> Result<Vec<String>, VaggaError>,
     notes: &mut Vec<String>,
-) -> Result<Vec<Process<'a>>, Failure> {
-    let has_daemon = found.iter().any(|one| one.kind == Kind::Daemon);
+) -> Result<Vec<ExportedProcess<'a>>, VaggaError> {
+    let has_daemon = commands
+        .iter()
+        .any(|command| command.kind == ExportedProcessKind::Daemon);
     let mut processes = Vec::new();
-    for (one, info) in found.iter().zip(said) {
-        let line = |info: &CommandInfo| line(&one.name, info);
-        let mut fillings = Vec::new();
-        for filler in filling::fillers(&project.config, container, info, root) {
-            match (one.kind, filler.info) {
-                (Kind::Daemon, Some(what)) => fillings.push((filler.point, line(what)?)),
-                (Kind::Command, _) if has_daemon || filler.command == one.name => {}
+    for (command, info) in commands.iter().zip(resolved) {
+        let argv_for = |info: &CommandInfo| build_argv(&command.name, info);
+        let mut init_commands = Vec::new();
+        for init in filling::init_commands(&project.config, container, info, root) {
+            match (command.kind, init.info) {
+                (ExportedProcessKind::Daemon, Some(init_info)) => {
+                    init_commands.push((init.mount_point, argv_for(init_info)?))
+                }
+                (ExportedProcessKind::Command, _) if has_daemon || init.command == command.name => {}
                 _ => notes.push(format!(
                     "{}: volume {}: the init command {} is not run automatically; initialize the volume \
                      before the first start",
-                    one.name,
-                    filler.point.display(),
-                    filler.command
+                    command.name,
+                    init.mount_point.display(),
+                    init.command
                 )),
             }
         }
-        processes.push(Process {
-            name: one.name.clone(),
-            kind: one.kind,
+        processes.push(ExportedProcess {
+            name: command.name.clone(),
+            kind: command.kind,
             info,
-            group: one.group,
-            argv: filling::after(&fillings, line(info)?),
+            group: command.group,
+            argv: filling::wrap_with_init_commands(&init_commands, argv_for(info)?),
         });
     }
     Ok(processes)
 }
 
-fn daemons(output: &Output) -> BTreeMap<String, String> {
-    let daemons = output.entries.iter().filter(|(_, kind)| *kind == Kind::Daemon);
+fn daemon_config_paths(output: &GeneratedLithosConfig) -> BTreeMap<String, String> {
+    let daemons = output
+        .entries
+        .iter()
+        .filter(|(_, kind)| *kind == ExportedProcessKind::Daemon);
     daemons
         .map(|(name, _)| (name.clone(), format!("{CONFIG_DIR}/{name}.yaml")))
         .collect()
 }
 
-fn must_be_new(dir: &Path) -> Result<(), Failure> {
+fn check_does_not_exist(dir: &Path) -> Result<(), VaggaError> {
     match fs::symlink_metadata(dir) {
         Ok(_) => {
-            let why = format!("{} already exists", dir.display());
-            Err(fail(why).with_hint("choose another directory with -o"))
+            let message = format!("{} already exists", dir.display());
+            Err(fail(message).with_hint("choose another directory with -o"))
         }
         Err(_) => Ok(()),
     }
 }
 
 /// Merges notes that have the same text into one line of the form `A, B: text`.
-fn joined(notes: Vec<String>) -> Vec<String> {
-    let mut all: Vec<(String, String)> = Vec::new();
+fn merge_notes(notes: Vec<String>) -> Vec<String> {
+    let mut merged: Vec<(String, String)> = Vec::new();
     for note in notes {
-        let (who, what) = note.split_once(": ").unwrap_or(("", &note));
-        match all.iter_mut().find(|(_, known)| known == what) {
-            Some((names, _)) => *names += &format!(", {who}"),
-            None => all.push((who.to_owned(), what.to_owned())),
+        let (subject, text) = note.split_once(": ").unwrap_or(("", &note));
+        match merged.iter_mut().find(|(_, existing)| existing == text) {
+            Some((names, _)) => *names += &format!(", {subject}"),
+            None => merged.push((subject.to_owned(), text.to_owned())),
         }
     }
-    all.into_iter()
-        .map(|(who, what)| format!("{who}: {what}"))
+    merged
+        .into_iter()
+        .map(|(subject, text)| format!("{subject}: {text}"))
         .collect()
 }
 
 /// Returns the base environment: the default `PATH`, the image's variables and the `environ-file`. The
 /// `environ` settings override it.
 fn base_environ(
-    image: &Image,
-    root: &Root,
-    container: &Container,
-) -> Result<BTreeMap<String, String>, Failure> {
+    image: &ContainerImage,
+    root: &ConfinedRoot,
+    container: &ContainerConfig,
+) -> Result<BTreeMap<String, String>, VaggaError> {
     let mut environ = BTreeMap::from([("PATH".to_owned(), DEFAULT_PATH.to_owned())]);
-    let of_image = metadata::read_environ(&image.dir).map_err(|e| fail(format!("{:?}: {e}", image.dir)))?;
-    environ.extend(of_image);
+    let image_environ =
+        metadata::read_environ(&image.dir).map_err(|e| fail(format!("{:?}: {e}", image.dir)))?;
+    environ.extend(image_environ);
     if let Some(path) = &container.environ_file {
-        let about = |why: &dyn std::fmt::Display| fail(format!("environ-file {}: {why}", path.display()));
+        let file_error =
+            |reason: &dyn std::fmt::Display| fail(format!("environ-file {}: {reason}", path.display()));
         let mut text = Vec::new();
         root.open_read(path)
-            .and_then(|file| io::Read::read_to_end(&mut io::Read::take(file, MAX_ENVIRON), &mut text))
-            .map_err(|e| about(&e))?;
-        let found =
-            environ_file::parse(&text).map_err(|(line, why)| about(&format!("line {line}: {why}")))?;
-        for (name, value) in found {
+            .and_then(|file| {
+                io::Read::read_to_end(&mut io::Read::take(file, MAX_ENVIRON_FILE_BYTES), &mut text)
+            })
+            .map_err(|e| file_error(&e))?;
+        let variables = environ_file::parse(&text)
+            .map_err(|(line, reason)| file_error(&format!("line {line}: {reason}")))?;
+        for (name, value) in variables {
             environ.insert(utf8(name)?, utf8(value)?);
         }
     }
     Ok(environ)
 }
 
-fn utf8(text: OsString) -> Result<String, Failure> {
+fn utf8(text: OsString) -> Result<String, VaggaError> {
     text.into_string().map_err(|text| {
         fail(format!(
             "cannot export {text:?}: lithos configuration must be valid UTF-8"
@@ -243,14 +265,14 @@ fn utf8(text: OsString) -> Result<String, Failure> {
 
 /// Returns the command line with the program resolved to an absolute path, because lithos does not search
 /// `PATH`.
-fn argv(
+fn resolve_argv(
     process: &str,
-    container: &Container,
+    container: &ContainerConfig,
     info: &CommandInfo,
     environ: &BTreeMap<String, String>,
-    root: &Root,
-) -> Result<Vec<String>, Failure> {
-    let program = Program::new(&info.run, &container.default_shell, &[]);
+    root: &ConfinedRoot,
+) -> Result<Vec<String>, VaggaError> {
+    let program = ProgramInvocation::new(&info.run, &container.default_shell, &[]);
     let mut argv: Vec<String> = program.argv.into_iter().map(utf8).collect::<Result<_, _>>()?;
     let variable = |name: &str| {
         let layers = [&info.environ, &container.environ, environ];
@@ -258,7 +280,7 @@ fn argv(
     };
     if let Some(name) = argv.first_mut().filter(|_| program.search) {
         let path = variable("PATH").unwrap_or_default();
-        let found = path
+        let executable = path
             .split(':')
             .filter(|dir| dir.starts_with('/'))
             .find_map(|dir| {
@@ -267,7 +289,7 @@ fn argv(
                     .is_ok_and(|s| s.mode & 0o111 != 0)
                     .then_some(candidate)
             });
-        *name = found
+        *name = executable
             .ok_or_else(|| {
                 fail(format!(
                     "{process}: program {name:?} not found in the image's PATH ({path})"
@@ -280,63 +302,63 @@ fn argv(
 }
 
 /// Returns the temporary directory in which the export is written before it is renamed to `dir`.
-fn unfinished(dir: &Path) -> PathBuf {
+fn staging_dir(dir: &Path) -> PathBuf {
     let name = dir.file_name().unwrap_or_default().to_string_lossy();
     dir.with_file_name(format!(".tmp.{name}.{}", std::process::id()))
 }
 
 /// Writes the image and the configuration files of an export.
-struct Export<'a> {
+struct ExportWriter<'a> {
     /// Name of the container.
     name: &'a str,
-    image: &'a Image,
-    output: &'a Output,
-    ids: &'a IdMaps,
+    image: &'a ContainerImage,
+    output: &'a GeneratedLithosConfig,
+    ids: &'a ContainerIdMaps,
     /// Upper limit for file modification times, so that the image content does not depend on the time of the
     /// export.
     epoch: i64,
 }
 
-impl Export<'_> {
+impl ExportWriter<'_> {
     /// Writes the export to `dir` atomically and returns the name of the image.
-    fn write(&self, dir: &Path) -> Result<String, Failure> {
-        let unfinished = unfinished(dir);
-        let result = self.write_into(&unfinished).and_then(|name| {
-            fs::rename(&unfinished, dir)
+    fn write(&self, dir: &Path) -> Result<String, VaggaError> {
+        let staging = staging_dir(dir);
+        let result = self.write_into(&staging).and_then(|name| {
+            fs::rename(&staging, dir)
                 .map(|()| name)
-                .map_err(|e| about(dir, &e))
+                .map_err(|e| path_error(dir, &e))
         });
         if result.is_err() {
-            let _ = super::clean::remove_trees(std::slice::from_ref(&unfinished));
-            let _ = remove_tree(&unfinished);
+            let _ = super::clean::remove_trees(std::slice::from_ref(&staging));
+            let _ = remove_tree(&staging);
         }
         result
     }
 
-    fn write_into(&self, dir: &Path) -> Result<String, Failure> {
+    fn write_into(&self, dir: &Path) -> Result<String, VaggaError> {
         let images = dir.join("images");
         let unnamed = images.join(self.name);
         for sub in [&unnamed, &dir.join("sandboxes"), &dir.join("processes")] {
-            fs::create_dir_all(sub).map_err(|e| about(sub, &e))?;
+            fs::create_dir_all(sub).map_err(|e| path_error(sub, &e))?;
         }
-        for (file, text) in PASSED_BY {
+        for (file, text) in EXPORT_IGNORE_FILES {
             let path = dir.join(file);
-            fs::write(&path, text).map_err(|e| about(&path, &e))?;
+            fs::write(&path, text).map_err(|e| path_error(&path, &e))?;
         }
         let name = format!("{}.{}", self.name, self.write_image(&unnamed)?);
         let named = images.join(&name);
-        fs::rename(&unnamed, &named).map_err(|e| about(&named, &e))?;
+        fs::rename(&unnamed, &named).map_err(|e| path_error(&named, &e))?;
         let processes = processes_file(&self.output.entries, &name);
         for (sub, text) in [("sandboxes", &self.output.sandbox), ("processes", &processes)] {
             let path = dir.join(sub).join(format!("{}.yaml", self.name));
-            fs::write(&path, text).map_err(|e| about(&path, &e))?;
+            fs::write(&path, text).map_err(|e| path_error(&path, &e))?;
         }
         Ok(name)
     }
 
     /// Writes the image into `target` and returns its short content ID, which becomes the suffix of the image
     /// name.
-    fn write_image(&self, target: &Path) -> Result<String, Failure> {
+    fn write_image(&self, target: &Path) -> Result<String, VaggaError> {
         let (read, write) = process::pipe().map_err(|e| {
             fail(format!(
                 "cannot create a pipe: {e}; check the open file limit (`ulimit -n`)"
@@ -344,7 +366,10 @@ impl Export<'_> {
         })?;
         let mut write = fs::File::from(write);
         let status = sandbox::run(self.ids, || {
-            match self.fill(target).and_then(|id| write.write_all(id.as_bytes())) {
+            match self
+                .populate_image(target)
+                .and_then(|id| write.write_all(id.as_bytes()))
+            {
                 Ok(()) => 0,
                 Err(e) => {
                     crate::tell!("{}: {e}", target.display());
@@ -355,7 +380,7 @@ impl Export<'_> {
         drop(write);
         let mut id = String::new();
         match status {
-            Status::Exited(0) if fs::File::from(read).read_to_string(&mut id).is_ok() => Ok(id),
+            ChildWaitStatus::Exited(0) if fs::File::from(read).read_to_string(&mut id).is_ok() => Ok(id),
             _ => Err(fail(format!(
                 "cannot copy the image of container {:?}; see the error above",
                 self.name
@@ -365,12 +390,15 @@ impl Export<'_> {
 
     /// Copies the image to `target`, adds the process configurations and mount points, and returns the short
     /// content ID. Runs as the container's root user.
-    fn fill(&self, target: &Path) -> io::Result<String> {
-        let (from, to) = (Root::open(self.image.root())?, Root::open(target)?);
-        let options = CopyOptions {
-            take_over_directories: true,
-            tolerate_owner: true,
-            ..CopyOptions::default()
+    fn populate_image(&self, target: &Path) -> io::Result<String> {
+        let (from, to) = (
+            ConfinedRoot::open(self.image.root())?,
+            ConfinedRoot::open(target)?,
+        );
+        let options = TreeCopyOptions {
+            overwrite_dir_attributes: true,
+            ignore_chown_errors: true,
+            ..TreeCopyOptions::default()
         };
         copy_tree(&from, "/", &to, "/", &options)?;
         to.mkdir_all(CONFIG_DIR, 0o755)?;
@@ -389,17 +417,17 @@ impl Export<'_> {
             to.mkdir_all(path, 0o755)?;
         }
         settle::clamp(&to, self.epoch)?;
-        times::tell_versions_apart(&to, self.epoch)?;
+        times::set_content_based_times(&to, self.epoch)?;
         let outside = |map: &IdMap, id| map.to_outside(id).unwrap_or(id);
         let owner = |uid, gid| (outside(&self.ids.uid, uid), outside(&self.ids.gid, gid));
         Ok(describe(&to, &owner)?.short_id())
     }
 }
 
-fn about(path: &Path, e: &io::Error) -> Failure {
+fn path_error(path: &Path, e: &io::Error) -> VaggaError {
     fail(format!("{}: {e}", path.display()))
 }
 
-fn fail(message: String) -> Failure {
-    Failure::new(message)
+fn fail(message: String) -> VaggaError {
+    VaggaError::new(message)
 }

@@ -6,103 +6,113 @@
 use std::collections::BTreeSet;
 
 use super::fail;
-use super::translate::Kind;
-use crate::vagga::config::command::{CommandInfo, Restart, SuperviseInfo, SuperviseMode, WriteMode};
-use crate::vagga::config::{ChildCommand, Config, MainCommand, Run};
-use crate::vagga::failure::Failure;
-use crate::vagga::storage::VolumeOwner;
+use super::translate::ExportedProcessKind;
+use crate::vagga::config::command::{
+    CommandInfo, ServiceRestartPolicy, SuperviseInfo, SuperviseMode, WriteMode,
+};
+use crate::vagga::config::{ChildCommand, MainCommand, ProjectConfig, RunSpec};
+use crate::vagga::failure::VaggaError;
+use crate::vagga::storage::AnonymousVolumeOwner;
 
 /// Maximum length of a process name that lithos accepts.
-const LONGEST_NAME: usize = 100;
+const MAX_PROCESS_NAME_BYTES: usize = 100;
 
 /// A vagga command or service that can be exported as a lithos process.
-pub struct Found<'a> {
+pub struct ExportCandidate<'a> {
     /// Process name: the command name, or `GROUP-SERVICE` for a service.
     pub name: String,
-    pub kind: Kind,
+    pub kind: ExportedProcessKind,
     pub info: &'a CommandInfo,
     /// The service group, if this is a service.
     pub group: Option<&'a SuperviseInfo>,
     /// Name of the command, or of the service group if this is a service.
     command: &'a str,
     /// The reason to skip this process unless the user selects it by name.
-    why_not: Option<String>,
+    skip_reason: Option<String>,
 }
 
 /// Returns the processes to export from `container`, and a one-line note for each skipped command.
 ///
 /// If `selected` is empty, returns all processes that are suitable for production. Fails if a selected name
 /// does not exist, if a name is invalid for lithos, or if there is nothing to export.
-pub fn find<'a>(
-    config: &'a Config,
+pub fn select<'a>(
+    config: &'a ProjectConfig,
     container: &str,
-    chosen: &[String],
-) -> Result<(Vec<Found<'a>>, Vec<String>), Failure> {
-    let (mut all, mut notes) = of_container(config, container);
-    if let Some(missing) = chosen.iter().find(|c| all.iter().all(|found| found.name != **c)) {
-        let names: Vec<&str> = all.iter().map(|found| found.name.as_str()).collect();
+    selected: &[String],
+) -> Result<(Vec<ExportCandidate<'a>>, Vec<String>), VaggaError> {
+    let (mut candidates, mut notes) = find_candidates(config, container);
+    if let Some(missing) = selected
+        .iter()
+        .find(|c| candidates.iter().all(|candidate| candidate.name != **c))
+    {
+        let names: Vec<&str> = candidates
+            .iter()
+            .map(|candidate| candidate.name.as_str())
+            .collect();
         return Err(fail(format!(
             "container {container:?} has no command or service named {missing:?}"
         ))
         .with_hint(format!("choose from: {}", names.join(", "))));
     }
-    match chosen.is_empty() {
+    match selected.is_empty() {
         false => {
-            all.retain(|found| chosen.contains(&found.name));
+            candidates.retain(|candidate| selected.contains(&candidate.name));
             notes.clear();
         }
-        true => all.retain(|found| {
-            let out = found.why_not.as_ref();
-            notes.extend(out.map(|why| format!("{}: not exported, because {why}", found.name)));
-            out.is_none()
+        true => candidates.retain(|candidate| {
+            let skip_reason = candidate.skip_reason.as_ref();
+            notes.extend(
+                skip_reason.map(|reason| format!("{}: not exported, because {reason}", candidate.name)),
+            );
+            skip_reason.is_none()
         }),
     }
-    check_names(&all)?;
-    if all.is_empty() {
-        let why = format!("nothing to export: no production command runs in container {container:?}");
+    check_names(&candidates)?;
+    if candidates.is_empty() {
+        let message = format!("nothing to export: no production command runs in container {container:?}");
         let hint = format!(
             "{}. To export a skipped command, name it after the container",
             notes.join("; ")
         );
         return Err(match notes.is_empty() {
-            true => fail(why),
-            false => fail(why).with_hint(hint),
+            true => fail(message),
+            false => fail(message).with_hint(hint),
         });
     }
-    if chosen.is_empty() {
-        notes.extend(in_other_containers(&all, container));
+    if selected.is_empty() {
+        notes.extend(other_container_warnings(&candidates, container));
     }
-    Ok((all, notes))
+    Ok((candidates, notes))
 }
 
-impl Found<'_> {
+impl ExportCandidate<'_> {
     /// Returns the owner from which the names of this process's anonymous volumes are derived.
-    pub fn volume_owner(&self) -> VolumeOwner<'_> {
+    pub fn volume_owner(&self) -> AnonymousVolumeOwner<'_> {
         // A service is named `GROUP-SERVICE`; a command has no suffix.
         match self.name.get(self.command.len() + 1..) {
-            Some(service) => VolumeOwner::service(self.command, service),
-            None => VolumeOwner::command(self.command),
+            Some(service) => AnonymousVolumeOwner::service(self.command, service),
+            None => AnonymousVolumeOwner::command(self.command),
         }
     }
 }
 
 /// Returns the names of the services that run to completion.
-pub fn jobs(all: &[Found]) -> Vec<String> {
-    let jobs = all
+pub fn jobs(candidates: &[ExportCandidate]) -> Vec<String> {
+    let jobs = candidates
         .iter()
-        .filter(|found| found.kind == Kind::Command && found.group.is_some());
-    jobs.map(|found| found.name.clone()).collect()
+        .filter(|candidate| candidate.kind == ExportedProcessKind::Command && candidate.group.is_some());
+    jobs.map(|candidate| candidate.name.clone()).collect()
 }
 
 /// Returns warnings about services of exported groups that run in another container and are therefore not
 /// included.
-fn in_other_containers(all: &[Found], container: &str) -> BTreeSet<String> {
+fn other_container_warnings(candidates: &[ExportCandidate], container: &str) -> BTreeSet<String> {
     let mut notes = BTreeSet::new();
-    for found in all {
-        for (child, command) in found.group.iter().flat_map(|group| &group.children) {
+    for candidate in candidates {
+        for (child, command) in candidate.group.iter().flat_map(|group| &group.children) {
             let other = &command.info().container;
             if other != container {
-                let group = found.command;
+                let group = candidate.command;
                 notes.insert(format!(
                     "{group}-{child}: not included; export its container {other:?} separately"
                 ));
@@ -114,32 +124,35 @@ fn in_other_containers(all: &[Found], container: &str) -> BTreeSet<String> {
 
 /// Returns all commands and services that run in `container`, and notes about commands that lithos does not
 /// support.
-fn of_container<'a>(config: &'a Config, container: &str) -> (Vec<Found<'a>>, Vec<String>) {
-    let (mut all, mut notes): (Vec<Found>, _) = (Vec::new(), Vec::new());
-    for (command, what) in &config.commands {
-        match what {
-            MainCommand::Command(info) if info.container == container => all.push(Found {
+fn find_candidates<'a>(
+    config: &'a ProjectConfig,
+    container: &str,
+) -> (Vec<ExportCandidate<'a>>, Vec<String>) {
+    let (mut candidates, mut notes): (Vec<ExportCandidate>, _) = (Vec::new(), Vec::new());
+    for (command, definition) in &config.commands {
+        match definition {
+            MainCommand::Command(info) if info.container == container => candidates.push(ExportCandidate {
                 name: command.clone(),
-                kind: Kind::Command,
+                kind: ExportedProcessKind::Command,
                 info,
                 group: None,
                 command,
-                why_not: None,
+                skip_reason: None,
             }),
             MainCommand::Supervise(group) => {
-                for (child, what) in &group.children {
+                for (child, child_command) in &group.children {
                     let name = format!("{command}-{child}");
-                    match what {
+                    match child_command {
                         ChildCommand::Command(info) if info.container == container => {
-                            let why_not = why_not(command, group, child, info, &all);
-                            let kind = kind(group, info);
-                            all.push(Found {
+                            let skip_reason = skip_reason(command, group, child, info, &candidates);
+                            let kind = process_kind(group, info);
+                            candidates.push(ExportCandidate {
                                 name,
                                 kind,
                                 info,
                                 group: Some(group),
                                 command,
-                                why_not,
+                                skip_reason,
                             });
                         }
                         ChildCommand::BridgeCommand(info) if info.container == container => {
@@ -154,16 +167,16 @@ fn of_container<'a>(config: &'a Config, container: &str) -> (Vec<Found<'a>>, Vec
             _ => {}
         }
     }
-    (all, notes)
+    (candidates, notes)
 }
 
 /// Returns the lithos process kind of a service. lithos restarts a daemon whenever it exits, so a service
 /// that runs to completion must be a command.
-fn kind(group: &SuperviseInfo, info: &CommandInfo) -> Kind {
-    let is_batch = group.mode == SuperviseMode::wait_all_successful && !is_service(info);
+fn process_kind(group: &SuperviseInfo, info: &CommandInfo) -> ExportedProcessKind {
+    let is_batch = group.mode == SuperviseMode::wait_all_successful && !is_long_running(info);
     match info.job || is_batch {
-        true => Kind::Command,
-        false => Kind::Daemon,
+        true => ExportedProcessKind::Command,
+        false => ExportedProcessKind::Daemon,
     }
 }
 
@@ -171,11 +184,11 @@ fn kind(group: &SuperviseInfo, info: &CommandInfo) -> Kind {
 ///
 /// Batch jobs use that mode, but so does every file that `_import` writes, because a Compose service may exit
 /// without stopping the others.
-fn is_service(info: &CommandInfo) -> bool {
-    let is_imported = matches!(info.run, Run::Image(_))
+fn is_long_running(info: &CommandInfo) -> bool {
+    let is_imported = matches!(info.run, RunSpec::Image(_))
         && (info.network.is_some() || info.write_mode != WriteMode::read_only);
     is_imported
-        || info.restart == Restart::always
+        || info.restart == ServiceRestartPolicy::always
         || info.ready.is_some()
         || info.common.pass_tcp_socket.is_some()
 }
@@ -184,43 +197,46 @@ fn is_service(info: &CommandInfo) -> bool {
 ///
 /// A test would run in a loop against production data. A server that appears in two groups would run twice on
 /// the same data.
-fn why_not(
+fn skip_reason(
     command: &str,
     group: &SuperviseInfo,
     child: &str,
     info: &CommandInfo,
-    before: &[Found],
+    earlier: &[ExportCandidate],
 ) -> Option<String> {
-    let is_open = |child: &ChildCommand| child.info().common.pass_tcp_socket.is_some();
-    if group.common.isolate_network && !group.children.values().any(is_open) {
+    let has_passed_socket = |child: &ChildCommand| child.info().common.pass_tcp_socket.is_some();
+    if group.common.isolate_network && !group.children.values().any(has_passed_socket) {
         return Some("its group sets isolate-network, so it would be unreachable".into());
     }
-    if [command, child].into_iter().any(is_for_tests) {
+    if [command, child].into_iter().any(is_test_name) {
         return Some("its name indicates a test".into());
     }
-    let what = |info: &'_ CommandInfo| (info.run.clone(), info.environ.clone(), info.work_dir.clone());
-    let mut daemons = before
-        .iter()
-        .filter(|found| found.kind == Kind::Daemon && found.why_not.is_none() && found.command != command);
-    let twin = daemons.find(|found| what(found.info) == what(info))?;
-    Some(format!("it duplicates {}", twin.name))
+    let identity = |info: &'_ CommandInfo| (info.run.clone(), info.environ.clone(), info.work_dir.clone());
+    let mut daemons = earlier.iter().filter(|candidate| {
+        candidate.kind == ExportedProcessKind::Daemon
+            && candidate.skip_reason.is_none()
+            && candidate.command != command
+    });
+    let duplicate = daemons.find(|candidate| identity(candidate.info) == identity(info))?;
+    Some(format!("it duplicates {}", duplicate.name))
 }
 
 /// Returns whether `name` contains the word `test` or `tests`, as in `unit-tests`.
-fn is_for_tests(name: &str) -> bool {
+fn is_test_name(name: &str) -> bool {
     name.split(|c: char| !c.is_alphanumeric())
         .any(|word| ["test", "tests"].contains(&word))
 }
 
 /// Checks that the process names are unique and valid as file names. lithos reserves the prefix `cmd.`.
-fn check_names(all: &[Found]) -> Result<(), Failure> {
+fn check_names(candidates: &[ExportCandidate]) -> Result<(), VaggaError> {
     let mut taken = BTreeSet::new();
-    for Found { name, .. } in all {
-        let fits = name.len() <= LONGEST_NAME && !name.contains(|c: char| c == '/' || c.is_control());
+    for ExportCandidate { name, .. } in candidates {
+        let fits =
+            name.len() <= MAX_PROCESS_NAME_BYTES && !name.contains(|c: char| c == '/' || c.is_control());
         if !fits || matches!(name.as_str(), "" | "." | "..") || name.starts_with("cmd.") {
-            let why = format!("{name:?} is not a valid lithos process name");
-            return Err(fail(why).with_hint(format!(
-                "use a name of at most {LONGEST_NAME} bytes that has no `/` and does not start with \
+            let message = format!("{name:?} is not a valid lithos process name");
+            return Err(fail(message).with_hint(format!(
+                "use a name of at most {MAX_PROCESS_NAME_BYTES} bytes that has no `/` and does not start with \
                  `cmd.`, or list only the other commands to export"
             )));
         }

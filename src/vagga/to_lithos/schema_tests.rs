@@ -4,17 +4,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::processes;
-use super::translate::{translate, Input, Kind as ProcessKind, Output, Process};
-use crate::config::keys::Typed;
-use crate::config::{load_text, Kind};
-use crate::sys::namespace::{IdMap, MapMethod};
-use crate::vagga::config::{Config, Container, MainCommand};
-use crate::vagga::ids::IdMaps;
-use crate::vagga::program::Program;
+use super::translate::{
+    translate, ExportedProcess, ExportedProcessKind as ProcessKind, GeneratedLithosConfig,
+    LithosTranslationInput,
+};
+use crate::config::keys::HasConfigSchema;
+use crate::config::{load_text, ValueSchema};
+use crate::sys::namespace::{IdMap, IdMapMethod};
+use crate::vagga::config::{ContainerConfig, MainCommand, ProjectConfig};
+use crate::vagga::ids::ContainerIdMaps;
+use crate::vagga::program::ProgramInvocation;
 
 /// The effect of a `vagga.yaml` key on the lithos export.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Treatment {
+enum KeyExportTreatment {
     /// The key changes the generated lithos configuration.
     Translated,
     /// The key causes a warning.
@@ -22,7 +25,7 @@ enum Treatment {
     /// The key has no meaning in production, and changes nothing.
     DevelopmentOnly,
 }
-use Treatment::{DevelopmentOnly, Reported, Translated};
+use KeyExportTreatment::{DevelopmentOnly, Reported, Translated};
 
 /// The base `vagga.yaml` that each sample modifies. The YAML comments are placeholders for additional keys.
 const PROJECT: &str = "
@@ -53,7 +56,7 @@ commands:
 /// Test cases: the key, its expected treatment, a substring of [`PROJECT`], and the replacement that sets the
 /// key.
 #[rustfmt::skip]
-const SAMPLES: &[(&str, Treatment, &str, &str)] = &[
+const SAMPLES: &[(&str, KeyExportTreatment, &str, &str)] = &[
     ("container.environ", Translated, "#container", "environ: { A: b }"),
     ("container.volumes", Translated, "#container", "volumes: { /x: !Tmpfs {} }"),
     ("container.default_shell", Translated, "#container", "default-shell: [/bin/bash, -c, $cmdline]"),
@@ -117,7 +120,7 @@ const SAMPLES: &[(&str, Treatment, &str, &str)] = &[
 ];
 
 /// Keys of commands and groups that only concern vagga's own command line and terminal output.
-const PRESENTATION: [(&str, &str); 9] = [
+const PRESENTATION_KEYS: [(&str, &str); 9] = [
     ("description", "x"),
     ("group", "x"),
     ("aliases", "[x]"),
@@ -130,7 +133,7 @@ const PRESENTATION: [(&str, &str); 9] = [
 ];
 
 /// Keys whose translation needs a built image. The shell tests cover them.
-const NEEDS_IMAGE: [&str; 7] = [
+const KEYS_NEEDING_IMAGE: [&str; 7] = [
     "container.setup",
     "container.data_dirs",
     "container.environ_file",
@@ -142,18 +145,18 @@ const NEEDS_IMAGE: [&str; 7] = [
 
 /// Exports the container `app` from the configuration `text`. The result's `notes` contain all warnings and
 /// job names.
-fn export(text: &str) -> Output {
-    let config: Config =
-        load_text("vagga.yaml", text, &Config::KIND).unwrap_or_else(|e| panic!("{e}\n{text}"));
+fn export(text: &str) -> GeneratedLithosConfig {
+    let config: ProjectConfig =
+        load_text("vagga.yaml", text, &ProjectConfig::KIND).unwrap_or_else(|e| panic!("{e}\n{text}"));
     let container = &config.containers["app"];
-    let (found, notes) = processes::find(&config, "app", &[]).unwrap();
-    let processes = found.iter().map(|found| {
-        let program = Program::new(&found.info.run, &container.default_shell, &[]);
-        Process {
-            name: found.name.clone(),
-            kind: found.kind,
-            info: found.info,
-            group: found.group,
+    let (candidates, notes) = processes::select(&config, "app", &[]).unwrap();
+    let processes = candidates.iter().map(|candidate| {
+        let program = ProgramInvocation::new(&candidate.info.run, &container.default_shell, &[]);
+        ExportedProcess {
+            name: candidate.name.clone(),
+            kind: candidate.kind,
+            info: candidate.info,
+            group: candidate.group,
             argv: program
                 .argv
                 .iter()
@@ -161,24 +164,24 @@ fn export(text: &str) -> Output {
                 .collect(),
         }
     });
-    let mut output = translate(&Input {
+    let mut output = translate(&LithosTranslationInput {
         name: "app",
         container,
         environ: BTreeMap::new(),
-        ids: &IdMaps {
+        ids: &ContainerIdMaps {
             uid: IdMap(Vec::new()),
             gid: IdMap(Vec::new()),
-            method: MapMethod::Direct,
+            method: IdMapMethod::Direct,
         },
         can_populate_tmpfs: true,
         processes: processes.collect(),
     });
     output.notes.extend(notes);
-    output.notes.extend(processes::jobs(&found));
+    output.notes.extend(processes::jobs(&candidates));
     output
 }
 
-fn treatment(piece: &str, replacement: &str) -> Treatment {
+fn treatment(piece: &str, replacement: &str) -> KeyExportTreatment {
     assert!(PROJECT.contains(piece), "{piece}");
     let (before, after) = (export(PROJECT), export(&PROJECT.replacen(piece, replacement, 1)));
     assert_eq!(before.notes, [""; 0]);
@@ -190,25 +193,28 @@ fn treatment(piece: &str, replacement: &str) -> Treatment {
 }
 
 /// Collects the paths of all schema keys under `path`, without descending into the keys in `opaque`.
-fn collect_keys(kind: &Kind, path: &str, opaque: &BTreeSet<&str>, keys: &mut BTreeSet<String>) {
+fn collect_keys(kind: &ValueSchema, path: &str, opaque: &BTreeSet<&str>, keys: &mut BTreeSet<String>) {
     if opaque.contains(path) {
         keys.insert(path.to_string());
         return;
     }
     match kind {
-        Kind::Structure(structure) => {
+        ValueSchema::Structure(structure) => {
             for key in structure.iter() {
                 let path = format!("{path}.{}", key.name);
                 collect_keys(&key.kind, &path, opaque, keys);
                 keys.insert(path);
             }
         }
-        Kind::Tagged { variants, .. } | Kind::Or(_, variants) => {
+        ValueSchema::Tagged { variants, .. } | ValueSchema::Or(_, variants) => {
             for variant in *variants {
                 collect_keys(&variant.kind, &format!("!{}", variant.tag), opaque, keys);
             }
         }
-        Kind::List(inner) | Kind::FilledList(inner) | Kind::Map(_, inner) | Kind::Nullable(inner) => {
+        ValueSchema::List(inner)
+        | ValueSchema::NonEmptyList(inner)
+        | ValueSchema::Map(_, inner)
+        | ValueSchema::Nullable(inner) => {
             collect_keys(inner, path, opaque, keys);
         }
         _ => {
@@ -219,8 +225,8 @@ fn collect_keys(kind: &Kind, path: &str, opaque: &BTreeSet<&str>, keys: &mut BTr
 
 #[test]
 fn every_key_is_translated_reported_or_development_only() {
-    let mut classified: BTreeSet<String> = NEEDS_IMAGE.map(String::from).into();
-    let mut opaque = BTreeSet::from(NEEDS_IMAGE);
+    let mut classified: BTreeSet<String> = KEYS_NEEDING_IMAGE.map(String::from).into();
+    let mut opaque = BTreeSet::from(KEYS_NEEDING_IMAGE);
     for (key, expected, piece, replacement) in SAMPLES {
         assert_eq!(treatment(piece, replacement), *expected, "{key}");
         classified.insert(key.to_string());
@@ -228,10 +234,10 @@ fn every_key_is_translated_reported_or_development_only() {
             opaque.insert(key);
         }
     }
-    for (tag, place) in [("!Command", "#command"), ("!Supervise", "#group")] {
-        for (key, value) in PRESENTATION {
+    for (tag, placeholder) in [("!Command", "#command"), ("!Supervise", "#group")] {
+        for (key, value) in PRESENTATION_KEYS {
             assert_eq!(
-                treatment(place, &format!("{key}: {value}")),
+                treatment(placeholder, &format!("{key}: {value}")),
                 DevelopmentOnly,
                 "{key}"
             );
@@ -239,7 +245,7 @@ fn every_key_is_translated_reported_or_development_only() {
         }
     }
     let mut keys = BTreeSet::new();
-    collect_keys(&Container::KIND, "container", &opaque, &mut keys);
+    collect_keys(&ContainerConfig::KIND, "container", &opaque, &mut keys);
     collect_keys(&MainCommand::KIND, "", &opaque, &mut keys);
     let different: Vec<_> = keys.symmetric_difference(&classified).collect();
     assert!(

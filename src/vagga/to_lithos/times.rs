@@ -9,40 +9,40 @@
 use std::fs::File;
 use std::io;
 
-use crate::image::digest::{self, HashKind};
-use crate::image::index::BLOCK_SIZE;
-use crate::sys::fs::{Kind, Moment, Time, Visit};
-use crate::sys::path::Root;
+use crate::image::digest::{self, IndexHashAlgorithm};
+use crate::image::index::BLOCK_SIZE_BYTES;
+use crate::sys::fs::{FileKind, FileTimestamp, WalkEntry, WalkEvent};
+use crate::sys::path::ConfinedRoot;
 use crate::vagga::build::settle;
 use crate::vagga::build::step::files::copy::FIXED_TIME;
 
 /// Replaces each fixed file time with a time that is derived from the file's content, at most about six
 /// months before `epoch`.
-pub fn tell_versions_apart(root: &Root, epoch: i64) -> io::Result<()> {
-    let made = Time { sec: epoch, nsec: 0 };
+pub fn set_content_based_times(root: &ConfinedRoot, epoch: i64) -> io::Result<()> {
+    let build_time = FileTimestamp { sec: epoch, nsec: 0 };
     settle::change_times(root, &|visit, time| {
-        let is_file = visit.moment == Moment::Entry && visit.stat.kind() == Kind::File;
-        match is_file && (time == FIXED_TIME || time == made) {
-            true => of_content(visit, epoch).map(Some),
+        let is_file = visit.event == WalkEvent::NonDir && visit.stat.kind() == FileKind::File;
+        match is_file && (time == FIXED_TIME || time == build_time) {
+            true => content_based_time(visit, epoch).map(Some),
             false => Ok(None),
         }
     })
 }
 
-fn of_content(visit: &Visit<'_>, epoch: i64) -> io::Result<Time> {
+fn content_based_time(visit: &WalkEntry<'_>, epoch: i64) -> io::Result<FileTimestamp> {
     let mut file = File::from(visit.open()?);
-    let mut block = vec![0; BLOCK_SIZE as usize];
-    let blocks = digest::of_file(
+    let mut block = vec![0; BLOCK_SIZE_BYTES as usize];
+    let blocks = digest::hash_file_blocks(
         &mut file,
         visit.stat.size,
-        HashKind::Blake2b,
+        IndexHashAlgorithm::Blake2b,
         &mut block,
         &mut |_| (),
     )?;
-    let [a, b, c, ..] = HashKind::Blake2b.of(&blocks.concat());
-    let before = i64::from(u32::from_le_bytes([a, b, c, 0]));
-    Ok(Time {
-        sec: epoch - before,
+    let [a, b, c, ..] = IndexHashAlgorithm::Blake2b.digest(&blocks.concat());
+    let offset = i64::from(u32::from_le_bytes([a, b, c, 0]));
+    Ok(FileTimestamp {
+        sec: epoch - offset,
         nsec: 0,
     })
 }
@@ -50,22 +50,22 @@ fn of_content(visit: &Visit<'_>, epoch: i64) -> io::Result<Time> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vagga::storage::tests::Temp;
+    use crate::vagga::storage::tests::StorageTestDir;
     use std::fs;
 
     #[test]
-    fn another_page_of_the_same_size_has_another_time() {
-        let t = Temp::new("times");
-        let root = Root::open(&t.0).unwrap();
-        let (epoch, packaged) = (1_000_000_000, Time { sec: 5, nsec: 0 });
-        let time = |text: &str, time: Time| {
+    fn changed_file_of_the_same_size_gets_a_different_mtime() {
+        let t = StorageTestDir::new("times");
+        let root = ConfinedRoot::open(&t.0).unwrap();
+        let (epoch, packaged) = (1_000_000_000, FileTimestamp { sec: 5, nsec: 0 });
+        let time = |text: &str, time: FileTimestamp| {
             fs::write(t.0.join("page"), text).unwrap();
             root.set_times("page", time, time).unwrap();
-            tell_versions_apart(&root, epoch).unwrap();
+            set_content_based_times(&root, epoch).unwrap();
             root.lstat("page").unwrap().mtime
         };
         let first = time("one", FIXED_TIME);
-        assert_eq!(time("one", Time { sec: epoch, nsec: 0 }), first);
+        assert_eq!(time("one", FileTimestamp { sec: epoch, nsec: 0 }), first);
         assert_ne!(time("two", FIXED_TIME), first);
         assert!(first.sec <= epoch && first.sec > epoch - (1 << 24));
         assert_eq!(time("one", packaged), packaged);

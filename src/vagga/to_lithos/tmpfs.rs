@@ -6,33 +6,33 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::filling::{quoted, SHELL};
-use crate::sys::path::Root;
+use super::filling::{shell_quote, SHELL};
+use crate::sys::path::ConfinedRoot;
 use crate::vagga::config::command::CommandInfo;
-use crate::vagga::config::volume::Tmpfs;
-use crate::vagga::config::{Container, Volume};
+use crate::vagga::config::volume::TmpfsVolume;
+use crate::vagga::config::{ContainerConfig, VolumeConfig};
 
 const MKDIR: &str = "/bin/mkdir";
 
 /// Returns whether the image has the shell and `mkdir` that are needed to populate a tmpfs.
-pub fn can_populate(image: &Root) -> bool {
+pub fn can_populate(image: &ConfinedRoot) -> bool {
     image.exists(SHELL) && image.exists(MKDIR)
 }
 
 /// Returns whether the tmpfs volume declares initial directories or files.
-pub fn has_contents(tmpfs: &Tmpfs) -> bool {
+pub fn has_contents(tmpfs: &TmpfsVolume) -> bool {
     !tmpfs.subdirs.is_empty() || !tmpfs.files.is_empty()
 }
 
 /// Returns a command line that populates the process's tmpfs volumes and then executes `argv`.
-pub fn populate_first(container: &Container, info: &CommandInfo, argv: &[String]) -> Vec<String> {
+pub fn populate_first(container: &ContainerConfig, info: &CommandInfo, argv: &[String]) -> Vec<String> {
     let volumes: BTreeMap<_, _> = container.volumes.iter().chain(&info.volumes).collect();
     let mut steps = Vec::new();
     for (mount_point, volume) in volumes {
-        let Volume::Tmpfs(tmpfs) = volume else {
+        let VolumeConfig::Tmpfs(tmpfs) = volume else {
             continue;
         };
-        let shell_path = |path: &Path| quoted(&mount_point.join(path).display().to_string());
+        let shell_path = |path: &Path| shell_quote(&mount_point.join(path).display().to_string());
         for (path, subdir) in &tmpfs.subdirs {
             steps.push(format!("{MKDIR} -p -m {:o} {}", subdir.mode, shell_path(path)));
         }
@@ -40,7 +40,7 @@ pub fn populate_first(container: &Container, info: &CommandInfo, argv: &[String]
             if let Some(parent) = path.parent().filter(|parent| *parent != Path::new("")) {
                 steps.push(format!("{MKDIR} -p {}", shell_path(parent)));
             }
-            let text = quoted(text.as_deref().unwrap_or_default());
+            let text = shell_quote(text.as_deref().unwrap_or_default());
             steps.push(format!("printf %s {text} > {}", shell_path(path)));
         }
     }

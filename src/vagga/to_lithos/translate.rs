@@ -7,22 +7,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use super::yaml::{document, Node};
+use super::yaml::{document, YamlOutputValue};
 use super::{filling, tmpfs};
 use crate::sys::namespace::{IdMap, IdMapping};
 use crate::vagga::config::command::{
-    CommandInfo, Common, Pid1Mode, Restart, SuperviseInfo, SuperviseMode, WriteMode,
+    CommandInfo, CommonCommandOptions, Pid1Mode, ServiceRestartPolicy, SuperviseInfo, SuperviseMode,
+    WriteMode,
 };
-use crate::vagga::config::volume::Persistent;
-use crate::vagga::config::{Container, Volume};
-use crate::vagga::ids::IdMaps;
+use crate::vagga::config::volume::PersistentVolume;
+use crate::vagga::config::{ContainerConfig, VolumeConfig};
+use crate::vagga::ids::ContainerIdMaps;
 
 /// Directory inside the image that holds the process configuration files.
 pub const CONFIG_DIR: &str = "/config";
 /// Default size of a tmpfs volume, the same as in vagga.
-const DEFAULT_SIZE: u64 = 100 << 20;
+const DEFAULT_TMPFS_BYTES: u64 = 100 << 20;
 /// Smallest tmpfs size that acts as a limit. A size of 0 means unlimited.
-const SMALLEST_SIZE: u64 = 1;
+const MIN_TMPFS_BYTES: u64 = 1;
 
 /// Default value of `kill-unresponsive-after`. This short timeout suits Ctrl-C in a terminal, so it is not
 /// exported and lithos uses its own longer default.
@@ -30,27 +31,27 @@ const DEFAULT_STOP_TIMEOUT_SECS: u32 = 2;
 
 /// The lithos `kind` of an exported process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum ExportedProcessKind {
     /// A long-running service that lithos restarts whenever it exits.
     Daemon,
     /// A command that runs on demand.
     Command,
 }
 
-impl Kind {
-    fn word(self) -> &'static str {
+impl ExportedProcessKind {
+    fn as_str(self) -> &'static str {
         match self {
-            Kind::Daemon => "Daemon",
-            Kind::Command => "Command",
+            ExportedProcessKind::Daemon => "Daemon",
+            ExportedProcessKind::Command => "Command",
         }
     }
 }
 
 /// A vagga command or service, prepared for translation into a lithos process.
-pub struct Process<'a> {
+pub struct ExportedProcess<'a> {
     /// Process name in lithos.
     pub name: String,
-    pub kind: Kind,
+    pub kind: ExportedProcessKind,
     pub info: &'a CommandInfo,
     /// The service group, if this process is a service.
     pub group: Option<&'a SuperviseInfo>,
@@ -59,30 +60,30 @@ pub struct Process<'a> {
 }
 
 /// The container and the processes to translate into lithos configuration.
-pub struct Input<'a> {
+pub struct LithosTranslationInput<'a> {
     /// Name of the container.
     pub name: &'a str,
-    pub container: &'a Container,
+    pub container: &'a ContainerConfig,
     /// Base environment of every process: automatic variables, variables of the OCI image and the
     /// `environ-file`. The container's `environ` overrides it.
     pub environ: BTreeMap<String, String>,
     /// Mapping from container UIDs and GIDs to host IDs.
-    pub ids: &'a IdMaps,
+    pub ids: &'a ContainerIdMaps,
     /// Whether the image has the shell and `mkdir` that are needed to create the initial contents of a tmpfs.
     pub can_populate_tmpfs: bool,
-    pub processes: Vec<Process<'a>>,
+    pub processes: Vec<ExportedProcess<'a>>,
 }
 
 /// The generated lithos configuration for one container.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Output {
+pub struct GeneratedLithosConfig {
     /// Contents of the container configuration files, by process name. The files go into [`CONFIG_DIR`] of
     /// the image.
     pub configs: BTreeMap<String, String>,
     /// Contents of the sandbox configuration file.
     pub sandbox: String,
     /// Name and kind of each process, for the processes file.
-    pub entries: Vec<(String, Kind)>,
+    pub entries: Vec<(String, ExportedProcessKind)>,
     /// Directories that must exist in the image as mount points.
     pub mount_points: BTreeSet<PathBuf>,
     /// One-line warnings about behavior that differs in production.
@@ -91,7 +92,7 @@ pub struct Output {
 
 /// The paths, IDs and ports that the sandbox must allow for the exported processes.
 #[derive(Default)]
-struct Wants {
+struct SandboxRequirements {
     readable: BTreeMap<String, String>,
     writable: BTreeMap<String, String>,
     users: BTreeSet<u32>,
@@ -100,15 +101,15 @@ struct Wants {
 }
 
 /// Generates the container configuration files and the sandbox file for `input`.
-pub fn translate(input: &Input) -> Output {
-    let mut out = Output::default();
-    let mut wants = Wants::default();
+pub fn translate(input: &LithosTranslationInput) -> GeneratedLithosConfig {
+    let mut out = GeneratedLithosConfig::default();
+    let mut requirements = SandboxRequirements::default();
     for process in &input.processes {
-        let config = container_file(input, process, &mut wants, &mut out);
+        let config = container_file(input, process, &mut requirements, &mut out);
         out.configs.insert(process.name.clone(), config);
         out.entries.push((process.name.clone(), process.kind));
     }
-    out.sandbox = sandbox_file(input, &wants);
+    out.sandbox = sandbox_file(input, &requirements);
     out
 }
 
@@ -116,33 +117,41 @@ pub fn translate(input: &Input) -> Output {
 ///
 /// This file is generated separately because it needs the image name, which is a hash that covers the other
 /// configuration files.
-pub fn processes_file(entries: &[(String, Kind)], image: &str) -> String {
+pub fn processes_file(entries: &[(String, ExportedProcessKind)], image: &str) -> String {
     let entries = entries.iter().map(|(name, kind)| {
         let keys = [
-            ("kind", Node::Word(kind.word())),
-            ("image", Node::text(image)),
-            ("config", Node::text(format!("{CONFIG_DIR}/{name}.yaml"))),
+            ("kind", YamlOutputValue::Word(kind.as_str())),
+            ("image", YamlOutputValue::text(image)),
+            (
+                "config",
+                YamlOutputValue::text(format!("{CONFIG_DIR}/{name}.yaml")),
+            ),
         ];
         (
             name.clone(),
-            Node::Map(keys.map(|(k, v)| (k.to_owned(), v)).to_vec()),
+            YamlOutputValue::Map(keys.map(|(k, v)| (k.to_owned(), v)).to_vec()),
         )
     });
     document(&entries.collect::<Vec<_>>())
 }
 
-fn container_file(input: &Input, process: &Process, wants: &mut Wants, out: &mut Output) -> String {
+fn container_file(
+    input: &LithosTranslationInput,
+    process: &ExportedProcess,
+    requirements: &mut SandboxRequirements,
+    out: &mut GeneratedLithosConfig,
+) -> String {
     let info = process.info;
-    let mut note = |what: &str| out.notes.push(format!("{}: {what}", process.name));
-    for what in lost(process)
-        .chain(lost_from_group(process))
-        .chain(lost_from_container(input.container))
+    let mut note = |message: &str| out.notes.push(format!("{}: {message}", process.name));
+    for message in unsupported_key_warnings(process)
+        .chain(group_warnings(process))
+        .chain(container_warnings(input.container))
     {
-        note(what);
+        note(message);
     }
-    let ready = ready(info, &mut note);
+    let ready = readiness_check(info, &mut note);
     let work_dir = work_dir(info, &mut note);
-    let volumes = volumes(input, process, wants, &mut out.mount_points, &mut note);
+    let volumes = volumes(input, process, requirements, &mut out.mount_points, &mut note);
     let argv = match input.can_populate_tmpfs {
         true => tmpfs::populate_first(input.container, info, &process.argv),
         false => process.argv.clone(),
@@ -151,31 +160,31 @@ fn container_file(input: &Input, process: &Process, wants: &mut Wants, out: &mut
         Some((program, rest)) => (program.clone(), rest.to_vec()),
         None => (String::new(), Vec::new()),
     };
-    wants.users.insert(info.user_id);
-    wants.groups.insert(info.group_id);
+    requirements.users.insert(info.user_id);
+    requirements.groups.insert(info.group_id);
     let mut keys = vec![
-        ("kind", Node::Word(process.kind.word())),
-        ("user-id", Node::Number(info.user_id.into())),
-        ("group-id", Node::Number(info.group_id.into())),
-        ("executable", Node::Text(program)),
+        ("kind", YamlOutputValue::Word(process.kind.as_str())),
+        ("user-id", YamlOutputValue::Number(info.user_id.into())),
+        ("group-id", YamlOutputValue::Number(info.group_id.into())),
+        ("executable", YamlOutputValue::Text(program)),
         (
             "arguments",
-            Node::texts(arguments.iter().map(|a| escape(a, &mut note))),
+            YamlOutputValue::texts(arguments.iter().map(|a| check_variable_syntax(a, &mut note))),
         ),
-        ("workdir", Node::Text(work_dir)),
+        ("workdir", YamlOutputValue::Text(work_dir)),
         ("environ", environ(input, info, &mut note)),
-        ("volumes", Node::Map(volumes)),
+        ("volumes", YamlOutputValue::Map(volumes)),
     ];
-    if process.kind == Kind::Command {
-        keys.push(("interactive", Node::Bool(true)));
+    if process.kind == ExportedProcessKind::Command {
+        keys.push(("interactive", YamlOutputValue::Bool(true)));
     }
     let stop_timeout = process.group.map(|group| group.kill_unresponsive_after);
     if let Some(seconds) = stop_timeout.filter(|seconds| *seconds != DEFAULT_STOP_TIMEOUT_SECS) {
-        keys.push(("kill-timeout", Node::Number(seconds.into())));
+        keys.push(("kill-timeout", YamlOutputValue::Number(seconds.into())));
     }
     keys.extend(ready.map(|ready| ("ready", ready)));
-    if let Some((mut host, port)) = info.common.pass_tcp_socket.as_deref().and_then(address) {
-        wants.ports.insert(port);
+    if let Some((mut host, port)) = info.common.pass_tcp_socket.as_deref().and_then(parse_address) {
+        requirements.ports.insert(port);
         if host.parse::<IpAddr>().is_err() {
             note(&format!(
                 "pass-tcp-socket: lithos does not resolve the hostname {host:?}; the socket listens on \
@@ -184,20 +193,20 @@ fn container_file(input: &Input, process: &Process, wants: &mut Wants, out: &mut
             host = "127.0.0.1".into();
         }
         let socket = vec![
-            ("fd".to_owned(), Node::Number(3)),
-            ("host".to_owned(), Node::Text(host)),
+            ("fd".to_owned(), YamlOutputValue::Number(3)),
+            ("host".to_owned(), YamlOutputValue::Text(host)),
         ];
-        let sockets = vec![(port.to_string(), Node::Map(socket))];
-        keys.push(("tcp-ports", Node::Map(sockets)));
+        let sockets = vec![(port.to_string(), YamlOutputValue::Map(socket))];
+        keys.push(("tcp-ports", YamlOutputValue::Map(sockets)));
     }
     let keys: Vec<_> = keys.into_iter().map(|(k, v)| (k.to_owned(), v)).collect();
     document(&keys)
 }
 
 /// Returns warnings about the keys of `process` that lithos does not support.
-fn lost(process: &Process) -> impl Iterator<Item = &'static str> {
+fn unsupported_key_warnings(process: &ExportedProcess) -> impl Iterator<Item = &'static str> {
     let info = process.info;
-    let any_level = |is_set: fn(&Common) -> bool| {
+    let any_level = |is_set: fn(&CommonCommandOptions) -> bool| {
         is_set(&info.common) || process.group.is_some_and(|group| is_set(&group.common))
     };
     let keys = [
@@ -241,27 +250,28 @@ fn lost(process: &Process) -> impl Iterator<Item = &'static str> {
              dependencies are up",
         ),
         (
-            process.kind == Kind::Daemon && info.restart == Restart::on_failure,
+            process.kind == ExportedProcessKind::Daemon && info.restart == ServiceRestartPolicy::on_failure,
             "restart on-failure is ignored: lithos restarts a daemon regardless of its exit code",
         ),
         (
-            process.kind == Kind::Command && info.restart != Restart::never,
+            process.kind == ExportedProcessKind::Command && info.restart != ServiceRestartPolicy::never,
             "restart is ignored: lithos does not retry a job that fails",
         ),
     ];
-    keys.into_iter().filter_map(|(set, what)| set.then_some(what))
+    keys.into_iter()
+        .filter_map(|(set, message)| set.then_some(message))
 }
 
 /// Returns warnings about service group settings that lithos does not support.
-fn lost_from_group(process: &Process) -> Vec<&'static str> {
+fn group_warnings(process: &ExportedProcess) -> Vec<&'static str> {
     let Some(group) = process.group else {
         return Vec::new();
     };
-    let may_finish =
-        group.mode == SuperviseMode::wait_all_successful && process.info.restart == Restart::never;
+    let may_finish = group.mode == SuperviseMode::wait_all_successful
+        && process.info.restart == ServiceRestartPolicy::never;
     let keys = [
         (
-            process.kind == Kind::Daemon && may_finish,
+            process.kind == ExportedProcessKind::Daemon && may_finish,
             "exported as a daemon, which is restarted whenever it exits; set `job: true` if it should run only once",
         ),
         (
@@ -270,12 +280,12 @@ fn lost_from_group(process: &Process) -> Vec<&'static str> {
         ),
     ];
     keys.into_iter()
-        .filter_map(|(set, what)| set.then_some(what))
+        .filter_map(|(set, message)| set.then_some(message))
         .collect()
 }
 
 /// Returns warnings about container settings that lithos does not support.
-fn lost_from_container(container: &Container) -> impl Iterator<Item = &'static str> {
+fn container_warnings(container: &ContainerConfig) -> impl Iterator<Item = &'static str> {
     let keys = [
         (
             container.resolv_conf_path.as_deref() != Some(Path::new("/etc/resolv.conf")),
@@ -286,28 +296,29 @@ fn lost_from_container(container: &Container) -> impl Iterator<Item = &'static s
             "hosts-file-path is ignored: lithos mounts the node's file at /etc/hosts",
         ),
     ];
-    keys.into_iter().filter_map(|(set, what)| set.then_some(what))
+    keys.into_iter()
+        .filter_map(|(set, message)| set.then_some(message))
 }
 
 /// Translates the readiness check. lithos supports TCP and file checks, but not command checks.
-fn ready(info: &CommandInfo, note: &mut impl FnMut(&str)) -> Option<Node> {
+fn readiness_check(info: &CommandInfo, note: &mut impl FnMut(&str)) -> Option<YamlOutputValue> {
     let ready = info.ready.as_ref()?;
-    let passed = info
+    let passed_port = info
         .common
         .pass_tcp_socket
         .as_deref()
-        .and_then(address)
+        .and_then(parse_address)
         .map(|(_, port)| port);
-    let condition = match (ready.tcp.as_deref().and_then(address), &ready.file) {
-        (Some((_, port)), _) if Some(port) == passed => {
+    let condition = match (ready.tcp.as_deref().and_then(parse_address), &ready.file) {
+        (Some((_, port)), _) if Some(port) == passed_port => {
             note(
                 "ready is not exported, because lithos itself listens on the pass-tcp-socket port; \
                  report readiness with sd_notify instead",
             );
             return None;
         }
-        (Some((_, port)), _) => ("tcp", Node::Text(port.to_string())),
-        (None, Some(path)) => ("file", Node::Text(path.display().to_string())),
+        (Some((_, port)), _) => ("tcp", YamlOutputValue::Text(port.to_string())),
+        (None, Some(path)) => ("file", YamlOutputValue::Text(path.display().to_string())),
         (None, None) => {
             note(
                 "the `ready` command is not exported; use a `tcp` check, or report readiness with sd_notify",
@@ -315,26 +326,35 @@ fn ready(info: &CommandInfo, note: &mut impl FnMut(&str)) -> Option<Node> {
             return None;
         }
     };
-    let keys = [condition, ("timeout", Node::Number(ready.timeout.div_ceil(1000)))];
-    Some(Node::Map(keys.map(|(k, v)| (k.to_owned(), v)).to_vec()))
+    let keys = [
+        condition,
+        ("timeout", YamlOutputValue::Number(ready.timeout.div_ceil(1000))),
+    ];
+    Some(YamlOutputValue::Map(
+        keys.map(|(k, v)| (k.to_owned(), v)).to_vec(),
+    ))
 }
 
 /// Returns `text` unchanged and warns if it contains `@{`. In lithos this sequence starts a variable and
 /// cannot be escaped.
-fn escape(text: &str, note: &mut impl FnMut(&str)) -> String {
+fn check_variable_syntax(text: &str, note: &mut impl FnMut(&str)) -> String {
     if text.contains("@{") {
         note("lithos interprets `@{` as the start of a variable; remove it from the command");
     }
     text.to_owned()
 }
 
-fn environ(input: &Input, info: &CommandInfo, note: &mut impl FnMut(&str)) -> Node {
+fn environ(
+    input: &LithosTranslationInput,
+    info: &CommandInfo,
+    note: &mut impl FnMut(&str),
+) -> YamlOutputValue {
     let mut all = input.environ.clone();
     all.extend(input.container.environ.clone());
     all.extend(info.environ.clone());
-    Node::Map(
+    YamlOutputValue::Map(
         all.into_iter()
-            .map(|(k, v)| (k, Node::Text(escape(&v, note))))
+            .map(|(k, v)| (k, YamlOutputValue::Text(check_variable_syntax(&v, note))))
             .collect(),
     )
 }
@@ -355,7 +375,7 @@ fn work_dir(info: &CommandInfo, note: &mut impl FnMut(&str)) -> String {
 }
 
 /// Parses `PORT`, `HOST:PORT` or `*:PORT` into a host and a port.
-fn address(text: &str) -> Option<(String, u16)> {
+fn parse_address(text: &str) -> Option<(String, u16)> {
     let (host, port) = text.rsplit_once(':').unwrap_or(("127.0.0.1", text));
     let host = match host.trim_matches(['[', ']']) {
         "*" | "" => "0.0.0.0",
@@ -366,27 +386,30 @@ fn address(text: &str) -> Option<(String, u16)> {
 }
 
 fn volumes(
-    input: &Input,
-    process: &Process,
-    wants: &mut Wants,
+    input: &LithosTranslationInput,
+    process: &ExportedProcess,
+    requirements: &mut SandboxRequirements,
     mount_points: &mut BTreeSet<PathBuf>,
     note: &mut impl FnMut(&str),
-) -> Vec<(String, Node)> {
+) -> Vec<(String, YamlOutputValue)> {
     let tmpfs = |mode| {
-        Node::tagged(
+        YamlOutputValue::tagged(
             "Tmpfs",
-            vec![("size", Node::Number(DEFAULT_SIZE)), ("mode", Node::Octal(mode))],
+            vec![
+                ("size", YamlOutputValue::Number(DEFAULT_TMPFS_BYTES)),
+                ("mode", YamlOutputValue::Octal(mode)),
+            ],
         )
     };
-    let mut all: BTreeMap<PathBuf, Option<Node>> = BTreeMap::from([
+    let mut all: BTreeMap<PathBuf, Option<YamlOutputValue>> = BTreeMap::from([
         (PathBuf::from("/tmp"), Some(tmpfs(0o1777))),
         (PathBuf::from("/run"), Some(tmpfs(0o755))),
     ]);
     for (path, volume) in input.container.volumes.iter().chain(&process.info.volumes) {
-        let mut note = |why: &str| note(&format!("volume {}: {why}", path.display()));
+        let mut note = |reason: &str| note(&format!("volume {}: {reason}", path.display()));
         all.insert(
             path.clone(),
-            one_volume(input, process.info, volume, wants, &mut note),
+            translate_volume(input, process.info, volume, requirements, &mut note),
         );
     }
     let all = all.into_iter().filter_map(|(path, node)| Some((path, node?)));
@@ -407,76 +430,85 @@ fn data_dir(container: &str) -> String {
 ///
 /// In vagga, `external-user-id` makes the files of a process belong to a different UID. lithos has no such
 /// mapping, so the process's own UID is used.
-fn owner(input: &Input, volume: &Persistent) -> u32 {
-    let has_it = |process: &&Process| {
-        let mut volumes = filling::persistent(input.container, process.info);
+fn volume_owner_uid(input: &LithosTranslationInput, volume: &PersistentVolume) -> u32 {
+    let is_external_owner = |process: &&ExportedProcess| {
+        let mut volumes = filling::persistent_volumes(input.container, process.info);
         process.info.external_user_id == Some(volume.owner_uid)
             && volumes.any(|(_, other)| other.name == volume.name)
     };
-    let process = input.processes.iter().find(has_it);
+    let process = input.processes.iter().find(is_external_owner);
     process.map_or(volume.owner_uid, |process| process.info.user_id)
 }
 
-fn one_volume(
-    input: &Input,
+fn translate_volume(
+    input: &LithosTranslationInput,
     info: &CommandInfo,
-    volume: &Volume,
-    wants: &mut Wants,
+    volume: &VolumeConfig,
+    requirements: &mut SandboxRequirements,
     note: &mut impl FnMut(&str),
-) -> Option<Node> {
+) -> Option<YamlOutputValue> {
     match volume {
-        Volume::Tmpfs(t) => {
+        VolumeConfig::Tmpfs(t) => {
             let mut keys = vec![
-                ("size", Node::Number(t.size.unwrap_or(DEFAULT_SIZE))),
-                ("mode", Node::Octal(t.mode)),
+                (
+                    "size",
+                    YamlOutputValue::Number(t.size.unwrap_or(DEFAULT_TMPFS_BYTES)),
+                ),
+                ("mode", YamlOutputValue::Octal(t.mode)),
             ];
             let is_writable = info.user_id == 0 || t.mode & 0o003 == 0o003;
             if tmpfs::has_contents(t) && !input.can_populate_tmpfs {
                 note("subdirs and files are not created, because the image has no /bin/sh or /bin/mkdir; the tmpfs starts empty");
             } else if tmpfs::has_contents(t) && !is_writable {
                 // The process creates the initial contents itself, so it must own the tmpfs.
-                keys.push(("user", Node::Number(info.user_id.into())));
+                keys.push(("user", YamlOutputValue::Number(info.user_id.into())));
             }
-            Some(Node::tagged("Tmpfs", keys))
+            Some(YamlOutputValue::tagged("Tmpfs", keys))
         }
         // A tmpfs size of 0 would mean unlimited.
-        Volume::Empty => Some(Node::tagged(
+        VolumeConfig::Empty => Some(YamlOutputValue::tagged(
             "Tmpfs",
-            vec![("size", Node::Number(SMALLEST_SIZE)), ("mode", Node::Octal(0))],
+            vec![
+                ("size", YamlOutputValue::Number(MIN_TMPFS_BYTES)),
+                ("mode", YamlOutputValue::Octal(0)),
+            ],
         )),
-        Volume::Snapshot(_) => {
+        VolumeConfig::Snapshot(_) => {
             note(
                 "not exported, because lithos does not support !Snapshot; the image's files at this path \
                  are read-only",
             );
             None
         }
-        Volume::CacheDir(_) => Some(Node::tagged("Statedir", vec![("mode", Node::Octal(0o777))])),
-        Volume::Persistent(p) => {
+        VolumeConfig::CacheDir(_) => Some(YamlOutputValue::tagged(
+            "Statedir",
+            vec![("mode", YamlOutputValue::Octal(0o777))],
+        )),
+        VolumeConfig::Persistent(p) => {
             // All persistent volumes share one host directory, in which lithos creates missing
             // subdirectories.
-            wants.writable.insert("/".into(), data_dir(input.name));
+            requirements.writable.insert("/".into(), data_dir(input.name));
             let path = format!("/{}", p.name);
-            Some(Node::tagged(
+            Some(YamlOutputValue::tagged(
                 "Persistent",
                 vec![
-                    ("path", Node::Text(path)),
-                    ("mkdir", Node::Bool(true)),
-                    ("mode", Node::Octal(0o755)),
-                    ("user", Node::Number(owner(input, p).into())),
-                    ("group", Node::Number(p.owner_gid.into())),
+                    ("path", YamlOutputValue::Text(path)),
+                    ("mkdir", YamlOutputValue::Bool(true)),
+                    ("mode", YamlOutputValue::Octal(0o755)),
+                    ("user", YamlOutputValue::Number(volume_owner_uid(input, p).into())),
+                    ("group", YamlOutputValue::Number(p.owner_gid.into())),
                 ],
             ))
         }
-        Volume::BindRO(path) => outside(path, &mut wants.readable, note)
-            .map(|path| Node::Tagged("Readonly", Box::new(Node::Text(path)))),
-        Volume::BindRW(path) => outside(path, &mut wants.writable, note)
-            .map(|path| Node::tagged("Persistent", vec![("path", Node::Text(path))])),
-        Volume::Container(_) => {
+        VolumeConfig::BindRO(path) => translate_bind_source(path, &mut requirements.readable, note)
+            .map(|path| YamlOutputValue::Tagged("Readonly", Box::new(YamlOutputValue::Text(path)))),
+        VolumeConfig::BindRW(path) => translate_bind_source(path, &mut requirements.writable, note)
+            .map(|path| YamlOutputValue::tagged("Persistent", vec![("path", YamlOutputValue::Text(path))])),
+        VolumeConfig::Container(_) => {
             note("not exported, because lithos cannot mount the image of another container");
             None
         }
-        Volume::VaggaBin => {
+        VolumeConfig::VaggaBin => {
             note("not exported, because vagga is not available in production");
             None
         }
@@ -486,7 +518,7 @@ fn one_volume(
 /// Translates the source of a bind mount and adds it to the `allowed` paths of the sandbox.
 ///
 /// Only `/volumes/NAME/…` is supported, because the project directory does not exist in production.
-fn outside(
+fn translate_bind_source(
     path: &Path,
     allowed: &mut BTreeMap<String, String>,
     note: &mut impl FnMut(&str),
@@ -506,29 +538,33 @@ fn outside(
     Some(format!("/{}", rest.display()))
 }
 
-fn sandbox_file(input: &Input, wants: &Wants) -> String {
+fn sandbox_file(input: &LithosTranslationInput, requirements: &SandboxRequirements) -> String {
     let paths = |map: &BTreeMap<String, String>| {
-        Node::Map(map.iter().map(|(k, v)| (k.clone(), Node::text(v))).collect())
+        YamlOutputValue::Map(
+            map.iter()
+                .map(|(k, v)| (k.clone(), YamlOutputValue::text(v)))
+                .collect(),
+        )
     };
-    let ids = |set: &BTreeSet<u32>| Node::texts(set.iter().map(u32::to_string));
+    let ids = |set: &BTreeSet<u32>| YamlOutputValue::texts(set.iter().map(u32::to_string));
     let image_dir = format!("/var/lib/lithos/images/{}", input.name);
     let mut dirs = vec![image_dir.clone()];
-    dirs.extend(wants.writable.get("/").cloned());
-    let once = format!("# Run once on each node: mkdir -p {}\n", dirs.join(" "));
+    dirs.extend(requirements.writable.get("/").cloned());
+    let header = format!("# Run once on each node: mkdir -p {}\n", dirs.join(" "));
     let mut keys = vec![
-        ("image-dir", Node::text(image_dir)),
-        ("allow-users", ids(&wants.users)),
-        ("allow-groups", ids(&wants.groups)),
+        ("image-dir", YamlOutputValue::text(image_dir)),
+        ("allow-users", ids(&requirements.users)),
+        ("allow-groups", ids(&requirements.groups)),
         (
             "allow-tcp-ports",
-            Node::texts(wants.ports.iter().map(u16::to_string)),
+            YamlOutputValue::texts(requirements.ports.iter().map(u16::to_string)),
         ),
-        ("readonly-paths", paths(&wants.readable)),
-        ("writable-paths", paths(&wants.writable)),
+        ("readonly-paths", paths(&requirements.readable)),
+        ("writable-paths", paths(&requirements.writable)),
     ];
-    if is_identity(&input.ids.uid) && wants.users.contains(&0) {
+    if is_identity(&input.ids.uid) && requirements.users.contains(&0) {
         // Without an ID map, UID 0 is the host's root user, which the sandbox must allow explicitly.
-        keys.push(("allow-root", Node::Bool(true)));
+        keys.push(("allow-root", YamlOutputValue::Bool(true)));
     }
     for (name, map) in [("uid-map", &input.ids.uid), ("gid-map", &input.ids.gid)] {
         if !is_identity(map) {
@@ -536,17 +572,20 @@ fn sandbox_file(input: &Input, wants: &Wants) -> String {
         }
     }
     let keys: Vec<_> = keys.into_iter().map(|(k, v)| (k.to_owned(), v)).collect();
-    once + &document(&keys)
+    header + &document(&keys)
 }
 
 fn is_identity(map: &IdMap) -> bool {
     map.0.iter().all(|range| range.inside == range.outside)
 }
 
-fn id_map(map: &IdMap) -> Node {
+fn id_map(map: &IdMap) -> YamlOutputValue {
     let range = |r: &IdMapping| {
         let keys = [("inside", r.inside), ("outside", r.outside), ("count", r.count)];
-        Node::Map(keys.map(|(k, n)| (k.to_owned(), Node::Number(n.into()))).to_vec())
+        YamlOutputValue::Map(
+            keys.map(|(k, n)| (k.to_owned(), YamlOutputValue::Number(n.into())))
+                .to_vec(),
+        )
     };
-    Node::List(map.0.iter().map(range).collect())
+    YamlOutputValue::List(map.0.iter().map(range).collect())
 }

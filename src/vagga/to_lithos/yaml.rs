@@ -6,7 +6,7 @@ use std::fmt::Write;
 
 /// A YAML value to write into a lithos configuration file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Node {
+pub enum YamlOutputValue {
     /// A string, which is always quoted.
     Text(String),
     /// A decimal integer.
@@ -14,69 +14,73 @@ pub enum Node {
     /// An octal integer, used for permission bits.
     Octal(u32),
     Bool(bool),
-    List(Vec<Node>),
+    List(Vec<YamlOutputValue>),
     /// A mapping that keeps the order of its keys.
-    Map(Vec<(String, Node)>),
+    Map(Vec<(String, YamlOutputValue)>),
     /// A value with a YAML tag, such as `!Tmpfs`.
-    Tagged(&'static str, Box<Node>),
+    Tagged(&'static str, Box<YamlOutputValue>),
     /// An unquoted scalar, such as the name of an enum variant.
     Word(&'static str),
 }
 
-impl Node {
-    pub fn text(text: impl Into<String>) -> Node {
-        Node::Text(text.into())
+impl YamlOutputValue {
+    pub fn text(text: impl Into<String>) -> YamlOutputValue {
+        YamlOutputValue::Text(text.into())
     }
 
     /// Creates a list of strings.
-    pub fn texts(list: impl IntoIterator<Item = String>) -> Node {
-        Node::List(list.into_iter().map(Node::Text).collect())
+    pub fn texts(list: impl IntoIterator<Item = String>) -> YamlOutputValue {
+        YamlOutputValue::List(list.into_iter().map(YamlOutputValue::Text).collect())
     }
 
     /// Creates a mapping with a YAML tag.
-    pub fn tagged(tag: &'static str, keys: Vec<(&str, Node)>) -> Node {
+    pub fn tagged(tag: &'static str, keys: Vec<(&str, YamlOutputValue)>) -> YamlOutputValue {
         let keys = keys.into_iter().map(|(k, v)| (k.to_owned(), v)).collect();
-        Node::Tagged(tag, Box::new(Node::Map(keys)))
+        YamlOutputValue::Tagged(tag, Box::new(YamlOutputValue::Map(keys)))
     }
 
     fn is_empty(&self) -> bool {
         match self {
-            Node::List(list) => list.is_empty(),
-            Node::Map(map) => map.is_empty(),
+            YamlOutputValue::List(list) => list.is_empty(),
+            YamlOutputValue::Map(map) => map.is_empty(),
             _ => false,
         }
     }
 }
 
 /// Formats a YAML document with one line per key for the first two levels. Omits empty lists and mappings.
-pub fn document(keys: &[(String, Node)]) -> String {
+pub fn document(keys: &[(String, YamlOutputValue)]) -> String {
     let mut out = String::new();
     for (key, node) in keys.iter().filter(|(_, node)| !node.is_empty()) {
         match node {
-            Node::Map(inner) => {
+            YamlOutputValue::Map(inner) => {
                 let _ = writeln!(out, "{}:", key_text(key));
                 for (key, node) in inner.iter().filter(|(_, node)| !node.is_empty()) {
-                    let _ = writeln!(out, "  {}: {}", key_text(key), line(node));
+                    let _ = writeln!(out, "  {}: {}", key_text(key), flow_style(node));
                 }
             }
-            node => drop(writeln!(out, "{}: {}", key_text(key), line(node))),
+            node => drop(writeln!(out, "{}: {}", key_text(key), flow_style(node))),
         }
     }
     out
 }
 
-fn line(node: &Node) -> String {
+fn flow_style(node: &YamlOutputValue) -> String {
     match node {
-        Node::Text(text) => quoted(text),
-        Node::Number(n) => n.to_string(),
-        Node::Octal(n) => format!("0o{n:o}"),
-        Node::Bool(b) => b.to_string(),
-        Node::Word(word) => (*word).to_owned(),
-        Node::Tagged(tag, inner) if inner.is_empty() => format!("!{tag} {{}}"),
-        Node::Tagged(tag, inner) => format!("!{tag} {}", line(inner)),
-        Node::List(list) => format!("[{}]", list.iter().map(line).collect::<Vec<_>>().join(", ")),
-        Node::Map(map) => {
-            let pairs = map.iter().map(|(k, v)| format!("{}: {}", key_text(k), line(v)));
+        YamlOutputValue::Text(text) => quoted(text),
+        YamlOutputValue::Number(n) => n.to_string(),
+        YamlOutputValue::Octal(n) => format!("0o{n:o}"),
+        YamlOutputValue::Bool(b) => b.to_string(),
+        YamlOutputValue::Word(word) => (*word).to_owned(),
+        YamlOutputValue::Tagged(tag, inner) if inner.is_empty() => format!("!{tag} {{}}"),
+        YamlOutputValue::Tagged(tag, inner) => format!("!{tag} {}", flow_style(inner)),
+        YamlOutputValue::List(list) => {
+            format!("[{}]", list.iter().map(flow_style).collect::<Vec<_>>().join(", "))
+        }
+        YamlOutputValue::Map(map) => {
+            let pairs = map
+                .iter()
+                .map(|(k, v)| format!("{}: {}", key_text(k), flow_style(v)));
             format!("{{{}}}", pairs.collect::<Vec<_>>().join(", "))
         }
     }
@@ -103,22 +107,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn blocks_lines_and_tags() {
+    fn formats_block_mappings_flow_values_and_tags() {
         let keys = [
-            ("kind".to_string(), Node::Word("Daemon")),
-            ("none".to_string(), Node::List(vec![])),
+            ("kind".to_string(), YamlOutputValue::Word("Daemon")),
+            ("none".to_string(), YamlOutputValue::List(vec![])),
             (
                 "arguments".to_string(),
-                Node::texts(["a: b".into(), "x\n\"y\"".into()]),
+                YamlOutputValue::texts(["a: b".into(), "x\n\"y\"".into()]),
             ),
             (
                 "volumes".to_string(),
-                Node::Map(vec![
+                YamlOutputValue::Map(vec![
                     (
                         "/tmp".into(),
-                        Node::tagged("Tmpfs", vec![("mode", Node::Octal(0o1777))]),
+                        YamlOutputValue::tagged("Tmpfs", vec![("mode", YamlOutputValue::Octal(0o1777))]),
                     ),
-                    ("a b".into(), Node::tagged("Statedir", vec![])),
+                    ("a b".into(), YamlOutputValue::tagged("Statedir", vec![])),
                 ]),
             ),
         ];

@@ -11,60 +11,60 @@ use std::rc::Rc;
 
 use serde_json::Value;
 
-use super::memory::{Encoded, Memory};
-use super::stamp::Seen;
-use super::{Digest, Sink, VersionError};
-use crate::config::document::outside;
+use super::memory::{EncodedSteps, VersionCache};
+use super::stamp::MetadataStampCollector;
+use super::{VersionHashError, VersionHasher, VersionSink};
+use crate::config::document::symlink_escape_message;
 use crate::sys::at;
-use crate::sys::fs::Stat;
-use crate::sys::path::{leads_out, Root};
+use crate::sys::fs::FileStatus;
+use crate::sys::path::{is_escape_error, ConfinedRoot};
 use crate::vagga::build::step::Step;
-use crate::vagga::config::{Container, IdRange, Project};
-use crate::vagga::ids::IdMaps;
-use crate::vagga::storage::Storage;
+use crate::vagga::config::{ConfiguredIdRange, ContainerConfig, VaggaProject};
+use crate::vagga::ids::ContainerIdMaps;
+use crate::vagga::storage::ProjectStorage;
 
 /// Size of the read buffer for hashing files.
-const BUFFER: usize = 256 * 1024;
+const READ_BUFFER_BYTES: usize = 256 * 1024;
 
 /// The ID that a container sees for an unmapped owner (the kernel's overflow ID).
 const OVERFLOW_ID: u32 = 65534;
 
 /// Maximum nesting depth of container references. Deeper nesting is treated as a cycle.
-pub(super) const MAX_DEPTH: u32 = 100;
+pub(super) const MAX_NESTING_DEPTH: u32 = 100;
 
 /// Encodes the fields of build steps and project files as input for the version hash.
-pub struct Encoder<'a> {
-    memory: &'a Memory,
-    pub project: &'a Project,
-    pub storage: &'a Storage,
-    pub ids: &'a IdMaps,
+pub struct VersionEncoder<'a> {
+    cache: &'a VersionCache,
+    pub project: &'a VaggaProject,
+    pub storage: &'a ProjectStorage,
+    pub ids: &'a ContainerIdMaps,
     /// The project directory. All project files are opened relative to it.
-    pub work: Rc<Root>,
+    pub work: Rc<ConfinedRoot>,
     /// Current nesting depth of containers and sub-configurations, used to detect cycles.
     depth: u32,
     /// If set, the encoder hashes file metadata instead of file contents and records the files here.
-    pub(super) seen: Option<&'a Seen>,
+    pub(super) stamp_collector: Option<&'a MetadataStampCollector>,
     /// Stack of the containers whose encoding is being recorded for the cache. The innermost is last.
-    open: Vec<Encoded>,
-    sink: &'a mut dyn Sink,
+    recordings: Vec<EncodedSteps>,
+    sink: &'a mut dyn VersionSink,
     item: Vec<u8>,
     buffer: Vec<u8>,
 }
 
-impl<'a> Encoder<'a> {
+impl<'a> VersionEncoder<'a> {
     /// Opens the project directory and creates an encoder that writes to `sink`.
     pub fn new(
-        memory: &'a Memory,
-        project: &'a Project,
-        storage: &'a Storage,
-        ids: &'a IdMaps,
-        sink: &'a mut dyn Sink,
-    ) -> Result<Encoder<'a>, VersionError> {
-        let work = Root::open(&project.root)
-            .map_err(|e| VersionError::failed(format!("cannot open project {:?}: {e}", project.root)))?;
-        Ok(Encoder::within(
+        cache: &'a VersionCache,
+        project: &'a VaggaProject,
+        storage: &'a ProjectStorage,
+        ids: &'a ContainerIdMaps,
+        sink: &'a mut dyn VersionSink,
+    ) -> Result<VersionEncoder<'a>, VersionHashError> {
+        let work = ConfinedRoot::open(&project.root)
+            .map_err(|e| VersionHashError::failed(format!("cannot open project {:?}: {e}", project.root)))?;
+        Ok(VersionEncoder::with_root(
             Rc::new(work),
-            memory,
+            cache,
             project,
             storage,
             ids,
@@ -72,23 +72,23 @@ impl<'a> Encoder<'a> {
         ))
     }
 
-    fn within(
-        work: Rc<Root>,
-        memory: &'a Memory,
-        project: &'a Project,
-        storage: &'a Storage,
-        ids: &'a IdMaps,
-        sink: &'a mut dyn Sink,
-    ) -> Encoder<'a> {
-        Encoder {
-            memory,
+    fn with_root(
+        work: Rc<ConfinedRoot>,
+        cache: &'a VersionCache,
+        project: &'a VaggaProject,
+        storage: &'a ProjectStorage,
+        ids: &'a ContainerIdMaps,
+        sink: &'a mut dyn VersionSink,
+    ) -> VersionEncoder<'a> {
+        VersionEncoder {
+            cache,
             project,
             storage,
             ids,
             work,
             depth: 0,
-            seen: None,
-            open: Vec::new(),
+            stamp_collector: None,
+            recordings: Vec::new(),
             sink,
             item: Vec::new(),
             buffer: Vec::new(),
@@ -140,7 +140,7 @@ impl<'a> Encoder<'a> {
     }
 
     /// Encodes a list of ID ranges as `start-end`, where `end` is exclusive.
-    pub fn ranges(&mut self, title: &str, ranges: &[IdRange]) {
+    pub fn ranges(&mut self, title: &str, ranges: &[ConfiguredIdRange]) {
         let text: Vec<String> = ranges.iter().map(|r| format!("{}-{}", r.start, r.end)).collect();
         self.list(title, &text);
     }
@@ -148,20 +148,20 @@ impl<'a> Encoder<'a> {
     /// Streams the raw contents of `file` to the sink. When computing a metadata stamp, encodes the file's
     /// metadata instead.
     pub fn contents(&mut self, file: &mut File) -> io::Result<()> {
-        if self.seen.is_some() {
-            self.look(&at::fstat(file.as_fd())?);
+        if self.stamp_collector.is_some() {
+            self.try_encode_metadata(&at::fstat(file.as_fd())?);
             return Ok(());
         }
         let mut buffer = std::mem::take(&mut self.buffer);
-        buffer.resize(BUFFER, 0);
-        let done = self.read(file, &mut buffer);
+        buffer.resize(READ_BUFFER_BYTES, 0);
+        let result = self.read(file, &mut buffer);
         self.buffer = buffer;
-        done
+        result
     }
 
     fn read(&mut self, file: &mut File, buffer: &mut [u8]) -> io::Result<()> {
         loop {
-            self.memory.reads();
+            self.cache.report_progress();
             match file.read(buffer) {
                 Ok(0) => return Ok(()),
                 Ok(n) => self.raw(buffer.get(..n).unwrap_or_default()),
@@ -174,25 +174,25 @@ impl<'a> Encoder<'a> {
     /// Encodes `bytes` without any framing.
     pub fn raw(&mut self, bytes: &[u8]) {
         self.sink.contents(bytes);
-        if let Some(open) = self.open.last_mut() {
-            open.write(bytes);
+        if let Some(recording) = self.recordings.last_mut() {
+            recording.write(bytes);
         }
     }
 
     fn send_item(&mut self) {
         self.sink.item(&self.item);
-        if let Some(open) = self.open.last_mut() {
-            open.write(&self.item);
+        if let Some(recording) = self.recordings.last_mut() {
+            recording.write(&self.item);
         }
     }
 
     /// Encodes a file's metadata in place of its contents when computing a metadata stamp. Returns `false` if
     /// the caller must read the file instead.
-    pub fn look(&mut self, stat: &Stat) -> bool {
-        let Some(seen) = self.seen else {
+    pub fn try_encode_metadata(&mut self, stat: &FileStatus) -> bool {
+        let Some(collector) = self.stamp_collector else {
             return false;
         };
-        self.field("stamp", seen.file(stat));
+        self.field("stamp", collector.add_file(stat));
         true
     }
 
@@ -200,21 +200,22 @@ impl<'a> Encoder<'a> {
     /// images keep their versions.
     ///
     /// Read errors are ignored here and left for the build to report.
-    pub fn beside(&mut self, encode: impl FnOnce(&mut Encoder) -> Result<(), VersionError>) {
-        let mut digest = Digest::new();
+    pub fn extra_inputs(&mut self, encode: impl FnOnce(&mut VersionEncoder) -> Result<(), VersionHashError>) {
+        let mut digest = VersionHasher::new();
         let (work, ids) = (self.work.clone(), self.ids);
-        let mut sub = Encoder::within(work, self.memory, self.project, self.storage, ids, &mut digest);
-        sub.seen = self.seen;
+        let mut sub =
+            VersionEncoder::with_root(work, self.cache, self.project, self.storage, ids, &mut digest);
+        sub.stamp_collector = self.stamp_collector;
         if encode(&mut sub).is_err() {
             return;
         }
         let digest = digest.finish().0;
-        match self.seen {
+        match self.stamp_collector {
             Some(_) => self.raw(&digest),
             None => {
-                self.sink.beside(&digest);
-                if let Some(open) = self.open.last_mut() {
-                    open.beside(&digest);
+                self.sink.extra_input(&digest);
+                if let Some(recording) = self.recordings.last_mut() {
+                    recording.push_extra_input(&digest);
                 }
             }
         }
@@ -245,30 +246,30 @@ impl<'a> Encoder<'a> {
     }
 
     /// Returns the configuration of the container `name`, which a step refers to.
-    pub fn container(&self, name: &str) -> Result<&'a Container, VersionError> {
+    pub fn container(&self, name: &str) -> Result<&'a ContainerConfig, VersionHashError> {
         self.project
             .config
             .containers
             .get(name)
-            .ok_or_else(|| VersionError::failed(format!("container {name:?} not found")))
+            .ok_or_else(|| VersionHashError::failed(format!("container {name:?} not found")))
     }
 
     /// Returns the directory name and the root of the up-to-date image of the container `name`, or `NotReady`
     /// if it is not built.
-    pub fn image(&self, name: &str) -> Result<(PathBuf, Root), VersionError> {
-        let version = self.memory.version(self.project, self.storage, self.ids, name)?;
+    pub fn image(&self, name: &str) -> Result<(PathBuf, ConfinedRoot), VersionHashError> {
+        let version = self.cache.version(self.project, self.storage, self.ids, name)?;
         let dir = self.storage.image_dir(name, &version.short());
-        let root = Root::open(dir.join("root")).map_err(|error| {
-            VersionError::missing_or_failed(format_args!("image of container {name:?}"), &error)
+        let root = ConfinedRoot::open(dir.join("root")).map_err(|error| {
+            VersionHashError::missing_or_failed(format_args!("image of container {name:?}"), &error)
         })?;
         Ok((PathBuf::from(dir.file_name().unwrap_or_default()), root))
     }
 
     /// Encodes `steps` in order, including the containers that they refer to. An error names the failing
     /// step.
-    pub fn steps(&mut self, steps: &[Step]) -> Result<(), VersionError> {
-        if self.depth > MAX_DEPTH {
-            return Err(VersionError::failed(
+    pub fn steps(&mut self, steps: &[Step]) -> Result<(), VersionHashError> {
+        if self.depth > MAX_NESTING_DEPTH {
+            return Err(VersionHashError::failed(
                 "containers are nested too deeply; at most 100 containers can be built from one \
                  another in a chain",
             ));
@@ -276,7 +277,8 @@ impl<'a> Encoder<'a> {
         self.depth += 1;
         for step in steps {
             self.bytes("COMMAND", step.name().as_bytes());
-            step.hash(self).map_err(|error| name_step(step.name(), error))?;
+            step.hash(self)
+                .map_err(|error| add_step_name(step.name(), error))?;
         }
         self.depth -= 1;
         Ok(())
@@ -284,120 +286,126 @@ impl<'a> Encoder<'a> {
 
     /// Encodes the steps of the container `name`. The result is cached, so each container's files are read
     /// only once.
-    pub fn steps_of(&mut self, name: &str) -> Result<(), VersionError> {
+    pub fn container_steps(&mut self, name: &str) -> Result<(), VersionHashError> {
         let steps = &self.container(name)?.setup;
-        let known = format!("{name}\n{}\n{}", self.ids.uid, self.ids.gid);
-        if self.seen.is_some() {
-            return self.stamp_of(steps, &known);
+        let cache_key = format!("{name}\n{}\n{}", self.ids.uid, self.ids.gid);
+        if self.stamp_collector.is_some() {
+            return self.encode_container_stamp(steps, &cache_key);
         }
         let Some(before) = self.sink.state() else {
             return self.steps(steps);
         };
-        if self.memory.is_too_long(self.project, name) {
-            return self.digest_of(steps, known);
+        if self.cache.is_too_large_to_inline(self.project, name) {
+            return self.encode_container_digest(steps, cache_key);
         }
-        let (version, others) = before.whole();
-        let place = format!("{known}{} {others:?}", version.hex());
-        if let Some(after) = self.memory.state(&place).filter(|_| self.open.is_empty()) {
+        let (version, extra_hash) = before.hashes();
+        let state_key = format!("{cache_key}{} {extra_hash:?}", version.hex());
+        if let Some(after) = self
+            .cache
+            .state(&state_key)
+            .filter(|_| self.recordings.is_empty())
+        {
             self.sink.resume(after);
             return Ok(());
         }
-        let encoded = match self.memory.replay(&known, self.sink) {
+        let encoded = match self.cache.replay(&cache_key, self.sink) {
             Some(encoded) => encoded,
             None => {
-                self.open.push(Encoded::default());
-                let done = self.steps(steps);
-                let encoded = Rc::new(self.open.pop().unwrap_or_default());
-                done?;
-                self.memory.keep(&known, &encoded);
+                self.recordings.push(EncodedSteps::default());
+                let result = self.steps(steps);
+                let encoded = Rc::new(self.recordings.pop().unwrap_or_default());
+                result?;
+                self.cache.store_encoded(&cache_key, &encoded);
                 encoded
             }
         };
-        if let Some(open) = self.open.last_mut() {
-            open.other(&encoded);
+        if let Some(recording) = self.recordings.last_mut() {
+            recording.nested(&encoded);
         }
         if let Some(after) = self.sink.state() {
-            self.memory.keep_state(place, after);
+            self.cache.store_state(state_key, after);
         }
         Ok(())
     }
 
-    fn stamp_of(&mut self, steps: &[Step], known: &str) -> Result<(), VersionError> {
-        let found = self.memory.stamps.borrow().get(known).cloned();
-        let stamp = match found {
+    fn encode_container_stamp(&mut self, steps: &[Step], cache_key: &str) -> Result<(), VersionHashError> {
+        let cached = self.cache.stamps.borrow().get(cache_key).cloned();
+        let stamp = match cached {
             Some(stamp) => stamp,
             None => {
-                let (mut digest, seen) = (Digest::new(), Seen::default());
-                let mut sub = Encoder::new(self.memory, self.project, self.storage, self.ids, &mut digest)?;
-                (sub.seen, sub.depth) = (Some(&seen), self.depth);
+                let (mut digest, collector) = (VersionHasher::new(), MetadataStampCollector::default());
+                let mut sub =
+                    VersionEncoder::new(self.cache, self.project, self.storage, self.ids, &mut digest)?;
+                (sub.stamp_collector, sub.depth) = (Some(&collector), self.depth);
                 sub.steps(steps)?;
-                let stamp = seen.stamp(digest);
-                self.memory
+                let stamp = collector.finish(digest);
+                self.cache
                     .stamps
                     .borrow_mut()
-                    .insert(known.to_string(), stamp.clone());
+                    .insert(cache_key.to_string(), stamp.clone());
                 stamp
             }
         };
-        if let Some(seen) = self.seen {
-            seen.container(&stamp);
+        if let Some(collector) = self.stamp_collector {
+            collector.add_container(&stamp);
         }
         self.field("container", stamp.hex());
         Ok(())
     }
 
-    fn digest_of(&mut self, steps: &[Step], known: String) -> Result<(), VersionError> {
-        let found = self.memory.digests.borrow().get(&known).cloned();
-        let digest = match found {
+    fn encode_container_digest(&mut self, steps: &[Step], cache_key: String) -> Result<(), VersionHashError> {
+        let cached = self.cache.digests.borrow().get(&cache_key).cloned();
+        let digest = match cached {
             Some(digest) => digest,
             None => {
-                let mut digest = Digest::new();
-                let mut sub = Encoder::new(self.memory, self.project, self.storage, self.ids, &mut digest)?;
+                let mut digest = VersionHasher::new();
+                let mut sub =
+                    VersionEncoder::new(self.cache, self.project, self.storage, self.ids, &mut digest)?;
                 sub.depth = self.depth;
                 sub.steps(steps)?;
-                self.memory.digests.borrow_mut().insert(known, digest.clone());
+                self.cache.digests.borrow_mut().insert(cache_key, digest.clone());
                 digest
             }
         };
-        let (version, others) = digest.whole();
-        self.field("container", version.hex() + &others.unwrap_or_default());
+        let (version, extra_hash) = digest.hashes();
+        self.field("container", version.hex() + &extra_hash.unwrap_or_default());
         Ok(())
     }
 
     /// Opens the project directory again, so that a caller can walk it while the encoder is mutably borrowed.
-    pub fn project_root(&self) -> Result<Root, VersionError> {
+    pub fn project_root(&self) -> Result<ConfinedRoot, VersionHashError> {
         let path = &self.project.root;
-        Root::open(path)
-            .map_err(|error| VersionError::failed(format!("cannot open project {path:?}: {error}")))
+        ConfinedRoot::open(path)
+            .map_err(|error| VersionHashError::failed(format!("cannot open project {path:?}: {error}")))
     }
 
     /// Opens a project file in the same way as a build. Symlinks may point anywhere inside the project.
     fn open(&self, path: &Path) -> io::Result<File> {
         let file = self.work.read_inside(path.strip_prefix("/").unwrap_or(path));
-        file.map_err(|e| match leads_out(&e) {
-            true => io::Error::other(outside(path, &self.project.root)),
+        file.map_err(|e| match is_escape_error(&e) {
+            true => io::Error::other(symlink_escape_message(path, &self.project.root)),
             false => e,
         })
     }
 
     /// Encodes the contents of a project file. `description` names the kind of file in error messages.
-    pub fn project_file(&mut self, what: &str, path: &Path) -> Result<(), VersionError> {
+    pub fn project_file(&mut self, description: &str, path: &Path) -> Result<(), VersionHashError> {
         self.open(path)
             .and_then(|mut file| self.contents(&mut file))
-            .map_err(|error| VersionError::failed(format!("cannot read {what} {path:?}: {error}")))
+            .map_err(|error| VersionHashError::failed(format!("cannot read {description} {path:?}: {error}")))
     }
 
     /// Reads a small text file of the project, such as a requirements file. A missing file is a fatal error.
-    pub fn read_text(&self, path: &Path) -> Result<String, VersionError> {
+    pub fn read_text(&self, path: &Path) -> Result<String, VersionHashError> {
         let mut text = String::new();
         self.open(path)
             .and_then(|mut f| f.read_to_string(&mut text))
-            .map_err(|e| VersionError::failed(format!("cannot read {path:?}: {e}")))?;
+            .map_err(|e| VersionHashError::failed(format!("cannot read {path:?}: {e}")))?;
         Ok(text)
     }
 
     /// Reads a small text file of the project. Returns `None` if the file does not exist.
-    pub fn read_optional(&self, path: &Path) -> Result<Option<String>, VersionError> {
+    pub fn read_optional(&self, path: &Path) -> Result<Option<String>, VersionHashError> {
         match self.open(path) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
             _ => self.read_text(path).map(Some),
@@ -405,17 +413,17 @@ impl<'a> Encoder<'a> {
     }
 
     /// Reads a JSON file of the project.
-    pub fn read_json(&self, path: &Path) -> Result<Value, VersionError> {
-        parse_json(path, &self.read_text(path)?).map_err(VersionError::failed)
+    pub fn read_json(&self, path: &Path) -> Result<Value, VersionHashError> {
+        parse_json(path, &self.read_text(path)?).map_err(VersionHashError::failed)
     }
 }
 
 /// Prefixes a fatal error with the step's name, unless the error already names a more deeply nested step.
-fn name_step(name: &str, error: VersionError) -> VersionError {
+fn add_step_name(name: &str, error: VersionHashError) -> VersionHashError {
     const PREFIX: &str = "cannot compute the version hash of step !";
     match error {
-        VersionError::Failed(f) if !f.message.starts_with(PREFIX) => {
-            VersionError::Failed(f.about(format!("{PREFIX}{name}")))
+        VersionHashError::Failed(f) if !f.message.starts_with(PREFIX) => {
+            VersionHashError::Failed(f.with_context(format!("{PREFIX}{name}")))
         }
         other => other,
     }
@@ -428,6 +436,6 @@ pub fn parse_json(path: &Path, text: &str) -> Result<Value, String> {
 }
 
 /// Converts a container path under `/work` to a path relative to the project. Returns `None` for other paths.
-pub fn below_work(path: &Path) -> Option<&Path> {
+pub fn strip_work_prefix(path: &Path) -> Option<&Path> {
     path.strip_prefix("/work").ok()
 }

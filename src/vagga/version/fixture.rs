@@ -5,13 +5,13 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use super::*;
-use crate::sys::namespace::{IdMap, IdMapping, MapMethod};
+use crate::sys::namespace::{IdMap, IdMapMethod, IdMapping};
 use crate::vagga::config::range::default_ranges;
-use crate::vagga::config::{Config, Container, Settings, Step};
-use crate::vagga::storage::tests::Temp;
+use crate::vagga::config::{ContainerConfig, ProjectConfig, Step, VaggaSettings};
+use crate::vagga::storage::tests::StorageTestDir;
 
 /// Returns ID maps that map the owner of `dir` to root in the container.
-pub(crate) fn owners(dir: &Path) -> IdMaps {
+pub(crate) fn owner_as_root_maps(dir: &Path) -> ContainerIdMaps {
     let meta = fs::metadata(dir).unwrap();
     let single = |outside| {
         IdMap(vec![IdMapping {
@@ -20,17 +20,17 @@ pub(crate) fn owners(dir: &Path) -> IdMaps {
             count: 1,
         }])
     };
-    IdMaps {
+    ContainerIdMaps {
         uid: single(meta.uid()),
         gid: single(meta.gid()),
-        method: MapMethod::SingleId,
+        method: IdMapMethod::SingleId,
     }
 }
 
-/// Returns a `Storage` in the project's `.vagga` directory, which does not need to exist.
-pub(crate) fn storage_in(project: &Path) -> Storage {
+/// Returns a `ProjectStorage` in the project's `.vagga` directory, which does not need to exist.
+pub(crate) fn storage_in(project: &Path) -> ProjectStorage {
     let base = project.join(".vagga");
-    Storage {
+    ProjectStorage {
         vagga_dir: base.clone(),
         cache: base.join(".cache"),
         shared: base.join(".cache"),
@@ -40,35 +40,35 @@ pub(crate) fn storage_in(project: &Path) -> Storage {
 }
 
 /// A temporary project whose files belong to root in its containers.
-pub(super) struct Fixture {
-    pub dir: Temp,
-    pub project: Project,
-    pub storage: Storage,
-    pub ids: IdMaps,
+pub(super) struct VersionTestProject {
+    pub dir: StorageTestDir,
+    pub project: VaggaProject,
+    pub storage: ProjectStorage,
+    pub ids: ContainerIdMaps,
 }
 
-impl Fixture {
-    pub(super) fn new(containers: Vec<(&str, Container)>) -> Fixture {
-        let dir = Temp::new("version");
-        let project = Project {
+impl VersionTestProject {
+    pub(super) fn new(containers: Vec<(&str, ContainerConfig)>) -> VersionTestProject {
+        let dir = StorageTestDir::new("version");
+        let project = VaggaProject {
             root: dir.0.clone(),
             work_dir: PathBuf::new(),
-            config: Config {
+            config: ProjectConfig {
                 containers: containers.into_iter().map(|(n, c)| (n.to_string(), c)).collect(),
-                ..Config::default()
+                ..ProjectConfig::default()
             },
             origins: Default::default(),
-            settings: Settings::default(),
+            settings: VaggaSettings::default(),
         };
-        Fixture {
-            storage: Storage::open(&project).unwrap(),
-            ids: owners(&dir.0),
+        VersionTestProject {
+            storage: ProjectStorage::open(&project).unwrap(),
+            ids: owner_as_root_maps(&dir.0),
             project,
             dir,
         }
     }
 
-    pub(super) fn version(&self, name: &str) -> Result<Version, VersionError> {
+    pub(super) fn version(&self, name: &str) -> Result<ContainerVersion, VersionHashError> {
         version(&self.project, &self.storage, &self.ids, name)
     }
 
@@ -93,8 +93,8 @@ impl Fixture {
     }
 }
 
-pub(super) fn container(setup: Vec<Step>) -> Container {
-    Container {
+pub(super) fn container(setup: Vec<Step>) -> ContainerConfig {
+    ContainerConfig {
         setup,
         uids: default_ranges(),
         gids: default_ranges(),

@@ -10,123 +10,133 @@ use std::os::fd::AsFd;
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
 
-use super::record::{self, Known, Records};
-use super::stamp::Stamp;
-use super::{Digest, Sink, Version, VersionError};
+use super::record::{self, RecordedVersion, VersionRecords};
+use super::stamp::FileMetadataStamp;
+use super::{ContainerVersion, VersionHashError, VersionHasher, VersionSink};
 use crate::sys::tty;
-use crate::vagga::config::{Project, Step};
-use crate::vagga::ids::IdMaps;
-use crate::vagga::storage::Storage;
+use crate::vagga::config::{Step, VaggaProject};
+use crate::vagga::ids::ContainerIdMaps;
+use crate::vagga::storage::ProjectStorage;
 
 /// Maximum total size of the encoded steps and file contents in the cache.
-const ROOM: usize = 64 << 20;
+const MAX_CACHED_BYTES: usize = 64 << 20;
 /// A referenced container that expands to more than this many containers is encoded as its digest instead of
 /// inline. Without this limit, hashing can take minutes before each command.
-const TOO_OFTEN: u64 = 1 << 17;
+const MAX_CONTAINER_USES: u64 = 1 << 17;
 /// Maximum number of uses that a Dockerfile stage may expand to before it is encoded as its digest. Each use
 /// hashes the stage's files again, and a stage often contains the whole build context.
 const MAX_STAGE_USES: u64 = 64;
 /// Time spent reading files after which a progress message is printed.
-const LONG: Duration = Duration::from_secs(2);
+const PROGRESS_MESSAGE_DELAY: Duration = Duration::from_secs(2);
 
 /// Intermediate results of version hashing, cached for one vagga run.
 #[derive(Default)]
-pub struct Memory {
+pub struct VersionCache {
     /// The encoded steps of each container.
-    encoded: RefCell<BTreeMap<String, Rc<Encoded>>>,
+    encoded: RefCell<BTreeMap<String, Rc<EncodedSteps>>>,
     /// The hasher state after a container's steps, keyed by the container and the preceding state.
-    states: RefCell<BTreeMap<String, Digest>>,
+    states: RefCell<BTreeMap<String, VersionHasher>>,
     /// The number of containers that each container expands to, including itself and repeated references.
-    uses: RefCell<BTreeMap<String, u64>>,
+    use_counts: RefCell<BTreeMap<String, u64>>,
     /// Digests of the containers that are encoded as a digest instead of inline.
-    pub(super) digests: RefCell<BTreeMap<String, Digest>>,
+    pub(super) digests: RefCell<BTreeMap<String, VersionHasher>>,
     /// Metadata stamps of the containers that other containers refer to.
-    pub(super) stamps: RefCell<BTreeMap<String, Stamp>>,
+    pub(super) stamps: RefCell<BTreeMap<String, FileMetadataStamp>>,
     /// Metadata stamp of each requested container, with the time at which the scan started.
-    seen: RefCell<BTreeMap<String, Option<(Stamp, SystemTime)>>>,
-    records: OnceCell<Records>,
-    kept: Cell<usize>,
+    scans: RefCell<BTreeMap<String, Option<(FileMetadataStamp, SystemTime)>>>,
+    records: OnceCell<VersionRecords>,
+    cached_bytes: Cell<usize>,
     /// The time of the first file read, used to decide when to print a progress message.
-    reading: Cell<Option<Instant>>,
+    reading_since: Cell<Option<Instant>>,
     silent: Cell<bool>,
 }
 
-impl Memory {
+impl VersionCache {
     /// Creates a cache that never prints a progress message. Builds use it because they show their own
     /// progress.
-    pub fn silent() -> Memory {
-        let memory = Memory::default();
+    pub fn silent() -> VersionCache {
+        let memory = VersionCache::default();
         memory.silent.set(true);
         memory
     }
 
     /// Discards all cached results. Call this when files may have changed.
-    pub fn forget(&self) {
+    pub fn clear(&self) {
         self.encoded.borrow_mut().clear();
         self.states.borrow_mut().clear();
         self.digests.borrow_mut().clear();
         self.stamps.borrow_mut().clear();
-        self.seen.borrow_mut().clear();
-        self.kept.set(0);
-        self.reading.set(None);
+        self.scans.borrow_mut().clear();
+        self.cached_bytes.set(0);
+        self.reading_since.set(None);
     }
 
     /// Returns the version that an earlier run recorded for the container `name`, if its files are unchanged.
     /// Does not read the files.
-    pub fn recall(&self, project: &Project, storage: &Storage, ids: &IdMaps, name: &str) -> Option<Known> {
-        let (stamp, _) = self.look(project, storage, ids, name)?;
-        let records = self.records.get_or_init(|| Records::read(&storage.vagga_dir));
+    pub fn recorded_version(
+        &self,
+        project: &VaggaProject,
+        storage: &ProjectStorage,
+        ids: &ContainerIdMaps,
+        name: &str,
+    ) -> Option<RecordedVersion> {
+        let (stamp, _) = self.scan_files(project, storage, ids, name)?;
+        let records = self
+            .records
+            .get_or_init(|| VersionRecords::read(&storage.vagga_dir));
         records.find(&stamp)
     }
 
     /// Returns the container's metadata stamp and the start time of the scan, computing them on first use.
     /// Returns `None` if the version does not depend on any file contents.
-    fn look(
+    fn scan_files(
         &self,
-        project: &Project,
-        storage: &Storage,
-        ids: &IdMaps,
+        project: &VaggaProject,
+        storage: &ProjectStorage,
+        ids: &ContainerIdMaps,
         name: &str,
-    ) -> Option<(Stamp, SystemTime)> {
-        if let Some(seen) = self.seen.borrow().get(name) {
-            return seen.clone();
+    ) -> Option<(FileMetadataStamp, SystemTime)> {
+        if let Some(scan) = self.scans.borrow().get(name) {
+            return scan.clone();
         }
-        let begun = SystemTime::now();
-        let stamp = Stamp::of(self, project, storage, ids, name).ok();
-        let seen = stamp.filter(|stamp| stamp.files > 0).map(|stamp| (stamp, begun));
-        self.seen.borrow_mut().insert(name.to_string(), seen.clone());
-        seen
+        let started = SystemTime::now();
+        let stamp = FileMetadataStamp::compute(self, project, storage, ids, name).ok();
+        let scan = stamp
+            .filter(|stamp| stamp.file_count > 0)
+            .map(|stamp| (stamp, started));
+        self.scans.borrow_mut().insert(name.to_string(), scan.clone());
+        scan
     }
 
     /// Returns the version of the container `name`, computing it only if no earlier run has recorded it.
     pub fn version(
         &self,
-        project: &Project,
-        storage: &Storage,
-        ids: &IdMaps,
+        project: &VaggaProject,
+        storage: &ProjectStorage,
+        ids: &ContainerIdMaps,
         name: &str,
-    ) -> Result<Version, VersionError> {
-        if let Some(known) = self.recall(project, storage, ids, name) {
-            return Ok(known.version);
+    ) -> Result<ContainerVersion, VersionHashError> {
+        if let Some(recorded) = self.recorded_version(project, storage, ids, name) {
+            return Ok(recorded.version);
         }
-        let mut digest = Digest::new();
+        let mut digest = VersionHasher::new();
         super::encode_container(self, project, storage, ids, name, &mut digest)?;
-        let (version, others) = digest.whole();
-        self.note(storage, name, &Known { version, others });
+        let (version, extra_hash) = digest.hashes();
+        self.record_version(storage, name, &RecordedVersion { version, extra_hash });
         Ok(version)
     }
 
     /// Records a computed version for later runs, if the container's files were scanned beforehand and have
     /// not changed since.
-    pub fn note(&self, storage: &Storage, name: &str, known: &Known) {
-        if let Some(Some((stamp, begun))) = self.seen.borrow().get(name) {
-            record::add(&storage.vagga_dir, stamp, *begun, known);
+    pub fn record_version(&self, storage: &ProjectStorage, name: &str, recorded: &RecordedVersion) {
+        if let Some(Some((stamp, started))) = self.scans.borrow().get(name) {
+            record::add(&storage.vagga_dir, stamp, *started, recorded);
         }
     }
 
     /// Returns whether the container `name` exceeds `MAX_CONTAINER_USES` when expanded and must be encoded as
     /// its digest.
-    pub(super) fn is_too_long(&self, project: &Project, name: &str) -> bool {
+    pub(super) fn is_too_large_to_inline(&self, project: &VaggaProject, name: &str) -> bool {
         let mut steps = project
             .config
             .containers
@@ -135,41 +145,41 @@ impl Memory {
             .flat_map(|c| &c.setup);
         let limit = match steps.any(|step| matches!(step, Step::Instruction(_))) {
             true => MAX_STAGE_USES,
-            false => TOO_OFTEN,
+            false => MAX_CONTAINER_USES,
         };
-        self.uses(project, name, 0) > limit
+        self.count_uses(project, name, 0) > limit
     }
 
-    fn uses(&self, project: &Project, name: &str, depth: u32) -> u64 {
-        if let Some(uses) = self.uses.borrow().get(name) {
+    fn count_uses(&self, project: &VaggaProject, name: &str, depth: u32) -> u64 {
+        if let Some(uses) = self.use_counts.borrow().get(name) {
             return *uses;
         }
         let container = project.config.containers.get(name);
         // Stop at the depth limit. Reference cycles are reported elsewhere.
         let steps = container
-            .filter(|_| depth <= super::encode::MAX_DEPTH)
+            .filter(|_| depth <= super::encode::MAX_NESTING_DEPTH)
             .map(|c| &c.setup);
-        let taken = steps.into_iter().flatten().filter_map(|step| step.container());
-        let uses = taken.fold(1u64, |all, name| {
-            all.saturating_add(self.uses(project, name, depth + 1))
+        let referenced = steps.into_iter().flatten().filter_map(|step| step.container());
+        let uses = referenced.fold(1u64, |total, name| {
+            total.saturating_add(self.count_uses(project, name, depth + 1))
         });
-        self.uses.borrow_mut().insert(name.to_string(), uses);
+        self.use_counts.borrow_mut().insert(name.to_string(), uses);
         uses
     }
 
     /// Writes the cached encoding of a container's steps to `sink` and returns it. Returns `None` if it is
     /// not cached.
-    pub(super) fn replay(&self, name: &str, sink: &mut dyn Sink) -> Option<Rc<Encoded>> {
+    pub(super) fn replay(&self, name: &str, sink: &mut dyn VersionSink) -> Option<Rc<EncodedSteps>> {
         let encoded = self.encoded.borrow().get(name).cloned()?;
         encoded.replay(sink);
         Some(encoded)
     }
 
     /// Caches the encoded steps of a container if they fit within `MAX_CACHED_BYTES`.
-    pub(super) fn keep(&self, name: &str, encoded: &Rc<Encoded>) {
-        let all = self.kept.get() + encoded.own;
-        if all <= ROOM && !encoded.cut {
-            self.kept.set(all);
+    pub(super) fn store_encoded(&self, name: &str, encoded: &Rc<EncodedSteps>) {
+        let total = self.cached_bytes.get() + encoded.own_bytes;
+        if total <= MAX_CACHED_BYTES && !encoded.truncated {
+            self.cached_bytes.set(total);
             self.encoded
                 .borrow_mut()
                 .insert(name.to_string(), encoded.clone());
@@ -178,19 +188,19 @@ impl Memory {
 
     /// Returns the cached hasher state after a container's steps. `key` identifies the container and the
     /// preceding state.
-    pub(super) fn state(&self, key: &str) -> Option<Digest> {
+    pub(super) fn state(&self, key: &str) -> Option<VersionHasher> {
         self.states.borrow().get(key).cloned()
     }
 
-    pub(super) fn keep_state(&self, key: String, state: Digest) {
+    pub(super) fn store_state(&self, key: String, state: VersionHasher) {
         self.states.borrow_mut().insert(key, state);
     }
 
     /// Registers a file read, and prints a progress message once if hashing takes long.
-    pub(super) fn reads(&self) {
-        let since = self.reading.get().unwrap_or_else(Instant::now);
-        self.reading.set(Some(since));
-        if !self.silent.get() && since.elapsed() > LONG {
+    pub(super) fn report_progress(&self) {
+        let since = self.reading_since.get().unwrap_or_else(Instant::now);
+        self.reading_since.set(Some(since));
+        if !self.silent.get() && since.elapsed() > PROGRESS_MESSAGE_DELAY {
             self.silent.set(true);
             if tty::is_terminal(io::stderr().as_fd()) {
                 crate::tell!("Hashing the files that the containers depend on...");
@@ -201,50 +211,50 @@ impl Memory {
 
 /// The encoded build steps of a container, with references to the encodings of nested containers.
 #[derive(Debug, Default)]
-pub(super) struct Encoded {
-    parts: Vec<Part>,
+pub(super) struct EncodedSteps {
+    parts: Vec<EncodedStepsPart>,
     /// Size in bytes, excluding nested containers.
-    own: usize,
+    own_bytes: usize,
     /// Whether the encoding exceeded the size limit and cannot be cached.
-    pub cut: bool,
+    pub truncated: bool,
 }
 
 #[derive(Debug)]
-enum Part {
+enum EncodedStepsPart {
     Bytes(Vec<u8>),
-    Beside(Vec<u8>),
-    Other(Rc<Encoded>),
+    ExtraInput(Vec<u8>),
+    Nested(Rc<EncodedSteps>),
 }
 
-impl Encoded {
+impl EncodedSteps {
     pub fn write(&mut self, bytes: &[u8]) {
-        if self.cut || self.own + bytes.len() > ROOM {
-            self.cut = true;
+        if self.truncated || self.own_bytes + bytes.len() > MAX_CACHED_BYTES {
+            self.truncated = true;
             self.parts.clear();
             return;
         }
-        self.own += bytes.len();
+        self.own_bytes += bytes.len();
         match self.parts.last_mut() {
-            Some(Part::Bytes(last)) => last.extend_from_slice(bytes),
-            _ => self.parts.push(Part::Bytes(bytes.to_vec())),
+            Some(EncodedStepsPart::Bytes(last)) => last.extend_from_slice(bytes),
+            _ => self.parts.push(EncodedStepsPart::Bytes(bytes.to_vec())),
         }
     }
 
-    pub fn beside(&mut self, bytes: &[u8]) {
-        self.parts.push(Part::Beside(bytes.to_vec()));
+    pub fn push_extra_input(&mut self, bytes: &[u8]) {
+        self.parts.push(EncodedStepsPart::ExtraInput(bytes.to_vec()));
     }
 
-    pub fn other(&mut self, other: &Rc<Encoded>) {
-        self.cut |= other.cut;
-        self.parts.push(Part::Other(other.clone()));
+    pub fn nested(&mut self, nested: &Rc<EncodedSteps>) {
+        self.truncated |= nested.truncated;
+        self.parts.push(EncodedStepsPart::Nested(nested.clone()));
     }
 
-    fn replay(&self, sink: &mut dyn Sink) {
+    fn replay(&self, sink: &mut dyn VersionSink) {
         for part in &self.parts {
             match part {
-                Part::Bytes(bytes) => sink.contents(bytes),
-                Part::Beside(bytes) => sink.beside(bytes),
-                Part::Other(other) => other.replay(sink),
+                EncodedStepsPart::Bytes(bytes) => sink.contents(bytes),
+                EncodedStepsPart::ExtraInput(bytes) => sink.extra_input(bytes),
+                EncodedStepsPart::Nested(nested) => nested.replay(sink),
             }
         }
     }
@@ -252,20 +262,20 @@ impl Encoded {
 
 #[cfg(test)]
 mod tests {
-    use super::super::fixture::{container, Fixture};
-    use super::super::{encode_container, Dump};
+    use super::super::fixture::{container, VersionTestProject};
+    use super::super::{encode_container, VersionDataDump};
     use super::*;
-    use crate::config::document::Document;
-    use crate::config::keys::Typed;
+    use crate::config::document::YamlDocument;
+    use crate::config::keys::HasConfigSchema;
     use crate::vagga::build::step::{Build, Container, Copy, Depends, Step, Tar};
     use std::path::Path;
 
-    fn step<T: Typed + serde::de::DeserializeOwned>(text: &str) -> T {
-        Document::parse("t", text).decode(&T::KIND).unwrap()
+    fn step<T: HasConfigSchema + serde::de::DeserializeOwned>(text: &str) -> T {
+        YamlDocument::parse("t", text).decode(&T::KIND).unwrap()
     }
 
     /// Creates a project of `count` containers, each of which depends on the previous two.
-    fn parts(count: usize) -> Fixture {
+    fn chained_containers(count: usize) -> VersionTestProject {
         let names: Vec<String> = (0..count).map(|n| format!("part{n}")).collect();
         let setup = |n: usize| {
             let copy = step::<Copy>("{ source: /work/src, path: /src }");
@@ -279,29 +289,37 @@ mod tests {
             container(steps)
         };
         let all = (0..count).map(|n| (names[n].as_str(), setup(n))).collect();
-        let fixture = Fixture::new(all);
+        let fixture = VersionTestProject::new(all);
         fixture.write("src/a", "hello");
         fixture
     }
 
     #[test]
-    fn what_is_remembered_changes_no_version() {
-        let (f, memory) = (parts(7), Memory::silent());
+    fn caching_does_not_change_versions() {
+        let (f, memory) = (chained_containers(7), VersionCache::silent());
         for name in ["part2", "part6", "part5", "part6"] {
-            let mut digest = Digest::new();
-            let mut dump = Dump::default();
+            let mut digest = VersionHasher::new();
+            let mut dump = VersionDataDump::default();
             encode_container(&memory, &f.project, &f.storage, &f.ids, name, &mut digest).unwrap();
-            encode_container(&Memory::silent(), &f.project, &f.storage, &f.ids, name, &mut dump).unwrap();
-            let mut plain = Digest::new();
+            encode_container(
+                &VersionCache::silent(),
+                &f.project,
+                &f.storage,
+                &f.ids,
+                name,
+                &mut dump,
+            )
+            .unwrap();
+            let mut plain = VersionHasher::new();
             plain.contents(&dump.0);
             assert_eq!(digest.finish(), plain.finish(), "{name}");
         }
     }
 
     #[test]
-    fn parts_that_take_one_another_many_times_have_a_version() {
+    fn exponentially_nested_containers_have_a_version() {
         // Fully expanded, these containers would have more than 2^60 steps.
-        let f = parts(60);
+        let f = chained_containers(60);
         assert_eq!(f.version("part59"), f.version("part59"));
         assert_ne!(f.version("part59"), f.version("part58"));
     }
@@ -309,7 +327,7 @@ mod tests {
     #[test]
     fn stages_that_copy_from_one_another_hash_the_context_a_bounded_number_of_times() {
         let step = Step::Dockerfile(step("Dockerfile"));
-        let mut f = Fixture::new(vec![("c", container(vec![step]))]);
+        let mut f = VersionTestProject::new(vec![("c", container(vec![step]))]);
         let stage = |n: usize| {
             let copies = (n.saturating_sub(2)..n).map(|from| format!("COPY --from={from} /a /a\n"));
             format!("FROM scratch\nCOPY a /a\n{}", copies.collect::<String>())
@@ -317,35 +335,35 @@ mod tests {
         f.write("Dockerfile", &(0..18).map(stage).collect::<String>());
         f.write("a", "first");
         crate::vagga::build::dockerfile::expand_all(&mut f.project.config, &f.project.root);
-        let memory = Memory::silent();
+        let memory = VersionCache::silent();
         let stages = f.project.config.containers.keys();
-        let written_out = stages.filter(|name| !memory.is_too_long(&f.project, name));
-        assert_eq!(written_out.count(), 8);
+        let inlined = stages.filter(|name| !memory.is_too_large_to_inline(&f.project, name));
+        assert_eq!(inlined.count(), 8);
         let first = f.version("c").unwrap();
         f.write("a", "second");
         assert_ne!(f.version("c").unwrap(), first);
     }
 
     #[test]
-    fn a_container_that_exceeds_the_memory_limit_is_encoded_again() {
-        let mut encoded = Encoded::default();
+    fn encoding_larger_than_the_cache_limit_is_not_cached() {
+        let mut encoded = EncodedSteps::default();
         encoded.write(b"header");
-        encoded.write(&vec![0; ROOM]);
-        let memory = Memory::silent();
-        memory.keep("large", &Rc::new(encoded));
-        assert!(memory.replay("large", &mut Dump::default()).is_none());
+        encoded.write(&vec![0; MAX_CACHED_BYTES]);
+        let memory = VersionCache::silent();
+        memory.store_encoded("large", &Rc::new(encoded));
+        assert!(memory.replay("large", &mut VersionDataDump::default()).is_none());
     }
 
     #[test]
-    fn versions_are_recalled_until_a_file_changes() {
-        let f = parts(3);
+    fn recorded_version_is_used_until_a_file_changes() {
+        let f = chained_containers(3);
         let recall = || {
-            Memory::silent()
-                .recall(&f.project, &f.storage, &f.ids, "part2")
-                .map(|known| known.version)
+            VersionCache::silent()
+                .recorded_version(&f.project, &f.storage, &f.ids, "part2")
+                .map(|recorded| recorded.version)
         };
         let version = || {
-            Memory::silent()
+            VersionCache::silent()
                 .version(&f.project, &f.storage, &f.ids, "part2")
                 .unwrap()
         };
@@ -365,18 +383,18 @@ mod tests {
     }
 
     #[test]
-    fn archives_and_targets_of_links_are_beside_the_version() {
+    fn archives_and_symlink_targets_affect_only_the_extra_hash() {
         let steps = vec![
             Step::Tar(step::<Tar>("./a.tar")),
             Step::Depends(step::<Depends>("link")),
         ];
-        let f = Fixture::new(vec![("c", container(steps))]);
+        let f = VersionTestProject::new(vec![("c", container(steps))]);
         f.write("target", "1");
         std::os::unix::fs::symlink(Path::new("target"), f.dir.0.join("link")).unwrap();
         let digest = || {
-            let mut digest = Digest::new();
+            let mut digest = VersionHasher::new();
             encode_container(
-                &Memory::silent(),
+                &VersionCache::silent(),
                 &f.project,
                 &f.storage,
                 &f.ids,
@@ -384,16 +402,16 @@ mod tests {
                 &mut digest,
             )
             .unwrap();
-            digest.whole()
+            digest.hashes()
         };
-        let mut seen = vec![digest()];
+        let mut hashes = vec![digest()];
         for (name, text) in [("a.tar", "1"), ("a.tar", "2"), ("target", "2")] {
             f.write(name, text);
-            seen.push(digest());
+            hashes.push(digest());
         }
-        assert!(seen.iter().all(|(version, _)| *version == seen[0].0));
-        let mut others: Vec<_> = seen.into_iter().map(|(_, others)| others).collect();
-        others.dedup();
-        assert_eq!(others.len(), 4);
+        assert!(hashes.iter().all(|(version, _)| *version == hashes[0].0));
+        let mut extra_hashes: Vec<_> = hashes.into_iter().map(|(_, extra_hashes)| extra_hashes).collect();
+        extra_hashes.dedup();
+        assert_eq!(extra_hashes.len(), 4);
     }
 }

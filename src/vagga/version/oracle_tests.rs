@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use super::fixture::{owners, storage_in};
+use super::fixture::{owner_as_root_maps, storage_in};
 use super::*;
 use crate::vagga::config;
 
@@ -18,20 +18,20 @@ fn corpus() -> Option<PathBuf> {
 }
 
 /// Returns our result in the format of `oracle.json`: the hash, or the exit code.
-fn answer(dir: &Path, container: &str) -> Value {
+fn actual_result(dir: &Path, container: &str) -> Value {
     let Ok(project) = config::load_project(dir, &|_| None) else {
         return serde_json::json!({ "exit": 126 });
     };
-    let (ids, storage) = (owners(dir), storage_in(dir));
+    let (ids, storage) = (owner_as_root_maps(dir), storage_in(dir));
     match version(&project, &storage, &ids, container) {
         Ok(version) => Value::String(version.hex()),
-        Err(VersionError::NotReady(_)) => serde_json::json!({ "exit": 29 }),
-        Err(VersionError::Failed(f)) => serde_json::json!({ "exit": f.exit, "message": f.message }),
+        Err(VersionHashError::NotReady(_)) => serde_json::json!({ "exit": 29 }),
+        Err(VersionHashError::Failed(f)) => serde_json::json!({ "exit": f.exit, "message": f.message }),
     }
 }
 
 #[test]
-fn recorded_hashes_are_equal() {
+fn hashes_match_the_original_vagga() {
     let Some(corpus) = corpus() else {
         return crate::skip::skip("needs the corpus in $SHARED_DIR/corpus");
     };
@@ -43,7 +43,7 @@ fn recorded_hashes_are_equal() {
         let file = record["config"].as_str().unwrap();
         let dir = corpus.join("vagga-yaml").join(repository).join(file);
         for (container, expected) in record["hashes"].as_object().unwrap() {
-            let ours = answer(dir.parent().unwrap(), container);
+            let ours = actual_result(dir.parent().unwrap(), container);
             let same = match expected {
                 Value::String(_) => ours == *expected,
                 _ => ours["exit"] == expected["exit"],

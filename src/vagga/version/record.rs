@@ -7,7 +7,7 @@
 //! STAMP VERSION EXTRA CHECKSUM
 //! ```
 //!
-//! `EXTRA` is the hash of the extra inputs, or `-` if there are none. `CHECKSUM` covers the other fields. A
+//! `MAX_CHUNK_METADATA_BYTES` is the hash of the extra inputs, or `-` if there are none. `CHECKSUM` covers the other fields. A
 //! damaged record is ignored, which only causes the files to be read again.
 
 use std::fs::{self, File};
@@ -18,57 +18,57 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustc_serialize::hex::FromHex;
 
-use super::stamp::Stamp;
-use super::{Digest, Sink, Version};
+use super::stamp::FileMetadataStamp;
+use super::{ContainerVersion, VersionHasher, VersionSink};
 
-const FILE: &str = ".versions";
+const VERSIONS_FILE: &str = ".versions";
 /// Maximum number of records kept in `.vagga/.versions`.
-const MOST: usize = 200;
+const MAX_RECORDS: usize = 200;
 /// Maximum size of `.vagga/.versions`. A larger file is ignored.
-const MAX_SIZE: u64 = 1 << 20;
+const MAX_FILE_BYTES: u64 = 1 << 20;
 /// Upper bound on the timestamp granularity of a file system.
-const TICK: Duration = Duration::from_secs(2);
+const MAX_TIMESTAMP_GRANULARITY: Duration = Duration::from_secs(2);
 
 /// The hashes of a container, as recorded in `.vagga/.versions`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Known {
-    pub version: Version,
+pub struct RecordedVersion {
+    pub version: ContainerVersion,
     /// Hash of the inputs that affect the image but are excluded from the version hash, if there are any.
-    pub others: Option<String>,
+    pub extra_hash: Option<String>,
 }
 
 /// The lines of `.vagga/.versions` that have a valid checksum.
 #[derive(Default)]
-pub struct Records(Vec<String>);
+pub struct VersionRecords(Vec<String>);
 
-impl Records {
+impl VersionRecords {
     /// Reads `.versions` from `vagga_dir`. A missing, oversized or unreadable file yields no records.
-    pub fn read(vagga_dir: &Path) -> Records {
-        let path = vagga_dir.join(FILE);
-        let small = fs::symlink_metadata(&path).is_ok_and(|m| m.is_file() && m.len() <= MAX_SIZE);
+    pub fn read(vagga_dir: &Path) -> VersionRecords {
+        let path = vagga_dir.join(VERSIONS_FILE);
+        let small = fs::symlink_metadata(&path).is_ok_and(|m| m.is_file() && m.len() <= MAX_FILE_BYTES);
         let text = match small {
             true => fs::read(&path).unwrap_or_default(),
             false => Vec::new(),
         };
         let text = String::from_utf8_lossy(&text);
-        let whole = text.lines().filter(|line| {
+        let valid = text.lines().filter(|line| {
             let parts = line.rsplit_once(' ');
-            parts.is_some_and(|(rest, found)| found == check(rest))
+            parts.is_some_and(|(rest, stored)| stored == checksum(rest))
         });
-        Records(whole.map(String::from).collect())
+        VersionRecords(valid.map(String::from).collect())
     }
 
     /// Returns the most recent version recorded for `stamp`.
-    pub fn find(&self, stamp: &Stamp) -> Option<Known> {
+    pub fn find(&self, stamp: &FileMetadataStamp) -> Option<RecordedVersion> {
         let stamp = stamp.hex();
         let line = self.0.iter().rev().find(|line| line.starts_with(&stamp))?;
         let words: Vec<&str> = line.split(' ').collect();
-        let [_, version, others, _] = *words.as_slice() else {
+        let [_, version, extra_hash, _] = *words.as_slice() else {
             return None;
         };
-        Some(Known {
-            version: Version(version.from_hex().ok()?.try_into().ok()?),
-            others: Some(others).filter(|o| *o != "-").map(String::from),
+        Some(RecordedVersion {
+            version: ContainerVersion(version.from_hex().ok()?.try_into().ok()?),
+            extra_hash: Some(extra_hash).filter(|o| *o != "-").map(String::from),
         })
     }
 }
@@ -76,38 +76,46 @@ impl Records {
 /// Appends a record, unless the files may have changed since the stamp was taken at `started`.
 ///
 /// A write error is only logged, because the next run can read the files again.
-pub fn add(vagga_dir: &Path, stamp: &Stamp, begun: SystemTime, known: &Known) {
-    if let Err(e) = try_add(vagga_dir, stamp, begun, known) {
+pub fn add(vagga_dir: &Path, stamp: &FileMetadataStamp, started: SystemTime, recorded: &RecordedVersion) {
+    if let Err(e) = try_add(vagga_dir, stamp, started, recorded) {
         log::info!("cannot cache the version in {vagga_dir:?}: {e}");
     }
 }
 
-fn try_add(vagga_dir: &Path, stamp: &Stamp, begun: SystemTime, known: &Known) -> io::Result<()> {
+fn try_add(
+    vagga_dir: &Path,
+    stamp: &FileMetadataStamp,
+    started: SystemTime,
+    recorded: &RecordedVersion,
+) -> io::Result<()> {
     // Fast path: the local clock already detects most files that changed too recently to trust.
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    if stamp.latest.sec >= now.saturating_sub(TICK).as_secs() as i64 {
+    if stamp.latest_change.sec >= now.saturating_sub(MAX_TIMESTAMP_GRANULARITY).as_secs() as i64 {
         return Ok(());
     }
-    let temporary: PathBuf = vagga_dir.join(format!("{FILE}.{}", std::process::id()));
+    let temporary: PathBuf = vagga_dir.join(format!("{VERSIONS_FILE}.{}", std::process::id()));
     let mut file = File::options().write(true).create_new(true).open(&temporary)?;
     let written = (|| {
         // Compare with the file system's clock, which may be that of another host.
-        let since = begun.elapsed().unwrap_or(Duration::MAX).saturating_add(TICK);
-        let safe = file
+        let since = started
+            .elapsed()
+            .unwrap_or(Duration::MAX)
+            .saturating_add(MAX_TIMESTAMP_GRANULARITY);
+        let cutoff = file
             .metadata()?
             .mtime()
             .saturating_sub_unsigned(since.as_secs() + 1);
-        if stamp.latest.sec >= safe {
+        if stamp.latest_change.sec >= cutoff {
             return Ok(false);
         }
-        let others = known.others.as_deref().unwrap_or("-");
-        let line = format!("{} {} {others}", stamp.hex(), known.version.hex());
-        let mut all = Records::read(vagga_dir).0;
-        all.push(format!("{line} {}", check(&line)));
-        let old = all.len().saturating_sub(MOST);
-        all.drain(..old);
-        file.write_all((all.join("\n") + "\n").as_bytes())?;
-        fs::rename(&temporary, vagga_dir.join(FILE)).map(|()| true)
+        let extra_hash = recorded.extra_hash.as_deref().unwrap_or("-");
+        let line = format!("{} {} {extra_hash}", stamp.hex(), recorded.version.hex());
+        let mut records = VersionRecords::read(vagga_dir).0;
+        records.push(format!("{line} {}", checksum(&line)));
+        let excess = records.len().saturating_sub(MAX_RECORDS);
+        records.drain(..excess);
+        file.write_all((records.join("\n") + "\n").as_bytes())?;
+        fs::rename(&temporary, vagga_dir.join(VERSIONS_FILE)).map(|()| true)
     })();
     if !matches!(written, Ok(true)) {
         fs::remove_file(&temporary)?;
@@ -115,8 +123,8 @@ fn try_add(vagga_dir: &Path, stamp: &Stamp, begun: SystemTime, known: &Known) ->
     written.map(drop)
 }
 
-fn check(line: &str) -> String {
-    let mut digest = Digest::new();
+fn checksum(line: &str) -> String {
+    let mut digest = VersionHasher::new();
     digest.contents(line.as_bytes());
     digest.finish().short()
 }

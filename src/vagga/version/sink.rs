@@ -3,69 +3,69 @@
 use blake2::{Blake2b512, Digest as _};
 use rustc_serialize::hex::ToHex;
 
-use super::{Version, SHORT};
+use super::{ContainerVersion, SHORT_HASH_LEN};
 
 /// A destination for the encoded bytes from which a version hash is computed.
-pub trait Sink {
+pub trait VersionSink {
     /// Receives one complete item, already framed as `title ␀ value ␀ …`.
     fn item(&mut self, bytes: &[u8]);
     /// Receives an unframed chunk of a file's contents.
     fn contents(&mut self, bytes: &[u8]);
     /// Receives an input that affects the image but is excluded from the version hash, so that existing
     /// images keep their versions.
-    fn beside(&mut self, _: &[u8]) {}
+    fn extra_input(&mut self, _: &[u8]) {}
     /// Marks the start of a top-level build step, or the end of the last one.
     fn boundary(&mut self) {}
     /// Returns the current hasher state, or `None` if this sink needs the actual bytes and cannot skip ahead.
-    fn state(&self) -> Option<Digest> {
+    fn state(&self) -> Option<VersionHasher> {
         None
     }
     /// Skips ahead to a state that was previously returned by `state`.
-    fn resume(&mut self, _: Digest) {}
+    fn resume(&mut self, _: VersionHasher) {}
 }
 
 /// Incrementally computes a version hash and a separate hash of the extra inputs.
 #[derive(Clone)]
-pub struct Digest {
+pub struct VersionHasher {
     version: Blake2b512,
-    beside: Option<Blake2b512>,
+    extra_inputs: Option<Blake2b512>,
 }
 
-impl Digest {
+impl VersionHasher {
     /// Creates an unkeyed BLAKE2b hasher with 64 bytes of output.
-    pub fn new() -> Digest {
-        Digest {
+    pub fn new() -> VersionHasher {
+        VersionHasher {
             version: Blake2b512::new(),
-            beside: None,
+            extra_inputs: None,
         }
     }
 
     /// Returns the hash of the inputs that are excluded from the version hash, as 32 hex digits, or `None` if
     /// there were none.
-    pub fn others(&self) -> Option<String> {
-        let mut hex = self.beside.clone()?.finalize().as_slice().to_hex();
+    pub fn extra_hash(&self) -> Option<String> {
+        let mut hex = self.extra_inputs.clone()?.finalize().as_slice().to_hex();
         hex.truncate(32);
         Some(hex)
     }
 
     /// Returns the version hash and the hash of the extra inputs, which together identify the hasher state.
-    pub fn whole(&self) -> (Version, Option<String>) {
-        (self.clone().finish(), self.others())
+    pub fn hashes(&self) -> (ContainerVersion, Option<String>) {
+        (self.clone().finish(), self.extra_hash())
     }
 
     /// Returns the version hash of all bytes received.
-    pub fn finish(self) -> Version {
-        Version(self.version.finalize().into())
+    pub fn finish(self) -> ContainerVersion {
+        ContainerVersion(self.version.finalize().into())
     }
 }
 
-impl Default for Digest {
-    fn default() -> Digest {
-        Digest::new()
+impl Default for VersionHasher {
+    fn default() -> VersionHasher {
+        VersionHasher::new()
     }
 }
 
-impl Sink for Digest {
+impl VersionSink for VersionHasher {
     fn item(&mut self, bytes: &[u8]) {
         self.version.update(bytes);
     }
@@ -74,35 +74,37 @@ impl Sink for Digest {
         self.version.update(bytes);
     }
 
-    fn beside(&mut self, bytes: &[u8]) {
-        self.beside.get_or_insert_with(Blake2b512::new).update(bytes);
+    fn extra_input(&mut self, bytes: &[u8]) {
+        self.extra_inputs
+            .get_or_insert_with(Blake2b512::new)
+            .update(bytes);
     }
 
-    fn state(&self) -> Option<Digest> {
+    fn state(&self) -> Option<VersionHasher> {
         Some(self.clone())
     }
 
-    fn resume(&mut self, state: Digest) {
+    fn resume(&mut self, state: VersionHasher) {
         *self = state;
     }
 }
 
 /// A version hasher that saves its state before each build step and after the last one.
 #[derive(Default)]
-pub struct Stepwise {
-    digest: Digest,
+pub struct StepwiseVersionHasher {
+    digest: VersionHasher,
     /// The saved hasher states. There is one more state than there are steps.
-    pub boundaries: Vec<Digest>,
+    pub boundaries: Vec<VersionHasher>,
 }
 
-impl Stepwise {
+impl StepwiseVersionHasher {
     /// Returns the version hash and the hasher state at each step boundary.
-    pub fn finish(self) -> (Version, Vec<Digest>) {
+    pub fn finish(self) -> (ContainerVersion, Vec<VersionHasher>) {
         (self.digest.finish(), self.boundaries)
     }
 }
 
-impl Sink for Stepwise {
+impl VersionSink for StepwiseVersionHasher {
     fn item(&mut self, bytes: &[u8]) {
         self.digest.item(bytes);
     }
@@ -111,15 +113,15 @@ impl Sink for Stepwise {
         self.digest.contents(bytes);
     }
 
-    fn beside(&mut self, bytes: &[u8]) {
-        self.digest.beside(bytes);
+    fn extra_input(&mut self, bytes: &[u8]) {
+        self.digest.extra_input(bytes);
     }
 
-    fn state(&self) -> Option<Digest> {
+    fn state(&self) -> Option<VersionHasher> {
         self.digest.state()
     }
 
-    fn resume(&mut self, state: Digest) {
+    fn resume(&mut self, state: VersionHasher) {
         self.digest.resume(state);
     }
 
@@ -130,9 +132,9 @@ impl Sink for Stepwise {
 
 /// A sink that collects the raw hashed bytes for `--dump-version-data`.
 #[derive(Debug, Default)]
-pub struct Dump(pub Vec<u8>);
+pub struct VersionDataDump(pub Vec<u8>);
 
-impl Sink for Dump {
+impl VersionSink for VersionDataDump {
     fn item(&mut self, bytes: &[u8]) {
         self.0.extend_from_slice(bytes);
     }
@@ -145,22 +147,22 @@ impl Sink for Dump {
 /// A sink for `--debug-versioning` that lists the hashed items, one per line, and also computes the version
 /// hash.
 #[derive(Default)]
-pub struct Listing {
+pub struct VersionDebugListing {
     lines: String,
     file_size: u64,
-    hasher: Digest,
+    hasher: VersionHasher,
     /// A precomputed version to print instead of the result of `hasher`.
-    pub(super) digest: Option<Version>,
+    pub(super) digest: Option<ContainerVersion>,
 }
 
-impl Listing {
+impl VersionDebugListing {
     /// Returns the listing followed by a line with the version hash.
     pub fn text(mut self, short: bool) -> String {
         self.end_file();
         let version = self.digest.unwrap_or_else(|| self.hasher.finish());
         let mut hex = version.hex();
         if short {
-            hex.truncate(SHORT);
+            hex.truncate(SHORT_HASH_LEN);
         }
         self.lines + &hex + "\n"
     }
@@ -174,7 +176,7 @@ impl Listing {
     }
 }
 
-impl Sink for Listing {
+impl VersionSink for VersionDebugListing {
     fn item(&mut self, bytes: &[u8]) {
         self.end_file();
         self.hasher.item(bytes);
@@ -204,11 +206,11 @@ mod tests {
 
     #[test]
     fn listing_names_items_and_ends_with_the_digest() {
-        let mut l = Listing::default();
+        let mut l = VersionDebugListing::default();
         l.item(b"COMMAND\0Depends\0");
         l.item(b"filename\0/work/a\0");
         l.contents(b"hi\n");
-        let mut d = Digest::new();
+        let mut d = VersionHasher::new();
         d.contents(b"COMMAND\0Depends\0filename\0/work/a\0hi\n");
         let expected = format!(
             "COMMAND Depends\n  filename: /work/a\n  contents: 3 bytes\n{}\n",

@@ -5,43 +5,43 @@
 
 use std::cell::Cell;
 
-use super::{Digest, Encoder, Memory, VersionError};
-use crate::sys::fs::{Stat, Time};
-use crate::vagga::config::Project;
-use crate::vagga::ids::IdMaps;
-use crate::vagga::storage::Storage;
+use super::{VersionCache, VersionEncoder, VersionHashError, VersionHasher};
+use crate::sys::fs::{FileStatus, FileTimestamp};
+use crate::vagga::config::VaggaProject;
+use crate::vagga::ids::ContainerIdMaps;
+use crate::vagga::storage::ProjectStorage;
 
 /// A fingerprint of a container's build steps and the metadata of its input files.
 #[derive(Clone)]
-pub struct Stamp {
-    digest: Digest,
+pub struct FileMetadataStamp {
+    digest: VersionHasher,
     /// Number of files whose contents are part of the version hash.
-    pub files: u64,
+    pub file_count: u64,
     /// The most recent mtime or ctime of any input file.
-    pub latest: Time,
+    pub latest_change: FileTimestamp,
 }
 
 /// Tracks the number of input files and their latest change while a metadata stamp is computed.
 #[derive(Default)]
-pub struct Seen {
-    files: Cell<u64>,
-    latest: Cell<Time>,
+pub struct MetadataStampCollector {
+    file_count: Cell<u64>,
+    latest_change: Cell<FileTimestamp>,
 }
 
-impl Stamp {
+impl FileMetadataStamp {
     /// Computes the stamp of the container `name` from the metadata of its input files.
-    pub fn of(
-        memory: &Memory,
-        project: &Project,
-        storage: &Storage,
-        ids: &IdMaps,
+    pub fn compute(
+        cache: &VersionCache,
+        project: &VaggaProject,
+        storage: &ProjectStorage,
+        ids: &ContainerIdMaps,
         name: &str,
-    ) -> Result<Stamp, VersionError> {
-        let (mut digest, seen) = (Digest::new(), Seen::default());
-        let mut encoder = Encoder::new(memory, project, storage, ids, &mut digest)?;
-        encoder.seen = Some(&seen);
+    ) -> Result<FileMetadataStamp, VersionHashError> {
+        let (mut digest, collector) = (VersionHasher::new(), MetadataStampCollector::default());
+        let mut encoder = VersionEncoder::new(cache, project, storage, ids, &mut digest)?;
+        encoder.stamp_collector = Some(&collector);
         super::encode(&mut encoder, name)?;
-        Ok(seen.stamp(digest))
+        Ok(collector.finish(digest))
     }
 
     /// Returns the stamp as 128 hex digits.
@@ -50,12 +50,13 @@ impl Stamp {
     }
 }
 
-impl Seen {
+impl MetadataStampCollector {
     /// Registers an input file and returns the metadata string that is hashed in place of its contents.
-    pub fn file(&self, stat: &Stat) -> String {
-        self.files.set(self.files.get() + 1);
-        self.latest.set(self.latest.get().max(stat.mtime).max(stat.ctime));
-        let Stat {
+    pub fn add_file(&self, stat: &FileStatus) -> String {
+        self.file_count.set(self.file_count.get() + 1);
+        self.latest_change
+            .set(self.latest_change.get().max(stat.mtime).max(stat.ctime));
+        let FileStatus {
             dev,
             ino,
             size,
@@ -70,17 +71,18 @@ impl Seen {
     }
 
     /// Registers the input files of a referenced container.
-    pub fn container(&self, stamp: &Stamp) {
-        self.files.set(self.files.get() + stamp.files);
-        self.latest.set(self.latest.get().max(stamp.latest));
+    pub fn add_container(&self, stamp: &FileMetadataStamp) {
+        self.file_count.set(self.file_count.get() + stamp.file_count);
+        self.latest_change
+            .set(self.latest_change.get().max(stamp.latest_change));
     }
 
     /// Combines `digest` with the collected file count and change time into a stamp.
-    pub fn stamp(&self, digest: Digest) -> Stamp {
-        Stamp {
+    pub fn finish(&self, digest: VersionHasher) -> FileMetadataStamp {
+        FileMetadataStamp {
             digest,
-            files: self.files.get(),
-            latest: self.latest.get(),
+            file_count: self.file_count.get(),
+            latest_change: self.latest_change.get(),
         }
     }
 }

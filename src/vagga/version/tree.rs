@@ -3,44 +3,44 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::{Encoder, VersionError};
-use crate::sys::fs::{Kind, Stat};
-use crate::sys::path::Root;
-use crate::vagga::selection::{walk, Selection, WalkError};
+use super::{VersionEncoder, VersionHashError};
+use crate::sys::fs::{FileKind, FileStatus};
+use crate::sys::path::ConfinedRoot;
+use crate::vagga::selection::{walk, FileSelection, SelectionWalkError};
 
-impl From<WalkError> for VersionError {
-    fn from(e: WalkError) -> VersionError {
-        VersionError::failed(e.to_string())
+impl From<SelectionWalkError> for VersionHashError {
+    fn from(e: SelectionWalkError) -> VersionHashError {
+        VersionHashError::failed(e.to_string())
     }
 }
 
 /// Returns the target of the symlink at `path`, relative to the project. Returns `None` if `path` is not a
 /// symlink, or if the target is missing or outside the project.
-pub fn link_target(project: &Root, path: &Path) -> Option<PathBuf> {
-    if project.lstat(path).ok()?.kind() != Kind::Symlink {
+pub fn link_target(project: &ConfinedRoot, path: &Path) -> Option<PathBuf> {
+    if project.lstat(path).ok()?.kind() != FileKind::Symlink {
         return None;
     }
     let top = project.path().canonicalize().ok()?;
-    let target = project.path_inside(path).ok()?;
+    let target = project.canonicalize_inside(path).ok()?;
     target.strip_prefix(top).ok().map(Path::to_path_buf)
 }
 
 /// A directory tree to include in a version hash.
-pub struct Tree<'a> {
+pub struct HashedFileTree<'a> {
     /// The directory that `source` is resolved in.
-    pub root: &'a Root,
+    pub root: &'a ConfinedRoot,
     /// Path of the tree inside `root`.
     pub source: &'a Path,
     /// The path that is hashed in place of `source`.
-    pub shown: PathBuf,
+    pub hashed_path: PathBuf,
     /// The attributes to hash for each entry, in addition to its name and contents.
-    pub attributes: Attributes,
+    pub attributes: HashedFileAttributes,
 }
 
 /// Selects the file attributes that are included in a version hash.
-pub enum Attributes {
+pub enum HashedFileAttributes {
     /// The mode and owner that the copied file will have.
-    Result {
+    ModeAndOwner {
         /// The umask applied to the copy. `None` preserves all 12 permission bits.
         umask: Option<u32>,
         /// The UID of the copy, if it overrides the owner of the source.
@@ -52,66 +52,73 @@ pub enum Attributes {
     Executable,
 }
 
-impl Tree<'_> {
+impl HashedFileTree<'_> {
     /// Hashes the entries that match `selection`.
-    pub fn hash(&self, e: &mut Encoder, selection: &Selection) -> Result<(), VersionError> {
+    pub fn hash(&self, e: &mut VersionEncoder, selection: &FileSelection) -> Result<(), VersionHashError> {
         if let Err(error) = self.root.lstat(self.source) {
-            return Err(VersionError::missing_or_failed(
-                format_args!("{:?}", self.shown),
+            return Err(VersionHashError::missing_or_failed(
+                format_args!("{:?}", self.hashed_path),
                 &error,
             ));
         }
         walk(self.root, self.source, selection, &mut |relative, stat| {
-            entry(e, self, relative, stat)
+            hash_entry(e, self, relative, stat)
         })
     }
 }
 
-fn entry(e: &mut Encoder, tree: &Tree, relative: &Path, stat: &Stat) -> Result<(), VersionError> {
-    let (path, shown) = match relative.as_os_str().is_empty() {
-        true => (tree.source.to_path_buf(), tree.shown.clone()),
-        false => (tree.source.join(relative), tree.shown.join(relative)),
+fn hash_entry(
+    e: &mut VersionEncoder,
+    tree: &HashedFileTree,
+    relative: &Path,
+    stat: &FileStatus,
+) -> Result<(), VersionHashError> {
+    let (path, hashed_path) = match relative.as_os_str().is_empty() {
+        true => (tree.source.to_path_buf(), tree.hashed_path.clone()),
+        false => (tree.source.join(relative), tree.hashed_path.join(relative)),
     };
     let kind = stat.kind();
-    e.path("filename", &shown);
+    e.path("filename", &hashed_path);
     match &tree.attributes {
-        Attributes::Result { umask, uid, gid } => {
-            if kind != Kind::Symlink {
+        HashedFileAttributes::ModeAndOwner { umask, uid, gid } => {
+            if kind != FileKind::Symlink {
                 e.field(
                     "mode",
-                    umask.map_or(stat.mode & 0o7777, |umask| result_mode(stat, umask)),
+                    umask.map_or(stat.mode & 0o7777, |umask| copied_mode(stat, umask)),
                 );
             }
             e.field("uid", uid.unwrap_or_else(|| e.inside_uid(stat.uid)));
             e.field("gid", gid.unwrap_or_else(|| e.inside_gid(stat.gid)));
         }
-        Attributes::Executable if kind == Kind::File => e.field("is_executable", stat.mode & 0o100 != 0),
-        Attributes::Executable => {}
+        HashedFileAttributes::Executable if kind == FileKind::File => {
+            e.field("is_executable", stat.mode & 0o100 != 0)
+        }
+        HashedFileAttributes::Executable => {}
     }
-    let done: io::Result<()> = match kind {
-        Kind::File if e.look(stat) => Ok(()),
-        Kind::File => tree
+    let result: io::Result<()> = match kind {
+        FileKind::File if e.try_encode_metadata(stat) => Ok(()),
+        FileKind::File => tree
             .root
             .open_read(&path)
             .and_then(|mut file| e.contents(&mut file)),
-        Kind::Symlink => tree
+        FileKind::Symlink => tree
             .root
             .read_link(&path)
             .map(|target| e.path("symlink", &target)),
-        Kind::Dir => Ok(()),
+        FileKind::Dir => Ok(()),
         _ => {
-            return Err(VersionError::failed(format!(
-                "{shown:?} is a special file (a socket, pipe or device); remove or exclude it"
+            return Err(VersionHashError::failed(format!(
+                "{hashed_path:?} is a special file (a socket, pipe or device); remove or exclude it"
             )))
         }
     };
-    done.map_err(|error| VersionError::failed(format!("cannot read {shown:?}: {error}")))
+    result.map_err(|error| VersionHashError::failed(format!("cannot read {hashed_path:?}: {error}")))
 }
 
 /// Returns the mode that `!Copy` assigns without `preserve-permissions`.
-fn result_mode(stat: &Stat, umask: u32) -> u32 {
+fn copied_mode(stat: &FileStatus, umask: u32) -> u32 {
     match stat.kind() {
-        Kind::Dir => 0o777 & !umask,
+        FileKind::Dir => 0o777 & !umask,
         _ if stat.mode & 0o100 != 0 => 0o777 & !umask,
         _ => 0o666 & !umask,
     }

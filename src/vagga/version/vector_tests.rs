@@ -4,16 +4,16 @@ use std::fs;
 use std::os::unix::fs::{symlink, PermissionsExt};
 use std::path::PathBuf;
 
-use super::fixture::{container, Fixture};
+use super::fixture::{container, VersionTestProject};
 use super::*;
 use crate::vagga::build::step::*;
-use crate::vagga::config::IdRange;
-use crate::vagga::selection::Filter;
+use crate::vagga::config::ConfiguredIdRange;
+use crate::vagga::selection::FileFilter;
 
-const S: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
+const SAMPLE_SHA256: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
-fn short(setup: Vec<Step>) -> String {
-    Fixture::new(vec![("x", container(setup))])
+fn short_hash(setup: Vec<Step>) -> String {
+    VersionTestProject::new(vec![("x", container(setup))])
         .version("x")
         .unwrap()
         .short()
@@ -27,7 +27,7 @@ fn some(s: &str) -> Option<String> {
     Some(s.to_string())
 }
 
-fn row4() -> Vec<Step> {
+fn alpine_with_packages() -> Vec<Step> {
     vec![
         Step::Alpine(Alpine("v3.20".into())),
         Step::Install(Install(strings(&["bash", "make"]))),
@@ -35,12 +35,12 @@ fn row4() -> Vec<Step> {
 }
 
 #[test]
-fn base_systems() {
-    assert_eq!(short(vec![]), "4f6b3d28");
-    assert_eq!(short(vec![Step::Alpine(Alpine("v3.15".into()))]), "86210ade");
-    assert_eq!(short(vec![Step::Alpine(Alpine("v3.20".into()))]), "a9b71d29");
-    assert_eq!(short(row4()), "09b41fd9");
-    assert_eq!(short(vec![Step::Ubuntu(Ubuntu("noble".into()))]), "13b56d80");
+fn base_system_steps_match_vectors() {
+    assert_eq!(short_hash(vec![]), "4f6b3d28");
+    assert_eq!(short_hash(vec![Step::Alpine(Alpine("v3.15".into()))]), "86210ade");
+    assert_eq!(short_hash(vec![Step::Alpine(Alpine("v3.20".into()))]), "a9b71d29");
+    assert_eq!(short_hash(alpine_with_packages()), "09b41fd9");
+    assert_eq!(short_hash(vec![Step::Ubuntu(Ubuntu("noble".into()))]), "13b56d80");
     let release = UbuntuRelease {
         codename: some("noble"),
         version: None,
@@ -51,20 +51,28 @@ fn base_systems() {
         keyring: None,
         trusted: false,
     };
-    assert_eq!(short(vec![Step::UbuntuRelease(release)]), "dec9ba66");
+    assert_eq!(short_hash(vec![Step::UbuntuRelease(release)]), "dec9ba66");
 }
 
 #[test]
-fn full_digest_and_input_bytes() {
-    let f = Fixture::new(vec![("x", container(vec![Step::Alpine(Alpine("v3.20".into()))]))]);
+fn full_hash_and_input_bytes_match_vector() {
+    let f = VersionTestProject::new(vec![("x", container(vec![Step::Alpine(Alpine("v3.20".into()))]))]);
     let hex = f.version("x").unwrap().hex();
     assert_eq!(
         hex,
         "a9b71d293f075e77794cbb38aec2a7312d20d26602dbc1ede52fd73d4bda978730220df65c98c94ee6a0f91fe1b3449f8910d73ba36f37e\
          5902020099a16d439"
     );
-    let mut dump = Dump::default();
-    encode_container(&Memory::silent(), &f.project, &f.storage, &f.ids, "x", &mut dump).unwrap();
+    let mut dump = VersionDataDump::default();
+    encode_container(
+        &VersionCache::silent(),
+        &f.project,
+        &f.storage,
+        &f.ids,
+        "x",
+        &mut dump,
+    )
+    .unwrap();
     assert_eq!(
         dump.0,
         b"uids\x000-65536\0gids\x000-65536\0COMMAND\0Alpine\0version\0v3.20\0"
@@ -72,12 +80,12 @@ fn full_digest_and_input_bytes() {
 }
 
 #[test]
-fn repositories() {
+fn repository_steps_match_vectors() {
     assert_eq!(
-        short(vec![Step::BuildDeps(BuildDeps(strings(&["gcc"])))]),
+        short_hash(vec![Step::BuildDeps(BuildDeps(strings(&["gcc"])))]),
         "6b269338"
     );
-    assert_eq!(short(vec![Step::Repo(Repo("community".into()))]), "899b8d87");
+    assert_eq!(short_hash(vec![Step::Repo(Repo("community".into()))]), "899b8d87");
     let alpine = AlpineRepo {
         url: None,
         branch: some("edge"),
@@ -86,35 +94,35 @@ fn repositories() {
         keys: Vec::new(),
         trusted: false,
     };
-    assert_eq!(short(vec![Step::AlpineRepo(alpine)]), "624ec303");
+    assert_eq!(short_hash(vec![Step::AlpineRepo(alpine)]), "624ec303");
     let ubuntu = UbuntuRepo {
         url: some("http://example.org/deb"),
         suite: some("noble"),
         components: strings(&["main", "extra"]),
         trusted: false,
     };
-    assert_eq!(short(vec![Step::UbuntuRepo(ubuntu)]), "1825f338");
+    assert_eq!(short_hash(vec![Step::UbuntuRepo(ubuntu)]), "1825f338");
     let trust = AptTrust {
         server: None,
         keys: strings(&["ABCD1234"]),
     };
-    assert_eq!(short(vec![Step::AptTrust(trust)]), "ac573723");
+    assert_eq!(short_hash(vec![Step::AptTrust(trust)]), "ac573723");
     assert_eq!(
-        short(vec![Step::UbuntuPPA(UbuntuPPA("team/ppa".into()))]),
+        short_hash(vec![Step::UbuntuPPA(UbuntuPPA("team/ppa".into()))]),
         "fcd88762"
     );
-    assert_eq!(short(vec![Step::UbuntuUniverse]), "00c5ee26");
+    assert_eq!(short_hash(vec![Step::UbuntuUniverse]), "00c5ee26");
 }
 
 #[test]
-fn programs() {
-    assert_eq!(short(vec![Step::Sh(Sh("echo hi".into()))]), "54221543");
+fn command_steps_match_vectors() {
+    assert_eq!(short_hash(vec![Step::Sh(Sh("echo hi".into()))]), "54221543");
     assert_eq!(
-        short(vec![Step::Cmd(Cmd(strings(&["/bin/true", "--x"])))]),
+        short_hash(vec![Step::Cmd(Cmd(strings(&["/bin/true", "--x"])))]),
         "286ccf48"
     );
     let env = [("B", "two"), ("A", "1")].map(|(k, v)| (k.to_string(), v.to_string()));
-    assert_eq!(short(vec![Step::Env(Env(env.into()))]), "a508fb37");
+    assert_eq!(short_hash(vec![Step::Env(Env(env.into()))]), "a508fb37");
     let run_as = RunAs {
         user_id: 1,
         group_id: 0,
@@ -124,77 +132,80 @@ fn programs() {
         isolate_network: false,
         script: "id".into(),
     };
-    assert_eq!(short(vec![Step::RunAs(run_as)]), "f11580df");
+    assert_eq!(short_hash(vec![Step::RunAs(run_as)]), "f11580df");
 }
 
 #[test]
-fn files() {
+fn file_steps_match_vectors() {
     let text = [(PathBuf::from("/etc/motd"), "hello\n".to_string())];
-    assert_eq!(short(vec![Step::Text(Text(text.into()))]), "41937103");
+    assert_eq!(short_hash(vec![Step::Text(Text(text.into()))]), "41937103");
     assert_eq!(
-        short(vec![Step::EnsureDir(EnsureDir("/srv/data".into()))]),
+        short_hash(vec![Step::EnsureDir(EnsureDir("/srv/data".into()))]),
         "97ddd6e7"
     );
     assert_eq!(
-        short(vec![Step::EmptyDir(EmptyDir("/var/cache".into()))]),
+        short_hash(vec![Step::EmptyDir(EmptyDir("/var/cache".into()))]),
         "8ba5300a"
     );
     assert_eq!(
-        short(vec![Step::Remove(Remove("/usr/share/man".into()))]),
+        short_hash(vec![Step::Remove(Remove("/usr/share/man".into()))]),
         "95ee1bb2"
     );
     let caches = [(PathBuf::from("/root/.m2"), PathBuf::from("maven"))];
-    assert_eq!(short(vec![Step::CacheDirs(CacheDirs(caches.into()))]), "3a5bbc9f");
+    assert_eq!(
+        short_hash(vec![Step::CacheDirs(CacheDirs(caches.into()))]),
+        "3a5bbc9f"
+    );
 }
 
 #[test]
-fn archives_and_downloads() {
+fn archive_and_download_steps_match_vectors() {
     let mut download = Download {
         url: "http://example.org/tool.bin".into(),
         path: "/usr/bin/tool".into(),
         mode: 0o644,
         sha256: None,
     };
-    assert_eq!(short(vec![Step::Download(download.clone())]), "e23d7ad0");
-    download.sha256 = some(S);
+    assert_eq!(short_hash(vec![Step::Download(download.clone())]), "e23d7ad0");
+    download.sha256 = some(SAMPLE_SHA256);
     download.mode = 0o755;
-    assert_eq!(short(vec![Step::Download(download)]), "98f8d868");
+    assert_eq!(short_hash(vec![Step::Download(download)]), "98f8d868");
     let mut tar = Tar {
         url: "http://example.org/a.tar.gz".into(),
         sha256: None,
         path: "/".into(),
         subdir: "".into(),
     };
-    assert_eq!(short(vec![Step::Tar(tar.clone())]), "650b4be2");
-    tar.sha256 = some(S);
+    assert_eq!(short_hash(vec![Step::Tar(tar.clone())]), "650b4be2");
+    tar.sha256 = some(SAMPLE_SHA256);
     tar.path = "/opt/a".into();
     tar.subdir = "a-1.0".into();
-    assert_eq!(short(vec![Step::Tar(tar)]), "4e728daa");
+    assert_eq!(short_hash(vec![Step::Tar(tar)]), "4e728daa");
     let unzip = Unzip {
         url: "./a.zip".into(),
         sha256: None,
         path: "/".into(),
         subdir: "".into(),
     };
-    assert_eq!(short(vec![Step::Unzip(unzip)]), "0570f7cc");
+    assert_eq!(short_hash(vec![Step::Unzip(unzip)]), "0570f7cc");
     let install = TarInstall {
         url: "http://example.org/a.tar.gz".into(),
         sha256: None,
         subdir: None,
         script: "./configure --prefix=/usr\nmake\nmake install\n".into(),
     };
-    assert_eq!(short(vec![Step::TarInstall(install)]), "f4483c39");
+    assert_eq!(short_hash(vec![Step::TarInstall(install)]), "f4483c39");
 }
 
 #[test]
-fn git_steps() {
+fn git_steps_match_vectors() {
     let git = Git {
         url: "https://example.org/r.git".into(),
         revision: None,
         branch: None,
         path: "/opt/r".into(),
     };
-    assert_eq!(short(vec![Step::Git(git)]), "30e09b89");
+    assert_eq!(short_hash(vec![Step::Git(git)]), "30e09b89");
     let install = GitInstall {
         url: "https://example.org/r.git".into(),
         revision: some("abc123"),
@@ -202,24 +213,27 @@ fn git_steps() {
         subdir: ".".into(),
         script: "make install".into(),
     };
-    assert_eq!(short(vec![Step::GitInstall(install)]), "f914720a");
+    assert_eq!(short_hash(vec![Step::GitInstall(install)]), "f914720a");
 }
 
 #[test]
-fn git_describe_of_a_tag_and_after_it() {
+fn git_describe_at_and_after_a_tag() {
     let step = GitDescribe {
         repo: "/work".into(),
         output_file: Some("/version.txt".into()),
         pattern: None,
     };
-    let f = Fixture::new(vec![("x", container(vec![Step::GitDescribe(step.clone())]))]);
+    let f = VersionTestProject::new(vec![("x", container(vec![Step::GitDescribe(step.clone())]))]);
     assert!(
-        matches!(f.version("x"), Err(VersionError::Failed(_))),
+        matches!(f.version("x"), Err(VersionHashError::Failed(_))),
         "no repository"
     );
     f.git(&["init", "-q"]);
     f.git(&["commit", "-q", "--allow-empty", "-m", "one"]);
-    assert!(matches!(f.version("x"), Err(VersionError::Failed(_))), "no tag");
+    assert!(
+        matches!(f.version("x"), Err(VersionHashError::Failed(_))),
+        "no tag"
+    );
     f.git(&["tag", "-a", "-m", "t", "v1.2.3"]);
     assert_eq!(f.version("x").unwrap().short(), "25948bf2");
     f.git(&["commit", "-q", "--allow-empty", "-m", "two"]);
@@ -233,7 +247,7 @@ fn git_describe_of_a_tag_and_after_it() {
 }
 
 #[test]
-fn python() {
+fn python_steps_match_vectors() {
     let config = PipConfig {
         find_links: Vec::new(),
         index_urls: Vec::new(),
@@ -245,12 +259,12 @@ fn python() {
         python_exe: None,
         get_pip_args: Vec::new(),
     };
-    assert_eq!(short(vec![Step::PipConfig(config)]), "514324e4");
+    assert_eq!(short_hash(vec![Step::PipConfig(config)]), "514324e4");
     assert_eq!(
-        short(vec![Step::Py3Install(Py3Install(strings(&["flask==3.0.0"])))]),
+        short_hash(vec![Step::Py3Install(Py3Install(strings(&["flask==3.0.0"])))]),
         "8db42105"
     );
-    let f = Fixture::new(vec![(
+    let f = VersionTestProject::new(vec![(
         "x",
         container(vec![Step::Py3Requirements(Py3Requirements("r.txt".into()))]),
     )]);
@@ -261,13 +275,13 @@ fn python() {
     assert_eq!(f.version("x").unwrap().short(), "3e5148e7");
     f.write("more.txt", "-r ./r.txt\n");
     match f.version("x") {
-        Err(VersionError::Failed(e)) => assert!(e.message.contains("includes itself"), "{e}"),
+        Err(VersionHashError::Failed(e)) => assert!(e.message.contains("includes itself"), "{e}"),
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn node_ruby_php() {
+fn node_ruby_and_php_steps_match_vectors() {
     let npm = NpmConfig {
         npm_exe: "npm".into(),
         install_node: true,
@@ -275,9 +289,9 @@ fn node_ruby_php() {
         yarn_exe: "/usr/bin/yarn".into(),
         yarn_version: None,
     };
-    assert_eq!(short(vec![Step::NpmConfig(npm)]), "d2b92e58");
+    assert_eq!(short_hash(vec![Step::NpmConfig(npm)]), "d2b92e58");
     assert_eq!(
-        short(vec![Step::NpmInstall(NpmInstall(strings(&["webpack"])))]),
+        short_hash(vec![Step::NpmInstall(NpmInstall(strings(&["webpack"])))]),
         "bb178fb5"
     );
     let dependencies = NpmDependencies {
@@ -288,7 +302,7 @@ fn node_ruby_php() {
         bundled: true,
         optional: false,
     };
-    let f = Fixture::new(vec![("x", container(vec![Step::NpmDependencies(dependencies)]))]);
+    let f = VersionTestProject::new(vec![("x", container(vec![Step::NpmDependencies(dependencies)]))]);
     f.write(
         "package.json",
         r#"{"dependencies":{"z":{},"a":"^1.0"},"devDependencies":{"jest":"29"}}"#,
@@ -299,9 +313,9 @@ fn node_ruby_php() {
         gem_exe: None,
         update_gem: true,
     };
-    assert_eq!(short(vec![Step::GemConfig(gem)]), "d71053be");
+    assert_eq!(short_hash(vec![Step::GemConfig(gem)]), "d71053be");
     assert_eq!(
-        short(vec![Step::GemInstall(GemInstall(strings(&["rake"])))]),
+        short_hash(vec![Step::GemInstall(GemInstall(strings(&["rake"])))]),
         "73ca1e40"
     );
     let composer = ComposerConfig {
@@ -312,9 +326,9 @@ fn node_ruby_php() {
         keep_composer: false,
         vendor_dir: None,
     };
-    assert_eq!(short(vec![Step::ComposerConfig(composer)]), "6eeed7e4");
+    assert_eq!(short_hash(vec![Step::ComposerConfig(composer)]), "6eeed7e4");
     assert_eq!(
-        short(vec![Step::ComposerInstall(ComposerInstall(strings(&["x/y"])))]),
+        short_hash(vec![Step::ComposerInstall(ComposerInstall(strings(&["x/y"])))]),
         "b5938a05"
     );
     let dependencies = ComposerDependencies {
@@ -328,7 +342,7 @@ fn node_ruby_php() {
         optimize_autoloader: false,
         classmap_authoritative: false,
     };
-    let f = Fixture::new(vec![(
+    let f = VersionTestProject::new(vec![(
         "x",
         container(vec![Step::ComposerDependencies(dependencies)]),
     )]);
@@ -339,7 +353,7 @@ fn node_ruby_php() {
 /// The original vagga ignores lock files. They are hashed only if they exist, so other versions stay
 /// compatible.
 #[test]
-fn lock_files_count() {
+fn lock_files_change_the_version() {
     let npm = Step::NpmDependencies(NpmDependencies {
         file: "package.json".into(),
         package: true,
@@ -353,7 +367,7 @@ fn lock_files_count() {
         without: Vec::new(),
         trust_policy: None,
     });
-    let f = Fixture::new(vec![
+    let f = VersionTestProject::new(vec![
         ("npm", container(vec![npm])),
         ("gems", container(vec![gems])),
     ]);
@@ -375,12 +389,18 @@ fn lock_files_count() {
 }
 
 #[test]
-fn containers() {
-    let of_base = |step| {
-        let f = Fixture::new(vec![("base", container(row4())), ("x", container(vec![step]))]);
+fn container_references_and_settings_match_vectors() {
+    let hash_with_base = |step| {
+        let f = VersionTestProject::new(vec![
+            ("base", container(alpine_with_packages())),
+            ("x", container(vec![step])),
+        ]);
         f.version("x").unwrap().short()
     };
-    assert_eq!(of_base(Step::Container(Container("base".into()))), "b7374682");
+    assert_eq!(
+        hash_with_base(Step::Container(Container("base".into()))),
+        "b7374682"
+    );
     let build = Build {
         container: "base".into(),
         source: "/x".into(),
@@ -389,23 +409,23 @@ fn containers() {
         rules: Vec::new(),
         content_hash: false,
     };
-    assert_eq!(of_base(Step::Build(build)), "03f5a407");
+    assert_eq!(hash_with_base(Step::Build(build)), "03f5a407");
     let mut ids = container(vec![Step::Alpine(Alpine("v3.20".into()))]);
     ids.uids = vec![
-        IdRange { start: 0, end: 1001 },
-        IdRange {
+        ConfiguredIdRange { start: 0, end: 1001 },
+        ConfiguredIdRange {
             start: 65534,
             end: 65535,
         },
     ];
     let mut data = container(vec![Step::Alpine(Alpine("v3.20".into()))]);
     data.data_dirs = vec!["/srv/data".into()];
-    let f = Fixture::new(vec![("ids", ids), ("data", data)]);
+    let f = VersionTestProject::new(vec![("ids", ids), ("data", data)]);
     assert_eq!(f.version("ids").unwrap().short(), "26bc6b6b");
     assert_eq!(f.version("data").unwrap().short(), "a1b31895");
 }
 
-fn copy_of(source: &str, path: &str) -> Step {
+fn copy_step(source: &str, path: &str) -> Step {
     Step::Copy(Copy {
         source: source.into(),
         path: path.into(),
@@ -414,11 +434,11 @@ fn copy_of(source: &str, path: &str) -> Step {
         umask: 0o002,
         preserve_permissions: false,
         preserve_times: false,
-        filter: Filter::default(),
+        filter: FileFilter::default(),
     })
 }
 
-fn depends_on(path: &str, filter: Filter) -> Step {
+fn depends_step(path: &str, filter: FileFilter) -> Step {
     Step::Depends(Depends {
         path: path.into(),
         filter,
@@ -426,21 +446,21 @@ fn depends_on(path: &str, filter: Filter) -> Step {
 }
 
 #[test]
-fn copied_files() {
-    assert_eq!(short(vec![copy_of("/tmp/a", "/b")]), "794866f0");
-    let f = Fixture::new(vec![
+fn copied_files_match_vectors() {
+    assert_eq!(short_hash(vec![copy_step("/tmp/a", "/b")]), "794866f0");
+    let f = VersionTestProject::new(vec![
         (
             "file",
-            container(vec![copy_of("/work/hello.txt", "/etc/hello.txt")]),
+            container(vec![copy_step("/work/hello.txt", "/etc/hello.txt")]),
         ),
         (
             "depends",
-            container(vec![depends_on("hello.txt", Filter::default())]),
+            container(vec![depends_step("hello.txt", FileFilter::default())]),
         ),
-        ("dir", container(vec![copy_of("/work/d", "/d")])),
+        ("dir", container(vec![copy_step("/work/d", "/d")])),
     ]);
-    assert!(matches!(f.version("file"), Err(VersionError::NotReady(_))));
-    assert!(matches!(f.version("depends"), Err(VersionError::NotReady(_))));
+    assert!(matches!(f.version("file"), Err(VersionHashError::NotReady(_))));
+    assert!(matches!(f.version("depends"), Err(VersionHashError::NotReady(_))));
     f.write("hello.txt", "hi\n");
     assert_eq!(f.version("file").unwrap().short(), "d300e580");
     assert_eq!(f.version("depends").unwrap().short(), "89e40473");
@@ -451,18 +471,18 @@ fn copied_files() {
 }
 
 #[test]
-fn what_a_dependency_depends_on() {
-    let regex = Filter {
+fn depends_hashes_only_selected_contents_and_executable_bit() {
+    let regex = FileFilter {
         include_regex: some("(^hello|(^|.*/)file)$"),
-        ..Filter::default()
+        ..FileFilter::default()
     };
-    let globs = Filter {
+    let globs = FileFilter {
         rules: strings(&["/hello", "/**/file"]),
-        ..Filter::default()
+        ..FileFilter::default()
     };
-    let f = Fixture::new(vec![
-        ("regex", container(vec![depends_on("dir", regex)])),
-        ("globs", container(vec![depends_on("dir", globs)])),
+    let f = VersionTestProject::new(vec![
+        ("regex", container(vec![depends_step("dir", regex)])),
+        ("globs", container(vec![depends_step("dir", globs)])),
     ]);
     for name in ["dir/exe.sh", "dir/hello", "dir/second", "dir/subdir/file"] {
         f.write(name, "x\n");

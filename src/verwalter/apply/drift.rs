@@ -6,84 +6,87 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use crate::verwalter::render::report::Written;
+use crate::verwalter::render::report::WrittenFile;
 
 /// Interval between two checks of the rendered files.
-const PAUSE: u64 = 60_000;
+const CHECK_INTERVAL_MS: u64 = 60_000;
 
 /// File metadata that reveals a modification without reading the file: device, inode, size, mode, mtime and
 /// ctime.
-type Trace = (u64, u64, u64, u32, i64, i64, i64, i64);
+type FileStatSignature = (u64, u64, u64, u32, i64, i64, i64, i64);
 
 #[derive(Debug)]
-struct File {
-    written: Written,
+struct TrackedFile {
+    written: WrittenFile,
     /// The file's metadata when its content was last read.
-    trace: Option<Trace>,
+    stat: Option<FileStatSignature>,
     is_changed: bool,
 }
 
 /// Tracks the rendered files of all roles and detects external changes.
 #[derive(Debug, Default)]
-pub struct Drift {
-    roles: BTreeMap<String, Vec<File>>,
+pub struct DriftDetector {
+    roles: BTreeMap<String, Vec<TrackedFile>>,
     /// Monotonic time of the next check, in milliseconds.
-    at: Option<u64>,
+    next_check_at: Option<u64>,
 }
 
-impl Drift {
+impl DriftDetector {
     /// Starts tracking the `files` that a render of `role` has written.
-    pub fn watch(&mut self, role: &str, files: Vec<Written>, now: u64) {
-        self.forget(role);
+    pub fn watch(&mut self, role: &str, files: Vec<WrittenFile>, now: u64) {
+        self.unwatch(role);
         if !files.is_empty() {
-            let file = |written: Written| File {
-                trace: trace(&written.path).ok(),
+            let file = |written: WrittenFile| TrackedFile {
+                stat: stat_signature(&written.path).ok(),
                 written,
                 is_changed: false,
             };
             self.roles
                 .insert(role.into(), files.into_iter().map(file).collect());
-            self.at.get_or_insert(now + PAUSE);
+            self.next_check_at.get_or_insert(now + CHECK_INTERVAL_MS);
         }
     }
 
     /// Stops tracking the files of `role`. Their expected content is unknown while the role is being
     /// rendered, has failed or is removed.
-    pub fn forget(&mut self, role: &str) {
+    pub fn unwatch(&mut self, role: &str) {
         self.roles.remove(role);
         if self.roles.is_empty() {
-            self.at = None;
+            self.next_check_at = None;
         }
     }
 
     /// Returns the monotonic time of the next check, in milliseconds.
     pub fn deadline(&self) -> Option<u64> {
-        self.at
+        self.next_check_at
     }
 
     /// Checks the files if a check is due. Returns the roles that have a changed file with `correct-drift`.
-    pub fn look(&mut self, now: u64) -> Vec<String> {
-        if self.at.is_none_or(|at| now < at) {
+    pub fn check_if_due(&mut self, now: u64) -> Vec<String> {
+        if self.next_check_at.is_none_or(|at| now < at) {
             return Vec::new();
         }
-        self.at = Some(now + PAUSE);
-        let mut wrong = Vec::new();
+        self.next_check_at = Some(now + CHECK_INTERVAL_MS);
+        let mut to_correct = Vec::new();
         for (role, files) in &mut self.roles {
-            files.iter_mut().for_each(File::look);
-            if files.iter().any(|file| file.is_changed && file.written.corrects) {
-                wrong.push(role.clone());
+            files.iter_mut().for_each(TrackedFile::check);
+            if files
+                .iter()
+                .any(|file| file.is_changed && file.written.correct_drift)
+            {
+                to_correct.push(role.clone());
             }
         }
-        wrong
+        to_correct
     }
 
     /// Checks all files immediately. Returns the roles that have more changed files than at the previous
     /// check.
-    pub fn look_now(&mut self) -> Vec<String> {
+    pub fn check_now(&mut self) -> Vec<String> {
         let mut changed = Vec::new();
         for (role, files) in &mut self.roles {
             let before = files.iter().filter(|file| file.is_changed).count();
-            files.iter_mut().for_each(File::look);
+            files.iter_mut().for_each(TrackedFile::check);
             if files.iter().filter(|file| file.is_changed).count() > before {
                 changed.push(role.clone());
             }
@@ -92,7 +95,7 @@ impl Drift {
     }
 
     /// Returns the paths of the files of `role` that were changed externally.
-    pub fn changed(&self, role: &str) -> Vec<String> {
+    pub fn changed_files(&self, role: &str) -> Vec<String> {
         let files = self.roles.get(role).into_iter().flatten();
         let changed = files.filter(|file| file.is_changed);
         changed
@@ -101,18 +104,21 @@ impl Drift {
     }
 }
 
-impl File {
-    fn look(&mut self) {
-        let trace = trace(&self.written.path).ok();
-        if trace.is_none() || trace != self.trace {
+impl TrackedFile {
+    fn check(&mut self) {
+        let stat = stat_signature(&self.written.path).ok();
+        if stat.is_none() || stat != self.stat {
             // If the metadata differs and the file is unreadable, assume that the file has changed.
-            self.is_changed = self.written.now().map_or(true, |now| now != self.written);
-            self.trace = trace;
+            self.is_changed = self
+                .written
+                .read_current_state()
+                .map_or(true, |now| now != self.written);
+            self.stat = stat;
         }
     }
 }
 
-fn trace(path: &Path) -> io::Result<Trace> {
+fn stat_signature(path: &Path) -> io::Result<FileStatSignature> {
     let m = fs::metadata(path)?;
     Ok((
         m.dev(),
@@ -129,12 +135,12 @@ fn trace(path: &Path) -> io::Result<Trace> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
     use std::os::unix::fs::PermissionsExt;
 
     #[test]
-    fn changes_are_seen_and_what_only_looks_new_is_none() {
-        let t = Temp::new();
+    fn detects_changes_but_ignores_identical_rewrites() {
+        let t = TestTempDir::new();
         let path = t.0.join("a");
         let write = |text: &str, mode| {
             fs::write(t.0.join(".new"), text).unwrap();
@@ -142,27 +148,27 @@ mod tests {
             fs::rename(t.0.join(".new"), &path).unwrap();
         };
         write("one", 0o644);
-        let mut drift = Drift::default();
+        let mut drift = DriftDetector::default();
         assert_eq!(drift.deadline(), None);
-        let mut written = Written::new(&path).now().unwrap();
-        written.corrects = true;
+        let mut written = WrittenFile::new(&path).read_current_state().unwrap();
+        written.correct_drift = true;
         drift.watch("web", vec![written], 5);
         let mut now = 5;
-        let mut look = |drift: &mut Drift| {
-            assert_eq!(drift.look(now), [""; 0]);
-            now += PAUSE;
-            let wrong = drift.look(now);
-            assert_eq!(wrong.is_empty(), drift.changed("web").is_empty());
-            !wrong.is_empty()
+        let mut has_drifted = |drift: &mut DriftDetector| {
+            assert_eq!(drift.check_if_due(now), [""; 0]);
+            now += CHECK_INTERVAL_MS;
+            let to_correct = drift.check_if_due(now);
+            assert_eq!(to_correct.is_empty(), drift.changed_files("web").is_empty());
+            !to_correct.is_empty()
         };
-        assert!(!look(&mut drift));
+        assert!(!has_drifted(&mut drift));
         for (text, mode, is_changed) in [("two", 0o644, true), ("one", 0o644, false), ("one", 0o600, true)] {
             write(text, mode);
-            assert_eq!(look(&mut drift), is_changed, "{text} {mode:o}");
+            assert_eq!(has_drifted(&mut drift), is_changed, "{text} {mode:o}");
         }
         fs::remove_file(&path).unwrap();
-        assert!(look(&mut drift));
-        drift.forget("web");
+        assert!(has_drifted(&mut drift));
+        drift.unwatch("web");
         assert_eq!(drift.deadline(), None);
     }
 }

@@ -6,77 +6,77 @@ use std::path::{Path, PathBuf};
 
 use sha1::{Digest, Sha1};
 
-use super::Variables;
-use crate::config::document::{plain_relative, read_limited};
+use super::RoleVariables;
+use crate::config::document::{normalize_relative, read_limited};
 use crate::verwalter::template::folder;
 
 /// Variables that can differ on every render and are therefore excluded from the fingerprint.
-const FLEETING: [&str; 3] = ["timestamp", "deployment_id", "verwalter_version"];
+const VOLATILE_VARIABLES: [&str; 3] = ["timestamp", "deployment_id", "verwalter_version"];
 /// Templates that use this variable depend on the whole schedule.
-const SCHEDULE: &[u8] = b"full_schedule";
+const FULL_SCHEDULE_VARIABLE: &[u8] = b"full_schedule";
 
 /// The digest of a template directory, and whether its templates use the full schedule.
 #[derive(Clone)]
-struct Tree {
+struct TemplateDirDigest {
     digest: String,
     uses_schedule: bool,
 }
 
 /// A digest of the inputs from which a role is rendered.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Fingerprint {
+pub struct RoleFingerprint {
     /// The digest of the role's variables and templates.
-    pub own: String,
+    pub digest: String,
     /// Whether the templates use `full_schedule`.
     pub uses_schedule: bool,
 }
 
-impl Fingerprint {
+impl RoleFingerprint {
     /// Returns a string that identifies all inputs of the render. It includes `schedule_hash` if the
     /// templates use the full schedule.
-    pub fn text(&self, schedule: &str) -> String {
-        let schedule = if self.uses_schedule { schedule } else { "" };
-        format!("{} {schedule}", self.own)
+    pub fn with_schedule(&self, schedule_hash: &str) -> String {
+        let schedule_hash = if self.uses_schedule { schedule_hash } else { "" };
+        format!("{} {schedule_hash}", self.digest)
     }
 }
 
 /// A cache of template directory digests, so that each directory is read only once.
-pub struct Templates {
+pub struct TemplateDigestCache {
     root: PathBuf,
-    seen: BTreeMap<String, Tree>,
+    digests: BTreeMap<String, TemplateDirDigest>,
 }
 
-impl Templates {
+impl TemplateDigestCache {
     /// Creates an empty cache for the templates in the configuration directory `config`.
-    pub fn new(config: &Path) -> Templates {
-        Templates {
+    pub fn new(config: &Path) -> TemplateDigestCache {
+        TemplateDigestCache {
             root: config.join("templates"),
-            seen: BTreeMap::new(),
+            digests: BTreeMap::new(),
         }
     }
 
     /// Returns the fingerprint of a role with `variables`.
-    pub fn fingerprint(&mut self, variables: &Variables) -> Fingerprint {
+    pub fn fingerprint(&mut self, variables: &RoleVariables) -> RoleFingerprint {
         let template = variables
             .get("template")
             .and_then(|t| t.as_str())
             .unwrap_or_default();
         let root = &self.root;
         let tree = self
-            .seen
+            .digests
             .entry(template.to_string())
-            .or_insert_with(|| survey(root, template));
-        let lasting = variables
+            .or_insert_with(|| digest_or_error(root, template));
+        let stable = variables
             .iter()
-            .filter(|(name, _)| !FLEETING.contains(&name.as_str()));
-        let mut sum = Sha1::new();
-        for (name, value) in lasting {
-            add(&mut sum, name.as_bytes());
-            add(&mut sum, value.to_string().as_bytes());
+            .filter(|(name, _)| !VOLATILE_VARIABLES.contains(&name.as_str()));
+        let mut hasher = Sha1::new();
+        for (name, value) in stable {
+            hash_field(&mut hasher, name.as_bytes());
+            hash_field(&mut hasher, value.to_string().as_bytes());
         }
-        add(&mut sum, tree.digest.as_bytes());
-        Fingerprint {
-            own: format!("{:x}", sum.finalize()),
+        hash_field(&mut hasher, tree.digest.as_bytes());
+        RoleFingerprint {
+            digest: format!("{:x}", hasher.finalize()),
             uses_schedule: tree.uses_schedule,
         }
     }
@@ -84,32 +84,34 @@ impl Templates {
 
 /// Computes the digest of a template directory. If the directory is unreadable, the error message serves as
 /// the digest, and the render reports the error later.
-fn survey(root: &Path, template: &str) -> Tree {
-    digest(root, template).unwrap_or_else(|e| Tree {
+fn digest_or_error(root: &Path, template: &str) -> TemplateDirDigest {
+    digest(root, template).unwrap_or_else(|e| TemplateDirDigest {
         digest: e.to_string(),
         uses_schedule: false,
     })
 }
 
-fn digest(root: &Path, template: &str) -> io::Result<Tree> {
-    let folder = plain_relative(Path::new(template)).ok_or(io::ErrorKind::InvalidInput)?;
+fn digest(root: &Path, template: &str) -> io::Result<TemplateDirDigest> {
+    let folder = normalize_relative(Path::new(template)).ok_or(io::ErrorKind::InvalidInput)?;
     let folder = root.join(folder);
-    let mut sum = Sha1::new();
+    let mut hasher = Sha1::new();
     let mut uses_schedule = false;
-    for name in folder::files(&folder)? {
+    for name in folder::list_files(&folder)? {
         let bytes = read_limited(&folder.join(&name))?;
-        uses_schedule |= bytes.windows(SCHEDULE.len()).any(|w| w == SCHEDULE);
-        add(&mut sum, name.as_bytes());
-        add(&mut sum, &bytes);
+        uses_schedule |= bytes
+            .windows(FULL_SCHEDULE_VARIABLE.len())
+            .any(|w| w == FULL_SCHEDULE_VARIABLE);
+        hash_field(&mut hasher, name.as_bytes());
+        hash_field(&mut hasher, &bytes);
     }
-    Ok(Tree {
-        digest: format!("{:x}", sum.finalize()),
+    Ok(TemplateDirDigest {
+        digest: format!("{:x}", hasher.finalize()),
         uses_schedule,
     })
 }
 
 /// Hashes `bytes` with a length prefix, so that the boundaries between fields are unambiguous.
-fn add(sum: &mut Sha1, bytes: &[u8]) {
-    sum.update((bytes.len() as u64).to_le_bytes());
-    sum.update(bytes);
+fn hash_field(hasher: &mut Sha1, bytes: &[u8]) {
+    hasher.update((bytes.len() as u64).to_le_bytes());
+    hasher.update(bytes);
 }

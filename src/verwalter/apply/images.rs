@@ -5,19 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use super::records::Memory;
-use super::Variables;
+use super::records::AppliedRoleStore;
+use super::RoleVariables;
 
 /// The deployed images that this node has not fully received, and the roles that wait for them.
 #[derive(Debug, Default)]
-pub struct Images {
+pub struct PendingImages {
     /// The received fraction (0 to 1) of each incomplete image, by name.
     incomplete: BTreeMap<String, f64>,
     /// The name of the image that each waiting role needs, by role.
-    waits: BTreeMap<String, String>,
+    waiting: BTreeMap<String, String>,
 }
 
-impl Images {
+impl PendingImages {
     /// Replaces the incomplete images. Returns `true` if the set of image names has changed.
     pub fn set(&mut self, incomplete: BTreeMap<String, f64>) -> bool {
         let is_new = !self.incomplete.keys().eq(incomplete.keys());
@@ -27,51 +27,53 @@ impl Images {
 
     /// Returns the variables with which each role can be rendered now. A role that is new on this node and
     /// waits for an image is omitted.
-    pub fn possible(
+    pub fn renderable_roles(
         &mut self,
-        asked: &BTreeMap<String, Variables>,
-        memory: &Memory,
-    ) -> BTreeMap<String, Variables> {
-        self.waits.clear();
-        let mut possible = BTreeMap::new();
-        for (role, variables) in asked {
+        scheduled: &BTreeMap<String, RoleVariables>,
+        records: &AppliedRoleStore,
+    ) -> BTreeMap<String, RoleVariables> {
+        self.waiting.clear();
+        let mut renderable = BTreeMap::new();
+        for (role, variables) in scheduled {
             let mut names = BTreeSet::new();
-            variables.values().for_each(|value| texts(value, &mut names));
+            variables
+                .values()
+                .for_each(|value| collect_strings(value, &mut names));
             let missing = self
                 .incomplete
                 .keys()
                 .find(|image| names.contains(image.as_str()));
             let Some(image) = missing else {
-                possible.insert(role.clone(), variables.clone());
+                renderable.insert(role.clone(), variables.clone());
                 continue;
             };
-            self.waits.insert(role.clone(), image.clone());
-            if let Ok(mut former) = memory.variables(role) {
-                super::once::remove_departed(&mut former, variables);
-                possible.insert(role.clone(), former);
+            self.waiting.insert(role.clone(), image.clone());
+            if let Ok(mut previous) = records.variables(role) {
+                super::once::remove_departed(&mut previous, variables);
+                renderable.insert(role.clone(), previous);
             }
         }
-        possible
+        renderable
     }
 
     /// Describes the image that `role` is waiting for, including the transfer progress.
     pub fn awaited_by(&self, role: &str) -> Option<String> {
-        let image = self.waits.get(role)?;
-        let part = self.incomplete.get(image).copied().unwrap_or_default();
-        Some(format!("{image}, {} % received", (part * 100.0) as u64))
+        let image = self.waiting.get(role)?;
+        let fraction = self.incomplete.get(image).copied().unwrap_or_default();
+        Some(format!("{image}, {} % received", (fraction * 100.0) as u64))
     }
 
     /// Returns the roles that wait for an image.
     pub fn waiting_roles(&self) -> impl Iterator<Item = &str> {
-        self.waits.keys().map(String::as_str)
+        self.waiting.keys().map(String::as_str)
     }
 }
 
-fn texts<'a>(value: &'a Value, found: &mut BTreeSet<&'a str>) {
+fn collect_strings<'a>(value: &'a Value, strings: &mut BTreeSet<&'a str>) {
     match value {
-        Value::String(text) => drop(found.insert(text)),
-        Value::Array(values) => values.iter().for_each(|value| texts(value, found)),
-        Value::Object(values) => values.values().for_each(|value| texts(value, found)),
+        Value::String(text) => drop(strings.insert(text)),
+        Value::Array(values) => values.iter().for_each(|value| collect_strings(value, strings)),
+        Value::Object(values) => values.values().for_each(|value| collect_strings(value, strings)),
         _ => {}
     }
 }
@@ -79,38 +81,38 @@ fn texts<'a>(value: &'a Value, found: &mut BTreeSet<&'a str>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
     use serde_json::json;
 
     #[test]
-    fn a_role_keeps_its_variables_until_the_image_is_there() {
-        let t = Temp::new();
-        let memory = Memory::open(&t.0).unwrap();
+    fn role_keeps_previous_variables_until_image_is_complete() {
+        let t = TestTempDir::new();
+        let records = AppliedRoleStore::open(&t.0).unwrap();
         let role = |image: &str| {
             json!({ "daemons": { "web": { "image": image } } })
                 .as_object()
                 .cloned()
                 .unwrap()
         };
-        memory.keep("shop", &role("shop.1")).unwrap();
-        let asked = BTreeMap::from([
+        records.save("shop", &role("shop.1")).unwrap();
+        let scheduled = BTreeMap::from([
             ("blog".to_string(), role("shop.2")),
             ("news".to_string(), role("news.1")),
             ("shop".to_string(), role("shop.2")),
         ]);
-        let mut images = Images::default();
-        assert_eq!(images.possible(&asked, &memory), asked);
-        assert!(images.set(BTreeMap::from([("shop.2".to_string(), 0.6)])) && images.waits.is_empty());
-        let possible = images.possible(&asked, &memory);
-        assert_eq!(possible.keys().collect::<Vec<_>>(), ["news", "shop"]);
-        assert_eq!(possible["shop"], role("shop.1"));
+        let mut images = PendingImages::default();
+        assert_eq!(images.renderable_roles(&scheduled, &records), scheduled);
+        assert!(images.set(BTreeMap::from([("shop.2".to_string(), 0.6)])) && images.waiting.is_empty());
+        let renderable = images.renderable_roles(&scheduled, &records);
+        assert_eq!(renderable.keys().collect::<Vec<_>>(), ["news", "shop"]);
+        assert_eq!(renderable["shop"], role("shop.1"));
         assert_eq!(images.awaited_by("shop").unwrap(), "shop.2, 60 % received");
         assert_eq!(
-            (images.awaited_by("news"), images.waits.is_empty()),
+            (images.awaited_by("news"), images.waiting.is_empty()),
             (None, false)
         );
         assert!(!images.set(BTreeMap::from([("shop.2".to_string(), 0.9)])));
         assert!(images.set(BTreeMap::new()));
-        assert_eq!(images.possible(&asked, &memory), asked);
+        assert_eq!(images.renderable_roles(&scheduled, &records), scheduled);
     }
 }

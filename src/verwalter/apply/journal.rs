@@ -4,37 +4,37 @@
 use std::io;
 use std::path::Path;
 
-use super::queue::Failure;
-use super::Variables;
+use super::queue::RenderFailure;
+use super::RoleVariables;
 use crate::sys::random;
-use crate::verwalter::logs::marker::Marker;
-use crate::verwalter::logs::{Limits, Logs, Stream};
+use crate::verwalter::logs::marker::DeploymentLogMarker;
+use crate::verwalter::logs::{DeploymentLogStream, DeploymentLogs, LogRetentionLimits};
 
 /// Delay before writing to the logs is retried after an error.
-const AGAIN: u64 = 30_000;
+const RETRY_INTERVAL_MS: u64 = 30_000;
 
 /// The daemon's writer for the deployment logs.
 #[derive(Debug)]
-pub struct Journal {
-    logs: Logs,
+pub struct DeploymentJournal {
+    logs: DeploymentLogs,
     /// The latest write error.
     error: Option<String>,
     /// Monotonic time of the next retry, in milliseconds.
-    again: Option<u64>,
+    retry_at: Option<u64>,
 }
 
-impl Journal {
+impl DeploymentJournal {
     /// Opens the logs in `dir`. Fails if the directory is missing or inaccessible.
-    pub fn open(folder: &Path, dry_run: bool) -> io::Result<Journal> {
+    pub fn open(dir: &Path, dry_run: bool) -> io::Result<DeploymentJournal> {
         let logs = if dry_run {
-            Logs::stdout()
+            DeploymentLogs::stdout()
         } else {
-            Logs::open(folder)?
+            DeploymentLogs::open(dir)?
         };
-        Ok(Journal {
+        Ok(DeploymentJournal {
             logs,
             error: None,
-            again: None,
+            retry_at: None,
         })
     }
 
@@ -45,28 +45,28 @@ impl Journal {
 
     /// Returns the monotonic time of the next retry, in milliseconds.
     pub fn deadline(&self) -> Option<u64> {
-        self.again
+        self.retry_at
     }
 
     /// After a write error, periodically tests whether the logs are writable again.
-    pub fn try_again(&mut self, now: u64) {
+    pub fn retry_if_due(&mut self, now: u64) {
         let Some(error) = &self.error else { return };
-        match self.again {
+        match self.retry_at {
             Some(at) if now < at => {}
-            None => self.again = Some(now + AGAIN),
+            None => self.retry_at = Some(now + RETRY_INTERVAL_MS),
             Some(_) => {
                 let line = format!("Some log entries were lost here: {error}\n");
-                (self.error, self.again) = (None, None);
+                (self.error, self.retry_at) = (None, None);
                 let written = self
                     .logs
-                    .begin(&Stream::Global)
+                    .open_rotating(&DeploymentLogStream::Global)
                     .and_then(|mut text| text.write(&line));
-                self.warn(written);
+                self.record_error(written);
             }
         }
     }
 
-    fn warn(&mut self, written: io::Result<()>) {
+    fn record_error(&mut self, written: io::Result<()>) {
         if let Err(e) = written {
             log::warn!(
                 "cannot write the deployment log: {e}; roles are still applied, but check free space \
@@ -77,77 +77,107 @@ impl Journal {
     }
 
     /// Logs the start of a deployment.
-    pub fn begin(&mut self, deployment: &str, schedule: &str) {
-        let written = self.logs.begin(&Stream::Global).and_then(|mut text| {
-            self.logs.mark(&mut text, deployment, &Marker::DeploymentStart)?;
-            text.write(&format!("schedule-hash: {schedule}\n"))
-        });
-        self.warn(written);
+    pub fn deployment_started(&mut self, deployment: &str, schedule: &str) {
+        let written = self
+            .logs
+            .open_rotating(&DeploymentLogStream::Global)
+            .and_then(|mut text| {
+                self.logs
+                    .write_marker(&mut text, deployment, &DeploymentLogMarker::DeploymentStart)?;
+                text.write(&format!("schedule-hash: {schedule}\n"))
+            });
+        self.record_error(written);
     }
 
     /// Logs the scheduler's output and its list of changes for a new schedule.
-    pub fn news(&mut self, deployment: &str, schedule: &str, printed: Option<&str>, changes: &[&str]) {
-        if let Some(printed) = printed {
+    pub fn new_schedule(
+        &mut self,
+        deployment: &str,
+        schedule: &str,
+        scheduler_output: Option<&str>,
+        changes: &[&str],
+    ) {
+        if let Some(scheduler_output) = scheduler_output {
             let name = "\"scheduler-debug\"";
-            let end = if printed.ends_with('\n') { "" } else { "\n" };
-            let text = format!("+++ debug start: {name} +++\n{printed}{end}+++ debug end: {name} +++\n");
+            let end = if scheduler_output.ends_with('\n') {
+                ""
+            } else {
+                "\n"
+            };
+            let text =
+                format!("+++ debug start: {name} +++\n{scheduler_output}{end}+++ debug end: {name} +++\n");
             let written = self
                 .logs
-                .join(&Stream::Global)
+                .open_latest(&DeploymentLogStream::Global)
                 .and_then(|mut log| log.write(&text));
-            self.warn(written);
+            self.record_error(written);
         }
         if !changes.is_empty() {
-            let written = self.logs.changes(deployment, schedule, changes);
-            self.warn(written);
+            let written = self.logs.write_changes(deployment, schedule, changes);
+            self.record_error(written);
         }
     }
 
     /// Logs the start of a role's render, including its variables.
-    pub fn role(&mut self, deployment: &str, role: &str, variables: &Variables) {
-        let written = self.logs.begin(&Stream::Role(role.into())).and_then(|mut text| {
-            self.logs.mark(&mut text, deployment, &Marker::RoleStart)?;
-            let variables = serde_json::to_string(variables)?;
-            text.write(&format!("Template variables: {variables}\n"))
-        });
-        self.warn(written);
+    pub fn role_started(&mut self, deployment: &str, role_started: &str, variables: &RoleVariables) {
+        let written = self
+            .logs
+            .open_rotating(&DeploymentLogStream::Role(role_started.into()))
+            .and_then(|mut text| {
+                self.logs
+                    .write_marker(&mut text, deployment, &DeploymentLogMarker::RoleStart)?;
+                let variables = serde_json::to_string(variables)?;
+                text.write(&format!("Template variables: {variables}\n"))
+            });
+        self.record_error(written);
     }
 
     /// Logs the result of a role's render.
-    pub fn role_ended(&mut self, deployment: &str, role: &str, result: &Result<(), Failure>) {
+    pub fn role_finished(&mut self, deployment: &str, role: &str, result: &Result<(), RenderFailure>) {
         let line = match result {
             Ok(()) => format!("Role {role:?} is applied\n"),
             Err(failure) => format!("ERROR: role {role:?} is not applied\n{}\n", failure.message),
         };
-        let written = self.logs.join(&Stream::Role(role.into())).and_then(|mut text| {
-            if result.is_err() {
-                self.logs.mark(&mut text, deployment, &Marker::RoleError)?;
-            }
-            text.write(&line)?;
-            self.logs.mark(&mut text, deployment, &Marker::RoleFinish)
-        });
-        self.warn(written);
+        let written = self
+            .logs
+            .open_latest(&DeploymentLogStream::Role(role.into()))
+            .and_then(|mut text| {
+                if result.is_err() {
+                    self.logs
+                        .write_marker(&mut text, deployment, &DeploymentLogMarker::RoleError)?;
+                }
+                text.write(&line)?;
+                self.logs
+                    .write_marker(&mut text, deployment, &DeploymentLogMarker::RoleFinish)
+            });
+        self.record_error(written);
     }
 
     /// Logs the end of a deployment and deletes expired logs.
-    pub fn end(&mut self, deployment: &str, limits: &Limits) {
-        let finish = |mut text| self.logs.mark(&mut text, deployment, &Marker::DeploymentFinish);
-        let written = self.logs.join(&Stream::Global).and_then(finish);
-        self.warn(written);
+    pub fn deployment_finished(&mut self, deployment: &str, limits: &LogRetentionLimits) {
+        let finish = |mut text| {
+            self.logs
+                .write_marker(&mut text, deployment, &DeploymentLogMarker::DeploymentFinish)
+        };
+        let written = self
+            .logs
+            .open_latest(&DeploymentLogStream::Global)
+            .and_then(finish);
+        self.record_error(written);
         let written = self.logs.expire(limits).map(drop);
-        self.warn(written);
+        self.record_error(written);
     }
 }
 
 /// Generates a random deployment ID of 24 letters and digits.
 pub fn deployment_id() -> String {
-    const SIGNS: &[u8; 62] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
+    const ALPHABET: &[u8; 62] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
     // If no random numbers are available, deployments can still be distinguished by their timestamps.
     let bytes: [u8; 24] = random::bytes().unwrap_or_default();
-    let sign = |byte: &u8| {
-        SIGNS
-            .get(usize::from(*byte) % SIGNS.len())
+    let to_char = |byte: &u8| {
+        ALPHABET
+            .get(usize::from(*byte) % ALPHABET.len())
             .map_or('0', |s| char::from(*s))
     };
-    bytes.iter().map(sign).collect()
+    bytes.iter().map(to_char).collect()
 }

@@ -1,7 +1,7 @@
 //! Applies a schedule on this node. Each role is rendered by its own `verwalter_render` process. A few of
 //! these run at a time while the daemon's event loop continues.
 //!
-//! Running renders register their file descriptors with the loop's [`Poller`], all under one token. The loop
+//! Running renders register their file descriptors with the loop's [`EpollPoller`], all under one token. The loop
 //! wakes up for that token and at `ScheduleApplier::deadline`, and calls `ScheduleApplier::advance` in every
 //! iteration. Nothing here blocks for longer than it takes to write a log line or a small file. `now` is
 //! always [`monotonic::millis`](crate::sys::monotonic::millis).
@@ -71,103 +71,104 @@ use std::rc::Rc;
 
 use serde_json::Value;
 
-use self::drift::Drift;
-use self::fingerprint::Templates;
-use self::images::Images;
-use self::journal::Journal;
-use self::queue::{Failure, Goal, Queue, State};
-use self::records::{Memory, Source};
-use self::sources::Sources;
+use self::drift::DriftDetector;
+use self::fingerprint::TemplateDigestCache;
+use self::images::PendingImages;
+use self::journal::DeploymentJournal;
+use self::queue::{RenderFailure, RenderQueue, RoleGoal, RoleRenderState};
+use self::records::{AppliedRoleStore, RoleStateSnapshot};
+use self::sources::RoleInputSelector;
 use self::watch::TemplateWatch;
-use self::work::{touched, Purpose, Work};
+use self::work::{failure_with_side_effects, RenderRunOptions, RendererProcess};
 use super::logs::is_role_name;
 use super::render::VERSION;
-use super::roles::of_node;
+use super::roles::roles_for_node;
 use super::schedule::{canonical, Schedule};
-use crate::sys::calendar::Date;
-use crate::sys::poller::{Interest, Poller};
+use crate::sys::calendar::UtcDateTime;
+use crate::sys::poller::{EpollPoller, PollInterest};
 
 pub use journal::deployment_id;
-pub use queue::State as RenderState;
-pub use settings::Settings;
+pub use queue::RoleRenderState as RenderState;
+pub use settings::ApplySettings;
 pub use status::RoleStatus;
-pub use work::Program;
+pub use work::RendererProgram;
 
 /// The template variables of a role, by name.
-pub type Variables = serde_json::Map<String, Value>;
+pub type RoleVariables = serde_json::Map<String, Value>;
 
 /// The schedule to apply, with the roles that it assigns to this node.
 #[derive(Debug)]
-struct Order {
+struct TargetSchedule {
     schedule: Rc<Schedule>,
     /// The roles that are scheduled on this node, with their merged variables.
-    asked: BTreeMap<String, Variables>,
+    scheduled_roles: BTreeMap<String, RoleVariables>,
     /// The roles to render. A role that waits for an image keeps its previous variables, or is omitted if it
     /// is new.
-    roles: BTreeMap<String, Variables>,
+    renderable_roles: BTreeMap<String, RoleVariables>,
     /// The scheduler's output, if the scheduler ran on this node.
-    printed: Option<String>,
+    scheduler_output: Option<String>,
 }
 
 /// A render or removal of a role that is in progress.
 #[derive(Debug)]
-struct Task {
-    work: Work,
+struct RenderTask {
+    process: RendererProcess,
     /// The input of the render, or `None` if the role is being removed.
-    source: Option<Source>,
+    source: Option<RoleStateSnapshot>,
     /// Whether the role was absent from this node before this render.
     is_new: bool,
 }
 
 /// Applies schedules on this node by rendering their roles. See the [module documentation](self).
 #[derive(Debug)]
-pub struct Apply {
-    settings: Settings,
-    poller: Poller,
+pub struct ScheduleApplier {
+    settings: ApplySettings,
+    poller: EpollPoller,
     token: u64,
     watch: TemplateWatch,
-    journal: Journal,
-    memory: Memory,
-    sources: Sources,
-    drift: Drift,
-    images: Images,
-    queue: Queue,
-    tasks: BTreeMap<String, Task>,
-    order: Option<Order>,
+    journal: DeploymentJournal,
+    records: AppliedRoleStore,
+    sources: RoleInputSelector,
+    drift: DriftDetector,
+    images: PendingImages,
+    queue: RenderQueue,
+    tasks: BTreeMap<String, RenderTask>,
+    target: Option<TargetSchedule>,
     /// Whether the current schedule still has to be written to the deployment logs.
-    is_news: bool,
+    has_unlogged_schedule: bool,
     /// The IDs of unfinished deployments.
-    open: BTreeSet<String>,
+    open_deployments: BTreeSet<String>,
 }
 
-impl Apply {
+impl ScheduleApplier {
     /// Loads the roles that are already applied. `poller` reports `token` when a render has finished.
     ///
     /// Fails if the log directory or the storage directory is missing or inaccessible. The error names the
     /// directory.
-    pub fn new(settings: Settings, poller: &Poller, token: u64) -> io::Result<Apply> {
-        let about =
-            |folder: &PathBuf, e: io::Error| io::Error::new(e.kind(), format!("{}: {e}", folder.display()));
-        let journal =
-            Journal::open(&settings.log_dir, settings.dry_run).map_err(|e| about(&settings.log_dir, e))?;
-        let memory = Memory::open(&settings.storage_dir).map_err(|e| about(&settings.storage_dir, e))?;
-        let known = memory.roles().map_err(|e| about(&settings.storage_dir, e))?;
-        let sources = Sources::open(&settings.storage_dir, &known);
-        Ok(Apply {
-            sources: sources.map_err(|e| about(&settings.storage_dir, e))?,
-            drift: Drift::default(),
-            images: Images::default(),
-            queue: Queue::new(settings.pace, known),
+    pub fn new(settings: ApplySettings, poller: &EpollPoller, token: u64) -> io::Result<ScheduleApplier> {
+        let with_path =
+            |dir: &PathBuf, e: io::Error| io::Error::new(e.kind(), format!("{}: {e}", dir.display()));
+        let journal = DeploymentJournal::open(&settings.log_dir, settings.dry_run)
+            .map_err(|e| with_path(&settings.log_dir, e))?;
+        let records =
+            AppliedRoleStore::open(&settings.storage_dir).map_err(|e| with_path(&settings.storage_dir, e))?;
+        let known = records.roles().map_err(|e| with_path(&settings.storage_dir, e))?;
+        let sources = RoleInputSelector::open(&settings.storage_dir, &known);
+        Ok(ScheduleApplier {
+            sources: sources.map_err(|e| with_path(&settings.storage_dir, e))?,
+            drift: DriftDetector::default(),
+            images: PendingImages::default(),
+            queue: RenderQueue::new(settings.queue_limits, known),
             settings,
             poller: poller.clone(),
             token,
             watch: TemplateWatch::new(poller, token),
             journal,
-            memory,
+            records,
             tasks: BTreeMap::new(),
-            order: None,
-            is_news: false,
-            open: BTreeSet::new(),
+            target: None,
+            has_unlogged_schedule: false,
+            open_deployments: BTreeSet::new(),
         })
     }
 
@@ -175,77 +176,87 @@ impl Apply {
     ///
     /// Running renders continue, and all later renders use the new schedule. `scheduler_output` is written to
     /// the log; it is `None` if the scheduler ran on another node.
-    pub fn adopt(&mut self, schedule: Rc<Schedule>, printed: Option<String>, now: u64) {
-        let roles = of_node(schedule.data(), &self.settings.hostname, &Date::now().to_string());
-        let old = self.order.as_ref().map(|order| &order.schedule.stamp().hash);
+    pub fn set_schedule(&mut self, schedule: Rc<Schedule>, scheduler_output: Option<String>, now: u64) {
+        let roles = roles_for_node(
+            schedule.data(),
+            &self.settings.hostname,
+            &UtcDateTime::now().to_string(),
+        );
+        let old = self.target.as_ref().map(|order| &order.schedule.stamp().hash);
         if old != Some(&schedule.stamp().hash) {
-            self.adopt_roles(schedule, roles, printed, now);
+            self.set_schedule_with_roles(schedule, roles, scheduler_output, now);
         }
     }
 
     /// Replaces the schedule to apply, like `set_schedule`, but with the roles that the query module has
     /// selected.
-    pub fn adopt_roles(
+    pub fn set_schedule_with_roles(
         &mut self,
         schedule: Rc<Schedule>,
-        mut roles: BTreeMap<String, Variables>,
-        printed: Option<String>,
+        mut roles: BTreeMap<String, RoleVariables>,
+        scheduler_output: Option<String>,
         now: u64,
     ) {
         once::mark(&mut roles, schedule.data());
-        self.is_news = true;
-        self.order = Some(Order {
+        self.has_unlogged_schedule = true;
+        self.target = Some(TargetSchedule {
             schedule,
-            asked: roles,
-            roles: BTreeMap::new(),
-            printed,
+            scheduled_roles: roles,
+            renderable_roles: BTreeMap::new(),
+            scheduler_output,
         });
-        self.look_again(now);
+        self.rescan(now);
     }
 
     /// Sets the images that this node has not fully received, each with the fraction received. Roles that
     /// need one of these images wait for it.
-    pub fn set_incomplete(&mut self, images: BTreeMap<String, f64>, now: u64) {
+    pub fn set_incomplete_images(&mut self, images: BTreeMap<String, f64>, now: u64) {
         if self.images.set(images) {
-            self.look_again(now);
+            self.rescan(now);
         }
     }
 
     /// Compares all roles with their current variables and templates, and queues the changed roles. This also
     /// runs automatically one second after the last template change.
-    pub fn look_again(&mut self, now: u64) {
-        let Some(order) = &mut self.order else {
+    pub fn rescan(&mut self, now: u64) {
+        let Some(order) = &mut self.target else {
             return;
         };
-        order.roles = self.images.possible(&order.asked, &self.memory);
+        order.renderable_roles = self
+            .images
+            .renderable_roles(&order.scheduled_roles, &self.records);
         let hash = &order.schedule.stamp().hash;
         let templates = order
-            .roles
+            .renderable_roles
             .values()
             .filter_map(|role| role.get("template")?.as_str());
         self.watch
-            .renew(&self.settings.config_dir.join("templates"), &templates.collect());
-        let mut templates = Templates::new(&self.settings.config_dir);
-        let wanted = self.sources.survey(&order.roles, &mut templates, hash);
-        self.queue.want(wanted, now);
+            .set_directories(&self.settings.config_dir.join("templates"), &templates.collect());
+        let mut templates = TemplateDigestCache::new(&self.settings.config_dir);
+        let fingerprints = self
+            .sources
+            .update_fingerprints(&order.renderable_roles, &mut templates, hash);
+        self.queue.set_goals(fingerprints, now);
     }
 
     /// Returns two sets of variables for this node's roles: the scheduled variables and the ones actually in
     /// use.
-    pub fn roles(&self) -> Option<[&BTreeMap<String, Variables>; 2]> {
-        self.order.as_ref().map(|order| [&order.asked, &order.roles])
+    pub fn roles(&self) -> Option<[&BTreeMap<String, RoleVariables>; 2]> {
+        self.target
+            .as_ref()
+            .map(|order| [&order.scheduled_roles, &order.renderable_roles])
     }
 
     /// Renders all roles again, in a new deployment.
-    pub fn force(&mut self, now: u64) {
-        self.queue.force(now);
+    pub fn force_render_all(&mut self, now: u64) {
+        self.queue.force_all(now);
     }
 
     /// Renders `role` again from the current schedule. Fails if the role is not scheduled on this node.
     pub fn render(&mut self, role: &str, now: u64) -> Result<(), String> {
         self.variables(role)?;
-        self.sources.release(role);
-        self.look_again(now);
+        self.sources.clear_restored(role);
+        self.rescan(now);
         self.queue.force_role(role, now);
         Ok(())
     }
@@ -255,18 +266,19 @@ impl Apply {
     /// the role.
     ///
     /// Fails if the role is not scheduled on this node or has no previous state.
-    pub fn put_back(&mut self, role: &str, now: u64) -> Result<(), String> {
+    pub fn restore_previous(&mut self, role: &str, now: u64) -> Result<(), String> {
         let variables = self.variables(role)?.clone();
-        let order = self.order.as_ref().ok_or("there is no schedule yet")?;
-        self.sources.put_back(role, &variables, order.schedule.data())?;
-        self.look_again(now);
+        let order = self.target.as_ref().ok_or("there is no schedule yet")?;
+        self.sources
+            .restore_previous(role, &variables, order.schedule.data())?;
+        self.rescan(now);
         self.queue.force_role(role, now);
         Ok(())
     }
 
-    fn variables(&self, role: &str) -> Result<&Variables, String> {
-        let order = self.order.as_ref().ok_or("there is no schedule yet")?;
-        let variables = order.roles.get(role);
+    fn variables(&self, role: &str) -> Result<&RoleVariables, String> {
+        let order = self.target.as_ref().ok_or("there is no schedule yet")?;
+        let variables = order.renderable_roles.get(role);
         variables.ok_or_else(|| {
             format!("role {role:?} is not scheduled on this node; `verwalter roles` shows where it runs")
         })
@@ -274,30 +286,30 @@ impl Apply {
 
     /// Reaps finished renders, checks for drift and template changes, and starts the renders that are due.
     pub fn advance(&mut self, now: u64) {
-        self.journal.try_again(now);
+        self.journal.retry_if_due(now);
         self.reap(now);
-        for role in self.drift.look(now) {
+        for role in self.drift.check_if_due(now) {
             log::warn!(
                 "role {role:?}: restoring {:?}, which changed outside verwalter",
-                self.drift.changed(&role)
+                self.drift.changed_files(&role)
             );
             self.queue.force_role(&role, now);
         }
         if self.watch.is_due(now) {
-            self.look_again(now);
+            self.rescan(now);
         }
-        if self.is_news || self.queue.has_new(now) {
-            self.begin(now);
+        if self.has_unlogged_schedule || self.queue.has_unassigned_work(now) {
+            self.begin_deployment(now);
         }
-        while let Some((role, goal)) = self.queue.start(now) {
+        while let Some((role, goal)) = self.queue.start_next(now) {
             self.start(&role, &goal, now);
         }
-        self.finish();
+        self.close_finished_deployments();
     }
 
     /// Returns the time in milliseconds at which `advance` must be called even if no event occurs.
     pub fn deadline(&self, now: u64) -> Option<u64> {
-        let tasks = self.tasks.values().map(|task| task.work.deadline(now));
+        let tasks = self.tasks.values().map(|task| task.process.deadline(now));
         tasks
             .chain(self.queue.deadline(now))
             .chain(self.watch.deadline())
@@ -327,7 +339,7 @@ impl Apply {
     /// Returns the roles that do not match the schedule yet. A role may appear twice.
     pub fn unapplied(&self) -> impl Iterator<Item = &str> {
         let roles = self.queue.roles().iter();
-        let busy = roles.filter(|(_, role)| !matches!(role.state(), State::Applied));
+        let busy = roles.filter(|(_, role)| !matches!(role.state(), RoleRenderState::Applied));
         busy.map(|(name, _)| name.as_str())
             .chain(self.images.waiting_roles())
     }
@@ -339,87 +351,99 @@ impl Apply {
 
     /// Returns the status of all roles on this node, sorted by name. Includes roles that are being removed.
     pub fn status(&self, now: u64) -> Vec<RoleStatus> {
-        status::of(self, now)
+        status::role_statuses(self, now)
     }
 
     /// Opens a deployment that covers all roles that are due.
-    fn begin(&mut self, now: u64) {
-        let Some(order) = &self.order else {
+    fn begin_deployment(&mut self, now: u64) {
+        let Some(order) = &self.target else {
             return;
         };
         let (deployment, hash) = (deployment_id(), &order.schedule.stamp().hash);
-        self.journal.begin(&deployment, hash);
-        if std::mem::take(&mut self.is_news) {
+        self.journal.deployment_started(&deployment, hash);
+        if std::mem::take(&mut self.has_unlogged_schedule) {
             let changes = order.schedule.data().get("changes").and_then(Value::as_array);
             let changes: Vec<&str> = changes.into_iter().flatten().filter_map(Value::as_str).collect();
             self.journal
-                .news(&deployment, hash, order.printed.as_deref(), &changes);
+                .new_schedule(&deployment, hash, order.scheduler_output.as_deref(), &changes);
         }
-        self.queue.open(&deployment, now);
-        self.open.insert(deployment);
+        self.queue.open_deployment(&deployment, now);
+        self.open_deployments.insert(deployment);
     }
 
     /// Closes the deployments whose renders have all finished.
-    fn finish(&mut self) {
+    fn close_finished_deployments(&mut self) {
         let queue = &self.queue;
-        let over: Vec<String> = self.open.iter().filter(|d| !queue.is_open(d)).cloned().collect();
-        for deployment in over {
-            self.journal.end(&deployment, &self.settings.logs);
-            self.open.remove(&deployment);
+        let finished: Vec<String> = self
+            .open_deployments
+            .iter()
+            .filter(|d| !queue.is_open(d))
+            .cloned()
+            .collect();
+        for deployment in finished {
+            self.journal.deployment_finished(&deployment, &self.settings.logs);
+            self.open_deployments.remove(&deployment);
         }
     }
 
-    fn start(&mut self, role: &str, goal: &Goal, now: u64) {
-        let removes = *goal == Goal::Removed;
-        if removes && !self.memory.has(role) {
+    fn start(&mut self, role: &str, goal: &RoleGoal, now: u64) {
+        let is_removal = *goal == RoleGoal::Removed;
+        if is_removal && !self.records.contains(role) {
             // The operator has deleted the role's record, which skips the cleanup.
-            return self.ended(role, Ok(()), now);
+            return self.finish_role(role, Ok(()), now);
         }
-        match self.task(role, removes, now) {
+        match self.spawn_task(role, is_removal, now) {
             Ok(task) => {
-                self.drift.forget(role);
-                if removes {
+                self.drift.unwatch(role);
+                if is_removal {
                     // Record the current drift, so that later changes can be attributed to this removal.
-                    self.drift.look_now();
+                    self.drift.check_now();
                 }
                 self.tasks.insert(role.to_string(), task);
             }
             Err(message) => {
-                let is_touched = is_role_name(role) && self.memory.has(role);
-                self.ended(role, Err(Failure { message, is_touched }), now);
+                let is_touched = is_role_name(role) && self.records.contains(role);
+                self.finish_role(
+                    role,
+                    Err(RenderFailure {
+                        message,
+                        may_have_side_effects: is_touched,
+                    }),
+                    now,
+                );
             }
         }
     }
 
     /// Starts the render or removal of `role`. If this fails, no process has been started.
-    fn task(&mut self, role: &str, removes: bool, now: u64) -> Result<Task, String> {
+    fn spawn_task(&mut self, role: &str, is_removal: bool, now: u64) -> Result<RenderTask, String> {
         if !is_role_name(role) {
             return Err(format!("invalid role name {role:?}; rename it in the scheduler"));
         }
-        let order = self.order.as_ref().ok_or("there is no schedule")?;
-        let whole = Rc::clone(&order.schedule);
-        let schedule = whole.data();
-        let source = match order.roles.get(role) {
-            Some(variables) if !removes => self.sources.of(role, variables, schedule),
-            _ => Source {
-                variables: self.memory.variables(role)?,
+        let order = self.target.as_ref().ok_or("there is no schedule")?;
+        let full_schedule = Rc::clone(&order.schedule);
+        let schedule = full_schedule.data();
+        let source = match order.renderable_roles.get(role) {
+            Some(variables) if !is_removal => self.sources.input_for(role, variables, schedule),
+            _ => RoleStateSnapshot {
+                variables: self.records.variables(role)?,
                 full_schedule: None,
             },
         };
-        let is_new = !self.memory.has(role);
-        let mut purpose = Purpose {
-            removes,
+        let is_new = !self.records.contains(role);
+        let mut purpose = RenderRunOptions {
+            is_removal,
             unfinished: false,
         };
         if !self.settings.dry_run {
             if is_new {
-                let kept = self.memory.keep(role, &source.variables);
-                kept.map_err(|e| self.not_kept(role, &e))?;
+                let saved = self.records.save(role, &source.variables);
+                saved.map_err(|e| self.record_write_error(role, &e))?;
             }
-            purpose.unfinished = self.sources.begin(role);
+            purpose.unfinished = self.sources.begin_render(role);
         }
-        let input = self.input(role, &source, &whole)?;
-        let work = Work::start(&self.settings, &input, purpose, now);
+        let input = self.renderer_input(role, &source, &full_schedule)?;
+        let work = RendererProcess::start(&self.settings, &input, purpose, now);
         let work = work.map_err(|e| {
             format!(
                 "cannot start verwalter_render: {e}; the role is not applied, so check that verwalter is \
@@ -428,26 +452,31 @@ impl Apply {
         })?;
         if let Some(Err(e)) = work
             .fd()
-            .map(|fd| self.poller.add(fd, self.token, Interest::Read))
+            .map(|fd| self.poller.add(fd, self.token, PollInterest::Read))
         {
             log::warn!(
                 "cannot watch the process that applies a role (verwalter_render): {e}; its result may \
                  be noticed late, so check the limits on open files and memory"
             );
         }
-        Ok(Task {
-            work,
-            source: (!removes).then_some(source),
+        Ok(RenderTask {
+            process: work,
+            source: (!is_removal).then_some(source),
             is_new,
         })
     }
 
     /// Builds the renderer's JSON input: the role's variables, the variables that the daemon adds, and the
     /// full schedule. Everything except the full schedule is logged.
-    fn input(&mut self, role: &str, source: &Source, schedule: &Schedule) -> Result<Vec<u8>, String> {
+    fn renderer_input(
+        &mut self,
+        role: &str,
+        source: &RoleStateSnapshot,
+        schedule: &Schedule,
+    ) -> Result<Vec<u8>, String> {
         let mut variables = source.variables.clone();
         variables.remove("full_schedule");
-        let (deployment, time) = (self.deployment(role), Date::now().to_string());
+        let (deployment, time) = (self.deployment_of(role), UtcDateTime::now().to_string());
         for (name, value) in [
             ("role", role),
             ("deployment_id", &deployment),
@@ -456,25 +485,25 @@ impl Apply {
         ] {
             variables.insert(name.into(), value.into());
         }
-        self.journal.role(&deployment, role, &variables);
-        let held = source.full_schedule.as_ref().map(canonical::text);
-        let mut input = canonical::text(&variables);
+        self.journal.role_started(&deployment, role, &variables);
+        let restored_schedule = source.full_schedule.as_ref().map(canonical::to_json);
+        let mut input = canonical::to_json(&variables);
         // The object always contains `role`, so a comma can replace its closing brace.
         input.pop();
         input.push_str(",\"full_schedule\":");
-        input.push_str(held.as_deref().unwrap_or(schedule.text()));
+        input.push_str(restored_schedule.as_deref().unwrap_or(schedule.text()));
         input.push('}');
         Ok(input.into_bytes())
     }
 
     fn reap(&mut self, now: u64) {
-        let mut ended = Vec::new();
+        let mut finished = Vec::new();
         for (role, task) in &mut self.tasks {
-            ended.extend(task.work.look(now).map(|result| (role.clone(), result)));
+            finished.extend(task.process.poll(now).map(|result| (role.clone(), result)));
         }
-        for (role, result) in ended {
+        for (role, result) in finished {
             let task = self.tasks.remove(&role);
-            if let Some(fd) = task.as_ref().and_then(|task| task.work.fd()) {
+            if let Some(fd) = task.as_ref().and_then(|task| task.process.fd()) {
                 // Closing the descriptor would not unregister it if a child process still has a copy.
                 let _ = self.poller.remove(fd);
             }
@@ -486,19 +515,19 @@ impl Apply {
             let files = if is_removal { Vec::new() } else { files };
             self.drift.watch(&role, files, now);
             if let Some(task) = task.filter(|_| !self.settings.dry_run) {
-                if let Err(e) = self.remember(&role, &task, &result) {
-                    result = result.and(Err(touched(self.not_kept(&role, &e))));
+                if let Err(e) = self.update_records(&role, &task, &result) {
+                    result = result.and(Err(failure_with_side_effects(self.record_write_error(&role, &e))));
                 }
                 if let (None, Err(failure)) = (&task.source, &mut result) {
-                    let file = self.memory.file(&role);
+                    let file = self.records.file(&role);
                     let hint = format!(" (to skip the cleanup of this role, remove {})", file.display());
                     failure.message.push_str(&hint);
                 }
             }
-            let is_gone = is_removal && result.is_ok();
-            self.ended(&role, result, now);
-            if is_gone {
-                self.set_right_after(&role, now);
+            let was_removed = is_removal && result.is_ok();
+            self.finish_role(&role, result, now);
+            if was_removed {
+                self.repair_after_removal(&role, now);
             }
         }
     }
@@ -506,48 +535,54 @@ impl Apply {
     /// Renders the roles whose files were changed by the removal of the role `removed`. This happens when a
     /// role is renamed: both names use the same files, and the old name is removed after the new one is
     /// rendered.
-    fn set_right_after(&mut self, removed: &str, now: u64) {
-        for role in self.drift.look_now() {
+    fn repair_after_removal(&mut self, removed: &str, now: u64) {
+        for role in self.drift.check_now() {
             log::warn!("role {role:?}: rendering again because the removal of {removed:?} changed its files");
             self.queue.force_role(&role, now);
         }
     }
 
-    fn ended(&mut self, role: &str, result: Result<(), Failure>, now: u64) {
+    fn finish_role(&mut self, role: &str, result: Result<(), RenderFailure>, now: u64) {
         if is_role_name(role) {
-            self.journal.role_ended(&self.deployment(role), role, &result);
+            self.journal
+                .role_finished(&self.deployment_of(role), role, &result);
         }
-        self.queue.ended(role, result, now);
+        self.queue.finish(role, result, now);
     }
 
     /// Updates the on-disk record of `role` after a render or removal, so that the record covers every file
     /// that may exist.
-    fn remember(&mut self, role: &str, task: &Task, result: &Result<(), Failure>) -> io::Result<()> {
+    fn update_records(
+        &mut self,
+        role: &str,
+        task: &RenderTask,
+        result: &Result<(), RenderFailure>,
+    ) -> io::Result<()> {
         match (&task.source, result) {
-            (Some(source), Ok(())) => self.sources.applied(role, source),
-            (None, Ok(())) => self.sources.forget(role),
+            (Some(source), Ok(())) => self.sources.record_applied(role, source),
+            (None, Ok(())) => self.sources.remove(role),
             _ => {}
         }
         let is_touched = result
             .as_ref()
-            .map_or_else(|failure| failure.is_touched, |()| true);
+            .map_or_else(|failure| failure.may_have_side_effects, |()| true);
         match &task.source {
-            Some(source) if is_touched => self.memory.keep(role, &source.variables),
-            Some(_) if task.is_new => self.memory.forget(role),
-            None if result.is_ok() => self.memory.forget(role),
+            Some(source) if is_touched => self.records.save(role, &source.variables),
+            Some(_) if task.is_new => self.records.remove(role),
+            None if result.is_ok() => self.records.remove(role),
             _ => Ok(()),
         }
     }
 
-    fn not_kept(&self, role: &str, error: &io::Error) -> String {
-        let file = self.memory.file(role);
+    fn record_write_error(&self, role: &str, error: &io::Error) -> String {
+        let file = self.records.file(role);
         format!(
             "cannot write {}: {error}; without this file, the role cannot be removed later",
             file.display()
         )
     }
 
-    fn deployment(&self, role: &str) -> String {
+    fn deployment_of(&self, role: &str) -> String {
         let role = self.queue.roles().get(role);
         role.and_then(|role| role.deployment.clone()).unwrap_or_default()
     }

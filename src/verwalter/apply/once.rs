@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 
-use super::Variables;
+use super::RoleVariables;
 use crate::verwalter::render::ONCE_DAEMONS;
 
 /// Sets the variable in each role that runs a `once` daemon on this node, and removes it from all others.
-pub fn mark(roles: &mut BTreeMap<String, Variables>, schedule: &Map<String, Value>) {
+pub fn mark(roles: &mut BTreeMap<String, RoleVariables>, schedule: &Map<String, Value>) {
     for variables in roles.values_mut() {
         variables.remove(ONCE_DAEMONS);
     }
@@ -30,15 +30,15 @@ pub fn mark(roles: &mut BTreeMap<String, Variables>, schedule: &Map<String, Valu
 /// Removes the `once` daemons that have left this node from a role's previous variables. A role that waits
 /// for an image is rendered from its previous variables, and that render must not start a second copy of such
 /// a daemon.
-pub fn remove_departed(previous: &mut Variables, wanted: &Variables) {
+pub fn remove_departed(previous: &mut RoleVariables, scheduled: &RoleVariables) {
     let once = previous.get(ONCE_DAEMONS).and_then(Value::as_array).cloned();
     let Some((once, Value::Object(daemons))) = once.zip(previous.get_mut("daemons")) else {
         return;
     };
-    daemons.retain(|daemon, _| !once.iter().any(|name| name == daemon) || runs(wanted, daemon));
+    daemons.retain(|daemon, _| !once.iter().any(|name| name == daemon) || runs(scheduled, daemon));
 }
 
-fn runs(variables: &Variables, daemon: &str) -> bool {
+fn runs(variables: &RoleVariables, daemon: &str) -> bool {
     variables
         .get("daemons")
         .is_some_and(|daemons| daemons.get(daemon).is_some())
@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn only_once_daemons_of_this_node_are_marked_and_they_do_not_return_with_previous_variables() {
+    fn marks_local_once_daemons_and_drops_departed_ones_from_previous_variables() {
         let mut roles = BTreeMap::from([
             (
                 "shop".to_string(),

@@ -10,36 +10,36 @@ use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::Variables;
+use super::RoleVariables;
 use crate::sys::fs::replace;
 
 /// The last applied variables of each role, stored as `roles/ROLE.json` in the storage directory. Only the
 /// daemon's user can read the files, because variables may contain secrets.
 #[derive(Debug)]
-pub struct Memory {
-    folder: PathBuf,
+pub struct AppliedRoleStore {
+    dir: PathBuf,
 }
 
-impl Memory {
+impl AppliedRoleStore {
     /// Opens the store and creates its directory if necessary. Fails if `storage` is missing or not writable.
-    pub fn open(storage: &Path) -> io::Result<Memory> {
-        let folder = storage.join("roles");
-        match DirBuilder::new().mode(0o700).create(&folder) {
+    pub fn open(storage: &Path) -> io::Result<AppliedRoleStore> {
+        let dir = storage.join("roles");
+        match DirBuilder::new().mode(0o700).create(&dir) {
             Err(e) if e.kind() != io::ErrorKind::AlreadyExists => return Err(e),
             _ => {}
         }
-        Ok(Memory { folder })
+        Ok(AppliedRoleStore { dir })
     }
 
     /// Returns the path of the record for `role`.
     pub fn file(&self, role: &str) -> PathBuf {
-        self.folder.join(format!("{role}.json"))
+        self.dir.join(format!("{role}.json"))
     }
 
     /// Returns the names of all roles that have a record.
     pub fn roles(&self) -> io::Result<Vec<String>> {
         let mut roles = Vec::new();
-        for entry in fs::read_dir(&self.folder)? {
+        for entry in fs::read_dir(&self.dir)? {
             let name = entry?.file_name().into_string().unwrap_or_default();
             let role = name.strip_suffix(".json").unwrap_or_default();
             if crate::verwalter::logs::is_role_name(role) {
@@ -50,7 +50,7 @@ impl Memory {
     }
 
     /// Loads the variables of `role`. The error is a message for the operator.
-    pub fn variables(&self, role: &str) -> Result<Variables, String> {
+    pub fn variables(&self, role: &str) -> Result<RoleVariables, String> {
         let file = self.file(role);
         let text = fs::read(&file).map_err(|e| format!("{}: {e}", file.display()))?;
         serde_json::from_slice(&text).map_err(|e| {
@@ -63,17 +63,17 @@ impl Memory {
     }
 
     /// Returns whether `role` has a record.
-    pub fn has(&self, role: &str) -> bool {
+    pub fn contains(&self, role: &str) -> bool {
         self.file(role).exists()
     }
 
     /// Writes the variables of `role` durably.
-    pub fn keep(&self, role: &str, variables: &Variables) -> io::Result<()> {
+    pub fn save(&self, role: &str, variables: &RoleVariables) -> io::Result<()> {
         replace(&self.file(role), &serde_json::to_vec(variables)?, 0o600)
     }
 
     /// Deletes the record of a role that is no longer present on this node.
-    pub fn forget(&self, role: &str) -> io::Result<()> {
+    pub fn remove(&self, role: &str) -> io::Result<()> {
         match fs::remove_file(self.file(role)) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => Err(e),
             _ => Ok(()),
@@ -83,48 +83,48 @@ impl Memory {
 
 /// The data from which a role is rendered, apart from its templates.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Source {
+pub struct RoleStateSnapshot {
     /// The role's template variables.
-    pub variables: Variables,
+    pub variables: RoleVariables,
     /// The full schedule, if the templates use it.
-    pub full_schedule: Option<Variables>,
+    pub full_schedule: Option<RoleVariables>,
 }
 
 /// An earlier state of a role that the operator has restored. It overrides the schedule.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Hold {
+pub struct RestoredRoleState {
     /// The fingerprint of the scheduled state that is overridden. The override ends when that fingerprint
     /// changes.
     pub against: String,
     /// The render input of the restored state.
-    pub source: Source,
+    pub source: RoleStateSnapshot,
 }
 
 /// The last two applied states of a role, and the state that the operator has restored, if any.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct States {
+pub struct RoleStateHistory {
     /// The most recently applied state.
-    pub last: Option<Source>,
+    pub last: Option<RoleStateSnapshot>,
     /// The most recent applied state that differs from `last`.
-    pub before: Option<Source>,
+    pub before: Option<RoleStateSnapshot>,
     /// The state that the operator has restored.
-    pub hold: Option<Hold>,
+    pub hold: Option<RestoredRoleState>,
 }
 
-impl States {
+impl RoleStateHistory {
     /// Records that `source` has been applied.
-    pub fn applied(&mut self, source: Source) {
+    pub fn record_applied(&mut self, source: RoleStateSnapshot) {
         if self.last.as_ref() != Some(&source) {
             self.before = self.last.replace(source);
         }
     }
 
     /// Returns the most recent state that differs from `current`.
-    pub fn earlier(&self, present: &Source) -> Option<&Source> {
+    pub fn previous(&self, current: &RoleStateSnapshot) -> Option<&RoleStateSnapshot> {
         [&self.last, &self.before]
             .into_iter()
             .flatten()
-            .find(|state| *state != present)
+            .find(|state| *state != current)
     }
 }
 
@@ -133,27 +133,27 @@ impl States {
 /// `ROLE.json` contains the role's `RoleStateHistory`. `ROLE.unfinished` exists from the start of a render
 /// until a render succeeds. Only the daemon's user can read the files, because variables may contain secrets.
 #[derive(Debug)]
-pub struct History {
-    folder: PathBuf,
+pub struct RoleHistoryStore {
+    dir: PathBuf,
 }
 
-impl History {
+impl RoleHistoryStore {
     /// Opens the store and creates its directory if necessary. Fails if `storage` is missing or not writable.
-    pub fn open(storage: &Path) -> io::Result<History> {
-        let folder = storage.join("states");
-        match DirBuilder::new().mode(0o700).create(&folder) {
+    pub fn open(storage: &Path) -> io::Result<RoleHistoryStore> {
+        let dir = storage.join("states");
+        match DirBuilder::new().mode(0o700).create(&dir) {
             Err(e) if e.kind() != io::ErrorKind::AlreadyExists => Err(e),
-            _ => Ok(History { folder }),
+            _ => Ok(RoleHistoryStore { dir }),
         }
     }
 
     /// Loads the history of `role`. An unreadable file is treated as empty, because only the earlier states
     /// are lost.
-    pub fn states(&self, role: &str) -> States {
+    pub fn load(&self, role: &str) -> RoleStateHistory {
         let file = self.file(role, "json");
         let states = match fs::read(&file) {
             Ok(text) => serde_json::from_slice(&text).map_err(|e| e.to_string()),
-            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(States::default()),
+            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(RoleStateHistory::default()),
             Err(e) => Err(e.to_string()),
         };
         states.unwrap_or_else(|e| {
@@ -162,17 +162,17 @@ impl History {
                  states",
                 file.display()
             );
-            States::default()
+            RoleStateHistory::default()
         })
     }
 
     /// Writes the history of `role` durably.
-    pub fn keep(&self, role: &str, states: &States) -> io::Result<()> {
+    pub fn save(&self, role: &str, states: &RoleStateHistory) -> io::Result<()> {
         replace(&self.file(role, "json"), &serde_json::to_vec(states)?, 0o600)
     }
 
     /// Marks a render of `role` as started. Returns `true` if the previous render did not finish.
-    pub fn begin(&self, role: &str) -> bool {
+    pub fn begin_render(&self, role: &str) -> bool {
         let file = self.file(role, "unfinished");
         let unfinished = file.exists();
         // If the disk is full, the only consequence is that conditions may be treated as unchanged after a
@@ -182,18 +182,18 @@ impl History {
     }
 
     /// Marks the render of `role` as successful.
-    pub fn finish(&self, role: &str) {
+    pub fn finish_render(&self, role: &str) {
         let _ = fs::remove_file(self.file(role, "unfinished"));
     }
 
     /// Deletes the history of a role that is no longer present on this node.
-    pub fn forget(&self, role: &str) {
-        self.finish(role);
+    pub fn remove(&self, role: &str) {
+        self.finish_render(role);
         let _ = fs::remove_file(self.file(role, "json"));
     }
 
-    fn file(&self, role: &str, end: &str) -> PathBuf {
-        self.folder.join(format!("{role}.{end}"))
+    fn file(&self, role: &str, extension: &str) -> PathBuf {
+        self.dir.join(format!("{role}.{extension}"))
     }
 }
 
@@ -204,9 +204,9 @@ mod tests {
 
     #[test]
     fn role_records_of_release_0_10_load() {
-        let applied = Memory::open(&storage_0_10()).unwrap();
+        let applied = AppliedRoleStore::open(&storage_0_10()).unwrap();
         assert_eq!(applied.roles().unwrap(), ["shop"]);
-        let states = History::open(&storage_0_10()).unwrap().states("shop");
+        let states = RoleHistoryStore::open(&storage_0_10()).unwrap().load("shop");
         assert_eq!(states.last.unwrap().variables, applied.variables("shop").unwrap());
         assert_eq!(states.before.unwrap().variables["version"], "v1");
     }

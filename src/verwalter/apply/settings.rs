@@ -2,13 +2,13 @@
 
 use std::path::PathBuf;
 
-use super::queue::Pace;
-use super::work::Program;
-use crate::verwalter::logs::Limits;
+use super::queue::RenderQueueLimits;
+use super::work::RendererProgram;
+use crate::verwalter::logs::LogRetentionLimits;
 
 /// The directories, node name and limits that are used to apply schedules.
 #[derive(Debug, Clone)]
-pub struct Settings {
+pub struct ApplySettings {
     /// The name of this node in schedules (`--hostname`).
     pub hostname: String,
     /// The configuration directory (`--config-dir`).
@@ -18,35 +18,35 @@ pub struct Settings {
     /// The storage directory (`--storage-dir`), which must exist.
     pub storage_dir: PathBuf,
     /// The way in which `verwalter_render` is started.
-    pub program: Program,
+    pub program: RendererProgram,
     /// If set, commands are printed instead of run, logs go to standard output, and no records are written.
     pub dry_run: bool,
     /// Time limit for rendering one role.
-    pub limit: u64,
+    pub time_limit_ms: u64,
     /// The concurrency limit and the retry backoff.
-    pub pace: Pace,
+    pub queue_limits: RenderQueueLimits,
     /// The retention limits for the deployment logs.
-    pub logs: Limits,
+    pub logs: LogRetentionLimits,
 }
 
-impl Settings {
+impl ApplySettings {
     /// Creates default settings: the renderer is the current executable, with a time limit of 180 s per role.
     pub fn new(
         hostname: &str,
         config_dir: impl Into<PathBuf>,
         log_dir: impl Into<PathBuf>,
         storage_dir: impl Into<PathBuf>,
-    ) -> Settings {
-        Settings {
+    ) -> ApplySettings {
+        ApplySettings {
             hostname: hostname.to_string(),
             config_dir: config_dir.into(),
             log_dir: log_dir.into(),
             storage_dir: storage_dir.into(),
-            program: Program::Own,
+            program: RendererProgram::CurrentExe,
             dry_run: false,
-            limit: 180_000,
-            pace: Pace::default(),
-            logs: Limits::default(),
+            time_limit_ms: 180_000,
+            queue_limits: RenderQueueLimits::default(),
+            logs: LogRetentionLimits::default(),
         }
     }
 }

@@ -5,26 +5,26 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use super::fingerprint::{Fingerprint, Templates};
-use super::records::{History, Hold, Source};
-use super::Variables;
+use super::fingerprint::{RoleFingerprint, TemplateDigestCache};
+use super::records::{RestoredRoleState, RoleHistoryStore, RoleStateSnapshot};
+use super::RoleVariables;
 
 /// Selects the render input of each role and maintains the roles' state history.
 #[derive(Debug)]
-pub struct Sources {
-    history: History,
-    holds: BTreeMap<String, Hold>,
+pub struct RoleInputSelector {
+    history: RoleHistoryStore,
+    restored: BTreeMap<String, RestoredRoleState>,
     /// The fingerprint of each role according to the schedule, ignoring restored states.
-    fingerprints: BTreeMap<String, Fingerprint>,
+    fingerprints: BTreeMap<String, RoleFingerprint>,
 }
 
-impl Sources {
+impl RoleInputSelector {
     /// Loads the restored states of the `known` roles. Fails if `storage` is missing or not writable.
-    pub fn open(storage: &Path, known: &[String]) -> io::Result<Sources> {
-        let history = History::open(storage)?;
-        let hold = |role: &String| Some((role.clone(), history.states(role).hold?));
-        Ok(Sources {
-            holds: known.iter().filter_map(hold).collect(),
+    pub fn open(storage: &Path, known: &[String]) -> io::Result<RoleInputSelector> {
+        let history = RoleHistoryStore::open(storage)?;
+        let hold = |role: &String| Some((role.clone(), history.load(role).hold?));
+        Ok(RoleInputSelector {
+            restored: known.iter().filter_map(hold).collect(),
             history,
             fingerprints: BTreeMap::new(),
         })
@@ -32,46 +32,62 @@ impl Sources {
 
     /// Returns the fingerprint of each role's render input for the schedule with `schedule_hash`. A restored
     /// state is dropped if the role's scheduled variables or templates have changed.
-    pub fn survey(
+    pub fn update_fingerprints(
         &mut self,
-        roles: &BTreeMap<String, Variables>,
-        templates: &mut Templates,
-        schedule: &str,
+        roles: &BTreeMap<String, RoleVariables>,
+        templates: &mut TemplateDigestCache,
+        schedule_hash: &str,
     ) -> BTreeMap<String, String> {
         self.fingerprints.clear();
-        let mut wanted = BTreeMap::new();
+        let mut effective = BTreeMap::new();
         for (role, variables) in roles {
-            let own = templates.fingerprint(variables);
-            if self.holds.get(role).is_some_and(|hold| hold.against != own.own) {
-                self.release(role);
+            let scheduled = templates.fingerprint(variables);
+            if self
+                .restored
+                .get(role)
+                .is_some_and(|hold| hold.against != scheduled.digest)
+            {
+                self.clear_restored(role);
             }
-            let text = match self.holds.get(role) {
-                Some(Hold { source, .. }) if source.full_schedule.is_some() => {
-                    templates.fingerprint(&source.variables).own
+            let text = match self.restored.get(role) {
+                Some(RestoredRoleState { source, .. }) if source.full_schedule.is_some() => {
+                    templates.fingerprint(&source.variables).digest
                 }
-                Some(hold) => templates.fingerprint(&hold.source.variables).text(schedule),
-                None => own.text(schedule),
+                Some(hold) => templates
+                    .fingerprint(&hold.source.variables)
+                    .with_schedule(schedule_hash),
+                None => scheduled.with_schedule(schedule_hash),
             };
-            wanted.insert(role.clone(), text);
-            self.fingerprints.insert(role.clone(), own);
+            effective.insert(role.clone(), text);
+            self.fingerprints.insert(role.clone(), scheduled);
         }
-        wanted
+        effective
     }
 
     /// Returns the render input of `role`: its restored state if there is one, otherwise its scheduled state.
-    pub fn of(&self, role: &str, variables: &Variables, schedule: &Variables) -> Source {
-        let hold = self.holds.get(role).map(|hold| hold.source.clone());
+    pub fn input_for(
+        &self,
+        role: &str,
+        variables: &RoleVariables,
+        schedule: &RoleVariables,
+    ) -> RoleStateSnapshot {
+        let hold = self.restored.get(role).map(|hold| hold.source.clone());
         hold.unwrap_or_else(|| self.scheduled(role, variables, schedule))
     }
 
-    fn scheduled(&self, role: &str, variables: &Variables, schedule: &Variables) -> Source {
+    fn scheduled(
+        &self,
+        role: &str,
+        variables: &RoleVariables,
+        schedule: &RoleVariables,
+    ) -> RoleStateSnapshot {
         let mut variables = variables.clone();
         variables.remove("timestamp");
         let uses_schedule = self
             .fingerprints
             .get(role)
-            .is_some_and(|print| print.uses_schedule);
-        Source {
+            .is_some_and(|fingerprint| fingerprint.uses_schedule);
+        RoleStateSnapshot {
             variables,
             full_schedule: uses_schedule.then(|| schedule.clone()),
         }
@@ -79,74 +95,79 @@ impl Sources {
 
     /// Restores the most recent state of `role` that differs from the current state. Fails if there is no
     /// such state or if it cannot be saved.
-    pub fn put_back(
+    pub fn restore_previous(
         &mut self,
         role: &str,
-        variables: &Variables,
-        schedule: &Variables,
+        variables: &RoleVariables,
+        schedule: &RoleVariables,
     ) -> Result<(), String> {
-        let mut states = self.history.states(role);
-        let earlier = states.earlier(&self.of(role, variables, schedule)).cloned();
+        let mut states = self.history.load(role);
+        let earlier = states
+            .previous(&self.input_for(role, variables, schedule))
+            .cloned();
         let source = earlier.ok_or(
             "this node has no earlier state of the role to roll back to; deploy a working version \
              instead",
         )?;
-        let against = self.fingerprints.get(role).map(|print| print.own.clone());
-        let hold = Hold {
-            against: against.unwrap_or_default(),
+        let overridden = self
+            .fingerprints
+            .get(role)
+            .map(|fingerprint| fingerprint.digest.clone());
+        let hold = RestoredRoleState {
+            against: overridden.unwrap_or_default(),
             source,
         };
         // No override is needed if the restored state equals the scheduled state.
         states.hold = Some(hold).filter(|hold| hold.source != self.scheduled(role, variables, schedule));
-        self.history.keep(role, &states).map_err(|e| {
+        self.history.save(role, &states).map_err(|e| {
             format!(
                 "cannot save the earlier state of the role: {e}; check free space and permissions in \
                  the daemon's --storage-dir (default /var/lib/verwalter)"
             )
         })?;
-        self.holds.remove(role);
-        self.holds
+        self.restored.remove(role);
+        self.restored
             .extend(states.hold.map(|hold| (role.to_string(), hold)));
         Ok(())
     }
 
     /// Drops the restored state of `role`, so that the role follows the schedule again.
-    pub fn release(&mut self, role: &str) {
-        if self.holds.remove(role).is_some() {
-            let mut states = self.history.states(role);
+    pub fn clear_restored(&mut self, role: &str) {
+        if self.restored.remove(role).is_some() {
+            let mut states = self.history.load(role);
             states.hold = None;
-            self.keep(role, &states);
+            self.save_or_warn(role, &states);
         }
     }
 
     /// Returns whether a restored state overrides the schedule for `role`.
-    pub fn is_held(&self, role: &str) -> bool {
-        self.holds.contains_key(role)
+    pub fn is_restored(&self, role: &str) -> bool {
+        self.restored.contains_key(role)
     }
 
     /// Marks a render of `role` as started. Returns `true` if the previous render did not finish.
-    pub fn begin(&self, role: &str) -> bool {
-        self.history.begin(role)
+    pub fn begin_render(&self, role: &str) -> bool {
+        self.history.begin_render(role)
     }
 
     /// Records that `role` has been rendered successfully from `source`.
-    pub fn applied(&self, role: &str, source: &Source) {
-        self.history.finish(role);
-        let mut states = self.history.states(role);
+    pub fn record_applied(&self, role: &str, source: &RoleStateSnapshot) {
+        self.history.finish_render(role);
+        let mut states = self.history.load(role);
         if states.last.as_ref() != Some(source) {
-            states.applied(source.clone());
-            self.keep(role, &states);
+            states.record_applied(source.clone());
+            self.save_or_warn(role, &states);
         }
     }
 
     /// Deletes all state of a role that is no longer present on this node.
-    pub fn forget(&mut self, role: &str) {
-        self.holds.remove(role);
-        self.history.forget(role);
+    pub fn remove(&mut self, role: &str) {
+        self.restored.remove(role);
+        self.history.remove(role);
     }
 
-    fn keep(&self, role: &str, states: &super::records::States) {
-        if let Err(e) = self.history.keep(role, states) {
+    fn save_or_warn(&self, role: &str, states: &super::records::RoleStateHistory) {
+        if let Err(e) = self.history.save(role, states) {
             log::warn!(
                 "role {role:?}: cannot save its state for rollbacks: {e}; check free space and \
                  permissions in --storage-dir (default /var/lib/verwalter)"

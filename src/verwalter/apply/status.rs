@@ -4,8 +4,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_derive::Serialize;
 
-use super::queue::{Role, State};
-use super::Apply;
+use super::queue::{RenderQueueEntry, RoleRenderState};
+use super::ScheduleApplier;
 
 /// The status of one role on this node. Times are in milliseconds since the Unix epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -13,7 +13,7 @@ pub struct RoleStatus {
     /// The name of the role.
     pub role: String,
     /// Progress in rendering the role.
-    pub state: State,
+    pub state: RoleRenderState,
     /// Whether the role is no longer scheduled on this node and is being removed.
     pub is_leaving: bool,
     /// The error of the last attempt. It remains set during a retry.
@@ -35,30 +35,30 @@ pub struct RoleStatus {
     pub awaits_image: Option<String>,
 }
 
-impl State {
+impl RoleRenderState {
     /// Reads the state from a serialized [`RoleStatus`]. Returns `None` for a state that this release does not define.
-    pub fn of_status(status: &serde_json::Value) -> Option<State> {
+    pub fn from_status(status: &serde_json::Value) -> Option<RoleRenderState> {
         serde::Deserialize::deserialize(&status["state"]).ok()
     }
 }
 
 /// Returns the status of all roles on this node, sorted by name. Includes roles that are being removed.
-pub fn of(apply: &Apply, now: u64) -> Vec<RoleStatus> {
+pub fn role_statuses(applier: &ScheduleApplier, now: u64) -> Vec<RoleStatus> {
     let clock = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let clock = clock.as_millis() as u64;
-    let wall = |at: u64| clock.saturating_add(at).saturating_sub(now);
-    let status = |(name, role): (&String, &Role)| RoleStatus {
+    let to_wall_time = |at: u64| clock.saturating_add(at).saturating_sub(now);
+    let status = |(name, role): (&String, &RenderQueueEntry)| RoleStatus {
         role: name.clone(),
         state: role.state(),
         is_leaving: role.is_leaving(),
         error: role.error.clone(),
-        since: wall(role.since),
+        since: to_wall_time(role.since),
         failures: role.failures,
-        retry_at: role.retry_at().map(wall),
+        retry_at: role.retry_at().map(to_wall_time),
         deployment: role.deployment.clone(),
-        drift: apply.drift.changed(name),
-        is_held: apply.sources.is_held(name),
-        awaits_image: apply.images.awaited_by(name),
+        drift: applier.drift.changed_files(name),
+        is_held: applier.sources.is_restored(name),
+        awaits_image: applier.images.awaited_by(name),
     };
-    apply.queue.roles().iter().map(status).collect()
+    applier.queue.roles().iter().map(status).collect()
 }

@@ -5,29 +5,29 @@ use std::io;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
-use crate::config::document::plain_relative;
-use crate::sys::inotify::Watch;
-use crate::sys::poller::{Interest, Poller};
+use crate::config::document::normalize_relative;
+use crate::sys::inotify::InotifyWatcher;
+use crate::sys::poller::{EpollPoller, PollInterest};
 use crate::verwalter::template::folder;
 
 /// Files are written one after another, so a rescan waits until nothing has changed for this long.
-const QUIET: u64 = 1_000;
+const DEBOUNCE_MS: u64 = 1_000;
 /// Maximum delay between the first change and the rescan, even if changes continue.
-const LONGEST: u64 = 10_000;
+const MAX_DEBOUNCE_MS: u64 = 10_000;
 
 /// Watches the template directories that are in use.
 #[derive(Debug)]
 pub struct TemplateWatch {
-    poller: Poller,
+    poller: EpollPoller,
     token: u64,
-    watch: Option<Watch>,
+    watch: Option<InotifyWatcher>,
     /// The times of the first and last unprocessed change, in milliseconds.
     changed: Option<(u64, u64)>,
 }
 
 impl TemplateWatch {
     /// Creates a watcher without any directories. `poller` reports `token` when something changes.
-    pub fn new(poller: &Poller, token: u64) -> TemplateWatch {
+    pub fn new(poller: &EpollPoller, token: u64) -> TemplateWatch {
         TemplateWatch {
             poller: poller.clone(),
             token,
@@ -38,7 +38,7 @@ impl TemplateWatch {
 
     /// Replaces the watched directories with `templates` below `root`. Call this before reading the
     /// directories, so that no change is missed. A missing directory is detected when it appears.
-    pub fn renew(&mut self, root: &Path, templates: &BTreeSet<&str>) {
+    pub fn set_directories(&mut self, root: &Path, templates: &BTreeSet<&str>) {
         self.changed = None;
         if let Some(old) = self.watch.take() {
             // Closing the descriptor would not unregister it if a child process still has a copy.
@@ -54,27 +54,27 @@ impl TemplateWatch {
         }
     }
 
-    fn watch(&self, root: &Path, templates: &BTreeSet<&str>) -> io::Result<Watch> {
-        // A `Watch` that is created from a descriptor also reports changes of file contents.
-        let watch = Watch::from(Watch::new()?.as_fd().try_clone_to_owned()?);
-        let mut folders = BTreeSet::from([root.to_path_buf()]);
-        for template in templates.iter().filter_map(|t| plain_relative(Path::new(t))) {
-            let below: Vec<PathBuf> = template.ancestors().map(|part| root.join(part)).collect();
-            folders.extend(below);
-            let folder = root.join(template);
-            match folder::folders(&folder) {
-                Ok(inner) => folders.extend(inner.iter().map(|inner| folder.join(inner))),
+    fn watch(&self, root: &Path, templates: &BTreeSet<&str>) -> io::Result<InotifyWatcher> {
+        // A `InotifyWatcher` that is created from a descriptor also reports changes of file contents.
+        let watch = InotifyWatcher::from(InotifyWatcher::new()?.as_fd().try_clone_to_owned()?);
+        let mut dirs = BTreeSet::from([root.to_path_buf()]);
+        for template in templates.iter().filter_map(|t| normalize_relative(Path::new(t))) {
+            let ancestors: Vec<PathBuf> = template.ancestors().map(|part| root.join(part)).collect();
+            dirs.extend(ancestors);
+            let dir = root.join(template);
+            match folder::list_directories(&dir) {
+                Ok(inner) => dirs.extend(inner.iter().map(|inner| dir.join(inner))),
                 Err(e) if is_absent(&e) => {}
                 Err(e) => return Err(e),
             }
         }
-        for folder in folders {
-            match watch.add(&folder) {
+        for dir in dirs {
+            match watch.add(&dir) {
                 Err(e) if !is_absent(&e) => return Err(e),
                 _ => {}
             }
         }
-        self.poller.add(&watch, self.token, Interest::Read)?;
+        self.poller.add(&watch, self.token, PollInterest::Read)?;
         Ok(watch)
     }
 
@@ -94,7 +94,7 @@ impl TemplateWatch {
     /// Returns the time of the next rescan in milliseconds, if a change is pending.
     pub fn deadline(&self) -> Option<u64> {
         self.changed
-            .map(|(first, last)| (last + QUIET).min(first + LONGEST))
+            .map(|(first, last)| (last + DEBOUNCE_MS).min(first + MAX_DEBOUNCE_MS))
     }
 }
 
@@ -107,12 +107,12 @@ fn is_absent(error: &io::Error) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
-    fn folders_that_cannot_be_looked_into_are_not_taken_for_empty() {
-        let t = Temp::new();
-        let watch = TemplateWatch::new(&Poller::new().unwrap(), 0);
+    fn unreadable_directory_is_an_error_but_missing_one_is_not() {
+        let t = TestTempDir::new();
+        let watch = TemplateWatch::new(&EpollPoller::new().unwrap(), 0);
         let watched = || watch.watch(&t.0, &BTreeSet::from(["a"]));
         assert!(watched().is_ok(), "it may appear later");
         std::fs::create_dir_all(t.0.join("a/b")).unwrap();

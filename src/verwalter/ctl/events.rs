@@ -2,63 +2,63 @@
 
 use serde_json::Value;
 
-use super::{say, Node};
-use crate::sys::calendar::Date;
-use crate::verwalter::schedule::difference::plain;
+use super::{print_value, VerwalterClient};
+use crate::sys::calendar::UtcDateTime;
+use crate::verwalter::schedule::difference::sanitize_for_terminal;
 
 /// Number of recent events that are shown with a role.
-const LATELY: usize = 5;
+const RECENT_EVENT_COUNT: usize = 5;
 
 /// Prints all events, or only the events that contain `word`.
-pub fn print(node: &mut Node, word: Option<&str>, is_json: bool) -> Result<i32, String> {
-    let all = node.get("/v1/events")?;
-    let has =
+pub fn print(client: &mut VerwalterClient, word: Option<&str>, is_json: bool) -> Result<i32, String> {
+    let all = client.get("/v1/events")?;
+    let is_match =
         |event: &&Value| word.is_none_or(|word| has_word(event["text"].as_str().unwrap_or_default(), word));
     let events: Value = all
         .as_array()
         .into_iter()
         .flatten()
-        .filter(has)
+        .filter(is_match)
         .cloned()
         .collect();
-    say(is_json, &events, text)
+    print_value(is_json, &events, format_events)
 }
 
 /// Formats the latest events that mention `role`, which explain its current placement. Returns an empty
 /// string if the client is not allowed to read events.
-pub fn lately(node: &mut Node, role: &str) -> String {
-    let all = node.get("/v1/events").unwrap_or_default();
-    let has = |event: &&Value| has_word(event["text"].as_str().unwrap_or_default(), role);
-    let events: Vec<&Value> = all.as_array().into_iter().flatten().filter(has).collect();
+pub fn recent_for_role(client: &mut VerwalterClient, role: &str) -> String {
+    let all = client.get("/v1/events").unwrap_or_default();
+    let is_match = |event: &&Value| has_word(event["text"].as_str().unwrap_or_default(), role);
+    let events: Vec<&Value> = all.as_array().into_iter().flatten().filter(is_match).collect();
     let last = events
-        .get(events.len().saturating_sub(LATELY)..)
+        .get(events.len().saturating_sub(RECENT_EVENT_COUNT)..)
         .unwrap_or_default();
     match last.is_empty() {
         true => String::new(),
         false => format!(
             "Recent events:\n{}",
-            text(&last.iter().copied().cloned().collect())
+            format_events(&last.iter().copied().cloned().collect())
         ),
     }
 }
 
 fn has_word(text: &str, word: &str) -> bool {
-    let is_part = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_' | '.');
-    let mut places = text.match_indices(word);
-    places.any(|(at, _)| {
+    let is_word_char = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_' | '.');
+    let mut occurrences = text.match_indices(word);
+    occurrences.any(|(at, _)| {
         let (before, after) = (text.get(..at), text.get(at + word.len()..));
-        !before.is_some_and(|text| text.ends_with(is_part))
-            && !after.is_some_and(|text| text.starts_with(is_part))
+        !before.is_some_and(|text| text.ends_with(is_word_char))
+            && !after.is_some_and(|text| text.starts_with(is_word_char))
     })
 }
 
-fn text(events: &Value) -> String {
+fn format_events(events: &Value) -> String {
     let line = |event: &Value| {
         let seconds = i64::try_from(event["time"].as_u64().unwrap_or_default() / 1000).unwrap_or_default();
         format!(
             "{}  {}\n",
-            Date::from_seconds(seconds),
-            plain(event["text"].as_str().unwrap_or_default())
+            UtcDateTime::from_seconds(seconds),
+            sanitize_for_terminal(event["text"].as_str().unwrap_or_default())
         )
     };
     events.as_array().into_iter().flatten().map(line).collect()
@@ -70,17 +70,17 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn events_are_lines_and_found_by_words() {
+    fn formats_events_and_matches_whole_words() {
         let event = json!([{"time": 5000, "text": "shop: v2 on \u{1b}beta"}]);
-        assert_eq!(text(&event), "1970-01-01T00:00:05Z  shop: v2 on ?beta\n");
-        for (word, is_there) in [
+        assert_eq!(format_events(&event), "1970-01-01T00:00:05Z  shop: v2 on ?beta\n");
+        for (word, expected) in [
             ("shop", true),
             ("beta", true),
             ("v", false),
             ("bet", false),
             ("v2", true),
         ] {
-            assert_eq!(has_word("shop: v2 on beta", word), is_there, "{word}");
+            assert_eq!(has_word("shop: v2 on beta", word), expected, "{word}");
         }
     }
 }

@@ -1,19 +1,21 @@
 //! The command line of `verwalter_ctl`.
 
-use crate::cli::{Arity, Command, Flag, Manual, Offer, Positional, Tool};
+use crate::cli::{
+    CliCommand, CliDefinition, CliOption, CompletionSource, ManPageContent, PositionalArg, PositionalArity,
+};
 
 /// Exit code of `status` if there are errors, and of `diff` and `action --dry-run` if there are differences.
-pub const NOT_ALL_WELL: i32 = 10;
+pub const EXIT_PROBLEMS_FOUND: i32 = 10;
 
 /// The command-line options of `verwalter_ctl`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Opt {
+pub enum VerwalterCtlOption {
     /// `--node`
     Node,
     /// `--json`
     Json,
     /// `--cluster-key`
-    Secret,
+    ClusterKey,
     /// `--follow`
     Follow,
     /// `--all`
@@ -23,7 +25,7 @@ pub enum Opt {
     /// `--undo`
     Undo,
     /// `--no-wait`
-    AtOnce,
+    NoWait,
     /// `--to`
     To,
     /// `--key`
@@ -54,289 +56,298 @@ pub enum Opt {
     NoAccept,
 }
 
-const NODE: Flag<Opt> = Flag::new(
-    Opt::Node,
+const NODE: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::Node,
     &["-n", "--node"],
     "Node to query: IP, IP:PORT, or the name of a node in the local cluster (default 127.0.0.1:8379)",
 )
 .takes("NODE");
-const JSON: Flag<Opt> = Flag::new(Opt::Json, &["--json"], "Print JSON");
-const SECRET: Flag<Opt> = Flag::new(
-    Opt::Secret,
+const JSON: CliOption<VerwalterCtlOption> =
+    CliOption::new(VerwalterCtlOption::Json, &["--json"], "Print JSON");
+const CLUSTER_KEY: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::ClusterKey,
     &["-k", "--cluster-key"],
     "Cluster key file, if the cluster has a key (default /etc/orchestration.key)",
 )
 .takes("FILE");
-const FOLLOW: Flag<Opt> = Flag::new(
-    Opt::Follow,
+const FOLLOW: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::Follow,
     &["-f", "--follow"],
     "Keep printing new lines as they are written",
 );
-const DRY_RUN: Flag<Opt> = Flag::new(
-    Opt::DryRun,
+const DRY_RUN: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::DryRun,
     &["--dry-run"],
     "Print what would change without changing anything",
 );
-const UNDO: Flag<Opt> = Flag::new(
-    Opt::Undo,
+const UNDO: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::Undo,
     &["--undo"],
     "Make the node available for scheduling again",
 );
-const AT_ONCE: Flag<Opt> = Flag::new(Opt::AtOnce, &["--no-wait"], "Do not wait until the node is empty");
-const ALL: Flag<Opt> = Flag::new(Opt::All, &["--all"], "Apply to all nodes that have the role");
+const NO_WAIT: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::NoWait,
+    &["--no-wait"],
+    "Do not wait until the node is empty",
+);
+const ALL: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::All,
+    &["--all"],
+    "Apply to all nodes that have the role",
+);
 
-const TO: Flag<Opt> = Flag::new(
-    Opt::To,
+const TO: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::To,
     &["--to"],
     "Name or address of any node, with :PORT if it is not 8380. Repeat the option to add fallback nodes",
 )
 .takes("ADDRESS");
-const KEY: Flag<Opt> = Flag::new(
-    Opt::Key,
+const KEY: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::Key,
     &["--key"],
     "Private OpenSSH ed25519 key, without a passphrase, that is authorized on the nodes",
 )
 .takes("FILE");
-const APPLICATION: Flag<Opt> = Flag::new(
-    Opt::Application,
+const APPLICATION: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::Application,
     &["--application"],
     "Application that the image belongs to, which is also the name of its sandbox",
 )
 .takes("NAME");
-const VERSION: Flag<Opt> = Flag::new(
-    Opt::Version,
+const VERSION: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::Version,
     &["--version"],
     "Version name, starting with v and a digit (default: v and the current time, as in v20261224.103105.042)",
 )
 .takes("NAME");
-const SET: Flag<Opt> = Flag::new(
-    Opt::Set,
+const SET: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::Set,
     &["--set"],
     "Set a variable of this version for the scheduler; `image` is set automatically. NAME/NAME sets a \
      nested variable",
 )
 .takes("NAME=VALUE");
 
-const SIGN_KEY: Flag<Opt> = Flag::new(
-    Opt::SignKey,
+const SIGN_KEY: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::SignKey,
     &["--sign-key"],
     "Sign the image with this key, for a sandbox that has image-keys",
 )
 .takes("FILE");
-const WAIT: Flag<Opt> = Flag::new(
-    Opt::Wait,
+const WAIT: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::Wait,
     &["--wait"],
     "How long to wait for the rollout (default 15m). With 0, wait only until a second node has the image",
 )
 .takes("DURATION");
-const RATE: Flag<Opt> = Flag::new(
-    Opt::Rate,
+const RATE: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::Rate,
     &["--rate"],
     "Limit the upload to this many bytes per second, such as 2M",
 )
 .takes("SIZE");
-const CONFIGURATION: Flag<Opt> = Flag::new(
-    Opt::Configuration,
+const CONFIGURATION: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::Configuration,
     &["--configuration"],
     "Deploy configuration instead of an image. Each subdirectory of PATH replaces the directory of that \
      name on all nodes",
 );
-const PARTIAL: Flag<Opt> = Flag::new(
-    Opt::Partial,
+const PARTIAL: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::Partial,
     &["--partial"],
     "With --configuration, keep the existing deploy keys although PATH has no keys/ directory",
 );
-const OWNER: Flag<Opt> = Flag::new(
-    Opt::Owner,
+const OWNER: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::Owner,
     &["--owner"],
     "Public OpenSSH ed25519 key of an owner, who may deploy everything; may be repeated",
 )
 .takes("FILE");
-const ZONE: Flag<Opt> = Flag::new(
-    Opt::Zone,
+const ZONE: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::Zone,
     &["--zone"],
     "Availability zone of this node, such as a rack or a data center",
 )
 .takes("NAME");
-const NETWORK: Flag<Opt> = Flag::new(
-    Opt::Network,
+const NETWORK: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::Network,
     &["--network"],
     "Communicate with other nodes only in this subnet, such as 10.1.0.0/16; may be repeated. join inherits it by default",
 )
 .takes("CIDR");
-const NO_ACCEPT: Flag<Opt> = Flag::new(
-    Opt::NoAccept,
+const NO_ACCEPT: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::NoAccept,
     &["--no-accept"],
     "Do not copy accept.yaml, because this node has its own or accepts no deployments",
 );
 
-const ROLE: Positional = Positional {
+const ROLE: PositionalArg = PositionalArg {
     name: "ROLE",
-    arity: Arity::Required,
+    arity: PositionalArity::Required,
     help: "Name of the role",
-    offer: Offer::Nothing,
+    completion: CompletionSource::Nothing,
 };
-const MAYBE_ROLE: Positional = Positional {
-    arity: Arity::Optional,
+const OPTIONAL_ROLE: PositionalArg = PositionalArg {
+    arity: PositionalArity::Optional,
     ..ROLE
 };
 
-const fn rest(name: &'static str, help: &'static str) -> Positional {
-    Positional {
+const fn rest(name: &'static str, help: &'static str) -> PositionalArg {
+    PositionalArg {
         name,
-        arity: Arity::Rest,
+        arity: PositionalArity::Rest,
         help,
-        offer: Offer::Nothing,
+        completion: CompletionSource::Nothing,
     }
 }
 
 /// The commands, options and manual page of `verwalter_ctl`.
-pub const TOOL: Tool<Opt> = Tool {
+pub const TOOL: CliDefinition<VerwalterCtlOption> = CliDefinition {
     commands: &[
-        Command {
+        CliCommand {
             name: "status",
             about: "Show the leader, the status of the schedule, and errors",
-            flags: &[NODE, JSON, SECRET],
+            flags: &[NODE, JSON, CLUSTER_KEY],
             positionals: &[],
         },
-        Command {
+        CliCommand {
             name: "roles",
             about: "List roles with their versions, nodes and problems",
-            flags: &[NODE, JSON, SECRET],
-            positionals: &[MAYBE_ROLE],
+            flags: &[NODE, JSON, CLUSTER_KEY],
+            positionals: &[OPTIONAL_ROLE],
         },
-        Command {
+        CliCommand {
             name: "nodes",
             about: "List nodes with their status and roles",
             flags: &[NODE, JSON],
             positionals: &[],
         },
-        Command {
+        CliCommand {
             name: "images",
             about: "List deployed images, the nodes that have them, and why they are retained",
             flags: &[NODE, JSON],
-            positionals: &[Positional { name: "APPLICATION", help: "List only the images of this application", ..MAYBE_ROLE }],
+            positionals: &[PositionalArg { name: "APPLICATION", help: "List only the images of this application", ..OPTIONAL_ROLE }],
         },
-        Command {
+        CliCommand {
             name: "deploy",
             about: "Upload an image or configuration to the cluster and wait for the rollout",
             flags: &[APPLICATION, TO, KEY, VERSION, SET, SIGN_KEY, WAIT, RATE, CONFIGURATION, PARTIAL, DRY_RUN],
-            positionals: &[Positional {
+            positionals: &[PositionalArg {
                 name: "PATH",
                 help: "Image directory, or squashfs or erofs file. With --configuration, the configuration directory",
-                offer: Offer::Files,
+                completion: CompletionSource::Files,
                 ..ROLE
             }],
         },
-        Command {
+        CliCommand {
             name: "init",
             about: "Create a cluster on this node: write the cluster key and options, and start the daemons",
             flags: &[OWNER, NETWORK, ZONE],
             positionals: &[],
         },
-        Command {
+        CliCommand {
             name: "join",
             about: "Join this node to the cluster whose key is in /etc/orchestration.key, and start the daemons",
             flags: &[NETWORK, ZONE, NO_ACCEPT],
-            positionals: &[Positional { name: "ADDRESS", help: "Name or address of any node of the cluster", ..ROLE }],
+            positionals: &[PositionalArg { name: "ADDRESS", help: "Name or address of any node of the cluster", ..ROLE }],
         },
-        Command {
+        CliCommand {
             name: "events",
             about: "Print the cluster history: leader changes, failures, moves, releases and operator actions",
-            flags: &[NODE, JSON, SECRET],
-            positionals: &[Positional {
+            flags: &[NODE, JSON, CLUSTER_KEY],
+            positionals: &[PositionalArg {
                 name: "WORD",
                 help: "Print only events that contain this word, such as a role or node name",
-                ..MAYBE_ROLE
+                ..OPTIONAL_ROLE
             }],
         },
-        Command {
+        CliCommand {
             name: "files",
             about: "List nodes whose scheduler, templates or runtime metadata differ from the leader's",
-            flags: &[NODE, JSON, SECRET],
+            flags: &[NODE, JSON, CLUSTER_KEY],
             positionals: &[],
         },
-        Command {
+        CliCommand {
             name: "logs",
             about: "Print the deployment log of a role on one node, or the scheduler's change log if no role is given",
-            flags: &[NODE, FOLLOW, SECRET],
-            positionals: &[MAYBE_ROLE],
+            flags: &[NODE, FOLLOW, CLUSTER_KEY],
+            positionals: &[OPTIONAL_ROLE],
         },
-        Command {
+        CliCommand {
             name: "action",
             about: "Send an action to the scheduler and print its response",
-            flags: &[NODE, DRY_RUN, SECRET],
+            flags: &[NODE, DRY_RUN, CLUSTER_KEY],
             positionals: &[
                 ROLE,
                 rest("ACTION", "Action name followed by KEY=VALUE parameters. Alternatively, pass the whole action as \
                     JSON in place of ROLE"),
             ],
         },
-        Command {
+        CliCommand {
             name: "drain",
             about: "Move all instances off a node and stop scheduling new ones on it",
-            flags: &[NODE, UNDO, AT_ONCE, DRY_RUN, SECRET],
-            positionals: &[Positional {
+            flags: &[NODE, UNDO, NO_WAIT, DRY_RUN, CLUSTER_KEY],
+            positionals: &[PositionalArg {
                 name: "HOST",
                 help: "Node name, as printed by `verwalter nodes`",
                 ..ROLE
             }],
         },
-        Command {
+        CliCommand {
             name: "balance",
             about: "Spread the instances of one role, or of all roles, evenly across the nodes",
-            flags: &[NODE, DRY_RUN, SECRET],
-            positionals: &[MAYBE_ROLE],
+            flags: &[NODE, DRY_RUN, CLUSTER_KEY],
+            positionals: &[OPTIONAL_ROLE],
         },
-        Command {
+        CliCommand {
             name: "retry",
             about: "Retry the version of a role that was rolled back",
-            flags: &[NODE, SECRET],
+            flags: &[NODE, CLUSTER_KEY],
             positionals: &[ROLE],
         },
-        Command {
+        CliCommand {
             name: "diff",
             about: "Compare an earlier schedule with the current one, or two earlier schedules",
-            flags: &[NODE, JSON, SECRET],
+            flags: &[NODE, JSON, CLUSTER_KEY],
             positionals: &[rest("BACKUP", "Backup names from `verwalter diff list` (default: the latest backup that differs)")],
         },
-        Command {
+        CliCommand {
             name: "rollback",
             about: "Restore an earlier schedule of the whole cluster; the scheduler continues from it",
-            flags: &[NODE, SECRET],
-            positionals: &[Positional {
+            flags: &[NODE, CLUSTER_KEY],
+            positionals: &[PositionalArg {
                 name: "BACKUP",
                 help: "Backup name, as printed by `verwalter diff list` on the leader",
                 ..ROLE
             }],
         },
-        Command {
+        CliCommand {
             name: "render",
             about: "Render a role again from the current schedule",
-            flags: &[NODE, ALL, SECRET],
+            flags: &[NODE, ALL, CLUSTER_KEY],
             positionals: &[ROLE],
         },
-        Command {
+        CliCommand {
             name: "restore",
             about: "Restore the previous rendered state of a role until the schedule changes it",
-            flags: &[NODE, ALL, SECRET],
+            flags: &[NODE, ALL, CLUSTER_KEY],
             positionals: &[ROLE],
         },
-        Command {
+        CliCommand {
             name: "login",
             about: "Print a URL that logs a browser in to the web UI for 12 hours, for logs and actions",
-            flags: &[NODE, SECRET],
+            flags: &[NODE, CLUSTER_KEY],
             positionals: &[],
         },
-        Command {
+        CliCommand {
             name: "rotate-key",
             about: "Generate a new cluster key and print the commands that distribute it",
-            flags: &[NODE, SECRET],
+            flags: &[NODE, CLUSTER_KEY],
             positionals: &[rest("LOST", "Lost or compromised nodes that must not receive the new key")],
         },
     ],
-    values: &[("FILE", Offer::Files)],
-    manual: Manual {
+    value_completions: &[("FILE", CompletionSource::Files)],
+    manual: ManPageContent {
         section: 1,
         description: &[
             "Queries and controls a verwalter cluster. You can use any node; requests that need the leader \
@@ -361,5 +372,5 @@ pub const TOOL: Tool<Opt> = Tool {
         )],
         see_also: &["verwalter(8)", "verwalter_plan(1)"],
     },
-    ..Tool::new("verwalter_ctl", "queries and controls a verwalter cluster")
+    ..CliDefinition::new("verwalter_ctl", "queries and controls a verwalter cluster")
 };

@@ -3,35 +3,36 @@
 use std::thread;
 use std::time::Duration;
 
-use super::Node;
+use super::VerwalterClient;
 use crate::cli::output;
 use crate::cluster::remote;
 
 /// Amount of existing log output that is printed first.
-const TAIL: u64 = 16 << 10;
+const TAIL_BYTES: u64 = 16 << 10;
 /// Interval between requests for new output with `--follow`.
-const PAUSE: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Prints the deployment log of `role`, or the scheduler's change log if no role is given. Fails if the log
 /// does not exist.
-pub fn print(node: &mut Node, role: Option<&str>, follows: bool) -> Result<i32, String> {
+pub fn print(client: &mut VerwalterClient, role: Option<&str>, follow: bool) -> Result<i32, String> {
     let path = match role {
         Some(role) => format!("/v1/log/role/{role}/latest"),
         None => "/v1/log/changes/latest".into(),
     };
-    let (mut text, mut size) = part(node, &path, &format!("bytes=-{TAIL}"))?.unwrap_or_default();
-    if size > TAIL {
+    let (mut text, mut size) =
+        fetch_range(client, &path, &format!("bytes=-{TAIL_BYTES}"))?.unwrap_or_default();
+    if size > TAIL_BYTES {
         // Drop the first line, which is probably incomplete.
         let end = text.iter().position(|byte| *byte == b'\n').map_or(0, |at| at + 1);
         text.drain(..end);
     }
     loop {
-        output::print(&plain(&text)).map_err(|e| e.to_string())?;
-        if !follows {
+        output::print(&sanitize(&text)).map_err(|e| e.to_string())?;
+        if !follow {
             return Ok(0);
         }
-        thread::sleep(PAUSE);
-        let more = part(node, &path, &format!("bytes={size}-"))?;
+        thread::sleep(POLL_INTERVAL);
+        let more = fetch_range(client, &path, &format!("bytes={size}-"))?;
         // A smaller size means that a new log file has started.
         (text, size) = match more {
             Some((_, new)) if new < size => (Vec::new(), 0),
@@ -43,28 +44,35 @@ pub fn print(node: &mut Node, role: Option<&str>, follows: bool) -> Result<i32, 
 
 /// Fetches a byte range of a log file, together with the file's total size. Returns `None` if the response
 /// has no usable range.
-fn part(node: &mut Node, path: &str, range: &str) -> Result<Option<(Vec<u8>, u64)>, String> {
-    let call = node.remote.question(node.address, path).header("Range", range);
-    let answer = node
+fn fetch_range(
+    client: &mut VerwalterClient,
+    path: &str,
+    range: &str,
+) -> Result<Option<(Vec<u8>, u64)>, String> {
+    let call = client
         .remote
-        .ask(vec![call])
+        .signed_get_request(client.address, path)
+        .header("Range", range);
+    let response = client
+        .remote
+        .send_all(vec![call])
         .pop()
         .unwrap_or_else(|| Err("no response".into()))?;
-    let whole = answer
+    let content_range = response
         .headers
         .get("content-range")
         .and_then(|range| range.rsplit_once('/'));
-    let size = whole.and_then(|(_, size)| size.parse().ok());
-    match answer.status {
-        200 => Ok(Some((answer.body.clone(), answer.body.len() as u64))),
-        206 => Ok(size.map(|size| (answer.body, size))),
+    let size = content_range.and_then(|(_, size)| size.parse().ok());
+    match response.status {
+        200 => Ok(Some((response.body.clone(), response.body.len() as u64))),
+        206 => Ok(size.map(|size| (response.body, size))),
         416 => Ok(size.map(|size| (Vec::new(), size))),
-        _ => remote::value(answer).map(|_| None),
+        _ => remote::parse_json_response(response).map(|_| None),
     }
 }
 
 /// Replaces control characters with `?`, because logged program output may contain terminal escape sequences.
-fn plain(text: &[u8]) -> String {
+fn sanitize(text: &[u8]) -> String {
     let clean = |c: char| {
         if c.is_control() && !matches!(c, '\n' | '\t') {
             '?'

@@ -16,30 +16,30 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::{json, Map, Value};
 
-use self::flags::{Opt, NOT_ALL_WELL, TOOL};
-use self::show::Statuses;
+use self::flags::{VerwalterCtlOption, EXIT_PROBLEMS_FOUND, TOOL};
+use self::show::NodeStatusResponses;
 use super::remote;
-use super::schedule::difference::{changes, plain, text, Change};
-use crate::cli::output::{complain, print};
-use crate::cli::Parsed;
-use crate::cluster::remote::{value, Remote};
-use crate::cluster::{pass, Key as ClusterKey, KEY_FILE};
+use super::schedule::difference::{diff_schedules, format_changes, sanitize_for_terminal, RoleChange};
+use crate::cli::output::{print, print_stderr};
+use crate::cli::ParsedArgs;
+use crate::cluster::remote::{parse_json_response, DaemonApiClient};
+use crate::cluster::{pass, ClusterKey, KEY_FILE};
 
 /// Error message for commands that cannot run without the cluster key.
-const NO_KEY: &str = "this command needs the cluster key, but none was found in /etc/orchestration.key; pass --cluster-key FILE";
+const MISSING_KEY_MESSAGE: &str = "this command needs the cluster key, but none was found in /etc/orchestration.key; pass --cluster-key FILE";
 
 /// An HTTP client for the verwalter daemon that the command line selects.
-struct Node {
-    remote: Remote,
+struct VerwalterClient {
+    remote: DaemonApiClient,
     address: SocketAddr,
 }
 
 /// Runs `verwalter_ctl` and returns its exit code.
 pub fn main() -> i32 {
-    TOOL.run(|parsed| run(&parsed).map_err(remote::explained))
+    TOOL.run(|parsed| run(&parsed).map_err(remote::add_connection_hint))
 }
 
-fn run(parsed: &Parsed<Opt>) -> Result<i32, String> {
+fn run(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
     let words: Vec<&str> = parsed.positionals.iter().map(String::as_str).collect();
     match words[..] {
         ["deploy", path] => return deploy::deploy(parsed, path),
@@ -47,79 +47,86 @@ fn run(parsed: &Parsed<Opt>) -> Result<i32, String> {
         ["join", other] => return setup::join(parsed, other),
         _ => {}
     }
-    let mut node = Node::of(parsed)?;
-    let is_json = parsed.has(Opt::Json);
+    let mut client = VerwalterClient::from_args(parsed)?;
+    let is_json = parsed.has(VerwalterCtlOption::Json);
     match words[..] {
-        ["status"] => status(&mut node, is_json),
+        ["status"] => status(&mut client, is_json),
         ["roles", ref role @ ..] => {
-            let mut roles = show::roles(&node.schedule()?, &node.statuses()?, role.first().copied());
+            let mut roles = show::roles(&client.schedule()?, &client.statuses()?, role.first().copied());
             if let ([role], Some([])) = (role, roles.as_array().map(Vec::as_slice)) {
-                complain(&format!(
+                print_stderr(&format!(
                     "the schedule has no role {role:?}; `verwalter roles` lists the roles\n"
                 ));
             }
-            fares::add_logs(&mut node, &mut roles);
-            let lately = match role {
-                [role] if !is_json => events::lately(&mut node, role),
+            fares::add_logs(&mut client, &mut roles);
+            let recent_events = match role {
+                [role] if !is_json => events::recent_for_role(&mut client, role),
                 _ => String::new(),
             };
-            say(is_json, &roles, |roles| show::roles_text(roles) + &lately)
+            print_value(is_json, &roles, |roles| show::roles_text(roles) + &recent_events)
         }
-        ["events", ref word @ ..] => events::print(&mut node, word.first().copied(), is_json),
+        ["events", ref word @ ..] => events::print(&mut client, word.first().copied(), is_json),
         ["nodes"] => {
-            let nodes = show::nodes(&node.schedule()?, &node.machines()?);
-            say(is_json, &nodes, show::nodes_text)
+            let nodes = show::nodes(&client.schedule()?, &client.nodes()?);
+            print_value(is_json, &nodes, show::nodes_text)
         }
-        ["images", ref application @ ..] => say(
+        ["images", ref application @ ..] => print_value(
             is_json,
-            &deploy::images(&mut node, application.first().copied())?,
+            &deploy::images(&mut client, application.first().copied())?,
             deploy::images_text,
         ),
-        ["logs", ref role @ ..] => logs::print(&mut node, role.first().copied(), parsed.has(Opt::Follow)),
-        ["action", ref words @ ..] => action(&mut node, words, parsed.has(Opt::DryRun)),
-        ["diff", "list"] => list(&mut node),
-        ["diff", ref names @ ..] => diff(&mut node, names, is_json),
+        ["logs", ref role @ ..] => logs::print(
+            &mut client,
+            role.first().copied(),
+            parsed.has(VerwalterCtlOption::Follow),
+        ),
+        ["action", ref words @ ..] => action(&mut client, words, parsed.has(VerwalterCtlOption::DryRun)),
+        ["diff", "list"] => list_backups(&mut client),
+        ["diff", ref names @ ..] => diff(&mut client, names, is_json),
         ["rollback", name] => {
-            let leader = node.leader()?;
-            node.remote
+            let leader = client.leader()?;
+            client
+                .remote
                 .post(leader, &format!("/v1/rollback/{name}"), &Value::Null)?;
             Ok(0)
         }
         ["drain", host] => {
-            let drain = placing::Drain {
+            let drain = placing::DrainCommand {
                 host,
-                is_undone: parsed.has(Opt::Undo),
-                is_dry: parsed.has(Opt::DryRun),
-                at_once: parsed.has(Opt::AtOnce),
+                undo: parsed.has(VerwalterCtlOption::Undo),
+                dry_run: parsed.has(VerwalterCtlOption::DryRun),
+                no_wait: parsed.has(VerwalterCtlOption::NoWait),
             };
-            drain.run(&mut node)
+            drain.run(&mut client)
         }
-        ["balance", ref role @ ..] => {
-            placing::balance(&mut node, role.first().copied(), parsed.has(Opt::DryRun))
-        }
-        ["retry", role] => placing::retry(&mut node, role),
-        ["files"] => files::compare(&mut node, is_json),
-        ["login"] => login(&node, parsed),
-        ["rotate-key", ref lost @ ..] => rotate::run(&mut node, parsed, lost),
-        [what, role] => tell(&mut node, what, role, parsed.has(Opt::All)),
+        ["balance", ref role @ ..] => placing::balance(
+            &mut client,
+            role.first().copied(),
+            parsed.has(VerwalterCtlOption::DryRun),
+        ),
+        ["retry", role] => placing::retry(&mut client, role),
+        ["files"] => files::compare(&mut client, is_json),
+        ["login"] => login(&client, parsed),
+        ["rotate-key", ref lost @ ..] => rotate::run(&mut client, parsed, lost),
+        [what, role] => run_role_command(&mut client, what, role, parsed.has(VerwalterCtlOption::All)),
         _ => Err("no command given; see `verwalter --help`".into()),
     }
 }
 
-impl Node {
+impl VerwalterClient {
     /// Creates a client for the node that `--node` names, or for the local node. Fails if the node is
     /// unknown.
-    fn of(parsed: &Parsed<Opt>) -> Result<Node, String> {
-        let mut remote = Remote::new(key(parsed)?, remote::PATIENCE)?;
-        let local = SocketAddr::from(([127, 0, 0, 1], remote::PORT));
-        let address = match parsed.last(Opt::Node) {
+    fn from_args(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<VerwalterClient, String> {
+        let mut remote = DaemonApiClient::new(load_cluster_key(parsed)?, remote::REQUEST_TIMEOUT_MS)?;
+        let local = SocketAddr::from(([127, 0, 0, 1], remote::DEFAULT_PORT));
+        let address = match parsed.last(VerwalterCtlOption::Node) {
             None => local,
-            Some(text) => match remote::address(text) {
+            Some(text) => match remote::parse_address(text) {
                 Some(address) => address,
-                None => by_name(&mut remote, local, text)?,
+                None => resolve_node_name(&mut remote, local, text)?,
             },
         };
-        Ok(Node { remote, address })
+        Ok(VerwalterClient { remote, address })
     }
 
     fn get(&mut self, path: &str) -> Result<Value, String> {
@@ -132,7 +139,7 @@ impl Node {
         match status.get("leader") {
             Some(Value::Object(leader)) => match leader.get("addr") {
                 Some(Value::String(address)) => {
-                    remote::address(address).ok_or(format!("invalid node address {address}"))
+                    remote::parse_address(address).ok_or(format!("invalid node address {address}"))
                 }
                 _ => Ok(self.address),
             },
@@ -140,7 +147,7 @@ impl Node {
                 let reason = status["errors"]["leader"]
                     .as_str()
                     .or(status["warnings"]["election"].as_str());
-                let reason = reason.map_or("try again in a few seconds".into(), plain);
+                let reason = reason.map_or("try again in a few seconds".into(), sanitize_for_terminal);
                 Err(format!("the cluster has no leader: {reason}"))
             }
         }
@@ -148,53 +155,59 @@ impl Node {
 
     /// Fetches the `data` of the current schedule.
     fn schedule(&mut self) -> Result<Map<String, Value>, String> {
-        data(&self.get("/v1/schedule")?)
+        schedule_data(&self.get("/v1/schedule")?)
     }
 
     /// Fetches the leader's list of all nodes, including the leader itself.
-    fn machines(&mut self) -> Result<Vec<Value>, String> {
+    fn nodes(&mut self) -> Result<Vec<Value>, String> {
         let leader = self.leader()?;
         let status = self.remote.get(leader, "/v1/status")?;
         let peers = self.remote.get(leader, "/v1/peers")?;
-        let itself = json!({
+        let leader_entry = json!({
             "hostname": status["hostname"], "name": status["name"], "primary_addr": leader, "alive": true,
             "since": status["started"], "errors": status["num_errors"], "leads": true,
         });
-        Ok([vec![itself], peers.as_array().cloned().unwrap_or_default()].concat())
+        Ok([vec![leader_entry], peers.as_array().cloned().unwrap_or_default()].concat())
     }
 
     /// Fetches `/v1/status` from every node. Returns each node's status or error by hostname.
-    fn statuses(&mut self) -> Result<Statuses, String> {
-        self.ask_all("/v1/status")
+    fn statuses(&mut self) -> Result<NodeStatusResponses, String> {
+        self.get_from_all("/v1/status")
     }
 
     /// Fetches `path` from every node. Returns each node's response or error by hostname.
-    fn ask_all(&mut self, path: &str) -> Result<Statuses, String> {
-        let machines = self.machines()?;
-        let known = |machine: &Value| {
-            let address = remote::address(machine.get("primary_addr")?.as_str()?)?;
-            Some((machine.get("hostname")?.as_str()?.to_string(), address))
+    fn get_from_all(&mut self, path: &str) -> Result<NodeStatusResponses, String> {
+        let nodes = self.nodes()?;
+        let name_and_address = |member: &Value| {
+            let address = remote::parse_address(member.get("primary_addr")?.as_str()?)?;
+            Some((member.get("hostname")?.as_str()?.to_string(), address))
         };
-        let known: Vec<(String, SocketAddr)> = machines.iter().filter_map(known).collect();
-        let calls = known
+        let targets: Vec<(String, SocketAddr)> = nodes.iter().filter_map(name_and_address).collect();
+        let calls = targets
             .iter()
-            .map(|(_, address)| self.remote.question(*address, path));
-        let answers = self.remote.ask(calls.collect());
-        let values = answers.into_iter().map(|answer| answer.and_then(value));
-        Ok(known.into_iter().map(|(name, _)| name).zip(values).collect())
+            .map(|(_, address)| self.remote.signed_get_request(*address, path));
+        let responses = self.remote.send_all(calls.collect());
+        let values = responses
+            .into_iter()
+            .map(|response| response.and_then(parse_json_response));
+        Ok(targets.into_iter().map(|(name, _)| name).zip(values).collect())
     }
 }
 
 /// Returns the path of the cluster key file, which may not exist.
-fn key_file(parsed: &Parsed<Opt>) -> &str {
-    parsed.last(Opt::Secret).unwrap_or(KEY_FILE)
+fn key_file(parsed: &ParsedArgs<VerwalterCtlOption>) -> &str {
+    parsed.last(VerwalterCtlOption::ClusterKey).unwrap_or(KEY_FILE)
 }
 
-fn key(parsed: &Parsed<Opt>) -> Result<Option<ClusterKey>, String> {
-    ClusterKey::find(parsed.last(Opt::Secret))
+fn load_cluster_key(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<Option<ClusterKey>, String> {
+    ClusterKey::load(parsed.last(VerwalterCtlOption::ClusterKey))
 }
 
-fn by_name(remote: &mut Remote, local: SocketAddr, name: &str) -> Result<SocketAddr, String> {
+fn resolve_node_name(
+    remote: &mut DaemonApiClient,
+    local: SocketAddr,
+    name: &str,
+) -> Result<SocketAddr, String> {
     let peers = remote.get(local, "/v1/peers");
     let peers = peers.map_err(|e| {
         format!(
@@ -202,14 +215,14 @@ fn by_name(remote: &mut Remote, local: SocketAddr, name: &str) -> Result<SocketA
              the lookup): {e}"
         )
     })?;
-    let is_it = |peer: &&Value| {
+    let has_name = |peer: &&Value| {
         [&peer["hostname"], &peer["name"]]
             .into_iter()
-            .any(|known| known == name)
+            .any(|peer_name| peer_name == name)
     };
-    let peer = peers.as_array().into_iter().flatten().find(is_it);
+    let peer = peers.as_array().into_iter().flatten().find(has_name);
     let address = peer.and_then(|peer| peer["primary_addr"].as_str());
-    if let Some(address) = address.and_then(remote::address) {
+    if let Some(address) = address.and_then(remote::parse_address) {
         return Ok(address);
     }
     match remote.get(local, "/v1/status")?["hostname"] == name {
@@ -219,7 +232,7 @@ fn by_name(remote: &mut Remote, local: SocketAddr, name: &str) -> Result<SocketA
 }
 
 /// Prints `value` as JSON, or as the human-readable text that `text` produces.
-fn say(is_json: bool, value: &Value, text: impl Fn(&Value) -> String) -> Result<i32, String> {
+fn print_value(is_json: bool, value: &Value, text: impl Fn(&Value) -> String) -> Result<i32, String> {
     let shown = match is_json {
         true => format!("{value:#}\n"),
         false => text(value),
@@ -228,21 +241,21 @@ fn say(is_json: bool, value: &Value, text: impl Fn(&Value) -> String) -> Result<
     Ok(0)
 }
 
-fn status(node: &mut Node, is_json: bool) -> Result<i32, String> {
-    let status = node.get("/v1/status")?;
-    say(is_json, &status, show::status_text)?;
-    let is_well = status["num_errors"] == 0 && status["leader"].is_object();
-    Ok(if is_well { 0 } else { NOT_ALL_WELL })
+fn status(client: &mut VerwalterClient, is_json: bool) -> Result<i32, String> {
+    let status = client.get("/v1/status")?;
+    print_value(is_json, &status, show::status_text)?;
+    let is_healthy = status["num_errors"] == 0 && status["leader"].is_object();
+    Ok(if is_healthy { 0 } else { EXIT_PROBLEMS_FOUND })
 }
 
-fn data(schedule: &Value) -> Result<Map<String, Value>, String> {
+fn schedule_data(schedule: &Value) -> Result<Map<String, Value>, String> {
     let data = schedule.get("data").and_then(Value::as_object);
     data.cloned().ok_or_else(|| {
         "the response is not a valid schedule; check that the address belongs to a verwalter daemon".into()
     })
 }
 
-fn action(node: &mut Node, words: &[&str], is_dry: bool) -> Result<i32, String> {
+fn action(client: &mut VerwalterClient, words: &[&str], dry_run: bool) -> Result<i32, String> {
     let action = match words {
         [text] => serde_json::from_str(text)
             .map_err(|_| "expected ROLE ACTION, or the action as JSON".to_string())?,
@@ -258,20 +271,21 @@ fn action(node: &mut Node, words: &[&str], is_dry: bool) -> Result<i32, String> 
         }
         [] => return Err("expected ROLE ACTION".into()),
     };
-    let leader = node.leader()?;
-    if is_dry {
-        return try_action(node, leader, &action);
+    let leader = client.leader()?;
+    if dry_run {
+        return try_action(client, leader, &action);
     }
-    let schedule_hash = |node: &mut Node| Some(node.remote.get(leader, "/v1/schedule").ok()?["hash"].take());
-    let before = schedule_hash(node);
-    let answer = node.remote.post(leader, "/v1/wait_action", &action)?;
-    if !answer.is_null() {
-        return say(true, &answer, |_| String::new());
+    let schedule_hash =
+        |client: &mut VerwalterClient| Some(client.remote.get(leader, "/v1/schedule").ok()?["hash"].take());
+    let before = schedule_hash(client);
+    let response = client.remote.post(leader, "/v1/wait_action", &action)?;
+    if !response.is_null() {
+        return print_value(true, &response, |_| String::new());
     }
     // A custom scheduler may ignore an action or have nothing to do for it. The client cannot distinguish the
     // two cases.
-    if before.is_some() && schedule_hash(node) == before {
-        complain(
+    if before.is_some() && schedule_hash(client) == before {
+        print_stderr(
             "note: the scheduler received the action, but the schedule did not change; either nothing \
              needed to change or the scheduler ignores this action\n",
         );
@@ -281,88 +295,105 @@ fn action(node: &mut Node, words: &[&str], is_dry: bool) -> Result<i32, String> 
 
 /// Sends `action` to the leader's scheduler and prints the response. With `dry_run`, prints what would change
 /// instead.
-fn press(node: &mut Node, action: &Value, is_dry: bool) -> Result<i32, String> {
-    let leader = node.leader()?;
-    if is_dry {
-        return try_action(node, leader, action);
+fn submit_action(client: &mut VerwalterClient, action: &Value, dry_run: bool) -> Result<i32, String> {
+    let leader = client.leader()?;
+    if dry_run {
+        return try_action(client, leader, action);
     }
-    let answer = node.remote.post(leader, "/v1/wait_action", action)?;
-    match answer {
+    let response = client.remote.post(leader, "/v1/wait_action", action)?;
+    match response {
         Value::Null => Ok(0),
-        answer => say(true, &answer, |_| String::new()),
+        response => print_value(true, &response, |_| String::new()),
     }
 }
 
-fn try_action(node: &mut Node, leader: SocketAddr, action: &Value) -> Result<i32, String> {
-    let preview = node.remote.post(leader, "/v1/try_action", action)?;
-    let found: Vec<Change> =
+fn try_action(client: &mut VerwalterClient, leader: SocketAddr, action: &Value) -> Result<i32, String> {
+    let preview = client.remote.post(leader, "/v1/try_action", action)?;
+    let differences: Vec<RoleChange> =
         serde_json::from_value(preview["changes"].clone()).map_err(|e| format!("{leader}: {e}"))?;
     let notes = preview["notes"].as_array().into_iter().flatten();
     let notes: String = notes
         .filter_map(Value::as_str)
-        .map(|note| plain(note) + "\n")
+        .map(|note| sanitize_for_terminal(note) + "\n")
         .collect();
-    let nothing = if found.is_empty() { "No changes.\n" } else { "" };
-    print(&format!("{notes}{}{nothing}", text(&found))).map_err(|e| e.to_string())?;
-    Ok(if found.is_empty() { 0 } else { NOT_ALL_WELL })
+    let nothing = if differences.is_empty() {
+        "No changes.\n"
+    } else {
+        ""
+    };
+    print(&format!("{notes}{}{nothing}", format_changes(&differences))).map_err(|e| e.to_string())?;
+    Ok(if differences.is_empty() {
+        0
+    } else {
+        EXIT_PROBLEMS_FOUND
+    })
 }
 
-fn list(node: &mut Node) -> Result<i32, String> {
-    let names = node.get("/v1/backups")?;
+fn list_backups(client: &mut VerwalterClient) -> Result<i32, String> {
+    let names = client.get("/v1/backups")?;
     let names = names.as_array().into_iter().flatten().filter_map(Value::as_str);
     let text: String = names.map(|name| format!("{name}\n")).collect();
     print(&text).map_err(|e| e.to_string())?;
     Ok(0)
 }
 
-fn diff(node: &mut Node, names: &[&str], is_json: bool) -> Result<i32, String> {
-    let mut old = |name: &str| data(&node.get(&format!("/v1/backup/{name}"))?);
+fn diff(client: &mut VerwalterClient, names: &[&str], is_json: bool) -> Result<i32, String> {
+    let mut load_backup = |name: &str| schedule_data(&client.get(&format!("/v1/backup/{name}"))?);
     let (before, after) = match names {
-        [before, after] => (old(before)?, old(after)?),
-        [before] => (old(before)?, node.schedule()?),
-        [] => (last_other(node)?, node.schedule()?),
+        [before, after] => (load_backup(before)?, load_backup(after)?),
+        [before] => (load_backup(before)?, client.schedule()?),
+        [] => (latest_different_backup(client)?, client.schedule()?),
         _ => return Err("at most two schedules can be compared".into()),
     };
-    let found = changes(&before, &after);
-    say(is_json, &json!(found), |_| text(&found))?;
-    Ok(if found.is_empty() { 0 } else { NOT_ALL_WELL })
+    let differences = diff_schedules(&before, &after);
+    print_value(is_json, &json!(differences), |_| format_changes(&differences))?;
+    Ok(if differences.is_empty() {
+        0
+    } else {
+        EXIT_PROBLEMS_FOUND
+    })
 }
 
 /// Returns the data of the newest backup that differs from the current schedule, or an empty schedule if
 /// there is no such backup.
-fn last_other(node: &mut Node) -> Result<Map<String, Value>, String> {
-    let present = node.get("/v1/schedule")?;
-    let names = node.get("/v1/backups")?;
+fn latest_different_backup(client: &mut VerwalterClient) -> Result<Map<String, Value>, String> {
+    let current = client.get("/v1/schedule")?;
+    let names = client.get("/v1/backups")?;
     let mut others = Vec::new();
     for name in names.as_array().into_iter().flatten().filter_map(Value::as_str) {
-        let backup = node.get(&format!("/v1/backup/{name}"))?;
-        if backup["hash"] != present["hash"] {
+        let backup = client.get(&format!("/v1/backup/{name}"))?;
+        if backup["hash"] != current["hash"] {
             others.push(backup);
         }
     }
     let newest = others.iter().max_by_key(|backup| backup["timestamp"].as_u64());
-    newest.map_or(Ok(Map::new()), data)
+    newest.map_or(Ok(Map::new()), schedule_data)
 }
 
 /// Runs the `render` or `restore` command for `role`, on one node or on all nodes that have the role.
-fn tell(node: &mut Node, what: &str, role: &str, on_all: bool) -> Result<i32, String> {
-    let path = format!("/v1/{what}/{role}");
+fn run_role_command(
+    client: &mut VerwalterClient,
+    command: &str,
+    role: &str,
+    on_all: bool,
+) -> Result<i32, String> {
+    let path = format!("/v1/{command}/{role}");
     if !on_all {
-        node.remote.post(node.address, &path, &Value::Null)?;
+        client.remote.post(client.address, &path, &Value::Null)?;
         return Ok(0);
     }
-    let schedule = node.schedule()?;
+    let schedule = client.schedule()?;
     let mut failed = Vec::new();
-    for machine in node.machines()? {
-        let name = machine["hostname"].as_str().unwrap_or_default();
+    for member in client.nodes()? {
+        let name = member["hostname"].as_str().unwrap_or_default();
         if !schedule["nodes"][name]["roles"][role].is_object() {
             continue;
         }
-        let address = machine["primary_addr"].as_str().and_then(remote::address);
-        let told = address.ok_or(
+        let address = member["primary_addr"].as_str().and_then(remote::parse_address);
+        let target = address.ok_or(
             "the address of this node is unknown; check its status with `verwalter nodes`".to_string(),
         );
-        if let Err(e) = told.and_then(|address| node.remote.post(address, &path, &Value::Null)) {
+        if let Err(e) = target.and_then(|address| client.remote.post(address, &path, &Value::Null)) {
             failed.push(format!("{name}: {e}"));
         }
     }
@@ -372,10 +403,10 @@ fn tell(node: &mut Node, what: &str, role: &str, on_all: bool) -> Result<i32, St
     }
 }
 
-fn login(node: &Node, parsed: &Parsed<Opt>) -> Result<i32, String> {
-    let key = key(parsed)?.ok_or(NO_KEY)?;
+fn login(client: &VerwalterClient, parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
+    let key = load_cluster_key(parsed)?.ok_or(MISSING_KEY_MESSAGE)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let page = pass::login(&key, node.address, now.as_secs());
+    let page = pass::login_url(&key, client.address, now.as_secs());
     print(&format!("{page}\n")).map_err(|e| e.to_string())?;
     Ok(0)
 }

@@ -13,30 +13,30 @@ use std::time::{Duration, Instant};
 use rustc_serialize::hex::ToHex;
 use serde_json::Value;
 
-use super::deploy::addresses;
-use super::flags::{Opt, TOOL};
-use crate::carrier::told::Welcome;
-use crate::carrier::{accept, pass, PORT_AFTER};
+use super::deploy::resolve_addresses;
+use super::flags::{VerwalterCtlOption, TOOL};
+use crate::carrier::told::ClusterJoinInfo;
+use crate::carrier::{accept, pass, DISTRIBUTION_PORT_OFFSET};
 use crate::cli::output::print;
-use crate::cli::Parsed;
-use crate::cluster::remote::{refusal, Remote};
-use crate::cluster::subnet::{is_public, Subnet};
-use crate::cluster::{Key, KEY_FILE};
+use crate::cli::ParsedArgs;
+use crate::cluster::remote::{error_message, DaemonApiClient};
+use crate::cluster::subnet::{is_public, IpSubnet};
+use crate::cluster::{ClusterKey, KEY_FILE};
 use crate::sys::fs::replace;
 use crate::sys::random;
-use crate::verwalter::facts::LONGEST_ZONE;
-use crate::verwalter::remote::{PATIENCE, PORT};
+use crate::verwalter::facts::MAX_ZONE_BYTES;
+use crate::verwalter::remote::{DEFAULT_PORT, REQUEST_TIMEOUT_MS};
 
-const ACCEPT: &str = "/etc/verwalter/accept.yaml";
-const CANTAL: u16 = 22682;
+const ACCEPT_FILE: &str = "/etc/verwalter/accept.yaml";
+const CANTAL_PORT: u16 = 22682;
 /// The cluster name that `init` uses. Clusters are distinguished by their key, but cantal also requires a
 /// name.
-const CLUSTER: &str = "cluster";
+const DEFAULT_CLUSTER_NAME: &str = "cluster";
 /// Time allowed for the daemons to start and discover each other.
-const START: Duration = Duration::from_secs(60);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The default rules in the `accept.yaml` of a cluster's first node.
-const TAKES: &str = "applications: {\"*\": {keep: 3}}
+const DEFAULT_ACCEPT_RULES: &str = "applications: {\"*\": {keep: 3}}
 configuration:
   keys: /etc/verwalter/keys
   sandboxes: /etc/lithos/sandboxes
@@ -45,31 +45,31 @@ configuration:
 ";
 
 /// A configuration file to create: its path, content and permission bits.
-type File = (&'static str, String, u32);
+type SetupFile = (&'static str, String, u32);
 
 /// Sets up this host as the first node of a new cluster.
-pub fn init(parsed: &Parsed<Opt>) -> Result<i32, String> {
-    if !parsed.has(Opt::Owner) {
-        return Ok(TOOL.wrong(
+pub fn init(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
+    if !parsed.has(VerwalterCtlOption::Owner) {
+        return Ok(TOOL.usage_error(
             "--owner FILE is required; pass the .pub file of a key made with `ssh-keygen -t ed25519`",
         ));
     }
     let mut rules = String::from("# What this machine takes, and from whom.\nowners:\n");
-    for path in parsed.values(Opt::Owner) {
+    for path in parsed.values(VerwalterCtlOption::Owner) {
         let line = fs::read_to_string(&path).map_err(|e| format!("{path}: {e}"))?;
-        accept::owner(line.trim()).map_err(|why| format!("{path}: {why}"))?;
+        accept::parse_owner_key(line.trim()).map_err(|reason| format!("{path}: {reason}"))?;
         rules += &format!("- {}\n", Value::from(line.trim()));
     }
-    let networks = Subnet::parse_options(&parsed.values(Opt::Network))?;
-    let own = network::own_address(&networks)?;
-    let mut files = options(
+    let networks = IpSubnet::parse_options(&parsed.values(VerwalterCtlOption::Network))?;
+    let local_ip = network::advertised_address(&networks)?;
+    let mut files = option_files(
         parsed,
         &networks,
-        own.is_some_and(|ip| ip.is_ipv6()),
-        &format!("--cluster-name {CLUSTER}"),
+        local_ip.is_some_and(|ip| ip.is_ipv6()),
+        &format!("--cluster-name {DEFAULT_CLUSTER_NAME}"),
         "",
     )?;
-    files.push((ACCEPT, rules + TAKES, 0o644));
+    files.push((ACCEPT_FILE, rules + DEFAULT_ACCEPT_RULES, 0o644));
     if !Path::new(KEY_FILE).exists() {
         let secret = random::bytes::<32>().map_err(|e| {
             format!(
@@ -80,102 +80,107 @@ pub fn init(parsed: &Parsed<Opt>) -> Result<i32, String> {
         files.push((KEY_FILE, secret.to_hex() + "\n", 0o600));
     }
     if install(&files)? {
-        let mut remote = Remote::new(None, PATIENCE)?;
-        wait("verwalter is not responding", || {
-            remote.get(local(), "/v1/status").ok()
+        let mut remote = DaemonApiClient::new(None, REQUEST_TIMEOUT_MS)?;
+        wait_for("verwalter is not responding", || {
+            remote.get(local_daemon_address(), "/v1/status").ok()
         })?;
     }
-    if let Some(warning) = own.and_then(network::public_address_warning) {
-        say(&warning)?;
+    if let Some(warning) = local_ip.and_then(network::public_address_warning) {
+        print_line(&warning)?;
     }
-    let own = own.map_or("ADDRESS".into(), |ip| ip.to_string());
-    say(&format!(
-        "To add a node, install the package on it, copy {KEY_FILE} to it, and run: verwalter join {own}"
+    let local_ip = local_ip.map_or("ADDRESS".into(), |ip| ip.to_string());
+    print_line(&format!(
+        "To add a node, install the package on it, copy {KEY_FILE} to it, and run: verwalter join {local_ip}"
     ))?;
     Ok(0)
 }
 
 /// Sets up this host as a node of the cluster that contains the node `other`.
-pub fn join(parsed: &Parsed<Opt>, other: &str) -> Result<i32, String> {
+pub fn join(parsed: &ParsedArgs<VerwalterCtlOption>, other: &str) -> Result<i32, String> {
     if !Path::new(KEY_FILE).exists() {
         return Err(format!(
             "{KEY_FILE} is missing; copy it from {other} and keep its mode 0600"
         ));
     }
-    let key = Key::read(KEY_FILE.as_ref())?;
-    let mut remote = Remote::new(Some(key.clone()), PATIENCE)?;
-    let requested = Subnet::parse_options(&parsed.values(Opt::Network))?;
-    let mut candidates = addresses(other)?;
+    let key = ClusterKey::read(KEY_FILE.as_ref())?;
+    let mut remote = DaemonApiClient::new(Some(key.clone()), REQUEST_TIMEOUT_MS)?;
+    let requested = IpSubnet::parse_options(&parsed.values(VerwalterCtlOption::Network))?;
+    let mut candidates = resolve_addresses(other)?;
     candidates.sort_by_key(|address| is_public(address.ip()));
-    let mut found = Err(format!(
+    let mut contacted = Err(format!(
         "cannot resolve {other} to an address; check the name, or pass the IP address of the node"
     ));
     for address in candidates {
-        found = found.or_else(|_| contact(&mut remote, &key, address, &requested));
+        contacted = contacted.or_else(|_| contact(&mut remote, &key, address, &requested));
     }
-    let Member {
-        carrier,
+    let JoinContact {
+        distribution_address,
         welcome,
         cluster_name,
         networks: inherited,
-    } = found?;
+    } = contacted?;
     // The cluster ignores a node outside its networks, regardless of that node's own options.
-    network::own_address(&inherited)?;
-    network::own_address(&requested)?;
+    network::advertised_address(&inherited)?;
+    network::advertised_address(&requested)?;
     let networks = if requested.is_empty() {
         inherited
     } else {
         requested
     };
-    let agent = SocketAddr::new(carrier.ip(), CANTAL);
-    let cluster = word("the cluster name", &cluster_name)?;
-    let named = match &*welcome.cluster {
+    let agent = SocketAddr::new(distribution_address.ip(), CANTAL_PORT);
+    let cluster = shell_safe_word("the cluster name", &cluster_name)?;
+    let cluster_name_option = match &*welcome.cluster {
         "" => String::new(),
-        name => format!(" --cluster-name {}", word("the cluster name", name)?),
+        name => format!(" --cluster-name {}", shell_safe_word("the cluster name", name)?),
     };
-    let mut files = options(
+    let mut files = option_files(
         parsed,
         &networks,
-        carrier.is_ipv6(),
+        distribution_address.is_ipv6(),
         &format!("--cluster-name {cluster} --join {agent}"),
-        &named,
+        &cluster_name_option,
     )?;
-    say(&format!("{} has the same cluster key", welcome.machine))?;
+    print_line(&format!("{} has the same cluster key", welcome.node))?;
     if !networks.is_empty() {
-        say(&format!("cluster network: {}", Subnet::list(&networks)))?;
+        print_line(&format!("cluster network: {}", IpSubnet::list(&networks)))?;
     }
-    if let Some(warning) = network::public_address_warning(carrier.ip()) {
-        say(&warning)?;
+    if let Some(warning) = network::public_address_warning(distribution_address.ip()) {
+        print_line(&warning)?;
     }
-    if !parsed.has(Opt::NoAccept) {
+    if !parsed.has(VerwalterCtlOption::NoAccept) {
         let lines = welcome.accept.lines().filter(|line| !line.starts_with('#'));
-        say(&lines.fold(
+        print_line(&lines.fold(
             "Copying its accept.yaml, so this node will accept:".to_string(),
             |all, line| all + "\n  " + line,
         ))?;
-        files.push((ACCEPT, welcome.accept, 0o644));
+        files.push((ACCEPT_FILE, welcome.accept, 0o644));
     }
     if install(&files)? {
-        let there = SocketAddr::new(carrier.ip(), carrier.port().saturating_sub(PORT_AFTER));
-        let names = wait(
+        let peer_daemon = SocketAddr::new(
+            distribution_address.ip(),
+            distribution_address
+                .port()
+                .saturating_sub(DISTRIBUTION_PORT_OFFSET),
+        );
+        let names = wait_for(
             "the nodes cannot reach each other (check that TCP and UDP ports 22682 and 8379 are open)",
             || {
-                let own = remote
-                    .get(local(), "/v1/status")
+                let local_status = remote
+                    .get(local_daemon_address(), "/v1/status")
                     .ok()
-                    .filter(|own| own["peers"] != 0)?;
-                let peers = remote.get(there, "/v1/peers").ok()?;
+                    .filter(|status| status["peers"] != 0)?;
+                let peers = remote.get(peer_daemon, "/v1/peers").ok()?;
                 let peers = peers
                     .as_array()
-                    .filter(|peers| peers.iter().any(|peer| peer["id"] == own["id"]))?;
+                    .filter(|peers| peers.iter().any(|peer| peer["id"] == local_status["id"]))?;
                 let names = peers
                     .iter()
                     .filter_map(|peer| peer["hostname"].as_str())
-                    .chain([&*welcome.machine]);
+                    .chain([&*welcome.node]);
                 Some(names.map(String::from).collect::<std::collections::BTreeSet<_>>())
             },
         )?;
-        say(&format!(
+        print_line(&format!(
             "{} nodes: {}",
             names.len(),
             Vec::from_iter(names).join(", ")
@@ -185,56 +190,56 @@ pub fn join(parsed: &Parsed<Opt>, other: &str) -> Result<i32, String> {
 }
 
 /// The existing node that `join` has contacted, and the cluster settings that it reported.
-struct Member {
+struct JoinContact {
     /// The address of the node's distribution process.
-    carrier: SocketAddr,
-    welcome: Welcome,
+    distribution_address: SocketAddr,
+    welcome: ClusterJoinInfo,
     cluster_name: String,
-    networks: Vec<Subnet>,
+    networks: Vec<IpSubnet>,
 }
 
 /// Fetches the cluster's settings from the node at `distribution_address`. The address must be within the
 /// `requested` networks and within the networks that the node reports.
 fn contact(
-    remote: &mut Remote,
-    key: &Key,
-    carrier: SocketAddr,
-    requested: &[Subnet],
-) -> Result<Member, String> {
-    let ip = carrier.ip();
-    let require_within = |networks: &[Subnet]| match Subnet::allow(networks, ip) {
+    remote: &mut DaemonApiClient,
+    key: &ClusterKey,
+    distribution_address: SocketAddr,
+    requested: &[IpSubnet],
+) -> Result<JoinContact, String> {
+    let ip = distribution_address.ip();
+    let require_within = |networks: &[IpSubnet]| match IpSubnet::allow(networks, ip) {
         true => Ok(()),
         false => Err(format!(
             "cannot join {ip}: it is outside the cluster network {}; use that node's address in the network",
-            Subnet::list(networks)
+            IpSubnet::list(networks)
         )),
     };
     require_within(requested)?;
-    let welcome = welcome(remote, key, carrier)?;
+    let welcome = fetch_welcome(remote, key, distribution_address)?;
     let status = remote
-        .get(SocketAddr::new(ip, CANTAL), "/status.json")
+        .get(SocketAddr::new(ip, CANTAL_PORT), "/status.json")
         .map_err(|reason| {
             format!(
                 "cannot query cantal on {}: {reason}; check that cantal is running there and that its port \
              is reachable",
-                welcome.machine
+                welcome.node
             )
         })?;
     // Version 0.10 does not report networks.
     let reported = status["networks"].as_array().into_iter().flatten();
-    let networks: Vec<Subnet> = reported
+    let networks: Vec<IpSubnet> = reported
         .map(|network| network.as_str().unwrap_or_default().parse())
         .collect::<Result<_, String>>()
         .map_err(|reason| {
             format!(
                 "cantal on {} reports an invalid network {reason}; check --network of the cantal agent \
                  on that node",
-                welcome.machine
+                welcome.node
             )
         })?;
     require_within(&networks)?;
-    Ok(Member {
-        carrier,
+    Ok(JoinContact {
+        distribution_address,
         welcome,
         cluster_name: status["cluster_name"].as_str().unwrap_or_default().into(),
         networks,
@@ -243,28 +248,33 @@ fn contact(
 
 /// Fetches the other node's welcome message and verifies its MAC. The message must be authentic, because it
 /// determines who may deploy to this node.
-fn welcome(remote: &mut Remote, key: &Key, carrier: SocketAddr) -> Result<Welcome, String> {
+fn fetch_welcome(
+    remote: &mut DaemonApiClient,
+    key: &ClusterKey,
+    distribution_address: SocketAddr,
+) -> Result<ClusterJoinInfo, String> {
     let path = "/v1/welcome";
-    let answer = remote
-        .ask(vec![remote.question(carrier, path)])
+    let response = remote
+        .send_all(vec![remote.signed_get_request(distribution_address, path)])
         .pop()
         .ok_or("no response")?;
-    let answer = answer.map_err(|why| {
+    let response = response.map_err(|reason| {
         format!(
-            "{why}; this port is open only on a running node that has an accept.yaml, which `verwalter init` creates"
+            "{reason}; this port is open only on a running node that has an accept.yaml, which `verwalter init` creates"
         )
     })?;
-    if answer.status != 200 {
-        return Err(format!("{carrier}: {}", refusal(&answer)));
+    if response.status != 200 {
+        return Err(format!("{distribution_address}: {}", error_message(&response)));
     }
-    let body = pass::open(std::slice::from_ref(key), path, &answer.body);
-    let body = body
-        .ok_or_else(|| format!("{carrier} uses a different cluster key; copy {KEY_FILE} from that node"))?;
-    serde_json::from_slice(body).map_err(|e| format!("{carrier}: {e}"))
+    let body = pass::verify_response_mac(std::slice::from_ref(key), path, &response.body);
+    let body = body.ok_or_else(|| {
+        format!("{distribution_address} uses a different cluster key; copy {KEY_FILE} from that node")
+    })?;
+    serde_json::from_slice(body).map_err(|e| format!("{distribution_address}: {e}"))
 }
 
 /// Checks that `text` has no shell metacharacters, because init scripts read the option files with a shell.
-fn word<'a>(what: &str, text: &'a str) -> Result<&'a str, String> {
+fn shell_safe_word<'a>(description: &str, text: &'a str) -> Result<&'a str, String> {
     match !text.is_empty()
         && text
             .chars()
@@ -272,28 +282,28 @@ fn word<'a>(what: &str, text: &'a str) -> Result<&'a str, String> {
     {
         true => Ok(text),
         false => Err(format!(
-            "{what} {text:?} may contain only letters, digits and ._-"
+            "{description} {text:?} may contain only letters, digits and ._-"
         )),
     }
 }
 
 /// Returns the option files for cantal and verwalter. The strings `cantal` and `verwalter` are extra options
 /// for each daemon.
-fn options(
-    parsed: &Parsed<Opt>,
-    networks: &[Subnet],
+fn option_files(
+    parsed: &ParsedArgs<VerwalterCtlOption>,
+    networks: &[IpSubnet],
     is_v6: bool,
     cantal: &str,
     verwalter: &str,
-) -> Result<Vec<File>, String> {
-    let zone = match parsed.last(Opt::Zone) {
-        Some(zone) if zone.len() > LONGEST_ZONE => {
-            return Err(format!("--zone is longer than {LONGEST_ZONE} bytes"))
+) -> Result<Vec<SetupFile>, String> {
+    let zone = match parsed.last(VerwalterCtlOption::Zone) {
+        Some(zone) if zone.len() > MAX_ZONE_BYTES => {
+            return Err(format!("--zone is longer than {MAX_ZONE_BYTES} bytes"))
         }
-        Some(zone) => format!(" --zone {}", word("--zone", zone)?),
+        Some(zone) => format!(" --zone {}", shell_safe_word("--zone", zone)?),
         None => String::new(),
     };
-    let host = if is_v6 || networks.iter().any(Subnet::is_ipv6) {
+    let host = if is_v6 || networks.iter().any(IpSubnet::is_ipv6) {
         "::"
     } else {
         "0.0.0.0"
@@ -318,11 +328,11 @@ fn options(
 
 /// Writes the missing files and returns whether there were any. Fails without writing anything if an existing
 /// file has different content.
-fn write(files: &[File]) -> Result<bool, String> {
+fn write_missing_files(files: &[SetupFile]) -> Result<bool, String> {
     let mut missing = Vec::new();
     for file @ (path, text, _) in files {
         match fs::read(path) {
-            Ok(there) if there == text.as_bytes() => {}
+            Ok(existing) if existing == text.as_bytes() => {}
             Ok(_) => {
                 return Err(format!(
                 "{path} already exists with different content, so nothing was changed; remove the file if \
@@ -334,43 +344,43 @@ fn write(files: &[File]) -> Result<bool, String> {
         }
     }
     for (path, text, mode) in &missing {
-        let made = Path::new(path).parent().map_or(Ok(()), fs::create_dir_all);
-        let written = made.and_then(|()| replace(path.as_ref(), text.as_bytes(), *mode));
+        let created = Path::new(path).parent().map_or(Ok(()), fs::create_dir_all);
+        let written = created.and_then(|()| replace(path.as_ref(), text.as_bytes(), *mode));
         written.map_err(|e| {
             format!(
                 "cannot write {path}: {e}; run this command as root, and check that the file system is \
                  writable and not full"
             )
         })?;
-        say(&format!("wrote {path}"))?;
+        print_line(&format!("wrote {path}"))?;
     }
     Ok(!missing.is_empty())
 }
 
 /// Writes the configuration and starts the daemons. Returns false if the system has no systemd.
-fn install(files: &[File]) -> Result<bool, String> {
-    let options_changed = write(files)?;
+fn install(files: &[SetupFile]) -> Result<bool, String> {
+    let options_changed = write_missing_files(files)?;
     services::prepare_lithos()?;
     services::start(options_changed)
 }
 
-fn wait<T>(otherwise: &str, mut ask: impl FnMut() -> Option<T>) -> Result<T, String> {
-    let end = Instant::now() + START;
-    while Instant::now() < end {
-        if let Some(found) = ask() {
+fn wait_for<T>(timeout_message: &str, mut poll: impl FnMut() -> Option<T>) -> Result<T, String> {
+    let deadline = Instant::now() + STARTUP_TIMEOUT;
+    while Instant::now() < deadline {
+        if let Some(found) = poll() {
             return Ok(found);
         }
         std::thread::sleep(Duration::from_millis(200));
     }
     Err(format!(
-        "timed out after a minute: {otherwise}; see `journalctl -u cantal -u verwalter`"
+        "timed out after a minute: {timeout_message}; see `journalctl -u cantal -u verwalter`"
     ))
 }
 
-fn local() -> SocketAddr {
-    ([127, 0, 0, 1], PORT).into()
+fn local_daemon_address() -> SocketAddr {
+    ([127, 0, 0, 1], DEFAULT_PORT).into()
 }
 
-fn say(line: &str) -> Result<(), String> {
+fn print_line(line: &str) -> Result<(), String> {
     print(&format!("{line}\n")).map_err(|e| e.to_string())
 }

@@ -9,72 +9,74 @@ use super::fares;
 use crate::cli::columns::table;
 use crate::verwalter::apply::RenderState;
 use crate::verwalter::roles;
-use crate::verwalter::schedule::difference::plain;
+use crate::verwalter::schedule::difference::sanitize_for_terminal;
 use crate::verwalter::schedule::rollout::RolloutState;
 
 /// Each node's hostname, with its `/v1/status` response or the request error.
-pub type Statuses = Vec<(String, Result<Value, String>)>;
+pub type NodeStatusResponses = Vec<(String, Result<Value, String>)>;
 
 /// Formats the output of the `status` command.
 pub fn status_text(status: &Value) -> String {
-    let text = |value: &Value| value.as_str().map_or("none".into(), plain);
+    let text = |value: &Value| value.as_str().map_or("none".into(), sanitize_for_terminal);
     let mut lines = vec![["Leader".to_string(), text(&status["leader"]["hostname"])]];
-    let machines = match &status["partition"] {
+    let node_summary = match &status["partition"] {
         Value::Null => format!("{} known", status["peers"].as_u64().unwrap_or_default() + 1),
-        part => format!("{} of {} up", part["reachable"], part["known"]),
+        partition => format!("{} of {} up", partition["reachable"], partition["known"]),
     };
-    lines.push(["Nodes".into(), machines]);
+    lines.push(["Nodes".into(), node_summary]);
     let hash: String = text(&status["schedule_id"]).chars().take(8).collect();
     lines.push([
         "Schedule".into(),
         format!("{} {hash}", text(&status["schedule_status"])),
     ]);
-    for role in list(&status["own_roles"]) {
-        lines.push([format!("Role {}", text(&role["role"])), state(role)]);
+    for role in array_items(&status["own_roles"]) {
+        lines.push([format!("Role {}", text(&role["role"])), role_state_text(role)]);
     }
     for (title, key) in [("Error", "errors"), ("Warning", "warnings")] {
-        for (subject, why) in status[key].as_object().into_iter().flatten() {
-            let why = why.as_str().map_or("none".into(), in_line);
-            lines.push([format!("{title}: {}", plain(subject)), why]);
+        for (subject, reason) in status[key].as_object().into_iter().flatten() {
+            let reason = reason.as_str().map_or("none".into(), single_line);
+            lines.push([format!("{title}: {}", sanitize_for_terminal(subject)), reason]);
         }
     }
     table(&lines)
 }
 
 /// Joins a multi-line text, such as an error with a traceback, into one line.
-fn in_line(text: &str) -> String {
+fn single_line(text: &str) -> String {
     let lines: Vec<&str> = text
         .lines()
         .map(str::trim)
         .filter(|line| !line.is_empty())
         .collect();
-    plain(&lines.join("; "))
+    sanitize_for_terminal(&lines.join("; "))
 }
 
 /// Returns whether a role is applied on its node, with no error, drift, pending image or restored state.
 fn is_cleanly_applied(role: &Value) -> bool {
-    RenderState::of_status(role) == Some(RenderState::Applied)
+    RenderState::from_status(role) == Some(RenderState::Applied)
         && role["error"].is_null()
-        && list(&role["drift"]).next().is_none()
+        && array_items(&role["drift"]).next().is_none()
         && role["awaits_image"].is_null()
         && role["is_held"] != true
 }
 
 /// Describes the state of a role on one node.
-fn state(role: &Value) -> String {
-    let mut text = role["state"].as_str().map_or("unknown".into(), plain);
+fn role_state_text(role: &Value) -> String {
+    let mut text = role["state"]
+        .as_str()
+        .map_or("unknown".into(), sanitize_for_terminal);
     if let Some(error) = role["error"].as_str() {
-        let _ = write!(text, ": {}", in_line(error));
+        let _ = write!(text, ": {}", single_line(error));
     }
-    let drift: Vec<String> = list(&role["drift"])
+    let drift: Vec<String> = array_items(&role["drift"])
         .filter_map(Value::as_str)
-        .map(plain)
+        .map(sanitize_for_terminal)
         .collect();
     if !drift.is_empty() {
         let _ = write!(text, "; modified outside verwalter: {}", drift.join(", "));
     }
     if let Some(image) = role["awaits_image"].as_str() {
-        let _ = write!(text, "; waiting for image {}", plain(image));
+        let _ = write!(text, "; waiting for image {}", sanitize_for_terminal(image));
     }
     if role["is_held"] == true {
         text.push_str("; restored to an earlier state");
@@ -83,7 +85,7 @@ fn state(role: &Value) -> String {
 }
 
 /// Builds the JSON of the `roles` command: each role's version, its nodes, and its state on each node.
-pub fn roles(schedule: &Map<String, Value>, statuses: &Statuses, only: Option<&str>) -> Value {
+pub fn roles(schedule: &Map<String, Value>, statuses: &NodeStatusResponses, only: Option<&str>) -> Value {
     let names = roles::names(schedule).into_iter();
     let role = |name: String| {
         let placed = schedule
@@ -92,29 +94,31 @@ pub fn roles(schedule: &Map<String, Value>, statuses: &Statuses, only: Option<&s
             .into_iter()
             .flatten();
         let placed: Vec<_> = placed
-            .filter_map(|(node, about)| Some((node, about["roles"].get(&name)?)))
+            .filter_map(|(node, assignment)| Some((node, assignment["roles"].get(&name)?)))
             .collect();
         let nodes: BTreeMap<&String, Value> = placed
             .iter()
-            .map(|(node, _)| (*node, there(statuses, node, &name)))
+            .map(|(node, _)| (*node, role_on_node(statuses, node, &name)))
             .collect();
         let version = schedule
             .get("roles")
             .and_then(|roles| roles.get(&name)?.get("version"));
         // During a rolling update, the nodes run different versions.
-        let own = placed.iter().filter_map(|(_, role)| role["version"].as_str());
-        let own = own
+        let node_versions = placed.iter().filter_map(|(_, role)| role["version"].as_str());
+        let node_versions = node_versions
             .collect::<BTreeSet<_>>()
             .into_iter()
             .collect::<Vec<_>>()
             .join(", ");
-        let version = version.cloned().or((!own.is_empty()).then(|| own.into()));
+        let version = version
+            .cloned()
+            .or((!node_versions.is_empty()).then(|| node_versions.into()));
         let mut role = json!({ "role": name, "version": version, "nodes": nodes });
         let mut problems = problems(statuses, &name);
-        match RolloutState::of_role(schedule, &name) {
+        match RolloutState::for_role(schedule, &name) {
             Ok(Some(rollout)) => {
-                problems.extend(given_up(&rollout, &name));
-                problems.extend(on_its_way(&rollout));
+                problems.extend(rollback_message(&rollout, &name));
+                problems.extend(waiting_message(&rollout));
             }
             Ok(None) => {}
             Err(error) => problems.push(error),
@@ -132,61 +136,64 @@ pub fn roles(schedule: &Map<String, Value>, statuses: &Statuses, only: Option<&s
 
 /// Returns the scheduler's problems for `role` as a whole, such as instances that cannot be placed. Every
 /// node reports the same problems, so the first successful status is used.
-fn problems(statuses: &Statuses, role: &str) -> Vec<String> {
+fn problems(statuses: &NodeStatusResponses, role: &str) -> Vec<String> {
     let status = statuses.iter().find_map(|(_, status)| status.as_ref().ok());
     let problems = status
         .and_then(|status| status["problems"].as_object())
         .into_iter()
         .flatten();
-    let own = problems.filter_map(|(subject, why)| {
+    let role_problems = problems.filter_map(|(subject, reason)| {
         let rest = subject.strip_prefix(role)?;
         let daemon = rest.strip_prefix('/').or(rest.is_empty().then_some(""))?;
-        let why = why.as_str()?;
+        let reason = reason.as_str()?;
         Some(if daemon.is_empty() {
-            why.into()
+            reason.into()
         } else {
-            format!("{daemon}: {why}")
+            format!("{daemon}: {reason}")
         })
     });
-    own.collect()
+    role_problems.collect()
 }
 
 /// Describes a version that was rolled back, with the reason and the command to retry it.
-fn given_up(rollout: &RolloutState, role: &str) -> Option<String> {
+fn rollback_message(rollout: &RolloutState, role: &str) -> Option<String> {
     let version = rollout.failed.as_ref()?;
-    let why = rollout.failure_reason.as_ref().map(|why| format!(": {why}"));
-    let why = why.unwrap_or_default();
+    let reason = rollout
+        .failure_reason
+        .as_ref()
+        .map(|reason| format!(": {reason}"));
+    let reason = reason.unwrap_or_default();
     Some(format!(
-        "{version} was rolled back{why}; to try it again, run `verwalter retry {role}`"
+        "{version} was rolled back{reason}; to try it again, run `verwalter retry {role}`"
     ))
 }
 
 /// Describes what a paused rolling update is waiting for.
-fn on_its_way(rollout: &RolloutState) -> Option<String> {
-    let (version, waits) = (&rollout.to, rollout.wait_reason.as_ref()?);
-    Some(format!("the rolling update to {version} is waiting: {waits}"))
+fn waiting_message(rollout: &RolloutState) -> Option<String> {
+    let (version, reason) = (&rollout.to, rollout.wait_reason.as_ref()?);
+    Some(format!("the rolling update to {version} is waiting: {reason}"))
 }
 
-fn there(statuses: &Statuses, node: &str, role: &str) -> Value {
+fn role_on_node(statuses: &NodeStatusResponses, node: &str, role: &str) -> Value {
     let status = statuses.iter().find(|(name, _)| name == node);
     match status.map(|(_, status)| status) {
         None => json!({ "state": "unknown", "error": "the node is not in the cluster" }),
         Some(Err(e)) => json!({ "state": "unknown", "error": e }),
         Some(Ok(status)) => {
-            let own = list(&status["own_roles"]).find(|own| own["role"] == role);
-            let mut here = own.cloned().unwrap_or_else(|| json!({ "state": "waiting" }));
+            let entry = array_items(&status["own_roles"]).find(|entry| entry["role"] == role);
+            let mut on_node = entry.cloned().unwrap_or_else(|| json!({ "state": "waiting" }));
             if let Some(instances) = status["instances"].get(role) {
-                here["instances"] = instances.clone();
+                on_node["instances"] = instances.clone();
             }
-            here
+            on_node
         }
     }
 }
 
 /// Formats one row per role, followed by one row for each of the role's problems.
 pub fn roles_text(roles: &Value) -> String {
-    let counts: Vec<[String; 2]> = list(roles)
-        .map(|role| [applied(role), fares::ready(role)])
+    let counts: Vec<[String; 2]> = array_items(roles)
+        .map(|role| [applied_count_text(role), fares::ready_count_text(role)])
         .collect();
     let width = counts
         .iter()
@@ -197,56 +204,62 @@ pub fn roles_text(roles: &Value) -> String {
     // APPLIED and READY share the last column with the problem texts, which can be wider than all other
     // columns.
     let both = |[applied, ready]: [&str; 2]| format!("{applied:width$}  {ready}").trim_end().to_string();
-    let is_told = counts.iter().any(|[_, ready]| !ready.is_empty());
+    let has_ready_counts = counts.iter().any(|[_, ready]| !ready.is_empty());
     let mut lines = vec![[
         "ROLE".into(),
         "VERSION".into(),
-        both(["APPLIED", if is_told { "READY" } else { "" }]),
+        both(["APPLIED", if has_ready_counts { "READY" } else { "" }]),
     ]];
-    for (role, [applied, ready]) in list(roles).zip(&counts) {
-        let name = role["role"].as_str().map_or(String::new(), plain);
-        let version = role["version"].as_str().map_or("-".into(), plain);
-        let below = |node: &str, text: String| [format!("  {}", plain(node)), String::new(), text];
+    for (role, [applied, ready]) in array_items(roles).zip(&counts) {
+        let name = role["role"].as_str().map_or(String::new(), sanitize_for_terminal);
+        let version = role["version"].as_str().map_or("-".into(), sanitize_for_terminal);
+        let below =
+            |node: &str, text: String| [format!("  {}", sanitize_for_terminal(node)), String::new(), text];
         let problems = role["problems"]
             .as_array()
             .into_iter()
             .flatten()
             .filter_map(Value::as_str);
-        let problems: Vec<_> = problems.map(|text| below("", in_line(text))).collect();
+        let problems: Vec<_> = problems.map(|text| below("", single_line(text))).collect();
         let nodes = role["nodes"].as_object().into_iter().flatten();
-        let wrong = nodes.flat_map(|(node, here)| {
-            let own = (!is_cleanly_applied(here)).then(|| state(here));
-            let all = own.into_iter().chain(fares::lines(&name, node, here));
+        let node_problems = nodes.flat_map(|(node, on_node)| {
+            let state_text = (!is_cleanly_applied(on_node)).then(|| role_state_text(on_node));
+            let all = state_text
+                .into_iter()
+                .chain(fares::problem_lines(&name, node, on_node));
             all.map(|text| below(node, text)).collect::<Vec<_>>()
         });
-        let wrong: Vec<_> = wrong.collect();
+        let node_problems: Vec<_> = node_problems.collect();
         lines.push([name.clone(), version, both([applied, ready])]);
-        lines.extend(problems.into_iter().chain(wrong));
+        lines.extend(problems.into_iter().chain(node_problems));
     }
     table(&lines)
 }
 
 /// Formats the number of nodes on which the role is cleanly applied, such as `2 of 3`.
-fn applied(role: &Value) -> String {
+fn applied_count_text(role: &Value) -> String {
     let nodes = role["nodes"].as_object().into_iter().flat_map(Map::values);
-    let well = nodes.clone().filter(|here| is_cleanly_applied(here)).count();
-    format!("{well} of {}", nodes.count())
+    let applied_count = nodes
+        .clone()
+        .filter(|on_node| is_cleanly_applied(on_node))
+        .count();
+    format!("{applied_count} of {}", nodes.count())
 }
 
 /// Builds the JSON of the `nodes` command: the leader's list of nodes, with the roles that the schedule
 /// assigns to each.
-pub fn nodes(schedule: &Map<String, Value>, machines: &[Value]) -> Value {
-    let node = |machine: &Value| {
-        let name = machine["hostname"].as_str().unwrap_or_default();
+pub fn nodes(schedule: &Map<String, Value>, members: &[Value]) -> Value {
+    let node = |member: &Value| {
+        let name = member["hostname"].as_str().unwrap_or_default();
         let node = schedule.get("nodes").and_then(|nodes| nodes.get(name));
         let roles = node.and_then(|node| node.get("roles")?.as_object());
-        let mut machine = machine.clone();
+        let mut member = member.clone();
         let drained = schedule.get("drained").and_then(|all| all.get(name));
-        machine["drained"] = drained.is_some().into();
-        machine["roles"] = roles.into_iter().flat_map(Map::keys).cloned().collect();
-        machine
+        member["drained"] = drained.is_some().into();
+        member["roles"] = roles.into_iter().flat_map(Map::keys).cloned().collect();
+        member
     };
-    let mut nodes: Vec<Value> = machines.iter().map(node).collect();
+    let mut nodes: Vec<Value> = members.iter().map(node).collect();
     nodes.sort_by_key(|node| node["hostname"].as_str().map(String::from));
     nodes.into()
 }
@@ -254,21 +267,23 @@ pub fn nodes(schedule: &Map<String, Value>, machines: &[Value]) -> Value {
 /// Formats one row per node.
 pub fn nodes_text(nodes: &Value) -> String {
     let mut lines = vec![["NODE", "STATE", "ERRORS", "ROLES"].map(String::from)];
-    for node in list(nodes) {
-        let leads = if node["leads"] == true { ", leader" } else { "" };
+    for node in array_items(nodes) {
+        let leader_suffix = if node["leads"] == true { ", leader" } else { "" };
         let state = if node["alive"] == true {
             "up"
         } else {
             "unreachable"
         };
         let drained = if node["drained"] == true { ", drained" } else { "" };
-        let roles: Vec<String> = list(&node["roles"])
+        let roles: Vec<String> = array_items(&node["roles"])
             .filter_map(Value::as_str)
-            .map(plain)
+            .map(sanitize_for_terminal)
             .collect();
         lines.push([
-            node["hostname"].as_str().map_or(String::new(), plain),
-            format!("{state}{leads}{drained}"),
+            node["hostname"]
+                .as_str()
+                .map_or(String::new(), sanitize_for_terminal),
+            format!("{state}{leader_suffix}{drained}"),
             node["errors"].to_string(),
             roles.join(" "),
         ]);
@@ -276,7 +291,7 @@ pub fn nodes_text(nodes: &Value) -> String {
     table(&lines)
 }
 
-fn list(value: &Value) -> impl Iterator<Item = &Value> {
+fn array_items(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }
 
@@ -285,7 +300,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn roles_are_shown_with_what_is_wrong() {
+    fn roles_table_includes_problems() {
         let schedule = json!({
             "roles": {"shop": {"version": "v2"}},
             "nodes": {"alpha": {"roles": {"shop": {}}}, "beta": {"roles": {"shop": {}}}, "gamma": {"roles": {"shop": {}}}},
@@ -315,14 +330,14 @@ shop     v2       1 of 3
             roles(schedule.as_object().unwrap(), &statuses, Some("x")),
             json!([])
         );
-        let fares = json!({
+        let status_with_instances = json!({
             "own_roles": [{"role": "shop", "state": "applied", "drift": []}],
             "instances": {"shop": {"web": [{"state": "ready"}, {"state": "restarting", "crashes": true, "restarts": 5, "cause": "signal 9"}]}},
             "problems": {"shop/web": "cannot place 1 of 3 instances", "shopping": "x"},
         });
         let found = roles(
             schedule.as_object().unwrap(),
-            &vec![("alpha".into(), Ok(fares))],
+            &vec![("alpha".into(), Ok(status_with_instances))],
             None,
         );
         let text = roles_text(&found);
@@ -342,10 +357,10 @@ shop     v2       1 of 3
     }
 
     #[test]
-    fn drained_machines_are_not_forgotten() {
+    fn nodes_table_includes_drained_nodes() {
         let schedule =
             json!({"drained": {"beta": {"since": 5}}, "nodes": {"alpha": {"roles": {"shop": {}}}}});
-        let machines = [
+        let members = [
             json!({"hostname": "beta", "alive": true, "errors": 0}),
             json!({"hostname": "alpha", "alive": true, "errors": 0, "leads": true}),
         ];
@@ -354,7 +369,7 @@ alpha  up, leader   0       shop
 beta   up, drained  0
 ";
         assert_eq!(
-            nodes_text(&nodes(schedule.as_object().unwrap(), &machines)),
+            nodes_text(&nodes(schedule.as_object().unwrap(), &members)),
             expected
         );
     }

@@ -12,15 +12,15 @@
 
 use serde_json::{json, Map, Value};
 
-use super::routes::Call;
-use super::Daemon;
-use crate::cluster::{pass, Now};
-use crate::http::{is_forwarded, Id, Request, Response};
-use crate::verwalter::error_subject::ErrorSubject;
+use super::routes::VerwalterEndpoint;
+use super::VerwalterDaemon;
+use crate::cluster::{pass, ClockReading};
+use crate::http::{is_forwarded, HttpConnectionId, HttpRequest, HttpResponse};
+use crate::verwalter::error_subject::DaemonErrorSubject;
 use crate::verwalter::schedule::Schedule;
 
 /// Paths in a schedule that unauthenticated clients may read. `*` matches any key.
-const SHOWN: [&[&str]; 18] = [
+const PUBLIC_SCHEDULE_PATHS: [&[&str]; 18] = [
     &["drained"],
     &["nodes", "*", "roles", "*", "version"],
     &["nodes", "*", "roles", "*", "daemons", "*", "image"],
@@ -42,103 +42,111 @@ const SHOWN: [&[&str]; 18] = [
 ];
 
 /// Status errors that can quote the operator's files or the output of the operator's code.
-const QUOTING: [ErrorSubject; 4] = [
-    ErrorSubject::Query,
-    ErrorSubject::Runtime,
-    ErrorSubject::Scheduler,
-    ErrorSubject::SchedulerLoad,
+const SENSITIVE_ERRORS: [DaemonErrorSubject; 4] = [
+    DaemonErrorSubject::Query,
+    DaemonErrorSubject::Runtime,
+    DaemonErrorSubject::Scheduler,
+    DaemonErrorSubject::SchedulerLoad,
 ];
 /// The text that replaces a sensitive error message for unauthenticated clients.
-const CLOSED: &str = "the details require the cluster key (for a browser, run `verwalter login`)";
+const REDACTED_MESSAGE: &str = "the details require the cluster key (for a browser, run `verwalter login`)";
 
 /// Returns whether the route's response can contain secrets and has no redacted form.
-fn has_secrets(call: Call) -> bool {
+fn has_secrets(route: VerwalterEndpoint) -> bool {
     // There is no wildcard arm, so that every new route has to be classified.
-    match call {
-        Call::Backup
-        | Call::ContainerLog
-        | Call::Events
-        | Call::ExternalLog
-        | Call::Files
-        | Call::Input
-        | Call::Log
-        | Call::Pending
-        | Call::Printed
-        | Call::RoleLog
-        | Call::Roles => true,
+    match route {
+        VerwalterEndpoint::Backup
+        | VerwalterEndpoint::ContainerLog
+        | VerwalterEndpoint::Events
+        | VerwalterEndpoint::ExternalLog
+        | VerwalterEndpoint::Files
+        | VerwalterEndpoint::SchedulerInput
+        | VerwalterEndpoint::Log
+        | VerwalterEndpoint::PendingActions
+        | VerwalterEndpoint::SchedulerOutput
+        | VerwalterEndpoint::RoleLog
+        | VerwalterEndpoint::Roles => true,
         // These routes use POST, which always requires the key.
-        Call::Action
-        | Call::Force
-        | Call::Query
-        | Call::Render
-        | Call::Restore
-        | Call::Rollback
-        | Call::TryAction
-        | Call::WaitAction => true,
+        VerwalterEndpoint::Action
+        | VerwalterEndpoint::ForceRenderAll
+        | VerwalterEndpoint::Query
+        | VerwalterEndpoint::Render
+        | VerwalterEndpoint::Restore
+        | VerwalterEndpoint::Rollback
+        | VerwalterEndpoint::TryAction
+        | VerwalterEndpoint::WaitAction => true,
         // The handlers of these routes remove secrets for clients without the key.
-        Call::Graphql | Call::Peer | Call::Schedule | Call::Status => false,
-        Call::Api
-        | Call::Backups
-        | Call::Chart
-        | Call::Election
-        | Call::Images
-        | Call::Instances
-        | Call::IsPending
-        | Call::Leader
-        | Call::Module
-        | Call::Page
-        | Call::Peers => false,
+        VerwalterEndpoint::Graphql
+        | VerwalterEndpoint::Peer
+        | VerwalterEndpoint::Schedule
+        | VerwalterEndpoint::Status => false,
+        VerwalterEndpoint::Api
+        | VerwalterEndpoint::Backups
+        | VerwalterEndpoint::Chart
+        | VerwalterEndpoint::Election
+        | VerwalterEndpoint::Images
+        | VerwalterEndpoint::Instances
+        | VerwalterEndpoint::IsPending
+        | VerwalterEndpoint::LeaderRedirect
+        | VerwalterEndpoint::WasmModule
+        | VerwalterEndpoint::Page
+        | VerwalterEndpoint::Peers => false,
     }
 }
 
 /// Checks that the client may use `route`. Must be called for every request.
 ///
 /// The error is a 401 response that explains how to authenticate.
-pub fn check(
-    daemon: &mut Daemon,
-    client: Id,
-    request: &Request,
-    call: Call,
-    now: Now,
-) -> Result<(), Response> {
+pub fn authorize(
+    daemon: &mut VerwalterDaemon,
+    client: HttpConnectionId,
+    request: &HttpRequest,
+    route: VerwalterEndpoint,
+    now: ClockReading,
+) -> Result<(), HttpResponse> {
     match request.method.is_safe() {
-        false => pass::admit(daemon.options.keys.all(), &mut daemon.challenges, request, now),
-        true if has_secrets(call) => reads(daemon, client, request, now),
+        false => pass::authenticate_write(daemon.options.keys.all(), &mut daemon.challenges, request, now),
+        true if has_secrets(route) => check_secret_access(daemon, client, request, now),
         true => Ok(()),
     }
 }
 
 /// Checks that the client may read secrets. The error is the response to send.
-pub fn reads(daemon: &Daemon, client: Id, request: &Request, now: Now) -> Result<(), Response> {
-    let passed = pass::authenticate(daemon.options.keys.all(), request, now);
-    let own = |user| user == 0 || user == nix::unistd::geteuid().as_raw();
-    let user = daemon.server.user(client).filter(|_| !is_forwarded(request));
-    passed.or_else(|refusal| match user.is_some_and(own) {
+pub fn check_secret_access(
+    daemon: &VerwalterDaemon,
+    client: HttpConnectionId,
+    request: &HttpRequest,
+    now: ClockReading,
+) -> Result<(), HttpResponse> {
+    let authenticated = pass::authenticate(daemon.options.keys.all(), request, now);
+    let is_trusted_user = |user| user == 0 || user == nix::unistd::geteuid().as_raw();
+    let user = daemon.server.peer_uid(client).filter(|_| !is_forwarded(request));
+    authenticated.or_else(|rejection| match user.is_some_and(is_trusted_user) {
         true => Ok(()),
-        false => Err(refusal),
+        false => Err(rejection),
     })
 }
 
 /// Returns whether the client may receive the unredacted `schedule`.
 ///
 /// Fails with a 409 response if a peer's token is for a different schedule or was made with a different key.
-pub fn fetches(
-    daemon: &Daemon,
-    client: Id,
-    request: &Request,
+pub fn may_read_full_schedule(
+    daemon: &VerwalterDaemon,
+    client: HttpConnectionId,
+    request: &HttpRequest,
     schedule: &Schedule,
-    now: Now,
-) -> Result<bool, Response> {
+    now: ClockReading,
+) -> Result<bool, HttpResponse> {
     let keys = daemon.options.keys.all();
-    let is_older = || daemon.network.has_older_release() && !daemon.server.is_local(client);
-    if pass::fetches(keys, request, &schedule.stamp().hash)
-        || reads(daemon, client, request, now).is_ok()
-        || is_older()
+    let may_be_old_peer = || daemon.network.has_legacy_peer() && !daemon.server.is_local(client);
+    if pass::is_authorized_schedule_fetch(keys, request, &schedule.stamp().hash)
+        || check_secret_access(daemon, client, request, now).is_ok()
+        || may_be_old_peer()
     {
         return Ok(true);
     }
-    match request.headers.get(pass::FETCH) {
-        Some(_) => Err(Response::error(
+    match request.headers.get(pass::SCHEDULE_HEADER) {
+        Some(_) => Err(HttpResponse::error(
             409,
             "the requested schedule has been replaced, or the nodes have different cluster keys (compare \
              the keys if this repeats)",
@@ -148,64 +156,64 @@ pub fn fetches(
 }
 
 /// Redacts the status for unauthenticated clients. Failures stay visible, but their messages are replaced.
-pub fn status(mut status: Value) -> Value {
-    let close = |text: Option<&mut Value>| {
+pub fn redacted_status(mut redacted_status: Value) -> Value {
+    let redact = |text: Option<&mut Value>| {
         if let Some(text) = text.filter(|text| text.is_string()) {
-            *text = CLOSED.into();
+            *text = REDACTED_MESSAGE.into();
         }
     };
-    for subject in QUOTING.map(ErrorSubject::name) {
-        close(status["errors"].get_mut(subject));
+    for subject in SENSITIVE_ERRORS.map(DaemonErrorSubject::name) {
+        redact(redacted_status["errors"].get_mut(subject));
     }
-    for role in status["own_roles"].as_array_mut().into_iter().flatten() {
-        close(role.get_mut("error"));
+    for role in redacted_status["own_roles"].as_array_mut().into_iter().flatten() {
+        redact(role.get_mut("error"));
     }
-    status
+    redacted_status
 }
 
 /// Returns the public part of `schedule` with its timestamp, hash and origin.
-pub fn shown(schedule: &Schedule) -> Value {
+pub fn redacted_schedule(schedule: &Schedule) -> Value {
     let stamp = schedule.stamp();
     json!({
         "timestamp": stamp.timestamp,
         "hash": stamp.hash,
         "origin": stamp.origin,
-        "data": data(schedule),
+        "data": redacted_data(schedule),
         "hidden": "variables are shown only with the cluster key, or to root on this node",
     })
 }
 
 /// Returns the public part of the schedule's data, without metadata.
-pub fn data(schedule: &Schedule) -> Value {
-    part(schedule.data(), &SHOWN)
+pub fn redacted_data(schedule: &Schedule) -> Value {
+    select_paths(schedule.data(), &PUBLIC_SCHEDULE_PATHS)
 }
 
-fn part(all: &Map<String, Value>, paths: &[&[&str]]) -> Value {
-    let some = all.iter().filter_map(|(name, value)| {
-        let below = paths
+fn select_paths(object: &Map<String, Value>, paths: &[&[&str]]) -> Value {
+    let selected = object.iter().filter_map(|(name, value)| {
+        let subpaths = paths
             .iter()
             .filter_map(|path| path.split_first())
             .filter(|(first, _)| **first == "*" || *first == name)
             .map(|(_, rest)| rest);
-        let below: Vec<&[&str]> = below.collect();
-        let shown = match value {
-            _ if below.is_empty() => return None,
-            value if below.iter().any(|path| path.is_empty()) => value.clone(),
-            Value::Object(inner) => part(inner, &below),
+        let subpaths: Vec<&[&str]> = subpaths.collect();
+        let visible = match value {
+            _ if subpaths.is_empty() => return None,
+            value if subpaths.iter().any(|path| path.is_empty()) => value.clone(),
+            Value::Object(inner) => select_paths(inner, &subpaths),
             // Lua serializes an empty table as a list.
             _ => json!({}),
         };
-        Some((name.clone(), shown))
+        Some((name.clone(), visible))
     });
-    Value::Object(some.collect())
+    Value::Object(selected.collect())
 }
 
 /// Returns a warning if only one of verwalter and cantal has the cluster key on this node.
 ///
 /// An attacker could then control the cluster through the daemon without a key.
-pub fn forgotten(daemon: &Daemon) -> Option<String> {
-    let own = !daemon.options.keys.all().is_empty();
-    match (own, daemon.network.agent_has_key()?) {
+pub fn missing_key_warning(daemon: &VerwalterDaemon) -> Option<String> {
+    let has_key = !daemon.options.keys.all().is_empty();
+    match (has_key, daemon.network.agent_has_key()?) {
         (true, false) => Some(format!(
             "the cantal agent at {} has no cluster key, so anyone who can reach it can add nodes and block \
              elections; give cantal and verwalter the same key, in /etc/orchestration.key or with \
@@ -226,7 +234,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_runs_where_is_shown_and_no_variable() {
+    fn redaction_keeps_placement_and_hides_variables() {
         let data = json!({
             "password": "s", "changes": ["s"],
             "nodes": {"n1": {"secret": "s", "roles": {
@@ -244,6 +252,9 @@ mod tests {
             "roles": {"shop": {"template": "t", "frontend": {"title": "Shop"}}},
             "state": {"shop": {"version": "v1"}},
         });
-        assert_eq!(part(data.as_object().unwrap(), &SHOWN), expected);
+        assert_eq!(
+            select_paths(data.as_object().unwrap(), &PUBLIC_SCHEDULE_PATHS),
+            expected
+        );
     }
 }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use super::in_force::InForce;
-use super::network::Network;
-use super::scheduling::Scheduling;
-use crate::carrier::lines::Activation;
+use super::in_force::ActiveScheduleManager;
+use super::network::ClusterNetwork;
+use super::scheduling::SchedulerDriver;
+use crate::carrier::lines::ConfigActivationReport;
 use crate::verwalter::apply::{RenderState, RoleStatus};
 
 /// Delay before the first report, so that the event loop has read the inotify events caused by the
@@ -31,7 +31,7 @@ impl InstalledConfiguration {
     pub fn new(
         version: String,
         previous: Option<InstalledConfiguration>,
-        in_force: &InForce,
+        active_schedule: &ActiveScheduleManager,
         now: u64,
     ) -> InstalledConfiguration {
         let was_broken = |role: &String| {
@@ -39,7 +39,7 @@ impl InstalledConfiguration {
                 .as_ref()
                 .is_some_and(|previous| previous.broken_roles.contains(role))
         };
-        let (broken_roles, already_failing) = in_force
+        let (broken_roles, already_failing) = active_schedule
             .failed()
             .into_iter()
             .map(String::from)
@@ -60,11 +60,11 @@ impl InstalledConfiguration {
     /// Reports the current effects of the configuration. Returns `None` outside of the reporting period.
     pub fn report(
         &mut self,
-        network: &Network,
-        scheduling: &Scheduling,
-        in_force: &InForce,
+        network: &ClusterNetwork,
+        scheduling: &SchedulerDriver,
+        active_schedule: &ActiveScheduleManager,
         now: u64,
-    ) -> Option<Activation> {
+    ) -> Option<ConfigActivationReport> {
         if self.is_new(now) || now > self.installed_at + REPORT_PERIOD_MS {
             return None;
         }
@@ -73,11 +73,13 @@ impl InstalledConfiguration {
             .exchange()
             .last()
             .map(|schedule| schedule.stamp().hash.as_str());
-        let applied = in_force.current_schedule().filter(|hash| Some(*hash) == newest);
+        let applied = active_schedule
+            .current_schedule()
+            .filter(|hash| Some(*hash) == newest);
         let error = scheduler
             .errors()
             .find(|(subject, _)| subject.is_scheduler_failure());
-        let mut report = Activation {
+        let mut report = ConfigActivationReport {
             version: self.version.clone(),
             is_leader: scheduling.is_leader(),
             schedule: applied.unwrap_or_default().into(),
@@ -85,15 +87,15 @@ impl InstalledConfiguration {
             scheduler_error: error
                 .filter(|_| !scheduler.is_reloading())
                 .map(|(_, error)| first_line(error).into()),
-            ..Activation::default()
+            ..ConfigActivationReport::default()
         };
-        for status in in_force.status(now) {
+        for status in active_schedule.status(now) {
             self.add_role(&status, &mut report);
         }
         Some(report)
     }
 
-    fn add_role(&mut self, status: &RoleStatus, report: &mut Activation) {
+    fn add_role(&mut self, status: &RoleStatus, report: &mut ConfigActivationReport) {
         let role = &status.role;
         let error = first_line(status.error.as_deref().unwrap_or_default());
         match (status.state, &status.awaits_image) {

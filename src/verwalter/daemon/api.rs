@@ -9,171 +9,206 @@ use std::rc::Rc;
 
 use serde_json::{json, Value};
 
-use super::routes::{Call, ROUTES};
-use super::{access, charts, files, frontend, graphql, history, page, status, Daemon};
-use crate::cluster::{remote, Now};
-use crate::http::{self, protect, Found, Id, Method, Ready, Request, Response};
-use crate::sys::path::Root;
+use super::routes::{VerwalterEndpoint, ROUTES};
+use super::{access, charts, files, frontend, graphql, history, page, status, VerwalterDaemon};
+use crate::cluster::{remote, ClockReading};
+use crate::http::{
+    self, protect, CachedHttpBody, HttpConnectionId, HttpMethod, HttpRequest, HttpResponse, RouteMatch,
+};
+use crate::sys::path::ConfinedRoot;
 use crate::verwalter::instances;
-use crate::verwalter::logs::external::Folders;
-use crate::verwalter::logs::reader::{self, Source};
-use crate::verwalter::schedule::{backup, Schedule, Stamp};
+use crate::verwalter::logs::external::ExternalLogDirs;
+use crate::verwalter::logs::reader::{self, RequestedLogStream};
+use crate::verwalter::schedule::{backup, Schedule, ScheduleStamp};
 
 /// Caches the serialized schedule, because all followers fetch it at the same time.
 #[derive(Default)]
-pub struct Served(Option<(Stamp, Ready)>);
+pub struct ScheduleResponseCache(Option<(ScheduleStamp, CachedHttpBody)>);
 
-impl Served {
-    fn get(&mut self, schedule: &Schedule) -> &Ready {
-        let served = self.0.take().filter(|(stamp, _)| stamp == schedule.stamp());
+impl ScheduleResponseCache {
+    fn get(&mut self, schedule: &Schedule) -> &CachedHttpBody {
+        let cached = self.0.take().filter(|(stamp, _)| stamp == schedule.stamp());
         let make = || {
             let text = schedule.to_json().into_bytes();
-            let ready = Ready::new("application/json", text).packed();
+            let ready = CachedHttpBody::new("application/json", text).with_gzip();
             (schedule.stamp().clone(), ready)
         };
-        &self.0.insert(served.unwrap_or_else(make)).1
+        &self.0.insert(cached.unwrap_or_else(make)).1
     }
 }
 
 /// Handles an HTTP request. The response is deferred if it depends on the scheduler or on another node.
-pub fn answer(daemon: &mut Daemon, client: Id, request: &Request, now: Now) {
-    if let Some(answer) = respond(daemon, client, request, now).unwrap_or_else(Some) {
-        daemon.server.answer(client, answer);
+pub fn handle_request(
+    daemon: &mut VerwalterDaemon,
+    client: HttpConnectionId,
+    request: &HttpRequest,
+    now: ClockReading,
+) {
+    if let Some(response) = respond(daemon, client, request, now).unwrap_or_else(Some) {
+        daemon.server.respond(client, response);
     }
 }
 
 /// Computes the response to `request`, or `None` if it will be sent later. An error is also a response.
 fn respond(
-    daemon: &mut Daemon,
-    client: Id,
-    request: &Request,
-    now: Now,
-) -> Result<Option<Response>, Response> {
+    daemon: &mut VerwalterDaemon,
+    client: HttpConnectionId,
+    request: &HttpRequest,
+    now: ClockReading,
+) -> Result<Option<HttpResponse>, HttpResponse> {
     if let Some(asset) = page::asset(request) {
         return Ok(Some(asset));
     }
     protect(request, &daemon.options.all_names)?;
     if request.path == "/v1/graphql" && request.wants_websocket() {
-        daemon.subscriptions.welcome(&mut daemon.server, client, request);
+        daemon
+            .subscriptions
+            .accept_client(&mut daemon.server, client, request);
         return Ok(None);
     }
-    let found = ROUTES.find(request);
-    if let Some(page) = own_page(daemon, request, found.is_ok()) {
+    let matched = ROUTES.find(request);
+    if let Some(page) = custom_frontend(daemon, request, matched.is_ok()) {
         return Ok(Some(page));
     }
-    let found = found?;
+    let matched = matched?;
     // GraphQL queries use POST but do not modify anything.
-    if *found.call == Call::Graphql {
-        let reads = access::reads(daemon, client, request, now).is_ok();
-        let answers = graphql::Answers::new(daemon, reads, now);
-        return Ok(Some(graphql::SCHEMA.respond(request, &answers)));
+    if *matched.handler == VerwalterEndpoint::Graphql {
+        let may_read_secrets = access::check_secret_access(daemon, client, request, now).is_ok();
+        let snapshot = graphql::GraphqlStatusSnapshot::new(daemon, may_read_secrets, now);
+        return Ok(Some(graphql::SCHEMA.respond(request, &snapshot)));
     }
-    access::check(daemon, client, request, *found.call, now)?;
-    match value(daemon, *found.call, now)? {
+    access::authorize(daemon, client, request, *matched.handler, now)?;
+    match route_value(daemon, *matched.handler, now)? {
         Some(value)
-            if *found.call == Call::Status && access::reads(daemon, client, request, now).is_err() =>
+            if *matched.handler == VerwalterEndpoint::Status
+                && access::check_secret_access(daemon, client, request, now).is_err() =>
         {
-            Ok(Some(Response::value(&access::status(value), found.ending)))
+            Ok(Some(HttpResponse::formatted(
+                &access::redacted_status(value),
+                matched.extension,
+            )))
         }
-        Some(value) => Ok(Some(Response::value(&value, found.ending))),
-        None => call(daemon, client, request, &found, now),
+        Some(value) => Ok(Some(HttpResponse::formatted(&value, matched.extension))),
+        None => dispatch(daemon, client, request, &matched, now),
     }
 }
 
 /// Handles the routes that `route_value` does not cover.
-fn call(
-    daemon: &mut Daemon,
-    client: Id,
-    request: &Request,
-    found: &Found<Call>,
-    now: Now,
-) -> Result<Option<Response>, Response> {
-    let answer = match found.call {
-        Call::Schedule => {
-            let last = Rc::clone(last(daemon)?);
-            match found.ending {
-                ending if !access::fetches(daemon, client, request, &last, now)? => {
-                    Response::value(&access::shown(&last), ending)
+fn dispatch(
+    daemon: &mut VerwalterDaemon,
+    client: HttpConnectionId,
+    request: &HttpRequest,
+    matched: &RouteMatch<VerwalterEndpoint>,
+    now: ClockReading,
+) -> Result<Option<HttpResponse>, HttpResponse> {
+    let response = match matched.handler {
+        VerwalterEndpoint::Schedule => {
+            let schedule = Rc::clone(latest_schedule(daemon)?);
+            match matched.extension {
+                extension if !access::may_read_full_schedule(daemon, client, request, &schedule, now)? => {
+                    HttpResponse::formatted(&access::redacted_schedule(&schedule), extension)
                 }
-                "" | "json" => Response::ready(daemon.served.get(&last)),
-                ending => Response::value(&parsed(&last.to_json()), ending),
+                "" | "json" => HttpResponse::from_cached(daemon.schedule_response_cache.get(&schedule)),
+                extension => HttpResponse::formatted(&parse_json_or_null(&schedule.to_json()), extension),
             }
         }
-        Call::Instances => Response::ready(daemon.instances.told()),
-        Call::Printed => Response::text(200, daemon.scheduling.log()),
-        Call::Action => Response::json(&json!({ "registered": register(daemon, None, request, now)? })),
-        Call::WaitAction => return register(daemon, Some(client), request, now).map(|_| None),
-        Call::TryAction => return preview(daemon, client, request).map(|()| None),
-        Call::IsPending => {
-            let id = found.part("id").parse();
+        VerwalterEndpoint::Instances => HttpResponse::from_cached(daemon.instances.report_response()),
+        VerwalterEndpoint::SchedulerOutput => HttpResponse::text(200, daemon.scheduling.log()),
+        VerwalterEndpoint::Action => {
+            HttpResponse::json(&json!({ "registered": register_action(daemon, None, request, now)? }))
+        }
+        VerwalterEndpoint::WaitAction => {
+            return register_action(daemon, Some(client), request, now).map(|_| None)
+        }
+        VerwalterEndpoint::TryAction => return preview(daemon, client, request).map(|()| None),
+        VerwalterEndpoint::IsPending => {
+            let id = matched.param("id").parse();
             let actions = daemon.scheduling.scheduler().actions();
-            Response::json(&json!({ "pending": id.is_ok_and(|id| actions.is_pending(id)) }))
+            HttpResponse::json(&json!({ "pending": id.is_ok_and(|id| actions.is_pending(id)) }))
         }
-        Call::Chart => {
+        VerwalterEndpoint::Chart => {
             let data = daemon.network.exchange().last().map(|schedule| schedule.data());
-            let call = charts::call(daemon.options.cantal, found.part("role"), data);
+            let call = charts::chart_request(daemon.options.cantal, matched.param("role"), data);
             return relay(daemon, call, client).map(|()| None);
         }
-        Call::Peer => {
-            let reads = access::reads(daemon, client, request, now).is_ok();
-            let call = status_of(daemon, found.part("hostname"), reads)?;
+        VerwalterEndpoint::Peer => {
+            let may_read_secrets = access::check_secret_access(daemon, client, request, now).is_ok();
+            let call = peer_status_request(daemon, matched.param("hostname"), may_read_secrets)?;
             return relay(daemon, call, client).map(|()| None);
         }
-        Call::Query => {
-            let schedule = Rc::clone(last(daemon)?);
-            let (path, body) = (found.part("path"), request.json()?);
-            daemon.in_force.ask(client, &schedule, path, body, now.steady)?;
+        VerwalterEndpoint::Query => {
+            let schedule = Rc::clone(latest_schedule(daemon)?);
+            let (path, body) = (matched.param("path"), request.json()?);
+            daemon
+                .active_schedule
+                .submit_query(client, &schedule, path, body, now.monotonic)?;
             return Ok(None);
         }
-        Call::Module => module(daemon, found.part("file"))?,
-        Call::Log => log(daemon, source(found.part("stream"))?, found.part("file"))?,
-        Call::RoleLog => log(daemon, Source::Role(found.part("role")), found.part("file"))?,
-        Call::ContainerLog => containers(found.part("role"))?,
-        Call::ExternalLog => external(daemon, found.part("name"), found.part("path"))?,
-        Call::Backup => old_schedule(daemon, found.part("name"), request)?,
-        Call::Leader => leader(daemon)?,
-        Call::Force => act(daemon, |daemon| {
-            daemon.in_force.force(now.steady);
+        VerwalterEndpoint::WasmModule => serve_wasm_module(daemon, matched.param("file"))?,
+        VerwalterEndpoint::Log => serve_log(
+            daemon,
+            log_source(matched.param("stream"))?,
+            matched.param("file"),
+        )?,
+        VerwalterEndpoint::RoleLog => serve_log(
+            daemon,
+            RequestedLogStream::Role(matched.param("role")),
+            matched.param("file"),
+        )?,
+        VerwalterEndpoint::ContainerLog => serve_container_log(matched.param("role"))?,
+        VerwalterEndpoint::ExternalLog => {
+            serve_external_log(daemon, matched.param("name"), matched.param("path"))?
+        }
+        VerwalterEndpoint::Backup => serve_schedule_backup(daemon, matched.param("name"), request)?,
+        VerwalterEndpoint::LeaderRedirect => redirect_to_leader(daemon)?,
+        VerwalterEndpoint::ForceRenderAll => run_action(daemon, |daemon| {
+            daemon.active_schedule.force(now.monotonic);
             Ok(())
         })?,
-        Call::Render => act(daemon, |daemon| {
-            let rendered = daemon.in_force.render(found.part("role"), now.steady);
-            rendered.map_err(|why| missing(&why))
+        VerwalterEndpoint::Render => run_action(daemon, |daemon| {
+            let rendered = daemon
+                .active_schedule
+                .render(matched.param("role"), now.monotonic);
+            rendered.map_err(|reason| not_found(&reason))
         })?,
-        Call::Restore => act(daemon, |daemon| {
-            let restored = daemon.in_force.put_back(found.part("role"), now.steady);
-            restored.map_err(|why| missing(&why))
+        VerwalterEndpoint::Restore => run_action(daemon, |daemon| {
+            let restored = daemon
+                .active_schedule
+                .restore_previous(matched.param("role"), now.monotonic);
+            restored.map_err(|reason| not_found(&reason))
         })?,
-        Call::Rollback => act(daemon, |daemon| roll_back(daemon, found.part("name"), now))?,
+        VerwalterEndpoint::Rollback => {
+            run_action(daemon, |daemon| roll_back(daemon, matched.param("name"), now))?
+        }
         // The remaining routes are web UI pages. Routes that return plain values were handled earlier.
-        _ => page::at(&request.path),
+        _ => page::page_for_path(&request.path),
     };
-    Ok(Some(answer))
+    Ok(Some(response))
 }
 
 /// Runs `action` and responds with `"ok"` if it succeeds.
-fn act(
-    daemon: &mut Daemon,
-    act: impl FnOnce(&mut Daemon) -> Result<(), Response>,
-) -> Result<Response, Response> {
-    act(daemon).map(|()| Response::json(&"ok"))
+fn run_action(
+    daemon: &mut VerwalterDaemon,
+    action: impl FnOnce(&mut VerwalterDaemon) -> Result<(), HttpResponse>,
+) -> Result<HttpResponse, HttpResponse> {
+    action(daemon).map(|()| HttpResponse::json(&"ok"))
 }
 
-fn roll_back(daemon: &mut Daemon, name: &str, now: Now) -> Result<(), Response> {
-    let earlier = backup::read(&daemon.options.storage, name).map_err(|why| missing(&why))?;
+fn roll_back(daemon: &mut VerwalterDaemon, name: &str, now: ClockReading) -> Result<(), HttpResponse> {
+    let earlier = backup::read(&daemon.options.storage, name).map_err(|reason| not_found(&reason))?;
     let done = daemon.roll_back(&earlier, now);
-    done.map_err(|why| Response::error(503, why))?;
+    done.map_err(|reason| HttpResponse::error(503, reason))?;
     let text = format!("an operator rolled the schedule back to {name}");
     daemon.history.add(now.wall, &text);
     Ok(())
 }
 
-fn source(stream: &str) -> Result<Source<'static>, Response> {
+fn log_source(stream: &str) -> Result<RequestedLogStream<'static>, HttpResponse> {
     match stream {
-        "index" => Ok(Source::Index),
-        "global" => Ok(Source::Global),
-        "changes" => Ok(Source::Changes),
-        _ => Err(missing(
+        "index" => Ok(RequestedLogStream::Index),
+        "global" => Ok(RequestedLogStream::Global),
+        "changes" => Ok(RequestedLogStream::Changes),
+        _ => Err(not_found(
             "unknown log; the logs are index, global, changes and role/ROLE",
         )),
     }
@@ -181,214 +216,250 @@ fn source(stream: &str) -> Result<Source<'static>, Response> {
 
 /// Serves the operator's custom web UI. With `--default-frontend`, it also handles `/` and unknown paths
 /// outside `/v1/`.
-fn own_page(daemon: &Daemon, request: &Request, is_known: bool) -> Option<Response> {
+fn custom_frontend(daemon: &VerwalterDaemon, request: &HttpRequest, has_route: bool) -> Option<HttpResponse> {
     let config = &daemon.options.config;
-    let is_free = request.path == "/" || !is_known && !request.path.starts_with("/v1/");
-    let first = daemon.options.frontend.as_ref();
-    let first = first.filter(|_| is_free && request.method.is_safe());
-    frontend::answer(config, request).or_else(|| Some(frontend::index(config, first?)))
+    let is_unrouted = request.path == "/" || !has_route && !request.path.starts_with("/v1/");
+    let default_frontend = daemon.options.frontend.as_ref();
+    let default_frontend = default_frontend.filter(|_| is_unrouted && request.method.is_safe());
+    frontend::serve(config, request).or_else(|| Some(frontend::index(config, default_frontend?)))
 }
 
 /// Returns the result of a route that can be rendered in any output format, or `None` for other routes.
-fn value(daemon: &Daemon, call: Call, now: Now) -> Result<Option<Value>, Response> {
+fn route_value(
+    daemon: &VerwalterDaemon,
+    route: VerwalterEndpoint,
+    now: ClockReading,
+) -> Result<Option<Value>, HttpResponse> {
     let scheduler = daemon.scheduling.scheduler();
-    Ok(Some(match call {
-        Call::Status => status::of(daemon, now),
-        Call::Peers => status::peers(daemon, now),
-        Call::Election => status::election(&daemon.network.status(), now),
-        Call::Input => {
+    Ok(Some(match route {
+        VerwalterEndpoint::Status => status::node_status(daemon, now),
+        VerwalterEndpoint::Peers => status::peers(daemon, now),
+        VerwalterEndpoint::Election => status::election(&daemon.network.status(), now),
+        VerwalterEndpoint::SchedulerInput => {
             let input = scheduler.input();
-            parsed(input.ok_or_else(|| {
-                missing("the scheduler has not run on this node; send the request to the leader")
+            parse_json_or_null(input.ok_or_else(|| {
+                not_found("the scheduler has not run on this node; send the request to the leader")
             })?)
         }
-        Call::Pending => {
+        VerwalterEndpoint::PendingActions => {
             let all = scheduler.actions().pending();
             all.map(|(id, action)| (id.to_string(), action.clone())).collect()
         }
-        Call::Roles => {
-            let last = last(daemon)?;
-            json!(daemon.in_force.roles(last))
+        VerwalterEndpoint::Roles => {
+            let schedule = latest_schedule(daemon)?;
+            json!(daemon.active_schedule.roles(schedule))
         }
-        Call::Images => daemon.carrier.shown(),
-        Call::Events => json!(daemon.history.all()),
-        Call::Files => json!(files::digests(&daemon.options.config).map_err(|e| Response::error(500, &e))?),
-        Call::Backups => json!(backup::names(&daemon.options.storage)),
-        Call::Api => ROUTES.json(),
+        VerwalterEndpoint::Images => daemon.distribution.images_json(),
+        VerwalterEndpoint::Events => json!(daemon.history.all()),
+        VerwalterEndpoint::Files => {
+            json!(files::digests(&daemon.options.config).map_err(|e| HttpResponse::error(500, &e))?)
+        }
+        VerwalterEndpoint::Backups => json!(backup::names(&daemon.options.storage)),
+        VerwalterEndpoint::Api => ROUTES.json(),
         _ => return Ok(None),
     }))
 }
 
-fn missing(what: &str) -> Response {
-    Response::error(404, what)
+fn not_found(message: &str) -> HttpResponse {
+    HttpResponse::error(404, message)
 }
 
-fn last(daemon: &Daemon) -> Result<&Rc<Schedule>, Response> {
-    let last = daemon.network.exchange().last();
-    last.ok_or_else(|| {
-        missing(
+fn latest_schedule(daemon: &VerwalterDaemon) -> Result<&Rc<Schedule>, HttpResponse> {
+    let schedule = daemon.network.exchange().last();
+    schedule.ok_or_else(|| {
+        not_found(
             "there is no schedule yet; wait for a leader to compute one, and check `verwalter status` if \
          this persists",
         )
     })
 }
 
-fn old_schedule(daemon: &Daemon, name: &str, request: &Request) -> Result<Response, Response> {
+fn serve_schedule_backup(
+    daemon: &VerwalterDaemon,
+    name: &str,
+    request: &HttpRequest,
+) -> Result<HttpResponse, HttpResponse> {
     let path = backup::path(&daemon.options.storage, name);
     let file = path.and_then(|path| std::fs::File::open(path).ok());
-    let file = file.ok_or_else(|| missing("no such schedule backup; `verwalter diff list` lists them"))?;
+    let file = file.ok_or_else(|| not_found("no such schedule backup; `verwalter diff list` lists them"))?;
     // A client without an `Accept-Encoding` header accepts every encoding (RFC 9110, 12.5.3).
     if request.headers.get("accept-encoding") == Some("identity") {
         let text = std::io::read_to_string(flate2::read::GzDecoder::new(file));
-        let text = text.map_err(|e| Response::error(500, &e.to_string()))?;
-        return Ok(Response::bytes(200, "application/json", text));
+        let text = text.map_err(|e| HttpResponse::error(500, &e.to_string()))?;
+        return Ok(HttpResponse::bytes(200, "application/json", text));
     }
-    let answer =
-        Response::file("application/json", file).map_err(|e| Response::error(500, &e.to_string()))?;
-    Ok(answer.header("Content-Encoding", "gzip"))
+    let response =
+        HttpResponse::file("application/json", file).map_err(|e| HttpResponse::error(500, &e.to_string()))?;
+    Ok(response.header("Content-Encoding", "gzip"))
 }
 
-fn module(daemon: &Daemon, name: &str) -> Result<Response, Response> {
+fn serve_wasm_module(daemon: &VerwalterDaemon, name: &str) -> Result<HttpResponse, HttpResponse> {
     let is_known = ["scheduler.wasm", "query.wasm"].contains(&name);
-    let root = Root::open(daemon.options.config.join("scheduler/v1")).ok();
+    let root = ConfinedRoot::open(daemon.options.config.join("scheduler/v1")).ok();
     let file = if is_known {
         root.and_then(|root| root.open_read(name).ok())
     } else {
         None
     };
     let file = file.ok_or_else(|| {
-        missing("no such WebAssembly module; only scheduler.wasm and query.wasm in scheduler/v1 are served")
+        not_found("no such WebAssembly module; only scheduler.wasm and query.wasm in scheduler/v1 are served")
     })?;
-    Response::file("application/wasm", file).map_err(|e| Response::error(500, &e.to_string()))
+    HttpResponse::file("application/wasm", file).map_err(|e| HttpResponse::error(500, &e.to_string()))
 }
 
-fn parsed(text: &str) -> Value {
+fn parse_json_or_null(text: &str) -> Value {
     serde_json::from_str(text).unwrap_or_default()
 }
 
-fn register(daemon: &mut Daemon, client: Option<Id>, request: &Request, now: Now) -> Result<u64, Response> {
+fn register_action(
+    daemon: &mut VerwalterDaemon,
+    client: Option<HttpConnectionId>,
+    request: &HttpRequest,
+    now: ClockReading,
+) -> Result<u64, HttpResponse> {
     let action: Value = request.json()?;
-    must_lead(daemon)?;
-    daemon.history.add(now.wall, &history::asked(&action));
+    require_leader(daemon)?;
+    daemon.history.add(now.wall, &history::describe_action(&action));
     let id = daemon.scheduling.register(action, client, now);
-    daemon.own_metrics.action();
+    daemon.own_metrics.count_action();
     id.ok_or_else(|| {
-        Response::error(
+        HttpResponse::error(
             429,
             "too many actions are pending; check `verwalter status` for a scheduler error",
         )
     })
 }
 
-fn must_lead(daemon: &Daemon) -> Result<(), Response> {
+fn require_leader(daemon: &VerwalterDaemon) -> Result<(), HttpResponse> {
     let status = daemon.network.status();
     if status.is_leader {
         return Ok(());
     }
-    let leader = status.leader.map(|id| daemon.name_of(id));
+    let leader = status.leader.map(|id| daemon.hostname_of(id));
     let leader = leader.map_or("there is currently no leader".into(), |name| {
         format!("the leader is {name}")
     });
-    let why = format!("only the leader accepts actions; {leader}");
-    Err(Response::error(503, &why))
+    let reason = format!("only the leader accepts actions; {leader}");
+    Err(HttpResponse::error(503, &reason))
 }
 
-fn preview(daemon: &mut Daemon, client: Id, request: &Request) -> Result<(), Response> {
+fn preview(
+    daemon: &mut VerwalterDaemon,
+    client: HttpConnectionId,
+    request: &HttpRequest,
+) -> Result<(), HttpResponse> {
     let action: Value = request.json()?;
-    must_lead(daemon)?;
+    require_leader(daemon)?;
     if daemon.network.exchange().stable().is_none() {
-        let why = "the scheduler has not produced a schedule yet; try again in a few seconds";
-        return Err(Response::error(503, why));
+        let reason = "the scheduler has not produced a schedule yet; try again in a few seconds";
+        return Err(HttpResponse::error(503, reason));
     }
     match daemon.scheduling.preview(action, client) {
         true => Ok(()),
-        false => Err(busy()),
+        false => Err(too_many_requests()),
     }
 }
 
-fn relay(daemon: &mut Daemon, call: http::Call, client: Id) -> Result<(), Response> {
+fn relay(
+    daemon: &mut VerwalterDaemon,
+    call: http::OutgoingHttpRequest,
+    client: HttpConnectionId,
+) -> Result<(), HttpResponse> {
     match daemon.relay(call, client) {
         true => Ok(()),
-        false => Err(busy()),
+        false => Err(too_many_requests()),
     }
 }
 
 /// Builds the request for another node's status. It is authenticated only if the client may read secrets.
-fn status_of(daemon: &Daemon, hostname: &str, reads: bool) -> Result<http::Call, Response> {
-    let call = http::Call::new(Method::Get, peer(daemon, hostname)?, "/v1/status");
-    let key = daemon.options.keys.all().first().filter(|_| reads);
-    Ok(remote::with_pass(call, key, "/v1/status"))
+fn peer_status_request(
+    daemon: &VerwalterDaemon,
+    hostname: &str,
+    may_read_secrets: bool,
+) -> Result<http::OutgoingHttpRequest, HttpResponse> {
+    let call = http::OutgoingHttpRequest::new(HttpMethod::Get, peer_address(daemon, hostname)?, "/v1/status");
+    let key = daemon.options.keys.all().first().filter(|_| may_read_secrets);
+    Ok(remote::sign_get(call, key, "/v1/status"))
 }
 
 /// Returns the address of the verwalter daemon on the node `hostname`.
-fn peer(daemon: &Daemon, hostname: &str) -> Result<SocketAddr, Response> {
+fn peer_address(daemon: &VerwalterDaemon, hostname: &str) -> Result<SocketAddr, HttpResponse> {
     let mut peers = daemon.network.peers().iter();
-    let known = peers.find(|(_, peer)| peer.hostname == hostname);
-    let address = known.and_then(|(id, _)| daemon.network.address(*id));
-    address.ok_or_else(|| missing("no peer has this name; `verwalter nodes` lists the nodes"))
+    let found = peers.find(|(_, peer)| peer.hostname == hostname);
+    let address = found.and_then(|(id, _)| daemon.network.address(*id));
+    address.ok_or_else(|| not_found("no peer has this name; `verwalter nodes` lists the nodes"))
 }
 
-fn busy() -> Response {
-    Response::error(429, "too many concurrent requests; try again in a few seconds")
+fn too_many_requests() -> HttpResponse {
+    HttpResponse::error(429, "too many concurrent requests; try again in a few seconds")
 }
 
-fn log(daemon: &Daemon, source: Source<'_>, name: &str) -> Result<Response, Response> {
-    let none = match source {
-        Source::Changes => {
+fn serve_log(
+    daemon: &VerwalterDaemon,
+    source: RequestedLogStream<'_>,
+    name: &str,
+) -> Result<HttpResponse, HttpResponse> {
+    let not_found_message = match source {
+        RequestedLogStream::Changes => {
             "no such log: the scheduler has not reported any changes; `verwalter events` shows the cluster \
              history"
         }
-        Source::Role(_) => {
+        RequestedLogStream::Role(_) => {
             "no such log: the role has never run on this node; `verwalter roles` shows where it runs"
         }
         _ => "no such log; it may not have been written yet",
     };
     let file = reader::open(&daemon.options.logs, source, name);
-    let answer = file.and_then(|file| Response::file("text/plain; charset=utf-8", file));
-    answer.map_err(|e| match e.kind() {
-        ErrorKind::NotFound => missing(none),
-        _ => Response::error(500, &e.to_string()),
+    let response = file.and_then(|file| HttpResponse::file("text/plain; charset=utf-8", file));
+    response.map_err(|e| match e.kind() {
+        ErrorKind::NotFound => not_found(not_found_message),
+        _ => HttpResponse::error(500, &e.to_string()),
     })
 }
 
 /// Serves the stderr log of a role's containers from lithos's default log directory.
-fn containers(role: &str) -> Result<Response, Response> {
-    let file = Root::open(instances::log::DIR).and_then(|root| root.open_read(format!("{role}.log")));
-    let answer = file.and_then(|file| Response::file("text/plain; charset=utf-8", file));
-    answer.map_err(|_| {
-        missing(
+fn serve_container_log(role: &str) -> Result<HttpResponse, HttpResponse> {
+    let file = ConfinedRoot::open(instances::log::STDIO_LOG_DIR)
+        .and_then(|root| root.open_read(format!("{role}.log")));
+    let response = file.and_then(|file| HttpResponse::file("text/plain; charset=utf-8", file));
+    response.map_err(|_| {
+        not_found(
             "no such log in /var/log/lithos/stderr; check the role name, and that the role has run on this \
          node",
         )
     })
 }
 
-fn external(daemon: &Daemon, name: &str, path: &str) -> Result<Response, Response> {
-    let folders = Folders::load(&daemon.options.config).map_err(|e| Response::error(500, &e))?;
+fn serve_external_log(
+    daemon: &VerwalterDaemon,
+    name: &str,
+    path: &str,
+) -> Result<HttpResponse, HttpResponse> {
+    let folders = ExternalLogDirs::load(&daemon.options.config).map_err(|e| HttpResponse::error(500, &e))?;
     let file = folders.open(&format!("{name}/{path}"));
-    let answer = file.and_then(|file| Response::file("text/plain; charset=utf-8", file));
-    answer.map_err(|e| match e.kind() {
-        ErrorKind::PermissionDenied => Response::error(
+    let response = file.and_then(|file| HttpResponse::file("text/plain; charset=utf-8", file));
+    response.map_err(|e| match e.kind() {
+        ErrorKind::PermissionDenied => HttpResponse::error(
             403,
             "this name is not in any log-dirs in sandbox/, or the file is unreadable; add its directory \
              to log-dirs, or check the file's permissions",
         ),
-        _ => missing("no such log; it may not have been written yet"),
+        _ => not_found("no such log; it may not have been written yet"),
     })
 }
 
-fn leader(daemon: &Daemon) -> Result<Response, Response> {
+fn redirect_to_leader(daemon: &VerwalterDaemon) -> Result<HttpResponse, HttpResponse> {
     let status = daemon.network.status();
     let name = match status.leader.and_then(|id| daemon.network.peers().get(&id)) {
         _ if status.is_leader => &daemon.options.name,
         Some(peer) => &peer.name,
         None => {
-            return Err(Response::error(
+            return Err(HttpResponse::error(
                 503,
                 "the cluster has no leader; try again in a few seconds",
             ))
         }
     };
     let port = daemon.options.address.port();
-    Ok(Response::redirect(&format!("http://{name}:{port}/")))
+    Ok(HttpResponse::redirect(&format!("http://{name}:{port}/")))
 }

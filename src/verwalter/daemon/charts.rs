@@ -9,40 +9,50 @@ use std::net::SocketAddr;
 
 use serde_json::{json, Map, Value};
 
-use crate::http::{Call, Method};
+use crate::http::{HttpMethod, OutgoingHttpRequest};
 
-const LARGEST: usize = 8 << 20;
+const MAX_RESPONSE_BYTES: usize = 8 << 20;
 /// Timeout of a chart query. The cantal agent itself waits up to three seconds for the other nodes.
-const TIME: u64 = 5000;
+const QUERY_TIMEOUT_MS: u64 = 5000;
 /// Length of the time range that the charts show.
-const SPAN: u64 = 600_000;
+const CHART_SPAN_MS: u64 = 600_000;
 
 /// Builds a cluster-wide query for the local cantal agent. `data` is the content of the schedule.
-pub fn call(agent: SocketAddr, role: &str, data: Option<&Map<String, Value>>) -> Call {
+pub fn chart_request(
+    agent: SocketAddr,
+    role: &str,
+    data: Option<&Map<String, Value>>,
+) -> OutgoingHttpRequest {
     let body = json!({ "rules": rules(role, data) }).to_string();
-    let call = Call::new(Method::Post, agent, "/v2/cluster/query");
-    call.body("application/json", body).limit(LARGEST).time(TIME)
+    let call = OutgoingHttpRequest::new(HttpMethod::Post, agent, "/v2/cluster/query");
+    call.body("application/json", body)
+        .max_response_bytes(MAX_RESPONSE_BYTES)
+        .timeout_ms(QUERY_TIMEOUT_MS)
 }
 
 fn rules(role: &str, data: Option<&Map<String, Value>>) -> Map<String, Value> {
-    let group = format!(r"(^|\.)lithos\.{}:", regex::escape(role));
+    let cgroup_pattern = format!(r"(^|\.)lithos\.{}:", regex::escape(role));
     let rule = |metric: &str, functions: Value| {
-        let condition = json!(["And", ["Eq", "metric", metric], ["RegexLike", "cgroup", group]]);
+        let condition = json!([
+            "And",
+            ["Eq", "metric", metric],
+            ["RegexLike", "cgroup", cgroup_pattern]
+        ]);
         let series = json!({ "source": "Fine", "condition": condition });
-        json!({ "series": series, "extract": ["HistoryByTime", SPAN], "functions": functions })
+        json!({ "series": series, "extract": ["HistoryByTime", CHART_SPAN_MS], "functions": functions })
     };
     let mut rules = Map::new();
-    let processors = json!([["NonNegativeDerivative"], ["Sum", "Ignore"]]);
-    rules.insert("cpu".into(), rule("cgroup.cpu.usage", processors));
+    let cpu_functions = json!([["NonNegativeDerivative"], ["Sum", "Ignore"]]);
+    rules.insert("cpu".into(), rule("cgroup.cpu.usage", cpu_functions));
     let memory = json!([["Sum", "Ignore"]]);
     rules.insert("memory".into(), rule("cgroup.memory.current", memory));
-    let own = data.and_then(|data| data.get("query_metrics")?.get("rules")?.as_object());
+    let custom_rules = data.and_then(|data| data.get("query_metrics")?.get("rules")?.as_object());
     let prefix = format!("{role}.");
-    let own = own
+    let custom_rules = custom_rules
         .into_iter()
         .flatten()
         .filter(|(name, _)| name.starts_with(&prefix));
-    rules.extend(own.map(|(name, rule)| (name.clone(), rule.clone())));
+    rules.extend(custom_rules.map(|(name, rule)| (name.clone(), rule.clone())));
     rules
 }
 
@@ -51,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_role_is_asked_for_by_its_name() {
+    fn rules_are_selected_by_role_name() {
         let data = json!({"query_metrics": {"rules": {"shop.rps": {"a": 1}, "shopping.rps": {}, "cpu": {}}}});
         let rules = rules("shop", data.as_object());
         assert_eq!(rules.keys().collect::<Vec<_>>(), ["cpu", "memory", "shop.rps"]);

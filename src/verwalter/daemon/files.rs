@@ -13,25 +13,25 @@ use crate::config::document::read_limited;
 use crate::verwalter::template::folder;
 
 /// The subdirectories of the configuration directory that are listed.
-const FOLDERS: [&str; 3] = ["runtime", "scheduler", "templates"];
+const LISTED_DIRECTORIES: [&str; 3] = ["runtime", "scheduler", "templates"];
 /// Maximum number of files to hash. Hashing blocks the event loop, and a leader must keep sending heartbeats.
-const MOST: usize = 5000;
-const LARGEST: usize = 32 << 20;
+const MAX_FILES: usize = 5000;
+const MAX_TOTAL_BYTES: usize = 32 << 20;
 
 /// Maps the path of each file to its SHA-1 digest, or to an error message if the file is unreadable.
 ///
 /// Fails if the limits are exceeded or a directory cannot be read.
 pub fn digests(config: &Path) -> Result<BTreeMap<String, String>, String> {
     let (mut all, mut bytes) = (BTreeMap::new(), 0);
-    for name in FOLDERS {
-        let files = match folder::files(&config.join(name)) {
+    for name in LISTED_DIRECTORIES {
+        let files = match folder::list_files(&config.join(name)) {
             Err(e) if e.kind() == ErrorKind::NotFound => continue,
             files => files.map_err(|e| format!("{name}/: {e}"))?,
         };
         for path in files.iter().map(|file| format!("{name}/{file}")) {
-            if all.len() >= MOST || bytes > LARGEST {
+            if all.len() >= MAX_FILES || bytes > MAX_TOTAL_BYTES {
                 return Err(format!(
-                    "cannot compare more than {MOST} files or 32 MiB; use `rsync --dry-run --checksum` instead"
+                    "cannot compare more than {MAX_FILES} files or 32 MiB; use `rsync --dry-run --checksum` instead"
                 ));
             }
             let digest = read_limited(&config.join(&path)).map(|text| {

@@ -3,16 +3,16 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-use crate::cli::{Flag, Manual, Parsed, Tool};
-use crate::cluster::{Keys, MachineId, MACHINE_ID};
-use crate::http::page::path_of_proxy;
+use crate::cli::{CliDefinition, CliOption, ManPageContent, ParsedArgs};
+use crate::cluster::{ClusterKeyring, MachineId, MACHINE_ID};
+use crate::http::page::parse_path_prefix;
 use crate::sys::names;
-use crate::verwalter::election::LONGEST_NAME;
-use crate::verwalter::facts::LONGEST_ZONE;
+use crate::verwalter::election::MAX_NAME_BYTES;
+use crate::verwalter::facts::MAX_ZONE_BYTES;
 
 /// Identifies a command-line flag of the `verwalter` daemon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Opt {
+pub enum VerwalterDaemonFlag {
     /// `--config-dir`
     Config,
     /// `--storage-dir`
@@ -36,11 +36,11 @@ pub enum Opt {
     /// `--lithos`
     Lithos,
     /// `--time-limit`
-    Limit,
+    TimeLimit,
     /// `--cluster-name`
     Cluster,
     /// `--cluster-key`
-    Secret,
+    ClusterKey,
     /// `--override-machine-id`
     MachineId,
     /// `--default-frontend`
@@ -58,45 +58,45 @@ pub enum Opt {
 }
 
 /// The flags and the manual page of the `verwalter` daemon.
-pub const TOOL: Tool<Opt> = Tool {
+pub const TOOL: CliDefinition<VerwalterDaemonFlag> = CliDefinition {
     flags: &[
-        Flag::new(Opt::Config, &["--config-dir"], "Directory with the scheduler, templates and runtime metadata (default /etc/verwalter)").takes("dir"),
-        Flag::new(Opt::Storage, &["--storage-dir"], "Directory for persistent state (default /var/lib/verwalter)").takes("dir"),
-        Flag::new(Opt::Logs, &["--log-dir"], "Directory for deployment logs (default /var/log/verwalter)").takes("dir"),
-        Flag::new(Opt::Host, &["--host"], "Address to listen on (default 127.0.0.1)").takes("ip"),
-        Flag::new(Opt::Port, &["--port"], "Port for HTTP (TCP) and elections (UDP); must be the same on all nodes (default 8379)")
+        CliOption::new(VerwalterDaemonFlag::Config, &["--config-dir"], "Directory with the scheduler, templates and runtime metadata (default /etc/verwalter)").takes("dir"),
+        CliOption::new(VerwalterDaemonFlag::Storage, &["--storage-dir"], "Directory for persistent state (default /var/lib/verwalter)").takes("dir"),
+        CliOption::new(VerwalterDaemonFlag::Logs, &["--log-dir"], "Directory for deployment logs (default /var/log/verwalter)").takes("dir"),
+        CliOption::new(VerwalterDaemonFlag::Host, &["--host"], "Address to listen on (default 127.0.0.1)").takes("ip"),
+        CliOption::new(VerwalterDaemonFlag::Port, &["--port"], "Port for HTTP (TCP) and elections (UDP); must be the same on all nodes (default 8379)")
             .takes("port"),
-        Flag::new(Opt::Hostname, &["--hostname"], "Name of this node in schedules (default: the host name)").takes("name"),
-        Flag::new(Opt::Name, &["--name"], "DNS name under which browsers reach this node (default: the value of --hostname); if repeated, \
+        CliOption::new(VerwalterDaemonFlag::Hostname, &["--hostname"], "Name of this node in schedules (default: the host name)").takes("name"),
+        CliOption::new(VerwalterDaemonFlag::Name, &["--name"], "DNS name under which browsers reach this node (default: the value of --hostname); if repeated, \
             the last one is used in links").takes("name"),
-        Flag::new(Opt::ProxyPath, &["--proxy-path"], "URL path prefix of the web UI, if a reverse proxy does not strip it")
+        CliOption::new(VerwalterDaemonFlag::ProxyPath, &["--proxy-path"], "URL path prefix of the web UI, if a reverse proxy does not strip it")
             .takes("path"),
-        Flag::new(Opt::Zone, &["--zone"], "Availability zone of this node, such as a rack or a data center. Instances are spread across \
+        CliOption::new(VerwalterDaemonFlag::Zone, &["--zone"], "Availability zone of this node, such as a rack or a data center. Instances are spread across \
             zones, then across nodes")
             .takes("name"),
-        Flag::new(Opt::Cantal, &["--cantal"], "Address of the cantal agent on this node (default 127.0.0.1:22682)")
+        CliOption::new(VerwalterDaemonFlag::Cantal, &["--cantal"], "Address of the cantal agent on this node (default 127.0.0.1:22682)")
             .takes("ip:port"),
-        Flag::new(Opt::Lithos, &["--lithos"], "Path of the lithos metric files, without the extension; they provide the health of instances \
+        CliOption::new(VerwalterDaemonFlag::Lithos, &["--lithos"], "Path of the lithos metric files, without the extension; they provide the health of instances \
             (default /run/lithos/metrics)")
             .takes("path"),
-        Flag::new(Opt::Limit, &["--time-limit"], "Timeout for all commands of a role together (default 180)").takes("seconds"),
-        Flag::new(Opt::Cluster, &["--cluster-name"], "Ignore nodes with a different cluster name").takes("name"),
-        Flag::new(Opt::Secret, &["--cluster-key"], "Cluster key file. Packets and modifying requests without this key are rejected (default \
+        CliOption::new(VerwalterDaemonFlag::TimeLimit, &["--time-limit"], "Timeout for all commands of a role together (default 180)").takes("seconds"),
+        CliOption::new(VerwalterDaemonFlag::Cluster, &["--cluster-name"], "Ignore nodes with a different cluster name").takes("name"),
+        CliOption::new(VerwalterDaemonFlag::ClusterKey, &["--cluster-key"], "Cluster key file. Packets and modifying requests without this key are rejected (default \
             /etc/orchestration.key, if it exists)")
             .takes("file"),
-        Flag::new(Opt::MachineId, &["--override-machine-id"], "Use this ID instead of /etc/machine-id, for tests")
+        CliOption::new(VerwalterDaemonFlag::MachineId, &["--override-machine-id"], "Use this ID instead of /etc/machine-id, for tests")
             .takes("hex"),
-        Flag::new(Opt::Frontend, &["--default-frontend"], "Custom web UI to show by default: a directory under frontend/ in the configuration")
+        CliOption::new(VerwalterDaemonFlag::Frontend, &["--default-frontend"], "Custom web UI to show by default: a directory under frontend/ in the configuration")
             .takes("name"),
-        Flag::new(Opt::TryScheduler, &["--try-scheduler"], "Run the scheduler once on input saved from /v1/scheduler_input (- for standard input), print \
+        CliOption::new(VerwalterDaemonFlag::TryScheduler, &["--try-scheduler"], "Run the scheduler once on input saved from /v1/scheduler_input (- for standard input), print \
             the result and exit")
             .takes("file"),
-        Flag::new(Opt::DryRun, &["-n", "--dry-run"], "Print what would be rendered and executed, without changing anything"),
-        Flag::new(Opt::Sudo, &["--use-sudo"], "Start verwalter_render through sudo"),
-        Flag::new(Opt::ForceLeader, &["--debug-force-leader"], "Act as the leader without an election"),
-        Flag::new(Opt::Minority, &["--allow-minority-cluster"], "Elect a leader even without a quorum"),
+        CliOption::new(VerwalterDaemonFlag::DryRun, &["-n", "--dry-run"], "Print what would be rendered and executed, without changing anything"),
+        CliOption::new(VerwalterDaemonFlag::Sudo, &["--use-sudo"], "Start verwalter_render through sudo"),
+        CliOption::new(VerwalterDaemonFlag::ForceLeader, &["--debug-force-leader"], "Act as the leader without an election"),
+        CliOption::new(VerwalterDaemonFlag::Minority, &["--allow-minority-cluster"], "Elect a leader even without a quorum"),
     ],
-    manual: Manual {
+    manual: ManPageContent {
         section: 8,
         description: &[
             "Elects a leader among the nodes that the cantal agent has discovered. Whenever something \
@@ -131,12 +131,12 @@ pub const TOOL: Tool<Opt> = Tool {
         ],
         see_also: &["verwalter_render(1)", "cantal-agent(8)", "lithos_switch(8)"],
     },
-    ..Tool::new("verwalter", "schedules services across the nodes of a cluster")
+    ..CliDefinition::new("verwalter", "schedules services across the nodes of a cluster")
 };
 
 /// The parsed command-line options of the `verwalter` daemon.
 #[derive(Debug, Clone)]
-pub struct Options {
+pub struct VerwalterDaemonOptions {
     /// The configuration directory.
     pub config: PathBuf,
     /// The directory for persistent state.
@@ -160,11 +160,11 @@ pub struct Options {
     /// The path of lithos's metric files, without the extension.
     pub lithos: PathBuf,
     /// Timeout in milliseconds for all commands of a role together. `None` selects the default.
-    pub limit: Option<u64>,
+    pub time_limit_ms: Option<u64>,
     /// The cluster name. May be empty.
     pub cluster: String,
     /// The cluster keys. If there are none, every client is trusted.
-    pub keys: Keys,
+    pub keys: ClusterKeyring,
     /// The cluster key file, if it was given on the command line.
     pub key_file: Option<String>,
     /// The machine ID of this node.
@@ -178,88 +178,97 @@ pub struct Options {
     /// Whether to act as the leader without an election.
     pub force_leader: bool,
     /// Whether a leader may be elected without a quorum.
-    pub minority: bool,
+    pub allow_minority: bool,
 }
 
-impl Options {
+impl VerwalterDaemonOptions {
     /// Validates the parsed flags. An error consists of the exit code and a message for the user.
-    pub fn new(parsed: &Parsed<Opt>) -> Result<Options, (i32, String)> {
+    pub fn new(parsed: &ParsedArgs<VerwalterDaemonFlag>) -> Result<VerwalterDaemonOptions, (i32, String)> {
         let last = |key| parsed.values(key).last().map(|value| value.to_string());
         let path = |key, default| path(parsed, key, default);
         let usage = |text: String| (TOOL.usage_exit, text);
-        let host: IpAddr = last(Opt::Host)
+        let host: IpAddr = last(VerwalterDaemonFlag::Host)
             .map_or(Ok([127, 0, 0, 1].into()), |text| {
-                let wrong = format!("--host {text}: expected an IP address, such as 127.0.0.1 or 0.0.0.0");
-                text.parse().map_err(|_| wrong)
+                let message = format!("--host {text}: expected an IP address, such as 127.0.0.1 or 0.0.0.0");
+                text.parse().map_err(|_| message)
             })
             .map_err(usage)?;
-        let port = last(Opt::Port)
+        let port = last(VerwalterDaemonFlag::Port)
             .map_or(Ok(8379), |text| {
                 let port: Option<u16> = text.parse().ok().filter(|port| *port > 0);
                 port.ok_or(format!("--port {text}: expected a number from 1 to 65535"))
             })
             .map_err(usage)?;
-        let cantal = last(Opt::Cantal)
+        let cantal = last(VerwalterDaemonFlag::Cantal)
             .map_or(Ok(([127, 0, 0, 1], 22682).into()), |text| {
-                let wrong = format!("--cantal {text}: expected an address and port, such as 127.0.0.1:22682");
-                text.parse().map_err(|_| wrong)
+                let message =
+                    format!("--cantal {text}: expected an address and port, such as 127.0.0.1:22682");
+                text.parse().map_err(|_| message)
             })
             .map_err(usage)?;
-        let cluster = last(Opt::Cluster).unwrap_or_default();
-        if cluster.len() > LONGEST_NAME {
+        let cluster = last(VerwalterDaemonFlag::Cluster).unwrap_or_default();
+        if cluster.len() > MAX_NAME_BYTES {
             return Err(usage(format!(
-                "--cluster-name is longer than {LONGEST_NAME} bytes"
+                "--cluster-name is longer than {MAX_NAME_BYTES} bytes"
             )));
         }
-        let zone = zone(last(Opt::Zone).unwrap_or_default()).map_err(usage)?;
-        let hostname = last(Opt::Hostname).unwrap_or_else(own_name);
-        let mut all_names = names::of_this_machine(&own_name());
-        let given = parsed.values(Opt::Name).into_iter().map(|name| name.to_string());
-        all_names.extend(given.chain([hostname.clone()]));
-        let proxy_path = last(Opt::ProxyPath).map_or(Ok(String::new()), |text| path_of_proxy(&text));
-        let keys = Keys::find(last(Opt::Secret).as_deref()).map_err(|e| (3, e))?;
-        let id = match last(Opt::MachineId) {
+        let zone = validate_zone(last(VerwalterDaemonFlag::Zone).unwrap_or_default()).map_err(usage)?;
+        let hostname = last(VerwalterDaemonFlag::Hostname).unwrap_or_else(system_hostname);
+        let mut all_names = names::host_aliases(&system_hostname());
+        let configured_names = parsed
+            .values(VerwalterDaemonFlag::Name)
+            .into_iter()
+            .map(|name| name.to_string());
+        all_names.extend(configured_names.chain([hostname.clone()]));
+        let proxy_path =
+            last(VerwalterDaemonFlag::ProxyPath).map_or(Ok(String::new()), |text| parse_path_prefix(&text));
+        let keys =
+            ClusterKeyring::load(last(VerwalterDaemonFlag::ClusterKey).as_deref()).map_err(|e| (3, e))?;
+        let id = match last(VerwalterDaemonFlag::MachineId) {
             Some(text) => text
                 .parse()
                 .map_err(|e| usage(format!("--override-machine-id: {e}")))?,
             None => MachineId::read(MACHINE_ID.as_ref()).map_err(|e| (3, e))?,
         };
-        Ok(Options {
+        Ok(VerwalterDaemonOptions {
             config: config(parsed),
-            storage: path(Opt::Storage, "/var/lib/verwalter"),
-            logs: path(Opt::Logs, "/var/log/verwalter"),
+            storage: path(VerwalterDaemonFlag::Storage, "/var/lib/verwalter"),
+            logs: path(VerwalterDaemonFlag::Logs, "/var/log/verwalter"),
             address: SocketAddr::new(host, port),
-            name: last(Opt::Name).unwrap_or_else(|| hostname.clone()),
+            name: last(VerwalterDaemonFlag::Name).unwrap_or_else(|| hostname.clone()),
             hostname,
             zone,
             all_names,
             proxy_path: proxy_path.map_err(|e| usage(format!("--proxy-path {e}")))?,
             cantal,
-            lithos: path(Opt::Lithos, "/run/lithos/metrics"),
-            limit: last(Opt::Limit).map(limit).transpose().map_err(usage)?,
+            lithos: path(VerwalterDaemonFlag::Lithos, "/run/lithos/metrics"),
+            time_limit_ms: last(VerwalterDaemonFlag::TimeLimit)
+                .map(parse_time_limit)
+                .transpose()
+                .map_err(usage)?,
             cluster,
             keys,
-            key_file: last(Opt::Secret),
+            key_file: last(VerwalterDaemonFlag::ClusterKey),
             id,
-            frontend: last(Opt::Frontend),
-            dry_run: parsed.has(Opt::DryRun),
-            sudo: parsed.has(Opt::Sudo),
-            force_leader: parsed.has(Opt::ForceLeader),
-            minority: parsed.has(Opt::Minority),
+            frontend: last(VerwalterDaemonFlag::Frontend),
+            dry_run: parsed.has(VerwalterDaemonFlag::DryRun),
+            sudo: parsed.has(VerwalterDaemonFlag::Sudo),
+            force_leader: parsed.has(VerwalterDaemonFlag::ForceLeader),
+            allow_minority: parsed.has(VerwalterDaemonFlag::Minority),
         })
     }
 }
 
-fn zone(text: String) -> Result<String, String> {
-    match text.len() > LONGEST_ZONE || text.chars().any(char::is_control) {
+fn validate_zone(text: String) -> Result<String, String> {
+    match text.len() > MAX_ZONE_BYTES || text.chars().any(char::is_control) {
         true => Err(format!(
-            "--zone: expected one line of at most {LONGEST_ZONE} bytes"
+            "--zone: expected one line of at most {MAX_ZONE_BYTES} bytes"
         )),
         false => Ok(text),
     }
 }
 
-fn limit(text: String) -> Result<u64, String> {
+fn parse_time_limit(text: String) -> Result<u64, String> {
     match text.parse::<u64>() {
         Ok(seconds @ 1..=86_400) => Ok(seconds * 1000),
         _ => Err(format!(
@@ -269,11 +278,11 @@ fn limit(text: String) -> Result<u64, String> {
 }
 
 /// Returns the absolute path of the configuration directory.
-pub fn config(parsed: &Parsed<Opt>) -> PathBuf {
-    path(parsed, Opt::Config, "/etc/verwalter")
+pub fn config(parsed: &ParsedArgs<VerwalterDaemonFlag>) -> PathBuf {
+    path(parsed, VerwalterDaemonFlag::Config, "/etc/verwalter")
 }
 
-fn path(parsed: &Parsed<Opt>, key: Opt, default: &str) -> PathBuf {
+fn path(parsed: &ParsedArgs<VerwalterDaemonFlag>, key: VerwalterDaemonFlag, default: &str) -> PathBuf {
     let path = PathBuf::from(
         parsed
             .values(key)
@@ -283,7 +292,7 @@ fn path(parsed: &Parsed<Opt>, key: Opt, default: &str) -> PathBuf {
     std::path::absolute(&path).unwrap_or(path)
 }
 
-fn own_name() -> String {
+fn system_hostname() -> String {
     let name = nix::unistd::gethostname().unwrap_or_default();
     match name.to_string_lossy() {
         name if name.is_empty() => "localhost".into(),
@@ -298,28 +307,28 @@ pub(super) mod tests {
     const ID: &str = "--override-machine-id 0f1e2d3c4b5a69788796a5b4c3d2e1f0";
 
     /// Parses `line` as the daemon's command line, with a fixed machine ID.
-    pub fn read(line: &str) -> Result<Options, (i32, String)> {
+    pub fn parse_options(line: &str) -> Result<VerwalterDaemonOptions, (i32, String)> {
         let words = format!("{ID} {line}");
-        Options::new(
+        VerwalterDaemonOptions::new(
             &TOOL
-                .read(words.split_whitespace().map(Into::into).collect())
+                .parse_args(words.split_whitespace().map(Into::into).collect())
                 .unwrap(),
         )
     }
 
     #[test]
     fn options_have_defaults_and_limits() {
-        let plain = read("").unwrap();
-        assert_eq!(plain.address.to_string(), "127.0.0.1:8379");
-        assert_eq!(plain.cantal.to_string(), "127.0.0.1:22682");
-        assert_eq!(plain.name, plain.hostname);
-        let some = read("--host 10.1.0.2 --port 80 --hostname a --storage-dir /s").unwrap();
+        let defaults = parse_options("").unwrap();
+        assert_eq!(defaults.address.to_string(), "127.0.0.1:8379");
+        assert_eq!(defaults.cantal.to_string(), "127.0.0.1:22682");
+        assert_eq!(defaults.name, defaults.hostname);
+        let custom = parse_options("--host 10.1.0.2 --port 80 --hostname a --storage-dir /s").unwrap();
         assert_eq!(
-            (some.address.to_string(), some.name),
+            (custom.address.to_string(), custom.name),
             ("10.1.0.2:80".into(), "a".into())
         );
-        assert_eq!(some.storage, PathBuf::from("/s"));
-        for (line, exit, part) in [
+        assert_eq!(custom.storage, PathBuf::from("/s"));
+        for (line, exit, expected) in [
             ("--host alpha", 2, "an IP address"),
             ("--port 0", 2, "from 1 to 65535"),
             ("--cantal 127.0.0.1", 2, "address and port"),
@@ -331,8 +340,8 @@ pub(super) mod tests {
             ("--override-machine-id 12", 2, "32 hexadecimal"),
             ("--cluster-key /nowhere/key", 3, "/nowhere/key"),
         ] {
-            let (code, error) = read(line).unwrap_err();
-            assert!(code == exit && error.contains(part), "{code} {error}");
+            let (code, error) = parse_options(line).unwrap_err();
+            assert!(code == exit && error.contains(expected), "{code} {error}");
         }
     }
 }

@@ -9,22 +9,22 @@ use regex::Regex;
 use rustc_serialize::base64::{ToBase64, STANDARD};
 use sha2::{Digest, Sha256};
 
-use crate::http::{Request, Response};
-use crate::sys::path::Root;
+use crate::http::{HttpRequest, HttpResponse};
+use crate::sys::path::ConfinedRoot;
 
 /// Subdirectories of a frontend whose files are served directly. All other paths return `index.html`, for
 /// client-side routing.
-const FOLDERS: [&str; 5] = ["js", "css", "fonts", "img", "files"];
+const ASSET_DIRECTORIES: [&str; 5] = ["js", "css", "fonts", "img", "files"];
 /// Maximum length of the part of an HTML page that is scanned for inline scripts.
-const LONGEST: u64 = 4 << 20;
+const MAX_SCANNED_HTML_BYTES: u64 = 4 << 20;
 
 /// Serves `/~NAME/…` and `/common/…`. Returns `None` for any other path.
-pub fn answer(config: &Path, request: &Request) -> Option<Response> {
+pub fn serve(config: &Path, request: &HttpRequest) -> Option<HttpResponse> {
     if !request.method.is_safe() {
         return None;
     }
     if let Some(rest) = request.path.strip_prefix("/common/") {
-        return Some(file(config, "common", rest));
+        return Some(serve_file(config, "common", rest));
     }
     let (name, rest) = request
         .path
@@ -35,45 +35,45 @@ pub fn answer(config: &Path, request: &Request) -> Option<Response> {
             (name, "")
         });
     let folder = rest.split('/').next().unwrap_or_default();
-    Some(match FOLDERS.contains(&folder) {
-        true => file(config, name, rest),
+    Some(match ASSET_DIRECTORIES.contains(&folder) {
+        true => serve_file(config, name, rest),
         false => index(config, name),
     })
 }
 
 /// Serves the `index.html` of the frontend `name`.
-pub fn index(config: &Path, name: &str) -> Response {
-    file(config, name, "index.html")
+pub fn index(config: &Path, name: &str) -> HttpResponse {
+    serve_file(config, name, "index.html")
 }
 
-fn file(config: &Path, name: &str, path: &str) -> Response {
+fn serve_file(config: &Path, name: &str, path: &str) -> HttpResponse {
     let is_name = !name.is_empty() && !name.starts_with('.') && !name.contains('/');
     let found = if is_name {
         Some(config.join("frontend").join(name))
     } else {
         None
     };
-    let file = found.and_then(|folder| Root::open(folder).ok()?.open_read(path).ok());
+    let file = found.and_then(|folder| ConfinedRoot::open(folder).ok()?.open_read(path).ok());
     let file = file.filter(|file| file.metadata().is_ok_and(|m| m.is_file()));
-    let answer = file.and_then(|file| served(kind(path), file).ok());
-    answer.unwrap_or_else(|| Response::error(404, &format!("frontend/{name} has no file {path}")))
+    let response = file.and_then(|file| file_response(content_type(path), file).ok());
+    response.unwrap_or_else(|| HttpResponse::error(404, &format!("frontend/{name} has no file {path}")))
 }
 
-fn served(kind: &str, file: File) -> io::Result<Response> {
-    if !kind.starts_with("text/html") {
-        return Response::file(kind, file);
+fn file_response(mime_type: &str, file: File) -> io::Result<HttpResponse> {
+    if !mime_type.starts_with("text/html") {
+        return HttpResponse::file(mime_type, file);
     }
     let mut page = Vec::new();
-    (&file).take(LONGEST).read_to_end(&mut page)?;
-    let policy = policy(&String::from_utf8_lossy(&page));
-    Ok(Response::file(kind, file)?.header("Content-Security-Policy", policy))
+    (&file).take(MAX_SCANNED_HTML_BYTES).read_to_end(&mut page)?;
+    let policy = content_security_policy(&String::from_utf8_lossy(&page));
+    Ok(HttpResponse::file(mime_type, file)?.header("Content-Security-Policy", policy))
 }
 
 /// Builds a Content Security Policy that allows WebAssembly, fonts, styles and the inline scripts of `page`.
 ///
 /// Scripts that are injected later, for example through a name or a log line, are blocked because they could
 /// steal the login token.
-fn policy(page: &str) -> String {
+fn content_security_policy(page: &str) -> String {
     // Normalize line endings as browsers do before they hash a script.
     let page = page.replace("\r\n", "\n").replace('\r', "\n");
     let scripts = Regex::new(r"(?i-u:<script)[^>]*>((?s:.*?))(?i-u:</script)");
@@ -94,7 +94,7 @@ fn policy(page: &str) -> String {
     )
 }
 
-fn kind(path: &str) -> &'static str {
+fn content_type(path: &str) -> &'static str {
     match path.rsplit_once('.').map_or("", |(_, end)| end) {
         "html" => "text/html; charset=utf-8",
         "css" => "text/css; charset=utf-8",
@@ -115,12 +115,12 @@ fn kind(path: &str) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::{Headers, Method};
-    use crate::sys::fs::tests::Temp;
+    use crate::http::{HttpHeaders, HttpMethod};
+    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
-    fn files_and_deep_links_are_served_and_nothing_else() {
-        let t = Temp::new();
+    fn serves_only_assets_and_deep_links() {
+        let t = TestTempDir::new();
         for path in [
             "alt/index.html",
             "alt/css/a.css",
@@ -133,14 +133,14 @@ mod tests {
         }
         std::os::unix::fs::symlink("/etc/passwd", t.0.join("frontend/alt/css/p.css")).unwrap();
         let status = |path: &str| {
-            let request = Request {
-                method: Method::Get,
+            let request = HttpRequest {
+                method: HttpMethod::Get,
                 path: path.into(),
                 query: String::new(),
-                headers: Headers::default(),
+                headers: HttpHeaders::default(),
                 body: Vec::new(),
             };
-            answer(&t.0, &request).map(|answer| answer.status())
+            serve(&t.0, &request).map(|response| response.status())
         };
         for path in [
             "/~alt",

@@ -5,63 +5,64 @@ use std::sync::LazyLock;
 
 use serde_json::{json, Value};
 
-use super::{access, status, Daemon};
-use crate::cluster::Now;
-use crate::daemon::usage::Usage;
-use crate::graphql::{Asked, News, Schema, Source};
-use crate::http::{Id, Message};
-use crate::verwalter::exchange::State;
+use super::{access, status, VerwalterDaemon};
+use crate::cluster::ClockReading;
+use crate::daemon::usage::ResourceUsageMonitor;
+use crate::graphql::{FieldResolver, GraphqlSchema, SelectedField, SubscriptionUpdatePolicy};
+use crate::http::{HttpConnectionId, WebSocketMessage};
+use crate::verwalter::exchange::ScheduleFetchState;
 use crate::verwalter::schedule::Schedule;
 
 /// The daemon's GraphQL schema.
-pub static SCHEMA: LazyLock<Schema> = LazyLock::new(|| Schema::new(include_str!("schema.graphql")));
+pub static SCHEMA: LazyLock<GraphqlSchema> =
+    LazyLock::new(|| GraphqlSchema::new(include_str!("schema.graphql")));
 
 /// Interval between checks for changes while a client has a subscription.
-const PAUSE: u64 = 250;
+const SUBSCRIPTION_POLL_INTERVAL_MS: u64 = 250;
 
 /// The name of the default frontend in older verwalter versions.
-const FRONTEND: &str = "common";
+const LEGACY_DEFAULT_FRONTEND: &str = "common";
 
 /// A snapshot of the daemon's state from which GraphQL queries are resolved.
-pub struct Answers {
+pub struct GraphqlStatusSnapshot {
     status: Value,
     schedule: Option<Rc<Schedule>>,
     /// Whether the client may see the schedule's variables.
-    reads: bool,
-    usage: Rc<Usage>,
+    may_read_secrets: bool,
+    usage: Rc<ResourceUsageMonitor>,
     time: u64,
 }
 
-impl Answers {
+impl GraphqlStatusSnapshot {
     /// Captures the daemon's current state.
-    pub fn new(daemon: &Daemon, reads: bool, now: Now) -> Answers {
-        Answers {
+    pub fn new(daemon: &VerwalterDaemon, may_read_secrets: bool, now: ClockReading) -> GraphqlStatusSnapshot {
+        GraphqlStatusSnapshot {
             status: status(daemon, now),
             schedule: daemon.network.exchange().last().cloned(),
-            reads,
+            may_read_secrets,
             usage: Rc::clone(&daemon.usage),
             time: now.wall,
         }
     }
 }
 
-impl Source for Answers {
-    fn field(&self, asked: &Asked) -> Value {
-        if asked.name != "status" {
+impl FieldResolver for GraphqlStatusSnapshot {
+    fn resolve(&self, selection: &SelectedField) -> Value {
+        if selection.name != "status" {
             return json!({ "ok": true });
         }
         let mut status = self.status.clone();
-        if let Some(schedule) = self.schedule.as_ref().filter(|_| asked.wants("schedule")) {
+        if let Some(schedule) = self.schedule.as_ref().filter(|_| selection.selects("schedule")) {
             let stamp = schedule.stamp();
-            let data = match self.reads {
+            let data = match self.may_read_secrets {
                 true => json!(schedule.data()),
-                false => access::data(schedule),
+                false => access::redacted_data(schedule),
             };
             status["schedule"] = json!({
                 "timestamp": stamp.timestamp, "hash": stamp.hash, "origin": stamp.origin, "data": data,
             });
         }
-        if asked.wants("selfReport") || asked.wants("threadsReport") {
+        if selection.selects("selfReport") || selection.selects("threadsReport") {
             let report = self.usage.report(self.time);
             status["selfReport"] = report.process.clone();
             status["threadsReport"] = report.threads.clone();
@@ -71,14 +72,14 @@ impl Source for Answers {
 }
 
 /// Returns the GraphQL `status` object, without the fields that are large or expensive to measure.
-fn status(daemon: &Daemon, now: Now) -> Value {
-    let all = status::of(daemon, now);
+fn status(daemon: &VerwalterDaemon, now: ClockReading) -> Value {
+    let all = status::node_status(daemon, now);
     let election = &all["election_state"];
     let fetch = match daemon.network.exchange().state() {
-        State::Unstable => "UNSTABLE",
-        State::StableLeader => "STABLE_LEADER",
-        State::Prefetching => "PREFETCHING",
-        State::Replicating { .. } => "REPLICATING",
+        ScheduleFetchState::Unstable => "UNSTABLE",
+        ScheduleFetchState::StableLeader => "STABLE_LEADER",
+        ScheduleFetchState::Prefetching => "PREFETCHING",
+        ScheduleFetchState::Replicating { .. } => "REPLICATING",
     };
     let mut leader = all["leader"].clone();
     if leader.is_object() {
@@ -89,11 +90,11 @@ fn status(daemon: &Daemon, now: Now) -> Value {
         "id": all["id"],
         "name": all["name"],
         "hostname": all["hostname"],
-        "defaultFrontend": daemon.options.frontend.as_deref().unwrap_or(FRONTEND),
+        "defaultFrontend": daemon.options.frontend.as_deref().unwrap_or(LEGACY_DEFAULT_FRONTEND),
         "roles": { "number": all["roles"], "failed": all["failed_roles"] },
         "peers": {
             "number": all["peers"],
-            "errorneous": errorneous(status::peers(daemon, now)),
+            "errorneous": peers_with_errors(status::peers(daemon, now)),
             "timestamp": all["peers_timestamp"],
         },
         "election": {
@@ -114,42 +115,50 @@ fn status(daemon: &Daemon, now: Now) -> Value {
 }
 
 /// Returns the peers that report errors, sorted by name.
-fn errorneous(peers: Value) -> Vec<Value> {
+fn peers_with_errors(peers: Value) -> Vec<Value> {
     let all = peers.as_array().cloned().unwrap_or_default().into_iter();
-    let mut wrong: Vec<Value> = all.filter(|peer| peer["errors"].as_u64() > Some(0)).collect();
-    wrong.sort_by_key(|peer| peer["name"].as_str().map(str::to_string));
-    wrong
+    let mut failing: Vec<Value> = all.filter(|peer| peer["errors"].as_u64() > Some(0)).collect();
+    failing.sort_by_key(|peer| peer["name"].as_str().map(str::to_string));
+    failing
 }
 
 /// Returns the snapshot that all subscribers share.
 ///
 /// Browsers cannot authenticate a WebSocket, so the snapshot excludes secrets if the cluster has a key.
-fn for_all(daemon: &Daemon, now: Now) -> Answers {
-    Answers::new(daemon, daemon.options.keys.all().is_empty(), now)
+fn subscriber_snapshot(daemon: &VerwalterDaemon, now: ClockReading) -> GraphqlStatusSnapshot {
+    GraphqlStatusSnapshot::new(daemon, daemon.options.keys.all().is_empty(), now)
 }
 
 /// Handles a GraphQL message from a WebSocket client.
-pub fn hear(daemon: &mut Daemon, client: Id, message: &Message, now: Now) {
-    let answers = for_all(daemon, now);
+pub fn handle_message(
+    daemon: &mut VerwalterDaemon,
+    client: HttpConnectionId,
+    message: &WebSocketMessage,
+    now: ClockReading,
+) {
+    let snapshot = subscriber_snapshot(daemon, now);
     daemon
         .subscriptions
-        .hear(&mut daemon.server, client, message, &answers);
+        .handle_message(&mut daemon.server, client, message, &snapshot);
 }
 
 /// Sends changes to subscribers, at most once per `SUBSCRIPTION_POLL_INTERVAL_MS`.
-pub fn tell(daemon: &mut Daemon, now: Now) {
-    if deadline(daemon).is_some_and(|at| now.steady >= at) {
-        let answers = for_all(daemon, now);
-        daemon
-            .subscriptions
-            .tell(&mut daemon.server, News::Changes, &answers);
-        daemon.told = now.steady;
+pub fn notify_subscribers(daemon: &mut VerwalterDaemon, now: ClockReading) {
+    if deadline(daemon).is_some_and(|at| now.monotonic >= at) {
+        let snapshot = subscriber_snapshot(daemon, now);
+        daemon.subscriptions.publish_updates(
+            &mut daemon.server,
+            SubscriptionUpdatePolicy::OnChange,
+            &snapshot,
+        );
+        daemon.subscribers_notified_at = now.monotonic;
     }
 }
 
 /// Returns the time at which `notify_subscribers` must be called even if no event occurs.
-pub fn deadline(daemon: &Daemon) -> Option<u64> {
-    (!daemon.subscriptions.is_empty()).then_some(daemon.told + PAUSE)
+pub fn deadline(daemon: &VerwalterDaemon) -> Option<u64> {
+    (!daemon.subscriptions.is_empty())
+        .then_some(daemon.subscribers_notified_at + SUBSCRIPTION_POLL_INTERVAL_MS)
 }
 
 #[cfg(test)]
@@ -157,10 +166,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_machines_with_errors_are_listed_by_name() {
+    fn peers_with_errors_are_sorted_by_name() {
         let peer = |name: &str, errors: u64| json!({ "name": name, "errors": errors });
         let names = |all: Vec<Value>| all.iter().map(|peer| peer["name"].clone()).collect::<Vec<_>>();
-        let found = errorneous(json!([peer("c", 1), peer("b", 0), peer("a", 2)]));
+        let found = peers_with_errors(json!([peer("c", 1), peer("b", 0), peer("a", 2)]));
         assert_eq!(names(found), ["a", "c"]);
     }
 }

@@ -7,59 +7,65 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::instances::Instances;
-use super::network::{Network, ELECTION};
-use crate::cluster::Now;
-use crate::verwalter::events::{Event, Events};
-use crate::verwalter::instances::{Trouble, UNREACHABLE};
+use super::instances::InstanceHealthTracker;
+use super::network::{ClusterNetwork, ELECTION_GRACE_PERIOD_MS};
+use crate::cluster::ClockReading;
+use crate::verwalter::events::{ClusterEvent, ClusterEventLog};
+use crate::verwalter::instances::{ClusterProblem, UNREACHABLE_DISPLAY_TEXT};
 
 /// The cluster event log, and the last observed state against which changes are detected.
-pub struct History {
-    events: Events,
+pub struct ClusterHistory {
+    events: ClusterEventLog,
     leader: Option<String>,
     /// Time since which the cluster has had no leader, in monotonic milliseconds.
-    lost: Option<u64>,
+    leaderless_since: Option<u64>,
     /// The node and description of each current problem, indexed by subject. Descriptions exclude counters
     /// that keep changing.
-    troubles: BTreeMap<String, (String, String)>,
+    problems: BTreeMap<String, (String, String)>,
     schedule: String,
     error: Option<String>,
 }
 
-impl History {
+impl ClusterHistory {
     /// Opens the event log in the persistent `storage` directory.
-    pub fn new(storage: &Path) -> History {
-        History {
-            events: Events::new(storage),
+    pub fn new(storage: &Path) -> ClusterHistory {
+        ClusterHistory {
+            events: ClusterEventLog::new(storage),
             leader: None,
-            lost: None,
-            troubles: BTreeMap::new(),
+            leaderless_since: None,
+            problems: BTreeMap::new(),
             schedule: String::new(),
             error: None,
         }
     }
 
     /// Returns all recorded events, oldest first.
-    pub fn all(&self) -> Vec<Event> {
+    pub fn all(&self) -> Vec<ClusterEvent> {
         self.events.all()
     }
 
     /// Records an event. A write error is logged only when it differs from the previous one.
     pub fn add(&mut self, time: u64, text: &str) {
         let error = self.events.add(time, text).err();
-        if let Some(why) = error.as_ref().filter(|_| error != self.error) {
-            log::warn!("{why}");
+        if let Some(reason) = error.as_ref().filter(|_| error != self.error) {
+            log::warn!("{reason}");
         }
         self.error = error;
     }
 
     /// Records the changes since the last call. `hostname` is the name of this node.
-    pub fn turn(&mut self, hostname: &str, network: &Network, instances: &Instances, now: Now) {
-        self.look_for_leader(hostname, network, now);
-        if instances.is_complete(now.steady) {
+    pub fn turn(
+        &mut self,
+        hostname: &str,
+        network: &ClusterNetwork,
+        instances: &InstanceHealthTracker,
+        now: ClockReading,
+    ) {
+        self.record_leader_change(hostname, network, now);
+        if instances.is_complete(now.monotonic) {
             let is_known =
                 |name: &str| name == hostname || network.peers().values().any(|peer| peer.hostname == name);
-            self.compare(instances.troubles(), is_known, now);
+            self.record_problem_changes(instances.problems(), is_known, now);
         }
         let stable = network.exchange().stable();
         if let Some(schedule) = stable.filter(|schedule| schedule.stamp().hash != self.schedule) {
@@ -72,7 +78,7 @@ impl History {
         }
     }
 
-    fn look_for_leader(&mut self, hostname: &str, network: &Network, now: Now) {
+    fn record_leader_change(&mut self, hostname: &str, network: &ClusterNetwork, now: ClockReading) {
         let status = network.status();
         let other = status.leader.and_then(|id| network.peers().get(&id));
         let leader = match status.is_leader {
@@ -82,47 +88,56 @@ impl History {
         match leader {
             Some(name) => {
                 let was_lost = self
-                    .lost
+                    .leaderless_since
                     .take()
-                    .is_some_and(|since| now.steady >= since + ELECTION);
+                    .is_some_and(|since| now.monotonic >= since + ELECTION_GRACE_PERIOD_MS);
                 if was_lost || self.leader.as_deref() != Some(name) {
                     self.leader = Some(name.into());
                     self.add(now.wall, &format!("{name} became the leader"));
                 }
             }
             None => {
-                let since = *self.lost.get_or_insert(now.steady);
-                if now.steady >= since + ELECTION && self.leader.take().is_some() {
-                    self.add(now.date(since), "the cluster has no leader");
+                let since = *self.leaderless_since.get_or_insert(now.monotonic);
+                if now.monotonic >= since + ELECTION_GRACE_PERIOD_MS && self.leader.take().is_some() {
+                    self.add(now.to_wall_time(since), "the cluster has no leader");
                 }
             }
         }
     }
 
-    fn compare(&mut self, troubles: &[Trouble], is_known: impl Fn(&str) -> bool, now: Now) {
-        let present = troubles.iter().map(|trouble| {
-            let text = trouble.description().split(',').next().unwrap_or_default();
-            (trouble.subject(), (trouble.node.clone(), text.to_string()))
+    fn record_problem_changes(
+        &mut self,
+        problems: &[ClusterProblem],
+        is_known: impl Fn(&str) -> bool,
+        now: ClockReading,
+    ) {
+        let current = problems.iter().map(|problem| {
+            let text = problem.description().split(',').next().unwrap_or_default();
+            (problem.subject(), (problem.node.clone(), text.to_string()))
         });
-        let present: BTreeMap<String, (String, String)> = present.collect();
-        if present == self.troubles {
+        let current: BTreeMap<String, (String, String)> = current.collect();
+        if current == self.problems {
             return;
         }
-        let before = std::mem::replace(&mut self.troubles, present.clone());
-        for (subject, what) in &present {
-            if before.get(subject) != Some(what) {
-                self.add(now.wall, &format!("{subject} {}", what.1));
+        let before = std::mem::replace(&mut self.problems, current.clone());
+        for (subject, details) in &current {
+            if before.get(subject) != Some(details) {
+                self.add(now.wall, &format!("{subject} {}", details.1));
             }
         }
         for (subject, (node, text)) in before
             .iter()
-            .filter(|(subject, _)| !present.contains_key(*subject))
+            .filter(|(subject, _)| !current.contains_key(*subject))
         {
             // Do not record a recovery if the node is unreachable or was removed, because the state of its
             // services is unknown.
-            let is_silent = present.get(node).is_some_and(|(_, text)| text == UNREACHABLE);
-            match is_known(node) && !is_silent {
-                true if text == UNREACHABLE => self.add(now.wall, &format!("{subject} is up again")),
+            let is_unreachable = current
+                .get(node)
+                .is_some_and(|(_, text)| text == UNREACHABLE_DISPLAY_TEXT);
+            match is_known(node) && !is_unreachable {
+                true if text == UNREACHABLE_DISPLAY_TEXT => {
+                    self.add(now.wall, &format!("{subject} is up again"))
+                }
                 true => self.add(now.wall, &format!("{subject} is healthy again")),
                 false => {}
             }
@@ -131,7 +146,7 @@ impl History {
 }
 
 /// Describes an operator action in one line, such as `an operator requested shop retry version=v2`.
-pub fn asked(action: &Value) -> String {
+pub fn describe_action(action: &Value) -> String {
     let Some(button) = action.get("button").and_then(Value::as_object) else {
         return format!("an operator requested {action}");
     };
@@ -152,35 +167,42 @@ pub fn asked(action: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
     use serde_json::json;
 
     #[test]
-    fn a_crash_loop_is_one_event_until_it_is_over_and_silence_is_not_health() {
-        let t = Temp::new();
-        let mut history = History::new(&t.0);
-        let trouble = |text: &str| Trouble {
+    fn crash_loop_is_one_event_and_unreachable_node_is_not_a_recovery() {
+        let t = TestTempDir::new();
+        let mut history = ClusterHistory::new(&t.0);
+        let problem = |text: &str| ClusterProblem {
             node: "beta".into(),
             role: "shop".into(),
             daemon: "web".into(),
             text: text.into(),
-            ..Trouble::default()
+            ..ClusterProblem::default()
         };
-        let silent = Trouble {
+        let unreachable = ClusterProblem {
             node: "beta".into(),
             text: "does not answer".into(),
-            ..Trouble::default()
+            ..ClusterProblem::default()
         };
-        for (wall, troubles) in [
+        for (wall, problems) in [
             (1, vec![]),
-            (2, vec![trouble("is in a crash loop: exit code 1, 2 restarts")]),
-            (3, vec![trouble("is in a crash loop: exit code 1, 3 restarts")]),
+            (2, vec![problem("is in a crash loop: exit code 1, 2 restarts")]),
+            (3, vec![problem("is in a crash loop: exit code 1, 3 restarts")]),
             (4, vec![]),
-            (5, vec![trouble("is in a crash loop: signal 9, 2 restarts")]),
-            (6, vec![silent.clone()]),
+            (5, vec![problem("is in a crash loop: signal 9, 2 restarts")]),
+            (6, vec![unreachable.clone()]),
             (7, vec![]),
         ] {
-            history.compare(&troubles, |name| name == "beta", Now { wall, steady: wall });
+            history.record_problem_changes(
+                &problems,
+                |name| name == "beta",
+                ClockReading {
+                    wall,
+                    monotonic: wall,
+                },
+            );
         }
         let texts: Vec<_> = history.all().into_iter().map(|event| event.text).collect();
         let expected = [
@@ -196,7 +218,10 @@ mod tests {
     #[test]
     fn actions_are_one_line() {
         let button = json!({"button": {"role": "shop", "action": "retry", "version": "v2", "n": 1}});
-        assert_eq!(asked(&button), "an operator requested shop retry n=1 version=v2");
-        assert_eq!(asked(&json!("x")), "an operator requested \"x\"");
+        assert_eq!(
+            describe_action(&button),
+            "an operator requested shop retry n=1 version=v2"
+        );
+        assert_eq!(describe_action(&json!("x")), "an operator requested \"x\"");
     }
 }

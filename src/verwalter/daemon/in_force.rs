@@ -6,25 +6,25 @@ use std::rc::Rc;
 
 use serde_json::Value;
 
-use super::flags::Options;
-use super::query_module::{Found, QueryModule, Roles};
-use crate::http::{Id, Response};
-use crate::sys::calendar::Date;
-use crate::sys::poller::Poller;
-use crate::verwalter::apply::{Apply, Program, RoleStatus, Settings, Variables};
+use super::flags::VerwalterDaemonOptions;
+use super::query_module::{QueryModule, QueryModuleResult, QueryModuleRoles};
+use crate::http::{HttpConnectionId, HttpResponse};
+use crate::sys::calendar::UtcDateTime;
+use crate::sys::poller::EpollPoller;
+use crate::verwalter::apply::{ApplySettings, RendererProgram, RoleStatus, RoleVariables, ScheduleApplier};
 use crate::verwalter::instances::roles::{PartialSchedule, RoleProgress};
 use crate::verwalter::roles;
 use crate::verwalter::schedule::{backup, disk, Schedule};
 
 /// Delay before retrying to save a schedule.
-const SAVE_AGAIN: u64 = 5000;
+const SAVE_RETRY_INTERVAL_MS: u64 = 5000;
 /// Delay before retrying a schedule for which `query.wasm` returned no roles. The module may have been
 /// replaced by then.
-const ASK_AGAIN: u64 = 30_000;
+const QUERY_RETRY_INTERVAL_MS: u64 = 30_000;
 
 /// Applies schedules on this node.
-pub struct InForce {
-    apply: Apply,
+pub struct ActiveScheduleManager {
+    apply: ScheduleApplier,
     hostname: String,
     storage: PathBuf,
     dry_run: bool,
@@ -32,144 +32,157 @@ pub struct InForce {
     hash: Option<String>,
     /// A schedule, with its scheduler log, that waits for the next iteration of the event loop. Parsing and
     /// saving several megabytes in one iteration would delay a heartbeat.
-    adopted: Option<(Rc<Schedule>, Option<String>)>,
+    pending: Option<(Rc<Schedule>, Option<String>)>,
     /// Whether the set of locally complete images is known. No new schedule is applied before that.
-    knows_images: bool,
-    unsaved: Option<Unsaved>,
+    has_image_status: bool,
+    unsaved: Option<UnsavedSchedule>,
     query_module: QueryModule,
     /// The result of `query.wasm` for the active schedule. `None` if there is no query module.
-    found: Option<Result<Roles, String>>,
+    query_result: Option<Result<QueryModuleRoles, String>>,
     /// Time at which a failed `query.wasm` is retried, in monotonic milliseconds.
-    ask_again: Option<u64>,
+    query_retry_at: Option<u64>,
 }
 
 /// A schedule that could not be saved to disk.
-struct Unsaved {
+struct UnsavedSchedule {
     schedule: Rc<Schedule>,
-    why: String,
+    error: String,
     /// Time of the next attempt to save the schedule.
-    again: u64,
+    retry_at: u64,
 }
 
-impl InForce {
+impl ActiveScheduleManager {
     /// Creates the manager. If a required directory is missing, the error names it.
-    pub fn new(options: &Options, poller: &Poller, token: u64) -> Result<InForce, String> {
-        let usual = Settings::new(
+    pub fn new(
+        options: &VerwalterDaemonOptions,
+        poller: &EpollPoller,
+        token: u64,
+    ) -> Result<ActiveScheduleManager, String> {
+        let defaults = ApplySettings::new(
             &options.hostname,
             &options.config,
             &options.logs,
             &options.storage,
         );
-        let settings = Settings {
-            program: if options.sudo { Program::Sudo } else { Program::Own },
+        let settings = ApplySettings {
+            program: if options.sudo {
+                RendererProgram::Sudo
+            } else {
+                RendererProgram::CurrentExe
+            },
             dry_run: options.dry_run,
-            limit: options.limit.unwrap_or(usual.limit),
-            ..usual
+            time_limit_ms: options.time_limit_ms.unwrap_or(defaults.time_limit_ms),
+            ..defaults
         };
-        Ok(InForce {
-            apply: Apply::new(settings, poller, token).map_err(|e| e.to_string())?,
+        Ok(ActiveScheduleManager {
+            apply: ScheduleApplier::new(settings, poller, token).map_err(|e| e.to_string())?,
             hostname: options.hostname.clone(),
             storage: options.storage.clone(),
             dry_run: options.dry_run,
             hash: None,
-            adopted: None,
-            knows_images: false,
+            pending: None,
+            has_image_status: false,
             unsaved: None,
             query_module: QueryModule::new(&options.config, &options.hostname, poller, token),
-            found: None,
-            ask_again: None,
+            query_result: None,
+            query_retry_at: None,
         })
     }
 
     /// Queues `schedule` to be applied by the next call to `turn`, unless it is already active.
     ///
     /// `scheduler_log` is the scheduler's output if the scheduler ran on this node.
-    pub fn adopt(&mut self, schedule: &Rc<Schedule>, printed: Option<String>) {
+    pub fn adopt(&mut self, schedule: &Rc<Schedule>, scheduler_log: Option<String>) {
         let hash = &schedule.stamp().hash;
         if self.hash.as_ref() != Some(hash) {
             self.hash = Some(hash.clone());
-            self.adopted = Some((Rc::clone(schedule), printed));
+            self.pending = Some((Rc::clone(schedule), scheduler_log));
         }
     }
 
-    fn begin(&mut self, schedule: &Rc<Schedule>, printed: Option<String>, now: u64) {
+    fn start_applying(&mut self, schedule: &Rc<Schedule>, scheduler_log: Option<String>, now: u64) {
         if !self.dry_run {
             self.save(schedule, now);
         }
-        self.find_roles(schedule, printed, now);
+        self.find_roles(schedule, scheduler_log, now);
     }
 
-    fn find_roles(&mut self, schedule: &Rc<Schedule>, printed: Option<String>, now: u64) {
-        self.ask_again = None;
-        if !self.query_module.is_there() {
-            self.found = None;
-            self.apply.adopt(Rc::clone(schedule), printed, now);
-        } else if let Err(why) = self.query_module.find_roles(schedule, printed, now) {
-            self.found(Rc::clone(schedule), None, Err(why), now);
+    fn find_roles(&mut self, schedule: &Rc<Schedule>, scheduler_log: Option<String>, now: u64) {
+        self.query_retry_at = None;
+        if !self.query_module.exists() {
+            self.query_result = None;
+            self.apply.set_schedule(Rc::clone(schedule), scheduler_log, now);
+        } else if let Err(reason) = self.query_module.find_roles(schedule, scheduler_log, now) {
+            self.handle_query_result(Rc::clone(schedule), None, Err(reason), now);
         }
     }
 
     /// Forwards an HTTP request to `query.wasm`. A later call to `turn` returns the response.
     ///
     /// An error is a response that must be sent immediately.
-    pub fn ask(
+    pub fn submit_query(
         &mut self,
-        client: Id,
+        client: HttpConnectionId,
         schedule: &Schedule,
         path: &str,
         body: Value,
         now: u64,
-    ) -> Result<(), Response> {
-        self.query_module.ask(client, schedule, path, body, now)
+    ) -> Result<(), HttpResponse> {
+        self.query_module.start_query(client, schedule, path, body, now)
     }
 
     /// Applies the roles that `query.wasm` returned. After an error, nothing is rendered for the schedule.
-    fn found(
+    fn handle_query_result(
         &mut self,
         schedule: Rc<Schedule>,
-        printed: Option<String>,
-        roles: Result<Roles, String>,
+        scheduler_log: Option<String>,
+        roles: Result<QueryModuleRoles, String>,
         now: u64,
     ) {
         if self.hash.as_ref() != Some(&schedule.stamp().hash) {
             return;
         }
         match &roles {
-            Ok(roles) => self
-                .apply
-                .adopt_roles(schedule, roles.to_render.clone(), printed, now),
-            Err(why) => {
-                if self.query_error() != Some(why) {
-                    log::error!("{why}");
+            Ok(roles) => {
+                self.apply
+                    .set_schedule_with_roles(schedule, roles.to_render.clone(), scheduler_log, now)
+            }
+            Err(reason) => {
+                if self.query_error() != Some(reason) {
+                    log::error!("{reason}");
                 }
-                self.ask_again = Some(now + ASK_AGAIN);
+                self.query_retry_at = Some(now + QUERY_RETRY_INTERVAL_MS);
             }
         }
-        self.found = Some(roles);
+        self.query_result = Some(roles);
     }
 
     fn save(&mut self, schedule: &Rc<Schedule>, now: u64) {
         let stored = disk::store(&self.storage, schedule)
-            .and_then(|()| backup::keep(&self.storage, schedule, Date::now()));
-        let before = self.unsaved.take().map(|unsaved| unsaved.why);
-        if let Err(why) = stored {
-            if before.as_ref() != Some(&why) {
-                log::error!("{why}");
+            .and_then(|()| backup::rotate(&self.storage, schedule, UtcDateTime::now()));
+        let before = self.unsaved.take().map(|unsaved| unsaved.error);
+        if let Err(reason) = stored {
+            if before.as_ref() != Some(&reason) {
+                log::error!("{reason}");
             }
-            self.unsaved = Some(Unsaved {
+            self.unsaved = Some(UnsavedSchedule {
                 schedule: Rc::clone(schedule),
-                why,
-                again: now + SAVE_AGAIN,
+                error: reason,
+                retry_at: now + SAVE_RETRY_INTERVAL_MS,
             });
         }
     }
 
     /// Returns this node's roles in `schedule` with their variables, and the names of all roles.
-    pub fn roles(&self, schedule: &Schedule) -> Roles {
-        match &self.found {
+    pub fn roles(&self, schedule: &Schedule) -> QueryModuleRoles {
+        match &self.query_result {
             Some(Ok(roles)) => roles.clone(),
-            _ => Roles {
-                to_render: roles::of_node(schedule.data(), &self.hostname, &Date::now().to_string()),
+            _ => QueryModuleRoles {
+                to_render: roles::roles_for_node(
+                    schedule.data(),
+                    &self.hostname,
+                    &UtcDateTime::now().to_string(),
+                ),
                 all_roles: roles::names(schedule.data()),
             },
         }
@@ -178,25 +191,30 @@ impl InForce {
     /// Updates the fraction of each deployed image that each node has, indexed by image and node. `None`
     /// means that it is not known yet.
     pub fn set_images(&mut self, images: Option<&BTreeMap<String, BTreeMap<String, f64>>>, now: u64) {
-        self.knows_images = images.is_some();
-        let parts = images.into_iter().flatten();
-        let here = parts.map(|(name, parts)| (name, parts.get(&self.hostname).copied().unwrap_or(0.0)));
-        let incomplete = here.filter(|(_, part)| *part < 1.0);
-        self.apply
-            .set_incomplete(incomplete.map(|(name, part)| (name.clone(), part)).collect(), now);
+        self.has_image_status = images.is_some();
+        let entries = images.into_iter().flatten();
+        let local =
+            entries.map(|(name, by_node)| (name, by_node.get(&self.hostname).copied().unwrap_or(0.0)));
+        let incomplete = local.filter(|(_, fraction)| *fraction < 1.0);
+        self.apply.set_incomplete_images(
+            incomplete
+                .map(|(name, fraction)| (name.clone(), fraction))
+                .collect(),
+            now,
+        );
     }
 
     /// Returns the variables of this node's roles twice: as scheduled, and as currently applied while images
     /// are still missing.
-    pub fn variables(&self) -> Option<[&BTreeMap<String, Variables>; 2]> {
+    pub fn variables(&self) -> Option<[&BTreeMap<String, RoleVariables>; 2]> {
         self.apply.roles()
     }
 
     /// Renders all roles again with the current templates.
     pub fn force(&mut self, now: u64) {
-        self.ask_again = self.ask_again.map(|_| now);
-        self.apply.look_again(now);
-        self.apply.force(now);
+        self.query_retry_at = self.query_retry_at.map(|_| now);
+        self.apply.rescan(now);
+        self.apply.force_render_all(now);
     }
 
     /// Renders one role according to the schedule. Fails if this node has no such role.
@@ -206,56 +224,58 @@ impl InForce {
 
     /// Restores the previous state of a role. Fails if this node has no such role or the role has no previous
     /// state.
-    pub fn put_back(&mut self, role: &str, now: u64) -> Result<(), String> {
-        self.apply.put_back(role, now)
+    pub fn restore_previous(&mut self, role: &str, now: u64) -> Result<(), String> {
+        self.apply.restore_previous(role, now)
     }
 
     /// Advances saving, role queries and rendering. Returns the responses to requests from `submit_query`.
-    pub fn turn(&mut self, now: u64) -> Vec<(Id, Response)> {
-        if let Some((schedule, printed)) = self.adopted.take_if(|_| self.knows_images) {
-            self.begin(&schedule, printed, now);
+    pub fn turn(&mut self, now: u64) -> Vec<(HttpConnectionId, HttpResponse)> {
+        if let Some((schedule, scheduler_log)) = self.pending.take_if(|_| self.has_image_status) {
+            self.start_applying(&schedule, scheduler_log, now);
         }
-        let mut answers = Vec::new();
-        while let Some(found) = self.query_module.next(now) {
-            match found {
-                Found::Roles(schedule, printed, roles) => self.found(schedule, printed, roles, now),
-                Found::Answer(client, answer) => answers.push((client, answer)),
+        let mut responses = Vec::new();
+        while let Some(result) = self.query_module.next_result(now) {
+            match result {
+                QueryModuleResult::Roles(schedule, scheduler_log, roles) => {
+                    self.handle_query_result(schedule, scheduler_log, roles, now)
+                }
+                QueryModuleResult::ClientResponse(client, response) => responses.push((client, response)),
             }
         }
-        if self.ask_again.is_some_and(|at| now >= at) {
-            if let Some(schedule) = self.query_module.last() {
+        if self.query_retry_at.is_some_and(|at| now >= at) {
+            if let Some(schedule) = self.query_module.last_requested_schedule() {
                 self.find_roles(&schedule, None, now);
             }
         }
         self.apply.advance(now);
-        if let Some(unsaved) = self.unsaved.as_ref().filter(|unsaved| now >= unsaved.again) {
+        if let Some(unsaved) = self.unsaved.as_ref().filter(|unsaved| now >= unsaved.retry_at) {
             let schedule = Rc::clone(&unsaved.schedule);
             self.save(&schedule, now);
         }
-        answers
+        responses
     }
 
     /// Returns the time at which `turn` must be called even if no event occurs.
     pub fn deadline(&self, now: u64) -> Option<u64> {
-        let adopted = if self.adopted.is_some() && self.knows_images {
+        let pending = if self.pending.is_some() && self.has_image_status {
             Some(now)
         } else {
             None
         };
-        let save = self.unsaved.as_ref().map(|unsaved| unsaved.again);
+        let save = self.unsaved.as_ref().map(|unsaved| unsaved.retry_at);
         let all = [
-            adopted,
+            pending,
             self.apply.deadline(now),
             save,
             self.query_module.deadline(),
-            self.ask_again,
+            self.query_retry_at,
         ];
         all.into_iter().flatten().min()
     }
 
     /// Returns the error that prevents saving the schedule to disk.
     pub fn error(&self) -> Option<&str> {
-        self.unsaved.as_ref().map(|unsaved| &*unsaved.why)
+        self.unsaved.as_ref().map(|unsaved| &*unsaved.error)
     }
 
     /// Returns the error that prevents writing the deployment logs.
@@ -265,7 +285,7 @@ impl InForce {
 
     /// Returns the error that prevented `query.wasm` from returning roles.
     pub fn query_error(&self) -> Option<&str> {
-        self.found.as_ref()?.as_ref().err().map(String::as_str)
+        self.query_result.as_ref()?.as_ref().err().map(String::as_str)
     }
 
     /// Returns the names of the failed roles.
@@ -293,16 +313,17 @@ impl InForce {
 
     fn has_queued_all_roles(&self) -> bool {
         self.hash.is_some()
-            && self.adopted.is_none()
-            && !self.query_module.finds_roles()
-            && self.ask_again.is_none()
+            && self.pending.is_none()
+            && !self.query_module.is_finding_roles()
+            && self.query_retry_at.is_none()
     }
 
     /// Returns the hash of the schedule that `status` describes, or `None` while a new schedule or new
     /// templates are being read.
     pub fn current_schedule(&self) -> Option<&str> {
-        let is_reading =
-            self.adopted.is_some() || self.query_module.finds_roles() || self.apply.has_template_changes();
+        let is_reading = self.pending.is_some()
+            || self.query_module.is_finding_roles()
+            || self.apply.has_template_changes();
         if is_reading {
             None
         } else {
@@ -319,31 +340,31 @@ impl InForce {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
     use crate::sys::monotonic::millis;
-    use crate::verwalter::daemon::flags::tests::read;
+    use crate::verwalter::daemon::flags::tests::parse_options;
 
     #[test]
-    fn a_schedule_is_stored_in_the_turn_after_it_came() {
-        let t = Temp::new();
+    fn schedule_is_saved_in_next_loop_iteration() {
+        let t = TestTempDir::new();
         for name in ["config", "lib", "log"] {
             std::fs::create_dir(t.0.join(name)).unwrap();
         }
         let dir = t.0.display();
-        let options = read(&format!(
+        let options = parse_options(&format!(
             "--hostname a --config-dir {dir}/config --storage-dir {dir}/lib --log-dir {dir}/log"
         ));
         let options = options.unwrap();
-        let mut in_force = InForce::new(&options, &Poller::new().unwrap(), 1).unwrap();
+        let mut manager = ActiveScheduleManager::new(&options, &EpollPoller::new().unwrap(), 1).unwrap();
         let schedule = Rc::new(Schedule::new(serde_json::Map::new(), 7, options.id));
-        in_force.adopt(&schedule, None);
+        manager.adopt(&schedule, None);
         let now = millis();
-        assert_eq!(in_force.deadline(now), None, "images may be missing");
-        in_force.set_images(Some(&BTreeMap::new()), now);
+        assert_eq!(manager.deadline(now), None, "images may be missing");
+        manager.set_images(Some(&BTreeMap::new()), now);
         assert_eq!(disk::load(&options.storage), Ok(None));
-        assert!(in_force.deadline(now) == Some(now) && !in_force.is_settled());
-        in_force.turn(now);
+        assert!(manager.deadline(now) == Some(now) && !manager.is_settled());
+        manager.turn(now);
         assert_eq!(disk::load(&options.storage).unwrap().as_ref(), Some(&*schedule));
-        assert!(in_force.is_settled());
+        assert!(manager.is_settled());
     }
 }

@@ -9,51 +9,53 @@ use std::net::SocketAddr;
 
 use serde_json::Value;
 
-use super::network::Network;
-use super::EARLY;
-use crate::cluster::{MachineId, Now};
-use crate::http::{Call, Method, Ready};
-use crate::verwalter::election::Member;
-use crate::verwalter::instances::lithos::Lithos;
+use super::network::ClusterNetwork;
+use super::TIMER_SLACK_MS;
+use crate::cluster::{ClockReading, MachineId};
+use crate::http::{CachedHttpBody, HttpMethod, OutgoingHttpRequest};
+use crate::verwalter::election::ElectionMember;
+use crate::verwalter::instances::lithos::LithosStateReader;
 use crate::verwalter::instances::roles::{RoleHealth, RoleProgress};
-use crate::verwalter::instances::{self, Kind, Said, Services, Trouble};
+use crate::verwalter::instances::{
+    self, ClusterProblem, ClusterProblemKind, InstancesByRole, NodeHealthReport,
+};
 use crate::verwalter::schedule::canonical;
 
 /// Maximum interval between scans of lithos's metric files. Scans normally coincide with a heartbeat and run
 /// every 2 seconds.
-const LOOK: u64 = 2300;
+const SCAN_INTERVAL_MS: u64 = 2300;
 /// Delay before fetching a peer's report again after a failure or a digest mismatch.
-const AGAIN: u64 = 500;
+const FETCH_RETRY_INTERVAL_MS: u64 = 500;
 /// Maximum number of report requests that are started at once.
-const MOST_ASKED: usize = 20;
+const MAX_FETCHES_PER_TURN: usize = 20;
 /// Delay per cluster member between two reports that the leader publishes. It limits the load in a large
 /// cluster, where all followers fetch each report at once.
-const PAUSE: u64 = 5;
+const PUBLISH_DELAY_PER_NODE_MS: u64 = 5;
 /// Time that a new leader allows for collecting the reports of all followers.
-const ACQUAINTED: u64 = 5000;
+const NEW_LEADER_GRACE_PERIOD_MS: u64 = 5000;
 /// Maximum size of one node's health report.
-const LARGEST: usize = 1 << 20;
+const MAX_REPORT_BYTES: usize = 1 << 20;
 /// Maximum number of problems in a report. Further problems are omitted.
-const MOST_TROUBLES: usize = 100;
+const MAX_REPORTED_PROBLEMS: usize = 100;
 /// Timeout for fetching a peer's health report.
-const TIME: u64 = 3000;
+const FETCH_TIMEOUT_MS: u64 = 3000;
 
 /// Time that lithos gets to stop an unscheduled instance, or to report it as stopping, before the instance
 /// counts as an error.
-const LEFT_OVER: u64 = 10_000;
+const UNSCHEDULED_GRACE_PERIOD_MS: u64 = 10_000;
 
 /// Per-role progress is published only when a schedule takes longer than this to apply. Otherwise
 /// the leader would fetch two more reports from every node for every schedule.
 const SLOW_APPLY_MILLIS: u64 = 1000;
 
 /// Tracks the health of service instances on this node and across the cluster.
-pub struct Instances {
+pub struct InstanceHealthTracker {
     hostname: String,
-    lithos: Lithos,
+    lithos: LithosStateReader,
     /// The service instances on this node.
-    own: Services,
-    look_at: u64,
-    was_in_force: bool,
+    local_services: InstancesByRole,
+    next_scan_at: u64,
+    was_applied: bool,
     /// The current progress of the roles on this node.
     role_progress: RoleProgress,
     /// The monotonic time at which this node last had its whole schedule applied.
@@ -64,88 +66,88 @@ pub struct Instances {
     /// Whether any node's published progress has changed since the scheduler was last notified.
     has_role_changes: bool,
     /// The latest report from each peer, with its digest.
-    heard: BTreeMap<MachineId, (u64, Said)>,
+    peer_reports: BTreeMap<MachineId, (u64, NodeHealthReport)>,
     /// Peers that have a new report, with the time of the next fetch attempt.
-    wanted: BTreeMap<MachineId, u64>,
+    pending_fetches: BTreeMap<MachineId, u64>,
     /// Whether this node is the leader, and the leader's ID. The leader uses the reports of all nodes, and a
     /// follower uses only the leader's report.
-    part: (bool, Option<MachineId>),
+    election_role: (bool, Option<MachineId>),
     /// Time at which `election_role` last changed, in monotonic milliseconds.
-    since: u64,
-    silent: BTreeSet<MachineId>,
+    role_changed_at: u64,
+    unreachable_ids: BTreeSet<MachineId>,
     /// Whether this node has errors other than instance failures.
-    ails: bool,
+    has_errors: bool,
     /// Nodes with errors other than instance failures, such as a failed role. Only the leader fills this set.
-    ailing: BTreeSet<String>,
+    nodes_with_errors: BTreeSet<String>,
     /// Problems about nodes that share a machine ID, as detected from the packets that reach this node.
-    twins: Vec<Trouble>,
+    duplicate_ids: Vec<ClusterProblem>,
     /// A description of the instances that run on this node although they are not scheduled here, and the
     /// time at which they were first seen.
-    unwanted: Option<(String, u64)>,
-    troubles: Vec<Trouble>,
+    unscheduled: Option<(String, u64)>,
+    cluster_problems: Vec<ClusterProblem>,
     /// The digest and the serialized form of the report that peers fetch.
-    told: (u64, Ready),
-    told_at: u64,
+    published_report: (u64, CachedHttpBody),
+    next_publish_at: u64,
     /// Whether the report must be rebuilt and published.
-    is_news: bool,
+    update_pending: bool,
 }
 
-impl Instances {
+impl InstanceHealthTracker {
     /// Creates a tracker that reads the local instances from `lithos`.
-    pub fn new(hostname: &str, lithos: Lithos) -> Instances {
-        Instances {
+    pub fn new(hostname: &str, lithos: LithosStateReader) -> InstanceHealthTracker {
+        InstanceHealthTracker {
             hostname: hostname.into(),
             lithos,
-            own: Services::new(),
-            look_at: 0,
-            was_in_force: false,
+            local_services: InstancesByRole::new(),
+            next_scan_at: 0,
+            was_applied: false,
             role_progress: RoleProgress::default(),
             last_settled_at: 0,
             published_progress: RoleProgress::default(),
             has_role_changes: false,
-            heard: BTreeMap::new(),
-            wanted: BTreeMap::new(),
-            part: (false, None),
-            since: 0,
-            silent: BTreeSet::new(),
-            ails: false,
-            ailing: BTreeSet::new(),
-            twins: Vec::new(),
-            unwanted: None,
-            troubles: Vec::new(),
-            told: (0, Ready::new("application/json", Vec::new())),
-            told_at: 0,
-            is_news: true,
+            peer_reports: BTreeMap::new(),
+            pending_fetches: BTreeMap::new(),
+            election_role: (false, None),
+            role_changed_at: 0,
+            unreachable_ids: BTreeSet::new(),
+            has_errors: false,
+            nodes_with_errors: BTreeSet::new(),
+            duplicate_ids: Vec::new(),
+            unscheduled: None,
+            cluster_problems: Vec::new(),
+            published_report: (0, CachedHttpBody::new("application/json", Vec::new())),
+            next_publish_at: 0,
+            update_pending: true,
         }
     }
 
     /// Returns the time at which `turn` must be called even if no event occurs.
     pub fn deadline(&self) -> u64 {
-        let tell = self.is_news.then_some(self.told_at);
-        let all = self.wanted.values().copied().chain(tell);
-        all.fold(self.look_at, u64::min)
+        let publish_at = self.update_pending.then_some(self.next_publish_at);
+        let all = self.pending_fetches.values().copied().chain(publish_at);
+        all.fold(self.next_scan_at, u64::min)
     }
 
     /// Returns whether the schedule is applied and the instances have been scanned since then, so that peers
     /// receive both facts together.
-    pub fn are_settled(&mut self, is_in_force: bool, now: Now) -> bool {
-        if is_in_force && !self.was_in_force {
-            self.look_at = now.steady;
+    pub fn are_settled(&mut self, is_applied: bool, now: ClockReading) -> bool {
+        if is_applied && !self.was_applied {
+            self.next_scan_at = now.monotonic;
         }
-        self.was_in_force = is_in_force;
-        is_in_force && self.look_at > now.steady
+        self.was_applied = is_applied;
+        is_applied && self.next_scan_at > now.monotonic
     }
 
     /// Records the progress of the roles on this node, and schedules a scan if it has to be published.
-    pub fn set_role_progress(&mut self, mut progress: RoleProgress, now: Now) {
-        if self.was_in_force {
-            self.last_settled_at = now.steady;
+    pub fn set_role_progress(&mut self, mut progress: RoleProgress, now: ClockReading) {
+        if self.was_applied {
+            self.last_settled_at = now.monotonic;
         }
-        if progress.failed.is_empty() && now.steady < self.last_settled_at + SLOW_APPLY_MILLIS {
+        if progress.failed.is_empty() && now.monotonic < self.last_settled_at + SLOW_APPLY_MILLIS {
             progress.partial = None;
         }
         if progress != self.published_progress {
-            self.look_at = now.steady;
+            self.next_scan_at = now.monotonic;
         }
         self.role_progress = progress;
     }
@@ -158,12 +160,12 @@ impl Instances {
     /// Returns the health of each role on a peer, or on this node if `id` is `None`.
     pub fn role_health(&self, id: Option<MachineId>, newest_schedule: Option<&str>) -> RoleHealth {
         let Some(id) = id else {
-            return RoleHealth::new(&self.published_progress, &self.own, newest_schedule);
+            return RoleHealth::new(&self.published_progress, &self.local_services, newest_schedule);
         };
-        match self.heard.get(&id) {
+        match self.peer_reports.get(&id) {
             Some((
                 _,
-                Said {
+                NodeHealthReport {
                     roles: Some(progress),
                     instances,
                     ..
@@ -175,141 +177,176 @@ impl Instances {
 
     /// Records whether this node has errors other than instance failures. A leader includes this in its
     /// report.
-    pub fn set_ails(&mut self, ails: bool) {
-        self.ails = ails;
+    pub fn set_has_errors(&mut self, has_errors: bool) {
+        self.has_errors = has_errors;
     }
 
     /// Returns whether this node has the latest report of the peer `id`.
-    pub fn is_up_to_date(&self, id: MachineId, network: &Network) -> bool {
-        let heard = self.heard.get(&id).map(|(number, _)| number);
+    pub fn is_up_to_date(&self, id: MachineId, network: &ClusterNetwork) -> bool {
+        let fetched_digest = self.peer_reports.get(&id).map(|(digest, _)| digest);
         network
-            .services()
+            .service_revisions()
             .get(&id)
-            .is_none_or(|number| heard == Some(number))
+            .is_none_or(|digest| fetched_digest == Some(digest))
     }
 
     /// Scans the local instances and publishes the report when due. Returns the `/v1/instances` requests to
     /// send.
-    pub fn turn(&mut self, network: &mut Network, now: Now) -> Vec<(MachineId, Call)> {
+    pub fn turn(
+        &mut self,
+        network: &mut ClusterNetwork,
+        now: ClockReading,
+    ) -> Vec<(MachineId, OutgoingHttpRequest)> {
         let status = network.status();
-        let part = (status.is_leader, status.leader);
-        let news = network.take_news();
-        if part != self.part {
-            (self.part, self.since) = (part, now.steady);
-            self.is_news = true;
-            self.heard
+        let election_role = (status.is_leader, status.leader);
+        let changed_peers = network.take_changed_peers();
+        if election_role != self.election_role {
+            (self.election_role, self.role_changed_at) = (election_role, now.monotonic);
+            self.update_pending = true;
+            self.peer_reports
                 .retain(|id, _| status.is_leader || status.leader == Some(*id));
-            self.wanted = network.services().keys().map(|id| (*id, now.steady)).collect();
+            self.pending_fetches = network
+                .service_revisions()
+                .keys()
+                .map(|id| (*id, now.monotonic))
+                .collect();
         }
-        self.wanted.extend(news.into_iter().map(|id| (id, now.steady)));
-        if now.steady + EARLY >= self.look_at {
-            self.look_at = now.steady + LOOK;
-            self.look(network, now);
+        self.pending_fetches
+            .extend(changed_peers.into_iter().map(|id| (id, now.monotonic)));
+        if now.monotonic + TIMER_SLACK_MS >= self.next_scan_at {
+            self.next_scan_at = now.monotonic + SCAN_INTERVAL_MS;
+            self.scan(network, now);
         }
-        if self.is_news && now.steady >= self.told_at {
-            self.tell(network, now);
+        if self.update_pending && now.monotonic >= self.next_publish_at {
+            self.publish_report(network, now);
         }
-        self.calls(network, now)
+        self.due_fetches(network, now)
     }
 
-    fn look(&mut self, network: &Network, now: Now) {
+    fn scan(&mut self, network: &ClusterNetwork, now: ClockReading) {
         if self.role_progress != self.published_progress {
             self.published_progress = self.role_progress.clone();
-            (self.is_news, self.has_role_changes) = (true, true);
+            (self.update_pending, self.has_role_changes) = (true, true);
         }
-        let ailing = self.find_ailing(network);
-        self.is_news |= ailing != self.ailing;
-        self.ailing = ailing;
+        let nodes_with_errors = self.find_nodes_with_errors(network);
+        self.update_pending |= nodes_with_errors != self.nodes_with_errors;
+        self.nodes_with_errors = nodes_with_errors;
         let schedule = network.exchange().last().map(|schedule| schedule.data());
         let roles = schedule.and_then(|data| data.get("nodes")?.get(&self.hostname)?.get("roles"));
-        let is_wanted = |role: &str| roles.is_some_and(|roles| roles.get(role).is_some());
-        let own = self.lithos.look(is_wanted, now);
-        let in_force = network.exchange().stable().filter(|_| self.was_in_force);
-        let unwanted =
-            in_force.and_then(|schedule| instances::unwanted(&own, schedule.data(), &self.hostname));
-        let since = self.unwanted.take().map_or(now.steady, |(_, since)| since);
-        self.unwanted = unwanted.map(|text| (text, since));
-        let twins = network.twins(now.steady);
+        let is_scheduled = |role: &str| roles.is_some_and(|roles| roles.get(role).is_some());
+        let local_services = self.lithos.poll(is_scheduled, now);
+        let applied_schedule = network.exchange().stable().filter(|_| self.was_applied);
+        let unscheduled = applied_schedule.and_then(|schedule| {
+            instances::misplaced_daemon_error(&local_services, schedule.data(), &self.hostname)
+        });
+        let since = self.unscheduled.take().map_or(now.monotonic, |(_, since)| since);
+        self.unscheduled = unscheduled.map(|text| (text, since));
+        let duplicate_ids = network.clone_problems(now.monotonic);
         let members = network.election().members().iter();
-        let silent = members.filter(|member| self.part.0 && !member.answers);
-        let silent: BTreeSet<MachineId> = silent.map(|member| member.id).collect();
-        self.is_news |= own != self.own || silent != self.silent || twins != self.twins;
-        (self.own, self.silent, self.twins) = (own, silent, twins);
-        self.heard.retain(|id, _| network.peers().contains_key(id));
+        let unreachable = members.filter(|member| self.election_role.0 && !member.is_up);
+        let unreachable: BTreeSet<MachineId> = unreachable.map(|member| member.id).collect();
+        self.update_pending |= local_services != self.local_services
+            || unreachable != self.unreachable_ids
+            || duplicate_ids != self.duplicate_ids;
+        (self.local_services, self.unreachable_ids, self.duplicate_ids) =
+            (local_services, unreachable, duplicate_ids);
+        self.peer_reports.retain(|id, _| network.peers().contains_key(id));
     }
 
-    fn find_ailing(&self, network: &Network) -> BTreeSet<String> {
-        let ails = |member: &Member| {
+    fn find_nodes_with_errors(&self, network: &ClusterNetwork) -> BTreeSet<String> {
+        let name_if_failing = |member: &ElectionMember| {
             let errors = network.exchange().report(member.id)?.errors as usize;
             if errors == 0 {
                 return None;
             }
             let name = &network.peers().get(&member.id)?.hostname;
-            let said = self.heard.get(&member.id).map(|(_, said)| &said.instances);
-            let ails = match self.is_up_to_date(member.id, network) {
-                true => errors > said.map_or(0, |said| instances::troubles(name, said).count()),
-                false => self.ailing.contains(name),
+            let services = self
+                .peer_reports
+                .get(&member.id)
+                .map(|(_, services)| &services.instances);
+            let has_errors = match self.is_up_to_date(member.id, network) {
+                true => {
+                    errors
+                        > services.map_or(0, |services| instances::instance_problems(name, services).count())
+                }
+                false => self.nodes_with_errors.contains(name),
             };
-            ails.then(|| name.clone())
+            has_errors.then(|| name.clone())
         };
         let members = network.election().members().iter();
-        let others = members.filter(|member| self.part.0 && member.answers);
-        let own = (self.part.0 && self.ails).then(|| self.hostname.clone());
-        others.filter_map(ails).chain(own).collect()
+        let others = members.filter(|member| self.election_role.0 && member.is_up);
+        let local_node = (self.election_role.0 && self.has_errors).then(|| self.hostname.clone());
+        others.filter_map(name_if_failing).chain(local_node).collect()
     }
 
     /// Collects the current problems and rebuilds the report that peers fetch.
-    fn tell(&mut self, network: &Network, now: Now) {
+    fn publish_report(&mut self, network: &ClusterNetwork, now: ClockReading) {
         let members = network.election().members();
-        self.is_news = false;
-        self.troubles = self.find(network, members);
-        let said = Said {
-            instances: self.own.clone(),
-            troubles: self.troubles.iter().filter(|_| self.part.0).cloned().collect(),
+        self.update_pending = false;
+        self.cluster_problems = self.collect_problems(network, members);
+        let report = NodeHealthReport {
+            instances: self.local_services.clone(),
+            problems: self
+                .cluster_problems
+                .iter()
+                .filter(|_| self.election_role.0)
+                .cloned()
+                .collect(),
             roles: Some(self.published_progress.clone()),
         };
         // Drop the generic error entry for this node, because the local status already lists the specific
         // errors.
-        let own = ailing(&self.hostname);
-        self.troubles.retain(|trouble| *trouble != own);
-        let text = canonical::text(&said);
-        let number = number(text.as_bytes());
-        if number != self.told.0 {
-            self.told = (number, Ready::new("application/json", text.into_bytes()));
-            let fetch = if self.part.0 { members.len() as u64 } else { 0 };
-            self.told_at = now.steady + fetch * PAUSE;
+        let local_entry = has_errors_problem(&self.hostname);
+        self.cluster_problems.retain(|problem| *problem != local_entry);
+        let text = canonical::to_json(&report);
+        let digest = short_digest(text.as_bytes());
+        if digest != self.published_report.0 {
+            self.published_report = (digest, CachedHttpBody::new("application/json", text.into_bytes()));
+            let follower_count = if self.election_role.0 {
+                members.len() as u64
+            } else {
+                0
+            };
+            self.next_publish_at = now.monotonic + follower_count * PUBLISH_DELAY_PER_NODE_MS;
         }
     }
 
-    fn find(&self, network: &Network, members: &[Member]) -> Vec<Trouble> {
-        let own = instances::troubles(&self.hostname, &self.own);
-        let mut all: Vec<Trouble> = own.collect();
-        all.extend(self.twins.iter().cloned());
-        match self.part {
+    fn collect_problems(&self, network: &ClusterNetwork, members: &[ElectionMember]) -> Vec<ClusterProblem> {
+        let local_problems = instances::instance_problems(&self.hostname, &self.local_services);
+        let mut all: Vec<ClusterProblem> = local_problems.collect();
+        all.extend(self.duplicate_ids.iter().cloned());
+        match self.election_role {
             (true, _) => {
-                all.extend(self.ailing.iter().map(|node| ailing(node)));
-                let answering = members.iter().filter(|member| member.answers);
-                let names = answering.filter_map(|member| Some(&*network.peers().get(&member.id)?.hostname));
-                let living: BTreeSet<&str> = names.chain([&*self.hostname]).collect();
+                all.extend(self.nodes_with_errors.iter().map(|node| has_errors_problem(node)));
+                let reachable = members.iter().filter(|member| member.is_up);
+                let names = reachable.filter_map(|member| Some(&*network.peers().get(&member.id)?.hostname));
+                let reachable_names: BTreeSet<&str> = names.chain([&*self.hostname]).collect();
                 for (member, peer) in members
                     .iter()
                     .filter_map(|m| Some((m, network.peers().get(&m.id)?)))
                 {
-                    match (member.answers, self.heard.get(&member.id)) {
-                        (false, _) => all.push(silent(&peer.hostname, &living)),
-                        (true, Some((_, said))) => {
-                            all.extend(instances::troubles(&peer.hostname, &said.instances));
+                    match (member.is_up, self.peer_reports.get(&member.id)) {
+                        (false, _) => all.push(unreachable_problem(&peer.hostname, &reachable_names)),
+                        (true, Some((_, report))) => {
+                            all.extend(instances::instance_problems(&peer.hostname, &report.instances));
                         }
                         (true, None) => {}
                     }
                 }
             }
             (false, Some(leader)) => {
-                let told = self.heard.get(&leader).map(|(_, said)| said.troubles.iter());
+                let reported = self
+                    .peer_reports
+                    .get(&leader)
+                    .map(|(_, report)| report.problems.iter());
                 // Prefer local data about this node's instances. Keep the leader's entries about a duplicate
                 // ID or an unreachable node, which cannot be detected locally.
-                let others = told.into_iter().flatten().filter(|trouble| {
-                    trouble.node != self.hostname || matches!(trouble.kind, Kind::Copy | Kind::Silent)
+                let others = reported.into_iter().flatten().filter(|problem| {
+                    problem.node != self.hostname
+                        || matches!(
+                            problem.kind,
+                            ClusterProblemKind::DuplicateId | ClusterProblemKind::Unreachable
+                        )
                 });
                 all.extend(others.cloned());
             }
@@ -318,122 +355,143 @@ impl Instances {
         all.sort();
         all.dedup();
         // Sort node-level problems first, so that they survive the truncation.
-        all.sort_by_key(|trouble| !trouble.role.is_empty());
-        all.truncate(MOST_TROUBLES);
+        all.sort_by_key(|problem| !problem.role.is_empty());
+        all.truncate(MAX_REPORTED_PROBLEMS);
         all
     }
 
-    fn calls(&mut self, network: &Network, now: Now) -> Vec<(MachineId, Call)> {
-        if self.wanted.is_empty() {
+    fn due_fetches(
+        &mut self,
+        network: &ClusterNetwork,
+        now: ClockReading,
+    ) -> Vec<(MachineId, OutgoingHttpRequest)> {
+        if self.pending_fetches.is_empty() {
             return Vec::new();
         }
-        let (leads, leader) = self.part;
-        let heard = &self.heard;
-        self.wanted.retain(|id, _| {
-            let is_new = network.services().get(id) != heard.get(id).map(|(number, _)| number);
-            is_new && network.services().contains_key(id) && (leads || leader == Some(*id))
+        let (is_leader, leader) = self.election_role;
+        let peer_reports = &self.peer_reports;
+        self.pending_fetches.retain(|id, _| {
+            let is_new =
+                network.service_revisions().get(id) != peer_reports.get(id).map(|(digest, _)| digest);
+            is_new && network.service_revisions().contains_key(id) && (is_leader || leader == Some(*id))
         });
-        let due = self.wanted.iter_mut().filter(|(_, at)| **at <= now.steady);
-        let ask = |(id, at): (&MachineId, &mut u64)| {
-            let call = call(network.address(*id)?);
-            *at = now.steady + TIME + AGAIN;
+        let due = self
+            .pending_fetches
+            .iter_mut()
+            .filter(|(_, at)| **at <= now.monotonic);
+        let start_fetch = |(id, at): (&MachineId, &mut u64)| {
+            let call = report_request(network.address(*id)?);
+            *at = now.monotonic + FETCH_TIMEOUT_MS + FETCH_RETRY_INTERVAL_MS;
             Some((*id, call))
         };
-        due.filter_map(ask).take(MOST_ASKED).collect()
+        due.filter_map(start_fetch).take(MAX_FETCHES_PER_TURN).collect()
     }
 
     /// Handles the result of fetching the report of the peer `id`.
-    pub fn answered(&mut self, id: MachineId, answer: Result<Vec<u8>, String>, network: &Network, now: Now) {
+    pub fn handle_response(
+        &mut self,
+        id: MachineId,
+        response: Result<Vec<u8>, String>,
+        network: &ClusterNetwork,
+        now: ClockReading,
+    ) {
         // The HTTP response is not authenticated, so verify it against the digest from the election packet,
         // which has a MAC.
-        let expected = network.services().get(&id).copied();
-        let right = answer.ok().filter(|body| Some(number(body)) == expected);
-        match right.and_then(|body| serde_json::from_slice::<Said>(&body).ok()) {
-            Some(said) => {
-                let previous = self.heard.get(&id).map(|(_, report)| &report.roles);
-                self.has_role_changes |= previous != Some(&said.roles);
-                self.heard.insert(id, (expected.unwrap_or_default(), said));
-                self.wanted.remove(&id);
-                self.is_news = true;
+        let expected = network.service_revisions().get(&id).copied();
+        let verified = response.ok().filter(|body| Some(short_digest(body)) == expected);
+        match verified.and_then(|body| serde_json::from_slice::<NodeHealthReport>(&body).ok()) {
+            Some(report) => {
+                let previous = self
+                    .peer_reports
+                    .get(&id)
+                    .map(|(_, previous_report)| &previous_report.roles);
+                self.has_role_changes |= previous != Some(&report.roles);
+                self.peer_reports
+                    .insert(id, (expected.unwrap_or_default(), report));
+                self.pending_fetches.remove(&id);
+                self.update_pending = true;
             }
-            None => drop(self.wanted.insert(id, now.steady + AGAIN)),
+            None => drop(
+                self.pending_fetches
+                    .insert(id, now.monotonic + FETCH_RETRY_INTERVAL_MS),
+            ),
         }
     }
 
     /// Returns an error message if instances that are not scheduled on this node are still running after the
     /// grace period.
-    pub fn unwanted(&self, now: u64) -> Option<String> {
+    pub fn unscheduled_error(&self, now: u64) -> Option<String> {
         let (text, _) = self
-            .unwanted
+            .unscheduled
             .as_ref()
-            .filter(|(_, since)| now >= since + LEFT_OVER)?;
+            .filter(|(_, since)| now >= since + UNSCHEDULED_GRACE_PERIOD_MS)?;
         Some(text.clone())
     }
 
     /// Returns a warning if the running lithos is too old to report the health of instances.
-    pub fn unseen(&self) -> Option<String> {
-        let why =
+    pub fn old_lithos_warning(&self) -> Option<String> {
+        let reason =
             "the running lithos is older than 0.10 and does not report instance health, so crashes on this \
             node are not detected and do not stop a rolling update; upgrade lithos";
-        self.lithos.is_old().then(|| why.into())
+        self.lithos.is_legacy().then(|| reason.into())
     }
 
     /// Returns the digest of the current report. Election packets carry it, so that peers can detect a new
     /// report.
-    pub fn number(&self) -> u64 {
-        self.told.0
+    pub fn report_digest(&self) -> u64 {
+        self.published_report.0
     }
 
     /// Returns the serialized report that peers fetch.
-    pub fn told(&self) -> &Ready {
-        &self.told.1
+    pub fn report_response(&self) -> &CachedHttpBody {
+        &self.published_report.1
     }
 
     /// Returns the problems in the cluster that are known to this node.
-    pub fn troubles(&self) -> &[Trouble] {
-        &self.troubles
+    pub fn problems(&self) -> &[ClusterProblem] {
+        &self.cluster_problems
     }
 
     /// Returns the nodes that the leader cannot reach. Without a leader, returns the nodes that this node
     /// cannot reach.
-    pub fn silent<'a>(&'a self, network: &'a Network, now: u64) -> BTreeSet<&'a str> {
-        let told = self
-            .troubles
+    pub fn unreachable_nodes<'a>(&'a self, network: &'a ClusterNetwork, now: u64) -> BTreeSet<&'a str> {
+        let reported = self
+            .cluster_problems
             .iter()
-            .filter(|trouble| trouble.kind == Kind::Silent);
+            .filter(|problem| problem.kind == ClusterProblemKind::Unreachable);
         network
-            .unheard(now)
+            .unreachable_while_leaderless(now)
             .into_iter()
             .flatten()
-            .chain(told.map(|trouble| &*trouble.node))
+            .chain(reported.map(|problem| &*problem.node))
             .collect()
     }
 
     /// Returns the service instances on this node.
-    pub fn own(&self) -> &Services {
-        &self.own
+    pub fn local_instances(&self) -> &InstancesByRole {
+        &self.local_services
     }
 
     /// Returns whether `problems` covers the whole cluster, which is not the case shortly after an election.
     pub fn is_complete(&self, now: u64) -> bool {
-        match self.part {
-            (true, _) => now >= self.since + ACQUAINTED,
-            (false, Some(leader)) => self.heard.contains_key(&leader),
+        match self.election_role {
+            (true, _) => now >= self.role_changed_at + NEW_LEADER_GRACE_PERIOD_MS,
+            (false, Some(leader)) => self.peer_reports.contains_key(&leader),
             (false, None) => false,
         }
     }
 
     /// Returns the number of unhealthy daemons on this node.
-    pub fn own_troubles(&self) -> usize {
-        instances::troubles(&self.hostname, &self.own).count()
+    pub fn local_problem_count(&self) -> usize {
+        instances::instance_problems(&self.hostname, &self.local_services).count()
     }
 
     /// Returns the scheduler's instance counts for the peer `id`, or for this node if `id` is `None`. Returns
     /// `None` if no instances are known.
     pub fn counts(&self, id: Option<MachineId>) -> Option<Value> {
         let services = match id {
-            None => &self.own,
-            Some(id) => &self.heard.get(&id)?.1.instances,
+            None => &self.local_services,
+            Some(id) => &self.peer_reports.get(&id)?.1.instances,
         };
         (!services.is_empty()).then(|| instances::counts(services))
     }
@@ -441,37 +499,37 @@ impl Instances {
 
 /// Describes a node that the leader cannot reach. If a reachable node has the same name, the node was
 /// reinstalled with a new machine ID.
-fn silent(node: &str, living: &BTreeSet<&str>) -> Trouble {
-    let (kind, text) = match living.contains(node) {
-        true => (Kind::Other, format!("has a new machine ID, and its old ID still counts towards the quorum; run \"cantal remove-host \
+fn unreachable_problem(node: &str, reachable_names: &BTreeSet<&str>) -> ClusterProblem {
+    let (kind, text) = match reachable_names.contains(node) {
+        true => (ClusterProblemKind::Other, format!("has a new machine ID, and its old ID still counts towards the quorum; run \"cantal remove-host \
             {node}\" on another node")),
-        false => (Kind::Silent, instances::SILENT.into()),
+        false => (ClusterProblemKind::Unreachable, instances::UNREACHABLE_WIRE_TEXT.into()),
     };
-    Trouble {
+    ClusterProblem {
         node: node.into(),
         text,
         kind,
-        ..Trouble::default()
+        ..ClusterProblem::default()
     }
 }
 
-fn ailing(node: &str) -> Trouble {
-    Trouble {
+fn has_errors_problem(node: &str) -> ClusterProblem {
+    ClusterProblem {
         node: node.into(),
         text: format!("has errors, see `verwalter status --node {node}`"),
-        kind: Kind::Errors,
-        ..Trouble::default()
+        kind: ClusterProblemKind::Errors,
+        ..ClusterProblem::default()
     }
 }
 
-fn call(address: SocketAddr) -> Call {
-    Call::new(Method::Get, address, "/v1/instances")
-        .limit(LARGEST)
-        .time(TIME)
+fn report_request(address: SocketAddr) -> OutgoingHttpRequest {
+    OutgoingHttpRequest::new(HttpMethod::Get, address, "/v1/instances")
+        .max_response_bytes(MAX_REPORT_BYTES)
+        .timeout_ms(FETCH_TIMEOUT_MS)
 }
 
 /// Returns the first 64 bits of the hash of `text`. Never returns 0, which means that there is no report.
-fn number(text: &[u8]) -> u64 {
+fn short_digest(text: &[u8]) -> u64 {
     let hash = canonical::hash(&String::from_utf8_lossy(text));
     let digits = hash.get(..16).unwrap_or_default();
     u64::from_str_radix(digits, 16).unwrap_or_default().max(1)

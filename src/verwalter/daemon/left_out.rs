@@ -8,80 +8,90 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use serde_derive::Deserialize;
 use serde_json::Value;
 
-use super::network::Network;
-use crate::http::{Call, Method};
-use crate::verwalter::instances::Trouble;
+use super::network::ClusterNetwork;
+use crate::http::{HttpMethod, OutgoingHttpRequest};
+use crate::verwalter::instances::ClusterProblem;
 
 /// Interval between two status requests.
-const PAUSE: u64 = 3000;
+const PROBE_INTERVAL_MS: u64 = 3000;
 /// Lifetime of a diagnosis. It spans several probes, because some of them may go to nodes that no longer
 /// exist.
-const VALID: u64 = 30_000;
+const DIAGNOSIS_TTL_MS: u64 = 30_000;
 
 /// Probes the status of peers to find out why this node is isolated from the cluster.
 #[derive(Debug, Default)]
-pub struct LeftOut {
-    ask_at: u64,
+pub struct NodeIsolationProbe {
+    next_probe_at: u64,
     /// Number of probes so far, used to select peers round-robin.
-    asked: usize,
+    probe_count: usize,
     /// The diagnosed reason for the isolation, and the time of the diagnosis.
-    why: Option<(String, u64)>,
+    diagnosis: Option<(String, u64)>,
 }
 
 #[derive(Deserialize)]
-struct Status {
+struct ProbedPeerStatus {
     leader: Value,
     #[serde(default)]
-    troubles: Vec<Trouble>,
+    troubles: Vec<ClusterProblem>,
 }
 
-impl LeftOut {
+impl NodeIsolationProbe {
     /// Returns the next status request and its destination, if a probe is due.
-    pub fn call(&mut self, network: &Network, now: u64) -> Option<(SocketAddr, Call)> {
-        let Some(silent) = network.unheard(now) else {
-            self.why = None;
+    pub fn next_request(
+        &mut self,
+        network: &ClusterNetwork,
+        now: u64,
+    ) -> Option<(SocketAddr, OutgoingHttpRequest)> {
+        let Some(unreachable) = network.unreachable_while_leaderless(now) else {
+            self.diagnosis = None;
             return None;
         };
-        if now < self.ask_at {
+        if now < self.next_probe_at {
             return None;
         }
-        (self.ask_at, self.asked) = (now + PAUSE, self.asked.wrapping_add(1));
-        let name = silent.get(self.asked.checked_rem(silent.len())?)?;
+        (self.next_probe_at, self.probe_count) = (now + PROBE_INTERVAL_MS, self.probe_count.wrapping_add(1));
+        let name = unreachable.get(self.probe_count.checked_rem(unreachable.len())?)?;
         let peers = network.peers().values();
         let address = peers
             .filter(|peer| peer.hostname == *name)
             .find_map(|peer| peer.address)?;
-        Some((address, Call::new(Method::Get, address, "/v1/status")))
+        Some((
+            address,
+            OutgoingHttpRequest::new(HttpMethod::Get, address, "/v1/status"),
+        ))
     }
 
     /// Evaluates the status response from the node at `peer`. `local_ip` is this node's listen address.
-    pub fn answered(&mut self, status: &[u8], other: SocketAddr, own: IpAddr, now: u64) {
-        let own = if own.is_unspecified() {
-            source(other)
+    pub fn handle_response(&mut self, status: &[u8], peer: SocketAddr, local_ip: IpAddr, now: u64) {
+        let local_ip = if local_ip.is_unspecified() {
+            source_address(peer)
         } else {
-            Some(own)
+            Some(local_ip)
         };
         let status = serde_json::from_slice(status).ok();
-        self.why = status.and_then(|status| Some((reason(&status, other, own)?, now)));
+        self.diagnosis = status.and_then(|status| Some((diagnose(&status, peer, local_ip)?, now)));
     }
 
     /// Returns the diagnosis, which replaces the generic "no leader" message in the status.
-    pub fn why(&self, now: u64) -> Option<String> {
-        let (why, _) = self.why.as_ref().filter(|(_, at)| now < at + VALID)?;
-        Some(why.clone())
+    pub fn reason(&self, now: u64) -> Option<String> {
+        let (message, _) = self
+            .diagnosis
+            .as_ref()
+            .filter(|(_, at)| now < at + DIAGNOSIS_TTL_MS)?;
+        Some(message.clone())
     }
 }
 
 /// Returns the local source address for packets to `to`, without sending a packet.
-fn source(to: SocketAddr) -> Option<IpAddr> {
+fn source_address(to: SocketAddr) -> Option<IpAddr> {
     let socket = UdpSocket::bind(if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
     socket.connect(to).ok()?;
     Some(socket.local_addr().ok()?.ip())
 }
 
-fn reason(status: &Status, other: SocketAddr, own: Option<IpAddr>) -> Option<String> {
-    let is_of_us = |trouble: &&Trouble| own.is_some() && trouble.address == own;
-    if let Some(Trouble { node, .. }) = status.troubles.iter().find(is_of_us) {
+fn diagnose(status: &ProbedPeerStatus, peer: SocketAddr, local_ip: Option<IpAddr>) -> Option<String> {
+    let is_about_this_node = |problem: &&ClusterProblem| local_ip.is_some() && problem.address == local_ip;
+    if let Some(ClusterProblem { node, .. }) = status.troubles.iter().find(is_about_this_node) {
         return Some(format!(
             "this node has the same machine ID as {node:.64} and is excluded from the cluster; give it its \
              own /etc/machine-id and restart it"
@@ -93,8 +103,8 @@ fn reason(status: &Status, other: SocketAddr, own: Option<IpAddr>) -> Option<Str
     Some(format!(
         "{} has a leader, but no election packets arrive from that node; open UDP port {} in both \
         directions, and check that /etc/orchestration.key and the cluster name match",
-        other.ip(),
-        other.port()
+        peer.ip(),
+        peer.port()
     ))
 }
 
@@ -104,19 +114,20 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_copy_knows_itself_by_its_address() {
-        let why = |own: &str, status: Value| {
-            let mut left_out = LeftOut::default();
+    fn duplicate_machine_id_is_detected_by_address() {
+        let reason_for = |local_ip: &str, status: Value| {
+            let mut probe = NodeIsolationProbe::default();
             let other = "10.1.0.1:8379".parse().unwrap();
-            left_out.answered(status.to_string().as_bytes(), other, own.parse().unwrap(), 0);
-            assert_eq!(left_out.why(VALID), None);
-            left_out.why(1).unwrap_or_default()
+            probe.handle_response(status.to_string().as_bytes(), other, local_ip.parse().unwrap(), 0);
+            assert_eq!(probe.reason(DIAGNOSIS_TTL_MS), None);
+            probe.reason(1).unwrap_or_default()
         };
         let troubles = json!([{"node": "beta", "kind": "copy", "address": "10.1.0.4"}]);
         let status = json!({"leader": {}, "troubles": troubles});
-        assert!(why("10.1.0.4", status.clone()).starts_with("this node has the same machine ID as beta and"));
-        assert!(why("10.1.0.5", status).starts_with("10.1.0.1 has a leader, but no election packets"));
-        assert_eq!(why("10.1.0.5", json!({"leader": null})), "");
-        assert_eq!(why("10.1.0.5", json!("<html>")), "");
+        assert!(reason_for("10.1.0.4", status.clone())
+            .starts_with("this node has the same machine ID as beta and"));
+        assert!(reason_for("10.1.0.5", status).starts_with("10.1.0.1 has a leader, but no election packets"));
+        assert_eq!(reason_for("10.1.0.5", json!({"leader": null})), "");
+        assert_eq!(reason_for("10.1.0.5", json!("<html>")), "");
     }
 }

@@ -8,71 +8,72 @@ use std::net::SocketAddr;
 
 use serde_json::{json, Map, Value};
 
-use crate::cluster::{MachineId, Now};
-use crate::http::{Call, Method};
+use crate::cluster::{ClockReading, MachineId};
+use crate::http::{HttpMethod, OutgoingHttpRequest};
 
 /// Interval between two polls of the agents.
-const PAUSE: u64 = 10_000;
+const POLL_INTERVAL_MS: u64 = 10_000;
 /// Age at which a node's metrics are considered stale.
-const FRESH: u64 = 30_000;
+const MAX_SAMPLE_AGE_MS: u64 = 30_000;
 /// Size limit for the response of one agent.
-const LARGEST: usize = 1 << 20;
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
 /// The scheduler's metric queries and the latest results from each node.
 #[derive(Debug, Default)]
-pub struct Metrics {
+pub struct SchedulerMetrics {
     rules: Map<String, Value>,
     /// The latest results of each node, with the monotonic time of their arrival in milliseconds.
-    answers: BTreeMap<MachineId, (u64, Value)>,
+    responses: BTreeMap<MachineId, (u64, Value)>,
     /// Monotonic time of the next poll, in milliseconds.
-    at: u64,
+    next_poll_at: u64,
     /// The error of the latest request, if that request failed.
     error: Option<String>,
 }
 
-impl Metrics {
+impl SchedulerMetrics {
     /// Takes the query rules from the active schedule. `None` stops polling; pass it when this node is not
     /// the leader.
-    pub fn want(&mut self, schedule: Option<&Map<String, Value>>) {
+    pub fn update_rules(&mut self, schedule: Option<&Map<String, Value>>) {
         let rules = schedule.and_then(|data| data.get("query_metrics")?.get("rules")?.as_object());
         if rules.is_none_or(Map::is_empty) {
-            *self = Metrics::default();
+            *self = SchedulerMetrics::default();
         } else if rules != Some(&self.rules) {
-            *self = Metrics {
+            *self = SchedulerMetrics {
                 rules: rules.cloned().unwrap_or_default(),
-                ..Metrics::default()
+                ..SchedulerMetrics::default()
             };
         }
     }
 
     /// Returns the monotonic time of the next poll in milliseconds, or `None` if there are no rules.
     pub fn deadline(&self) -> Option<u64> {
-        (!self.rules.is_empty()).then_some(self.at)
+        (!self.rules.is_empty()).then_some(self.next_poll_at)
     }
 
     /// Returns one query request for each of `agents` if a poll is due.
-    pub fn calls(
+    pub fn due_requests(
         &mut self,
         agents: impl Iterator<Item = (MachineId, SocketAddr)>,
-        now: Now,
-    ) -> Vec<(MachineId, Call)> {
-        if self.deadline().is_none_or(|at| now.steady < at) {
+        now: ClockReading,
+    ) -> Vec<(MachineId, OutgoingHttpRequest)> {
+        if self.deadline().is_none_or(|at| now.monotonic < at) {
             return Vec::new();
         }
-        self.at = now.steady + PAUSE;
+        self.next_poll_at = now.monotonic + POLL_INTERVAL_MS;
         let body = json!({ "rules": self.rules }).to_string();
         let call = |address| {
-            let call = Call::new(Method::Post, address, "/query.json").limit(LARGEST);
+            let call = OutgoingHttpRequest::new(HttpMethod::Post, address, "/query.json")
+                .max_response_bytes(MAX_RESPONSE_BYTES);
             call.body("application/json", body.clone())
         };
         agents.map(|(id, address)| (id, call(address))).collect()
     }
 
     /// Records the response of the agent on node `id`, or the failure of the request.
-    pub fn answered(&mut self, id: MachineId, answer: Result<Vec<u8>, String>, now: Now) {
-        let values = answer.and_then(|body| {
-            let answer: Value = serde_json::from_slice(&body).map_err(|e| e.to_string())?;
-            Ok(answer
+    pub fn handle_response(&mut self, id: MachineId, response: Result<Vec<u8>, String>, now: ClockReading) {
+        let values = response.and_then(|body| {
+            let response: Value = serde_json::from_slice(&body).map_err(|e| e.to_string())?;
+            Ok(response
                 .get("values")
                 .and_then(Value::as_object)
                 .cloned()
@@ -80,30 +81,36 @@ impl Metrics {
         });
         match values {
             Ok(values) => {
-                let known = values.iter().filter_map(|(name, found)| {
+                let datasets = values.iter().filter_map(|(name, result)| {
                     let rule = self.rules.get(name)?;
-                    Some((name.clone(), dataset(found, is_sum(rule))))
+                    Some((name.clone(), to_dataset(result, is_sum(rule))))
                 });
-                self.answers.insert(id, (now.steady, known.collect()));
+                self.responses.insert(id, (now.monotonic, datasets.collect()));
                 self.error = None;
             }
             // An unreachable node is normal, but an invalid rule is not. See `SchedulerMetrics::error`.
-            Err(why) => self.error = Some(why),
+            Err(reason) => self.error = Some(reason),
         }
     }
 
     /// Returns the scheduler's `state.metrics`: the recent results of each node, keyed by rule name.
-    pub fn state(&self, now: Now) -> Value {
-        let fresh = self.answers.iter().filter(|(_, (at, _))| now.steady < at + FRESH);
+    pub fn state(&self, now: ClockReading) -> Value {
+        let fresh = self
+            .responses
+            .iter()
+            .filter(|(_, (at, _))| now.monotonic < at + MAX_SAMPLE_AGE_MS);
         fresh
             .map(|(id, (_, values))| (id.to_string(), values.clone()))
             .collect()
     }
 
     /// Returns the latest error, but only if no node has recent results.
-    pub fn error(&self, now: Now) -> Option<&str> {
-        let nobody = self.answers.values().all(|(at, _)| now.steady >= at + FRESH);
-        if nobody {
+    pub fn error(&self, now: ClockReading) -> Option<&str> {
+        let all_stale = self
+            .responses
+            .values()
+            .all(|(at, _)| now.monotonic >= at + MAX_SAMPLE_AGE_MS);
+        if all_stale {
             self.error.as_deref()
         } else {
             None
@@ -121,10 +128,10 @@ fn is_sum(rule: &Value) -> bool {
 }
 
 /// Converts a cantal query result to the dataset format that schedulers expect.
-fn dataset(answer: &Value, is_sum: bool) -> Value {
-    let list = |name: &str| answer.get(name).and_then(Value::as_array).cloned();
+fn to_dataset(response: &Value, is_sum: bool) -> Value {
+    let list = |name: &str| response.get(name).and_then(Value::as_array).cloned();
     let (kind, mut items): (&str, Vec<Value>) = if let Some(series) = list("series") {
-        let item = |one: &Value| json!({ "key": one["key"], "values": one["values"], "timestamps": answer["times"] });
+        let item = |entry: &Value| json!({ "key": entry["key"], "values": entry["values"], "timestamps": response["times"] });
         ("series", series.iter().map(item).collect())
     } else if let Some(tips) = list("tips") {
         let item = |tip: &Value| {
@@ -156,44 +163,49 @@ fn dataset(answer: &Value, is_sum: bool) -> Value {
 mod tests {
     use super::*;
 
-    const NOW: Now = Now { steady: 5, wall: 7 };
+    const NOW: ClockReading = ClockReading {
+        monotonic: 5,
+        wall: 7,
+    };
 
-    fn later(ms: u64) -> Now {
-        Now {
-            steady: NOW.steady + ms,
+    fn later(ms: u64) -> ClockReading {
+        ClockReading {
+            monotonic: NOW.monotonic + ms,
             ..NOW
         }
     }
 
     #[test]
-    fn agents_are_asked_for_what_the_schedule_wants() {
+    fn polls_agents_with_the_rules_from_the_schedule() {
         let id: MachineId = "11111111111111111111111111111111".parse().unwrap();
         let agents = || [(id, "127.0.0.1:5".parse().unwrap())].into_iter();
-        let mut metrics = Metrics::default();
+        let mut metrics = SchedulerMetrics::default();
         let rules = json!({"query_metrics": {"rules": {"a": {"functions": [["Sum", "Ignore"]]}, "b": {"functions": []}}}});
-        assert!(metrics.calls(agents(), NOW).is_empty());
-        metrics.want(rules.as_object());
-        assert_eq!(metrics.calls(agents(), NOW).len(), 1);
-        assert!(metrics.calls(agents(), later(PAUSE - 1)).is_empty());
-        let answer = json!({"values": {
+        assert!(metrics.due_requests(agents(), NOW).is_empty());
+        metrics.update_rules(rules.as_object());
+        assert_eq!(metrics.due_requests(agents(), NOW).len(), 1);
+        assert!(metrics
+            .due_requests(agents(), later(POLL_INTERVAL_MS - 1))
+            .is_empty());
+        let response = json!({"values": {
             "a": {"times": [9, 8], "series": [{"key": {"x": "y"}, "values": [1, null]}]},
             "b": {"tips": [{"key": {}, "value": 2, "time": 9}]},
             "unasked": {},
         }});
-        metrics.answered(id, Ok(answer.to_string().into_bytes()), NOW);
+        metrics.handle_response(id, Ok(response.to_string().into_bytes()), NOW);
         let expected = json!({id.to_string(): {
             "a": {"type": "single_series", "key": {"x": "y"}, "values": [1, null], "timestamps": [9, 8]},
             "b": {"type": "multi_tip", "items": [{"key": {}, "value": 2, "timestamp": 9}]},
         }});
-        metrics.want(rules.as_object());
+        metrics.update_rules(rules.as_object());
         assert_eq!(metrics.state(NOW), expected);
-        assert_eq!(metrics.state(later(FRESH)), json!({}));
-        metrics.answered(id, Err("no rule".into()), NOW);
+        assert_eq!(metrics.state(later(MAX_SAMPLE_AGE_MS)), json!({}));
+        metrics.handle_response(id, Err("no rule".into()), NOW);
         assert_eq!(
-            (metrics.error(NOW), metrics.error(later(FRESH))),
+            (metrics.error(NOW), metrics.error(later(MAX_SAMPLE_AGE_MS))),
             (None, Some("no rule"))
         );
-        metrics.want(None);
+        metrics.update_rules(None);
         assert!(metrics.deadline().is_none() && metrics.state(NOW) == json!({}));
     }
 }

@@ -3,7 +3,7 @@
 use serde_json::{Map, Value};
 
 use crate::verwalter::instances::state::InstanceState;
-use crate::verwalter::instances::Services;
+use crate::verwalter::instances::InstancesByRole;
 
 /// Returns the roles that should have instances on `node` but have none under the supervision of lithos.
 ///
@@ -11,7 +11,7 @@ use crate::verwalter::instances::Services;
 pub fn roles<'a>(
     schedule: &'a Map<String, Value>,
     node: &str,
-    reported: &Services,
+    reported: &InstancesByRole,
     has_sandbox: impl Fn(&str) -> bool,
 ) -> Vec<&'a str> {
     let roles = schedule

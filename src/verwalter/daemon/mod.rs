@@ -51,98 +51,98 @@ mod stderr_log;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use self::carrier::Carrier;
-use self::flags::{Opt, Options, TOOL};
-use self::history::History;
-use self::in_force::InForce;
-use self::instances::Instances;
-use self::left_out::LeftOut;
-use self::metrics::Metrics;
-use self::network::{Network, Own};
-use self::own_metrics::OwnMetrics;
-use self::questions::Question;
-use self::scheduling::Scheduling;
-use super::error_subject::ErrorSubject;
-use super::exchange::Action;
-use super::instances::lithos::Lithos;
+use self::carrier::DistributionSupervisor;
+use self::flags::{VerwalterDaemonFlag, VerwalterDaemonOptions, TOOL};
+use self::history::ClusterHistory;
+use self::in_force::ActiveScheduleManager;
+use self::instances::InstanceHealthTracker;
+use self::left_out::NodeIsolationProbe;
+use self::metrics::SchedulerMetrics;
+use self::network::{ClusterNetwork, NodeStatusReport};
+use self::own_metrics::VerwalterDaemonMetrics;
+use self::questions::OutgoingRequestKind;
+use self::scheduling::SchedulerDriver;
+use super::error_subject::DaemonErrorSubject;
+use super::exchange::ScheduleExchangeAction;
+use super::instances::lithos::LithosStateReader;
 use super::schedule::{disk, rollback, Schedule};
 use super::scheduler::trial;
-use crate::cli::output::complain;
-use crate::cluster::{Challenges, Clock, MachineId, Now};
-use crate::daemon::signals::Signals;
-use crate::daemon::usage::Usage;
-use crate::graphql::Subscriptions;
-use crate::http::{self, CallId, Client, Limits, Server};
+use crate::cli::output::print_stderr;
+use crate::cluster::{AuthChallenges, ClockReading, DualClock, MachineId};
+use crate::daemon::signals::SignalPipe;
+use crate::daemon::usage::ResourceUsageMonitor;
+use crate::graphql::GraphqlSubscriptions;
+use crate::http::{self, HttpClient, HttpLimits, HttpRequestId, HttpServer};
 use crate::sys::monotonic;
-use crate::sys::poller::{Events, Interest, Poller};
+use crate::sys::poller::{EpollEventBuffer, EpollPoller, PollInterest};
 
-const PACKETS: u64 = 1;
-const SIGNALS: u64 = 2;
-const SCHEDULER: u64 = 3;
-const APPLY: u64 = 4;
-const CARRIER: u64 = 5;
-const SERVER: u8 = 1;
-const CLIENT: u8 = 2;
+const PACKETS_TOKEN: u64 = 1;
+const SIGNALS_TOKEN: u64 = 2;
+const SCHEDULER_TOKEN: u64 = 3;
+const APPLY_TOKEN: u64 = 4;
+const DISTRIBUTION_TOKEN: u64 = 5;
+const SERVER_POLLER_ID: u8 = 1;
+const CLIENT_POLLER_ID: u8 = 2;
 /// Interval for polling cantal's node list while cantal fails to respond or the election is unstable.
-const ASK_SOON: u64 = 1000;
-const ASK: u64 = 5000;
+const FAST_PEER_POLL_INTERVAL_MS: u64 = 1000;
+const PEER_POLL_INTERVAL_MS: u64 = 5000;
 /// Periodic tasks may run this much before their deadline, so that they can share a wake-up with a heartbeat.
-const EARLY: u64 = 420;
-const NO_START: i32 = 3;
-const NO_HTTP: i32 = 81;
+const TIMER_SLACK_MS: u64 = 420;
+const EXIT_STARTUP_FAILED: i32 = 3;
+const EXIT_HTTP_BIND_FAILED: i32 = 81;
 
 /// The state of the verwalter daemon, including all of its file descriptors.
-struct Daemon {
-    options: Options,
-    clock: Clock,
-    poller: Poller,
-    signals: Signals,
-    server: Server,
-    client: Client,
-    questions: BTreeMap<CallId, Question>,
-    network: Network,
-    left_out: LeftOut,
-    scheduling: Scheduling,
-    metrics: Metrics,
-    in_force: InForce,
-    carrier: Carrier,
-    instances: Instances,
-    history: History,
+struct VerwalterDaemon {
+    options: VerwalterDaemonOptions,
+    clock: DualClock,
+    poller: EpollPoller,
+    signals: SignalPipe,
+    server: HttpServer,
+    client: HttpClient,
+    pending_requests: BTreeMap<HttpRequestId, OutgoingRequestKind>,
+    network: ClusterNetwork,
+    isolation_probe: NodeIsolationProbe,
+    scheduling: SchedulerDriver,
+    metrics: SchedulerMetrics,
+    active_schedule: ActiveScheduleManager,
+    distribution: DistributionSupervisor,
+    instances: InstanceHealthTracker,
+    history: ClusterHistory,
     /// Time of the next request for cantal's node list.
-    ask_at: u64,
+    next_peer_poll_at: u64,
     /// The outcome of the last request for cantal's node list.
     cantal: Result<u64, String>,
     /// The error from the last attempt to reload the cluster keys.
     key_error: Option<String>,
-    challenges: Challenges,
-    own_metrics: OwnMetrics,
-    started: Now,
-    served: api::Served,
-    subscriptions: Subscriptions,
+    challenges: AuthChallenges,
+    own_metrics: VerwalterDaemonMetrics,
+    started: ClockReading,
+    schedule_response_cache: api::ScheduleResponseCache,
+    subscriptions: GraphqlSubscriptions,
     /// Time of the last update to GraphQL subscribers, in monotonic milliseconds.
-    told: u64,
-    usage: Rc<Usage>,
+    subscribers_notified_at: u64,
+    usage: Rc<ResourceUsageMonitor>,
 }
 
 /// Entry point of the image distribution process. Returns the exit code.
-pub fn carry() -> i32 {
-    stderr_log::begin();
+pub fn distribution_main() -> i32 {
+    stderr_log::init();
     crate::carrier::process::main()
 }
 
 /// Entry point of the `verwalter` daemon. Returns the exit code.
 pub fn main() -> i32 {
     TOOL.run(|parsed| {
-        stderr_log::begin();
-        if let Some(file) = parsed.values(Opt::TryScheduler).last() {
+        stderr_log::init();
+        if let Some(file) = parsed.values(VerwalterDaemonFlag::TryScheduler).last() {
             return Ok(trial::main(&flags::config(&parsed), file.as_ref()));
         }
-        let started = Options::new(&parsed).and_then(Daemon::start);
+        let started = VerwalterDaemonOptions::new(&parsed).and_then(VerwalterDaemon::start);
         match started {
             Ok(mut daemon) => daemon.run().map(|()| 0),
-            Err((code, e)) if code == TOOL.usage_exit => Ok(TOOL.wrong(&e)),
+            Err((code, e)) if code == TOOL.usage_exit => Ok(TOOL.usage_error(&e)),
             Err((code, e)) => {
-                complain(&format!("verwalter: {e}\n"));
+                print_stderr(&format!("verwalter: {e}\n"));
                 Ok(code)
             }
         }
@@ -150,24 +150,24 @@ pub fn main() -> i32 {
 }
 
 /// Returns whether `events` contains nothing but election packets. Also true if it is empty.
-fn are_packets(events: &Events) -> bool {
-    events.iter().all(|event| event.token == PACKETS)
+fn has_only_packets(events: &EpollEventBuffer) -> bool {
+    events.iter().all(|event| event.token == PACKETS_TOKEN)
 }
 
-impl Daemon {
+impl VerwalterDaemon {
     /// Binds the sockets and initializes the daemon. An error consists of the exit code and a message.
-    fn start(options: Options) -> Result<Daemon, (i32, String)> {
-        let fail = |e: String| (NO_START, e);
+    fn start(options: VerwalterDaemonOptions) -> Result<VerwalterDaemon, (i32, String)> {
+        let fail = |e: String| (EXIT_STARTUP_FAILED, e);
         // Make the monotonic clock include suspended time, because the other nodes keep running while this
         // node is suspended.
-        monotonic::count_sleep();
-        let mut clock = Clock::default();
+        monotonic::include_suspend_time();
+        let mut clock = DualClock::default();
         let now = clock.read();
-        let poller = Poller::new().map_err(|e| fail(format!("epoll: {e}")))?;
-        let signals = Signals::new(&[libc::SIGTERM, libc::SIGINT])
+        let poller = EpollPoller::new().map_err(|e| fail(format!("epoll: {e}")))?;
+        let signals = SignalPipe::new(&[libc::SIGTERM, libc::SIGINT])
             .and_then(|signals| {
                 poller
-                    .add(signals.fd(), SIGNALS, Interest::Read)
+                    .add(signals.fd(), SIGNALS_TOKEN, PollInterest::Read)
                     .map(|()| signals)
             })
             .map_err(|e| fail(format!("signals: {e}")))?;
@@ -178,73 +178,76 @@ impl Daemon {
                 options.address
             );
         }
-        if let Err(e) = disk::close(&options.storage) {
+        if let Err(e) = disk::restrict_permissions(&options.storage) {
             log::warn!("{e}");
         }
-        let last = disk::load(&options.storage).unwrap_or_else(|e| {
+        let saved_schedule = disk::load(&options.storage).unwrap_or_else(|e| {
             log::error!("{e}");
             None
         });
-        let last = last.map(Rc::new);
-        let in_force = InForce::new(&options, &poller, APPLY).map_err(fail)?;
-        let instances = Instances::new(&options.hostname, Lithos::new(options.lithos.clone()));
-        let network = Network::new(&options, last, &poller, PACKETS, now.steady).map_err(fail)?;
-        let mut server = Server::new(&poller, SERVER, Limits::default()).below(&options.proxy_path);
+        let saved_schedule = saved_schedule.map(Rc::new);
+        let active_schedule = ActiveScheduleManager::new(&options, &poller, APPLY_TOKEN).map_err(fail)?;
+        let instances =
+            InstanceHealthTracker::new(&options.hostname, LithosStateReader::new(options.lithos.clone()));
+        let network = ClusterNetwork::new(&options, saved_schedule, &poller, PACKETS_TOKEN, now.monotonic)
+            .map_err(fail)?;
+        let mut server = HttpServer::new(&poller, SERVER_POLLER_ID, HttpLimits::default())
+            .with_path_prefix(&options.proxy_path);
         let address = options.address;
         server.listen(address).map_err(|e| {
             (
-                NO_HTTP,
+                EXIT_HTTP_BIND_FAILED,
                 format!(
                     "cannot listen on {address}: {e}; stop the other verwalter if one is running, or change \
                     --host or --port"
                 ),
             )
         })?;
-        Ok(Daemon {
-            carrier: Carrier::new(&poller, CARRIER),
-            client: Client::new(&poller, CLIENT),
-            scheduling: Scheduling::new(&options, &poller, SCHEDULER),
-            metrics: Metrics::default(),
-            history: History::new(&options.storage),
+        Ok(VerwalterDaemon {
+            distribution: DistributionSupervisor::new(&poller, DISTRIBUTION_TOKEN),
+            client: HttpClient::new(&poller, CLIENT_POLLER_ID),
+            scheduling: SchedulerDriver::new(&options, &poller, SCHEDULER_TOKEN),
+            metrics: SchedulerMetrics::default(),
+            history: ClusterHistory::new(&options.storage),
             options,
             clock,
             poller,
             signals,
             server,
-            questions: BTreeMap::new(),
+            pending_requests: BTreeMap::new(),
             network,
-            left_out: LeftOut::default(),
-            in_force,
+            isolation_probe: NodeIsolationProbe::default(),
+            active_schedule,
             instances,
-            ask_at: now.steady,
+            next_peer_poll_at: now.monotonic,
             cantal: Err("no response yet".into()),
             key_error: None,
-            challenges: Challenges::new().map_err(|e| {
+            challenges: AuthChallenges::new().map_err(|e| {
                 fail(format!(
                     "cannot generate random numbers: {e}; verwalter cannot start, so check that no \
                      seccomp filter blocks getrandom(2)"
                 ))
             })?,
-            own_metrics: OwnMetrics::open(),
+            own_metrics: VerwalterDaemonMetrics::open(),
             started: now,
-            served: api::Served::default(),
-            subscriptions: Subscriptions::new(&graphql::SCHEMA),
-            told: 0,
+            schedule_response_cache: api::ScheduleResponseCache::default(),
+            subscriptions: GraphqlSubscriptions::new(&graphql::SCHEMA),
+            subscribers_notified_at: 0,
             usage: Rc::default(),
         })
     }
 
     /// Runs the event loop until SIGTERM, SIGINT or a system error. The error message is meant for the user.
     fn run(&mut self) -> Result<(), String> {
-        let mut events = Events::new();
+        let mut events = EpollEventBuffer::new();
         loop {
             // After any other event, run a full iteration, because the previous one may have left work to
             // finish.
-            let may_rest = are_packets(&events);
+            let may_stay_idle = has_only_packets(&events);
             let now = self
-                .wait(&mut events, may_rest)
+                .wait(&mut events, may_stay_idle)
                 .map_err(|e| format!("epoll: {e}"))?;
-            if events.iter().any(|event| event.token == SIGNALS) && !self.signals.drain().is_empty() {
+            if events.iter().any(|event| event.token == SIGNALS_TOKEN) && !self.signals.drain().is_empty() {
                 return Ok(());
             }
             self.turn(&events, now);
@@ -255,18 +258,19 @@ impl Daemon {
     ///
     /// An idle node mostly handles heartbeats that change nothing. If `may_stay_idle` is set, the network
     /// layer processes them without returning.
-    fn wait(&mut self, events: &mut Events, may_rest: bool) -> std::io::Result<Now> {
+    fn wait(&mut self, events: &mut EpollEventBuffer, may_stay_idle: bool) -> std::io::Result<ClockReading> {
         let due = self.deadline();
         loop {
             self.poller.wait(events, Some(due.min(self.network.deadline())))?;
             let now = self.clock.read();
             // Handle packets before timers. After a suspend, the new leader's packet must be processed before
             // the old leader's timeout.
-            if events.iter().any(|event| event.token == PACKETS) {
-                self.network.receive(now.steady);
+            if events.iter().any(|event| event.token == PACKETS_TOKEN) {
+                self.network.receive(now.monotonic);
             }
-            let is_routine = may_rest && are_packets(events) && now.steady + EARLY < due;
-            if !(is_routine && self.network.beat(now.steady)) {
+            let is_routine =
+                may_stay_idle && has_only_packets(events) && now.monotonic + TIMER_SLACK_MS < due;
+            if !(is_routine && self.network.heartbeat(now.monotonic)) {
                 return Ok(now);
             }
         }
@@ -276,133 +280,154 @@ impl Daemon {
     fn deadline(&self) -> u64 {
         let now = monotonic::millis();
         let all = [
-            self.carrier.deadline(),
+            self.distribution.deadline(),
             Some(self.instances.deadline()),
             self.server.deadline(),
             self.client.deadline(),
             self.scheduling.deadline(),
             self.metrics.deadline(),
-            self.in_force.deadline(now),
+            self.active_schedule.deadline(now),
             graphql::deadline(self),
         ];
-        all.into_iter().flatten().fold(self.ask_at, u64::min)
+        all.into_iter().flatten().fold(self.next_peer_poll_at, u64::min)
     }
 
-    fn turn(&mut self, events: &Events, now: Now) {
-        self.client.turn(events);
-        while let Some((id, answer)) = self.client.result() {
-            self.answered(id, answer, now);
+    fn turn(&mut self, events: &EpollEventBuffer, now: ClockReading) {
+        self.client.process_events(events);
+        while let Some((id, response)) = self.client.next_result() {
+            self.handle_response(id, response, now);
         }
-        self.ask(now);
-        self.measure(now);
+        self.poll_peers(now);
+        self.poll_metrics(now);
         for (id, call) in self.instances.turn(&mut self.network, now) {
-            self.questions
-                .insert(self.client.send(call), Question::Instances(id));
+            self.pending_requests
+                .insert(self.client.send(call), OutgoingRequestKind::Instances(id));
         }
-        let actions = self.network.turn(now.steady);
-        self.settle_epoch();
+        let actions = self.network.poll(now.monotonic);
+        self.sync_leader_epoch();
         // Process the previously adopted schedule first. A schedule that arrives below is processed in the
         // next iteration.
-        for (id, answer) in self.in_force.turn(now.steady) {
-            self.server.answer(id, answer);
+        for (id, response) in self.active_schedule.turn(now.monotonic) {
+            self.server.respond(id, response);
         }
         for action in actions {
-            self.act(action, now);
+            self.handle_exchange_action(action, now);
         }
-        self.carry(events.iter().any(|event| event.token == CARRIER), now);
-        self.decide(events.iter().any(|event| event.token == SCHEDULER), now);
-        self.server.turn(events);
-        while let Some((id, event)) = self.server.event() {
+        self.update_distribution(events.iter().any(|event| event.token == DISTRIBUTION_TOKEN), now);
+        self.advance_scheduler(events.iter().any(|event| event.token == SCHEDULER_TOKEN), now);
+        self.server.process_events(events);
+        while let Some((id, event)) = self.server.next_event() {
             match event {
-                http::Event::Request(request) => api::answer(self, id, &request, now),
-                http::Event::Closed => {
-                    self.scheduling.forget(id);
-                    self.subscriptions.forget(id);
+                http::HttpServerEvent::Request(request) => api::handle_request(self, id, &request, now),
+                http::HttpServerEvent::Closed => {
+                    self.scheduling.remove_client(id);
+                    self.subscriptions.remove_client(id);
                 }
-                http::Event::Message(message) => graphql::hear(self, id, &message, now),
+                http::HttpServerEvent::Message(message) => graphql::handle_message(self, id, &message, now),
             }
         }
         self.history
             .turn(&self.options.hostname, &self.network, &self.instances, now);
-        graphql::tell(self, now);
-        let (errors, failing) = (self.errors(now), self.in_force.failed().len());
+        graphql::notify_subscribers(self, now);
+        let (errors, failing) = (self.errors(now), self.active_schedule.failed().len());
         self.own_metrics
-            .set(errors.len(), failing, self.network.peers().len());
-        self.instances.set_ails(errors.len() + failing > 0);
-        let (failed, is_settled) = (self.in_force.failed(), self.in_force.is_settled());
+            .set_counts(errors.len(), failing, self.network.peers().len());
+        self.instances.set_has_errors(errors.len() + failing > 0);
+        let (failed, is_settled) = (self.active_schedule.failed(), self.active_schedule.is_settled());
         let is_broken = errors.keys().any(|subject| subject.is_scheduler_failure());
         self.own_metrics
-            .set_schedule(&failed, is_broken, is_settled, now.wall);
+            .set_schedule_state(&failed, is_broken, is_settled, now.wall);
         self.publish_shortfalls(now);
         let errors = errors
             .keys()
             .filter(|subject| subject.counts_against_rollout())
             .count();
-        let is_in_force = self.in_force.is_settled();
-        self.network.set_own(Own {
-            applied: self.instances.are_settled(is_in_force, now),
-            errors: (errors + failing + self.instances.own_troubles()) as u32,
-            services: self.instances.number(),
+        let is_applied = self.active_schedule.is_settled();
+        self.network.set_local_report(NodeStatusReport {
+            applied: self.instances.are_settled(is_applied, now),
+            errors: (errors + failing + self.instances.local_problem_count()) as u32,
+            services_revision: self.instances.report_digest(),
         });
         self.instances
-            .set_role_progress(self.in_force.role_progress(), now);
+            .set_role_progress(self.active_schedule.role_progress(), now);
     }
 
     /// Returns the daemon's current errors, indexed by subject. Failed roles are not included.
-    fn errors(&self, now: Now) -> BTreeMap<ErrorSubject, String> {
+    fn errors(&self, now: ClockReading) -> BTreeMap<DaemonErrorSubject, String> {
         let mut errors = self.scheduling.errors();
         // Ignore cantal errors right after startup, when cantal or this daemon may not be ready yet.
-        let begins = now.steady <= self.started.steady + ASK;
-        if let (false, Err(why)) = (begins, &self.cantal) {
+        let is_starting = now.monotonic <= self.started.monotonic + PEER_POLL_INTERVAL_MS;
+        if let (false, Err(reason)) = (is_starting, &self.cantal) {
             errors.insert(
-                ErrorSubject::Cantal,
-                format!("cannot query the cantal agent at {}: {why}", self.options.cantal),
+                DaemonErrorSubject::Cantal,
+                format!(
+                    "cannot query the cantal agent at {}: {reason}",
+                    self.options.cantal
+                ),
             );
         }
         errors.extend(
             self.metrics
                 .error(now)
-                .map(|e| (ErrorSubject::Metrics, e.to_string())),
+                .map(|e| (DaemonErrorSubject::Metrics, e.to_string())),
         );
-        errors.extend(self.key_error.clone().map(|e| (ErrorSubject::ClusterKey, e)));
-        errors.extend(self.network.error().map(|e| (ErrorSubject::Vote, e.to_string())));
-        errors.extend(self.network.alone().map(|e| (ErrorSubject::Alone, e)));
-        let own = (&*self.options.hostname, self.options.address);
         errors.extend(
-            peers::one_name(self.network.peers(), own, now.wall).map(|e| (ErrorSubject::Hostname, e)),
+            self.key_error
+                .clone()
+                .map(|e| (DaemonErrorSubject::ClusterKey, e)),
+        );
+        errors.extend(
+            self.network
+                .error()
+                .map(|e| (DaemonErrorSubject::Vote, e.to_string())),
+        );
+        errors.extend(
+            self.network
+                .isolation_error()
+                .map(|e| (DaemonErrorSubject::Isolated, e)),
+        );
+        let local_node = (&*self.options.hostname, self.options.address);
+        errors.extend(
+            peers::duplicate_hostname_error(self.network.peers(), local_node, now.wall)
+                .map(|e| (DaemonErrorSubject::Hostname, e)),
         );
         errors.extend(
             self.instances
-                .unwanted(now.steady)
-                .map(|e| (ErrorSubject::Unwanted, e)),
+                .unscheduled_error(now.monotonic)
+                .map(|e| (DaemonErrorSubject::MisplacedDaemon, e)),
         );
         errors.extend(
-            self.in_force
+            self.active_schedule
                 .log_error()
-                .map(|e| (ErrorSubject::Logs, e.to_string())),
+                .map(|e| (DaemonErrorSubject::Logs, e.to_string())),
         );
         errors.extend(
-            self.in_force
+            self.active_schedule
                 .error()
-                .map(|e| (ErrorSubject::Storage, e.to_string())),
+                .map(|e| (DaemonErrorSubject::Storage, e.to_string())),
         );
-        errors.extend(self.carrier.error().map(|e| (ErrorSubject::Distribution, e)));
         errors.extend(
-            self.in_force
+            self.distribution
+                .error()
+                .map(|e| (DaemonErrorSubject::Distribution, e)),
+        );
+        errors.extend(
+            self.active_schedule
                 .query_error()
-                .map(|e| (ErrorSubject::Query, e.to_string())),
+                .map(|e| (DaemonErrorSubject::Query, e.to_string())),
         );
         errors
     }
 
     /// Publishes the differences between desired and running instances for cantal's alerts.
-    fn publish_shortfalls(&mut self, now: Now) {
-        use crate::metrics::schedule::{MISSING_INSTANCES, PROBLEM};
+    fn publish_shortfalls(&mut self, now: ClockReading) {
+        use crate::metrics::schedule::{MISSING_INSTANCES, SCHEDULING_PROBLEM};
         let schedule = self.network.exchange().last().map(|schedule| schedule.data());
         // A schedule that is not applied yet has its own alert, and lithos before 0.10 does not report instances.
-        let is_comparable = self.in_force.is_settled() && self.instances.unseen().is_none();
+        let is_comparable =
+            self.active_schedule.is_settled() && self.instances.old_lithos_warning().is_none();
         let has_sandbox = |role: &str| {
-            std::path::Path::new(crate::carrier::sandbox::DIR)
+            std::path::Path::new(crate::carrier::sandbox::SANDBOX_DIR)
                 .join(format!("{role}.yaml"))
                 .exists()
         };
@@ -412,7 +437,7 @@ impl Daemon {
                 missing_instances::roles(
                     schedule,
                     &self.options.hostname,
-                    self.instances.own(),
+                    self.instances.local_instances(),
                     has_sandbox,
                 )
             });
@@ -428,100 +453,108 @@ impl Daemon {
             // A state metric holds about 50 bytes, which is enough for the first clause of the message.
             .and_then(|(subject, problem)| Some(format!("{subject}: {}", problem.split([':', ',']).next()?)));
         self.own_metrics
-            .set_state(PROBLEM, problem.unwrap_or_default(), now.wall);
+            .set_state(SCHEDULING_PROBLEM, problem.unwrap_or_default(), now.wall);
     }
 
     /// Exchanges state with the image distribution process. `is_readable` means that its socket has data.
-    fn carry(&mut self, said: bool, now: Now) {
-        let known = (&self.network, &self.in_force, &self.instances, &self.scheduling);
-        if self.carrier.turn(known, said, now.steady) {
-            self.scheduling.hurry(now);
+    fn update_distribution(&mut self, is_readable: bool, now: ClockReading) {
+        let components = (
+            &self.network,
+            &self.active_schedule,
+            &self.instances,
+            &self.scheduling,
+        );
+        if self.distribution.turn(components, is_readable, now.monotonic) {
+            self.scheduling.request_run(now);
         }
-        self.in_force
-            .set_images(self.carrier.known_images(now.steady), now.steady);
+        self.active_schedule
+            .set_images(self.distribution.images_if_reported(now.monotonic), now.monotonic);
     }
 
     /// Reloads the cluster keys if they have changed on disk.
-    fn renew_keys(&mut self) {
-        let renewed = self.options.keys.renew();
-        if renewed == Ok(true) {
+    fn reload_keys(&mut self) {
+        let reloaded = self.options.keys.reload();
+        if reloaded == Ok(true) {
             self.network.set_keys(&self.options.keys);
         }
-        self.key_error = renewed.err();
+        self.key_error = reloaded.err();
     }
 
-    fn act(&mut self, action: Action, now: Now) {
+    fn handle_exchange_action(&mut self, action: ScheduleExchangeAction, now: ClockReading) {
         match action {
-            Action::Fetch(from) => match self.network.address(from) {
-                Some(address) => self.fetch(from, address),
-                None => self.network.fetched(from, None, now.steady),
+            ScheduleExchangeAction::Fetch(from) => match self.network.address(from) {
+                Some(address) => self.fetch_schedule(from, address),
+                None => self.network.on_schedule_fetched(from, None, now.monotonic),
             },
-            Action::Collected => self.scheduling.lead(now),
-            Action::Joined => self.scheduling.hurry(now),
-            Action::Confirmed(schedule) => self.in_force.adopt(&schedule, None),
+            ScheduleExchangeAction::ParentsCollected => self.scheduling.start_leading(now),
+            ScheduleExchangeAction::ParentAdded => self.scheduling.request_run(now),
+            ScheduleExchangeAction::Confirmed(schedule) => self.active_schedule.adopt(&schedule, None),
         }
     }
 
     /// Passes the epoch in which this node is the leader, if any, to the scheduler. Fails pending requests if
     /// leadership was lost.
-    fn settle_epoch(&mut self) {
+    fn sync_leader_epoch(&mut self) {
         let status = self.network.status();
         for id in self
             .scheduling
             .set_epoch(status.is_leader.then_some(status.epoch))
         {
-            let answer = http::Response::error(
+            let response = http::HttpResponse::error(
                 503,
                 "this node is no longer the leader; send the request to the new leader",
             );
-            self.server.answer(id, answer);
+            self.server.respond(id, response);
         }
     }
 
     /// Advances the scheduler and publishes the schedule that it produces. `is_readable` means that the
     /// scheduler process has output.
-    fn decide(&mut self, said: bool, now: Now) {
-        self.scheduling.look_at(self.network.election().members(), now);
-        if self.network.has_progressed() | self.instances.take_role_changes() {
-            self.scheduling.progressed(now);
+    fn advance_scheduler(&mut self, is_readable: bool, now: ClockReading) {
+        self.scheduling
+            .observe_members(self.network.election().members(), now);
+        if self.network.take_progress() | self.instances.take_role_changes() {
+            self.scheduling.on_node_progress(now);
         }
-        self.network.set_able(!self.scheduling.scheduler().is_refused());
-        if self.scheduling.gives_up(now) {
-            self.network.resign(now.steady);
+        self.network
+            .set_eligible(!self.scheduling.scheduler().has_load_failed());
+        if self.scheduling.should_resign(now) {
+            self.network.resign(now.monotonic);
         }
-        if !said && self.scheduling.deadline().is_none_or(|at| now.steady < at) {
+        if !is_readable && self.scheduling.deadline().is_none_or(|at| now.monotonic < at) {
             return;
         }
-        let measured = (&self.metrics, &self.instances, &self.carrier);
-        let decided = self
+        let inputs = (&self.metrics, &self.instances, &self.distribution);
+        let output = self
             .scheduling
-            .turn(&mut self.network, &self.options, measured, now);
-        for (id, answer) in decided.answers {
-            self.server.answer(id, answer);
+            .poll(&mut self.network, &self.options, inputs, now);
+        for (id, response) in output.responses {
+            self.server.respond(id, response);
         }
-        if let Some(schedule) = decided.schedule {
-            self.enforce(&schedule, now);
+        if let Some(schedule) = output.schedule {
+            self.publish_schedule(&schedule, now);
         }
     }
 
     /// Applies a schedule from this leader locally and replicates it to all other nodes.
-    fn enforce(&mut self, schedule: &Rc<Schedule>, now: Now) {
-        self.network.computed(Rc::clone(schedule), now.steady);
-        let printed = self.scheduling.log().to_string();
-        self.in_force.adopt(schedule, Some(printed));
+    fn publish_schedule(&mut self, schedule: &Rc<Schedule>, now: ClockReading) {
+        self.network
+            .on_schedule_computed(Rc::clone(schedule), now.monotonic);
+        let scheduler_log = self.scheduling.log().to_string();
+        self.active_schedule.adopt(schedule, Some(scheduler_log));
     }
 
     /// Restores an earlier schedule. The scheduler continues from it and does not retry the versions that
     /// were rolled back (see [`rollback`]).
     ///
     /// Fails if this node is not the leader, has no schedule yet, or is running the scheduler.
-    fn roll_back(&mut self, earlier: &Schedule, now: Now) -> Result<(), &'static str> {
-        let present = self
+    fn roll_back(&mut self, earlier: &Schedule, now: ClockReading) -> Result<(), &'static str> {
+        let current = self
             .network
             .exchange()
             .stable()
             .filter(|_| self.network.status().is_leader);
-        let Some(present) = present else {
+        let Some(current) = current else {
             return Err(
                 "only the leader can roll back the schedule, and only after its scheduler has produced \
                  one; `verwalter status` shows the leader and any scheduler error",
@@ -530,14 +563,14 @@ impl Daemon {
         if self.scheduling.scheduler().is_running() {
             return Err("cannot roll back while a schedule is being computed; try again in a second");
         }
-        let data = rollback::data(earlier.data(), present.data());
+        let data = rollback::restored_data(earlier.data(), current.data());
         let schedule = Schedule::new(data, now.wall, self.options.id);
-        self.enforce(&Rc::new(schedule), now);
-        self.scheduling.hurry(now);
+        self.publish_schedule(&Rc::new(schedule), now);
+        self.scheduling.request_run(now);
         Ok(())
     }
 
-    fn name_of(&self, id: MachineId) -> String {
+    fn hostname_of(&self, id: MachineId) -> String {
         let peer = self.network.peers().get(&id);
         peer.map_or_else(|| id.to_string(), |peer| peer.hostname.clone())
     }

@@ -8,18 +8,18 @@ use serde_json::Value;
 
 use crate::cluster::subnet::is_public;
 use crate::cluster::MachineId;
-use crate::verwalter::election::timing::REMEMBERED;
+use crate::verwalter::election::timing::MEMBERSHIP_RETENTION_MS;
 
 /// A larger change of the agent's start time means that the agent has restarted. The reported time also
 /// shifts slightly when the system clock is adjusted.
-const STARTS: u64 = 100;
+const AGENT_START_TOLERANCE_MS: u64 = 100;
 
 /// A peer counts as up if cantal has received a report from it within this time.
-const HEARD: u64 = 30_000;
+const PEER_ALIVE_WINDOW_MS: u64 = 30_000;
 
 /// Another node of the cluster. Times are in milliseconds since the Unix epoch.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Peer {
+pub struct DiscoveredPeer {
     /// The address of the peer's verwalter daemon, or `None` if cantal has no address for the peer.
     pub address: Option<SocketAddr>,
     /// The address of the peer's cantal agent.
@@ -36,13 +36,13 @@ pub struct Peer {
 
 /// A parsed peer list from the local cantal agent.
 #[derive(Debug)]
-pub struct List {
-    peers: BTreeMap<MachineId, Peer>,
+pub struct CantalPeerList {
+    peers: BTreeMap<MachineId, DiscoveredPeer>,
     /// The agent's start time, or 0 if the agent is too old to report it.
     agent_started: u64,
     has_key: Option<bool>,
     /// Addresses that the agent was asked to join and that have not responded.
-    unanswered: Vec<String>,
+    pending_joins: Vec<String>,
 }
 
 /// The other nodes of the cluster.
@@ -51,29 +51,29 @@ pub struct List {
 /// unreachable. The peers from before the restart are therefore retained, so that a restart does not shrink
 /// the cluster.
 #[derive(Debug, Default)]
-pub struct Peers {
-    all: BTreeMap<MachineId, Peer>,
+pub struct PeerDirectory {
+    all: BTreeMap<MachineId, DiscoveredPeer>,
     /// The names that peers have announced for use in schedules. Cantal only knows their system hostnames.
     hostnames: BTreeMap<MachineId, String>,
     agent_started: u64,
     /// Whether the agent has a cluster key, or `None` if the agent is too old to report that.
     pub agent_has_key: Option<bool>,
-    unanswered: Vec<String>,
+    pending_joins: Vec<String>,
     /// Peers from before the agent's restart that the new agent has not listed yet.
     unlisted: BTreeSet<MachineId>,
     /// Monotonic time at which the `unlisted` peers are dropped.
-    until: u64,
+    unlisted_expire_at: u64,
 }
 
-impl Peers {
+impl PeerDirectory {
     /// Returns all peers by machine ID.
-    pub fn all(&self) -> &BTreeMap<MachineId, Peer> {
+    pub fn all(&self) -> &BTreeMap<MachineId, DiscoveredPeer> {
         &self.all
     }
 
     /// Records the name that peer `id` uses in schedules. Older releases send an empty name, which is
     /// ignored.
-    pub fn call(&mut self, id: MachineId, hostname: &str) {
+    pub fn set_hostname(&mut self, id: MachineId, hostname: &str) {
         let Some(peer) = self
             .all
             .get_mut(&id)
@@ -87,9 +87,9 @@ impl Peers {
 
     /// Returns the number of join addresses that have not responded, or 0 if any peer is known. Instances
     /// that this node would start may already be running on those nodes.
-    pub fn unanswered(&self) -> usize {
+    pub fn pending_join_count(&self) -> usize {
         if self.all.is_empty() {
-            self.unanswered.len()
+            self.pending_joins.len()
         } else {
             0
         }
@@ -97,12 +97,12 @@ impl Peers {
 
     /// Returns a message if this node has join addresses but has reached no peer. A node that has had peers
     /// before does not become the leader in this situation.
-    pub fn alone(&self, leads: impl FnOnce() -> bool) -> Option<String> {
-        if self.unanswered() == 0 {
+    pub fn isolation_error(&self, is_leader: impl FnOnce() -> bool) -> Option<String> {
+        if self.pending_join_count() == 0 {
             return None;
         }
-        let addresses = self.unanswered.join(", ");
-        Some(if leads() {
+        let addresses = self.pending_joins.join(", ");
+        Some(if is_leader() {
             format!(
                 "this node is scheduling alone, because the cantal agents at {addresses} (from --join) \
             are unreachable; if there are no other nodes, start the cantal agent without --join"
@@ -116,16 +116,16 @@ impl Peers {
     }
 
     /// Replaces the peers with a new list from the agent.
-    pub fn renew(&mut self, list: List, now: u64) {
+    pub fn update(&mut self, list: CantalPeerList, now: u64) {
         let before = std::mem::replace(&mut self.all, list.peers);
         self.agent_has_key = list.has_key;
-        self.unanswered = list.unanswered;
-        if list.agent_started.abs_diff(self.agent_started) > STARTS {
+        self.pending_joins = list.pending_joins;
+        if list.agent_started.abs_diff(self.agent_started) > AGENT_START_TOLERANCE_MS {
             self.agent_started = list.agent_started;
             self.unlisted = before.keys().copied().collect();
-            self.until = now + REMEMBERED;
+            self.unlisted_expire_at = now + MEMBERSHIP_RETENTION_MS;
         }
-        if now >= self.until {
+        if now >= self.unlisted_expire_at {
             self.unlisted.clear();
         }
         self.unlisted.retain(|id| !self.all.contains_key(id));
@@ -142,10 +142,17 @@ impl Peers {
 
 /// Returns an error message if two live nodes use the same name in schedules, as happens with cloned disks.
 /// Both nodes would run the same instances. `local_node` is the name and address of this node.
-pub fn one_name(peers: &BTreeMap<MachineId, Peer>, own: (&str, SocketAddr), now: u64) -> Option<String> {
-    let heard = |peer: &&Peer| peer.last_report_direct.is_some_and(|at| now < at + HEARD);
-    let others = peers.values().filter(heard);
-    let mut known = BTreeMap::from([(own.0, Some(own.1))]);
+pub fn duplicate_hostname_error(
+    peers: &BTreeMap<MachineId, DiscoveredPeer>,
+    local_node: (&str, SocketAddr),
+    now: u64,
+) -> Option<String> {
+    let is_alive = |peer: &&DiscoveredPeer| {
+        peer.last_report_direct
+            .is_some_and(|at| now < at + PEER_ALIVE_WINDOW_MS)
+    };
+    let others = peers.values().filter(is_alive);
+    let mut known = BTreeMap::from([(local_node.0, Some(local_node.1))]);
     for peer in others {
         if let Some(first) = known.insert(&peer.hostname, peer.address) {
             let show =
@@ -162,7 +169,7 @@ pub fn one_name(peers: &BTreeMap<MachineId, Peer>, own: (&str, SocketAddr), now:
 }
 
 /// Returns a warning if this node communicates with a peer at a public address.
-pub fn public_address_warning(peers: &BTreeMap<MachineId, Peer>) -> Option<String> {
+pub fn public_address_warning(peers: &BTreeMap<MachineId, DiscoveredPeer>) -> Option<String> {
     let mut public = peers.values().filter_map(|peer| {
         let ip = peer.address?.ip();
         is_public(ip).then_some((&peer.hostname, ip))
@@ -178,7 +185,7 @@ pub fn public_address_warning(peers: &BTreeMap<MachineId, Peer>) -> Option<Strin
 }
 
 #[derive(Deserialize)]
-struct Reply {
+struct AllPeersResponse {
     peers: Vec<Value>,
     #[serde(default)]
     startup_time: u64,
@@ -188,7 +195,7 @@ struct Reply {
 }
 
 #[derive(Deserialize)]
-struct Entry {
+struct AllPeersEntry {
     id: MachineId,
     primary_addr: Option<String>,
     hostname: Option<String>,
@@ -202,20 +209,20 @@ struct Entry {
 /// verwalter's port, which is the same on all nodes.
 ///
 /// Fails if the response is not a peer list.
-pub fn read(answer: &[u8], me: MachineId, port: u16) -> Result<List, String> {
-    let reply: Reply = serde_json::from_slice(answer).map_err(|e| {
+pub fn parse_peer_list(response: &[u8], local_id: MachineId, port: u16) -> Result<CantalPeerList, String> {
+    let reply: AllPeersResponse = serde_json::from_slice(response).map_err(|e| {
         format!("invalid peer list: {e}; check that --cantal is the address of a cantal agent")
     })?;
     let entries = reply
         .peers
         .into_iter()
         .filter_map(|v| serde_json::from_value(v).ok());
-    let others = entries.filter(|entry: &Entry| entry.id != me);
-    Ok(List {
-        peers: others.map(|entry| peer(entry, port)).collect(),
+    let others = entries.filter(|entry: &AllPeersEntry| entry.id != local_id);
+    Ok(CantalPeerList {
+        peers: others.map(|entry| peer_from_entry(entry, port)).collect(),
         agent_started: reply.startup_time,
         has_key: reply.has_cluster_key,
-        unanswered: reply
+        pending_joins: reply
             .pending
             .iter()
             .filter_map(|entry| Some(entry.get("addr")?.as_str()?.to_string()))
@@ -223,16 +230,16 @@ pub fn read(answer: &[u8], me: MachineId, port: u16) -> Result<List, String> {
     })
 }
 
-fn peer(entry: Entry, port: u16) -> (MachineId, Peer) {
+fn peer_from_entry(entry: AllPeersEntry, port: u16) -> (MachineId, DiscoveredPeer) {
     let address = entry
         .primary_addr
         .and_then(|text| text.parse::<SocketAddr>().ok());
-    let known = |name: Option<String>| name.filter(|name| !name.is_empty());
-    let hostname = known(entry.hostname).unwrap_or_else(|| entry.id.to_string());
-    let peer = Peer {
+    let non_empty = |name: Option<String>| name.filter(|name| !name.is_empty());
+    let hostname = non_empty(entry.hostname).unwrap_or_else(|| entry.id.to_string());
+    let peer = DiscoveredPeer {
         address: address.map(|address| SocketAddr::new(address.ip(), port)),
         agent: address,
-        name: known(entry.name).unwrap_or_else(|| hostname.clone()),
+        name: non_empty(entry.name).unwrap_or_else(|| hostname.clone()),
         hostname,
         known_since: entry.known_since,
         last_report_direct: entry.last_report_direct,
@@ -244,61 +251,66 @@ fn peer(entry: Entry, port: u16) -> (MachineId, Peer) {
 mod tests {
     use super::*;
 
-    const ME: [u8; 16] = [0x77; 16];
+    const LOCAL_ID: [u8; 16] = [0x77; 16];
 
-    fn list(answer: &str) -> List {
-        read(answer.as_bytes(), MachineId::from_bytes(&ME).unwrap(), 8379).unwrap()
+    fn list(response: &str) -> CantalPeerList {
+        parse_peer_list(
+            response.as_bytes(),
+            MachineId::from_bytes(&LOCAL_ID).unwrap(),
+            8379,
+        )
+        .unwrap()
     }
 
     #[test]
-    fn one_odd_entry_hides_no_others() {
-        let answer = r#"{"peers": [
+    fn invalid_entries_are_skipped() {
+        let response = r#"{"peers": [
             {"id": "0f1e2d3c4b5a69788796a5b4c3d2e1f0", "hostname": "beta", "name": "beta.example.net", "addresses": [],
              "primary_addr": "10.1.0.2:22682", "known_since": 5, "last_report_direct": 7, "more": {}},
             {"id": "11111111111111111111111111111111", "hostname": null, "name": null, "primary_addr": null},
             {"id": "77777777777777777777777777777777"}, {"id": "12"}, null, {"hostname": "gamma"}], "pending": []}"#;
-        let list = list(answer);
+        let list = list(response);
         let all: Vec<_> = list.peers.values().collect();
         assert_eq!(all.len(), 2);
         assert_eq!(all[0].address, Some(([10, 1, 0, 2], 8379).into()));
         assert_eq!((all[0].known_since, all[0].last_report_direct), (5, Some(7)));
         assert_eq!((all[1].address, all[1].hostname.len()), (None, 32));
-        let me = MachineId::from_bytes(&ME).unwrap();
-        assert!(read(b"{}", me, 1).unwrap_err().contains("peers"));
+        let me = MachineId::from_bytes(&LOCAL_ID).unwrap();
+        assert!(parse_peer_list(b"{}", me, 1).unwrap_err().contains("peers"));
     }
 
     #[test]
-    fn machines_have_the_names_that_they_give_themselves() {
-        let answer = r#"{"peers": [{"id": "11111111111111111111111111111111", "hostname": "system"}]}"#;
+    fn announced_hostname_overrides_system_hostname() {
+        let response = r#"{"peers": [{"id": "11111111111111111111111111111111", "hostname": "system"}]}"#;
         let id = MachineId::from_bytes(&[0x11; 16]).unwrap();
-        let mut peers = Peers::default();
-        peers.renew(list(answer), 0);
-        for (said, is) in [
+        let mut peers = PeerDirectory::default();
+        peers.update(list(response), 0);
+        for (announced, expected) in [
             ("", "system"),
             ("shop1", "shop1"),
             ("", "shop1"),
             ("system", "system"),
         ] {
-            peers.call(id, said);
-            assert_eq!(peers.all()[&id].hostname, is);
-            peers.renew(list(answer), 0);
-            assert_eq!(peers.all()[&id].hostname, is);
+            peers.set_hostname(id, announced);
+            assert_eq!(peers.all()[&id].hostname, expected);
+            peers.update(list(response), 0);
+            assert_eq!(peers.all()[&id].hostname, expected);
         }
     }
 
     #[test]
-    fn a_machine_that_was_told_of_others_says_that_it_is_alone() {
-        let mut peers = Peers::default();
-        let mut alone = |answer: &str| {
-            peers.renew(list(answer), 0);
-            peers.alone(|| true)
+    fn reports_isolation_when_no_join_address_responds() {
+        let mut peers = PeerDirectory::default();
+        let mut isolation_error = |response: &str| {
+            peers.update(list(response), 0);
+            peers.isolation_error(|| true)
         };
         let pending = r#""pending": [{"addr": "10.1.0.2:22682", "attempts": 5}]"#;
-        let why = alone(&format!("{{\"peers\": [], {pending}}}")).unwrap();
-        assert!(why.contains("at 10.1.0.2:22682 (from --join)"), "{why}");
+        let message = isolation_error(&format!("{{\"peers\": [], {pending}}}")).unwrap();
+        assert!(message.contains("at 10.1.0.2:22682 (from --join)"), "{message}");
         let known = r#"{"peers": [{"id": "11111111111111111111111111111111"}], "#;
-        assert_eq!(alone(&format!("{known}{pending}}}")), None);
-        assert_eq!(alone(r#"{"peers": [], "pending": []}"#), None);
+        assert_eq!(isolation_error(&format!("{known}{pending}}}")), None);
+        assert_eq!(isolation_error(r#"{"peers": [], "pending": []}"#), None);
     }
 
     #[test]
@@ -317,52 +329,53 @@ mod tests {
     }
 
     #[test]
-    fn two_machines_that_live_need_two_names() {
-        let answer = r#"{"peers": [
+    fn reports_duplicate_hostnames_of_live_nodes() {
+        let response = r#"{"peers": [
             {"id": "11111111111111111111111111111111", "hostname": "a", "primary_addr": "10.1.0.2:22682", "last_report_direct": 50000},
             {"id": "22222222222222222222222222222222", "hostname": "b", "primary_addr": "10.1.0.3:22682", "last_report_direct": 9000}]}"#;
-        let peers = list(answer).peers;
-        let found = |name, now| one_name(&peers, (name, ([10, 1, 0, 1], 8379).into()), now);
-        let why = found("a", 51_000).unwrap();
+        let peers = list(response).peers;
+        let duplicate_error =
+            |name, now| duplicate_hostname_error(&peers, (name, ([10, 1, 0, 1], 8379).into()), now);
+        let message = duplicate_error("a", 51_000).unwrap();
         assert!(
-            why.starts_with("two nodes are named a (10.1.0.1:8379 and 10.1.0.2:8379)"),
-            "{why}"
+            message.starts_with("two nodes are named a (10.1.0.1:8379 and 10.1.0.2:8379)"),
+            "{message}"
         );
         // An unreachable peer with the same name has probably been replaced.
         for (name, now) in [("a", 90_000), ("b", 51_000), ("c", 51_000)] {
-            assert_eq!(found(name, now), None);
+            assert_eq!(duplicate_error(name, now), None);
         }
     }
 
     #[test]
-    fn an_agent_that_was_started_anew_makes_no_cluster_smaller() {
-        let mut peers = Peers::default();
+    fn agent_restart_does_not_shrink_the_cluster() {
+        let mut peers = PeerDirectory::default();
         let mut now = 0;
-        let mut lists = |started: u64, ids: &str, expected: &str| {
+        let mut check_update = |started: u64, ids: &str, expected: &str| {
             let listed = ids
                 .chars()
                 .map(|c| format!("{{\"id\": \"{}\"}}", c.to_string().repeat(32)));
             let listed = listed.collect::<Vec<_>>().join(",");
             now += 1000;
-            peers.renew(
+            peers.update(
                 list(&format!("{{\"peers\": [{listed}], \"startup_time\": {started}}}")),
                 now,
             );
             let known = peers.all().keys().map(|id| id.to_string().remove(0));
             assert_eq!(known.collect::<String>(), expected, "{started} {ids}");
         };
-        lists(5000, "123", "123");
+        check_update(5000, "123", "123");
         // A removed peer disappears, even though the clock has shifted slightly.
-        lists(5009, "12", "12");
+        check_update(5009, "12", "12");
         // The agent restarts. It finds one old peer and one new peer, but never the other old peer.
-        lists(90_000, "", "12");
-        lists(90_000, "1", "12");
-        lists(90_000, "14", "124");
+        check_update(90_000, "", "12");
+        check_update(90_000, "1", "12");
+        check_update(90_000, "14", "124");
         // A peer that the new agent has listed can be removed again.
-        lists(90_000, "4", "24");
-        now += REMEMBERED;
+        check_update(90_000, "4", "24");
+        now += MEMBERSHIP_RETENTION_MS;
         let empty = list("{\"peers\": [], \"startup_time\": 90000}");
-        peers.renew(empty, now);
+        peers.update(empty, now);
         assert!(peers.all().is_empty());
     }
 }

@@ -4,37 +4,37 @@ use std::collections::VecDeque;
 
 use serde_json::Value;
 
-use crate::cluster::Now;
-use crate::http::{Id, Response};
-use crate::verwalter::scheduler::{OneShot, Scheduler, State};
+use crate::cluster::ClockReading;
+use crate::http::{HttpConnectionId, HttpResponse};
+use crate::verwalter::scheduler::{OneShotWorker, SchedulerInput, SchedulerRunner};
 
-const MOST: usize = 20;
+const MAX_QUEUED_PREVIEWS: usize = 20;
 
 /// The queue of action previews that HTTP clients have requested.
 #[derive(Default)]
-pub struct Previews {
-    waiting: VecDeque<(Id, Value)>,
-    running: Option<(Id, OneShot)>,
+pub struct PreviewQueue {
+    waiting: VecDeque<(HttpConnectionId, Value)>,
+    running: Option<(HttpConnectionId, OneShotWorker)>,
 }
 
-impl Previews {
+impl PreviewQueue {
     /// Queues a preview of `action` for `client`. Returns `false` if the queue is full.
-    pub fn ask(&mut self, client: Id, action: Value) -> bool {
-        let has_room = self.waiting.len() < MOST;
-        if has_room {
+    pub fn enqueue(&mut self, client: HttpConnectionId, action: Value) -> bool {
+        let has_capacity = self.waiting.len() < MAX_QUEUED_PREVIEWS;
+        if has_capacity {
             self.waiting.push_back((client, action));
         }
-        has_room
+        has_capacity
     }
 
     /// Cancels the previews of a client that has disconnected.
-    pub fn forget(&mut self, client: Id) {
+    pub fn remove_client(&mut self, client: HttpConnectionId) {
         self.waiting.retain(|(waiting, _)| *waiting != client);
         self.running.take_if(|(waiting, _)| *waiting == client);
     }
 
     /// Cancels all previews and returns the clients that were waiting for them.
-    pub fn stop(&mut self) -> Vec<Id> {
+    pub fn stop(&mut self) -> Vec<HttpConnectionId> {
         let all = std::mem::take(self);
         let running = all.running.map(|(client, _)| client);
         let waiting = all.waiting.into_iter().map(|(client, _)| client);
@@ -50,26 +50,26 @@ impl Previews {
     }
 
     /// Polls the running preview or starts the next one. Returns the response once a preview has finished.
-    pub fn turn(
+    pub fn poll(
         &mut self,
-        scheduler: &Scheduler,
-        now: Now,
-        state: impl Fn() -> State,
-    ) -> Option<(Id, Response)> {
+        scheduler: &SchedulerRunner,
+        now: ClockReading,
+        state: impl Fn() -> SchedulerInput,
+    ) -> Option<(HttpConnectionId, HttpResponse)> {
         if let Some((client, preview)) = &mut self.running {
-            let result = preview.turn(now.steady)?;
+            let result = preview.poll(now.monotonic)?;
             let client = *client;
             self.running = None;
-            let answer = match result {
-                Ok(json) => Response::bytes(200, "application/json", json),
-                Err(why) => Response::error(500, &why),
+            let response = match result {
+                Ok(json) => HttpResponse::bytes(200, "application/json", json),
+                Err(reason) => HttpResponse::error(500, &reason),
             };
-            return Some((client, answer));
+            return Some((client, response));
         }
         let (client, action) = self.waiting.pop_front()?;
-        match scheduler.preview(action, &state(), now.steady) {
+        match scheduler.preview(action, &state(), now.monotonic) {
             Ok(preview) => self.running = Some((client, preview)),
-            Err(e) => return Some((client, Response::error(500, &e.to_string()))),
+            Err(e) => return Some((client, HttpResponse::error(500, &e.to_string()))),
         }
         None
     }

@@ -8,123 +8,131 @@ use std::rc::Rc;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{json, Value};
 
-use crate::http::{Id, Response};
-use crate::sys::poller::Poller;
-use crate::verwalter::apply::{deployment_id, Variables};
+use crate::http::{HttpConnectionId, HttpResponse};
+use crate::sys::poller::EpollPoller;
+use crate::verwalter::apply::{deployment_id, RoleVariables};
 use crate::verwalter::schedule::Schedule;
-use crate::verwalter::scheduler::query::{Queries, Question};
-use crate::verwalter::scheduler::Limits;
+use crate::verwalter::scheduler::query::{WasmQueryRequest, WasmQueryRunner};
+use crate::verwalter::scheduler::SchedulerLimits;
 
 /// Maximum number of concurrent queries. Each query runs in its own process.
-const MOST: usize = 4;
+const MAX_CONCURRENT_QUERIES: usize = 4;
 
 /// The roles that `query.wasm` assigns to this node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Roles {
+pub struct QueryModuleRoles {
     /// The roles to render on this node, with their template variables.
-    pub to_render: BTreeMap<String, Variables>,
+    pub to_render: BTreeMap<String, RoleVariables>,
     /// The names of all roles in the cluster.
     pub all_roles: Vec<String>,
 }
 
 /// The reason for which a query was started.
 #[derive(Debug)]
-enum For {
+enum QueryPurpose {
     /// Finds the roles in a schedule that is about to be applied. The string is the scheduler's output.
     Schedule(Rc<Schedule>, Option<String>),
     /// Serves the request of a waiting HTTP client.
-    Client(Id),
+    Client(HttpConnectionId),
 }
 
 /// The result of a finished call into `query.wasm`.
 #[derive(Debug)]
-pub enum Found {
+pub enum QueryModuleResult {
     /// A schedule, the scheduler's output, and either this node's roles or the reason why they could not be
     /// determined.
-    Roles(Rc<Schedule>, Option<String>, Result<Roles, String>),
+    Roles(Rc<Schedule>, Option<String>, Result<QueryModuleRoles, String>),
     /// The response for an HTTP client.
-    Answer(Id, Response),
+    ClientResponse(HttpConnectionId, HttpResponse),
 }
 
 /// Runs queries against `query.wasm`.
 #[derive(Debug)]
 pub struct QueryModule {
-    queries: Queries<For>,
+    queries: WasmQueryRunner<QueryPurpose>,
     hostname: String,
     /// The last schedule that was passed to `find_roles`.
-    asked: Option<Rc<Schedule>>,
+    last_requested: Option<Rc<Schedule>>,
     /// The last schedule for which `find_roles` succeeded.
     previous: Option<Rc<Schedule>>,
 }
 
 impl QueryModule {
     /// Creates a runner for the `query.wasm` in the configuration directory `config`.
-    pub fn new(config: &Path, hostname: &str, poller: &Poller, token: u64) -> QueryModule {
+    pub fn new(config: &Path, hostname: &str, poller: &EpollPoller, token: u64) -> QueryModule {
         QueryModule {
-            queries: Queries::new(config, Limits::default(), poller, token),
+            queries: WasmQueryRunner::new(config, SchedulerLimits::default(), poller, token),
             hostname: hostname.to_string(),
-            asked: None,
+            last_requested: None,
             previous: None,
         }
     }
 
     /// Returns whether `query.wasm` exists.
-    pub fn is_there(&self) -> bool {
-        self.queries.is_there()
+    pub fn exists(&self) -> bool {
+        self.queries.module_exists()
     }
 
     /// Starts a query for this node's roles in `schedule`. Fails if the query cannot be started.
     pub fn find_roles(
         &mut self,
         schedule: &Rc<Schedule>,
-        printed: Option<String>,
+        scheduler_output: Option<String>,
         now: u64,
     ) -> Result<(), String> {
-        self.asked = Some(Rc::clone(schedule));
+        self.last_requested = Some(Rc::clone(schedule));
         let previous = self.previous.as_ref().map(|schedule| envelope(schedule));
         let input = json!({ "deployment_id": deployment_id(), "previous_schedule": previous });
-        let question = self.question(schedule, "render_roles", input);
-        self.queries
-            .ask(For::Schedule(Rc::clone(schedule), printed), &question, now)
+        let request = self.build_request(schedule, "render_roles", input);
+        self.queries.start_query(
+            QueryPurpose::Schedule(Rc::clone(schedule), scheduler_output),
+            &request,
+            now,
+        )
     }
 
     /// Returns whether a query from `find_roles` is still running.
-    pub fn finds_roles(&self) -> bool {
-        self.queries.all().any(|what| matches!(what, For::Schedule(..)))
+    pub fn is_finding_roles(&self) -> bool {
+        self.queries
+            .pending()
+            .any(|purpose| matches!(purpose, QueryPurpose::Schedule(..)))
     }
 
     /// Returns the last schedule that was passed to `find_roles`.
-    pub fn last(&self) -> Option<Rc<Schedule>> {
-        self.asked.clone()
+    pub fn last_requested_schedule(&self) -> Option<Rc<Schedule>> {
+        self.last_requested.clone()
     }
 
     /// Forwards a client's request to the module. On failure, returns the error response for the client.
-    pub fn ask(
+    pub fn start_query(
         &mut self,
-        client: Id,
+        client: HttpConnectionId,
         schedule: &Schedule,
         path: &str,
         body: Value,
         now: u64,
-    ) -> Result<(), Response> {
-        if !self.is_there() {
-            return Err(Response::error(
+    ) -> Result<(), HttpResponse> {
+        if !self.exists() {
+            return Err(HttpResponse::error(
                 500,
                 "this request needs scheduler/v1/query.wasm, which does not exist; add that module to \
                  the configuration directory",
             ));
         }
-        if self.queries.all().count() >= MOST {
-            let why = format!("{MOST} queries are already running; try again in a second");
-            return Err(Response::error(503, &why));
+        if self.queries.pending().count() >= MAX_CONCURRENT_QUERIES {
+            let reason =
+                format!("{MAX_CONCURRENT_QUERIES} queries are already running; try again in a second");
+            return Err(HttpResponse::error(503, &reason));
         }
-        let question = self.question(schedule, "query", json!({ "path": path, "body": body }));
-        let asked = self.queries.ask(For::Client(client), &question, now);
-        asked.map_err(|why| Response::error(503, &why))
+        let request = self.build_request(schedule, "query", json!({ "path": path, "body": body }));
+        let started = self
+            .queries
+            .start_query(QueryPurpose::Client(client), &request, now);
+        started.map_err(|reason| HttpResponse::error(503, &reason))
     }
 
-    fn question(&self, schedule: &Schedule, function: &str, input: Value) -> Question {
-        Question {
+    fn build_request(&self, schedule: &Schedule, function: &str, input: Value) -> WasmQueryRequest {
+        WasmQueryRequest {
             init: json!({ "schedule": envelope(schedule), "hostname": self.hostname }),
             function: function.to_string(),
             input,
@@ -132,21 +140,24 @@ impl QueryModule {
     }
 
     /// Returns the next finished query. Call this repeatedly until it returns `None`.
-    pub fn next(&mut self, now: u64) -> Option<Found> {
-        let (what, answer) = self.queries.next(now)?;
-        Some(match what {
-            For::Client(client) => Found::Answer(
+    pub fn next_result(&mut self, now: u64) -> Option<QueryModuleResult> {
+        let (purpose, response) = self.queries.next_response(now)?;
+        Some(match purpose {
+            QueryPurpose::Client(client) => QueryModuleResult::ClientResponse(
                 client,
-                answer.map_or_else(|why| Response::error(500, &why), |value| Response::json(&value)),
+                response.map_or_else(
+                    |reason| HttpResponse::error(500, &reason),
+                    |value| HttpResponse::json(&value),
+                ),
             ),
-            For::Schedule(schedule, printed) => {
-                let roles = answer.and_then(|value| {
+            QueryPurpose::Schedule(schedule, scheduler_output) => {
+                let roles = response.and_then(|value| {
                     serde_json::from_value(value).map_err(|e| format!("`render_roles` of query.wasm: {e}"))
                 });
                 if roles.is_ok() {
                     self.previous = Some(Rc::clone(&schedule));
                 }
-                Found::Roles(schedule, printed, roles)
+                QueryModuleResult::Roles(schedule, scheduler_output, roles)
             }
         })
     }

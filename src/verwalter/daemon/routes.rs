@@ -1,10 +1,10 @@
 //! The route table of verwalter's HTTP API and web UI.
 
-use crate::http::{Route, Routes};
+use crate::http::{HttpRoute, RouteTable};
 
 /// The handler that serves an HTTP route of the verwalter daemon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Call {
+pub enum VerwalterEndpoint {
     /// A page of the web UI, or one of its assets.
     Page,
     /// `/v1/status`
@@ -20,11 +20,11 @@ pub enum Call {
     /// `/v1/schedule`
     Schedule,
     /// `/v1/scheduler_input`
-    Input,
+    SchedulerInput,
     /// `/v1/scheduler_debug_info`
-    Printed,
+    SchedulerOutput,
     /// `/v1/pending_actions`
-    Pending,
+    PendingActions,
     /// `/v1/action`
     Action,
     /// `/v1/wait_action`
@@ -34,7 +34,7 @@ pub enum Call {
     /// `/v1/action_is_pending/ID`
     IsPending,
     /// `/v1/force_render_all`
-    Force,
+    ForceRenderAll,
     /// `/v1/render/ROLE`
     Render,
     /// `/v1/restore/ROLE`
@@ -46,7 +46,7 @@ pub enum Call {
     /// `/v1/query/PATH`
     Query,
     /// `/v1/wasm/FILE`
-    Module,
+    WasmModule,
     /// `/v1/log/STREAM/FILE`
     Log,
     /// `/v1/log/role/ROLE/FILE`
@@ -68,7 +68,7 @@ pub enum Call {
     /// `/v1/rollback/NAME`
     Rollback,
     /// `/v1/leader-redirect-by-node-name`
-    Leader,
+    LeaderRedirect,
     /// `/v1/graphql`
     Graphql,
     /// `/v1/api`
@@ -76,219 +76,239 @@ pub enum Call {
 }
 
 /// All HTTP routes of the daemon.
-pub const ROUTES: Routes<Call> = Routes(&[
-    Route::get("/", "Overview of nodes, problems and roles.", "page", Call::Page),
-    Route::get(
+pub const ROUTES: RouteTable<VerwalterEndpoint> = RouteTable(&[
+    HttpRoute::get(
+        "/",
+        "Overview of nodes, problems and roles.",
+        "page",
+        VerwalterEndpoint::Page,
+    ),
+    HttpRoute::get(
         "/logs",
         "Deployments on this node, with live logs.",
         "page",
-        Call::Page,
+        VerwalterEndpoint::Page,
     ),
-    Route::get("/events", "Event history of the cluster.", "page", Call::Page),
-    Route::get(
+    HttpRoute::get(
+        "/events",
+        "Event history of the cluster.",
+        "page",
+        VerwalterEndpoint::Page,
+    ),
+    HttpRoute::get(
         "/role/{role*}",
         "Versions, instances, logs and actions of a role.",
         "page",
-        Call::Page,
+        VerwalterEndpoint::Page,
     ),
-    Route::get("/api", "List of HTTP routes.", "page", Call::Page),
-    Route::get(
+    HttpRoute::get("/api", "List of HTTP routes.", "page", VerwalterEndpoint::Page),
+    HttpRoute::get(
         "/v1/status.*",
         "Status of this node: leader, schedule, roles and errors.",
         "JSON",
-        Call::Status,
+        VerwalterEndpoint::Status,
     ),
-    Route::get(
+    HttpRoute::get(
         "/v1/peers.*",
         "The other nodes. The leader also reports which are up.",
         "JSON",
-        Call::Peers,
+        VerwalterEndpoint::Peers,
     ),
-    Route::get(
+    HttpRoute::get(
         "/v1/peer/{hostname}/status",
         "Status of another node.",
         "JSON, like `/v1/status`",
-        Call::Peer,
+        VerwalterEndpoint::Peer,
     ),
-    Route::get(
+    HttpRoute::get(
         "/v1/instances",
         "Health of each role's instances on this node. The leader also reports problems on all nodes.",
         "JSON",
-        Call::Instances,
+        VerwalterEndpoint::Instances,
     ),
-    Route::get("/v1/election.*", "Election state.", "JSON", Call::Election),
-    Route::get(
+    HttpRoute::get(
+        "/v1/election.*",
+        "Election state.",
+        "JSON",
+        VerwalterEndpoint::Election,
+    ),
+    HttpRoute::get(
         "/v1/schedule.*",
         "The latest schedule on this node, from any leader.",
         "JSON",
-        Call::Schedule,
+        VerwalterEndpoint::Schedule,
     ),
-    Route::get(
+    HttpRoute::get(
         "/v1/scheduler_input.*",
         "Input of the latest scheduler run. Leader only.",
         "JSON",
-        Call::Input,
+        VerwalterEndpoint::SchedulerInput,
     ),
-    Route::get(
+    HttpRoute::get(
         "/v1/scheduler_debug_info",
         "Output of the latest scheduler run. Leader only.",
         "text",
-        Call::Printed,
+        VerwalterEndpoint::SchedulerOutput,
     ),
-    Route::get(
+    HttpRoute::get(
         "/v1/pending_actions.*",
         "Pending actions, by ID.",
         "JSON",
-        Call::Pending,
+        VerwalterEndpoint::PendingActions,
     ),
-    Route::post(
+    HttpRoute::post(
         "/v1/action",
         "Submits an action to the scheduler. Leader only.",
         "any JSON",
         "`{\"registered\": N}`",
-        Call::Action,
+        VerwalterEndpoint::Action,
     ),
-    Route::post(
+    HttpRoute::post(
         "/v1/wait_action",
         "Submits an action and waits for the scheduler's response.",
         "any JSON",
         "JSON, or 204",
-        Call::WaitAction,
+        VerwalterEndpoint::WaitAction,
     ),
-    Route::post(
+    HttpRoute::post(
         "/v1/try_action",
         "Previews the changes of an action by node and role, without applying them.",
         "any JSON",
         "`{\"changes\": […], \"notes\": […], \"answer\": …, \"log\": \"…\"}`",
-        Call::TryAction,
+        VerwalterEndpoint::TryAction,
     ),
-    Route::get(
+    HttpRoute::get(
         "/v1/action_is_pending/{id}",
         "Reports whether an action is still pending.",
         "`{\"pending\": true}`",
-        Call::IsPending,
+        VerwalterEndpoint::IsPending,
     ),
-    Route::post(
+    HttpRoute::post(
         "/v1/force_render_all",
         "Renders all roles on this node again.",
         "",
         "`\"ok\"`",
-        Call::Force,
+        VerwalterEndpoint::ForceRenderAll,
     ),
-    Route::post(
+    HttpRoute::post(
         "/v1/render/{role}",
         "Renders one role on this node again from the current schedule.",
         "",
         "`\"ok\"`",
-        Call::Render,
+        VerwalterEndpoint::Render,
     ),
-    Route::post(
+    HttpRoute::post(
         "/v1/restore/{role}",
         "Restores the previous rendered state of a role on this node.",
         "",
         "`\"ok\"`",
-        Call::Restore,
+        VerwalterEndpoint::Restore,
     ),
-    Route::get(
+    HttpRoute::get(
         "/v1/roles_data.*",
         "Roles on this node, with their variables.",
         "JSON",
-        Call::Roles,
+        VerwalterEndpoint::Roles,
     ),
-    Route::post(
+    HttpRoute::post(
         "/v1/query/{path*}",
         "Result of the function `query` in `scheduler/v1/query.wasm`.",
         "any JSON",
         "JSON",
-        Call::Query,
+        VerwalterEndpoint::Query,
     ),
-    Route::get(
+    HttpRoute::get(
         "/v1/wasm/{file}",
         "The modules `scheduler.wasm` and `query.wasm`, for custom web UIs that run them.",
         "WebAssembly",
-        Call::Module,
+        VerwalterEndpoint::WasmModule,
     ),
-    Route::get(
+    HttpRoute::get(
         "/v1/role_metrics/{role}",
         "The last ten minutes of a role's metrics from all nodes: CPU, memory, and the queries that the \
          schedule defines as `ROLE.…`.",
         "JSON, like cantal's `/v2/cluster/query`",
-        Call::Chart,
+        VerwalterEndpoint::Chart,
     ),
-    Route::get(
+    HttpRoute::get(
         "/v1/log/role/{role}/{file}",
         "Deployment log of a role; `latest` is the newest file. Supports range requests.",
         "text",
-        Call::RoleLog,
+        VerwalterEndpoint::RoleLog,
     ),
-    Route::get(
+    HttpRoute::get(
         "/v1/log/containers/{role}",
         "Output of a role's containers on this node, as stored by lithos. Supports range requests.",
         "text",
-        Call::ContainerLog,
+        VerwalterEndpoint::ContainerLog,
     ),
-    Route::get(
+    HttpRoute::get(
         "/v1/log/external/{name}/{path*}",
         "Log of another program, from a directory that `sandbox/` allows.",
         "text",
-        Call::ExternalLog,
+        VerwalterEndpoint::ExternalLog,
     ),
-    Route::get(
+    HttpRoute::get(
         "/v1/log/{stream}/{file}",
         "The `index`, `global` or `changes` log.",
         "text",
-        Call::Log,
+        VerwalterEndpoint::Log,
     ),
-    Route::get(
+    HttpRoute::get(
         "/v1/images.*",
         "Deployed images, with the fraction (0 to 1) that each node has received.",
         "`{\"shop.3f9a12c4d5e6\": {\"alpha\": 1.0, \"beta\": 0.6}}`",
-        Call::Images,
+        VerwalterEndpoint::Images,
     ),
-    Route::get(
+    HttpRoute::get(
         "/v1/events.*",
         "Cluster events, oldest first: leader changes, failures, moves, releases and operator actions.",
         "JSON: `[{\"time\": ms, \"text\": …}]`",
-        Call::Events,
+        VerwalterEndpoint::Events,
     ),
-    Route::get(
+    HttpRoute::get(
         "/v1/files.*",
         "Digests of the scheduler, templates and runtime metadata on this node, by path.",
         "JSON",
-        Call::Files,
+        VerwalterEndpoint::Files,
     ),
-    Route::get(
+    HttpRoute::get(
         "/v1/backups.*",
         "Names of the hourly, daily and weekly schedule backups.",
         "JSON",
-        Call::Backups,
+        VerwalterEndpoint::Backups,
     ),
-    Route::get(
+    HttpRoute::get(
         "/v1/backup/{name}",
         "One schedule backup, with its metadata.",
         "JSON",
-        Call::Backup,
+        VerwalterEndpoint::Backup,
     ),
-    Route::post(
+    HttpRoute::post(
         "/v1/rollback/{name}",
         "Restores a schedule backup; the scheduler continues from it. Leader only.",
         "",
         "`\"ok\"`",
-        Call::Rollback,
+        VerwalterEndpoint::Rollback,
     ),
-    Route::get(
+    HttpRoute::get(
         "/v1/leader-redirect-by-node-name",
         "Redirects to the web UI of the leader.",
         "308",
-        Call::Leader,
+        VerwalterEndpoint::LeaderRedirect,
     ),
-    Route::post(
+    HttpRoute::post(
         "/v1/graphql",
         "Status through GraphQL. WebSocket connections support subscriptions (`graphql-transport-ws`, \
          `graphql-ws`).",
         "`{\"query\": \"{status{numErrors}}\"}`",
         "JSON",
-        Call::Graphql,
+        VerwalterEndpoint::Graphql,
     ),
-    Route::get("/v1/api.*", "List of HTTP routes.", "JSON", Call::Api),
+    HttpRoute::get(
+        "/v1/api.*",
+        "List of HTTP routes.",
+        "JSON",
+        VerwalterEndpoint::Api,
+    ),
 ]);

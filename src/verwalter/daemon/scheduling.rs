@@ -6,124 +6,135 @@ use std::rc::Rc;
 
 use serde_json::Value;
 
-use super::carrier::Carrier;
-use super::flags::Options;
-use super::instances::Instances;
-use super::metrics::Metrics;
-use super::network::Network;
-use super::previews::Previews;
+use super::carrier::DistributionSupervisor;
+use super::flags::VerwalterDaemonOptions;
+use super::instances::InstanceHealthTracker;
+use super::metrics::SchedulerMetrics;
+use super::network::ClusterNetwork;
+use super::previews::PreviewQueue;
+use crate::cluster::ClockReading;
 use crate::cluster::MachineId;
-use crate::cluster::Now;
-use crate::http::{Id, Response};
-use crate::sys::poller::Poller;
-use crate::verwalter::election::Member;
-use crate::verwalter::error_subject::ErrorSubject;
+use crate::http::{HttpConnectionId, HttpResponse};
+use crate::sys::poller::EpollPoller;
+use crate::verwalter::election::ElectionMember;
+use crate::verwalter::error_subject::DaemonErrorSubject;
 use crate::verwalter::schedule::Schedule;
 use crate::verwalter::scheduler::worker::unhandled::UNHANDLED_KEY;
-use crate::verwalter::scheduler::{Event, Limits, Peer, Scheduler, State};
+use crate::verwalter::scheduler::{
+    SchedulerEvent, SchedulerInput, SchedulerInputPeer, SchedulerLimits, SchedulerRunner,
+};
 
 /// A leader resigns after its scheduler has been failing for this long, so that another node can try.
-const GIVE_UP: u64 = 300_000;
+const RESIGN_AFTER_FAILING_MS: u64 = 300_000;
 
 /// The sources of the scheduler's input, other than the election packets of the nodes.
-type Measured<'a> = (&'a Metrics, &'a Instances, &'a Carrier);
+type SchedulerInputSources<'a> = (
+    &'a SchedulerMetrics,
+    &'a InstanceHealthTracker,
+    &'a DistributionSupervisor,
+);
 
 /// Runs the scheduler and routes its responses to the waiting HTTP clients.
-pub struct Scheduling {
-    scheduler: Scheduler,
+pub struct SchedulerDriver {
+    scheduler: SchedulerRunner,
     /// The election epoch in which this node is the leader, or `None` if it is not the leader.
     epoch: Option<u64>,
     /// Whether this node was elected although its scheduler cannot be loaded, because no other node was
     /// eligible.
     is_last_resort: bool,
     /// The clients that wait for a response, by action ID.
-    waiting: BTreeMap<u64, Id>,
+    waiting: BTreeMap<u64, HttpConnectionId>,
     /// Whether each peer was up at the last call of `observe_members`.
-    alive: Vec<(MachineId, bool)>,
-    previews: Previews,
+    peer_liveness: Vec<(MachineId, bool)>,
+    previews: PreviewQueue,
 }
 
 /// The results of one call of `SchedulerDriver::poll`.
 #[derive(Default)]
-pub struct Decided {
+pub struct SchedulerDriverOutput {
     /// A newly computed schedule. It is often equal to the previous schedule.
     pub schedule: Option<Rc<Schedule>>,
     /// The responses for waiting clients.
-    pub answers: Vec<(Id, Response)>,
+    pub responses: Vec<(HttpConnectionId, HttpResponse)>,
 }
 
-impl Scheduling {
+impl SchedulerDriver {
     /// Creates the driver without starting the scheduler.
-    pub fn new(options: &Options, poller: &Poller, token: u64) -> Scheduling {
-        Scheduling {
-            scheduler: Scheduler::new(
+    pub fn new(options: &VerwalterDaemonOptions, poller: &EpollPoller, token: u64) -> SchedulerDriver {
+        SchedulerDriver {
+            scheduler: SchedulerRunner::new(
                 &options.config,
                 &options.storage,
-                Limits::default(),
+                SchedulerLimits::default(),
                 poller,
                 token,
             ),
             epoch: None,
             is_last_resort: false,
             waiting: BTreeMap::new(),
-            alive: Vec::new(),
-            previews: Previews::default(),
+            peer_liveness: Vec::new(),
+            previews: PreviewQueue::default(),
         }
     }
 
     /// Allows the scheduler to run. Called once the new leader has collected the existing schedules from its
     /// peers.
-    pub fn lead(&mut self, now: Now) {
-        self.scheduler.lead(now.steady);
+    pub fn start_leading(&mut self, now: ClockReading) {
+        self.scheduler.become_leader(now.monotonic);
     }
 
     /// Requests an early scheduler run because its input has changed.
-    pub fn hurry(&mut self, now: Now) {
-        self.scheduler.peers_changed(now.steady);
+    pub fn request_run(&mut self, now: ClockReading) {
+        self.scheduler.peers_changed(now.monotonic);
     }
 
     /// Notifies the scheduler that a node has applied its schedule or changed its error count, so that
     /// rollouts and instance moves can continue.
-    pub fn progressed(&mut self, now: Now) {
-        self.scheduler.machine_progressed(now.steady);
+    pub fn on_node_progress(&mut self, now: ClockReading) {
+        self.scheduler.node_progressed(now.monotonic);
     }
 
     /// Sets the epoch in which this node is the leader, or `None` if it is not the leader.
     ///
     /// A change stops the scheduler until `start_leading` is called, because its result would be based on an
     /// outdated schedule. Returns the clients whose requests were cancelled.
-    pub fn set_epoch(&mut self, epoch: Option<u64>) -> Vec<Id> {
+    pub fn set_epoch(&mut self, epoch: Option<u64>) -> Vec<HttpConnectionId> {
         if std::mem::replace(&mut self.epoch, epoch) == epoch {
             return Vec::new();
         }
-        self.is_last_resort = self.scheduler.is_refused();
-        self.scheduler.stop();
+        self.is_last_resort = self.scheduler.has_load_failed();
+        self.scheduler.step_down();
         let waiting = std::mem::take(&mut self.waiting).into_values();
         waiting.chain(self.previews.stop()).collect()
     }
 
     /// Queues an operator's action and returns its ID, or `None` if too many actions are pending. If `client`
     /// is given, it receives the scheduler's response.
-    pub fn register(&mut self, action: Value, client: Option<Id>, now: Now) -> Option<u64> {
-        let id = self.scheduler.register(action, now.steady, now.wall)?;
+    pub fn register(
+        &mut self,
+        action: Value,
+        client: Option<HttpConnectionId>,
+        now: ClockReading,
+    ) -> Option<u64> {
+        let id = self.scheduler.submit_action(action, now.monotonic, now.wall)?;
         self.waiting.extend(client.map(|client| (id, client)));
         Some(id)
     }
 
     /// Queues a preview of what `action` would change, to be sent to `client`. Returns `false` if the queue
     /// is full.
-    pub fn preview(&mut self, action: Value, client: Id) -> bool {
-        self.previews.ask(client, action)
+    pub fn preview(&mut self, action: Value, client: HttpConnectionId) -> bool {
+        self.previews.enqueue(client, action)
     }
 
     /// Drops the pending requests of a client that has disconnected.
-    pub fn forget(&mut self, client: Id) {
-        self.previews.forget(client);
+    pub fn remove_client(&mut self, client: HttpConnectionId) {
+        self.previews.remove_client(client);
         self.waiting.retain(|_, waiting| *waiting != client);
     }
 
     /// Returns the scheduler, for status output.
-    pub fn scheduler(&self) -> &Scheduler {
+    pub fn scheduler(&self) -> &SchedulerRunner {
         &self.scheduler
     }
 
@@ -139,14 +150,16 @@ impl Scheduling {
 
     /// Returns whether this node should step down as the leader, because its scheduler can no longer be
     /// loaded or has been failing for too long.
-    pub fn gives_up(&self, now: Now) -> bool {
+    pub fn should_resign(&self, now: ClockReading) -> bool {
         let failing = self.scheduler.failing_since();
-        let is_lost = self.scheduler.is_refused() && !self.is_last_resort;
-        self.epoch.is_some() && (is_lost || failing.is_some_and(|since| now.steady >= since + GIVE_UP))
+        let became_unloadable = self.scheduler.has_load_failed() && !self.is_last_resort;
+        self.epoch.is_some()
+            && (became_unloadable
+                || failing.is_some_and(|since| now.monotonic >= since + RESIGN_AFTER_FAILING_MS))
     }
 
     /// Returns the scheduler's errors by subject.
-    pub fn errors(&self) -> BTreeMap<ErrorSubject, String> {
+    pub fn errors(&self) -> BTreeMap<DaemonErrorSubject, String> {
         self.scheduler
             .errors()
             .map(|(name, text)| (name, text.to_string()))
@@ -160,77 +173,82 @@ impl Scheduling {
     }
 
     /// Requests a scheduler run if a peer has gone down, come up, joined or been removed.
-    pub fn look_at(&mut self, members: &[Member], now: Now) {
-        let same = |(known, member): (&(MachineId, bool), &Member)| *known == (member.id, member.answers);
-        if members.len() != self.alive.len() || !self.alive.iter().zip(members).all(same) {
-            self.alive = members.iter().map(|m| (m.id, m.answers)).collect();
-            self.hurry(now);
+    pub fn observe_members(&mut self, members: &[ElectionMember], now: ClockReading) {
+        let same =
+            |(known, member): (&(MachineId, bool), &ElectionMember)| *known == (member.id, member.is_up);
+        if members.len() != self.peer_liveness.len() || !self.peer_liveness.iter().zip(members).all(same) {
+            self.peer_liveness = members.iter().map(|m| (m.id, m.is_up)).collect();
+            self.request_run(now);
         }
     }
 
     /// Drives the scheduler and the action previews, and returns their results.
-    pub fn turn(
+    pub fn poll(
         &mut self,
-        network: &mut Network,
-        options: &Options,
-        measured: Measured<'_>,
-        now: Now,
-    ) -> Decided {
-        let mut decided = Decided::default();
-        while let Some(event) = self.scheduler.turn(now.steady, &mut || {
+        network: &mut ClusterNetwork,
+        options: &VerwalterDaemonOptions,
+        sources: SchedulerInputSources<'_>,
+        now: ClockReading,
+    ) -> SchedulerDriverOutput {
+        let mut output = SchedulerDriverOutput::default();
+        while let Some(event) = self.scheduler.poll(now.monotonic, &mut || {
             let parents = network.parents();
-            state(parents, network, options, measured, now)
+            scheduler_state(parents, network, options, sources, now)
         }) {
             match event {
-                Event::Scheduled { schedule, answers } => {
-                    decided.schedule = Some(schedule);
-                    for (id, answer) in answers {
-                        let answer = answer.map_or_else(|| Response::new(204), |value| response(&value));
-                        decided
-                            .answers
-                            .extend(self.waiting.remove(&id).map(|client| (client, answer)));
+                SchedulerEvent::Scheduled {
+                    schedule,
+                    responses: answers,
+                } => {
+                    output.schedule = Some(schedule);
+                    for (id, response) in answers {
+                        let response =
+                            response.map_or_else(|| HttpResponse::new(204), |value| action_response(&value));
+                        output
+                            .responses
+                            .extend(self.waiting.remove(&id).map(|client| (client, response)));
                     }
                 }
-                Event::SetAside(action) => {
+                SchedulerEvent::ActionRejected(action) => {
                     log::warn!(
                         "skipped action {} because the scheduler failed on it: {}; fix the action or \
                          the scheduler, then send the action again",
                         action.id,
                         action.error
                     );
-                    let answer = Response::error(500, &action.error);
-                    decided
-                        .answers
-                        .extend(self.waiting.remove(&action.id).map(|client| (client, answer)));
+                    let response = HttpResponse::error(500, &action.error);
+                    output
+                        .responses
+                        .extend(self.waiting.remove(&action.id).map(|client| (client, response)));
                 }
             }
         }
-        let present = || {
+        let current_state = || {
             let parents = network.exchange().stable().cloned();
-            state(parents.into_iter().collect(), network, options, measured, now)
+            scheduler_state(parents.into_iter().collect(), network, options, sources, now)
         };
-        let preview = self.previews.turn(&self.scheduler, now, present);
-        decided.answers.extend(preview);
-        decided
+        let preview = self.previews.poll(&self.scheduler, now, current_state);
+        output.responses.extend(preview);
+        output
     }
 }
 
 /// Converts the scheduler's response to an action into an HTTP response.
-fn response(answer: &Value) -> Response {
-    match answer[UNHANDLED_KEY].as_str() {
-        Some(error) => Response::error(422, error),
-        None => Response::json(answer),
+fn action_response(value: &Value) -> HttpResponse {
+    match value[UNHANDLED_KEY].as_str() {
+        Some(error) => HttpResponse::error(422, error),
+        None => HttpResponse::json(value),
     }
 }
 
 /// Builds the cluster state that is passed to the scheduler.
-fn state(
+fn scheduler_state(
     parents: Vec<Rc<Schedule>>,
-    network: &Network,
-    options: &Options,
-    (metrics, instances, carrier): Measured<'_>,
-    now: Now,
-) -> State {
+    network: &ClusterNetwork,
+    options: &VerwalterDaemonOptions,
+    (metrics, instances, distribution): SchedulerInputSources<'_>,
+    now: ClockReading,
+) -> SchedulerInput {
     let newest = parents
         .iter()
         .map(|parent| parent.stamp())
@@ -240,15 +258,15 @@ fn state(
     let peers = members.iter().filter_map(|member| {
         let peer = network.peers().get(&member.id)?;
         let report = network.exchange().report(member.id);
-        Some(Peer {
+        Some(SchedulerInputPeer {
             id: member.id,
             addr: network.address(member.id),
             name: peer.name.clone(),
             hostname: peer.hostname.clone(),
             known_since: peer.known_since,
             last_report_direct: peer.last_report_direct,
-            alive: member.answers,
-            since: now.date(member.since),
+            alive: member.is_up,
+            since: now.to_wall_time(member.since),
             facts: network.facts(member.id),
             schedule: report.and_then(|report| report.schedule.clone()),
             errors: report.map_or(0, |report| report.errors.into()),
@@ -261,21 +279,21 @@ fn state(
             role_health: instances.role_health(Some(member.id), newest.as_deref()),
         })
     });
-    State {
+    SchedulerInput {
         now: now.wall,
         current_host: options.hostname.clone(),
         current_id: options.id,
         facts: network.facts(options.id),
         peers: peers.collect(),
-        unanswered: network.unanswered(),
+        unanswered: network.pending_join_count(),
         parents,
         metrics: metrics.state(now),
-        images: carrier.images().clone(),
-        versions: carrier.versions().clone(),
-        errors: network.own().errors.into(),
-        applied: network.own().applied,
+        images: distribution.images().clone(),
+        versions: distribution.versions().clone(),
+        errors: network.local_report().errors.into(),
+        applied: network.local_report().applied,
         instances: instances.counts(None),
         role_health: instances.role_health(None, newest.as_deref()),
-        deployments: carrier.deployments().clone(),
+        deployments: distribution.deployments().clone(),
     }
 }

@@ -5,39 +5,47 @@ use std::collections::BTreeMap;
 
 use serde_json::{json, Value};
 
-use super::{access, Daemon};
-use crate::cluster::Now;
-use crate::verwalter::election::Status;
-use crate::verwalter::exchange::{Exchange, State};
+use super::{access, VerwalterDaemon};
+use crate::cluster::ClockReading;
+use crate::verwalter::election::ElectionStatus;
+use crate::verwalter::exchange::{ScheduleExchange, ScheduleFetchState};
 use crate::verwalter::render::VERSION;
 use crate::verwalter::roles;
 use crate::verwalter::schedule::rollout::RolloutState;
 
 /// Returns the response of `/v1/status`. Times are in milliseconds since the Unix epoch.
-pub fn of(daemon: &Daemon, now: Now) -> Value {
-    let (options, network, in_force) = (&daemon.options, &daemon.network, &daemon.in_force);
+pub fn node_status(daemon: &VerwalterDaemon, now: ClockReading) -> Value {
+    let (options, network, active_schedule) = (&daemon.options, &daemon.network, &daemon.active_schedule);
     let election = network.status();
     let exchange = network.exchange();
     let last = exchange.last().map(|schedule| schedule.data());
     let mut errors: BTreeMap<String, String> = daemon
         .errors(now)
         .into_iter()
-        .map(|(subject, why)| (subject.name().into(), why))
+        .map(|(subject, message)| (subject.name().into(), message))
         .collect();
     let problems: BTreeMap<String, String> = last.into_iter().flat_map(roles::problems).collect();
     errors.extend(problems.clone());
-    errors.extend(last.and_then(roles::misfit).map(|why| ("schedule".into(), why)));
-    let no_leader = |why| ("leader".into(), daemon.left_out.why(now.steady).unwrap_or(why));
-    errors.extend(network.lacks_leader(now.steady).map(no_leader));
-    errors.extend(silent_zones(daemon, now));
-    let troubles = daemon.instances.troubles();
     errors.extend(
-        troubles
-            .iter()
-            .map(|trouble| (trouble.subject(), trouble.description().into())),
+        last.and_then(roles::structure_warning)
+            .map(|message| ("schedule".into(), message)),
     );
-    let failed = in_force.failed();
-    let counts = daemon.scheduling.scheduler().counts();
+    let no_leader = |message| {
+        (
+            "leader".into(),
+            daemon.isolation_probe.reason(now.monotonic).unwrap_or(message),
+        )
+    };
+    errors.extend(network.no_leader_error(now.monotonic).map(no_leader));
+    errors.extend(unreachable_zones(daemon, now));
+    let health_problems = daemon.instances.problems();
+    errors.extend(
+        health_problems
+            .iter()
+            .map(|problem| (problem.subject(), problem.description().into())),
+    );
+    let failed = active_schedule.failed();
+    let counts = daemon.scheduling.scheduler().stats();
     json!({
         "version": VERSION,
         "id": options.id,
@@ -52,19 +60,19 @@ pub fn of(daemon: &Daemon, now: Now) -> Value {
         "minority": election.minority,
         "partition": election.partition,
         "roles": last.map_or(0, |data| roles::names(data).len()),
-        "last_stable_timestamp": election.last_stable_timestamp.map(|at| now.date(at)),
+        "last_stable_timestamp": election.last_stable_timestamp.map(|at| now.to_wall_time(at)),
         "num_errors": errors.len() + failed.len(),
         "errors": errors,
         "warnings": warnings(daemon, now),
         "failed_roles": failed,
-        "own_roles": in_force.status(now.steady),
+        "own_roles": active_schedule.status(now.monotonic),
         "problems": problems,
-        "troubles": troubles,
-        "instances": daemon.instances.own(),
+        "troubles": health_problems,
+        "instances": daemon.instances.local_instances(),
         "debug_force_leader": options.force_leader,
         "has_key": !options.keys.all().is_empty(),
         "metrics": {
-            "scheduling_time": counts.time,
+            "scheduling_time": counts.last_duration_ms,
             "scheduler_succeeded": counts.succeeded,
             "scheduler_failed": counts.failed,
         },
@@ -77,13 +85,13 @@ pub fn of(daemon: &Daemon, now: Now) -> Value {
 
 /// Returns warnings by subject. A warning describes something that works, but not as well as an operator may
 /// assume.
-fn warnings(daemon: &Daemon, now: Now) -> BTreeMap<&'static str, String> {
+fn warnings(daemon: &VerwalterDaemon, now: ClockReading) -> BTreeMap<&'static str, String> {
     let all = [
-        ("cluster-key", access::forgotten(daemon)),
-        ("election", daemon.network.election_progress(now.steady)),
-        ("lithos", daemon.instances.unseen()),
-        ("image-dir", daemon.carrier.image_dir_warning()),
-        ("release-variables", daemon.carrier.release_warning()),
+        ("cluster-key", access::missing_key_warning(daemon)),
+        ("election", daemon.network.election_progress(now.monotonic)),
+        ("lithos", daemon.instances.old_lithos_warning()),
+        ("image-dir", daemon.distribution.image_dir_warning()),
+        ("release-variables", daemon.distribution.release_warning()),
         ("rollout-state", invalid_rollout_states(daemon)),
         (
             "network",
@@ -91,14 +99,14 @@ fn warnings(daemon: &Daemon, now: Now) -> BTreeMap<&'static str, String> {
         ),
     ];
     all.into_iter()
-        .filter_map(|(subject, why)| Some((subject, why?)))
+        .filter_map(|(subject, message)| Some((subject, message?)))
         .collect()
 }
 
 /// Returns a warning that names the roles whose rollout state cannot be decoded, because deployments cannot
 /// follow their progress. Clients without the cluster key can read warnings, so the decoding errors, which
 /// quote the schedule, are left out.
-fn invalid_rollout_states(daemon: &Daemon) -> Option<String> {
+fn invalid_rollout_states(daemon: &VerwalterDaemon) -> Option<String> {
     let schedule = daemon.network.exchange().last()?;
     let invalid = RolloutState::all(schedule.data()).filter(|(_, state)| state.is_err());
     let roles: Vec<&str> = invalid.map(|(role, _)| role.as_str()).collect();
@@ -113,20 +121,20 @@ fn invalid_rollout_states(daemon: &Daemon) -> Option<String> {
 
 /// Returns a subject and an error for each other zone in which all nodes are unreachable. A failed network
 /// link is then more likely than a failure of every node.
-fn silent_zones(daemon: &Daemon, now: Now) -> Vec<(String, String)> {
+fn unreachable_zones(daemon: &VerwalterDaemon, now: ClockReading) -> Vec<(String, String)> {
     let network = &daemon.network;
-    let silent = daemon.instances.silent(network, now.steady);
+    let unreachable = daemon.instances.unreachable_nodes(network, now.monotonic);
     let mut zones: BTreeMap<String, Vec<bool>> = BTreeMap::new();
-    for (id, peer) in network.peers().iter().filter(|_| !silent.is_empty()) {
+    for (id, peer) in network.peers().iter().filter(|_| !unreachable.is_empty()) {
         // A follower may never have received a packet from another follower.
         let zone = daemon
-            .carrier
+            .distribution
             .zone(&peer.hostname)
             .unwrap_or_else(|| network.facts(*id).zone);
         zones
             .entry(zone)
             .or_default()
-            .push(silent.contains(&*peer.hostname));
+            .push(unreachable.contains(&*peer.hostname));
     }
     zones.retain(|zone, all| {
         !zone.is_empty() && *zone != daemon.options.zone && all.len() > 1 && !all.contains(&false)
@@ -144,17 +152,17 @@ fn silent_zones(daemon: &Daemon, now: Now) -> Vec<(String, String)> {
 }
 
 /// Returns the response of `/v1/election`.
-pub fn election(status: &Status, now: Now) -> Value {
+pub fn election(status: &ElectionStatus, now: ClockReading) -> Value {
     let mut value = json!(status);
     for key in ["deadline", "last_stable_timestamp"] {
         if let Some(at) = value.get(key).and_then(Value::as_u64) {
-            value[key] = now.date(at).into();
+            value[key] = now.to_wall_time(at).into();
         }
     }
     value
 }
 
-fn leader(daemon: &Daemon, status: &Status) -> Value {
+fn leader(daemon: &VerwalterDaemon, status: &ElectionStatus) -> Value {
     let exchange = daemon.network.exchange();
     if status.is_leader {
         let (options, stable) = (&daemon.options, exchange.stable());
@@ -177,25 +185,25 @@ fn leader(daemon: &Daemon, status: &Status) -> Value {
     })
 }
 
-fn schedule_status(status: &Status, exchange: &Exchange) -> &'static str {
+fn schedule_status(status: &ElectionStatus, exchange: &ScheduleExchange) -> &'static str {
     match exchange.state() {
         _ if status.is_leader => "ok",
-        State::Replicating {
+        ScheduleFetchState::Replicating {
             schedule: Some(_), ..
         } => "fetching",
-        State::Replicating { .. } if exchange.stable().is_some() => "ok",
+        ScheduleFetchState::Replicating { .. } if exchange.stable().is_some() => "ok",
         // The leader has no schedule yet.
-        State::Replicating { .. } => "waiting",
+        ScheduleFetchState::Replicating { .. } => "waiting",
         _ => "unstable",
     }
 }
 
 /// Returns the response of `/v1/peers`. Only the leader fills in `alive` and `since`.
-pub fn peers(daemon: &Daemon, now: Now) -> Value {
+pub fn peers(daemon: &VerwalterDaemon, now: ClockReading) -> Value {
     let network = &daemon.network;
-    let leads = network.status().is_leader;
+    let is_leader = network.status().is_leader;
     let members = network.election().members();
-    let peer = |member: &crate::verwalter::election::Member| {
+    let peer = |member: &crate::verwalter::election::ElectionMember| {
         let peer = network.peers().get(&member.id)?;
         let report = network.exchange().report(member.id);
         Some(json!({
@@ -209,8 +217,8 @@ pub fn peers(daemon: &Daemon, now: Now) -> Value {
             "errors": report.map_or(0, |report| report.errors),
             "applied": report.is_some_and(|report| report.applied),
             "schedule": report.and_then(|report| report.schedule.as_ref()),
-            "alive": leads.then_some(member.answers),
-            "since": leads.then(|| now.date(member.since)),
+            "alive": is_leader.then_some(member.is_up),
+            "since": is_leader.then(|| now.to_wall_time(member.since)),
         }))
     };
     members.iter().filter_map(peer).collect()

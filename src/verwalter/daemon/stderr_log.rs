@@ -3,29 +3,29 @@
 
 use log::{LevelFilter, Log, Metadata, Record};
 
-use crate::cli::output::complain;
-use crate::daemon::journal::priority;
-use crate::sys::calendar::Date;
+use crate::cli::output::print_stderr;
+use crate::daemon::journal::journald_prefix;
+use crate::sys::calendar::UtcDateTime;
 
-struct Messages;
+struct VerwalterStderrLogger;
 
 /// Installs the logger.
-pub fn begin() {
-    let wanted = std::env::var("RUST_LOG").unwrap_or_default();
+pub fn init() {
+    let filter = std::env::var("RUST_LOG").unwrap_or_default();
     // There is no other logger, so this cannot fail.
-    let _ = log::set_logger(&Messages);
-    log::set_max_level(level(&wanted));
+    let _ = log::set_logger(&VerwalterStderrLogger);
+    log::set_max_level(level(&filter));
 }
 
 /// Returns the first log level in a filter such as `info` or `verwalter=debug,warn`. The default is `warn`.
-fn level(wanted: &str) -> LevelFilter {
-    let mut words = wanted.split([',', '=']);
+fn level(filter: &str) -> LevelFilter {
+    let mut words = filter.split([',', '=']);
     words
         .find_map(|word| word.trim().parse().ok())
         .unwrap_or(LevelFilter::Warn)
 }
 
-impl Log for Messages {
+impl Log for VerwalterStderrLogger {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         metadata.level() <= log::max_level()
     }
@@ -38,8 +38,11 @@ impl Log for Messages {
         // Untrusted text must not be able to forge log lines or send escape sequences to a terminal.
         let clean = |c: char| if c.is_control() { ' ' } else { c };
         let text: String = record.args().to_string().trim_end().chars().map(clean).collect();
-        let (level, now) = (record.level(), Date::now());
-        complain(&format!("{}{now} {level}:{module}: {text}\n", priority(level)));
+        let (level, now) = (record.level(), UtcDateTime::now());
+        print_stderr(&format!(
+            "{}{now} {level}:{module}: {text}\n",
+            journald_prefix(level)
+        ));
     }
 
     fn flush(&self) {}
@@ -50,8 +53,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_level_is_found_in_what_people_write() {
-        for (text, wanted) in [
+    fn parses_level_from_rust_log_filter() {
+        for (text, expected) in [
             ("", LevelFilter::Warn),
             ("debug", LevelFilter::Debug),
             ("INFO", LevelFilter::Info),
@@ -59,7 +62,7 @@ mod tests {
             ("off", LevelFilter::Off),
             ("loud", LevelFilter::Warn),
         ] {
-            assert_eq!(level(text), wanted, "{text}");
+            assert_eq!(level(text), expected, "{text}");
         }
     }
 }

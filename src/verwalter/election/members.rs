@@ -1,79 +1,79 @@
 //! Tracks the cluster members that this node knows, and which of them respond to pings.
 
-use super::timing::{REMEMBERED, SILENT};
+use super::timing::{MEMBERSHIP_RETENTION_MS, PEER_TIMEOUT_MS};
 use crate::cluster::MachineId;
 
 /// A peer that takes part in the leader election.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Member {
+pub struct ElectionMember {
     pub id: MachineId,
     /// Whether the peer responds to pings. Only meaningful on the leader.
-    pub answers: bool,
+    pub is_up: bool,
     /// Monotonic time in milliseconds at which `is_up` last changed. It is reset when this node becomes the
     /// leader.
     pub since: u64,
     /// The send time of the newest ping that the peer has acknowledged.
-    pub(super) answered: u64,
+    pub(super) last_acked_ping: u64,
 }
 
 /// The election peers sorted by ID, and the cluster size from before the daemon's restart.
 #[derive(Debug, Clone, Default)]
-pub struct Members {
-    list: Vec<Member>,
+pub struct ElectionMembership {
+    list: Vec<ElectionMember>,
     /// The time at which the latest peer list arrived.
-    at: Option<u64>,
+    updated_at: Option<u64>,
     /// The number of nodes that were known before the restart, or 0 once that number no longer applies.
-    remembered: u32,
+    previous_size: u32,
     /// The time at which `previous_size` expires.
-    remembered_until: u64,
+    previous_size_expires_at: u64,
 }
 
-impl Members {
-    pub(super) fn new(remembered: u32, now: u64) -> Members {
-        Members {
-            remembered,
-            remembered_until: now + REMEMBERED,
-            ..Members::default()
+impl ElectionMembership {
+    pub(super) fn new(previous_size: u32, now: u64) -> ElectionMembership {
+        ElectionMembership {
+            previous_size,
+            previous_size_expires_at: now + MEMBERSHIP_RETENTION_MS,
+            ..ElectionMembership::default()
         }
     }
 
     /// Replaces the peer list. Peers that remain in the list keep their state.
-    pub(super) fn replace(&mut self, ids: &[MachineId], me: MachineId, now: u64) {
-        let mut ids: Vec<_> = ids.iter().copied().filter(|id| *id != me).collect();
+    pub(super) fn replace(&mut self, ids: &[MachineId], local_id: MachineId, now: u64) {
+        let mut ids: Vec<_> = ids.iter().copied().filter(|id| *id != local_id).collect();
         ids.sort_unstable();
         ids.dedup();
         let before = std::mem::take(&mut self.list);
-        let known = |id: &MachineId| before.binary_search_by_key(id, |m| m.id).ok();
+        let index_of = |id: &MachineId| before.binary_search_by_key(id, |m| m.id).ok();
         self.list = ids
             .iter()
-            .map(|id| match known(id).and_then(|at| before.get(at)) {
+            .map(|id| match index_of(id).and_then(|at| before.get(at)) {
                 Some(member) => member.clone(),
-                None => Member {
+                None => ElectionMember {
                     id: *id,
                     // A new peer counts as up until it has had time to acknowledge a ping.
-                    answers: true,
+                    is_up: true,
                     since: now,
-                    answered: now,
+                    last_acked_ping: now,
                 },
             })
             .collect();
-        self.at = Some(now);
-        if self.counted() >= self.remembered || now >= self.remembered_until {
-            self.remembered = 0;
+        self.updated_at = Some(now);
+        if self.listed_size() >= self.previous_size || now >= self.previous_size_expires_at {
+            self.previous_size = 0;
         }
     }
 
     /// Returns the peers, sorted by ID.
-    pub fn list(&self) -> &[Member] {
+    pub fn list(&self) -> &[ElectionMember] {
         &self.list
     }
 
     /// Returns whether a peer list has arrived within the last `ms` milliseconds.
-    pub(super) fn heard_within(&self, ms: u64, now: u64) -> bool {
-        self.at.is_some_and(|at| now < at + ms)
+    pub(super) fn updated_within(&self, ms: u64, now: u64) -> bool {
+        self.updated_at.is_some_and(|at| now < at + ms)
     }
 
-    pub(super) fn get(&self, id: MachineId) -> Option<&Member> {
+    pub(super) fn get(&self, id: MachineId) -> Option<&ElectionMember> {
         self.list.get(self.list.binary_search_by_key(&id, |m| m.id).ok()?)
     }
 
@@ -82,50 +82,50 @@ impl Members {
     }
 
     /// Returns the cluster size that the quorum is based on, including this node.
-    pub fn known(&self) -> u32 {
-        self.counted().max(self.remembered)
+    pub fn cluster_size(&self) -> u32 {
+        self.listed_size().max(self.previous_size)
     }
 
-    fn counted(&self) -> u32 {
+    fn listed_size(&self) -> u32 {
         u32::try_from(self.list.len()).map_or(u32::MAX, |n| n.saturating_add(1))
     }
 
     /// Resets the peers when this node becomes the leader. The peers for which `alive` returns `true` count
     /// as up until they time out.
-    pub(super) fn begin(&mut self, alive: impl Fn(MachineId) -> bool, now: u64) {
+    pub(super) fn begin_leadership(&mut self, alive: impl Fn(MachineId) -> bool, now: u64) {
         for member in &mut self.list {
-            member.answers = alive(member.id);
+            member.is_up = alive(member.id);
             member.since = now;
-            member.answered = if member.answers { now } else { 0 };
+            member.last_acked_ping = if member.is_up { now } else { 0 };
         }
     }
 
     /// Records that peer `id` has acknowledged the ping that was sent at `sent`.
-    pub(super) fn answered(&mut self, id: MachineId, sent: u64, now: u64) {
+    pub(super) fn record_ack(&mut self, id: MachineId, sent: u64, now: u64) {
         let Ok(at) = self.list.binary_search_by_key(&id, |m| m.id) else {
             return;
         };
         if let Some(member) = self.list.get_mut(at) {
-            member.answered = member.answered.max(sent);
-            if !member.answers {
-                (member.answers, member.since) = (true, now);
+            member.last_acked_ping = member.last_acked_ping.max(sent);
+            if !member.is_up {
+                (member.is_up, member.since) = (true, now);
             }
         }
     }
 
     /// Restarts all timeouts after a period in which this node could not receive packets.
-    pub(super) fn forgive(&mut self, now: u64) {
-        self.at = self.at.map(|_| now);
-        for member in self.list.iter_mut().filter(|m| m.answers) {
-            member.answered = now;
+    pub(super) fn reset_timeouts(&mut self, now: u64) {
+        self.updated_at = self.updated_at.map(|_| now);
+        for member in self.list.iter_mut().filter(|m| m.is_up) {
+            member.last_acked_ping = now;
         }
     }
 
     /// Marks the peers that have timed out as down.
     pub(super) fn expire(&mut self, now: u64) {
         for member in &mut self.list {
-            if member.answers && now >= member.answered + SILENT {
-                (member.answers, member.since) = (false, now);
+            if member.is_up && now >= member.last_acked_ping + PEER_TIMEOUT_MS {
+                (member.is_up, member.since) = (false, now);
             }
         }
     }
@@ -133,17 +133,17 @@ impl Members {
     /// Returns the number of nodes, including this one, that have acknowledged a ping sent within the last
     /// `ms` milliseconds.
     pub(super) fn reached_within(&self, ms: u64, now: u64) -> u32 {
-        let reached = |m: &&Member| m.answered > 0 && now < m.answered + ms;
+        let reached = |m: &&ElectionMember| m.last_acked_ping > 0 && now < m.last_acked_ping + ms;
         1 + self.list.iter().filter(reached).count() as u32
     }
 
     /// Returns the number of nodes that are up, including this one.
     pub fn reachable(&self) -> u32 {
-        1 + self.list.iter().filter(|m| m.answers).count() as u32
+        1 + self.list.iter().filter(|m| m.is_up).count() as u32
     }
 }
 
 /// Returns the quorum for a cluster of `cluster_size` nodes, which is more than half of them.
-pub fn majority(known: u32) -> u32 {
-    known / 2 + 1
+pub fn majority(cluster_size: u32) -> u32 {
+    cluster_size / 2 + 1
 }

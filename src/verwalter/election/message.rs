@@ -4,19 +4,19 @@ use crate::cluster::MachineId;
 
 /// A leader election message, without its sender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Message {
+pub struct ElectionMessage {
     /// The epoch that the message refers to. In a rejection, this is the newest epoch that the sender knows.
     pub epoch: u64,
     /// In a request, the sender's monotonic time in milliseconds. A reply echoes that value, so that replayed
     /// packets can be ignored.
     pub sent: u64,
     /// The message type and its fields.
-    pub body: Body,
+    pub body: ElectionMessageBody,
 }
 
 /// The types of leader election messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Body {
+pub enum ElectionMessageBody {
     /// The leader's heartbeat.
     Ping {
         /// Whether the leader lacks a quorum.
@@ -27,20 +27,20 @@ pub enum Body {
     /// Asks whether the sender could win the election for this epoch. The reply is not binding.
     PreVote {
         /// The number of nodes that the sender knows, including itself.
-        known: u32,
+        cluster_size: u32,
     },
     /// The reply to a `PreVote`.
     PreVoteReply {
         /// Whether the sender would vote for the requesting node.
         granted: bool,
         /// The number of nodes that the sender knows, including itself.
-        known: u32,
+        cluster_size: u32,
     },
     /// The sender's only vote in this epoch. A vote for the sender itself is a candidate's request for votes.
     Vote {
         /// The node that receives the vote.
         target: MachineId,
         /// The number of nodes that the sender knows, including itself.
-        known: u32,
+        cluster_size: u32,
     },
 }

@@ -82,12 +82,12 @@ mod rules;
 mod status;
 pub mod timing;
 
-pub use gate::Gate;
-pub use members::{majority, Member};
-pub use message::{Body, Message};
-pub use packet::{Codec, Packet, LONGEST, LONGEST_NAME};
-pub use rules::{Action, Durable, Election, Event, Settings};
-pub use status::{Partition, Status};
+pub use gate::ElectionPacketFilter;
+pub use members::{majority, ElectionMember};
+pub use message::{ElectionMessage, ElectionMessageBody};
+pub use packet::{ElectionPacket, ElectionPacketCodec, MAX_NAME_BYTES, MAX_PACKET_BYTES};
+pub use rules::{DurableElectionState, ElectionAction, ElectionEvent, ElectionSettings, LeaderElection};
+pub use status::{ElectionStatus, LeaderReachability};
 
 #[cfg(test)]
 mod tests;

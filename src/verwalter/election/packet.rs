@@ -6,127 +6,132 @@ use std::fmt;
 use minicbor::data::Type;
 use minicbor::{Decoder, Encoder};
 
-use super::message::{Body, Message};
-use crate::cluster::{Keys, MachineId, CODE};
-use crate::verwalter::facts::Facts;
-use crate::verwalter::schedule::Stamp;
+use super::message::{ElectionMessage, ElectionMessageBody};
+use crate::cluster::{ClusterKeyring, MachineId, MAC_LEN};
+use crate::verwalter::facts::NodeFacts;
+use crate::verwalter::schedule::ScheduleStamp;
 
 /// Maximum size of a datagram. Receive into a buffer that is one byte larger to detect oversized datagrams.
-pub const LONGEST: usize = 512;
+pub const MAX_PACKET_BYTES: usize = 512;
 /// Maximum length of a cluster name or node name, chosen so that every packet fits in `MAX_PACKET_BYTES`.
-pub const LONGEST_NAME: usize = 64;
+pub const MAX_NAME_BYTES: usize = 64;
 /// Upper limit for epochs and timestamps. Larger integers are not exact in JSON, and an epoch must be safe to
 /// increment.
-const LARGEST: u64 = 1 << 53;
+const MAX_SAFE_INTEGER: u64 = 1 << 53;
 /// Domain separator that distinguishes verwalter's MACs from the MACs of other programs that use the same
 /// key.
-const PURPOSE: &str = "verwalter";
+const MAC_DOMAIN: &str = "verwalter";
 
 /// A UDP packet between verwalter daemons: an election message and the sender's status.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Packet {
+pub struct ElectionPacket {
     /// The machine ID of the sender.
     pub id: MachineId,
     /// The leader election message.
-    pub message: Message,
+    pub message: ElectionMessage,
     /// In a ping, the schedule that the sender has computed as the current leader. In other packets, the
     /// latest schedule that the sender has.
-    pub schedule: Option<Stamp>,
+    pub schedule: Option<ScheduleStamp>,
     /// Whether the sender has rendered and applied `schedule`.
     pub applied: bool,
     /// The number of errors and failed roles on the sender.
     pub errors: u32,
     /// Revision number of the sender's service report. It is 0 for older releases, which have no such report.
-    pub services: u64,
+    pub services_revision: u64,
     /// The sender's name in schedules. It is empty if the name is too long or the sender runs an older
     /// release.
     pub hostname: String,
     /// The sender's zone, memory and CPU count.
-    pub facts: Facts,
+    pub facts: NodeFacts,
 }
 
 /// The reason why an election datagram was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Refusal {
+pub enum ElectionPacketError {
     /// The datagram is longer than `MAX_PACKET_BYTES`.
-    Long,
+    TooLong,
     /// The datagram is truncated or is not an election packet.
     Malformed,
     /// The packet belongs to a cluster with a different name.
-    Foreign,
+    WrongCluster,
     /// The MAC does not match this node's cluster key.
-    Forged,
+    InvalidMac,
     /// The packet has a MAC, but this node has no cluster key.
-    Sealed,
+    UnexpectedMac,
     /// Another host is already using the sender's machine ID.
-    Twins,
+    DuplicateId,
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for ElectionPacketError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Refusal::Long => "longer than 512 bytes",
-            Refusal::Malformed => "corrupt, or not from verwalter",
-            Refusal::Foreign => "from a cluster with a different name",
-            Refusal::Forged => {
+            ElectionPacketError::TooLong => "longer than 512 bytes",
+            ElectionPacketError::Malformed => "corrupt, or not from verwalter",
+            ElectionPacketError::WrongCluster => "from a cluster with a different name",
+            ElectionPacketError::InvalidMac => {
                 "not authenticated with this cluster's key; use the same cluster key on all nodes"
             }
-            Refusal::Sealed => {
+            ElectionPacketError::UnexpectedMac => {
                 "authenticated with a cluster key, but this node has none; start it with --cluster-key"
             }
-            Refusal::Twins => "two nodes have the same machine ID; give each its own /etc/machine-id",
+            ElectionPacketError::DuplicateId => {
+                "two nodes have the same machine ID; give each its own /etc/machine-id"
+            }
         })
     }
 }
 
 /// Encodes and decodes the election packets of one cluster.
 #[derive(Debug, Clone, Default)]
-pub struct Codec {
+pub struct ElectionPacketCodec {
     /// The cluster name, at most `MAX_NAME_BYTES` long. It is empty if the cluster has no name.
     pub cluster: String,
     /// The cluster keys that authenticate packets.
-    pub keys: Keys,
+    pub keys: ClusterKeyring,
 }
 
-impl Codec {
+impl ElectionPacketCodec {
     /// Encodes `packet` as a datagram.
-    pub fn encode(&self, packet: &Packet) -> Vec<u8> {
+    pub fn encode(&self, packet: &ElectionPacket) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(256);
         // Writing to memory does not fail.
         let _ = write(&mut Encoder::new(&mut bytes), packet, &self.cluster);
-        self.keys.seal(PURPOSE, &mut bytes);
+        self.keys.append_mac(MAC_DOMAIN, &mut bytes);
         bytes
     }
 
     /// Authenticates and decodes a datagram. Nothing is allocated until the whole packet has been validated.
-    pub fn decode(&self, datagram: &[u8]) -> Result<Packet, Refusal> {
-        if datagram.len() > LONGEST {
-            return Err(Refusal::Long);
+    pub fn decode(&self, datagram: &[u8]) -> Result<ElectionPacket, ElectionPacketError> {
+        if datagram.len() > MAX_PACKET_BYTES {
+            return Err(ElectionPacketError::TooLong);
         }
-        let bytes = self.keys.open(PURPOSE, datagram).ok_or(Refusal::Forged)?;
+        let bytes = self
+            .keys
+            .verify(MAC_DOMAIN, datagram)
+            .ok_or(ElectionPacketError::InvalidMac)?;
         let mut decoder = Decoder::new(bytes);
-        let fields = Fields::read(&mut decoder).ok_or(Refusal::Malformed)?;
+        let fields = RawElectionPacket::read(&mut decoder).ok_or(ElectionPacketError::Malformed)?;
         match bytes.len() - decoder.position() {
             0 => {}
-            CODE => return Err(Refusal::Sealed),
-            _ => return Err(Refusal::Malformed),
+            MAC_LEN => return Err(ElectionPacketError::UnexpectedMac),
+            _ => return Err(ElectionPacketError::Malformed),
         }
         if fields.cluster != self.cluster {
-            return Err(Refusal::Foreign);
+            return Err(ElectionPacketError::WrongCluster);
         }
-        fields.packet().ok_or(Refusal::Malformed)
+        fields.into_packet().ok_or(ElectionPacketError::Malformed)
     }
 }
 
-type Written = Result<(), minicbor::encode::Error<std::convert::Infallible>>;
+type CborWriteResult = Result<(), minicbor::encode::Error<std::convert::Infallible>>;
 
-fn write(e: &mut Encoder<&mut Vec<u8>>, packet: &Packet, cluster: &str) -> Written {
-    let Message { epoch, sent, body } = packet.message;
+fn write(e: &mut Encoder<&mut Vec<u8>>, packet: &ElectionPacket, cluster: &str) -> CborWriteResult {
+    let ElectionMessage { epoch, sent, body } = packet.message;
     let kind = match body {
-        Body::Ping { .. } => "Ping",
-        Body::Pong => "Pong",
-        Body::PreVote { .. } | Body::PreVoteReply { .. } => "PreVote",
-        Body::Vote { .. } => "Vote",
+        ElectionMessageBody::Ping { .. } => "Ping",
+        ElectionMessageBody::Pong => "Pong",
+        ElectionMessageBody::PreVote { .. } | ElectionMessageBody::PreVoteReply { .. } => "PreVote",
+        ElectionMessageBody::Vote { .. } => "Vote",
     };
     e.begin_map()?;
     e.str("type")?.str(kind)?;
@@ -134,15 +139,18 @@ fn write(e: &mut Encoder<&mut Vec<u8>>, packet: &Packet, cluster: &str) -> Writt
     e.str("epoch")?.u64(epoch)?;
     e.str("sent")?.u64(sent)?;
     match body {
-        Body::Ping { minority } => flag(e, "minority", minority)?,
-        Body::Pong => {}
-        Body::PreVote { known } => number(e, "known", known)?,
-        Body::PreVoteReply { granted, known } => {
-            number(e, "known", known)?;
+        ElectionMessageBody::Ping { minority } => write_flag(e, "minority", minority)?,
+        ElectionMessageBody::Pong => {}
+        ElectionMessageBody::PreVote { cluster_size } => write_number(e, "known", cluster_size)?,
+        ElectionMessageBody::PreVoteReply {
+            granted,
+            cluster_size,
+        } => {
+            write_number(e, "known", cluster_size)?;
             e.str("granted")?.bool(granted)?;
         }
-        Body::Vote { target, known } => {
-            number(e, "known", known)?;
+        ElectionMessageBody::Vote { target, cluster_size } => {
+            write_number(e, "known", cluster_size)?;
             e.str("target")?.bytes(target.as_bytes())?;
         }
     }
@@ -158,19 +166,19 @@ fn write(e: &mut Encoder<&mut Vec<u8>>, packet: &Packet, cluster: &str) -> Writt
             .str("origin")?
             .bytes(stamp.origin.as_bytes())?,
     };
-    flag(e, "applied", packet.applied)?;
-    number(e, "errors", packet.errors)?;
-    if packet.services != 0 {
-        e.str("services")?.u64(packet.services)?;
+    write_flag(e, "applied", packet.applied)?;
+    write_number(e, "errors", packet.errors)?;
+    if packet.services_revision != 0 {
+        e.str("services")?.u64(packet.services_revision)?;
     }
-    if (1..=LONGEST_NAME).contains(&packet.hostname.len()) {
+    if (1..=MAX_NAME_BYTES).contains(&packet.hostname.len()) {
         e.str("hostname")?.str(&packet.hostname)?;
     }
     if !packet.facts.zone.is_empty() {
         e.str("zone")?.str(&packet.facts.zone)?;
     }
-    number(e, "memory", packet.facts.memory)?;
-    number(e, "cpus", packet.facts.cpus)?;
+    write_number(e, "memory", packet.facts.memory)?;
+    write_number(e, "cpus", packet.facts.cpus)?;
     if !cluster.is_empty() {
         e.str("cluster")?.str(cluster)?;
     }
@@ -179,7 +187,7 @@ fn write(e: &mut Encoder<&mut Vec<u8>>, packet: &Packet, cluster: &str) -> Writt
 }
 
 /// Writes a boolean field, omitting it if it is `false`.
-fn flag(e: &mut Encoder<&mut Vec<u8>>, name: &str, value: bool) -> Written {
+fn write_flag(e: &mut Encoder<&mut Vec<u8>>, name: &str, value: bool) -> CborWriteResult {
     if value {
         e.str(name)?.bool(true)?;
     }
@@ -187,7 +195,7 @@ fn flag(e: &mut Encoder<&mut Vec<u8>>, name: &str, value: bool) -> Written {
 }
 
 /// Writes an integer field, omitting it if it is zero.
-fn number(e: &mut Encoder<&mut Vec<u8>>, name: &str, value: u32) -> Written {
+fn write_number(e: &mut Encoder<&mut Vec<u8>>, name: &str, value: u32) -> CborWriteResult {
     if value != 0 {
         e.str(name)?.u32(value)?;
     }
@@ -196,14 +204,14 @@ fn number(e: &mut Encoder<&mut Vec<u8>>, name: &str, value: u32) -> Written {
 
 /// The unvalidated fields of an election packet, borrowed from the datagram.
 #[derive(Default)]
-struct Fields<'a> {
+struct RawElectionPacket<'a> {
     kind: &'a str,
     id: Option<MachineId>,
     epoch: u64,
     sent: u64,
-    known: u32,
+    cluster_size: u32,
     errors: u32,
-    services: u64,
+    services_revision: u64,
     minority: bool,
     applied: bool,
     granted: Option<bool>,
@@ -216,23 +224,23 @@ struct Fields<'a> {
     cpus: u32,
 }
 
-impl<'a> Fields<'a> {
-    fn read(d: &mut Decoder<'a>) -> Option<Fields<'a>> {
-        let mut fields = Fields::default();
-        entries(d, |d, key| {
+impl<'a> RawElectionPacket<'a> {
+    fn read(d: &mut Decoder<'a>) -> Option<RawElectionPacket<'a>> {
+        let mut fields = RawElectionPacket::default();
+        for_each_entry(d, |d, key| {
             match key {
                 "type" => fields.kind = d.str().ok()?,
-                "id" => fields.id = Some(identity(d)?),
+                "id" => fields.id = Some(read_machine_id(d)?),
                 "epoch" => fields.epoch = d.u64().ok()?,
                 "sent" => fields.sent = d.u64().ok()?,
-                "known" => fields.known = d.u32().ok()?,
+                "known" => fields.cluster_size = d.u32().ok()?,
                 "errors" => fields.errors = d.u32().ok()?,
-                "services" => fields.services = d.u64().ok()?,
+                "services" => fields.services_revision = d.u64().ok()?,
                 "minority" => fields.minority = d.bool().ok()?,
                 "applied" => fields.applied = d.bool().ok()?,
                 "granted" => fields.granted = Some(d.bool().ok()?),
-                "target" => fields.target = Some(identity(d)?),
-                "schedule" => fields.stamp = stamp(d)?,
+                "target" => fields.target = Some(read_machine_id(d)?),
+                "schedule" => fields.stamp = read_stamp(d)?,
                 "cluster" => fields.cluster = d.str().ok()?,
                 "hostname" => fields.hostname = d.str().ok()?,
                 "zone" => fields.zone = d.str().ok()?,
@@ -245,38 +253,41 @@ impl<'a> Fields<'a> {
         Some(fields)
     }
 
-    fn packet(self) -> Option<Packet> {
-        let known = self.known;
+    fn into_packet(self) -> Option<ElectionPacket> {
+        let cluster_size = self.cluster_size;
         let body = match (self.kind, self.granted, self.target) {
-            ("Ping", ..) => Body::Ping {
+            ("Ping", ..) => ElectionMessageBody::Ping {
                 minority: self.minority,
             },
-            ("Pong", ..) => Body::Pong,
-            ("PreVote", None, _) => Body::PreVote { known },
-            ("PreVote", Some(granted), _) => Body::PreVoteReply { granted, known },
-            ("Vote", _, Some(target)) => Body::Vote { target, known },
+            ("Pong", ..) => ElectionMessageBody::Pong,
+            ("PreVote", None, _) => ElectionMessageBody::PreVote { cluster_size },
+            ("PreVote", Some(granted), _) => ElectionMessageBody::PreVoteReply {
+                granted,
+                cluster_size,
+            },
+            ("Vote", _, Some(target)) => ElectionMessageBody::Vote { target, cluster_size },
             _ => return None,
         };
-        if self.epoch > LARGEST || self.sent > LARGEST {
+        if self.epoch > MAX_SAFE_INTEGER || self.sent > MAX_SAFE_INTEGER {
             return None;
         }
-        Some(Packet {
+        Some(ElectionPacket {
             id: self.id?,
-            message: Message {
+            message: ElectionMessage {
                 epoch: self.epoch,
                 sent: self.sent,
                 body,
             },
-            schedule: self.stamp.map(|(timestamp, hash, origin)| Stamp {
+            schedule: self.stamp.map(|(timestamp, hash, origin)| ScheduleStamp {
                 timestamp,
                 hash: hash.to_string(),
                 origin,
             }),
             applied: self.applied,
             errors: self.errors,
-            services: self.services,
+            services_revision: self.services_revision,
             hostname: self.hostname.to_string(),
-            facts: Facts {
+            facts: NodeFacts {
                 zone: self.zone.to_string(),
                 memory: self.memory,
                 cpus: self.cpus,
@@ -286,13 +297,13 @@ impl<'a> Fields<'a> {
 }
 
 /// Calls `entry` for each entry of a CBOR map of definite or indefinite length.
-fn entries<'a>(
+fn for_each_entry<'a>(
     d: &mut Decoder<'a>,
     mut entry: impl FnMut(&mut Decoder<'a>, &'a str) -> Option<()>,
 ) -> Option<()> {
-    let mut left = d.map().ok()?;
+    let mut remaining = d.map().ok()?;
     loop {
-        match &mut left {
+        match &mut remaining {
             Some(0) => return Some(()),
             Some(n) => *n -= 1,
             None if d.datatype().ok()? == Type::Break => {
@@ -306,27 +317,27 @@ fn entries<'a>(
     }
 }
 
-fn identity(d: &mut Decoder<'_>) -> Option<MachineId> {
+fn read_machine_id(d: &mut Decoder<'_>) -> Option<MachineId> {
     MachineId::from_bytes(d.bytes().ok()?)
 }
 
 /// Reads a schedule stamp or null. The outer `None` means that the input is malformed.
-fn stamp<'a>(d: &mut Decoder<'a>) -> Option<Option<(u64, &'a str, MachineId)>> {
+fn read_stamp<'a>(d: &mut Decoder<'a>) -> Option<Option<(u64, &'a str, MachineId)>> {
     if d.datatype().ok()? == Type::Null {
         d.null().ok()?;
         return Some(None);
     }
     let (mut timestamp, mut hash, mut origin) = (None, None, None);
-    entries(d, |d, key| {
+    for_each_entry(d, |d, key| {
         match key {
             "timestamp" => timestamp = Some(d.u64().ok()?),
             "hash" => hash = Some(d.str().ok()?),
-            "origin" => origin = Some(identity(d)?),
+            "origin" => origin = Some(read_machine_id(d)?),
             _ => d.skip().ok()?,
         }
         Some(())
     })?;
-    let digits =
+    let is_sha1_hex =
         |text: &&str| text.len() == 40 && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
-    Some(Some((timestamp?, hash.filter(digits)?, origin?)))
+    Some(Some((timestamp?, hash.filter(is_sha1_hex)?, origin?)))
 }

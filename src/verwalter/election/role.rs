@@ -4,7 +4,7 @@ use crate::cluster::MachineId;
 
 /// The role of this node in the leader election.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Role {
+pub enum ElectionRole {
     /// The node is waiting for its first peer list, for a ping, or for the candidate that it voted for.
     Waiting,
     /// The node is receiving pings from a leader.
@@ -17,11 +17,11 @@ pub enum Role {
     /// The node is running a pre-vote to find out whether it could win.
     PreCandidate {
         /// The time at which the pre-vote request was sent.
-        asked: u64,
+        requested_at: u64,
         /// The nodes that would vote for this node.
         votes: Vec<MachineId>,
         /// The largest cluster size that any responding node has reported.
-        known: u32,
+        cluster_size: u32,
         /// Whether a peer has rejected the pre-vote because it still has a leader.
         refused: bool,
     },
@@ -30,7 +30,7 @@ pub enum Role {
         /// The nodes that have voted for this node.
         votes: Vec<MachineId>,
         /// The largest cluster size that any voter has reported.
-        known: u32,
+        cluster_size: u32,
     },
     /// The node is the leader.
     Leader {
@@ -45,7 +45,7 @@ pub enum Role {
 
 /// The newest accepted ping. Older pings are treated as replays.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) struct Heard {
+pub(super) struct LastAcceptedPing {
     pub leader: MachineId,
     pub epoch: u64,
     pub sent: u64,

@@ -2,18 +2,19 @@
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::members::{majority, Members};
-use super::message::{Body, Message};
-use super::role::{Heard, Role};
+use super::members::{majority, ElectionMembership};
+use super::message::{ElectionMessage, ElectionMessageBody};
+use super::role::{ElectionRole, LastAcceptedPing};
 use super::timing::{
-    ALONE, ATTEMPT, HEARTBEAT, LATER_ATTEMPT, MINORITY, PATIENCE, PEERS_VALID, PROMISE, QUICK_ATTEMPTS,
-    RESIGNED, STEP_DOWN,
+    ATTEMPT_TIMEOUT_RANGE_MS, ELECTION_TIMEOUT_RANGE_MS, HEARTBEAT_INTERVAL_MS, MAX_FAST_ATTEMPTS,
+    MINORITY_LEADER_DELAY_MS, PEER_LIST_MAX_AGE_MS, RESIGN_BACKOFF_MS, SINGLE_NODE_DELAY_MS,
+    SLOW_ATTEMPT_TIMEOUT_RANGE_MS, STEP_DOWN_TIMEOUT_MS, VOTE_LOCK_MS,
 };
-use crate::cluster::{MachineId, Random};
+use crate::cluster::{MachineId, SeededRng};
 
 /// The operator's leader election settings for this node.
 #[derive(Debug, Clone, Copy)]
-pub struct Settings {
+pub struct ElectionSettings {
     /// The machine ID of this node.
     pub id: MachineId,
     /// Whether a partition without a quorum may elect a leader (`--allow-minority-cluster`).
@@ -24,7 +25,7 @@ pub struct Settings {
 
 /// The election state that must survive a restart, so that a node cannot vote twice in one epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
-pub struct Durable {
+pub struct DurableElectionState {
     /// The last epoch in which this node voted, or 0 if it has never voted.
     pub epoch: u64,
     /// The node that received the vote in `epoch`.
@@ -36,13 +37,13 @@ pub struct Durable {
 
 /// An input of the leader election state machine.
 #[derive(Debug, Clone, Copy)]
-pub enum Event<'a> {
+pub enum ElectionEvent<'a> {
     /// A timer tick. It must be sent once `LeaderElection::deadline` is reached, and is ignored before that.
     Timer,
     /// A peer list has arrived from cantal. It may be unchanged.
     Peers(&'a [MachineId]),
     /// A message has arrived from another node.
-    Message(MachineId, Message),
+    Message(MachineId, ElectionMessage),
     /// There is a new schedule, which the leader announces with an immediate ping.
     Announce,
     /// This node cannot perform the leader's duties. It steps down if another node is up.
@@ -51,78 +52,83 @@ pub enum Event<'a> {
 
 /// A side effect that the election state machine requests. The caller must perform the actions in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Action {
+pub enum ElectionAction {
     /// Write the state to disk and fsync it. If that fails, the following actions must be skipped.
-    Persist(Durable),
+    Persist(DurableElectionState),
     /// Send the message to one node.
-    Send(MachineId, Message),
+    Send(MachineId, ElectionMessage),
     /// Send the message to every known peer.
-    Broadcast(Message),
+    Broadcast(ElectionMessage),
 }
 
 /// The leader election state machine of one node.
 #[derive(Debug, Clone)]
-pub struct Election {
-    pub(super) settings: Settings,
-    pub(super) random: Random,
-    pub(super) members: Members,
-    pub(super) durable: Durable,
+pub struct LeaderElection {
+    pub(super) settings: ElectionSettings,
+    pub(super) random: SeededRng,
+    pub(super) members: ElectionMembership,
+    pub(super) durable: DurableElectionState,
     pub(super) epoch: u64,
-    pub(super) role: Role,
+    pub(super) role: ElectionRole,
     pub(super) deadline: u64,
     /// The time until which this node votes only for its current leader.
-    pub(super) promise: u64,
-    pub(super) heard: Option<Heard>,
+    pub(super) vote_locked_until: u64,
+    pub(super) last_ping: Option<LastAcceptedPing>,
     /// The last time at which this node was the leader or received a leader's ping.
-    pub(super) stable: Option<u64>,
+    pub(super) last_stable_at: Option<u64>,
     /// The previous leader, if it has timed out.
-    pub(super) lost: Option<MachineId>,
+    pub(super) lost_leader: Option<MachineId>,
     /// The number of election attempts since there was last a leader.
     pub(super) attempts: u32,
-    pub(super) started: u64,
+    pub(super) started_at: u64,
     /// Whether this node can perform the leader's duties.
-    pub(super) able: bool,
+    pub(super) eligible: bool,
 }
 
-impl Election {
+impl LeaderElection {
     /// Creates the state machine for a node that has just started. `durable` is the last persisted state, or
     /// the default.
-    pub fn new(settings: Settings, durable: Durable, mut random: Random, now: u64) -> Election {
-        Election {
+    pub fn new(
+        settings: ElectionSettings,
+        durable: DurableElectionState,
+        mut random: SeededRng,
+        now: u64,
+    ) -> LeaderElection {
+        LeaderElection {
             settings,
-            members: Members::new(durable.known, now),
+            members: ElectionMembership::new(durable.known, now),
             durable,
             epoch: durable.epoch,
-            role: Role::Waiting,
-            deadline: now + random.between(PATIENCE.0, PATIENCE.1),
-            promise: now + PROMISE,
-            heard: None,
-            stable: None,
-            lost: None,
+            role: ElectionRole::Waiting,
+            deadline: now + random.between(ELECTION_TIMEOUT_RANGE_MS.0, ELECTION_TIMEOUT_RANGE_MS.1),
+            vote_locked_until: now + VOTE_LOCK_MS,
+            last_ping: None,
+            last_stable_at: None,
+            lost_leader: None,
             attempts: 0,
-            started: now,
-            able: true,
+            started_at: now,
+            eligible: true,
             random,
         }
     }
 
     /// Processes `event` and appends the resulting actions to `actions`.
-    pub fn step(&mut self, event: Event<'_>, now: u64, actions: &mut Vec<Action>) {
+    pub fn step(&mut self, event: ElectionEvent<'_>, now: u64, actions: &mut Vec<ElectionAction>) {
         match event {
-            Event::Timer if now >= self.deadline => self.timer(now, actions),
-            Event::Timer => {}
-            Event::Peers(ids) => self.peers(ids, now, actions),
-            Event::Message(from, _) if from == self.settings.id => {}
-            Event::Message(from, message) => self.message(from, message, now, actions),
-            Event::Announce => self.ping(now, actions),
-            Event::Resign => self.resign(now),
+            ElectionEvent::Timer if now >= self.deadline => self.on_timer(now, actions),
+            ElectionEvent::Timer => {}
+            ElectionEvent::Peers(ids) => self.on_peers(ids, now, actions),
+            ElectionEvent::Message(from, _) if from == self.settings.id => {}
+            ElectionEvent::Message(from, message) => self.on_message(from, message, now, actions),
+            ElectionEvent::Announce => self.ping(now, actions),
+            ElectionEvent::Resign => self.resign(now),
         }
     }
 
     /// Sets whether this node can perform the leader's duties. An ineligible node only becomes a candidate
     /// after the other nodes have had time to elect a leader.
-    pub fn set_able(&mut self, able: bool) {
-        self.able = able;
+    pub fn set_eligible(&mut self, eligible: bool) {
+        self.eligible = eligible;
     }
 
     /// Returns the monotonic time in milliseconds at which the next `ElectionEvent::Timer` is due.
@@ -130,249 +136,288 @@ impl Election {
         self.deadline
     }
 
-    fn peers(&mut self, ids: &[MachineId], now: u64, actions: &mut Vec<Action>) {
+    fn on_peers(&mut self, ids: &[MachineId], now: u64, actions: &mut Vec<ElectionAction>) {
         self.members.replace(ids, self.settings.id, now);
-        if self.durable.known != self.members.known() {
-            self.durable.known = self.members.known();
-            actions.push(Action::Persist(self.durable));
+        if self.durable.known != self.members.cluster_size() {
+            self.durable.known = self.members.cluster_size();
+            actions.push(ElectionAction::Persist(self.durable));
         }
     }
 
-    fn timer(&mut self, now: u64, actions: &mut Vec<Action>) {
-        if now >= self.deadline + HEARTBEAT {
+    fn on_timer(&mut self, now: u64, actions: &mut Vec<ElectionAction>) {
+        if now >= self.deadline + HEARTBEAT_INTERVAL_MS {
             // This process was suspended, or its clock jumped. The lack of packets during that time does not
             // mean that the peers are down.
-            self.members.forgive(now);
+            self.members.reset_timeouts(now);
         }
-        if !self.members.heard_within(PEERS_VALID, now) {
-            return self.wait(now);
+        if !self.members.updated_within(PEER_LIST_MAX_AGE_MS, now) {
+            return self.start_waiting(now);
         }
         match &self.role {
-            Role::Leader { elected, .. } => return self.lead_on(*elected, now, actions),
-            Role::Follower { leader, .. } => self.lost = Some(*leader),
-            Role::PreCandidate { refused: false, .. } if self.may_lead_minority(now) => {
-                return self.lead_minority(now, actions)
+            ElectionRole::Leader { elected, .. } => return self.on_leader_timer(*elected, now, actions),
+            ElectionRole::Follower { leader, .. } => self.lost_leader = Some(*leader),
+            ElectionRole::PreCandidate { refused: false, .. } if self.may_lead_minority(now) => {
+                return self.become_minority_leader(now, actions)
             }
-            Role::Waiting if self.settings.force_leader => return self.lead_minority(now, actions),
-            Role::Waiting if self.members.known() == 1 && now < self.started + ALONE => {
-                self.deadline = self.started + ALONE;
+            ElectionRole::Waiting if self.settings.force_leader => {
+                return self.become_minority_leader(now, actions)
+            }
+            ElectionRole::Waiting
+                if self.members.cluster_size() == 1 && now < self.started_at + SINGLE_NODE_DELAY_MS =>
+            {
+                self.deadline = self.started_at + SINGLE_NODE_DELAY_MS;
                 return;
             }
             _ => {}
         }
-        let later = self.stable.unwrap_or(self.started) + RESIGNED;
-        if !self.able && self.members.known() > 1 && now < later {
-            self.role = Role::Waiting;
-            self.deadline = later;
+        let defer_until = self.last_stable_at.unwrap_or(self.started_at) + RESIGN_BACKOFF_MS;
+        if !self.eligible && self.members.cluster_size() > 1 && now < defer_until {
+            self.role = ElectionRole::Waiting;
+            self.deadline = defer_until;
             return;
         }
-        self.ask(now, actions);
+        self.start_pre_vote(now, actions);
     }
 
     fn may_lead_minority(&self, now: u64) -> bool {
-        self.settings.allow_minority && now >= self.stable.unwrap_or(self.started) + MINORITY
+        self.settings.allow_minority
+            && now >= self.last_stable_at.unwrap_or(self.started_at) + MINORITY_LEADER_DELAY_MS
     }
 
     /// Enters the waiting role, without a leader, and sets a randomized election timeout.
-    fn wait(&mut self, now: u64) {
-        self.role = Role::Waiting;
-        self.deadline = now + self.random.between(PATIENCE.0, PATIENCE.1);
+    fn start_waiting(&mut self, now: u64) {
+        self.role = ElectionRole::Waiting;
+        self.deadline = now
+            + self
+                .random
+                .between(ELECTION_TIMEOUT_RANGE_MS.0, ELECTION_TIMEOUT_RANGE_MS.1);
     }
 
     fn resign(&mut self, now: u64) {
-        if matches!(self.role, Role::Leader { .. }) && self.members.reachable() > 1 {
-            self.role = Role::Waiting;
-            self.deadline = now + RESIGNED;
+        if matches!(self.role, ElectionRole::Leader { .. }) && self.members.reachable() > 1 {
+            self.role = ElectionRole::Waiting;
+            self.deadline = now + RESIGN_BACKOFF_MS;
         }
     }
 
-    fn attempt(&mut self) -> u64 {
+    fn next_attempt_timeout(&mut self) -> u64 {
         self.attempts = self.attempts.saturating_add(1);
         let (low, high) = match self.attempts {
-            0..=QUICK_ATTEMPTS => ATTEMPT,
-            _ => LATER_ATTEMPT,
+            0..=MAX_FAST_ATTEMPTS => ATTEMPT_TIMEOUT_RANGE_MS,
+            _ => SLOW_ATTEMPT_TIMEOUT_RANGE_MS,
         };
         self.random.between(low, high)
     }
 
     /// Starts a pre-vote to find out whether this node could win the next epoch. An isolated node never gets
     /// past this stage.
-    fn ask(&mut self, now: u64, actions: &mut Vec<Action>) {
-        let known = self.members.known();
-        self.role = Role::PreCandidate {
-            asked: now,
+    fn start_pre_vote(&mut self, now: u64, actions: &mut Vec<ElectionAction>) {
+        let cluster_size = self.members.cluster_size();
+        self.role = ElectionRole::PreCandidate {
+            requested_at: now,
             votes: vec![self.settings.id],
-            known,
+            cluster_size,
             refused: false,
         };
-        self.deadline = now + self.attempt();
-        if majority(known) == 1 {
-            return self.stand(now, actions);
+        self.deadline = now + self.next_attempt_timeout();
+        if majority(cluster_size) == 1 {
+            return self.become_candidate(now, actions);
         }
-        actions.push(Action::Broadcast(Message {
+        actions.push(ElectionAction::Broadcast(ElectionMessage {
             epoch: self.epoch + 1,
             sent: now,
-            body: Body::PreVote { known },
+            body: ElectionMessageBody::PreVote { cluster_size },
         }));
     }
 
     /// Opens a new epoch, votes for this node and requests the votes of the peers.
-    fn stand(&mut self, now: u64, actions: &mut Vec<Action>) {
-        let known = self.members.known();
+    fn become_candidate(&mut self, now: u64, actions: &mut Vec<ElectionAction>) {
+        let cluster_size = self.members.cluster_size();
         self.vote(self.epoch + 1, self.settings.id, actions);
-        self.role = Role::Candidate {
+        self.role = ElectionRole::Candidate {
             votes: vec![self.settings.id],
-            known,
+            cluster_size,
         };
-        if majority(known) == 1 {
-            return self.lead(true, |_| true, now, actions);
+        if majority(cluster_size) == 1 {
+            return self.become_leader(true, |_| true, now, actions);
         }
-        actions.push(Action::Broadcast(Message {
+        actions.push(ElectionAction::Broadcast(ElectionMessage {
             epoch: self.epoch,
             sent: now,
-            body: Body::Vote {
+            body: ElectionMessageBody::Vote {
                 target: self.settings.id,
-                known,
+                cluster_size,
             },
         }));
     }
 
-    fn vote(&mut self, epoch: u64, target: MachineId, actions: &mut Vec<Action>) {
+    fn vote(&mut self, epoch: u64, target: MachineId, actions: &mut Vec<ElectionAction>) {
         self.epoch = epoch;
         (self.durable.epoch, self.durable.vote) = (epoch, Some(target));
         // Persist a repeated vote too, because the first write may have failed on a full disk.
-        actions.push(Action::Persist(self.durable));
+        actions.push(ElectionAction::Persist(self.durable));
     }
 
     /// Becomes the leader of a minority partition in a new epoch. This lasts until a quorum responds or a
     /// leader with a quorum appears.
-    fn lead_minority(&mut self, now: u64, actions: &mut Vec<Action>) {
+    fn become_minority_leader(&mut self, now: u64, actions: &mut Vec<ElectionAction>) {
         let alive = match &mut self.role {
-            Role::PreCandidate { votes, .. } => std::mem::take(votes),
+            ElectionRole::PreCandidate { votes, .. } => std::mem::take(votes),
             _ => Vec::new(),
         };
         self.vote(self.epoch + 1, self.settings.id, actions);
-        self.lead(false, |id| alive.contains(&id), now, actions);
+        self.become_leader(false, |id| alive.contains(&id), now, actions);
     }
 
-    fn lead(
+    fn become_leader(
         &mut self,
         elected: bool,
         alive: impl Fn(MachineId) -> bool,
         now: u64,
-        actions: &mut Vec<Action>,
+        actions: &mut Vec<ElectionAction>,
     ) {
-        self.members.begin(alive, now);
-        self.role = Role::Leader {
+        self.members.begin_leadership(alive, now);
+        self.role = ElectionRole::Leader {
             elected,
             minority: !elected,
             since: now,
         };
         self.attempts = 0;
-        self.beat(now, actions);
+        self.send_heartbeat(now, actions);
     }
 
-    fn beat(&mut self, now: u64, actions: &mut Vec<Action>) {
-        self.deadline = now + HEARTBEAT;
-        self.stable = Some(now);
+    fn send_heartbeat(&mut self, now: u64, actions: &mut Vec<ElectionAction>) {
+        self.deadline = now + HEARTBEAT_INTERVAL_MS;
+        self.last_stable_at = Some(now);
         self.ping(now, actions);
     }
 
-    fn ping(&self, now: u64, actions: &mut Vec<Action>) {
-        if let Role::Leader { minority, .. } = self.role {
-            actions.push(Action::Broadcast(Message {
+    fn ping(&self, now: u64, actions: &mut Vec<ElectionAction>) {
+        if let ElectionRole::Leader { minority, .. } = self.role {
+            actions.push(ElectionAction::Broadcast(ElectionMessage {
                 epoch: self.epoch,
                 sent: now,
-                body: Body::Ping { minority },
+                body: ElectionMessageBody::Ping { minority },
             }));
         }
     }
 
     /// Checks the leader's quorum, then either sends the next heartbeat or steps down.
-    fn lead_on(&mut self, elected: bool, now: u64, actions: &mut Vec<Action>) {
+    fn on_leader_timer(&mut self, elected: bool, now: u64, actions: &mut Vec<ElectionAction>) {
         self.members.expire(now);
-        let answered = self.members.reached_within(STEP_DOWN, now) >= majority(self.members.known());
+        let has_quorum =
+            self.members.reached_within(STEP_DOWN_TIMEOUT_MS, now) >= majority(self.members.cluster_size());
         let may_stay = self.settings.allow_minority || self.settings.force_leader;
-        match (elected, answered) {
-            (false, true) => return self.ask(now, actions),
-            (true, false) if !may_stay => return self.wait(now),
+        match (elected, has_quorum) {
+            (false, true) => return self.start_pre_vote(now, actions),
+            (true, false) if !may_stay => return self.start_waiting(now),
             _ => {}
         }
-        if let Role::Leader { minority, .. } = &mut self.role {
-            *minority = !answered;
+        if let ElectionRole::Leader { minority, .. } = &mut self.role {
+            *minority = !has_quorum;
         }
-        self.beat(now, actions);
+        self.send_heartbeat(now, actions);
     }
 
-    fn message(&mut self, from: MachineId, message: Message, now: u64, actions: &mut Vec<Action>) {
-        let Message { epoch, sent, body } = message;
+    fn on_message(
+        &mut self,
+        from: MachineId,
+        on_message: ElectionMessage,
+        now: u64,
+        actions: &mut Vec<ElectionAction>,
+    ) {
+        let ElectionMessage { epoch, sent, body } = on_message;
         match body {
-            Body::Ping { minority } => {
-                let heard = Heard {
+            ElectionMessageBody::Ping { minority } => {
+                let ping = LastAcceptedPing {
                     leader: from,
                     epoch,
                     sent,
                 };
-                self.heard_ping(heard, minority, now, actions);
+                self.on_ping(ping, minority, now, actions);
             }
-            Body::Pong => self.heard_pong(from, epoch, sent, now, actions),
-            Body::PreVote { .. } => self.answer_pre_vote(from, epoch, sent, now, actions),
-            Body::PreVoteReply { granted, known } => {
+            ElectionMessageBody::Pong => self.on_pong(from, epoch, sent, now, actions),
+            ElectionMessageBody::PreVote { .. } => self.reply_to_pre_vote(from, epoch, sent, now, actions),
+            ElectionMessageBody::PreVoteReply {
+                granted,
+                cluster_size: known,
+            } => {
                 self.count_pre_vote(from, (epoch, sent), granted.then_some(known), now, actions);
             }
-            Body::Vote { target, .. } if target == from => self.answer_vote(from, epoch, sent, now, actions),
-            Body::Vote { target, known } if target == self.settings.id => {
+            ElectionMessageBody::Vote { target, .. } if target == from => {
+                self.reply_to_vote_request(from, epoch, sent, now, actions)
+            }
+            ElectionMessageBody::Vote {
+                target,
+                cluster_size: known,
+            } if target == self.settings.id => {
                 self.count_vote(from, epoch, known, now, actions);
             }
-            Body::Vote { .. } => {}
+            ElectionMessageBody::Vote { .. } => {}
         }
     }
 
-    fn heard_ping(&mut self, ping: Heard, minority: bool, now: u64, actions: &mut Vec<Action>) {
-        let answer = |epoch| {
-            let (sent, body) = (ping.sent, Body::Pong);
-            Action::Send(ping.leader, Message { epoch, sent, body })
+    fn on_ping(
+        &mut self,
+        ping: LastAcceptedPing,
+        minority: bool,
+        now: u64,
+        actions: &mut Vec<ElectionAction>,
+    ) {
+        let reply = |epoch| {
+            let (sent, body) = (ping.sent, ElectionMessageBody::Pong);
+            ElectionAction::Send(ping.leader, ElectionMessage { epoch, sent, body })
         };
         if ping.epoch < self.epoch {
             // The newer epoch in the reply forces the sender to be re-elected before this node follows it.
-            return actions.push(answer(self.epoch));
+            return actions.push(reply(self.epoch));
         }
         let repeated = self
-            .heard
+            .last_ping
             .is_some_and(|h| (h.leader, h.epoch) == (ping.leader, ping.epoch) && ping.sent <= h.sent);
         if repeated || !self.prefers(&ping, minority, now) {
             return;
         }
-        self.heard = Some(ping);
+        self.last_ping = Some(ping);
         self.epoch = ping.epoch;
-        self.role = Role::Follower {
+        self.role = ElectionRole::Follower {
             leader: ping.leader,
             minority,
         };
-        self.deadline = now + self.random.between(PATIENCE.0, PATIENCE.1);
+        self.deadline = now
+            + self
+                .random
+                .between(ELECTION_TIMEOUT_RANGE_MS.0, ELECTION_TIMEOUT_RANGE_MS.1);
         if !minority {
-            self.promise = now + PROMISE;
+            self.vote_locked_until = now + VOTE_LOCK_MS;
         }
-        (self.stable, self.lost, self.attempts) = (Some(now), None, 0);
-        actions.push(answer(self.epoch));
+        (self.last_stable_at, self.lost_leader, self.attempts) = (Some(now), None, 0);
+        actions.push(reply(self.epoch));
     }
 
     /// Returns whether to follow the sender of `ping` instead of the current leader.
     ///
     /// A leader with a quorum outranks a minority leader regardless of the epochs. After that, the newer
     /// epoch wins. If two separate clusters merge with equal epochs, the lower machine ID wins.
-    fn prefers(&self, ping: &Heard, minority: bool, now: u64) -> bool {
-        let (present, present_minority) = match self.role {
-            Role::Leader { minority, .. } => (self.settings.id, minority),
-            Role::Follower { leader, .. } if leader == ping.leader => return true,
-            Role::Follower { leader, minority } => (leader, minority),
-            _ => return !minority || now >= self.promise,
+    fn prefers(&self, ping: &LastAcceptedPing, minority: bool, now: u64) -> bool {
+        let (current, current_minority) = match self.role {
+            ElectionRole::Leader { minority, .. } => (self.settings.id, minority),
+            ElectionRole::Follower { leader, .. } if leader == ping.leader => return true,
+            ElectionRole::Follower { leader, minority } => (leader, minority),
+            _ => return !minority || now >= self.vote_locked_until,
         };
-        (!minority, ping.epoch, present) > (!present_minority, self.epoch, ping.leader)
+        (!minority, ping.epoch, current) > (!current_minority, self.epoch, ping.leader)
     }
 
-    fn heard_pong(&mut self, from: MachineId, epoch: u64, sent: u64, now: u64, actions: &mut Vec<Action>) {
-        let Role::Leader { since, .. } = self.role else {
+    fn on_pong(
+        &mut self,
+        from: MachineId,
+        epoch: u64,
+        sent: u64,
+        now: u64,
+        actions: &mut Vec<ElectionAction>,
+    ) {
+        let ElectionRole::Leader { since, .. } = self.role else {
             return;
         };
         if !(since..=now).contains(&sent) || !self.members.contains(from) {
@@ -380,42 +425,42 @@ impl Election {
         }
         if epoch > self.epoch {
             self.epoch = epoch;
-            self.ask(now, actions);
+            self.start_pre_vote(now, actions);
         } else if epoch == self.epoch {
-            self.members.answered(from, sent, now);
-            self.lost = self.lost.filter(|lost| *lost != from);
+            self.members.record_ack(from, sent, now);
+            self.lost_leader = self.lost_leader.filter(|lost| *lost != from);
         }
     }
 
     /// Returns whether this node may vote for `candidate` in `epoch`.
     fn would_vote(&self, candidate: MachineId, epoch: u64, now: u64) -> bool {
         let vote = self.durable.vote.filter(|_| self.durable.epoch == epoch);
-        let bound = match self.role {
-            Role::Leader { minority, .. } => !minority,
-            Role::Follower { leader, .. } if leader == candidate => false,
-            _ => now < self.promise,
+        let is_locked = match self.role {
+            ElectionRole::Leader { minority, .. } => !minority,
+            ElectionRole::Follower { leader, .. } if leader == candidate => false,
+            _ => now < self.vote_locked_until,
         };
-        epoch >= self.epoch && !bound && vote.is_none_or(|target| target == candidate)
+        epoch >= self.epoch && !is_locked && vote.is_none_or(|target| target == candidate)
     }
 
-    fn answer_pre_vote(
+    fn reply_to_pre_vote(
         &mut self,
         from: MachineId,
         epoch: u64,
         sent: u64,
         now: u64,
-        actions: &mut Vec<Action>,
+        actions: &mut Vec<ElectionAction>,
     ) {
         let granted = self.would_vote(from, epoch, now);
-        let answer = Message {
+        let reply = ElectionMessage {
             epoch: if granted { epoch } else { self.epoch },
             sent,
-            body: Body::PreVoteReply {
+            body: ElectionMessageBody::PreVoteReply {
                 granted,
-                known: self.members.known(),
+                cluster_size: self.members.cluster_size(),
             },
         };
-        actions.push(Action::Send(from, answer));
+        actions.push(ElectionAction::Send(from, reply));
     }
 
     /// Counts a pre-vote reply. If the pre-vote was granted, `granted` is the cluster size that the voter
@@ -426,13 +471,13 @@ impl Election {
         (epoch, sent): (u64, u64),
         granted: Option<u32>,
         now: u64,
-        actions: &mut Vec<Action>,
+        actions: &mut Vec<ElectionAction>,
     ) {
         let next = self.epoch + 1;
-        let Role::PreCandidate {
-            asked,
+        let ElectionRole::PreCandidate {
+            requested_at: asked,
             votes,
-            known,
+            cluster_size: known,
             refused,
         } = &mut self.role
         else {
@@ -442,13 +487,13 @@ impl Election {
             return;
         }
         match granted {
-            Some(theirs) if epoch == next => {
-                *known = theirs.max(*known);
+            Some(voter_cluster_size) if epoch == next => {
+                *known = voter_cluster_size.max(*known);
                 if !votes.contains(&from) {
                     votes.push(from);
                 }
                 if votes.len() as u32 >= majority(*known) {
-                    self.stand(now, actions);
+                    self.become_candidate(now, actions);
                 }
             }
             Some(_) => {}
@@ -457,34 +502,52 @@ impl Election {
         }
     }
 
-    fn answer_vote(&mut self, from: MachineId, epoch: u64, sent: u64, now: u64, actions: &mut Vec<Action>) {
+    fn reply_to_vote_request(
+        &mut self,
+        from: MachineId,
+        epoch: u64,
+        sent: u64,
+        now: u64,
+        actions: &mut Vec<ElectionAction>,
+    ) {
         if !self.would_vote(from, epoch, now) {
             return;
         }
         self.vote(epoch, from, actions);
-        self.role = Role::Waiting;
-        self.deadline = now + self.attempt();
-        let body = Body::Vote {
+        self.role = ElectionRole::Waiting;
+        self.deadline = now + self.next_attempt_timeout();
+        let body = ElectionMessageBody::Vote {
             target: from,
-            known: self.members.known(),
+            cluster_size: self.members.cluster_size(),
         };
-        actions.push(Action::Send(from, Message { epoch, sent, body }));
+        actions.push(ElectionAction::Send(from, ElectionMessage { epoch, sent, body }));
     }
 
-    fn count_vote(&mut self, from: MachineId, epoch: u64, theirs: u32, now: u64, actions: &mut Vec<Action>) {
-        let Role::Candidate { votes, known } = &mut self.role else {
+    fn count_vote(
+        &mut self,
+        from: MachineId,
+        epoch: u64,
+        voter_cluster_size: u32,
+        now: u64,
+        actions: &mut Vec<ElectionAction>,
+    ) {
+        let ElectionRole::Candidate {
+            votes,
+            cluster_size: known,
+        } = &mut self.role
+        else {
             return;
         };
         if epoch != self.epoch || !self.members.contains(from) {
             return;
         }
-        *known = theirs.max(*known);
+        *known = voter_cluster_size.max(*known);
         if !votes.contains(&from) {
             votes.push(from);
         }
         if votes.len() as u32 >= majority(*known) {
-            let lost = self.lost;
-            self.lead(true, |id| Some(id) != lost, now, actions);
+            let lost = self.lost_leader;
+            self.become_leader(true, |id| Some(id) != lost, now, actions);
         }
     }
 }

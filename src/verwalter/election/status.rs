@@ -2,15 +2,15 @@
 
 use serde_derive::Serialize;
 
-use super::members::{majority, Member};
-use super::message::{Body, Message};
-use super::role::Role;
-use super::rules::Election;
+use super::members::{majority, ElectionMember};
+use super::message::{ElectionMessage, ElectionMessageBody};
+use super::role::ElectionRole;
+use super::rules::LeaderElection;
 use crate::cluster::MachineId;
 
 /// The share of the cluster that the leader can reach. The scheduler receives it as `partition`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub struct Partition {
+pub struct LeaderReachability {
     /// The number of nodes that are up, including the leader.
     pub reachable: u32,
     /// The number of known nodes, including the leader.
@@ -19,7 +19,7 @@ pub struct Partition {
 
 /// A snapshot of the election state on this node. Times are in milliseconds of the monotonic clock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Status {
+pub struct ElectionStatus {
     /// Whether this node is the leader.
     pub is_leader: bool,
     /// Whether the cluster has a leader.
@@ -41,16 +41,16 @@ pub struct Status {
     /// Whether the leader lacks a quorum.
     pub minority: bool,
     /// The share of the cluster that this node can reach, if it is the leader.
-    pub partition: Option<Partition>,
+    pub partition: Option<LeaderReachability>,
     /// The previous leader, whose timeout triggered the last election.
     #[serde(skip)]
     pub lost: Option<MachineId>,
 }
 
-impl Election {
+impl LeaderElection {
     /// Returns a snapshot of the election state, for status output and for the scheduler.
-    pub fn status(&self) -> Status {
-        let mut status = Status {
+    pub fn status(&self) -> ElectionStatus {
+        let mut status = ElectionStatus {
             is_leader: false,
             is_stable: false,
             leader: None,
@@ -59,30 +59,38 @@ impl Election {
             needed_votes: None,
             epoch: self.epoch,
             deadline: self.deadline,
-            last_stable_timestamp: self.stable,
+            last_stable_timestamp: self.last_stable_at,
             minority: false,
             partition: None,
-            lost: self.lost,
+            lost: self.lost_leader,
         };
         match &self.role {
-            Role::Waiting => {
+            ElectionRole::Waiting => {
                 let voted = self.durable.epoch == self.epoch && self.attempts > 0;
                 status.promoting = self.durable.vote.filter(|id| voted && *id != self.settings.id);
             }
-            Role::Follower { leader, minority } => {
+            ElectionRole::Follower { leader, minority } => {
                 (status.is_stable, status.leader) = (true, Some(*leader));
                 status.minority = *minority;
             }
-            Role::PreCandidate { votes, known, .. } | Role::Candidate { votes, known } => {
+            ElectionRole::PreCandidate {
+                votes,
+                cluster_size: known,
+                ..
+            }
+            | ElectionRole::Candidate {
+                votes,
+                cluster_size: known,
+            } => {
                 status.num_votes_for_me = Some(votes.len() as u32);
                 status.needed_votes = Some(majority(*known));
             }
-            Role::Leader { minority, .. } => {
+            ElectionRole::Leader { minority, .. } => {
                 (status.is_leader, status.is_stable) = (true, true);
                 status.minority = *minority;
-                status.partition = Some(Partition {
+                status.partition = Some(LeaderReachability {
                     reachable: self.members.reachable(),
-                    known: self.members.known(),
+                    known: self.members.cluster_size(),
                 });
             }
         }
@@ -91,26 +99,30 @@ impl Election {
 
     /// Returns the cluster size, including this node. After a restart, this also counts nodes that cantal has
     /// not rediscovered yet.
-    pub fn known(&self) -> u32 {
-        self.members.known()
+    pub fn cluster_size(&self) -> u32 {
+        self.members.cluster_size()
     }
 
     /// Returns the peers. Only the leader knows whether they are up, with a delay of about 2 s.
-    pub fn members(&self) -> &[Member] {
+    pub fn members(&self) -> &[ElectionMember] {
         self.members.list()
     }
 
     /// Returns whether `message`, which was just passed to `step`, is current, so that the rest of its packet
     /// can be trusted. Replayed packets and pings from a leader that this node does not follow are not
     /// current.
-    pub fn vouches_for(&self, from: MachineId, message: &Message) -> bool {
+    pub fn is_fresh_message(&self, from: MachineId, message: &ElectionMessage) -> bool {
         match message.body {
-            Body::Ping { .. } => self
-                .heard
+            ElectionMessageBody::Ping { .. } => self
+                .last_ping
                 .is_some_and(|h| (h.leader, h.epoch, h.sent) == (from, message.epoch, message.sent)),
-            Body::Pong => {
-                let leads = matches!(self.role, Role::Leader { .. });
-                leads && self.members.get(from).is_some_and(|m| m.answered == message.sent)
+            ElectionMessageBody::Pong => {
+                let is_leader = matches!(self.role, ElectionRole::Leader { .. });
+                is_leader
+                    && self
+                        .members
+                        .get(from)
+                        .is_some_and(|m| m.last_acked_ping == message.sent)
             }
             _ => message.epoch >= self.epoch,
         }

@@ -13,34 +13,34 @@
 //! `cargo test --release timing_table -- --ignored --nocapture` prints the figures for the current constants.
 
 /// Interval between two pings of the leader.
-pub const HEARTBEAT: u64 = 400;
+pub const HEARTBEAT_INTERVAL_MS: u64 = 400;
 /// A leader steps down after this long without replies from a quorum. This tolerates three lost pings.
-pub const STEP_DOWN: u64 = 1300;
+pub const STEP_DOWN_TIMEOUT_MS: u64 = 1300;
 /// Time after a leader's ping, or after startup, during which a node votes for no other candidate. It exceeds
 /// `STEP_DOWN_TIMEOUT_MS`, so that the old leader steps down before a new leader is elected.
-pub const PROMISE: u64 = 1400;
+pub const VOTE_LOCK_MS: u64 = 1400;
 /// Range of the random time after which a follower without pings starts an election. The lower bound is
 /// `VOTE_LOCK_MS`, because an earlier request would be rejected.
-pub const PATIENCE: (u64, u64) = (PROMISE, 2000);
+pub const ELECTION_TIMEOUT_RANGE_MS: (u64, u64) = (VOTE_LOCK_MS, 2000);
 /// Range of the duration of one election attempt. It is random so that two candidates do not collide
 /// repeatedly, and it must cover two round trips and a disk write on every voter.
-pub const ATTEMPT: (u64, u64) = (300, 800);
+pub const ATTEMPT_TIMEOUT_RANGE_MS: (u64, u64) = (300, 800);
 /// Range of the attempt duration after `MAX_FAST_ATTEMPTS` attempts. A node that cannot win should not put
 /// load on its peers.
-pub const LATER_ATTEMPT: (u64, u64) = (2000, 4000);
+pub const SLOW_ATTEMPT_TIMEOUT_RANGE_MS: (u64, u64) = (2000, 4000);
 /// Number of consecutive election attempts that use `ATTEMPT_TIMEOUT_RANGE_MS`.
-pub const QUICK_ATTEMPTS: u32 = 5;
+pub const MAX_FAST_ATTEMPTS: u32 = 5;
 /// Time after startup for which a node without peers waits for peers before it elects itself.
-pub const ALONE: u64 = 5000;
+pub const SINGLE_NODE_DELAY_MS: u64 = 5000;
 /// Time without a quorum after which the remaining nodes may elect a minority leader, if that is enabled.
-pub const MINORITY: u64 = 10_000;
+pub const MINORITY_LEADER_DELAY_MS: u64 = 10_000;
 /// Time for which a leader that has resigned does not become a candidate. This gives the other nodes several
 /// attempts.
-pub const RESIGNED: u64 = 10_000;
+pub const RESIGN_BACKOFF_MS: u64 = 10_000;
 /// A peer counts as down after this long without acknowledging a ping.
-pub const SILENT: u64 = 2000;
+pub const PEER_TIMEOUT_MS: u64 = 2000;
 /// A node that has received no peer list for this long steps down and does not become a candidate.
-pub const PEERS_VALID: u64 = 30_000;
+pub const PEER_LIST_MAX_AGE_MS: u64 = 30_000;
 /// Time after startup for which a node remembers the previous cluster size. Cantal retains peers for the same
 /// time.
-pub const REMEMBERED: u64 = 48 * 3600 * 1000;
+pub const MEMBERSHIP_RETENTION_MS: u64 = 48 * 3600 * 1000;

@@ -64,31 +64,31 @@ mod parents;
 mod rules;
 mod sources;
 
-pub use parents::Parents;
-pub use rules::{Action, Event, Exchange, State};
+pub use parents::ParentSchedules;
+pub use rules::{ScheduleExchange, ScheduleExchangeAction, ScheduleExchangeEvent, ScheduleFetchState};
 
 /// Time for which a new leader waits for reports from its peers. This covers a ping, its reply and one retry
 /// of both. A schedule that is announced later becomes a parent of a later run.
-const SETTLE: u64 = 600;
+const REPORT_WAIT_MS: u64 = 600;
 /// Time after which a new leader continues without the schedules that it could not fetch.
-const LIMIT: u64 = 5000;
+const COLLECT_TIMEOUT_MS: u64 = 5000;
 /// Time for which a peer's report stays valid. This tolerates two lost pongs.
-const FRESH: u64 = 1000;
+const REPORT_MAX_AGE_MS: u64 = 1000;
 /// Time without a response after which a request is also sent to another node that has the same schedule.
-const HEDGE: u64 = 500;
+const HEDGE_DELAY_MS: u64 = 500;
 /// Range of the random delay before a peer is used again after a failed fetch. The delay doubles with each
 /// further failure.
-const REST: (u64, u64) = (100, 300);
+const FETCH_BACKOFF_RANGE_MS: (u64, u64) = (100, 300);
 /// Maximum number of times that the fetch backoff doubles, which results in about 30 to 60 s.
-const DOUBLINGS: u32 = 8;
+const MAX_BACKOFF_DOUBLINGS: u32 = 8;
 /// A node that has received no ping for this long may have been marked as down by the leader.
-const AWAY: u64 = 1200;
+const ABSENCE_THRESHOLD_MS: u64 = 1200;
 /// Maximum time for which a reconnected node keeps its roles if the leader's schedule was computed without
 /// that node. A `once` daemon may run twice during this time, as it already has since the node was marked as
 /// down.
-const COUNTED: u64 = 3000;
+const REJOIN_GRACE_PERIOD_MS: u64 = 3000;
 /// Interval for checking whether a pending fetch must be retried.
-const LOOK: u64 = 100;
+const FETCH_POLL_INTERVAL_MS: u64 = 100;
 
 #[cfg(test)]
 mod tests;

@@ -4,74 +4,75 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use crate::cluster::MachineId;
-use crate::verwalter::schedule::{Schedule, Stamp};
+use crate::verwalter::schedule::{Schedule, ScheduleStamp};
 
 /// Maximum number of parents for one scheduler run. Without a network partition there is only one parent.
-const MOST: usize = 32;
+const MAX_PARENTS: usize = 32;
 
 /// The schedules that no successful local scheduler run has processed yet, and a record of the processed
 /// ones.
 #[derive(Debug, Clone, Default)]
-pub struct Parents {
+pub struct ParentSchedules {
     list: Vec<Rc<Schedule>>,
     /// The hashes of the parents that were passed to the current run.
-    given: Vec<String>,
+    in_use: Vec<String>,
     /// The timestamp of the newest processed schedule from each origin node.
     seen: BTreeMap<MachineId, u64>,
 }
 
-impl Parents {
+impl ParentSchedules {
     /// Resets the parents to `last`, this node's latest schedule, at the start of a leadership term.
     pub fn restart(&mut self, last: Option<Rc<Schedule>>) {
         self.list = last.into_iter().collect();
-        self.given.clear();
+        self.in_use.clear();
     }
 
     /// Returns whether the schedule with `stamp` is new to the scheduler. An older schedule from a known
     /// origin is not new.
-    pub fn want(&self, stamp: &Stamp) -> bool {
+    pub fn is_new(&self, stamp: &ScheduleStamp) -> bool {
         let seen = self
             .seen
             .get(&stamp.origin)
             .is_some_and(|at| *at >= stamp.timestamp);
-        let covers =
-            |s: &Stamp| s.hash == stamp.hash || (s.origin == stamp.origin && s.timestamp >= stamp.timestamp);
+        let covers = |s: &ScheduleStamp| {
+            s.hash == stamp.hash || (s.origin == stamp.origin && s.timestamp >= stamp.timestamp)
+        };
         !seen && !self.list.iter().any(|s| covers(s.stamp()))
     }
 
     /// Adds `schedule` if it is new, replacing an older schedule from the same origin. Returns whether it was
     /// added.
     pub fn add(&mut self, schedule: Rc<Schedule>) -> bool {
-        let wanted = self.want(schedule.stamp());
-        if wanted {
+        let is_new = self.is_new(schedule.stamp());
+        if is_new {
             let origin = schedule.stamp().origin;
             self.list.retain(|s| s.stamp().origin != origin);
             self.list.push(schedule);
             self.sort();
         }
-        wanted
+        is_new
     }
 
     /// Sorts the parents newest first. Ties are broken by hash, so that every leader uses the same order.
     fn sort(&mut self) {
         let key = |s: &Rc<Schedule>| (s.stamp().timestamp, s.stamp().hash.clone());
         self.list.sort_by_key(|s| std::cmp::Reverse(key(s)));
-        self.list.truncate(MOST);
+        self.list.truncate(MAX_PARENTS);
     }
 
     /// Returns the parents for a scheduler run that is starting, and marks them as in use.
-    pub fn give(&mut self) -> Vec<Rc<Schedule>> {
-        self.given = self.list.iter().map(|s| s.stamp().hash.clone()).collect();
+    pub fn begin_run(&mut self) -> Vec<Rc<Schedule>> {
+        self.in_use = self.list.iter().map(|s| s.stamp().hash.clone()).collect();
         self.list.clone()
     }
 
     /// Replaces the parents of the finished run with its `result`. Parents that were added during the run
     /// remain.
-    pub fn merged_into(&mut self, result: Rc<Schedule>) {
-        let given = std::mem::take(&mut self.given);
+    pub fn finish_run(&mut self, result: Rc<Schedule>) {
+        let in_use = std::mem::take(&mut self.in_use);
         let (mut done, rest): (Vec<_>, Vec<_>) = std::mem::take(&mut self.list)
             .into_iter()
-            .partition(|s| given.contains(&s.stamp().hash));
+            .partition(|s| in_use.contains(&s.stamp().hash));
         done.push(result.clone());
         for stamp in done.iter().map(|s| s.stamp()) {
             let at = self.seen.entry(stamp.origin).or_default();

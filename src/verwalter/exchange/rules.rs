@@ -4,25 +4,28 @@ use std::rc::Rc;
 
 use serde_derive::Serialize;
 
-use super::parents::Parents;
-use super::sources::{Report, Sources};
-use super::{AWAY, COUNTED, FRESH, LIMIT, LOOK, SETTLE};
-use crate::cluster::{MachineId, Random};
-use crate::verwalter::election::{Body, Packet, Status};
-use crate::verwalter::schedule::{Schedule, Stamp};
+use super::parents::ParentSchedules;
+use super::sources::{PeerScheduleReport, ScheduleSources};
+use super::{
+    ABSENCE_THRESHOLD_MS, COLLECT_TIMEOUT_MS, FETCH_POLL_INTERVAL_MS, REJOIN_GRACE_PERIOD_MS,
+    REPORT_MAX_AGE_MS, REPORT_WAIT_MS,
+};
+use crate::cluster::{MachineId, SeededRng};
+use crate::verwalter::election::{ElectionMessageBody, ElectionPacket, ElectionStatus};
+use crate::verwalter::schedule::{Schedule, ScheduleStamp};
 
 /// An input of the schedule exchange state machine.
 #[derive(Debug, Clone)]
-pub enum Event<'a> {
+pub enum ScheduleExchangeEvent<'a> {
     /// A timer tick. It must be sent once `ScheduleExchange::deadline` is reached, and is ignored before
     /// that.
     Timer,
     /// A peer list has arrived. It does not include this node.
     Peers(&'a [MachineId]),
     /// The current election status. It may be unchanged.
-    Election(&'a Status),
+    Election(&'a ElectionStatus),
     /// A packet that the election has accepted as current.
-    Packet(&'a Packet),
+    Packet(&'a ElectionPacket),
     /// A fetch has finished, with the schedule that the peer served, or `None` if it failed.
     Fetched(MachineId, Option<Rc<Schedule>>),
     /// The local scheduler has computed a schedule from `ScheduleExchange::parents` during the current
@@ -32,15 +35,15 @@ pub enum Event<'a> {
 
 /// A side effect that the schedule exchange requests from its caller.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Action {
+pub enum ScheduleExchangeAction {
     /// Send `GET /v1/schedule` to the given peer. Exactly one `ScheduleExchangeEvent::Fetched` must follow
     /// within about 3 s.
     Fetch(MachineId),
     /// This node is the leader and has collected the parent schedules, so the scheduler may run.
-    Collected,
+    ParentsCollected,
     /// Another parent schedule has arrived after the initial collection, so the scheduler should run again
     /// soon.
-    Joined,
+    ParentAdded,
     /// This node has the current leader's schedule. Store it, and apply it if it is not active yet.
     Confirmed(Rc<Schedule>),
 }
@@ -48,7 +51,7 @@ pub enum Action {
 /// The state of the schedule exchange, serialized as `fetch_state` in `/v1/status`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "state")]
-pub enum State {
+pub enum ScheduleFetchState {
     /// The cluster has no leader.
     Unstable,
     /// This node is the leader and has collected the parent schedules.
@@ -66,13 +69,13 @@ pub enum State {
 
 /// This node's role in the schedule exchange, which follows from the election result.
 #[derive(Debug, Clone, Copy)]
-enum Part {
+enum ScheduleExchangeRole {
     None,
     Leader {
         epoch: u64,
         since: u64,
         /// The previous leader, from which no report is expected.
-        lost: Option<MachineId>,
+        lost_leader: Option<MachineId>,
         collected: bool,
         /// Whether this node has computed a schedule during this leadership term.
         computed: bool,
@@ -87,78 +90,83 @@ enum Part {
 
 /// The state machine that replicates schedules to and from this node.
 #[derive(Debug, Clone)]
-pub struct Exchange {
-    random: Random,
-    sources: Sources,
-    parents: Parents,
-    part: Part,
+pub struct ScheduleExchange {
+    random: SeededRng,
+    sources: ScheduleSources,
+    parents: ParentSchedules,
+    role: ScheduleExchangeRole,
     /// The latest known schedule, regardless of which node computed it.
     last: Option<Rc<Schedule>>,
     /// The name of this node in schedules.
     hostname: String,
     /// The time of the last ping from a leader.
-    led: Option<u64>,
+    last_ping_at: Option<u64>,
     /// The end of the grace period after a reconnect, during which the leader's schedule may have been
     /// computed without this node.
-    back_until: u64,
+    rejoin_grace_until: u64,
     /// A schedule that was computed without this node. It is held back until a newer schedule arrives or the
     /// grace period ends.
-    early: Option<Rc<Schedule>>,
+    deferred: Option<Rc<Schedule>>,
     deadline: u64,
 }
 
-impl Exchange {
+impl ScheduleExchange {
     /// Creates the state machine for a node that has just started. `last` is the schedule that was loaded
     /// from disk.
-    pub fn new(last: Option<Rc<Schedule>>, random: Random) -> Exchange {
-        Exchange {
+    pub fn new(last: Option<Rc<Schedule>>, random: SeededRng) -> ScheduleExchange {
+        ScheduleExchange {
             random,
-            sources: Sources::default(),
-            parents: Parents::default(),
-            part: Part::None,
+            sources: ScheduleSources::default(),
+            parents: ParentSchedules::default(),
+            role: ScheduleExchangeRole::None,
             last,
             hostname: String::new(),
-            led: None,
-            back_until: 0,
-            early: None,
+            last_ping_at: None,
+            rejoin_grace_until: 0,
+            deferred: None,
             deadline: u64::MAX,
         }
     }
 
     /// Sets the name that this node has in schedules.
-    pub fn named(mut self, hostname: &str) -> Exchange {
+    pub fn with_hostname(mut self, hostname: &str) -> ScheduleExchange {
         self.hostname = hostname.into();
         self
     }
 
     /// Processes `event` and appends the resulting actions to `actions`.
-    pub fn step(&mut self, event: Event<'_>, now: u64, actions: &mut Vec<Action>) {
-        let news = match event {
-            Event::Timer => now >= self.deadline,
-            Event::Peers(ids) => {
+    pub fn step(
+        &mut self,
+        event: ScheduleExchangeEvent<'_>,
+        now: u64,
+        actions: &mut Vec<ScheduleExchangeAction>,
+    ) {
+        let changed = match event {
+            ScheduleExchangeEvent::Timer => now >= self.deadline,
+            ScheduleExchangeEvent::Peers(ids) => {
                 self.sources.replace(ids);
                 false
             }
-            Event::Election(status) => self.take_part(status, now),
-            Event::Packet(packet) => self.heard(packet, now),
-            Event::Fetched(from, schedule) => {
-                let good = schedule.is_some_and(|schedule| self.fetched(schedule, now, actions));
-                self.sources.answered(from, good, &mut self.random, now);
+            ScheduleExchangeEvent::Election(status) => self.update_role(status, now),
+            ScheduleExchangeEvent::Packet(packet) => self.on_packet(packet, now),
+            ScheduleExchangeEvent::Fetched(from, schedule) => {
+                let is_useful = schedule.is_some_and(|schedule| self.on_fetched(schedule, now, actions));
+                self.sources.finish_fetch(from, is_useful, &mut self.random, now);
                 true
             }
-            Event::Computed(schedule) => {
-                self.computed(schedule);
+            ScheduleExchangeEvent::Computed(schedule) => {
+                self.on_computed(schedule);
                 false
             }
         };
-        if !news {
+        if !changed {
             return;
         }
         self.deadline = u64::MAX;
-        match self.part {
-            Part::None => {}
-            Part::Leader { .. } => self.collect(now, actions),
-            Part::Follower { leader, .. } => self.replicate(leader, now, actions),
+        match self.role {
+            ScheduleExchangeRole::None => {}
+            ScheduleExchangeRole::Leader { .. } => self.collect(now, actions),
+            ScheduleExchangeRole::Follower { leader, .. } => self.replicate(leader, now, actions),
         }
     }
 
@@ -171,7 +179,7 @@ impl Exchange {
     /// Returns the parents for a scheduler run that is starting, newest first. They remain parents until the
     /// run's `ScheduleExchangeEvent::Computed`.
     pub fn parents(&mut self) -> Vec<Rc<Schedule>> {
-        self.parents.give()
+        self.parents.begin_run()
     }
 
     /// Returns the latest known schedule, which `/v1/schedule` serves.
@@ -181,7 +189,9 @@ impl Exchange {
 
     /// Returns the schedule of the current leadership term, if this node has it.
     pub fn stable(&self) -> Option<&Rc<Schedule>> {
-        let (Part::Leader { computed: true, .. } | Part::Follower { confirmed: true, .. }) = self.part else {
+        let (ScheduleExchangeRole::Leader { computed: true, .. }
+        | ScheduleExchangeRole::Follower { confirmed: true, .. }) = self.role
+        else {
             return None;
         };
         self.last.as_ref()
@@ -189,9 +199,9 @@ impl Exchange {
 
     /// Returns the schedule stamp for outgoing packets. A leader only announces a schedule that it has
     /// computed in its current term.
-    pub fn stamp(&self) -> Option<&Stamp> {
-        let schedule = match self.part {
-            Part::Leader { .. } => self.stable(),
+    pub fn stamp(&self) -> Option<&ScheduleStamp> {
+        let schedule = match self.role {
+            ScheduleExchangeRole::Leader { .. } => self.stable(),
             _ => self.last(),
         };
         schedule.map(|s| s.stamp())
@@ -199,112 +209,122 @@ impl Exchange {
 
     /// Returns the latest report of peer `id`: its schedule, whether it has applied that schedule, and its
     /// error count.
-    pub fn report(&self, id: MachineId) -> Option<&Report> {
+    pub fn report(&self, id: MachineId) -> Option<&PeerScheduleReport> {
         self.sources.report(id)
     }
 
     /// Returns the current state, for status output.
-    pub fn state(&self) -> State {
-        match self.part {
-            Part::None => State::Unstable,
-            Part::Leader { collected: true, .. } => State::StableLeader,
-            Part::Leader { .. } => State::Prefetching,
-            Part::Follower {
+    pub fn state(&self) -> ScheduleFetchState {
+        match self.role {
+            ScheduleExchangeRole::None => ScheduleFetchState::Unstable,
+            ScheduleExchangeRole::Leader { collected: true, .. } => ScheduleFetchState::StableLeader,
+            ScheduleExchangeRole::Leader { .. } => ScheduleFetchState::Prefetching,
+            ScheduleExchangeRole::Follower {
                 leader, confirmed, ..
-            } => State::Replicating {
+            } => ScheduleFetchState::Replicating {
                 leader,
                 schedule: self
-                    .told_by(leader)
+                    .announced_by(leader)
                     .filter(|_| !confirmed)
                     .map(|s| s.hash.clone()),
             },
         }
     }
 
-    fn told_by(&self, leader: MachineId) -> Option<&Stamp> {
-        let report = self.sources.report(leader).filter(|r| r.leads)?;
+    fn announced_by(&self, leader: MachineId) -> Option<&ScheduleStamp> {
+        let report = self.sources.report(leader).filter(|r| r.is_leader)?;
         report.schedule.as_ref()
     }
 
     /// Updates this node's role from the election status. Returns whether the role has changed.
-    fn take_part(&mut self, status: &Status, now: u64) -> bool {
-        let same = match self.part {
-            Part::None => !status.is_stable,
-            Part::Leader { epoch, .. } => status.is_leader && epoch == status.epoch,
-            Part::Follower { epoch, leader, .. } => (Some(leader), epoch) == (status.leader, status.epoch),
+    fn update_role(&mut self, status: &ElectionStatus, now: u64) -> bool {
+        let same = match self.role {
+            ScheduleExchangeRole::None => !status.is_stable,
+            ScheduleExchangeRole::Leader { epoch, .. } => status.is_leader && epoch == status.epoch,
+            ScheduleExchangeRole::Follower { epoch, leader, .. } => {
+                (Some(leader), epoch) == (status.leader, status.epoch)
+            }
         };
         if same {
             return false;
         }
         let epoch = status.epoch;
-        self.part = match status.leader {
-            _ if status.is_leader => Part::Leader {
+        self.role = match status.leader {
+            _ if status.is_leader => ScheduleExchangeRole::Leader {
                 epoch,
                 since: now,
-                lost: status.lost,
+                lost_leader: status.lost,
                 collected: false,
                 computed: false,
             },
-            Some(leader) => Part::Follower {
+            Some(leader) => ScheduleExchangeRole::Follower {
                 epoch,
                 leader,
                 confirmed: false,
             },
-            None => Part::None,
+            None => ScheduleExchangeRole::None,
         };
-        self.early = None;
+        self.deferred = None;
         self.parents
             .restart(self.last.clone().filter(|_| status.is_leader));
         true
     }
 
-    fn heard(&mut self, packet: &Packet, now: u64) -> bool {
-        let report = Report {
+    fn on_packet(&mut self, packet: &ElectionPacket, now: u64) -> bool {
+        let report = PeerScheduleReport {
             schedule: packet.schedule.clone(),
-            leads: matches!(packet.message.body, Body::Ping { .. }),
+            is_leader: matches!(packet.message.body, ElectionMessageBody::Ping { .. }),
             applied: packet.applied,
             errors: packet.errors,
-            at: now,
+            received_at: now,
         };
-        if report.leads {
-            if self.led.is_none_or(|at| now >= at + AWAY) {
-                self.back_until = now + COUNTED;
+        if report.is_leader {
+            if self
+                .last_ping_at
+                .is_none_or(|at| now >= at + ABSENCE_THRESHOLD_MS)
+            {
+                self.rejoin_grace_until = now + REJOIN_GRACE_PERIOD_MS;
             }
-            self.led = Some(now);
+            self.last_ping_at = Some(now);
         }
-        self.sources.heard(packet.id, report)
+        self.sources.record_report(packet.id, report)
     }
 
     /// Handles a fetched schedule and returns whether it was useful.
-    fn fetched(&mut self, schedule: Rc<Schedule>, now: u64, actions: &mut Vec<Action>) -> bool {
-        match self.part {
-            Part::None => true,
-            Part::Leader { collected, .. } => {
-                let news = self.parents.add(schedule);
-                if news && collected {
-                    actions.push(Action::Joined);
+    fn on_fetched(
+        &mut self,
+        schedule: Rc<Schedule>,
+        now: u64,
+        actions: &mut Vec<ScheduleExchangeAction>,
+    ) -> bool {
+        match self.role {
+            ScheduleExchangeRole::None => true,
+            ScheduleExchangeRole::Leader { collected, .. } => {
+                let is_new = self.parents.add(schedule);
+                if is_new && collected {
+                    actions.push(ScheduleExchangeAction::ParentAdded);
                 }
-                news
+                is_new
             }
-            Part::Follower { leader, .. } => {
+            ScheduleExchangeRole::Follower { leader, .. } => {
                 let stamp = schedule.stamp();
                 // The leader may have computed a newer schedule since its last ping.
-                let wanted = |w: &Stamp| w.hash == stamp.hash || stamp.timestamp > w.timestamp;
-                let right = stamp.origin == leader && self.told_by(leader).is_some_and(wanted);
-                if right && self.is_early(&schedule, now) {
-                    self.early = Some(schedule);
-                } else if right {
+                let satisfies = |w: &ScheduleStamp| w.hash == stamp.hash || stamp.timestamp > w.timestamp;
+                let is_expected = stamp.origin == leader && self.announced_by(leader).is_some_and(satisfies);
+                if is_expected && self.should_defer(&schedule, now) {
+                    self.deferred = Some(schedule);
+                } else if is_expected {
                     self.last = Some(schedule);
                     self.confirm(actions);
                 }
-                right
+                is_expected
             }
         }
     }
 
     /// Returns whether `schedule` removes all roles from this node just after it has reconnected. The leader
     /// then computed the schedule while it considered this node down.
-    fn is_early(&self, schedule: &Schedule, now: u64) -> bool {
+    fn should_defer(&self, schedule: &Schedule, now: u64) -> bool {
         let has_roles = |schedule: &Schedule| {
             let node = schedule
                 .data()
@@ -313,73 +333,76 @@ impl Exchange {
             let roles = node.and_then(|node| node.get("roles")?.as_object());
             roles.is_some_and(|roles| !roles.is_empty())
         };
-        now < self.back_until
+        now < self.rejoin_grace_until
             && self.last.as_ref().is_some_and(|last| has_roles(last))
             && !has_roles(schedule)
     }
 
-    fn confirm(&mut self, actions: &mut Vec<Action>) {
-        if let (Part::Follower { confirmed, .. }, Some(last)) = (&mut self.part, &self.last) {
+    fn confirm(&mut self, actions: &mut Vec<ScheduleExchangeAction>) {
+        if let (ScheduleExchangeRole::Follower { confirmed, .. }, Some(last)) = (&mut self.role, &self.last) {
             *confirmed = true;
-            actions.push(Action::Confirmed(last.clone()));
+            actions.push(ScheduleExchangeAction::Confirmed(last.clone()));
         }
     }
 
-    fn computed(&mut self, schedule: Rc<Schedule>) {
-        if let Part::Leader { computed, .. } = &mut self.part {
+    fn on_computed(&mut self, schedule: Rc<Schedule>) {
+        if let ScheduleExchangeRole::Leader { computed, .. } = &mut self.role {
             *computed = true;
             self.last = Some(schedule.clone());
-            self.parents.merged_into(schedule);
+            self.parents.finish_run(schedule);
         }
     }
 
     /// On the leader, fetches every schedule that the scheduler has not processed, from any node that has it.
     /// This continues after the election, which is how the other side's schedule arrives when a network
     /// partition heals.
-    fn collect(&mut self, now: u64, actions: &mut Vec<Action>) {
-        let mut wanted: Vec<&Stamp> = self.sources.offers(now).collect();
-        wanted.retain(|stamp| self.parents.want(stamp));
-        wanted.sort_by_key(|stamp| &stamp.hash);
-        wanted.dedup_by_key(|stamp| &stamp.hash);
-        let wanted: Vec<String> = wanted.iter().map(|stamp| stamp.hash.clone()).collect();
-        for hash in &wanted {
-            let from = self.sources.ask(hash, &mut self.random, now);
-            actions.extend(from.map(Action::Fetch));
+    fn collect(&mut self, now: u64, actions: &mut Vec<ScheduleExchangeAction>) {
+        let mut missing: Vec<&ScheduleStamp> = self.sources.offers(now).collect();
+        missing.retain(|stamp| self.parents.is_new(stamp));
+        missing.sort_by_key(|stamp| &stamp.hash);
+        missing.dedup_by_key(|stamp| &stamp.hash);
+        let missing: Vec<String> = missing.iter().map(|stamp| stamp.hash.clone()).collect();
+        for hash in &missing {
+            let from = self.sources.start_fetch(hash, &mut self.random, now);
+            actions.extend(from.map(ScheduleExchangeAction::Fetch));
         }
-        let Part::Leader {
+        let ScheduleExchangeRole::Leader {
             since,
-            lost,
+            lost_leader: lost,
             collected,
             ..
-        } = &mut self.part
+        } = &mut self.role
         else {
             return;
         };
-        let heard = now >= *since + SETTLE || self.sources.all_since(since.saturating_sub(FRESH), *lost);
-        if !*collected && (heard && wanted.is_empty() || now >= *since + LIMIT) {
+        let all_reported = now >= *since + REPORT_WAIT_MS
+            || self
+                .sources
+                .all_reported_since(since.saturating_sub(REPORT_MAX_AGE_MS), *lost);
+        if !*collected && (all_reported && missing.is_empty() || now >= *since + COLLECT_TIMEOUT_MS) {
             *collected = true;
-            actions.push(Action::Collected);
+            actions.push(ScheduleExchangeAction::ParentsCollected);
         }
-        if !*collected || !wanted.is_empty() {
-            self.deadline = now + LOOK;
+        if !*collected || !missing.is_empty() {
+            self.deadline = now + FETCH_POLL_INTERVAL_MS;
         }
     }
 
     /// On a follower, fetches the leader's schedule if its hash differs from the local schedule's hash.
-    fn replicate(&mut self, leader: MachineId, now: u64, actions: &mut Vec<Action>) {
-        let Some(wanted) = self.told_by(leader).map(|s| s.hash.clone()) else {
+    fn replicate(&mut self, leader: MachineId, now: u64, actions: &mut Vec<ScheduleExchangeAction>) {
+        let Some(leader_hash) = self.announced_by(leader).map(|s| s.hash.clone()) else {
             return;
         };
-        if let Some(early) = self.early.take_if(|early| early.stamp().hash == wanted) {
-            if self.is_early(&early, now) {
-                self.early = Some(early);
-                self.deadline = self.back_until;
+        if let Some(early) = self.deferred.take_if(|early| early.stamp().hash == leader_hash) {
+            if self.should_defer(&early, now) {
+                self.deferred = Some(early);
+                self.deadline = self.rejoin_grace_until;
                 return;
             }
             self.last = Some(early);
         }
-        let have = self.last.as_ref().is_some_and(|s| s.stamp().hash == wanted);
-        let Part::Follower { confirmed, .. } = &mut self.part else {
+        let have = self.last.as_ref().is_some_and(|s| s.stamp().hash == leader_hash);
+        let ScheduleExchangeRole::Follower { confirmed, .. } = &mut self.role else {
             return;
         };
         match (have, *confirmed) {
@@ -387,9 +410,9 @@ impl Exchange {
             (true, false) => self.confirm(actions),
             (false, _) => {
                 *confirmed = false;
-                let from = self.sources.ask(&wanted, &mut self.random, now);
-                actions.extend(from.map(Action::Fetch));
-                self.deadline = now + LOOK;
+                let from = self.sources.start_fetch(&leader_hash, &mut self.random, now);
+                actions.extend(from.map(ScheduleExchangeAction::Fetch));
+                self.deadline = now + FETCH_POLL_INTERVAL_MS;
             }
         }
     }

@@ -2,40 +2,40 @@
 
 use std::collections::BTreeMap;
 
-use super::{DOUBLINGS, FRESH, HEDGE, REST};
-use crate::cluster::{MachineId, Random};
-use crate::verwalter::schedule::Stamp;
+use super::{FETCH_BACKOFF_RANGE_MS, HEDGE_DELAY_MS, MAX_BACKOFF_DOUBLINGS, REPORT_MAX_AGE_MS};
+use crate::cluster::{MachineId, SeededRng};
+use crate::verwalter::schedule::ScheduleStamp;
 
 /// The latest schedule status that a peer has reported.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Report {
+pub struct PeerScheduleReport {
     /// The peer's latest schedule. For a leader, this is the schedule of its current term.
-    pub schedule: Option<Stamp>,
+    pub schedule: Option<ScheduleStamp>,
     /// Whether the peer sent the report as the leader.
-    pub leads: bool,
+    pub is_leader: bool,
     /// Whether the peer has applied `schedule`.
     pub applied: bool,
     /// The number of errors and failed roles on the peer.
     pub errors: u32,
     /// Monotonic time at which the report arrived, in milliseconds.
-    pub at: u64,
+    pub received_at: u64,
 }
 
 #[derive(Debug, Clone, Default)]
-struct Source {
-    report: Option<Report>,
+struct ScheduleSource {
+    report: Option<PeerScheduleReport>,
     /// The hash of the schedule that is being fetched from this peer, and the start time of the request.
-    asked: Option<(String, u64)>,
+    pending_request: Option<(String, u64)>,
     failures: u32,
     /// The time until which the peer is not used, after a failed fetch.
-    rests: u64,
+    backoff_until: u64,
 }
 
 /// The peers from which schedules can be fetched.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Sources(BTreeMap<MachineId, Source>);
+pub(super) struct ScheduleSources(BTreeMap<MachineId, ScheduleSource>);
 
-impl Sources {
+impl ScheduleSources {
     /// Replaces the set of peers with `ids`. Peers that remain keep their state.
     pub fn replace(&mut self, ids: &[MachineId]) {
         let mut before = std::mem::take(&mut self.0);
@@ -45,29 +45,31 @@ impl Sources {
 
     /// Stores a peer's report. Returns `true` if its schedule or leader flag has changed, or if the previous
     /// report is missing or stale.
-    pub fn heard(&mut self, id: MachineId, report: Report) -> bool {
+    pub fn record_report(&mut self, id: MachineId, report: PeerScheduleReport) -> bool {
         let source = self.0.entry(id).or_default();
-        let same = |before: &Report| {
-            let what = (&before.schedule, before.leads) == (&report.schedule, report.leads);
-            what && report.at < before.at + FRESH
+        let same = |before: &PeerScheduleReport| {
+            let is_unchanged = (&before.schedule, before.is_leader) == (&report.schedule, report.is_leader);
+            is_unchanged && report.received_at < before.received_at + REPORT_MAX_AGE_MS
         };
-        let news = !source.report.as_ref().is_some_and(same);
+        let changed = !source.report.as_ref().is_some_and(same);
         source.report = Some(report);
-        news
+        changed
     }
 
-    pub fn report(&self, id: MachineId) -> Option<&Report> {
+    pub fn report(&self, id: MachineId) -> Option<&PeerScheduleReport> {
         self.0.get(&id)?.report.as_ref()
     }
 
     /// Returns whether every peer other than `except` has reported at or after `since`.
-    pub fn all_since(&self, since: u64, but: Option<MachineId>) -> bool {
-        let heard = |s: &Source| s.report.as_ref().is_some_and(|r| r.at >= since);
-        self.0.iter().all(|(id, s)| heard(s) || Some(*id) == but)
+    pub fn all_reported_since(&self, since: u64, except: Option<MachineId>) -> bool {
+        let has_reported = |s: &ScheduleSource| s.report.as_ref().is_some_and(|r| r.received_at >= since);
+        self.0
+            .iter()
+            .all(|(id, s)| has_reported(s) || Some(*id) == except)
     }
 
     /// Returns the schedules that peers have announced recently.
-    pub fn offers(&self, now: u64) -> impl Iterator<Item = &Stamp> {
+    pub fn offers(&self, now: u64) -> impl Iterator<Item = &ScheduleStamp> {
         self.0.values().filter_map(move |s| s.offer(now))
     }
 
@@ -75,42 +77,47 @@ impl Sources {
     /// be idle and not be in backoff.
     ///
     /// Also returns `None` while another request for the same schedule is more recent than the hedge delay.
-    pub fn ask(&mut self, hash: &str, random: &mut Random, now: u64) -> Option<MachineId> {
-        let young = |s: &Source| {
-            s.asked
+    pub fn start_fetch(&mut self, hash: &str, random: &mut SeededRng, now: u64) -> Option<MachineId> {
+        let is_recent = |s: &ScheduleSource| {
+            s.pending_request
                 .as_ref()
-                .is_some_and(|(h, at)| h == hash && now < at + HEDGE)
+                .is_some_and(|(h, at)| h == hash && now < at + HEDGE_DELAY_MS)
         };
-        if self.0.values().any(young) {
+        if self.0.values().any(is_recent) {
             return None;
         }
-        let has = |s: &Source| s.offer(now).is_some_and(|stamp| stamp.hash == hash);
-        let free = |s: &Source| has(s) && s.asked.is_none() && now >= s.rests;
+        let has = |s: &ScheduleSource| s.offer(now).is_some_and(|stamp| stamp.hash == hash);
+        let free = |s: &ScheduleSource| has(s) && s.pending_request.is_none() && now >= s.backoff_until;
         let mut free: Vec<_> = self.0.iter_mut().filter(|(_, s)| free(s)).collect();
         let chosen = random.between(0, free.len() as u64) as usize;
         let (id, source) = free.get_mut(chosen)?;
-        source.asked = Some((hash.to_string(), now));
+        source.pending_request = Some((hash.to_string(), now));
         Some(**id)
     }
 
     /// Records the result of a fetch from peer `id`. A failure starts or extends the peer's backoff.
-    pub fn answered(&mut self, id: MachineId, good: bool, random: &mut Random, now: u64) {
+    pub fn finish_fetch(&mut self, id: MachineId, succeeded: bool, random: &mut SeededRng, now: u64) {
         let Some(source) = self.0.get_mut(&id) else {
             return;
         };
-        source.asked = None;
-        if good {
+        source.pending_request = None;
+        if succeeded {
             source.failures = 0;
         } else {
-            source.rests = now + (random.between(REST.0, REST.1) << source.failures.min(DOUBLINGS));
+            source.backoff_until = now
+                + (random.between(FETCH_BACKOFF_RANGE_MS.0, FETCH_BACKOFF_RANGE_MS.1)
+                    << source.failures.min(MAX_BACKOFF_DOUBLINGS));
             source.failures = source.failures.saturating_add(1);
         }
     }
 }
 
-impl Source {
-    fn offer(&self, now: u64) -> Option<&Stamp> {
-        let report = self.report.as_ref().filter(|r| now < r.at + FRESH)?;
+impl ScheduleSource {
+    fn offer(&self, now: u64) -> Option<&ScheduleStamp> {
+        let report = self
+            .report
+            .as_ref()
+            .filter(|r| now < r.received_at + REPORT_MAX_AGE_MS)?;
         report.schedule.as_ref()
     }
 }

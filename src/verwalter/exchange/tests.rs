@@ -4,10 +4,12 @@ use std::rc::Rc;
 
 use serde_json::{Map, Value};
 
-use super::{Action, Event, Exchange, State};
-use super::{AWAY, COUNTED, HEDGE, LIMIT, SETTLE};
-use crate::cluster::{MachineId, Random};
-use crate::verwalter::election::{Body, Message, Packet, Status};
+use super::{ScheduleExchange, ScheduleExchangeAction, ScheduleExchangeEvent, ScheduleFetchState};
+use super::{
+    ABSENCE_THRESHOLD_MS, COLLECT_TIMEOUT_MS, HEDGE_DELAY_MS, REJOIN_GRACE_PERIOD_MS, REPORT_WAIT_MS,
+};
+use crate::cluster::{MachineId, SeededRng};
+use crate::verwalter::election::{ElectionMessage, ElectionMessageBody, ElectionPacket, ElectionStatus};
 use crate::verwalter::schedule::Schedule;
 
 fn id(n: u8) -> MachineId {
@@ -21,31 +23,31 @@ fn schedule(origin: u8, timestamp: u64) -> Rc<Schedule> {
 }
 
 /// The node under test, which has ID 1.
-struct Machine {
-    exchange: Exchange,
+struct ExchangeTestNode {
+    exchange: ScheduleExchange,
     now: u64,
 }
 
-impl Machine {
-    fn new(last: Option<Rc<Schedule>>) -> Machine {
-        let exchange = Exchange::new(last, Random::new(1));
-        let mut machine = Machine {
+impl ExchangeTestNode {
+    fn new(last: Option<Rc<Schedule>>) -> ExchangeTestNode {
+        let exchange = ScheduleExchange::new(last, SeededRng::new(1));
+        let mut node = ExchangeTestNode {
             exchange,
             now: 10_000,
         };
-        machine.step(Event::Peers(&[id(2), id(3), id(4)]));
-        machine
+        node.step(ScheduleExchangeEvent::Peers(&[id(2), id(3), id(4)]));
+        node
     }
 
-    fn step(&mut self, event: Event<'_>) -> Vec<Action> {
+    fn step(&mut self, event: ScheduleExchangeEvent<'_>) -> Vec<ScheduleExchangeAction> {
         let mut actions = Vec::new();
         self.exchange.step(event, self.now, &mut actions);
         actions
     }
 
     /// Makes node `leader` the leader for `epoch`. The node under test is node 1.
-    fn elect(&mut self, leader: u8, epoch: u64) -> Vec<Action> {
-        self.step(Event::Election(&Status {
+    fn elect(&mut self, leader: u8, epoch: u64) -> Vec<ScheduleExchangeAction> {
+        self.step(ScheduleExchangeEvent::Election(&ElectionStatus {
             is_leader: leader == 1,
             is_stable: true,
             leader: (leader != 1).then(|| id(leader)),
@@ -61,10 +63,15 @@ impl Machine {
         }))
     }
 
-    fn hear(&mut self, from: u8, body: Body, schedule: Option<&Rc<Schedule>>) -> Vec<Action> {
-        self.step(Event::Packet(&Packet {
+    fn receive(
+        &mut self,
+        from: u8,
+        body: ElectionMessageBody,
+        schedule: Option<&Rc<Schedule>>,
+    ) -> Vec<ScheduleExchangeAction> {
+        self.step(ScheduleExchangeEvent::Packet(&ElectionPacket {
             id: id(from),
-            message: Message {
+            message: ElectionMessage {
                 epoch: 1,
                 sent: 0,
                 body,
@@ -72,179 +79,200 @@ impl Machine {
             schedule: schedule.map(|s| s.stamp().clone()),
             applied: false,
             errors: 0,
-            services: 0,
+            services_revision: 0,
             hostname: String::new(),
             facts: Default::default(),
         }))
     }
 
-    fn ping(&mut self, from: u8, schedule: &Rc<Schedule>) -> Vec<Action> {
-        self.hear(from, Body::Ping { minority: false }, Some(schedule))
+    fn ping(&mut self, from: u8, schedule: &Rc<Schedule>) -> Vec<ScheduleExchangeAction> {
+        self.receive(
+            from,
+            ElectionMessageBody::Ping { minority: false },
+            Some(schedule),
+        )
     }
 
     /// Advances the time by `ms`, while the peers in `others` keep reporting their schedules.
-    fn pass(&mut self, ms: u64, others: &[(u8, &Rc<Schedule>)]) -> Vec<Action> {
+    fn advance(&mut self, ms: u64, others: &[(u8, &Rc<Schedule>)]) -> Vec<ScheduleExchangeAction> {
         let mut actions = Vec::new();
         for _ in 0..ms / 100 {
             self.now += 100;
             for (from, schedule) in others {
-                actions.extend(self.hear(*from, Body::Pong, Some(schedule)));
+                actions.extend(self.receive(*from, ElectionMessageBody::Pong, Some(schedule)));
             }
-            actions.extend(self.step(Event::Timer));
+            actions.extend(self.step(ScheduleExchangeEvent::Timer));
         }
         actions
     }
 
-    fn fetched(&mut self, from: MachineId, schedule: Option<&Rc<Schedule>>) -> Vec<Action> {
-        self.step(Event::Fetched(from, schedule.cloned()))
+    fn fetched(&mut self, from: MachineId, schedule: Option<&Rc<Schedule>>) -> Vec<ScheduleExchangeAction> {
+        self.step(ScheduleExchangeEvent::Fetched(from, schedule.cloned()))
     }
 }
 
 /// Returns the peer of the single `Fetch` action in `actions`.
-fn asked(actions: &[Action]) -> MachineId {
-    let [Action::Fetch(from)] = actions else {
+fn fetch_target(actions: &[ScheduleExchangeAction]) -> MachineId {
+    let [ScheduleExchangeAction::Fetch(from)] = actions else {
         panic!("one request expected: {actions:?}");
     };
     *from
 }
 
 #[test]
-fn a_new_leader_has_its_parents_as_soon_as_all_have_answered() {
+fn new_leader_has_parents_once_all_peers_have_reported() {
     let (old, new, other) = (schedule(1, 100), schedule(2, 300), schedule(3, 200));
-    let mut machine = Machine::new(Some(old.clone()));
-    assert_eq!(machine.elect(1, 1), []);
-    assert_eq!(machine.exchange.state(), State::Prefetching);
-    let first = asked(&machine.hear(2, Body::Pong, Some(&new)));
-    assert_eq!(machine.hear(3, Body::Pong, Some(&new)), []);
-    let second = asked(&machine.hear(4, Body::Pong, Some(&other)));
+    let mut node = ExchangeTestNode::new(Some(old.clone()));
+    assert_eq!(node.elect(1, 1), []);
+    assert_eq!(node.exchange.state(), ScheduleFetchState::Prefetching);
+    let first = fetch_target(&node.receive(2, ElectionMessageBody::Pong, Some(&new)));
+    assert_eq!(node.receive(3, ElectionMessageBody::Pong, Some(&new)), []);
+    let second = fetch_target(&node.receive(4, ElectionMessageBody::Pong, Some(&other)));
     assert_eq!((first, second), (id(2), id(4)));
-    assert_eq!(machine.fetched(first, Some(&new)), []);
-    assert_eq!(machine.fetched(second, Some(&other)), [Action::Collected]);
-    assert_eq!(machine.exchange.parents(), [new, other, old]);
-    assert_eq!(machine.exchange.stamp(), None);
-    assert_eq!(machine.exchange.deadline(), u64::MAX);
+    assert_eq!(node.fetched(first, Some(&new)), []);
+    assert_eq!(
+        node.fetched(second, Some(&other)),
+        [ScheduleExchangeAction::ParentsCollected]
+    );
+    assert_eq!(node.exchange.parents(), [new, other, old]);
+    assert_eq!(node.exchange.stamp(), None);
+    assert_eq!(node.exchange.deadline(), u64::MAX);
 }
 
 #[test]
-fn silent_machines_are_not_waited_for() {
-    let mut machine = Machine::new(None);
-    machine.elect(1, 1);
-    machine.hear(2, Body::Pong, None);
-    assert_eq!(machine.pass(SETTLE - 100, &[]), []);
-    assert_eq!(machine.pass(100, &[]), [Action::Collected]);
-    assert!(machine.exchange.parents().is_empty());
+fn new_leader_does_not_wait_for_unreachable_peers() {
+    let mut node = ExchangeTestNode::new(None);
+    node.elect(1, 1);
+    node.receive(2, ElectionMessageBody::Pong, None);
+    assert_eq!(node.advance(REPORT_WAIT_MS - 100, &[]), []);
+    assert_eq!(node.advance(100, &[]), [ScheduleExchangeAction::ParentsCollected]);
+    assert!(node.exchange.parents().is_empty());
 }
 
 #[test]
-fn a_slow_machine_is_hedged_and_a_lost_schedule_given_up() {
-    let (wanted, lost) = (schedule(2, 300), schedule(4, 200));
-    let others = [(2, &wanted), (3, &wanted), (4, &lost)];
-    let mut machine = Machine::new(None);
-    machine.elect(1, 1);
-    let slow = asked(&machine.hear(2, Body::Pong, Some(&wanted)));
-    assert_eq!(asked(&machine.pass(100, &others)), id(4));
-    let quick = asked(&machine.pass(HEDGE - 100, &others));
+fn hedges_slow_fetch_and_skips_unavailable_schedule() {
+    let (available, unavailable) = (schedule(2, 300), schedule(4, 200));
+    let others = [(2, &available), (3, &available), (4, &unavailable)];
+    let mut node = ExchangeTestNode::new(None);
+    node.elect(1, 1);
+    let slow = fetch_target(&node.receive(2, ElectionMessageBody::Pong, Some(&available)));
+    assert_eq!(fetch_target(&node.advance(100, &others)), id(4));
+    let quick = fetch_target(&node.advance(HEDGE_DELAY_MS - 100, &others));
     assert_eq!((slow, quick), (id(2), id(3)));
-    assert_eq!(machine.fetched(quick, Some(&wanted)), []);
+    assert_eq!(node.fetched(quick, Some(&available)), []);
     // Every fetch from node 4 fails.
-    let (mut requests, mut asked) = (1, true);
-    while machine.exchange.state() == State::Prefetching {
-        if asked {
-            machine.fetched(id(4), None);
+    let (mut requests, mut is_fetching) = (1, true);
+    while node.exchange.state() == ScheduleFetchState::Prefetching {
+        if is_fetching {
+            node.fetched(id(4), None);
         }
-        asked = machine.pass(100, &others).contains(&Action::Fetch(id(4)));
-        requests += u32::from(asked);
+        is_fetching = node
+            .advance(100, &others)
+            .contains(&ScheduleExchangeAction::Fetch(id(4)));
+        requests += u32::from(is_fetching);
     }
-    assert_eq!(machine.now, 10_000 + LIMIT);
+    assert_eq!(node.now, 10_000 + COLLECT_TIMEOUT_MS);
     assert!((3..8).contains(&requests), "{requests} requests");
-    assert_eq!(machine.exchange.parents(), std::slice::from_ref(&wanted));
+    assert_eq!(node.exchange.parents(), std::slice::from_ref(&available));
     // Node 4 finally delivers its schedule.
-    while !asked {
-        asked = machine.pass(100, &others) == [Action::Fetch(id(4))];
-    }
-    assert_eq!(machine.fetched(id(4), Some(&lost)), [Action::Joined]);
-    assert_eq!(machine.exchange.parents(), [wanted, lost]);
-}
-
-#[test]
-fn what_a_run_has_seen_is_no_parent_again() {
-    let (first, late) = (schedule(2, 100), schedule(3, 200));
-    let mut machine = Machine::new(Some(first.clone()));
-    machine.elect(1, 1);
-    machine.pass(SETTLE, &[(2, &first)]);
-    assert_eq!(machine.exchange.parents(), std::slice::from_ref(&first));
-    // While the scheduler runs, a node from the other side of a partition reports its own schedule.
-    let from = asked(&machine.hear(3, Body::Pong, Some(&late)));
-    assert_eq!(machine.fetched(from, Some(&late)), [Action::Joined]);
-    let result = schedule(1, 300);
-    machine.step(Event::Computed(result.clone()));
-    assert_eq!(machine.exchange.stamp(), Some(result.stamp()));
-    assert_eq!(machine.exchange.parents(), [result, late.clone()]);
-    let merged = schedule(1, 400);
-    machine.step(Event::Computed(merged.clone()));
-    let older = schedule(3, 150);
-    assert_eq!(machine.pass(3000, &[(2, &first), (3, &late), (4, &older)]), []);
-    assert_eq!(machine.exchange.parents(), [merged]);
-}
-
-#[test]
-fn a_follower_takes_exactly_what_its_leader_has_made() {
-    let (old, new) = (schedule(2, 100), schedule(2, 200));
-    let mut machine = Machine::new(Some(old.clone()));
-    machine.elect(2, 1);
-    assert_eq!(machine.ping(2, &old), [Action::Confirmed(old.clone())]);
-    let from = asked(&machine.ping(2, &new));
-    for wrong in [Some(&old), Some(&schedule(3, 300)), None] {
-        assert_eq!(machine.fetched(from, wrong), []);
-        assert_eq!(machine.exchange.stable(), None);
-        assert_eq!(machine.exchange.last(), Some(&old));
-        let mut actions = Vec::new();
-        while actions.is_empty() {
-            machine.now += 100;
-            machine.ping(2, &new);
-            actions = machine.step(Event::Timer);
-        }
-        assert_eq!(asked(&actions), from);
+    while !is_fetching {
+        is_fetching = node.advance(100, &others) == [ScheduleExchangeAction::Fetch(id(4))];
     }
     assert_eq!(
-        machine.fetched(from, Some(&new)),
-        [Action::Confirmed(new.clone())]
+        node.fetched(id(4), Some(&unavailable)),
+        [ScheduleExchangeAction::ParentAdded]
+    );
+    assert_eq!(node.exchange.parents(), [available, unavailable]);
+}
+
+#[test]
+fn processed_schedule_does_not_become_a_parent_again() {
+    let (first, late) = (schedule(2, 100), schedule(3, 200));
+    let mut node = ExchangeTestNode::new(Some(first.clone()));
+    node.elect(1, 1);
+    node.advance(REPORT_WAIT_MS, &[(2, &first)]);
+    assert_eq!(node.exchange.parents(), std::slice::from_ref(&first));
+    // While the scheduler runs, a node from the other side of a partition reports its own schedule.
+    let from = fetch_target(&node.receive(3, ElectionMessageBody::Pong, Some(&late)));
+    assert_eq!(
+        node.fetched(from, Some(&late)),
+        [ScheduleExchangeAction::ParentAdded]
+    );
+    let result = schedule(1, 300);
+    node.step(ScheduleExchangeEvent::Computed(result.clone()));
+    assert_eq!(node.exchange.stamp(), Some(result.stamp()));
+    assert_eq!(node.exchange.parents(), [result, late.clone()]);
+    let merged = schedule(1, 400);
+    node.step(ScheduleExchangeEvent::Computed(merged.clone()));
+    let older = schedule(3, 150);
+    assert_eq!(node.advance(3000, &[(2, &first), (3, &late), (4, &older)]), []);
+    assert_eq!(node.exchange.parents(), [merged]);
+}
+
+#[test]
+fn follower_accepts_only_the_leaders_schedule() {
+    let (old, new) = (schedule(2, 100), schedule(2, 200));
+    let mut node = ExchangeTestNode::new(Some(old.clone()));
+    node.elect(2, 1);
+    assert_eq!(
+        node.ping(2, &old),
+        [ScheduleExchangeAction::Confirmed(old.clone())]
+    );
+    let from = fetch_target(&node.ping(2, &new));
+    for invalid in [Some(&old), Some(&schedule(3, 300)), None] {
+        assert_eq!(node.fetched(from, invalid), []);
+        assert_eq!(node.exchange.stable(), None);
+        assert_eq!(node.exchange.last(), Some(&old));
+        let mut actions = Vec::new();
+        while actions.is_empty() {
+            node.now += 100;
+            node.ping(2, &new);
+            actions = node.step(ScheduleExchangeEvent::Timer);
+        }
+        assert_eq!(fetch_target(&actions), from);
+    }
+    assert_eq!(
+        node.fetched(from, Some(&new)),
+        [ScheduleExchangeAction::Confirmed(new.clone())]
     );
     for _ in 0..10 {
-        machine.now += 400;
-        assert_eq!(machine.ping(2, &new), []);
+        node.now += 400;
+        assert_eq!(node.ping(2, &new), []);
     }
-    assert_eq!(machine.exchange.deadline(), u64::MAX);
-    assert_eq!(machine.exchange.stable(), Some(&new));
+    assert_eq!(node.exchange.deadline(), u64::MAX);
+    assert_eq!(node.exchange.stable(), Some(&new));
 }
 
 #[test]
-fn nothing_is_confirmed_before_the_leader_has_spoken_as_such() {
+fn nothing_is_confirmed_before_the_leader_announces_a_schedule() {
     let old = schedule(3, 100);
-    let mut machine = Machine::new(Some(old.clone()));
+    let mut node = ExchangeTestNode::new(Some(old.clone()));
     // The candidate announces its latest schedule, which another node computed.
-    let vote = Body::Vote {
+    let vote = ElectionMessageBody::Vote {
         target: id(2),
-        known: 4,
+        cluster_size: 4,
     };
-    machine.hear(2, vote, Some(&old));
-    assert_eq!(machine.elect(2, 1), []);
-    assert_eq!(machine.hear(2, Body::Ping { minority: false }, None), []);
-    assert_eq!(machine.exchange.stable(), None);
-    assert_eq!(machine.exchange.stamp(), Some(old.stamp()));
+    node.receive(2, vote, Some(&old));
+    assert_eq!(node.elect(2, 1), []);
+    assert_eq!(
+        node.receive(2, ElectionMessageBody::Ping { minority: false }, None),
+        []
+    );
+    assert_eq!(node.exchange.stable(), None);
+    assert_eq!(node.exchange.stamp(), Some(old.stamp()));
 }
 
 #[test]
-fn a_machine_that_serves_rubbish_is_asked_less_and_less() {
-    let rubbish = schedule(2, 300);
-    let mut machine = Machine::new(None);
-    machine.elect(1, 1);
+fn backs_off_from_peer_that_serves_invalid_schedules() {
+    let invalid = schedule(2, 300);
+    let mut node = ExchangeTestNode::new(None);
+    node.elect(1, 1);
     let mut requests = 0;
     for _ in 0..36_000 {
-        for action in machine.pass(100, &[(2, &rubbish)]) {
-            if let Action::Fetch(from) = action {
+        for action in node.advance(100, &[(2, &invalid)]) {
+            if let ScheduleExchangeAction::Fetch(from) = action {
                 requests += 1;
-                machine.fetched(from, None);
+                node.fetched(from, None);
             }
         }
     }
@@ -252,7 +280,7 @@ fn a_machine_that_serves_rubbish_is_asked_less_and_less() {
 }
 
 /// Returns a schedule in which the node under test has one role or no roles.
-fn plan(timestamp: u64, has_role: bool) -> Rc<Schedule> {
+fn schedule_with_role(timestamp: u64, has_role: bool) -> Rc<Schedule> {
     let roles = match has_role {
         true => serde_json::json!({"one": {"roles": {"web": {}}}}),
         false => serde_json::json!({"two": {"roles": {"web": {}}}}),
@@ -262,46 +290,56 @@ fn plan(timestamp: u64, has_role: bool) -> Rc<Schedule> {
 }
 
 #[test]
-fn a_machine_that_is_back_waits_for_a_schedule_that_counts_it_in() {
-    let (old, without, with) = (plan(100, true), plan(200, false), plan(300, true));
+fn reconnected_node_waits_for_a_schedule_that_includes_it() {
+    let (old, without, with) = (
+        schedule_with_role(100, true),
+        schedule_with_role(200, false),
+        schedule_with_role(300, true),
+    );
     let away = |ms: u64| {
-        let mut machine = Machine::new(Some(old.clone()));
-        machine.exchange = machine.exchange.named("one");
-        machine.elect(2, 1);
-        machine.ping(2, &old);
-        for _ in 0..=COUNTED / 400 {
-            machine.now += 400;
-            machine.ping(2, &old);
+        let mut node = ExchangeTestNode::new(Some(old.clone()));
+        node.exchange = node.exchange.with_hostname("one");
+        node.elect(2, 1);
+        node.ping(2, &old);
+        for _ in 0..=REJOIN_GRACE_PERIOD_MS / 400 {
+            node.now += 400;
+            node.ping(2, &old);
         }
-        machine.now += ms;
-        let from = asked(&machine.ping(2, &without));
-        let done = machine.fetched(from, Some(&without));
-        (machine, done)
+        node.now += ms;
+        let from = fetch_target(&node.ping(2, &without));
+        let done = node.fetched(from, Some(&without));
+        (node, done)
     };
     // The node was never absent, so the schedule removes its role on purpose.
-    assert_eq!(away(AWAY - 1).1, [Action::Confirmed(without.clone())]);
-    let (mut machine, done) = away(AWAY);
+    assert_eq!(
+        away(ABSENCE_THRESHOLD_MS - 1).1,
+        [ScheduleExchangeAction::Confirmed(without.clone())]
+    );
+    let (mut node, done) = away(ABSENCE_THRESHOLD_MS);
     assert_eq!(done, []);
     assert_eq!(
-        (machine.exchange.stable(), machine.exchange.stamp()),
+        (node.exchange.stable(), node.exchange.stamp()),
         (None, Some(old.stamp()))
     );
-    let mut other = Machine {
-        exchange: machine.exchange.clone(),
-        now: machine.now,
+    let mut other = ExchangeTestNode {
+        exchange: node.exchange.clone(),
+        now: node.now,
     };
-    let from = asked(&machine.ping(2, &with));
+    let from = fetch_target(&node.ping(2, &with));
     assert_eq!(
-        machine.fetched(from, Some(&with)),
-        [Action::Confirmed(with.clone())]
+        node.fetched(from, Some(&with)),
+        [ScheduleExchangeAction::Confirmed(with.clone())]
     );
     // If no newer schedule arrives, the deferred schedule is confirmed after the grace period.
-    let end = other.now + COUNTED;
+    let end = other.now + REJOIN_GRACE_PERIOD_MS;
     assert_eq!(other.exchange.deadline(), end);
     while other.now + 400 < end {
         other.now += 400;
         assert_eq!(other.ping(2, &without), []);
     }
     other.now = end;
-    assert_eq!(other.step(Event::Timer), [Action::Confirmed(without)]);
+    assert_eq!(
+        other.step(ScheduleExchangeEvent::Timer),
+        [ScheduleExchangeAction::Confirmed(without)]
+    );
 }

@@ -11,48 +11,48 @@ use nix::sys::signal::kill;
 use nix::unistd::Pid;
 
 use super::state::{ExitCause, InstanceState};
-use super::{Instance, Services};
-use crate::cluster::Now;
+use super::{InstancesByRole, ServiceInstanceStatus};
+use crate::cluster::ClockReading;
 use crate::daemon::pid_file;
-use crate::metrics::instance::{self, Instance as Known};
-use crate::metrics::reader::Files;
-use crate::metrics::values::Value;
+use crate::metrics::instance::{self, InstanceStateMetric as Known};
+use crate::metrics::reader::RawMetricFiles;
+use crate::metrics::values::MetricValue;
 use crate::sys::proc::running_name;
 
 /// Time for which the last reported states stay valid after lithos stops reporting. This covers a rewrite of
 /// the metric files or a restart of lithos.
-const LAPSE: u64 = 1500;
+const STALE_STATE_GRACE_MS: u64 = 1500;
 
 /// A reader for the metric files of lithos that caches the last reported instance states.
 #[derive(Debug)]
-pub struct Lithos {
+pub struct LithosStateReader {
     prefix: PathBuf,
-    files: Option<Files>,
-    known: BTreeMap<String, Seen>,
+    files: Option<RawMetricFiles>,
+    observations: BTreeMap<String, ObservedInstanceState>,
     /// The time at which lithos stopped reporting. `None` while lithos is reporting.
-    lost: Option<Now>,
+    stale_since: Option<ClockReading>,
     /// True if lithos runs containers but reports no instance states, as old versions do.
-    is_old: bool,
+    is_legacy: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Seen {
+struct ObservedInstanceState {
     instance: Known,
     /// The time at which the instance entered this state, in milliseconds since the Unix epoch.
     since: u64,
     /// The monotonic time at which this state was first observed, in milliseconds.
-    at: u64,
+    first_seen_ms: u64,
 }
 
-impl Lithos {
+impl LithosStateReader {
     /// Creates a reader. `prefix` is the path of the metric files without their extensions.
-    pub fn new(prefix: PathBuf) -> Lithos {
-        Lithos {
+    pub fn new(prefix: PathBuf) -> LithosStateReader {
+        LithosStateReader {
             prefix,
             files: None,
-            known: BTreeMap::new(),
-            lost: None,
-            is_old: false,
+            observations: BTreeMap::new(),
+            stale_since: None,
+            is_legacy: false,
         }
     }
 
@@ -61,28 +61,32 @@ impl Lithos {
     ///
     /// Containers outlive a killed `lithos_tree`. When lithos stops reporting, the instances of roles that
     /// are still scheduled on this node are therefore reported as [`InstanceState::Unknown`].
-    pub fn look(&mut self, is_wanted: impl Fn(&str) -> bool, now: Now) -> Services {
-        let is_told = self.read(now).is_ok() && !self.is_dead();
-        self.lost = (!is_told).then(|| self.lost.unwrap_or(now));
+    pub fn poll(&mut self, is_scheduled: impl Fn(&str) -> bool, now: ClockReading) -> InstancesByRole {
+        let is_reporting = self.read(now).is_ok() && !self.has_lithos_exited();
+        self.stale_since = (!is_reporting).then(|| self.stale_since.unwrap_or(now));
         let mut services = self.services(now);
-        if let Some(lost) = self.lost.filter(|lost| now.steady >= lost.steady + LAPSE) {
-            services.retain(|role, _| is_wanted(role));
-            for one in services.values_mut().flat_map(BTreeMap::values_mut).flatten() {
-                (one.state, one.since, one.crashes) = (InstanceState::Unknown, lost.wall, false);
+        if let Some(stale_since) = self
+            .stale_since
+            .filter(|stale_since| now.monotonic >= stale_since.monotonic + STALE_STATE_GRACE_MS)
+        {
+            services.retain(|role, _| is_scheduled(role));
+            for instance in services.values_mut().flat_map(BTreeMap::values_mut).flatten() {
+                (instance.state, instance.since, instance.crashes) =
+                    (InstanceState::Unknown, stale_since.wall, false);
             }
         }
         services
     }
 
     /// Returns true if the running lithos is too old to report instance states.
-    pub fn is_old(&self) -> bool {
-        self.is_old && self.lost.is_none()
+    pub fn is_legacy(&self) -> bool {
+        self.is_legacy && self.stale_since.is_none()
     }
 
-    fn read(&mut self, now: Now) -> io::Result<()> {
-        let files = Files::read(&self.prefix)?;
+    fn read(&mut self, now: ClockReading) -> io::Result<()> {
+        let files = RawMetricFiles::read(&self.prefix)?;
         if self.files.as_ref() != Some(&files) {
-            self.take(files.metrics()?, now);
+            self.update_from_metrics(files.metrics()?, now);
             self.files = Some(files);
         }
         Ok(())
@@ -90,7 +94,7 @@ impl Lithos {
 
     /// Returns true if the `lithos_tree` process that wrote the metric files has exited. Its PID file is in
     /// the same directory.
-    fn is_dead(&self) -> bool {
+    fn has_lithos_exited(&self) -> bool {
         let pid = pid_file::read(&self.prefix.with_file_name("master.pid"));
         pid.filter(|pid| *pid > 0)
             .is_some_and(|pid| match running_name(pid) {
@@ -100,74 +104,87 @@ impl Lithos {
             })
     }
 
-    fn take(&mut self, metrics: Vec<(String, Value)>, now: Now) {
-        let has_states = metrics.iter().any(|(_, value)| matches!(value, Value::State(..)));
-        let runs = |(about, value): &(String, Value)| {
-            about.contains("\"running\"") && matches!(value, Value::Integer(1..))
+    fn update_from_metrics(&mut self, metrics: Vec<(String, MetricValue)>, now: ClockReading) {
+        let has_states = metrics
+            .iter()
+            .any(|(_, value)| matches!(value, MetricValue::State(..)));
+        let has_running_containers = |(labels, value): &(String, MetricValue)| {
+            labels.contains("\"running\"") && matches!(value, MetricValue::Integer(1..))
         };
-        self.is_old = !has_states && metrics.iter().any(runs);
-        let states = metrics.into_iter().filter_map(|(about, value)| match value {
-            Value::State(since, text) => Some((name(&about)?, since, text)),
+        self.is_legacy = !has_states && metrics.iter().any(has_running_containers);
+        let states = metrics.into_iter().filter_map(|(labels, value)| match value {
+            MetricValue::State(since, text) => Some((instance_name(&labels)?, since, text)),
             _ => None,
         });
-        let mut before = std::mem::take(&mut self.known);
+        let mut previous_states = std::mem::take(&mut self.observations);
         for (name, since, text) in states {
-            let former = before.remove(&name);
+            let previous = previous_states.remove(&name);
             // A zero timestamp means that lithos is writing this state right now.
-            let read = instance::parse(&text).filter(|_| since > 0);
-            let seen = match (read, former) {
-                (Some(instance), Some(former)) if (instance, since) == (former.instance, former.since) => {
-                    former
+            let parsed = instance::parse(&text).filter(|_| since > 0);
+            let seen = match (parsed, previous) {
+                (Some(instance), Some(previous))
+                    if (instance, since) == (previous.instance, previous.since) =>
+                {
+                    previous
                 }
-                (Some(instance), _) => Seen {
+                (Some(instance), _) => ObservedInstanceState {
                     instance,
                     since,
-                    at: now.steady,
+                    first_seen_ms: now.monotonic,
                 },
-                (None, Some(former)) => former,
+                (None, Some(previous)) => previous,
                 (None, None) => continue,
             };
-            self.known.insert(name, seen);
+            self.observations.insert(name, seen);
         }
     }
 
-    fn services(&self, now: Now) -> Services {
-        let mut services = Services::new();
-        for (name, seen) in &self.known {
-            let Some((role, daemon, number)) = parts(name) else {
+    fn services(&self, now: ClockReading) -> InstancesByRole {
+        let mut services = InstancesByRole::new();
+        for (name, seen) in &self.observations {
+            let Some((role, daemon, number)) = split_instance_name(name) else {
                 continue;
             };
-            let Seen { instance, since, at } = *seen;
+            let ObservedInstanceState {
+                instance,
+                since,
+                first_seen_ms: at,
+            } = *seen;
             // The clock may have been set since it was written.
-            let age = now.wall.saturating_sub(since).max(now.steady.saturating_sub(at));
-            let all = services
+            let age = now
+                .wall
+                .saturating_sub(since)
+                .max(now.monotonic.saturating_sub(at));
+            let instances = services
                 .entry(role.into())
                 .or_default()
                 .entry(daemon.into())
                 .or_default();
-            all.push(Instance {
+            instances.push(ServiceInstanceStatus {
                 number,
                 state: InstanceState::Reported(instance.phase),
                 since,
                 restarts: instance.restarts,
                 cause: instance.cause.map(ExitCause::Reported),
-                crashes: instance.crashes(age / 1000),
+                crashes: instance.is_crash_looping(age / 1000),
             });
         }
-        for all in services.values_mut().flat_map(BTreeMap::values_mut) {
-            all.sort_by_key(|one| one.number);
+        for instances in services.values_mut().flat_map(BTreeMap::values_mut) {
+            instances.sort_by_key(|instance| instance.number);
         }
         services
     }
 }
 
 /// Extracts the instance name from metric labels of the form `{"state":"SANDBOX/PROCESS.N"}`.
-fn name(about: &str) -> Option<String> {
-    let mut about: BTreeMap<String, String> = serde_json::from_str(about).ok()?;
-    about.remove("state").filter(|name| parts(name).is_some())
+fn instance_name(labels: &str) -> Option<String> {
+    let mut labels: BTreeMap<String, String> = serde_json::from_str(labels).ok()?;
+    labels
+        .remove("state")
+        .filter(|name| split_instance_name(name).is_some())
 }
 
-fn parts(name: &str) -> Option<(&str, &str, u32)> {
+fn split_instance_name(name: &str) -> Option<(&str, &str, u32)> {
     let (entry, number) = name.rsplit_once('.')?;
     let (role, daemon) = entry.split_once('/')?;
     Some((role, daemon, number.parse().ok()?))
@@ -176,73 +193,83 @@ fn parts(name: &str) -> Option<(&str, &str, u32)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metrics::{Metric, Writer};
-    use crate::sys::fs::tests::Temp;
+    use crate::metrics::{MetricDefinition, MetricsWriter};
+    use crate::sys::fs::tests::TestTempDir;
 
-    fn at(ms: u64) -> Now {
-        Now {
+    fn at(ms: u64) -> ClockReading {
+        ClockReading {
             wall: 1_000_000 + ms,
-            steady: ms,
+            monotonic: ms,
         }
     }
 
     #[test]
-    fn a_lithos_that_runs_containers_and_tells_of_none_is_old() {
-        let t = Temp::new();
-        let mut lithos = Lithos::new(t.0.join("metrics"));
-        let writer = Writer::open(&t.0.join("metrics"), &[Metric::level("containers", "running")]).unwrap();
+    fn detects_legacy_lithos_that_reports_no_states() {
+        let t = TestTempDir::new();
+        let mut lithos = LithosStateReader::new(t.0.join("metrics"));
+        let writer = MetricsWriter::open(
+            &t.0.join("metrics"),
+            &[MetricDefinition::level("containers", "running")],
+        )
+        .unwrap();
         for running in [0, 2] {
             writer.set(0, running);
-            assert!(lithos.look(|_| true, at(0)).is_empty());
-            assert_eq!(lithos.is_old(), running > 0);
+            assert!(lithos.poll(|_| true, at(0)).is_empty());
+            assert_eq!(lithos.is_legacy(), running > 0);
         }
     }
 
     #[test]
-    fn states_of_lithos_become_instances() {
-        let t = Temp::new();
-        let mut lithos = Lithos::new(t.0.join("metrics"));
-        assert!(lithos.look(|_| true, at(0)).is_empty());
+    fn parses_instances_from_state_metrics() {
+        let t = TestTempDir::new();
+        let mut lithos = LithosStateReader::new(t.0.join("metrics"));
+        assert!(lithos.poll(|_| true, at(0)).is_empty());
         let names = ["shop/web.10", "shop/web.9", "sql", "<b>/x.0"];
-        let mut metrics = vec![Metric::counter("master", "restarts")];
-        metrics.extend(names.map(Metric::state));
-        let writer = Writer::open(&t.0.join("metrics"), &metrics).unwrap();
+        let mut metrics = vec![MetricDefinition::counter("master", "restarts")];
+        metrics.extend(names.map(MetricDefinition::state));
+        let writer = MetricsWriter::open(&t.0.join("metrics"), &metrics).unwrap();
         let crashing = "ready, exit code 1, 3 restarts, every 2 s";
         for (index, text) in ["ready", crashing, "ready", "dances"].iter().enumerate() {
             writer.set_state(1, index, 1_000_500, text);
         }
-        let services = lithos.look(|_| true, at(1000));
+        let services = lithos.poll(|_| true, at(1000));
         assert_eq!(services.keys().collect::<Vec<_>>(), ["shop"]);
         let web = &services["shop"]["web"];
-        let brief = |one: &Instance| (one.number, one.crashes, one.cause.clone().map(String::from));
+        let summarize = |instance: &ServiceInstanceStatus| {
+            (
+                instance.number,
+                instance.crashes,
+                instance.cause.clone().map(String::from),
+            )
+        };
         assert_eq!(
-            [brief(&web[0]), brief(&web[1])],
+            [summarize(&web[0]), summarize(&web[1])],
             [(9, true, Some("exit code 1".into())), (10, false, None)]
         );
         // A partially written state is ignored. Later, the instance has run long enough to leave the crash
         // loop, even though the wall clock was set back.
         writer.set_state(1, 1, 0, "reastarting");
-        assert!(lithos.look(|_| true, at(2000))["shop"]["web"][0].crashes);
-        let back = Now {
+        assert!(lithos.poll(|_| true, at(2000))["shop"]["web"][0].crashes);
+        let clock_set_back = ClockReading {
             wall: 5,
-            steady: 9000,
+            monotonic: 9000,
         };
-        assert!(!lithos.look(|_| true, back)["shop"]["web"][0].crashes);
+        assert!(!lithos.poll(|_| true, clock_set_back)["shop"]["web"][0].crashes);
     }
 
     #[test]
-    fn what_lithos_tells_no_more_is_unknown() {
-        let t = Temp::new();
-        let mut lithos = Lithos::new(t.0.join("metrics"));
-        let metrics = ["shop/web.0", "old/web.0"].map(Metric::state);
-        let writer = Writer::open(&t.0.join("metrics"), &metrics).unwrap();
+    fn states_become_unknown_when_lithos_stops_reporting() {
+        let t = TestTempDir::new();
+        let mut lithos = LithosStateReader::new(t.0.join("metrics"));
+        let metrics = ["shop/web.0", "old/web.0"].map(MetricDefinition::state);
+        let writer = MetricsWriter::open(&t.0.join("metrics"), &metrics).unwrap();
         (0..2).for_each(|index| writer.set_state(0, index, 5, "ready"));
         let mut states = |ms| {
-            let services = lithos.look(|role| role == "shop", at(ms));
-            let all = services
+            let services = lithos.poll(|role| role == "shop", at(ms));
+            let instances = services
                 .values()
                 .map(|daemons| String::from(daemons["web"][0].state.clone()));
-            all.collect::<Vec<_>>()
+            instances.collect::<Vec<_>>()
         };
         assert_eq!(states(0), ["ready", "ready"]);
         // `lithos_tree` was killed. Its PID is either reused by another program or unused.

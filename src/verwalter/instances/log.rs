@@ -9,45 +9,48 @@ use std::io::{self, Read, Seek, SeekFrom};
 use serde_json::Value;
 
 use super::state::ExitCause;
-use super::{Instance, Services};
-use crate::metrics::instance::Cause;
-use crate::sys::path::Root;
+use super::{InstancesByRole, ServiceInstanceStatus};
+use crate::metrics::instance::InstanceExitCause;
+use crate::sys::path::ConfinedRoot;
 
 /// The default `stdio-log-dir` of lithos. It has one file per sandbox, which is named after the role.
-pub const DIR: &str = "/var/log/lithos/stderr";
+pub const STDIO_LOG_DIR: &str = "/var/log/lithos/stderr";
 /// Number of bytes that are read from the end of a log.
-pub const TAIL: u32 = 32_000;
+pub const LOG_TAIL_BYTES: u32 = 32_000;
 /// Enough lines to show an exception above a typical stack trace.
 const MAX_LINES: usize = 20;
 const MAX_LINE_CHARS: usize = 300;
-const CANNOT_START: &str = "Cannot start ";
+const CANNOT_START_PREFIX: &str = "Cannot start ";
 
 /// Reads the output log of `role` on this node and returns the lines that [`last_lines`] selects.
-pub fn of_role(role: &str, services: &Services) -> io::Result<Vec<String>> {
+pub fn read_failure_lines(role: &str, services: &InstancesByRole) -> io::Result<Vec<String>> {
     let Some((daemon, _)) = failing_instance(role, services) else {
         return Ok(Vec::new());
     };
     // With `output-log: process`, each daemon has its own file.
-    let dir = Root::open(DIR)?;
+    let dir = ConfinedRoot::open(STDIO_LOG_DIR)?;
     let names = [format!("{role}.log"), format!("{role}.{daemon}.log")];
     let files = names.into_iter().filter_map(|name| dir.open_read(name).ok());
     let modified = |file: &File| file.metadata().and_then(|metadata| metadata.modified()).ok();
     let mut file = files.max_by_key(modified).ok_or(io::ErrorKind::NotFound)?;
     // A shorter file is read from its beginning.
-    let _ = file.seek(SeekFrom::End(-i64::from(TAIL)));
+    let _ = file.seek(SeekFrom::End(-i64::from(LOG_TAIL_BYTES)));
     let mut bytes = Vec::new();
-    file.take(TAIL.into()).read_to_end(&mut bytes)?;
+    file.take(LOG_TAIL_BYTES.into()).read_to_end(&mut bytes)?;
     Ok(last_lines(&String::from_utf8_lossy(&bytes), role, services))
 }
 
 /// Returns the last output of the role's first failing daemon, or the reason why it cannot start.
-pub fn last_lines(log: &str, role: &str, services: &Services) -> Vec<String> {
+pub fn last_lines(log: &str, role: &str, services: &InstancesByRole) -> Vec<String> {
     let Some((daemon, instance)) = failing_instance(role, services) else {
         return Vec::new();
     };
     let mut runs = split_into_runs(log, role, &format!("{role}/{daemon}.{}", instance.number));
     let lines = match instance.crashes {
-        true => crash_output(runs, instance.cause == Some(ExitCause::Reported(Cause::Setup))),
+        true => crash_output(
+            runs,
+            instance.cause == Some(ExitCause::Reported(InstanceExitCause::Setup)),
+        ),
         false => runs.pop().unwrap_or_default().output,
     };
     let last = lines.iter().skip(lines.len().saturating_sub(MAX_LINES));
@@ -55,7 +58,10 @@ pub fn last_lines(log: &str, role: &str, services: &Services) -> Vec<String> {
         .collect()
 }
 
-fn failing_instance<'a>(role: &str, services: &'a Services) -> Option<(&'a String, &'a Instance)> {
+fn failing_instance<'a>(
+    role: &str,
+    services: &'a InstancesByRole,
+) -> Option<(&'a String, &'a ServiceInstanceStatus)> {
     services.get(role)?.iter().find_map(|(daemon, instances)| {
         let failing = instances.iter().filter(|instance| instance.is_failing());
         Some((
@@ -67,16 +73,16 @@ fn failing_instance<'a>(role: &str, services: &'a Services) -> Option<(&'a Strin
 
 /// The log output of one run of an instance, from its start to its exit.
 #[derive(Debug, Default)]
-struct Run {
+struct InstanceRun {
     output: Vec<String>,
     /// The log marker for the exit or failed start of this run, without the uptime.
     exit: Option<String>,
 }
 
-fn crash_output(runs: Vec<Run>, cannot_start: bool) -> Vec<String> {
+fn crash_output(runs: Vec<InstanceRun>, cannot_start: bool) -> Vec<String> {
     let last_exit = runs.iter().rev().find_map(|run| run.exit.clone());
     if cannot_start {
-        let reason = last_exit.filter(|exit| exit.starts_with(CANNOT_START));
+        let reason = last_exit.filter(|exit| exit.starts_with(CANNOT_START_PREFIX));
         // lithos 0.10.0 does not write a "Cannot start" marker.
         return vec![
             reason.unwrap_or_else(|| "the reason is in /var/log/lithos/master.log on that node".into())
@@ -89,19 +95,21 @@ fn crash_output(runs: Vec<Run>, cannot_start: bool) -> Vec<String> {
     with_output.map_or_else(|| last_exit.into_iter().collect(), |run| run.output)
 }
 
-fn split_into_runs(log: &str, role: &str, name: &str) -> Vec<Run> {
+fn split_into_runs(log: &str, role: &str, name: &str) -> Vec<InstanceRun> {
     let [starting, exited, cannot_start] =
-        ["Starting ", "Process ", CANNOT_START].map(|verb| format!("{verb}{name:?}"));
+        ["Starting ", "Process ", CANNOT_START_PREFIX].map(|verb| format!("{verb}{name:?}"));
     let mut runs = Vec::new();
     // The start of the first run may lie before the part of the log that was read.
-    let mut current = Run::default();
+    let mut current = InstanceRun::default();
     for line in log.lines().filter(|line| !line.trim().is_empty()) {
         match parse_line(line, role, name) {
-            Line::Marker(text) if text.starts_with(&starting) => runs.push(std::mem::take(&mut current)),
-            Line::Marker(text) if text.starts_with(&exited) || text.starts_with(&cannot_start) => {
+            OutputLogLine::Marker(text) if text.starts_with(&starting) => {
+                runs.push(std::mem::take(&mut current))
+            }
+            OutputLogLine::Marker(text) if text.starts_with(&exited) || text.starts_with(&cannot_start) => {
                 current.exit = text.split(", uptime ").next().map(String::from);
             }
-            Line::Output(text) if current.exit.is_none() => current.output.push(text),
+            OutputLogLine::Output(text) if current.exit.is_none() => current.output.push(text),
             _ => {}
         }
     }
@@ -109,19 +117,19 @@ fn split_into_runs(log: &str, role: &str, name: &str) -> Vec<Run> {
     runs
 }
 
-enum Line {
+enum OutputLogLine {
     Marker(String),
     Output(String),
     OtherInstance,
 }
 
 /// Parses a line in any `output-format`. A `plain` line does not name its instance, so it counts as output of every instance.
-fn parse_line(line: &str, role: &str, name: &str) -> Line {
+fn parse_line(line: &str, role: &str, name: &str) -> OutputLogLine {
     if let Some((_, text)) = line
         .strip_suffix(" -----")
         .and_then(|line| line.split_once(": ----- "))
     {
-        return Line::Marker(text.into());
+        return OutputLogLine::Marker(text.into());
     }
     let is_instance = |word: &&str| word.strip_prefix(role).is_some_and(|rest| rest.starts_with('/'));
     let object: Value = serde_json::from_str(line).unwrap_or_default();
@@ -129,7 +137,7 @@ fn parse_line(line: &str, role: &str, name: &str) -> Line {
         object["name"].as_str().filter(is_instance),
         object["event"].as_str(),
     ) {
-        (Some(_), Some(event)) => return Line::Marker(event.into()),
+        (Some(_), Some(event)) => return OutputLogLine::Marker(event.into()),
         (Some(writer), None) => object["text"].as_str().map(|text| (writer, text)),
         (None, _) => line.split_once(": ").and_then(|(prefix, text)| {
             let (time, rest) = prefix.split_once("Z ")?;
@@ -138,9 +146,9 @@ fn parse_line(line: &str, role: &str, name: &str) -> Line {
         }),
     };
     match named {
-        Some((writer, text)) if writer == name => Line::Output(text.into()),
-        Some(_) => Line::OtherInstance,
-        None => Line::Output(line.into()),
+        Some((writer, text)) if writer == name => OutputLogLine::Output(text.into()),
+        Some(_) => OutputLogLine::OtherInstance,
+        None => OutputLogLine::Output(line.into()),
     }
 }
 
@@ -153,29 +161,29 @@ mod tests {
     const CRASH: &str = r#"!Process "shop/web.0" exited with code 1, uptime 0s"#;
 
     /// Builds a log in which `!` introduces a marker. Without a `cause`, the instance is running but not ready.
-    fn shown(lines: &[&str], cause: Option<&str>) -> Vec<String> {
+    fn extract_lines(lines: &[&str], cause: Option<&str>) -> Vec<String> {
         let format = |line: &&str| match line.strip_prefix('!') {
             Some(marker) => format!("2031-04-05T06:07:08Z: ----- {marker} -----\n"),
             None => format!("{line}\n"),
         };
-        let instance = Instance {
+        let instance = ServiceInstanceStatus {
             state: "not ready".to_string().into(),
             crashes: cause.is_some(),
             cause: cause.map(|cause| cause.to_string().into()),
-            ..Instance::default()
+            ..ServiceInstanceStatus::default()
         };
         let daemons = [
-            ("mailer".into(), vec![Instance::default()]),
+            ("mailer".into(), vec![ServiceInstanceStatus::default()]),
             ("web".into(), vec![instance]),
         ];
-        let services = Services::from([("shop".into(), daemons.into())]);
+        let services = InstancesByRole::from([("shop".into(), daemons.into())]);
         last_lines(&lines.iter().map(format).collect::<String>(), "shop", &services)
     }
 
     #[test]
     fn crash_shows_the_last_failed_run_and_not_the_previous_version() {
         let crashed = |lines: &[&str]| {
-            shown(
+            extract_lines(
                 &[&[START, "old version", STOP], lines].concat(),
                 Some("exit code 1"),
             )
@@ -196,7 +204,7 @@ mod tests {
         let trace = [&[START, "TypeError"][..], &["  at frame"; 12], &[CRASH]].concat();
         assert_eq!(crashed(&trace)[0], "TypeError");
         assert_eq!(
-            shown(&["no database", START, START], Some("exit code 1")),
+            extract_lines(&["no database", START, START], Some("exit code 1")),
             ["no database"]
         );
     }
@@ -205,14 +213,14 @@ mod tests {
     fn failed_start_shows_the_reason() {
         let marker = r#"!Cannot start "shop/web.0": execute "/bin/web": Exec format error"#;
         let log = [START, "old version", STOP, START, marker, "mail sent", START];
-        assert_eq!(shown(&log, Some("cannot start")), [&marker[1..]]);
-        assert!(shown(&log[..4], Some("cannot start"))[0].contains("master.log"));
+        assert_eq!(extract_lines(&log, Some("cannot start")), [&marker[1..]]);
+        assert!(extract_lines(&log[..4], Some("cannot start"))[0].contains("master.log"));
     }
 
     #[test]
     fn unready_instance_shows_its_current_run_in_every_output_format() {
         assert_eq!(
-            shown(&[START, "old version", STOP, START, "booting"], None),
+            extract_lines(&[START, "old version", STOP, START, "booting"], None),
             ["booting"]
         );
         let prefixed = [
@@ -220,13 +228,13 @@ mod tests {
             "2031-04-05T06:07:08Z shop/web.0 stderr: error: no database",
             "2031-04-05T06:07:08Z shop/mailer.0: mail sent",
         ];
-        assert_eq!(shown(&prefixed, None), ["error: no database"]);
+        assert_eq!(extract_lines(&prefixed, None), ["error: no database"]);
         let json = [
             r#"{"name":"shop/web.0","text":"old version"}"#,
             r#"{"name":"shop/web.0","event":"Starting \"shop/web.0\""}"#,
             r#"{"name":"shop/web.0","text":"booting"}"#,
             r#"{"name":"shop/mailer.0","text":"mail sent"}"#,
         ];
-        assert_eq!(shown(&json, None), ["booting"]);
+        assert_eq!(extract_lines(&json, None), ["booting"]);
     }
 }

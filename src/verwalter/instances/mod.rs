@@ -15,19 +15,19 @@ use serde_derive::{Deserialize, Serialize};
 use serde_json::{json, Map, Value};
 
 use self::state::{ExitCause, InstanceState};
-use crate::metrics::instance::{Cause, Phase};
+use crate::metrics::instance::{InstanceExitCause, InstancePhase};
 
 /// The `text` of a `ClusterProblem` for a node that the leader cannot reach, as sent between nodes.
-pub const SILENT: &str = "does not answer";
+pub const UNREACHABLE_WIRE_TEXT: &str = "does not answer";
 
 /// The text that is displayed in place of `UNREACHABLE_WIRE_TEXT`.
-pub const UNREACHABLE: &str = "is unreachable";
+pub const UNREACHABLE_DISPLAY_TEXT: &str = "is unreachable";
 
 /// The status of one service instance, using the terms of `metrics::instance`. A report from another node may
 /// contain values that only a later release defines.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Instance {
+pub struct ServiceInstanceStatus {
     /// The instance number, starting at 0.
     pub number: u32,
     /// The lifecycle state of the instance.
@@ -43,26 +43,26 @@ pub struct Instance {
     pub crashes: bool,
 }
 
-impl Instance {
+impl ServiceInstanceStatus {
     /// Returns whether the instance is ready. An instance in a crash loop is never ready, even if it has just
     /// started again.
     pub fn is_ready(&self) -> bool {
-        self.state == InstanceState::Reported(Phase::Ready) && !self.crashes
+        self.state == InstanceState::Reported(InstancePhase::Ready) && !self.crashes
     }
 
     /// Returns whether the instance is in a crash loop or has missed its readiness timeout.
     fn is_failing(&self) -> bool {
-        self.crashes || self.state == InstanceState::Reported(Phase::Unready)
+        self.crashes || self.state == InstanceState::Reported(InstancePhase::Unready)
     }
 }
 
 /// Service instances by role (the lithos sandbox name) and then by daemon (the lithos process name).
-pub type Services = BTreeMap<String, BTreeMap<String, Vec<Instance>>>;
+pub type InstancesByRole = BTreeMap<String, BTreeMap<String, Vec<ServiceInstanceStatus>>>;
 
 /// A problem with a node, or with a daemon's instances on a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Trouble {
+pub struct ClusterProblem {
     /// The name of the affected node.
     pub node: String,
     /// The affected role, or empty if the problem concerns the node itself.
@@ -72,7 +72,7 @@ pub struct Trouble {
     /// The human-readable description, such as `is in a crash loop: exit code 1, 27 restarts`.
     pub text: String,
     /// The machine-readable category of the problem.
-    pub kind: Kind,
+    pub kind: ClusterProblemKind,
     /// The address of the clone, if the problem is a duplicate machine ID.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address: Option<IpAddr>,
@@ -81,22 +81,24 @@ pub struct Trouble {
 /// The category of a `ClusterProblem`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Kind {
+pub enum ClusterProblemKind {
     /// Instances of a daemon are unhealthy.
     Instances,
     /// The leader cannot reach the node.
-    Silent,
+    #[serde(rename = "silent")]
+    Unreachable,
     /// The node has errors, which its status lists.
     Errors,
     /// Another host has the node's machine ID. Only other nodes can detect this.
-    Copy,
+    #[serde(rename = "copy")]
+    DuplicateId,
     /// Any other problem, including kinds that only a later release defines.
     #[default]
     #[serde(other)]
     Other,
 }
 
-impl Trouble {
+impl ClusterProblem {
     /// Returns the affected object, such as `shop/web on beta` or `beta`.
     pub fn subject(&self) -> String {
         if self.role.is_empty() {
@@ -110,7 +112,7 @@ impl Trouble {
     /// nodes compare it.
     pub fn description(&self) -> &str {
         match &*self.text {
-            SILENT => UNREACHABLE,
+            UNREACHABLE_WIRE_TEXT => UNREACHABLE_DISPLAY_TEXT,
             text => text,
         }
     }
@@ -119,28 +121,32 @@ impl Trouble {
 /// The health report that a node serves to its peers at `/v1/instances`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Said {
+pub struct NodeHealthReport {
     /// The instances on the reporting node.
-    pub instances: Services,
+    pub instances: InstancesByRole,
     /// The problems of the whole cluster, if the reporting node is the leader.
-    pub troubles: Vec<Trouble>,
+    #[serde(rename = "troubles")]
+    pub problems: Vec<ClusterProblem>,
     /// The node's progress in applying its roles. Absent in the report of a 0.10 node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub roles: Option<roles::RoleProgress>,
 }
 
 /// Returns one problem for each daemon that has unhealthy instances on `node`.
-pub fn troubles<'a>(node: &'a str, services: &'a Services) -> impl Iterator<Item = Trouble> + 'a {
+pub fn instance_problems<'a>(
+    node: &'a str,
+    services: &'a InstancesByRole,
+) -> impl Iterator<Item = ClusterProblem> + 'a {
     let daemons = services
         .iter()
         .flat_map(|(role, daemons)| daemons.iter().map(move |(daemon, all)| (role, daemon, all)));
     daemons.filter_map(move |(role, daemon, all)| {
-        Some(Trouble {
+        Some(ClusterProblem {
             node: node.into(),
             role: role.clone(),
             daemon: daemon.clone(),
-            text: trouble(all)?,
-            kind: Kind::Instances,
+            text: describe_problem(all)?,
+            kind: ClusterProblemKind::Instances,
             address: None,
         })
     })
@@ -149,12 +155,16 @@ pub fn troubles<'a>(node: &'a str, services: &'a Services) -> impl Iterator<Item
 /// Returns an error if a daemon is running on `node` although its role is scheduled only on other nodes.
 /// verwalter only removes roles that it has a record of, so such a daemon keeps running if the storage
 /// directory is lost.
-pub fn unwanted(services: &Services, schedule: &Map<String, Value>, node: &str) -> Option<String> {
+pub fn misplaced_daemon_error(
+    services: &InstancesByRole,
+    schedule: &Map<String, Value>,
+    node: &str,
+) -> Option<String> {
     let nodes = schedule.get("nodes")?.as_object()?;
-    let own = nodes.get(node)?.get("roles");
+    let local_roles = nodes.get(node)?.get("roles");
     let mut foreign = services
         .iter()
-        .filter(|(role, _)| own.and_then(|own| own.get(role)).is_none());
+        .filter(|(role, _)| local_roles.and_then(|roles| roles.get(role)).is_none());
     foreign.find_map(|(role, daemons)| {
         let is_elsewhere = |daemon: &str| {
             nodes
@@ -163,7 +173,7 @@ pub fn unwanted(services: &Services, schedule: &Map<String, Value>, node: &str) 
         };
         let (daemon, _) = daemons
             .iter()
-            .find(|(daemon, all)| all.iter().any(Instance::is_ready) && is_elsewhere(daemon))?;
+            .find(|(daemon, all)| all.iter().any(ServiceInstanceStatus::is_ready) && is_elsewhere(daemon))?;
         Some(format!(
             "{role}/{daemon} is running on this node, but is scheduled only on other nodes; to stop it, \
              run `lithos switch {role}` with an empty processes file"
@@ -173,39 +183,49 @@ pub fn unwanted(services: &Services, schedule: &Map<String, Value>, node: &str) 
 
 /// Describes the problem with a daemon's instances. Returns `None` if all instances are healthy or still
 /// starting.
-fn trouble(instances: &[Instance]) -> Option<String> {
-    if instances.iter().any(|one| one.state == InstanceState::Unknown) {
+fn describe_problem(instances: &[ServiceInstanceStatus]) -> Option<String> {
+    if instances
+        .iter()
+        .any(|instance| instance.state == InstanceState::Unknown)
+    {
         return Some(
             "has an unknown status: lithos_tree is not running, or its metric files are unreadable".into(),
         );
     }
-    let bad: Vec<&Instance> = instances.iter().filter(|one| one.is_failing()).collect();
-    let worst = bad.iter().max_by_key(|one| (one.crashes, one.since))?;
-    let restarts: u64 = bad.iter().map(|one| u64::from(one.restarts)).sum();
-    let part = match bad.len() == instances.len() {
+    let failing: Vec<&ServiceInstanceStatus> = instances
+        .iter()
+        .filter(|instance| instance.is_failing())
+        .collect();
+    let worst = failing
+        .iter()
+        .max_by_key(|instance| (instance.crashes, instance.since))?;
+    let restarts: u64 = failing.iter().map(|instance| u64::from(instance.restarts)).sum();
+    let count_suffix = match failing.len() == instances.len() {
         true => String::new(),
-        false => format!(" ({} of {} instances)", bad.len(), instances.len()),
+        false => format!(" ({} of {} instances)", failing.len(), instances.len()),
     };
     let text = match (worst.crashes, &worst.cause) {
         (false, _) => "did not become ready in time".into(),
-        (true, Some(ExitCause::Reported(Cause::Setup))) => format!("cannot start, {restarts} attempts"),
+        (true, Some(ExitCause::Reported(InstanceExitCause::Setup))) => {
+            format!("cannot start, {restarts} attempts")
+        }
         (true, Some(cause)) => format!("is in a crash loop: {cause}, {restarts} restarts"),
         (true, None) => format!("is in a crash loop: {restarts} restarts"),
     };
-    Some(text + &part)
+    Some(text + &count_suffix)
 }
 
 /// Summarizes each role on a node for the scheduler: the numbers of total, ready and crashing instances, the
 /// restarts, and the time of the last start or exit.
-pub fn counts(services: &Services) -> Value {
-    let count = |daemons: &BTreeMap<String, Vec<Instance>>| {
+pub fn counts(services: &InstancesByRole) -> Value {
+    let count = |daemons: &BTreeMap<String, Vec<ServiceInstanceStatus>>| {
         let all = || daemons.values().flatten();
         json!({
             "total": all().count(),
-            "ready": all().filter(|one| one.is_ready()).count(),
-            "crashing": all().filter(|one| one.crashes).count(),
-            "restarts": all().map(|one| u64::from(one.restarts)).sum::<u64>(),
-            "since": all().map(|one| one.since).max(),
+            "ready": all().filter(|instance| instance.is_ready()).count(),
+            "crashing": all().filter(|instance| instance.crashes).count(),
+            "restarts": all().map(|instance| u64::from(instance.restarts)).sum::<u64>(),
+            "since": all().map(|instance| instance.since).max(),
         })
     };
     services
@@ -218,8 +238,8 @@ pub fn counts(services: &Services) -> Value {
 mod tests {
     use super::*;
 
-    fn instance(state: &str, restarts: u32, cause: &str) -> Instance {
-        Instance {
+    fn instance(state: &str, restarts: u32, cause: &str) -> ServiceInstanceStatus {
+        ServiceInstanceStatus {
             state: state.to_string().into(),
             restarts,
             cause: if restarts > 0 {
@@ -228,23 +248,26 @@ mod tests {
                 None
             },
             crashes: restarts > 1,
-            ..Instance::default()
+            ..ServiceInstanceStatus::default()
         }
     }
 
     #[test]
-    fn what_is_wrong_is_said_in_one_line_for_each_daemon() {
-        let well = instance("ready", 0, "");
+    fn describes_each_daemons_problem_in_one_line() {
+        let healthy = instance("ready", 0, "");
         let crashing = instance("restarting", 27, "exit code 1");
         for (instances, text) in [
             (vec![], None),
-            (vec![well.clone(), instance("restarting", 1, "exit code 1")], None),
+            (
+                vec![healthy.clone(), instance("restarting", 1, "exit code 1")],
+                None,
+            ),
             (
                 vec![crashing.clone()],
                 Some("is in a crash loop: exit code 1, 27 restarts"),
             ),
             (
-                vec![well, crashing],
+                vec![healthy, crashing],
                 Some("is in a crash loop: exit code 1, 27 restarts (1 of 2 instances)"),
             ),
             (
@@ -256,14 +279,14 @@ mod tests {
                 Some("did not become ready in time"),
             ),
         ] {
-            assert_eq!(trouble(&instances).as_deref(), text);
+            assert_eq!(describe_problem(&instances).as_deref(), text);
         }
-        let services = Services::from([(
+        let services = InstancesByRole::from([(
             "shop".into(),
             BTreeMap::from([("web".into(), vec![instance("ready", 2, "signal 9")])]),
         )]);
-        let all: Vec<_> = troubles("beta", &services)
-            .map(|trouble| trouble.subject())
+        let all: Vec<_> = instance_problems("beta", &services)
+            .map(|problem| problem.subject())
             .collect();
         assert_eq!(all, ["shop/web on beta"]);
         assert_eq!(counts(&services)["shop"]["crashing"], 1);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::{troubles, Services};
+use super::{instance_problems, InstancesByRole};
 
 /// Progress of a node in applying its roles. Part of the report at `/v1/instances`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,9 +44,13 @@ impl RoleHealth {
     ///
     /// `newest_schedule` is the hash of the schedule that the scheduler continues from. Progress with any
     /// other schedule is ignored.
-    pub fn new(progress: &RoleProgress, services: &Services, newest_schedule: Option<&str>) -> RoleHealth {
+    pub fn new(
+        progress: &RoleProgress,
+        services: &InstancesByRole,
+        newest_schedule: Option<&str>,
+    ) -> RoleHealth {
         let mut role_errors = BTreeMap::new();
-        let unhealthy = troubles("", services).map(|problem| problem.role);
+        let unhealthy = instance_problems("", services).map(|problem| problem.role);
         for role in progress.failed.iter().cloned().chain(unhealthy) {
             *role_errors.entry(role).or_default() += 1;
         }
@@ -70,20 +74,20 @@ impl RoleHealth {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verwalter::instances::Instance;
+    use crate::verwalter::instances::ServiceInstanceStatus;
     use serde_json::json;
 
     #[test]
     fn errors_are_counted_per_role_and_progress_counts_only_for_the_newest_schedule() {
-        let crashing = vec![Instance {
+        let crashing = vec![ServiceInstanceStatus {
             crashes: true,
-            ..Instance::default()
+            ..ServiceInstanceStatus::default()
         }];
-        let services = Services::from([
+        let services = InstancesByRole::from([
             ("staging".into(), BTreeMap::from([("web".into(), crashing)])),
             (
                 "shop".into(),
-                BTreeMap::from([("web".into(), vec![Instance::default()])]),
+                BTreeMap::from([("web".into(), vec![ServiceInstanceStatus::default()])]),
             ),
         ]);
         let progress = RoleProgress {

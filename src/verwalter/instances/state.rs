@@ -7,7 +7,7 @@ use std::fmt;
 
 use serde_derive::{Deserialize, Serialize};
 
-use crate::metrics::instance::{Cause, Phase};
+use crate::metrics::instance::{InstanceExitCause, InstancePhase};
 
 const UNKNOWN: &str = "unknown";
 
@@ -16,7 +16,7 @@ const UNKNOWN: &str = "unknown";
 #[serde(from = "String", into = "String")]
 pub enum InstanceState {
     /// The phase that lithos reports.
-    Reported(Phase),
+    Reported(InstancePhase),
     /// lithos has stopped reporting the instance.
     Unknown,
     /// A state that this release does not define. It counts as neither ready nor failing.
@@ -31,7 +31,7 @@ impl Default for InstanceState {
 
 impl From<String> for InstanceState {
     fn from(text: String) -> Self {
-        match Phase::parse(&text) {
+        match InstancePhase::parse(&text) {
             Some(phase) => Self::Reported(phase),
             None if text == UNKNOWN => Self::Unknown,
             None => Self::Unrecognized(text),
@@ -54,14 +54,14 @@ impl From<InstanceState> for String {
 #[serde(from = "String", into = "String")]
 pub enum ExitCause {
     /// The cause that lithos reports.
-    Reported(Cause),
+    Reported(InstanceExitCause),
     /// A cause that this release does not define.
     Unrecognized(String),
 }
 
 impl From<String> for ExitCause {
     fn from(text: String) -> Self {
-        Cause::parse(&text).map_or(Self::Unrecognized(text), Self::Reported)
+        InstanceExitCause::parse(&text).map_or(Self::Unrecognized(text), Self::Reported)
     }
 }
 
@@ -89,12 +89,12 @@ mod tests {
     fn released_and_future_states_survive_a_round_trip() {
         use InstanceState::{Reported, Unknown, Unrecognized};
         for (text, state) in [
-            ("waiting", Reported(Phase::Waiting)),
-            ("starting", Reported(Phase::Starting)),
-            ("ready", Reported(Phase::Ready)),
-            ("not ready", Reported(Phase::Unready)),
-            ("stopping", Reported(Phase::Stopping)),
-            ("restarting", Reported(Phase::Restarting)),
+            ("waiting", Reported(InstancePhase::Waiting)),
+            ("starting", Reported(InstancePhase::Starting)),
+            ("ready", Reported(InstancePhase::Ready)),
+            ("not ready", Reported(InstancePhase::Unready)),
+            ("stopping", Reported(InstancePhase::Stopping)),
+            ("restarting", Reported(InstancePhase::Restarting)),
             ("unknown", Unknown),
             ("frozen", Unrecognized("frozen".into())),
         ] {
@@ -107,12 +107,12 @@ mod tests {
     fn released_and_future_causes_survive_a_round_trip() {
         use ExitCause::{Reported, Unrecognized};
         for (text, cause) in [
-            ("exit code 1", Reported(Cause::Code(1))),
-            ("signal 9", Reported(Cause::Signal(9))),
-            ("out of memory", Reported(Cause::Memory)),
-            ("unhealthy", Reported(Cause::Unhealthy)),
-            ("cannot start", Reported(Cause::Setup)),
-            ("unknown end", Reported(Cause::Unknown)),
+            ("exit code 1", Reported(InstanceExitCause::Code(1))),
+            ("signal 9", Reported(InstanceExitCause::Signal(9))),
+            ("out of memory", Reported(InstanceExitCause::Memory)),
+            ("unhealthy", Reported(InstanceExitCause::Unhealthy)),
+            ("cannot start", Reported(InstanceExitCause::Setup)),
+            ("unknown end", Reported(InstanceExitCause::Unknown)),
             ("evicted", Unrecognized("evicted".into())),
         ] {
             assert_eq!(from_value::<ExitCause>(json!(text)).unwrap(), cause);

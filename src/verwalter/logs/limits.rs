@@ -4,32 +4,32 @@ use std::ffi::OsStr;
 use std::io;
 
 use super::segment;
-use crate::sys::fs::Kind;
-use crate::sys::path::Root;
+use crate::sys::fs::FileKind;
+use crate::sys::path::ConfinedRoot;
 
 /// Retention limits for all deployment log streams combined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Limits {
+pub struct LogRetentionLimits {
     /// The maximum time since the last write to a file, in seconds.
-    pub age: i64,
+    pub max_age_secs: i64,
     /// The maximum total size. Current segments count towards the total, but are not removed to meet this
     /// limit.
-    pub size: u64,
+    pub max_total_bytes: u64,
 }
 
-impl Default for Limits {
+impl Default for LogRetentionLimits {
     /// Returns limits of 90 days and 1 GiB.
-    fn default() -> Limits {
-        Limits {
-            age: 90 * 86_400,
-            size: 1 << 30,
+    fn default() -> LogRetentionLimits {
+        LogRetentionLimits {
+            max_age_secs: 90 * 86_400,
+            max_total_bytes: 1 << 30,
         }
     }
 }
 
 /// A log file that is a candidate for removal.
-struct Old {
-    written: i64,
+struct LogExpiryCandidate {
+    mtime: i64,
     path: String,
     size: u64,
     /// True if the `latest` symlink points to this file.
@@ -37,23 +37,23 @@ struct Old {
 }
 
 /// Removes log files that exceed `limits` and returns their number. `now` is in seconds since the Unix epoch.
-pub fn expire(root: &Root, limits: &Limits, now: i64) -> io::Result<usize> {
+pub fn expire(root: &ConfinedRoot, limits: &LogRetentionLimits, now: i64) -> io::Result<usize> {
     let mut files = Vec::new();
-    for folder in names(root, ".", Kind::Dir)? {
-        survey(root, &folder, &mut files)?;
+    for dir in list_entry_names(root, ".", FileKind::Dir)? {
+        collect_candidates(root, &dir, &mut files)?;
     }
-    files.sort_by(|a, b| (a.written, &a.path).cmp(&(b.written, &b.path)));
+    files.sort_by(|a, b| (a.mtime, &a.path).cmp(&(b.mtime, &b.path)));
     let mut total: u64 = files.iter().map(|f| f.size).sum();
     let mut removed = 0;
     for file in files {
-        let is_old = now - file.written > limits.age;
-        if is_old || (total > limits.size && !file.is_latest) {
+        let is_expired = now - file.mtime > limits.max_age_secs;
+        if is_expired || (total > limits.max_total_bytes && !file.is_latest) {
             root.unlink(&file.path)?;
             total -= file.size;
             removed += 1;
         }
-        if is_old && file.is_latest {
-            forget(root, &file.path)?;
+        if is_expired && file.is_latest {
+            remove_inactive_stream(root, &file.path)?;
         }
     }
     Ok(removed)
@@ -61,25 +61,25 @@ pub fn expire(root: &Root, limits: &Limits, now: i64) -> io::Result<usize> {
 
 /// Removes the `latest` symlink of an inactive stream, such as that of a deleted role. Also removes the
 /// stream's directory if it is empty.
-fn forget(root: &Root, path: &str) -> io::Result<()> {
-    let folder = path.rsplit_once('/').map_or(path, |(folder, _)| folder);
-    root.unlink(format!("{folder}/{}", segment::LATEST))?;
-    match root.rmdir(folder) {
+fn remove_inactive_stream(root: &ConfinedRoot, path: &str) -> io::Result<()> {
+    let dir = path.rsplit_once('/').map_or(path, |(dir, _)| dir);
+    root.unlink(format!("{dir}/{}", segment::LATEST_LINK))?;
+    match root.rmdir(dir) {
         Err(e) if e.raw_os_error() != Some(libc::ENOTEMPTY) => Err(e),
         _ => Ok(()),
     }
 }
 
-fn survey(root: &Root, folder: &str, files: &mut Vec<Old>) -> io::Result<()> {
-    let latest = segment::latest(root, folder);
-    for name in names(root, folder, Kind::File)? {
-        if segment::digits(&name).is_none() {
+fn collect_candidates(root: &ConfinedRoot, dir: &str, files: &mut Vec<LogExpiryCandidate>) -> io::Result<()> {
+    let latest = segment::latest_name(root, dir);
+    for name in list_entry_names(root, dir, FileKind::File)? {
+        if segment::parse_timestamp(&name).is_none() {
             continue;
         }
-        let path = format!("{folder}/{name}");
+        let path = format!("{dir}/{name}");
         let stat = root.lstat(&path)?;
-        files.push(Old {
-            written: stat.mtime.sec,
+        files.push(LogExpiryCandidate {
+            mtime: stat.mtime.sec,
             size: stat.size,
             is_latest: latest.as_ref() == Some(&name),
             path,
@@ -90,9 +90,9 @@ fn survey(root: &Root, folder: &str, files: &mut Vec<Old>) -> io::Result<()> {
 
 /// Returns the names of the entries in `dir` that have the given `kind`. Names that are not valid UTF-8 are
 /// skipped.
-pub fn names(root: &Root, folder: &str, kind: Kind) -> io::Result<Vec<String>> {
+pub fn list_entry_names(root: &ConfinedRoot, dir: &str, kind: FileKind) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
-    for entry in root.read_dir(folder)? {
+    for entry in root.read_dir(dir)? {
         let Some(name) = OsStr::to_str(&entry.name) else {
             continue;
         };

@@ -2,12 +2,12 @@
 
 use serde_derive::Serialize;
 
-use crate::sys::calendar::Date;
+use crate::sys::calendar::UtcDateTime;
 
 /// A position in a text log. The offset is the size of the file in bytes before the marker line was written.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "variant", content = "fields")]
-pub enum Pointer {
+pub enum DeploymentLogPosition {
     /// A segment and an offset in the global log.
     Global(String, u64),
     /// A segment and an offset in the changes log.
@@ -20,7 +20,7 @@ pub enum Pointer {
 
 /// An event that is recorded in the deployment logs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Marker {
+pub enum DeploymentLogMarker {
     /// A deployment started.
     DeploymentStart,
     /// The schedule includes a description of its changes.
@@ -43,7 +43,7 @@ pub enum Marker {
 
 #[derive(Serialize)]
 #[serde(untagged)]
-enum Written<'a> {
+enum SerializedLogMarker<'a> {
     Plain(String),
     Action {
         variant: &'static str,
@@ -51,23 +51,28 @@ enum Written<'a> {
     },
 }
 
-impl Marker {
-    fn written(&self) -> Written<'_> {
-        let action = |variant, file| Written::Action {
+impl DeploymentLogMarker {
+    fn to_serialized(&self) -> SerializedLogMarker<'_> {
+        let action = |variant, file| SerializedLogMarker::Action {
             variant,
             fields: [file],
         };
         match self {
-            Marker::ActionStart(file) => action("ActionStart", file),
-            Marker::ActionFinish(file) => action("ActionFinish", file),
-            plain => Written::Plain(format!("{plain:?}")),
+            DeploymentLogMarker::ActionStart(file) => action("ActionStart", file),
+            DeploymentLogMarker::ActionFinish(file) => action("ActionFinish", file),
+            plain => SerializedLogMarker::Plain(format!("{plain:?}")),
         }
     }
 }
 
 /// Formats an index record as a JSON line, including the trailing newline.
-pub fn record(at: Date, deployment: &str, pointer: &Pointer, marker: &Marker) -> String {
-    let fields = (at.to_string(), deployment, pointer, marker.written());
+pub fn format_index_record(
+    at: UtcDateTime,
+    deployment: &str,
+    pointer: &DeploymentLogPosition,
+    marker: &DeploymentLogMarker,
+) -> String {
+    let fields = (at.to_string(), deployment, pointer, marker.to_serialized());
     // Serializing strings and numbers cannot fail.
     let mut line = serde_json::to_string(&fields).unwrap_or_default();
     line.push('\n');
@@ -75,7 +80,12 @@ pub fn record(at: Date, deployment: &str, pointer: &Pointer, marker: &Marker) ->
 }
 
 /// Formats the marker line for a text log. `role` is empty for logs that do not belong to a role.
-pub fn line(at: Date, deployment: &str, role: &str, marker: &Marker) -> String {
+pub fn format_marker_line(
+    at: UtcDateTime,
+    deployment: &str,
+    role: &str,
+    marker: &DeploymentLogMarker,
+) -> String {
     let colon = if role.is_empty() { "" } else { ": " };
     format!("{at} {deployment} ------------ {role}{colon}{marker:?} ----------- \n")
 }
@@ -84,24 +94,29 @@ pub fn line(at: Date, deployment: &str, role: &str, marker: &Marker) -> String {
 mod tests {
     use super::*;
 
-    fn at() -> Date {
-        Date::parse("2031-04-05T06:07:08Z").unwrap()
+    fn at() -> UtcDateTime {
+        UtcDateTime::parse("2031-04-05T06:07:08Z").unwrap()
     }
 
     #[test]
-    fn records_are_those_that_the_user_interface_reads() {
-        let role = Pointer::Role("web".into(), "20310405060708".into(), 1402);
+    fn index_records_have_the_format_that_the_web_ui_reads() {
+        let role = DeploymentLogPosition::Role("web".into(), "20310405060708".into(), 1402);
         assert_eq!(
-            record(at(), "aB3", &role, &Marker::ActionStart("web.render.yaml".into())),
+            format_index_record(
+                at(),
+                "aB3",
+                &role,
+                &DeploymentLogMarker::ActionStart("web.render.yaml".into())
+            ),
             concat!(
                 r#"["2031-04-05T06:07:08Z","aB3",{"variant":"Role","fields":["web","20310405060708",1402]},"#,
                 r#"{"variant":"ActionStart","fields":["web.render.yaml"]}]"#,
                 "\n"
             )
         );
-        let external = Pointer::External("shop/stdout.log".into(), 991);
+        let external = DeploymentLogPosition::External("shop/stdout.log".into(), 991);
         assert_eq!(
-            record(at(), "aB3", &external, &Marker::ExternalLog),
+            format_index_record(at(), "aB3", &external, &DeploymentLogMarker::ExternalLog),
             concat!(
                 r#"["2031-04-05T06:07:08Z","aB3",{"variant":"External","fields":["shop/stdout.log",991]},"ExternalLog"]"#,
                 "\n"
@@ -110,13 +125,18 @@ mod tests {
     }
 
     #[test]
-    fn lines_name_the_role_if_there_is_one() {
+    fn marker_lines_include_the_role_if_present() {
         assert_eq!(
-            line(at(), "aB3", "", &Marker::DeploymentStart),
+            format_marker_line(at(), "aB3", "", &DeploymentLogMarker::DeploymentStart),
             "2031-04-05T06:07:08Z aB3 ------------ DeploymentStart ----------- \n"
         );
         assert_eq!(
-            line(at(), "aB3", "web", &Marker::ActionStart("web.render.yaml".into())),
+            format_marker_line(
+                at(),
+                "aB3",
+                "web",
+                &DeploymentLogMarker::ActionStart("web.render.yaml".into())
+            ),
             "2031-04-05T06:07:08Z aB3 ------------ web: ActionStart(\"web.render.yaml\") ----------- \n"
         );
     }

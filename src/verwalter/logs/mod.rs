@@ -32,34 +32,34 @@ use std::path::Path;
 
 use nix::fcntl::OFlag;
 
-use self::marker::{Marker, Pointer};
-use crate::sys::calendar::{self, Date};
-use crate::sys::fs::{lock_file, Lock};
-use crate::sys::path::Root;
+use self::marker::{DeploymentLogMarker, DeploymentLogPosition};
+use crate::sys::calendar::{self, UtcDateTime};
+use crate::sys::fs::{try_lock_file, FileLock};
+use crate::sys::path::ConfinedRoot;
 
-pub use limits::Limits;
+pub use limits::LogRetentionLimits;
 
 /// The placeholder segment name that is used when there is no log directory.
-const DRY_RUN: &str = "dry-run";
+const DRY_RUN_SEGMENT: &str = "dry-run";
 
 /// A handle for writing deployment logs and their index.
 #[derive(Debug)]
-pub struct Logs {
+pub struct DeploymentLogs {
     /// The log directory. If `None`, all output goes to `fallback`.
-    root: Option<Root>,
-    elsewhere: Elsewhere,
+    root: Option<ConfinedRoot>,
+    fallback: FallbackLogSink,
 }
 
 /// The destination of log output when there is no log directory.
 #[derive(Debug, Clone, Copy)]
-enum Elsewhere {
-    Shown,
-    Lost,
+enum FallbackLogSink {
+    Stdout,
+    Discard,
 }
 
 /// The identifier of a text log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Stream {
+pub enum DeploymentLogStream {
     /// The log of deployments as a whole.
     Global,
     /// The log of changes reported by the scheduler.
@@ -68,26 +68,26 @@ pub enum Stream {
     Role(String),
 }
 
-impl Stream {
+impl DeploymentLogStream {
     /// Returns the name of the stream's subdirectory.
-    fn folder(&self) -> &str {
+    fn dir_name(&self) -> &str {
         match self {
-            Stream::Global => ".global",
-            Stream::Changes => ".changes",
-            Stream::Role(role) => role,
+            DeploymentLogStream::Global => ".global",
+            DeploymentLogStream::Changes => ".changes",
+            DeploymentLogStream::Role(role) => role,
         }
     }
 }
 
 /// An open segment of a text log.
 #[derive(Debug)]
-pub struct Text {
-    stream: Stream,
+pub struct DeploymentLogFile {
+    stream: DeploymentLogStream,
     segment: String,
     file: File,
 }
 
-impl Text {
+impl DeploymentLogFile {
     /// Appends `text` to the log. Fails if the disk is full or faulty.
     pub fn write(&mut self, text: &str) -> io::Result<()> {
         self.file.write_all(text.as_bytes())
@@ -100,7 +100,7 @@ impl Text {
 
     /// Returns the file size in bytes, or 0 if there is no log directory.
     pub fn size(&self) -> u64 {
-        let is_file = self.segment != DRY_RUN;
+        let is_file = self.segment != DRY_RUN_SEGMENT;
         match self.file.metadata() {
             Ok(metadata) if is_file => metadata.len(),
             _ => 0,
@@ -121,12 +121,12 @@ impl Text {
     }
 
     /// Returns the position at which the next line will be written.
-    fn here(&self) -> Pointer {
+    fn position(&self) -> DeploymentLogPosition {
         let (segment, offset) = (self.segment.clone(), self.size());
         match &self.stream {
-            Stream::Global => Pointer::Global(segment, offset),
-            Stream::Changes => Pointer::Changes(segment, offset),
-            Stream::Role(role) => Pointer::Role(role.clone(), segment, offset),
+            DeploymentLogStream::Global => DeploymentLogPosition::Global(segment, offset),
+            DeploymentLogStream::Changes => DeploymentLogPosition::Changes(segment, offset),
+            DeploymentLogStream::Role(role) => DeploymentLogPosition::Role(role.clone(), segment, offset),
         }
     }
 }
@@ -136,28 +136,28 @@ impl Text {
 /// Role names are used as directory and file names. They must have 1 to 200 bytes, must not contain `/` or
 /// control characters, and must not start with a dot.
 pub fn is_role_name(name: &str) -> bool {
-    let plain = !name.contains(|c: char| c == '/' || c.is_control());
-    plain && !name.is_empty() && !name.starts_with('.') && name.len() <= 200
+    let has_valid_chars = !name.contains(|c: char| c == '/' || c.is_control());
+    has_valid_chars && !name.is_empty() && !name.starts_with('.') && name.len() <= 200
 }
 
-impl Logs {
+impl DeploymentLogs {
     /// Opens the logs in `dir`. Fails if the directory does not exist or is not accessible.
-    pub fn open(folder: &Path) -> io::Result<Logs> {
-        let root = Some(Root::open(folder)?);
-        let elsewhere = Elsewhere::Lost;
-        Ok(Logs { root, elsewhere })
+    pub fn open(dir: &Path) -> io::Result<DeploymentLogs> {
+        let root = Some(ConfinedRoot::open(dir)?);
+        let fallback = FallbackLogSink::Discard;
+        Ok(DeploymentLogs { root, fallback })
     }
 
     /// Creates logs that write to standard output and do not modify any files.
-    pub fn stdout() -> Logs {
-        let (root, elsewhere) = (None, Elsewhere::Shown);
-        Logs { root, elsewhere }
+    pub fn stdout() -> DeploymentLogs {
+        let (root, fallback) = (None, FallbackLogSink::Stdout);
+        DeploymentLogs { root, fallback }
     }
 
     /// Creates logs that discard all output, for use when no log directory is available.
-    pub fn lost() -> Logs {
-        let (root, elsewhere) = (None, Elsewhere::Lost);
-        Logs { root, elsewhere }
+    pub fn discard() -> DeploymentLogs {
+        let (root, fallback) = (None, FallbackLogSink::Discard);
+        DeploymentLogs { root, fallback }
     }
 
     /// Opens a stream at the start of a deployment. Starts a new segment if the current one has reached 10
@@ -165,34 +165,35 @@ impl Logs {
     ///
     /// Fails if permission is denied or the disk is full. Returns `InvalidInput` for a role name that
     /// [`is_role_name`] rejects.
-    pub fn begin(&self, stream: &Stream) -> io::Result<Text> {
-        self.text(stream, segment::FULL)
+    pub fn open_rotating(&self, stream: &DeploymentLogStream) -> io::Result<DeploymentLogFile> {
+        self.open_stream(stream, segment::MAX_SEGMENT_BYTES)
     }
 
     /// Opens the current segment of a stream, regardless of its size. Fails in the same cases as
     /// `open_rotating`.
-    pub fn join(&self, stream: &Stream) -> io::Result<Text> {
-        self.text(stream, u64::MAX)
+    pub fn open_latest(&self, stream: &DeploymentLogStream) -> io::Result<DeploymentLogFile> {
+        self.open_stream(stream, u64::MAX)
     }
 
-    fn text(&self, stream: &Stream, full: u64) -> io::Result<Text> {
+    fn open_stream(&self, stream: &DeploymentLogStream, max_bytes: u64) -> io::Result<DeploymentLogFile> {
         let Some(root) = &self.root else {
-            return Ok(Text {
+            return Ok(DeploymentLogFile {
                 stream: stream.clone(),
-                segment: DRY_RUN.into(),
-                file: self.elsewhere.file()?,
+                segment: DRY_RUN_SEGMENT.into(),
+                file: self.fallback.file()?,
             });
         };
-        if matches!(stream, Stream::Role(role) if !is_role_name(role)) {
-            let text = format!(
+        if matches!(stream, DeploymentLogStream::Role(role) if !is_role_name(role)) {
+            let message = format!(
                 "invalid role name {:?}: use 1 to 200 bytes, no `/` or control characters, and do not \
                  start with a dot",
-                stream.folder()
+                stream.dir_name()
             );
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
         }
-        let (segment, file) = segment::text(root, stream.folder(), full, Date::now())?;
-        Ok(Text {
+        let (segment, file) =
+            segment::open_text_segment(root, stream.dir_name(), max_bytes, UtcDateTime::now())?;
+        Ok(DeploymentLogFile {
             stream: stream.clone(),
             segment,
             file,
@@ -200,50 +201,68 @@ impl Logs {
     }
 
     /// Writes a marker line to `log` and adds an index record that points to that line.
-    pub fn mark(&self, text: &mut Text, deployment: &str, marker: &Marker) -> io::Result<()> {
-        let here = text.here();
-        let role = match &text.stream {
-            Stream::Role(role) => role.as_str(),
+    pub fn write_marker(
+        &self,
+        log: &mut DeploymentLogFile,
+        deployment: &str,
+        marker: &DeploymentLogMarker,
+    ) -> io::Result<()> {
+        let position = log.position();
+        let role = match &log.stream {
+            DeploymentLogStream::Role(role) => role.as_str(),
             _ => "",
         };
-        text.write(&marker::line(Date::now(), deployment, role, marker))?;
-        self.record(deployment, &here, marker)
+        log.write(&marker::format_marker_line(
+            UtcDateTime::now(),
+            deployment,
+            role,
+            marker,
+        ))?;
+        self.append_index_record(deployment, &position, marker)
     }
 
     /// Logs the changes of the schedule with the given `hash`, one per line, and adds an index record that
     /// points to the first line.
-    pub fn changes(&self, deployment: &str, hash: &str, changes: &[&str]) -> io::Result<()> {
-        let mut text = self.begin(&Stream::Changes)?;
-        let here = text.here();
-        let (at, short) = (Date::now(), hash.get(..8).unwrap_or(hash));
-        let lines: String = changes.iter().map(|c| format!("{at}: {short}: {c}\n")).collect();
-        text.write(&lines)?;
-        self.record(deployment, &here, &Marker::DeploymentChanges)
+    pub fn write_changes(&self, deployment: &str, hash: &str, write_changes: &[&str]) -> io::Result<()> {
+        let mut log = self.open_rotating(&DeploymentLogStream::Changes)?;
+        let position = log.position();
+        let (at, short_hash) = (UtcDateTime::now(), hash.get(..8).unwrap_or(hash));
+        let lines: String = write_changes
+            .iter()
+            .map(|c| format!("{at}: {short_hash}: {c}\n"))
+            .collect();
+        log.write(&lines)?;
+        self.append_index_record(deployment, &position, &DeploymentLogMarker::DeploymentChanges)
     }
 
     /// Appends a record to the index.
-    pub fn record(&self, deployment: &str, pointer: &Pointer, marker: &Marker) -> io::Result<()> {
-        let at = Date::now();
+    pub fn append_index_record(
+        &self,
+        deployment: &str,
+        pointer: &DeploymentLogPosition,
+        marker: &DeploymentLogMarker,
+    ) -> io::Result<()> {
+        let at = UtcDateTime::now();
         let mut file = match &self.root {
-            Some(root) => segment::index(root, at)?,
-            None => self.elsewhere.file()?,
+            Some(root) => segment::open_index_segment(root, at)?,
+            None => self.fallback.file()?,
         };
-        file.write_all(marker::record(at, deployment, pointer, marker).as_bytes())
+        file.write_all(marker::format_index_record(at, deployment, pointer, marker).as_bytes())
     }
 
     /// Locks the log directory of `role`, which must exist. The lock is released on drop. Returns `None` if
     /// another process holds the lock.
     ///
     /// Fails with `Unsupported` if there is no log directory.
-    pub fn hold(&self, role: &str) -> io::Result<Option<Lock>> {
+    pub fn try_lock_role(&self, role: &str) -> io::Result<Option<FileLock>> {
         let root = self.root.as_ref().ok_or(io::ErrorKind::Unsupported)?;
-        let folder = root.open_with(role, OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW, 0)?;
-        lock_file(File::from(folder), true)
+        let dir = root.open_with(role, OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW, 0)?;
+        try_lock_file(File::from(dir), true)
     }
 
     /// Removes files that exceed the age limit, then the oldest files until the total size is within the size
     /// limit. The size limit never removes a current segment. Returns the number of removed files.
-    pub fn expire(&self, limits: &Limits) -> io::Result<usize> {
+    pub fn expire(&self, limits: &LogRetentionLimits) -> io::Result<usize> {
         match &self.root {
             Some(root) => limits::expire(root, limits, calendar::now()),
             None => Ok(0),
@@ -251,13 +270,13 @@ impl Logs {
     }
 }
 
-impl Elsewhere {
+impl FallbackLogSink {
     /// Opens the sink. Standard output is unbuffered, so that writes stay in order with the output of child
     /// processes.
     fn file(self) -> io::Result<File> {
         match self {
-            Elsewhere::Shown => io::stdout().as_fd().try_clone_to_owned().map(File::from),
-            Elsewhere::Lost => File::options().read(true).write(true).open("/dev/null"),
+            FallbackLogSink::Stdout => io::stdout().as_fd().try_clone_to_owned().map(File::from),
+            FallbackLogSink::Discard => File::options().read(true).write(true).open("/dev/null"),
         }
     }
 }

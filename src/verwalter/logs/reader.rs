@@ -5,11 +5,11 @@ use std::io;
 use std::path::Path;
 
 use super::{is_role_name, segment};
-use crate::sys::path::Root;
+use crate::sys::path::ConfinedRoot;
 
 /// The log stream that an HTTP request refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Source<'a> {
+pub enum RequestedLogStream<'a> {
     /// The index, at `/v1/log/index/…`.
     Index,
     /// The global log, at `/v1/log/global/…`.
@@ -25,25 +25,25 @@ pub enum Source<'a> {
 ///
 /// Fails with `NotFound` if the file is missing, if `name` is not a valid segment name, or if the file is a
 /// symlink.
-pub fn open(folder: &Path, source: Source<'_>, name: &str) -> io::Result<File> {
+pub fn open(log_dir: &Path, source: RequestedLogStream<'_>, name: &str) -> io::Result<File> {
     let missing = || io::Error::from(io::ErrorKind::NotFound);
     let stream = match source {
-        Source::Index => segment::INDEX,
-        Source::Global => ".global",
-        Source::Changes => ".changes",
-        Source::Role(role) if is_role_name(role) => role,
-        Source::Role(_) => return Err(missing()),
+        RequestedLogStream::Index => segment::INDEX_DIR,
+        RequestedLogStream::Global => ".global",
+        RequestedLogStream::Changes => ".changes",
+        RequestedLogStream::Role(role) if is_role_name(role) => role,
+        RequestedLogStream::Role(_) => return Err(missing()),
     };
-    let root = Root::open(folder)?;
+    let root = ConfinedRoot::open(log_dir)?;
     let file = match name {
-        segment::LATEST => segment::latest(&root, stream).ok_or_else(missing)?,
-        name if segment::digits(name).is_some() => name.to_string(),
-        digits if source == Source::Index => format!("index.{digits}.json"),
-        digits => format!("log.{digits}.txt"),
+        segment::LATEST_LINK => segment::latest_name(&root, stream).ok_or_else(missing)?,
+        name if segment::parse_timestamp(name).is_some() => name.to_string(),
+        timestamp if source == RequestedLogStream::Index => format!("index.{timestamp}.json"),
+        timestamp => format!("log.{timestamp}.txt"),
     };
     let path = format!("{stream}/{file}");
-    let is_file = |stat: crate::sys::fs::Stat| stat.kind() == crate::sys::fs::Kind::File;
-    match segment::digits(&file).is_some() && root.lstat(&path).is_ok_and(is_file) {
+    let is_file = |stat: crate::sys::fs::FileStatus| stat.kind() == crate::sys::fs::FileKind::File;
+    match segment::parse_timestamp(&file).is_some() && root.lstat(&path).is_ok_and(is_file) {
         true => root.open_read(path),
         false => Err(missing()),
     }

@@ -6,31 +6,40 @@ use std::os::unix::fs::symlink;
 
 use serde_json::Value;
 
-use super::reader::{open, Source};
+use super::reader::{open, RequestedLogStream};
 use super::*;
-use crate::sys::fs::tests::Temp;
+use crate::sys::fs::tests::TestTempDir;
 
-fn read(t: &Temp, source: Source<'_>, name: &str) -> io::Result<String> {
+fn read(t: &TestTempDir, source: RequestedLogStream<'_>, name: &str) -> io::Result<String> {
     let mut text = String::new();
     open(&t.0, source, name)?.read_to_string(&mut text)?;
     Ok(text)
 }
 
 #[test]
-fn records_point_at_the_lines_of_their_markers() {
-    let t = Temp::new();
-    let logs = Logs::open(&t.0).unwrap();
-    let mut text = logs.begin(&Stream::Role("web".into())).unwrap();
-    logs.mark(&mut text, "D1", &Marker::RoleStart).unwrap();
-    text.write("Template variables: {}\n").unwrap();
-    let mut other = logs.join(&Stream::Role("web".into())).unwrap();
-    logs.mark(&mut other, "D1", &Marker::ActionStart("a.render.yaml".into()))
+fn index_records_point_to_marker_lines() {
+    let t = TestTempDir::new();
+    let logs = DeploymentLogs::open(&t.0).unwrap();
+    let mut text = logs
+        .open_rotating(&DeploymentLogStream::Role("web".into()))
         .unwrap();
-    logs.changes("D1", "ec354c56c0", &["web: new", "db: gone"])
+    logs.write_marker(&mut text, "D1", &DeploymentLogMarker::RoleStart)
+        .unwrap();
+    text.write("Template variables: {}\n").unwrap();
+    let mut other = logs
+        .open_latest(&DeploymentLogStream::Role("web".into()))
+        .unwrap();
+    logs.write_marker(
+        &mut other,
+        "D1",
+        &DeploymentLogMarker::ActionStart("a.render.yaml".into()),
+    )
+    .unwrap();
+    logs.write_changes("D1", "ec354c56c0", &["web: new", "db: gone"])
         .unwrap();
 
-    let role = read(&t, Source::Role("web"), "latest").unwrap();
-    let index = read(&t, Source::Index, "latest").unwrap();
+    let role = read(&t, RequestedLogStream::Role("web"), "latest").unwrap();
+    let index = read(&t, RequestedLogStream::Index, "latest").unwrap();
     let records: Vec<Value> = index.lines().map(|l| serde_json::from_str(l).unwrap()).collect();
     assert_eq!(records.len(), 3);
     for (record, marker) in records.iter().zip(["RoleStart", "ActionStart"]) {
@@ -46,7 +55,7 @@ fn records_point_at_the_lines_of_their_markers() {
         (offset.as_u64(), records[2][3].as_str()),
         (Some(0), Some("DeploymentChanges"))
     );
-    let changes = read(&t, Source::Changes, segment.as_str().unwrap()).unwrap();
+    let changes = read(&t, RequestedLogStream::Changes, segment.as_str().unwrap()).unwrap();
     assert!(
         changes.ends_with(": ec354c56: db: gone\n") && changes.lines().count() == 2,
         "{changes}"
@@ -54,9 +63,12 @@ fn records_point_at_the_lines_of_their_markers() {
 }
 
 #[test]
-fn the_last_lines_are_whole_and_no_older_than_asked_for() {
-    let t = Temp::new();
-    let mut text = Logs::open(&t.0).unwrap().begin(&Stream::Global).unwrap();
+fn tail_returns_complete_lines_after_start_offset() {
+    let t = TestTempDir::new();
+    let mut text = DeploymentLogs::open(&t.0)
+        .unwrap()
+        .open_rotating(&DeploymentLogStream::Global)
+        .unwrap();
     text.write("before\n").unwrap();
     let start = text.size();
     assert_eq!((start, text.tail(start)), (7, String::new()));
@@ -67,11 +79,11 @@ fn the_last_lines_are_whole_and_no_older_than_asked_for() {
 }
 
 #[test]
-fn a_full_text_is_followed_by_another_when_a_deployment_begins() {
-    let t = Temp::new();
-    let logs = Logs::open(&t.0).unwrap();
-    let stream = Stream::Role("web".into());
-    logs.begin(&stream).unwrap();
+fn full_segment_is_rotated_when_deployment_starts() {
+    let t = TestTempDir::new();
+    let logs = DeploymentLogs::open(&t.0).unwrap();
+    let stream = DeploymentLogStream::Role("web".into());
+    logs.open_rotating(&stream).unwrap();
     let old = t.0.join("web/log.20200101000000.txt");
     let first = fs::read_link(t.0.join("web/latest")).unwrap();
     fs::rename(t.0.join("web").join(first), &old).unwrap();
@@ -81,24 +93,27 @@ fn a_full_text_is_followed_by_another_when_a_deployment_begins() {
         .write(true)
         .open(&old)
         .unwrap()
-        .set_len(segment::FULL)
+        .set_len(segment::MAX_SEGMENT_BYTES)
         .unwrap();
-    assert_eq!(logs.join(&stream).unwrap().segment, "20200101000000");
-    let new = logs.begin(&stream).unwrap().segment;
+    assert_eq!(logs.open_latest(&stream).unwrap().segment, "20200101000000");
+    let new = logs.open_rotating(&stream).unwrap().segment;
     assert_ne!(new, "20200101000000");
-    assert_eq!(logs.join(&stream).unwrap().segment, new);
-    assert!(read(&t, Source::Role("web"), "20200101000000").is_ok());
+    assert_eq!(logs.open_latest(&stream).unwrap().segment, new);
+    assert!(read(&t, RequestedLogStream::Role("web"), "20200101000000").is_ok());
 }
 
 #[test]
-fn names_that_lead_elsewhere_are_refused() {
-    let t = Temp::new();
-    let logs = Logs::open(&t.0).unwrap();
+fn rejects_path_traversal_and_symlinks() {
+    let t = TestTempDir::new();
+    let logs = DeploymentLogs::open(&t.0).unwrap();
     for name in ["", ".index", "a/b", "../x", "..", "a\nb", &"x".repeat(201)] {
-        let error = logs.begin(&Stream::Role(name.into())).unwrap_err();
+        let error = logs
+            .open_rotating(&DeploymentLogStream::Role(name.into()))
+            .unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::InvalidInput, "{name:?}");
     }
-    logs.begin(&Stream::Role("web".into())).unwrap();
+    logs.open_rotating(&DeploymentLogStream::Role("web".into()))
+        .unwrap();
     fs::write(t.0.join("secret"), "x").unwrap();
     symlink("../secret", t.0.join("web/log.20200101000000.txt")).unwrap();
     for (role, name) in [
@@ -109,20 +124,22 @@ fn names_that_lead_elsewhere_are_refused() {
         ("..", "secret"),
         ("none", "latest"),
     ] {
-        let error = open(&t.0, Source::Role(role), name).unwrap_err();
+        let error = open(&t.0, RequestedLogStream::Role(role), name).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::NotFound, "{role} {name}");
     }
     // Writers must not follow a symlink that replaces a segment either.
     fs::remove_file(t.0.join("web/latest")).unwrap();
     symlink("log.20200101000000.txt", t.0.join("web/latest")).unwrap();
-    assert!(logs.join(&Stream::Role("web".into())).is_err());
+    assert!(logs
+        .open_latest(&DeploymentLogStream::Role("web".into()))
+        .is_err());
     assert_eq!(fs::read(t.0.join("secret")).unwrap(), b"x");
 }
 
 #[test]
-fn old_files_go_by_age_then_by_size_but_not_what_is_in_use() {
-    let t = Temp::new();
-    let logs = Logs::open(&t.0).unwrap();
+fn expires_by_age_then_by_size_and_keeps_current_segment() {
+    let t = TestTempDir::new();
+    let logs = DeploymentLogs::open(&t.0).unwrap();
     let now = std::time::SystemTime::now();
     let file = |name: &str, size: u64, days: u64| {
         let path = t.0.join(name);
@@ -139,9 +156,9 @@ fn old_files_go_by_age_then_by_size_but_not_what_is_in_use() {
     symlink("log.20200103000000.txt", t.0.join("web/latest")).unwrap();
     file("gone/log.20190101000000.txt", 100, 200);
     symlink("log.20190101000000.txt", t.0.join("gone/latest")).unwrap();
-    let limits = Limits {
-        age: 100 * 86_400,
-        size: 150,
+    let limits = LogRetentionLimits {
+        max_age_secs: 100 * 86_400,
+        max_total_bytes: 150,
     };
     assert_eq!(logs.expire(&limits).unwrap(), 3);
     assert!(!t.0.join("gone").exists());
@@ -155,16 +172,19 @@ fn old_files_go_by_age_then_by_size_but_not_what_is_in_use() {
 }
 
 #[test]
-fn logs_of_others_are_shown_by_the_names_in_the_sandbox_folder() {
-    let t = Temp::new();
-    assert_eq!(external::Folders::load(&t.0), Ok(external::Folders::default()));
+fn serves_external_logs_from_configured_directories() {
+    let t = TestTempDir::new();
+    assert_eq!(
+        external::ExternalLogDirs::load(&t.0),
+        Ok(external::ExternalLogDirs::default())
+    );
     fs::create_dir_all(t.0.join("sandbox/more")).unwrap();
     fs::create_dir(t.0.join("log")).unwrap();
     fs::write(t.0.join("log/web.log"), "hello").unwrap();
-    let own = t.0.join("log").display().to_string();
+    let log_dir = t.0.join("log").display().to_string();
     fs::write(
         t.0.join("sandbox/a.yaml"),
-        format!("_x: 1\nlog-dirs: {{shop: {own}, nginx: /x}}\n"),
+        format!("_x: 1\nlog-dirs: {{shop: {log_dir}, nginx: /x}}\n"),
     )
     .unwrap();
     fs::write(
@@ -172,7 +192,7 @@ fn logs_of_others_are_shown_by_the_names_in_the_sandbox_folder() {
         "log_dirs: {nginx: /var/log/nginx}\n",
     )
     .unwrap();
-    let folders = external::Folders::load(&t.0).unwrap();
+    let folders = external::ExternalLogDirs::load(&t.0).unwrap();
     assert_eq!(folders.0["nginx"], Path::new("/var/log/nginx"));
     let mut text = String::new();
     folders
@@ -193,6 +213,6 @@ fn logs_of_others_are_shown_by_the_names_in_the_sandbox_folder() {
         assert_eq!(kind(name), io::ErrorKind::NotFound, "{name}");
     }
     fs::write(t.0.join("sandbox/c.yaml"), "log-dirs: {x: relative}\nother: 1\n").unwrap();
-    let error = external::Folders::load(&t.0).unwrap_err();
+    let error = external::ExternalLogDirs::load(&t.0).unwrap_err();
     assert!(error.contains("c.yaml:") && error.contains("other"), "{error}");
 }

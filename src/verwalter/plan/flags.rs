@@ -1,13 +1,15 @@
 //! The command line definition of `verwalter_plan`.
 
-use crate::cli::{Arity, Flag, Manual, Offer, Positional, Tool};
+use crate::cli::{
+    CliDefinition, CliOption, CompletionSource, ManPageContent, PositionalArg, PositionalArity,
+};
 
 /// The exit code that indicates that the scheduler would change something.
-pub const CHANGES: i32 = 10;
+pub const EXIT_CHANGES: i32 = 10;
 
 /// A command line option of `verwalter_plan`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Opt {
+pub enum PlanOption {
     /// The `--config-dir` option.
     Config,
     /// The `--action` option.
@@ -17,35 +19,35 @@ pub enum Opt {
 }
 
 /// The options and manual page of `verwalter_plan`.
-pub const TOOL: Tool<Opt> = Tool {
+pub const TOOL: CliDefinition<PlanOption> = CliDefinition {
     flags: &[
-        Flag::new(
-            Opt::Config,
+        CliOption::new(
+            PlanOption::Config,
             &["--config-dir"],
             "Configuration directory that contains the scheduler (default: /etc/verwalter)",
         )
         .takes("DIR"),
-        Flag::new(
-            Opt::Action,
+        CliOption::new(
+            PlanOption::Action,
             &["--action"],
             "Simulate this action: {\"button\": {\"role\": …, \"action\": …}}",
         )
         .takes("JSON"),
-        Flag::new(
-            Opt::Json,
+        CliOption::new(
+            PlanOption::Json,
             &["--json"],
             "Print the changes and the whole schedule as JSON",
         ),
     ],
-    positionals: &[Positional {
+    positionals: &[PositionalArg {
         name: "state",
-        arity: Arity::Optional,
+        arity: PositionalArity::Optional,
         help: "IP:PORT of the leader (default: 127.0.0.1:8379), a file with saved scheduler input, or - for \
             standard input",
-        offer: Offer::Files,
+        completion: CompletionSource::Files,
     }],
-    values: &[("DIR", Offer::Directories)],
-    manual: Manual {
+    value_completions: &[("DIR", CompletionSource::Directories)],
+    manual: ManPageContent {
         section: 1,
         description: &[
             "Runs a scheduler on the current or a saved state of a cluster and prints what would change: \
@@ -65,5 +67,5 @@ pub const TOOL: Tool<Opt> = Tool {
         )],
         see_also: &["verwalter(8)", "verwalter_render(8)"],
     },
-    ..Tool::new("verwalter_plan", "shows what a scheduler would change")
+    ..CliDefinition::new("verwalter_plan", "shows what a scheduler would change")
 };

@@ -1,17 +1,17 @@
 //! Exit codes of `verwalter_render`.
 
 /// The variables or the sandbox directory are invalid, or the role lock timed out.
-pub const ARGUMENTS: i32 = 3;
+pub const INVALID_ARGUMENTS: i32 = 3;
 /// The variables do not name a template directory.
 pub const NO_TEMPLATE: i32 = 4;
 /// The daemon and the renderer have different versions.
-pub const VERSION: i32 = 5;
+pub const VERSION_MISMATCH: i32 = 5;
 /// A template or render file is invalid.
-pub const TEMPLATES: i32 = 10;
+pub const INVALID_TEMPLATES: i32 = 10;
 /// A command of a render file failed.
-pub const COMMAND: i32 = 20;
+pub const COMMAND_FAILED: i32 = 20;
 /// The log directory is missing, or temporary files cannot be written.
-pub const LOGS: i32 = 81;
+pub const DIRECTORY_UNAVAILABLE: i32 = 81;
 
 /// Exit codes and their descriptions, for the manual page and the daemon's log.
 pub const CODES: &[(&str, &str)] = &[
@@ -26,14 +26,22 @@ pub const CODES: &[(&str, &str)] = &[
 ];
 
 /// Describes an exit code for use in a log message.
-pub fn meaning(code: i32) -> String {
+pub fn describe(code: i32) -> String {
     let text = code.to_string();
-    let known = CODES.iter().find(|(candidate, _)| *candidate == text);
-    let meaning = known.map_or("unknown", |(_, meaning)| meaning.trim_end_matches('.'));
+    let entry = CODES.iter().find(|(candidate, _)| *candidate == text);
+    let meaning = entry.map_or("unknown", |(_, meaning)| meaning.trim_end_matches('.'));
     format!("exit code {code}, {meaning}")
 }
 
 /// Returns true if the exit code guarantees that the node was not modified.
-pub fn is_harmless(code: i32) -> bool {
-    [2, ARGUMENTS, NO_TEMPLATE, VERSION, TEMPLATES, LOGS].contains(&code)
+pub fn leaves_node_unchanged(code: i32) -> bool {
+    [
+        2,
+        INVALID_ARGUMENTS,
+        NO_TEMPLATE,
+        VERSION_MISMATCH,
+        INVALID_TEMPLATES,
+        DIRECTORY_UNAVAILABLE,
+    ]
+    .contains(&code)
 }

@@ -4,7 +4,7 @@
 /// braces are left unchanged.
 ///
 /// The error is the first name that has no value.
-pub fn expand(text: &str, value: impl Fn(&str) -> Option<String>) -> Result<String, String> {
+pub fn expand(text: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<String, String> {
     let mut expanded = String::new();
     let mut rest = text;
     while let Some((before, after)) = rest.split_once("{{") {
@@ -12,7 +12,7 @@ pub fn expand(text: &str, value: impl Fn(&str) -> Option<String>) -> Result<Stri
         let name = after.split_once("}}").map(|(name, rest)| (name.trim(), rest));
         rest = match name.filter(|(name, _)| is_name(name)) {
             Some((name, rest)) => {
-                expanded.push_str(&value(name).ok_or_else(|| name.to_string())?);
+                expanded.push_str(&lookup(name).ok_or_else(|| name.to_string())?);
                 rest
             }
             None => {
@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn known_names_are_replaced_unknown_ones_refused() {
+    fn expands_known_names_and_rejects_unknown_names() {
         let value = |name: &str| (name == "files.a").then(|| "/x {{ b }}".to_string());
         for (text, expected) in [
             ("", Ok("")),

@@ -1,11 +1,13 @@
 //! The command line definition of `verwalter_render`.
 
 use super::exit;
-use crate::cli::{Arity, Flag, Manual, Offer, Positional, Tool};
+use crate::cli::{
+    CliDefinition, CliOption, CompletionSource, ManPageContent, PositionalArg, PositionalArity,
+};
 
 /// A command line option of `verwalter_render`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Opt {
+pub enum RenderOption {
     /// The `--vars-file` option.
     Variables,
     /// The `--schedule` option.
@@ -31,80 +33,83 @@ pub enum Opt {
 }
 
 /// The options and manual page of `verwalter_render`.
-pub const TOOL: Tool<Opt> = Tool {
+pub const TOOL: CliDefinition<RenderOption> = CliDefinition {
     flags: &[
-        Flag::new(
-            Opt::Variables,
+        CliOption::new(
+            RenderOption::Variables,
             &["--vars-file"],
             "Read the variables from this file, or from standard input if FILE is -",
         )
         .takes("FILE"),
-        Flag::new(
-            Opt::Schedule,
+        CliOption::new(
+            RenderOption::Schedule,
             &["--schedule"],
             "Set the variable full_schedule to this JSON",
         )
         .takes("JSON"),
-        Flag::new(
-            Opt::ScheduleFile,
+        CliOption::new(
+            RenderOption::ScheduleFile,
             &["--schedule-file"],
             "Read the variable full_schedule from this file",
         )
         .takes("FILE"),
-        Flag::new(
-            Opt::Check,
+        CliOption::new(
+            RenderOption::Check,
             &["-C", "--check", "--check-dir"],
             "Check the templates in this directory and print the result, without running commands",
         )
         .takes("DIR"),
-        Flag::new(
-            Opt::DryRun,
+        CliOption::new(
+            RenderOption::DryRun,
             &["--dry-run"],
             "Print the rendered templates and the commands without running anything",
         ),
-        Flag::new(
-            Opt::Remove,
+        CliOption::new(
+            RenderOption::Remove,
             &["--remove"],
             "Render the role as removed from this node, with empty lists and objects in the variables",
         ),
-        Flag::new(
-            Opt::Unfinished,
+        CliOption::new(
+            RenderOption::Unfinished,
             &["--unfinished"],
             "Treat the previous render as unfinished, so that !Condition commands always run",
         ),
-        Flag::new(
-            Opt::Report,
+        CliOption::new(
+            RenderOption::Report,
             &["--report"],
             "Print the written files and their digests as JSON",
         ),
-        Flag::new(
-            Opt::Limit,
+        CliOption::new(
+            RenderOption::Limit,
             &["--time-limit"],
             "Timeout for all commands together (default: 180)",
         )
         .takes("SECONDS"),
-        Flag::new(
-            Opt::Logs,
+        CliOption::new(
+            RenderOption::Logs,
             &["--log-dir"],
             "Directory for deployment logs (default: /var/log/verwalter)",
         )
         .takes("DIR"),
-        Flag::new(
-            Opt::Config,
+        CliOption::new(
+            RenderOption::Config,
             &["--config-dir"],
             "Configuration directory (default: /etc/verwalter)",
         )
         .takes("DIR"),
     ],
-    positionals: &[Positional {
+    positionals: &[PositionalArg {
         name: "vars",
-        arity: Arity::Optional,
+        arity: PositionalArity::Optional,
         help:
             "Variables of the role as a JSON object. Other users on this host can see command-line arguments",
-        offer: Offer::Nothing,
+        completion: CompletionSource::Nothing,
     }],
-    values: &[("FILE", Offer::Files), ("DIR", Offer::Directories)],
-    manual: Manual {
+    value_completions: &[
+        ("FILE", CompletionSource::Files),
+        ("DIR", CompletionSource::Directories),
+    ],
+    manual: ManPageContent {
         section: 8,
         description: &[
             "Renders the templates of one role and runs the commands in its render files. The daemon runs \
@@ -123,7 +128,7 @@ pub const TOOL: Tool<Opt> = Tool {
         lists: &[("EXIT STATUS", exit::CODES)],
         see_also: &["verwalter(8)", "lithos_switch(8)"],
     },
-    ..Tool::new(
+    ..CliDefinition::new(
         "verwalter_render",
         "renders the templates of one role and runs its commands",
     )

@@ -7,112 +7,118 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 
-use super::flags::Opt;
-use super::{exit, refuse, Refusal, VERSION};
-use crate::cli::Parsed;
-use crate::config::document::plain_relative;
+use super::flags::RenderOption;
+use super::{exit, render_error, RoleRenderError, VERSION};
+use crate::cli::ParsedArgs;
+use crate::config::document::normalize_relative;
 use crate::verwalter::logs::is_role_name;
 
 /// The maximum size of a variables file, which may include the whole schedule.
-const LARGEST: u64 = 256 << 20;
+const MAX_INPUT_BYTES: u64 = 256 << 20;
 /// The default timeout for all commands of a role combined.
-const LIMIT: u64 = 180;
+const DEFAULT_TIMEOUT_SECS: u64 = 180;
 
 /// The validated variables and arguments for rendering one role.
 #[derive(Debug)]
-pub struct Input {
+pub struct RoleRenderInput {
     /// The template variables.
     pub variables: Map<String, Value>,
     /// The name of the role to render.
     pub role: String,
     /// The ID that identifies this deployment in the logs.
-    pub deployment: String,
+    pub deployment_id: String,
     /// The directory that contains the templates and render files.
-    pub folder: PathBuf,
+    pub template_dir: PathBuf,
     /// The configuration directory, from `--config-dir`.
-    pub config: PathBuf,
+    pub config_dir: PathBuf,
     /// The log directory, from `--log-dir`.
-    pub logs: PathBuf,
+    pub log_dir: PathBuf,
     /// True with `--check-dir`, which reads only the given template directory.
     pub is_check: bool,
     /// True if commands are printed instead of run.
     pub dry_run: bool,
     /// True if the role is being removed from this node.
-    pub removes: bool,
+    pub is_removal: bool,
     /// True if the previous render of the role did not finish.
-    pub unfinished: bool,
+    pub previous_unfinished: bool,
     /// The timeout for all commands of the role combined.
-    pub limit: Duration,
+    pub timeout: Duration,
 }
 
-impl Input {
+impl RoleRenderInput {
     /// Reads the input that the command line specifies. Errors have exit code 3, 4 or 5.
-    pub fn read(parsed: &Parsed<Opt>) -> Result<Input, Refusal> {
-        let mut variables = variables(parsed)?;
-        let check = parsed.last(Opt::Check);
-        if check.is_some() {
+    pub fn read(parsed: &ParsedArgs<RenderOption>) -> Result<RoleRenderInput, RoleRenderError> {
+        let mut variables = read_variables(parsed)?;
+        let check_dir = parsed.last(RenderOption::Check);
+        if check_dir.is_some() {
             for (name, value) in [("deployment_id", "check"), ("verwalter_version", VERSION)] {
                 variables.entry(name).or_insert_with(|| value.into());
             }
         }
-        let role = text(&variables, "role")?;
+        let role = string_variable(&variables, "role")?;
         if !is_role_name(&role) {
-            return refuse(
-                exit::ARGUMENTS,
+            return render_error(
+                exit::INVALID_ARGUMENTS,
                 format!(
                     "invalid role name {role:?}: use 1 to 200 bytes, no `/` or control characters, and do \
                  not start with a dot"
                 ),
             );
         }
-        let version = text(&variables, "verwalter_version")?;
+        let version = string_variable(&variables, "verwalter_version")?;
         if version != VERSION {
             let hint = "restart the verwalter daemon to finish the upgrade";
-            return refuse(
-                exit::VERSION,
+            return render_error(
+                exit::VERSION_MISMATCH,
                 format!("the variables are for verwalter {version}, but the renderer is {VERSION}; {hint}"),
             );
         }
-        let config = PathBuf::from(parsed.last(Opt::Config).unwrap_or("/etc/verwalter"));
-        let removes = parsed.has(Opt::Remove);
-        let input = Input {
-            deployment: text(&variables, "deployment_id")?,
-            folder: check.map_or_else(
-                || folder(&config, &variables, removes),
+        let config = PathBuf::from(parsed.last(RenderOption::Config).unwrap_or("/etc/verwalter"));
+        let is_removal = parsed.has(RenderOption::Remove);
+        let input = RoleRenderInput {
+            deployment_id: string_variable(&variables, "deployment_id")?,
+            template_dir: check_dir.map_or_else(
+                || find_template_dir(&config, &variables, is_removal),
                 |folder| Ok(folder.into()),
             )?,
-            config,
-            logs: parsed.last(Opt::Logs).unwrap_or("/var/log/verwalter").into(),
-            is_check: check.is_some(),
-            dry_run: check.is_some() || parsed.has(Opt::DryRun),
-            limit: limit(parsed)?,
+            config_dir: config,
+            log_dir: parsed
+                .last(RenderOption::Logs)
+                .unwrap_or("/var/log/verwalter")
+                .into(),
+            is_check: check_dir.is_some(),
+            dry_run: check_dir.is_some() || parsed.has(RenderOption::DryRun),
+            timeout: parse_timeout(parsed)?,
             role,
-            removes,
-            unfinished: parsed.has(Opt::Unfinished),
-            variables: complete(variables, removes),
+            is_removal,
+            previous_unfinished: parsed.has(RenderOption::Unfinished),
+            variables: finalize_variables(variables, is_removal),
         };
         Ok(input)
     }
 }
 
-fn variables(parsed: &Parsed<Opt>) -> Result<Map<String, Value>, Refusal> {
-    let text = match (parsed.last(Opt::Variables), parsed.positionals.first()) {
-        (Some(file), _) => read(file)?,
+fn read_variables(parsed: &ParsedArgs<RenderOption>) -> Result<Map<String, Value>, RoleRenderError> {
+    let text = match (parsed.last(RenderOption::Variables), parsed.positionals.first()) {
+        (Some(file), _) => read_input_file(file)?,
         (None, Some(text)) => text.clone().into_bytes(),
         (None, None) => {
-            return refuse(
-                exit::ARGUMENTS,
+            return render_error(
+                exit::INVALID_ARGUMENTS,
                 "no variables given; pass --vars-file FILE or a JSON object",
             )
         }
     };
-    let mut variables = match json("variables", &text)? {
+    let mut variables = match parse_json("variables", &text)? {
         Value::Object(variables) => variables,
-        _ => return refuse(exit::ARGUMENTS, "the variables must be a JSON object"),
+        _ => return render_error(exit::INVALID_ARGUMENTS, "the variables must be a JSON object"),
     };
-    let schedule = match (parsed.last(Opt::ScheduleFile), parsed.last(Opt::Schedule)) {
-        (Some(file), _) => Some(json(file, &read(file)?)?),
-        (None, Some(text)) => Some(json("schedule", text.as_bytes())?),
+    let schedule = match (
+        parsed.last(RenderOption::ScheduleFile),
+        parsed.last(RenderOption::Schedule),
+    ) {
+        (Some(file), _) => Some(parse_json(file, &read_input_file(file)?)?),
+        (None, Some(text)) => Some(parse_json("schedule", text.as_bytes())?),
         (None, None) => None,
     };
     if let Some(schedule) = schedule {
@@ -123,55 +129,62 @@ fn variables(parsed: &Parsed<Opt>) -> Result<Map<String, Value>, Refusal> {
 }
 
 /// Reads a file or a pipe. The name `-` means standard input.
-fn read(name: &str) -> Result<Vec<u8>, Refusal> {
+fn read_input_file(name: &str) -> Result<Vec<u8>, RoleRenderError> {
     let mut text = Vec::new();
-    let read = match name {
-        "-" => io::stdin().lock().take(LARGEST).read_to_end(&mut text),
-        name => File::open(name).and_then(|file| file.take(LARGEST).read_to_end(&mut text)),
+    let result = match name {
+        "-" => io::stdin().lock().take(MAX_INPUT_BYTES).read_to_end(&mut text),
+        name => File::open(name).and_then(|file| file.take(MAX_INPUT_BYTES).read_to_end(&mut text)),
     };
-    match read {
+    match result {
         Ok(_) => Ok(text),
-        Err(e) => refuse(exit::ARGUMENTS, format!("{name}: {e}")),
+        Err(e) => render_error(exit::INVALID_ARGUMENTS, format!("{name}: {e}")),
     }
 }
 
-fn json(name: &str, text: &[u8]) -> Result<Value, Refusal> {
-    serde_json::from_slice(text).or_else(|e| refuse(exit::ARGUMENTS, format!("{name}: {e}")))
+fn parse_json(name: &str, text: &[u8]) -> Result<Value, RoleRenderError> {
+    serde_json::from_slice(text).or_else(|e| render_error(exit::INVALID_ARGUMENTS, format!("{name}: {e}")))
 }
 
-fn text(variables: &Map<String, Value>, name: &str) -> Result<String, Refusal> {
+fn string_variable(variables: &Map<String, Value>, name: &str) -> Result<String, RoleRenderError> {
     match variables.get(name) {
         Some(Value::String(text)) => Ok(text.clone()),
-        Some(_) => refuse(exit::ARGUMENTS, format!("variable {name} must be a string")),
-        None => refuse(exit::ARGUMENTS, format!("variable {name} is missing")),
+        Some(_) => render_error(
+            exit::INVALID_ARGUMENTS,
+            format!("variable {name} must be a string"),
+        ),
+        None => render_error(exit::INVALID_ARGUMENTS, format!("variable {name} is missing")),
     }
 }
 
-fn folder(config: &Path, variables: &Map<String, Value>, removes: bool) -> Result<PathBuf, Refusal> {
+fn find_template_dir(
+    config: &Path,
+    variables: &Map<String, Value>,
+    is_removal: bool,
+) -> Result<PathBuf, RoleRenderError> {
     let template = variables.get("template").and_then(Value::as_str);
-    match template.and_then(|template| plain_relative(Path::new(template))) {
-        Some(folder) => {
+    match template.and_then(|template| normalize_relative(Path::new(template))) {
+        Some(relative_dir) => {
             // A configuration that removes a role may also remove its template. Deploying a configuration
             // keeps the replaced templates in `.templates.former`.
             let [current, former] =
-                ["templates", ".templates.former"].map(|dir| config.join(dir).join(&folder));
-            let is_template_removed = removes && !current.exists() && former.is_dir();
+                ["templates", ".templates.former"].map(|dir| config.join(dir).join(&relative_dir));
+            let is_template_removed = is_removal && !current.exists() && former.is_dir();
             Ok(if is_template_removed { former } else { current })
         }
         None => {
             let hint =
                 "the scheduler must set the variable `template` of the role to a directory under templates/";
-            refuse(exit::NO_TEMPLATE, hint)
+            render_error(exit::NO_TEMPLATE, hint)
         }
     }
 }
 
-fn limit(parsed: &Parsed<Opt>) -> Result<Duration, Refusal> {
-    let text = parsed.last(Opt::Limit);
-    match text.map_or(Ok(LIMIT), str::parse) {
+fn parse_timeout(parsed: &ParsedArgs<RenderOption>) -> Result<Duration, RoleRenderError> {
+    let text = parsed.last(RenderOption::Limit);
+    match text.map_or(Ok(DEFAULT_TIMEOUT_SECS), str::parse) {
         Ok(seconds @ 1..=86_400) => Ok(Duration::from_secs(seconds)),
-        _ => refuse(
-            exit::ARGUMENTS,
+        _ => render_error(
+            exit::INVALID_ARGUMENTS,
             "--time-limit must be a number of seconds from 1 to 86400",
         ),
     }
@@ -179,8 +192,8 @@ fn limit(parsed: &Parsed<Opt>) -> Result<Duration, Refusal> {
 
 /// Adds the `removed` variable. For a removed role, also empties every list and object except
 /// `full_schedule`.
-fn complete(mut variables: Map<String, Value>, removes: bool) -> Map<String, Value> {
-    if removes {
+fn finalize_variables(mut variables: Map<String, Value>, is_removal: bool) -> Map<String, Value> {
+    if is_removal {
         for (_, value) in variables.iter_mut().filter(|(name, _)| *name != "full_schedule") {
             match value {
                 Value::Array(items) => items.clear(),

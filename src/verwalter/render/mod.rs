@@ -24,32 +24,32 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use self::flags::{Opt, TOOL};
-use self::input::Input;
-use self::process::Runner;
-use self::run::Session;
-use super::logs::external::Folders;
-use super::logs::{Logs, Stream};
-use crate::cli::output::complain;
-use crate::cli::Parsed;
-use crate::sys::fs::{lock_file, Lock, Scratch};
+use self::flags::{RenderOption, TOOL};
+use self::input::RoleRenderInput;
+use self::process::RenderCommandRunner;
+use self::run::RoleRenderSession;
+use super::logs::external::ExternalLogDirs;
+use super::logs::{DeploymentLogStream, DeploymentLogs};
+use crate::cli::output::print_stderr;
+use crate::cli::ParsedArgs;
+use crate::sys::fs::{try_lock_file, FileLock, LockedTempDir};
 
 /// The renderer's version, in the format of the `verwalter_version` template variable.
 pub const VERSION: &str = concat!("v", env!("CARGO_PKG_VERSION"));
 /// The template variable that lists the role's `once` daemons on this node.
 pub const ONCE_DAEMONS: &str = "once_daemons";
 /// The maximum time to wait for another process to finish rendering the same role.
-const QUEUE: Duration = Duration::from_secs(60);
+const ROLE_LOCK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A fatal error of `verwalter_render`, with the exit code that reports it.
 #[derive(Debug)]
-pub struct Refusal {
+pub struct RoleRenderError {
     code: i32,
     message: String,
 }
 
-fn refuse<T>(code: i32, message: impl Into<String>) -> Result<T, Refusal> {
-    Err(Refusal {
+fn render_error<T>(code: i32, message: impl Into<String>) -> Result<T, RoleRenderError> {
+    Err(RoleRenderError {
         code,
         message: message.into(),
     })
@@ -60,77 +60,88 @@ pub fn main() -> i32 {
     TOOL.run(|parsed| -> Result<i32, String> {
         Ok(match render(&parsed) {
             Ok(()) => 0,
-            Err(refusal) => {
-                complain(&format!("Fatal error: {}\n", refusal.message));
-                refusal.code
+            Err(error) => {
+                print_stderr(&format!("Fatal error: {}\n", error.message));
+                error.code
             }
         })
     })
 }
 
-fn render(parsed: &Parsed<Opt>) -> Result<(), Refusal> {
-    let input = Input::read(parsed)?;
-    let folders = match input.is_check {
-        true => Folders::default(),
-        false => Folders::load(&input.config).or_else(|e| refuse(exit::ARGUMENTS, e))?,
+fn render(parsed: &ParsedArgs<RenderOption>) -> Result<(), RoleRenderError> {
+    let input = RoleRenderInput::read(parsed)?;
+    let external_log_dirs = match input.is_check {
+        true => ExternalLogDirs::default(),
+        false => {
+            ExternalLogDirs::load(&input.config_dir).or_else(|e| render_error(exit::INVALID_ARGUMENTS, e))?
+        }
     };
-    let runner = Runner::new(input.limit).or_else(|e| refuse(exit::ARGUMENTS, format!("signals: {e}")))?;
-    let temporary = env::temp_dir();
+    let runner = RenderCommandRunner::new(input.timeout)
+        .or_else(|e| render_error(exit::INVALID_ARGUMENTS, format!("signals: {e}")))?;
+    let temp_dir = env::temp_dir();
     let scratch = match input.dry_run {
         true => None,
         false => Some(
-            Scratch::new(&temporary, "verwalter")
-                .or_else(|e| refuse(exit::ARGUMENTS, format!("{}: {e}", temporary.display())))?,
+            LockedTempDir::new(&temp_dir, "verwalter")
+                .or_else(|e| render_error(exit::INVALID_ARGUMENTS, format!("{}: {e}", temp_dir.display())))?,
         ),
     };
-    let place = scratch
+    let scratch_dir = scratch
         .as_ref()
-        .map_or(Path::new("/tmp/verwalter"), Scratch::path);
-    let jobs = prepare::prepare(&input.folder, &input.variables, &input.role, input.removes, place)
-        .or_else(|e| refuse(exit::TEMPLATES, e))?;
+        .map_or(Path::new("/tmp/verwalter"), LockedTempDir::path);
+    let jobs = prepare::prepare(
+        &input.template_dir,
+        &input.variables,
+        &input.role,
+        input.is_removal,
+        scratch_dir,
+    )
+    .or_else(|e| render_error(exit::INVALID_TEMPLATES, e))?;
     let logs = match input.dry_run {
-        true => Ok(Logs::stdout()),
+        true => Ok(DeploymentLogs::stdout()),
         // The daemon passes `--report`. Its log directory existed at startup, so a missing directory is not
         // fatal here.
-        false if parsed.has(Opt::Report) => Ok(Logs::open(&input.logs).unwrap_or_else(|e| {
-            run::lost(&e);
-            Logs::lost()
-        })),
-        false => Logs::open(&input.logs),
+        false if parsed.has(RenderOption::Report) => {
+            Ok(DeploymentLogs::open(&input.log_dir).unwrap_or_else(|e| {
+                run::warn_log_unwritable(&e);
+                DeploymentLogs::discard()
+            }))
+        }
+        false => DeploymentLogs::open(&input.log_dir),
     };
-    let fail = |e: io::Error| Refusal {
-        code: exit::LOGS,
-        message: format!("{}: {e}", input.logs.display()),
+    let fail = |e: io::Error| RoleRenderError {
+        code: exit::DIRECTORY_UNAVAILABLE,
+        message: format!("{}: {e}", input.log_dir.display()),
     };
     let logs = logs.map_err(fail)?;
     // A logging failure must never prevent the role from being applied.
-    let stream = Stream::Role(input.role.clone());
-    let text = logs.join(&stream).or_else(|e| {
-        run::lost(&e);
-        Logs::lost().join(&stream)
+    let stream = DeploymentLogStream::Role(input.role.clone());
+    let role_log = logs.open_latest(&stream).or_else(|e| {
+        run::warn_log_unwritable(&e);
+        DeploymentLogs::discard().open_latest(&stream)
     });
-    let text = text.map_err(fail)?;
+    let role_log = role_log.map_err(fail)?;
     let _lock = match input.dry_run {
         true => None,
-        false => Some(queue(&logs, &input)?),
+        false => Some(lock_role(&logs, &input)?),
     };
-    let mut session = Session {
+    let mut session = RoleRenderSession {
         input: &input,
         logs: &logs,
-        text,
-        folders,
+        role_log,
+        external_log_dirs,
         runner,
-        output: String::new(),
-        written: Vec::new(),
-        before: BTreeMap::new(),
+        failure_output: String::new(),
+        written_files: Vec::new(),
+        initial_digests: BTreeMap::new(),
         is_in_condition: false,
     };
-    session.write(&jobs)?;
+    session.write_templates(&jobs)?;
     session.run(&jobs)?;
-    if parsed.has(Opt::Report) && !input.dry_run {
+    if parsed.has(RenderOption::Report) && !input.dry_run {
         // The role is applied; without the report, later changes of its files go unnoticed.
-        report::print(session.written).unwrap_or_else(|e| {
-            complain(&format!(
+        report::print(session.written_files).unwrap_or_else(|e| {
+            print_stderr(&format!(
                 "warning: cannot print the report: {e}; the role was applied, but later changes to its \
                  files will not be detected until you apply it again with `verwalter render ROLE`\n"
             ))
@@ -143,30 +154,30 @@ fn render(parsed: &Parsed<Opt>) -> Result<(), Refusal> {
 ///
 /// If there is no log directory, the template directory is locked instead. That lock serializes all roles
 /// with the same templates.
-fn queue(logs: &Logs, input: &Input) -> Result<Lock, Refusal> {
+fn lock_role(logs: &DeploymentLogs, input: &RoleRenderInput) -> Result<FileLock, RoleRenderError> {
     let role = &input.role;
-    let hold = || {
-        logs.hold(role)
-            .or_else(|_| lock_file(File::open(&input.folder)?, true))
+    let try_lock = || {
+        logs.try_lock_role(role)
+            .or_else(|_| try_lock_file(File::open(&input.template_dir)?, true))
     };
-    let end = Instant::now() + QUEUE;
+    let deadline = Instant::now() + ROLE_LOCK_TIMEOUT;
     loop {
-        match hold() {
-            Ok(None) if Instant::now() < end => thread::sleep(Duration::from_millis(100)),
+        match try_lock() {
+            Ok(None) if Instant::now() < deadline => thread::sleep(Duration::from_millis(100)),
             Ok(None) => {
-                let text = format!(
-                    "timed out after {QUEUE:?} waiting for another process to finish rendering \
+                let message = format!(
+                    "timed out after {ROLE_LOCK_TIMEOUT:?} waiting for another process to finish rendering \
                          role {role:?}; try again when that process has exited"
                 );
-                return refuse(exit::ARGUMENTS, text);
+                return render_error(exit::INVALID_ARGUMENTS, message);
             }
-            Ok(Some(held)) => return Ok(held),
+            Ok(Some(lock)) => return Ok(lock),
             Err(e) => {
-                return refuse(
-                    exit::LOGS,
+                return render_error(
+                    exit::DIRECTORY_UNAVAILABLE,
                     format!(
                         "cannot lock role {role:?}: {e}; check that its template directory {} is readable",
-                        input.folder.display()
+                        input.template_dir.display()
                     ),
                 )
             }

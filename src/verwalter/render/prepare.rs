@@ -7,28 +7,28 @@ use std::path::Path;
 
 use serde_json::{Map, Value};
 
-use super::commands::{files, Step};
-use super::recipe::{Names, Recipe};
-use crate::verwalter::template::{folder, Templates};
+use super::commands::{files, RenderStep};
+use super::recipe::{CommandPlaceholders, RenderFile};
+use crate::verwalter::template::{folder, TemplateSet};
 
 /// The rendered templates and the commands of one render file.
 #[derive(Debug)]
-pub struct Job {
+pub struct RenderFileJob {
     /// The path of the render file, relative to the template directory.
     pub file: String,
     /// The rendered templates, sorted by name.
-    pub texts: Vec<Text>,
+    pub rendered_templates: Vec<RenderedTemplate>,
     /// The commands to run, in order.
-    pub steps: Vec<Step>,
+    pub steps: Vec<RenderStep>,
     /// Files that external commands write, in addition to the destinations of `!Copy` and `!SplitText`.
     pub targets: Vec<String>,
     /// True if the role is rendered again when a target file is modified externally.
-    pub corrects: bool,
+    pub correct_drift: bool,
 }
 
 /// The output of one template, with its source and destination paths.
 #[derive(Debug)]
-pub struct Text {
+pub struct RenderedTemplate {
     /// The path of the template, relative to the template directory.
     pub source: String,
     /// The temporary path at which commands read the rendered output.
@@ -42,43 +42,43 @@ pub struct Text {
 ///
 /// The error lists all problems in file order.
 pub fn prepare(
-    folder: &Path,
+    template_dir: &Path,
     variables: &Map<String, Value>,
     role: &str,
-    removes: bool,
+    is_removal: bool,
     scratch: &Path,
-) -> Result<Vec<Job>, String> {
-    let names = folder::files(folder).map_err(|e| format!("{}: {e}", folder.display()))?;
+) -> Result<Vec<RenderFileJob>, String> {
+    let names = folder::list_files(template_dir).map_err(|e| format!("{}: {e}", template_dir.display()))?;
     let mut errors = String::new();
-    let mut note = |error: &dyn Display| {
+    let mut add_error = |error: &dyn Display| {
         // Writing to a `String` cannot fail.
         let _ = writeln!(errors, "{error}");
     };
-    let (templates, problems) = Templates::read(folder, &names, variables);
-    problems.iter().for_each(|problem| note(problem));
-    let mut recipes = Vec::new();
-    for file in names.iter().filter(|name| is_recipe(name)) {
-        match Recipe::load(&folder.join(file)) {
-            Ok(recipe) => recipes.push((file, Some(recipe))),
+    let (templates, problems) = TemplateSet::read(template_dir, &names, variables);
+    problems.iter().for_each(|problem| add_error(problem));
+    let mut render_files = Vec::new();
+    for file in names.iter().filter(|name| is_render_file(name)) {
+        match RenderFile::load(&template_dir.join(file)) {
+            Ok(render_file) => render_files.push((file, Some(render_file))),
             Err(e) => {
-                note(&e);
-                recipes.push((file, None));
+                add_error(&e);
+                render_files.push((file, None));
             }
         }
     }
-    if recipes.is_empty() {
+    if render_files.is_empty() {
         let hint = "add a *.render.yaml file that lists the templates and commands; it may be empty";
-        note(&format!("{}: nothing to do: {hint}", folder.display()));
+        add_error(&format!("{}: nothing to do: {hint}", template_dir.display()));
     }
     let mut jobs = Vec::new();
-    for (number, (file, recipe)) in recipes.iter().enumerate() {
+    for (number, (file, render_file)) in render_files.iter().enumerate() {
         let scratch = scratch.join(number.to_string());
-        match recipe
+        match render_file
             .as_ref()
-            .map(|recipe| job(file, recipe, &templates, role, removes, &scratch))
+            .map(|render_file| build_job(file, render_file, &templates, role, is_removal, &scratch))
         {
             Some(Ok(job)) => jobs.push(job),
-            Some(Err(e)) => note(&e),
+            Some(Err(e)) => add_error(&e),
             None => {}
         }
     }
@@ -88,50 +88,50 @@ pub fn prepare(
     }
 }
 
-fn is_recipe(name: &str) -> bool {
+fn is_render_file(name: &str) -> bool {
     name.ends_with(".render.yaml") || name.ends_with(".render.yml")
 }
 
 /// Builds the job for one render file. Fails on the first template that cannot be rendered or the first
 /// invalid command.
-fn job(
+fn build_job(
     file: &str,
-    recipe: &Recipe,
-    templates: &Templates,
+    render_file: &RenderFile,
+    templates: &TemplateSet,
     role: &str,
-    removes: bool,
+    is_removal: bool,
     scratch: &Path,
-) -> Result<Job, String> {
-    let texts = texts(file, recipe, templates, scratch)?;
-    let paths = recipe.templates.keys().zip(&texts);
+) -> Result<RenderFileJob, String> {
+    let texts = render_templates(file, render_file, templates, scratch)?;
+    let paths = render_file.templates.keys().zip(&texts);
     let files: BTreeMap<&str, &str> = paths
         .map(|(name, text)| (name.as_str(), text.path.as_str()))
         .collect();
-    let names = Names { role, files: &files };
-    let wrong = |e: String| format!("{file}: {e}");
-    let steps = recipe
-        .commands(removes)
+    let names = CommandPlaceholders { role, files: &files };
+    let with_file_name = |e: String| format!("{file}: {e}");
+    let steps = render_file
+        .commands(is_removal)
         .iter()
-        .map(|command| command.step(&names));
-    let steps = steps.collect::<Result<Vec<_>, _>>().map_err(wrong)?;
+        .map(|command| command.to_step(&names));
+    let steps = steps.collect::<Result<Vec<_>, _>>().map_err(with_file_name)?;
     steps
         .iter()
-        .try_for_each(|step| check(step, &texts))
-        .map_err(wrong)?;
-    let targets = recipe.targets.iter().map(|target| names.expand(target));
-    Ok(Job {
+        .try_for_each(|step| validate_split_steps(step, &texts))
+        .map_err(with_file_name)?;
+    let targets = render_file.targets.iter().map(|target| names.expand(target));
+    Ok(RenderFileJob {
         file: file.to_string(),
         steps,
-        targets: targets.collect::<Result<_, _>>().map_err(wrong)?,
-        corrects: recipe.correct_drift,
-        texts,
+        targets: targets.collect::<Result<_, _>>().map_err(with_file_name)?,
+        correct_drift: render_file.correct_drift,
+        rendered_templates: texts,
     })
 }
 
 /// Splits rendered templates in advance, so that a `!SplitText` error is reported before anything is changed.
-fn check(step: &Step, texts: &[Text]) -> Result<(), String> {
+fn validate_split_steps(step: &RenderStep, texts: &[RenderedTemplate]) -> Result<(), String> {
     match step {
-        Step::Split {
+        RenderStep::Split {
             src,
             section,
             validate,
@@ -142,31 +142,38 @@ fn check(step: &Step, texts: &[Text]) -> Result<(), String> {
                 .map_err(|e| format!("{}: {e}", text.source)),
             None => Ok(()),
         },
-        Step::Condition { steps, .. } => steps.iter().try_for_each(|step| check(step, texts)),
+        RenderStep::Condition { steps, .. } => steps
+            .iter()
+            .try_for_each(|step| validate_split_steps(step, texts)),
         _ => Ok(()),
     }
 }
 
 /// Renders the templates of a render file in name order. Fails on the first template that cannot be rendered.
-fn texts(file: &str, recipe: &Recipe, templates: &Templates, scratch: &Path) -> Result<Vec<Text>, String> {
-    let beside = file
+fn render_templates(
+    file: &str,
+    render_file: &RenderFile,
+    templates: &TemplateSet,
+    scratch: &Path,
+) -> Result<Vec<RenderedTemplate>, String> {
+    let dir_prefix = file
         .rsplit_once('/')
-        .map_or(String::new(), |(folder, _)| format!("{folder}/"));
+        .map_or(String::new(), |(dir, _)| format!("{dir}/"));
     let mut texts = Vec::new();
-    for (name, path) in &recipe.templates {
-        let source = format!("{beside}{}", path.trim_start_matches("./"));
+    for (name, path) in &render_file.templates {
+        let source = format!("{dir_prefix}{}", path.trim_start_matches("./"));
         let text = templates.render(&source);
         let text = text.unwrap_or_else(|| {
             Err(format!(
                 "{file}: template {name}: {}",
-                Templates::missing(&source)
+                TemplateSet::missing_template_message(&source)
             ))
         })?;
         let base = source.rsplit('/').next().unwrap_or_default();
         let base = base.rsplit_once('.').map_or(base, |(base, _)| base);
         // Templates in different directories may have the same file name, so each gets its own subdirectory.
         let path = scratch.join(texts.len().to_string()).join(base);
-        texts.push(Text {
+        texts.push(RenderedTemplate {
             source,
             path: path.display().to_string(),
             text,

@@ -12,28 +12,28 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use crate::sys::poll::{wait, Signals};
-use crate::sys::process::{self, Fork, Namespaces, Status, WaitOptions};
+use crate::sys::poll::{wait, SignalReceiver};
+use crate::sys::process::{self, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
 
 /// The time between SIGTERM and SIGKILL for a process group.
-const GRACE: Duration = Duration::from_secs(2);
+const TERMINATION_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 /// A runner that executes programs sequentially under a shared deadline.
 #[derive(Debug)]
-pub struct Runner {
-    signals: Signals,
-    end: Instant,
-    limit: Duration,
+pub struct RenderCommandRunner {
+    signals: SignalReceiver,
+    deadline: Instant,
+    timeout: Duration,
 }
 
-impl Runner {
+impl RenderCommandRunner {
     /// Creates a runner whose programs share `timeout`. After this call, SIGTERM, SIGINT and SIGHUP terminate
     /// the running program.
-    pub fn new(limit: Duration) -> io::Result<Runner> {
-        Ok(Runner {
-            signals: Signals::new(&[libc::SIGCHLD, libc::SIGTERM, libc::SIGINT, libc::SIGHUP])?,
-            end: Instant::now() + limit,
-            limit,
+    pub fn new(timeout: Duration) -> io::Result<RenderCommandRunner> {
+        Ok(RenderCommandRunner {
+            signals: SignalReceiver::new(&[libc::SIGCHLD, libc::SIGTERM, libc::SIGINT, libc::SIGHUP])?,
+            deadline: Instant::now() + timeout,
+            timeout,
         })
     }
 
@@ -41,104 +41,100 @@ impl Runner {
     /// that it starts keep running.
     ///
     /// The error is a one-line description of the failure.
-    pub fn run(
-        &self,
-        words: &[String],
-        extra_environment: &[(&str, &str)],
-        log: &File,
-    ) -> Result<(), String> {
-        let name = words
+    pub fn run(&self, argv: &[String], extra_environment: &[(&str, &str)], log: &File) -> Result<(), String> {
+        let name = argv
             .first()
             .ok_or("the command is empty; name a program to run")?;
-        let program = find(name)?;
-        if Instant::now() >= self.end {
+        let program = find_program(name)?;
+        if Instant::now() >= self.deadline {
             return Err(format!(
                 "{name}: not started because the commands of the role reached their timeout of \
                      {:?}; raise it with --time-limit",
-                self.limit
+                self.timeout
             ));
         }
         let null = File::open("/dev/null").map_err(|e| format!("/dev/null: {e}"))?;
-        let words: Vec<OsString> = words.iter().map(OsString::from).collect();
-        let started = process::fork(Namespaces::empty()).map_err(|e| format!("cannot start {name}: {e}"))?;
-        let Fork::Parent(child) = started else {
-            let error = become_program(&program, &words, extra_environment, &null, log);
+        let argv: Vec<OsString> = argv.iter().map(OsString::from).collect();
+        let forked =
+            process::fork(NamespaceFlags::empty()).map_err(|e| format!("cannot start {name}: {e}"))?;
+        let ForkOutcome::Parent(child) = forked else {
+            let error = exec_in_child(&program, &argv, extra_environment, &null, log);
             crate::tell!("{}: {error}", program.display());
             process::exit_now(127);
         };
         // Both parent and child set the process group, so that it exists regardless of which runs first.
         let _ = process::set_process_group(child.pid, child.pid);
         match self.wait(child.pid) {
-            Ok(Status::Exited(0)) => Ok(()),
-            Ok(Status::Exited(code)) => Err(format!("{name}: exit code {code}")),
-            Ok(Status::Signaled(signal)) => {
+            Ok(ChildWaitStatus::Exited(0)) => Ok(()),
+            Ok(ChildWaitStatus::Exited(code)) => Err(format!("{name}: exit code {code}")),
+            Ok(ChildWaitStatus::Signaled(signal)) => {
                 Err(format!("{name}: killed by {}", process::name_of_signal(signal)))
             }
             Ok(other) => Err(format!("{name}: {other:?}")),
-            Err(why) => Err(format!("{name}: {why}")),
+            Err(reason) => Err(format!("{name}: {reason}")),
         }
     }
 
     /// Waits for the process to exit. If the runner had to terminate the process, the error is the reason.
-    fn wait(&self, pid: i32) -> Result<Status, String> {
-        let mut end = self.end;
-        let mut why = None;
+    fn wait(&self, pid: i32) -> Result<ChildWaitStatus, String> {
+        let mut deadline = self.deadline;
+        let mut reason = None;
         loop {
             if let Some(status) = reap(pid)? {
-                let Some(why) = why else {
+                let Some(reason) = reason else {
                     return Ok(status);
                 };
                 // Kill any members of the process group that ignored SIGTERM.
                 let _ = process::kill_group(pid, libc::SIGKILL);
-                return Err(why);
+                return Err(reason);
             }
-            if Instant::now() >= end {
-                let signal = if why.is_some() {
+            if Instant::now() >= deadline {
+                let signal = if reason.is_some() {
                     libc::SIGKILL
                 } else {
                     libc::SIGTERM
                 };
-                why.get_or_insert_with(|| {
+                reason.get_or_insert_with(|| {
                     format!(
                         "killed because the commands of the role reached their timeout of {:?}",
-                        self.limit
+                        self.timeout
                     )
                 });
                 let _ = process::kill_group(pid, signal);
-                end = Instant::now() + GRACE;
+                deadline = Instant::now() + TERMINATION_GRACE_PERIOD;
             }
-            wait(&[self.signals.fd()], Some(end)).map_err(|e| e.to_string())?;
+            wait(&[self.signals.fd()], Some(deadline)).map_err(|e| e.to_string())?;
             let signals = self.signals.drain().map_err(|e| e.to_string())?;
             if let Some(signal) = signals.into_iter().find(|signal| *signal != libc::SIGCHLD) {
-                why = Some(format!(
+                reason = Some(format!(
                     "killed because verwalter_render received {}",
                     process::name_of_signal(signal)
                 ));
                 let _ = process::kill_group(pid, libc::SIGTERM);
-                end = Instant::now() + GRACE;
+                deadline = Instant::now() + TERMINATION_GRACE_PERIOD;
             }
         }
     }
 }
 
-fn reap(pid: i32) -> Result<Option<Status>, String> {
+fn reap(pid: i32) -> Result<Option<ChildWaitStatus>, String> {
     let options = WaitOptions {
         nohang: true,
         ..WaitOptions::default()
     };
-    let ended = process::wait(Some(pid), options).map_err(|e| {
+    let exited = process::wait(Some(pid), options).map_err(|e| {
         format!(
             "cannot get the exit status of the command: {e}; the role may be partly applied, so apply it \
              again with `verwalter render ROLE`"
         )
     })?;
-    Ok(ended.map(|(_, status)| status))
+    Ok(exited.map(|(_, status)| status))
 }
 
 /// Sets up the forked child process and executes `program`. Returns only on failure.
-fn become_program(
+fn exec_in_child(
     program: &Path,
-    words: &[OsString],
+    argv: &[OsString],
     extra_environment: &[(&str, &str)],
     null: &File,
     log: &File,
@@ -156,13 +152,13 @@ fn become_program(
         .and_then(|()| process::dup_to(log.as_fd(), 2))
         .and_then(|()| process::close_from(3));
     match prepared {
-        Ok(()) => process::exec(program, words, &environment),
+        Ok(()) => process::exec(program, argv, &environment),
         Err(e) => e,
     }
 }
 
 /// Resolves a program name to a path. A name without a slash is looked up in `PATH`.
-fn find(name: &str) -> Result<PathBuf, String> {
+fn find_program(name: &str) -> Result<PathBuf, String> {
     if name.contains('/') {
         return Ok(name.into());
     }

@@ -6,24 +6,34 @@ use std::path::Path;
 use regex::Regex;
 use serde_derive::Deserialize;
 
-use super::commands::pattern::{quoted, Pattern};
-use super::commands::Step;
+use super::commands::pattern::{escape_glob, CapturingGlob};
+use super::commands::RenderStep;
 use super::expand::expand;
-use crate::config::problem::Stage;
-use crate::config::schema::{flag, optional, required, strings, variant, with};
-use crate::config::schema::{Default, Key, KeyRule, Kind, PathRule, Structure, Variant};
-use crate::config::{Document, Problem, Problems};
+use crate::config::problem::ConfigErrorStage;
+use crate::config::schema::{flag, optional, required, strings, variant, with_default};
+use crate::config::schema::{
+    KeyDefault, KeySchema, MapKeyConstraint, PathConstraint, StructSchema, ValueSchema, YamlTagSchema,
+};
+use crate::config::{ConfigDiagnostic, ConfigDiagnosticList, YamlDocument};
 
 /// The schema of a render file.
-pub const FILE: Kind = Kind::Structure(&Structure {
+pub const RENDER_FILE_SCHEMA: ValueSchema = ValueSchema::Structure(&StructSchema {
     keys: &[&[
-        with(
+        with_default(
             "templates",
-            Kind::Map(KeyRule::Any, &Kind::Path(PathRule::Relative)),
-            Default::Map,
+            ValueSchema::Map(
+                MapKeyConstraint::Any,
+                &ValueSchema::Path(PathConstraint::Relative),
+            ),
+            KeyDefault::Map,
             "Template files, relative to this file. Commands refer to each template by its key.",
         ),
-        with("commands", COMMANDS, Default::List, "Commands to run, in order."),
+        with_default(
+            "commands",
+            COMMANDS,
+            KeyDefault::List,
+            "Commands to run, in order.",
+        ),
         optional(
             "on_remove",
             COMMANDS,
@@ -42,44 +52,48 @@ pub const FILE: Kind = Kind::Structure(&Structure {
     scalar: None,
 });
 
-const COMMANDS: Kind = Kind::List(&Kind::Tagged {
+const COMMANDS: ValueSchema = ValueSchema::List(&ValueSchema::Tagged {
     variants: VARIANTS,
     default: None,
 });
 
-const PROGRAM: Kind = Kind::FilledList(&Kind::Text);
+const PROGRAM: ValueSchema = ValueSchema::NonEmptyList(&ValueSchema::Text);
 
-const SIMPLE_COMMANDS: Kind = Kind::List(&Kind::Tagged {
-    variants: SIMPLE,
+const UNCONDITIONAL_COMMANDS: ValueSchema = ValueSchema::List(&ValueSchema::Tagged {
+    variants: UNCONDITIONAL_VARIANTS,
     default: None,
 });
 
-const SIMPLE: &[Variant] = &[CMD, AS_ROOT, SH, COPY, SPLIT, CLEAN, PEEK];
-const VARIANTS: &[Variant] = &[CMD, AS_ROOT, SH, COPY, SPLIT, CLEAN, PEEK, CONDITION];
+const UNCONDITIONAL_VARIANTS: &[YamlTagSchema] = &[CMD, AS_ROOT, SH, COPY, SPLIT, CLEAN, PEEK];
+const VARIANTS: &[YamlTagSchema] = &[CMD, AS_ROOT, SH, COPY, SPLIT, CLEAN, PEEK, CONDITION];
 
-const CMD: Variant = variant("Cmd", PROGRAM, "Runs a program with arguments.");
-const AS_ROOT: Variant = variant(
+const CMD: YamlTagSchema = variant("Cmd", PROGRAM, "Runs a program with arguments.");
+const AS_ROOT: YamlTagSchema = variant(
     "RootCommand",
     PROGRAM,
     "Runs a program as root, through sudo if necessary.",
 );
-const SH: Variant = variant(
+const SH: YamlTagSchema = variant(
     "Sh",
-    Kind::Text,
+    ValueSchema::Text,
     "Runs a shell script, which exits at the first failing command.",
 );
-const PEEK: Variant = variant(
+const PEEK: YamlTagSchema = variant(
     "PeekLog",
-    Kind::Text,
+    ValueSchema::Text,
     "Records the current size of another program's log, given as NAME/path.",
 );
 
-const COPY: Variant = variant(
+const COPY: YamlTagSchema = variant(
     "Copy",
-    Kind::Structure(&Structure {
+    ValueSchema::Structure(&StructSchema {
         keys: &[&[
-            required("src", Kind::Text, "Source file."),
-            required("dest", Kind::Path(PathRule::Any), "Destination path."),
+            required("src", ValueSchema::Text, "Source file."),
+            required(
+                "dest",
+                ValueSchema::Path(PathConstraint::Any),
+                "Destination path.",
+            ),
             MODE,
         ]],
         scalar: None,
@@ -87,25 +101,25 @@ const COPY: Variant = variant(
     "Copies a file to its destination.",
 );
 
-const SPLIT: Variant = variant(
+const SPLIT: YamlTagSchema = variant(
     "SplitText",
-    Kind::Structure(&Structure {
+    ValueSchema::Structure(&StructSchema {
         keys: &[&[
-            required("src", Kind::Text, "File to split."),
+            required("src", ValueSchema::Text, "File to split."),
             required(
                 "section",
-                Kind::Text,
+                ValueSchema::Text,
                 "Regular expression that matches the first line of each section. Its first group is the \
                  section name.",
             ),
             optional(
                 "validate",
-                Kind::Text,
+                ValueSchema::Text,
                 "Regular expression that every section name must match.",
             ),
             required(
                 "dest",
-                Kind::Text,
+                ValueSchema::Text,
                 "Destination pattern, with the section name in parentheses: /etc/nginx/sites/(*).conf.",
             ),
             MODE,
@@ -115,18 +129,18 @@ const SPLIT: Variant = variant(
     "Splits a file into one file per section, and removes the files of sections that no longer exist.",
 );
 
-const CLEAN: Variant = variant(
+const CLEAN: YamlTagSchema = variant(
     "CleanFiles",
-    Kind::Structure(&Structure {
+    ValueSchema::Structure(&StructSchema {
         keys: &[&[
             required(
                 "pattern",
-                Kind::Text,
+                ValueSchema::Text,
                 "File pattern, with the variable part in parentheses: /etc/nginx/sites/(*).conf.",
             ),
             required(
                 "keep_list",
-                Kind::Text,
+                ValueSchema::Text,
                 "File that lists the names to keep, one per line.",
             ),
         ]],
@@ -135,20 +149,20 @@ const CLEAN: Variant = variant(
     "Removes matching files that are not in the keep list.",
 );
 
-const CONDITION: Variant = variant(
+const CONDITION: YamlTagSchema = variant(
     "Condition",
-    Kind::Structure(&Structure {
+    ValueSchema::Structure(&StructSchema {
         keys: &[&[
-            with(
+            with_default(
                 "dirs_changed",
-                Kind::FilledList(&Kind::Text),
-                Default::Required,
+                ValueSchema::NonEmptyList(&ValueSchema::Text),
+                KeyDefault::Required,
                 "Directories to check. At least one must have changed.",
             ),
-            with(
+            with_default(
                 "commands",
-                SIMPLE_COMMANDS,
-                Default::Required,
+                UNCONDITIONAL_COMMANDS,
+                KeyDefault::Required,
                 "Commands to run if a directory has changed.",
             ),
         ]],
@@ -157,19 +171,19 @@ const CONDITION: Variant = variant(
     "Runs commands only if earlier commands changed a directory.",
 );
 
-const MODE: Key = optional(
+const MODE: KeySchema = optional(
     "mode",
-    Kind::Text,
+    ValueSchema::Text,
     "Permissions in octal. The default is the mode of the existing file, or 0644 for a new file.",
 );
 
 /// A parsed `*.render.yaml` file.
 #[derive(Debug, Deserialize)]
-pub struct Recipe {
+pub struct RenderFile {
     /// The paths of the templates, by name.
     pub templates: BTreeMap<String, String>,
-    commands: Vec<Command>,
-    on_remove: Option<Vec<Command>>,
+    commands: Vec<RenderFileCommand>,
+    on_remove: Option<Vec<RenderFileCommand>>,
     /// Files that the commands write. The paths may contain placeholders.
     pub targets: Vec<String>,
     /// True if the role is rendered again when a target file is modified externally.
@@ -178,7 +192,7 @@ pub struct Recipe {
 
 /// A command as written in a render file, with unexpanded placeholders.
 #[derive(Debug, Clone, Deserialize)]
-pub enum Command {
+pub enum RenderFileCommand {
     /// Runs a program with arguments.
     Cmd(Vec<String>),
     /// Runs a program as root.
@@ -222,57 +236,68 @@ pub enum Command {
         /// The directories to check for changes.
         dirs_changed: Vec<String>,
         /// The commands to run. Conditions cannot be nested.
-        commands: Vec<Command>,
+        commands: Vec<RenderFileCommand>,
     },
 }
 
-impl Recipe {
+impl RenderFile {
     /// Loads a render file. The error lists all problems, including unknown placeholders in commands.
-    pub fn load(path: &Path) -> Result<Recipe, Problems> {
-        let mut document = Document::read(path);
-        let names = document.part("templates", &Kind::Map(KeyRule::Any, &Kind::Text));
+    pub fn load(path: &Path) -> Result<RenderFile, ConfigDiagnosticList> {
+        let mut document = YamlDocument::read(path);
+        let names = document.top_level_value(
+            "templates",
+            &ValueSchema::Map(MapKeyConstraint::Any, &ValueSchema::Text),
+        );
         let names = names.map_or(Vec::new(), |names| names.into_entries());
         let names: Vec<&str> = names.iter().filter_map(|(name, _)| name.as_str()).collect();
         for key in ["commands", "on-remove", "on_remove"] {
-            let list = document.part(key, &COMMANDS);
-            let list = list.and_then(|list| list.decode::<Vec<Command>>().ok());
+            let list = document.top_level_value(key, &COMMANDS);
+            let list = list.and_then(|list| list.decode::<Vec<RenderFileCommand>>().ok());
             for (number, command) in list.unwrap_or_default().iter().enumerate() {
-                let place = document.place_of(&[key.to_string(), number.to_string()]);
-                if let (Err(text), Some(place)) = (command.check(&names), place) {
-                    document.add_problem(Problem::new(Stage::Finding { error: true }, place, text));
+                let location = document.location_of(&[key.to_string(), number.to_string()]);
+                if let (Err(text), Some(location)) = (command.check(&names), location) {
+                    document.add_problem(ConfigDiagnostic::new(
+                        ConfigErrorStage::Consistency { error: true },
+                        location,
+                        text,
+                    ));
                 }
             }
         }
-        let targets = document.part("targets", &Kind::List(&Kind::Text));
+        let targets = document.top_level_value("targets", &ValueSchema::List(&ValueSchema::Text));
         let targets = targets.and_then(|list| list.decode::<Vec<String>>().ok());
         let files = names.iter().map(|name| (*name, "/")).collect();
-        let known = Names {
+        let placeholders = CommandPlaceholders {
             role: "role",
             files: &files,
         };
         for (number, target) in targets.unwrap_or_default().iter().enumerate() {
-            let place = document.place_of(&["targets".into(), number.to_string()]);
-            if let (Err(text), Some(place)) = (known.expand(target), place) {
-                document.add_problem(Problem::new(Stage::Finding { error: true }, place, text));
+            let location = document.location_of(&["targets".into(), number.to_string()]);
+            if let (Err(text), Some(location)) = (placeholders.expand(target), location) {
+                document.add_problem(ConfigDiagnostic::new(
+                    ConfigErrorStage::Consistency { error: true },
+                    location,
+                    text,
+                ));
             }
         }
-        document.decode(&FILE)
+        document.decode(&RENDER_FILE_SCHEMA)
     }
 
     /// Returns the commands for applying the role, or for removing it if `is_removal` is true.
-    pub fn commands(&self, removes: bool) -> &[Command] {
+    pub fn commands(&self, is_removal: bool) -> &[RenderFileCommand] {
         match &self.on_remove {
-            Some(commands) if removes => commands,
+            Some(commands) if is_removal => commands,
             _ => &self.commands,
         }
     }
 }
 
-impl Command {
+impl RenderFileCommand {
     /// Checks the parts of a command that the schema cannot validate, such as placeholders and patterns.
     fn check(&self, templates: &[&str]) -> Result<(), String> {
         let files: BTreeMap<&str, &str> = templates.iter().map(|name| (*name, "/")).collect();
-        self.step(&Names {
+        self.to_step(&CommandPlaceholders {
             role: "role",
             files: &files,
         })
@@ -281,56 +306,58 @@ impl Command {
 
     /// Converts the command into an executable step by expanding its placeholders. Fails on an unknown
     /// placeholder, an invalid pattern or invalid permissions.
-    pub fn step(&self, names: &Names<'_>) -> Result<Step, String> {
-        let own = |text: &String| names.expand(text);
-        let all = |words: &Vec<String>| words.iter().map(own).collect::<Result<_, _>>();
-        let mode = |text: &Option<String>| text.as_deref().map(mode).transpose();
+    pub fn to_step(&self, placeholders: &CommandPlaceholders<'_>) -> Result<RenderStep, String> {
+        let expand_one = |text: &String| placeholders.expand(text);
+        let expand_all = |argv: &Vec<String>| argv.iter().map(expand_one).collect::<Result<_, _>>();
+        let mode = |text: &Option<String>| text.as_deref().map(parse_mode).transpose();
         // Placeholder values are escaped, so that they match literally in a glob pattern.
-        let pattern = |text: &String| Pattern::parse(&names.replace(text, quoted)?);
+        let pattern = |text: &String| CapturingGlob::parse(&placeholders.expand_with(text, escape_glob)?);
         let regex =
             |text: &str| Regex::new(text).map_err(|e| format!("invalid regular expression {text:?}: {e}"));
         Ok(match self {
-            Command::Cmd(words) => Step::Run(all(words)?),
-            Command::AsRoot(words) => Step::RunAsRoot(all(words)?),
-            Command::Sh(text) => Step::Run(vec!["sh".into(), "-exc".into(), own(text)?]),
-            Command::Copy {
+            RenderFileCommand::Cmd(argv) => RenderStep::Run(expand_all(argv)?),
+            RenderFileCommand::AsRoot(argv) => RenderStep::RunAsRoot(expand_all(argv)?),
+            RenderFileCommand::Sh(text) => {
+                RenderStep::Run(vec!["sh".into(), "-exc".into(), expand_one(text)?])
+            }
+            RenderFileCommand::Copy {
                 src,
                 dest,
                 mode: text,
-            } => Step::Copy {
-                src: own(src)?,
-                dest: own(dest)?,
+            } => RenderStep::Copy {
+                src: expand_one(src)?,
+                dest: expand_one(dest)?,
                 mode: mode(text)?,
             },
-            Command::PeekLog(text) => Step::PeekLog(own(text)?),
-            Command::SplitText {
+            RenderFileCommand::PeekLog(text) => RenderStep::PeekLog(expand_one(text)?),
+            RenderFileCommand::SplitText {
                 src,
                 section,
                 validate,
                 dest,
                 mode: text,
-            } => Step::Split {
-                src: own(src)?,
+            } => RenderStep::Split {
+                src: expand_one(src)?,
                 section: regex(section)?,
                 validate: regex(validate.as_deref().unwrap_or_default())?,
                 dest: pattern(dest)?,
                 mode: mode(text)?,
             },
-            Command::CleanFiles {
+            RenderFileCommand::CleanFiles {
                 pattern: text,
                 keep_list,
-            } => Step::Clean {
+            } => RenderStep::Clean {
                 pattern: pattern(text)?,
-                keep_list: own(keep_list)?,
+                keep_list: expand_one(keep_list)?,
             },
-            Command::Condition {
+            RenderFileCommand::Condition {
                 dirs_changed,
                 commands,
-            } => Step::Condition {
-                folders: all(dirs_changed)?,
+            } => RenderStep::Condition {
+                dirs: expand_all(dirs_changed)?,
                 steps: commands
                     .iter()
-                    .map(|command| command.step(names))
+                    .map(|command| command.to_step(placeholders))
                     .collect::<Result<_, _>>()?,
             },
         })
@@ -338,23 +365,23 @@ impl Command {
 }
 
 /// The values of the placeholders in the commands of a render file.
-pub struct Names<'a> {
+pub struct CommandPlaceholders<'a> {
     /// The value of `{{ role }}`.
     pub role: &'a str,
     /// The values of `{{ files.NAME }}`, by name.
     pub files: &'a BTreeMap<&'a str, &'a str>,
 }
 
-impl Names<'_> {
+impl CommandPlaceholders<'_> {
     /// Expands the placeholders in `text`. The error for an unknown name lists the available names.
     pub fn expand(&self, text: &str) -> Result<String, String> {
-        self.replace(text, |value| value.to_string())
+        self.expand_with(text, |value| value.to_string())
     }
 
-    fn replace(&self, text: &str, form: impl Fn(&str) -> String) -> Result<String, String> {
+    fn expand_with(&self, text: &str, transform: impl Fn(&str) -> String) -> Result<String, String> {
         let value = |name: &str| match name.strip_prefix("files.") {
-            Some(file) => self.files.get(file).copied().map(&form),
-            None => (name == "role").then(|| form(self.role)),
+            Some(file) => self.files.get(file).copied().map(&transform),
+            None => (name == "role").then(|| transform(self.role)),
         };
         expand(text, value).map_err(|name| {
             let files: String = self.files.keys().map(|name| format!(", files.{name}")).collect();
@@ -364,7 +391,7 @@ impl Names<'_> {
 }
 
 /// Parses file permissions. They are always octal, whether written as `644`, `0644` or `0o644`.
-pub fn mode(text: &str) -> Result<u32, String> {
+pub fn parse_mode(text: &str) -> Result<u32, String> {
     let digits = text.trim_start_matches("0o");
     let is_octal = !digits.is_empty() && digits.bytes().all(|b| (b'0'..=b'7').contains(&b));
     let mode = u32::from_str_radix(digits, 8).ok();
@@ -375,17 +402,17 @@ pub fn mode(text: &str) -> Result<u32, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
 
-    fn load(text: &str) -> Result<Recipe, String> {
-        let t = Temp::new();
+    fn load(text: &str) -> Result<RenderFile, String> {
+        let t = TestTempDir::new();
         let path = t.0.join("a.render.yaml");
         std::fs::write(&path, text).unwrap();
-        Recipe::load(&path).map_err(|e| e.to_string().replace(&format!("{}/", t.0.display()), ""))
+        RenderFile::load(&path).map_err(|e| e.to_string().replace(&format!("{}/", t.0.display()), ""))
     }
 
     #[test]
-    fn empty_files_are_fine() {
+    fn accepts_empty_render_files() {
         for text in ["", "{}", "_x: 1", "templates:\ncommands:\n"] {
             let recipe = load(text).unwrap();
             assert!(
@@ -396,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn removal_has_commands_of_its_own_if_there_is_a_list() {
+    fn removal_uses_on_remove_commands_if_present() {
         let text = "templates: {p: p.trm}\ncommands:\n- !Sh \"{{ files.p }}\"\n- !Copy {src: a, dest: /b, mode: 0o600}\n";
         assert_eq!(load(text).unwrap().commands(true).len(), 2);
         let recipe = load(&format!("{text}on-remove: []\n")).unwrap();
@@ -407,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_have_their_place() {
+    fn errors_include_source_location() {
         for (text, expected) in [
             (
                 "commands:\n- !Sh a\n- !Sh \"{{ files.x }}\"\n",
@@ -444,10 +471,10 @@ mod tests {
     #[test]
     fn permissions_are_octal() {
         for text in ["644", "0644", "0o644"] {
-            assert_eq!(mode(text), Ok(0o644));
+            assert_eq!(parse_mode(text), Ok(0o644));
         }
         for text in ["", "0o", "rw", "888", "+644", "17777", "99999999999"] {
-            assert!(mode(text).is_err(), "{text}");
+            assert!(parse_mode(text).is_err(), "{text}");
         }
     }
 }

@@ -10,7 +10,7 @@ use super::commands::changes;
 
 /// The state of a target file at the end of a render.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Written {
+pub struct WrittenFile {
     /// The absolute path of the file.
     pub path: PathBuf,
     /// The digest of the file contents.
@@ -21,26 +21,27 @@ pub struct Written {
     pub mode: u32,
     /// True if the role is rendered again when this file is modified externally.
     #[serde(default)]
-    pub corrects: bool,
+    #[serde(rename = "corrects")]
+    pub correct_drift: bool,
 }
 
-impl Written {
+impl WrittenFile {
     /// Creates an entry for `path` without reading the file. The digest and the mode are left empty.
-    pub fn new(path: impl AsRef<Path>) -> Written {
+    pub fn new(path: impl AsRef<Path>) -> WrittenFile {
         let path = path.as_ref();
-        Written {
+        WrittenFile {
             path: std::path::absolute(path).unwrap_or_else(|_| path.into()),
             digest: String::new(),
             mode: 0,
-            corrects: false,
+            correct_drift: false,
         }
     }
 
     /// Returns a copy with the file's current digest and mode. Fails if the file is missing or unreadable.
-    pub fn now(&self) -> io::Result<Written> {
+    pub fn read_current_state(&self) -> io::Result<WrittenFile> {
         let mode = std::fs::metadata(&self.path)?.permissions().mode() & 0o7777;
-        Ok(Written {
-            digest: changes::file(&self.path)?,
+        Ok(WrittenFile {
+            digest: changes::file_digest(&self.path)?,
             mode,
             ..self.clone()
         })
@@ -49,9 +50,12 @@ impl Written {
 
 /// Prints the current state of each file once, as JSON. The files are read here because later commands may
 /// have changed or removed them.
-pub fn print(mut written: Vec<Written>) -> io::Result<()> {
-    written.sort_by(|a, b| (&a.path, !a.corrects).cmp(&(&b.path, !b.corrects)));
+pub fn print(mut written: Vec<WrittenFile>) -> io::Result<()> {
+    written.sort_by(|a, b| (&a.path, !a.correct_drift).cmp(&(&b.path, !b.correct_drift)));
     written.dedup_by(|a, b| a.path == b.path);
-    let files: Vec<Written> = written.iter().filter_map(|file| file.now().ok()).collect();
+    let files: Vec<WrittenFile> = written
+        .iter()
+        .filter_map(|file| file.read_current_state().ok())
+        .collect();
     crate::cli::output::print(&format!("{}\n", serde_json::to_string(&files)?))
 }

@@ -6,51 +6,51 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::Path;
 
-use super::commands::{changes, files, Step};
-use super::input::Input;
-use super::prepare::Job;
-use super::process::Runner;
-use super::report::Written;
-use super::{exit, refuse, Refusal, ONCE_DAEMONS};
+use super::commands::{changes, files, RenderStep};
+use super::input::RoleRenderInput;
+use super::prepare::RenderFileJob;
+use super::process::RenderCommandRunner;
+use super::report::WrittenFile;
+use super::{exit, render_error, RoleRenderError, ONCE_DAEMONS};
 use crate::daemon::ONCE_VARIABLE;
-use crate::verwalter::logs::external::Folders;
-use crate::verwalter::logs::marker::{Marker, Pointer};
-use crate::verwalter::logs::{Logs, Stream, Text};
+use crate::verwalter::logs::external::ExternalLogDirs;
+use crate::verwalter::logs::marker::{DeploymentLogMarker, DeploymentLogPosition};
+use crate::verwalter::logs::{DeploymentLogFile, DeploymentLogStream, DeploymentLogs};
 
 /// The state of one render of a role while its commands run.
-pub struct Session<'a> {
+pub struct RoleRenderSession<'a> {
     /// The variables and arguments of this render.
-    pub input: &'a Input,
+    pub input: &'a RoleRenderInput,
     /// The deployment logs.
-    pub logs: &'a Logs,
+    pub logs: &'a DeploymentLogs,
     /// The open log file of the role.
-    pub text: Text,
+    pub role_log: DeploymentLogFile,
     /// The directories of external logs that `!PeekLog` may read.
-    pub folders: Folders,
-    pub runner: Runner,
+    pub external_log_dirs: ExternalLogDirs,
+    pub runner: RenderCommandRunner,
     /// The last output of the program that failed.
-    pub output: String,
+    pub failure_output: String,
     /// The target files that have been written so far.
-    pub written: Vec<Written>,
+    pub written_files: Vec<WrittenFile>,
     /// The digests of the `!Condition` directories before the first command of the current render file.
-    pub before: BTreeMap<String, Option<String>>,
+    pub initial_digests: BTreeMap<String, Option<String>>,
     /// Whether the current command is inside a `!Condition`.
     pub is_in_condition: bool,
 }
 
-impl Session<'_> {
+impl RoleRenderSession<'_> {
     /// Writes the rendered templates to the paths at which the commands read them. Errors have exit code 81,
     /// and no command has run yet.
-    pub fn write(&mut self, jobs: &[Job]) -> Result<(), Refusal> {
-        for text in jobs.iter().flat_map(|job| &job.texts) {
+    pub fn write_templates(&mut self, jobs: &[RenderFileJob]) -> Result<(), RoleRenderError> {
+        for text in jobs.iter().flat_map(|job| &job.rendered_templates) {
             let arrow = format!("{:?} -> {:?}", text.source, text.path);
-            let end = if text.text.is_empty() || text.text.ends_with('\n') {
+            let trailing_newline = if text.text.is_empty() || text.text.ends_with('\n') {
                 ""
             } else {
                 "\n"
             };
             let log = format!(
-                "+++ template start: {arrow} +++\n{}{end}+++ template end: {arrow} +++\n",
+                "+++ template start: {arrow} +++\n{}{trailing_newline}+++ template end: {arrow} +++\n",
                 text.text
             );
             self.log(&log);
@@ -58,31 +58,32 @@ impl Session<'_> {
                 true => Ok(()),
                 false => write_text(Path::new(&text.path), &text.text),
             };
-            written.or_else(|e| refuse(exit::LOGS, format!("{}: {e}", text.path)))?;
+            written.or_else(|e| render_error(exit::DIRECTORY_UNAVAILABLE, format!("{}: {e}", text.path)))?;
         }
         Ok(())
     }
 
     /// Runs the commands of all render files and stops at the first failure. Errors have exit code 20.
-    pub fn run(&mut self, jobs: &[Job]) -> Result<(), Refusal> {
+    pub fn run(&mut self, jobs: &[RenderFileJob]) -> Result<(), RoleRenderError> {
         for job in jobs {
-            self.mark(&Marker::ActionStart(job.file.clone()));
-            let first = self.written.len();
-            let done = self.remember_folders(job);
-            let done = done.and_then(|()| job.steps.iter().try_for_each(|step| self.step(step)));
-            self.written.extend(job.targets.iter().map(Written::new));
-            for written in self.written.iter_mut().skip(first) {
-                written.corrects = job.corrects;
+            self.write_marker(&DeploymentLogMarker::ActionStart(job.file.clone()));
+            let first = self.written_files.len();
+            let result = self.snapshot_condition_dirs(job);
+            let result = result.and_then(|()| job.steps.iter().try_for_each(|step| self.run_step(step)));
+            self.written_files
+                .extend(job.targets.iter().map(WrittenFile::new));
+            for written in self.written_files.iter_mut().skip(first) {
+                written.correct_drift = job.correct_drift;
             }
-            if let Err(why) = &done {
-                self.note(&format!("ERROR: {why}"));
+            if let Err(reason) = &result {
+                self.log_line(&format!("ERROR: {reason}"));
             }
-            self.mark(&Marker::ActionFinish(job.file.clone()));
-            let colon = if self.output.is_empty() { "" } else { ": " };
-            done.or_else(|why| {
-                refuse(
-                    exit::COMMAND,
-                    format!("{}: {why}{colon}{}", job.file, self.output),
+            self.write_marker(&DeploymentLogMarker::ActionFinish(job.file.clone()));
+            let colon = if self.failure_output.is_empty() { "" } else { ": " };
+            result.or_else(|reason| {
+                render_error(
+                    exit::COMMAND_FAILED,
+                    format!("{}: {reason}{colon}{}", job.file, self.failure_output),
                 )
             })?;
         }
@@ -90,59 +91,59 @@ impl Session<'_> {
     }
 
     /// Records the digests of all `!Condition` directories in `job`. Fails if a directory cannot be read.
-    fn remember_folders(&mut self, job: &Job) -> Result<(), String> {
-        self.before.clear();
+    fn snapshot_condition_dirs(&mut self, job: &RenderFileJob) -> Result<(), String> {
+        self.initial_digests.clear();
         for step in &job.steps {
-            let Step::Condition { folders, .. } = step else {
+            let RenderStep::Condition { dirs, .. } = step else {
                 continue;
             };
-            for folder in folders {
-                self.before.insert(folder.clone(), digest(folder)?);
+            for dir in dirs {
+                self.initial_digests.insert(dir.clone(), digest(dir)?);
             }
         }
         Ok(())
     }
 
-    fn step(&mut self, step: &Step) -> Result<(), String> {
+    fn run_step(&mut self, run_step: &RenderStep) -> Result<(), String> {
         let prefix = if self.input.dry_run { "(dry_run) " } else { "" };
-        self.note(&format!("{prefix}{step}"));
+        self.log_line(&format!("{prefix}{run_step}"));
         if self.input.dry_run {
-            return match step {
-                Step::Condition { steps, .. } => steps.iter().try_for_each(|step| self.step(step)),
+            return match run_step {
+                RenderStep::Condition { steps, .. } => steps.iter().try_for_each(|step| self.run_step(step)),
                 _ => Ok(()),
             };
         }
-        match step {
-            Step::Run(words) => self.program(words),
-            Step::RunAsRoot(words) if nix::unistd::geteuid().is_root() => self.program(words),
-            Step::RunAsRoot(words) => {
+        match run_step {
+            RenderStep::Run(argv) => self.run_program(argv),
+            RenderStep::RunAsRoot(argv) if nix::unistd::geteuid().is_root() => self.run_program(argv),
+            RenderStep::RunAsRoot(argv) => {
                 let sudo = ["/usr/bin/sudo", "-n"].map(String::from);
-                let words: Vec<String> = sudo.iter().chain(words).cloned().collect();
-                self.program(&words)
+                let argv: Vec<String> = sudo.iter().chain(argv).cloned().collect();
+                self.run_program(&argv)
             }
-            Step::Copy { src, dest, mode } => {
+            RenderStep::Copy { src, dest, mode } => {
                 if !files::copy(Path::new(src), Path::new(dest), *mode)? {
-                    self.note("The destination is already up to date");
+                    self.log_line("The destination is already up to date");
                 }
-                self.written.push(Written::new(dest));
+                self.written_files.push(WrittenFile::new(dest));
                 Ok(())
             }
-            Step::PeekLog(name) => {
-                self.peek(name);
+            RenderStep::PeekLog(name) => {
+                self.record_external_log_size(name);
                 Ok(())
             }
-            Step::Split { .. } => self.split(step),
-            Step::Clean { pattern, keep_list } => {
-                let removed = files::clean(pattern, &files::keep_list(Path::new(keep_list))?)?;
-                self.note(&format!("Removed {removed:?}"));
+            RenderStep::Split { .. } => self.run_split(run_step),
+            RenderStep::Clean { pattern, keep_list } => {
+                let removed = files::clean(pattern, &files::read_keep_list(Path::new(keep_list))?)?;
+                self.log_line(&format!("Removed {removed:?}"));
                 Ok(())
             }
-            Step::Condition { folders, steps } => self.condition(folders, steps),
+            RenderStep::Condition { dirs, steps } => self.run_condition(dirs, steps),
         }
     }
 
-    fn split(&mut self, step: &Step) -> Result<(), String> {
-        let Step::Split {
+    fn run_split(&mut self, step: &RenderStep) -> Result<(), String> {
+        let RenderStep::Split {
             src,
             section,
             validate,
@@ -154,49 +155,49 @@ impl Session<'_> {
         };
         let text = fs::read_to_string(src).map_err(|e| format!("{src}: {e}"))?;
         let sections = files::split(&text, section, validate).map_err(|e| format!("{src}: {e}"))?;
-        if sections.is_empty() && !self.input.removes {
+        if sections.is_empty() && !self.input.is_removal {
             // A file without sections is more often a mistake than a request to remove all files.
-            self.note("No sections found; the existing files are left unchanged");
+            self.log_line("No sections found; the existing files are left unchanged");
             return Ok(());
         }
-        let places = files::place(&sections, dest, *mode)?;
-        self.written.extend(places.iter().map(Written::new));
+        let paths = files::write_sections(&sections, dest, *mode)?;
+        self.written_files.extend(paths.iter().map(WrittenFile::new));
         Ok(())
     }
 
-    fn condition(&mut self, folders: &[String], steps: &[Step]) -> Result<(), String> {
-        let mut why = self
+    fn run_condition(&mut self, dirs: &[String], steps: &[RenderStep]) -> Result<(), String> {
+        let mut reason = self
             .input
-            .unfinished
+            .previous_unfinished
             .then(|| "The previous render did not finish".to_string());
-        for folder in folders {
-            if why.is_none() && self.before.get(folder) != Some(&digest(folder)?) {
-                why = Some(format!("{folder:?} has changed"));
+        for dir in dirs {
+            if reason.is_none() && self.initial_digests.get(dir) != Some(&digest(dir)?) {
+                reason = Some(format!("{dir:?} has changed"));
             }
         }
-        match why {
-            Some(why) => {
-                self.note(&why);
+        match reason {
+            Some(reason) => {
+                self.log_line(&reason);
                 let was_in_condition = std::mem::replace(&mut self.is_in_condition, true);
-                let result = steps.iter().try_for_each(|step| self.step(step));
+                let result = steps.iter().try_for_each(|step| self.run_step(step));
                 self.is_in_condition = was_in_condition;
                 result
             }
             None => {
-                self.note("Nothing has changed");
+                self.log_line("Nothing has changed");
                 Ok(())
             }
         }
     }
 
-    fn program(&mut self, words: &[String]) -> Result<(), String> {
-        let start = self.text.size();
+    fn run_program(&mut self, argv: &[String]) -> Result<(), String> {
+        let start = self.role_log.size();
         let environment = [(ONCE_VARIABLE, &*self.once_daemons())];
-        let done = self.runner.run(words, &environment, self.text.file());
-        if done.is_err() {
-            self.output = self.text.tail(start);
+        let result = self.runner.run(argv, &environment, self.role_log.file());
+        if result.is_err() {
+            self.failure_output = self.role_log.tail(start);
         }
-        done
+        result
     }
 
     /// Returns the comma-separated daemons that lithos should not start after a boot until they are released.
@@ -218,61 +219,66 @@ impl Session<'_> {
     }
 
     /// Records the current size of an external log. A failure is logged, but does not fail the role.
-    fn peek(&mut self, name: &str) {
-        let size = match self.folders.open(name) {
+    fn record_external_log_size(&mut self, name: &str) {
+        let size = match self.external_log_dirs.open(name) {
             Ok(file) => file.metadata().map(|m| m.len()),
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(0),
             Err(e) => Err(e),
         };
         match size {
             Ok(size) => {
-                self.note(&format!("Log {name:?} has {size} bytes"));
-                let pointer = Pointer::External(name.to_string(), size);
-                let noted = self
-                    .logs
-                    .record(&self.input.deployment, &pointer, &Marker::ExternalLog);
-                warn(noted);
+                self.log_line(&format!("Log {name:?} has {size} bytes"));
+                let pointer = DeploymentLogPosition::External(name.to_string(), size);
+                let recorded = self.logs.append_index_record(
+                    &self.input.deployment_id,
+                    &pointer,
+                    &DeploymentLogMarker::ExternalLog,
+                );
+                warn_on_log_error(recorded);
             }
             Err(e) if e.kind() == io::ErrorKind::PermissionDenied => {
-                self.note(&format!(
+                self.log_line(&format!(
                     "Log {name:?}: this name is not in any log-dirs in sandbox/, or the log is \
                      unreadable; add its directory to log-dirs, or check the file's permissions"
                 ));
             }
-            Err(e) => self.note(&format!("Log {name:?}: {e}")),
+            Err(e) => self.log_line(&format!("Log {name:?}: {e}")),
         }
     }
 
-    fn note(&mut self, line: &str) {
+    fn log_line(&mut self, line: &str) {
         self.log(&format!("{line}\n"));
     }
 
     /// Appends `text` to the role's log. After a write error, all further output is discarded, so that
     /// commands do not fail when they write to the log.
     fn log(&mut self, text: &str) {
-        if let Err(e) = self.text.write(text) {
-            lost(&e);
-            let stream = Stream::Role(self.input.role.clone());
-            if let Ok(nowhere) = Logs::lost().join(&stream) {
-                self.text = nowhere;
+        if let Err(e) = self.role_log.write(text) {
+            warn_log_unwritable(&e);
+            let stream = DeploymentLogStream::Role(self.input.role.clone());
+            if let Ok(discarding_log) = DeploymentLogs::discard().open_latest(&stream) {
+                self.role_log = discarding_log;
             }
         }
     }
 
-    fn mark(&mut self, marker: &Marker) {
-        warn(self.logs.mark(&mut self.text, &self.input.deployment, marker));
+    fn write_marker(&mut self, marker: &DeploymentLogMarker) {
+        warn_on_log_error(
+            self.logs
+                .write_marker(&mut self.role_log, &self.input.deployment_id, marker),
+        );
     }
 }
 
-fn warn(written: io::Result<()>) {
+fn warn_on_log_error(written: io::Result<()>) {
     if let Err(e) = written {
-        lost(&e);
+        warn_log_unwritable(&e);
     }
 }
 
 /// Prints a warning that the deployment logs cannot be written.
-pub fn lost(e: &io::Error) {
-    crate::cli::output::complain(&format!(
+pub fn warn_log_unwritable(e: &io::Error) {
+    crate::cli::output::print_stderr(&format!(
         "warning: cannot write the deployment logs: {e}; rendering continues, but check free space and \
          permissions in the log directory (--log-dir, by default /var/log/verwalter)\n"
     ));
@@ -280,14 +286,14 @@ pub fn lost(e: &io::Error) {
 
 /// Writes a rendered template. The parent directories are new and private to this process.
 fn write_text(path: &Path, text: &str) -> io::Result<()> {
-    if let Some(folder) = path.parent() {
-        fs::DirBuilder::new().mode(0o700).recursive(true).create(folder)?;
+    if let Some(dir) = path.parent() {
+        fs::DirBuilder::new().mode(0o700).recursive(true).create(dir)?;
     }
     fs::write(path, text)?;
     fs::set_permissions(path, fs::Permissions::from_mode(0o600))
 }
 
 /// Returns the digest of a directory, or `None` if the directory does not exist.
-fn digest(folder: &str) -> Result<Option<String>, String> {
-    changes::folder(Path::new(folder)).map_err(|e| format!("{folder}: {e}"))
+fn digest(dir: &str) -> Result<Option<String>, String> {
+    changes::dir_digest(Path::new(dir)).map_err(|e| format!("{dir}: {e}"))
 }

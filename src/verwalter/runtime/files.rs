@@ -4,8 +4,8 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use crate::sys::fs::Kind;
-use crate::sys::path::Root;
+use crate::sys::fs::FileKind;
+use crate::sys::path::ConfinedRoot;
 
 /// The maximum nesting depth of directories.
 pub const MAX_DEPTH: usize = 32;
@@ -15,7 +15,7 @@ pub const MAX_FILES: usize = 100_000;
 /// The contents of a directory tree. Paths are relative to the root. Entries are sorted by name, with the
 /// files of each directory before its subdirectories.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Found {
+pub struct MetadataTreeListing {
     /// Regular files and symlinks.
     pub files: Vec<PathBuf>,
     /// All directories, with the root as an empty path. Symlinks to directories are not included.
@@ -25,34 +25,34 @@ pub struct Found {
 }
 
 /// Lists a directory tree. Skips names that start with `.`, end with `~` or `.bak`, or are enclosed in `#`.
-pub fn list(root: &Root) -> Found {
-    let mut found = Found::default();
-    let mut waiting = vec![PathBuf::new()];
-    while let Some(dir) = waiting.pop() {
-        if dir.iter().count() > MAX_DEPTH || found.dirs.len() + found.files.len() > MAX_FILES {
+pub fn list(root: &ConfinedRoot) -> MetadataTreeListing {
+    let mut listing = MetadataTreeListing::default();
+    let mut pending_dirs = vec![PathBuf::new()];
+    while let Some(dir) = pending_dirs.pop() {
+        if dir.iter().count() > MAX_DEPTH || listing.dirs.len() + listing.files.len() > MAX_FILES {
             let limits = format!("more than {MAX_DEPTH} directory levels or {MAX_FILES} files");
-            found.problems.push((dir, format!("skipped: {limits}")));
+            listing.problems.push((dir, format!("skipped: {limits}")));
             continue;
         }
-        match subdirectories(root, &dir, &mut found.files) {
-            Ok(below) => waiting.extend(below.into_iter().rev()),
-            Err(e) => found.problems.push((dir.clone(), e.to_string())),
+        match scan_dir(root, &dir, &mut listing.files) {
+            Ok(subdirs) => pending_dirs.extend(subdirs.into_iter().rev()),
+            Err(e) => listing.problems.push((dir.clone(), e.to_string())),
         }
-        found.dirs.push(dir);
+        listing.dirs.push(dir);
     }
-    found
+    listing
 }
 
 /// Appends the files in `dir` to `files` and returns its subdirectories, both sorted by name.
-fn subdirectories(root: &Root, dir: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<Vec<PathBuf>> {
+fn scan_dir(root: &ConfinedRoot, dir: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<Vec<PathBuf>> {
     let mut entries = root.read_dir(dir)?;
     entries.retain(|entry| !is_ignored(&entry.name));
     entries.sort_unstable_by(|a, b| a.name.cmp(&b.name));
     let mut dirs = Vec::new();
     for entry in entries {
         match entry.kind {
-            Kind::Dir => dirs.push(dir.join(&entry.name)),
-            Kind::File | Kind::Symlink => files.push(dir.join(&entry.name)),
+            FileKind::Dir => dirs.push(dir.join(&entry.name)),
+            FileKind::File | FileKind::Symlink => files.push(dir.join(&entry.name)),
             _ => {}
         }
     }
@@ -62,6 +62,6 @@ fn subdirectories(root: &Root, dir: &Path, files: &mut Vec<PathBuf>) -> std::io:
 /// Returns true for hidden files and for the backup and autosave files of editors.
 pub fn is_ignored(name: &OsStr) -> bool {
     let name = name.as_bytes();
-    let between = name.starts_with(b"#") && name.ends_with(b"#");
-    between || name.starts_with(b".") || name.ends_with(b"~") || name.ends_with(b".bak")
+    let is_autosave = name.starts_with(b"#") && name.ends_with(b"#");
+    is_autosave || name.starts_with(b".") || name.ends_with(b"~") || name.ends_with(b".bak")
 }

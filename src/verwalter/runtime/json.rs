@@ -8,12 +8,17 @@ use serde_json::Value;
 
 /// Parses JSON and returns a warning for the first duplicate key. Warnings and errors have the form
 /// `LINE:COLUMN: message`.
-pub(super) fn read_with_remark(text: &str) -> Result<(Value, Option<String>), String> {
-    let value = serde_json::from_str(text).map_err(place)?;
-    Ok((value, serde_json::from_str::<UniqueKeys>(text).err().map(place)))
+pub(super) fn parse_with_warning(text: &str) -> Result<(Value, Option<String>), String> {
+    let value = serde_json::from_str(text).map_err(format_with_position)?;
+    Ok((
+        value,
+        serde_json::from_str::<DuplicateKeyCheck>(text)
+            .err()
+            .map(format_with_position),
+    ))
 }
 
-fn place(error: serde_json::Error) -> String {
+fn format_with_position(error: serde_json::Error) -> String {
     let message = error.to_string();
     let description = message
         .rsplit_once(" at line ")
@@ -22,11 +27,11 @@ fn place(error: serde_json::Error) -> String {
 }
 
 /// A type that deserializes from any JSON value and fails if an object has a duplicate key.
-struct UniqueKeys;
+struct DuplicateKeyCheck;
 
-impl<'de> Deserialize<'de> for UniqueKeys {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        from.deserialize_any(UniqueKeys)
+impl<'de> Deserialize<'de> for DuplicateKeyCheck {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(DuplicateKeyCheck)
     }
 }
 
@@ -39,7 +44,7 @@ macro_rules! scalars {
     };
 }
 
-impl<'de> Visitor<'de> for UniqueKeys {
+impl<'de> Visitor<'de> for DuplicateKeyCheck {
     type Value = Self;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -57,7 +62,7 @@ impl<'de> Visitor<'de> for UniqueKeys {
         let mut seen = BTreeSet::new();
         while let Some(key) = items.next_key::<String>()? {
             if let Some(key) = seen.replace(key) {
-                return Err(Error::custom(super::twice(&key)));
+                return Err(Error::custom(super::duplicate_key_warning(&key)));
             }
             items.next_value::<Self>()?;
         }

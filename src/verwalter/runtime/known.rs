@@ -13,12 +13,12 @@ use serde_json::{Map, Value};
 use crate::sys::fs::replace;
 
 /// The time for which a directory must be missing before it counts as removed.
-pub const REMOVED: u64 = 30_000;
+pub const REMOVAL_DELAY_MS: u64 = 30_000;
 
 /// The runtime metadata tree and the directories that it was read from.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Known {
+pub struct RuntimeMetadataCache {
     /// The metadata as nested objects, keyed by path component.
     pub tree: Map<String, Value>,
     /// The directories that contain files, by slash-separated key path. For a missing directory, the value is
@@ -26,31 +26,31 @@ pub struct Known {
     dirs: BTreeMap<String, Option<u64>>,
 }
 
-impl Known {
+impl RuntimeMetadataCache {
     /// Creates a cache from a metadata tree, without any directory information.
-    pub fn of(tree: Map<String, Value>) -> Known {
+    pub fn from_tree(tree: Map<String, Value>) -> RuntimeMetadataCache {
         let dirs = BTreeMap::new();
-        Known { tree, dirs }
+        RuntimeMetadataCache { tree, dirs }
     }
 
     /// Returns the value of the file or directory at the key path `keys`.
     pub fn get(&self, keys: &[String]) -> Option<&Value> {
         let (last, parents) = keys.split_last()?;
-        let mut here = &self.tree;
+        let mut current = &self.tree;
         for key in parents {
-            here = here.get(key)?.as_object()?;
+            current = current.get(key)?.as_object()?;
         }
-        here.get(last)
+        current.get(last)
     }
 
     /// Returns true if the parent directory of `keys` is known to contain files.
-    pub(super) fn is_place_of(&self, keys: &[String]) -> bool {
+    pub(super) fn has_parent_dir(&self, keys: &[String]) -> bool {
         let dir = keys.split_last().map(|(_, parents)| parents.join("/"));
         dir.is_some_and(|dir| self.dirs.contains_key(&dir))
     }
 
     /// Marks all ancestor directories of the file at `keys` as present.
-    pub(super) fn hold(&mut self, keys: &[String]) {
+    pub(super) fn mark_file_present(&mut self, keys: &[String]) {
         for end in 0..keys.len() {
             let dir = keys.get(..end).unwrap_or_default().join("/");
             self.dirs.insert(dir, None);
@@ -58,25 +58,29 @@ impl Known {
     }
 
     /// Marks the unreadable directory at `keys` and its previously known subdirectories as present.
-    pub(super) fn hold_all(&mut self, before: &Known, keys: &[String]) {
+    pub(super) fn mark_subtree_present(&mut self, previous: &RuntimeMetadataCache, keys: &[String]) {
         let dir = keys.join("/");
-        let below = before.dirs.keys().filter(|name| is_below(name, &dir));
-        self.dirs.extend(below.map(|name| (name.clone(), None)));
+        let descendants = previous.dirs.keys().filter(|name| is_within(name, &dir));
+        self.dirs.extend(descendants.map(|name| (name.clone(), None)));
     }
 
     /// Keeps the previous metadata of directories whose files disappeared less than `REMOVAL_DELAY_MS` ago.
     /// Returns a message for each such directory.
-    pub(super) fn miss(&mut self, before: &Known, now: u64) -> Vec<String> {
-        let mut said = Vec::new();
-        let mut done: Vec<&str> = Vec::new();
-        for (dir, since) in &before.dirs {
-            if self.dirs.contains_key(dir) || done.iter().any(|above| is_below(dir, above)) {
+    pub(super) fn retain_recently_missing(
+        &mut self,
+        previous: &RuntimeMetadataCache,
+        now: u64,
+    ) -> Vec<String> {
+        let mut messages = Vec::new();
+        let mut handled: Vec<&str> = Vec::new();
+        for (dir, since) in &previous.dirs {
+            if self.dirs.contains_key(dir) || handled.iter().any(|ancestor| is_within(dir, ancestor)) {
                 continue;
             }
-            done.push(dir);
+            handled.push(dir);
             // The clock may have been set back.
             let since = since.filter(|since| *since <= now).unwrap_or(now);
-            if now - since >= REMOVED {
+            if now - since >= REMOVAL_DELAY_MS {
                 continue;
             }
             let keys: Vec<String> = dir
@@ -84,31 +88,32 @@ impl Known {
                 .filter(|key| !key.is_empty())
                 .map(String::from)
                 .collect();
-            match before.get(&keys) {
+            match previous.get(&keys) {
                 Some(value) if self.get(&keys).is_none() => insert(&mut self.tree, &keys, value.clone()),
-                None if keys.is_empty() && self.tree.is_empty() => self.tree.clone_from(&before.tree),
+                None if keys.is_empty() && self.tree.is_empty() => self.tree.clone_from(&previous.tree),
                 _ => continue,
             }
-            let below = before.dirs.keys().filter(|name| is_below(name, dir));
-            self.dirs.extend(below.map(|name| (name.clone(), Some(since))));
-            let (slash, seconds) = (if dir.is_empty() { "" } else { "/" }, REMOVED / 1000);
-            said.push(format!(
+            let descendants = previous.dirs.keys().filter(|name| is_within(name, dir));
+            self.dirs
+                .extend(descendants.map(|name| (name.clone(), Some(since))));
+            let (slash, seconds) = (if dir.is_empty() { "" } else { "/" }, REMOVAL_DELAY_MS / 1000);
+            messages.push(format!(
                 "runtime{slash}{dir}: all files have disappeared; the previous metadata stays active for \
                  {seconds} s"
             ));
         }
-        said
+        messages
     }
 
     /// Loads the cache from disk. Returns an empty cache if the file does not exist, and a one-line error if
     /// the file is unusable.
-    pub fn load(path: &Path) -> Result<Known, String> {
-        let known = match std::fs::read(path) {
+    pub fn load(path: &Path) -> Result<RuntimeMetadataCache, String> {
+        let cache = match std::fs::read(path) {
             Ok(text) => serde_json::from_slice(&text).map_err(io::Error::from),
-            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(Known::default()),
+            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(RuntimeMetadataCache::default()),
             Err(e) => Err(e),
         };
-        known.map_err(|e| format!("{}: {e}; discarding the cached runtime metadata and rebuilding it from runtime/, so no action is \
+        cache.map_err(|e| format!("{}: {e}; discarding the cached runtime metadata and rebuilding it from runtime/, so no action is \
                  needed unless this repeats", path.display()))
     }
 
@@ -133,9 +138,9 @@ pub fn path(storage: &Path) -> PathBuf {
 }
 
 /// Returns true if `dir` is `ancestor` or one of its descendants.
-fn is_below(dir: &str, above: &str) -> bool {
-    let rest = dir.strip_prefix(above);
-    above.is_empty() || rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+fn is_within(dir: &str, ancestor: &str) -> bool {
+    let rest = dir.strip_prefix(ancestor);
+    ancestor.is_empty() || rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 /// Inserts `value` at the key path `keys`. Intermediate values that are not objects are replaced by objects.
@@ -143,14 +148,14 @@ pub(super) fn insert(tree: &mut Map<String, Value>, keys: &[String], value: Valu
     let Some((last, parents)) = keys.split_last() else {
         return;
     };
-    let mut here = tree;
+    let mut current = tree;
     for key in parents {
-        let next = here.entry(key).or_insert(Value::Null);
+        let next = current.entry(key).or_insert(Value::Null);
         if !next.is_object() {
             *next = Value::Object(Map::new());
         }
         let Value::Object(next) = next else { return };
-        here = next;
+        current = next;
     }
-    here.insert(last.clone(), value);
+    current.insert(last.clone(), value);
 }

@@ -16,33 +16,33 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use self::files::Found;
-use self::known::Known;
-use crate::config::guard::MAX_SIZE;
-use crate::sys::path::Root;
+use self::files::MetadataTreeListing;
+use self::known::RuntimeMetadataCache;
+use crate::config::guard::MAX_FILE_BYTES;
+use crate::sys::path::ConfinedRoot;
 
 /// The supported file extensions and their parsers. These extensions are stripped from keys, as is the `.d`
 /// suffix of a directory.
-const FORMATS: &[(&str, Reader)] = &[
-    (".yaml", yaml::read_with_remark),
-    (".yml", yaml::read_with_remark),
-    (".json", json::read_with_remark),
-    (".txt", text),
+const FORMATS: &[(&str, MetadataFileParser)] = &[
+    (".yaml", yaml::parse_with_warning),
+    (".yml", yaml::parse_with_warning),
+    (".json", json::parse_with_warning),
+    (".txt", parse_plain_text),
 ];
 
 /// A parser that returns the value of a file and an optional warning. Errors start with `LINE:COLUMN: ` if
 /// the position is known.
-type Reader = fn(&str) -> Result<(Value, Option<String>), String>;
+type MetadataFileParser = fn(&str) -> Result<(Value, Option<String>), String>;
 
 /// The result of reading the runtime metadata, including any errors and warnings.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Runtime {
+pub struct RuntimeMetadataScan {
     /// The metadata tree, in the form that is cached for the next scan.
-    pub known: Known,
+    pub cache: RuntimeMetadataCache,
     /// One message for each unreadable file or directory, in the form `runtime/FILE:LINE:COLUMN: message`.
     pub problems: Vec<String>,
     /// One warning for each file that was parsed, but possibly not as its author intended.
-    pub remarks: Vec<String>,
+    pub warnings: Vec<String>,
     /// The key paths of unreadable files that have no cached value on this node, so that their content is
     /// unknown.
     pub unread: Vec<Vec<String>>,
@@ -50,9 +50,9 @@ pub struct Runtime {
 
 /// Opens the `runtime` subdirectory of a configuration directory. Returns `None` if it does not exist. Fails
 /// if it is inaccessible or is a dangling symlink.
-pub fn open(config: &Path) -> io::Result<Option<Root>> {
+pub fn open(config: &Path) -> io::Result<Option<ConfinedRoot>> {
     let path = config.join("runtime");
-    match Root::open(&path) {
+    match ConfinedRoot::open(&path) {
         Err(e) if e.kind() == io::ErrorKind::NotFound && path.symlink_metadata().is_err() => Ok(None),
         opened => opened.map(Some),
     }
@@ -63,88 +63,97 @@ pub fn open(config: &Path) -> io::Result<Option<Root>> {
 ///
 /// Unreadable files and recently removed directories keep their values from `previous`. `now` is in
 /// milliseconds since the Unix epoch.
-pub fn read(root: &io::Result<Option<Root>>, before: &Known, now: u64) -> Runtime {
-    let mut runtime = Runtime::default();
-    let (root, found) = match root {
+pub fn read(
+    root: &io::Result<Option<ConfinedRoot>>,
+    previous: &RuntimeMetadataCache,
+    now: u64,
+) -> RuntimeMetadataScan {
+    let mut runtime = RuntimeMetadataScan::default();
+    let (root, listing) = match root {
         Ok(Some(root)) => (Some(root), files::list(root)),
-        Ok(None) => (None, Found::default()),
+        Ok(None) => (None, MetadataTreeListing::default()),
         Err(e) => {
             let problems = vec![(Default::default(), e.to_string())];
             (
                 None,
-                Found {
+                MetadataTreeListing {
                     problems,
-                    ..Found::default()
+                    ..MetadataTreeListing::default()
                 },
             )
         }
     };
-    for (dir, why) in &found.problems {
-        runtime.lose(before, dir, &format!(" {why}"));
-        runtime.known.hold_all(before, &keys(dir));
+    for (dir, reason) in &listing.problems {
+        runtime.report_unreadable(previous, dir, &format!(" {reason}"));
+        runtime.cache.mark_subtree_present(previous, &path_to_keys(dir));
     }
-    let mut paths: Vec<&Path> = found.files.iter().map(|path| path.as_path()).collect();
-    paths.retain(|path| reader(path).is_some());
-    let full = root
-        .map(|root| room::shortage(root, &paths, before))
+    let mut paths: Vec<&Path> = listing.files.iter().map(|path| path.as_path()).collect();
+    paths.retain(|path| parser_for(path).is_some());
+    let over_limit = root
+        .map(|root| room::find_over_limit_files(root, &paths, previous))
         .unwrap_or_default();
-    runtime.problems.extend(full.problems);
+    runtime.problems.extend(over_limit.problems);
     for (root, path) in root
         .iter()
         .flat_map(|root| paths.iter().map(move |path| (root, *path)))
     {
-        let keys = keys(path);
-        runtime.known.hold(&keys);
-        if full.files.contains(path) {
-            runtime.keep(before, &keys);
+        let keys = path_to_keys(path);
+        runtime.cache.mark_file_present(&keys);
+        if over_limit.files.contains(path) {
+            runtime.keep_previous(previous, &keys);
             continue;
         }
-        let Some(reader) = reader(path) else { continue };
-        let value = content(root, path)
-            .and_then(|text| reader(&text))
-            .map(|(value, remark)| {
-                let remark = remark.map(|remark| format!("runtime/{}:{remark}", path.display()));
-                runtime.remarks.extend(remark);
+        let Some(parse) = parser_for(path) else { continue };
+        let value = read_file_text(root, path)
+            .and_then(|text| parse(&text))
+            .map(|(value, warning)| {
+                let warning = warning.map(|warning| format!("runtime/{}:{warning}", path.display()));
+                runtime.warnings.extend(warning);
                 value
             });
         match value {
-            Ok(Value::Null) if before.get(&keys).is_some_and(|value| !value.is_null()) => {
-                runtime.lose(before, path, " the file is empty (write {} if that is intended)");
+            Ok(Value::Null) if previous.get(&keys).is_some_and(|value| !value.is_null()) => {
+                runtime.report_unreadable(
+                    previous,
+                    path,
+                    " the file is empty (write {} if that is intended)",
+                );
             }
-            Ok(value) => known::insert(&mut runtime.known.tree, &keys, value),
+            Ok(value) => known::insert(&mut runtime.cache.tree, &keys, value),
             // The path is a symlink to a directory, or the file was removed after it was listed.
             Err(e) if e.is_empty() => {}
-            Err(e) => runtime.lose(before, path, &e),
+            Err(e) => runtime.report_unreadable(previous, path, &e),
         }
     }
-    let missing = runtime.known.miss(before, now);
+    let missing = runtime.cache.retain_recently_missing(previous, now);
     runtime.problems.extend(missing);
     runtime
 }
 
-impl Runtime {
+impl RuntimeMetadataScan {
     /// Reports `path` as unreadable and keeps its previous value, if there is one.
-    fn lose(&mut self, before: &Known, path: &Path, why: &str) {
-        let kept = match self.keep(before, &keys(path)) {
+    fn report_unreadable(&mut self, previous: &RuntimeMetadataCache, path: &Path, reason: &str) {
+        let suffix = match self.keep_previous(previous, &path_to_keys(path)) {
             true => "; the previous content stays active",
             false => "",
         };
         let (slash, path) = (if path.as_os_str().is_empty() { "" } else { "/" }, path.display());
-        self.problems.push(format!("runtime{slash}{path}:{why}{kept}"));
+        self.problems
+            .push(format!("runtime{slash}{path}:{reason}{suffix}"));
     }
 
     /// Restores the previous value at `keys`. Returns true if there was such a value.
-    fn keep(&mut self, before: &Known, keys: &[String]) -> bool {
-        if keys.is_empty() && !before.tree.is_empty() {
-            self.known.tree.clone_from(&before.tree);
+    fn keep_previous(&mut self, previous: &RuntimeMetadataCache, keys: &[String]) -> bool {
+        if keys.is_empty() && !previous.tree.is_empty() {
+            self.cache.tree.clone_from(&previous.tree);
             return true;
         }
-        let value = before.get(keys);
+        let value = previous.get(keys);
         match value {
-            Some(value) => known::insert(&mut self.known.tree, keys, value.clone()),
+            Some(value) => known::insert(&mut self.cache.tree, keys, value.clone()),
             // A new file in a known directory does not affect any role yet. Files of a version are an
             // exception, because the version may have been added while this node was down.
-            None if before.is_place_of(keys) && !keys.iter().any(|key| is_version(key)) => {}
+            None if previous.has_parent_dir(keys) && !keys.iter().any(|key| is_version(key)) => {}
             None => self.unread.push(keys.to_vec()),
         }
         value.is_some()
@@ -158,27 +167,27 @@ pub fn is_version(key: &str) -> bool {
     digit.is_some_and(|first| first.is_ascii_digit())
 }
 
-fn reader(path: &Path) -> Option<Reader> {
+fn parser_for(path: &Path) -> Option<MetadataFileParser> {
     let name = path.file_name()?.to_str()?;
-    let found = FORMATS.iter().find(|(ending, _)| name.ends_with(ending));
-    found.map(|(_, reader)| *reader)
+    let format = FORMATS.iter().find(|(extension, _)| name.ends_with(extension));
+    format.map(|(_, reader)| *reader)
 }
 
 /// Reads a metadata file as text. An empty error message means that the file does not exist.
-fn content(root: &Root, path: &Path) -> Result<String, String> {
+fn read_file_text(root: &ConfinedRoot, path: &Path) -> Result<String, String> {
     let file = match root.open_read(path) {
         Ok(file) => file,
         Err(e) if e.raw_os_error() == Some(libc::EISDIR) => return Err(String::new()),
-        Err(e) if e.kind() == std::io::ErrorKind::NotFound => return missing(root, path),
+        Err(e) if e.kind() == std::io::ErrorKind::NotFound => return missing_file_error(root, path),
         Err(e) => return Err(format!(" {e}")),
     };
     let mut bytes = Vec::new();
-    let read = file.take(MAX_SIZE as u64 + 1).read_to_end(&mut bytes);
+    let read = file.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes);
     read.map_err(|e| format!(" {e}"))?;
-    if bytes.len() > MAX_SIZE {
+    if bytes.len() > MAX_FILE_BYTES {
         return Err(format!(
             " the file is larger than {} KiB; split it into smaller files",
-            MAX_SIZE >> 10
+            MAX_FILE_BYTES >> 10
         ));
     }
     // Some Windows tools start files with a byte order mark.
@@ -186,16 +195,16 @@ fn content(root: &Root, path: &Path) -> Result<String, String> {
         bytes.drain(..3);
     }
     String::from_utf8(bytes).map_err(|e| {
-        let before = e
+        let valid_prefix = e
             .as_bytes()
             .get(..e.utf8_error().valid_up_to())
             .unwrap_or_default();
-        let line = before.iter().filter(|b| **b == b'\n').count() + 1;
+        let line = valid_prefix.iter().filter(|b| **b == b'\n').count() + 1;
         format!("{line}: the file is not valid UTF-8")
     })
 }
 
-fn missing(root: &Root, path: &Path) -> Result<String, String> {
+fn missing_file_error(root: &ConfinedRoot, path: &Path) -> Result<String, String> {
     match root.read_link(path) {
         Ok(target) => Err(format!(
             " the symbolic link to {} does not resolve to a file under runtime/; put the file there",
@@ -206,24 +215,24 @@ fn missing(root: &Root, path: &Path) -> Result<String, String> {
 }
 
 /// Converts a path to metadata keys by stripping the extension from each component.
-fn keys(path: &Path) -> Vec<String> {
-    let endings = || FORMATS.iter().map(|(ending, _)| *ending).chain([".d"]);
+fn path_to_keys(path: &Path) -> Vec<String> {
+    let extensions = || FORMATS.iter().map(|(extension, _)| *extension).chain([".d"]);
     path.iter()
         .map(|part| {
             let part = part.to_string_lossy();
-            let stripped = endings().find_map(|ending| part.strip_suffix(ending));
+            let stripped = extensions().find_map(|extension| part.strip_suffix(extension));
             stripped.unwrap_or(&part).to_string()
         })
         .collect()
 }
 
 /// Formats the warning for a duplicate key in an object.
-fn twice(key: &str) -> String {
+fn duplicate_key_warning(key: &str) -> String {
     format!("duplicate key {key:?}; the last value is used")
 }
 
-fn text(text: &str) -> Result<(Value, Option<String>), String> {
-    Ok((text.into(), None))
+fn parse_plain_text(parse_plain_text: &str) -> Result<(Value, Option<String>), String> {
+    Ok((parse_plain_text.into(), None))
 }
 
 #[cfg(test)]

@@ -1,12 +1,12 @@
 //! Tests that runtime metadata has the same values, key paths and ignored files as in the original verwalter.
 
 use super::*;
-use crate::sys::fs::tests::Temp;
+use crate::sys::fs::tests::TestTempDir;
 use serde_json::json;
 use std::fs;
 
-fn tree(files: &[(&str, &str)]) -> Temp {
-    let t = Temp::new();
+fn create_tree(files: &[(&str, &str)]) -> TestTempDir {
+    let t = TestTempDir::new();
     for (path, content) in files {
         let path = t.0.join(path);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -15,40 +15,40 @@ fn tree(files: &[(&str, &str)]) -> Temp {
     t
 }
 
-fn read_tree(t: &Temp) -> (Value, Vec<String>) {
-    let runtime = read_after(t, &Known::default(), 0);
-    (runtime.known.tree.into(), runtime.problems)
+fn read_tree(t: &TestTempDir) -> (Value, Vec<String>) {
+    let runtime = read_with_cache(t, &RuntimeMetadataCache::default(), 0);
+    (runtime.cache.tree.into(), runtime.problems)
 }
 
-fn read_after(t: &Temp, before: &Known, now: u64) -> Runtime {
+fn read_with_cache(t: &TestTempDir, previous: &RuntimeMetadataCache, now: u64) -> RuntimeMetadataScan {
     let root = match t.0.exists() {
-        true => Root::open(&t.0).map(Some),
+        true => ConfinedRoot::open(&t.0).map(Some),
         false => Ok(None),
     };
-    read(&root, before, now)
+    read(&root, previous, now)
 }
 
 #[test]
-fn yaml_has_the_values_of_an_ordinary_reader() {
-    let mut seen = 0;
+fn yaml_scalars_match_reference_values() {
+    let mut case_count = 0;
     for line in include_str!("values.tsv").lines() {
         let (text, expected) = line.split_once('\t').unwrap();
         let text: String = serde_json::from_str(text).unwrap();
-        let is = yaml::read(&format!("v: {text}\n"));
+        let actual = yaml::read(&format!("v: {text}\n"));
         match expected {
-            "file skipped" => assert!(is.is_err(), "{text:?}: {is:?}"),
+            "file skipped" => assert!(actual.is_err(), "{text:?}: {actual:?}"),
             value => {
                 let value: Value = serde_json::from_str(value).unwrap();
-                assert_eq!(is, Ok(json!({ "v": value })), "{text:?}");
+                assert_eq!(actual, Ok(json!({ "v": value })), "{text:?}");
             }
         }
-        seen += 1;
+        case_count += 1;
     }
-    assert_eq!(seen, 50);
+    assert_eq!(case_count, 50);
 }
 
 #[test]
-fn what_build_tools_write_is_read() {
+fn parses_yaml_syntax_used_by_build_tools() {
     let text = "\u{feff}# made by a tool\n? key\n: 'it''s'\nlong: >-\n  a\n  b\n\n  c\nlist:\n- &a {x: 1}\n- *a\nwrapped: one\n  two\n...\n";
     let expected =
         json!({"key": "it's", "long": "a b\nc", "list": [{"x": 1}, {"x": 1}], "wrapped": "one two"});
@@ -56,22 +56,28 @@ fn what_build_tools_write_is_read() {
 }
 
 #[test]
-fn a_key_that_stands_twice_is_told_and_the_last_one_counts() {
-    let t = tree(&[("a.yaml", "x: {n: 1}\ny:\n  n: 1\n  n: 2\n"), ("b.yaml", "n: 1")]);
-    let runtime = read_after(&t, &Known::default(), 0);
-    let remark = "runtime/a.yaml:4:3: duplicate key \"n\"; the last value is used";
-    assert_eq!((runtime.remarks, runtime.problems), (vec![remark.into()], vec![]));
-    assert_eq!(runtime.known.tree["a"]["y"]["n"], 2);
+fn duplicate_key_warns_and_last_value_wins() {
+    let t = create_tree(&[("a.yaml", "x: {n: 1}\ny:\n  n: 1\n  n: 2\n"), ("b.yaml", "n: 1")]);
+    let runtime = read_with_cache(&t, &RuntimeMetadataCache::default(), 0);
+    let warning = "runtime/a.yaml:4:3: duplicate key \"n\"; the last value is used";
+    assert_eq!(
+        (runtime.warnings, runtime.problems),
+        (vec![warning.into()], vec![])
+    );
+    assert_eq!(runtime.cache.tree["a"]["y"]["n"], 2);
     let all_kinds = r#"{"x": [null, true, -1, 1, 0.5, "a", {"n": 1}], "n": 1}"#;
-    let t = tree(&[("a.json", "[{\"n\": 1,\n \"n\": 2}]"), ("b.json", all_kinds)]);
-    let runtime = read_after(&t, &Known::default(), 0);
-    let remark = "runtime/a.json:2:4: duplicate key \"n\"; the last value is used";
-    assert_eq!((runtime.remarks, runtime.problems), (vec![remark.into()], vec![]));
-    assert_eq!(runtime.known.tree["a"][0]["n"], 2);
+    let t = create_tree(&[("a.json", "[{\"n\": 1,\n \"n\": 2}]"), ("b.json", all_kinds)]);
+    let runtime = read_with_cache(&t, &RuntimeMetadataCache::default(), 0);
+    let warning = "runtime/a.json:2:4: duplicate key \"n\"; the last value is used";
+    assert_eq!(
+        (runtime.warnings, runtime.problems),
+        (vec![warning.into()], vec![])
+    );
+    assert_eq!(runtime.cache.tree["a"][0]["n"], 2);
 }
 
 #[test]
-fn all_spellings_of_flags_are_values_and_keys_stay_as_written() {
+fn parses_keyword_values_and_preserves_keyword_keys() {
     assert_eq!(
         yaml::read("{TRUE: TRUE, False: FALSE, Null: Null, NULL: [NULL]}"),
         Ok(json!({"TRUE": true, "False": false, "Null": null, "NULL": [null]}))
@@ -79,8 +85,8 @@ fn all_spellings_of_flags_are_values_and_keys_stay_as_written() {
 }
 
 #[test]
-fn a_byte_order_mark_is_no_content() {
-    let t = tree(&[
+fn ignores_byte_order_mark() {
+    let t = create_tree(&[
         ("a.json", "\u{feff}{\"x\": 1}\r\n"),
         ("b.txt", "\u{feff}v1"),
         ("c.yaml", "\u{feff}x: 1\r\n"),
@@ -90,8 +96,8 @@ fn a_byte_order_mark_is_no_content() {
 }
 
 #[test]
-fn paths_are_keys() {
-    let t = tree(&[
+fn maps_file_paths_to_keys() {
+    let t = create_tree(&[
         ("shop/v1.4.json", r#"{"daemons":{"web":{"image":"shop.v1.4"}}}"#),
         ("shop/v1.5/daemons.yaml", "web: {image: shop.v1.5}\n"),
         ("shop/v1.5/limits.d/mem.txt", "512M\n"),
@@ -131,14 +137,14 @@ fn paths_are_keys() {
 }
 
 #[test]
-fn broken_files_are_named_and_the_others_stay() {
-    let t = tree(&[
+fn reports_invalid_files_and_reads_the_rest() {
+    let t = create_tree(&[
         ("shop/broken.json", "{\n\"a\" 1}"),
         ("shop/broken.yaml", "b: 1\na: [1\n"),
         ("shop/inf.yaml", "a: 1\nb: .inf\n"),
         ("shop/good.yaml", "1"),
         ("shop/latin.txt", ""),
-        ("shop/big.txt", &"x".repeat(MAX_SIZE + 1)),
+        ("shop/big.txt", &"x".repeat(MAX_FILE_BYTES + 1)),
     ]);
     fs::write(t.0.join("shop/latin.txt"), b"a\n\xff").unwrap();
     std::os::unix::fs::symlink("/etc/hostname", t.0.join("shop/out.txt")).unwrap();
@@ -162,116 +168,123 @@ fn broken_files_are_named_and_the_others_stay() {
 }
 
 #[test]
-fn what_cannot_be_read_stays_as_it_was() {
-    let t = tree(&[
+fn unreadable_file_keeps_cached_value() {
+    let t = create_tree(&[
         ("shop/v1.yaml", "image: 1"),
         ("shop/v1/more.json", "{\"x\": 1}"),
         ("site/v1/daemons.yaml", "web: {}"),
         ("top.txt", "1"),
     ]);
-    let good = read_after(&t, &Known::default(), 0);
+    let good = read_with_cache(&t, &RuntimeMetadataCache::default(), 0);
     assert_eq!((good.problems.len(), good.unread.len()), (0, 0));
     let link = |target: &str, path: &str| {
         let _ = fs::remove_file(t.0.join(path));
         std::os::unix::fs::symlink(target, t.0.join(path)).unwrap();
     };
-    let breaks: [&dyn Fn(); 5] = [
+    let corruptions: [&dyn Fn(); 5] = [
         &|| fs::write(t.0.join("shop/v1.yaml"), "image: 1\n  port: 2").unwrap(),
         &|| fs::write(t.0.join("shop/v1.yaml"), "").unwrap(),
-        &|| fs::write(t.0.join("shop/v1.yaml"), "x".repeat(MAX_SIZE + 1)).unwrap(),
+        &|| fs::write(t.0.join("shop/v1.yaml"), "x".repeat(MAX_FILE_BYTES + 1)).unwrap(),
         &|| link("nowhere", "shop/v1.yaml"),
         &|| fs::write(t.0.join("shop/v1/more.json"), "").unwrap(),
     ];
-    let mut before = good.known.clone();
-    for (n, break_it) in breaks.iter().enumerate() {
-        break_it();
-        let broken = read_after(&t, &before, 0);
-        assert_eq!(broken.known, good.known, "{n}");
+    let mut previous = good.cache.clone();
+    for (n, corrupt) in corruptions.iter().enumerate() {
+        corrupt();
+        let broken = read_with_cache(&t, &previous, 0);
+        assert_eq!(broken.cache, good.cache, "{n}");
         assert!(
             broken.problems[0].ends_with("; the previous content stays active"),
             "{:?}",
             broken.problems
         );
         assert_eq!(broken.unread.len(), 0);
-        before = broken.known;
+        previous = broken.cache;
     }
     // New files that were never valid have no cached value.
     fs::write(t.0.join("shop/notes.yaml"), "[").unwrap();
     fs::write(t.0.join("shop/v2.yaml"), "[").unwrap();
-    let new = read_after(&t, &before, 0);
+    let new = read_with_cache(&t, &previous, 0);
     assert_eq!(
-        (new.known, new.unread),
-        (before, vec![["shop", "v2"].map(String::from).to_vec()])
+        (new.cache, new.unread),
+        (previous, vec![["shop", "v2"].map(String::from).to_vec()])
     );
     fs::remove_file(t.0.join("shop/notes.yaml")).unwrap();
     fs::remove_file(t.0.join("shop/v2.yaml")).unwrap();
     // A node without a cache has never read these files.
-    let fresh = read_after(&t, &Known::default(), 0);
+    let fresh = read_with_cache(&t, &RuntimeMetadataCache::default(), 0);
     assert_eq!(
         fresh.unread,
         [["shop", "v1"].to_vec(), ["shop", "v1", "more"].to_vec()]
     );
     // The `runtime` directory itself is unreadable.
-    let closed = read(&Err(io::ErrorKind::PermissionDenied.into()), &good.known, 0);
-    assert_eq!((closed.known, closed.problems.len()), (good.known, 1));
-    let unknown = read(&Err(io::ErrorKind::PermissionDenied.into()), &Known::default(), 0);
+    let denied = read(&Err(io::ErrorKind::PermissionDenied.into()), &good.cache, 0);
+    assert_eq!((denied.cache, denied.problems.len()), (good.cache, 1));
+    let unknown = read(
+        &Err(io::ErrorKind::PermissionDenied.into()),
+        &RuntimeMetadataCache::default(),
+        0,
+    );
     assert_eq!(unknown.unread, [Vec::<String>::new()]);
 }
 
 #[test]
-fn a_directory_is_removed_when_it_was_missing_for_a_while() {
-    let t = tree(&[
+fn missing_directory_counts_as_removed_after_delay() {
+    let t = create_tree(&[
         ("shop/v1.yaml", "1"),
         ("shop/v2/a.yaml", "2"),
         ("shop/v2/b/c.yaml", "3"),
         ("site/v1.yaml", "1"),
     ]);
-    let good = read_after(&t, &Known::default(), 0);
+    let good = read_with_cache(&t, &RuntimeMetadataCache::default(), 0);
     fs::remove_dir_all(t.0.join("shop/v2")).unwrap();
-    let first = read_after(&t, &good.known, 5_000);
-    assert_eq!(first.known.tree, good.known.tree);
+    let first = read_with_cache(&t, &good.cache, 5_000);
+    assert_eq!(first.cache.tree, good.cache.tree);
     assert!(
         first.problems[0].starts_with("runtime/shop/v2: all files have disappeared"),
         "{:?}",
         first.problems
     );
     assert_eq!(first.problems.len(), 1);
-    let still = read_after(&t, &first.known, 34_999);
-    assert_eq!(still.known, first.known);
-    let removed = read_after(&t, &still.known, 35_000);
+    let before_deadline = read_with_cache(&t, &first.cache, 34_999);
+    assert_eq!(before_deadline.cache, first.cache);
+    let removed = read_with_cache(&t, &before_deadline.cache, 35_000);
     assert_eq!(
-        Value::from(removed.known.tree.clone()),
+        Value::from(removed.cache.tree.clone()),
         json!({"shop": {"v1": 1}, "site": {"v1": 1}})
     );
     assert_eq!(removed.problems.len(), 0);
     // A single removed file takes effect immediately. Removing the whole tree is delayed.
     fs::remove_file(t.0.join("shop/v1.yaml")).unwrap();
     fs::write(t.0.join("shop/v3.yaml"), "3").unwrap();
-    let replaced = read_after(&t, &removed.known, 40_000);
+    let replaced = read_with_cache(&t, &removed.cache, 40_000);
     assert_eq!(
-        Value::from(replaced.known.tree.clone()),
+        Value::from(replaced.cache.tree.clone()),
         json!({"shop": {"v3": 3}, "site": {"v1": 1}})
     );
     fs::remove_dir_all(&t.0).unwrap();
-    let missing = read_after(&t, &replaced.known, 50_000);
-    assert_eq!(missing.known.tree, replaced.known.tree);
+    let missing = read_with_cache(&t, &replaced.cache, 50_000);
+    assert_eq!(missing.cache.tree, replaced.cache.tree);
     assert_eq!(missing.problems.len(), 1, "{:?}", missing.problems);
-    assert_eq!(read_after(&t, &missing.known, 80_000), Runtime::default());
+    assert_eq!(
+        read_with_cache(&t, &missing.cache, 80_000),
+        RuntimeMetadataScan::default()
+    );
     fs::create_dir(&t.0).unwrap();
 }
 
 #[test]
-fn without_room_the_newest_of_the_largest_is_left_out() {
-    let t = tree(&[("zoo/v1.yaml", "1")]);
+fn size_limit_skips_newest_files_of_largest_application() {
+    let t = create_tree(&[("zoo/v1.yaml", "1")]);
     let text = format!("a: {}", "x".repeat(1 << 19));
     fs::create_dir(t.0.join("app")).unwrap();
     let write = |n: usize| fs::write(t.0.join(format!("app/v{n}.yaml")), &text).unwrap();
     (1..=63).for_each(write);
-    let before = read_after(&t, &Known::default(), 0);
-    assert_eq!(before.problems.len(), 0);
+    let previous = read_with_cache(&t, &RuntimeMetadataCache::default(), 0);
+    assert_eq!(previous.problems.len(), 0);
     (64..=66).for_each(write);
-    let runtime = read_after(&t, &before.known, 0);
-    assert_eq!(runtime.known, before.known);
+    let runtime = read_with_cache(&t, &previous.cache, 0);
+    assert_eq!(runtime.cache, previous.cache);
     assert_eq!(runtime.unread, [["app", "v64"], ["app", "v65"], ["app", "v66"]]);
     let [problem] = &runtime.problems[..] else {
         panic!("{:?}", runtime.problems)
@@ -284,21 +297,24 @@ fn without_room_the_newest_of_the_largest_is_left_out() {
 }
 
 #[test]
-fn a_restart_remembers() {
-    let t = tree(&[("shop/v1.yaml", "1")]);
+fn cache_survives_restart() {
+    let t = create_tree(&[("shop/v1.yaml", "1")]);
     let file = known::path(&t.0);
-    assert_eq!(Known::load(&file), Ok(Known::default()));
-    let known = read_after(&t, &Known::default(), 0).known;
-    known.store(&file).unwrap();
-    assert_eq!(Known::load(&file), Ok(known));
+    assert_eq!(
+        RuntimeMetadataCache::load(&file),
+        Ok(RuntimeMetadataCache::default())
+    );
+    let cache = read_with_cache(&t, &RuntimeMetadataCache::default(), 0).cache;
+    cache.store(&file).unwrap();
+    assert_eq!(RuntimeMetadataCache::load(&file), Ok(cache));
     fs::write(&file, "{").unwrap();
-    assert!(Known::load(&file)
+    assert!(RuntimeMetadataCache::load(&file)
         .unwrap_err()
         .contains("discarding the cached runtime metadata"));
 }
 
 #[test]
-fn bombs_are_ordinary_errors() {
+fn yaml_bombs_fail_with_short_errors() {
     let mut laughs = String::from("a0: &a0 x\n");
     for n in 1..30 {
         laughs += &format!("a{n}: &a{n} [{}]\n", vec![format!("*a{}", n - 1); 9].join(","));
@@ -326,30 +342,33 @@ fn bombs_are_ordinary_errors() {
 }
 
 #[test]
-fn corpus_of_the_fuzzer() {
+fn fuzz_corpus_parses_or_reports_position() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus/runtime_yaml");
-    let mut read = [0, 0];
+    let mut outcome_counts = [0, 0];
     for file in fs::read_dir(dir).unwrap() {
         let path = file.unwrap().path();
         match yaml::read(&fs::read_to_string(&path).unwrap()) {
-            Ok(_) => read[0] += 1,
+            Ok(_) => outcome_counts[0] += 1,
             Err(problem) => {
                 assert!(
                     problem.starts_with(|c: char| c.is_ascii_digit()),
                     "{path:?}: {problem}"
                 );
-                read[1] += 1;
+                outcome_counts[1] += 1;
             }
         }
     }
-    assert!(read[0] > 1 && read[1] > 3, "{read:?}");
+    assert!(
+        outcome_counts[0] > 1 && outcome_counts[1] > 3,
+        "{outcome_counts:?}"
+    );
 }
 
 proptest::proptest! {
     /// The YAML parser has code paths that it assumes to be unreachable. A panic here means that a metadata
     /// file could crash the scheduler process.
     #[test]
-    fn no_text_is_a_panic(text in "[-a:?#&*!|>'\"%@`{}\\[\\], \n\t~.<=0x]{0,40}") {
+    fn arbitrary_yaml_does_not_panic(text in "[-a:?#&*!|>'\"%@`{}\\[\\], \n\t~.<=0x]{0,40}") {
         let _ = yaml::read(&text);
     }
 }

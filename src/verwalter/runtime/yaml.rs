@@ -14,111 +14,119 @@ use crate::config::guard::{MAX_DEPTH, MAX_NODES};
 use crate::verwalter::schedule::canonical;
 
 /// The number of string bytes that count as one value towards `MAX_NODES`.
-const TEXT: usize = 64;
+const BYTES_PER_NODE: usize = 64;
 
 /// Parses YAML and discards the warning. Used for tests and fuzzing.
 #[cfg(any(test, feature = "internals"))]
 pub fn read(text: &str) -> Result<Value, String> {
-    read_with_remark(text).map(|(value, _)| value)
+    parse_with_warning(text).map(|(value, _)| value)
 }
 
 /// Parses the first YAML document. Empty input yields null.
 ///
 /// Also returns a warning for the first duplicate key. YAML forbids duplicate keys, but such files exist in
 /// practice. Warnings and errors have the form `LINE:COLUMN: message`.
-pub(super) fn read_with_remark(text: &str) -> Result<(Value, Option<String>), String> {
-    let mut remark = None;
+pub(super) fn parse_with_warning(text: &str) -> Result<(Value, Option<String>), String> {
+    let mut warning = None;
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut parser = Parser::new_from_str(text);
-    let mut builder = Builder::default();
+    let mut builder = YamlToJsonBuilder::default();
     loop {
-        let (event, at) = parser.next_token().map_err(|e| place(e.marker(), e.info()))?;
+        let (event, at) = parser
+            .next_token()
+            .map_err(|e| format_with_position(e.marker(), e.info()))?;
         if matches!(event, Event::DocumentEnd | Event::StreamEnd) {
-            return Ok((builder.result, remark));
+            return Ok((builder.result, warning));
         }
-        builder.event(event).map_err(|e| place(&at, &e))?;
-        if let Some(key) = builder.twice.take().filter(|_| remark.is_none()) {
-            remark = Some(place(&at, &super::twice(&key)));
+        builder
+            .handle_event(event)
+            .map_err(|e| format_with_position(&at, &e))?;
+        if let Some(key) = builder.duplicate_key.take().filter(|_| warning.is_none()) {
+            warning = Some(format_with_position(&at, &super::duplicate_key_warning(&key)));
         }
     }
 }
 
-fn place(at: &Marker, what: &str) -> String {
-    format!("{}:{}: {}", at.line(), at.col() + 1, what.replace('\n', " "))
+fn format_with_position(at: &Marker, message: &str) -> String {
+    format!("{}:{}: {}", at.line(), at.col() + 1, message.replace('\n', " "))
 }
 
 /// A YAML sequence or mapping whose end has not been parsed yet.
-struct Open {
+struct OpenYamlCollection {
     anchor: usize,
     /// The total weight of the values inside this collection, counted towards `MAX_NODES`.
     weight: usize,
-    items: Items,
+    items: YamlCollectionItems,
 }
 
-enum Items {
+enum YamlCollectionItems {
     List(Vec<Value>),
     /// The entries so far, and the key that is waiting for its value.
     Mapping(Map<String, Value>, Option<String>),
 }
 
 #[derive(Default)]
-struct Builder {
-    open: Vec<Open>,
+struct YamlToJsonBuilder {
+    open: Vec<OpenYamlCollection>,
     /// The anchored values and their weights, by anchor ID.
     anchors: HashMap<usize, (Value, usize)>,
     /// The weight of all values parsed so far, with aliases expanded.
-    total: usize,
+    total_weight: usize,
     /// The key that was just parsed, if the mapping already contains it.
-    twice: Option<String>,
+    duplicate_key: Option<String>,
     result: Value,
 }
 
-impl Builder {
-    fn event(&mut self, event: Event) -> Result<(), String> {
-        match event {
+impl YamlToJsonBuilder {
+    fn handle_event(&mut self, handle_event: Event) -> Result<(), String> {
+        match handle_event {
             Event::Scalar(text, style, anchor, tag) => {
-                let weight = 1 + text.len() / TEXT;
+                let weight = 1 + text.len() / BYTES_PER_NODE;
                 // Keys always become strings, so keep the spelling of keywords such as `TRUE` and `Null`.
-                let is_word = ["True", "TRUE", "False", "FALSE", "Null", "NULL"].contains(&&*text);
-                let value = match is_word && self.awaits_key() {
+                let is_keyword = ["True", "TRUE", "False", "FALSE", "Null", "NULL"].contains(&&*text);
+                let value = match is_keyword && self.expects_key() {
                     true => Value::String(text),
-                    false => scalar(text, style, tag.as_ref())?,
+                    false => parse_scalar(text, style, tag.as_ref())?,
                 };
-                self.add(value, weight, anchor)
+                self.add_scalar(value, weight, anchor)
             }
             Event::Alias(anchor) => {
-                let found = self.anchors.get(&anchor);
-                let (_, weight) = found
+                let anchored = self.anchors.get(&anchor);
+                let (_, weight) = anchored
                     .ok_or("the alias refers to a value that contains it; remove the circular reference")?;
                 // Check the limit before copying the anchored value.
-                self.count(*weight)?;
+                self.add_weight(*weight)?;
                 let (value, weight) = self.anchors.get(&anchor).cloned().unwrap_or_default();
-                self.put(value, weight)
+                self.push_value(value, weight)
             }
-            Event::SequenceStart(anchor, _) => self.begin(anchor, Items::List(Vec::new())),
-            Event::MappingStart(anchor, _) => self.begin(anchor, Items::Mapping(Map::new(), None)),
-            Event::SequenceEnd | Event::MappingEnd => self.end(),
+            Event::SequenceStart(anchor, _) => {
+                self.begin_collection(anchor, YamlCollectionItems::List(Vec::new()))
+            }
+            Event::MappingStart(anchor, _) => {
+                self.begin_collection(anchor, YamlCollectionItems::Mapping(Map::new(), None))
+            }
+            Event::SequenceEnd | Event::MappingEnd => self.end_collection(),
             _ => Ok(()),
         }
     }
 
-    fn awaits_key(&self) -> bool {
+    fn expects_key(&self) -> bool {
         matches!(
             self.open.last().map(|open| &open.items),
-            Some(Items::Mapping(_, None))
+            Some(YamlCollectionItems::Mapping(_, None))
         )
     }
 
-    fn begin(&mut self, anchor: usize, items: Items) -> Result<(), String> {
+    fn begin_collection(&mut self, anchor: usize, items: YamlCollectionItems) -> Result<(), String> {
         if self.open.len() >= MAX_DEPTH {
             return Err(format!(
                 "nested deeper than {MAX_DEPTH} levels; flatten the structure"
             ));
         }
-        if self.awaits_key() {
+        if self.expects_key() {
             return Err("a list or mapping cannot be a key".into());
         }
-        self.open.push(Open {
+        self.open.push(OpenYamlCollection {
             anchor,
             weight: 0,
             items,
@@ -126,29 +134,29 @@ impl Builder {
         Ok(())
     }
 
-    fn end(&mut self) -> Result<(), String> {
+    fn end_collection(&mut self) -> Result<(), String> {
         let Some(open) = self.open.pop() else {
             return Ok(());
         };
         let value = match open.items {
-            Items::List(items) => Value::Array(items),
-            Items::Mapping(items, _) => Value::Object(items),
+            YamlCollectionItems::List(items) => Value::Array(items),
+            YamlCollectionItems::Mapping(items, _) => Value::Object(items),
         };
         // The items of the collection have already been counted.
-        self.count(1)?;
-        self.remember(&value, open.weight + 1, open.anchor);
-        self.put(value, open.weight + 1)
+        self.add_weight(1)?;
+        self.store_anchor(&value, open.weight + 1, open.anchor);
+        self.push_value(value, open.weight + 1)
     }
 
-    fn add(&mut self, value: Value, weight: usize, anchor: usize) -> Result<(), String> {
-        self.count(weight)?;
-        self.remember(&value, weight, anchor);
-        self.put(value, weight)
+    fn add_scalar(&mut self, value: Value, weight: usize, anchor: usize) -> Result<(), String> {
+        self.add_weight(weight)?;
+        self.store_anchor(&value, weight, anchor);
+        self.push_value(value, weight)
     }
 
-    fn count(&mut self, weight: usize) -> Result<(), String> {
-        self.total += weight;
-        match self.total > MAX_NODES {
+    fn add_weight(&mut self, weight: usize) -> Result<(), String> {
+        self.total_weight += weight;
+        match self.total_weight > MAX_NODES {
             true => Err(format!(
                 "more than {MAX_NODES} values after expanding aliases; use fewer aliases or split the \
                  file"
@@ -157,26 +165,26 @@ impl Builder {
         }
     }
 
-    fn remember(&mut self, value: &Value, weight: usize, anchor: usize) {
+    fn store_anchor(&mut self, value: &Value, weight: usize, anchor: usize) {
         if anchor != 0 {
             self.anchors.insert(anchor, (value.clone(), weight));
         }
     }
 
     /// Adds `value` to the innermost open collection, or makes it the result if no collection is open.
-    fn put(&mut self, value: Value, weight: usize) -> Result<(), String> {
+    fn push_value(&mut self, value: Value, weight: usize) -> Result<(), String> {
         let Some(open) = self.open.last_mut() else {
             self.result = value;
             return Ok(());
         };
         open.weight += weight;
         match &mut open.items {
-            Items::List(items) => items.push(value),
-            Items::Mapping(items, key) => match key.take() {
+            YamlCollectionItems::List(items) => items.push(value),
+            YamlCollectionItems::Mapping(items, key) => match key.take() {
                 Some(key) => drop(items.insert(key, value)),
                 None => {
                     *key = Some(key_text(value)?);
-                    self.twice = key.as_ref().filter(|key| items.contains_key(*key)).cloned();
+                    self.duplicate_key = key.as_ref().filter(|key| items.contains_key(*key)).cloned();
                 }
             },
         }
@@ -187,14 +195,14 @@ impl Builder {
 fn key_text(value: Value) -> Result<String, String> {
     match value {
         Value::String(text) => Ok(text),
-        Value::Bool(_) | Value::Number(_) => Ok(canonical::text(&value)),
+        Value::Bool(_) | Value::Number(_) => Ok(canonical::to_json(&value)),
         Value::Null => Err("null cannot be a key; put it in quotes".into()),
         Value::Array(_) | Value::Object(_) => Err("a list or mapping cannot be a key".into()),
     }
 }
 
 /// Converts a YAML scalar to JSON. Quoted, block and tagged scalars are always strings.
-fn scalar(text: String, style: TScalarStyle, tag: Option<&Tag>) -> Result<Value, String> {
+fn parse_scalar(text: String, style: TScalarStyle, tag: Option<&Tag>) -> Result<Value, String> {
     if style != TScalarStyle::Plain || tag.is_some() {
         return Ok(Value::String(text));
     }
@@ -202,12 +210,12 @@ fn scalar(text: String, style: TScalarStyle, tag: Option<&Tag>) -> Result<Value,
         "" | "~" | "null" | "Null" | "NULL" => Ok(Value::Null),
         "true" | "True" | "TRUE" => Ok(Value::Bool(true)),
         "false" | "False" | "FALSE" => Ok(Value::Bool(false)),
-        _ => number(&text).map(|number| number.unwrap_or(Value::String(text))),
+        _ => parse_number(&text).map(|number| number.unwrap_or(Value::String(text))),
     }
 }
 
 /// Parses a YAML number. Returns `None` if `text` is not a number.
-fn number(text: &str) -> Result<Option<Value>, String> {
+fn parse_number(text: &str) -> Result<Option<Value>, String> {
     let unsigned = text.trim_start_matches(['-', '+', '.']);
     if matches!(unsigned, "inf" | "Inf" | "INF" | "nan" | "NaN" | "NAN") && text.contains('.') {
         return Err(format!("{text} cannot be represented in JSON; put it in quotes"));
@@ -216,11 +224,11 @@ fn number(text: &str) -> Result<Option<Value>, String> {
         let digits = text.strip_prefix(prefix)?;
         i64::from_str_radix(digits.strip_prefix('+').map_or(digits, |_| ""), radix).ok()
     };
-    let whole = radix("0x", 16)
+    let integer = radix("0x", 16)
         .or_else(|| radix("0o", 8))
         .or_else(|| text.parse().ok());
-    if let Some(whole) = whole {
-        return Ok(Some(whole.into()));
+    if let Some(integer) = integer {
+        return Ok(Some(integer.into()));
     }
     if !text.bytes().all(|b| b.is_ascii_digit() || b"+-.eE".contains(&b)) {
         return Ok(None);

@@ -10,54 +10,56 @@ use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use flate2::Compression;
 
-use super::{disk, Schedule, MAX_SIZE};
-use crate::sys::calendar::Date;
+use super::{disk, Schedule, MAX_SCHEDULE_BYTES};
+use crate::sys::calendar::UtcDateTime;
 use crate::sys::fs::replace;
 
 /// The file name suffix of every backup.
-const ENDING: &str = ".json.gz";
+const BACKUP_SUFFIX: &str = ".json.gz";
 /// The name prefix of each backup series, and the number of backups to retain in that series.
-const KINDS: [(&str, usize); 3] = [("hourly-", 36), ("daily-", 14), ("weekly-", 12)];
+const BACKUP_SERIES: [(&str, usize); 3] = [("hourly-", 36), ("daily-", 14), ("weekly-", 12)];
 
 /// Creates any missing backups for the current hour, day and week, and removes expired ones. If no backup is
 /// missing, this only lists the directory once.
 ///
 /// Fails with a one-line status message if a backup cannot be written.
-pub fn keep(storage: &Path, schedule: &Schedule, now: Date) -> Result<(), String> {
+pub fn rotate(storage: &Path, schedule: &Schedule, now: UtcDateTime) -> Result<(), String> {
     let dir = directory(storage);
-    let there = names(storage);
-    let stamps = [hour(now), day(now), week(now)];
-    let wanted = KINDS
+    let existing = names(storage);
+    let stamps = [format_hour(now), format_day(now), format_week(now)];
+    let current_names = BACKUP_SERIES
         .iter()
         .zip(stamps)
-        .map(|((kind, _), stamp)| format!("{kind}{stamp}"));
-    let missing: Vec<String> = wanted.filter(|name| !there.contains(name)).collect();
+        .map(|((prefix, _), stamp)| format!("{prefix}{stamp}"));
+    let missing: Vec<String> = current_names.filter(|name| !existing.contains(name)).collect();
     if missing.is_empty() {
         return Ok(());
     }
     let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
-    let packed = encoder
+    let compressed = encoder
         .write_all(schedule.to_json().as_bytes())
         .and_then(|()| encoder.finish());
-    let done = packed.and_then(|packed| {
-        let mut files = missing.iter().map(|name| dir.join(format!("{name}{ENDING}")));
-        files.try_for_each(|file| replace(&file, &packed, disk::MODE))
+    let result = compressed.and_then(|compressed| {
+        let mut files = missing
+            .iter()
+            .map(|name| dir.join(format!("{name}{BACKUP_SUFFIX}")));
+        files.try_for_each(|file| replace(&file, &compressed, disk::SCHEDULE_FILE_MODE))
     });
-    done.map_err(|e| {
+    result.map_err(|e| {
         format!(
             "cannot back up the schedule to {}: {e}; scheduling continues, but check free space and \
          permissions in that directory",
             dir.display()
         )
     })?;
-    for (kind, count) in KINDS {
+    for (prefix, count) in BACKUP_SERIES {
         let old: Vec<String> = names(storage)
             .into_iter()
-            .filter(|name| name.starts_with(kind))
+            .filter(|name| name.starts_with(prefix))
             .collect();
         for name in old.iter().take(old.len().saturating_sub(count)) {
             // If the removal fails, it is retried when the next backup is created.
-            let _ = std::fs::remove_file(dir.join(format!("{name}{ENDING}")));
+            let _ = std::fs::remove_file(dir.join(format!("{name}{BACKUP_SUFFIX}")));
         }
     }
     Ok(())
@@ -72,8 +74,8 @@ pub fn names(storage: &Path) -> Vec<String> {
         .flatten();
     let files = entries.filter_map(|entry| entry.file_name().into_string().ok());
     let mut names: Vec<String> = files
-        .filter_map(|file| file.strip_suffix(ENDING).map(str::to_string))
-        .filter(|name| KINDS.iter().any(|(kind, _)| name.starts_with(kind)))
+        .filter_map(|file| file.strip_suffix(BACKUP_SUFFIX).map(str::to_string))
+        .filter(|name| BACKUP_SERIES.iter().any(|(prefix, _)| name.starts_with(prefix)))
         .collect();
     names.sort_unstable();
     names
@@ -83,7 +85,7 @@ pub fn names(storage: &Path) -> Vec<String> {
 /// valid backup name.
 pub fn path(storage: &Path, name: &str) -> Option<PathBuf> {
     let valid = !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
-    valid.then(|| directory(storage).join(format!("{name}{ENDING}")))
+    valid.then(|| directory(storage).join(format!("{name}{BACKUP_SUFFIX}")))
 }
 
 /// Reads the backup called `name`. Fails if it is missing or corrupt.
@@ -91,10 +93,10 @@ pub fn read(storage: &Path, name: &str) -> Result<Schedule, String> {
     let file = path(storage, name).and_then(|path| std::fs::File::open(path).ok());
     let file = file.ok_or("no such schedule backup; `verwalter diff list` lists them")?;
     let mut text = Vec::new();
-    let unpacked = GzDecoder::new(file)
-        .take(MAX_SIZE as u64 + 1)
+    let decompressed = GzDecoder::new(file)
+        .take(MAX_SCHEDULE_BYTES as u64 + 1)
         .read_to_end(&mut text);
-    unpacked.map_err(|e| format!("{name}: {e}"))?;
+    decompressed.map_err(|e| format!("{name}: {e}"))?;
     Schedule::read(&text).map_err(|e| format!("{name}: {e}"))
 }
 
@@ -102,23 +104,23 @@ fn directory(storage: &Path) -> PathBuf {
     disk::path(storage).with_file_name("")
 }
 
-fn hour(now: Date) -> String {
-    format!("{}T{:02}", day(now), now.hour)
+fn format_hour(now: UtcDateTime) -> String {
+    format!("{}T{:02}", format_day(now), now.hour)
 }
 
-fn day(now: Date) -> String {
+fn format_day(now: UtcDateTime) -> String {
     format!("{:04}{:02}{:02}", now.year, now.month, now.day)
 }
 
 /// Formats the year and the week number, like `%W` in strftime(3). Week 1 starts on the first Monday, and
 /// earlier days are in week 0.
-fn week(now: Date) -> String {
-    let first = Date {
+fn format_week(now: UtcDateTime) -> String {
+    let new_year = UtcDateTime {
         month: 1,
         day: 1,
         ..now
     };
-    let day_of_year = (now.to_seconds() - first.to_seconds()) / 86_400;
+    let day_of_year = (now.to_seconds() - new_year.to_seconds()) / 86_400;
     // 1 January 1970 was a Thursday.
     let since_monday = (now.to_seconds().div_euclid(86_400) + 3).rem_euclid(7);
     format!("{:04}w{:02}", now.year, (day_of_year + 7 - since_monday) / 7)
@@ -127,7 +129,7 @@ fn week(now: Date) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
     use std::io::Read;
 
     fn schedule() -> Schedule {
@@ -136,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn weeks_are_those_of_strftime() {
+    fn week_numbers_match_strftime() {
         for (date, expected) in [
             ("2031-04-05T06:07:08Z", "2031w13"),
             ("2026-01-01T00:00:00Z", "2026w00"),
@@ -145,20 +147,25 @@ mod tests {
             ("2024-01-01T00:00:00Z", "2024w01"),
             ("2024-12-31T12:00:00Z", "2024w53"),
         ] {
-            assert_eq!(week(Date::parse(date).unwrap()), expected, "{date}");
+            assert_eq!(format_week(UtcDateTime::parse(date).unwrap()), expected, "{date}");
         }
     }
 
     #[test]
-    fn one_of_each_hour_day_and_week_is_kept_and_not_for_ever() {
-        let t = Temp::new();
+    fn creates_one_backup_per_period_and_removes_expired_backups() {
+        let t = TestTempDir::new();
         disk::store(&t.0, &schedule()).unwrap();
-        let start = Date::parse("2031-04-05T06:07:08Z").unwrap().to_seconds();
+        let start = UtcDateTime::parse("2031-04-05T06:07:08Z").unwrap().to_seconds();
         for half_hours in 0..80 {
-            keep(&t.0, &schedule(), Date::from_seconds(start + half_hours * 1800)).unwrap();
+            rotate(
+                &t.0,
+                &schedule(),
+                UtcDateTime::from_seconds(start + half_hours * 1800),
+            )
+            .unwrap();
         }
         let names = names(&t.0);
-        let count = |kind: &str| names.iter().filter(|name| name.starts_with(kind)).count();
+        let count = |prefix: &str| names.iter().filter(|name| name.starts_with(prefix)).count();
         assert_eq!(
             (count("hourly-"), count("daily-"), count("weekly-")),
             (36, 2, 1),

@@ -15,10 +15,10 @@ use serde_json::ser::{Formatter, Serializer};
 use sha1::{Digest, Sha1};
 
 /// The maximum number of digits before the decimal point in a float that is written without an exponent.
-const MOST_DIGITS: i32 = 21;
+const MAX_INTEGER_DIGITS: i32 = 21;
 /// The maximum number of leading zeros after the decimal point in a float that is written without an
 /// exponent.
-const MOST_ZEROS: i32 = 5;
+const MAX_LEADING_ZEROS: i32 = 5;
 
 /// Returns the SHA-1 hash of canonical JSON as 40 lowercase hexadecimal digits.
 pub fn hash(text: &str) -> String {
@@ -27,23 +27,23 @@ pub fn hash(text: &str) -> String {
 }
 
 /// Serializes `value` as canonical JSON. Infinity and NaN become null, because JSON cannot represent them.
-pub fn text(value: &impl Serialize) -> String {
+pub fn to_json(value: &impl Serialize) -> String {
     let mut out = Vec::new();
     // Serialization fails only if the writer or a map fails, which cannot happen here.
-    let _ = value.serialize(&mut Serializer::with_formatter(&mut out, Canonical));
+    let _ = value.serialize(&mut Serializer::with_formatter(&mut out, CanonicalJsonFormatter));
     String::from_utf8(out).unwrap_or_default()
 }
 
-struct Canonical;
+struct CanonicalJsonFormatter;
 
-impl Formatter for Canonical {
+impl Formatter for CanonicalJsonFormatter {
     fn write_f64<W: ?Sized + io::Write>(&mut self, writer: &mut W, value: f64) -> io::Result<()> {
-        writer.write_all(float(value).as_bytes())
+        writer.write_all(format_float(value).as_bytes())
     }
 }
 
 /// Formats a finite float in canonical form.
-pub fn float(value: f64) -> String {
+pub fn format_float(value: f64) -> String {
     // `{:e}` produces the shortest digits that round-trip, such as `-1.25e-7`.
     let shortest = format!("{value:e}");
     let (mantissa, exponent) = shortest.split_once('e').unwrap_or((&shortest, "0"));
@@ -54,17 +54,17 @@ pub fn float(value: f64) -> String {
     let digits = mantissa.replace('.', "");
     // The position of the decimal point, counted from the first digit.
     let point = exponent.parse::<i32>().unwrap_or(0).saturating_add(1);
-    if !(-MOST_ZEROS..=MOST_DIGITS).contains(&point) {
+    if !(-MAX_LEADING_ZEROS..=MAX_INTEGER_DIGITS).contains(&point) {
         return shortest;
     }
-    let Ok(whole) = usize::try_from(point) else {
+    let Ok(integer_len) = usize::try_from(point) else {
         return format!("{sign}0.{}{digits}", "0".repeat(point.unsigned_abs() as usize));
     };
-    match digits.split_at_checked(whole) {
+    match digits.split_at_checked(integer_len) {
         Some(("", fraction)) => format!("{sign}0.{fraction}"),
-        Some((whole, "")) => format!("{sign}{whole}.0"),
-        Some((whole, fraction)) => format!("{sign}{whole}.{fraction}"),
-        None => format!("{sign}{digits}{}.0", "0".repeat(whole - digits.len())),
+        Some((integer_len, "")) => format!("{sign}{integer_len}.0"),
+        Some((integer_len, fraction)) => format!("{sign}{integer_len}.{fraction}"),
+        None => format!("{sign}{digits}{}.0", "0".repeat(integer_len - digits.len())),
     }
 }
 
@@ -74,11 +74,11 @@ mod tests {
     use serde_json::Value;
 
     fn hash_of(json: &str) -> String {
-        hash(&text(&serde_json::from_str::<Value>(json).unwrap()))
+        hash(&to_json(&serde_json::from_str::<Value>(json).unwrap()))
     }
 
     #[test]
-    fn hashes_are_those_of_the_format() {
+    fn hashes_match_reference_values() {
         assert_eq!(hash_of("{}"), "bf21a9e8fbc5a3846fb05b4fa0859e0917b2202f");
         let text = concat!(
             r#"{"nodes":{"alpha":{"roles":{"web":{"daemons":{"http":{"config":"/cfg/http.yaml","image":"web.v2","instances":2}}}}}},"#,
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_have_one_text() {
+    fn numbers_have_canonical_format() {
         for (value, text) in [
             (1.0, "1.0"),
             (0.1, "0.1"),
@@ -109,25 +109,28 @@ mod tests {
             (-12.5, "-12.5"),
             (f64::MAX, "1.7976931348623157e308"),
         ] {
-            assert_eq!(float(value), text);
+            assert_eq!(format_float(value), text);
             assert_eq!(text.parse::<f64>().unwrap().to_bits(), value.to_bits());
         }
-        let text_of = |text: &str| super::text(&serde_json::from_str::<Value>(text).unwrap());
+        let canonicalize = |text: &str| super::to_json(&serde_json::from_str::<Value>(text).unwrap());
         assert_eq!(
-            text_of("[18446744073709551615, 18446744073709551616, -9223372036854775808, 1E2, 1.50]"),
+            canonicalize("[18446744073709551615, 18446744073709551616, -9223372036854775808, 1E2, 1.50]"),
             "[18446744073709551615,18446744073709552000.0,-9223372036854775808,100.0,1.5]"
         );
-        assert_eq!(text_of(r#""\u00e9\/\n\u0001\u007f""#), "\"é/\\n\\u0001\u{7f}\"");
+        assert_eq!(
+            canonicalize(r#""\u00e9\/\n\u0001\u007f""#),
+            "\"é/\\n\\u0001\u{7f}\""
+        );
     }
 
     proptest::proptest! {
         #[test]
-        fn numbers_read_back_as_they_were(bits in proptest::prelude::any::<u64>()) {
+        fn floats_round_trip(bits in proptest::prelude::any::<u64>()) {
             let value = f64::from_bits(bits);
             if value.is_finite() {
-                let text = float(value);
-                let back: Value = serde_json::from_str(&text).unwrap();
-                assert_eq!(back.as_f64().map(f64::to_bits), Some(bits), "{text}");
+                let text = format_float(value);
+                let parsed: Value = serde_json::from_str(&text).unwrap();
+                assert_eq!(parsed.as_f64().map(f64::to_bits), Some(bits), "{text}");
                 assert!(text.contains(['.', 'e']), "{text} would be read as a whole number");
             }
         }

@@ -11,7 +11,7 @@ use crate::verwalter::roles;
 /// The kind of change to a role on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum What {
+pub enum RoleChangeKind {
     /// The role is added to the node.
     Added,
     /// The role is removed from the node.
@@ -22,7 +22,7 @@ pub enum What {
 
 /// The old and the new value of a changed variable. A missing value is `null`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Variable {
+pub struct VariableChange {
     /// The dotted path of the variable, such as `daemons.web.instances`.
     pub name: String,
     /// The value in the active schedule.
@@ -33,43 +33,52 @@ pub struct Variable {
 
 /// A role on a node that a new schedule would render differently.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Change {
+pub struct RoleChange {
     /// The hostname of the node.
     pub node: String,
     /// The name of the role.
     pub role: String,
     /// The kind of change: added, removed or changed.
-    pub what: What,
+    #[serde(rename = "what")]
+    pub kind: RoleChangeKind,
     /// The variables whose values differ between the two schedules.
-    pub variables: Vec<Variable>,
+    pub variables: Vec<VariableChange>,
 }
 
 /// Returns all differences between two schedules, sorted by node and role. Variables are compared after
 /// merging, as templates see them.
-pub fn changes(before: &Map<String, Value>, after: &Map<String, Value>) -> Vec<Change> {
+pub fn diff_schedules(before: &Map<String, Value>, after: &Map<String, Value>) -> Vec<RoleChange> {
     let nodes = |data: &Map<String, Value>| -> BTreeSet<String> {
         let nodes = data.get("nodes").and_then(Value::as_object);
         nodes.into_iter().flat_map(Map::keys).cloned().collect()
     };
     let mut changes = Vec::new();
     for node in nodes(before).union(&nodes(after)) {
-        let (old, new) = (roles::of_node(before, node, ""), roles::of_node(after, node, ""));
+        let (old, new) = (
+            roles::roles_for_node(before, node, ""),
+            roles::roles_for_node(after, node, ""),
+        );
         let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
         for role in names {
             let mut variables = Vec::new();
             let empty = Map::new();
-            let (was, is) = (old.get(role), new.get(role));
-            compare("", was.unwrap_or(&empty), is.unwrap_or(&empty), &mut variables);
-            let what = match (was, is) {
-                (None, _) => What::Added,
-                (_, None) => What::Removed,
+            let (old_value, new_value) = (old.get(role), new.get(role));
+            collect_differences(
+                "",
+                old_value.unwrap_or(&empty),
+                new_value.unwrap_or(&empty),
+                &mut variables,
+            );
+            let kind = match (old_value, new_value) {
+                (None, _) => RoleChangeKind::Added,
+                (_, None) => RoleChangeKind::Removed,
                 _ if variables.is_empty() => continue,
-                _ => What::Changed,
+                _ => RoleChangeKind::Changed,
             };
-            changes.push(Change {
+            changes.push(RoleChange {
                 node: node.clone(),
                 role: role.clone(),
-                what,
+                kind,
                 variables,
             });
         }
@@ -78,46 +87,59 @@ pub fn changes(before: &Map<String, Value>, after: &Map<String, Value>) -> Vec<C
 }
 
 /// Returns the first value that differs between two schedules.
-pub fn first(before: &Map<String, Value>, after: &Map<String, Value>) -> Option<Variable> {
-    let mut found = Vec::new();
-    compare("schedule.", before, after, &mut found);
-    found.into_iter().next()
+pub fn first_difference(before: &Map<String, Value>, after: &Map<String, Value>) -> Option<VariableChange> {
+    let mut differences = Vec::new();
+    collect_differences("schedule.", before, after, &mut differences);
+    differences.into_iter().next()
 }
 
-fn compare(parent: &str, before: &Map<String, Value>, after: &Map<String, Value>, found: &mut Vec<Variable>) {
+fn collect_differences(
+    parent: &str,
+    before: &Map<String, Value>,
+    after: &Map<String, Value>,
+    differences: &mut Vec<VariableChange>,
+) {
     let names: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
     for name in names {
-        let (was, is) = (before.get(name), after.get(name));
-        if was == is || (parent.is_empty() && matches!(&**name, "role" | "node" | "timestamp")) {
+        let (old_value, new_value) = (before.get(name), after.get(name));
+        if old_value == new_value || (parent.is_empty() && matches!(&**name, "role" | "node" | "timestamp")) {
             continue;
         }
         let name = format!("{parent}{name}");
-        if let (Some(Value::Object(was)), Some(Value::Object(is))) = (was, is) {
-            compare(&format!("{name}."), was, is, found);
+        if let (Some(Value::Object(old_value)), Some(Value::Object(new_value))) = (old_value, new_value) {
+            collect_differences(&format!("{name}."), old_value, new_value, differences);
             continue;
         }
-        found.push(Variable {
+        differences.push(VariableChange {
             name,
-            before: was.cloned().unwrap_or_default(),
-            after: is.cloned().unwrap_or_default(),
+            before: old_value.cloned().unwrap_or_default(),
+            after: new_value.cloned().unwrap_or_default(),
         });
     }
 }
 
 /// Formats changes for display, with one line per role and one line per changed variable. The variables of
 /// removed roles are omitted.
-pub fn text(changes: &[Change]) -> String {
+pub fn format_changes(changes: &[RoleChange]) -> String {
     let mut text = String::new();
     for change in changes {
-        let sign = match change.what {
-            What::Added => '+',
-            What::Removed => '-',
-            What::Changed => '~',
+        let sign = match change.kind {
+            RoleChangeKind::Added => '+',
+            RoleChangeKind::Removed => '-',
+            RoleChangeKind::Changed => '~',
         };
-        let _ = writeln!(text, "{sign} {}  {}", plain(&change.node), plain(&change.role));
-        let variables = change.variables.iter().filter(|_| change.what != What::Removed);
-        for Variable { name, before, after } in variables {
-            let name = plain(name);
+        let _ = writeln!(
+            text,
+            "{sign} {}  {}",
+            sanitize_for_terminal(&change.node),
+            sanitize_for_terminal(&change.role)
+        );
+        let variables = change
+            .variables
+            .iter()
+            .filter(|_| change.kind != RoleChangeKind::Removed);
+        for VariableChange { name, before, after } in variables {
+            let name = sanitize_for_terminal(name);
             let _ = match before {
                 Value::Null => writeln!(text, "    {name}: {after}"),
                 _ => writeln!(text, "    {name}: {before} -> {after}"),
@@ -129,7 +151,7 @@ pub fn text(changes: &[Change]) -> String {
 
 /// Replaces control characters with `?`. Names can come from any program, and a terminal would interpret
 /// control characters.
-pub fn plain(name: &str) -> String {
+pub fn sanitize_for_terminal(name: &str) -> String {
     name.chars()
         .map(|c| if c.is_control() { '?' } else { c })
         .collect()
@@ -141,7 +163,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn roles_come_go_and_change() {
+    fn reports_added_removed_and_changed_roles() {
         let before = json!({
             "vars": {"zone": "a"},
             "roles": {"shop": {"template": "shop/v1"}},
@@ -159,10 +181,10 @@ mod tests {
             },
         });
         let (before, after) = (before.as_object().unwrap(), after.as_object().unwrap());
-        let found = changes(before, after);
+        let differences = diff_schedules(before, after);
         let expected = "~ alpha  shop\n    daemons.web.instances: 1 -> 2\n- beta  old?[2J\n+ gamma  new\n    x: [1]\n    zone: \"a\"\n";
-        assert_eq!(text(&found), expected);
-        assert_eq!(json!(found)[0]["what"], "changed");
-        assert_eq!(changes(after, after), []);
+        assert_eq!(format_changes(&differences), expected);
+        assert_eq!(json!(differences)[0]["what"], "changed");
+        assert_eq!(diff_schedules(after, after), []);
     }
 }

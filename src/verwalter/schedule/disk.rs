@@ -5,17 +5,17 @@ use std::io::{self, Read};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use super::{Schedule, MAX_SIZE};
+use super::{Schedule, MAX_SCHEDULE_BYTES};
 use crate::sys::fs::replace;
 
 /// The name of the saved schedule in the `schedule` subdirectory of the storage directory.
-pub const NAME: &str = "schedule.json";
+pub const SCHEDULE_FILE_NAME: &str = "schedule.json";
 /// Owner-only permissions, because the template variables in a schedule may include passwords.
-pub(super) const MODE: u32 = 0o600;
+pub(super) const SCHEDULE_FILE_MODE: u32 = 0o600;
 
 /// Returns the path of the saved schedule in the storage directory.
 pub fn path(storage: &Path) -> PathBuf {
-    storage.join("schedule").join(NAME)
+    storage.join("schedule").join(SCHEDULE_FILE_NAME)
 }
 
 /// Saves the schedule atomically, and creates the `schedule` directory if necessary. After a crash or an
@@ -26,7 +26,7 @@ pub fn store(storage: &Path, schedule: &Schedule) -> Result<(), String> {
     let path = path(storage);
     let written = match path.parent().map(std::fs::create_dir) {
         Some(Err(e)) if e.kind() != io::ErrorKind::AlreadyExists => Err(e),
-        _ => replace(&path, schedule.to_json().as_bytes(), MODE),
+        _ => replace(&path, schedule.to_json().as_bytes(), SCHEDULE_FILE_MODE),
     };
     written.map_err(|e| {
         format!(
@@ -41,17 +41,18 @@ pub fn store(storage: &Path, schedule: &Schedule) -> Result<(), String> {
 /// readable.
 ///
 /// Fails with a one-line message if a file belongs to another user.
-pub fn close(storage: &Path) -> Result<(), String> {
+pub fn restrict_permissions(storage: &Path) -> Result<(), String> {
     let directory = path(storage).with_file_name("");
     for entry in std::fs::read_dir(&directory).into_iter().flatten().flatten() {
         // Do not follow symlinks. A symlink has no mode of its own, and its target does not belong to
         // verwalter.
-        let open = entry
+        let is_exposed = entry
             .metadata()
             .is_ok_and(|m| m.is_file() && m.permissions().mode() & 0o077 != 0);
-        if open {
-            let closed = std::fs::set_permissions(entry.path(), std::fs::Permissions::from_mode(MODE));
-            closed.map_err(|e| {
+        if is_exposed {
+            let result =
+                std::fs::set_permissions(entry.path(), std::fs::Permissions::from_mode(SCHEDULE_FILE_MODE));
+            result.map_err(|e| {
                 format!(
                     "{}: {e}; other users can read this schedule and any secrets in it, so run chmod 600 on it",
                     entry.path().display()
@@ -67,7 +68,7 @@ pub fn close(storage: &Path) -> Result<(), String> {
 /// Fails with a one-line message if the file is unreadable or [`Schedule::read`] rejects it.
 pub fn load(storage: &Path) -> Result<Option<Schedule>, String> {
     let path = path(storage);
-    let explain = |e: &dyn std::fmt::Display| {
+    let describe_error = |e: &dyn std::fmt::Display| {
         format!(
             "{}: {e}; starting without the saved schedule, so this node waits for the leader's schedule; \
              to restore a backup, see `verwalter diff list` and `verwalter rollback`",
@@ -77,20 +78,20 @@ pub fn load(storage: &Path) -> Result<Option<Schedule>, String> {
     let read = File::open(&path).and_then(|file| {
         let mut bytes = Vec::new();
         // Read one byte more than the limit, so that an oversized file is rejected.
-        file.take(MAX_SIZE as u64 + 1).read_to_end(&mut bytes)?;
+        file.take(MAX_SCHEDULE_BYTES as u64 + 1).read_to_end(&mut bytes)?;
         Ok(bytes)
     });
     match read {
-        Ok(bytes) => Schedule::read(&bytes).map(Some).map_err(|e| explain(&e)),
+        Ok(bytes) => Schedule::read(&bytes).map(Some).map_err(|e| describe_error(&e)),
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(e) => Err(explain(&e)),
+        Err(e) => Err(describe_error(&e)),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
     use serde_json::json;
 
     fn schedule(n: u64) -> Schedule {
@@ -99,8 +100,8 @@ mod tests {
     }
 
     #[test]
-    fn the_last_one_comes_back() {
-        let t = Temp::new();
+    fn loads_last_stored_schedule() {
+        let t = TestTempDir::new();
         assert_eq!(load(&t.0), Ok(None));
         for n in 1..3 {
             store(&t.0, &schedule(n)).unwrap();
@@ -110,8 +111,8 @@ mod tests {
     }
 
     #[test]
-    fn only_the_owner_reads_it_also_what_was_there_before() {
-        let t = Temp::new();
+    fn restricts_new_and_existing_files_to_owner() {
+        let t = TestTempDir::new();
         store(&t.0, &schedule(1)).unwrap();
         let backup = path(&t.0).with_file_name("daily-20310405.json.gz");
         std::fs::write(&backup, "x").unwrap();
@@ -119,19 +120,19 @@ mod tests {
         std::os::unix::fs::symlink("../else", backup.with_file_name("link")).unwrap();
         let mode = |path: &Path| std::fs::metadata(path).unwrap().permissions().mode() & 0o777;
         assert_eq!(mode(&path(&t.0)), 0o600);
-        let open = |path: &Path, mode| std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode));
-        open(&path(&t.0), 0o644).unwrap();
-        open(&backup, 0o640).unwrap();
-        open(&t.0.join("else"), 0o644).unwrap();
-        close(&t.0).unwrap();
+        let chmod = |path: &Path, mode| std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode));
+        chmod(&path(&t.0), 0o644).unwrap();
+        chmod(&backup, 0o640).unwrap();
+        chmod(&t.0.join("else"), 0o644).unwrap();
+        restrict_permissions(&t.0).unwrap();
         assert_eq!((mode(&path(&t.0)), mode(&backup)), (0o600, 0o600));
         assert_eq!(mode(&t.0.join("else")), 0o644);
-        close(&t.0.join("none")).unwrap();
+        restrict_permissions(&t.0.join("none")).unwrap();
     }
 
     #[test]
-    fn a_broken_copy_is_named() {
-        let t = Temp::new();
+    fn corrupt_schedule_error_names_the_file() {
+        let t = TestTempDir::new();
         store(&t.0, &schedule(1)).unwrap();
         let text = std::fs::read_to_string(path(&t.0)).unwrap();
         std::fs::write(path(&t.0), text.replace("\"n\":1", "\"n\":2")).unwrap();
@@ -144,12 +145,12 @@ mod tests {
 
     /// `RLIMIT_FSIZE` simulates a full disk by making the write fail partway.
     #[test]
-    fn without_room_the_old_copy_stays() {
+    fn full_disk_keeps_previous_schedule() {
         crate::sys::fs::tests::isolated(module_path!(), "full_disk_keeps_previous_schedule", || {
-            let t = Temp::new();
+            let t = TestTempDir::new();
             store(&t.0, &schedule(1)).unwrap();
             // Block SIGXFSZ, so that the write fails instead of killing the process.
-            let _signals = crate::sys::poll::Signals::new(&[libc::SIGXFSZ]).unwrap();
+            let _signals = crate::sys::poll::SignalReceiver::new(&[libc::SIGXFSZ]).unwrap();
             nix::sys::resource::setrlimit(nix::sys::resource::Resource::RLIMIT_FSIZE, 50, 50).unwrap();
             let error = store(&t.0, &schedule(2)).unwrap_err();
             assert!(

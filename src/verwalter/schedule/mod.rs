@@ -15,14 +15,14 @@ use serde_json::{Map, Value};
 use crate::cluster::MachineId;
 
 /// The maximum size of a serialized schedule, including its envelope.
-pub const MAX_SIZE: usize = 10 << 20;
+pub const MAX_SCHEDULE_BYTES: usize = 10 << 20;
 /// The maximum number of JSON values in a schedule. Each value takes about 50 bytes of memory, regardless of
 /// its serialized size.
-pub const MAX_VALUES: usize = 1 << 20;
+pub const MAX_SCHEDULE_VALUES: usize = 1 << 20;
 
 /// The identity of a schedule, as sent in cluster packets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stamp {
+pub struct ScheduleStamp {
     /// The time at which the leader started computing the schedule, in milliseconds since the Unix epoch.
     pub timestamp: u64,
     /// The SHA-1 hash of the schedule data, as 40 hexadecimal digits.
@@ -34,7 +34,7 @@ pub struct Stamp {
 /// A cluster schedule with its stamp. The hash in the stamp always matches the data.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Schedule {
-    stamp: Stamp,
+    stamp: ScheduleStamp,
     data: Map<String, Value>,
     /// The data as [`canonical`] JSON. It is cached because several callers need it, and serializing
     /// megabytes would delay heartbeats too much.
@@ -43,7 +43,7 @@ pub struct Schedule {
 
 /// The format in which a schedule is sent and stored.
 #[derive(Deserialize)]
-struct Envelope {
+struct ScheduleEnvelope {
     timestamp: u64,
     hash: String,
     data: Map<String, Value>,
@@ -54,9 +54,9 @@ impl Schedule {
     /// Creates a schedule from the result of a scheduler run on the leader `origin`. `timestamp` is the start
     /// of the run, in milliseconds since the Unix epoch.
     pub fn new(data: Map<String, Value>, timestamp: u64, origin: MachineId) -> Schedule {
-        let text = canonical::text(&data);
+        let text = canonical::to_json(&data);
         Schedule {
-            stamp: Stamp {
+            stamp: ScheduleStamp {
                 timestamp,
                 hash: canonical::hash(&text),
                 origin,
@@ -72,25 +72,25 @@ impl Schedule {
     /// Fails if the input exceeds `MAX_SCHEDULE_BYTES` or `MAX_SCHEDULE_VALUES`, is nested deeper than 128
     /// levels, is malformed or has the wrong hash. The error is one line and does not name the source.
     pub fn read(bytes: &[u8]) -> Result<Schedule, String> {
-        if bytes.len() > MAX_SIZE {
+        if bytes.len() > MAX_SCHEDULE_BYTES {
             return Err(format!(
                 "the schedule is larger than {} MiB; make the scheduler store less data in it",
-                MAX_SIZE >> 20
+                MAX_SCHEDULE_BYTES >> 20
             ));
         }
-        if values(bytes) > MAX_VALUES {
+        if count_json_values(bytes) > MAX_SCHEDULE_VALUES {
             return Err(format!(
-                "the schedule has more than {MAX_VALUES} values; make the scheduler store less data in \
+                "the schedule has more than {MAX_SCHEDULE_VALUES} values; make the scheduler store less data in \
                  it"
             ));
         }
-        let envelope: Envelope =
+        let envelope: ScheduleEnvelope =
             serde_json::from_slice(bytes).map_err(|e| format!("invalid schedule: {e}"))?;
         let schedule = Schedule::new(envelope.data, envelope.timestamp, envelope.origin);
         if schedule.stamp.hash != envelope.hash {
-            let (is, claims) = (&schedule.stamp.hash, shorten(&envelope.hash));
+            let (actual, declared) = (&schedule.stamp.hash, truncate_hash(&envelope.hash));
             return Err(format!(
-                "the schedule declares hash {claims:?}, but its data has hash {is}; it is corrupt \
+                "the schedule declares hash {declared:?}, but its data has hash {actual}; it is corrupt \
                      or was edited"
             ));
         }
@@ -98,7 +98,7 @@ impl Schedule {
     }
 
     /// Returns the timestamp, hash and origin that identify the schedule.
-    pub fn stamp(&self) -> &Stamp {
+    pub fn stamp(&self) -> &ScheduleStamp {
         &self.stamp
     }
 
@@ -115,7 +115,7 @@ impl Schedule {
     /// Serializes the schedule with its envelope for sending to peers. The JSON is compact, and the keys of
     /// the data are sorted.
     pub fn to_json(&self) -> String {
-        let Stamp {
+        let ScheduleStamp {
             timestamp,
             hash,
             origin,
@@ -127,14 +127,14 @@ impl Schedule {
 
 /// Returns an upper bound on the number of values in a JSON document, without parsing it. The first value of
 /// an array or object follows an opening bracket, and every other value follows a comma.
-pub fn values(text: &[u8]) -> usize {
-    let (mut count, mut is_text, mut is_escaped) = (0, false, false);
+pub fn count_json_values(text: &[u8]) -> usize {
+    let (mut count, mut in_string, mut is_escaped) = (0, false, false);
     for byte in text {
         match byte {
             _ if is_escaped => is_escaped = false,
-            b'\\' => is_escaped = is_text,
-            b'"' => is_text = !is_text,
-            b',' | b'[' | b'{' if !is_text => count += 1,
+            b'\\' => is_escaped = in_string,
+            b'"' => in_string = !in_string,
+            b',' | b'[' | b'{' if !in_string => count += 1,
             _ => {}
         }
     }
@@ -142,7 +142,7 @@ pub fn values(text: &[u8]) -> usize {
 }
 
 /// Truncates an untrusted hash for use in an error message.
-fn shorten(text: &str) -> String {
+fn truncate_hash(text: &str) -> String {
     text.chars().take(40).collect()
 }
 
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn an_envelope_is_read_in_any_layout() {
+    fn reads_compact_and_pretty_printed_envelopes() {
         let data = serde_json::json!({"b": [1, 0.1], "a": {}});
         let schedule = Schedule::new(data.as_object().unwrap().clone(), 7, origin());
         let text = schedule.to_json();
@@ -170,10 +170,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_whole_is_refused_with_its_reason() {
+    fn rejects_invalid_envelopes_with_reason() {
         let good = Schedule::new(Map::new(), 7, origin()).to_json();
         let deep = format!("{{\"x\":{}{}}}", "[".repeat(200), "]".repeat(200));
-        let many = format!("[{}0]", "0,".repeat(MAX_VALUES));
+        let many = format!("[{}0]", "0,".repeat(MAX_SCHEDULE_VALUES));
         for (bad, reason) in [
             (good.replace("{}", r#"{"x":1}"#), "declares hash"),
             (good.replace("{}", "[]"), "invalid schedule"),
@@ -181,7 +181,7 @@ mod tests {
             (good.replace("1111", "zz"), "32 hexadecimal digits"),
             (good.replace("{}", &deep), "recursion limit"),
             (good.replace("{}", &many), "more than 1048576 values"),
-            (" ".repeat(MAX_SIZE + 1), "larger than 10 MiB"),
+            (" ".repeat(MAX_SCHEDULE_BYTES + 1), "larger than 10 MiB"),
             (String::new(), "EOF"),
         ] {
             let error = Schedule::read(bad.as_bytes()).unwrap_err();
@@ -191,29 +191,32 @@ mod tests {
     }
 
     #[test]
-    fn commas_inside_of_texts_are_no_values() {
+    fn value_count_ignores_commas_in_strings() {
         for (text, count) in [
             (r#"{"a":[1,2],"b":{}}"#, 5),
             (r#"{"a,[{":"\\","b":"\",,"}"#, 2),
             ("", 0),
         ] {
-            assert_eq!(values(text.as_bytes()), count, "{text}");
+            assert_eq!(count_json_values(text.as_bytes()), count, "{text}");
         }
     }
 
     #[test]
-    fn corpus_of_the_fuzzer() {
+    fn fuzz_corpus_round_trips_or_is_rejected() {
         let dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus/schedule");
-        let mut read = [0, 0];
+        let mut outcome_counts = [0, 0];
         for file in std::fs::read_dir(dir).unwrap() {
             let bytes = std::fs::read(file.unwrap().path()).unwrap();
             let Ok(schedule) = Schedule::read(&bytes) else {
-                read[1] += 1;
+                outcome_counts[1] += 1;
                 continue;
             };
             assert_eq!(Schedule::read(schedule.to_json().as_bytes()), Ok(schedule));
-            read[0] += 1;
+            outcome_counts[0] += 1;
         }
-        assert!(read[0] > 0 && read[1] > 3, "{read:?}");
+        assert!(
+            outcome_counts[0] > 0 && outcome_counts[1] > 3,
+            "{outcome_counts:?}"
+        );
     }
 }

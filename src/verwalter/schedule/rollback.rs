@@ -7,25 +7,25 @@ use serde_json::{json, Map, Value};
 use super::rollout::{self, RolloutState};
 
 /// The schedule key of the daemons that must never run twice: `{"ROLE/DAEMON": {on, at, …}}`.
-const ONCE: &str = "once";
+const ONCE_KEY: &str = "once";
 
 /// The key of the daemons that are pinned to the nodes with their data: `{"ROLE/DAEMON": {at, idle}}`.
-const PINNED: &str = "pinned";
+const PINNED_KEY: &str = "pinned";
 /// The key of the finished rollouts that a crash loop can still roll back.
-const WATCHED: &str = "watched";
+const WATCHED_KEY: &str = "watched";
 /// The schedule key of the nodes that operators have drained.
-const DRAINED: &str = "drained";
+const DRAINED_KEY: &str = "drained";
 
 /// Returns the data of the `earlier` schedule, adjusted to replace the `active` schedule.
 ///
 /// For each role whose version changes, the active version is marked as `failed`. Schedulers that use the
 /// toolbox retry a failed version only at an operator's request.
-pub fn data(earlier: &Map<String, Value>, present: &Map<String, Value>) -> Map<String, Value> {
+pub fn restored_data(earlier: &Map<String, Value>, active: &Map<String, Value>) -> Map<String, Value> {
     let mut data = earlier.clone();
     for (role, restored) in RolloutState::all(earlier) {
-        match (restored, RolloutState::of_role(present, role)) {
+        match (restored, RolloutState::for_role(active, role)) {
             (Ok(restored), Ok(Some(current))) if restored != current && !restored.from.is_empty() => {
-                data[rollout::KEY][role] = json!(settle(restored, current));
+                data[rollout::KEY][role] = json!(abort_rollout(restored, current));
             }
             (Err(error), _) | (_, Err(error)) => {
                 log::warn!(
@@ -36,15 +36,15 @@ pub fn data(earlier: &Map<String, Value>, present: &Map<String, Value>) -> Map<S
             _ => {}
         }
     }
-    start_nothing_twice(&mut data, present);
+    prevent_duplicate_instances(&mut data, active);
     // Drained nodes stay drained, because their maintenance may still be in progress.
-    keep_present(&mut data, present, DRAINED);
-    keep_present(&mut data, present, WATCHED);
+    keep_active_value(&mut data, active, DRAINED_KEY);
+    keep_active_value(&mut data, active, WATCHED_KEY);
     data
 }
 
 /// Ends the rollout in `restored` at its starting version, and marks the version that `current` was moving to as failed.
-fn settle(restored: RolloutState, current: RolloutState) -> RolloutState {
+fn abort_rollout(restored: RolloutState, current: RolloutState) -> RolloutState {
     let failed = if current.to != restored.from && !current.to.is_empty() {
         Some(current.to)
     } else {
@@ -59,8 +59,8 @@ fn settle(restored: RolloutState, current: RolloutState) -> RolloutState {
     }
 }
 
-fn keep_present(data: &mut Map<String, Value>, present: &Map<String, Value>, key: &str) {
-    match present.get(key) {
+fn keep_active_value(data: &mut Map<String, Value>, active: &Map<String, Value>, key: &str) {
+    match active.get(key) {
         Some(value) => drop(data.insert(key.into(), value.clone())),
         None => drop(data.remove(key)),
     }
@@ -70,93 +70,119 @@ fn keep_present(data: &mut Map<String, Value>, present: &Map<String, Value>, key
 /// daemon after it has exited there.
 ///
 /// Pinned daemons are treated the same way, because their earlier nodes do not have the current data.
-fn start_nothing_twice(data: &mut Map<String, Value>, present: &Map<String, Value>) {
-    let all = [data.get(ONCE), present.get(ONCE), present.get(PINNED)]
+fn prevent_duplicate_instances(data: &mut Map<String, Value>, active: &Map<String, Value>) {
+    let tables = [data.get(ONCE_KEY), active.get(ONCE_KEY), active.get(PINNED_KEY)]
         .into_iter()
         .flatten();
-    let names: BTreeSet<String> = all
+    let names: BTreeSet<String> = tables
         .filter_map(Value::as_object)
-        .flat_map(|all| all.keys().cloned())
+        .flat_map(|table| table.keys().cloned())
         .collect();
     let nodes = data.get_mut("nodes").and_then(Value::as_object_mut);
     for (host, node) in nodes.into_iter().flatten() {
         for (role, daemon) in names.iter().filter_map(|name| name.split_once('/')) {
-            let now = present.get("nodes").and_then(|nodes| nodes.get(host));
-            let now = now.and_then(|node| node.get("roles")?.get(role)?.get("daemons")?.get(daemon));
-            let then = node.get_mut("roles").and_then(|roles| roles.get_mut(role));
-            let Some(then) = then.and_then(|role| role.get_mut("daemons")?.as_object_mut()) else {
+            let active_node = active.get("nodes").and_then(|nodes| nodes.get(host));
+            let active_daemon =
+                active_node.and_then(|node| node.get("roles")?.get(role)?.get("daemons")?.get(daemon));
+            let restored_role = node.get_mut("roles").and_then(|roles| roles.get_mut(role));
+            let Some(restored_daemons) =
+                restored_role.and_then(|role| role.get_mut("daemons")?.as_object_mut())
+            else {
                 continue;
             };
-            let Some(instances) = now.map(|now| now["instances"].clone()) else {
-                then.remove(daemon);
+            let Some(instances) = active_daemon.map(|daemon_config| daemon_config["instances"].clone())
+            else {
+                restored_daemons.remove(daemon);
                 continue;
             };
-            if let Some(then) = then.get_mut(daemon).and_then(Value::as_object_mut) {
-                then.insert("instances".into(), instances);
+            if let Some(restored_daemon) = restored_daemons.get_mut(daemon).and_then(Value::as_object_mut) {
+                restored_daemon.insert("instances".into(), instances);
             }
         }
     }
-    keep_present(data, present, ONCE);
-    keep_present(data, present, PINNED);
+    keep_active_value(data, active, ONCE_KEY);
+    keep_active_value(data, active, PINNED_KEY);
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn back(earlier: Value, present: Value) -> Value {
+    fn restored_rollout_state(earlier: Value, active: Value) -> Value {
         let data = |state| {
             json!({"n": 1, "upgrades": {"shop": state}})
                 .as_object()
                 .cloned()
                 .unwrap()
         };
-        let mut data = data_of(&data(earlier), &data(present));
+        let mut data = restore(&data(earlier), &data(active));
         data["upgrades"]["shop"].take()
     }
 
-    fn data_of(earlier: &Map<String, Value>, present: &Map<String, Value>) -> Map<String, Value> {
-        super::data(earlier, present)
+    fn restore(earlier: &Map<String, Value>, active: &Map<String, Value>) -> Map<String, Value> {
+        super::restored_data(earlier, active)
     }
 
     #[test]
-    fn the_version_that_is_left_is_not_tried_again() {
+    fn marks_rolled_back_version_as_failed() {
         let at = |version: &str| json!({"from": version, "to": version});
-        let without = |version: &str, failed: &str| json!({"from": version, "to": version, "failed": failed});
+        let with_failed =
+            |version: &str, failed: &str| json!({"from": version, "to": version, "failed": failed});
         let halfway = json!({"from": "v1", "to": "v2", "done": {"a": 0}, "since": 7});
-        assert_eq!(back(at("v1"), at("v2")), without("v1", "v2"));
-        assert_eq!(back(at("v1"), halfway.clone()), without("v1", "v2"));
-        assert_eq!(back(halfway.clone(), at("v3")), without("v1", "v3"));
+        assert_eq!(
+            restored_rollout_state(at("v1"), at("v2")),
+            with_failed("v1", "v2")
+        );
+        assert_eq!(
+            restored_rollout_state(at("v1"), halfway.clone()),
+            with_failed("v1", "v2")
+        );
+        assert_eq!(
+            restored_rollout_state(halfway.clone(), at("v3")),
+            with_failed("v1", "v3")
+        );
         // The rollback was meant for a different role, so this role is unchanged.
-        assert_eq!(back(at("v1"), at("v1")), at("v1"));
-        assert_eq!(back(at("v1"), without("v1", "v2")), without("v1", "v2"));
-        assert_eq!(back(halfway.clone(), halfway.clone()), halfway);
+        assert_eq!(restored_rollout_state(at("v1"), at("v1")), at("v1"));
+        assert_eq!(
+            restored_rollout_state(at("v1"), with_failed("v1", "v2")),
+            with_failed("v1", "v2")
+        );
+        assert_eq!(restored_rollout_state(halfway.clone(), halfway.clone()), halfway);
         // Restoring the newer schedule undoes the rollback.
-        assert_eq!(back(at("v2"), without("v1", "v2")), without("v2", "v1"));
+        assert_eq!(
+            restored_rollout_state(at("v2"), with_failed("v1", "v2")),
+            with_failed("v2", "v1")
+        );
         let plain = json!({"n": 1}).as_object().cloned().unwrap();
-        assert_eq!(data_of(&plain, &plain), plain);
+        assert_eq!(restore(&plain, &plain), plain);
     }
 
     #[test]
     fn unknown_fields_and_invalid_states_are_kept() {
         let current = json!({"from": "v2", "to": "v2"});
         assert_eq!(
-            back(
+            restored_rollout_state(
                 json!({"from": "v1", "to": "v1", "why": "old", "canary": 3}),
                 current.clone()
             ),
             json!({"from": "v1", "to": "v1", "failed": "v2", "canary": 3})
         );
-        assert_eq!(back(json!({"from": [1]}), current.clone()), json!({"from": [1]}));
-        assert_eq!(back(json!({"step": 1}), current), json!({"step": 1}));
+        assert_eq!(
+            restored_rollout_state(json!({"from": [1]}), current.clone()),
+            json!({"from": [1]})
+        );
+        assert_eq!(
+            restored_rollout_state(json!({"step": 1}), current),
+            json!({"step": 1})
+        );
     }
 
     #[test]
-    fn a_drained_machine_stays_so() {
+    fn drained_node_stays_drained() {
         let data = |drained: Value| json!({ "drained": drained }).as_object().cloned().unwrap();
         let (beta, gamma) = (data(json!({"beta": {}})), data(json!({"gamma": {}})));
-        assert_eq!(data_of(&beta, &gamma), gamma);
-        assert_eq!(data_of(&beta, &Map::new()), Map::new());
+        assert_eq!(restore(&beta, &gamma), gamma);
+        assert_eq!(restore(&beta, &Map::new()), Map::new());
     }
 
     #[test]
@@ -166,13 +192,13 @@ mod tests {
             let data = json!({"nodes": nodes, "pinned": {"db/server": {"at": {host: 1}}}});
             data.as_object().cloned().unwrap()
         };
-        let restored = data_of(&schedule("a"), &schedule("b"));
+        let restored = restore(&schedule("a"), &schedule("b"));
         assert_eq!(restored["pinned"], schedule("b")["pinned"]);
         assert_eq!(restored["nodes"]["a"]["roles"]["db"]["daemons"], json!({}));
     }
 
     #[test]
-    fn what_must_not_run_twice_stays_where_it_is() {
+    fn once_daemon_is_not_started_on_second_node() {
         let at = |host: &str, image: &str| {
             let web = json!({"instances": 1, "image": image});
             let mut nodes = json!({"a": {"roles": {"shop": {"daemons": {"web": web}}}}, "b": {"roles": {"shop": {"daemons": {"web": web}}}}});
@@ -180,11 +206,11 @@ mod tests {
             let data = json!({"nodes": nodes, "once": {"shop/db": {"on": {host: 1}, "at": {host: 1}}}});
             data.as_object().cloned().unwrap()
         };
-        assert_eq!(data_of(&at("a", "old"), &at("a", "new")), at("a", "old"));
-        let back = data_of(&at("a", "old"), &at("b", "new"));
-        assert_eq!(back["once"]["shop/db"]["on"], json!({"b": 1}));
+        assert_eq!(restore(&at("a", "old"), &at("a", "new")), at("a", "old"));
+        let restored = restore(&at("a", "old"), &at("b", "new"));
+        assert_eq!(restored["once"]["shop/db"]["on"], json!({"b": 1}));
         for host in ["a", "b"] {
-            let daemons = &back["nodes"][host]["roles"]["shop"]["daemons"];
+            let daemons = &restored["nodes"][host]["roles"]["shop"]["daemons"];
             assert_eq!(
                 (&daemons["db"], &daemons["web"]["image"]),
                 (&Value::Null, &json!("old"))

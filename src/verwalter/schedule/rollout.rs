@@ -9,13 +9,13 @@ use serde::de::{Deserialize as _, DeserializeOwned, Deserializer, Error as _};
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Number, Value};
 
-use crate::carrier::lines::Upgrade;
+use crate::carrier::lines::RolloutSummary;
 
 /// The schedule key of the rollout states, by role.
 pub const KEY: &str = "upgrades";
 
 /// A map that is keyed by node name.
-type ByNode<T> = BTreeMap<String, T>;
+type MapByNodeName<T> = BTreeMap<String, T>;
 
 /// The rollout state of one role. Times are milliseconds since the epoch, on the leader's clock.
 ///
@@ -47,14 +47,14 @@ pub struct RolloutState {
         deserialize_with = "by_node",
         skip_serializing_if = "BTreeMap::is_empty"
     )]
-    pub updated_nodes: ByNode<Number>,
+    pub updated_nodes: MapByNodeName<Number>,
     /// The time at which each node received version `to`.
     #[serde(
         rename = "at",
         deserialize_with = "by_node",
         skip_serializing_if = "BTreeMap::is_empty"
     )]
-    pub updated_at: ByNode<Number>,
+    pub updated_at: MapByNodeName<Number>,
     /// The time at which the most recent node received version `to`, or 0 before the first node.
     #[serde(rename = "since", skip_serializing_if = "Option::is_none")]
     pub last_update_at: Option<Number>,
@@ -64,7 +64,7 @@ pub struct RolloutState {
         deserialize_with = "by_node",
         skip_serializing_if = "BTreeMap::is_empty"
     )]
-    pub ready_since: ByNode<Number>,
+    pub ready_since: MapByNodeName<Number>,
     /// For each failing updated node, the time since which it has been unreachable or has had more errors
     /// than before.
     #[serde(
@@ -72,14 +72,14 @@ pub struct RolloutState {
         deserialize_with = "by_node",
         skip_serializing_if = "BTreeMap::is_empty"
     )]
-    pub failing_since: ByNode<Number>,
+    pub failing_since: MapByNodeName<Number>,
     /// Nodes that still run the version of a superseded rollout.
     #[serde(
         rename = "between",
         deserialize_with = "by_node",
         skip_serializing_if = "BTreeMap::is_empty"
     )]
-    pub superseded_nodes: ByNode<SupersededVersion>,
+    pub superseded_nodes: MapByNodeName<SupersededVersion>,
     /// True if this rollout is the automatic retry after `unreachable_nodes` came up again.
     #[serde(rename = "again", skip_serializing_if = "std::ops::Not::not")]
     pub is_retry: bool,
@@ -101,16 +101,16 @@ pub struct SupersededVersion {
 }
 
 /// Deserializes a map by node name. Also accepts an empty array, which is how Lua encodes an empty table.
-fn by_node<'de, D: Deserializer<'de>, T: DeserializeOwned>(input: D) -> Result<ByNode<T>, D::Error> {
+fn by_node<'de, D: Deserializer<'de>, T: DeserializeOwned>(input: D) -> Result<MapByNodeName<T>, D::Error> {
     match Value::deserialize(input)? {
-        Value::Array(items) if items.is_empty() => Ok(ByNode::new()),
+        Value::Array(items) if items.is_empty() => Ok(MapByNodeName::new()),
         value => serde_json::from_value(value).map_err(D::Error::custom),
     }
 }
 
 impl RolloutState {
     /// Reads the state of `role` from the data of a schedule. Returns `None` if the role has none.
-    pub fn of_role(schedule: &Map<String, Value>, role: &str) -> Result<Option<Self>, String> {
+    pub fn for_role(schedule: &Map<String, Value>, role: &str) -> Result<Option<Self>, String> {
         let value = schedule.get(KEY).and_then(|states| states.get(role));
         value.map(|value| Self::decode(role, value)).transpose()
     }
@@ -133,12 +133,12 @@ impl RolloutState {
     }
 
     /// Converts the state into the summary that image distribution uses and sends to `verwalter_ctl deploy`.
-    pub fn into_summary(self) -> Upgrade {
-        Upgrade {
+    pub fn into_summary(self) -> RolloutSummary {
+        RolloutSummary {
             from: self.from,
             to: self.to,
             failed: self.failed,
-            why: self.failure_reason,
+            failure_reason: self.failure_reason,
         }
     }
 }
@@ -149,7 +149,7 @@ mod tests {
     use serde_json::json;
 
     fn read(state: &Value) -> Result<Option<RolloutState>, String> {
-        RolloutState::of_role(json!({"upgrades": {"shop": state}}).as_object().unwrap(), "shop")
+        RolloutState::for_role(json!({"upgrades": {"shop": state}}).as_object().unwrap(), "shop")
     }
 
     #[test]
@@ -168,7 +168,7 @@ mod tests {
     fn empty_lua_tables_and_partial_states_are_accepted() {
         let state = read(&json!({"to": "v2", "done": [], "at": {}})).unwrap().unwrap();
         assert_eq!(json!(state), json!({"from": "", "to": "v2"}));
-        assert_eq!(RolloutState::of_role(&Map::new(), "shop"), Ok(None));
+        assert_eq!(RolloutState::for_role(&Map::new(), "shop"), Ok(None));
     }
 
     #[test]

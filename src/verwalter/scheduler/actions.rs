@@ -14,13 +14,13 @@ use serde_json::Value;
 /// The maximum number of pending actions.
 pub const MAX_PENDING: usize = 1000;
 /// The maximum number of rejected actions that are retained.
-pub const MAX_ASIDE: usize = 100;
+pub const MAX_REJECTED: usize = 100;
 /// The number of failed runs after which an action is rejected.
-const TRIES: u32 = 2;
+const MAX_ATTEMPTS: u32 = 2;
 
 /// An operator action that was rejected because it made the scheduler fail.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Aside {
+pub struct RejectedAction {
     /// The ID that was assigned when the action was queued.
     pub id: u64,
     /// The action as the operator submitted it.
@@ -31,40 +31,41 @@ pub struct Aside {
 
 /// The selection of pending actions that the next scheduler run receives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-enum Mode {
+enum ActionBatchMode {
     /// All pending actions.
     #[default]
-    Together,
+    All,
     /// No actions, to test whether the scheduler itself is broken.
-    Without,
+    Empty,
     /// Only the oldest action.
-    Alone,
+    OldestOnly,
 }
 
 #[derive(Debug, Clone)]
-struct Pending {
+struct PendingSchedulerAction {
     action: Value,
     failures: u32,
 }
 
 /// The leader's queue of operator actions, by ID.
 #[derive(Debug, Default)]
-pub struct Actions {
-    pending: BTreeMap<u64, Pending>,
-    aside: VecDeque<Aside>,
-    mode: Mode,
+pub struct SchedulerActionQueue {
+    pending: BTreeMap<u64, PendingSchedulerAction>,
+    rejected: VecDeque<RejectedAction>,
+    mode: ActionBatchMode,
 }
 
-impl Actions {
+impl SchedulerActionQueue {
     /// Queues an action and returns its ID, which is `now` (milliseconds since the Unix epoch) or the next
     /// free number. Returns `None` if [`MAX_PENDING`] actions are already queued.
     pub fn register(&mut self, action: Value, now: u64) -> Option<u64> {
         if self.pending.len() >= MAX_PENDING {
             return None;
         }
-        let taken = |id: &u64| self.pending.contains_key(id) || self.aside.iter().any(|a| a.id == *id);
+        let taken = |id: &u64| self.pending.contains_key(id) || self.rejected.iter().any(|a| a.id == *id);
         let id = (now..).find(|id| !taken(id))?;
-        self.pending.insert(id, Pending { action, failures: 0 });
+        self.pending
+            .insert(id, PendingSchedulerAction { action, failures: 0 });
         Some(id)
     }
 
@@ -80,16 +81,16 @@ impl Actions {
 
     /// Returns the most recent `MAX_REJECTED` rejected actions, oldest first.
     #[cfg(any(test, feature = "internals"))]
-    pub fn aside(&self) -> impl Iterator<Item = &Aside> {
-        self.aside.iter()
+    pub fn rejected(&self) -> impl Iterator<Item = &RejectedAction> {
+        self.rejected.iter()
     }
 
     /// Returns the actions for the next scheduler run.
-    pub fn next(&self) -> BTreeMap<u64, Value> {
+    pub fn next_batch(&self) -> BTreeMap<u64, Value> {
         let count = match self.mode {
-            Mode::Together => usize::MAX,
-            Mode::Without => 0,
-            Mode::Alone => 1,
+            ActionBatchMode::All => usize::MAX,
+            ActionBatchMode::Empty => 0,
+            ActionBatchMode::OldestOnly => 1,
         };
         let next = self.pending.iter().take(count);
         next.map(|(id, pending)| (*id, pending.action.clone())).collect()
@@ -97,65 +98,72 @@ impl Actions {
 
     /// Removes the actions in `batch` after a successful run. Returns true if another run should follow
     /// immediately.
-    pub fn succeeded(&mut self, given: &BTreeMap<u64, Value>) -> bool {
-        self.pending.retain(|id, _| !given.contains_key(id));
-        self.go_on()
+    pub fn record_success(&mut self, batch: &BTreeMap<u64, Value>) -> bool {
+        self.pending.retain(|id, _| !batch.contains_key(id));
+        self.advance_mode()
     }
 
     /// Records that a run with `batch` failed. Returns the action that was rejected, if any, and whether
     /// another run should follow immediately. If not, the scheduler itself is broken.
-    pub fn failed(&mut self, given: &BTreeMap<u64, Value>, error: &str) -> (Option<Aside>, bool) {
-        for id in given.keys() {
+    pub fn record_failure(
+        &mut self,
+        batch: &BTreeMap<u64, Value>,
+        error: &str,
+    ) -> (Option<RejectedAction>, bool) {
+        for id in batch.keys() {
             if let Some(pending) = self.pending.get_mut(id) {
                 pending.failures += 1;
             }
         }
         match self.mode {
-            Mode::Without => (None, false),
+            ActionBatchMode::Empty => (None, false),
             // If the batch was empty, the failure already shows that the scheduler itself is broken.
-            Mode::Together => {
-                self.mode = Mode::Without;
-                (None, !given.is_empty())
+            ActionBatchMode::All => {
+                self.mode = ActionBatchMode::Empty;
+                (None, !batch.is_empty())
             }
-            Mode::Alone => {
-                let worn = |id: &u64| self.pending.get(id).is_some_and(|p| p.failures >= TRIES);
-                let id = given.keys().copied().find(worn);
-                let aside = id.and_then(|id| self.set_aside(id, error));
-                self.go_on();
-                (aside, true)
+            ActionBatchMode::OldestOnly => {
+                let is_exhausted =
+                    |id: &u64| self.pending.get(id).is_some_and(|p| p.failures >= MAX_ATTEMPTS);
+                let id = batch.keys().copied().find(is_exhausted);
+                let rejected = id.and_then(|id| self.reject(id, error));
+                self.advance_mode();
+                (rejected, true)
             }
         }
     }
 
     /// Clears the queue and returns the IDs of the actions that were pending.
     pub fn clear(&mut self) -> Vec<u64> {
-        let waiting = self.pending.keys().copied().collect();
-        *self = Actions::default();
-        waiting
+        let pending_ids = self.pending.keys().copied().collect();
+        *self = SchedulerActionQueue::default();
+        pending_ids
     }
 
-    fn go_on(&mut self) -> bool {
-        let rest = !self.pending.is_empty();
+    fn advance_mode(&mut self) -> bool {
+        let has_pending = !self.pending.is_empty();
         let mode = self.mode;
         self.mode = match mode {
-            Mode::Without | Mode::Alone if rest => Mode::Alone,
-            _ => Mode::Together,
+            ActionBatchMode::Empty | ActionBatchMode::OldestOnly if has_pending => {
+                ActionBatchMode::OldestOnly
+            }
+            _ => ActionBatchMode::All,
         };
-        rest && mode != Mode::Together
+        has_pending && mode != ActionBatchMode::All
     }
 
-    fn set_aside(&mut self, id: u64, error: &str) -> Option<Aside> {
+    fn reject(&mut self, id: u64, error: &str) -> Option<RejectedAction> {
         let pending = self.pending.remove(&id)?;
-        let aside = Aside {
+        let rejected = RejectedAction {
             id,
             action: pending.action,
             error: error.to_string(),
         };
-        self.aside.push_back(aside.clone());
-        if self.aside.len() > MAX_ASIDE {
-            self.aside.pop_front();
+        self.rejected.push_back(rejected.clone());
+        if self.rejected.len() > MAX_REJECTED {
+            self.rejected.pop_front();
         }
-        Some(aside)
+        Some(rejected)
     }
 }
 
@@ -165,29 +173,32 @@ mod tests {
 
     /// Simulates scheduler runs until no immediate rerun is requested. `succeeds` stands in for the
     /// scheduler. Returns the action IDs of each run and the rejected IDs.
-    fn run(actions: &mut Actions, works: impl Fn(&[u64]) -> bool) -> (Vec<Vec<u64>>, Vec<u64>) {
-        let (mut runs, mut aside) = (Vec::new(), Vec::new());
+    fn run(
+        actions: &mut SchedulerActionQueue,
+        succeeds: impl Fn(&[u64]) -> bool,
+    ) -> (Vec<Vec<u64>>, Vec<u64>) {
+        let (mut runs, mut rejected) = (Vec::new(), Vec::new());
         for _ in 0..100 {
-            let given = actions.next();
-            let ids: Vec<u64> = given.keys().copied().collect();
-            let again = match works(&ids) {
-                true => actions.succeeded(&given),
+            let batch = actions.next_batch();
+            let ids: Vec<u64> = batch.keys().copied().collect();
+            let run_again = match succeeds(&ids) {
+                true => actions.record_success(&batch),
                 false => {
-                    let (bad, again) = actions.failed(&given, "boom");
-                    aside.extend(bad.map(|aside| aside.id));
-                    again
+                    let (rejected_action, run_again) = actions.record_failure(&batch, "boom");
+                    rejected.extend(rejected_action.map(|rejected| rejected.id));
+                    run_again
                 }
             };
             runs.push(ids);
-            if !again {
-                return (runs, aside);
+            if !run_again {
+                return (runs, rejected);
             }
         }
         panic!("it never ends: {runs:?}");
     }
 
-    fn with(ids: &[u64]) -> Actions {
-        let mut actions = Actions::default();
+    fn queue_with(ids: &[u64]) -> SchedulerActionQueue {
+        let mut actions = SchedulerActionQueue::default();
         for id in ids {
             assert_eq!(actions.register(Value::Null, *id), Some(*id));
         }
@@ -195,13 +206,13 @@ mod tests {
     }
 
     #[test]
-    fn one_that_fails_twice_is_set_aside_and_the_others_are_done() {
-        let mut actions = with(&[1, 2, 3]);
-        let (runs, aside) = run(&mut actions, |ids| !ids.contains(&2));
+    fn rejects_action_that_fails_twice_and_completes_the_others() {
+        let mut actions = queue_with(&[1, 2, 3]);
+        let (runs, rejected) = run(&mut actions, |ids| !ids.contains(&2));
         assert_eq!(runs, [vec![1, 2, 3], vec![], vec![1], vec![2], vec![3]]);
-        assert_eq!(aside, [2]);
+        assert_eq!(rejected, [2]);
         assert_eq!(actions.pending().count(), 0);
-        assert_eq!(actions.aside().next().unwrap().error, "boom");
+        assert_eq!(actions.rejected().next().unwrap().error, "boom");
         assert_eq!(
             actions.register(Value::Null, 2),
             Some(3),
@@ -211,16 +222,16 @@ mod tests {
     }
 
     #[test]
-    fn those_that_fail_only_together_are_done_one_by_one() {
-        let mut actions = with(&[1, 2]);
-        let (runs, aside) = run(&mut actions, |ids| ids.len() < 2);
-        assert_eq!((runs.len(), aside.len()), (4, 0));
+    fn actions_that_fail_only_together_complete_one_by_one() {
+        let mut actions = queue_with(&[1, 2]);
+        let (runs, rejected) = run(&mut actions, |ids| ids.len() < 2);
+        assert_eq!((runs.len(), rejected.len()), (4, 0));
         assert_eq!(actions.pending().count(), 0);
     }
 
     #[test]
-    fn a_broken_script_costs_no_action() {
-        let mut actions = with(&[1, 2]);
+    fn broken_scheduler_rejects_no_actions() {
+        let mut actions = queue_with(&[1, 2]);
         assert_eq!(run(&mut actions, |_| false), (vec![vec![1, 2], vec![]], vec![]));
         assert_eq!(run(&mut actions, |_| false), (vec![vec![]], vec![]));
         assert_eq!(run(&mut actions, |_| true).0, [vec![], vec![1], vec![2]]);
@@ -232,19 +243,19 @@ mod tests {
     }
 
     #[test]
-    fn one_that_came_later_has_its_second_try_as_well() {
-        let mut actions = with(&[1]);
-        let given = actions.next();
-        actions.failed(&given, "boom");
+    fn later_action_also_gets_two_attempts() {
+        let mut actions = queue_with(&[1]);
+        let batch = actions.next_batch();
+        actions.record_failure(&batch, "boom");
         actions.register(Value::Null, 5).unwrap();
-        let (runs, aside) = run(&mut actions, |ids| ids.is_empty());
+        let (runs, rejected) = run(&mut actions, |ids| ids.is_empty());
         assert_eq!(runs, [vec![], vec![1], vec![5], vec![5], vec![]]);
-        assert_eq!(aside, [1, 5]);
+        assert_eq!(rejected, [1, 5]);
     }
 
     #[test]
-    fn there_is_a_limit() {
-        let mut actions = Actions::default();
+    fn limits_number_of_pending_actions() {
+        let mut actions = SchedulerActionQueue::default();
         for n in 0..MAX_PENDING as u64 {
             assert_eq!(actions.register(Value::Null, 7000), Some(7000 + n));
         }

@@ -64,130 +64,141 @@ use std::rc::Rc;
 
 use serde_json::Value;
 
-use self::actions::{Actions, Aside};
-use self::frame::{Frame, Kind};
-use self::process::{Command, Process};
-use self::shown::Shown;
-use self::timing::Timing;
-use self::worker::Report;
-use super::error_subject::ErrorSubject;
+use self::actions::{RejectedAction, SchedulerActionQueue};
+use self::frame::{SchedulerWorkerMessage, WorkerMessageKind};
+use self::process::{SchedulerWorkerCommand, SchedulerWorkerProcess};
+use self::shown::SchedulerStatusInfo;
+use self::timing::SchedulerTimers;
+use self::worker::SchedulerRunReport;
+use super::error_subject::DaemonErrorSubject;
 use super::schedule::Schedule;
 use crate::cluster::MachineId;
-use crate::sys::inotify::Watch;
-use crate::sys::poller::{Interest, Poller};
+use crate::sys::inotify::InotifyWatcher;
+use crate::sys::poller::{EpollPoller, PollInterest};
 
-pub use self::one_shot::OneShot;
-pub use self::state::{Peer, State};
-pub use self::worker::Limits;
+pub use self::one_shot::OneShotWorker;
+pub use self::state::{SchedulerInput, SchedulerInputPeer};
+pub use self::worker::SchedulerLimits;
 
 /// Extra time before the worker process is killed, in addition to `BUSY_NODE_SLOWDOWN` times its time limit.
 /// Normally the interpreter reaches its CPU time limit first and reports the current source line.
-const GRACE: u64 = 1_000;
+const KILL_GRACE_MS: u64 = 1_000;
 /// The assumed ratio of wall-clock time to CPU time on a busy node.
-const PATIENCE: u64 = 3;
+const BUSY_NODE_SLOWDOWN: u64 = 3;
 
 /// Returns the wall-clock timeout for loading the scheduler or for one run.
-fn longest(limits: Limits) -> u64 {
-    PATIENCE * limits.time.as_millis() as u64 + GRACE
+fn timeout_ms(limits: SchedulerLimits) -> u64 {
+    BUSY_NODE_SLOWDOWN * limits.time.as_millis() as u64 + KILL_GRACE_MS
 }
 
 /// Returns the wall-clock timeout in seconds, for error messages.
-fn seconds(limits: Limits) -> f64 {
-    longest(limits) as f64 / 1000.0
+fn timeout_secs(limits: SchedulerLimits) -> f64 {
+    timeout_ms(limits) as f64 / 1000.0
 }
 
 /// An event that the scheduler runner reports to the daemon.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Event {
+pub enum SchedulerEvent {
     /// A scheduler run succeeded.
     Scheduled {
         /// The new schedule, with the timestamp of its input. It often has the same hash as the previous
         /// schedule.
         schedule: Rc<Schedule>,
         /// The scheduler's response to each completed action, by action ID.
-        answers: BTreeMap<u64, Option<Value>>,
+        responses: BTreeMap<u64, Option<Value>>,
     },
     /// An action made the scheduler fail twice and will not be retried.
-    SetAside(Aside),
+    ActionRejected(RejectedAction),
 }
 
 /// Statistics of scheduler runs since the daemon started, for the status report.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Counts {
+pub struct SchedulerRunStats {
     /// The number of runs that produced a schedule.
     pub succeeded: u64,
     /// The number of runs that failed.
     pub failed: u64,
     /// The duration of the last run.
-    pub time: u64,
+    pub last_duration_ms: u64,
 }
 
 /// A scheduler run that is in progress.
 #[derive(Debug)]
-struct Run {
-    given: BTreeMap<u64, Value>,
+struct ActiveSchedulerRun {
+    submitted_actions: BTreeMap<u64, Value>,
     timestamp: u64,
     origin: MachineId,
-    begun: u64,
+    started_at: u64,
 }
 
 /// Loads the operator's scheduler in a worker process and runs it while this node is the leader.
 #[derive(Debug)]
-pub struct Scheduler {
-    command: Command,
-    limits: Limits,
-    poller: Poller,
+pub struct SchedulerRunner {
+    command: SchedulerWorkerCommand,
+    limits: SchedulerLimits,
+    poller: EpollPoller,
     token: u64,
-    leading: bool,
+    is_leader: bool,
     /// True if the current files have been loaded or are being loaded.
-    looked: bool,
-    watch: Option<Watch>,
-    timing: Timing,
-    actions: Actions,
+    load_started: bool,
+    watch: Option<InotifyWatcher>,
+    timing: SchedulerTimers,
+    actions: SchedulerActionQueue,
     /// The worker that is loading the files, and its start time.
-    loading: Option<(Process, u64)>,
+    loading: Option<(SchedulerWorkerProcess, u64)>,
     /// The worker that has loaded the files. It is either idle or executing a run.
-    loaded: Option<Process>,
-    run: Option<Run>,
+    loaded: Option<SchedulerWorkerProcess>,
+    run: Option<ActiveSchedulerRun>,
     /// True if the leader has loaded code that has not finished a run yet.
     awaits_first_run: bool,
-    shown: Shown,
+    status: SchedulerStatusInfo,
 }
 
-impl Scheduler {
+impl SchedulerRunner {
     /// Creates a runner for `scheduler/v1/` and `runtime/` in `config`, which must be an absolute path.
     /// Nothing is started or read yet.
     ///
     /// `poller` reports `token` when `poll` has work to do. The runtime metadata is cached in `storage`.
-    pub fn new(config: &Path, storage: &Path, limits: Limits, poller: &Poller, token: u64) -> Scheduler {
-        let command = Command::this(config, limits).remembering(storage);
-        Scheduler::with_command(command, limits, poller, token)
+    pub fn new(
+        config: &Path,
+        storage: &Path,
+        limits: SchedulerLimits,
+        poller: &EpollPoller,
+        token: u64,
+    ) -> SchedulerRunner {
+        let command = SchedulerWorkerCommand::current_exe(config, limits).with_metadata_cache(storage);
+        SchedulerRunner::with_command(command, limits, poller, token)
     }
 
-    fn with_command(command: Command, limits: Limits, poller: &Poller, token: u64) -> Scheduler {
-        Scheduler {
+    fn with_command(
+        command: SchedulerWorkerCommand,
+        limits: SchedulerLimits,
+        poller: &EpollPoller,
+        token: u64,
+    ) -> SchedulerRunner {
+        SchedulerRunner {
             command,
             limits,
             poller: poller.clone(),
             token,
-            leading: false,
-            looked: false,
+            is_leader: false,
+            load_started: false,
             watch: None,
-            timing: Timing::default(),
-            actions: Actions::default(),
+            timing: SchedulerTimers::default(),
+            actions: SchedulerActionQueue::default(),
             loading: None,
             loaded: None,
             run: None,
             awaits_first_run: false,
-            shown: Shown::default(),
+            status: SchedulerStatusInfo::default(),
         }
     }
 
     /// Starts scheduling on this node. Loads the files and runs the scheduler as soon as they are loaded.
-    pub fn lead(&mut self, now: u64) {
-        if !self.leading {
-            self.leading = true;
-            self.shown.failing = Some(now);
+    pub fn become_leader(&mut self, now: u64) {
+        if !self.is_leader {
+            self.is_leader = true;
+            self.status.failing_since = Some(now);
             if self.loading.is_none() {
                 self.load(now);
             }
@@ -198,48 +209,55 @@ impl Scheduler {
     /// the runner only checks that the files load.
     ///
     /// Returns the IDs of the actions that were pending.
-    pub fn stop(&mut self) -> Vec<u64> {
-        let waiting = self.actions.clear();
-        let looked = self.looked && self.loading.is_none() && self.timing.read_at().is_none();
-        let (watch, shown) = (self.watch.take(), std::mem::take(&mut self.shown));
+    pub fn step_down(&mut self) -> Vec<u64> {
+        let pending_ids = self.actions.clear();
+        let load_started = self.load_started && self.loading.is_none() && self.timing.reload_at().is_none();
+        let (watch, status) = (self.watch.take(), std::mem::take(&mut self.status));
         let poller = self.poller.clone();
-        *self = Scheduler::with_command(self.command.clone(), self.limits, &poller, self.token);
-        (self.looked, self.watch) = (looked, watch);
-        (self.shown.counts, self.shown.errors) = (shown.counts, shown.errors);
-        self.shown.errors.remove(&ErrorSubject::Scheduler);
-        waiting
+        *self = SchedulerRunner::with_command(self.command.clone(), self.limits, &poller, self.token);
+        (self.load_started, self.watch) = (load_started, watch);
+        (self.status.stats, self.status.errors) = (status.stats, status.errors);
+        self.status.errors.remove(&DaemonErrorSubject::Scheduler);
+        pending_ids
     }
 
     /// Queues an operator action and returns its ID, which is `time` (milliseconds since the Unix epoch) or
     /// slightly greater. Returns `None` if [`actions::MAX_PENDING`] actions are already queued.
-    pub fn register(&mut self, action: Value, now: u64, time: u64) -> Option<u64> {
+    pub fn submit_action(&mut self, action: Value, now: u64, time: u64) -> Option<u64> {
         let id = self.actions.register(action, time)?;
-        self.timing.hurry(now);
+        self.timing.request_run(now);
         Some(id)
     }
 
     /// Requests a run because a peer went up or down, or was added or removed.
     pub fn peers_changed(&mut self, now: u64) {
-        if self.leading {
-            self.timing.hurry(now);
+        if self.is_leader {
+            self.timing.request_run(now);
         }
     }
 
     /// Requests a run because a node applied its schedule or its errors changed.
-    pub fn machine_progressed(&mut self, now: u64) {
-        if self.leading {
-            self.timing.run_soon(now);
+    pub fn node_progressed(&mut self, now: u64) {
+        if self.is_leader {
+            self.timing.request_batched_run(now);
         }
     }
 
     /// Returns true if no scheduler code could be loaded, so that this node cannot schedule.
-    pub fn is_refused(&self) -> bool {
-        self.loaded.is_none() && self.shown.errors.contains_key(&ErrorSubject::SchedulerLoad)
+    pub fn has_load_failed(&self) -> bool {
+        self.loaded.is_none()
+            && self
+                .status
+                .errors
+                .contains_key(&DaemonErrorSubject::SchedulerLoad)
     }
 
     /// Returns true if the files have changed and the errors and the schedule do not reflect the change yet.
     pub fn is_reloading(&self) -> bool {
-        !self.looked || self.timing.has_unread_changes() || self.loading.is_some() || self.awaits_first_run
+        !self.load_started
+            || self.timing.has_unread_changes()
+            || self.loading.is_some()
+            || self.awaits_first_run
     }
 
     /// Returns true while a run is in progress. The result of that run is based on the input from its start.
@@ -248,14 +266,14 @@ impl Scheduler {
     }
 
     /// Returns the queue of pending and rejected actions.
-    pub fn actions(&self) -> &Actions {
+    pub fn actions(&self) -> &SchedulerActionQueue {
         &self.actions
     }
 
     /// Returns the errors for the status report: `scheduler_load` for the code, `scheduler` for the last run,
     /// and `runtime` with one line per metadata file.
-    pub fn errors(&self) -> impl Iterator<Item = (ErrorSubject, &str)> {
-        self.shown
+    pub fn errors(&self) -> impl Iterator<Item = (DaemonErrorSubject, &str)> {
+        self.status
             .errors
             .iter()
             .map(|(name, text)| (*name, text.as_str()))
@@ -263,24 +281,24 @@ impl Scheduler {
 
     /// Returns the JSON input of the last run.
     pub fn input(&self) -> Option<&str> {
-        self.shown.input.as_deref()
+        self.status.input.as_deref()
     }
 
     /// Returns the output of the last run, followed by its error if it failed.
     pub fn log(&self) -> &str {
-        &self.shown.log
+        &self.status.log
     }
 
     /// Returns statistics of the runs so far.
-    pub fn counts(&self) -> Counts {
-        self.shown.counts
+    pub fn stats(&self) -> SchedulerRunStats {
+        self.status.stats
     }
 
     /// Returns the monotonic time in milliseconds since which this leader has not produced a schedule, or
     /// `None` after a successful run. After a few minutes of failure, another node may have more success as
     /// the leader.
     pub fn failing_since(&self) -> Option<u64> {
-        self.shown.failing
+        self.status.failing_since
     }
 
     /// Returns the latest time at which `poll` must be called.
@@ -288,22 +306,25 @@ impl Scheduler {
         let loading = self
             .loading
             .as_ref()
-            .map(|(_, begun)| begun + longest(self.limits));
-        let running = self.run.as_ref().map(|run| run.begun + longest(self.limits));
+            .map(|(_, started_at)| started_at + timeout_ms(self.limits));
+        let running = self
+            .run
+            .as_ref()
+            .map(|run| run.started_at + timeout_ms(self.limits));
         let next = match (&self.loading, &self.run) {
             (None, None) => self.timing.run_at(),
             _ => None,
         };
-        let reading = self.timing.read_at().filter(|_| self.loading.is_none());
-        let first = (!self.looked).then_some(0);
-        let all = [loading, running, next, reading, first].into_iter();
-        all.flatten().min()
+        let reading = self.timing.reload_at().filter(|_| self.loading.is_none());
+        let initial_load = (!self.load_started).then_some(0);
+        let deadlines = [loading, running, next, reading, initial_load].into_iter();
+        deadlines.flatten().min()
     }
 
     /// Performs all pending work without blocking. `state` is called to build the input when a run starts.
     /// Call this repeatedly until it returns `None`.
-    pub fn turn(&mut self, now: u64, state: &mut dyn FnMut() -> State) -> Option<Event> {
-        if !self.looked {
+    pub fn poll(&mut self, now: u64, state: &mut dyn FnMut() -> SchedulerInput) -> Option<SchedulerEvent> {
+        if !self.load_started {
             self.load(now);
         }
         // An inotify error is ignored, because it only delays the reload.
@@ -314,18 +335,18 @@ impl Scheduler {
         {
             self.timing.files_changed(now);
         }
-        self.go_on_loading(now);
-        let event = self.go_on_running(now);
+        self.poll_loading(now);
+        let event = self.poll_run(now);
         if event.is_some() {
             return event;
         }
-        if self.loading.is_none() && self.timing.read_at().is_some_and(|at| at <= now) {
+        if self.loading.is_none() && self.timing.reload_at().is_some_and(|at| at <= now) {
             self.load(now);
         }
         let idle = self.loading.is_none() && self.run.is_none();
         if idle && self.timing.run_at().is_some_and(|at| at <= now) {
             match self.loaded {
-                Some(_) => self.begin(now, &state()),
+                Some(_) => self.start_run(now, &state()),
                 // The worker crashed or could not be started.
                 None => self.load(now),
             }
@@ -335,17 +356,18 @@ impl Scheduler {
 
     /// Starts a worker that loads the files. The previous worker stays in use until loading succeeds.
     fn load(&mut self, now: u64) {
-        self.looked = true;
-        self.timing.reading();
-        let watch = self.watch.take().map_or_else(|| self.watch(), Ok);
+        self.load_started = true;
+        self.timing.reload_started();
+        let watch = self.watch.take().map_or_else(|| self.create_watch(), Ok);
         let started = watch.and_then(|watch| {
-            let process = Process::start(&self.command, watch.as_fd(), &self.poller, self.token);
+            let process =
+                SchedulerWorkerProcess::start(&self.command, watch.as_fd(), &self.poller, self.token);
             self.watch = Some(watch);
             process
         });
         match started {
             Ok(process) => self.loading = Some((process, now)),
-            Err(e) => self.refused(
+            Err(e) => self.handle_load_failure(
                 now,
                 format!(
                     "cannot start the scheduler process: {e}; verwalter will try again, but check the \
@@ -355,22 +377,22 @@ impl Scheduler {
         }
     }
 
-    fn watch(&self) -> std::io::Result<Watch> {
-        let watch = Watch::new()?;
-        self.poller.add(&watch, self.token, Interest::Read)?;
+    fn create_watch(&self) -> std::io::Result<InotifyWatcher> {
+        let watch = InotifyWatcher::new()?;
+        self.poller.add(&watch, self.token, PollInterest::Read)?;
         Ok(watch)
     }
 
-    fn go_on_loading(&mut self, now: u64) {
-        while let Some((process, begun)) = &mut self.loading {
-            let begun = *begun;
-            let said = process.next();
-            let late = now >= begun + longest(self.limits);
-            match said {
-                Ok(Some(frame)) => self.loading_said(now, frame),
-                Ok(None) if late => {
-                    let limit = seconds(self.limits);
-                    self.refused(
+    fn poll_loading(&mut self, now: u64) {
+        while let Some((process, started_at)) = &mut self.loading {
+            let started_at = *started_at;
+            let message = process.next_message();
+            let timed_out = now >= started_at + timeout_ms(self.limits);
+            match message {
+                Ok(Some(frame)) => self.handle_load_message(now, frame),
+                Ok(None) if timed_out => {
+                    let limit = timeout_secs(self.limits);
+                    self.handle_load_failure(
                         now,
                         format!(
                             "loading the scheduler and the runtime metadata timed out after {limit} \
@@ -380,115 +402,119 @@ impl Scheduler {
                     );
                 }
                 Ok(None) => return,
-                Err(why) => self.refused(now, why),
+                Err(error) => self.handle_load_failure(now, error),
             }
         }
     }
 
-    fn loading_said(&mut self, now: u64, frame: Frame) {
+    fn handle_load_message(&mut self, now: u64, frame: SchedulerWorkerMessage) {
         match frame.kind {
-            Kind::Problems => {
+            WorkerMessageKind::Problems => {
                 if !frame.text.is_empty() {
-                    self.timing.read_later(now);
+                    self.timing.schedule_reload_retry(now);
                 }
-                self.shown.set(ErrorSubject::Runtime, Some(frame.text));
+                self.status
+                    .set_error(DaemonErrorSubject::Runtime, Some(frame.text));
             }
-            Kind::Runtime => self.shown.runtime = frame.text,
+            WorkerMessageKind::Runtime => self.status.runtime = frame.text,
             // Append an extra field to the scheduler input, directly after the runtime metadata.
-            Kind::Unread => {
-                let runtime = &mut self.shown.runtime;
-                runtime.extend([",\"", worker::unread::FIELD, "\":", &frame.text]);
+            WorkerMessageKind::Unread => {
+                let runtime = &mut self.status.runtime;
+                runtime.extend([",\"", worker::unread::UNREAD_FIELD, "\":", &frame.text]);
             }
-            Kind::Refused => {
+            WorkerMessageKind::Failed => {
                 self.loading = None;
-                self.shown.set(ErrorSubject::SchedulerLoad, Some(frame.text));
+                self.status
+                    .set_error(DaemonErrorSubject::SchedulerLoad, Some(frame.text));
                 // If the old code is still loaded, run it with the new metadata. Otherwise, wait for the
                 // files to change.
                 match self.loaded {
-                    Some(_) => self.timing.hurry(now),
-                    None => self.timing.begun(),
+                    Some(_) => self.timing.request_run(now),
+                    None => self.timing.clear_run_request(),
                 }
             }
-            Kind::Loaded => {
+            WorkerMessageKind::Loaded => {
                 let process = self.loading.take().map(|(process, _)| process);
-                self.shown.set(ErrorSubject::SchedulerLoad, None);
-                self.timing.forget_failures();
+                self.status.set_error(DaemonErrorSubject::SchedulerLoad, None);
+                self.timing.reset_backoff();
                 // A follower only checks that the code loads.
-                if self.leading {
+                if self.is_leader {
                     self.loaded = process;
                     // Abandon any run of the old code and start a new run.
                     self.run = None;
                     self.awaits_first_run = true;
-                    self.timing.hurry(now);
+                    self.timing.request_run(now);
                 } else {
-                    self.timing.begun();
-                    self.shown.runtime = String::new();
+                    self.timing.clear_run_request();
+                    self.status.runtime = String::new();
                 }
             }
-            Kind::Run | Kind::Preview | Kind::Result => self.refused(
-                now,
-                "unexpected message from the scheduler process; restart verwalter if it was \
+            WorkerMessageKind::Run | WorkerMessageKind::Preview | WorkerMessageKind::Result => self
+                .handle_load_failure(
+                    now,
+                    "unexpected message from the scheduler process; restart verwalter if it was \
                      upgraded, otherwise report this as a bug"
-                    .into(),
-            ),
+                        .into(),
+                ),
         }
     }
 
     /// Handles a load failure that may be transient.
-    fn refused(&mut self, now: u64, why: String) {
+    fn handle_load_failure(&mut self, now: u64, error: String) {
         // Schedule a retry. The files did not cause the failure, so they will not change, and a follower has
         // no runs that would trigger a reload.
-        self.timing.read_later(now);
+        self.timing.schedule_reload_retry(now);
         self.loading = None;
-        self.shown.set(ErrorSubject::SchedulerLoad, Some(why));
-        self.timing.failed(now);
+        self.status
+            .set_error(DaemonErrorSubject::SchedulerLoad, Some(error));
+        self.timing.record_failure(now);
     }
 
-    fn begin(&mut self, now: u64, state: &State) {
+    fn start_run(&mut self, now: u64, state: &SchedulerInput) {
         let Some(process) = &mut self.loaded else { return };
-        let given = self.actions.next();
-        let text = state.to_json(&given, &self.shown.runtime);
-        self.timing.begun();
-        self.shown.log.clear();
-        let sent = process.send(Kind::Run, &text);
-        self.shown.input = Some(text);
-        self.run = Some(Run {
-            given,
+        let submitted_actions = self.actions.next_batch();
+        let text = state.to_json(&submitted_actions, &self.status.runtime);
+        self.timing.clear_run_request();
+        self.status.log.clear();
+        let sent = process.send(WorkerMessageKind::Run, &text);
+        self.status.input = Some(text);
+        self.run = Some(ActiveSchedulerRun {
+            submitted_actions,
             timestamp: state.now,
             origin: state.current_id,
-            begun: now,
+            started_at: now,
         });
         if let Err(e) = sent {
-            self.failed(now, &e.to_string());
+            self.handle_run_failure(now, &e.to_string());
         }
     }
 
-    fn go_on_running(&mut self, now: u64) -> Option<Event> {
+    fn poll_run(&mut self, now: u64) -> Option<SchedulerEvent> {
         let process = self.loaded.as_mut()?;
-        let said = process.next();
-        let begun = self.run.as_ref().map(|run| run.begun);
-        let why = match said {
-            Ok(Some(frame)) => return self.report(now, &frame),
-            Ok(None) if begun.is_some_and(|begun| now >= begun + longest(self.limits)) => {
-                let limit = seconds(self.limits);
+        let message = process.next_message();
+        let started_at = self.run.as_ref().map(|run| run.started_at);
+        let error = match message {
+            Ok(Some(frame)) => return self.handle_run_result(now, &frame),
+            Ok(None) if started_at.is_some_and(|started_at| now >= started_at + timeout_ms(self.limits)) => {
+                let limit = timeout_secs(self.limits);
                 format!(
                     "the scheduler timed out after {limit} s and was killed; check it for an infinite loop"
                 )
             }
             Ok(None) => return None,
-            Err(why) => why,
+            Err(error) => error,
         };
         self.loaded = None;
-        let event = self.failed(now, &why);
+        let event = self.handle_run_failure(now, &error);
         self.load(now);
         event
     }
 
-    fn report(&mut self, now: u64, frame: &Frame) -> Option<Event> {
-        let report: Report = match serde_json::from_str(&frame.text) {
+    fn handle_run_result(&mut self, now: u64, frame: &SchedulerWorkerMessage) -> Option<SchedulerEvent> {
+        let report: SchedulerRunReport = match serde_json::from_str(&frame.text) {
             Ok(report) => report,
             Err(e) => {
-                return self.failed(
+                return self.handle_run_failure(
                     now,
                     &format!(
                         "invalid response from the scheduler process: {e}; restart verwalter if it was \
@@ -497,48 +523,52 @@ impl Scheduler {
                 )
             }
         };
-        self.shown.log = report.log;
+        self.status.log = report.log;
         let Some(data) = report.schedule else {
-            return self.failed(now, &report.error.unwrap_or_default());
+            return self.handle_run_failure(now, &report.error.unwrap_or_default());
         };
         let run = self.run.take()?;
         self.awaits_first_run = false;
-        self.shown.counts.succeeded += 1;
-        self.shown.failing = None;
-        self.shown.counts.time = now.saturating_sub(run.begun);
-        self.shown.set(ErrorSubject::Scheduler, None);
+        self.status.stats.succeeded += 1;
+        self.status.failing_since = None;
+        self.status.stats.last_duration_ms = now.saturating_sub(run.started_at);
+        self.status.set_error(DaemonErrorSubject::Scheduler, None);
         let schedule = Schedule::new(data, run.timestamp, run.origin);
         let hash = &schedule.stamp().hash;
-        let changed = *hash != self.shown.hash;
-        self.shown.hash.clone_from(hash);
-        let again = self.actions.succeeded(&run.given);
-        self.timing.succeeded(now, changed);
-        if again {
-            self.timing.hurry(now);
+        let changed = *hash != self.status.hash;
+        self.status.hash.clone_from(hash);
+        let run_again = self.actions.record_success(&run.submitted_actions);
+        self.timing.record_success(now, changed);
+        if run_again {
+            self.timing.request_run(now);
         }
-        let mut said = report.answers;
-        let answers = run.given.into_keys().map(|id| (id, said.remove(&id.to_string())));
-        Some(Event::Scheduled {
-            answers: answers.collect(),
+        let mut responses_by_id = report.answers;
+        let responses = run
+            .submitted_actions
+            .into_keys()
+            .map(|id| (id, responses_by_id.remove(&id.to_string())));
+        Some(SchedulerEvent::Scheduled {
+            responses: responses.collect(),
             schedule: Rc::new(schedule),
         })
     }
 
-    fn failed(&mut self, now: u64, why: &str) -> Option<Event> {
+    fn handle_run_failure(&mut self, now: u64, error: &str) -> Option<SchedulerEvent> {
         let run = self.run.take()?;
         self.awaits_first_run = false;
-        self.shown.counts.failed += 1;
-        self.shown.failing.get_or_insert(now);
-        self.shown.counts.time = now.saturating_sub(run.begun);
-        self.shown.set(ErrorSubject::Scheduler, Some(why.to_string()));
-        self.shown.log.push_str(why);
-        self.shown.log.push('\n');
-        let (aside, again) = self.actions.failed(&run.given, why);
-        self.timing.failed(now);
-        if again {
-            self.timing.hurry(now);
+        self.status.stats.failed += 1;
+        self.status.failing_since.get_or_insert(now);
+        self.status.stats.last_duration_ms = now.saturating_sub(run.started_at);
+        self.status
+            .set_error(DaemonErrorSubject::Scheduler, Some(error.to_string()));
+        self.status.log.push_str(error);
+        self.status.log.push('\n');
+        let (rejected, run_again) = self.actions.record_failure(&run.submitted_actions, error);
+        self.timing.record_failure(now);
+        if run_again {
+            self.timing.request_run(now);
         }
-        aside.map(Event::SetAside)
+        rejected.map(SchedulerEvent::ActionRejected)
     }
 }
 

@@ -4,69 +4,69 @@
 use std::io;
 use std::os::fd::AsFd;
 
-use super::frame::Kind;
-use super::process::{Command, Process};
-use super::{longest, seconds, Limits};
-use crate::sys::inotify::Watch;
-use crate::sys::poller::Poller;
+use super::frame::WorkerMessageKind;
+use super::process::{SchedulerWorkerCommand, SchedulerWorkerProcess};
+use super::{timeout_ms, timeout_secs, SchedulerLimits};
+use crate::sys::inotify::InotifyWatcher;
+use crate::sys::poller::EpollPoller;
 
 /// A running worker process for a single request. Dropping it kills the process.
 #[derive(Debug)]
-pub struct OneShot {
-    process: Process,
+pub struct OneShotWorker {
+    process: SchedulerWorkerProcess,
     /// The name of the code that the worker runs, for error messages.
     name: &'static str,
-    limits: Limits,
-    begun: u64,
+    limits: SchedulerLimits,
+    started_at: u64,
 }
 
-impl OneShot {
+impl OneShotWorker {
     /// Starts a worker and sends it the request. `poller` reports `token` when `poll` has work to do.
     ///
     /// Fails if the process cannot be started.
     pub(super) fn start(
-        command: &Command,
-        (poller, token): (&Poller, u64),
-        (name, limits): (&'static str, Limits),
-        (kind, question): (Kind, &str),
+        command: &SchedulerWorkerCommand,
+        (poller, token): (&EpollPoller, u64),
+        (name, limits): (&'static str, SchedulerLimits),
+        (kind, request): (WorkerMessageKind, &str),
         now: u64,
-    ) -> io::Result<OneShot> {
+    ) -> io::Result<OneShotWorker> {
         // The worker requires an inotify descriptor, but exits too soon for file changes to matter.
-        let watch = Watch::new()?;
-        let mut process = Process::start(command, watch.as_fd(), poller, token)?;
-        process.send(kind, question)?;
-        Ok(OneShot {
+        let watch = InotifyWatcher::new()?;
+        let mut process = SchedulerWorkerProcess::start(command, watch.as_fd(), poller, token)?;
+        process.send(kind, request)?;
+        Ok(OneShotWorker {
             process,
             name,
             limits,
-            begun: now,
+            started_at: now,
         })
     }
 
     /// Returns the latest time at which `poll` must be called.
     pub fn deadline(&self) -> u64 {
-        self.begun + longest(self.limits)
+        self.started_at + timeout_ms(self.limits)
     }
 
     /// Processes the worker's messages without blocking. Returns the JSON result or an error, or `None` if
     /// the worker has not finished.
-    pub fn turn(&mut self, now: u64) -> Option<Result<String, String>> {
+    pub fn poll(&mut self, now: u64) -> Option<Result<String, String>> {
         loop {
-            return match self.process.next() {
+            return match self.process.next_message() {
                 Ok(Some(frame)) => match frame.kind {
-                    Kind::Result => Some(Ok(frame.text)),
-                    Kind::Refused => Some(Err(frame.text)),
+                    WorkerMessageKind::Result => Some(Ok(frame.text)),
+                    WorkerMessageKind::Failed => Some(Err(frame.text)),
                     _ => continue,
                 },
                 Ok(None) if now >= self.deadline() => {
-                    let (name, limit) = (self.name, seconds(self.limits));
+                    let (name, limit) = (self.name, timeout_secs(self.limits));
                     Some(Err(format!(
                         "{name} timed out after {limit} s and was killed; check its code for an \
                          infinite loop, and check the load on this node"
                     )))
                 }
                 Ok(None) => None,
-                Err(why) => Some(Err(why)),
+                Err(error) => Some(Err(error)),
             };
         }
     }

@@ -5,23 +5,23 @@ use std::io;
 
 use serde_json::Value;
 
-use super::frame::Kind;
-use super::one_shot::OneShot;
-use super::{Scheduler, State};
+use super::frame::WorkerMessageKind;
+use super::one_shot::OneShotWorker;
+use super::{SchedulerInput, SchedulerRunner};
 
-impl Scheduler {
+impl SchedulerRunner {
     /// Starts a worker that computes the changes that `action` would cause in `state`.
     ///
     /// The worker uses the scheduler's poller. Polling the worker yields a JSON object with `changes`,
     /// `notes`, `answer` and `log`, or the scheduler's error. Fails if the process cannot be started.
-    pub fn preview(&self, action: Value, state: &State, now: u64) -> io::Result<OneShot> {
+    pub fn preview(&self, action: Value, state: &SchedulerInput, now: u64) -> io::Result<OneShotWorker> {
         let actions = BTreeMap::from([(state.now, action)]);
-        let text = state.to_json(&actions, &self.shown.runtime);
-        OneShot::start(
+        let text = state.to_json(&actions, &self.status.runtime);
+        OneShotWorker::start(
             &self.command,
             (&self.poller, self.token),
             ("the scheduler", self.limits),
-            (Kind::Preview, &text),
+            (WorkerMessageKind::Preview, &text),
             now,
         )
     }

@@ -8,22 +8,23 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::{fcntl, FcntlArg, OFlag};
 
-use super::frame::{Frame, Kind};
-use super::worker::{Limits, DESCRIPTORS, KNOWN, NAME};
-use crate::sys::poller::{Interest, Poller};
-use crate::sys::process::{pipe, spawn, wait, Child, Start, WaitOptions};
+use super::frame::{SchedulerWorkerMessage, WorkerMessageKind};
+use super::worker::{SchedulerLimits, INHERITED_FDS, METADATA_CACHE_ENV_VAR, WORKER_PROCESS_NAME};
+use crate::sys::poller::{EpollPoller, PollInterest};
+use crate::sys::process::{pipe, spawn, wait, ChildProcess, SpawnOptions, WaitOptions};
 use crate::verwalter::runtime::known;
 
 /// The number of bytes requested per read from the worker.
-const PIECE: usize = 64 << 10;
+const READ_CHUNK_BYTES: usize = 64 << 10;
 /// A glibc tunable that makes math results identical on all CPUs of an architecture. With fused multiply-add,
 /// some `math` functions differ in the last digit. The value lists the feature names of both glibc 2.33 and
 /// older versions.
-const SAME_MATH: &str = "glibc.cpu.hwcaps=-FMA,-FMA4,-AVX2,-FMA_Usable,-FMA4_Usable,-AVX2_Usable";
+const DETERMINISTIC_MATH_TUNABLES: &str =
+    "glibc.cpu.hwcaps=-FMA,-FMA4,-AVX2,-FMA_Usable,-FMA4_Usable,-AVX2_Usable";
 
 /// The command line and environment for starting a scheduler worker.
 #[derive(Debug, Clone)]
-pub struct Command {
+pub struct SchedulerWorkerCommand {
     /// The path of the executable.
     pub program: PathBuf,
     /// The arguments, including `argv[0]`.
@@ -32,84 +33,85 @@ pub struct Command {
     pub env: Vec<(OsString, OsString)>,
 }
 
-impl Command {
+impl SchedulerWorkerCommand {
     /// Creates a command that runs the current executable, even if the file on disk has been replaced.
-    pub fn this(config: &Path, limits: Limits) -> Command {
+    pub fn current_exe(config: &Path, limits: SchedulerLimits) -> SchedulerWorkerCommand {
         let time = limits.time.as_millis().to_string();
-        Command {
+        SchedulerWorkerCommand {
             program: "/proc/self/exe".into(),
             argv: vec![
-                NAME.into(),
+                WORKER_PROCESS_NAME.into(),
                 config.into(),
                 limits.memory.to_string().into(),
                 time.into(),
             ],
-            env: vec![("GLIBC_TUNABLES".into(), SAME_MATH.into())],
+            env: vec![("GLIBC_TUNABLES".into(), DETERMINISTIC_MATH_TUNABLES.into())],
         }
     }
 
     /// Makes the worker cache the runtime metadata in the directory `storage`.
-    pub fn remembering(mut self, storage: &Path) -> Command {
-        self.env.push((KNOWN.into(), known::path(storage).into()));
+    pub fn with_metadata_cache(mut self, storage: &Path) -> SchedulerWorkerCommand {
+        self.env
+            .push((METADATA_CACHE_ENV_VAR.into(), known::path(storage).into()));
         self
     }
 }
 
 /// A running scheduler worker process. Dropping it kills the process.
 #[derive(Debug)]
-pub struct Process {
-    child: Child,
+pub struct SchedulerWorkerProcess {
+    child: ChildProcess,
     input: File,
     output: File,
     /// Outgoing bytes. The first `written` bytes have already been sent.
-    writing: Vec<u8>,
+    write_buffer: Vec<u8>,
     written: usize,
-    reading: Vec<u8>,
-    poller: Poller,
+    read_buffer: Vec<u8>,
+    poller: EpollPoller,
     token: u64,
     /// True if the worker's input pipe is registered with the poller for writability.
-    awaits_room: bool,
+    awaits_writable: bool,
     /// True if the process has been reaped, so that its PID may have been reused.
-    ended: bool,
+    is_reaped: bool,
 }
 
-impl Process {
+impl SchedulerWorkerProcess {
     /// Starts a worker. The worker adds the directories that it reads to the inotify descriptor `watch`.
     /// `poller` reports `token` when `next_message` has work to do.
     pub fn start(
-        command: &Command,
+        command: &SchedulerWorkerCommand,
         watch: BorrowedFd<'_>,
-        poller: &Poller,
+        poller: &EpollPoller,
         token: u64,
-    ) -> io::Result<Process> {
-        let (its_input, input) = pipe()?;
-        let (output, its_output) = pipe()?;
-        let [first, second, third] = DESCRIPTORS;
+    ) -> io::Result<SchedulerWorkerProcess> {
+        let (child_input, input) = pipe()?;
+        let (output, child_output) = pipe()?;
+        let [input_fd, output_fd, watch_fd] = INHERITED_FDS;
         let descriptors = [
-            (its_input.as_fd(), first),
-            (its_output.as_fd(), second),
-            (watch, third),
+            (child_input.as_fd(), input_fd),
+            (child_output.as_fd(), output_fd),
+            (watch, watch_fd),
         ];
-        let child = spawn(&Start {
+        let child = spawn(&SpawnOptions {
             program: &command.program,
             argv: &command.argv,
             env: &command.env,
             descriptors: &descriptors,
-            ignored: 0,
+            signals_to_reset: 0,
         })?;
-        let process = Process {
+        let process = SchedulerWorkerProcess {
             child,
-            input: without_waiting(input)?,
-            output: without_waiting(output)?,
-            writing: Vec::new(),
+            input: set_nonblocking(input)?,
+            output: set_nonblocking(output)?,
+            write_buffer: Vec::new(),
             written: 0,
-            reading: Vec::new(),
+            read_buffer: Vec::new(),
             poller: poller.clone(),
             token,
-            awaits_room: false,
-            ended: false,
+            awaits_writable: false,
+            is_reaped: false,
         };
-        poller.add(&process.output, token, Interest::Read)?;
+        poller.add(&process.output, token, PollInterest::Read)?;
         Ok(process)
     }
 
@@ -120,10 +122,11 @@ impl Process {
     }
 
     /// Queues a message and writes as much as fits into the pipe. Fails if the message is too long.
-    pub fn send(&mut self, kind: Kind, text: &str) -> io::Result<()> {
-        self.writing.drain(..self.written);
+    pub fn send(&mut self, kind: WorkerMessageKind, text: &str) -> io::Result<()> {
+        self.write_buffer.drain(..self.written);
         self.written = 0;
-        self.writing.extend(Frame::encode(kind, text)?);
+        self.write_buffer
+            .extend(SchedulerWorkerMessage::encode(kind, text)?);
         // A write error is reported later, when the exit of the worker is detected.
         let _ = self.write();
         Ok(())
@@ -133,16 +136,18 @@ impl Process {
     /// returns `None`.
     ///
     /// Fails if the worker has exited or sent a malformed frame.
-    pub fn next(&mut self) -> Result<Option<Frame>, String> {
+    pub fn next_message(&mut self) -> Result<Option<SchedulerWorkerMessage>, String> {
         let written = self.write();
         loop {
-            if let Some(frame) = Frame::take(&mut self.reading).map_err(|e| e.to_string())? {
+            if let Some(frame) =
+                SchedulerWorkerMessage::decode_next(&mut self.read_buffer).map_err(|e| e.to_string())?
+            {
                 return Ok(Some(frame));
             }
-            let mut piece = [0; PIECE];
-            match self.output.read(&mut piece) {
-                Ok(0) => return Err(self.end()),
-                Ok(n) => self.reading.extend(piece.iter().take(n)),
+            let mut chunk = [0; READ_CHUNK_BYTES];
+            match self.output.read(&mut chunk) {
+                Ok(0) => return Err(self.describe_exit()),
+                Ok(n) => self.read_buffer.extend(chunk.iter().take(n)),
                 Err(e) if e.kind() == ErrorKind::WouldBlock => break,
                 Err(e) if e.kind() == ErrorKind::Interrupted => {}
                 Err(e) => return Err(e.to_string()),
@@ -156,26 +161,30 @@ impl Process {
     }
 
     fn write(&mut self) -> io::Result<()> {
-        while let Some(rest) = self.writing.get(self.written..).filter(|rest| !rest.is_empty()) {
+        while let Some(rest) = self
+            .write_buffer
+            .get(self.written..)
+            .filter(|rest| !rest.is_empty())
+        {
             match self.input.write(rest) {
                 Ok(n) => self.written += n,
-                Err(e) if e.kind() == ErrorKind::WouldBlock => return self.await_room(true),
+                Err(e) if e.kind() == ErrorKind::WouldBlock => return self.set_write_interest(true),
                 Err(e) if e.kind() == ErrorKind::Interrupted => {}
                 Err(e) => {
-                    self.written = self.writing.len();
+                    self.written = self.write_buffer.len();
                     return Err(e);
                 }
             }
         }
         // Free the buffer, because the scheduler input can be large.
-        self.writing = Vec::new();
+        self.write_buffer = Vec::new();
         self.written = 0;
-        self.await_room(false)
+        self.set_write_interest(false)
     }
 
-    fn await_room(&mut self, awaits: bool) -> io::Result<()> {
-        match (std::mem::replace(&mut self.awaits_room, awaits), awaits) {
-            (false, true) => self.poller.add(&self.input, self.token, Interest::Write),
+    fn set_write_interest(&mut self, enabled: bool) -> io::Result<()> {
+        match (std::mem::replace(&mut self.awaits_writable, enabled), enabled) {
+            (false, true) => self.poller.add(&self.input, self.token, PollInterest::Write),
             (true, false) => self.poller.remove(&self.input),
             _ => Ok(()),
         }
@@ -183,7 +192,7 @@ impl Process {
 
     /// Reaps the worker and describes its exit. Called at EOF, because the worker closes its output only when
     /// it exits.
-    fn end(&mut self) -> String {
+    fn describe_exit(&mut self) -> String {
         let code = self.kill();
         match code.checked_sub(128) {
             Some(signal) => format!(
@@ -198,7 +207,7 @@ impl Process {
     /// Kills and reaps the worker, unless it has already been reaped. Returns its exit code, or 128 plus the
     /// signal number as a shell would.
     fn kill(&mut self) -> u8 {
-        if std::mem::replace(&mut self.ended, true) {
+        if std::mem::replace(&mut self.is_reaped, true) {
             return 0;
         }
         let _ = self.child.signal(libc::SIGKILL);
@@ -209,13 +218,13 @@ impl Process {
     }
 }
 
-impl Drop for Process {
+impl Drop for SchedulerWorkerProcess {
     fn drop(&mut self) {
         self.kill();
     }
 }
 
-fn without_waiting(fd: OwnedFd) -> io::Result<File> {
+fn set_nonblocking(fd: OwnedFd) -> io::Result<File> {
     fcntl(&fd, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
     Ok(fd.into())
 }

@@ -5,45 +5,56 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use super::frame::Kind;
-use super::one_shot::OneShot;
-use super::process::Command;
-use super::worker::query::FILE;
-use super::Limits;
-use crate::sys::poller::Poller;
+use super::frame::WorkerMessageKind;
+use super::one_shot::OneShotWorker;
+use super::process::SchedulerWorkerCommand;
+use super::worker::query::QUERY_MODULE_FILE;
+use super::SchedulerLimits;
+use crate::sys::poller::EpollPoller;
 
-pub use super::worker::query::Question;
+pub use super::worker::query::WasmQueryRequest;
 
 /// The `query.wasm` queries that are in progress. `T` is the caller's context for each query.
 #[derive(Debug)]
-pub struct Queries<T> {
-    command: Command,
-    limits: Limits,
+pub struct WasmQueryRunner<T> {
+    command: SchedulerWorkerCommand,
+    limits: SchedulerLimits,
     module: PathBuf,
-    poller: Poller,
+    poller: EpollPoller,
     token: u64,
-    running: Vec<(T, OneShot)>,
+    running: Vec<(T, OneShotWorker)>,
 }
 
-impl<T> Queries<T> {
+impl<T> WasmQueryRunner<T> {
     /// Creates a runner for the `query.wasm` in the configuration directory `config`. `poller` reports
     /// `token` when `next_response` has work to do.
-    pub fn new(config: &Path, limits: Limits, poller: &Poller, token: u64) -> Queries<T> {
-        Queries::with_command(Command::this(config, limits), config, limits, poller, token)
+    pub fn new(
+        config: &Path,
+        limits: SchedulerLimits,
+        poller: &EpollPoller,
+        token: u64,
+    ) -> WasmQueryRunner<T> {
+        WasmQueryRunner::with_command(
+            SchedulerWorkerCommand::current_exe(config, limits),
+            config,
+            limits,
+            poller,
+            token,
+        )
     }
 
     pub(super) fn with_command(
-        mut command: Command,
+        mut command: SchedulerWorkerCommand,
         config: &Path,
-        limits: Limits,
-        poller: &Poller,
+        limits: SchedulerLimits,
+        poller: &EpollPoller,
         token: u64,
-    ) -> Queries<T> {
-        command.argv.push(FILE.into());
-        Queries {
+    ) -> WasmQueryRunner<T> {
+        command.argv.push(QUERY_MODULE_FILE.into());
+        WasmQueryRunner {
             command,
             limits,
-            module: config.join("scheduler/v1").join(FILE),
+            module: config.join("scheduler/v1").join(QUERY_MODULE_FILE),
             poller: poller.clone(),
             token,
             running: Vec::new(),
@@ -51,38 +62,41 @@ impl<T> Queries<T> {
     }
 
     /// Returns true if `query.wasm` exists.
-    pub fn is_there(&self) -> bool {
+    pub fn module_exists(&self) -> bool {
         self.module.exists()
     }
 
     /// Starts a query. Fails if the worker process cannot be started.
-    pub fn ask(&mut self, what: T, question: &Question, now: u64) -> Result<(), String> {
-        let text = serde_json::to_string(question).map_err(|e| e.to_string())?;
-        let begun = OneShot::start(
+    pub fn start_query(&mut self, context: T, request: &WasmQueryRequest, now: u64) -> Result<(), String> {
+        let text = serde_json::to_string(request).map_err(|e| e.to_string())?;
+        let started = OneShotWorker::start(
             &self.command,
             (&self.poller, self.token),
-            (FILE, self.limits),
-            (Kind::Run, &text),
+            (QUERY_MODULE_FILE, self.limits),
+            (WorkerMessageKind::Run, &text),
             now,
         );
-        let process = begun.map_err(|e| {
-            format!("cannot start the process for {FILE}: {e}; check the process and memory limits")
+        let process = started.map_err(|e| {
+            format!(
+                "cannot start the process for {QUERY_MODULE_FILE}: {e}; check the process and memory limits"
+            )
         })?;
-        self.running.push((what, process));
+        self.running.push((context, process));
         Ok(())
     }
 
     /// Returns the result of the next finished query. Call this repeatedly until it returns `None`.
-    pub fn next(&mut self, now: u64) -> Option<(T, Result<Value, String>)> {
-        let mut all = self.running.iter_mut().enumerate();
-        let (index, answer) = all.find_map(|(index, (_, process))| Some((index, process.turn(now)?)))?;
-        let value = answer.and_then(|text| serde_json::from_str(&text).map_err(|e| e.to_string()));
+    pub fn next_response(&mut self, now: u64) -> Option<(T, Result<Value, String>)> {
+        let mut workers = self.running.iter_mut().enumerate();
+        let (index, response) =
+            workers.find_map(|(index, (_, process))| Some((index, process.poll(now)?)))?;
+        let value = response.and_then(|text| serde_json::from_str(&text).map_err(|e| e.to_string()));
         Some((self.running.remove(index).0, value))
     }
 
     /// Returns the contexts of all queries that are in progress.
-    pub fn all(&self) -> impl Iterator<Item = &T> {
-        self.running.iter().map(|(what, _)| what)
+    pub fn pending(&self) -> impl Iterator<Item = &T> {
+        self.running.iter().map(|(context, _)| context)
     }
 
     /// Returns the latest time at which `next_response` must be called, even without any event.

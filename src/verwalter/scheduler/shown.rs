@@ -2,24 +2,24 @@
 
 use std::collections::BTreeMap;
 
-use super::Counts;
-use crate::verwalter::error_subject::ErrorSubject;
+use super::SchedulerRunStats;
+use crate::verwalter::error_subject::DaemonErrorSubject;
 
 /// The scheduler's errors, statistics, and last input and output.
 #[derive(Debug, Default)]
-pub struct Shown {
-    pub errors: BTreeMap<ErrorSubject, String>,
+pub struct SchedulerStatusInfo {
+    pub errors: BTreeMap<DaemonErrorSubject, String>,
     pub runtime: String,
     pub input: Option<String>,
     pub log: String,
     pub hash: String,
-    pub counts: Counts,
-    pub failing: Option<u64>,
+    pub stats: SchedulerRunStats,
+    pub failing_since: Option<u64>,
 }
 
-impl Shown {
+impl SchedulerStatusInfo {
     /// Sets the error for `subject`. `None` or an empty message clears the error.
-    pub fn set(&mut self, subject: ErrorSubject, error: Option<String>) {
+    pub fn set_error(&mut self, subject: DaemonErrorSubject, error: Option<String>) {
         match error.filter(|text| !text.is_empty()) {
             Some(text) => drop(self.errors.insert(subject, text)),
             None => drop(self.errors.remove(&subject)),

@@ -10,7 +10,7 @@
 //! * `images`: for each image, the fraction (0 to 1) that each node has received.
 //! * `errors`, `applied`, `instances`, `zone`, `memory` and `cpus` for this node and each peer.
 //! * `role_errors` and `unapplied_roles` for the same nodes. See [`RoleHealth`].
-//! * `releases` and `persistent`. See `Deployments`.
+//! * `releases` and `persistent`. See `DeploymentMetadata`.
 //! * `alive` for each peer, and `since`, the time of its last change in milliseconds.
 
 use std::borrow::Cow;
@@ -21,16 +21,16 @@ use std::rc::Rc;
 use serde_derive::Serialize;
 use serde_json::{Map, Value};
 
-use super::super::schedule::{canonical, Schedule, Stamp};
-use crate::carrier::lines::Deployments;
+use super::super::schedule::{canonical, Schedule, ScheduleStamp};
+use crate::carrier::lines::DeploymentMetadata;
 use crate::cluster::MachineId;
-use crate::verwalter::facts::Facts;
+use crate::verwalter::facts::NodeFacts;
 use crate::verwalter::instances::roles::RoleHealth;
 
 /// The state of the cluster at the start of a scheduler run. All times are in milliseconds since the Unix
 /// epoch.
 #[derive(Debug, Clone)]
-pub struct State {
+pub struct SchedulerInput {
     /// The current time. Schedulers have no other clock.
     pub now: u64,
     /// The short hostname of this node, which is the leader.
@@ -38,12 +38,12 @@ pub struct State {
     /// The machine ID of this node.
     pub current_id: MachineId,
     /// The zone and the resources of this node.
-    pub facts: Facts,
+    pub facts: NodeFacts,
     /// The schedules to continue from, in any order. Normally this is only the latest schedule. After an
     /// election, it is every schedule that the new leader collected.
     pub parents: Vec<Rc<Schedule>>,
     /// All other known nodes, including unreachable ones.
-    pub peers: Vec<Peer>,
+    pub peers: Vec<SchedulerInputPeer>,
     /// The number of peer addresses that this node was given, if no peer has ever responded.
     pub unanswered: usize,
     /// Metrics by peer, or an empty object if there are none.
@@ -62,12 +62,12 @@ pub struct State {
     /// The health of each role on this node.
     pub role_health: RoleHealth,
     /// The order, authority and volumes of deployed releases.
-    pub deployments: Deployments,
+    pub deployments: DeploymentMetadata,
 }
 
 /// Another node of the cluster, as described in the scheduler input.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Peer {
+pub struct SchedulerInputPeer {
     /// The machine ID of the peer.
     pub id: MachineId,
     /// The address of the peer's verwalter daemon, if known.
@@ -86,9 +86,9 @@ pub struct Peer {
     pub since: u64,
     /// The zone and the resources of the peer.
     #[serde(flatten)]
-    pub facts: Facts,
+    pub facts: NodeFacts,
     /// The stamp of the schedule that the peer last reported.
-    pub schedule: Option<Stamp>,
+    pub schedule: Option<ScheduleStamp>,
     /// The number of failed roles and daemon errors on the peer.
     pub errors: u64,
     /// True if the peer has applied all roles of the newest schedule.
@@ -104,12 +104,12 @@ pub struct Peer {
 /// The fields of the scheduler input that need serializing. `parents` and `runtime` are already JSON and are
 /// appended afterwards.
 #[derive(Serialize)]
-struct Text<'a> {
+struct SerializableSchedulerInput<'a> {
     now: u64,
     current_host: &'a str,
     current_id: MachineId,
     #[serde(flatten)]
-    facts: &'a Facts,
+    facts: &'a NodeFacts,
     errors: u64,
     applied: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -117,10 +117,10 @@ struct Text<'a> {
     #[serde(flatten)]
     role_health: &'a RoleHealth,
     #[serde(flatten)]
-    deployments: &'a Deployments,
-    parent_stamps: Vec<&'a Stamp>,
-    partition: Partition,
-    peers: BTreeMap<MachineId, &'a Peer>,
+    deployments: &'a DeploymentMetadata,
+    parent_stamps: Vec<&'a ScheduleStamp>,
+    partition: ClusterReachability,
+    peers: BTreeMap<MachineId, &'a SchedulerInputPeer>,
     metrics: &'a Value,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     images: &'a BTreeMap<String, BTreeMap<String, f64>>,
@@ -128,7 +128,7 @@ struct Text<'a> {
 }
 
 #[derive(Serialize)]
-struct Partition {
+struct ClusterReachability {
     reachable: usize,
     known: usize,
     #[serde(skip_serializing_if = "is_zero")]
@@ -139,13 +139,13 @@ fn is_zero(number: &usize) -> bool {
     *number == 0
 }
 
-impl State {
+impl SchedulerInput {
     /// Serializes the scheduler input, including the given `actions` and the JSON text of the runtime
     /// metadata.
     pub fn to_json(&self, actions: &BTreeMap<u64, Value>, runtime: &str) -> String {
         let mut parents: Vec<&Schedule> = self.parents.iter().map(Rc::as_ref).collect();
         parents.sort_by(|a, b| newest_first(a.stamp(), b.stamp()));
-        let mut text = canonical::text(&Text {
+        let mut text = canonical::to_json(&SerializableSchedulerInput {
             now: self.now,
             current_host: &self.current_host,
             current_id: self.current_id,
@@ -156,7 +156,7 @@ impl State {
             role_health: &self.role_health,
             deployments: &self.deployments,
             parent_stamps: parents.iter().map(|parent| parent.stamp()).collect(),
-            partition: Partition {
+            partition: ClusterReachability {
                 reachable: self.peers.iter().filter(|peer| peer.alive).count() + 1,
                 known: self.peers.len() + 1,
                 unanswered: self.unanswered,
@@ -186,20 +186,24 @@ impl State {
             return runtime.into();
         };
         for (application, versions) in &self.versions {
-            let known = tree
+            let entry = tree
                 .entry(application)
                 .or_insert_with(|| Value::Object(Map::new()));
-            let Value::Object(known) = known else { continue };
+            let Value::Object(existing_versions) = entry else {
+                continue;
+            };
             for (version, variables) in versions {
-                known.entry(version).or_insert_with(|| variables.clone());
+                existing_versions
+                    .entry(version)
+                    .or_insert_with(|| variables.clone());
             }
         }
         let rest = runtime.get(values.byte_offset()..).unwrap_or_default();
-        (canonical::text(&tree) + rest).into()
+        (canonical::to_json(&tree) + rest).into()
     }
 }
 
-fn newest_first(a: &Stamp, b: &Stamp) -> std::cmp::Ordering {
+fn newest_first(a: &ScheduleStamp, b: &ScheduleStamp) -> std::cmp::Ordering {
     (b.timestamp, &b.hash, b.origin).cmp(&(a.timestamp, &a.hash, a.origin))
 }
 
@@ -212,8 +216,8 @@ pub(super) mod tests {
         digit.to_string().repeat(32).parse().unwrap()
     }
 
-    pub fn peer(digit: char, hostname: &str, alive: bool) -> Peer {
-        Peer {
+    pub fn peer(digit: char, hostname: &str, alive: bool) -> SchedulerInputPeer {
+        SchedulerInputPeer {
             id: id(digit),
             addr: Some(([10, 1, 0, 2], 8379).into()),
             name: format!("{hostname}.example.net"),
@@ -222,7 +226,7 @@ pub(super) mod tests {
             last_report_direct: None,
             alive,
             since: 1_900_000_100_000,
-            facts: Facts::default(),
+            facts: NodeFacts::default(),
             schedule: None,
             errors: 0,
             applied: true,
@@ -231,12 +235,12 @@ pub(super) mod tests {
         }
     }
 
-    pub fn state() -> State {
-        State {
+    pub fn state() -> SchedulerInput {
+        SchedulerInput {
             now: 1_900_000_205_000,
             current_host: "alpha".into(),
             current_id: id('1'),
-            facts: Facts::default(),
+            facts: NodeFacts::default(),
             parents: Vec::new(),
             peers: vec![peer('3', "gamma", false), peer('2', "beta", true)],
             unanswered: 0,
@@ -247,12 +251,12 @@ pub(super) mod tests {
             applied: true,
             instances: None,
             role_health: RoleHealth::default(),
-            deployments: Deployments::default(),
+            deployments: DeploymentMetadata::default(),
         }
     }
 
     #[test]
-    fn the_text_has_the_known_fields_and_the_newest_parent_first() {
+    fn json_has_expected_fields_and_newest_parent_first() {
         let parent = |n: u64| {
             let data = json!({ "n": n }).as_object().cloned().unwrap();
             Rc::new(Schedule::new(data, n, id('2')))
@@ -279,7 +283,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn deployed_versions_stand_among_the_metadata_which_goes_before_them() {
+    fn deployed_versions_merge_into_metadata_without_overriding_it() {
         let mut state = state();
         let versions = json!({"v1": {"image": "shop.1"}, "v2": {"image": "shop.2"}});
         state.versions = BTreeMap::from([("shop".into(), versions.as_object().cloned().unwrap())]);

@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use super::state::tests::{peer, state};
 use super::*;
-use crate::sys::fs::tests::Temp;
+use crate::sys::fs::tests::TestTempDir;
 use crate::sys::monotonic::millis;
-use crate::sys::poller::Events;
+use crate::sys::poller::EpollEventBuffer;
 use serde_json::json;
 
 mod wasm;
 
 /// The environment variable that passes the configuration directory to the test worker.
-const CONFIG: &str = "VERWALTER_TEST_CONFIG";
-const LIMITS: Limits = Limits {
+const CONFIG_DIR_ENV_VAR: &str = "VERWALTER_TEST_CONFIG";
+const LIMITS: SchedulerLimits = SchedulerLimits {
     memory: 64 << 20,
     time: Duration::from_millis(1000),
 };
@@ -25,9 +25,9 @@ const LIMITS: Limits = Limits {
 #[test]
 #[ignore = "it is the process of other tests"]
 fn process() {
-    let config = std::env::var_os(CONFIG).expect("other tests start this one");
+    let config = std::env::var_os(CONFIG_DIR_ENV_VAR).expect("other tests start this one");
     let config = PathBuf::from(config);
-    let code = match std::env::args().any(|argument| argument == worker::query::FILE) {
+    let code = match std::env::args().any(|argument| argument == worker::query::QUERY_MODULE_FILE) {
         true => worker::query::serve(&config, LIMITS),
         false => worker::serve(&config, LIMITS),
     };
@@ -35,48 +35,48 @@ fn process() {
 }
 
 /// Returns a command that starts the test binary as the worker for the configuration directory `config`.
-fn command(config: &Path, env: &[(&str, &str)]) -> Command {
+fn test_worker_command(config: &Path, env: &[(&str, &str)]) -> SchedulerWorkerCommand {
     let (_, module) = module_path!().split_once("::").unwrap();
-    let this = std::env::current_exe().unwrap();
+    let test_binary = std::env::current_exe().unwrap();
     // Discard standard output, because the test harness writes to it.
     let script = "exec \"$0\" --exact --ignored --nocapture --test-threads=1 \"$@\" >/dev/null";
     let test = format!("{module}::process");
-    let argv = ["sh", "-c", script, this.to_str().unwrap(), &test];
+    let argv = ["sh", "-c", script, test_binary.to_str().unwrap(), &test];
     let env = env.iter().map(|(name, value)| (name.into(), value.into()));
-    Command {
+    SchedulerWorkerCommand {
         program: "/bin/sh".into(),
         argv: argv.into_iter().map(Into::into).collect(),
-        env: env.chain([(CONFIG.into(), config.into())]).collect(),
+        env: env.chain([(CONFIG_DIR_ENV_VAR.into(), config.into())]).collect(),
     }
 }
 
 /// A minimal daemon event loop that drives a scheduler runner in tests.
-struct Daemon {
-    files: Temp,
-    scheduler: Scheduler,
+struct SchedulerTestDaemon {
+    files: TestTempDir,
+    scheduler: SchedulerRunner,
     start: u64,
-    state: State,
+    state: SchedulerInput,
 }
 
-impl Daemon {
+impl SchedulerTestDaemon {
     /// Creates a daemon that is the leader and has `main` as its `main.lua`.
-    fn new(main: &str) -> Daemon {
-        Daemon::with_env(main, &[])
+    fn new(main: &str) -> SchedulerTestDaemon {
+        SchedulerTestDaemon::with_env(main, &[])
     }
 
-    fn with_env(main: &str, env: &[(&str, &str)]) -> Daemon {
-        let files = Temp::new();
+    fn with_env(main: &str, env: &[(&str, &str)]) -> SchedulerTestDaemon {
+        let files = TestTempDir::new();
         fs::create_dir_all(files.0.join("scheduler/v1")).unwrap();
         fs::create_dir(files.0.join("runtime")).unwrap();
         fs::write(files.0.join("scheduler/v1/main.lua"), main).unwrap();
-        let command = command(&files.0, env);
-        let mut daemon = Daemon {
+        let command = test_worker_command(&files.0, env);
+        let mut daemon = SchedulerTestDaemon {
             files,
-            scheduler: Scheduler::with_command(command, LIMITS, &Poller::new().unwrap(), 1),
+            scheduler: SchedulerRunner::with_command(command, LIMITS, &EpollPoller::new().unwrap(), 1),
             start: millis(),
             state: state(),
         };
-        daemon.scheduler.lead(0);
+        daemon.scheduler.become_leader(0);
         daemon
     }
 
@@ -90,12 +90,15 @@ impl Daemon {
 
     /// Runs the event loop until `done` returns true for the scheduler and its latest event. Panics on
     /// timeout.
-    fn until(&mut self, done: impl Fn(&Scheduler, Option<&Event>) -> bool) -> Option<Event> {
+    fn run_until(
+        &mut self,
+        done: impl Fn(&SchedulerRunner, Option<&SchedulerEvent>) -> bool,
+    ) -> Option<SchedulerEvent> {
         for _ in 0..10_000 {
             let now = self.now();
             let state = &self.state;
-            let event = self.scheduler.turn(now, &mut || state.clone());
-            if let Some(Event::Scheduled { schedule, .. }) = &event {
+            let event = self.scheduler.poll(now, &mut || state.clone());
+            if let Some(SchedulerEvent::Scheduled { schedule, .. }) = &event {
                 self.state.parents = vec![schedule.clone()];
             }
             if done(&self.scheduler, event.as_ref()) {
@@ -105,7 +108,7 @@ impl Daemon {
                 assert!(
                     now < 60_000,
                     "{:?} {}",
-                    self.scheduler.shown.errors,
+                    self.scheduler.status.errors,
                     self.scheduler.log()
                 );
                 self.wait();
@@ -115,14 +118,17 @@ impl Daemon {
     }
 
     fn wait(&self) {
-        let end = self.scheduler.deadline().map(|at| self.start + at);
-        self.scheduler.poller.wait(&mut Events::new(), end).unwrap();
+        let deadline = self.scheduler.deadline().map(|at| self.start + at);
+        self.scheduler
+            .poller
+            .wait(&mut EpollEventBuffer::new(), deadline)
+            .unwrap();
     }
 
     /// Waits for the next schedule and returns its data.
-    fn next(&mut self) -> Value {
-        match self.until(|_, event| matches!(event, Some(Event::Scheduled { .. }))) {
-            Some(Event::Scheduled { schedule, .. }) => schedule.data().clone().into(),
+    fn next_schedule(&mut self) -> Value {
+        match self.run_until(|_, event| matches!(event, Some(SchedulerEvent::Scheduled { .. }))) {
+            Some(SchedulerEvent::Scheduled { schedule, .. }) => schedule.data().clone().into(),
             _ => Value::Null,
         }
     }
@@ -131,11 +137,14 @@ impl Daemon {
     fn preview(&self, action: Value) -> Result<String, String> {
         let mut preview = self.scheduler.preview(action, &self.state, self.now()).unwrap();
         loop {
-            if let Some(result) = preview.turn(self.now()) {
+            if let Some(result) = preview.poll(self.now()) {
                 return result;
             }
-            let end = Some(self.start + preview.deadline());
-            self.scheduler.poller.wait(&mut Events::new(), end).unwrap();
+            let deadline = Some(self.start + preview.deadline());
+            self.scheduler
+                .poller
+                .wait(&mut EpollEventBuffer::new(), deadline)
+                .unwrap();
         }
     }
 
@@ -147,13 +156,16 @@ impl Daemon {
     }
 
     fn pid(&self) -> i32 {
-        self.scheduler.loaded.as_ref().map_or(0, Process::pid)
+        self.scheduler
+            .loaded
+            .as_ref()
+            .map_or(0, SchedulerWorkerProcess::pid)
     }
 }
 
 #[test]
-fn states_become_schedules() {
-    let mut daemon = Daemon::new(
+fn produces_schedules_from_inputs() {
+    let mut daemon = SchedulerTestDaemon::new(
         "ran = 0
         return { scheduler = function(state)
             ran = ran + 1
@@ -164,18 +176,22 @@ fn states_become_schedules() {
         end }",
     );
     let expected = json!({"ran": 1, "peers": {"reachable": 2, "known": 3}, "parents": 0});
-    assert_eq!(daemon.next(), expected);
+    assert_eq!(daemon.next_schedule(), expected);
     assert_eq!(daemon.scheduler.log(), "run\t1\n");
     let process = daemon.pid();
 
     let now = daemon.now();
     let id = daemon
         .scheduler
-        .register(json!({"say": "yes"}), now, 1_900_000_000_000)
+        .submit_action(json!({"say": "yes"}), now, 1_900_000_000_000)
         .unwrap();
     assert!(daemon.scheduler.actions().is_pending(id));
-    let event = daemon.until(|_, event| event.is_some()).unwrap();
-    let Event::Scheduled { schedule, answers } = event else {
+    let event = daemon.run_until(|_, event| event.is_some()).unwrap();
+    let SchedulerEvent::Scheduled {
+        schedule,
+        responses: answers,
+    } = event
+    else {
         panic!("{event:?}")
     };
     assert_eq!(answers, BTreeMap::from([(id, Some(json!("yes")))]));
@@ -189,31 +205,35 @@ fn states_become_schedules() {
     daemon.state.peers.push(peer('4', "delta", true));
     let now = daemon.now();
     daemon.scheduler.peers_changed(now);
-    assert_eq!(daemon.next()["peers"], json!({"reachable": 3, "known": 4}));
+    assert_eq!(
+        daemon.next_schedule()["peers"],
+        json!({"reachable": 3, "known": 4})
+    );
     assert!(
-        daemon.scheduler.deadline() >= Some(now + timing::SOON),
+        daemon.scheduler.deadline() >= Some(now + timing::MIN_IDLE_INTERVAL_MS),
         "nothing polls"
     );
-    assert!(daemon.scheduler.stop().is_empty());
+    assert!(daemon.scheduler.step_down().is_empty());
     assert!(daemon.scheduler.loaded.is_none() && daemon.scheduler.deadline().is_none());
     assert!(!PathBuf::from(format!("/proc/{process}")).exists());
 }
 
 #[test]
-fn whoever_does_not_lead_knows_whether_it_could() {
-    let mut daemon = Daemon::new("return { scheduler = function() return {} end }");
-    daemon.next();
-    daemon.scheduler.stop();
-    let has_looked =
-        |s: &Scheduler, _: Option<&Event>| s.looked && s.loading.is_none() && s.timing.read_at().is_none();
+fn follower_checks_that_scheduler_loads() {
+    let mut daemon = SchedulerTestDaemon::new("return { scheduler = function() return {} end }");
+    daemon.next_schedule();
+    daemon.scheduler.step_down();
+    let has_loaded = |s: &SchedulerRunner, _: Option<&SchedulerEvent>| {
+        s.load_started && s.loading.is_none() && s.timing.reload_at().is_none()
+    };
     daemon.write("scheduler/v1/main.lua", "return {");
-    daemon.until(|scheduler, _| scheduler.is_refused());
+    daemon.run_until(|scheduler, _| scheduler.has_load_failed());
     daemon.write(
         "scheduler/v1/main.lua",
         "return { scheduler = function() return {} end }",
     );
-    daemon.until(|scheduler, _| !scheduler.is_refused());
-    daemon.until(has_looked);
+    daemon.run_until(|scheduler, _| !scheduler.has_load_failed());
+    daemon.run_until(has_loaded);
     assert!(
         daemon.scheduler.loaded.is_none() && daemon.scheduler.deadline().is_none(),
         "no process waits"
@@ -222,13 +242,15 @@ fn whoever_does_not_lead_knows_whether_it_could() {
     daemon.scheduler.peers_changed(now);
     assert_eq!(daemon.scheduler.deadline(), None);
     fs::remove_file(daemon.files.0.join("scheduler/v1/main.lua")).unwrap();
-    daemon.until(|scheduler, _| scheduler.is_refused());
+    daemon.run_until(|scheduler, _| scheduler.has_load_failed());
 }
 
 #[test]
-fn saved_states_can_be_tried() {
-    let daemon = Daemon::new("return { scheduler = function(state) print('hi') return { v = state.v } end }");
-    let run = |state| trial::Trial::start(&daemon.scheduler.command, LIMITS)?.run(state);
+fn runs_saved_input_standalone() {
+    let daemon = SchedulerTestDaemon::new(
+        "return { scheduler = function(state) print('hi') return { v = state.v } end }",
+    );
+    let run = |state| trial::StandaloneScheduler::start(&daemon.scheduler.command, LIMITS)?.run(state);
     let report = run("{\"v\":[]}").unwrap();
     assert_eq!(json!(report.schedule), json!({"v": []}));
     assert_eq!(report.log, "hi\n");
@@ -242,8 +264,8 @@ fn saved_states_can_be_tried() {
 }
 
 #[test]
-fn what_an_action_would_change_is_told_and_not_done() {
-    let mut daemon = Daemon::new(
+fn preview_reports_changes_without_applying_them() {
+    let mut daemon = SchedulerTestDaemon::new(
         "return { scheduler = function(state)
             local size, answers = 1, {}
             for id, action in pairs(state.actions) do
@@ -254,7 +276,7 @@ fn what_an_action_would_change_is_told_and_not_done() {
             return { changes = { 'size is ' .. size }, nodes = { alpha = { roles = { web = { size = size } } } } }, nil, answers
         end }",
     );
-    daemon.next();
+    daemon.next_schedule();
     let process = daemon.pid();
     let result: Value = serde_json::from_str(&daemon.preview(json!(2)).unwrap()).unwrap();
     let size = json!({"name": "size", "before": 1, "after": 3});
@@ -265,26 +287,30 @@ fn what_an_action_would_change_is_told_and_not_done() {
         "log": "size\t3\n",
     });
     assert_eq!(result, expected);
-    let why = daemon.preview(json!({})).unwrap_err();
-    assert!(why.contains("main.lua:4"), "{why}");
+    let error = daemon.preview(json!({})).unwrap_err();
+    assert!(error.contains("main.lua:4"), "{error}");
 
-    assert_eq!(daemon.scheduler.counts().failed, 0);
+    assert_eq!(daemon.scheduler.stats().failed, 0);
     assert_eq!(daemon.scheduler.actions().pending().count(), 0);
     let now = daemon.now();
     daemon.scheduler.peers_changed(now);
-    assert_eq!(daemon.next()["nodes"]["alpha"]["roles"]["web"]["size"], 1);
+    assert_eq!(
+        daemon.next_schedule()["nodes"]["alpha"]["roles"]["web"]["size"],
+        1
+    );
     assert_eq!(daemon.pid(), process);
 }
 
 #[test]
-fn changed_files_are_read_and_broken_ones_named() {
-    let mut daemon = Daemon::new("return { scheduler = function(state) return { v = state.runtime } end }");
-    assert_eq!(daemon.next(), json!({"v": {}}));
+fn reloads_changed_files_and_reports_invalid_ones() {
+    let mut daemon =
+        SchedulerTestDaemon::new("return { scheduler = function(state) return { v = state.runtime } end }");
+    assert_eq!(daemon.next_schedule(), json!({"v": {}}));
     fs::create_dir(daemon.files.0.join("runtime/shop")).unwrap();
     daemon.write("runtime/shop/v1.yaml", "image: shop.v1");
     daemon.write("runtime/shop/v2.yaml", "a: [");
     assert_eq!(
-        daemon.next(),
+        daemon.next_schedule(),
         json!({"v": {"shop": {"v1": {"image": "shop.v1"}}}})
     );
     assert!(
@@ -294,34 +320,38 @@ fn changed_files_are_read_and_broken_ones_named() {
     );
     // The file is in a directory that was created after startup.
     daemon.write("runtime/shop/v2.yaml", "2");
-    assert_eq!(daemon.next()["v"]["shop"]["v2"], 2);
+    assert_eq!(daemon.next_schedule()["v"]["shop"]["v2"], 2);
     assert_eq!(daemon.error("runtime"), "");
 
     daemon.write("scheduler/v1/main.lua", "return {");
-    daemon.until(|scheduler, _| {
+    daemon.run_until(|scheduler, _| {
         scheduler
             .errors()
-            .any(|(name, _)| name == ErrorSubject::SchedulerLoad)
+            .any(|(name, _)| name == DaemonErrorSubject::SchedulerLoad)
     });
     assert!(daemon
         .error("scheduler_load")
         .starts_with("scheduler/v1/main.lua:1: "));
     daemon.write("runtime/shop/v3.yaml", "3");
-    assert_eq!(daemon.next()["v"]["shop"]["v2"], 2, "the old code goes on");
-    daemon.until(|scheduler, _| scheduler.input().is_some_and(|input| input.contains("\"v3\":3")));
+    assert_eq!(
+        daemon.next_schedule()["v"]["shop"]["v2"],
+        2,
+        "the old code goes on"
+    );
+    daemon.run_until(|scheduler, _| scheduler.input().is_some_and(|input| input.contains("\"v3\":3")));
     daemon.write(
         "scheduler/v1/main.lua",
         "return { scheduler = function() return { v = 'new' } end }",
     );
-    daemon.until(
-        |_, event| matches!(event, Some(Event::Scheduled { schedule, .. }) if schedule.data()["v"] == "new"),
+    daemon.run_until(
+        |_, event| matches!(event, Some(SchedulerEvent::Scheduled { schedule, .. }) if schedule.data()["v"] == "new"),
     );
     assert_eq!(daemon.error("scheduler_load"), "");
 }
 
 #[test]
-fn an_action_that_hurts_is_set_aside_and_the_others_are_done() {
-    let mut daemon = Daemon::new(
+fn rejects_failing_action_and_completes_the_others() {
+    let mut daemon = SchedulerTestDaemon::new(
         "return { scheduler = function(state)
             for id, action in pairs(state.actions) do
                 if action == 'loop' then while true do pcall(function() while true do end end) end end
@@ -330,46 +360,46 @@ fn an_action_that_hurts_is_set_aside_and_the_others_are_done() {
             return {}
         end }",
     );
-    daemon.next();
-    let register = |daemon: &mut Daemon, what: &str, time| {
+    daemon.next_schedule();
+    let register = |daemon: &mut SchedulerTestDaemon, action: &str, time| {
         let now = daemon.now();
-        daemon.scheduler.register(what.into(), now, time).unwrap()
+        daemon.scheduler.submit_action(action.into(), now, time).unwrap()
     };
     for id in 1..=3 {
         register(&mut daemon, if id == 2 { "error" } else { "fine" }, id);
     }
-    let event = daemon.until(|_, event| matches!(event, Some(Event::SetAside(_))));
-    let Some(Event::SetAside(aside)) = event else {
+    let event = daemon.run_until(|_, event| matches!(event, Some(SchedulerEvent::ActionRejected(_))));
+    let Some(SchedulerEvent::ActionRejected(rejected)) = event else {
         panic!("{event:?}")
     };
-    assert_eq!(aside.id, 2);
+    assert_eq!(rejected.id, 2);
     assert!(
-        aside.error.starts_with("scheduler/v1/main.lua:4: boom"),
+        rejected.error.starts_with("scheduler/v1/main.lua:4: boom"),
         "{}",
-        aside.error
+        rejected.error
     );
-    daemon.until(|scheduler, _| scheduler.actions().pending().count() == 0);
+    daemon.run_until(|scheduler, _| scheduler.actions().pending().count() == 0);
     assert_eq!(daemon.error("scheduler"), "");
 
     // This action catches the interpreter's timeout error, so the worker has to be killed.
     register(&mut daemon, "loop", 10);
     register(&mut daemon, "fine", 11);
-    let event = daemon.until(|_, event| matches!(event, Some(Event::SetAside(_))));
-    let Some(Event::SetAside(aside)) = event else {
+    let event = daemon.run_until(|_, event| matches!(event, Some(SchedulerEvent::ActionRejected(_))));
+    let Some(SchedulerEvent::ActionRejected(rejected)) = event else {
         panic!("{event:?}")
     };
     assert_eq!(
-        aside.error,
+        rejected.error,
         "the scheduler timed out after 4 s and was killed; check it for an infinite loop"
     );
-    daemon.until(|scheduler, _| scheduler.actions().pending().count() == 0);
-    assert_eq!(daemon.scheduler.actions().aside().count(), 2);
+    daemon.run_until(|scheduler, _| scheduler.actions().pending().count() == 0);
+    assert_eq!(daemon.scheduler.actions().rejected().count(), 2);
 }
 
 #[test]
-fn a_crash_is_an_error_and_the_next_run_has_a_new_process() {
-    let mut daemon = Daemon::new("return { scheduler = function() return {} end }");
-    daemon.next();
+fn crashed_worker_is_replaced_for_next_run() {
+    let mut daemon = SchedulerTestDaemon::new("return { scheduler = function() return {} end }");
+    daemon.next_schedule();
     let first = daemon.pid();
     nix::sys::signal::kill(
         nix::unistd::Pid::from_raw(first),
@@ -378,7 +408,7 @@ fn a_crash_is_an_error_and_the_next_run_has_a_new_process() {
     .unwrap();
     let now = daemon.now();
     daemon.scheduler.peers_changed(now);
-    daemon.next();
+    daemon.next_schedule();
     assert_ne!(daemon.pid(), first);
 }
 
@@ -403,9 +433,9 @@ fn equal_states_give_equal_schedules_in_every_process() {
     let mut hashes: Vec<String> = Vec::new();
     // Each process has its own addresses and hash seeds. The large padding also shifts the memory layout.
     for padding in ["", "x", &"x".repeat(100_000)] {
-        let mut daemon = Daemon::with_env(main, &[("PADDING", padding)]);
-        daemon.next();
-        hashes.push(daemon.scheduler.shown.hash.clone());
+        let mut daemon = SchedulerTestDaemon::with_env(main, &[("PADDING", padding)]);
+        daemon.next_schedule();
+        hashes.push(daemon.scheduler.status.hash.clone());
     }
     assert!(hashes.windows(2).all(|pair| pair[0] == pair[1]), "{hashes:?}");
 }
@@ -413,13 +443,13 @@ fn equal_states_give_equal_schedules_in_every_process() {
 /// With fused multiply-add, the result would end in `789e28`.
 #[cfg(all(target_arch = "x86_64", target_env = "gnu"))]
 #[test]
-fn functions_of_math_do_not_depend_on_the_processor() {
+fn math_functions_do_not_depend_on_cpu_features() {
     let main = "return { scheduler = function() return { exp = math.exp(177 * 0.37) } end }";
-    let this = Command::this(std::path::Path::new("/"), LIMITS);
-    let (name, value) = &this.env[0];
+    let worker_command = SchedulerWorkerCommand::current_exe(std::path::Path::new("/"), LIMITS);
+    let (name, value) = &worker_command.env[0];
     let env = [(name.to_str().unwrap(), value.to_str().unwrap())];
     assert_eq!(
-        Daemon::with_env(main, &env).next(),
+        SchedulerTestDaemon::with_env(main, &env).next_schedule(),
         json!({"exp": 2.7665952046788904e28})
     );
 }

@@ -6,84 +6,86 @@
 //! for a point in time, such as the next step of a rollout, is therefore late by at most the time that it has
 //! already waited.
 
-use crate::verwalter::runtime::known::REMOVED;
+use crate::verwalter::runtime::known::REMOVAL_DELAY_MS;
 
 /// The interval after a run that changed the schedule.
-pub const SOON: u64 = 5_000;
+pub const MIN_IDLE_INTERVAL_MS: u64 = 5_000;
 /// The maximum interval between two runs.
-pub const RARELY: u64 = 60_000;
+pub const MAX_INTERVAL_MS: u64 = 60_000;
 /// The minimum interval between two runs, regardless of the trigger.
-pub const BREATH: u64 = 200;
+pub const MIN_RUN_GAP_MS: u64 = 200;
 /// The minimum interval before a run that node reports trigger. All nodes report after each new schedule, so
 /// their reports are batched.
-pub const REPORTS: u64 = 1_000;
+pub const REPORT_BATCH_INTERVAL_MS: u64 = 1_000;
 /// The initial delay after a failure that no action caused. The delay doubles with each further failure.
-pub const RETRY: u64 = 1_000;
+pub const INITIAL_RETRY_DELAY_MS: u64 = 1_000;
 /// The time without further file changes after which the files are reloaded.
-pub const QUIET: u64 = 200;
+pub const RELOAD_DEBOUNCE_MS: u64 = 200;
 /// The maximum delay between the first file change and the reload.
-pub const PATIENCE: u64 = 3_000;
+pub const MAX_RELOAD_DELAY_MS: u64 = 3_000;
 
 /// The interval between reloads while some files are unreadable. No inotify event reports that access was
 /// restored or a disk was repaired. The interval is also long enough for missing files to count as removed.
-pub const AGAIN: u64 = REMOVED + 1_000;
+pub const RELOAD_RETRY_INTERVAL_MS: u64 = REMOVAL_DELAY_MS + 1_000;
 
 /// The deadlines for the next scheduler run and the next reload of the scheduler's files.
 #[derive(Debug, Default)]
-pub struct Timing {
-    run: Option<u64>,
+pub struct SchedulerTimers {
+    next_run_at: Option<u64>,
     /// The time at which the last run finished.
-    ended: Option<u64>,
-    pause: u64,
+    last_finished_at: Option<u64>,
+    interval: u64,
     /// The times of the first and the last file change since the last reload.
     changed: Option<(u64, u64)>,
-    again: Option<u64>,
+    reload_retry_at: Option<u64>,
 }
 
-impl Timing {
+impl SchedulerTimers {
     /// Requests a run as soon as the minimum gap between runs allows.
-    pub fn hurry(&mut self, now: u64) {
-        self.run_after(BREATH, now);
+    pub fn request_run(&mut self, now: u64) {
+        self.run_after(MIN_RUN_GAP_MS, now);
     }
 
     /// Requests a run after a node report. Reports that arrive close together share one run.
-    pub fn run_soon(&mut self, now: u64) {
-        self.run_after(REPORTS, now);
+    pub fn request_batched_run(&mut self, now: u64) {
+        self.run_after(REPORT_BATCH_INTERVAL_MS, now);
     }
 
-    fn run_after(&mut self, pause: u64, now: u64) {
-        let soonest = self.ended.map_or(now, |ended| now.max(ended + pause));
-        self.run = Some(self.run.map_or(soonest, |run| run.min(soonest)));
+    fn run_after(&mut self, min_gap: u64, now: u64) {
+        let soonest = self
+            .last_finished_at
+            .map_or(now, |finished_at| now.max(finished_at + min_gap));
+        self.next_run_at = Some(self.next_run_at.map_or(soonest, |run| run.min(soonest)));
     }
 
     /// Schedules the next run after a successful run.
-    pub fn succeeded(&mut self, now: u64, changed: bool) {
-        self.pause = match changed {
-            true => SOON,
-            false => (self.pause * 2).clamp(SOON, RARELY),
+    pub fn record_success(&mut self, now: u64, changed: bool) {
+        self.interval = match changed {
+            true => MIN_IDLE_INTERVAL_MS,
+            false => (self.interval * 2).clamp(MIN_IDLE_INTERVAL_MS, MAX_INTERVAL_MS),
         };
-        self.ended(now);
+        self.schedule_next_run(now);
     }
 
     /// Schedules a retry with exponential backoff after a run or a reload has failed.
-    pub fn failed(&mut self, now: u64) {
-        self.pause = (self.pause * 2).clamp(RETRY, RARELY);
-        self.ended(now);
+    pub fn record_failure(&mut self, now: u64) {
+        self.interval = (self.interval * 2).clamp(INITIAL_RETRY_DELAY_MS, MAX_INTERVAL_MS);
+        self.schedule_next_run(now);
     }
 
-    fn ended(&mut self, now: u64) {
-        self.ended = Some(now);
-        self.run = Some(now + self.pause);
+    fn schedule_next_run(&mut self, now: u64) {
+        self.last_finished_at = Some(now);
+        self.next_run_at = Some(now + self.interval);
     }
 
     /// Resets the backoff, for example after new code was loaded.
-    pub fn forget_failures(&mut self) {
-        self.pause = 0;
+    pub fn reset_backoff(&mut self) {
+        self.interval = 0;
     }
 
     /// Clears the pending run request, for example because a run is starting.
-    pub fn begun(&mut self) {
-        self.run = None;
+    pub fn clear_run_request(&mut self) {
+        self.next_run_at = None;
     }
 
     /// Records that a watched file has changed.
@@ -93,13 +95,13 @@ impl Timing {
     }
 
     /// Records that a reload is starting, which clears any pending reload.
-    pub fn reading(&mut self) {
-        (self.changed, self.again) = (None, None);
+    pub fn reload_started(&mut self) {
+        (self.changed, self.reload_retry_at) = (None, None);
     }
 
     /// Schedules another reload because some files could not be read.
-    pub fn read_later(&mut self, now: u64) {
-        self.again = Some(now + AGAIN);
+    pub fn schedule_reload_retry(&mut self, now: u64) {
+        self.reload_retry_at = Some(now + RELOAD_RETRY_INTERVAL_MS);
     }
 
     /// Returns true if a file has changed since the last reload.
@@ -109,15 +111,15 @@ impl Timing {
 
     /// Returns the time of the next run, if one is scheduled.
     pub fn run_at(&self) -> Option<u64> {
-        self.run
+        self.next_run_at
     }
 
     /// Returns the time of the next reload, if one is scheduled.
-    pub fn read_at(&self) -> Option<u64> {
+    pub fn reload_at(&self) -> Option<u64> {
         let changed = self
             .changed
-            .map(|(first, last)| (last + QUIET).min(first + PATIENCE));
-        changed.into_iter().chain(self.again).min()
+            .map(|(first, last)| (last + RELOAD_DEBOUNCE_MS).min(first + MAX_RELOAD_DELAY_MS));
+        changed.into_iter().chain(self.reload_retry_at).min()
     }
 }
 
@@ -126,78 +128,78 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_grow_while_nothing_changes() {
-        let mut timing = Timing::default();
+    fn interval_grows_while_schedule_is_unchanged() {
+        let mut timing = SchedulerTimers::default();
         assert_eq!(timing.run_at(), None);
-        timing.hurry(100);
+        timing.request_run(100);
         assert_eq!(timing.run_at(), Some(100));
         let mut now = 100;
-        let mut pauses = Vec::new();
+        let mut intervals = Vec::new();
         for changed in [true, false, false, false, false, false, true, false] {
-            timing.begun();
-            timing.succeeded(now, changed);
+            timing.clear_run_request();
+            timing.record_success(now, changed);
             let next = timing.run_at().unwrap();
-            pauses.push((next - now) / 1000);
+            intervals.push((next - now) / 1000);
             now = next;
         }
-        assert_eq!(pauses, [5, 10, 20, 40, 60, 60, 5, 10]);
+        assert_eq!(intervals, [5, 10, 20, 40, 60, 60, 5, 10]);
     }
 
     #[test]
-    fn what_happens_is_looked_at_at_once_but_not_without_a_breath() {
-        let mut timing = Timing::default();
-        timing.succeeded(1000, true);
-        timing.hurry(1100);
+    fn requested_run_starts_after_minimum_gap() {
+        let mut timing = SchedulerTimers::default();
+        timing.record_success(1000, true);
+        timing.request_run(1100);
         assert_eq!(timing.run_at(), Some(1200));
-        timing.hurry(3000);
+        timing.request_run(3000);
         assert_eq!(timing.run_at(), Some(1200), "an earlier run is not put off");
-        timing.begun();
-        timing.hurry(3000);
+        timing.clear_run_request();
+        timing.request_run(3000);
         assert_eq!(timing.run_at(), Some(3000));
     }
 
     #[test]
-    fn reports_of_many_machines_are_looked_at_together() {
-        let mut timing = Timing::default();
-        timing.succeeded(1000, true);
+    fn node_reports_are_batched_into_one_run() {
+        let mut timing = SchedulerTimers::default();
+        timing.record_success(1000, true);
         for now in 1001..1500 {
-            timing.run_soon(now);
+            timing.request_batched_run(now);
         }
-        assert_eq!(timing.run_at(), Some(1000 + REPORTS));
-        timing.hurry(1500);
+        assert_eq!(timing.run_at(), Some(1000 + REPORT_BATCH_INTERVAL_MS));
+        timing.request_run(1500);
         assert_eq!(timing.run_at(), Some(1500));
     }
 
     #[test]
-    fn failures_are_repeated_less_and_less() {
-        let mut timing = Timing::default();
+    fn failures_are_retried_with_exponential_backoff() {
+        let mut timing = SchedulerTimers::default();
         let mut now = 0;
-        let mut pauses = Vec::new();
+        let mut intervals = Vec::new();
         for _ in 0..8 {
-            timing.failed(now);
+            timing.record_failure(now);
             let next = timing.run_at().unwrap();
-            pauses.push((next - now) / 1000);
+            intervals.push((next - now) / 1000);
             now = next;
         }
-        assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 60, 60]);
-        timing.forget_failures();
-        timing.failed(now);
-        assert_eq!(timing.run_at(), Some(now + RETRY));
+        assert_eq!(intervals, [1, 2, 4, 8, 16, 32, 60, 60]);
+        timing.reset_backoff();
+        timing.record_failure(now);
+        assert_eq!(timing.run_at(), Some(now + INITIAL_RETRY_DELAY_MS));
     }
 
     #[test]
-    fn files_that_change_all_the_time_are_read_all_the_same() {
-        let mut timing = Timing::default();
+    fn continuously_changing_files_are_still_reloaded() {
+        let mut timing = SchedulerTimers::default();
         timing.files_changed(1000);
-        assert_eq!(timing.read_at(), Some(1200));
-        let mut read = 0;
+        assert_eq!(timing.reload_at(), Some(1200));
+        let mut reload_count = 0;
         for now in (1000..10_000).step_by(100) {
             timing.files_changed(now);
-            if timing.read_at() == Some(now) {
-                timing.reading();
-                read += 1;
+            if timing.reload_at() == Some(now) {
+                timing.reload_started();
+                reload_count += 1;
             }
         }
-        assert_eq!(read, 2);
+        assert_eq!(reload_count, 2);
     }
 }

@@ -8,32 +8,33 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::frame::Kind;
-use super::process::{Command, Process};
-use super::worker::Report;
-use super::{longest, Limits};
-use crate::cli::output::{complain, print};
-use crate::sys::inotify::Watch;
+use super::frame::WorkerMessageKind;
+use super::process::{SchedulerWorkerCommand, SchedulerWorkerProcess};
+use super::worker::SchedulerRunReport;
+use super::{timeout_ms, SchedulerLimits};
+use crate::cli::output::{print, print_stderr};
+use crate::sys::inotify::InotifyWatcher;
 use crate::sys::monotonic::millis;
-use crate::sys::poller::{Events, Poller};
+use crate::sys::poller::{EpollEventBuffer, EpollPoller};
 
 /// Runs the scheduler in `config` with the input in `file`, or with standard input if `file` is `-`.
 ///
 /// The schedule is printed to standard output, and the scheduler's own output to standard error. Returns the
 /// exit code, which is 1 on error.
 pub fn main(config: &Path, file: &Path) -> i32 {
-    let limits = Limits::default();
-    let state = read(file).map_err(|e| format!("{}: {e}", file.display()));
-    let report = match state.and_then(|state| Trial::new(config, limits)?.run(&state.to_string())) {
-        Ok(report) => report,
-        Err(e) => {
-            complain(&format!("verwalter: {e}\n"));
-            return 1;
-        }
-    };
-    complain(&report.log);
+    let limits = SchedulerLimits::default();
+    let state = read_input(file).map_err(|e| format!("{}: {e}", file.display()));
+    let report =
+        match state.and_then(|state| StandaloneScheduler::new(config, limits)?.run(&state.to_string())) {
+            Ok(report) => report,
+            Err(e) => {
+                print_stderr(&format!("verwalter: {e}\n"));
+                return 1;
+            }
+        };
+    print_stderr(&report.log);
     if let Some(error) = report.error {
-        complain(&format!("verwalter: {error}\n"));
+        print_stderr(&format!("verwalter: {error}\n"));
         return 1;
     }
     let schedule = Value::from(report.schedule.unwrap_or_default());
@@ -42,22 +43,22 @@ pub fn main(config: &Path, file: &Path) -> i32 {
 
 /// Reads a saved scheduler input from `file`, or from standard input if `file` is `-`. Fails if the file is
 /// unreadable or is not a scheduler input.
-pub fn read(file: &Path) -> Result<Value, String> {
+pub fn read_input(file: &Path) -> Result<Value, String> {
     let mut text = String::new();
-    let read = match file.to_str() {
+    let result = match file.to_str() {
         Some("-") => io::stdin().read_to_string(&mut text),
         _ => File::open(file).and_then(|mut file| file.read_to_string(&mut text)),
     };
-    read.map_err(|e| e.to_string())?;
-    state(&text).map_err(|why| {
+    result.map_err(|e| e.to_string())?;
+    parse_input(&text).map_err(|reason| {
         format!(
-            "{why}; to save the input, run `curl http://127.0.0.1:8379/v1/scheduler_input > state.json` \
+            "{reason}; to save the input, run `curl http://127.0.0.1:8379/v1/scheduler_input > state.json` \
              as root on the leader"
         )
     })
 }
 
-fn state(text: &str) -> Result<Value, String> {
+fn parse_input(text: &str) -> Result<Value, String> {
     // Editors and shells on some systems start files with a byte order mark.
     let text = text.trim_start_matches('\u{feff}');
     match serde_json::from_str(text) {
@@ -72,66 +73,72 @@ fn state(text: &str) -> Result<Value, String> {
 
 /// A blocking scheduler runner for use outside the daemon. It uses the same worker process and limits as the
 /// daemon, and supports any number of runs.
-pub struct Trial {
-    poller: Poller,
-    process: Process,
-    limits: Limits,
+pub struct StandaloneScheduler {
+    poller: EpollPoller,
+    process: SchedulerWorkerProcess,
+    limits: SchedulerLimits,
     /// The metadata under `runtime/`, as JSON.
     pub runtime: String,
     /// The errors from reading the metadata, one per line.
     pub problems: String,
 }
 
-impl Trial {
+impl StandaloneScheduler {
     /// Loads the scheduler from the configuration directory `config`. Fails if the code cannot be loaded.
-    pub fn new(config: &Path, limits: Limits) -> Result<Trial, String> {
-        Trial::start(&Command::this(config, limits), limits)
+    pub fn new(config: &Path, limits: SchedulerLimits) -> Result<StandaloneScheduler, String> {
+        StandaloneScheduler::start(&SchedulerWorkerCommand::current_exe(config, limits), limits)
     }
 
-    pub(super) fn start(command: &Command, limits: Limits) -> Result<Trial, String> {
+    pub(super) fn start(
+        command: &SchedulerWorkerCommand,
+        limits: SchedulerLimits,
+    ) -> Result<StandaloneScheduler, String> {
         let start = || {
-            let poller = Poller::new()?;
-            let process = Process::start(command, Watch::new()?.as_fd(), &poller, 0)?;
+            let poller = EpollPoller::new()?;
+            let process = SchedulerWorkerProcess::start(command, InotifyWatcher::new()?.as_fd(), &poller, 0)?;
             Ok((poller, process))
         };
         let (poller, process) = start().map_err(|e: io::Error| e.to_string())?;
-        let mut trial = Trial {
+        let mut scheduler = StandaloneScheduler {
             poller,
             process,
             limits,
             runtime: String::new(),
             problems: String::new(),
         };
-        trial.wait(Kind::Loaded)?;
-        Ok(trial)
+        scheduler.wait_for_message(WorkerMessageKind::Loaded)?;
+        Ok(scheduler)
     }
 
     /// Runs the scheduler with the JSON input `state`. Fails if the worker exits or times out. Errors of the
     /// scheduler code itself are part of the returned report.
-    pub fn run(&mut self, state: &str) -> Result<Report, String> {
-        self.process.send(Kind::Run, state).map_err(|e| e.to_string())?;
-        serde_json::from_str(&self.wait(Kind::Result)?).map_err(|e| e.to_string())
+    pub fn run(&mut self, state: &str) -> Result<SchedulerRunReport, String> {
+        self.process
+            .send(WorkerMessageKind::Run, state)
+            .map_err(|e| e.to_string())?;
+        serde_json::from_str(&self.wait_for_message(WorkerMessageKind::Result)?).map_err(|e| e.to_string())
     }
 
     /// Waits for the next message of the given `kind` and returns its payload.
-    fn wait(&mut self, kind: Kind) -> Result<String, String> {
-        let limit = longest(self.limits);
-        let end = millis() + limit;
+    fn wait_for_message(&mut self, kind: WorkerMessageKind) -> Result<String, String> {
+        let limit_ms = timeout_ms(self.limits);
+        let deadline = millis() + limit_ms;
         loop {
-            match self.process.next()? {
+            match self.process.next_message()? {
                 Some(frame) if frame.kind == kind => return Ok(frame.text),
-                Some(frame) if frame.kind == Kind::Refused => return Err(frame.text),
-                Some(frame) if frame.kind == Kind::Runtime => self.runtime = frame.text,
-                Some(frame) if frame.kind == Kind::Problems => self.problems = frame.text,
+                Some(frame) if frame.kind == WorkerMessageKind::Failed => return Err(frame.text),
+                Some(frame) if frame.kind == WorkerMessageKind::Runtime => self.runtime = frame.text,
+                Some(frame) if frame.kind == WorkerMessageKind::Problems => self.problems = frame.text,
                 Some(_) => {}
-                None if millis() >= end => {
+                None if millis() >= deadline => {
                     return Err(format!(
                         "the scheduler timed out after {} s and was killed; check it for an infinite \
                          loop or too much input data",
-                        limit / 1000
+                        limit_ms / 1000
                     ));
                 }
-                None => (self.poller.wait(&mut Events::new(), Some(end))).map_err(|e| e.to_string())?,
+                None => (self.poller.wait(&mut EpollEventBuffer::new(), Some(deadline)))
+                    .map_err(|e| e.to_string())?,
             }
         }
     }
@@ -143,14 +150,14 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn states_are_told_from_what_looks_like_them() {
-        assert_eq!(state("\u{feff}{\"now\":\r\n1}\r\n"), Ok(json!({"now": 1})));
+    fn rejects_json_that_is_not_scheduler_input() {
+        assert_eq!(parse_input("\u{feff}{\"now\":\r\n1}\r\n"), Ok(json!({"now": 1})));
         for (text, part) in [
             ("", "invalid scheduler input: EOF"),
             ("[]", "a JSON object"),
             (r#"{"hash": "0", "data": {}}"#, "a schedule"),
         ] {
-            let error = state(text).unwrap_err();
+            let error = parse_input(text).unwrap_err();
             assert!(error.contains(part), "{error}");
         }
     }

@@ -1,13 +1,15 @@
 //! The command line definition of `verwalter_simulate`.
 
-use crate::cli::{Arity, Flag, Manual, Offer, Positional, Tool};
+use crate::cli::{
+    CliDefinition, CliOption, CompletionSource, ManPageContent, PositionalArg, PositionalArity,
+};
 
 /// The exit code for a failed expectation or a scheduler error.
-pub const FAILED: i32 = 10;
+pub const EXIT_FAILED: i32 = 10;
 
 /// A command line option of `verwalter_simulate`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Opt {
+pub enum SimulateOption {
     /// The `--config-dir` option.
     Config,
     /// The `--quiet` option.
@@ -19,31 +21,39 @@ pub enum Opt {
 }
 
 /// The options and manual page of `verwalter_simulate`.
-pub const TOOL: Tool<Opt> = Tool {
+pub const TOOL: CliDefinition<SimulateOption> = CliDefinition {
     flags: &[
-        Flag::new(
-            Opt::Config,
+        CliOption::new(
+            SimulateOption::Config,
             &["--config-dir"],
             "Configuration directory that contains the scheduler (default: /etc/verwalter)",
         )
         .takes("DIR"),
-        Flag::new(Opt::Quiet, &["-q", "--quiet"], "Print only failed expectations"),
-        Flag::new(Opt::Json, &["--json"], "Print the result as one JSON object"),
-        Flag::new(
-            Opt::Seed,
+        CliOption::new(
+            SimulateOption::Quiet,
+            &["-q", "--quiet"],
+            "Print only failed expectations",
+        ),
+        CliOption::new(
+            SimulateOption::Json,
+            &["--json"],
+            "Print the result as one JSON object",
+        ),
+        CliOption::new(
+            SimulateOption::Seed,
             &["--seed"],
             "Seed for `random` lines that do not set their own",
         )
         .takes("NUMBER"),
     ],
-    positionals: &[Positional {
+    positionals: &[PositionalArg {
         name: "script",
-        arity: Arity::Required,
+        arity: PositionalArity::Required,
         help: "Scenario file with one event per line",
-        offer: Offer::Files,
+        completion: CompletionSource::Files,
     }],
-    values: &[("DIR", Offer::Directories)],
-    manual: Manual {
+    value_completions: &[("DIR", CompletionSource::Directories)],
+    manual: ManPageContent {
         section: 1,
         description: &[
             "Runs a scheduler against a simulated cluster. The script stops and starts nodes, the \
@@ -114,7 +124,7 @@ pub const TOOL: Tool<Opt> = Tool {
         ],
         see_also: &["verwalter_plan(1)", "verwalter(8)"],
     },
-    ..Tool::new(
+    ..CliDefinition::new(
         "verwalter_simulate",
         "runs a scheduler against a simulated cluster",
     )

@@ -16,20 +16,20 @@ use std::path::Path;
 
 use serde_json::{json, Map, Value};
 
-use self::flags::{Opt, FAILED, TOOL};
-use self::histories::{check, Rules};
-use self::script::{Condition, Histories, Step};
-use self::world::World;
+use self::flags::{SimulateOption, EXIT_FAILED, TOOL};
+use self::histories::{check_condition, RandomScenarioRules};
+use self::script::{InstanceCountCondition, RandomScenarioParams, SimulatorStatement};
+use self::world::SimulatedCluster;
 use super::roles;
-use super::schedule::difference::{changes, text};
-use super::scheduler::trial::Trial;
-use super::scheduler::worker::Report;
-use super::scheduler::Limits;
-use crate::cli::output::{complain, print, replace_line};
+use super::schedule::difference::{diff_schedules, format_changes};
+use super::scheduler::trial::StandaloneScheduler;
+use super::scheduler::worker::SchedulerRunReport;
+use super::scheduler::SchedulerLimits;
+use crate::cli::output::{print, print_stderr, replace_line};
 
 /// The output format of the simulator.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Output {
+enum SimulatorOutputFormat {
     Text,
     Quiet,
     Json,
@@ -37,237 +37,259 @@ enum Output {
 
 /// A failed expectation or a scheduler error in a simulation.
 #[derive(Default)]
-struct Failure {
+struct SimulationFailure {
     line: usize,
-    why: String,
+    reason: String,
     /// For a random scenario, its seed and a script that reproduces the failure.
-    history: Option<(u64, String)>,
+    scenario: Option<(u64, String)>,
 }
 
 /// Runs `verwalter_simulate` and returns its exit code.
 pub fn main() -> i32 {
     TOOL.run(|parsed| -> Result<i32, String> {
-        let config = Path::new(parsed.last(Opt::Config).unwrap_or("/etc/verwalter"));
+        let config = Path::new(parsed.last(SimulateOption::Config).unwrap_or("/etc/verwalter"));
         let file = parsed.positionals.first().map_or("", String::as_str);
         let script = std::fs::read_to_string(file).map_err(|e| format!("{file}: {e}"))?;
         let mut steps = script::parse(&script).map_err(|e| format!("{file}:{e}"))?;
-        if let Some(seed) = parsed.last(Opt::Seed) {
+        if let Some(seed) = parsed.last(SimulateOption::Seed) {
             let seed = seed.parse().map_err(|_| format!("--seed: expected a number, found {seed:?}"))?;
-            plant(&mut steps, seed);
+            set_default_seed(&mut steps, seed);
         }
-        let output = match (parsed.has(Opt::Json), parsed.has(Opt::Quiet)) {
-            (true, _) => Output::Json,
-            (false, true) => Output::Quiet,
-            (false, false) => Output::Text,
+        let output = match (parsed.has(SimulateOption::Json), parsed.has(SimulateOption::Quiet)) {
+            (true, _) => SimulatorOutputFormat::Json,
+            (false, true) => SimulatorOutputFormat::Quiet,
+            (false, false) => SimulatorOutputFormat::Text,
         };
-        let mut story = Story::new(config, output);
+        let mut simulation = SimulationScriptRunner::new(config, output);
         let result = steps.iter().try_for_each(|(line, step)| {
-            story.tell(*line, step).map_err(|failure| Failure { line: *line, ..failure })
+            simulation.execute(*line, step).map_err(|failure| SimulationFailure { line: *line, ..failure })
         });
         let failure = result.err();
-        if output == Output::Json {
-            let value = json!({ "ok": failure.is_none(), "lines": story.lines, "failure": failure.as_ref().map(Failure::json) });
+        if output == SimulatorOutputFormat::Json {
+            let value = json!({ "ok": failure.is_none(), "lines": simulation.lines, "failure": failure.as_ref().map(SimulationFailure::json) });
             print(&format!("{value:#}\n")).map_err(|e| e.to_string())?;
         } else if let Some(failure) = &failure {
-            complain(&format!("{file}:{}", failure.text()));
+            print_stderr(&format!("{file}:{}", failure.text()));
         }
-        Ok(failure.map_or(0, |_| FAILED))
+        Ok(failure.map_or(0, |_| EXIT_FAILED))
     })
 }
 
 /// Sets the seed of every `random` statement that does not specify one.
-fn plant(steps: &mut [(usize, Step)], number: u64) {
+fn set_default_seed(steps: &mut [(usize, SimulatorStatement)], default_seed: u64) {
     for (_, step) in steps {
-        if let Step::Random(Histories {
+        if let SimulatorStatement::Random(RandomScenarioParams {
             seed: seed @ None, ..
         }) = step
         {
-            *seed = Some(number);
+            *seed = Some(default_seed);
         }
     }
 }
 
-impl From<String> for Failure {
-    fn from(why: String) -> Failure {
-        Failure {
-            why,
-            ..Failure::default()
+impl From<String> for SimulationFailure {
+    fn from(reason: String) -> SimulationFailure {
+        SimulationFailure {
+            reason,
+            ..SimulationFailure::default()
         }
     }
 }
 
-impl Failure {
+impl SimulationFailure {
     fn text(&self) -> String {
-        let Failure { line, why, history } = self;
-        match history {
-            None => format!("{line}: {why}\n"),
+        let SimulationFailure {
+            line,
+            reason,
+            scenario,
+        } = self;
+        match scenario {
+            None => format!("{line}: {reason}\n"),
             Some((seed, script)) => {
-                format!("{line}: {why}, after this scenario (random 1 seed {seed}):\n{script}")
+                format!("{line}: {reason}, after this scenario (random 1 seed {seed}):\n{script}")
             }
         }
     }
 
     fn json(&self) -> Value {
-        let history = self.history.as_ref();
+        let scenario = self.scenario.as_ref();
         json!({
             "line": self.line,
-            "error": self.why,
-            "seed": history.map(|(seed, _)| seed),
-            "script": history.map(|(_, script)| script),
+            "error": self.reason,
+            "seed": scenario.map(|(seed, _)| seed),
+            "script": scenario.map(|(_, script)| script),
         })
     }
 }
 
 /// Runs the scheduler. An error means that the worker is unusable, so a new worker replaces it.
-fn run(trial: &mut Trial, config: &Path, state: &str) -> Result<Report, String> {
-    let report = trial.run(state);
+fn run_scheduler(
+    scheduler: &mut StandaloneScheduler,
+    config: &Path,
+    state: &str,
+) -> Result<SchedulerRunReport, String> {
+    let report = scheduler.run(state);
     if report.is_err() {
-        *trial = Trial::new(config, Limits::default())?;
+        *scheduler = StandaloneScheduler::new(config, SchedulerLimits::default())?;
     }
     report
 }
 
 /// The state of a simulation script while it runs.
-struct Story<'a> {
+struct SimulationScriptRunner<'a> {
     config: &'a Path,
-    output: Output,
+    output: SimulatorOutputFormat,
     /// The scheduler and the simulated cluster. `None` before the first `machines` statement.
-    place: Option<(Trial, World)>,
-    always: Vec<Condition>,
-    perhaps: Vec<Step>,
+    cluster: Option<(StandaloneScheduler, SimulatedCluster)>,
+    invariants: Vec<InstanceCountCondition>,
+    optional_events: Vec<SimulatorStatement>,
     /// The events that led to the current state of the cluster.
-    past: Vec<Step>,
+    applied_events: Vec<SimulatorStatement>,
     /// The results of the executed statements, for `--json` output.
     lines: Vec<Value>,
     printed_warnings: BTreeSet<String>,
 }
 
-impl Story<'_> {
-    fn new(config: &Path, output: Output) -> Story<'_> {
-        Story {
+impl SimulationScriptRunner<'_> {
+    fn new(config: &Path, output: SimulatorOutputFormat) -> SimulationScriptRunner<'_> {
+        SimulationScriptRunner {
             config,
             output,
-            place: None,
-            always: Vec::new(),
-            perhaps: Vec::new(),
-            past: Vec::new(),
+            cluster: None,
+            invariants: Vec::new(),
+            optional_events: Vec::new(),
+            applied_events: Vec::new(),
             lines: Vec::new(),
             printed_warnings: BTreeSet::new(),
         }
     }
 
-    fn tell(&mut self, line: usize, step: &Step) -> Result<(), Failure> {
-        if let Step::Machines(names) = step {
-            let trial = Trial::new(self.config, Limits::default())?;
-            trial
+    fn execute(&mut self, line: usize, step: &SimulatorStatement) -> Result<(), SimulationFailure> {
+        if let SimulatorStatement::DeclareNodes(names) = step {
+            let scheduler = StandaloneScheduler::new(self.config, SchedulerLimits::default())?;
+            scheduler
                 .problems
                 .lines()
-                .for_each(|problem| complain(&format!("{problem}\n")));
-            let world = World::new(names, &trial.runtime)?;
-            self.place = Some((trial, world));
-            self.past.clear();
+                .for_each(|problem| print_stderr(&format!("{problem}\n")));
+            let world = SimulatedCluster::new(names, &scheduler.runtime)?;
+            self.cluster = Some((scheduler, world));
+            self.applied_events.clear();
         }
-        let before = self.in_force();
-        let Some((trial, world)) = &mut self.place else {
+        let before = self.active_schedule();
+        let Some((scheduler, world)) = &mut self.cluster else {
             return Ok(());
         };
         match step {
-            Step::Expect(condition) => check(world, condition)?,
-            Step::Always(condition) => self.always.push(condition.clone()),
-            Step::Perhaps(event) => {
-                world.clone().begin(event)?;
-                self.perhaps.push((**event).clone());
+            SimulatorStatement::Expect(condition) => check_condition(world, condition)?,
+            SimulatorStatement::Always(condition) => self.invariants.push(condition.clone()),
+            SimulatorStatement::Perhaps(event) => {
+                world.clone().apply(event)?;
+                self.optional_events.push((**event).clone());
             }
-            Step::Random(histories) => return self.random(line, histories),
+            SimulatorStatement::Random(params) => return self.run_random_scenarios(line, params),
             event => {
-                world.happen(event, &mut |state| run(trial, self.config, state))?;
-                if let Some(why) = world.misfit() {
-                    complain(&(why + "\n"));
+                world.apply_and_schedule(event, &mut |state| run_scheduler(scheduler, self.config, state))?;
+                if let Some(reason) = world.structure_warning() {
+                    print_stderr(&(reason + "\n"));
                 }
-                for warning in roles::missing_templates(&world.in_force(), self.config) {
+                for warning in roles::missing_templates(&world.active_schedule(), self.config) {
                     if self.printed_warnings.insert(warning.clone()) {
-                        complain(&(warning + "\n"));
+                        print_stderr(&(warning + "\n"));
                     }
                 }
-                self.past.push(event.clone());
-                self.show(line, step, &before)?;
+                self.applied_events.push(event.clone());
+                self.report_changes(line, step, &before)?;
             }
         }
-        let rules = Rules {
-            always: &self.always,
-            perhaps: &self.perhaps,
+        let rules = RandomScenarioRules {
+            invariants: &self.invariants,
+            optional_events: &self.optional_events,
         };
-        let world = self.place.as_ref().map(|(_, world)| world);
+        let world = self.cluster.as_ref().map(|(_, world)| world);
         Ok(world.map_or(Ok(()), |world| rules.check(world))?)
     }
 
     /// Runs random scenarios that start from the current state. The simulated cluster itself is not modified.
-    fn random(&mut self, line: usize, histories: &Histories) -> Result<(), Failure> {
-        let Some((trial, world)) = &mut self.place else {
+    fn run_random_scenarios(
+        &mut self,
+        line: usize,
+        params: &RandomScenarioParams,
+    ) -> Result<(), SimulationFailure> {
+        let Some((scheduler, world)) = &mut self.cluster else {
             return Ok(());
         };
-        let rules = Rules {
-            always: &self.always,
-            perhaps: &self.perhaps,
+        let rules = RandomScenarioRules {
+            invariants: &self.invariants,
+            optional_events: &self.optional_events,
         };
-        let is_seen = std::io::stderr().is_terminal();
+        let show_progress = std::io::stderr().is_terminal();
         let mut progress = |done| {
-            if is_seen {
-                replace_line(&format!("{done} of {} scenarios", histories.count));
+            if show_progress {
+                replace_line(&format!("{done} of {} scenarios", params.count));
             }
         };
-        let mut run = |state: &str| run(trial, self.config, state);
-        let result = rules.play(world, histories, &mut run, &mut progress);
-        if is_seen {
+        let mut run = |state: &str| run_scheduler(scheduler, self.config, state);
+        let result = rules.run_scenarios(world, params, &mut run, &mut progress);
+        if show_progress {
             replace_line("");
         }
-        let Err(broken) = result else {
-            let step = Step::Random(*histories);
-            if self.output == Output::Text {
+        let Err(failing) = result else {
+            let step = SimulatorStatement::Random(*params);
+            if self.output == SimulatorOutputFormat::Text {
                 print(&format!("{line}: {step}\n")).map_err(|e| e.to_string())?;
             }
             self.lines.push(json!({ "line": line, "text": step.to_string() }));
             return Ok(());
         };
-        let always = self.always.iter().cloned().map(Step::Always);
-        let script = self.past.iter().cloned().chain(always).chain(broken.lines);
-        Err(Failure {
-            why: broken.why,
-            history: Some((broken.seed, script.map(|step| format!("{step}\n")).collect())),
-            ..Failure::default()
+        let always = self.invariants.iter().cloned().map(SimulatorStatement::Always);
+        let script = self
+            .applied_events
+            .iter()
+            .cloned()
+            .chain(always)
+            .chain(failing.events);
+        Err(SimulationFailure {
+            reason: failing.error,
+            scenario: Some((failing.seed, script.map(|step| format!("{step}\n")).collect())),
+            ..SimulationFailure::default()
         })
     }
 
-    fn in_force(&self) -> Map<String, Value> {
-        if self.output == Output::Quiet {
+    fn active_schedule(&self) -> Map<String, Value> {
+        if self.output == SimulatorOutputFormat::Quiet {
             return Map::new();
         }
-        self.place
+        self.cluster
             .as_ref()
-            .map(|(_, world)| world.in_force())
+            .map(|(_, world)| world.active_schedule())
             .unwrap_or_default()
     }
 
     /// Reports the changes that a statement caused.
-    fn show(&mut self, line: usize, step: &Step, before: &Map<String, Value>) -> Result<(), String> {
-        let changes = changes(before, &self.in_force());
+    fn report_changes(
+        &mut self,
+        line: usize,
+        step: &SimulatorStatement,
+        before: &Map<String, Value>,
+    ) -> Result<(), String> {
+        let changes = diff_schedules(before, &self.active_schedule());
         match self.output {
-            Output::Quiet => Ok(()),
-            Output::Text => {
-                let undecided = self.place.as_ref().and_then(|(_, world)| world.undecided());
-                let undecided = undecided.map(|why| why + "\n").unwrap_or_default();
+            SimulatorOutputFormat::Quiet => Ok(()),
+            SimulatorOutputFormat::Text => {
+                let quorum_error = self.cluster.as_ref().and_then(|(_, world)| world.quorum_error());
+                let quorum_error = quorum_error.map(|reason| reason + "\n").unwrap_or_default();
                 let problems: String = self
-                    .place
+                    .cluster
                     .iter()
                     .flat_map(|(_, world)| world.problems())
                     .collect();
                 print(&format!(
-                    "{line}: {step}\n{}{problems}{undecided}",
-                    text(&changes)
+                    "{line}: {step}\n{}{problems}{quorum_error}",
+                    format_changes(&changes)
                 ))
                 .map_err(|e| e.to_string())
             }
-            Output::Json => {
+            SimulatorOutputFormat::Json => {
                 self.lines
                     .push(json!({ "line": line, "text": step.to_string(), "changes": changes }));
                 Ok(())

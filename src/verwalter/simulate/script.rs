@@ -6,15 +6,15 @@ use serde_json::Value;
 
 /// A condition on the number of running instances, such as `shop/web >= 2`.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Condition {
+pub struct InstanceCountCondition {
     /// The role or daemon to count, as `ROLE` or `ROLE/DAEMON`.
-    pub what: String,
-    pub relation: Relation,
+    pub target: String,
+    pub relation: CountComparison,
     pub number: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Relation {
+pub enum CountComparison {
     AtLeast,
     Equal,
     AtMost,
@@ -22,25 +22,25 @@ pub enum Relation {
 
 /// The parameters of a `random` statement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Histories {
+pub struct RandomScenarioParams {
     pub count: u64,
     /// The seed of the first scenario. Each further scenario uses the next number.
     pub seed: Option<u64>,
     /// The maximum number of nodes that are stopped or partitioned at a time. `None` allows as many as
     /// possible without losing quorum.
-    pub down: Option<usize>,
+    pub max_down: Option<usize>,
 }
 
 /// A statement of a simulator script. Node names are stored as written, so a range such as `rack{1..9}` is a
 /// single entry.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Step {
+pub enum SimulatorStatement {
     /// Declares the nodes of the cluster.
-    Machines(Vec<String>),
+    DeclareNodes(Vec<String>),
     /// Lets every partition schedule, even without a quorum.
     AllowMinority,
     /// Starts (true) or stops (false) the named nodes.
-    Switch(Vec<String>, bool),
+    SetPower(Vec<String>, bool),
     /// Partitions the network into the listed groups and one group of all other nodes.
     Split(Vec<Vec<String>>),
     /// Ends the network partition.
@@ -52,66 +52,72 @@ pub enum Step {
     /// Advances the simulated time by this number of seconds.
     Wait(u64),
     /// Asserts that a condition holds now.
-    Expect(Condition),
+    Expect(InstanceCountCondition),
     /// Asserts that a condition holds after every following statement.
-    Always(Condition),
+    Always(InstanceCountCondition),
     /// Asserts that a condition never holds from here on, not even temporarily. With this statement,
     /// simulated nodes take time to stop instances.
-    Never(Condition),
+    Never(InstanceCountCondition),
     /// Applies an event and runs the scheduler only once. The script continues even if some nodes have not
     /// received the new schedule.
-    Quick(Box<Step>),
+    Quick(Box<SimulatorStatement>),
     /// Allows an event in random scenarios. A `split` without names partitions random nodes.
-    Perhaps(Box<Step>),
+    Perhaps(Box<SimulatorStatement>),
     /// Runs random scenarios, each starting from the current state.
-    Random(Histories),
+    Random(RandomScenarioParams),
 }
 
-impl Condition {
+impl InstanceCountCondition {
     /// Returns true if the count `actual` satisfies the condition.
-    pub fn holds(&self, is: u64) -> bool {
+    pub fn holds(&self, actual: u64) -> bool {
         match self.relation {
-            Relation::AtLeast => is >= self.number,
-            Relation::Equal => is == self.number,
-            Relation::AtMost => is <= self.number,
+            CountComparison::AtLeast => actual >= self.number,
+            CountComparison::Equal => actual == self.number,
+            CountComparison::AtMost => actual <= self.number,
         }
     }
 }
 
-impl fmt::Display for Condition {
+impl fmt::Display for InstanceCountCondition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let relation = match self.relation {
-            Relation::AtLeast => ">=",
-            Relation::Equal => "=",
-            Relation::AtMost => "<=",
+            CountComparison::AtLeast => ">=",
+            CountComparison::Equal => "=",
+            CountComparison::AtMost => "<=",
         };
-        write!(f, "{} {relation} {}", self.what, self.number)
+        write!(f, "{} {relation} {}", self.target, self.number)
     }
 }
 
 /// Formats the statement in script syntax.
-impl fmt::Display for Step {
+impl fmt::Display for SimulatorStatement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut words = |word: &str, names: &[String]| {
+        let mut write_statement = |word: &str, names: &[String]| {
             f.write_str(word)?;
             names.iter().try_for_each(|name| write!(f, " {name}"))
         };
         match self {
-            Step::Machines(names) => words("machines", names),
-            Step::AllowMinority => write!(f, "allow-minority-cluster"),
-            Step::Switch(names, true) => words("start", names),
-            Step::Switch(names, false) => words("stop", names),
-            Step::Split(sides) => words("split", &sides.join(&"|".to_string())),
-            Step::Heal => write!(f, "heal"),
-            Step::Action(action) => write!(f, "action {action}"),
-            Step::Runtime(more) => write!(f, "runtime {more}"),
-            Step::Wait(seconds) => write!(f, "wait {seconds}"),
-            Step::Expect(condition) => write!(f, "expect {condition}"),
-            Step::Always(condition) => write!(f, "always {condition}"),
-            Step::Never(condition) => write!(f, "never {condition}"),
-            Step::Quick(step) => write!(f, "quick {step}"),
-            Step::Perhaps(step) => write!(f, "perhaps {step}"),
-            Step::Random(Histories { count, seed, down }) => {
+            SimulatorStatement::DeclareNodes(names) => write_statement("machines", names),
+            SimulatorStatement::AllowMinority => write!(f, "allow-minority-cluster"),
+            SimulatorStatement::SetPower(names, true) => write_statement("start", names),
+            SimulatorStatement::SetPower(names, false) => write_statement("stop", names),
+            SimulatorStatement::Split(partitions) => {
+                write_statement("split", &partitions.join(&"|".to_string()))
+            }
+            SimulatorStatement::Heal => write!(f, "heal"),
+            SimulatorStatement::Action(action) => write!(f, "action {action}"),
+            SimulatorStatement::Runtime(more) => write!(f, "runtime {more}"),
+            SimulatorStatement::Wait(seconds) => write!(f, "wait {seconds}"),
+            SimulatorStatement::Expect(condition) => write!(f, "expect {condition}"),
+            SimulatorStatement::Always(condition) => write!(f, "always {condition}"),
+            SimulatorStatement::Never(condition) => write!(f, "never {condition}"),
+            SimulatorStatement::Quick(step) => write!(f, "quick {step}"),
+            SimulatorStatement::Perhaps(step) => write!(f, "perhaps {step}"),
+            SimulatorStatement::Random(RandomScenarioParams {
+                count,
+                seed,
+                max_down: down,
+            }) => {
                 write!(f, "random {count}")?;
                 seed.map_or(Ok(()), |seed| write!(f, " seed {seed}"))?;
                 down.map_or(Ok(()), |down| write!(f, " down {down}"))
@@ -121,7 +127,7 @@ impl fmt::Display for Step {
 }
 
 /// Parses a script into statements with their line numbers. An error names the line and the expected syntax.
-pub fn parse(text: &str) -> Result<Vec<(usize, Step)>, String> {
+pub fn parse(text: &str) -> Result<Vec<(usize, SimulatorStatement)>, String> {
     let lines = text.trim_start_matches('\u{feff}').lines().enumerate();
     let mut steps = Vec::new();
     for (index, line) in lines {
@@ -135,8 +141,8 @@ pub fn parse(text: &str) -> Result<Vec<(usize, Step)>, String> {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        let step = step(line).map_err(|e| format!("{}: {e}", index + 1))?;
-        if !matches!(step, Step::Machines(_)) && steps.is_empty() {
+        let step = parse_statement(line).map_err(|e| format!("{}: {e}", index + 1))?;
+        if !matches!(step, SimulatorStatement::DeclareNodes(_)) && steps.is_empty() {
             return Err(format!(
                 "{}: the first line must declare the nodes, for example: machines alpha beta gamma",
                 index + 1
@@ -147,7 +153,7 @@ pub fn parse(text: &str) -> Result<Vec<(usize, Step)>, String> {
     Ok(steps)
 }
 
-fn step(line: &str) -> Result<Step, String> {
+fn parse_statement(line: &str) -> Result<SimulatorStatement, String> {
     let (word, rest) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
     let rest = rest.trim();
     let names = |text: &str| -> Result<Vec<String>, String> {
@@ -155,105 +161,107 @@ fn step(line: &str) -> Result<Step, String> {
         if names.is_empty() {
             return Err(format!("{word}: expected node names"));
         }
-        names.iter().try_for_each(|name| expand(name).map(drop))?;
+        names.iter().try_for_each(|name| expand_range(name).map(drop))?;
         Ok(names)
     };
     let json = || serde_json::from_str(rest).map_err(|e| format!("{word}: expected JSON: {e}"));
     Ok(match word {
-        "machines" => Step::Machines(names(rest)?),
+        "machines" => SimulatorStatement::DeclareNodes(names(rest)?),
         "allow-minority-cluster" if !rest.is_empty() => {
             return Err(format!("{word} applies to all nodes and takes no arguments"));
         }
-        "allow-minority-cluster" => Step::AllowMinority,
-        "stop" => Step::Switch(names(rest)?, false),
-        "start" => Step::Switch(names(rest)?, true),
-        "split" => Step::Split(rest.split('|').map(names).collect::<Result<_, _>>()?),
-        "heal" => Step::Heal,
-        "action" => Step::Action(json()?),
-        "runtime" => Step::Runtime(json()?),
-        "wait" => Step::Wait(number(word, rest)?),
-        "expect" => Step::Expect(condition(rest)?),
-        "always" => Step::Always(condition(rest)?),
-        "never" => Step::Never(condition(rest)?),
-        "quick" => Step::Quick(event(word, rest)?.into()),
-        "perhaps" if rest == "split" => Step::Perhaps(Step::Split(Vec::new()).into()),
-        "perhaps" => Step::Perhaps(event(word, rest)?.into()),
-        "random" => Step::Random(histories(rest)?),
+        "allow-minority-cluster" => SimulatorStatement::AllowMinority,
+        "stop" => SimulatorStatement::SetPower(names(rest)?, false),
+        "start" => SimulatorStatement::SetPower(names(rest)?, true),
+        "split" => SimulatorStatement::Split(rest.split('|').map(names).collect::<Result<_, _>>()?),
+        "heal" => SimulatorStatement::Heal,
+        "action" => SimulatorStatement::Action(json()?),
+        "runtime" => SimulatorStatement::Runtime(json()?),
+        "wait" => SimulatorStatement::Wait(parse_number(word, rest)?),
+        "expect" => SimulatorStatement::Expect(parse_condition(rest)?),
+        "always" => SimulatorStatement::Always(parse_condition(rest)?),
+        "never" => SimulatorStatement::Never(parse_condition(rest)?),
+        "quick" => SimulatorStatement::Quick(parse_event(word, rest)?.into()),
+        "perhaps" if rest == "split" => {
+            SimulatorStatement::Perhaps(SimulatorStatement::Split(Vec::new()).into())
+        }
+        "perhaps" => SimulatorStatement::Perhaps(parse_event(word, rest)?.into()),
+        "random" => SimulatorStatement::Random(parse_random_params(rest)?),
         _ => {
-            let known = "machines, stop, start, split, heal, action, runtime, wait, expect, always, perhaps, random, \
+            let keywords = "machines, stop, start, split, heal, action, runtime, wait, expect, always, perhaps, random, \
                          allow-minority-cluster, never, quick";
-            return Err(format!("unknown statement {word:?}; expected one of {known}"));
+            return Err(format!("unknown statement {word:?}; expected one of {keywords}"));
         }
     })
 }
 
 /// Parses the event that follows the modifier `word` (`quick` or `perhaps`). Fails if the statement is not an
 /// event.
-fn event(word: &str, text: &str) -> Result<Step, String> {
-    match step(text)? {
-        Step::Machines(_)
-        | Step::AllowMinority
-        | Step::Expect(_)
-        | Step::Always(_)
-        | Step::Never(_)
-        | Step::Quick(_)
-        | Step::Perhaps(_)
-        | Step::Random(_) => Err(format!(
+fn parse_event(word: &str, text: &str) -> Result<SimulatorStatement, String> {
+    match parse_statement(text)? {
+        SimulatorStatement::DeclareNodes(_)
+        | SimulatorStatement::AllowMinority
+        | SimulatorStatement::Expect(_)
+        | SimulatorStatement::Always(_)
+        | SimulatorStatement::Never(_)
+        | SimulatorStatement::Quick(_)
+        | SimulatorStatement::Perhaps(_)
+        | SimulatorStatement::Random(_) => Err(format!(
             "expected an event such as stop, split or action after `{word}`"
         )),
         event => Ok(event),
     }
 }
 
-fn number<N: std::str::FromStr>(word: &str, text: &str) -> Result<N, String> {
+fn parse_number<N: std::str::FromStr>(word: &str, text: &str) -> Result<N, String> {
     text.parse()
         .map_err(|_| format!("{word}: expected a number (digits only, no unit), found {text:?}"))
 }
 
-fn histories(text: &str) -> Result<Histories, String> {
-    let wrong = || "expected: random COUNT [seed NUMBER] [down NODES]".to_string();
+fn parse_random_params(text: &str) -> Result<RandomScenarioParams, String> {
+    let syntax_error = || "expected: random COUNT [seed NUMBER] [down NODES]".to_string();
     let mut words = text.split_whitespace();
-    let mut histories = Histories {
-        count: number("random", words.next().ok_or_else(wrong)?)?,
+    let mut params = RandomScenarioParams {
+        count: parse_number("random", words.next().ok_or_else(syntax_error)?)?,
         seed: None,
-        down: None,
+        max_down: None,
     };
     while let Some(word) = words.next() {
-        let value = words.next().ok_or_else(wrong)?;
+        let value = words.next().ok_or_else(syntax_error)?;
         match word {
-            "seed" => histories.seed = Some(number(word, value)?),
-            "down" => histories.down = Some(number(word, value)?),
-            _ => return Err(wrong()),
+            "seed" => params.seed = Some(parse_number(word, value)?),
+            "down" => params.max_down = Some(parse_number(word, value)?),
+            _ => return Err(syntax_error()),
         }
     }
-    Ok(histories)
+    Ok(params)
 }
 
-fn condition(text: &str) -> Result<Condition, String> {
-    let wrong =
+fn parse_condition(text: &str) -> Result<InstanceCountCondition, String> {
+    let syntax_error =
         || format!("{text:?}: expected a condition such as ROLE >= 2 or ROLE/DAEMON = 4; <= also works");
     let words: Vec<_> = text.split_whitespace().collect();
-    let [what, relation, number] = words[..] else {
-        return Err(wrong());
+    let [target, relation, number] = words[..] else {
+        return Err(syntax_error());
     };
-    Ok(Condition {
-        what: what.into(),
+    Ok(InstanceCountCondition {
+        target: target.into(),
         relation: match relation {
-            ">=" => Relation::AtLeast,
-            "=" | "==" => Relation::Equal,
-            "<=" => Relation::AtMost,
-            _ => return Err(wrong()),
+            ">=" => CountComparison::AtLeast,
+            "=" | "==" => CountComparison::Equal,
+            "<=" => CountComparison::AtMost,
+            _ => return Err(syntax_error()),
         },
-        number: number.parse().map_err(|_| wrong())?,
+        number: number.parse().map_err(|_| syntax_error())?,
     })
 }
 
 /// The maximum number of nodes in a name range.
-const MOST: usize = 100_000;
+const MAX_RANGE_NODES: usize = 100_000;
 
 /// Expands a name range as a shell does, so `rack{1..3}` becomes `rack1`, `rack2` and `rack3`. Fails if the
 /// braces do not contain a valid range.
-pub fn expand(name: &str) -> Result<Vec<String>, String> {
+pub fn expand_range(name: &str) -> Result<Vec<String>, String> {
     let Some((before, rest)) = name.split_once('{') else {
         return Ok(vec![name.into()]);
     };
@@ -263,7 +271,7 @@ pub fn expand(name: &str) -> Result<Vec<String>, String> {
         Some((range, after))
     });
     match parts {
-        Some((range, after)) if !range.is_empty() && range.end() - range.start() < MOST => {
+        Some((range, after)) if !range.is_empty() && range.end() - range.start() < MAX_RANGE_NODES => {
             Ok(range.map(|number| format!("{before}{number}{after}")).collect())
         }
         _ => Err(format!("{name:?}: expected a range such as rack{{1..20}}")),
@@ -275,17 +283,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_read_and_wrong_ones_named() {
+    fn parses_statements_and_reports_invalid_lines() {
         let steps = parse(
             "\u{feff}# a cluster\r\nmachines a b\r\n\r\nalways shop/web >= 2  # instances\nrandom 5 seed 9",
         )
         .unwrap();
         assert_eq!(steps.len(), 3);
-        let Step::Random(histories) = &steps[2].1 else {
+        let SimulatorStatement::Random(params) = &steps[2].1 else {
             panic!("{steps:?}")
         };
-        assert_eq!((steps[2].0, histories.count, histories.seed), (5, 5, Some(9)));
-        let Step::Always(condition) = &steps[1].1 else {
+        assert_eq!((steps[2].0, params.count, params.seed), (5, 5, Some(9)));
+        let SimulatorStatement::Always(condition) = &steps[1].1 else {
             panic!("{steps:?}")
         };
         assert!(condition.holds(2) && !condition.holds(1));
@@ -309,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_written_as_it_is_read() {
+    fn statements_round_trip_through_display() {
         let text = "machines rack{1..20} spare\nallow-minority-cluster\nalways shop >= 2\nexpect a/b <= 1\nstop rack3\n\
                     start rack3\nsplit rack1  # cut off\nsplit rack1 rack2 | spare\nheal\nwait 5\naction {\"a\":1}\nruntime {\"b\":\" # \"}\nperhaps split\n\
                     never shop/db >= 2\nquick action {\"c\":\" # \"}\nperhaps action {\"a\":2}\nrandom 5 seed 9 down 2\nrandom 7";
@@ -320,7 +328,7 @@ mod tests {
             .collect();
         assert_eq!(written.join("\n"), text.replace("  # cut off", ""));
         assert_eq!(
-            expand("a{9..11}.example").unwrap(),
+            expand_range("a{9..11}.example").unwrap(),
             ["a9.example", "a10.example", "a11.example"]
         );
     }

@@ -11,112 +11,112 @@ use std::rc::Rc;
 use serde_json::{json, Value};
 
 use super::machines;
-use super::script::{expand, Condition, Step};
+use super::script::{expand_range, InstanceCountCondition, SimulatorStatement};
 use crate::cluster::MachineId;
 use crate::verwalter::election::majority;
-use crate::verwalter::exchange::Parents;
-use crate::verwalter::facts::Facts;
-use crate::verwalter::schedule::difference::{first, Variable};
+use crate::verwalter::exchange::ParentSchedules;
+use crate::verwalter::facts::NodeFacts;
+use crate::verwalter::schedule::difference::{first_difference, VariableChange};
 use crate::verwalter::schedule::Schedule;
-use crate::verwalter::scheduler::worker::Report;
-use crate::verwalter::scheduler::{Peer, State};
+use crate::verwalter::scheduler::worker::SchedulerRunReport;
+use crate::verwalter::scheduler::{SchedulerInput, SchedulerInputPeer};
 
 /// The time at which a simulation starts: 1 January 2030, in milliseconds since the Unix epoch.
-const START: u64 = 1_893_456_000_000;
+const START_TIME_MS: u64 = 1_893_456_000_000;
 /// The interval between scheduler runs while the schedule changes. It doubles after each run without a
 /// change.
-const PAUSE: u64 = 5000;
+const MIN_RUN_INTERVAL_MS: u64 = 5000;
 /// The simulated duration of a `quick` statement.
-const MOMENT: u64 = 1000;
+const QUICK_STEP_MS: u64 = 1000;
 /// The maximum interval between scheduler runs.
-const LONGEST_PAUSE: u64 = 60_000;
+const MAX_RUN_INTERVAL_MS: u64 = 60_000;
 /// The number of runs after which a schedule that keeps changing counts as not converging.
-const RUNS: u64 = 100;
+const MAX_CONVERGENCE_RUNS: u64 = 100;
 
 /// A callback that runs the scheduler with a JSON input.
-pub type Run<'a> = dyn FnMut(&str) -> Result<Report, String> + 'a;
+pub type RunSchedulerFn<'a> = dyn FnMut(&str) -> Result<SchedulerRunReport, String> + 'a;
 
 /// A previous schedule, if any, and the schedule that replaced it.
-type Change = (Option<Rc<Schedule>>, Rc<Schedule>);
+type ScheduleTransition = (Option<Rc<Schedule>>, Rc<Schedule>);
 
 /// A node of the simulated cluster.
 #[derive(Debug, Clone)]
-pub struct Machine {
+pub struct SimulatedNode {
     pub name: String,
-    facts: Facts,
-    pub is_on: bool,
+    facts: NodeFacts,
+    pub is_up: bool,
     /// The network partition that contains this node. All nodes are in partition 0 while the network is
     /// intact.
-    pub side: usize,
+    pub partition: usize,
     id: MachineId,
     /// The time at which the node was last started or stopped.
-    switched: u64,
+    power_changed_at: u64,
     /// The time at which the node entered its current partition.
-    moved: u64,
+    partition_changed_at: u64,
     /// The last schedule that the node received, which is its active schedule.
     schedule: Option<Rc<Schedule>>,
     /// Earlier schedules whose instances may still be running on this node.
-    ending: Vec<Rc<Schedule>>,
+    draining_schedules: Vec<Rc<Schedule>>,
     /// True if the node has stopped all instances of earlier schedules.
     is_settled: bool,
     /// True if the node has received a schedule from a leader since it was started.
-    is_told: bool,
+    has_received_schedule: bool,
 }
 
 /// The leader of one partition of the simulated cluster.
 #[derive(Debug, Clone)]
-struct Leader {
-    machine: usize,
+struct SimulatedLeader {
+    node_index: usize,
     /// The epoch in which this leader was elected.
     epoch: u64,
     /// True if more than half of all nodes were reachable during this leader's last run.
-    has_majority: bool,
-    parents: Parents,
+    has_quorum: bool,
+    parents: ParentSchedules,
 }
 
 /// A simulated cluster with its nodes, network partitions, leaders and clock.
 #[derive(Debug, Clone)]
-pub struct World {
-    pub machines: Vec<Machine>,
+pub struct SimulatedCluster {
+    pub nodes: Vec<SimulatedNode>,
     /// True if partitions without a quorum also schedule.
     allow_minority: bool,
     /// Conditions that must never hold, not even temporarily. If there are any, nodes take time to stop
     /// instances.
-    never: Vec<Condition>,
+    forbidden_conditions: Vec<InstanceCountCondition>,
     now: u64,
     /// The runtime metadata, including additions made by the script.
     runtime: Value,
     actions: BTreeMap<u64, Value>,
-    leaders: Vec<Leader>,
+    leaders: Vec<SimulatedLeader>,
     /// The epoch of the most recent election.
     epoch: u64,
 }
 
-impl World {
+impl SimulatedCluster {
     /// Creates a cluster in which all nodes are up and the scheduler has not run yet. `runtime` is the
     /// runtime metadata as JSON.
-    pub fn new(names: &[String], runtime: &str) -> Result<World, String> {
-        let mut machines = Vec::new();
-        for (number, (name, facts)) in (1u128..).zip(machines::read(names)?) {
-            machines.push(Machine {
+    pub fn new(names: &[String], runtime: &str) -> Result<SimulatedCluster, String> {
+        let mut nodes = Vec::new();
+        for (number, (name, facts)) in (1u128..).zip(machines::parse_nodes(names)?) {
+            nodes.push(SimulatedNode {
                 name,
                 facts,
-                is_on: true,
-                side: 0,
+                is_up: true,
+                partition: 0,
                 id: MachineId::from_bytes(&number.to_be_bytes()).ok_or("too many nodes")?,
-                switched: START,
-                moved: START,
+                power_changed_at: START_TIME_MS,
+                partition_changed_at: START_TIME_MS,
                 schedule: None,
-                ending: Vec::new(),
+                draining_schedules: Vec::new(),
                 is_settled: true,
-                is_told: false,
+                has_received_schedule: false,
             });
         }
-        Ok(World {
-            machines,
+        Ok(SimulatedCluster {
+            nodes,
             allow_minority: false,
-            never: Vec::new(),
-            now: START,
+            forbidden_conditions: Vec::new(),
+            now: START_TIME_MS,
             runtime: serde_json::from_str(runtime).unwrap_or_default(),
             actions: BTreeMap::new(),
             leaders: Vec::new(),
@@ -126,239 +126,262 @@ impl World {
 
     /// Applies a statement and runs the scheduler. Fails if the statement names an unknown node, if the
     /// scheduler fails, or if the schedule does not converge.
-    pub fn happen(&mut self, step: &Step, run: &mut Run<'_>) -> Result<(), String> {
-        self.begin(step)?;
-        if let Step::Quick(_) = step {
+    pub fn apply_and_schedule(
+        &mut self,
+        step: &SimulatorStatement,
+        run: &mut RunSchedulerFn<'_>,
+    ) -> Result<(), String> {
+        self.apply(step)?;
+        if let SimulatorStatement::Quick(_) = step {
             return self.run_once(run);
         }
-        let seconds = if let Step::Wait(seconds) = step {
+        let seconds = if let SimulatorStatement::Wait(seconds) = step {
             *seconds
         } else {
             0
         };
-        self.settle(seconds.saturating_mul(1000), run)
+        self.run_until_converged(seconds.saturating_mul(1000), run)
     }
 
     /// Applies a statement without running the scheduler.
-    pub fn begin(&mut self, step: &Step) -> Result<(), String> {
+    pub fn apply(&mut self, step: &SimulatorStatement) -> Result<(), String> {
         match step {
-            Step::Switch(names, is_on) => {
-                for index in self.find(names)? {
-                    self.switch(index, *is_on);
+            SimulatorStatement::SetPower(names, is_up) => {
+                for index in self.node_indexes(names)? {
+                    self.set_power(index, *is_up);
                 }
             }
-            Step::Split(sides) => {
-                let sides: Result<Vec<_>, _> = sides.iter().map(|names| self.find(names)).collect();
-                self.split(&sides?)?;
+            SimulatorStatement::Split(partitions) => {
+                let partitions: Result<Vec<_>, _> =
+                    partitions.iter().map(|names| self.node_indexes(names)).collect();
+                self.split(&partitions?)?;
             }
-            Step::Heal => self.split(&[])?,
-            Step::AllowMinority => self.allow_minority = true,
-            Step::Never(condition) => self.never.push(condition.clone()),
-            Step::Quick(event) => self.begin(event)?,
-            Step::Action(action) => {
+            SimulatorStatement::Heal => self.split(&[])?,
+            SimulatorStatement::AllowMinority => self.allow_minority = true,
+            SimulatorStatement::Never(condition) => self.forbidden_conditions.push(condition.clone()),
+            SimulatorStatement::Quick(event) => self.apply(event)?,
+            SimulatorStatement::Action(action) => {
                 let id = self.now + self.actions.len() as u64;
                 self.actions.insert(id, action.clone());
             }
-            Step::Runtime(more) => merge(&mut self.runtime, more),
+            SimulatorStatement::Runtime(extra) => merge(&mut self.runtime, extra),
             _ => {}
         }
         Ok(())
     }
 
     /// Returns the indexes of the named nodes. Fails on an unknown name.
-    fn find(&self, names: &[String]) -> Result<Vec<usize>, String> {
-        let mut found = Vec::new();
+    fn node_indexes(&self, names: &[String]) -> Result<Vec<usize>, String> {
+        let mut indexes = Vec::new();
         for name in names {
-            for name in expand(name)? {
-                let index = self.machines.iter().position(|machine| machine.name == name);
-                found.push(index.ok_or_else(|| format!("unknown node {name:?}"))?);
+            for name in expand_range(name)? {
+                let index = self.nodes.iter().position(|node| node.name == name);
+                indexes.push(index.ok_or_else(|| format!("unknown node {name:?}"))?);
             }
         }
-        Ok(found)
+        Ok(indexes)
     }
 
-    fn switch(&mut self, index: usize, is_on: bool) {
-        if let Some(machine) = self.machines.get_mut(index).filter(|m| m.is_on != is_on) {
-            (machine.is_on, machine.switched) = (is_on, self.now);
-            machine.ending.clear();
-            (machine.is_settled, machine.is_told) = (false, false);
+    fn set_power(&mut self, index: usize, is_up: bool) {
+        if let Some(node) = self.nodes.get_mut(index).filter(|m| m.is_up != is_up) {
+            (node.is_up, node.power_changed_at) = (is_up, self.now);
+            node.draining_schedules.clear();
+            (node.is_settled, node.has_received_schedule) = (false, false);
         }
     }
 
     /// Splits the network into the given partitions and one partition of all other nodes. An empty list heals
     /// the network. Fails if a node is in two partitions.
-    fn split(&mut self, sides: &[Vec<usize>]) -> Result<(), String> {
-        let mut moved = vec![0; self.machines.len()];
-        for (number, names) in sides.iter().enumerate() {
+    fn split(&mut self, partitions: &[Vec<usize>]) -> Result<(), String> {
+        let mut assignments = vec![0; self.nodes.len()];
+        for (number, names) in partitions.iter().enumerate() {
             for index in names {
-                if ![0, number + 1].contains(&moved[*index]) {
+                if ![0, number + 1].contains(&assignments[*index]) {
                     return Err(format!(
                         "node {:?} cannot be in two partitions",
-                        self.machines[*index].name
+                        self.nodes[*index].name
                     ));
                 }
-                moved[*index] = number + 1;
+                assignments[*index] = number + 1;
             }
         }
-        for (machine, side) in self.machines.iter_mut().zip(moved) {
-            if machine.side != side {
-                (machine.side, machine.moved) = (side, self.now);
+        for (node, partition) in self.nodes.iter_mut().zip(assignments) {
+            if node.partition != partition {
+                (node.partition, node.partition_changed_at) = (partition, self.now);
             }
         }
         Ok(())
     }
 
     /// Returns the number of running nodes in the largest partition.
-    fn together(&self) -> usize {
-        self.sides().map(|side| self.reached(side)).max().unwrap_or(0)
+    fn largest_partition_size(&self) -> usize {
+        self.partitions()
+            .map(|partition| self.running_node_count(partition))
+            .max()
+            .unwrap_or(0)
     }
 
-    fn sides(&self) -> std::ops::RangeInclusive<usize> {
-        let last = self.machines.iter().map(|machine| machine.side).max();
+    fn partitions(&self) -> std::ops::RangeInclusive<usize> {
+        let last = self.nodes.iter().map(|node| node.partition).max();
         0..=last.unwrap_or(0)
     }
 
-    fn reached(&self, side: usize) -> usize {
-        let here = |machine: &&Machine| machine.is_on && machine.side == side;
-        self.machines.iter().filter(here).count()
+    fn running_node_count(&self, partition: usize) -> usize {
+        let is_member = |node: &&SimulatedNode| node.is_up && node.partition == partition;
+        self.nodes.iter().filter(is_member).count()
     }
 
     /// Returns the quorum size: more than half of all nodes, including stopped ones, as in a real election.
-    fn majority(&self) -> usize {
-        majority(self.machines.len() as u32) as usize
+    fn quorum_size(&self) -> usize {
+        majority(self.nodes.len() as u32) as usize
     }
 
     /// Returns the number of connected nodes that are required to elect a leader.
-    fn needed(&self) -> usize {
+    fn nodes_needed_for_leader(&self) -> usize {
         if self.allow_minority {
             1
         } else {
-            self.majority()
+            self.quorum_size()
         }
     }
 
     /// Returns true if `partition` has enough running nodes to elect a leader.
-    fn decides(&self, side: usize) -> bool {
-        self.reached(side) >= self.needed()
+    fn can_schedule(&self, partition: usize) -> bool {
+        self.running_node_count(partition) >= self.nodes_needed_for_leader()
     }
 
     /// Returns an explanation if no partition can elect a leader.
-    pub fn undecided(&self) -> Option<String> {
-        let (together, needed, all) = (self.together(), self.needed(), self.machines.len());
-        (together < needed)
-            .then(|| format!("no quorum: {together} of {all} nodes are connected, {needed} are needed"))
+    pub fn quorum_error(&self) -> Option<String> {
+        let (connected, needed, total) = (
+            self.largest_partition_size(),
+            self.nodes_needed_for_leader(),
+            self.nodes.len(),
+        );
+        (connected < needed)
+            .then(|| format!("no quorum: {connected} of {total} nodes are connected, {needed} are needed"))
     }
 
     /// Returns the number of nodes that can fail while the others can still elect a leader.
-    pub fn spare(&self) -> usize {
-        self.machines.len().saturating_sub(self.needed())
+    pub fn tolerated_failures(&self) -> usize {
+        self.nodes.len().saturating_sub(self.nodes_needed_for_leader())
     }
 
     /// Returns the number of nodes that are stopped or in a partition without a leader.
-    pub fn down(&self) -> usize {
-        let deciding = self.sides().filter(|side| self.decides(*side));
-        self.machines.len() - deciding.map(|side| self.reached(side)).sum::<usize>()
+    pub fn unavailable_node_count(&self) -> usize {
+        let scheduling_partitions = self
+            .partitions()
+            .filter(|partition| self.can_schedule(*partition));
+        self.nodes.len()
+            - scheduling_partitions
+                .map(|partition| self.running_node_count(partition))
+                .sum::<usize>()
     }
 
     /// Returns true if transient states are checked, and not only the converged result.
-    pub fn is_watched(&self) -> bool {
-        !self.never.is_empty()
+    pub fn checks_transient_states(&self) -> bool {
+        !self.forbidden_conditions.is_empty()
     }
 
     /// Runs the scheduler once in each partition. In odd seconds, the result reaches only the leader and the
     /// node after it.
-    fn run_once(&mut self, run: &mut Run<'_>) -> Result<(), String> {
-        let is_cut_short = self.now / MOMENT % 2 == 1;
-        for side in self.sides() {
-            self.decide(side, is_cut_short, run)?;
+    fn run_once(&mut self, run: &mut RunSchedulerFn<'_>) -> Result<(), String> {
+        let is_partial_delivery = self.now / QUICK_STEP_MS % 2 == 1;
+        for partition in self.partitions() {
+            self.schedule_partition(partition, is_partial_delivery, run)?;
         }
         self.actions.clear();
-        self.now += MOMENT;
+        self.now += QUICK_STEP_MS;
         Ok(())
     }
 
     /// Runs the schedulers until the schedules stop changing and at least `min_duration_ms` have passed.
     /// Fails if a scheduler fails or the schedule does not converge.
-    fn settle(&mut self, time: u64, run: &mut Run<'_>) -> Result<(), String> {
-        let end = self.now.saturating_add(time);
-        let (mut pause, mut last) = (PAUSE, None);
-        for _ in 0..RUNS.saturating_add(time / PAUSE) {
+    fn run_until_converged(
+        &mut self,
+        min_duration_ms: u64,
+        run: &mut RunSchedulerFn<'_>,
+    ) -> Result<(), String> {
+        let end = self.now.saturating_add(min_duration_ms);
+        let (mut interval, mut last) = (MIN_RUN_INTERVAL_MS, None);
+        for _ in 0..MAX_CONVERGENCE_RUNS.saturating_add(min_duration_ms / MIN_RUN_INTERVAL_MS) {
             // Run again while nodes are still stopping instances, because the scheduler has not seen them
             // finish.
-            let mut is_changed = self.is_watched() && self.is_busy();
-            for side in self.sides() {
-                if let Some(change) = self.decide(side, false, run)? {
+            let mut is_changed = self.checks_transient_states() && self.has_unsettled_nodes();
+            for partition in self.partitions() {
+                if let Some(change) = self.schedule_partition(partition, false, run)? {
                     (is_changed, last) = (true, Some(change));
                 }
             }
             self.actions.clear();
             let is_settled = !is_changed && self.now >= end;
-            pause = if is_changed {
-                PAUSE
+            interval = if is_changed {
+                MIN_RUN_INTERVAL_MS
             } else {
-                LONGEST_PAUSE.min(pause * 2)
+                MAX_RUN_INTERVAL_MS.min(interval * 2)
             };
-            self.now += pause.min(end.saturating_sub(self.now)).max(PAUSE);
+            self.now += interval
+                .min(end.saturating_sub(self.now))
+                .max(MIN_RUN_INTERVAL_MS);
             if is_settled {
                 return Ok(());
             }
         }
-        let last = last.and_then(|(before, after)| first(before?.data(), after.data()));
-        let last = last.map(|Variable { name, before, after }| {
+        let last = last.and_then(|(before, after)| first_difference(before?.data(), after.data()));
+        let last = last.map(|VariableChange { name, before, after }| {
             format!("; the last difference is {name}: {before} -> {after}")
         });
         Err(format!(
-            "the schedule does not converge: it changed in each of {RUNS} runs{}; check the scheduler \
+            "the schedule does not converge: it changed in each of {MAX_CONVERGENCE_RUNS} runs{}; check the scheduler \
              for values that change on every run, such as the time or a counter",
             last.unwrap_or_default()
         ))
     }
 
     /// Returns true if a node that has a leader is still stopping instances.
-    fn is_busy(&self) -> bool {
-        let led = |machine: &&Machine| machine.is_on && self.decides(machine.side);
-        self.machines
-            .iter()
-            .filter(led)
-            .any(|machine| !machine.is_settled)
+    fn has_unsettled_nodes(&self) -> bool {
+        let has_leader = |node: &&SimulatedNode| node.is_up && self.can_schedule(node.partition);
+        self.nodes.iter().filter(has_leader).any(|node| !node.is_settled)
     }
 
     /// Runs the scheduler once in `partition`. Returns the previous and the new schedule if they differ.
-    fn decide(
+    fn schedule_partition(
         &mut self,
-        side: usize,
-        is_cut_short: bool,
-        run: &mut Run<'_>,
-    ) -> Result<Option<Change>, String> {
-        let Some(mut leader) = self.leader(side) else {
+        partition: usize,
+        is_partial_delivery: bool,
+        run: &mut RunSchedulerFn<'_>,
+    ) -> Result<Option<ScheduleTransition>, String> {
+        let Some(mut leader) = self.take_leader(partition) else {
             return Ok(None);
         };
-        for machine in self.machines.iter().filter(|m| m.is_on && m.side == side) {
-            if let Some(schedule) = machine
+        for node in self.nodes.iter().filter(|m| m.is_up && m.partition == partition) {
+            if let Some(schedule) = node
                 .schedule
                 .as_ref()
-                .filter(|s| leader.parents.want(s.stamp()))
+                .filter(|s| leader.parents.is_new(s.stamp()))
             {
                 leader.parents.add(Rc::clone(schedule));
             }
         }
-        let state = self.state(leader.machine, leader.parents.give());
+        let state = self.scheduler_input(leader.node_index, leader.parents.begin_run());
         let report = run(&state.to_json(&self.actions, &self.runtime.to_string()))?;
         if let Some(error) = report.error {
             return Err(error);
         }
         let data = report.schedule.unwrap_or_default();
         let schedule = Rc::new(Schedule::new(data, self.now, state.current_id));
-        leader.parents.merged_into(Rc::clone(&schedule));
-        let before = self.machines[leader.machine].schedule.clone();
-        let first = [leader.machine, (leader.machine + 1) % self.machines.len()];
+        leader.parents.finish_run(Rc::clone(&schedule));
+        let before = self.nodes[leader.node_index].schedule.clone();
+        let first_recipients = [leader.node_index, (leader.node_index + 1) % self.nodes.len()];
         self.leaders.push(leader);
-        for (index, machine) in self.machines.iter_mut().enumerate() {
-            if machine.is_on && machine.side == side && (!is_cut_short || first.contains(&index)) {
-                machine.adopt(&schedule);
+        for (index, node) in self.nodes.iter_mut().enumerate() {
+            if node.is_up
+                && node.partition == partition
+                && (!is_partial_delivery || first_recipients.contains(&index))
+            {
+                node.adopt(&schedule);
             }
         }
-        self.check_moment()?;
+        self.check_forbidden_conditions()?;
         let is_same = before
             .as_ref()
             .is_some_and(|before| before.stamp().hash == schedule.stamp().hash);
@@ -369,70 +392,72 @@ impl World {
     ///
     /// A leader stays in office as long as it can. Otherwise the first running node is elected. When
     /// partitions merge, a leader with a quorum wins, and then the most recently elected one.
-    fn leader(&mut self, side: usize) -> Option<Leader> {
+    fn take_leader(&mut self, partition: usize) -> Option<SimulatedLeader> {
         let leaders = std::mem::take(&mut self.leaders);
-        let place = |leader: &Leader| &self.machines[leader.machine];
-        let able = leaders
+        let node_of = |leader: &SimulatedLeader| &self.nodes[leader.node_index];
+        let viable = leaders
             .into_iter()
-            .filter(|leader| place(leader).is_on && self.decides(place(leader).side));
-        let (here, elsewhere): (Vec<_>, _) = able.partition(|leader| place(leader).side == side);
+            .filter(|leader| node_of(leader).is_up && self.can_schedule(node_of(leader).partition));
+        let (here, elsewhere): (Vec<_>, _) =
+            viable.partition(|leader| node_of(leader).partition == partition);
         self.leaders = elsewhere;
-        if !self.decides(side) {
+        if !self.can_schedule(partition) {
             return None;
         }
-        let before = here
+        let incumbent = here
             .into_iter()
-            .max_by_key(|leader| (leader.has_majority, leader.epoch));
-        let mut leader = before.or_else(|| self.elect(side))?;
-        leader.has_majority = self.reached(side) >= self.majority();
+            .max_by_key(|leader| (leader.has_quorum, leader.epoch));
+        let mut leader = incumbent.or_else(|| self.elect(partition))?;
+        leader.has_quorum = self.running_node_count(partition) >= self.quorum_size();
         Some(leader)
     }
 
-    fn elect(&mut self, side: usize) -> Option<Leader> {
-        let can = |machine: &Machine| machine.is_on && machine.side == side;
-        let machine = self.machines.iter().position(can)?;
-        let mut parents = Parents::default();
-        parents.restart(self.machines[machine].schedule.clone());
+    fn elect(&mut self, partition: usize) -> Option<SimulatedLeader> {
+        let is_candidate = |node: &SimulatedNode| node.is_up && node.partition == partition;
+        let node = self.nodes.iter().position(is_candidate)?;
+        let mut parents = ParentSchedules::default();
+        parents.restart(self.nodes[node].schedule.clone());
         self.epoch += 1;
-        Some(Leader {
-            machine,
+        Some(SimulatedLeader {
+            node_index: node,
             epoch: self.epoch,
-            has_majority: false,
+            has_quorum: false,
             parents,
         })
     }
 
     /// Builds the scheduler input as the node at index `leader` sees the cluster.
-    fn state(&self, leader: usize, parents: Vec<Rc<Schedule>>) -> State {
-        let me = &self.machines[leader];
+    fn scheduler_input(&self, leader: usize, parents: Vec<Rc<Schedule>>) -> SchedulerInput {
+        let leader_node = &self.nodes[leader];
         let newest = parents.first().map(|parent| parent.stamp().hash.clone());
-        let hash = |machine: &Machine| Some(machine.schedule.as_ref()?.stamp().hash.clone());
-        let applied = |machine: &Machine| !self.is_watched() || machine.is_settled && hash(machine) == newest;
-        let peer = |machine: &Machine| Peer {
-            id: machine.id,
+        let hash = |node: &SimulatedNode| Some(node.schedule.as_ref()?.stamp().hash.clone());
+        let applied =
+            |node: &SimulatedNode| !self.checks_transient_states() || node.is_settled && hash(node) == newest;
+        let peer = |node: &SimulatedNode| SchedulerInputPeer {
+            id: node.id,
             addr: None,
-            name: machine.name.clone(),
-            hostname: machine.name.clone(),
-            known_since: START,
-            last_report_direct: Some(match answers(me, machine) {
+            name: node.name.clone(),
+            hostname: node.name.clone(),
+            known_since: START_TIME_MS,
+            last_report_direct: Some(match is_reachable(leader_node, node) {
                 true => self.now,
-                false => since(me, machine),
+                false => reachability_changed_at(leader_node, node),
             }),
-            alive: answers(me, machine),
-            since: since(me, machine),
-            facts: machine.facts.clone(),
-            schedule: machine.schedule.as_ref().map(|schedule| schedule.stamp().clone()),
+            alive: is_reachable(leader_node, node),
+            since: reachability_changed_at(leader_node, node),
+            facts: node.facts.clone(),
+            schedule: node.schedule.as_ref().map(|schedule| schedule.stamp().clone()),
             errors: 0,
-            applied: applied(machine),
+            applied: applied(node),
             instances: None,
             role_health: Default::default(),
         };
-        let others = self.machines.iter().filter(|machine| machine.id != me.id);
-        State {
+        let others = self.nodes.iter().filter(|node| node.id != leader_node.id);
+        SchedulerInput {
             now: self.now,
-            current_host: me.name.clone(),
-            current_id: me.id,
-            facts: me.facts.clone(),
+            current_host: leader_node.name.clone(),
+            current_id: leader_node.id,
+            facts: leader_node.facts.clone(),
             parents,
             peers: others.map(peer).collect(),
             unanswered: 0,
@@ -440,7 +465,7 @@ impl World {
             images: BTreeMap::new(),
             versions: BTreeMap::new(),
             errors: 0,
-            applied: !self.is_watched() || me.is_settled,
+            applied: !self.checks_transient_states() || leader_node.is_settled,
             instances: None,
             role_health: Default::default(),
             deployments: Default::default(),
@@ -448,7 +473,7 @@ impl World {
     }
 }
 
-impl Machine {
+impl SimulatedNode {
     /// Makes `schedule` the node's active schedule. The node counts as having stopped its old instances when
     /// it receives the same schedule again.
     fn adopt(&mut self, schedule: &Rc<Schedule>) {
@@ -457,36 +482,39 @@ impl Machine {
             .as_ref()
             .is_some_and(|s| s.stamp().hash == schedule.stamp().hash);
         if is_same {
-            self.ending.clear();
+            self.draining_schedules.clear();
         } else {
-            if self.is_told {
-                self.ending.extend(before);
+            if self.has_received_schedule {
+                self.draining_schedules.extend(before);
             }
         }
-        (self.is_settled, self.is_told) = (is_same, true);
+        (self.is_settled, self.has_received_schedule) = (is_same, true);
     }
 }
 
-fn answers(leader: &Machine, machine: &Machine) -> bool {
-    machine.is_on && machine.side == leader.side
+fn is_reachable(leader: &SimulatedNode, node: &SimulatedNode) -> bool {
+    node.is_up && node.partition == leader.partition
 }
 
 /// Returns the time at which `node` last became reachable or unreachable for `leader`.
-fn since(leader: &Machine, machine: &Machine) -> u64 {
-    match (leader.side, leader.moved) == (machine.side, machine.moved) {
-        true => machine.switched,
-        false => machine.switched.max(machine.moved).max(leader.moved),
+fn reachability_changed_at(leader: &SimulatedNode, node: &SimulatedNode) -> u64 {
+    match (leader.partition, leader.partition_changed_at) == (node.partition, node.partition_changed_at) {
+        true => node.power_changed_at,
+        false => node
+            .power_changed_at
+            .max(node.partition_changed_at)
+            .max(leader.partition_changed_at),
     }
 }
 
 /// Merges `overlay` into `target` recursively. Objects are merged, and all other values are replaced.
-fn merge(into: &mut Value, more: &Value) {
-    match (into, more) {
-        (Value::Object(into), Value::Object(more)) => {
-            for (key, value) in more {
-                merge(into.entry(key.as_str()).or_insert(Value::Null), value);
+fn merge(target: &mut Value, overlay: &Value) {
+    match (target, overlay) {
+        (Value::Object(target), Value::Object(overlay)) => {
+            for (key, value) in overlay {
+                merge(target.entry(key.as_str()).or_insert(Value::Null), value);
             }
         }
-        (into, more) => *into = more.clone(),
+        (target, overlay) => *target = overlay.clone(),
     }
 }

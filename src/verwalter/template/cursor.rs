@@ -2,58 +2,58 @@
 
 /// An error in a Trimmer template, with its position.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Fault {
+pub struct TrimmerError {
     /// The byte offset of the error in the template source.
-    pub at: usize,
+    pub offset: usize,
     /// A one-line description of the error.
-    pub text: String,
+    pub message: String,
 }
 
 /// Returns an `Err` with `message` at the byte `offset`.
-pub fn fault<T>(at: usize, text: impl Into<String>) -> Result<T, Fault> {
-    Err(Fault {
-        at,
-        text: text.into(),
+pub fn error_at<T>(offset: usize, message: impl Into<String>) -> Result<T, TrimmerError> {
+    Err(TrimmerError {
+        offset,
+        message: message.into(),
     })
 }
 
 /// A scanning position in the source of a Trimmer template.
 #[derive(Debug, Clone)]
-pub struct Cursor<'a> {
+pub struct TemplateCursor<'a> {
     text: &'a str,
     /// The byte offset of the next character. It is always on a character boundary.
-    pub at: usize,
+    pub offset: usize,
     /// True if newlines count as whitespace, which is the case inside `{{ }}` and inside brackets.
     pub spans_lines: bool,
 }
 
-impl<'a> Cursor<'a> {
+impl<'a> TemplateCursor<'a> {
     /// Creates a cursor at the start of `text`.
-    pub fn new(text: &'a str) -> Cursor<'a> {
-        Cursor {
+    pub fn new(text: &'a str) -> TemplateCursor<'a> {
+        TemplateCursor {
             text,
-            at: 0,
+            offset: 0,
             spans_lines: false,
         }
     }
 
     /// Returns the remaining input.
     pub fn rest(&self) -> &'a str {
-        self.text.get(self.at..).unwrap_or_default()
+        self.text.get(self.offset..).unwrap_or_default()
     }
 
     /// Returns true if the cursor is at the end of the input.
-    pub fn is_over(&self) -> bool {
+    pub fn is_at_end(&self) -> bool {
         self.rest().is_empty()
     }
 
     /// Advances the cursor by `bytes` bytes.
     pub fn skip(&mut self, bytes: usize) {
-        self.at += bytes;
+        self.offset += bytes;
     }
 
     /// Consumes `expected` and returns true if the remaining input starts with it.
-    pub fn take(&mut self, expected: &str) -> bool {
+    pub fn consume(&mut self, expected: &str) -> bool {
         let is_next = self.rest().starts_with(expected);
         if is_next {
             self.skip(expected.len());
@@ -62,7 +62,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Skips whitespace. Newlines are skipped only if `spans_lines` is set.
-    pub fn skip_blanks(&mut self) {
+    pub fn skip_whitespace(&mut self) {
         let spans_lines = self.spans_lines;
         let rest = self.rest();
         let after = rest.trim_start_matches(|c: char| c.is_whitespace() && (spans_lines || c != '\n'));
@@ -71,29 +71,29 @@ impl<'a> Cursor<'a> {
 
     /// Returns the identifier at the cursor without consuming it. An identifier consists of letters, digits
     /// and underscores, and does not start with a digit.
-    pub fn word(&self) -> Option<&'a str> {
+    pub fn peek_word(&self) -> Option<&'a str> {
         let rest = self.rest();
-        let end = rest.find(|c: char| !is_of_word(c)).unwrap_or(rest.len());
+        let end = rest.find(|c: char| !is_word_char(c)).unwrap_or(rest.len());
         let word = rest.get(..end)?;
         let is_word = word.starts_with(|c: char| !c.is_ascii_digit());
         (is_word && !word.is_empty()).then_some(word)
     }
 
     /// Skips whitespace, then consumes `expected` if it follows as a whole word.
-    pub fn take_word(&mut self, expected: &str) -> bool {
-        self.skip_blanks();
-        self.word() == Some(expected) && self.take(expected)
+    pub fn consume_word(&mut self, expected: &str) -> bool {
+        self.skip_whitespace();
+        self.peek_word() == Some(expected) && self.consume(expected)
     }
 
     /// Skips whitespace, then consumes the punctuation `expected` if it follows.
-    pub fn take_sign(&mut self, expected: &str) -> bool {
-        self.skip_blanks();
-        self.take(expected)
+    pub fn consume_symbol(&mut self, expected: &str) -> bool {
+        self.skip_whitespace();
+        self.consume(expected)
     }
 
     /// Describes the next token for use in an error message.
-    pub fn next(&self) -> String {
-        match (self.word(), self.rest().chars().next()) {
+    pub fn describe_next(&self) -> String {
+        match (self.peek_word(), self.rest().chars().next()) {
             (Some(word), _) => format!("{word:?}"),
             (None, None) => "the end of the template".into(),
             (None, Some('\n')) => "the end of the line".into(),
@@ -103,6 +103,6 @@ impl<'a> Cursor<'a> {
 }
 
 /// Returns true if `c` can be part of an identifier.
-pub fn is_of_word(c: char) -> bool {
+pub fn is_word_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_'
 }

@@ -5,36 +5,38 @@ use std::path::Path;
 
 use serde_json::{Map, Value};
 
-use super::jinja::Jinja;
-use super::{Template, Variables};
+use super::jinja::JinjaEngine;
+use super::{TrimmerTemplate, TrimmerVariables};
 use crate::config::document::read_limited;
 
 /// The Trimmer and Jinja templates of a directory, with the variables for rendering them.
-pub struct Templates {
-    trimmer: BTreeMap<String, Template>,
-    trimmer_variables: Variables,
-    jinja: Jinja,
+pub struct TemplateSet {
+    trimmer: BTreeMap<String, TrimmerTemplate>,
+    trimmer_variables: TrimmerVariables,
+    jinja: JinjaEngine,
 }
 
-impl Templates {
+impl TemplateSet {
     /// Loads every template among the files `names` in `dir`, whether or not it is used. Also returns the
     /// errors of the templates that could not be loaded.
-    pub fn read(folder: &Path, names: &[String], variables: &Map<String, Value>) -> (Templates, Vec<String>) {
-        let mut templates = Templates {
+    pub fn read(dir: &Path, names: &[String], variables: &Map<String, Value>) -> (TemplateSet, Vec<String>) {
+        let mut templates = TemplateSet {
             trimmer: BTreeMap::new(),
-            trimmer_variables: Variables::new(variables),
-            jinja: Jinja::new(folder, variables),
+            trimmer_variables: TrimmerVariables::new(variables),
+            jinja: JinjaEngine::new(dir, variables),
         };
         let mut problems = Vec::new();
         for name in names {
-            let added = match end(name) {
-                "trm" | "trimmer" => text(folder, name).and_then(|text| {
-                    let path = folder.join(name).display().to_string();
-                    let template = Template::parse(&path, &text).map_err(|e| e.to_string())?;
+            let added = match file_extension(name) {
+                "trm" | "trimmer" => read_template_source(dir, name).and_then(|text| {
+                    let path = dir.join(name).display().to_string();
+                    let template = TrimmerTemplate::parse(&path, &text).map_err(|e| e.to_string())?;
                     templates.trimmer.insert(name.clone(), template);
                     Ok(())
                 }),
-                "tera" | "j2" => text(folder, name).and_then(|text| templates.jinja.add(name, &text)),
+                "tera" | "j2" => {
+                    read_template_source(dir, name).and_then(|text| templates.jinja.add(name, &text))
+                }
                 _ => continue,
             };
             problems.extend(added.err());
@@ -54,8 +56,8 @@ impl Templates {
     }
 
     /// Returns an error message that explains why no template called `name` was loaded.
-    pub fn missing(name: &str) -> String {
-        match end(name) {
+    pub fn missing_template_message(name: &str) -> String {
+        match file_extension(name) {
             "hbs" | "handlebars" => {
                 format!("{name}: Handlebars is not supported; use a Jinja (.j2) or Trimmer (.trm) template")
             }
@@ -67,14 +69,14 @@ impl Templates {
     }
 }
 
-fn end(name: &str) -> &str {
-    name.rsplit_once('.').map_or("", |(_, end)| end)
+fn file_extension(name: &str) -> &str {
+    name.rsplit_once('.').map_or("", |(_, extension)| extension)
 }
 
-fn text(folder: &Path, name: &str) -> Result<String, String> {
-    let path = folder.join(name);
+fn read_template_source(dir: &Path, name: &str) -> Result<String, String> {
+    let path = dir.join(name);
     let mut bytes = read_limited(&path).map_err(|e| format!("{}: {e}", path.display()))?;
-    if bytes.len() > crate::config::guard::MAX_SIZE {
+    if bytes.len() > crate::config::guard::MAX_FILE_BYTES {
         return Err(format!(
             "{}: the template is larger than 1 MiB; split it into smaller templates",
             path.display()
@@ -96,16 +98,16 @@ fn text(folder: &Path, name: &str) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
-    fn a_byte_order_mark_is_not_printed_and_hides_no_header() {
-        let t = Temp::new();
+    fn byte_order_mark_is_stripped_before_parsing() {
+        let t = TestTempDir::new();
         let names = ["a.trm", "b.j2"].map(String::from);
         std::fs::write(t.0.join("a.trm"), "\u{feff}## syntax: oneline\n{{ x }}\n  b\n").unwrap();
         std::fs::write(t.0.join("b.j2"), "\u{feff}{{ x }}").unwrap();
         let variables = serde_json::json!({ "x": 1 });
-        let (templates, problems) = Templates::read(&t.0, &names, variables.as_object().unwrap());
+        let (templates, problems) = TemplateSet::read(&t.0, &names, variables.as_object().unwrap());
         assert_eq!(problems, Vec::<String>::new());
         let text = |name: &str| templates.render(name).unwrap().unwrap();
         assert_eq!((text("a.trm").trim_end(), text("b.j2").as_str()), ("1 b", "1"));

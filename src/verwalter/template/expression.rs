@@ -1,8 +1,8 @@
 //! Parses Trimmer expressions into a syntax tree. Only brackets add nesting, which keeps the tree shallow
 //! even for long operator chains.
 
-use super::cursor::{fault, is_of_word, Cursor, Fault};
-use super::value::Value;
+use super::cursor::{error_at, is_word_char, TemplateCursor, TrimmerError};
+use super::value::TemplateValue;
 
 /// The maximum nesting depth of brackets.
 const MAX_DEPTH: usize = 40;
@@ -15,15 +15,15 @@ const NOT: &str = "not";
 
 /// A binary operator in a Trimmer expression.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Operator {
+pub enum TrimmerOperator {
     /// The `==` operator.
     Equal,
     /// The `!=` operator.
-    Unequal,
+    NotEqual,
     /// The `<=` operator.
-    AtMost,
+    LessOrEqual,
     /// The `>=` operator.
-    AtLeast,
+    GreaterOrEqual,
     /// The `<` operator.
     Less,
     /// The `>` operator.
@@ -40,137 +40,157 @@ pub enum Operator {
     Remainder,
 }
 
-const COMPARISONS: [(&str, Operator); 6] = [
-    ("==", Operator::Equal),
-    ("!=", Operator::Unequal),
-    ("<=", Operator::AtMost),
-    (">=", Operator::AtLeast),
-    ("<", Operator::Less),
-    (">", Operator::Greater),
+const COMPARISONS: [(&str, TrimmerOperator); 6] = [
+    ("==", TrimmerOperator::Equal),
+    ("!=", TrimmerOperator::NotEqual),
+    ("<=", TrimmerOperator::LessOrEqual),
+    (">=", TrimmerOperator::GreaterOrEqual),
+    ("<", TrimmerOperator::Less),
+    (">", TrimmerOperator::Greater),
 ];
-const SUMS: [(&str, Operator); 2] = [("+", Operator::Add), ("-", Operator::Subtract)];
-const PRODUCTS: [(&str, Operator); 3] = [
-    ("*", Operator::Multiply),
-    ("/", Operator::Divide),
-    ("%", Operator::Remainder),
+const ADDITIVE_OPERATORS: [(&str, TrimmerOperator); 2] =
+    [("+", TrimmerOperator::Add), ("-", TrimmerOperator::Subtract)];
+const MULTIPLICATIVE_OPERATORS: [(&str, TrimmerOperator); 3] = [
+    ("*", TrimmerOperator::Multiply),
+    ("/", TrimmerOperator::Divide),
+    ("%", TrimmerOperator::Remainder),
 ];
 
 /// One element of an operator chain: the operator, its byte offset and its right operand.
-pub type Link = (Operator, usize, Expression);
+pub type OperatorChainLink = (TrimmerOperator, usize, TrimmerExpression);
 
 /// A parsed Trimmer expression. The `usize` fields are byte offsets for error messages.
 #[derive(Debug, Clone)]
-pub enum Expression {
+pub enum TrimmerExpression {
     /// A string or number literal.
-    Constant(Value),
+    Constant(TemplateValue),
     /// A reference to a variable.
-    Name(String, usize),
+    Variable(String, usize),
     /// A value followed by attribute and index accesses, such as `a.b[0]`.
-    Path(Box<Expression>, Vec<(Step, usize)>),
+    Path(Box<TrimmerExpression>, Vec<(TemplateValueAccessor, usize)>),
     /// A logical negation, such as `not x`.
-    Not(Box<Expression>),
+    Not(Box<TrimmerExpression>),
     /// A chain of arithmetic operators, such as `a + b - c` or `a * b / c`.
-    Calculation(Box<Expression>, Vec<Link>),
+    Arithmetic(Box<TrimmerExpression>, Vec<OperatorChainLink>),
     /// A chain of comparisons, such as `a < b < c`.
-    Comparison(Box<Expression>, Vec<Link>),
+    Comparison(Box<TrimmerExpression>, Vec<OperatorChainLink>),
     /// A conjunction, such as `a and b and c`.
-    All(Vec<Expression>),
+    And(Vec<TrimmerExpression>),
     /// A disjunction, such as `a or b or c`.
-    Any(Vec<Expression>),
+    Or(Vec<TrimmerExpression>),
     /// A list literal, such as `[a, b]`.
-    List(Vec<Expression>, usize),
+    List(Vec<TrimmerExpression>, usize),
     /// An object literal, such as `{a: b}`.
-    Object(Vec<(Expression, Expression)>, usize),
+    Object(Vec<(TrimmerExpression, TrimmerExpression)>, usize),
 }
 
 /// An attribute or index access in a Trimmer expression.
 #[derive(Debug, Clone)]
-pub enum Step {
+pub enum TemplateValueAccessor {
     /// An attribute access, written as `.name`.
     Attribute(String),
     /// An index access, written as `[key]`.
-    Item(Expression),
+    Item(TrimmerExpression),
 }
 
 /// Parses an expression at the cursor.
-pub fn expression(cursor: &mut Cursor<'_>) -> Result<Expression, Fault> {
-    any(cursor, 0)
+pub fn parse_expression(cursor: &mut TemplateCursor<'_>) -> Result<TrimmerExpression, TrimmerError> {
+    parse_or(cursor, 0)
 }
 
 /// Parses a variable or attribute name. Fails on a reserved word.
-pub fn name(cursor: &mut Cursor<'_>) -> Result<String, Fault> {
-    cursor.skip_blanks();
-    match cursor.word() {
+pub fn parse_name(cursor: &mut TemplateCursor<'_>) -> Result<String, TrimmerError> {
+    cursor.skip_whitespace();
+    match cursor.peek_word() {
         Some(word) if RESERVED.contains(&word) || word == NOT => {
             let hint = "it is a reserved word; to access an attribute with this name, write x[\"name\"]";
-            fault(cursor.at, format!("{word:?} cannot be a name: {hint}"))
+            error_at(cursor.offset, format!("{word:?} cannot be a name: {hint}"))
         }
         Some(word) => {
             cursor.skip(word.len());
             Ok(word.to_string())
         }
-        None => fault(cursor.at, format!("expected a name, found {}", cursor.next())),
+        None => error_at(
+            cursor.offset,
+            format!("expected a name, found {}", cursor.describe_next()),
+        ),
     }
 }
 
-fn any(cursor: &mut Cursor<'_>, depth: usize) -> Result<Expression, Fault> {
+fn parse_or(cursor: &mut TemplateCursor<'_>, depth: usize) -> Result<TrimmerExpression, TrimmerError> {
     if depth > MAX_DEPTH {
-        return fault(
-            cursor.at,
+        return error_at(
+            cursor.offset,
             format!("brackets are nested deeper than {MAX_DEPTH} levels"),
         );
     }
-    words(cursor, "or", Expression::Any, |cursor| {
-        words(cursor, "and", Expression::All, |cursor| comparison(cursor, depth))
+    parse_keyword_chain(cursor, "or", TrimmerExpression::Or, |cursor| {
+        parse_keyword_chain(cursor, "and", TrimmerExpression::And, |cursor| {
+            parse_comparison(cursor, depth)
+        })
     })
 }
 
 /// Parses operands that are separated by the keyword `word`. A single operand is returned unchanged.
-fn words(
-    cursor: &mut Cursor<'_>,
+fn parse_keyword_chain(
+    cursor: &mut TemplateCursor<'_>,
     word: &str,
-    join: fn(Vec<Expression>) -> Expression,
-    operand: impl Fn(&mut Cursor<'_>) -> Result<Expression, Fault>,
-) -> Result<Expression, Fault> {
+    join: fn(Vec<TrimmerExpression>) -> TrimmerExpression,
+    operand: impl Fn(&mut TemplateCursor<'_>) -> Result<TrimmerExpression, TrimmerError>,
+) -> Result<TrimmerExpression, TrimmerError> {
     let first = operand(cursor)?;
-    if !cursor.take_word(word) {
+    if !cursor.consume_word(word) {
         return Ok(first);
     }
     let mut operands = vec![first, operand(cursor)?];
-    while cursor.take_word(word) {
+    while cursor.consume_word(word) {
         operands.push(operand(cursor)?);
     }
     Ok(join(operands))
 }
 
-fn comparison(cursor: &mut Cursor<'_>, depth: usize) -> Result<Expression, Fault> {
-    signs(cursor, &COMPARISONS, Expression::Comparison, |cursor| {
-        signs(cursor, &SUMS, Expression::Calculation, |cursor| {
-            signs(cursor, &PRODUCTS, Expression::Calculation, |cursor| {
-                unary(cursor, depth)
-            })
-        })
+fn parse_comparison(
+    cursor: &mut TemplateCursor<'_>,
+    depth: usize,
+) -> Result<TrimmerExpression, TrimmerError> {
+    parse_operator_chain(cursor, &COMPARISONS, TrimmerExpression::Comparison, |cursor| {
+        parse_operator_chain(
+            cursor,
+            &ADDITIVE_OPERATORS,
+            TrimmerExpression::Arithmetic,
+            |cursor| {
+                parse_operator_chain(
+                    cursor,
+                    &MULTIPLICATIVE_OPERATORS,
+                    TrimmerExpression::Arithmetic,
+                    |cursor| parse_unary(cursor, depth),
+                )
+            },
+        )
     })
 }
 
 /// Parses operands that are separated by any of `operators`. A single operand is returned unchanged.
-fn signs(
-    cursor: &mut Cursor<'_>,
-    known: &[(&str, Operator)],
-    join: fn(Box<Expression>, Vec<Link>) -> Expression,
-    operand: impl Fn(&mut Cursor<'_>) -> Result<Expression, Fault>,
-) -> Result<Expression, Fault> {
+fn parse_operator_chain(
+    cursor: &mut TemplateCursor<'_>,
+    operators: &[(&str, TrimmerOperator)],
+    join: fn(Box<TrimmerExpression>, Vec<OperatorChainLink>) -> TrimmerExpression,
+    operand: impl Fn(&mut TemplateCursor<'_>) -> Result<TrimmerExpression, TrimmerError>,
+) -> Result<TrimmerExpression, TrimmerError> {
     let first = operand(cursor)?;
     let mut links = Vec::new();
     loop {
-        cursor.skip_blanks();
-        let at = cursor.at;
+        cursor.skip_whitespace();
+        let offset = cursor.offset;
         // In `-}}` and `+}}`, the sign belongs to the closing delimiter and is not an operator.
-        let ends = cursor.rest().starts_with("-}}") || cursor.rest().starts_with("+}}");
-        let Some((_, operator)) = known.iter().find(|(sign, _)| !ends && cursor.take(sign)) else {
+        let is_closing_delimiter = cursor.rest().starts_with("-}}") || cursor.rest().starts_with("+}}");
+        let Some((_, operator)) = operators
+            .iter()
+            .find(|(symbol, _)| !is_closing_delimiter && cursor.consume(symbol))
+        else {
             break;
         };
-        links.push((*operator, at, operand(cursor)?));
+        links.push((*operator, offset, operand(cursor)?));
     }
     Ok(match links.is_empty() {
         true => first,
@@ -178,163 +198,190 @@ fn signs(
     })
 }
 
-fn unary(cursor: &mut Cursor<'_>, depth: usize) -> Result<Expression, Fault> {
-    match cursor.take_word(NOT) {
-        true => Ok(Expression::Not(Box::new(postfix(cursor, depth)?))),
-        false => postfix(cursor, depth),
+fn parse_unary(cursor: &mut TemplateCursor<'_>, depth: usize) -> Result<TrimmerExpression, TrimmerError> {
+    match cursor.consume_word(NOT) {
+        true => Ok(TrimmerExpression::Not(Box::new(parse_postfix(cursor, depth)?))),
+        false => parse_postfix(cursor, depth),
     }
 }
 
-fn postfix(cursor: &mut Cursor<'_>, depth: usize) -> Result<Expression, Fault> {
-    let value = atom(cursor, depth)?;
+fn parse_postfix(cursor: &mut TemplateCursor<'_>, depth: usize) -> Result<TrimmerExpression, TrimmerError> {
+    let value = parse_atom(cursor, depth)?;
     let mut steps = Vec::new();
     loop {
-        cursor.skip_blanks();
-        let at = cursor.at;
-        if cursor.take(".") {
-            steps.push((Step::Attribute(name(cursor)?), at));
-        } else if cursor.take("[") {
-            steps.push((Step::Item(bracketed(cursor, "]", |c| any(c, depth + 1))?), at));
+        cursor.skip_whitespace();
+        let offset = cursor.offset;
+        if cursor.consume(".") {
+            steps.push((TemplateValueAccessor::Attribute(parse_name(cursor)?), offset));
+        } else if cursor.consume("[") {
+            steps.push((
+                TemplateValueAccessor::Item(parse_bracketed(cursor, "]", |c| parse_or(c, depth + 1))?),
+                offset,
+            ));
         } else {
             break;
         }
     }
     Ok(match steps.is_empty() {
         true => value,
-        false => Expression::Path(Box::new(value), steps),
+        false => TrimmerExpression::Path(Box::new(value), steps),
     })
 }
 
-fn atom(cursor: &mut Cursor<'_>, depth: usize) -> Result<Expression, Fault> {
-    cursor.skip_blanks();
-    let at = cursor.at;
+fn parse_atom(cursor: &mut TemplateCursor<'_>, depth: usize) -> Result<TrimmerExpression, TrimmerError> {
+    cursor.skip_whitespace();
+    let offset = cursor.offset;
     match cursor.rest().chars().next() {
-        Some('"' | '\'') => text(cursor).map(|text| Expression::Constant(Value::Text(text.into()))),
-        Some('0'..='9') => number(cursor).map(Expression::Constant),
+        Some('"' | '\'') => {
+            parse_string(cursor).map(|text| TrimmerExpression::Constant(TemplateValue::Text(text.into())))
+        }
+        Some('0'..='9') => parse_number(cursor).map(TrimmerExpression::Constant),
         Some('(') => {
             cursor.skip(1);
-            bracketed(cursor, ")", |c| any(c, depth + 1))
+            parse_bracketed(cursor, ")", |c| parse_or(c, depth + 1))
         }
         Some('[') => {
             cursor.skip(1);
-            let items = bracketed(cursor, "]", |c| items(c, "]", |c| any(c, depth + 1)))?;
-            Ok(Expression::List(items, at))
+            let items = parse_bracketed(cursor, "]", |c| parse_items(c, "]", |c| parse_or(c, depth + 1)))?;
+            Ok(TrimmerExpression::List(items, offset))
         }
         Some('{') => {
             cursor.skip(1);
-            let entries = bracketed(cursor, "}", |c| items(c, "}", |c| entry(c, depth + 1)))?;
-            Ok(Expression::Object(entries, at))
+            let entries = parse_bracketed(cursor, "}", |c| {
+                parse_items(c, "}", |c| parse_object_entry(c, depth + 1))
+            })?;
+            Ok(TrimmerExpression::Object(entries, offset))
         }
-        Some('-') => fault(at, "negative numbers are not supported; write 0-1 for -1"),
-        Some(c) if is_of_word(c) => name(cursor).map(|name| Expression::Name(name, at)),
-        _ => fault(at, format!("expected a value, found {}", cursor.next())),
+        Some('-') => error_at(offset, "negative numbers are not supported; write 0-1 for -1"),
+        Some(c) if is_word_char(c) => {
+            parse_name(cursor).map(|name| TrimmerExpression::Variable(name, offset))
+        }
+        _ => error_at(
+            offset,
+            format!("expected a value, found {}", cursor.describe_next()),
+        ),
     }
 }
 
 /// Parses `content` and the closing bracket `end`, after the opening bracket has been consumed. Newlines
 /// count as whitespace inside brackets.
-fn bracketed<T>(
-    cursor: &mut Cursor<'_>,
+fn parse_bracketed<T>(
+    cursor: &mut TemplateCursor<'_>,
     end: &str,
-    content: impl FnOnce(&mut Cursor<'_>) -> Result<T, Fault>,
-) -> Result<T, Fault> {
+    content: impl FnOnce(&mut TemplateCursor<'_>) -> Result<T, TrimmerError>,
+) -> Result<T, TrimmerError> {
     let spans_lines = std::mem::replace(&mut cursor.spans_lines, true);
     let content = content(cursor)?;
-    if !cursor.take_sign(end) {
-        return fault(cursor.at, format!("expected {end:?}, found {}", cursor.next()));
+    if !cursor.consume_symbol(end) {
+        return error_at(
+            cursor.offset,
+            format!("expected {end:?}, found {}", cursor.describe_next()),
+        );
     }
     cursor.spans_lines = spans_lines;
     Ok(content)
 }
 
 /// Parses a comma-separated list of items, with an optional trailing comma.
-fn items<T>(
-    cursor: &mut Cursor<'_>,
+fn parse_items<T>(
+    cursor: &mut TemplateCursor<'_>,
     end: &str,
-    item: impl Fn(&mut Cursor<'_>) -> Result<T, Fault>,
-) -> Result<Vec<T>, Fault> {
+    item: impl Fn(&mut TemplateCursor<'_>) -> Result<T, TrimmerError>,
+) -> Result<Vec<T>, TrimmerError> {
     let mut items = Vec::new();
     loop {
-        cursor.skip_blanks();
+        cursor.skip_whitespace();
         if cursor.rest().starts_with(end) {
             return Ok(items);
         }
         items.push(item(cursor)?);
-        if !cursor.take_sign(",") {
+        if !cursor.consume_symbol(",") {
             return Ok(items);
         }
     }
 }
 
-fn entry(cursor: &mut Cursor<'_>, depth: usize) -> Result<(Expression, Expression), Fault> {
-    let key = any(cursor, depth)?;
-    if !cursor.take_sign(":") {
-        return fault(cursor.at, format!("expected \":\", found {}", cursor.next()));
+fn parse_object_entry(
+    cursor: &mut TemplateCursor<'_>,
+    depth: usize,
+) -> Result<(TrimmerExpression, TrimmerExpression), TrimmerError> {
+    let key = parse_or(cursor, depth)?;
+    if !cursor.consume_symbol(":") {
+        return error_at(
+            cursor.offset,
+            format!("expected \":\", found {}", cursor.describe_next()),
+        );
     }
-    Ok((key, any(cursor, depth)?))
+    Ok((key, parse_or(cursor, depth)?))
 }
 
 /// Parses a number literal, which consists of digits with at most one decimal point.
-fn number(cursor: &mut Cursor<'_>) -> Result<Value, Fault> {
+fn parse_number(cursor: &mut TemplateCursor<'_>) -> Result<TemplateValue, TrimmerError> {
     let rest = cursor.rest();
-    let end = rest.find(|c: char| !is_of_word(c)).unwrap_or(rest.len());
+    let end = rest.find(|c: char| !is_word_char(c)).unwrap_or(rest.len());
     let fraction = rest
         .get(end..)
         .and_then(|r| r.strip_prefix('.'))
         .unwrap_or_default();
-    let more = fraction.find(|c: char| !is_of_word(c)).unwrap_or(fraction.len());
-    let length = if more > 0 { end + 1 + more } else { end };
+    let fraction_len = fraction
+        .find(|c: char| !is_word_char(c))
+        .unwrap_or(fraction.len());
+    let length = if fraction_len > 0 {
+        end + 1 + fraction_len
+    } else {
+        end
+    };
     let text = rest.get(..length).unwrap_or_default();
     let is_plain = text.bytes().all(|b| b.is_ascii_digit() || b == b'.');
     let value = match text.contains('.') {
-        true => text.parse().ok().map(Value::Float),
-        false => text.parse().ok().map(Value::Integer),
+        true => text.parse().ok().map(TemplateValue::Float),
+        false => text.parse().ok().map(TemplateValue::Integer),
     };
     match value.filter(|_| is_plain) {
         Some(value) => {
             cursor.skip(length);
             Ok(value)
         }
-        None => fault(
-            cursor.at,
+        None => error_at(
+            cursor.offset,
             format!("invalid number {text:?}; use digits with at most one dot"),
         ),
     }
 }
 
 /// Parses a string literal in single or double quotes.
-fn text(cursor: &mut Cursor<'_>) -> Result<String, Fault> {
-    let start = cursor.at;
-    let mut signs = cursor.rest().char_indices();
-    let quote = signs.next().map(|(_, c)| c);
+fn parse_string(cursor: &mut TemplateCursor<'_>) -> Result<String, TrimmerError> {
+    let start = cursor.offset;
+    let mut chars = cursor.rest().char_indices();
+    let quote = chars.next().map(|(_, c)| c);
     let mut text = String::new();
-    while let Some((offset, sign)) = signs.next() {
-        if Some(sign) == quote {
-            cursor.skip(offset + 1);
+    while let Some((char_offset, ch)) = chars.next() {
+        if Some(ch) == quote {
+            cursor.skip(char_offset + 1);
             return Ok(text);
         }
-        if sign != '\\' {
-            text.push(sign);
+        if ch != '\\' {
+            text.push(ch);
             continue;
         }
-        text.push(match signs.next() {
+        text.push(match chars.next() {
             Some((_, 'n')) => '\n',
             Some((_, 'r')) => '\r',
             Some((_, 't')) => '\t',
             Some((_, '\\')) => '\\',
             Some((_, '"' | '\'')) => {
-                return fault(
-                    start + offset,
+                return error_at(
+                    start + char_offset,
                     "quotes cannot be escaped; enclose the string in the other kind of quote",
                 )
             }
             _ => {
-                return fault(
-                    start + offset,
+                return error_at(
+                    start + char_offset,
                     "unknown escape sequence; use \\n, \\r, \\t or \\\\",
                 )
             }
         });
     }
-    fault(start, "the string has no closing quote")
+    error_at(start, "the string has no closing quote")
 }

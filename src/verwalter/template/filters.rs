@@ -4,16 +4,16 @@ use minijinja::value::{from_args, Rest, Value, ValueKind};
 use minijinja::{filters, Environment, Error, ErrorKind, State};
 use serde::Serialize;
 
-use super::methods::WIDEST;
+use super::methods::MAX_PAD_WIDTH;
 
 /// The keyword names of a filter's arguments. Each entry lists the Jinja and Tera names of one argument,
 /// separated by a space.
-type Names = &'static [&'static str];
+type FilterArgumentNames = &'static [&'static str];
 
 /// Registers the filters in `environment`.
-pub fn add(environment: &mut Environment<'static>) {
-    let default: Names = &["default_value value", "boolean"];
-    let all: [(&str, Names, Value); 14] = [
+pub fn register_filters(environment: &mut Environment<'static>) {
+    let default: FilterArgumentNames = &["default_value value", "boolean"];
+    let filter_table: [(&str, FilterArgumentNames, Value); 14] = [
         ("default", default, Value::from_function(filters::default)),
         ("d", default, Value::from_function(filters::default)),
         ("join", &["d sep"], Value::from_function(filters::join)),
@@ -42,9 +42,9 @@ pub fn add(environment: &mut Environment<'static>) {
         ("to_json", &["indent"], Value::from_function(to_json)),
         ("json_encode", &["pretty"], Value::from_function(json_encode)),
     ];
-    for (name, names, filter) in all {
-        environment.add_filter(name, move |state: &State<'_, '_>, given: Rest<Value>| {
-            filter.call(state, &in_order(name, names, &given)?)
+    for (name, names, filter) in filter_table {
+        environment.add_filter(name, move |state: &State<'_, '_>, args: Rest<Value>| {
+            filter.call(state, &resolve_keyword_args(name, names, &args)?)
         });
     }
 }
@@ -54,35 +54,43 @@ pub fn is_tera(state: &State<'_, '_>) -> bool {
     state.name().ends_with(".tera")
 }
 
-fn wrong(why: String) -> Error {
-    Error::new(ErrorKind::InvalidOperation, why)
+fn invalid_operation(message: String) -> Error {
+    Error::new(ErrorKind::InvalidOperation, message)
 }
 
 /// Converts keyword arguments to positional arguments, which follow the filtered value. minijinja would
 /// otherwise pass them as one extra object argument.
-fn in_order(filter: &str, names: Names, given: &[Value]) -> Result<Vec<Value>, Error> {
-    let Some((named, plain)) = given.split_last().filter(|(last, _)| last.is_kwargs()) else {
-        return Ok(given.to_vec());
+fn resolve_keyword_args(
+    filter: &str,
+    names: FilterArgumentNames,
+    args: &[Value],
+) -> Result<Vec<Value>, Error> {
+    let Some((named, positional)) = args.split_last().filter(|(last, _)| last.is_kwargs()) else {
+        return Ok(args.to_vec());
     };
-    let mut all = plain.to_vec();
+    let mut resolved = positional.to_vec();
     for name in named.try_iter()? {
-        let is_it = |names: &&str| names.split(' ').any(|one| name.as_str() == Some(one));
-        let place = names.iter().position(is_it);
-        let place = 1 + place.ok_or_else(|| {
-            wrong(format!(
+        let matches_name = |names: &&str| names.split(' ').any(|alias| name.as_str() == Some(alias));
+        let index = names.iter().position(matches_name);
+        let index = 1 + index.ok_or_else(|| {
+            invalid_operation(format!(
                 "{filter} has no argument {name}; check the spelling of the filter's arguments"
             ))
         })?;
-        all.resize(all.len().max(place + 1), ().into());
-        match all.get_mut(place).filter(|_| place >= plain.len()) {
+        resolved.resize(resolved.len().max(index + 1), ().into());
+        match resolved.get_mut(index).filter(|_| index >= positional.len()) {
             Some(argument) => *argument = named.get_item(&name)?,
-            None => return Err(wrong(format!("argument {name} of {filter} is given twice"))),
+            None => {
+                return Err(invalid_operation(format!(
+                    "argument {name} of {filter} is given twice"
+                )))
+            }
         }
     }
-    Ok(all)
+    Ok(resolved)
 }
 
-fn defined(value: &Value) -> Result<&Value, Error> {
+fn require_defined(value: &Value) -> Result<&Value, Error> {
     match value.is_undefined() {
         true => Err(ErrorKind::UndefinedError.into()),
         false => Ok(value),
@@ -92,12 +100,12 @@ fn defined(value: &Value) -> Result<&Value, Error> {
 fn to_json(value: &Value, indent: Option<usize>) -> Result<String, Error> {
     let fail = |e: serde_json::Error| Error::new(ErrorKind::BadSerialization, e.to_string());
     let Some(indent) = indent else {
-        return serde_json::to_string(defined(value)?).map_err(fail);
+        return serde_json::to_string(require_defined(value)?).map_err(fail);
     };
     let (indent, mut text) = (vec![b' '; indent.min(16)], Vec::new());
-    let form = serde_json::ser::PrettyFormatter::with_indent(&indent);
-    let mut writer = serde_json::Serializer::with_formatter(&mut text, form);
-    defined(value)?.serialize(&mut writer).map_err(fail)?;
+    let formatter = serde_json::ser::PrettyFormatter::with_indent(&indent);
+    let mut writer = serde_json::Serializer::with_formatter(&mut text, formatter);
+    require_defined(value)?.serialize(&mut writer).map_err(fail)?;
     Ok(String::from_utf8_lossy(&text).into_owned())
 }
 
@@ -110,58 +118,68 @@ fn json_encode(value: &Value, pretty: Option<bool>) -> Result<String, Error> {
 fn truncate(state: &State<'_, '_>, value: &Value, rest: Rest<Value>) -> Result<String, Error> {
     let (length, cuts_words, end, leeway): (Option<usize>, Option<bool>, Option<&str>, Option<usize>) =
         from_args(&rest)?;
-    let (text, length, is_tera) = (defined(value)?.to_string(), length.unwrap_or(255), is_tera(state));
+    let (text, length, is_tera) = (
+        require_defined(value)?.to_string(),
+        length.unwrap_or(255),
+        is_tera(state),
+    );
     let end = end.unwrap_or(if is_tera { "…" } else { "..." });
     if text.chars().count() <= length.saturating_add(leeway.unwrap_or(if is_tera { 0 } else { 5 })) {
         return Ok(text);
     }
-    let room = length.checked_sub(if is_tera { 0 } else { end.chars().count() });
-    let room = room.ok_or_else(|| {
-        wrong(format!(
+    let available = length.checked_sub(if is_tera { 0 } else { end.chars().count() });
+    let available = available.ok_or_else(|| {
+        invalid_operation(format!(
             "truncate: {end:?} is longer than {length}; increase the length or shorten the `end` string"
         ))
     })?;
-    let begin: String = text.chars().take(room).collect();
-    let words = begin.rsplit_once(' ').filter(|_| !cuts_words.unwrap_or(is_tera));
-    Ok(format!("{}{end}", words.map_or(&*begin, |(words, _)| words)))
+    let prefix: String = text.chars().take(available).collect();
+    let words = prefix.rsplit_once(' ').filter(|_| !cuts_words.unwrap_or(is_tera));
+    Ok(format!("{}{end}", words.map_or(&*prefix, |(words, _)| words)))
 }
 
 fn center(value: &Value, width: Option<usize>) -> Result<String, Error> {
-    let (text, width) = (defined(value)?.to_string(), width.unwrap_or(80));
-    if width > WIDEST {
-        return Err(wrong(format!(
-            "center: width {width} exceeds the limit of {WIDEST}"
+    let (text, width) = (require_defined(value)?.to_string(), width.unwrap_or(80));
+    if width > MAX_PAD_WIDTH {
+        return Err(invalid_operation(format!(
+            "center: width {width} exceeds the limit of {MAX_PAD_WIDTH}"
         )));
     }
-    let blanks = width.saturating_sub(text.chars().count());
+    let padding = width.saturating_sub(text.chars().count());
     // Place an odd padding space on the same side as Python's `str.center` does.
-    let left = blanks / 2 + (blanks & width & 1);
-    Ok([" ".repeat(left), text, " ".repeat(blanks - left)].concat())
+    let left = padding / 2 + (padding & width & 1);
+    Ok([" ".repeat(left), text, " ".repeat(padding - left)].concat())
 }
 
 fn wordcount(value: &Value) -> Result<usize, Error> {
-    let text = defined(value)?.to_string();
+    let text = require_defined(value)?.to_string();
     let words = text.split(|c: char| !c.is_alphanumeric() && c != '_');
     Ok(words.filter(|word| !word.is_empty()).count())
 }
 
 /// Percent-encodes a string as a URL path, or an object or a list of pairs as a query string.
 fn urlencode(value: &Value) -> Result<String, Error> {
-    let quoted = |value: &Value, in_query: bool| {
-        let one = |byte: u8| match byte {
+    let encode = |value: &Value, in_query: bool| {
+        let encode_byte = |byte: u8| match byte {
             b' ' if in_query => "+".into(),
             b'/' if !in_query => "/".into(),
             _ if byte.is_ascii_alphanumeric() || b"_.-~".contains(&byte) => char::from(byte).to_string(),
             _ => format!("%{byte:02X}"),
         };
-        Ok::<String, Error>(defined(value)?.to_string().bytes().map(one).collect())
+        Ok::<String, Error>(
+            require_defined(value)?
+                .to_string()
+                .bytes()
+                .map(encode_byte)
+                .collect(),
+        )
     };
     let pair = |item: Value| {
         let (key, value) = match value.kind() {
             ValueKind::Map => (item.clone(), value.get_item(&item)?),
             _ => (item.get_item_by_index(0)?, item.get_item_by_index(1)?),
         };
-        Ok(format!("{}={}", quoted(&key, true)?, quoted(&value, true)?))
+        Ok(format!("{}={}", encode(&key, true)?, encode(&value, true)?))
     };
     match value.kind() {
         ValueKind::Map | ValueKind::Seq | ValueKind::Iterable => Ok(value
@@ -169,6 +187,6 @@ fn urlencode(value: &Value) -> Result<String, Error> {
             .map(pair)
             .collect::<Result<Vec<_>, Error>>()?
             .join("&")),
-        _ => quoted(value, false),
+        _ => encode(value, false),
     }
 }

@@ -13,27 +13,27 @@ const MAX_DEPTH: usize = 50;
 /// symlinks to files, but not symlinks to directories.
 ///
 /// Fails if a directory cannot be read or is nested more than 50 levels deep.
-pub fn files(folder: &Path) -> io::Result<Vec<String>> {
-    entries(folder).map(|(files, _)| files)
+pub fn list_files(dir: &Path) -> io::Result<Vec<String>> {
+    walk(dir).map(|(files, _)| files)
 }
 
 /// Lists the subdirectories that [`list_files`] visits, as sorted relative paths. Fails in the same cases as
 /// `list_files`.
-pub fn folders(folder: &Path) -> io::Result<Vec<String>> {
-    entries(folder).map(|(_, folders)| folders)
+pub fn list_directories(dir: &Path) -> io::Result<Vec<String>> {
+    walk(dir).map(|(_, directories)| directories)
 }
 
-fn entries(folder: &Path) -> io::Result<(Vec<String>, Vec<String>)> {
-    let (mut found, mut folders) = (Vec::new(), Vec::new());
-    let mut waiting = vec![(String::new(), 0)];
-    while let Some((prefix, depth)) = waiting.pop() {
+fn walk(dir: &Path) -> io::Result<(Vec<String>, Vec<String>)> {
+    let (mut file_paths, mut directories) = (Vec::new(), Vec::new());
+    let mut pending = vec![(String::new(), 0)];
+    while let Some((prefix, depth)) = pending.pop() {
         if depth > MAX_DEPTH {
             return Err(io::Error::other(format!(
                 "{prefix}: directories are nested deeper than {MAX_DEPTH} levels; move the templates \
                  closer to the top directory"
             )));
         }
-        for entry in fs::read_dir(folder.join(&prefix))? {
+        for entry in fs::read_dir(dir.join(&prefix))? {
             let entry = entry?;
             let Ok(name) = entry.file_name().into_string() else {
                 continue;
@@ -44,32 +44,32 @@ fn entries(folder: &Path) -> io::Result<(Vec<String>, Vec<String>)> {
             let path = format!("{prefix}{name}");
             let kind = entry.file_type()?;
             if kind.is_dir() {
-                waiting.push((format!("{path}/"), depth + 1));
-                folders.push(path);
+                pending.push((format!("{path}/"), depth + 1));
+                directories.push(path);
             } else if kind.is_file() || fs::metadata(entry.path()).is_ok_and(|target| target.is_file()) {
-                found.push(path);
+                file_paths.push(path);
             }
         }
     }
-    found.sort();
-    folders.sort();
-    Ok((found, folders))
+    file_paths.sort();
+    directories.sort();
+    Ok((file_paths, directories))
 }
 
 fn is_ignored(name: &str) -> bool {
-    let is_locked = name.starts_with('#') && name.ends_with('#');
-    is_locked || name.starts_with('.') || name.ends_with('~') || name.ends_with(".bak")
+    let is_autosave = name.starts_with('#') && name.ends_with('#');
+    is_autosave || name.starts_with('.') || name.ends_with('~') || name.ends_with(".bak")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
     use std::os::unix::fs::symlink;
 
     #[test]
-    fn hidden_names_backups_and_linked_folders_do_not_count() {
-        let t = Temp::new();
+    fn skips_hidden_files_backups_and_symlinked_directories() {
+        let t = TestTempDir::new();
         fs::create_dir_all(t.0.join("b/c.d")).unwrap();
         for name in ["z", "b/y", "b/c.d/x", ".h", "e~", "e.bak", "#e#", "#e"] {
             fs::write(t.0.join(name), "").unwrap();
@@ -77,8 +77,8 @@ mod tests {
         symlink("z", t.0.join("link")).unwrap();
         symlink("b", t.0.join("linked")).unwrap();
         symlink("nowhere", t.0.join("dangling")).unwrap();
-        assert_eq!(files(&t.0).unwrap(), ["#e", "b/c.d/x", "b/y", "link", "z"]);
-        assert_eq!(folders(&t.0).unwrap(), ["b", "b/c.d"]);
-        assert!(files(&t.0.join("none")).is_err());
+        assert_eq!(list_files(&t.0).unwrap(), ["#e", "b/c.d/x", "b/y", "link", "z"]);
+        assert_eq!(list_directories(&t.0).unwrap(), ["b", "b/c.d"]);
+        assert!(list_files(&t.0.join("none")).is_err());
     }
 }

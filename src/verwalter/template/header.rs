@@ -2,11 +2,11 @@
 
 use regex::Regex;
 
-use super::cursor::{fault, is_of_word, Cursor, Fault};
+use super::cursor::{error_at, is_word_char, TemplateCursor, TrimmerError};
 
 /// The whitespace mode of a template, declared with `## syntax:`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Syntax {
+pub enum WhitespaceMode {
     /// Whitespace is printed unchanged.
     #[default]
     Plain,
@@ -18,7 +18,7 @@ pub enum Syntax {
 
 /// A validator or escaping filter that is applied to a value before it is printed.
 #[derive(Debug, Clone)]
-pub enum Check {
+pub enum OutputFilter {
     /// A validator that requires the whole value to match the regular expression.
     Matches(Regex),
     /// The `builtin.html_entities` filter, which escapes HTML special characters.
@@ -29,24 +29,24 @@ pub enum Check {
 
 /// The `## syntax`, `## validate` and `## filter` declarations at the top of a template.
 #[derive(Debug, Clone, Default)]
-pub struct Header {
-    pub syntax: Syntax,
+pub struct TemplateHeader {
+    pub syntax: WhitespaceMode,
     /// The named validators and filters. The entry named `default` applies to expressions without an explicit
     /// filter.
-    pub checks: Vec<(String, Check)>,
+    pub filters: Vec<(String, OutputFilter)>,
 }
 
 /// Name of the validator or filter that applies to expressions without an explicit filter.
-pub const DEFAULT: &str = "default";
+pub const DEFAULT_FILTER_NAME: &str = "default";
 
-impl Header {
+impl TemplateHeader {
     /// Parses the template header, which may be empty, and advances `cursor` past it.
-    pub fn read(cursor: &mut Cursor<'_>) -> Result<Header, Fault> {
-        let mut header = Header::default();
+    pub fn parse(cursor: &mut TemplateCursor<'_>) -> Result<TemplateHeader, TrimmerError> {
+        let mut header = TemplateHeader::default();
         let mut has_syntax = false;
         loop {
             let line = cursor.rest().split('\n').next().unwrap_or_default();
-            let Some(kind) = keyword(line) else {
+            let Some(kind) = header_keyword(line) else {
                 return Ok(header);
             };
             let content = line.trim_start_matches("## ");
@@ -54,104 +54,107 @@ impl Header {
             let content = content.split(" #").next().unwrap_or_default();
             let value = content.split_once(':').map(|(_, value)| value.trim());
             let Some(value) = value.filter(|v| !v.is_empty()) else {
-                return fault(cursor.at, format!("expected \"## {kind}…: VALUE\""));
+                return error_at(cursor.offset, format!("expected \"## {kind}…: VALUE\""));
             };
             if kind == "syntax" {
                 if std::mem::replace(&mut has_syntax, true) {
-                    return fault(cursor.at, "the syntax is declared twice");
+                    return error_at(cursor.offset, "the syntax is declared twice");
                 }
-                header.syntax = syntax(cursor.at, value)?;
+                header.syntax = parse_whitespace_mode(cursor.offset, value)?;
             } else {
                 let name = content.split(':').next().unwrap_or_default();
-                header.add(cursor.at, kind, name.trim_start_matches(kind).trim(), value)?;
+                header.add_filter(cursor.offset, kind, name.trim_start_matches(kind).trim(), value)?;
             }
             cursor.skip((line.len() + 1).min(cursor.rest().len()));
         }
     }
 
-    fn add(&mut self, at: usize, kind: &str, name: &str, value: &str) -> Result<(), Fault> {
-        if name.is_empty() || !name.chars().all(is_of_word) {
-            return fault(at, format!("invalid {kind} name {name:?}"));
+    fn add_filter(&mut self, offset: usize, kind: &str, name: &str, value: &str) -> Result<(), TrimmerError> {
+        if name.is_empty() || !name.chars().all(is_word_char) {
+            return error_at(offset, format!("invalid {kind} name {name:?}"));
         }
-        if self.check(name).is_some() {
-            return fault(at, format!("{name:?} is defined twice"));
+        if self.find_filter(name).is_some() {
+            return error_at(offset, format!("{name:?} is defined twice"));
         }
-        let check = match (kind, value) {
-            ("validate", _) => Check::Matches(whole(at, value)?),
-            (_, "builtin.html_entities") => Check::HtmlEntities,
-            (_, "builtin.quoted_shell_argument") => Check::ShellArgument,
+        let filter = match (kind, value) {
+            ("validate", _) => OutputFilter::Matches(compile_anchored(offset, value)?),
+            (_, "builtin.html_entities") => OutputFilter::HtmlEntities,
+            (_, "builtin.quoted_shell_argument") => OutputFilter::ShellArgument,
             _ => {
                 let known = "builtin.html_entities and builtin.quoted_shell_argument";
-                return fault(at, format!("unknown filter {value:?}; the filters are {known}"));
+                return error_at(
+                    offset,
+                    format!("unknown filter {value:?}; the filters are {known}"),
+                );
             }
         };
-        self.checks.push((name.to_string(), check));
+        self.filters.push((name.to_string(), filter));
         Ok(())
     }
 
     /// Returns the validator or filter called `name`.
-    pub fn check(&self, name: &str) -> Option<&Check> {
-        self.checks
+    pub fn find_filter(&self, name: &str) -> Option<&OutputFilter> {
+        self.filters
             .iter()
             .find(|(n, _)| n == name)
-            .map(|(_, check)| check)
+            .map(|(_, filter)| filter)
     }
 }
 
 /// Returns the keyword of `line` if the line is a header declaration.
-fn keyword(line: &str) -> Option<&'static str> {
+fn header_keyword(line: &str) -> Option<&'static str> {
     let rest = line.strip_prefix("## ")?;
     let known = ["syntax", "validate", "filter"].into_iter();
     let mut known = known.filter(|word| rest.strip_prefix(word).is_some_and(|r| r.starts_with([':', ' '])));
     known.next()
 }
 
-fn syntax(at: usize, value: &str) -> Result<Syntax, Fault> {
+fn parse_whitespace_mode(offset: usize, value: &str) -> Result<WhitespaceMode, TrimmerError> {
     match value {
-        "indent" => Ok(Syntax::Indent),
-        "oneline" => Ok(Syntax::Oneline),
-        _ => fault(at, format!("unknown syntax {value:?}; use indent or oneline")),
+        "indent" => Ok(WhitespaceMode::Indent),
+        "oneline" => Ok(WhitespaceMode::Oneline),
+        _ => error_at(offset, format!("unknown syntax {value:?}; use indent or oneline")),
     }
 }
 
 /// Compiles `pattern` with anchors, so that every alternative has to match the whole string.
-fn whole(at: usize, pattern: &str) -> Result<Regex, Fault> {
+fn compile_anchored(offset: usize, pattern: &str) -> Result<Regex, TrimmerError> {
     // Compile the bare pattern first, because the anchoring group could hide unbalanced parentheses.
     let compiled = Regex::new(pattern).and_then(|_| Regex::new(&format!("^(?:{pattern})$")));
     compiled.or_else(|e| {
-        let why = e.to_string();
-        let last = why
+        let message = e.to_string();
+        let last = message
             .lines()
             .last()
             .unwrap_or_default()
             .trim_start_matches("error: ")
             .to_string();
-        fault(at, format!("invalid regular expression {pattern:?}: {last}"))
+        error_at(offset, format!("invalid regular expression {pattern:?}: {last}"))
     })
 }
 
-impl Check {
+impl OutputFilter {
     /// Returns the filtered form of `text`. Fails if a validator rejects `text`.
     pub fn apply(&self, text: &str) -> Result<String, String> {
         match self {
-            Check::Matches(pattern) if pattern.is_match(text) => Ok(text.to_string()),
-            Check::Matches(pattern) => {
+            OutputFilter::Matches(pattern) if pattern.is_match(text) => Ok(text.to_string()),
+            OutputFilter::Matches(pattern) => {
                 let pattern = pattern.as_str();
-                let own = pattern.get("^(?:".len()..pattern.len().saturating_sub(")$".len()));
+                let unanchored = pattern.get("^(?:".len()..pattern.len().saturating_sub(")$".len()));
                 Err(format!(
                     "{text:?} does not match {:?}; correct the value, or change the `validate` rule in \
                      the template's header",
-                    own.unwrap_or(pattern)
+                    unanchored.unwrap_or(pattern)
                 ))
             }
-            Check::HtmlEntities => Ok(text.chars().fold(String::new(), entity)),
-            Check::ShellArgument => Ok(format!("'{}'", text.replace('\'', "'\"'\"'"))),
+            OutputFilter::HtmlEntities => Ok(text.chars().fold(String::new(), push_html_escaped)),
+            OutputFilter::ShellArgument => Ok(format!("'{}'", text.replace('\'', "'\"'\"'"))),
         }
     }
 }
 
-fn entity(mut text: String, sign: char) -> String {
-    match sign {
+fn push_html_escaped(mut text: String, c: char) -> String {
+    match c {
         '&' => text.push_str("&amp;"),
         '<' => text.push_str("&lt;"),
         '>' => text.push_str("&gt;"),

@@ -1,29 +1,31 @@
 //! Implements `## syntax: indent`, which removes the extra indentation inside blocks from the output.
 
-use super::cursor::{fault, Fault};
-use super::parser::{Kind, Node};
+use super::cursor::{error_at, TrimmerError};
+use super::parser::{TemplateBlockKind, TemplateNode};
 
 /// Dedents the body of every block to the level of the statement that opens the block.
 ///
 /// Fails if a line is indented less than the statement that opens its block.
-pub fn remove(nodes: &mut [Node]) -> Result<(), Fault> {
+pub fn dedent(nodes: &mut [TemplateNode]) -> Result<(), TrimmerError> {
     strip(nodes, 0)
 }
 
 /// Removes `surplus` bytes of indentation from every line in `nodes`. Nested blocks also lose their own extra
 /// indentation.
-fn strip(nodes: &mut [Node], surplus: usize) -> Result<(), Fault> {
+fn strip(nodes: &mut [TemplateNode], surplus: usize) -> Result<(), TrimmerError> {
     for node in nodes {
         match node {
-            Node::Indent(blanks, _) => *blanks = blanks.get(surplus..).unwrap_or_default().to_string(),
-            Node::Block(block) => {
-                let bodies: Vec<&mut Vec<Node>> = match &mut block.kind {
-                    Kind::If(branches) => branches.iter_mut().map(|(_, body)| body).collect(),
-                    Kind::For { body, .. } => vec![body],
+            TemplateNode::Indent(whitespace, _) => {
+                *whitespace = whitespace.get(surplus..).unwrap_or_default().to_string()
+            }
+            TemplateNode::Block(block) => {
+                let bodies: Vec<&mut Vec<TemplateNode>> = match &mut block.kind {
+                    TemplateBlockKind::If(branches) => branches.iter_mut().map(|(_, body)| body).collect(),
+                    TemplateBlockKind::For { body, .. } => vec![body],
                 };
                 for body in bodies {
-                    let own = added(body, block.indent)?;
-                    strip(body, surplus + own)?;
+                    let extra = min_extra_indent(body, block.indent)?;
+                    strip(body, surplus + extra)?;
                 }
             }
             _ => {}
@@ -33,21 +35,21 @@ fn strip(nodes: &mut [Node], surplus: usize) -> Result<(), Fault> {
 }
 
 /// Returns the smallest indentation in `body` beyond `indent`, in bytes. Empty lines are ignored.
-fn added(body: &[Node], indent: usize) -> Result<usize, Fault> {
-    let mut least = None;
+fn min_extra_indent(body: &[TemplateNode], indent: usize) -> Result<usize, TrimmerError> {
+    let mut min_extra = None;
     for node in body {
-        let (width, at) = match node {
-            Node::Indent(blanks, at) => (blanks.len(), *at),
-            Node::Block(block) => (block.indent, block.at),
+        let (width, offset) = match node {
+            TemplateNode::Indent(whitespace, offset) => (whitespace.len(), *offset),
+            TemplateNode::Block(block) => (block.indent, block.offset),
             _ => continue,
         };
-        let Some(added) = width.checked_sub(indent) else {
-            return fault(
-                at + width,
+        let Some(extra) = width.checked_sub(indent) else {
+            return error_at(
+                offset + width,
                 "this line is indented less than the statement that opens its block",
             );
         };
-        least = Some(least.map_or(added, |least: usize| least.min(added)));
+        min_extra = Some(min_extra.map_or(extra, |min_extra: usize| min_extra.min(extra)));
     }
-    Ok(least.unwrap_or(0))
+    Ok(min_extra.unwrap_or(0))
 }

@@ -16,33 +16,33 @@ use super::{filters, methods};
 
 /// Maximum number of instructions per render, which stops a template from running forever or exhausting
 /// memory.
-const FUEL: u64 = 10_000_000;
-const LONGEST: usize = 16 << 20;
+const MAX_RENDER_STEPS: u64 = 10_000_000;
+const MAX_OUTPUT_BYTES: usize = 16 << 20;
 
 /// The Jinja templates of one directory. Templates can include each other by their path relative to the
 /// directory.
-pub struct Jinja {
-    folder: PathBuf,
+pub struct JinjaEngine {
+    dir: PathBuf,
     environment: Environment<'static>,
     variables: JinjaValue,
 }
 
-impl Jinja {
+impl JinjaEngine {
     /// Creates an engine with no templates.
-    pub fn new(folder: &Path, variables: &Map<String, Value>) -> Jinja {
+    pub fn new(dir: &Path, variables: &Map<String, Value>) -> JinjaEngine {
         let mut environment = Environment::new();
         // Configuration files are not HTML, so never auto-escape based on the file extension.
         environment.set_auto_escape_callback(|_| AutoEscape::None);
         // A mistyped variable name must fail instead of producing an empty configuration value.
         environment.set_undefined_behavior(UndefinedBehavior::SemiStrict);
         environment.set_keep_trailing_newline(true);
-        environment.set_fuel(Some(FUEL));
-        environment.set_unknown_method_callback(method);
+        environment.set_fuel(Some(MAX_RENDER_STEPS));
+        environment.set_unknown_method_callback(call_python_method);
         environment.add_filter("pairs", pairs);
-        environment.set_formatter(print);
-        filters::add(&mut environment);
-        Jinja {
-            folder: folder.into(),
+        environment.set_formatter(format_value);
+        filters::register_filters(&mut environment);
+        JinjaEngine {
+            dir: dir.into(),
             environment,
             variables: JinjaValue::from_serialize(variables),
         }
@@ -52,8 +52,8 @@ impl Jinja {
     pub fn add(&mut self, name: &str, text: &str) -> Result<(), String> {
         let added = self
             .environment
-            .add_template_owned(name.to_string(), with_pairs(text));
-        added.map_err(|e| self.explain(name, &e))
+            .add_template_owned(name.to_string(), rewrite_key_value_loops(text));
+        added.map_err(|e| self.format_error(name, &e))
     }
 
     /// Renders the template called `name`. Returns `None` if there is no such template.
@@ -61,18 +61,18 @@ impl Jinja {
         let template = self.environment.get_template(name).ok()?;
         let rendered = template.render(&self.variables);
         Some(match rendered {
-            Ok(text) if text.len() > LONGEST => Err(format!(
+            Ok(text) if text.len() > MAX_OUTPUT_BYTES => Err(format!(
                 "{name}: the output exceeds the limit of 16 MiB; check the template for loops that \
                      repeat too often"
             )),
-            rendered => rendered.map_err(|e| self.explain(name, &e)),
+            rendered => rendered.map_err(|e| self.format_error(name, &e)),
         })
     }
 
-    fn explain(&self, name: &str, error: &Error) -> String {
-        let path = self.folder.join(error.name().unwrap_or(name));
+    fn format_error(&self, name: &str, error: &Error) -> String {
+        let path = self.dir.join(error.name().unwrap_or(name));
         let line = error.line().map_or(String::new(), |line| format!("{line}:"));
-        let what = match (error.kind(), error.detail()) {
+        let message = match (error.kind(), error.detail()) {
             (ErrorKind::UndefinedError, _) => {
                 let template = self.environment.get_template(error.name().unwrap_or(name)).ok();
                 let text = template.as_ref().zip(error.line());
@@ -84,12 +84,12 @@ impl Jinja {
             (ErrorKind::OutOfFuel, _) => format!(
                 "rendering exceeds the limit of {} million steps; reduce nested loops, \
                  for example by grouping the data in the scheduler",
-                FUEL / 1_000_000
+                MAX_RENDER_STEPS / 1_000_000
             ),
             (kind, None) => kind.to_string(),
             (_, Some(detail)) => detail.to_string(),
         };
-        format!("{}:{line} {what}", path.display())
+        format!("{}:{line} {message}", path.display())
     }
 }
 
@@ -97,21 +97,22 @@ impl Jinja {
 /// in Tera.
 ///
 /// Line numbers and `raw` blocks are preserved.
-fn with_pairs(text: &str) -> String {
+fn rewrite_key_value_loops(text: &str) -> String {
     let raw = r"\{%[-+]?\s*raw\s*[-+]?%\}(?s:.*?)\{%[-+]?\s*endraw";
-    let two_names = r"(\{%[-+]?\s*for\s+\w+\s*,\s*\w+\s+in\s+)([^%]+?)((?:\s+if\s[^%]*)?\s*[-+]?%\})";
-    let one = |found: &regex::Captures<'_>| {
+    let key_value_loop = r"(\{%[-+]?\s*for\s+\w+\s*,\s*\w+\s+in\s+)([^%]+?)((?:\s+if\s[^%]*)?\s*[-+]?%\})";
+    let rewrite_match = |captures: &regex::Captures<'_>| {
         let mut text = String::new();
-        found.expand(found.get(1).map_or("$0", |_| "$1($2)|pairs$3"), &mut text);
+        captures.expand(captures.get(1).map_or("$0", |_| "$1($2)|pairs$3"), &mut text);
         text
     };
-    Regex::new(&format!("{raw}|{two_names}"))
-        .map_or(text.into(), |all| all.replace_all(text, one).into_owned())
+    Regex::new(&format!("{raw}|{key_value_loop}")).map_or(text.into(), |regex| {
+        regex.replace_all(text, rewrite_match).into_owned()
+    })
 }
 
 /// Writes `value` to the template output. Jinja templates print `True` and `None`, like Python. Tera
 /// templates print `true` and an empty string.
-fn print(out: &mut Output<'_>, state: &State<'_, '_>, value: &JinjaValue) -> Result<(), Error> {
+fn format_value(out: &mut Output<'_>, state: &State<'_, '_>, value: &JinjaValue) -> Result<(), Error> {
     match value.kind() {
         ValueKind::Bool if filters::is_tera(state) => Ok(write!(out, "{}", value.is_true())?),
         ValueKind::None if filters::is_tera(state) => Ok(()),
@@ -133,7 +134,7 @@ fn pairs(value: JinjaValue) -> Result<JinjaValue, Error> {
 }
 
 /// Implements the Python dict and string methods that Ansible templates commonly call.
-fn method(
+fn call_python_method(
     state: &State<'_, '_>,
     value: &JinjaValue,
     name: &str,
@@ -150,8 +151,8 @@ fn method(
         }
         (ValueKind::Map, "get", [key, rest @ ..]) if !rest.iter().any(JinjaValue::is_kwargs) => {
             let item = value.get_item(key)?;
-            let other = rest.first().cloned().unwrap_or(().into());
-            Ok(if item.is_undefined() { other } else { item })
+            let fallback = rest.first().cloned().unwrap_or(().into());
+            Ok(if item.is_undefined() { fallback } else { item })
         }
         (ValueKind::String, "title" | "capitalize", []) => {
             state.apply_filter(name, std::slice::from_ref(value))
@@ -167,11 +168,11 @@ fn method(
         )
         .map(Into::into),
         _ => {
-            let found = value
+            let result = value
                 .as_str()
-                .and_then(|text| methods::of_text(text, name, arguments));
-            let why = || format!("unknown method {name}, or wrong arguments for it");
-            found.ok_or_else(|| Error::new(ErrorKind::UnknownMethod, why()))
+                .and_then(|text| methods::call_string_method(text, name, arguments));
+            let message = || format!("unknown method {name}, or wrong arguments for it");
+            result.ok_or_else(|| Error::new(ErrorKind::UnknownMethod, message()))
         }
     }
 }
@@ -189,7 +190,7 @@ mod tests {
         let variables = json!({
             "name": "<a>", "list": [1, 2], "daemons": {"web": {"image": "v1"}, "db": {"image": "v2"}}, "none": null,
         });
-        let mut jinja = Jinja::new(Path::new("/t"), variables.as_object().unwrap());
+        let mut jinja = JinjaEngine::new(Path::new("/t"), variables.as_object().unwrap());
         jinja.add("part.j2", "[{{ name }}]")?;
         jinja.add(name, text)?;
         jinja.render(name).unwrap()
@@ -197,7 +198,7 @@ mod tests {
 
     /// The second column of `jinja.tsv` is the output of jinja2 3.1, encoded as JSON.
     #[test]
-    fn expressions_have_the_values_of_jinja() {
+    fn expressions_match_jinja2_output() {
         for line in include_str!("jinja.tsv").lines() {
             let (expression, expected) = line.split_once('\t').unwrap();
             let expected: String = serde_json::from_str(expected).unwrap();
@@ -210,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn files_of_tera_print_as_tera_does() {
+    fn tera_files_use_tera_formatting_and_filters() {
         for (text, expected) in [
             ("{{ 1 < 2 }} {{ false }} [{{ none }}]", "true false []"),
             (
@@ -233,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_for_tera_and_ansible_works() {
+    fn supports_tera_and_ansible_idioms() {
         for (text, expected) in [
             ("{{ name }}\n", "<a>\n"),
             ("{{ missing | default(value='y') }}", "y"),
@@ -272,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_have_their_line_and_nothing_runs_for_ever() {
+    fn errors_include_line_number_and_rendering_is_bounded() {
         for (text, part) in [
             ("a\n{{ mising }}", "/t/x.j2:2: undefined variable: {{ mising }}"),
             ("{{ mising | tojson }}", "undefined variable"),

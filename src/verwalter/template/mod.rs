@@ -32,50 +32,51 @@ mod tests;
 mod value;
 mod writer;
 
-use self::cursor::Fault;
-use self::header::{Header, Syntax};
-use self::parser::Node;
-use self::value::{Object, Value};
-use crate::config::problem::Stage;
-use crate::config::source::{Place, Source, Sources};
-use crate::config::{Problem, Problems};
+use self::cursor::TrimmerError;
+use self::header::{TemplateHeader, WhitespaceMode};
+use self::parser::TemplateNode;
+use self::value::{TemplateObject, TemplateValue};
+use crate::config::problem::ConfigErrorStage;
+use crate::config::source::{ConfigSourceLocation, ConfigSourceMap, ConfigSourceText};
+use crate::config::{ConfigDiagnostic, ConfigDiagnosticList};
 
-pub use self::engines::Templates;
+pub use self::engines::TemplateSet;
 
 /// The variables of a Trimmer template, by name.
 #[derive(Debug, Clone, Default)]
-pub struct Variables(Object);
+pub struct TrimmerVariables(TemplateObject);
 
-impl Variables {
+impl TrimmerVariables {
     /// Converts a JSON object to template variables.
-    pub fn new(json: &serde_json::Map<String, serde_json::Value>) -> Variables {
-        let own = |(name, value): (&String, &serde_json::Value)| (name.clone(), Value::from_json(value));
-        Variables(json.iter().map(own).collect())
+    pub fn new(json: &serde_json::Map<String, serde_json::Value>) -> TrimmerVariables {
+        let convert_entry =
+            |(name, value): (&String, &serde_json::Value)| (name.clone(), TemplateValue::from_json(value));
+        TrimmerVariables(json.iter().map(convert_entry).collect())
     }
 }
 
 /// A parsed Trimmer template.
 #[derive(Debug)]
-pub struct Template {
+pub struct TrimmerTemplate {
     name: String,
     text: String,
-    header: Header,
-    nodes: Vec<Node>,
+    header: TemplateHeader,
+    nodes: Vec<TemplateNode>,
 }
 
-impl Template {
+impl TrimmerTemplate {
     /// Parses a template. `name` identifies the template in error messages.
     ///
     /// Fails with the first syntax error and its position.
-    pub fn parse(name: &str, text: &str) -> Result<Template, Problems> {
+    pub fn parse(name: &str, text: &str) -> Result<TrimmerTemplate, ConfigDiagnosticList> {
         let parsed = parser::parse(text).and_then(|(header, mut nodes)| {
-            if header.syntax == Syntax::Indent {
-                indent::remove(&mut nodes)?;
+            if header.syntax == WhitespaceMode::Indent {
+                indent::dedent(&mut nodes)?;
             }
             Ok((header, nodes))
         });
-        let (header, nodes) = parsed.map_err(|fault| problem(name, text, fault))?;
-        Ok(Template {
+        let (header, nodes) = parsed.map_err(|error| to_diagnostics(name, text, error))?;
+        Ok(TrimmerTemplate {
             name: name.to_string(),
             text: text.to_string(),
             header,
@@ -87,29 +88,33 @@ impl Template {
     ///
     /// Fails with a source position if a variable is missing, if a value has the wrong type or fails its
     /// validator, or if the output exceeds 16 MiB.
-    pub fn render(&self, variables: &Variables) -> Result<String, Problems> {
+    pub fn render(&self, variables: &TrimmerVariables) -> Result<String, ConfigDiagnosticList> {
         let rendered = renderer::render(&self.header, &self.nodes, &variables.0);
-        rendered.map_err(|fault| problem(&self.name, &self.text, fault))
+        rendered.map_err(|error| to_diagnostics(&self.name, &self.text, error))
     }
 }
 
 /// Converts a template error to the diagnostic format that is used for configuration files.
-fn problem(name: &str, text: &str, fault: Fault) -> Problems {
-    let source = Source {
+fn to_diagnostics(name: &str, text: &str, error: TrimmerError) -> ConfigDiagnosticList {
+    let source = ConfigSourceText {
         name: name.to_string(),
         base: None,
         text: text.to_string(),
         shifts: Vec::new(),
     };
-    let (line, column) = source.line_column(fault.at);
-    let mut sources = Sources::default();
-    let place = Place {
+    let (line, column) = source.line_column(error.offset);
+    let mut sources = ConfigSourceMap::default();
+    let location = ConfigSourceLocation {
         source: sources.add(source),
         line,
         column,
     };
-    Problems {
+    ConfigDiagnosticList {
         sources,
-        list: vec![Problem::new(Stage::Finding { error: true }, place, fault.text)],
+        list: vec![ConfigDiagnostic::new(
+            ConfigErrorStage::Consistency { error: true },
+            location,
+            error.message,
+        )],
     }
 }

@@ -1,431 +1,464 @@
 //! Parses the source of a Trimmer template into a syntax tree.
 
-use super::cursor::{fault, Cursor, Fault};
-use super::expression::{expression, name, Expression};
-use super::header::{Header, DEFAULT};
+use super::cursor::{error_at, TemplateCursor, TrimmerError};
+use super::expression::{parse_expression, parse_name, TrimmerExpression};
+use super::header::{TemplateHeader, DEFAULT_FILTER_NAME};
 
 /// Maximum nesting depth of `## if` and `## for` blocks.
-const MAX_BLOCKS: usize = 50;
+const MAX_BLOCK_DEPTH: usize = 50;
 
 /// A whitespace control marker on one side of a `{{ value }}` expression.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Trim {
+pub enum WhitespaceControl {
     /// No marker: the adjacent whitespace is kept.
     #[default]
     Keep,
     /// `+`: the adjacent whitespace is replaced with a single space.
-    One,
+    SingleSpace,
     /// `-`: the adjacent whitespace is removed.
-    All,
+    Strip,
 }
 
 /// A node in the syntax tree of a template.
 #[derive(Debug, Clone)]
-pub enum Node {
+pub enum TemplateNode {
     /// The leading whitespace of a non-blank line, and its byte offset in the source.
     Indent(String, usize),
     /// Literal text other than indentation.
     Text(String),
     /// A `{{ value }}` expression whose result is printed.
     Output {
-        value: Expression,
+        value: TrimmerExpression,
         /// Index of the validator or filter in `TemplateHeader::filters`.
-        check: Option<usize>,
-        before: Trim,
-        after: Trim,
-        at: usize,
+        filter_index: Option<usize>,
+        before: WhitespaceControl,
+        after: WhitespaceControl,
+        offset: usize,
     },
     /// A `## let name = value` statement.
-    Let(String, Expression),
+    Let(String, TrimmerExpression),
     /// An `## if` or `## for` block with nested nodes.
-    Block(Block),
+    Block(TemplateBlock),
 }
 
 /// An `## if` or `## for` block in a template.
 #[derive(Debug, Clone)]
-pub struct Block {
-    pub kind: Kind,
+pub struct TemplateBlock {
+    pub kind: TemplateBlockKind,
     /// Indentation of the opening statement, in bytes.
     pub indent: usize,
     /// Byte offset of the opening statement's line in the source.
-    pub at: usize,
+    pub offset: usize,
 }
 
 /// The contents of a conditional block or a loop.
 #[derive(Debug, Clone)]
-pub enum Kind {
+pub enum TemplateBlockKind {
     /// The branches of an `## if`, each with its condition and body. The `## else` branch has no condition.
-    If(Vec<(Option<Expression>, Vec<Node>)>),
+    If(Vec<(Option<TrimmerExpression>, Vec<TemplateNode>)>),
     /// A `## for` loop.
     For {
         names: Vec<String>,
-        over: Expression,
+        iterable: TrimmerExpression,
         /// The `## skip if` conditions. An iteration is skipped if any condition is true.
-        skips: Vec<Expression>,
-        body: Vec<Node>,
+        skip_conditions: Vec<TrimmerExpression>,
+        body: Vec<TemplateNode>,
     },
 }
 
 /// Parses template source into its header and top-level nodes.
-pub fn parse(text: &str) -> Result<(Header, Vec<Node>), Fault> {
-    let mut cursor = Cursor::new(text);
-    let header = Header::read(&mut cursor)?;
-    let mut parser = Parser {
+pub fn parse(text: &str) -> Result<(TemplateHeader, Vec<TemplateNode>), TrimmerError> {
+    let mut cursor = TemplateCursor::new(text);
+    let header = TemplateHeader::parse(&mut cursor)?;
+    let mut parser = TemplateParser {
         cursor,
         header,
         nodes: Vec::new(),
-        open: Vec::new(),
-        is_joined: false,
+        open_blocks: Vec::new(),
+        is_continuation: false,
     };
-    while !parser.cursor.is_over() {
-        parser.line()?;
+    while !parser.cursor.is_at_end() {
+        parser.parse_line()?;
     }
-    match parser.open.pop() {
-        Some((block, _)) => fault(block.at, format!("this block has no \"## {}\"", block.end())),
+    match parser.open_blocks.pop() {
+        Some((block, _)) => error_at(
+            block.offset,
+            format!("this block has no \"## {}\"", block.end_keyword()),
+        ),
         None => Ok((parser.header, parser.nodes)),
     }
 }
 
-struct Parser<'a> {
-    cursor: Cursor<'a>,
-    header: Header,
+struct TemplateParser<'a> {
+    cursor: TemplateCursor<'a>,
+    header: TemplateHeader,
     /// The nodes parsed so far in the innermost open block.
-    nodes: Vec<Node>,
+    nodes: Vec<TemplateNode>,
     /// The stack of unclosed blocks, innermost last. Each block is paired with the sibling nodes that precede
     /// it.
-    open: Vec<(Block, Vec<Node>)>,
+    open_blocks: Vec<(TemplateBlock, Vec<TemplateNode>)>,
     /// True if the previous line ended with the line continuation marker `##`.
-    is_joined: bool,
+    is_continuation: bool,
 }
 
-impl Block {
-    fn end(&self) -> &'static str {
+impl TemplateBlock {
+    fn end_keyword(&self) -> &'static str {
         match self.kind {
-            Kind::If(_) => "endif",
-            Kind::For { .. } => "endfor",
+            TemplateBlockKind::If(_) => "endif",
+            TemplateBlockKind::For { .. } => "endfor",
         }
     }
 
     /// Stores `nodes` as the body of the loop, or of the last branch of the conditional.
-    fn fill(&mut self, nodes: Vec<Node>) {
+    fn set_body(&mut self, nodes: Vec<TemplateNode>) {
         match &mut self.kind {
-            Kind::If(branches) => {
+            TemplateBlockKind::If(branches) => {
                 if let Some((_, body)) = branches.last_mut() {
                     *body = nodes;
                 }
             }
-            Kind::For { body, .. } => *body = nodes,
+            TemplateBlockKind::For { body, .. } => *body = nodes,
         }
     }
 }
 
-impl Parser<'_> {
-    fn line(&mut self) -> Result<(), Fault> {
-        let start = self.cursor.at;
-        self.cursor.skip_blanks();
-        let indent = self.cursor.at - start;
+impl TemplateParser<'_> {
+    fn parse_line(&mut self) -> Result<(), TrimmerError> {
+        let start = self.cursor.offset;
+        self.cursor.skip_whitespace();
+        let indent = self.cursor.offset - start;
         let rest = self.cursor.rest();
         if rest.starts_with("###") {
             self.skip_line();
             return Ok(());
         }
         if let Some(after) = rest.strip_prefix("##") {
-            if after.starts_with([' ', '\t']) && !is_joiner(after) {
+            if after.starts_with([' ', '\t']) && !is_line_continuation(after) {
                 self.cursor.skip(2);
-                return self.statement(indent, start);
+                return self.parse_statement(indent, start);
             }
         }
         let is_blank = rest.is_empty() || rest.starts_with('\n');
-        let blanks = self.since(start);
-        match (std::mem::take(&mut self.is_joined), is_blank) {
+        let leading_whitespace = self.text_since(start);
+        match (std::mem::take(&mut self.is_continuation), is_blank) {
             (true, _) => {}
-            (false, true) => self.text(&blanks),
-            (false, false) => self.nodes.push(Node::Indent(blanks, start)),
+            (false, true) => self.push_text(&leading_whitespace),
+            (false, false) => self.nodes.push(TemplateNode::Indent(leading_whitespace, start)),
         }
-        self.content()
+        self.parse_text_line()
     }
 
     /// Parses the rest of a text line, including its newline.
-    fn content(&mut self) -> Result<(), Fault> {
+    fn parse_text_line(&mut self) -> Result<(), TrimmerError> {
         loop {
             let rest = self.cursor.rest();
             let next = rest.find(['{', '#', '\n']).unwrap_or(rest.len());
-            self.text(rest.get(..next).unwrap_or_default());
+            self.push_text(rest.get(..next).unwrap_or_default());
             self.cursor.skip(next);
-            let at = self.cursor.at;
-            if self.cursor.is_over() {
+            let offset = self.cursor.offset;
+            if self.cursor.is_at_end() {
                 return Ok(());
-            } else if self.cursor.take("\n") {
-                self.text("\n");
+            } else if self.cursor.consume("\n") {
+                self.push_text("\n");
                 return Ok(());
-            } else if self.cursor.take("{{") {
-                self.output(at)?;
-            } else if self.cursor.take("{#") {
+            } else if self.cursor.consume("{{") {
+                self.parse_output(offset)?;
+            } else if self.cursor.consume("{#") {
                 match self.cursor.rest().find("#}") {
                     Some(end) => self.cursor.skip(end + 2),
-                    None => return fault(
-                        at,
+                    None => return error_at(
+                        offset,
                         "the comment has no closing \"#}\"; to print these characters, write {{ \"{#\" }}",
                     ),
                 }
             } else if self.cursor.rest().starts_with("###") {
-                self.cursor.skip(self.rest_of_line());
-                self.drop_blanks();
-            } else if self.cursor.take("##") {
-                return self.join(at);
+                self.cursor.skip(self.remaining_line_len());
+                self.trim_trailing_whitespace();
+            } else if self.cursor.consume("##") {
+                return self.join_lines(offset);
             } else {
-                let sign = self.cursor.rest().chars().next().map_or(0, char::len_utf8);
-                self.text(self.cursor.rest().get(..sign).unwrap_or_default());
-                self.cursor.skip(sign);
+                let char_len = self.cursor.rest().chars().next().map_or(0, char::len_utf8);
+                self.push_text(self.cursor.rest().get(..char_len).unwrap_or_default());
+                self.cursor.skip(char_len);
             }
         }
     }
 
     /// Handles a trailing `##`, which replaces the line break and the surrounding whitespace with a single
     /// space.
-    fn join(&mut self, at: usize) -> Result<(), Fault> {
-        if !is_joiner(self.cursor.rest()) {
+    fn join_lines(&mut self, offset: usize) -> Result<(), TrimmerError> {
+        if !is_line_continuation(self.cursor.rest()) {
             let hint = "followed by a space; to print these characters, write {{ \"##\" }}";
-            return fault(at, format!("a statement must start its line with \"##\", {hint}"));
+            return error_at(
+                offset,
+                format!("a statement must start its line with \"##\", {hint}"),
+            );
         }
         self.skip_line();
-        self.drop_blanks();
-        self.text(" ");
-        self.is_joined = true;
+        self.trim_trailing_whitespace();
+        self.push_text(" ");
+        self.is_continuation = true;
         Ok(())
     }
 
-    fn output(&mut self, at: usize) -> Result<(), Fault> {
-        let before = self.trim();
+    fn parse_output(&mut self, offset: usize) -> Result<(), TrimmerError> {
+        let before = self.parse_whitespace_control();
         self.cursor.spans_lines = true;
-        let value = expression(&mut self.cursor)?;
-        let check = match self.cursor.take_sign("|") {
+        let value = parse_expression(&mut self.cursor)?;
+        let filter_index = match self.cursor.consume_symbol("|") {
             true => {
-                self.cursor.skip_blanks();
-                let at = self.cursor.at;
-                let name = name(&mut self.cursor)?;
-                Some(self.check(&name, at)?)
+                self.cursor.skip_whitespace();
+                let offset = self.cursor.offset;
+                let name = parse_name(&mut self.cursor)?;
+                Some(self.resolve_filter(&name, offset)?)
             }
-            false => self.header.checks.iter().position(|(name, _)| name == DEFAULT),
+            false => self
+                .header
+                .filters
+                .iter()
+                .position(|(name, _)| name == DEFAULT_FILTER_NAME),
         };
-        self.cursor.skip_blanks();
-        let after = self.trim();
-        if !self.cursor.take("}}") {
-            return fault(
-                self.cursor.at,
-                format!("expected \"}}}}\", found {}", self.cursor.next()),
+        self.cursor.skip_whitespace();
+        let after = self.parse_whitespace_control();
+        if !self.cursor.consume("}}") {
+            return error_at(
+                self.cursor.offset,
+                format!("expected \"}}}}\", found {}", self.cursor.describe_next()),
             );
         }
         self.cursor.spans_lines = false;
-        self.nodes.push(Node::Output {
+        self.nodes.push(TemplateNode::Output {
             value,
-            check,
+            filter_index,
             before,
             after,
-            at,
+            offset,
         });
         Ok(())
     }
 
-    fn trim(&mut self) -> Trim {
-        match (self.cursor.take("-"), self.cursor.take("+")) {
-            (true, _) => Trim::All,
-            (_, true) => Trim::One,
-            _ => Trim::Keep,
+    fn parse_whitespace_control(&mut self) -> WhitespaceControl {
+        match (self.cursor.consume("-"), self.cursor.consume("+")) {
+            (true, _) => WhitespaceControl::Strip,
+            (_, true) => WhitespaceControl::SingleSpace,
+            _ => WhitespaceControl::Keep,
         }
     }
 
-    fn check(&self, name: &str, at: usize) -> Result<usize, Fault> {
-        if name == DEFAULT {
-            return fault(
-                at,
+    fn resolve_filter(&self, name: &str, offset: usize) -> Result<usize, TrimmerError> {
+        if name == DEFAULT_FILTER_NAME {
+            return error_at(
+                offset,
                 "\"default\" applies automatically and cannot be named here; remove it",
             );
         }
-        match self.header.checks.iter().position(|(known, _)| known == name) {
-            Some(check) => Ok(check),
-            None => fault(
-                at,
+        match self.header.filters.iter().position(|(known, _)| known == name) {
+            Some(index) => Ok(index),
+            None => error_at(
+                offset,
                 format!("{name:?} is neither a validator nor a filter of this template"),
             ),
         }
     }
 
     /// Parses the statement that follows `##` at the start of a line.
-    fn statement(&mut self, indent: usize, start: usize) -> Result<(), Fault> {
-        self.cursor.skip_blanks();
-        let at = self.cursor.at;
-        let word = self.cursor.word().unwrap_or_default();
+    fn parse_statement(&mut self, indent: usize, start: usize) -> Result<(), TrimmerError> {
+        self.cursor.skip_whitespace();
+        let offset = self.cursor.offset;
+        let word = self.cursor.peek_word().unwrap_or_default();
         self.cursor.skip(word.len());
         match word {
             "if" => {
-                let condition = expression(&mut self.cursor)?;
-                self.open(Kind::If(vec![(Some(condition), Vec::new())]), indent, start)?;
+                let condition = parse_expression(&mut self.cursor)?;
+                self.open_block(
+                    TemplateBlockKind::If(vec![(Some(condition), Vec::new())]),
+                    indent,
+                    start,
+                )?;
             }
             "for" => {
-                let kind = self.loop_head()?;
-                self.open(kind, indent, start)?;
+                let kind = self.parse_loop_header()?;
+                self.open_block(kind, indent, start)?;
             }
-            "skip" => self.skip_if(at)?,
+            "skip" => self.parse_skip_if(offset)?,
             "elif" | "else" => {
                 let condition = match word {
-                    "elif" => Some(expression(&mut self.cursor)?),
+                    "elif" => Some(parse_expression(&mut self.cursor)?),
                     _ => None,
                 };
-                self.branch(condition, at)?;
+                self.add_branch(condition, offset)?;
             }
-            "endif" | "endfor" => self.close(word, at)?,
+            "endif" | "endfor" => self.close_block(word, offset)?,
             "let" => {
-                let name = name(&mut self.cursor)?;
+                let name = parse_name(&mut self.cursor)?;
                 self.expect("=")?;
-                let value = expression(&mut self.cursor)?;
-                self.nodes.push(Node::Let(name, value));
+                let value = parse_expression(&mut self.cursor)?;
+                self.nodes.push(TemplateNode::Let(name, value));
             }
             "syntax" | "validate" | "filter" => {
-                return fault(
-                    at,
+                return error_at(
+                    offset,
                     format!("\"## {word}\" must be at the top of the template, in the first column"),
                 );
             }
             _ => {
                 let known = "if, elif, else, endif, for, skip if, endfor and let";
-                return fault(at, format!("unknown statement; the statements are {known}"));
+                return error_at(offset, format!("unknown statement; the statements are {known}"));
             }
         }
-        self.cursor.skip_blanks();
+        self.cursor.skip_whitespace();
         let rest = self.cursor.rest();
         if !(rest.is_empty() || rest.starts_with(['\n', '#'])) {
-            return fault(
-                self.cursor.at,
-                format!("expected the end of the line, found {}", self.cursor.next()),
+            return error_at(
+                self.cursor.offset,
+                format!(
+                    "expected the end of the line, found {}",
+                    self.cursor.describe_next()
+                ),
             );
         }
         self.skip_line();
         Ok(())
     }
 
-    fn loop_head(&mut self) -> Result<Kind, Fault> {
-        let mut names = vec![name(&mut self.cursor)?];
-        if self.cursor.take_sign(",") {
-            names.push(name(&mut self.cursor)?);
+    fn parse_loop_header(&mut self) -> Result<TemplateBlockKind, TrimmerError> {
+        let mut names = vec![parse_name(&mut self.cursor)?];
+        if self.cursor.consume_symbol(",") {
+            names.push(parse_name(&mut self.cursor)?);
         }
-        if !self.cursor.take_word("in") {
-            return fault(
-                self.cursor.at,
-                format!("expected \"in\", found {}", self.cursor.next()),
+        if !self.cursor.consume_word("in") {
+            return error_at(
+                self.cursor.offset,
+                format!("expected \"in\", found {}", self.cursor.describe_next()),
             );
         }
-        Ok(Kind::For {
+        Ok(TemplateBlockKind::For {
             names,
-            over: expression(&mut self.cursor)?,
-            skips: Vec::new(),
+            iterable: parse_expression(&mut self.cursor)?,
+            skip_conditions: Vec::new(),
             body: Vec::new(),
         })
     }
 
-    fn skip_if(&mut self, at: usize) -> Result<(), Fault> {
-        if !self.cursor.take_word("if") {
-            return fault(
-                self.cursor.at,
-                format!("expected \"if\", found {}", self.cursor.next()),
+    fn parse_skip_if(&mut self, offset: usize) -> Result<(), TrimmerError> {
+        if !self.cursor.consume_word("if") {
+            return error_at(
+                self.cursor.offset,
+                format!("expected \"if\", found {}", self.cursor.describe_next()),
             );
         }
-        let condition = expression(&mut self.cursor)?;
-        match self.open.last_mut().map(|(block, _)| &mut block.kind) {
-            Some(Kind::For { skips, .. }) if self.nodes.is_empty() => {
+        let condition = parse_expression(&mut self.cursor)?;
+        match self.open_blocks.last_mut().map(|(block, _)| &mut block.kind) {
+            Some(TemplateBlockKind::For {
+                skip_conditions: skips,
+                ..
+            }) if self.nodes.is_empty() => {
                 skips.push(condition);
                 Ok(())
             }
-            _ => fault(at, "\"## skip if\" must directly follow \"## for\""),
+            _ => error_at(offset, "\"## skip if\" must directly follow \"## for\""),
         }
     }
 
-    fn open(&mut self, kind: Kind, indent: usize, at: usize) -> Result<(), Fault> {
-        if self.open.len() >= MAX_BLOCKS {
-            return fault(at, format!("blocks are nested deeper than {MAX_BLOCKS} levels"));
+    fn open_block(
+        &mut self,
+        kind: TemplateBlockKind,
+        indent: usize,
+        offset: usize,
+    ) -> Result<(), TrimmerError> {
+        if self.open_blocks.len() >= MAX_BLOCK_DEPTH {
+            return error_at(
+                offset,
+                format!("blocks are nested deeper than {MAX_BLOCK_DEPTH} levels"),
+            );
         }
         let before = std::mem::take(&mut self.nodes);
-        self.open.push((Block { kind, indent, at }, before));
+        self.open_blocks
+            .push((TemplateBlock { kind, indent, offset }, before));
         Ok(())
     }
 
-    fn branch(&mut self, condition: Option<Expression>, at: usize) -> Result<(), Fault> {
+    fn add_branch(
+        &mut self,
+        condition: Option<TrimmerExpression>,
+        offset: usize,
+    ) -> Result<(), TrimmerError> {
         let nodes = std::mem::take(&mut self.nodes);
-        if let Some((block, _)) = self.open.last_mut() {
-            block.fill(nodes);
-            if let Kind::If(branches) = &mut block.kind {
+        if let Some((block, _)) = self.open_blocks.last_mut() {
+            block.set_body(nodes);
+            if let TemplateBlockKind::If(branches) = &mut block.kind {
                 if branches.last().is_some_and(|(condition, _)| condition.is_none()) {
-                    return fault(at, "only \"## endif\" can follow \"## else\"");
+                    return error_at(offset, "only \"## endif\" can follow \"## else\"");
                 }
                 branches.push((condition, Vec::new()));
                 return Ok(());
             }
         }
-        fault(at, "this statement has no matching \"## if\"")
+        error_at(offset, "this statement has no matching \"## if\"")
     }
 
-    fn close(&mut self, word: &str, at: usize) -> Result<(), Fault> {
-        match self.open.pop() {
-            Some((mut block, before)) if block.end() == word => {
-                block.fill(std::mem::replace(&mut self.nodes, before));
-                self.nodes.push(Node::Block(block));
+    fn close_block(&mut self, word: &str, offset: usize) -> Result<(), TrimmerError> {
+        match self.open_blocks.pop() {
+            Some((mut block, before)) if block.end_keyword() == word => {
+                block.set_body(std::mem::replace(&mut self.nodes, before));
+                self.nodes.push(TemplateNode::Block(block));
                 Ok(())
             }
-            Some((block, _)) => fault(
-                at,
-                format!("expected \"## {}\" before this statement", block.end()),
+            Some((block, _)) => error_at(
+                offset,
+                format!("expected \"## {}\" before this statement", block.end_keyword()),
             ),
-            None => fault(at, "this statement has no open block to close"),
+            None => error_at(offset, "this statement has no open block to close"),
         }
     }
 
-    fn expect(&mut self, sign: &str) -> Result<(), Fault> {
-        match self.cursor.take_sign(sign) {
+    fn expect(&mut self, token: &str) -> Result<(), TrimmerError> {
+        match self.cursor.consume_symbol(token) {
             true => Ok(()),
-            false => fault(
-                self.cursor.at,
-                format!("expected {sign:?}, found {}", self.cursor.next()),
+            false => error_at(
+                self.cursor.offset,
+                format!("expected {token:?}, found {}", self.cursor.describe_next()),
             ),
         }
     }
 
     /// Appends literal text, merging it into the previous node if that node is also text.
-    fn text(&mut self, text: &str) {
+    fn push_text(&mut self, push_text: &str) {
         match self.nodes.last_mut() {
-            _ if text.is_empty() => {}
-            Some(Node::Text(before)) => before.push_str(text),
-            _ => self.nodes.push(Node::Text(text.to_string())),
+            _ if push_text.is_empty() => {}
+            Some(TemplateNode::Text(before)) => before.push_str(push_text),
+            _ => self.nodes.push(TemplateNode::Text(push_text.to_string())),
         }
     }
 
     /// Removes trailing spaces and tabs from the last text node.
-    fn drop_blanks(&mut self) {
-        if let Some(Node::Text(text)) = self.nodes.last_mut() {
+    fn trim_trailing_whitespace(&mut self) {
+        if let Some(TemplateNode::Text(text)) = self.nodes.last_mut() {
             text.truncate(text.trim_end_matches([' ', '\t']).len());
         }
     }
 
-    fn since(&self, start: usize) -> String {
+    fn text_since(&self, start: usize) -> String {
         let mut before = self.cursor.clone();
-        before.at = start;
-        let text = before.rest().get(..self.cursor.at - start);
+        before.offset = start;
+        let text = before.rest().get(..self.cursor.offset - start);
         text.unwrap_or_default().to_string()
     }
 
-    fn rest_of_line(&self) -> usize {
+    fn remaining_line_len(&self) -> usize {
         let rest = self.cursor.rest();
         rest.find('\n').unwrap_or(rest.len())
     }
 
     /// Advances the cursor to the start of the next line.
     fn skip_line(&mut self) {
-        self.cursor.skip(self.rest_of_line());
-        self.cursor.take("\n");
+        self.cursor.skip(self.remaining_line_len());
+        self.cursor.consume("\n");
     }
 }
 
 /// Returns true if only whitespace follows a `##` on its line, which makes the `##` a line continuation.
-fn is_joiner(after: &str) -> bool {
+fn is_line_continuation(after: &str) -> bool {
     let line = after.split('\n').next().unwrap_or_default();
     line.trim().is_empty()
 }

@@ -1,113 +1,122 @@
 //! Renders a parsed Trimmer template with a set of variables.
 
-use super::cursor::{fault, Fault};
-use super::expression::{Expression, Link, Step};
-use super::header::Header;
-use super::parser::{Block, Kind, Node};
-use super::value::{Object, Value};
-use super::writer::Writer;
+use super::cursor::{error_at, TrimmerError};
+use super::expression::{OperatorChainLink, TemplateValueAccessor, TrimmerExpression};
+use super::header::TemplateHeader;
+use super::parser::{TemplateBlock, TemplateBlockKind, TemplateNode};
+use super::value::{TemplateObject, TemplateValue};
+use super::writer::TemplateWriter;
 use crate::config::suggest;
 
-const MAX_TEXT: usize = 16 << 20;
+const MAX_OUTPUT_BYTES: usize = 16 << 20;
 /// Maximum number of nodes and loop iterations that one render may evaluate.
 const MAX_NODES: u32 = 1_000_000;
 
-/// Renders a parsed template. See [`super::Template::render`] for the possible errors.
-pub fn render(header: &Header, nodes: &[Node], variables: &Object) -> Result<String, Fault> {
-    let mut renderer = Renderer {
+/// Renders a parsed template. See [`super::TrimmerTemplate::render`] for the possible errors.
+pub fn render(
+    header: &TemplateHeader,
+    nodes: &[TemplateNode],
+    variables: &TemplateObject,
+) -> Result<String, TrimmerError> {
+    let mut renderer = TemplateRenderer {
         header,
         variables,
-        names: Vec::new(),
-        writer: Writer::new(header.syntax),
-        printed: 0,
+        bindings: Vec::new(),
+        writer: TemplateWriter::new(header.syntax),
+        node_count: 0,
     };
-    renderer.nodes(nodes)?;
+    renderer.render_nodes(nodes)?;
     Ok(renderer.writer.finish())
 }
 
-struct Renderer<'a> {
-    header: &'a Header,
-    variables: &'a Object,
+struct TemplateRenderer<'a> {
+    header: &'a TemplateHeader,
+    variables: &'a TemplateObject,
     /// The variables bound by loops and `## let`, innermost last.
-    names: Vec<(&'a str, Value)>,
-    writer: Writer,
-    printed: u32,
+    bindings: Vec<(&'a str, TemplateValue)>,
+    writer: TemplateWriter,
+    node_count: u32,
 }
 
-impl<'a> Renderer<'a> {
+impl<'a> TemplateRenderer<'a> {
     /// Renders `nodes` in a new scope. Variables bound by these nodes are dropped afterwards.
-    fn nodes(&mut self, nodes: &'a [Node]) -> Result<(), Fault> {
-        let outer = self.names.len();
-        nodes.iter().try_for_each(|node| self.node(node))?;
-        self.names.truncate(outer);
+    fn render_nodes(&mut self, render_nodes: &'a [TemplateNode]) -> Result<(), TrimmerError> {
+        let outer_scope_len = self.bindings.len();
+        render_nodes.iter().try_for_each(|node| self.render_node(node))?;
+        self.bindings.truncate(outer_scope_len);
         Ok(())
     }
 
-    fn node(&mut self, node: &'a Node) -> Result<(), Fault> {
-        self.printed += 1;
-        match node {
-            Node::Indent(text, _) | Node::Text(text) => self.writer.template(text),
-            Node::Output {
+    fn render_node(&mut self, render_node: &'a TemplateNode) -> Result<(), TrimmerError> {
+        self.node_count += 1;
+        match render_node {
+            TemplateNode::Indent(text, _) | TemplateNode::Text(text) => self.writer.write_literal(text),
+            TemplateNode::Output {
                 value,
-                check,
+                filter_index: check,
                 before,
                 after,
-                at,
+                offset,
             } => {
-                let text = self.value(value)?.print().or_else(|e| fault(*at, e))?;
-                match check.and_then(|check| self.header.checks.get(check)) {
+                let text = self
+                    .evaluate(value)?
+                    .to_output()
+                    .or_else(|e| error_at(*offset, e))?;
+                match check.and_then(|check| self.header.filters.get(check)) {
                     Some((_, check)) => {
-                        let text = check.apply(&text).or_else(|e| fault(*at, e))?;
-                        self.writer.value(*before, &text, *after);
+                        let text = check.apply(&text).or_else(|e| error_at(*offset, e))?;
+                        self.writer.write_value(*before, &text, *after);
                     }
-                    None => self.writer.value(*before, &text, *after),
+                    None => self.writer.write_value(*before, &text, *after),
                 }
-                self.limit(*at)?;
+                self.check_limits(*offset)?;
             }
-            Node::Let(name, value) => {
-                let value = self.value(value)?;
-                self.names.push((name, value));
+            TemplateNode::Let(name, value) => {
+                let value = self.evaluate(value)?;
+                self.bindings.push((name, value));
             }
-            Node::Block(block) => self.block(block)?,
+            TemplateNode::Block(block) => self.render_block(block)?,
         }
         Ok(())
     }
 
-    fn limit(&self, at: usize) -> Result<(), Fault> {
-        match self.writer.len() > MAX_TEXT || self.printed > MAX_NODES {
-            true => fault(
-                at,
+    fn check_limits(&self, offset: usize) -> Result<(), TrimmerError> {
+        match self.writer.len() > MAX_OUTPUT_BYTES || self.node_count > MAX_NODES {
+            true => error_at(
+                offset,
                 "the output exceeds the limit of 16 MiB or one million fragments",
             ),
             false => Ok(()),
         }
     }
 
-    fn block(&mut self, block: &'a Block) -> Result<(), Fault> {
-        match &block.kind {
-            Kind::If(branches) => {
+    fn render_block(&mut self, render_block: &'a TemplateBlock) -> Result<(), TrimmerError> {
+        match &render_block.kind {
+            TemplateBlockKind::If(branches) => {
                 for (condition, body) in branches {
-                    let holds = condition.as_ref().map_or(Ok(true), |c| self.holds(c))?;
-                    if holds {
-                        return self.nodes(body);
+                    let is_selected = condition
+                        .as_ref()
+                        .map_or(Ok(true), |c| self.evaluate_condition(c))?;
+                    if is_selected {
+                        return self.render_nodes(body);
                     }
                 }
                 Ok(())
             }
-            Kind::For {
+            TemplateBlockKind::For {
                 names,
-                over,
-                skips,
+                iterable,
+                skip_conditions: skips,
                 body,
             } => {
-                let over = self.value(over)?;
-                self.turns(block.at, names, &over, |renderer| {
+                let iterable = self.evaluate(iterable)?;
+                self.render_loop(render_block.offset, names, &iterable, |renderer| {
                     for skip in skips {
-                        if renderer.holds(skip)? {
+                        if renderer.evaluate_condition(skip)? {
                             return Ok(());
                         }
                     }
-                    renderer.nodes(body)
+                    renderer.render_nodes(body)
                 })
             }
         }
@@ -115,158 +124,182 @@ impl<'a> Renderer<'a> {
 
     /// Calls `render_body` for each element of `iterable`, with the element bound to the loop variables in
     /// `names`.
-    fn turns(
+    fn render_loop(
         &mut self,
-        at: usize,
+        offset: usize,
         names: &'a [String],
-        over: &Value,
-        turn: impl Fn(&mut Self) -> Result<(), Fault>,
-    ) -> Result<(), Fault> {
-        let outer = self.names.len();
-        match (names, over) {
-            (_, Value::Undefined | Value::Null) => {}
+        iterable: &TemplateValue,
+        render_body: impl Fn(&mut Self) -> Result<(), TrimmerError>,
+    ) -> Result<(), TrimmerError> {
+        let outer_scope_len = self.bindings.len();
+        match (names, iterable) {
+            (_, TemplateValue::Undefined | TemplateValue::Null) => {}
             // Lua cannot distinguish an empty list from an empty object, so either loop form accepts both.
-            (_, empty @ (Value::List(..) | Value::Object(..))) if !empty.is_true() => {}
-            ([item], Value::List(items, _)) => {
+            (_, empty @ (TemplateValue::List(..) | TemplateValue::Object(..))) if !empty.is_truthy() => {}
+            ([item], TemplateValue::List(items, _)) => {
                 for value in items.iter() {
-                    self.names.push((item, value.clone()));
-                    self.turn(at, outer, &turn)?;
+                    self.bindings.push((item, value.clone()));
+                    self.render_iteration(offset, outer_scope_len, &render_body)?;
                 }
             }
-            ([key, value], Value::Object(entries, _)) => {
+            ([key, value], TemplateValue::Object(entries, _)) => {
                 for (name, entry) in entries.iter() {
-                    self.names.push((key, Value::Text(name.as_str().into())));
-                    self.names.push((value, entry.clone()));
-                    self.turn(at, outer, &turn)?;
+                    self.bindings
+                        .push((key, TemplateValue::Text(name.as_str().into())));
+                    self.bindings.push((value, entry.clone()));
+                    self.render_iteration(offset, outer_scope_len, &render_body)?;
                 }
             }
-            ([_], Value::Object(..)) => {
-                return fault(
-                    at,
+            ([_], TemplateValue::Object(..)) => {
+                return error_at(
+                    offset,
                     "a loop over an object needs two names: ## for key, value in …",
                 )
             }
-            ([_, _], Value::List(..)) => {
-                return fault(at, "a loop over a list needs one name: ## for item in …")
+            ([_, _], TemplateValue::List(..)) => {
+                return error_at(offset, "a loop over a list needs one name: ## for item in …")
             }
-            (_, other) => return fault(at, format!("cannot loop over {}", other.kind())),
+            (_, other) => return error_at(offset, format!("cannot loop over {}", other.type_name())),
         }
         Ok(())
     }
 
-    fn turn(
+    fn render_iteration(
         &mut self,
-        at: usize,
-        outer: usize,
-        turn: &impl Fn(&mut Self) -> Result<(), Fault>,
-    ) -> Result<(), Fault> {
-        self.printed += 1;
-        self.limit(at)?;
-        turn(self)?;
-        self.names.truncate(outer);
+        offset: usize,
+        outer_scope_len: usize,
+        render_body: &impl Fn(&mut Self) -> Result<(), TrimmerError>,
+    ) -> Result<(), TrimmerError> {
+        self.node_count += 1;
+        self.check_limits(offset)?;
+        render_body(self)?;
+        self.bindings.truncate(outer_scope_len);
         Ok(())
     }
 
-    fn holds(&self, condition: &Expression) -> Result<bool, Fault> {
-        Ok(self.value(condition)?.is_true())
+    fn evaluate_condition(&self, condition: &TrimmerExpression) -> Result<bool, TrimmerError> {
+        Ok(self.evaluate(condition)?.is_truthy())
     }
 
-    fn value(&self, expression: &Expression) -> Result<Value, Fault> {
+    fn evaluate(&self, expression: &TrimmerExpression) -> Result<TemplateValue, TrimmerError> {
         match expression {
-            Expression::Constant(value) => Ok(value.clone()),
-            Expression::Name(name, at) => self.variable(name, *at),
-            Expression::Path(value, steps) => self.path(value, steps),
-            Expression::Not(value) => Ok(Value::Bool(!self.holds(value)?)),
-            Expression::Calculation(first, links) => {
-                let mut value = self.value(first)?;
-                for (operator, at, operand) in links {
-                    let operand = self.value(operand)?;
-                    value = value.calculate(*operator, &operand).or_else(|e| fault(*at, e))?;
+            TrimmerExpression::Constant(value) => Ok(value.clone()),
+            TrimmerExpression::Variable(name, offset) => self.lookup_variable(name, *offset),
+            TrimmerExpression::Path(value, steps) => self.evaluate_path(value, steps),
+            TrimmerExpression::Not(value) => Ok(TemplateValue::Bool(!self.evaluate_condition(value)?)),
+            TrimmerExpression::Arithmetic(first, links) => {
+                let mut value = self.evaluate(first)?;
+                for (operator, offset, operand) in links {
+                    let operand = self.evaluate(operand)?;
+                    value = value
+                        .calculate(*operator, &operand)
+                        .or_else(|e| error_at(*offset, e))?;
                 }
                 Ok(value)
             }
-            Expression::Comparison(first, links) => self.comparison(first, links),
-            Expression::All(operands) => self.decisive(operands, false),
-            Expression::Any(operands) => self.decisive(operands, true),
-            Expression::List(items, at) => {
+            TrimmerExpression::Comparison(first, links) => self.evaluate_comparison(first, links),
+            TrimmerExpression::And(operands) => self.short_circuit(operands, false),
+            TrimmerExpression::Or(operands) => self.short_circuit(operands, true),
+            TrimmerExpression::List(items, offset) => {
                 let items = items
                     .iter()
-                    .map(|item| self.value(item))
+                    .map(|item| self.evaluate(item))
                     .collect::<Result<_, _>>()?;
-                Value::list(items).or_else(|e| fault(*at, e))
+                TemplateValue::list(items).or_else(|e| error_at(*offset, e))
             }
-            Expression::Object(entries, at) => self.object(entries, *at),
+            TrimmerExpression::Object(entries, offset) => self.evaluate_object(entries, *offset),
         }
     }
 
-    fn variable(&self, name: &str, at: usize) -> Result<Value, Fault> {
-        let own = self
-            .names
+    fn lookup_variable(&self, name: &str, offset: usize) -> Result<TemplateValue, TrimmerError> {
+        let local = self
+            .bindings
             .iter()
             .rev()
             .find(|(n, _)| *n == name)
             .map(|(_, value)| value);
-        if let Some(value) = own.or_else(|| self.variables.get(name)) {
+        if let Some(value) = local.or_else(|| self.variables.get(name)) {
             return Ok(value.clone());
         }
         match name {
-            "true" => return Ok(Value::Bool(true)),
-            "false" => return Ok(Value::Bool(false)),
+            "true" => return Ok(TemplateValue::Bool(true)),
+            "false" => return Ok(TemplateValue::Bool(false)),
             _ => {}
         }
-        let known = self.names.iter().map(|(name, _)| *name);
-        let near = suggest::closest(name, known.chain(self.variables.keys().map(String::as_str)));
-        let hint = near.map_or(String::new(), |near| format!("; did you mean {near:?}?"));
-        fault(at, format!("undefined variable {name:?}{hint}"))
+        let known = self.bindings.iter().map(|(name, _)| *name);
+        let suggestion = suggest::closest(name, known.chain(self.variables.keys().map(String::as_str)));
+        let hint = suggestion.map_or(String::new(), |suggestion| {
+            format!("; did you mean {suggestion:?}?")
+        });
+        error_at(offset, format!("undefined variable {name:?}{hint}"))
     }
 
-    fn path(&self, value: &Expression, steps: &[(Step, usize)]) -> Result<Value, Fault> {
-        let mut value = self.value(value)?;
-        for (step, at) in steps {
+    fn evaluate_path(
+        &self,
+        value: &TrimmerExpression,
+        steps: &[(TemplateValueAccessor, usize)],
+    ) -> Result<TemplateValue, TrimmerError> {
+        let mut value = self.evaluate(value)?;
+        for (step, offset) in steps {
             let part = match step {
-                Step::Attribute(name) => value.attribute(name),
-                Step::Item(key) => value.item(&self.value(key)?),
+                TemplateValueAccessor::Attribute(name) => value.attribute(name),
+                TemplateValueAccessor::Item(key) => value.item(&self.evaluate(key)?),
             };
-            value = part.or_else(|e| fault(*at, e))?;
+            value = part.or_else(|e| error_at(*offset, e))?;
         }
         Ok(value)
     }
 
     /// Evaluates a chained comparison such as `a < b < c`, which is true if every adjacent pair compares
     /// true.
-    fn comparison(&self, first: &Expression, links: &[Link]) -> Result<Value, Fault> {
-        let mut left = self.value(first)?;
-        for (operator, at, operand) in links {
-            let right = self.value(operand)?;
-            if !left.compare(*operator, &right).or_else(|e| fault(*at, e))? {
-                return Ok(Value::Bool(false));
+    fn evaluate_comparison(
+        &self,
+        first: &TrimmerExpression,
+        links: &[OperatorChainLink],
+    ) -> Result<TemplateValue, TrimmerError> {
+        let mut left = self.evaluate(first)?;
+        for (operator, offset, operand) in links {
+            let right = self.evaluate(operand)?;
+            if !left
+                .compare(*operator, &right)
+                .or_else(|e| error_at(*offset, e))?
+            {
+                return Ok(TemplateValue::Bool(false));
             }
             left = right;
         }
-        Ok(Value::Bool(true))
+        Ok(TemplateValue::Bool(true))
     }
 
     /// Evaluates `and` or `or`. Returns the first operand whose truthiness equals `stop_on`, or else the last
     /// operand.
-    fn decisive(&self, operands: &[Expression], truth: bool) -> Result<Value, Fault> {
-        let mut last = Value::Undefined;
+    fn short_circuit(
+        &self,
+        operands: &[TrimmerExpression],
+        stop_on: bool,
+    ) -> Result<TemplateValue, TrimmerError> {
+        let mut last = TemplateValue::Undefined;
         for operand in operands {
-            last = self.value(operand)?;
-            if last.is_true() == truth {
+            last = self.evaluate(operand)?;
+            if last.is_truthy() == stop_on {
                 break;
             }
         }
         Ok(last)
     }
 
-    fn object(&self, entries: &[(Expression, Expression)], at: usize) -> Result<Value, Fault> {
-        let mut object = Object::new();
+    fn evaluate_object(
+        &self,
+        entries: &[(TrimmerExpression, TrimmerExpression)],
+        offset: usize,
+    ) -> Result<TemplateValue, TrimmerError> {
+        let mut object = TemplateObject::new();
         for (key, value) in entries {
-            let Value::Text(key) = self.value(key)? else {
-                return fault(at, "object keys must be strings");
+            let TemplateValue::Text(key) = self.evaluate(key)? else {
+                return error_at(offset, "object keys must be strings");
             };
-            object.insert(key.to_string(), self.value(value)?);
+            object.insert(key.to_string(), self.evaluate(value)?);
         }
-        Value::object(object).or_else(|e| fault(at, e))
+        TemplateValue::object(object).or_else(|e| error_at(offset, e))
     }
 }

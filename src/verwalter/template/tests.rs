@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::*;
 
-fn variables() -> Variables {
+fn variables() -> TrimmerVariables {
     let json = json!({
         "a": 1, "s": "txt", "d": {"k1": "v1", "k2": "v2"}, "l": [1, 2, 3], "n": null, "z": 0, "e": "", "t": true,
         "daemons": {"web": {"image": "shop.v1", "instances": 2}, "cron": {"image": "cron.v2"}},
@@ -13,16 +13,16 @@ fn variables() -> Variables {
     let serde_json::Value::Object(map) = json else {
         panic!()
     };
-    Variables::new(&map)
+    TrimmerVariables::new(&map)
 }
 
 fn render(text: &str) -> Result<String, String> {
-    let template = Template::parse("t.trm", text).map_err(|e| e.to_string())?;
+    let template = TrimmerTemplate::parse("t.trm", text).map_err(|e| e.to_string())?;
     template.render(&variables()).map_err(|e| e.to_string())
 }
 
 /// Asserts that each template renders to the expected output.
-fn check(cases: &[(&str, &str)]) {
+fn assert_renders(cases: &[(&str, &str)]) {
     for (text, expected) in cases {
         assert_eq!(render(text).as_deref(), Ok(*expected), "{text:?}");
     }
@@ -30,11 +30,11 @@ fn check(cases: &[(&str, &str)]) {
 
 /// Asserts that each template fails. A case consists of the template, the `line:column` of the error, and
 /// part of the message.
-fn refuse(cases: &[(&str, &str, &str)]) {
-    for (text, place, expected) in cases {
+fn assert_errors(cases: &[(&str, &str, &str)]) {
+    for (text, position, expected) in cases {
         let error = render(text).expect_err(text);
         assert!(
-            error.starts_with(&format!("t.trm:{place}: Error: ")),
+            error.starts_with(&format!("t.trm:{position}: Error: ")),
             "{text:?}: {error}"
         );
         assert!(error.contains(expected), "{text:?}: {error}");
@@ -42,8 +42,8 @@ fn refuse(cases: &[(&str, &str, &str)]) {
 }
 
 #[test]
-fn expressions() {
-    check(&[
+fn evaluates_expressions() {
+    assert_renders(&[
         ("{{ 7/2 }} {{ 6/2 }} {{ a/0 }} {{ 7 % 0 }}", "3.5 3 inf NaN"),
         (
             "{{ 2+3*4 }} {{ 0.1 + 0.2 }} {{ 0-1 }} {{ 7-2-1 }}",
@@ -77,8 +77,8 @@ fn expressions() {
 }
 
 #[test]
-fn wrong_expressions() {
-    refuse(&[
+fn rejects_invalid_expressions() {
+    assert_errors(&[
         ("{{ -1 }}", "1:4", "0-1"),
         ("{{ 1e3 }}", "1:4", "invalid number"),
         ("{{ 1_000 }}", "1:4", "invalid number"),
@@ -114,8 +114,8 @@ fn wrong_expressions() {
 }
 
 #[test]
-fn blocks() {
-    check(&[
+fn renders_blocks_and_rejects_malformed_statements() {
+    assert_renders(&[
         ("## if z\nA\n## elif a\nB\n## else\nC\n## endif\n", "B\n"),
         (
             "## for x in l\n## skip if x == 1\n## skip if x == 3\n{{ x }}\n## endfor\n",
@@ -141,7 +141,7 @@ fn blocks() {
         ("a # b {x} {{ \"##\" }}", "a # b {x} ##"),
         ("", ""),
     ]);
-    refuse(&[
+    assert_errors(&[
         ("## for x in d\n## endfor", "1:1", "two names"),
         ("## for k, v in l\n## endfor", "1:1", "one name"),
         ("## for x in s\n## endfor", "1:1", "cannot loop over a string"),
@@ -165,8 +165,8 @@ fn blocks() {
 }
 
 #[test]
-fn empty_lists_and_objects_are_alike() {
-    check(&[
+fn empty_lists_and_objects_are_interchangeable() {
+    assert_renders(&[
         (
             "## for k, v in []\nA\n## endfor\n## for x in {}\nB\n## endfor\nC",
             "C",
@@ -176,8 +176,8 @@ fn empty_lists_and_objects_are_alike() {
 }
 
 #[test]
-fn blanks() {
-    check(&[
+fn applies_whitespace_control() {
+    assert_renders(&[
         ("{{ a -}}  \n  {{ s }}", "1txt"),
         ("{{ a +}}{{ s }}", "1 txt"),
         ("x  {{+ a +}}  ", "x 1"),
@@ -195,7 +195,7 @@ fn blanks() {
 
 #[test]
 fn indentation_of_blocks_is_removed() {
-    check(&[
+    assert_renders(&[
         (
             "## syntax: indent\n## for k, v in daemons\n    {{ k }}:\n      image: {{ v.image }}\n\n## endfor\n",
             "cron:\n  image: cron.v2\n\nweb:\n  image: shop.v1\n\n",
@@ -206,7 +206,7 @@ fn indentation_of_blocks_is_removed() {
         ),
         ("## syntax: indent\n  a:\n  ## if a\n  b\n  ## endif\n", "  a:\n  b\n"),
     ]);
-    refuse(&[
+    assert_errors(&[
         (
             "## syntax: indent\n  ## if a\n b\n  ## endif\n",
             "3:2",
@@ -222,7 +222,7 @@ fn indentation_of_blocks_is_removed() {
 
 #[test]
 fn validators_and_filters() {
-    check(&[
+    assert_renders(&[
         (
             "## validate default: [a-z]+  # a note\n## validate num: \\d+\n{{ s }}{{ a | num }}",
             "txt1",
@@ -237,7 +237,7 @@ fn validators_and_filters() {
             "'<a & '\"'\"'b'\"'\"'>'",
         ),
     ]);
-    refuse(&[
+    assert_errors(&[
         (
             "## validate default: [a-z]+\n{{ a }}",
             "2:1",
@@ -266,7 +266,7 @@ fn validators_and_filters() {
 }
 
 #[test]
-fn mistakes_are_shown_with_their_line() {
+fn errors_show_the_source_line() {
     let error = render("name: x\n  image: {{ d.k1 + }}\n").unwrap_err();
     assert_eq!(
         error,
@@ -275,9 +275,9 @@ fn mistakes_are_shown_with_their_line() {
 }
 
 #[test]
-fn hostile_templates_are_refused_in_time() {
+fn limits_nesting_depth_and_output_size() {
     let deep = |open: &str, close: &str, n| format!("{{{{ {}1{} }}}}", open.repeat(n), close.repeat(n));
-    refuse(&[(
+    assert_errors(&[(
         &deep("(", ")", 100_000),
         "1:45",
         "brackets are nested deeper than 40",

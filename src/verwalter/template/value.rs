@@ -5,17 +5,17 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::rc::Rc;
 
-use super::expression::Operator;
+use super::expression::TrimmerOperator;
 
 /// Maximum nesting depth of lists and objects.
 const MAX_DEPTH: u16 = 300;
 
 /// A map from string keys to template values.
-pub type Object = BTreeMap<String, Value>;
+pub type TemplateObject = BTreeMap<String, TemplateValue>;
 
 /// A dynamically typed template value. Clones share the underlying strings, lists and objects.
 #[derive(Debug, Clone)]
-pub enum Value {
+pub enum TemplateValue {
     /// The result of accessing a missing attribute or index.
     Undefined,
     Null,
@@ -24,149 +24,158 @@ pub enum Value {
     Float(f64),
     Text(Rc<str>),
     /// A list and its nesting depth.
-    List(Rc<Vec<Value>>, u16),
+    List(Rc<Vec<TemplateValue>>, u16),
     /// An object and its nesting depth.
-    Object(Rc<Object>, u16),
+    Object(Rc<TemplateObject>, u16),
 }
 
-impl Value {
+impl TemplateValue {
     /// Converts a JSON value. The depth is not checked, because the JSON parser has already limited it.
-    pub fn from_json(json: &serde_json::Value) -> Value {
+    pub fn from_json(json: &serde_json::Value) -> TemplateValue {
         match json {
-            serde_json::Value::Null => Value::Null,
-            serde_json::Value::Bool(flag) => Value::Bool(*flag),
+            serde_json::Value::Null => TemplateValue::Null,
+            serde_json::Value::Bool(flag) => TemplateValue::Bool(*flag),
             serde_json::Value::Number(number) => match (number.as_i64(), number.as_u64()) {
-                (Some(n), _) => Value::Integer(n.into()),
-                (_, Some(n)) => Value::Integer(n.into()),
-                _ => Value::Float(number.as_f64().unwrap_or(f64::NAN)),
+                (Some(n), _) => TemplateValue::Integer(n.into()),
+                (_, Some(n)) => TemplateValue::Integer(n.into()),
+                _ => TemplateValue::Float(number.as_f64().unwrap_or(f64::NAN)),
             },
-            serde_json::Value::String(text) => Value::Text(text.as_str().into()),
+            serde_json::Value::String(text) => TemplateValue::Text(text.as_str().into()),
             serde_json::Value::Array(items) => {
-                let items: Vec<Value> = items.iter().map(Value::from_json).collect();
-                let depth = items.iter().map(Value::depth).max().unwrap_or(0) + 1;
-                Value::List(Rc::new(items), depth)
+                let items: Vec<TemplateValue> = items.iter().map(TemplateValue::from_json).collect();
+                let depth = items.iter().map(TemplateValue::depth).max().unwrap_or(0) + 1;
+                TemplateValue::List(Rc::new(items), depth)
             }
             serde_json::Value::Object(entries) => {
-                let own =
-                    |(name, value): (&String, &serde_json::Value)| (name.clone(), Value::from_json(value));
-                let entries: Object = entries.iter().map(own).collect();
-                let depth = entries.values().map(Value::depth).max().unwrap_or(0) + 1;
-                Value::Object(Rc::new(entries), depth)
+                let convert_entry = |(name, value): (&String, &serde_json::Value)| {
+                    (name.clone(), TemplateValue::from_json(value))
+                };
+                let entries: TemplateObject = entries.iter().map(convert_entry).collect();
+                let depth = entries.values().map(TemplateValue::depth).max().unwrap_or(0) + 1;
+                TemplateValue::Object(Rc::new(entries), depth)
             }
         }
     }
 
     /// Creates a list. Fails if the nesting depth would exceed `MAX_DEPTH`.
-    pub fn list(items: Vec<Value>) -> Result<Value, String> {
-        let depth = deeper(items.iter())?;
-        Ok(Value::List(Rc::new(items), depth))
+    pub fn list(items: Vec<TemplateValue>) -> Result<TemplateValue, String> {
+        let depth = checked_container_depth(items.iter())?;
+        Ok(TemplateValue::List(Rc::new(items), depth))
     }
 
     /// Creates an object. Fails if the nesting depth would exceed `MAX_DEPTH`.
-    pub fn object(entries: Object) -> Result<Value, String> {
-        let depth = deeper(entries.values())?;
-        Ok(Value::Object(Rc::new(entries), depth))
+    pub fn object(entries: TemplateObject) -> Result<TemplateValue, String> {
+        let depth = checked_container_depth(entries.values())?;
+        Ok(TemplateValue::Object(Rc::new(entries), depth))
     }
 
     fn depth(&self) -> u16 {
         match self {
-            Value::List(_, depth) | Value::Object(_, depth) => *depth,
+            TemplateValue::List(_, depth) | TemplateValue::Object(_, depth) => *depth,
             _ => 0,
         }
     }
 
     /// Returns true if the value counts as true in a condition.
-    pub fn is_true(&self) -> bool {
+    pub fn is_truthy(&self) -> bool {
         match self {
-            Value::Undefined | Value::Null => false,
-            Value::Bool(flag) => *flag,
-            Value::Integer(n) => *n != 0,
-            Value::Float(n) => *n != 0.0,
-            Value::Text(text) => !text.is_empty(),
-            Value::List(items, _) => !items.is_empty(),
-            Value::Object(entries, _) => !entries.is_empty(),
+            TemplateValue::Undefined | TemplateValue::Null => false,
+            TemplateValue::Bool(flag) => *flag,
+            TemplateValue::Integer(n) => *n != 0,
+            TemplateValue::Float(n) => *n != 0.0,
+            TemplateValue::Text(text) => !text.is_empty(),
+            TemplateValue::List(items, _) => !items.is_empty(),
+            TemplateValue::Object(entries, _) => !entries.is_empty(),
         }
     }
 
     /// Returns the name of the value's type, for error messages.
-    pub fn kind(&self) -> &'static str {
+    pub fn type_name(&self) -> &'static str {
         match self {
-            Value::Undefined => "an undefined value",
-            Value::Null => "null",
-            Value::Bool(_) => "a boolean",
-            Value::Integer(_) | Value::Float(_) => "a number",
-            Value::Text(_) => "a string",
-            Value::List(..) => "a list",
-            Value::Object(..) => "an object",
+            TemplateValue::Undefined => "an undefined value",
+            TemplateValue::Null => "null",
+            TemplateValue::Bool(_) => "a boolean",
+            TemplateValue::Integer(_) | TemplateValue::Float(_) => "a number",
+            TemplateValue::Text(_) => "a string",
+            TemplateValue::List(..) => "a list",
+            TemplateValue::Object(..) => "an object",
         }
     }
 
     /// Formats the value for template output. Fails for lists and objects.
-    pub fn print(&self) -> Result<Rc<str>, String> {
+    pub fn to_output(&self) -> Result<Rc<str>, String> {
         Ok(match self {
-            Value::Undefined | Value::Null => "".into(),
-            Value::Text(text) => text.clone(),
-            Value::List(..) | Value::Object(..) => {
-                return Err(format!("cannot print {}; loop over it with ## for", self.kind()))
+            TemplateValue::Undefined | TemplateValue::Null => "".into(),
+            TemplateValue::Text(text) => text.clone(),
+            TemplateValue::List(..) | TemplateValue::Object(..) => {
+                return Err(format!(
+                    "cannot print {}; loop over it with ## for",
+                    self.type_name()
+                ))
             }
             plain => plain.to_string().into(),
         })
     }
 
     /// Evaluates `self.name`. Any attribute of null or of an undefined value is undefined.
-    pub fn attribute(&self, name: &str) -> Result<Value, String> {
+    pub fn attribute(&self, name: &str) -> Result<TemplateValue, String> {
         match self {
-            Value::Undefined | Value::Null => Ok(Value::Undefined),
-            Value::Object(entries, _) => Ok(entries.get(name).cloned().unwrap_or(Value::Undefined)),
+            TemplateValue::Undefined | TemplateValue::Null => Ok(TemplateValue::Undefined),
+            TemplateValue::Object(entries, _) => {
+                Ok(entries.get(name).cloned().unwrap_or(TemplateValue::Undefined))
+            }
             // Lua serializes an empty object as an empty list.
-            Value::List(items, _) if items.is_empty() => Ok(Value::Undefined),
+            TemplateValue::List(items, _) if items.is_empty() => Ok(TemplateValue::Undefined),
             other => Err(format!(
                 "{} has no attribute {name:?}; only objects have attributes",
-                other.kind()
+                other.type_name()
             )),
         }
     }
 
     /// Evaluates the index expression `self[key]`.
-    pub fn item(&self, key: &Value) -> Result<Value, String> {
+    pub fn item(&self, key: &TemplateValue) -> Result<TemplateValue, String> {
         match (self, key) {
-            (Value::Undefined | Value::Null, _) => Ok(Value::Undefined),
-            (Value::Object(..) | Value::List(..), Value::Text(name)) => self.attribute(name),
-            (Value::List(items, _), Value::Integer(n)) => {
+            (TemplateValue::Undefined | TemplateValue::Null, _) => Ok(TemplateValue::Undefined),
+            (TemplateValue::Object(..) | TemplateValue::List(..), TemplateValue::Text(name)) => {
+                self.attribute(name)
+            }
+            (TemplateValue::List(items, _), TemplateValue::Integer(n)) => {
                 let item = usize::try_from(*n).ok().and_then(|n| items.get(n));
-                Ok(item.cloned().unwrap_or(Value::Undefined))
+                Ok(item.cloned().unwrap_or(TemplateValue::Undefined))
             }
             _ => Err(format!(
                 "cannot index {} with {}; index a list with an integer and an object with a string",
-                self.kind(),
-                key.kind()
+                self.type_name(),
+                key.type_name()
             )),
         }
     }
 
     /// Applies a comparison operator. Fails if the types of the operands cannot be compared.
-    pub fn compare(&self, operator: Operator, other: &Value) -> Result<bool, String> {
+    pub fn compare(&self, operator: TrimmerOperator, other: &TemplateValue) -> Result<bool, String> {
         let order = match (self, other) {
-            (Value::Integer(a), Value::Integer(b)) => Some(a.cmp(b)),
-            (Value::Integer(_) | Value::Float(_), Value::Integer(_) | Value::Float(_)) => {
-                self.float().partial_cmp(&other.float())
-            }
-            (Value::Text(a), Value::Text(b)) => Some(a.cmp(b)),
-            (Value::Bool(a), Value::Bool(b)) => Some(a.cmp(b)),
+            (TemplateValue::Integer(a), TemplateValue::Integer(b)) => Some(a.cmp(b)),
+            (
+                TemplateValue::Integer(_) | TemplateValue::Float(_),
+                TemplateValue::Integer(_) | TemplateValue::Float(_),
+            ) => self.to_float().partial_cmp(&other.to_float()),
+            (TemplateValue::Text(a), TemplateValue::Text(b)) => Some(a.cmp(b)),
+            (TemplateValue::Bool(a), TemplateValue::Bool(b)) => Some(a.cmp(b)),
             _ => {
                 return Err(format!(
                     "cannot compare {} with {}; compare numbers with numbers and strings with strings",
-                    self.kind(),
-                    other.kind()
+                    self.type_name(),
+                    other.type_name()
                 ))
             }
         };
         Ok(match operator {
-            Operator::Equal => order == Some(Ordering::Equal),
-            Operator::Unequal => order != Some(Ordering::Equal),
-            Operator::Less => order == Some(Ordering::Less),
-            Operator::Greater => order == Some(Ordering::Greater),
-            Operator::AtMost => order.is_some_and(Ordering::is_le),
+            TrimmerOperator::Equal => order == Some(Ordering::Equal),
+            TrimmerOperator::NotEqual => order != Some(Ordering::Equal),
+            TrimmerOperator::Less => order == Some(Ordering::Less),
+            TrimmerOperator::Greater => order == Some(Ordering::Greater),
+            TrimmerOperator::LessOrEqual => order.is_some_and(Ordering::is_le),
             _ => order.is_some_and(Ordering::is_ge),
         })
     }
@@ -175,59 +184,64 @@ impl Value {
     /// overflow.
     ///
     /// Fails if an operand is not a number.
-    pub fn calculate(&self, operator: Operator, other: &Value) -> Result<Value, String> {
-        let numbers = |value: &Value| matches!(value, Value::Integer(_) | Value::Float(_));
-        if !numbers(self) || !numbers(other) {
-            let (a, b) = (self.kind(), other.kind());
+    pub fn calculate(
+        &self,
+        operator: TrimmerOperator,
+        other: &TemplateValue,
+    ) -> Result<TemplateValue, String> {
+        let is_number =
+            |value: &TemplateValue| matches!(value, TemplateValue::Integer(_) | TemplateValue::Float(_));
+        if !is_number(self) || !is_number(other) {
+            let (a, b) = (self.type_name(), other.type_name());
             return Err(format!(
                 "cannot do arithmetic on {a} and {b}; both must be numbers"
             ));
         }
-        if let (Value::Integer(a), Value::Integer(b)) = (self, other) {
-            let whole = match operator {
-                Operator::Add => a.checked_add(*b),
-                Operator::Subtract => a.checked_sub(*b),
-                Operator::Multiply => a.checked_mul(*b),
-                Operator::Divide => a.checked_div(*b).filter(|_| a.checked_rem(*b) == Some(0)),
+        if let (TemplateValue::Integer(a), TemplateValue::Integer(b)) = (self, other) {
+            let exact = match operator {
+                TrimmerOperator::Add => a.checked_add(*b),
+                TrimmerOperator::Subtract => a.checked_sub(*b),
+                TrimmerOperator::Multiply => a.checked_mul(*b),
+                TrimmerOperator::Divide => a.checked_div(*b).filter(|_| a.checked_rem(*b) == Some(0)),
                 _ => a.checked_rem(*b),
             };
-            if let Some(whole) = whole {
-                return Ok(Value::Integer(whole));
+            if let Some(exact) = exact {
+                return Ok(TemplateValue::Integer(exact));
             }
         }
-        let (a, b) = (self.float(), other.float());
-        Ok(Value::Float(match operator {
-            Operator::Add => a + b,
-            Operator::Subtract => a - b,
-            Operator::Multiply => a * b,
-            Operator::Divide => a / b,
+        let (a, b) = (self.to_float(), other.to_float());
+        Ok(TemplateValue::Float(match operator {
+            TrimmerOperator::Add => a + b,
+            TrimmerOperator::Subtract => a - b,
+            TrimmerOperator::Multiply => a * b,
+            TrimmerOperator::Divide => a / b,
             _ => a % b,
         }))
     }
 
-    fn float(&self) -> f64 {
+    fn to_float(&self) -> f64 {
         match self {
-            Value::Integer(n) => *n as f64,
-            Value::Float(n) => *n,
+            TemplateValue::Integer(n) => *n as f64,
+            TemplateValue::Float(n) => *n,
             _ => f64::NAN,
         }
     }
 }
 
-impl fmt::Display for Value {
+impl fmt::Display for TemplateValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Value::Bool(flag) => write!(f, "{flag}"),
-            Value::Integer(n) => write!(f, "{n}"),
-            Value::Float(n) => write!(f, "{n}"),
-            Value::Text(text) => f.write_str(text),
+            TemplateValue::Bool(flag) => write!(f, "{flag}"),
+            TemplateValue::Integer(n) => write!(f, "{n}"),
+            TemplateValue::Float(n) => write!(f, "{n}"),
+            TemplateValue::Text(text) => f.write_str(text),
             _ => Ok(()),
         }
     }
 }
 
-fn deeper<'a>(parts: impl Iterator<Item = &'a Value>) -> Result<u16, String> {
-    match parts.map(Value::depth).max().unwrap_or(0) + 1 {
+fn checked_container_depth<'a>(parts: impl Iterator<Item = &'a TemplateValue>) -> Result<u16, String> {
+    match parts.map(TemplateValue::depth).max().unwrap_or(0) + 1 {
         depth if depth > MAX_DEPTH => Err(format!(
             "lists and objects are nested deeper than {MAX_DEPTH} levels; flatten the value in the \
              template"

@@ -3,44 +3,45 @@
 //! Template whitespace is buffered until more output follows, because a `-` or `+` marker on either side may
 //! still change it. The values of expressions are never modified.
 
-use super::header::Syntax;
-use super::parser::Trim;
+use super::header::WhitespaceMode;
+use super::parser::WhitespaceControl;
 
 /// The output buffer of a template that is being rendered.
 #[derive(Debug, Default)]
-pub struct Writer {
+pub struct TemplateWriter {
     text: String,
     /// Template whitespace that follows `text` and has not been written yet.
-    waiting: String,
+    pending_whitespace: String,
     /// The whitespace control marker that precedes `pending_whitespace`.
-    trim: Trim,
+    trim: WhitespaceControl,
     is_oneline: bool,
 }
 
-impl Writer {
+impl TemplateWriter {
     /// Creates an empty writer for the given whitespace mode.
-    pub fn new(syntax: Syntax) -> Writer {
-        Writer {
-            is_oneline: syntax == Syntax::Oneline,
-            ..Writer::default()
+    pub fn new(syntax: WhitespaceMode) -> TemplateWriter {
+        TemplateWriter {
+            is_oneline: syntax == WhitespaceMode::Oneline,
+            ..TemplateWriter::default()
         }
     }
 
     /// Returns the size of the output in bytes, including pending whitespace.
     pub fn len(&self) -> usize {
-        self.text.len() + self.waiting.len()
+        self.text.len() + self.pending_whitespace.len()
     }
 
     /// Appends literal text from the template.
-    pub fn template(&mut self, text: &str) {
+    pub fn write_literal(&mut self, text: &str) {
         let content = text.trim();
         if content.is_empty() {
-            self.waiting.push_str(text);
+            self.pending_whitespace.push_str(text);
             return;
         }
         let start = text.len() - text.trim_start().len();
         let end = start + content.len();
-        self.waiting.push_str(text.get(..start).unwrap_or_default());
+        self.pending_whitespace
+            .push_str(text.get(..start).unwrap_or_default());
         self.flush();
         match self.is_oneline {
             true => self
@@ -48,23 +49,25 @@ impl Writer {
                 .push_str(&content.split_whitespace().collect::<Vec<_>>().join(" ")),
             false => self.text.push_str(content),
         }
-        self.waiting.push_str(text.get(end..).unwrap_or_default());
+        self.pending_whitespace
+            .push_str(text.get(end..).unwrap_or_default());
     }
 
     /// Appends the value of an expression and applies the whitespace control markers on both sides.
-    pub fn value(&mut self, before: Trim, value: &str, after: Trim) {
+    pub fn write_value(&mut self, before: WhitespaceControl, write_value: &str, after: WhitespaceControl) {
         match self.trim.max(before) {
-            Trim::Keep => {}
-            Trim::One => {
-                self.waiting.clear();
-                self.waiting.push_str(if self.text.is_empty() { "" } else { " " });
+            WhitespaceControl::Keep => {}
+            WhitespaceControl::SingleSpace => {
+                self.pending_whitespace.clear();
+                self.pending_whitespace
+                    .push_str(if self.text.is_empty() { "" } else { " " });
             }
-            Trim::All => self.waiting.clear(),
+            WhitespaceControl::Strip => self.pending_whitespace.clear(),
         }
-        self.trim = Trim::Keep;
-        if !value.is_empty() {
+        self.trim = WhitespaceControl::Keep;
+        if !write_value.is_empty() {
             self.flush();
-            self.text.push_str(value);
+            self.text.push_str(write_value);
         }
         self.trim = after;
     }
@@ -72,8 +75,8 @@ impl Writer {
     /// Returns the complete output. A `-` or `+` marker at the end of the output removes the trailing
     /// whitespace.
     pub fn finish(mut self) -> String {
-        if self.trim == Trim::Keep && !self.is_oneline {
-            self.text.push_str(&self.waiting);
+        if self.trim == WhitespaceControl::Keep && !self.is_oneline {
+            self.text.push_str(&self.pending_whitespace);
         }
         self.text
     }
@@ -81,20 +84,20 @@ impl Writer {
     fn flush(&mut self) {
         let is_start = self.text.is_empty();
         match self.trim {
-            Trim::All => {}
-            Trim::One if is_start => {}
-            Trim::One => self.text.push(' '),
-            Trim::Keep if self.is_oneline => {
-                let blank = if is_start || self.waiting.is_empty() {
+            WhitespaceControl::Strip => {}
+            WhitespaceControl::SingleSpace if is_start => {}
+            WhitespaceControl::SingleSpace => self.text.push(' '),
+            WhitespaceControl::Keep if self.is_oneline => {
+                let separator = if is_start || self.pending_whitespace.is_empty() {
                     ""
                 } else {
                     " "
                 };
-                self.text.push_str(blank);
+                self.text.push_str(separator);
             }
-            Trim::Keep => self.text.push_str(&self.waiting),
+            WhitespaceControl::Keep => self.text.push_str(&self.pending_whitespace),
         }
-        self.waiting.clear();
-        self.trim = Trim::Keep;
+        self.pending_whitespace.clear();
+        self.trim = WhitespaceControl::Keep;
     }
 }

@@ -4,7 +4,7 @@
 use super::*;
 
 struct DualHomedCluster {
-    nodes: Vec<Gossip>,
+    nodes: Vec<GossipProtocol>,
     /// The site of each node. Private addresses are reachable only within a site.
     sites: Vec<u8>,
     /// The node whose private link is down.
@@ -34,20 +34,20 @@ impl DualHomedCluster {
         cluster
     }
 
-    fn now(&self) -> Now {
-        Now {
+    fn now(&self) -> ClockReading {
+        ClockReading {
             wall: 1_900_000_000_000 + self.elapsed_ms,
-            steady: 5_000_000 + self.elapsed_ms,
+            monotonic: 5_000_000 + self.elapsed_ms,
         }
     }
 
-    fn boot(&self, node: usize, networks: &[&str]) -> Gossip {
-        let me = Identity {
+    fn boot(&self, node: usize, networks: &[&str]) -> GossipProtocol {
+        let local_identity = GossipIdentity {
             addresses: vec![public(node), private(node)],
             ..identity(node)
         };
         let networks = networks.iter().map(|text| text.parse().unwrap()).collect();
-        Gossip::new(me, node as u64 + 7, self.now()).with_networks(networks)
+        GossipProtocol::new(local_identity, node as u64 + 7, self.now()).with_networks(networks)
     }
 
     fn restart(&mut self, node: usize, networks: &[&str]) {
@@ -68,14 +68,14 @@ impl DualHomedCluster {
             let now = self.now();
             for sender in 0..self.nodes.len() {
                 self.nodes[sender].tick(now);
-                for datagram in self.nodes[sender].take().0 {
+                for datagram in self.nodes[sender].take_output().0 {
                     self.deliver(sender, &datagram);
                 }
             }
         }
     }
 
-    fn deliver(&mut self, sender: usize, datagram: &Datagram) {
+    fn deliver(&mut self, sender: usize, datagram: &GossipDatagram) {
         let now = self.now();
         for receiver in 0..self.nodes.len() {
             let has_private_route = self.sites[sender] == self.sites[receiver]
@@ -91,7 +91,7 @@ impl DualHomedCluster {
 
     /// Returns the addresses at which `node` reaches its live peers.
     fn routes(&self, node: usize) -> Vec<SocketAddr> {
-        let peers = self.nodes[node].view(self.now());
+        let peers = self.nodes[node].peer_views(self.now());
         let up = peers.iter().filter(|peer| peer.is_alive);
         up.filter_map(|peer| peer.primary_addr).collect()
     }
@@ -188,7 +188,7 @@ fn a_configured_network_excludes_all_other_addresses() {
     cluster.join(2, private(0));
     cluster.run(30);
     assert_eq!(cluster.routes(2), [0, 1].map(private));
-    assert_eq!(cluster.nodes[0].me().addresses, [private(0)]);
+    assert_eq!(cluster.nodes[0].identity().addresses, [private(0)]);
     let now = cluster.now();
     let error = cluster.nodes[0].add_host(public(1), now).unwrap_err();
     assert!(

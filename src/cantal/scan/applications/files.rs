@@ -6,111 +6,119 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::SystemTime;
 
-use super::opener::Found;
-use super::MAX_VALUES;
-use crate::cantal::history::{History, Key, Kind, Slot};
-use crate::cantal::scan::processes::Process;
-use crate::metrics::meta::{self, Field, BOUND, MAX_TEXT, SUM};
-use crate::metrics::values::{decode, Value};
+use super::opener::OpenedMetricFiles;
+use super::MAX_VALUES_BYTES;
+use crate::cantal::history::{CachedSeriesIndex, MetricHistory, SampleKind, SeriesKey};
+use crate::cantal::scan::processes::ProcessSnapshot;
+use crate::metrics::meta::{self, MetricField, BUCKET_LABEL, MAX_METADATA_BYTES, SUM_LABEL_VALUE};
+use crate::metrics::values::{decode, MetricValue};
 use crate::sys::at;
-use crate::sys::fs::Time;
-use crate::sys::proc::Kept;
+use crate::sys::fs::FileTimestamp;
+use crate::sys::proc::OpenProcFile;
 
 /// Maximum encoded size of all label names and values of one metric.
-pub const MAX_KEY: usize = 2000;
+pub const MAX_KEY_BYTES: usize = 2000;
 /// Labels that identify the process. The agent sets them, and applications cannot override them.
-const OURS: [&str; 3] = ["appname", "cgroup", "pid"];
+const RESERVED_LABELS: [&str; 3] = ["appname", "cgroup", "pid"];
 
 /// The open `.meta` and `.values` files of an application, with the parsed field layout.
 #[derive(Debug)]
-pub struct Files {
-    values: Kept,
+pub struct ApplicationMetricFiles {
+    values: OpenProcFile,
     meta: OwnedFd,
     /// Size and modification time of the `.meta` file when it was parsed.
-    written: (u64, Time),
+    meta_version: (u64, FileTimestamp),
     /// Device and inode number of the `.values` file.
     pub identity: (u64, u64),
     /// Whether both files are in-memory snapshots of remote files.
     pub is_copy: bool,
     length: usize,
-    pub fields: Vec<Field>,
+    pub fields: Vec<MetricField>,
     /// Series key and history slot of each field. Fields with `None` are not recorded.
-    keys: Vec<Option<(Key, Slot)>>,
+    keys: Vec<Option<(SeriesKey, CachedSeriesIndex)>>,
     /// Whether the files contain more metrics than the agent reads.
-    pub is_cut: bool,
+    pub is_truncated: bool,
     /// A log message that names the first skipped metric and the reason.
-    pub left_out: Option<String>,
+    pub skip_warning: Option<String>,
     /// Time at which the counters started from zero, if known.
-    made: Option<SystemTime>,
+    created_at: Option<SystemTime>,
     /// Whether the values have been recorded at least once.
     is_recorded: bool,
 }
 
-impl Files {
+impl ApplicationMetricFiles {
     /// Parses the `.meta` file, and returns a descriptive error if it is invalid. `is_first` is `true` if the
     /// process had no metric files before.
-    pub fn new(found: Found, name: Option<&str>, process: &Process, is_first: bool) -> io::Result<Files> {
-        let wrong = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
-        let described = at::fstat(found.meta.as_fd())?;
-        let (meta, values) = (File::from(found.meta), File::from(found.values));
-        let made = if found.is_copy {
+    pub fn new(
+        opened: OpenedMetricFiles,
+        name: Option<&str>,
+        process: &ProcessSnapshot,
+        is_first: bool,
+    ) -> io::Result<ApplicationMetricFiles> {
+        let invalid_data = |reason: String| io::Error::new(io::ErrorKind::InvalidData, reason);
+        let meta_stat = at::fstat(opened.meta.as_fd())?;
+        let (meta, values) = (File::from(opened.meta), File::from(opened.values));
+        let created_at = if opened.is_copy {
             None
         } else {
-            made(&meta, &values, is_first)
+            counter_start_time(&meta, &values, is_first)
         };
-        let meta = Kept::from(meta);
+        let meta = OpenProcFile::from(meta);
         let mut text = Vec::new();
-        let most = usize::try_from(described.size).unwrap_or(MAX_TEXT).min(MAX_TEXT);
-        let length = meta.start(&mut text, most + 1)?.len();
+        let max_len = usize::try_from(meta_stat.size)
+            .unwrap_or(MAX_METADATA_BYTES)
+            .min(MAX_METADATA_BYTES);
+        let length = meta.read_prefix(&mut text, max_len + 1)?.len();
         text.truncate(length);
-        if text.len() > MAX_TEXT {
+        if text.len() > MAX_METADATA_BYTES {
             // Truncate at a line boundary, because the size limit may have split a multi-byte character.
             let end = text.iter().rposition(|b| *b == b'\n');
             text.truncate(end.ok_or_else(|| {
-                wrong(
+                invalid_data(
                     "the .meta file has a line longer than 1 MiB, so the metrics in it are not collected; \
                  shorten the metric names and labels in the application"
                         .into(),
                 )
             })?);
         }
-        let is_long = text.len() as u64 != described.size;
+        let is_long = text.len() as u64 != meta_stat.size;
         // Decode lossily, so that one name in another encoding does not lose all other metrics.
         let text = String::from_utf8_lossy(&text);
-        let parsed = meta::parse_first(&text).map_err(|e| {
-            wrong(format!(
+        let parsed = meta::parse_truncating(&text).map_err(|e| {
+            invalid_data(format!(
                 "invalid .meta file: {e}; its metrics are not collected, so check the metrics library of \
              the application"
             ))
         })?;
-        let (mut fields, is_cut) = (parsed.0, parsed.1 || is_long);
-        let key = |field: &Field| key(&field.json, process, name).filter(|_| field.is_readable());
+        let (mut fields, is_truncated) = (parsed.0, parsed.1 || is_long);
+        let key =
+            |field: &MetricField| series_key(&field.json, process, name).filter(|_| field.is_readable());
         let keys: Vec<_> = fields
             .iter()
-            .map(|field| key(field).map(|key| (key, Slot::default())))
+            .map(|field| key(field).map(|key| (key, CachedSeriesIndex::default())))
             .collect();
-        let left_out = left_out(&fields, &keys);
+        let skip_warning = first_skip_warning(&fields, &keys);
         fields.iter_mut().for_each(|field| field.json = String::new());
         let length = fields.iter().map(|field| field.length).sum();
-        if length > MAX_VALUES {
-            return Err(wrong(
+        if length > MAX_VALUES_BYTES {
+            return Err(invalid_data(
                 "the .meta file declares more than 1 MiB of values, so the metrics in it are not \
                  collected; make the application publish fewer metrics"
                     .into(),
             ));
         }
-        Ok(Files {
-            values: Kept::from(values),
+        Ok(ApplicationMetricFiles {
+            values: OpenProcFile::from(values),
             meta: File::from(meta).into(),
-            written: (described.size, described.mtime),
-            identity: found.identity,
-            is_copy: found.is_copy,
+            meta_version: (meta_stat.size, meta_stat.mtime),
+            identity: opened.identity,
+            is_copy: opened.is_copy,
             length,
             fields,
             keys,
-            is_cut,
-            left_out,
-            made,
+            is_truncated,
+            skip_warning,
+            created_at,
             is_recorded: false,
         })
     }
@@ -118,7 +126,7 @@ impl Files {
     /// Reads the `.values` file into `buffer`. Returns `false` if the files were removed, replaced or
     /// rewritten.
     pub fn read(&self, buffer: &mut Vec<u8>) -> io::Result<bool> {
-        let length = self.values.start(buffer, self.length)?.len();
+        let length = self.values.read_prefix(buffer, self.length)?.len();
         buffer.truncate(length);
         // Check after reading, so that values are never decoded with the layout from a different `.meta`
         // file.
@@ -128,23 +136,23 @@ impl Files {
     /// Returns `false` if either file was unlinked, because the application exited or replaced it, or if the
     /// `.meta` file was rewritten.
     fn are_current(&self) -> bool {
-        let described = at::fstat(self.meta.as_fd());
-        described.is_ok_and(|stat| stat.nlink > 0 && (stat.size, stat.mtime) == self.written)
+        let meta_stat = at::fstat(self.meta.as_fd());
+        meta_stat.is_ok_and(|stat| stat.nlink > 0 && (stat.size, stat.mtime) == self.meta_version)
             && at::fstat(self.values.as_fd()).is_ok_and(|stat| stat.nlink > 0)
     }
 
     /// Decodes `bytes` and records the values. Returns `false` if `bytes` is too short.
-    pub fn record(&mut self, bytes: &[u8], history: &mut History) -> bool {
+    pub fn record(&mut self, bytes: &[u8], history: &mut MetricHistory) -> bool {
         let Some(values) = decode(&self.fields, bytes) else {
             return false;
         };
         if !std::mem::replace(&mut self.is_recorded, true) && self.are_new(history) {
-            let counts = (0..self.fields.len()).filter_map(|index| self.count(index));
-            counts.for_each(|(key, kind)| history.begin_at_zero(key, kind));
+            let counts = (0..self.fields.len()).filter_map(|index| self.cumulative_series(index));
+            counts.for_each(|(key, kind)| history.start_at_zero(key, kind));
         }
         for (index, value) in values {
             if let Some(Some((key, slot))) = self.keys.get_mut(index) {
-                history.record_at(slot, || key.clone(), value);
+                history.record_cached(slot, || key.clone(), value);
             }
         }
         true
@@ -153,54 +161,56 @@ impl Files {
     /// Records the final counter values after the application has exited or its files were replaced. Workers
     /// that are replaced every few seconds do much of their work after their last scan. Gauges are not
     /// recorded, because they end with the process.
-    pub fn record_last(&self, buffer: &mut Vec<u8>, history: &mut History) {
+    pub fn record_final_values(&self, buffer: &mut Vec<u8>, history: &mut MetricHistory) {
         if !self.is_recorded || self.is_copy {
             return;
         }
-        let bytes = self.values.start(buffer, self.length).unwrap_or_default();
+        let bytes = self.values.read_prefix(buffer, self.length).unwrap_or_default();
         let (Ok(meta), Ok(values)) = (at::fstat(self.meta.as_fd()), at::fstat(self.values.as_fd())) else {
             return;
         };
         // A `.values` file that outlives its `.meta` file may have a different layout by now.
-        if (meta.size, meta.mtime) != self.written || (meta.nlink == 0 && values.nlink > 0) {
+        if (meta.size, meta.mtime) != self.meta_version || (meta.nlink == 0 && values.nlink > 0) {
             return;
         }
         let values = decode(&self.fields, bytes).into_iter().flatten();
         let counts: Vec<_> = values
-            .filter_map(|(index, value)| Some((self.count(index)?.0, value)))
+            .filter_map(|(index, value)| Some((self.cumulative_series(index)?.0, value)))
             .collect();
-        let has_grown = |(key, value): &(&Key, Value)| {
-            let known = history.get(&key.pairs().collect::<Vec<_>>());
-            matches!(value, Value::Counter(count) if known.is_some_and(|known| *count > known.last().0))
+        let has_grown = |(key, value): &(&SeriesKey, MetricValue)| {
+            let series = history.get(&key.pairs().collect::<Vec<_>>());
+            matches!(value, MetricValue::Counter(count) if series.is_some_and(|series| *count > series.last().0))
         };
         // If no counter grew, leave this scan's sample to the newer files. For example, a script may replace
         // its files on every change.
         if counts.iter().any(has_grown) {
             for (key, value) in counts {
-                history.record_at(&mut Slot::default(), || key.clone(), value);
+                history.record_cached(&mut CachedSeriesIndex::default(), || key.clone(), value);
             }
         }
     }
 
     /// Returns `true` if the files were created since the last scan, or so shortly before it that the scan
     /// missed them.
-    fn are_new(&self, history: &History) -> bool {
+    fn are_new(&self, history: &MetricHistory) -> bool {
         let mut times = history.times();
-        let pause = times
+        let scan_interval = times
             .next()
             .zip(times.next())
             .map(|(now, before)| now.abs_diff(before));
-        let age = self.made.and_then(|made| made.elapsed().ok());
-        age.zip(pause)
-            .is_some_and(|(age, pause)| age.as_millis() <= 2 * u128::from(pause))
+        let age = self.created_at.and_then(|made| made.elapsed().ok());
+        age.zip(scan_interval)
+            .is_some_and(|(age, scan_interval)| age.as_millis() <= 2 * u128::from(scan_interval))
     }
 
     /// Returns the key and type of a field if it is a counter or the sum of a histogram.
-    fn count(&self, index: usize) -> Option<(&Key, Kind)> {
+    fn cumulative_series(&self, index: usize) -> Option<(&SeriesKey, SampleKind)> {
         let (key, _) = self.keys.get(index)?.as_ref()?;
         match self.fields.get(index)?.kind {
-            meta::Kind::Counter => Some((key, Kind::Counter)),
-            meta::Kind::Float if key.get(BOUND) == Some(SUM) => Some((key, Kind::Float)),
+            meta::MetricFieldKind::Counter => Some((key, SampleKind::Counter)),
+            meta::MetricFieldKind::Float if key.get(BUCKET_LABEL) == Some(SUM_LABEL_VALUE) => {
+                Some((key, SampleKind::Float))
+            }
             _ => None,
         }
     }
@@ -209,37 +219,41 @@ impl Files {
 /// Returns the time at which the counters started: the modification time of the `.meta` file. For a new
 /// process, the creation time of the `.values` file is used if it is earlier, because the process may
 /// continue the counters of its predecessor.
-fn made(meta: &File, values: &File, is_first: bool) -> Option<SystemTime> {
-    let described = meta.metadata().ok()?.modified().ok()?;
-    let born = values.metadata().and_then(|about| about.created()).ok();
+fn counter_start_time(meta: &File, values: &File, is_first: bool) -> Option<SystemTime> {
+    let meta_modified = meta.metadata().ok()?.modified().ok()?;
+    let values_created = values.metadata().and_then(|metadata| metadata.created()).ok();
     Some(
-        born.filter(|_| is_first)
-            .map_or(described, |born| born.min(described)),
+        values_created
+            .filter(|_| is_first)
+            .map_or(meta_modified, |created| created.min(meta_modified)),
     )
 }
 
 /// Returns a log message about the first field that cannot be recorded, if there is one.
-fn left_out(fields: &[Field], keys: &[Option<(Key, Slot)>]) -> Option<String> {
-    let mut known = BTreeSet::new();
+fn first_skip_warning(
+    fields: &[MetricField],
+    keys: &[Option<(SeriesKey, CachedSeriesIndex)>],
+) -> Option<String> {
+    let mut seen_keys = BTreeSet::new();
     fields.iter().zip(keys).find_map(|(field, key)| {
-        let why = match key {
-            _ if field.kind == meta::Kind::Pad => return None,
-            Some((key, _)) if known.insert(key) => return None,
+        let reason = match key {
+            _ if field.kind == meta::MetricFieldKind::Pad => return None,
+            Some((key, _)) if seen_keys.insert(key) => return None,
             Some(_) => "an earlier metric has the same labels",
             None if field.is_readable() => {
                 "label names and values must be strings of at most 2000 bytes in total"
             }
             None => "its type is unknown, or it is a histogram with invalid bounds (use at most 100 finite, increasing bounds)",
         };
-        let about: String = field.json.chars().filter(|c| !c.is_control()).take(200).collect();
-        Some(format!("skipping the metric {about}: {why}"))
+        let labels: String = field.json.chars().filter(|c| !c.is_control()).take(200).collect();
+        Some(format!("skipping the metric {labels}: {reason}"))
     })
 }
 
 /// Builds the series key of a field from its JSON labels and the labels that identify the process. Returns
 /// `None` if `json` is not an object of strings or the key is too long.
-pub fn key(json: &str, process: &Process, appname: Option<&str>) -> Option<Key> {
-    let described: BTreeMap<String, String> = serde_json::from_str(json).ok()?;
+pub fn series_key(json: &str, process: &ProcessSnapshot, appname: Option<&str>) -> Option<SeriesKey> {
+    let labels: BTreeMap<String, String> = serde_json::from_str(json).ok()?;
     let pid = process.pid.to_string();
     // For compatibility with versions that did not measure user cgroups, their processes get no `cgroup`
     // label.
@@ -247,15 +261,13 @@ pub fn key(json: &str, process: &Process, appname: Option<&str>) -> Option<Key> 
         .cgroup
         .as_ref()
         .filter(|group| !group.starts_with("user."));
-    let own = match (group, appname) {
+    let owner_label = match (group, appname) {
         (Some(group), _) => Some(("cgroup", group.as_str())),
         (None, Some(name)) => Some(("appname", name)),
         (None, None) => None,
     };
-    let described = described
-        .iter()
-        .map(|(name, value)| (name.as_str(), value.as_str()));
-    let described = described.filter(|(name, _)| !OURS.contains(name));
-    let pairs: Vec<_> = described.chain(own).chain([("pid", pid.as_str())]).collect();
-    Some(Key::new(&pairs)).filter(|key| key.as_bytes().len() <= MAX_KEY)
+    let labels = labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+    let labels = labels.filter(|(name, _)| !RESERVED_LABELS.contains(name));
+    let pairs: Vec<_> = labels.chain(owner_label).chain([("pid", pid.as_str())]).collect();
+    Some(SeriesKey::new(&pairs)).filter(|key| key.as_bytes().len() <= MAX_KEY_BYTES)
 }

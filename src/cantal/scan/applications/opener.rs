@@ -16,19 +16,19 @@ use std::path::{Path, PathBuf};
 use nix::fcntl::OFlag;
 use nix::sys::statfs::fstatfs;
 
-use super::{with, MAX_VALUES};
-use crate::cantal::scan::helper::Answer;
-use crate::metrics::meta::MAX_TEXT;
-use crate::sys::fs::{Kind, Stat};
-use crate::sys::path::Root;
-use crate::sys::proc::number;
+use super::{with_suffix, MAX_VALUES_BYTES};
+use crate::cantal::scan::helper::ScanHelperResponse;
+use crate::metrics::meta::MAX_METADATA_BYTES;
+use crate::sys::fs::{FileKind, FileStatus};
+use crate::sys::path::ConfinedRoot;
+use crate::sys::proc::parse_number;
 use crate::sys::{at, handover};
 
 /// Maximum length of `CANTAL_PATH`. A request must fit into one message.
-pub const LONGEST: usize = 4000;
+pub const MAX_PATH_BYTES: usize = 4000;
 /// The statfs(2) magic numbers of local disk and memory file systems: btrfs, ext, f2fs, xfs, tmpfs, ramfs,
 /// zfs, bcachefs, ubifs, jffs2, jfs, nilfs.
-const LOCAL: [u32; 12] = [
+const LOCAL_FILESYSTEM_TYPES: [u32; 12] = [
     0x9123_683e,
     0xef53,
     0xf2f5_2010,
@@ -45,18 +45,18 @@ const LOCAL: [u32; 12] = [
 
 /// A request to the helper process to open the metric files of a process.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Wanted {
+pub struct OpenMetricFilesRequest {
     pub pid: u32,
     pub uid: u32,
     /// PID in the process's own PID namespace.
-    pub inside: u32,
+    pub namespace_pid: u32,
     /// The value of `CANTAL_PATH`.
     pub prefix: PathBuf,
 }
 
 /// Descriptors of the `.meta` and `.values` files that the helper process opened.
 #[derive(Debug)]
-pub struct Found {
+pub struct OpenedMetricFiles {
     pub meta: OwnedFd,
     pub values: OwnedFd,
     /// Device and inode number of the `.values` file.
@@ -65,14 +65,14 @@ pub struct Found {
     pub is_copy: bool,
 }
 
-impl Found {
+impl OpenedMetricFiles {
     /// Decodes a response from the helper process.
-    pub fn new(answer: Answer) -> io::Result<Found> {
-        let wrong = || io::Error::from(io::ErrorKind::InvalidData);
-        let mut words = answer.text.split(|b| *b == b' ').map(number::<u64>);
-        let mut word = || words.next().flatten().ok_or_else(wrong);
-        let [meta, values] = <[OwnedFd; 2]>::try_from(answer.files).map_err(|_| wrong())?;
-        Ok(Found {
+    pub fn from_response(response: ScanHelperResponse) -> io::Result<OpenedMetricFiles> {
+        let invalid_data = || io::Error::from(io::ErrorKind::InvalidData);
+        let mut words = response.text.split(|b| *b == b' ').map(parse_number::<u64>);
+        let mut word = || words.next().flatten().ok_or_else(invalid_data);
+        let [meta, values] = <[OwnedFd; 2]>::try_from(response.files).map_err(|_| invalid_data())?;
+        Ok(OpenedMetricFiles {
             meta,
             values,
             is_copy: word()? == 1,
@@ -81,67 +81,74 @@ impl Found {
     }
 }
 
-impl Wanted {
+impl OpenMetricFilesRequest {
     /// Handles a serialized request in the helper process.
-    pub fn answer(message: &[u8]) -> io::Result<Answer> {
-        let wanted = Wanted::from_message(message).ok_or(io::ErrorKind::InvalidInput)?;
-        let found = wanted.find()?;
-        let (device, file) = found.identity;
-        Ok(Answer {
-            text: format!("{} {device} {file}", u8::from(found.is_copy)).into_bytes(),
-            files: vec![found.meta, found.values],
+    pub fn handle_message(message: &[u8]) -> io::Result<ScanHelperResponse> {
+        let request = OpenMetricFilesRequest::from_message(message).ok_or(io::ErrorKind::InvalidInput)?;
+        let opened = request.open_files()?;
+        let (device, file) = opened.identity;
+        Ok(ScanHelperResponse {
+            text: format!("{} {device} {file}", u8::from(opened.is_copy)).into_bytes(),
+            files: vec![opened.meta, opened.values],
         })
     }
 
     /// Serializes the request for the helper process.
     pub fn to_message(&self) -> Vec<u8> {
-        let mut text = format!("{} {} {} ", self.pid, self.uid, self.inside).into_bytes();
+        let mut text = format!("{} {} {} ", self.pid, self.uid, self.namespace_pid).into_bytes();
         text.extend(self.prefix.as_os_str().as_bytes());
         text
     }
 
-    fn from_message(text: &[u8]) -> Option<Wanted> {
+    fn from_message(text: &[u8]) -> Option<OpenMetricFilesRequest> {
         let mut words = text.splitn(4, |b| *b == b' ');
-        let mut word = || number::<u32>(words.next()?);
-        Some(Wanted {
+        let mut word = || parse_number::<u32>(words.next()?);
+        Some(OpenMetricFilesRequest {
             pid: word()?,
             uid: word()?,
-            inside: word()?,
+            namespace_pid: word()?,
             prefix: OsStr::from_bytes(words.next()?).into(),
         })
     }
 
     /// Opens the per-process files at `CANTAL_PATH.PID`, falling back to the shared files at `CANTAL_PATH`.
-    pub fn find(&self) -> io::Result<Found> {
-        let root = Root::open(format!("/proc/{}/root", self.pid))?;
-        match open_both(&root, &with(&self.prefix, &format!(".{}", self.inside)), self.uid) {
+    pub fn open_files(&self) -> io::Result<OpenedMetricFiles> {
+        let root = ConfinedRoot::open(format!("/proc/{}/root", self.pid))?;
+        match open_both(
+            &root,
+            &with_suffix(&self.prefix, &format!(".{}", self.namespace_pid)),
+            self.uid,
+        ) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => open_both(&root, &self.prefix, self.uid),
-            own => own,
+            result => result,
         }
     }
 }
 
-fn open_both(root: &Root, prefix: &Path, uid: u32) -> io::Result<Found> {
-    let (meta, described) = open(root, &with(prefix, ".meta"), uid)?;
-    let (values, stat) = open(root, &with(prefix, ".values"), uid)?;
+fn open_both(root: &ConfinedRoot, prefix: &Path, uid: u32) -> io::Result<OpenedMetricFiles> {
+    let (meta, meta_stat) = open(root, &with_suffix(prefix, ".meta"), uid)?;
+    let (values, stat) = open(root, &with_suffix(prefix, ".values"), uid)?;
     let identity = (stat.dev, stat.ino);
     let is_copy = !is_local(meta.as_fd())? || !is_local(values.as_fd())?;
     if !is_copy {
-        return Ok(Found {
+        return Ok(OpenedMetricFiles {
             meta,
             values,
             identity,
             is_copy,
         });
     }
-    let copies = [copy(&meta, MAX_TEXT + 1)?, copy(&values, MAX_VALUES)?];
+    let copies = [
+        copy_to_memory(&meta, MAX_METADATA_BYTES + 1)?,
+        copy_to_memory(&values, MAX_VALUES_BYTES)?,
+    ];
     // Check after copying, so that values are never decoded with the layout from a different `.meta` file.
     let after = at::fstat(meta.as_fd())?;
-    if after.nlink == 0 || (after.size, after.mtime) != (described.size, described.mtime) {
+    if after.nlink == 0 || (after.size, after.mtime) != (meta_stat.size, meta_stat.mtime) {
         return Err(io::ErrorKind::NotFound.into());
     }
     let [meta, values] = copies;
-    Ok(Found {
+    Ok(OpenedMetricFiles {
         meta,
         values,
         identity,
@@ -150,20 +157,20 @@ fn open_both(root: &Root, prefix: &Path, uid: u32) -> io::Result<Found> {
 }
 
 /// Opens a regular file that is owned by `uid` or by root.
-fn open(root: &Root, path: &Path, uid: u32) -> io::Result<(OwnedFd, Stat)> {
+fn open(root: &ConfinedRoot, path: &Path, uid: u32) -> io::Result<(OwnedFd, FileStatus)> {
     // Use `O_PATH` first, because opening a device or FIFO can have side effects.
-    let place = root.open_with(path, OFlag::O_PATH | OFlag::O_NOFOLLOW, 0)?;
-    let stat = at::fstat(place.as_fd())?;
+    let path_fd = root.open_with(path, OFlag::O_PATH | OFlag::O_NOFOLLOW, 0)?;
+    let stat = at::fstat(path_fd.as_fd())?;
     let is_owned = stat.uid == uid || (stat.uid == 0 && stat.nlink == 1);
-    if stat.kind() != Kind::File || !is_owned {
-        let why = "the metrics file must be a regular file owned by the user of the process or by root";
-        return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
+    if stat.kind() != FileKind::File || !is_owned {
+        let reason = "the metrics file must be a regular file owned by the user of the process or by root";
+        return Err(io::Error::new(io::ErrorKind::PermissionDenied, reason));
     }
     let flags = libc::O_NONBLOCK | libc::O_CLOEXEC;
     let file = OpenOptions::new()
         .read(true)
         .custom_flags(flags)
-        .open(at::handle(place.as_fd()))?;
+        .open(at::proc_fd_path(path_fd.as_fd()))?;
     Ok((OwnedFd::from(file), stat))
 }
 
@@ -171,13 +178,13 @@ fn is_local(file: BorrowedFd<'_>) -> io::Result<bool> {
     // The type of `f_type` depends on the architecture.
     #[allow(clippy::unnecessary_cast)]
     let kind = fstatfs(file)?.filesystem_type().0 as u32;
-    Ok(LOCAL.contains(&kind))
+    Ok(LOCAL_FILESYSTEM_TYPES.contains(&kind))
 }
 
-fn copy(file: &OwnedFd, most: usize) -> io::Result<OwnedFd> {
+fn copy_to_memory(file: &OwnedFd, max_len: usize) -> io::Result<OwnedFd> {
     let mut bytes = Vec::new();
     File::from(file.try_clone()?)
-        .take(most as u64)
+        .take(max_len as u64)
         .read_to_end(&mut bytes)?;
-    handover::text(c"metrics", &bytes).map(OwnedFd::from)
+    handover::data(c"metrics", &bytes).map(OwnedFd::from)
 }

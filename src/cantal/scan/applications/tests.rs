@@ -3,32 +3,32 @@
 use std::fs::File;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::files::{key, MAX_KEY};
+use super::files::{series_key, MAX_KEY_BYTES};
 use super::*;
-use crate::cantal::history::Key;
-use crate::metrics::{Metric, Writer};
-use crate::sys::fs::tests::Temp;
+use crate::cantal::history::SeriesKey;
+use crate::metrics::{MetricDefinition, MetricsWriter};
+use crate::sys::fs::tests::TestTempDir;
 use crate::sys::monotonic;
 
-fn process() -> Process {
-    Process {
+fn process() -> ProcessSnapshot {
+    ProcessSnapshot {
         pid: std::process::id(),
         uid: nix::unistd::geteuid().as_raw(),
-        ..Process::default()
+        ..ProcessSnapshot::default()
     }
 }
 
-fn application(prefix: &Path) -> Application {
-    Application {
+fn application(prefix: &Path) -> MetricPublisher {
+    MetricPublisher {
         name: Some("shop".into()),
-        ..Application::new(prefix, 1)
+        ..MetricPublisher::new(prefix, 1)
     }
 }
 
 /// Reads the values, opening the files if necessary. Returns `true` if there are values that were not already
 /// read for another process.
 fn read(
-    application: &mut Application,
+    application: &mut MetricPublisher,
     seen: &mut BTreeSet<(u64, u64)>,
     buffer: &mut Vec<u8>,
 ) -> io::Result<bool> {
@@ -36,15 +36,15 @@ fn read(
         return Ok(true);
     }
     let process = process();
-    let found = application.wanted(&process).find();
-    application.take(found, &process, 1)?;
+    let found = application.open_request(&process).open_files();
+    application.handle_response(found, &process, 1)?;
     Ok(application.read(seen, buffer, 1)?.is_some())
 }
 
 /// Runs one scan. Returns `true` if the values were complete.
-fn look(application: &mut Application, history: &mut History) -> io::Result<bool> {
+fn scan_once(application: &mut MetricPublisher, history: &mut MetricHistory) -> io::Result<bool> {
     let mut buffer = Vec::new();
-    history.begin(1);
+    history.begin_scan(1);
     Ok(read(application, &mut BTreeSet::new(), &mut buffer)? && {
         let files = application.files.as_mut();
         files.unwrap().record(&buffer, history)
@@ -54,44 +54,44 @@ fn look(application: &mut Application, history: &mut History) -> io::Result<bool
 /// Opens the files in the same way as the agent does for a new process.
 fn open(prefix: &Path) -> io::Result<()> {
     let mut shop = application(prefix);
-    let found = shop.wanted(&process()).find();
-    shop.take(found, &process(), 1)
+    let found = shop.open_request(&process()).open_files();
+    shop.handle_response(found, &process(), 1)
 }
 
-fn value(history: &History, metric: &str) -> Option<(u64, u64)> {
+fn value(history: &MetricHistory, metric: &str) -> Option<(u64, u64)> {
     let pid = process().pid.to_string();
     let key = [("appname", "shop"), ("metric", metric), ("pid", &pid)];
     history.get(&key).map(|view| view.last())
 }
 
 #[test]
-fn whose_a_number_is_says_the_agent() {
-    let mut process = Process {
+fn agent_overrides_process_identity_labels() {
+    let mut process = ProcessSnapshot {
         pid: 7,
-        ..Process::default()
+        ..ProcessSnapshot::default()
     };
     let json = r#"{"metric":"x","pid":"999","cgroup":"fake","appname":"other"}"#;
-    let pairs = |key: Key| serde_json::to_string(&key).unwrap();
-    let found = pairs(key(json, &process, Some("shop")).unwrap());
+    let pairs = |key: SeriesKey| serde_json::to_string(&key).unwrap();
+    let found = pairs(series_key(json, &process, Some("shop")).unwrap());
     assert_eq!(found, r#"{"appname":"shop","metric":"x","pid":"7"}"#);
     process.cgroup = Some("system.shop".into());
-    let found = pairs(key(json, &process, Some("shop")).unwrap());
+    let found = pairs(series_key(json, &process, Some("shop")).unwrap());
     assert_eq!(found, r#"{"cgroup":"system.shop","metric":"x","pid":"7"}"#);
-    let endless = format!(r#"{{"metric":"{}"}}"#, "x".repeat(MAX_KEY));
-    for json in ["5", "[]", r#"{"metric":5}"#, &endless] {
-        assert_eq!(key(json, &process, None), None);
+    let too_long = format!(r#"{{"metric":"{}"}}"#, "x".repeat(MAX_KEY_BYTES));
+    for json in ["5", "[]", r#"{"metric":5}"#, &too_long] {
+        assert_eq!(series_key(json, &process, None), None);
     }
 }
 
 #[test]
-fn values_of_files_are_recorded() {
-    let dir = Temp::new();
+fn records_values_from_files() {
+    let dir = TestTempDir::new();
     let prefix = dir.0.join("app.1");
-    let writer = Writer::open(&prefix, &[Metric::counter("web", "requests")]).unwrap();
+    let writer = MetricsWriter::open(&prefix, &[MetricDefinition::counter("web", "requests")]).unwrap();
     writer.add(0, 5);
     let mut shop = application(&prefix);
-    let mut history = History::new(crate::cantal::history::tests::LIMITS);
-    assert!(look(&mut shop, &mut history).unwrap());
+    let mut history = MetricHistory::new(crate::cantal::history::tests::LIMITS);
+    assert!(scan_once(&mut shop, &mut history).unwrap());
     let pid = process().pid.to_string();
     let key = [
         ("appname", "shop"),
@@ -102,31 +102,31 @@ fn values_of_files_are_recorded() {
     assert_eq!(history.get(&key).unwrap().last(), (5, 0));
     writer.remove();
     assert_eq!(
-        look(&mut shop, &mut history).unwrap_err().kind(),
+        scan_once(&mut shop, &mut history).unwrap_err().kind(),
         io::ErrorKind::NotFound
     );
     assert!(shop.files.is_none());
 }
 
 #[test]
-fn values_are_read_by_the_description_that_is_there() {
-    let dir = Temp::new();
+fn decodes_values_with_current_meta_file() {
+    let dir = TestTempDir::new();
     let prefix = dir.0.join("app");
     let write = |meta: &str, values: [u64; 2]| {
-        std::fs::write(with(&prefix, ".meta"), meta).unwrap();
+        std::fs::write(with_suffix(&prefix, ".meta"), meta).unwrap();
         let bytes: Vec<u8> = values.into_iter().flat_map(u64::to_ne_bytes).collect();
-        std::fs::write(with(&prefix, ".values"), bytes).unwrap();
+        std::fs::write(with_suffix(&prefix, ".values"), bytes).unwrap();
     };
-    let mut history = History::new(crate::cantal::history::tests::LIMITS);
+    let mut history = MetricHistory::new(crate::cantal::history::tests::LIMITS);
     let mut shop = application(&prefix);
     write(
         "counter 8: {\"metric\":\"a\"}\ncounter 8: {\"metric\":\"b\"}",
         [1, 2],
     );
-    assert!(look(&mut shop, &mut history).unwrap());
+    assert!(scan_once(&mut shop, &mut history).unwrap());
     // Rewrite the same files with a different layout.
     write("pad 8\ncounter 8: {\"metric\":\"a\"}", [7, 3]);
-    assert!(look(&mut shop, &mut history).unwrap());
+    assert!(scan_once(&mut shop, &mut history).unwrap());
     assert_eq!(
         (value(&history, "a"), value(&history, "b")),
         (Some((3, 0)), Some((2, 1)))
@@ -134,83 +134,83 @@ fn values_are_read_by_the_description_that_is_there() {
     // If the `.values` file is truncated, none of its values are recorded until it is complete again.
     let values = File::options()
         .write(true)
-        .open(with(&prefix, ".values"))
+        .open(with_suffix(&prefix, ".values"))
         .unwrap();
     values.set_len(12).unwrap();
-    assert!(!look(&mut shop, &mut history).unwrap());
+    assert!(!scan_once(&mut shop, &mut history).unwrap());
     assert_eq!(value(&history, "a"), Some((3, 1)));
     values.set_len(16).unwrap();
-    assert!(look(&mut shop, &mut history).unwrap());
+    assert!(scan_once(&mut shop, &mut history).unwrap());
     assert_eq!(value(&history, "a"), Some((3, 0)));
 }
 
 #[test]
-fn a_file_counts_once_and_what_is_wrong_is_said_once() {
-    let dir = Temp::new();
+fn shared_file_is_read_once_and_problem_is_logged_once() {
+    let dir = TestTempDir::new();
     let (one, other) = (dir.0.join("one"), dir.0.join("other"));
-    std::fs::write(with(&one, ".meta"), "counter 8: {}").unwrap();
-    std::fs::write(with(&one, ".values"), [0; 8]).unwrap();
-    for ending in [".meta", ".values"] {
-        std::fs::hard_link(with(&one, ending), with(&other, ending)).unwrap();
+    std::fs::write(with_suffix(&one, ".meta"), "counter 8: {}").unwrap();
+    std::fs::write(with_suffix(&one, ".values"), [0; 8]).unwrap();
+    for suffix in [".meta", ".values"] {
+        std::fs::hard_link(with_suffix(&one, suffix), with_suffix(&other, suffix)).unwrap();
     }
     let (mut seen, mut buffer) = (BTreeSet::new(), Vec::new());
     let mut read = |prefix| read(&mut application(prefix), &mut seen, &mut buffer);
     assert!(read(&one).unwrap() && !read(&other).unwrap());
-    std::fs::write(with(&one, ".meta"), "counter 8: {}\n\n").unwrap();
-    let why = read(&one).unwrap_err().to_string();
+    std::fs::write(with_suffix(&one, ".meta"), "counter 8: {}\n\n").unwrap();
+    let reason = read(&one).unwrap_err().to_string();
     assert_eq!(
-        why,
+        reason,
         "invalid .meta file: line 2: invalid field length; its metrics are not collected, so check the \
          metrics library of the application"
     );
     let mut shop = application(&one);
-    let line = shop.remark(&process(), Some(why.clone())).unwrap();
-    assert!(line.ends_with(&format!("/one\": {why}")), "{line}");
-    assert_eq!(shop.remark(&process(), Some(why.clone())), None);
-    assert_eq!(shop.remark(&process(), None), None);
-    assert!(shop.remark(&process(), Some(why)).is_some());
+    let line = shop.report_problem(&process(), Some(reason.clone())).unwrap();
+    assert!(line.ends_with(&format!("/one\": {reason}")), "{line}");
+    assert_eq!(shop.report_problem(&process(), Some(reason.clone())), None);
+    assert_eq!(shop.report_problem(&process(), None), None);
+    assert!(shop.report_problem(&process(), Some(reason)).is_some());
 }
 
 #[test]
-fn only_regular_files_without_a_link_at_the_end() {
-    let dir = Temp::new();
+fn rejects_symlinks_special_files_and_foreign_owners() {
+    let dir = TestTempDir::new();
     let prefix = dir.0.join("app");
     let try_with = |make: &dyn Fn(&Path)| {
-        let values = with(&prefix, ".values");
+        let values = with_suffix(&prefix, ".values");
         let _ = std::fs::remove_file(&values);
-        std::fs::write(with(&prefix, ".meta"), "counter 8: {}\n").unwrap();
+        std::fs::write(with_suffix(&prefix, ".meta"), "counter 8: {}\n").unwrap();
         make(&values);
         open(&prefix)
     };
     assert!(try_with(&|path| std::fs::write(path, [0; 8]).unwrap()).is_ok());
     assert!(try_with(&|path| std::os::unix::fs::symlink("/etc/passwd", path).unwrap()).is_err());
     assert!(try_with(&|path| std::fs::create_dir(path).unwrap()).is_err());
-    std::fs::remove_dir(with(&prefix, ".values")).unwrap();
+    std::fs::remove_dir(with_suffix(&prefix, ".values")).unwrap();
     let mode = nix::sys::stat::Mode::from_bits_truncate(0o600);
     assert!(try_with(&|path| nix::unistd::mkfifo(path, mode).unwrap()).is_err());
     assert!(try_with(&|_| ()).is_err());
     // A file owned by neither the process's user nor root is rejected.
     if nix::unistd::geteuid().is_root() {
-        let others = |path: &Path| {
+        let foreign_file = |path: &Path| {
             std::fs::write(path, [0; 8]).unwrap();
             std::os::unix::fs::chown(path, Some(4711), None).unwrap();
         };
-        assert!(try_with(&others).is_err());
+        assert!(try_with(&foreign_file).is_err());
     }
 }
 
 #[test]
-fn processes_with_one_path_have_files_of_their_own() {
-    let dir = Temp::new();
+fn processes_sharing_a_path_can_have_separate_files() {
+    let dir = TestTempDir::new();
     let prefix = dir.0.join("app");
     let write = |prefix: &Path, number: u8| {
-        std::fs::write(with(prefix, ".values"), [number, 0, 0, 0, 0, 0, 0, 0]).unwrap();
-        std::fs::write(with(prefix, ".meta"), "counter 8: {\"metric\":\"x\"}\n").unwrap();
+        std::fs::write(with_suffix(prefix, ".values"), [number, 0, 0, 0, 0, 0, 0, 0]).unwrap();
+        std::fs::write(with_suffix(prefix, ".meta"), "counter 8: {\"metric\":\"x\"}\n").unwrap();
     };
     write(&prefix, 5);
     let (mut first, mut second, mut buffer) = (application(&prefix), application(&prefix), Vec::new());
-    second.inside = 2;
-    let mut pass = |first: &mut Application, second: &mut Application| {
+    second.namespace_pid = 2;
+    let mut pass = |first: &mut MetricPublisher, second: &mut MetricPublisher| {
         let mut seen = BTreeSet::new();
         [first, second].map(|application| {
             read(application, &mut seen, &mut buffer)
@@ -219,16 +219,16 @@ fn processes_with_one_path_have_files_of_their_own() {
         })
     };
     assert_eq!(pass(&mut first, &mut second), [Some(5), None]);
-    write(&with(&prefix, ".2"), 7);
+    write(&with_suffix(&prefix, ".2"), 7);
     assert_eq!(pass(&mut first, &mut second), [Some(5), Some(7)]);
 }
 
 #[test]
-fn enormous_files_are_read_up_to_their_fields() {
-    let dir = Temp::new();
+fn reads_only_declared_fields_of_huge_files() {
+    let dir = TestTempDir::new();
     let prefix = dir.0.join("app");
-    std::fs::write(with(&prefix, ".meta"), "counter 8: {\"metric\":\"x\"}\n").unwrap();
-    File::create(with(&prefix, ".values"))
+    std::fs::write(with_suffix(&prefix, ".meta"), "counter 8: {\"metric\":\"x\"}\n").unwrap();
+    File::create(with_suffix(&prefix, ".values"))
         .unwrap()
         .set_len(1 << 40)
         .unwrap();
@@ -236,9 +236,9 @@ fn enormous_files_are_read_up_to_their_fields() {
     assert!(read(&mut shop, &mut BTreeSet::new(), &mut buffer).unwrap());
     assert_eq!(buffer.len(), 8);
     let long = "pad 65535\n".repeat(17);
-    std::fs::write(with(&prefix, ".meta"), long).unwrap();
+    std::fs::write(with_suffix(&prefix, ".meta"), long).unwrap();
     assert!(open(&prefix).is_err());
-    File::create(with(&prefix, ".meta"))
+    File::create(with_suffix(&prefix, ".meta"))
         .unwrap()
         .set_len(1 << 40)
         .unwrap();
@@ -248,10 +248,10 @@ fn enormous_files_are_read_up_to_their_fields() {
 /// An application constantly truncates, replaces and removes its files. Each read must return consistent
 /// values or nothing.
 #[test]
-fn files_that_change_while_they_are_read_do_no_harm() {
-    let dir = Temp::new();
+fn files_that_change_during_reads_yield_consistent_values() {
+    let dir = TestTempDir::new();
     let prefix = dir.0.join("app");
-    let is_over = std::sync::atomic::AtomicBool::new(false);
+    let is_done = std::sync::atomic::AtomicBool::new(false);
     let write = |number: u64| {
         // `low` is always below 1,000 and `high` is at least 1,000. They swap positions on every write.
         let (low, high) = (number % 1000, number + 1000);
@@ -260,33 +260,33 @@ fn files_that_change_while_they_are_read_do_no_harm() {
             0 => (field("low") + &field("high"), [low, high]),
             _ => (field("high") + &field("low"), [high, low]),
         };
-        let _ = std::fs::remove_file(with(&prefix, ".meta"));
+        let _ = std::fs::remove_file(with_suffix(&prefix, ".meta"));
         let bytes: Vec<u8> = values.into_iter().flat_map(u64::to_ne_bytes).collect();
-        for (ending, content) in [(".values", &bytes[..]), (".meta", text.as_bytes())] {
-            std::fs::write(with(&prefix, ".tmp"), content).unwrap();
-            std::fs::rename(with(&prefix, ".tmp"), with(&prefix, ending)).unwrap();
+        for (suffix, content) in [(".values", &bytes[..]), (".meta", text.as_bytes())] {
+            std::fs::write(with_suffix(&prefix, ".tmp"), content).unwrap();
+            std::fs::rename(with_suffix(&prefix, ".tmp"), with_suffix(&prefix, suffix)).unwrap();
         }
-        let values = File::options().write(true).open(with(&prefix, ".values"));
+        let values = File::options().write(true).open(with_suffix(&prefix, ".values"));
         if number % 4 == 1 {
             values.unwrap().set_len(number % 16).unwrap();
         }
         // Pause occasionally, so that the reader has time to read the files.
         std::thread::sleep(std::time::Duration::from_micros(number % 8 * 100));
         if number % 3 == 0 {
-            std::fs::remove_file(with(&prefix, ".values")).unwrap();
+            std::fs::remove_file(with_suffix(&prefix, ".values")).unwrap();
         }
     };
     let (mut shop, mut history) = (
         application(&prefix),
-        History::new(crate::cantal::history::tests::LIMITS),
+        MetricHistory::new(crate::cantal::history::tests::LIMITS),
     );
     let (mut found, start) = (0, monotonic::millis());
     std::thread::scope(|scope| {
         // The deadline stops the writer thread even if an assertion below fails.
-        let goes_on = |_: &u64| !is_over.load(Relaxed) && monotonic::millis() < start + 18_000;
-        scope.spawn(move || (0..).take_while(goes_on).for_each(write));
+        let keep_writing = |_: &u64| !is_done.load(Relaxed) && monotonic::millis() < start + 18_000;
+        scope.spawn(move || (0..).take_while(keep_writing).for_each(write));
         for _ in 0..10_000 {
-            found += usize::from(look(&mut shop, &mut history).unwrap_or(false));
+            found += usize::from(scan_once(&mut shop, &mut history).unwrap_or(false));
             for (metric, range) in [("low", 0..1000), ("high", 1000..u64::MAX)] {
                 let last = value(&history, metric);
                 assert!(
@@ -298,16 +298,16 @@ fn files_that_change_while_they_are_read_do_no_harm() {
                 break;
             }
         }
-        is_over.store(true, Relaxed);
+        is_done.store(true, Relaxed);
     });
     assert!(found > 0);
 }
 
 /// Writes metric files with one counter and one gauge, both set to `value`.
 fn write_pair(prefix: &Path, value: u64) {
-    std::fs::write(with(prefix, ".values"), value.to_ne_bytes().repeat(2)).unwrap();
+    std::fs::write(with_suffix(prefix, ".values"), value.to_ne_bytes().repeat(2)).unwrap();
     let (meta, text) = (
-        with(prefix, ".meta"),
+        with_suffix(prefix, ".meta"),
         "counter 8: {\"metric\":\"a\"}\nlevel 8 signed: {\"metric\":\"b\"}",
     );
     if !meta.exists() {
@@ -316,26 +316,31 @@ fn write_pair(prefix: &Path, value: u64) {
 }
 
 #[test]
-fn what_a_worker_counts_before_its_first_scan_and_after_its_last_is_not_lost() {
+fn keeps_worker_counts_from_before_first_scan_and_after_last_scan() {
     for (age, first) in [(0, vec![Some(0)]), (3600, vec![])] {
-        let dir = Temp::new();
+        let dir = TestTempDir::new();
         let prefix = dir.0.join("app");
         write_pair(&prefix, 5);
         // The counters in old files must not be assumed to have started at zero in the previous scan.
-        let meta = File::options().write(true).open(with(&prefix, ".meta")).unwrap();
-        let made = std::time::SystemTime::now() - std::time::Duration::from_secs(age);
-        meta.set_modified(made).unwrap();
+        let meta = File::options()
+            .write(true)
+            .open(with_suffix(&prefix, ".meta"))
+            .unwrap();
+        let modified = std::time::SystemTime::now() - std::time::Duration::from_secs(age);
+        meta.set_modified(modified).unwrap();
         let (mut shop, mut buffer) = (application(&prefix), Vec::new());
-        let mut history = History::new(crate::cantal::history::tests::LIMITS);
-        history.begin(0);
-        history.begin(60_000);
+        let mut history = MetricHistory::new(crate::cantal::history::tests::LIMITS);
+        history.begin_scan(0);
+        history.begin_scan(60_000);
         assert!(read(&mut shop, &mut BTreeSet::new(), &mut buffer).unwrap());
         shop.files.as_mut().unwrap().record(&buffer, &mut history);
         write_pair(&prefix, 8);
         drop(dir);
-        history.begin(120_000);
+        history.begin_scan(120_000);
         assert!(shop.read(&mut BTreeSet::new(), &mut buffer, 2).unwrap().is_none());
-        shop.former.unwrap().record_last(&mut buffer, &mut history);
+        shop.previous_files
+            .unwrap()
+            .record_final_values(&mut buffer, &mut history);
         let pid = process().pid.to_string();
         let samples = |metric| {
             let key = [("appname", "shop"), ("metric", metric), ("pid", &*pid)];
@@ -347,11 +352,11 @@ fn what_a_worker_counts_before_its_first_scan_and_after_its_last_is_not_lost() {
 }
 
 #[test]
-fn a_number_that_is_left_out_is_named_and_costs_no_other() {
-    let dir = Temp::new();
+fn skipped_metric_is_reported_and_does_not_affect_others() {
+    let dir = TestTempDir::new();
     let prefix = dir.0.join("app");
-    std::fs::write(with(&prefix, ".values"), [0; 64]).unwrap();
-    for (line, why) in [
+    std::fs::write(with_suffix(&prefix, ".values"), [0; 64]).unwrap();
+    for (line, reason) in [
         (&b"counter 8: {\"metric\":\"caf\xe9\"}\npad 8"[..], ""),
         (
             b"counter 8: {\"status\":200}",
@@ -364,57 +369,64 @@ fn a_number_that_is_left_out_is_named_and_costs_no_other() {
         (b"histogram 32 1,inf: {}", "finite, increasing bounds"),
     ] {
         let text = [b"counter 8: {\"metric\":\"a\"}\n", line].concat();
-        std::fs::write(with(&prefix, ".meta"), text).unwrap();
-        let mut history = History::new(crate::cantal::history::tests::LIMITS);
+        std::fs::write(with_suffix(&prefix, ".meta"), text).unwrap();
+        let mut history = MetricHistory::new(crate::cantal::history::tests::LIMITS);
         let mut shop = application(&prefix);
-        assert!(look(&mut shop, &mut history).unwrap() && value(&history, "a").is_some());
-        let said = shop.files.unwrap().left_out.unwrap_or_default();
-        assert!(said.contains(why) && said.is_empty() == why.is_empty(), "{said}");
+        assert!(scan_once(&mut shop, &mut history).unwrap() && value(&history, "a").is_some());
+        let warning = shop.files.unwrap().skip_warning.unwrap_or_default();
+        assert!(
+            warning.contains(reason) && warning.is_empty() == reason.is_empty(),
+            "{warning}"
+        );
     }
 }
 
 #[test]
-fn counts_that_lithos_takes_over_from_its_last_run_are_no_growth() {
-    let dir = Temp::new();
+fn counters_carried_over_by_lithos_restart_are_not_an_increase() {
+    let dir = TestTempDir::new();
     let prefix = dir.0.join("app");
-    let all = [
-        Metric::counter("web", "starts"),
-        Metric::counter("mail", "starts"),
+    let metrics = [
+        MetricDefinition::counter("web", "starts"),
+        MetricDefinition::counter("mail", "starts"),
     ];
-    Writer::open(&prefix, &all[..1]).unwrap().add(0, 500);
-    let meta = File::options().write(true).open(with(&prefix, ".meta")).unwrap();
+    MetricsWriter::open(&prefix, &metrics[..1]).unwrap().add(0, 500);
+    let meta = File::options()
+        .write(true)
+        .open(with_suffix(&prefix, ".meta"))
+        .unwrap();
     meta.set_modified(std::time::UNIX_EPOCH).unwrap();
-    Writer::open(&prefix, &all).unwrap();
+    MetricsWriter::open(&prefix, &metrics).unwrap();
     let (mut shop, mut buffer) = (application(&prefix), Vec::new());
-    let mut history = History::new(crate::cantal::history::tests::LIMITS);
-    history.begin(0);
-    history.begin(60_000);
+    let mut history = MetricHistory::new(crate::cantal::history::tests::LIMITS);
+    history.begin_scan(0);
+    history.begin_scan(60_000);
     assert!(read(&mut shop, &mut BTreeSet::new(), &mut buffer).unwrap());
     shop.files.unwrap().record(&buffer, &mut history);
     assert!(history.series().all(|view| view.samples(9).len() == 1));
 }
 
 #[test]
-fn a_master_has_the_last_counts_of_one_worker_before_the_first_of_the_next() {
-    let dir = Temp::new();
+fn records_final_counts_of_old_worker_before_new_worker() {
+    let dir = TestTempDir::new();
     let (prefix, process) = (dir.0.join("app"), process());
-    let (mut all, mut history) = (
-        Applications::default(),
-        History::new(crate::cantal::history::tests::LIMITS),
+    let (mut collector, mut history) = (
+        ApplicationCollector::default(),
+        MetricHistory::new(crate::cantal::history::tests::LIMITS),
     );
-    all.known.insert(process.pid, application(&prefix));
+    collector.publishers.insert(process.pid, application(&prefix));
     let mut pass = || {
-        let mut seen = Seen::default();
-        history.begin(1);
-        all.read(&process, &mut seen, &mut history);
-        let shop = all.known.get_mut(&process.pid).unwrap();
-        shop.take(shop.wanted(&process).find(), &process, 1).unwrap();
-        all.read(&process, &mut seen, &mut history);
+        let mut seen = MetricFileScanProgress::default();
+        history.begin_scan(1);
+        collector.read(&process, &mut seen, &mut history);
+        let shop = collector.publishers.get_mut(&process.pid).unwrap();
+        shop.handle_response(shop.open_request(&process).open_files(), &process, 1)
+            .unwrap();
+        collector.read(&process, &mut seen, &mut history);
         value(&history, "a").unwrap().0
     };
     let replace = |value| {
-        for ending in [".meta", ".values"] {
-            std::fs::remove_file(with(&prefix, ending)).unwrap();
+        for suffix in [".meta", ".values"] {
+            std::fs::remove_file(with_suffix(&prefix, suffix)).unwrap();
         }
         write_pair(&prefix, value);
     };

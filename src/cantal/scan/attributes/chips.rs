@@ -4,23 +4,23 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::Unit::{self, Parts, Whole};
-use super::{entries, line, Found};
-use crate::sys::proc::numbers;
+use super::AttributeConversion::{self, DivideBy, Unscaled};
+use super::{list_entries, read_trimmed, SysfsInventory};
+use crate::sys::proc::parse_numbers;
 
-const THOUSANDTHS: Unit = Parts(1e3);
-const MILLIONTHS: Unit = Parts(1e6);
+const THOUSANDTHS: AttributeConversion = DivideBy(1e3);
+const MILLIONTHS: AttributeConversion = DivideBy(1e6);
 
 /// Number of scans between two temperature reads of a disk. Each read interrupts the disk's work.
-const OF_DISK: u64 = 30;
+const DISK_READ_INTERVAL_SCANS: u64 = 30;
 /// Disk models whose sensors are never read. Azure's disks are slow for several seconds after each read.
-const SPARED: [&str; 1] = ["Microsoft NVMe Direct Disk"];
+const EXCLUDED_DISK_MODELS: [&str; 1] = ["Microsoft NVMe Direct Disk"];
 /// GPU drivers, whose sensors are not read while the device is suspended. Other chips, such as small I2C
 /// sensors, are read regardless, because they suspend between any two reads.
-const GRAPHICS: [&str; 5] = ["amdgpu", "i915", "nouveau", "radeon", "xe"];
+const GPU_DRIVERS: [&str; 5] = ["amdgpu", "i915", "nouveau", "radeon", "xe"];
 
 /// The hwmon sensor files: sensor type prefix, file name suffix, metric name and conversion.
-const SENSOR: [(&str, &str, &str, Unit); 11] = [
+const SENSOR_ATTRIBUTES: [(&str, &str, &str, AttributeConversion); 11] = [
     ("temp", "input", "sensor.temperature", THOUSANDTHS),
     ("temp", "max", "sensor.temperature_max", THOUSANDTHS),
     ("temp", "crit", "sensor.temperature_critical", THOUSANDTHS),
@@ -30,9 +30,9 @@ const SENSOR: [(&str, &str, &str, Unit); 11] = [
         "sensor.temperature_critical_end",
         THOUSANDTHS,
     ),
-    ("temp", "crit_alarm", "sensor.temperature_alarm", Whole),
-    ("fan", "input", "sensor.fan", Whole),
-    ("fan", "min", "sensor.fan_min", Whole),
+    ("temp", "crit_alarm", "sensor.temperature_alarm", Unscaled),
+    ("fan", "input", "sensor.fan", Unscaled),
+    ("fan", "min", "sensor.fan_min", Unscaled),
     ("in", "input", "sensor.voltage", THOUSANDTHS),
     ("curr", "input", "sensor.current", THOUSANDTHS),
     ("power", "input", "sensor.power", MILLIONTHS),
@@ -42,97 +42,97 @@ const SENSOR: [(&str, &str, &str, Unit); 11] = [
 /// Detects whether a device is in a power-saving state. Reading its temperature would wake it or keep it
 /// awake.
 #[derive(Debug, Clone)]
-pub enum Sleeper {
+pub enum DeviceSleepDetector {
     /// A rotational disk: the path of its `stat` file, and the sector counts (read and written) at the last
     /// check. See `Documentation/hwmon/drivetemp.rst`.
     Disk(PathBuf, Vec<u64>),
     /// A GPU: the path of its `power/runtime_status` file.
-    Graphics(PathBuf),
+    Gpu(PathBuf),
 }
 
-impl Sleeper {
+impl DeviceSleepDetector {
     /// Returns a detector if the device is a rotational disk.
-    fn disk(device: &Path) -> Option<Sleeper> {
-        let (_, disk) = entries(&device.join("block"), "").pop()?;
-        let mut sleeper = Sleeper::Disk(disk.join("stat"), Vec::new());
-        sleeper.is_awake();
-        (line(&disk.join("queue/rotational")) == "1").then_some(sleeper)
+    fn for_disk(device: &Path) -> Option<DeviceSleepDetector> {
+        let (_, disk) = list_entries(&device.join("block"), "").pop()?;
+        let mut detector = DeviceSleepDetector::Disk(disk.join("stat"), Vec::new());
+        detector.is_awake();
+        (read_trimmed(&disk.join("queue/rotational")) == "1").then_some(detector)
     }
 
     /// Returns `true` if the device is active, without accessing it. A disk counts as active if it has read
     /// or written data since the last call.
     pub fn is_awake(&mut self) -> bool {
         match self {
-            Sleeper::Disk(stat, before) => {
-                let sectors = numbers(line(stat).as_bytes())
+            DeviceSleepDetector::Disk(stat, before) => {
+                let sectors = parse_numbers(read_trimmed(stat).as_bytes())
                     .skip(2)
                     .step_by(4)
                     .take(2)
                     .collect();
                 std::mem::replace(before, sectors) != *before
             }
-            Sleeper::Graphics(status) => !line(status).starts_with("suspend"),
+            DeviceSleepDetector::Gpu(status) => !read_trimmed(status).starts_with("suspend"),
         }
     }
 }
 
 /// A sensor chip in `/sys/class/hwmon`.
-struct Chip {
+struct HwmonChip {
     dir: PathBuf,
     /// Name of the chip's directory, such as `hwmon3`. It may change after a reboot.
-    number: String,
+    dir_name: String,
     /// Name reported by the driver.
     name: String,
     /// Stable name that cantal uses, derived from the bus and the device, such as `pci_0000_00_18_3`.
-    ours: String,
+    cantal_name: String,
     /// Stable name that node_exporter uses, derived from the parent device and the device, such as
     /// `pci0000:00_0000:00:18_3`.
-    theirs: String,
+    exporter_name: String,
 }
 
-impl Chip {
-    fn new(number: &str, dir: &Path) -> Chip {
-        let end = |path: &Path| Some(path.file_name()?.to_string_lossy().into_owned());
+impl HwmonChip {
+    fn new(number: &str, dir: &Path) -> HwmonChip {
+        let file_name = |path: &Path| Some(path.file_name()?.to_string_lossy().into_owned());
         let number = format!("hwmon{number}");
         let device = fs::canonicalize(dir.join("device")).ok();
-        let name = line(&dir.join("name"));
-        let alone = if name.is_empty() { &number } else { &name };
-        let ours = device.as_deref().and_then(|device| {
+        let name = read_trimmed(&dir.join("name"));
+        let fallback_name = if name.is_empty() { &number } else { &name };
+        let cantal_name = device.as_deref().and_then(|device| {
             let bus = fs::canonicalize(device.join("subsystem")).ok()?;
-            Some(format!("{}_{}", end(&bus)?, end(device)?))
+            Some(format!("{}_{}", file_name(&bus)?, file_name(device)?))
         });
-        let theirs = device.as_deref().and_then(|device| {
+        let exporter_name = device.as_deref().and_then(|device| {
             Some(format!(
                 "{}_{}",
-                label(&end(device.parent()?)?),
-                label(&end(device)?)
+                exporter_label(&file_name(device.parent()?)?),
+                exporter_label(&file_name(device)?)
             ))
         });
-        Chip {
+        HwmonChip {
             dir: dir.into(),
-            ours: plain(ours.as_ref().unwrap_or(alone), '_'),
-            theirs: theirs.unwrap_or_else(|| label(alone)),
-            number,
+            cantal_name: sanitize(cantal_name.as_ref().unwrap_or(fallback_name), '_'),
+            exporter_name: exporter_name.unwrap_or_else(|| exporter_label(fallback_name)),
+            dir_name: number,
             name,
         }
     }
 }
 
 /// Converts `name` to lower case and replaces every non-alphanumeric character except `allowed` with `_`.
-fn plain(name: &str, allowed: char) -> String {
+fn sanitize(name: &str, allowed: char) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || c == allowed;
     name.replace(|c| !is_plain(c), "_").to_ascii_lowercase()
 }
 
-fn label(name: &str) -> String {
-    plain(name, ':').trim_matches('_').into()
+fn exporter_label(name: &str) -> String {
+    sanitize(name, ':').trim_matches('_').into()
 }
 
-impl Found {
+impl SysfsInventory {
     /// Registers the temperatures of thermal zones and the states of cooling devices.
-    pub fn thermal(&mut self, dir: &Path) {
-        for (zone, dir) in entries(dir, "thermal_zone") {
-            let kind = line(&dir.join("type"));
+    pub fn add_thermal(&mut self, dir: &Path) {
+        for (zone, dir) in list_entries(dir, "thermal_zone") {
+            let kind = read_trimmed(&dir.join("type"));
             self.add(
                 &dir,
                 "temp",
@@ -140,13 +140,13 @@ impl Found {
                 &[("metric", "zone.temperature"), ("type", &kind), ("zone", &zone)],
             );
         }
-        for (name, dir) in entries(dir, "cooling_device") {
-            let kind = line(&dir.join("type"));
+        for (name, dir) in list_entries(dir, "cooling_device") {
+            let kind = read_trimmed(&dir.join("type"));
             for (file, metric) in [("cur_state", "cooling.state"), ("max_state", "cooling.max")] {
                 self.add(
                     &dir,
                     file,
-                    Whole,
+                    Unscaled,
                     &[("metric", metric), ("name", &name), ("type", &kind)],
                 );
             }
@@ -155,72 +155,89 @@ impl Found {
 
     /// Registers all hwmon chips. Their names are made unique, because several chips may belong to one
     /// device, or share a name and have no device.
-    pub fn chips(&mut self, class: &Path) {
-        let mut all = entries(class, "hwmon");
-        all.sort_by(|(a, _), (b, _)| (a.len(), a).cmp(&(b.len(), b)));
-        let all: Vec<Chip> = all.iter().map(|(number, dir)| Chip::new(number, dir)).collect();
-        for chip in &all {
-            let twins = || all.iter().filter(|other| other.theirs == chip.theirs);
+    pub fn add_chips(&mut self, class: &Path) {
+        let mut chip_dirs = list_entries(class, "hwmon");
+        chip_dirs.sort_by(|(a, _), (b, _)| (a.len(), a).cmp(&(b.len(), b)));
+        let chips: Vec<HwmonChip> = chip_dirs
+            .iter()
+            .map(|(number, dir)| HwmonChip::new(number, dir))
+            .collect();
+        for chip in &chips {
+            let namesakes = || {
+                chips
+                    .iter()
+                    .filter(|other| other.exporter_name == chip.exporter_name)
+            };
             let is_unique =
-                !chip.name.is_empty() && twins().filter(|twin| twin.name == chip.name).count() == 1;
-            let ending = label(if is_unique { &chip.name } else { &chip.number });
-            let ours = if self.chips.contains_key(&chip.ours) {
-                format!("{}_{}", chip.ours, plain(&ending, '_'))
+                !chip.name.is_empty() && namesakes().filter(|other| other.name == chip.name).count() == 1;
+            let suffix = exporter_label(if is_unique { &chip.name } else { &chip.dir_name });
+            let cantal_name = if self.chip_labels.contains_key(&chip.cantal_name) {
+                format!("{}_{}", chip.cantal_name, sanitize(&suffix, '_'))
             } else {
-                chip.ours.clone()
+                chip.cantal_name.clone()
             };
-            let theirs = match twins().count() {
-                1 => chip.theirs.clone(),
-                _ => format!("{}_{ending}", chip.theirs),
+            let exporter_name = match namesakes().count() {
+                1 => chip.exporter_name.clone(),
+                _ => format!("{}_{suffix}", chip.exporter_name),
             };
-            self.chip(&ours, &chip.dir);
-            self.chips.insert(ours, theirs);
+            self.add_chip(&cantal_name, &chip.dir);
+            self.chip_labels.insert(cantal_name, exporter_name);
         }
     }
 
     /// Registers the sensors of one chip and their labels.
-    fn chip(&mut self, chip: &str, dir: &Path) {
-        let mut names: Vec<String> = entries(dir, "").into_iter().map(|(name, _)| name).collect();
+    fn add_chip(&mut self, add_chip: &str, dir: &Path) {
+        let mut names: Vec<String> = list_entries(dir, "").into_iter().map(|(name, _)| name).collect();
         // Older kernels put the sensor files in the directory of the chip's device.
         let device = dir.join("device");
         let dir = if names.iter().any(|name| name.ends_with("_input")) {
             dir
         } else {
-            names = entries(&device, "").into_iter().map(|(name, _)| name).collect();
+            names = list_entries(&device, "")
+                .into_iter()
+                .map(|(name, _)| name)
+                .collect();
             &device
         };
-        let driver = line(&dir.join("name"));
+        let driver = read_trimmed(&dir.join("name"));
         let is_disk = ["drivetemp", "nvme"].contains(&&*driver);
         if is_disk
-            && SPARED
+            && EXCLUDED_DISK_MODELS
                 .iter()
-                .any(|model| line(&device.join("model")).starts_with(model))
+                .any(|model| read_trimmed(&device.join("model")).starts_with(model))
         {
             return;
         }
-        self.note(
+        self.add_static_value(
             1,
-            &[("chip", chip), ("chip_name", &driver), ("metric", "sensor.chip")],
+            &[
+                ("chip", add_chip),
+                ("chip_name", &driver),
+                ("metric", "sensor.chip"),
+            ],
         );
         names.sort_unstable();
         for name in &names {
-            let Some((sensor, ending)) = name.split_once('_') else {
+            let Some((sensor, suffix)) = name.split_once('_') else {
                 continue;
             };
             let kind = sensor.trim_end_matches(|c: char| c.is_ascii_digit());
-            if let Some((.., metric, unit)) = SENSOR.iter().find(|(k, e, ..)| (*k, *e) == (kind, ending)) {
+            if let Some((.., metric, unit)) = SENSOR_ATTRIBUTES
+                .iter()
+                .find(|(k, e, ..)| (*k, *e) == (kind, suffix))
+            {
                 self.add(
                     dir,
                     name,
                     *unit,
-                    &[("chip", chip), ("metric", metric), ("sensor", sensor)],
+                    &[("chip", add_chip), ("metric", metric), ("sensor", sensor)],
                 );
-            } else if ending == "label" {
-                let label = line(&dir.join(name));
-                self.note(
+            } else if suffix == "label" {
+                let label = read_trimmed(&dir.join(name));
+                self.add_static_value(
                     1,
                     &[
-                        ("chip", chip),
+                        ("chip", add_chip),
                         ("label", &label),
                         ("metric", "sensor.label"),
                         ("sensor", sensor),
@@ -228,11 +245,16 @@ impl Found {
                 );
             }
         }
-        for (_, part) in self.devices.iter_mut().filter(|((known, _), _)| known == dir) {
+        for (_, batch) in self
+            .devices
+            .iter_mut()
+            .filter(|((device_dir, _), _)| device_dir == dir)
+        {
             if is_disk {
-                (part.least_pause, part.sleeper) = (OF_DISK, Sleeper::disk(&device));
-            } else if GRAPHICS.contains(&&*driver) {
-                part.sleeper = Some(Sleeper::Graphics(device.join("power/runtime_status")));
+                (batch.min_interval, batch.sleep_detector) =
+                    (DISK_READ_INTERVAL_SCANS, DeviceSleepDetector::for_disk(&device));
+            } else if GPU_DRIVERS.contains(&&*driver) {
+                batch.sleep_detector = Some(DeviceSleepDetector::Gpu(device.join("power/runtime_status")));
             }
         }
     }

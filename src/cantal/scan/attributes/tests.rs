@@ -5,41 +5,47 @@ use std::time::{Duration, Instant};
 
 use super::*;
 use crate::cantal::history::tests::LIMITS;
-use crate::sys::fs::tests::Temp;
+use crate::sys::fs::tests::TestTempDir;
 
 /// Test harness that runs only the sysfs part of a scan.
-pub struct Bench {
-    attributes: Attributes,
-    helper: Helper,
-    pub history: History,
-    pass: u64,
+pub struct SysfsTestHarness {
+    attributes: SysfsCollector,
+    helper: ScanHelperClient,
+    pub history: MetricHistory,
+    scan_number: u64,
 }
 
-impl Bench {
-    pub fn new(root: &Path) -> Bench {
-        Bench {
-            attributes: Attributes::new(root),
-            helper: Helper::default(),
-            history: History::new(LIMITS),
-            pass: 0,
+impl SysfsTestHarness {
+    pub fn new(root: &Path) -> SysfsTestHarness {
+        SysfsTestHarness {
+            attributes: SysfsCollector::new(root),
+            helper: ScanHelperClient::default(),
+            history: MetricHistory::new(LIMITS),
+            scan_number: 0,
         }
     }
 
     /// Runs `count` scans and returns the number of requests sent to the helper process.
-    pub fn passes(&mut self, count: u64) -> usize {
-        let mut questions = 0;
+    pub fn run_scans(&mut self, count: u64) -> usize {
+        let mut requests = 0;
         for _ in 0..count {
-            self.pass += 1;
-            self.history.begin(self.pass * 2000);
-            self.attributes.ask(&mut self.helper, self.pass);
+            self.scan_number += 1;
+            self.history.begin_scan(self.scan_number * 2000);
+            self.attributes.send_requests(&mut self.helper, self.scan_number);
             let deadline = Instant::now() + Duration::from_secs(60);
-            while let Some((Question::Device(reading), answer)) = self.helper.answer(deadline) {
-                assert_eq!(self.attributes.take(&reading, answer, self.pass), None);
-                questions += 1;
+            while let Some((ScanHelperRequest::DeviceAttributes(request), response)) =
+                self.helper.next_response(deadline)
+            {
+                assert_eq!(
+                    self.attributes
+                        .handle_response(&request, response, self.scan_number),
+                    None
+                );
+                requests += 1;
             }
             self.attributes.record(&mut self.history);
         }
-        questions
+        requests
     }
 
     /// Returns the temperature that was recorded in the last scan.
@@ -63,7 +69,7 @@ fn write(dir: &Path, files: &[(&str, &str)]) {
 }
 
 /// Creates a fake hwmon chip that reports 40 °C, for a device on a bus. Returns the directory of the device.
-fn chip(root: &Path, number: u32, name: &str, (bus, device): (&str, &str)) -> PathBuf {
+fn create_chip(root: &Path, number: u32, name: &str, (bus, device): (&str, &str)) -> PathBuf {
     let dir = root.join(format!("sys/class/hwmon/hwmon{number}"));
     write(&dir, &[("name", name), ("temp1_input", "40000")]);
     let (bus, device) = (
@@ -78,7 +84,7 @@ fn chip(root: &Path, number: u32, name: &str, (bus, device): (&str, &str)) -> Pa
 }
 
 #[test]
-fn chips_have_our_names_and_those_of_node_exporter() {
+fn chips_have_cantal_and_node_exporter_names() {
     let all = [
         (
             "k10temp",
@@ -111,69 +117,73 @@ fn chips_have_our_names_and_those_of_node_exporter() {
             "ieee80211_phy0_mt7996_phy0_1",
         ),
     ];
-    let root = Temp::new();
+    let root = TestTempDir::new();
     for (number, (name, device, ..)) in (7..).zip(all) {
-        chip(&root.0, number, name, device);
+        create_chip(&root.0, number, name, device);
     }
-    let mut bench = Bench::new(&root.0);
-    bench.passes(1);
-    for (.., ours, theirs) in all {
-        assert_eq!(bench.temperature(ours, "temp1"), Some(40.0), "{ours}");
-        assert_eq!(bench.attributes.chip_label(ours), Some(theirs));
+    let mut bench = SysfsTestHarness::new(&root.0);
+    bench.run_scans(1);
+    for (.., cantal_name, exporter_name) in all {
+        assert_eq!(
+            bench.temperature(cantal_name, "temp1"),
+            Some(40.0),
+            "{cantal_name}"
+        );
+        assert_eq!(bench.attributes.chip_label(cantal_name), Some(exporter_name));
     }
 }
 
 #[test]
-fn a_processor_with_256_sensors_is_read_whole_and_again() {
-    let root = Temp::new();
+fn reads_and_refreshes_all_256_sensors_of_a_cpu() {
+    let root = TestTempDir::new();
     let dir = root.0.join("sys/class/hwmon/hwmon0");
     write(&dir, &[("name", "coretemp")]);
     (1..=256).for_each(|n| write(&dir, &[(&format!("temp{n}_input"), &format!("{n}000"))]));
-    let mut bench = Bench::new(&root.0);
-    bench.passes(1);
+    let mut bench = SysfsTestHarness::new(&root.0);
+    bench.run_scans(1);
     assert!((1..=256).all(|n| bench.temperature("coretemp", &format!("temp{n}")) == Some(f64::from(n))));
     write(&dir, &[("temp200_input", "-5500"), ("temp201_input", "")]);
-    bench.passes(2 * LOOK);
+    bench.run_scans(2 * DISCOVERY_INTERVAL_SCANS);
     let found = ["temp200", "temp201"].map(|sensor| bench.temperature("coretemp", sensor));
     assert_eq!(found, [Some(-5.5), None]);
 }
 
 /// See prometheus-community/smartctl_exporter#61, where polling prevented disks from spinning down.
 #[test]
-fn a_disk_that_may_sleep_is_asked_only_while_it_works() {
-    let root = Temp::new();
-    let disk = chip(&root.0, 0, "drivetemp", ("scsi", "target0:0:0/0:0:0:0")).join("block/sda");
-    let work = |requests: u32, sectors: u32| {
+fn rotational_disk_is_polled_only_while_active() {
+    let root = TestTempDir::new();
+    let disk = create_chip(&root.0, 0, "drivetemp", ("scsi", "target0:0:0/0:0:0:0")).join("block/sda");
+    let set_io_stats = |requests: u32, sectors: u32| {
         let stat = format!("  {requests} 0 800 9  7 0 {sectors} 9  0 {requests} 9");
         write(&disk, &[("queue/rotational", "1"), ("stat", &stat)]);
     };
-    work(5, 100);
-    let mut bench = Bench::new(&root.0);
-    assert_eq!(bench.passes(100), 0);
-    work(5, 108);
+    set_io_stats(5, 100);
+    let mut bench = SysfsTestHarness::new(&root.0);
+    assert_eq!(bench.run_scans(100), 0);
+    set_io_stats(5, 108);
     assert_eq!(
         (0..40)
-            .find(|_| bench.passes(1) == 1)
+            .find(|_| bench.run_scans(1) == 1)
             .map(|_| bench.temperature("scsi_0_0_0_0", "temp1")),
         Some(Some(40.0))
     );
     // The temperature request itself does not count as disk activity.
-    work(6, 108);
-    assert_eq!(bench.passes(100), 0);
+    set_io_stats(6, 108);
+    assert_eq!(bench.run_scans(100), 0);
     assert_eq!(bench.temperature("scsi_0_0_0_0", "temp1"), None);
 }
 
 /// See ClementTsang/bottom#1291, where reading the temperature woke a laptop's second GPU.
 #[test]
-fn a_graphics_card_that_sleeps_is_not_asked() {
-    let root = Temp::new();
-    let card = chip(&root.0, 0, "amdgpu", ("pci", "0000:03:00.0"));
-    let small = chip(&root.0, 1, "ina3221", ("i2c", "1-0040"));
+fn suspended_gpu_is_not_polled() {
+    let root = TestTempDir::new();
+    let card = create_chip(&root.0, 0, "amdgpu", ("pci", "0000:03:00.0"));
+    let small = create_chip(&root.0, 1, "ina3221", ("i2c", "1-0040"));
     write(&small, &[("power/runtime_status", "suspended")]);
-    let mut bench = Bench::new(&root.0);
+    let mut bench = SysfsTestHarness::new(&root.0);
     for (status, expected) in [("suspended", None), ("active", Some(40.0)), ("suspended", None)] {
         write(&card, &[("power/runtime_status", status)]);
-        bench.passes(ROUND + 1);
+        bench.run_scans(READ_INTERVAL_SCANS + 1);
         assert_eq!(bench.temperature("pci_0000_03_00_0", "temp1"), expected);
         assert_eq!(bench.temperature("i2c_1_0040", "temp1"), Some(40.0));
     }
@@ -181,45 +191,47 @@ fn a_graphics_card_that_sleeps_is_not_asked() {
 
 /// See scylladb/scylladb#21163, where each temperature read slowed Azure's disks for six seconds.
 #[test]
-fn other_disks_are_asked_once_a_minute_and_those_of_azure_never() {
-    for (model, questions) in [
+fn nvme_disks_are_polled_once_a_minute_except_on_azure() {
+    for (model, requests) in [
         ("Samsung SSD 980 PRO 1TB", 4),
         ("Microsoft NVMe Direct Disk v2   ", 0),
     ] {
-        let root = Temp::new();
+        let root = TestTempDir::new();
         write(
-            &chip(&root.0, 0, "nvme", ("nvme", "nvme/nvme0")),
+            &create_chip(&root.0, 0, "nvme", ("nvme", "nvme/nvme0")),
             &[("model", model)],
         );
-        let mut bench = Bench::new(&root.0);
-        assert_eq!(bench.passes(120), questions, "{model}");
-        assert_eq!(bench.temperature("nvme_nvme0", "temp1").is_some(), questions > 0);
+        let mut bench = SysfsTestHarness::new(&root.0);
+        assert_eq!(bench.run_scans(120), requests, "{model}");
+        assert_eq!(bench.temperature("nvme_nvme0", "temp1").is_some(), requests > 0);
     }
 }
 
 #[test]
-fn a_slow_chip_is_asked_seldom() {
-    let root = Temp::new();
-    chip(&root.0, 0, "ipmi", ("acpi", "ACPI000D:00"));
-    let mut bench = Bench::new(&root.0);
-    bench.passes(1);
-    let reading = Reading {
-        place: (root.0.join("sys/class/hwmon/hwmon0"), 0),
+fn slow_chip_is_polled_less_often() {
+    let root = TestTempDir::new();
+    create_chip(&root.0, 0, "ipmi", ("acpi", "ACPI000D:00"));
+    let mut bench = SysfsTestHarness::new(&root.0);
+    bench.run_scans(1);
+    let request = ReadAttributesRequest {
+        device_id: (root.0.join("sys/class/hwmon/hwmon0"), 0),
         files: vec!["temp1_input".into()],
     };
-    let after_two_seconds = Answer {
+    let after_two_seconds = ScanHelperResponse {
         text: b"2000\x0041000".to_vec(),
         files: Vec::new(),
     };
-    bench.attributes.take(&reading, Ok(after_two_seconds), 1);
-    assert_eq!(bench.passes(99), 0);
+    bench
+        .attributes
+        .handle_response(&request, Ok(after_two_seconds), 1);
+    assert_eq!(bench.run_scans(99), 0);
     assert_eq!(bench.temperature("acpi_acpi000d_00", "temp1"), Some(41.0));
-    assert_eq!(bench.passes(ROUND), 1);
+    assert_eq!(bench.run_scans(READ_INTERVAL_SCANS), 1);
 }
 
 #[test]
-fn words_of_an_interface_follow_it_without_a_gap() {
-    let root = Temp::new();
+fn interface_labels_update_without_gaps() {
+    let root = TestTempDir::new();
     let dir = root.0.join("sys/class/net/bond0");
     write(&root.0, &[("sys/class/net/bonding_masters", "bond0")]);
     let up = ("lower_eth0/bonding_slave/mii_status", "up");
@@ -234,9 +246,9 @@ fn words_of_an_interface_follow_it_without_a_gap() {
             down,
         ],
     );
-    let mut bench = Bench::new(&root.0);
-    let mut words = |passes| {
-        bench.passes(passes);
+    let mut bench = SysfsTestHarness::new(&root.0);
+    let mut duplex_labels = |passes| {
+        bench.run_scans(passes);
         let bond = |metric| {
             bench
                 .history
@@ -250,7 +262,7 @@ fn words_of_an_interface_follow_it_without_a_gap() {
         all.map(|view| format!("{:?}", view.key().get("duplex")))
             .collect::<String>()
     };
-    (0..LOOK + 2).for_each(|_| assert_eq!(words(1), "Some(\"full\")"));
+    (0..DISCOVERY_INTERVAL_SCANS + 2).for_each(|_| assert_eq!(duplex_labels(1), "Some(\"full\")"));
     fs::remove_file(dir.join("duplex")).unwrap();
-    assert_eq!(words(LOOK), "None");
+    assert_eq!(duplex_labels(DISCOVERY_INTERVAL_SCANS), "None");
 }

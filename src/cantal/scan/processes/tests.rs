@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use super::*;
 
 #[test]
-fn what_proc_hides_is_known() {
+fn detects_hidepid_mount_option() {
     for (options, expected) in [
         ("rw", false),
         ("rw,hidepid=invisible", true),
@@ -16,25 +16,25 @@ fn what_proc_hides_is_known() {
     ] {
         let text =
             format!("22 1 0:21 / /proc rw - proc proc {options}\n23 1 0:5 / /dev rw - devtmpfs udev rw\n");
-        assert_eq!(are_hidden(text.as_bytes()), expected, "{options}");
+        assert_eq!(has_hidepid(text.as_bytes()), expected, "{options}");
     }
 }
 
 #[test]
-fn who_sleeps_is_left_alone_until_it_works() {
-    let proc = Proc::open(Path::new("/proc")).unwrap();
+fn sleeping_process_is_skipped_until_it_runs() {
+    let proc = ProcReader::open(Path::new("/proc")).unwrap();
     let mut child = Command::new("cat")
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .spawn()
         .unwrap();
-    let mut tracked = Tracked::open(&proc, child.id()).unwrap();
+    let mut tracked = TrackedProcess::open(&proc, child.id()).unwrap();
     let mut buffer = Vec::new();
-    let mut wait_until = |tracked: &mut Tracked, sleeps: bool| {
+    let mut wait_until = |tracked: &mut TrackedProcess, sleeps: bool| {
         let start = monotonic::millis();
         while tracked.has_slept(&mut buffer) != sleeps {
             assert!(monotonic::millis() < start + 60_000, "{sleeps}");
-            tracked.read(&mut buffer, units()).unwrap();
+            tracked.read(&mut buffer, system_units()).unwrap();
         }
     };
     // After starting, `cat` blocks on its input.
@@ -43,5 +43,5 @@ fn who_sleeps_is_left_alone_until_it_works() {
     wait_until(&mut tracked, false);
     child.kill().unwrap();
     child.wait().unwrap();
-    assert!(!tracked.has_slept(&mut buffer) && tracked.read(&mut buffer, units()).is_none());
+    assert!(!tracked.has_slept(&mut buffer) && tracked.read(&mut buffer, system_units()).is_none());
 }

@@ -1,77 +1,79 @@
 //! The per-process state of the collector: open `/proc/PID` files and the values read from them.
 
-use super::exec::Sizes;
-use super::{Process, Units};
-use crate::cantal::history::{History, Key, Slot};
-use crate::cantal::scan::groups::{self, Groups};
-use crate::metrics::values::Value;
-use crate::sys::proc::{field, kilobytes, number, numbers, Kept, Proc, Stat};
+use super::exec::ExecDetector;
+use super::{ProcessSnapshot, SystemUnits};
+use crate::cantal::history::{CachedSeriesIndex, MetricHistory, SeriesKey};
+use crate::cantal::scan::groups::{self, CgroupCollector};
+use crate::metrics::values::MetricValue;
+use crate::sys::proc::{
+    find_field, parse_number, parse_numbers, size_field_bytes, OpenProcFile, ProcReader, ProcessStat,
+};
 
 /// A process that was active in `.0` consecutive checks is assumed to stay active. It is checked again every
 /// `.1` scans.
-const AWAKE: (u64, u64) = (3, 32);
+const ACTIVE_CHECK_SCANS: (u64, u64) = (3, 32);
 
 /// A process that the agent monitors, with its open `/proc/PID` files and its polling state.
-pub struct Tracked {
-    pub process: Process,
+pub struct TrackedProcess {
+    pub process: ProcessSnapshot,
     /// The open `schedstat` file, or `None` if the kernel has no scheduler statistics.
-    turns: Option<Kept>,
+    schedstat: Option<OpenProcFile>,
     /// Contents of `schedstat` when the process was last read.
-    last_turn: Vec<u8>,
+    last_schedstat: Vec<u8>,
     /// Number of scans since the process was last found sleeping.
-    awake: u64,
-    pub(super) sizes: Sizes,
+    active_scans: u64,
+    pub(super) exec_detector: ExecDetector,
     /// Whether the process is inside execve(2), where reading its files may block.
     pub(super) is_in_exec: bool,
-    stat: Kept,
-    io: Option<Kept>,
+    stat: OpenProcFile,
+    io: Option<OpenProcFile>,
     /// Bytes read and written as the kernel reports them, including the I/O of reaped children.
-    pub(super) with_children: [u64; 2],
+    pub(super) io_with_children: [u64; 2],
     /// The part of `io_with_children` that was already reported for the children themselves.
-    pub(super) of_children: [u64; 2],
-    pub(super) is_kernel: bool,
+    pub(super) children_io: [u64; 2],
+    pub(super) is_kernel_thread: bool,
     /// Address of the argument area. A change indicates an execve(2).
-    arguments: u64,
+    arguments_address: u64,
     /// Number of scans in which the process was seen.
-    pub passes: u64,
+    pub scan_count: u64,
     /// Whether reading the process was skipped in this scan, usually because it is sleeping.
-    pub(super) is_same: bool,
+    pub(super) is_unchanged: bool,
     /// Whether the rarely changing details are reread in this scan.
-    pub(super) is_fresh: bool,
+    pub(super) refresh_details: bool,
     /// Whether the process has run since its command line was last requested, so that the command line may
     /// have changed.
     pub(super) has_run: bool,
     /// Whether a request to the helper process is outstanding.
-    pub(super) is_asked: bool,
+    pub(super) request_pending: bool,
     /// After a failed helper request: the backoff in scans, and the value of `scan_count` at which to retry.
-    pub(super) silence: (u64, u64),
-    slots: [Slot; 8],
+    pub(super) backoff: (u64, u64),
+    slots: [CachedSeriesIndex; 8],
 }
 
-impl Tracked {
-    pub(super) fn open(proc: &Proc, pid: u32) -> Option<Tracked> {
-        Some(Tracked {
-            process: Process {
+impl TrackedProcess {
+    pub(super) fn open(proc: &ProcReader, pid: u32) -> Option<TrackedProcess> {
+        Some(TrackedProcess {
+            process: ProcessSnapshot {
                 pid,
-                ..Process::default()
+                ..ProcessSnapshot::default()
             },
-            turns: proc.keep(&format!("{pid}/schedstat")).ok(),
-            last_turn: Vec::new(),
-            awake: 0,
-            sizes: Sizes::default(),
+            schedstat: proc.open_file(&format!("{pid}/schedstat")).ok(),
+            last_schedstat: Vec::new(),
+            active_scans: 0,
+            exec_detector: ExecDetector::default(),
             is_in_exec: false,
-            stat: proc.keep(&format!("{pid}/stat")).ok()?,
+            stat: proc.open_file(&format!("{pid}/stat")).ok()?,
             io: None,
-            with_children: [0; 2],
-            of_children: [0; 2],
-            is_kernel: false,
-            arguments: 0,
-            passes: 0,
-            is_same: false,
-            is_fresh: true,
+            io_with_children: [0; 2],
+            children_io: [0; 2],
+            is_kernel_thread: false,
+            arguments_address: 0,
+            scan_count: 0,
+            is_unchanged: false,
+            refresh_details: true,
             has_run: true,
-            is_asked: false,
-            silence: (0, 0),
+            request_pending: false,
+            backoff: (0, 0),
             slots: Default::default(),
         })
     }
@@ -79,65 +81,69 @@ impl Tracked {
     /// Returns `true` if the process has not been scheduled since the last check.
     pub(super) fn has_slept(&mut self, buffer: &mut Vec<u8>) -> bool {
         // `schedstat` covers only the main thread.
-        let may_sleep = self.process.num_threads <= 1 && self.awake % AWAKE.1 < AWAKE.0;
-        self.awake += 1;
-        let turns = self.turns.as_ref().filter(|_| may_sleep);
-        let turns = turns.and_then(|turns| turns.record(buffer).ok());
+        let may_sleep =
+            self.process.num_threads <= 1 && self.active_scans % ACTIVE_CHECK_SCANS.1 < ACTIVE_CHECK_SCANS.0;
+        self.active_scans += 1;
+        let schedstat = self.schedstat.as_ref().filter(|_| may_sleep);
+        let schedstat = schedstat.and_then(|schedstat| schedstat.read_record(buffer).ok());
         // A kernel that does not collect scheduler statistics reports all zeros, which is impossible for a
         // real process.
-        let Some(turns) = turns.filter(|turns| !turns.starts_with(b"0 0 0")) else {
+        let Some(schedstat) = schedstat.filter(|schedstat| !schedstat.starts_with(b"0 0 0")) else {
             return false;
         };
-        let has_slept = self.process.num_threads == 1 && turns == self.last_turn;
+        let has_slept = self.process.num_threads == 1 && schedstat == self.last_schedstat;
         if has_slept {
-            self.awake = 0;
+            self.active_scans = 0;
         } else {
-            self.last_turn.clear();
-            self.last_turn.extend(turns);
+            self.last_schedstat.clear();
+            self.last_schedstat.extend(schedstat);
         }
         has_slept
     }
 
     /// Updates `is_in_exec`. The check is skipped for a process that has slept, because its state cannot have
     /// changed.
-    pub(super) fn look_for_exec(
+    pub(super) fn update_exec_state(
         &mut self,
-        proc: &Proc,
+        proc: &ProcReader,
         has_slept: bool,
         may_keep: bool,
         buffer: &mut Vec<u8>,
     ) {
-        if has_slept || self.is_kernel {
-            self.sizes = Sizes::default();
+        if has_slept || self.is_kernel_thread {
+            self.exec_detector = ExecDetector::default();
         } else {
-            self.is_in_exec = self.sizes.is_in_exec(proc, self.process.pid, may_keep, buffer);
+            self.is_in_exec = self
+                .exec_detector
+                .is_in_exec(proc, self.process.pid, may_keep, buffer);
         }
     }
 
     /// Reads the frequently changing values from `stat` and `io`. Returns `None` if the process has exited.
-    pub(super) fn read(&mut self, buffer: &mut Vec<u8>, units: Units) -> Option<()> {
-        let stat = Stat::parse(self.stat.record(buffer).ok()?)?;
+    pub(super) fn read(&mut self, buffer: &mut Vec<u8>, units: SystemUnits) -> Option<()> {
+        let stat = ProcessStat::parse(self.stat.read_record(buffer).ok()?)?;
         let process = &mut self.process;
-        self.is_fresh = stat.arguments != self.arguments || stat.name != process.name.as_bytes();
-        if self.is_fresh {
+        self.refresh_details =
+            stat.arg_start != self.arguments_address || stat.name != process.name.as_bytes();
+        if self.refresh_details {
             process.name = String::from_utf8_lossy(stat.name).into_owned();
         }
-        (self.arguments, self.is_kernel) = (stat.arguments, stat.is_kernel);
-        process.ppid = stat.parent;
+        (self.arguments_address, self.is_kernel_thread) = (stat.arg_start, stat.is_kernel_thread);
+        process.ppid = stat.parent_pid;
         process.state = char::from(stat.state);
         process.vsize = stat.virtual_memory;
-        process.rss = stat.resident.saturating_mul(units.page);
+        process.rss = stat.resident_pages.saturating_mul(units.page_size);
         process.num_threads = stat.threads;
-        process.start_time = stat.start.saturating_mul(1000) / units.ticks.max(1);
-        process.start_timestamp = units.date(process.start_time);
-        [process.user_time, process.system_time] = stat.times;
-        [process.child_user_time, process.child_system_time] = stat.child_times;
+        process.start_time = stat.start_ticks.saturating_mul(1000) / units.ticks_per_second.max(1);
+        process.start_timestamp = units.to_unix_millis(process.start_time);
+        [process.user_time, process.system_time] = stat.cpu_ticks;
+        [process.child_user_time, process.child_system_time] = stat.child_cpu_ticks;
         if let Some(io) = &self.io {
-            let text = io.record(buffer).unwrap_or_default();
-            let count = |name| field(text, name).and_then(number);
+            let text = io.read_record(buffer).unwrap_or_default();
+            let count = |name| find_field(text, name).and_then(parse_number);
             match (count("read_bytes"), count("write_bytes")) {
                 (Some(read), Some(written)) => {
-                    self.with_children = [read, written];
+                    self.io_with_children = [read, written];
                     process.read_bytes.get_or_insert(0);
                     process.write_bytes.get_or_insert(0);
                 }
@@ -152,68 +158,81 @@ impl Tracked {
     ///
     /// A parent that does not reap its children inherits nothing, so at most the observed increase is
     /// subtracted.
-    pub(super) fn settle_bytes(&mut self) {
-        let shown = [&mut self.process.read_bytes, &mut self.process.write_bytes];
-        for ((shown, all), of_children) in shown
+    pub(super) fn subtract_children_io(&mut self) {
+        let reported = [&mut self.process.read_bytes, &mut self.process.write_bytes];
+        for ((reported, total), children_io) in reported
             .into_iter()
-            .zip(self.with_children)
-            .zip(&mut self.of_children)
+            .zip(self.io_with_children)
+            .zip(&mut self.children_io)
         {
-            let Some(shown) = shown else { continue };
-            *of_children = all.saturating_sub(*shown).min(*of_children);
-            *shown = all - *of_children;
+            let Some(reported) = reported else { continue };
+            *children_io = total.saturating_sub(*reported).min(*children_io);
+            *reported = total - *children_io;
         }
     }
 
     /// Reads the rarely changing details (UID, GID, swap, cgroup) if they are due. Kernel threads are
     /// skipped.
-    pub(super) fn details(&mut self, proc: &mut Proc, groups: &mut Groups, pass: u64, swaps: bool) {
+    pub(super) fn read_details(
+        &mut self,
+        proc: &mut ProcReader,
+        groups: &mut CgroupCollector,
+        scan_number: u64,
+        swap_in_use: bool,
+    ) {
         let process = &mut self.process;
-        if self.is_kernel {
+        if self.is_kernel_thread {
             return;
         }
-        if self.is_fresh || (swaps && !self.is_same) {
+        if self.refresh_details || (swap_in_use && !self.is_unchanged) {
             if let Ok(status) = proc.read(process.pid, "status") {
-                let id = |name| field(status, name).and_then(|ids| numbers(ids).next());
+                let id = |name| find_field(status, name).and_then(|ids| parse_numbers(ids).next());
                 let id = |name| id(name).and_then(|id| u32::try_from(id).ok()).unwrap_or(u32::MAX);
                 (process.uid, process.gid) = (id("Uid"), id("Gid"));
-                process.swap = kilobytes(status, "VmSwap").unwrap_or(0);
+                process.swap = size_field_bytes(status, "VmSwap").unwrap_or(0);
             }
         }
-        if !self.is_fresh {
+        if !self.refresh_details {
             process
                 .cgroup
                 .iter()
-                .for_each(|name| groups.see(name, None, pass));
+                .for_each(|name| groups.mark_seen(name, None, scan_number));
             return;
         }
         if let Ok(text) = proc.read(process.pid, "cgroup") {
-            let name = groups::name(text);
-            name.iter().for_each(|name| groups.see(name, Some(text), pass));
+            let name = groups::cgroup_name(text);
+            name.iter()
+                .for_each(|name| groups.mark_seen(name, Some(text), scan_number));
             if name != process.cgroup {
                 process.cgroup = name;
                 self.slots = Default::default();
             }
         }
         if self.io.is_none() {
-            self.io = proc.keep(&format!("{}/io", process.pid)).ok();
+            self.io = proc.open_file(&format!("{}/io", process.pid)).ok();
         }
     }
 
-    pub(super) fn record(&mut self, history: &mut History) {
+    pub(super) fn record(&mut self, history: &mut MetricHistory) {
         let process = &self.process;
-        let level = |value| Some(Value::Integer(i64::try_from(value).unwrap_or(i64::MAX)));
-        let count = |value| Some(Value::Counter(value));
-        let is_program = !self.is_kernel;
+        let gauge = |value| Some(MetricValue::Integer(i64::try_from(value).unwrap_or(i64::MAX)));
+        let counter = |value| Some(MetricValue::Counter(value));
+        let is_user_process = !self.is_kernel_thread;
         let values = [
-            ("system_time", count(process.system_time)),
-            ("user_time", count(process.user_time).filter(|_| is_program)),
-            ("rss", level(process.rss).filter(|_| is_program)),
-            ("vsize", level(process.vsize).filter(|_| is_program)),
-            ("swap", level(process.swap).filter(|_| is_program)),
-            ("num_threads", level(process.num_threads).filter(|_| is_program)),
-            ("read_bytes", process.read_bytes.and_then(count)),
-            ("write_bytes", process.write_bytes.and_then(count)),
+            ("system_time", counter(process.system_time)),
+            (
+                "user_time",
+                counter(process.user_time).filter(|_| is_user_process),
+            ),
+            ("rss", gauge(process.rss).filter(|_| is_user_process)),
+            ("vsize", gauge(process.vsize).filter(|_| is_user_process)),
+            ("swap", gauge(process.swap).filter(|_| is_user_process)),
+            (
+                "num_threads",
+                gauge(process.num_threads).filter(|_| is_user_process),
+            ),
+            ("read_bytes", process.read_bytes.and_then(counter)),
+            ("write_bytes", process.write_bytes.and_then(counter)),
         ];
         for ((metric, value), slot) in values.into_iter().zip(&mut self.slots) {
             let Some(value) = value else { continue };
@@ -224,9 +243,9 @@ impl Tracked {
                     .into_iter()
                     .chain(group)
                     .collect();
-                Key::new(&pairs)
+                SeriesKey::new(&pairs)
             };
-            history.record_at(slot, key, value);
+            history.record_cached(slot, key, value);
         }
     }
 }

@@ -1,13 +1,13 @@
 use super::*;
-use crate::carrier::reader::Reader;
+use crate::carrier::reader::ImageBlockReader;
 use crate::image::scan::{describe, describe_file};
-use crate::sys::fs::tests::Temp;
+use crate::sys::fs::tests::TestTempDir;
 use std::os::unix::fs::{symlink, MetadataExt, PermissionsExt};
 
 /// Creates a sample image with several blocks. Returns the temporary directory, the image's path and the
 /// destination directory.
-fn sample() -> (Temp, PathBuf, PathBuf) {
-    let t = Temp::new();
+fn sample() -> (TestTempDir, PathBuf, PathBuf) {
+    let t = TestTempDir::new();
     let (image, images) = (t.0.join("image"), t.0.join("images/shop"));
     fs::create_dir_all(image.join("bin/empty")).unwrap();
     let data: Vec<u8> = (0..100_000u32).map(|n| (n / 7 % 251) as u8).collect();
@@ -20,63 +20,80 @@ fn sample() -> (Temp, PathBuf, PathBuf) {
     (t, image, images)
 }
 
-fn layout(dir: &Path) -> Rc<Layout> {
-    let all = describe(&Root::open(dir).unwrap(), &|uid, gid| (uid, gid)).unwrap();
-    Rc::new(Layout::read(&(all.index + &all.attributes)).unwrap())
+fn layout(dir: &Path) -> Rc<ImageLayout> {
+    let all = describe(&ConfinedRoot::open(dir).unwrap(), &|uid, gid| (uid, gid)).unwrap();
+    Rc::new(ImageLayout::parse(&(all.index + &all.attributes)).unwrap())
 }
 
-fn named(name: &str, layout: &Layout) -> Image {
-    Image {
+fn manifest_image(name: &str, layout: &ImageLayout) -> ManifestImage {
+    ManifestImage {
         name: name.into(),
         id: layout.id.clone(),
         signature: Some("a signature".into()),
     }
 }
 
-fn begin(images: &Path, name: &str, layout: &Rc<Layout>, others: &[Other]) -> Building {
-    let mut building =
-        Building::begin(images, &named(name, layout), layout, others, Reserve::Size(0)).unwrap();
-    while !building.search().unwrap() {}
-    building
+fn start_assembly(
+    images: &Path,
+    name: &str,
+    layout: &Rc<ImageLayout>,
+    base_images: &[ReusableImage],
+) -> ImageAssembly {
+    let mut assembly = ImageAssembly::start(
+        images,
+        &manifest_image(name, layout),
+        layout,
+        base_images,
+        DiskSpaceReserve::Size(0),
+    )
+    .unwrap();
+    while !assembly.search_local_blocks().unwrap() {}
+    assembly
 }
 
-fn body(layout: &Layout, from: &Path, wanted: &[usize]) -> Vec<u8> {
-    let mut body = (numbers::write(wanted.iter().copied()) + "\n").into_bytes();
-    let mut reader = Reader::new(from, layout).unwrap();
-    wanted
+fn read_batch(layout: &ImageLayout, from: &Path, block_numbers: &[usize]) -> Vec<u8> {
+    let mut body = (numbers::encode(block_numbers.iter().copied()) + "\n").into_bytes();
+    let mut reader = ImageBlockReader::new(from, layout).unwrap();
+    block_numbers
         .iter()
         .for_each(|number| reader.read(*number, &mut body).unwrap());
     body
 }
 
 /// Writes all missing blocks to `assembly` and returns their numbers.
-fn complete(building: &mut Building, from: &Path) -> Vec<usize> {
-    let missing: Vec<usize> = building.missing().collect();
-    assert_eq!(building.take(&body(&building.layout(), from, &missing)), Ok(true));
+fn send_missing_blocks(assembly: &mut ImageAssembly, from: &Path) -> Vec<usize> {
+    let missing: Vec<usize> = assembly.missing().collect();
+    assert_eq!(
+        assembly.write_batch(&read_batch(&assembly.layout(), from, &missing)),
+        Ok(true)
+    );
     missing
 }
 
 #[test]
-fn an_image_arrives_as_it_was() {
+fn assembled_image_matches_source() {
     let (_t, image, images) = sample();
     let layout = layout(&image);
-    let mut building = begin(&images, "shop.1", &layout, &[]);
-    assert_eq!(building.left(), 5);
-    let sound = body(&layout, &image, &[0, 4]);
-    let (last, first) = sound.split_last().unwrap();
-    for wrong in [
+    let mut assembly = start_assembly(&images, "shop.1", &layout, &[]);
+    assert_eq!(assembly.missing_count(), 5);
+    let valid = read_batch(&layout, &image, &[0, 4]);
+    let (last, first) = valid.split_last().unwrap();
+    for invalid in [
         first.to_vec(),
         [first, &[!last]].concat(),
-        [&sound[..], b"x"].concat(),
+        [&valid[..], b"x"].concat(),
         b"5\n".into(),
         b"\n".into(),
         vec![],
     ] {
-        assert_eq!((building.take(&wrong), building.left()), (Ok(false), 5));
+        assert_eq!(
+            (assembly.write_batch(&invalid), assembly.missing_count()),
+            (Ok(false), 5)
+        );
     }
-    assert_eq!(complete(&mut building, &image).len(), 5);
+    assert_eq!(send_missing_blocks(&mut assembly, &image).len(), 5);
     assert!(!images.join("shop.1").exists());
-    building.finish().unwrap();
+    assembly.finish().unwrap();
     assert_eq!(self::layout(&images.join("shop.1")).id, layout.id);
     assert_eq!(
         fs::read_to_string(images.join("shop.1.sig")).unwrap(),
@@ -86,13 +103,13 @@ fn an_image_arrives_as_it_was() {
 }
 
 #[test]
-fn what_another_image_has_is_not_sent_again_and_damage_does_not_spread() {
+fn reuses_blocks_of_other_images_but_not_corrupt_ones() {
     let (_t, image, images) = sample();
     let old = layout(&image);
-    let mut building = begin(&images, "shop.1", &old, &[]);
-    complete(&mut building, &image);
-    building.finish().unwrap();
-    let other = Other {
+    let mut assembly = start_assembly(&images, "shop.1", &old, &[]);
+    send_missing_blocks(&mut assembly, &image);
+    assembly.finish().unwrap();
+    let other = ReusableImage {
         name: "shop.1".into(),
         layout: old,
     };
@@ -102,9 +119,9 @@ fn what_another_image_has_is_not_sent_again_and_damage_does_not_spread() {
     fs::write(image.join("bin/data"), data).unwrap();
     fs::write(image.join("more"), "#!/bin/sh\n").unwrap();
     let new = layout(&image);
-    let mut building = begin(&images, "shop.2", &new, std::slice::from_ref(&other));
-    assert_eq!(complete(&mut building, &image).len(), 1);
-    building.finish().unwrap();
+    let mut assembly = start_assembly(&images, "shop.2", &new, std::slice::from_ref(&other));
+    assert_eq!(send_missing_blocks(&mut assembly, &image).len(), 1);
+    assembly.finish().unwrap();
     let inode = |path: &str| fs::metadata(images.join(path)).unwrap().ino();
     assert_eq!(inode("shop.1/bin/tool"), inode("shop.2/bin/tool"));
     assert_ne!(inode("shop.1/bin/data"), inode("shop.2/bin/data"));
@@ -117,72 +134,74 @@ fn what_another_image_has_is_not_sent_again_and_damage_does_not_spread() {
     fs::write(&tool, "#!/bin/no\n").unwrap();
     fs::write(image.join("more"), "x").unwrap();
     let newest = layout(&image);
-    let mut building = begin(&images, "shop.3", &newest, &[other]);
-    assert!(building.left() >= 2);
-    complete(&mut building, &image);
-    building.finish().unwrap();
+    let mut assembly = start_assembly(&images, "shop.3", &newest, &[other]);
+    assert!(assembly.missing_count() >= 2);
+    send_missing_blocks(&mut assembly, &image);
+    assembly.finish().unwrap();
     assert_eq!(fs::read_to_string(tool).unwrap(), "#!/bin/no\n");
 }
 
 #[test]
-fn half_an_image_goes_on_where_it_was() {
+fn partial_download_is_resumed() {
     let (_t, image, images) = sample();
     let layout = layout(&image);
-    let mut building = begin(&images, "shop.1", &layout, &[]);
-    building.take(&body(&layout, &image, &[0, 3])).unwrap();
-    drop(building);
-    let mut building = begin(&images, "shop.1", &layout, &[]);
-    assert_eq!(complete(&mut building, &image), [1, 2, 4]);
-    building.finish().unwrap();
+    let mut assembly = start_assembly(&images, "shop.1", &layout, &[]);
+    assembly
+        .write_batch(&read_batch(&layout, &image, &[0, 3]))
+        .unwrap();
+    drop(assembly);
+    let mut assembly = start_assembly(&images, "shop.1", &layout, &[]);
+    assert_eq!(send_missing_blocks(&mut assembly, &image), [1, 2, 4]);
+    assembly.finish().unwrap();
     assert_eq!(self::layout(&images.join("shop.1")).id, layout.id);
 }
 
 #[test]
-fn a_full_disk_is_told_before_anything_is_written() {
+fn full_disk_is_reported_before_writing() {
     let (_t, image, images) = sample();
     let layout = layout(&image);
-    let why = Building::begin(
+    let error = ImageAssembly::start(
         &images,
-        &named("shop.1", &layout),
+        &manifest_image("shop.1", &layout),
         &layout,
         &[],
-        Reserve::Percent(100),
+        DiskSpaceReserve::Percent(100),
     )
     .unwrap_err();
     assert!(
-        why.contains("not enough disk space for shop.1: it needs 97.7KiB"),
-        "{why}"
+        error.contains("not enough disk space for shop.1: it needs 97.7KiB"),
+        "{error}"
     );
     assert!(!images.exists());
 }
 
 #[test]
-fn blocks_that_have_moved_in_a_file_are_found_again() {
+fn moved_blocks_in_single_file_image_are_reused() {
     let (_t, image, images) = sample();
     let file = image.join("bin/data");
     let described = || {
         let all = describe_file(&File::open(&file).unwrap()).unwrap();
-        Rc::new(Layout::read(&(all.index + &all.attributes)).unwrap())
+        Rc::new(ImageLayout::parse(&(all.index + &all.attributes)).unwrap())
     };
     let old = described();
-    let mut building = begin(&images, "shop.1", &old, &[]);
-    assert_eq!(complete(&mut building, &file).len(), 25);
-    building.finish().unwrap();
+    let mut assembly = start_assembly(&images, "shop.1", &old, &[]);
+    assert_eq!(send_missing_blocks(&mut assembly, &file).len(), 25);
+    assembly.finish().unwrap();
     let data = [vec![9; 4096], fs::read(&file).unwrap()].concat();
     fs::write(&file, &data).unwrap();
-    let mut building = begin(
+    let mut assembly = start_assembly(
         &images,
         "shop.2",
         &described(),
-        &[Other {
+        &[ReusableImage {
             name: "shop.1".into(),
             layout: old,
         }],
     );
-    assert_eq!(complete(&mut building, &file), [0]);
-    building.finish().unwrap();
+    assert_eq!(send_missing_blocks(&mut assembly, &file), [0]);
+    assembly.finish().unwrap();
     assert_eq!(
-        (fs::read(images.join("shop.2")).unwrap(), unfinished(&images)),
+        (fs::read(images.join("shop.2")).unwrap(), partial_images(&images)),
         (data, vec![])
     );
 }

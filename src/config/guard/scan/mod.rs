@@ -7,80 +7,80 @@
 
 mod scalar;
 
-use super::cursor::{Cursor, Walker};
-use super::refusal;
-use super::rewrite::Edit;
-use super::token::{Sign, Token};
-use super::Refusal;
-use crate::config::problem::Stage;
+use super::cursor::{YamlCharReader, YamlScanPosition};
+use super::precheck_error;
+use super::rewrite::YamlTextEdit;
+use super::token::{YamlToken, YamlTokenKind};
+use super::YamlPrecheckError;
+use crate::config::problem::ConfigErrorStage;
 
 /// The tokens of a YAML text and the edits that make it parsable by quire.
 #[derive(Debug, Default)]
-pub struct Scanned {
-    pub tokens: Vec<Token>,
+pub struct YamlScanOutput {
+    pub tokens: Vec<YamlToken>,
     /// The edits to apply before quire parses the text, in source order.
-    pub edits: Vec<Edit>,
+    pub edits: Vec<YamlTextEdit>,
 }
 
 /// An opening `[` or `{` that has not been closed yet.
 #[derive(Debug, Clone, Copy)]
-struct Bracket {
-    sign: char,
-    at: Cursor,
+struct OpenFlowBracket {
+    character: char,
+    position: YamlScanPosition,
 }
 
 /// A tokenizer that checks YAML text before quire parses it.
-struct Scanner<'a> {
-    walk: Walker<'a>,
-    levels: Vec<usize>,
-    flow: Vec<Bracket>,
+struct YamlScanner<'a> {
+    reader: YamlCharReader<'a>,
+    indent_levels: Vec<usize>,
+    open_brackets: Vec<OpenFlowBracket>,
     /// Whether only comments and the document start marker have been seen so far.
-    fresh: bool,
+    at_document_start: bool,
     /// Column of the key or dash that the next value belongs to.
     parent: Option<usize>,
-    tokens: Vec<Token>,
-    edits: Vec<Edit>,
+    tokens: Vec<YamlToken>,
+    edits: Vec<YamlTextEdit>,
 }
 
-type Scan<T> = Result<T, Refusal>;
+type YamlScanResult<T> = Result<T, YamlPrecheckError>;
 
 /// Tokenizes `text`, which must not contain carriage returns or unprintable characters. Stops at the first
 /// error.
-pub fn scan(text: &str) -> Scan<Scanned> {
-    let mut scanner = Scanner::new(text);
-    while let Some(c) = scanner.walk.peek() {
+pub fn scan(text: &str) -> YamlScanResult<YamlScanOutput> {
+    let mut scanner = YamlScanner::new(text);
+    while let Some(c) = scanner.reader.peek() {
         scanner.token_at(c)?;
     }
-    if let Some(bracket) = scanner.flow.last() {
-        let text = format!("unclosed {:?}: the closing bracket is missing", bracket.sign);
-        return Err(at(Stage::Parse, bracket.at, text));
+    if let Some(bracket) = scanner.open_brackets.last() {
+        let text = format!("unclosed {:?}: the closing bracket is missing", bracket.character);
+        return Err(error_at(ConfigErrorStage::Parse, bracket.position, text));
     }
-    Ok(Scanned {
+    Ok(YamlScanOutput {
         tokens: scanner.tokens,
         edits: scanner.edits,
     })
 }
 
-fn at(stage: Stage, cursor: Cursor, text: impl Into<String>) -> Refusal {
-    refusal(stage, cursor.line, cursor.column + 1, text)
+fn error_at(stage: ConfigErrorStage, cursor: YamlScanPosition, text: impl Into<String>) -> YamlPrecheckError {
+    precheck_error(stage, cursor.line, cursor.column + 1, text)
 }
 
 /// Creates a tokenizer error at `cursor`.
-fn bad(cursor: Cursor, text: &str) -> Refusal {
-    at(Stage::Tokenizer, cursor, text)
+fn tokenizer_error(cursor: YamlScanPosition, text: &str) -> YamlPrecheckError {
+    error_at(ConfigErrorStage::Tokenizer, cursor, text)
 }
 
 fn is_blank(c: Option<char>) -> bool {
     matches!(c, Some(' ' | '\t' | '\n'))
 }
 
-fn is_flow(c: char) -> bool {
+fn is_flow_indicator(c: char) -> bool {
     matches!(c, '[' | ']' | '{' | '}' | ',')
 }
 
 /// Returns whether `c` can end a plain scalar.
-fn means_something(c: char) -> bool {
-    matches!(c, ' ' | '\t' | '\n' | ':' | '#') || is_flow(c)
+fn may_end_plain_scalar(c: char) -> bool {
+    matches!(c, ' ' | '\t' | '\n' | ':' | '#') || is_flow_indicator(c)
 }
 
 fn is_tag_char(c: char) -> bool {
@@ -88,15 +88,15 @@ fn is_tag_char(c: char) -> bool {
 }
 
 /// Error message for a tab character outside a quoted string.
-pub const UNQUOTED_TAB: &str = "tab characters are allowed only in quoted strings; use spaces";
+pub const UNQUOTED_TAB_MESSAGE: &str = "tab characters are allowed only in quoted strings; use spaces";
 
-impl<'a> Scanner<'a> {
-    fn new(text: &'a str) -> Scanner<'a> {
-        Scanner {
-            walk: Walker::new(text),
-            levels: vec![0],
-            flow: Vec::new(),
-            fresh: true,
+impl<'a> YamlScanner<'a> {
+    fn new(text: &'a str) -> YamlScanner<'a> {
+        YamlScanner {
+            reader: YamlCharReader::new(text),
+            indent_levels: vec![0],
+            open_brackets: Vec::new(),
+            at_document_start: true,
             parent: None,
             tokens: Vec::with_capacity(text.len() / 8),
             edits: Vec::new(),
@@ -104,67 +104,74 @@ impl<'a> Scanner<'a> {
     }
 
     /// Records a token that ends at the current position, and opens or closes indentation levels as needed.
-    fn push(&mut self, sign: Sign, start: Cursor) -> Scan<()> {
-        if self.flow.is_empty() {
-            self.fresh = false;
-            let current = self.levels.last().copied().unwrap_or(0);
+    fn push(&mut self, kind: YamlTokenKind, start: YamlScanPosition) -> YamlScanResult<()> {
+        if self.open_brackets.is_empty() {
+            self.at_document_start = false;
+            let current = self.indent_levels.last().copied().unwrap_or(0);
             if start.indent > current {
-                self.levels.push(start.indent);
+                self.indent_levels.push(start.indent);
             }
-            while self.levels.last().is_some_and(|level| *level > start.indent) {
-                self.levels.pop();
+            while self
+                .indent_levels
+                .last()
+                .is_some_and(|level| *level > start.indent)
+            {
+                self.indent_levels.pop();
             }
-            if self.levels.last() != Some(&start.indent) {
-                return Err(bad(start, "the indentation does not match any outer level"));
+            if self.indent_levels.last() != Some(&start.indent) {
+                return Err(tokenizer_error(
+                    start,
+                    "the indentation does not match any outer level",
+                ));
             }
         }
-        self.note(sign, start);
+        self.record_token(kind, start);
         Ok(())
     }
 
     /// Records a token without changing the indentation levels, as needed for comments and document start
     /// markers.
-    fn note(&mut self, sign: Sign, start: Cursor) {
-        self.tokens.push(Token {
-            sign,
+    fn record_token(&mut self, kind: YamlTokenKind, start: YamlScanPosition) {
+        self.tokens.push(YamlToken {
+            kind,
             start: start.offset,
-            end: self.walk.at.offset,
+            end: self.reader.position.offset,
             line: start.line,
             column: start.column,
-            level: self.levels.len(),
-            flow: self.flow.len(),
+            level: self.indent_levels.len(),
+            flow_depth: self.open_brackets.len(),
         });
     }
 
-    fn token_at(&mut self, c: char) -> Scan<()> {
-        let start = self.walk.at;
+    fn token_at(&mut self, c: char) -> YamlScanResult<()> {
+        let start = self.reader.position;
         match c {
             ' ' | '\n' => {
-                self.walk.skip_blanks();
+                self.reader.skip_blanks();
                 Ok(())
             }
             '-' => self.dash(start),
-            '?' => self.question(start),
+            '?' => self.question_mark(start),
             ':' => self.colon(start),
             '.' if start.indent == 0 => self.dot(start),
-            '%' if start.column != 0 => Err(bad(
+            '%' if start.column != 0 => Err(tokenizer_error(
                 start,
                 "`%` starts a YAML directive, which must be at the start of a line; put the value in quotes",
             )),
             '%' => {
-                self.walk.skip_line();
-                self.push(Sign::Other, start)
+                self.reader.skip_line();
+                self.push(YamlTokenKind::Other, start)
             }
             '#' => {
-                self.walk.skip_line();
-                self.note(Sign::Comment, start);
+                self.reader.skip_line();
+                self.record_token(YamlTokenKind::Comment, start);
                 Ok(())
             }
-            '@' | '`' => Err(bad(
+            '@' | '`' => Err(tokenizer_error(
                 start,
                 "a value that starts with '@' or '`' must be in quotes",
             )),
-            '\t' => Err(bad(start, UNQUOTED_TAB)),
+            '\t' => Err(tokenizer_error(start, UNQUOTED_TAB_MESSAGE)),
             '"' => self.double_quoted(start),
             '\'' => self.single_quoted(start),
             '!' => self.tag(start),
@@ -175,84 +182,89 @@ impl<'a> Scanner<'a> {
             ',' => self.comma(start),
             '|' | '>' => self.block(start, c == '>'),
             _ => {
-                self.walk.bump();
+                self.reader.bump();
                 self.plain(start)
             }
         }
     }
 
-    fn dash(&mut self, start: Cursor) -> Scan<()> {
-        self.walk.bump();
-        if self.walk.peek().is_none() || is_blank(self.walk.peek()) {
-            self.push(Sign::Dash, start)?;
+    fn dash(&mut self, start: YamlScanPosition) -> YamlScanResult<()> {
+        self.reader.bump();
+        if self.reader.peek().is_none() || is_blank(self.reader.peek()) {
+            self.push(YamlTokenKind::Dash, start)?;
             self.parent = Some(start.column);
-            self.walk.bump();
-            if self.walk.at.line == start.line {
-                self.walk.at.indent = self.walk.at.column;
+            self.reader.bump();
+            if self.reader.position.line == start.line {
+                self.reader.position.indent = self.reader.position.column;
             }
             return Ok(());
         }
         // Three dashes start a document. Fewer begin a plain scalar, as in `[a, -]` or `[sh, --]`.
-        if self.dashes() == 2 {
-            self.note(Sign::Other, start);
+        if self.skip_dashes() == 2 {
+            self.record_token(YamlTokenKind::Other, start);
             return Ok(());
         }
         // quire would consume the next character without checking whether it ends the scalar.
-        if self.walk.peek().is_some_and(means_something) {
+        if self.reader.peek().is_some_and(may_end_plain_scalar) {
             return self.replace_plain(start);
         }
         self.plain(start)
     }
 
     /// Consumes up to two dashes and returns their number.
-    fn dashes(&mut self) -> usize {
+    fn skip_dashes(&mut self) -> usize {
         let mut count = 0;
-        while count < 2 && self.walk.peek() == Some('-') {
-            self.walk.bump();
+        while count < 2 && self.reader.peek() == Some('-') {
+            self.reader.bump();
             count += 1;
         }
         count
     }
 
-    fn question(&mut self, start: Cursor) -> Scan<()> {
-        self.walk.bump();
-        match self.walk.bump() {
-            Some(' ' | '\t' | '\n') | None => self.push(Sign::Other, start),
+    fn question_mark(&mut self, start: YamlScanPosition) -> YamlScanResult<()> {
+        self.reader.bump();
+        match self.reader.bump() {
+            Some(' ' | '\t' | '\n') | None => self.push(YamlTokenKind::Other, start),
             Some(_) => self.plain(start),
         }
     }
 
-    fn colon(&mut self, start: Cursor) -> Scan<()> {
-        self.walk.bump();
-        let next = self.walk.peek();
-        if !self.flow.is_empty() {
-            if is_blank(next) || next.is_some_and(is_flow) {
-                return self.push(Sign::Colon, start);
+    fn colon(&mut self, start: YamlScanPosition) -> YamlScanResult<()> {
+        self.reader.bump();
+        let next = self.reader.peek();
+        if !self.open_brackets.is_empty() {
+            if is_blank(next) || next.is_some_and(is_flow_indicator) {
+                return self.push(YamlTokenKind::Colon, start);
             }
-            return Err(bad(
+            return Err(tokenizer_error(
                 start,
                 "add a space after the colon, or put the value in quotes",
             ));
         }
         if next.is_some() && !is_blank(next) {
-            self.walk.bump();
+            self.reader.bump();
             return self.plain(start);
         }
         self.block_colon(start)?;
-        self.walk.bump();
+        self.reader.bump();
         Ok(())
     }
 
     /// Records a colon that follows a key outside brackets.
-    fn block_colon(&mut self, start: Cursor) -> Scan<()> {
-        self.push(Sign::Colon, start)?;
-        self.parent = self.levels.last().copied();
+    fn block_colon(&mut self, start: YamlScanPosition) -> YamlScanResult<()> {
+        self.push(YamlTokenKind::Colon, start)?;
+        self.parent = self.indent_levels.last().copied();
         Ok(())
     }
 
     /// Records a token that ends at `end`, when the whitespace after it has already been skipped.
-    fn push_until(&mut self, sign: Sign, start: Cursor, end: Cursor) -> Scan<()> {
-        self.push(sign, start)?;
+    fn push_until(
+        &mut self,
+        kind: YamlTokenKind,
+        start: YamlScanPosition,
+        end: YamlScanPosition,
+    ) -> YamlScanResult<()> {
+        self.push(kind, start)?;
         if let Some(token) = self.tokens.last_mut() {
             token.end = end.offset;
         }
@@ -261,101 +273,104 @@ impl<'a> Scanner<'a> {
 
     /// Scans a tag. A tag ends at whitespace. Inside brackets it also ends at a comma or bracket, unlike in
     /// quire.
-    fn tag(&mut self, start: Cursor) -> Scan<()> {
-        self.walk.bump();
-        while let Some(c) = self.walk.peek() {
-            if is_blank(Some(c)) || (is_flow(c) && !self.flow.is_empty()) {
+    fn tag(&mut self, start: YamlScanPosition) -> YamlScanResult<()> {
+        self.reader.bump();
+        while let Some(c) = self.reader.peek() {
+            if is_blank(Some(c)) || (is_flow_indicator(c) && !self.open_brackets.is_empty()) {
                 break;
             }
             if !is_tag_char(c) {
-                return Err(bad(
-                    self.walk.at,
+                return Err(tokenizer_error(
+                    self.reader.position,
                     "invalid character in tag name; a YAML tag such as `!Sh` ends at a space, so \
                      add one after it, or quote a value that starts with `!`",
                 ));
             }
-            self.walk.bump();
+            self.reader.bump();
         }
-        if self.walk.peek().is_some_and(|c| matches!(c, '[' | '{')) {
-            return Err(bad(
-                self.walk.at,
+        if self.reader.peek().is_some_and(|c| matches!(c, '[' | '{')) {
+            return Err(tokenizer_error(
+                self.reader.position,
                 "invalid character in tag name; add a space after the tag",
             ));
         }
-        self.push(Sign::Tag, start)
+        self.push(YamlTokenKind::Tag, start)
     }
 
-    fn name(&mut self) {
-        self.walk.bump();
+    fn skip_anchor_name(&mut self) {
+        self.reader.bump();
         while self
-            .walk
+            .reader
             .peek()
-            .is_some_and(|c| !is_blank(Some(c)) && !is_flow(c))
+            .is_some_and(|c| !is_blank(Some(c)) && !is_flow_indicator(c))
         {
-            self.walk.bump();
+            self.reader.bump();
         }
     }
 
-    fn anchor(&mut self, start: Cursor) -> Scan<()> {
-        self.name();
-        if self.walk.peek().is_some_and(is_flow) {
-            return Err(bad(
-                self.walk.at,
+    fn anchor(&mut self, start: YamlScanPosition) -> YamlScanResult<()> {
+        self.skip_anchor_name();
+        if self.reader.peek().is_some_and(is_flow_indicator) {
+            return Err(tokenizer_error(
+                self.reader.position,
                 "invalid character in anchor name; a YAML `&anchor` must be followed by a space, \
                  not by a bracket or a comma",
             ));
         }
-        if self.walk.at.offset - start.offset < 2 {
-            return Err(bad(start, "expected an anchor name after `&`"));
+        if self.reader.position.offset - start.offset < 2 {
+            return Err(tokenizer_error(start, "expected an anchor name after `&`"));
         }
-        self.push(Sign::Anchor, start)
+        self.push(YamlTokenKind::Anchor, start)
     }
 
-    fn alias(&mut self, start: Cursor) -> Scan<()> {
-        self.name();
-        if self.walk.at.offset - start.offset < 2 {
-            return Err(bad(
+    fn alias(&mut self, start: YamlScanPosition) -> YamlScanResult<()> {
+        self.skip_anchor_name();
+        if self.reader.position.offset - start.offset < 2 {
+            return Err(tokenizer_error(
                 start,
                 "expected an alias name after `*`; put a value that starts with `*` in quotes",
             ));
         }
-        self.push(Sign::Alias, start)
+        self.push(YamlTokenKind::Alias, start)
     }
 
-    fn open(&mut self, start: Cursor, sign: char) -> Scan<()> {
-        self.walk.bump();
-        self.push(Sign::Open, start)?;
-        self.flow.push(Bracket { sign, at: start });
+    fn open(&mut self, start: YamlScanPosition, character: char) -> YamlScanResult<()> {
+        self.reader.bump();
+        self.push(YamlTokenKind::Open, start)?;
+        self.open_brackets.push(OpenFlowBracket {
+            character,
+            position: start,
+        });
         Ok(())
     }
 
-    fn close(&mut self, start: Cursor, sign: char) -> Scan<()> {
-        let wanted = match self.flow.last().map(|bracket| bracket.sign) {
+    fn close(&mut self, start: YamlScanPosition, character: char) -> YamlScanResult<()> {
+        let expected = match self.open_brackets.last().map(|bracket| bracket.character) {
             Some('[') => ']',
             Some(_) => '}',
             None => {
-                return Err(at(
-                    Stage::Parse,
+                return Err(error_at(
+                    ConfigErrorStage::Parse,
                     start,
-                    format!("unexpected {sign:?} without an opening bracket"),
+                    format!("unexpected {character:?} without an opening bracket"),
                 ))
             }
         };
-        if sign != wanted {
-            let text = format!("expected {wanted:?} before {sign:?}");
-            return Err(at(Stage::Parse, start, text));
+        if character != expected {
+            let text = format!("expected {expected:?} before {character:?}");
+            return Err(error_at(ConfigErrorStage::Parse, start, text));
         }
         self.fill_null();
-        self.walk.bump();
-        self.push(Sign::Close, start)?;
-        self.flow.pop();
+        self.reader.bump();
+        self.push(YamlTokenKind::Close, start)?;
+        self.open_brackets.pop();
         Ok(())
     }
 
-    fn comma(&mut self, start: Cursor) -> Scan<()> {
+    fn comma(&mut self, start: YamlScanPosition) -> YamlScanResult<()> {
         self.fill_null();
-        self.walk.bump();
-        self.push(Sign::Other, start)
+        self.reader.bump();
+        self.push(YamlTokenKind::Other, start)
     }
 
     /// Inserts a null after a tag or colon that has no value inside brackets. YAML allows the omission, but
@@ -365,11 +380,14 @@ impl<'a> Scanner<'a> {
             .tokens
             .iter()
             .rev()
-            .find(|t| t.sign != Sign::Comment)
+            .find(|t| t.kind != YamlTokenKind::Comment)
             .copied();
-        let waits = |t: &Token| matches!(t.sign, Sign::Tag | Sign::Colon) && t.flow == self.flow.len();
-        if let Some(last) = last.filter(waits) {
-            self.edits.push(Edit::Null(last));
+        let lacks_value = |t: &YamlToken| {
+            matches!(t.kind, YamlTokenKind::Tag | YamlTokenKind::Colon)
+                && t.flow_depth == self.open_brackets.len()
+        };
+        if let Some(last) = last.filter(lacks_value) {
+            self.edits.push(YamlTextEdit::Null(last));
         }
     }
 }

@@ -2,23 +2,23 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use crate::lithos::config::{Container, Sandbox};
-use crate::lithos::knot::decide::design::{Generated, Network};
-use crate::lithos::knot::decide::sources::Facts;
+use crate::lithos::config::{LithosContainerConfig, SandboxConfig};
+use crate::lithos::knot::decide::design::{ContainerNetworkMode, GeneratedContainerFile};
+use crate::lithos::knot::decide::sources::HostAndImageFacts;
 
 /// The host data from which a container's `/etc/hosts` and `/etc/resolv.conf` are generated.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Texts {
+pub struct HostResolverFiles {
     /// Contents of the sandbox's `hosts-file`, if the container copies it.
     pub hosts: Option<Vec<u8>>,
     /// Contents and mode of the sandbox's `resolv-conf`, if the container copies it.
     pub resolv_conf: Option<(Vec<u8>, u32)>,
     /// The host's `IP HOSTNAME` line, if `public-hostname` is enabled.
-    pub public: Option<String>,
+    pub public_hostname_entry: Option<String>,
 }
 
 /// Returns `true` if the container's `/etc/hosts` should include the host's name.
-pub fn wants_public(container: &Container) -> bool {
+pub fn includes_public_hostname(container: &LithosContainerConfig) -> bool {
     let file = &container.hosts_file;
     file.public_hostname.unwrap_or(!file.copy_from_host)
 }
@@ -26,14 +26,16 @@ pub fn wants_public(container: &Container) -> bool {
 /// Returns the first IPv4 address, or else the first IPv6 address. IPv6 link-local addresses are skipped,
 /// because a hosts file cannot name their interface.
 pub fn public_address(addresses: impl Iterator<Item = IpAddr>) -> Option<IpAddr> {
-    let of_link = |ip: &IpAddr| matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
+    let is_link_local = |ip: &IpAddr| matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
     // `min_by_key` returns the first of equal elements, which preserves the resolver's order.
-    addresses.filter(|ip| !of_link(ip)).min_by_key(IpAddr::is_ipv6)
+    addresses
+        .filter(|ip| !is_link_local(ip))
+        .min_by_key(IpAddr::is_ipv6)
 }
 
 /// Returns `true` if the `resolv.conf` in `text` lists only the systemd-resolved stub, which is reachable
 /// only from the host's network namespace.
-pub fn asks_systemd(text: &[u8]) -> bool {
+pub fn uses_only_systemd_stub(text: &[u8]) -> bool {
     let text = String::from_utf8_lossy(text);
     let mut servers = text.lines().filter_map(|line| {
         let mut words = line.split_whitespace();
@@ -53,10 +55,10 @@ pub fn asks_systemd(text: &[u8]) -> bool {
 /// Returns the `IP NAME` hosts entry that lets a container resolve its own hostname, if it has one.
 ///
 /// A container without its own address uses 127.0.1.1, as Debian does, because 127.0.0.1 is `localhost`.
-pub fn own_line(name: Option<&String>, network: &Network) -> Option<String> {
+pub fn container_hosts_entry(name: Option<&String>, network: &ContainerNetworkMode) -> Option<String> {
     let ip = match network {
-        Network::Bridged(attachment, _) => attachment.address.ip,
-        Network::Host | Network::Loopback => Ipv4Addr::new(127, 0, 1, 1).into(),
+        ContainerNetworkMode::Bridged(attachment, _) => attachment.address.ip,
+        ContainerNetworkMode::Host | ContainerNetworkMode::Loopback => Ipv4Addr::new(127, 0, 1, 1).into(),
     };
     name.map(|name| format!("{ip} {name}"))
 }
@@ -65,32 +67,32 @@ pub fn own_line(name: Option<&String>, network: &Network) -> Option<String> {
 /// the container itself.
 ///
 /// Fails if a file has `mount: true` but cannot be mounted.
-pub fn files(
-    sandbox: &Sandbox,
-    container: &Container,
-    facts: &Facts,
-    own: Option<String>,
-) -> Result<Vec<Generated>, String> {
+pub fn generate_files(
+    sandbox: &SandboxConfig,
+    container: &LithosContainerConfig,
+    facts: &HostAndImageFacts,
+    self_entry: Option<String>,
+) -> Result<Vec<GeneratedContainerFile>, String> {
     let mut files = Vec::new();
-    if let Some((content, mode)) = &facts.texts.resolv_conf {
-        files.push(Generated {
+    if let Some((content, mode)) = &facts.resolver_files.resolv_conf {
+        files.push(GeneratedContainerFile {
             name: "resolv.conf",
             target: None,
             mode: *mode,
             content: content.clone(),
         });
     }
-    files.extend(hosts(sandbox, container, facts, own));
+    files.extend(generate_hosts(sandbox, container, facts, self_entry));
     let (resolv_conf, hosts_file) = (container.resolv_conf.mount, container.hosts_file.mount);
-    for (key, name, wish, possible) in [
+    for (key, name, should_mount, can_mount) in [
         ("resolv-conf", "resolv.conf", resolv_conf, facts.has_resolv_conf),
         ("hosts-file", "hosts", hosts_file, facts.has_hosts),
     ] {
-        let made = files.iter_mut().find(|file| file.name == name);
-        match (wish, made) {
+        let generated = files.iter_mut().find(|file| file.name == name);
+        match (should_mount, generated) {
             (Some(false), _) | (None, None) => {}
-            (None, Some(file)) => file.target = possible.then(|| format!("/etc/{name}").into()),
-            (Some(true), Some(file)) if possible => file.target = Some(format!("/etc/{name}").into()),
+            (None, Some(file)) => file.target = can_mount.then(|| format!("/etc/{name}").into()),
+            (Some(true), Some(file)) if can_mount => file.target = Some(format!("/etc/{name}").into()),
             (Some(true), Some(_)) => {
                 return Err(format!(
                     "{key}: `mount: true` needs a regular file /etc/{name} in the image; add an empty one"
@@ -107,10 +109,15 @@ pub fn files(
     Ok(files)
 }
 
-fn hosts(sandbox: &Sandbox, container: &Container, facts: &Facts, own: Option<String>) -> Option<Generated> {
+fn generate_hosts(
+    sandbox: &SandboxConfig,
+    container: &LithosContainerConfig,
+    facts: &HostAndImageFacts,
+    self_entry: Option<String>,
+) -> Option<GeneratedContainerFile> {
     let file = &container.hosts_file;
     let mut content = Vec::new();
-    if let Some(text) = &facts.texts.hosts {
+    if let Some(text) = &facts.resolver_files.hosts {
         content.extend_from_slice(text);
         content.push(b'\n');
     }
@@ -119,12 +126,12 @@ fn hosts(sandbox: &Sandbox, container: &Container, facts: &Facts, own: Option<St
     if localhost {
         lines.push("127.0.0.1 localhost.localdomain localhost".to_string());
     }
-    lines.extend(facts.texts.public.clone());
-    let more = &sandbox.additional_hosts;
-    lines.extend(more.iter().map(|(name, ip)| format!("{ip} {name}")));
+    lines.extend(facts.resolver_files.public_hostname_entry.clone());
+    let additional = &sandbox.additional_hosts;
+    lines.extend(additional.iter().map(|(name, ip)| format!("{ip} {name}")));
     // The container's own entry alone does not justify replacing the image's file.
     if !content.is_empty() || !lines.is_empty() {
-        lines.extend(own);
+        lines.extend(self_entry);
     }
     for line in lines {
         content.extend_from_slice(line.as_bytes());
@@ -133,7 +140,7 @@ fn hosts(sandbox: &Sandbox, container: &Container, facts: &Facts, own: Option<St
     if content.is_empty() {
         return None;
     }
-    Some(Generated {
+    Some(GeneratedContainerFile {
         name: "hosts",
         target: None,
         mode: 0o644,
@@ -146,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn systemd_is_known_by_its_addresses() {
+    fn detects_systemd_stub_by_address() {
         for (text, expected) in [
             ("# by systemd\nnameserver 127.0.0.53\noptions edns0\n", true),
             ("nameserver\t127.0.0.54", true),
@@ -154,12 +161,12 @@ mod tests {
             ("nameserver 127.0.0.1", false),
             ("search example.org\n#nameserver 127.0.0.53", false),
         ] {
-            assert_eq!(asks_systemd(text.as_bytes()), expected, "{text}");
+            assert_eq!(uses_only_systemd_stub(text.as_bytes()), expected, "{text}");
         }
     }
 
     #[test]
-    fn public_address_is_ipv4_where_there_is_one() {
+    fn public_address_prefers_ipv4() {
         let chosen = |texts: &[&str]| {
             public_address(texts.iter().map(|text| text.parse().unwrap())).map(|ip| ip.to_string())
         };

@@ -10,84 +10,87 @@ use std::path::{Path, PathBuf};
 use nix::fcntl::OFlag;
 
 use crate::lithos::config::sandbox::output_log_name;
-use crate::lithos::config::{self, Container, Master, ProcessKind, Sandbox};
-use crate::lithos::image::{trust::Look, Image};
-use crate::lithos::instance::origin::Origin;
-use crate::lithos::instance::{Instance, InstanceName};
-use crate::lithos::knot::decide::account::Account;
+use crate::lithos::config::{self, LithosContainerConfig, MasterConfig, ProcessKind, SandboxConfig};
+use crate::lithos::image::{trust::ImageVerificationMode, OpenedImage};
+use crate::lithos::instance::origin::ContainerConfigFingerprints;
+use crate::lithos::instance::{InstanceConfig, InstanceName};
+use crate::lithos::knot::decide::account::ContainerUserAccount;
 use crate::lithos::knot::decide::compose::compose;
-use crate::lithos::knot::decide::design::Design;
+use crate::lithos::knot::decide::design::ContainerSpec;
 use crate::lithos::knot::decide::hosts;
-use crate::lithos::knot::decide::sources::{Facts, Sources};
-use crate::lithos::knot::decide::timezone::Zone;
+use crate::lithos::knot::decide::sources::{ContainerSpecInputs, HostAndImageFacts};
+use crate::lithos::knot::decide::timezone::ContainerTimeZone;
 use crate::lithos::{image, policy};
-use crate::sys::fs::Kind;
+use crate::sys::fs::FileKind;
 use crate::sys::names;
-use crate::sys::passing::Passage;
-use crate::sys::path::Root;
+use crate::sys::passing::FdPassingSocket;
+use crate::sys::path::ConfinedRoot;
 
 /// Maximum size of the initial buffer for reading a file.
-const LARGE: usize = 1 << 20;
+const MAX_PREALLOCATED_BYTES: usize = 1 << 20;
 
 /// The parsed configuration files and the open image of one container.
 #[derive(Debug)]
-pub struct Loaded {
+pub struct LoadedContainerConfig {
     /// The container name.
     pub name: InstanceName,
     /// The host-wide settings.
-    pub master: Master,
+    pub master: MasterConfig,
     /// The sandbox file.
-    pub sandbox: Sandbox,
+    pub sandbox: SandboxConfig,
     /// The container file from the image.
-    pub container: Container,
+    pub container: LithosContainerConfig,
     /// The instance configuration from the processes file.
-    pub instance: Instance,
-    pub image: Image,
+    pub instance: InstanceConfig,
+    pub image: OpenedImage,
     /// Fingerprints of the loaded files and image.
-    pub origin: Origin,
+    pub fingerprints: ContainerConfigFingerprints,
 }
 
 /// Loads the configuration of the container `name`, whose instance configuration is `json`. Each error line
 /// names a file and a problem.
-pub fn load(master_path: &Path, name: &str, json: &str) -> Result<Loaded, String> {
+pub fn load(master_path: &Path, name: &str, json: &str) -> Result<LoadedContainerConfig, String> {
     let name = InstanceName::parse(name)
         .ok_or_else(|| format!("--name: invalid container name {name:?}; expected SANDBOX/PROCESS.NUMBER"))?;
-    let instance = Instance::parse(json).map_err(|e| format!("--config: {e}"))?;
-    let (master, of_master): (Master, _) = config::read_marked(master_path).map_err(|e| e.to_string())?;
+    let instance = InstanceConfig::parse(json).map_err(|e| format!("--config: {e}"))?;
+    let (master, master_fingerprint): (MasterConfig, _) =
+        config::read_with_fingerprint(master_path).map_err(|e| e.to_string())?;
     let file = master
         .sandboxes_dir(master_path)
         .join(format!("{}.yaml", name.sandbox));
-    let (sandbox, of_sandbox): (Sandbox, _) = config::read_marked(&file).map_err(|e| e.to_string())?;
+    let (sandbox, sandbox_fingerprint): (SandboxConfig, _) =
+        config::read_with_fingerprint(&file).map_err(|e| e.to_string())?;
     // Validate the image name before opening it, so that it cannot point outside `image-dir`.
-    policy::require(policy::check_image(&sandbox, &instance))?;
-    let image = image::open(&master, &sandbox, &instance.image, Look::Everything)?;
-    let (container, of_container) = image::read_container_marked(&image.root, &instance.config)?;
-    Ok(Loaded {
+    policy::ensure_no_violations(policy::check_image(&sandbox, &instance))?;
+    let image = image::open(&master, &sandbox, &instance.image, ImageVerificationMode::Full)?;
+    let (container, container_fingerprint) =
+        image::read_container_with_fingerprint(&image.root, &instance.config)?;
+    Ok(LoadedContainerConfig {
         name,
         master,
         sandbox,
         container,
         instance,
-        origin: Origin {
-            container: of_container,
-            sandbox: of_sandbox,
-            master: of_master,
+        fingerprints: ContainerConfigFingerprints {
+            container: container_fingerprint,
+            sandbox: sandbox_fingerprint,
+            master: master_fingerprint,
             image: image.identity,
         },
         image,
     })
 }
 
-impl Loaded {
+impl LoadedContainerConfig {
     /// Validates the configuration and builds the container spec. `arguments` are appended to those in the
     /// container file.
-    pub fn design(&self, arguments: &[String], term: Option<String>) -> Result<Design, String> {
+    pub fn build_spec(&self, arguments: &[String], term: Option<String>) -> Result<ContainerSpec, String> {
         let name = self.name.to_string();
         let mut values = policy::check(&self.sandbox, &self.container, &self.instance, &self.name)
-            .map_err(|broken| policy::joined(&broken))?;
+            .map_err(|violations| policy::join_violations(&violations))?;
         values.arguments.extend_from_slice(arguments);
-        let facts = self.facts(term)?;
-        let mut design = compose(&Sources {
+        let facts = self.gather_facts(term)?;
+        let mut spec = compose(&ContainerSpecInputs {
             name: &name,
             master: &self.master,
             sandbox: &self.sandbox,
@@ -101,59 +104,62 @@ impl Loaded {
         if self.instance.kind == ProcessKind::Command {
             // Commands have no liveness check, because their caller monitors them. In a container file for
             // both kinds, `health` applies only to the daemon.
-            design.supervision.health = None;
+            spec.supervision.health = None;
         }
-        Ok(design)
+        Ok(spec)
     }
 
     /// Returns `true` for a daemon started by `lithos_tree`, and `false` for commands and manually started
     /// containers, for which a user is waiting.
-    pub fn is_of_tree(&self, channel: Option<&Passage>) -> bool {
+    pub fn is_supervised_by_tree(&self, channel: Option<&FdPassingSocket>) -> bool {
         channel.is_some() && self.instance.kind == ProcessKind::Daemon
     }
 
-    fn facts(&self, term: Option<String>) -> Result<Facts, String> {
+    fn gather_facts(&self, term: Option<String>) -> Result<HostAndImageFacts, String> {
         let image = &self.image.root;
         let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW;
         let etc = image.open_with("/etc", flags, 0);
-        let etc = etc.ok().map(|fd| Root::from_fd(fd, "/etc".into()));
-        let ordinary = |name: &str| {
+        let etc = etc.ok().map(|fd| ConfinedRoot::from_fd(fd, "/etc".into()));
+        let is_regular_file = |name: &str| {
             let found = etc.as_ref().map(|etc| etc.lstat(name));
-            matches!(found, Some(Ok(about)) if about.kind() == Kind::File)
+            matches!(found, Some(Ok(metadata)) if metadata.kind() == FileKind::File)
         };
         let zone = self.container.timezone.as_ref();
-        let zone = zone.map(|name| Zone::find(name, image)).transpose()?;
+        let zone = zone
+            .map(|name| ContainerTimeZone::load(name, image))
+            .transpose()?;
         let ids = policy::effective_ids(&self.sandbox, &self.container);
-        let account = ids.map(|ids| Account::of(image, etc.as_ref(), &self.container, ids));
-        Ok(Facts {
+        let account = ids.map(|ids| ContainerUserAccount::look_up(image, etc.as_ref(), &self.container, ids));
+        Ok(HostAndImageFacts {
             account: account.unwrap_or_default(),
-            has_hosts: ordinary("hosts"),
-            has_resolv_conf: ordinary("resolv.conf"),
-            has_localtime: zone.is_some() && ordinary("localtime"),
+            has_hosts: is_regular_file("hosts"),
+            has_resolv_conf: is_regular_file("resolv.conf"),
+            has_localtime: zone.is_some() && is_regular_file("localtime"),
             zone,
-            texts: self.texts()?,
+            resolver_files: self.read_resolver_files()?,
             has_shm: self.master.devfs_dir.join("shm").is_dir(),
             term,
         })
     }
 
-    fn texts(&self) -> Result<hosts::Texts, String> {
-        let read = |path: &PathBuf| read_text(path).map_err(|e| format!("{}: {e}", path.display()));
-        let mut texts = hosts::Texts::default();
+    fn read_resolver_files(&self) -> Result<hosts::HostResolverFiles, String> {
+        let read = |path: &PathBuf| read_with_mode(path).map_err(|e| format!("{}: {e}", path.display()));
+        let mut texts = hosts::HostResolverFiles::default();
         if self.container.hosts_file.copy_from_host {
             texts.hosts = Some(read(&self.sandbox.hosts_file)?.0);
         }
         if self.container.resolv_conf.copy_from_host {
             let mut file = read(&self.sandbox.resolv_conf)?;
-            if self.sandbox.bridged_network.is_some() && hosts::asks_systemd(&file.0) {
+            if self.sandbox.bridged_network.is_some() && hosts::uses_only_systemd_stub(&file.0) {
                 // Use the upstream servers of systemd-resolved. If that file is unreadable, keep the
                 // sandbox's `resolv-conf`.
-                file.0 = read_text(Path::new(BEHIND_SYSTEMD)).map_or(file.0, |(text, _)| text);
+                file.0 =
+                    read_with_mode(Path::new(SYSTEMD_UPSTREAM_RESOLV_CONF)).map_or(file.0, |(text, _)| text);
             }
             texts.resolv_conf = Some(file);
         }
-        if hosts::wants_public(&self.container) {
-            texts.public = Some(public_name()?);
+        if hosts::includes_public_hostname(&self.container) {
+            texts.public_hostname_entry = Some(public_hostname_entry()?);
         }
         Ok(texts)
     }
@@ -167,13 +173,15 @@ impl Loaded {
 }
 
 /// The file that lists the upstream DNS servers of systemd-resolved. See systemd-resolved.service(8).
-const BEHIND_SYSTEMD: &str = "/run/systemd/resolve/resolv.conf";
+const SYSTEMD_UPSTREAM_RESOLV_CONF: &str = "/run/systemd/resolve/resolv.conf";
 
 /// Returns the contents and permission bits of a host file.
-fn read_text(path: &Path) -> io::Result<(Vec<u8>, u32)> {
+fn read_with_mode(path: &Path) -> io::Result<(Vec<u8>, u32)> {
     let mut file = File::open(path)?;
     let metadata = file.metadata()?;
-    let size = usize::try_from(metadata.len()).unwrap_or(0).min(LARGE);
+    let size = usize::try_from(metadata.len())
+        .unwrap_or(0)
+        .min(MAX_PREALLOCATED_BYTES);
     let mut content = vec![0; size + 1];
     let read = file.read(&mut content)?;
     content.truncate(read);
@@ -185,7 +193,7 @@ fn read_text(path: &Path) -> io::Result<(Vec<u8>, u32)> {
 }
 
 /// Resolves the host's name and returns an `IP HOSTNAME` line for `/etc/hosts`.
-pub fn public_name() -> Result<String, String> {
+pub fn public_hostname_entry() -> Result<String, String> {
     let name = nix::unistd::gethostname().map_err(|e| {
         format!(
             "cannot get the hostname: {e}; public-hostname needs it, so check that uname(2) is allowed or \
@@ -193,13 +201,13 @@ pub fn public_name() -> Result<String, String> {
         )
     })?;
     let name = name.to_string_lossy().into_owned();
-    let found = names::addresses(&name, 0).map_err(|e| {
+    let addresses = names::resolve(&name, 0).map_err(|e| {
         format!(
             "public-hostname: cannot resolve the hostname {name}: {e}; add the name to /etc/hosts on \
              the host"
         )
     })?;
-    match hosts::public_address(found.iter().map(SocketAddr::ip)) {
+    match hosts::public_address(addresses.iter().map(SocketAddr::ip)) {
         Some(ip) => Ok(format!("{ip} {name}")),
         None => Err(format!(
             "public-hostname: the hostname {name} does not resolve to an address that can be used in \

@@ -8,7 +8,7 @@
 
 use std::io;
 
-use crate::sys::seccomp::{allow_only, Condition, Exception, TYPING};
+use crate::sys::seccomp::{allow_only, SeccompRule, SyscallArgCondition, TTY_INJECTION_IOCTLS};
 
 /// The clone(2) flags that create namespaces. They would let a service become root in its own namespace and
 /// reach privileged kernel code.
@@ -27,7 +27,7 @@ const NEW_NAMESPACES: u32 = (libc::CLONE_NEWNS
 /// `adjtimex` and `clock_adjtime` are allowed for reading the clock's status. Changing the clock needs a
 /// capability that no container has.
 #[rustfmt::skip]
-const COMMON: &[i64] = &[
+const COMMON_SYSCALLS: &[i64] = &[
     libc::SYS_accept, libc::SYS_accept4, libc::SYS_adjtimex, libc::SYS_bind, libc::SYS_brk, libc::SYS_capget, libc::SYS_capset,
     libc::SYS_chdir, libc::SYS_chroot, libc::SYS_clock_adjtime, libc::SYS_clock_getres, libc::SYS_clock_gettime,
     libc::SYS_clock_nanosleep, libc::SYS_clone, libc::SYS_close, libc::SYS_close_range, libc::SYS_connect,
@@ -89,9 +89,9 @@ const COMMON: &[i64] = &[
 /// Allowed system calls from Linux 6.5 to 6.13, which have the same numbers on every architecture: cachestat,
 /// fchmodat2, map_shadow_stack, futex_wake, futex_wait, futex_requeue, statmount, listmount, mseal,
 /// setxattrat, getxattrat, listxattrat and removexattrat.
-const NEWER: &[i64] = &[451, 452, 453, 454, 455, 456, 457, 458, 462, 463, 464, 465, 466];
+const RECENT_SYSCALLS: &[i64] = &[451, 452, 453, 454, 455, 456, 457, 458, 462, 463, 464, 465, 466];
 /// `lsm_get_self_attr` and related system calls. They fail with `ENOSYS`, as if the kernel lacked them.
-const LSM: [i64; 3] = [459, 460, 461];
+const LSM_SYSCALLS: [i64; 3] = [459, 460, 461];
 
 /// System call number of io_pgetevents(2), added in Linux 4.18.
 #[cfg(target_arch = "x86_64")]
@@ -117,21 +117,21 @@ const OLDER: &[i64] = &[libc::SYS_newfstatat, libc::SYS_renameat];
 
 /// Rules that block certain arguments of allowed system calls, or return a specific error that programs can
 /// handle.
-const EXCEPTIONS: &[Exception] = &[
-    Exception::when(libc::SYS_clone, Condition::bits(0, NEW_NAMESPACES)),
+const EXCEPTIONS: &[SeccompRule] = &[
+    SeccompRule::deny_if(libc::SYS_clone, SyscallArgCondition::any_bits(0, NEW_NAMESPACES)),
     // seccomp cannot inspect the arguments of `clone3`. On `ENOSYS`, the C library falls back to `clone`.
-    Exception::always(libc::SYS_clone3, libc::ENOSYS),
-    Exception::always(LSM[0], libc::ENOSYS),
-    Exception::always(LSM[1], libc::ENOSYS),
-    Exception::always(LSM[2], libc::ENOSYS),
-    rare_sockets(libc::SYS_socket, 0),
-    rare_sockets(libc::SYS_socket, 1),
-    rare_sockets(libc::SYS_socket, 2),
-    rare_sockets(libc::SYS_socketpair, 0),
-    rare_sockets(libc::SYS_socketpair, 1),
-    rare_sockets(libc::SYS_socketpair, 2),
-    Exception::when(libc::SYS_ioctl, TYPING[0]),
-    Exception::when(libc::SYS_ioctl, TYPING[1]),
+    SeccompRule::always(libc::SYS_clone3, libc::ENOSYS),
+    SeccompRule::always(LSM_SYSCALLS[0], libc::ENOSYS),
+    SeccompRule::always(LSM_SYSCALLS[1], libc::ENOSYS),
+    SeccompRule::always(LSM_SYSCALLS[2], libc::ENOSYS),
+    block_socket_families(libc::SYS_socket, 0),
+    block_socket_families(libc::SYS_socket, 1),
+    block_socket_families(libc::SYS_socket, 2),
+    block_socket_families(libc::SYS_socketpair, 0),
+    block_socket_families(libc::SYS_socketpair, 1),
+    block_socket_families(libc::SYS_socketpair, 2),
+    SeccompRule::deny_if(libc::SYS_ioctl, TTY_INJECTION_IOCTLS[0]),
+    SeccompRule::deny_if(libc::SYS_ioctl, TTY_INJECTION_IOCTLS[1]),
 ];
 
 /// Returns a rule that blocks one of the three ranges of socket families outside unix, inet, inet6, netlink
@@ -139,16 +139,19 @@ const EXCEPTIONS: &[Exception] = &[
 ///
 /// The blocked families either autoload modules for rare protocols (ax25, rds, tipc, rxrpc), reach outside
 /// the container (vsock), or expose kernel interfaces (alg).
-const fn rare_sockets(call: i64, part: usize) -> Exception {
+const fn block_socket_families(call: i64, range_index: usize) -> SeccompRule {
     const FAMILIES: [(u32, u32); 3] = [(3, 9), (11, 15), (18, u32::MAX)];
-    Exception::when(call, Condition::within(0, FAMILIES[part].0, FAMILIES[part].1))
+    SeccompRule::deny_if(
+        call,
+        SyscallArgCondition::within(0, FAMILIES[range_index].0, FAMILIES[range_index].1),
+    )
 }
 
 /// Installs the seccomp filter for this process and all its descendants. `no_new_privs` must already be set.
 ///
 /// See `allow_only` for the possible errors.
 pub fn install() -> io::Result<()> {
-    allow_only(&[COMMON, NEWER, OLDER], EXCEPTIONS)
+    allow_only(&[COMMON_SYSCALLS, RECENT_SYSCALLS, OLDER], EXCEPTIONS)
 }
 
 #[cfg(test)]
@@ -157,7 +160,7 @@ mod tests {
 
     #[test]
     fn dangerous_calls_are_not_listed() {
-        let all = [COMMON, NEWER, OLDER].concat();
+        let all = [COMMON_SYSCALLS, RECENT_SYSCALLS, OLDER].concat();
         for call in [
             libc::SYS_mount,
             libc::SYS_umount2,

@@ -7,16 +7,20 @@ use std::os::fd::{AsFd, BorrowedFd};
 
 use log::Level;
 
-use crate::lithos::knot::decide::design::Network;
-use crate::lithos::knot::watch::report::Report;
-use crate::lithos::network::{self, Claim};
+use crate::lithos::knot::decide::design::ContainerNetworkMode;
+use crate::lithos::knot::watch::report::ContainerLogger;
+use crate::lithos::network::{self, PendingIpAnnouncement};
 
 /// Attaches the network namespace of the process `init` to the bridge and runs `after-setup-command`. Does
 /// nothing for other network modes.
 ///
 /// An error is a message for the log.
-pub fn connect(network: &Network, init: i32, report: &Report) -> Result<Option<Claim>, String> {
-    let Network::Bridged(attachment, hook) = network else {
+pub fn connect(
+    network: &ContainerNetworkMode,
+    init: i32,
+    report: &ContainerLogger,
+) -> Result<Option<PendingIpAnnouncement>, String> {
+    let ContainerNetworkMode::Bridged(attachment, hook) = network else {
         return Ok(None);
     };
     let netns = File::open(format!("/proc/{init}/ns/net")).map_err(|e| {
@@ -28,12 +32,12 @@ pub fn connect(network: &Network, init: i32, report: &Report) -> Result<Option<C
     let claim = attachment.connect(netns.as_fd()).map_err(|e| {
         format!("cannot set up the container's network: {e}; check bridged-network in the sandbox file")
     })?;
-    let (words, unknown) = network::arguments(hook, attachment.address.ip);
+    let (words, unknown) = network::expand_arguments(hook, attachment.address.ip);
     for name in unknown {
         let text = format!(
             "after-setup-command: unknown variable @{{{name}}}; correct the command in the sandbox file"
         );
-        report.say(Level::Warn, &text);
+        report.log(Level::Warn, &text);
     }
     let stderr = std::io::stderr();
     let output = report.output().unwrap_or(stderr.as_fd());
@@ -43,10 +47,15 @@ pub fn connect(network: &Network, init: i32, report: &Report) -> Result<Option<C
 
 /// Announces a running container's IP address to its neighbors, and logs an error if another host uses the
 /// address. Returns early when `cancel` becomes readable.
-pub fn claim(claim: Option<Claim>, end: Option<BorrowedFd<'_>>, name: &str, report: &Report) {
-    let Some(claim) = claim else { return };
+pub fn announce_address(
+    announce_address: Option<PendingIpAnnouncement>,
+    cancel: Option<BorrowedFd<'_>>,
+    name: &str,
+    report: &ContainerLogger,
+) {
+    let Some(claim) = announce_address else { return };
     let ip = claim.ip();
-    match claim.make(end) {
+    match claim.announce(cancel) {
         Ok(None) => {}
         Ok(Some(other)) => {
             let other = other.map(|byte| format!("{byte:02x}")).join(":");
@@ -54,11 +63,11 @@ pub fn claim(claim: Option<Claim>, end: Option<BorrowedFd<'_>>, name: &str, repo
                 "{name}: IP address conflict: {ip} is also used by the host with MAC address \
                      {other}; change one of the two addresses"
             );
-            report.say(Level::Error, &text);
+            report.log(Level::Error, &text);
         }
         // The container has already exited.
         Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NetworkDown) => {}
-        Err(e) => report.say(
+        Err(e) => report.log(
             Level::Warn,
             &format!(
                 "{name}: cannot announce its IP address {ip} on the network: {e}; the container keeps \

@@ -8,31 +8,31 @@ use std::path::Path;
 
 use zeroize::Zeroizing;
 
-use crate::lithos::config::container::Secrets;
+use crate::lithos::config::container::SecretEnvironFile;
 use crate::lithos::image;
-use crate::lithos::knot::decide::load::Loaded;
-use crate::secrets::{self, file, PrivateKey};
+use crate::lithos::knot::decide::load::LoadedContainerConfig;
+use crate::secrets::{self, file, Ed25519PrivateKey};
 
 /// The name and plaintext of a secret.
-pub type Plain = (String, Zeroizing<String>);
+pub type NamedPlaintextSecret = (String, Zeroizing<String>);
 
 /// The decrypted secrets of a container.
 #[derive(Default)]
-pub struct Opened {
+pub struct DecryptedContainerSecrets {
     /// Secrets to pass as environment variables.
     pub environ: Vec<(String, String)>,
     /// Secrets to provide as files.
-    pub files: Vec<Plain>,
+    pub files: Vec<NamedPlaintextSecret>,
 }
 
 /// Decrypts all secrets of the container. The private key is read only if there are secrets.
 ///
 /// An error is a single line that never contains any part of a secret.
-pub fn open(loaded: &Loaded) -> Result<Opened, String> {
-    let sealed = sealed(loaded)?;
+pub fn decrypt_all(loaded: &LoadedContainerConfig) -> Result<DecryptedContainerSecrets, String> {
+    let encrypted = encrypted_environ(loaded)?;
     let files = &loaded.container.secret_files;
-    if sealed.is_empty() && files.is_empty() {
-        return Ok(Opened::default());
+    if encrypted.is_empty() && files.is_empty() {
+        return Ok(DecryptedContainerSecrets::default());
     }
     let path = loaded.sandbox.secrets_private_key.as_ref();
     let path = path.ok_or(
@@ -41,34 +41,34 @@ pub fn open(loaded: &Loaded) -> Result<Opened, String> {
     )?;
     let keys = file::load(path).map_err(|e| format!("secrets-private-key {}: {e}", path.display()))?;
     let mut namespaces = loaded.sandbox.namespaces();
-    let more = &loaded.instance.extra_secrets_namespaces;
-    namespaces.extend(more.iter().map(String::as_str));
-    let environ = open_each(&sealed, &keys, &namespaces)?.into_iter();
-    Ok(Opened {
+    let extra = &loaded.instance.extra_secrets_namespaces;
+    namespaces.extend(extra.iter().map(String::as_str));
+    let environ = decrypt_each(&encrypted, &keys, &namespaces)?.into_iter();
+    Ok(DecryptedContainerSecrets {
         environ: environ.map(|(name, secret)| (name, secret.to_string())).collect(),
-        files: open_each(files, &keys, &namespaces)?,
+        files: decrypt_each(files, &keys, &namespaces)?,
     })
 }
 
-fn open_each(
-    sealed: &BTreeMap<String, Vec<String>>,
-    keys: &[PrivateKey],
+fn decrypt_each(
+    encrypted: &BTreeMap<String, Vec<String>>,
+    keys: &[Ed25519PrivateKey],
     namespaces: &[&str],
-) -> Result<Vec<Plain>, String> {
-    let open = |(name, values): (&String, &Vec<String>)| {
+) -> Result<Vec<NamedPlaintextSecret>, String> {
+    let decrypt_one = |(name, values): (&String, &Vec<String>)| {
         let values: Vec<&str> = values.iter().map(String::as_str).collect();
-        let secret = secrets::open_any(keys, &values, namespaces).map_err(|reasons| {
+        let secret = secrets::decrypt_first_valid(keys, &values, namespaces).map_err(|reasons| {
             let reasons: Vec<String> = reasons.iter().map(ToString::to_string).collect();
             format!("cannot decrypt secret {name}: {}", reasons.join("; "))
         })?;
         Ok((name.clone(), secret))
     };
-    sealed.iter().map(open).collect()
+    encrypted.iter().map(decrypt_one).collect()
 }
 
 /// Returns the encrypted environment variables from `secret-environ` or `secret-environ-file`. That file is
 /// in the image, and a relative path is resolved against the container file's directory.
-fn sealed(loaded: &Loaded) -> Result<BTreeMap<String, Vec<String>>, String> {
+fn encrypted_environ(loaded: &LoadedContainerConfig) -> Result<BTreeMap<String, Vec<String>>, String> {
     let container = &loaded.container;
     let Some(path) = &container.secret_environ_file else {
         return Ok(container.secret_environ.clone());
@@ -76,8 +76,8 @@ fn sealed(loaded: &Loaded) -> Result<BTreeMap<String, Vec<String>>, String> {
     if !container.secret_environ.is_empty() {
         return Err("secret-environ and secret-environ-file cannot be used together".into());
     }
-    let beside = Path::new(&loaded.instance.config).parent();
-    let path = beside.unwrap_or(Path::new("/")).join(path);
-    let secrets: Secrets = image::read_config(&loaded.image.root, &path)?;
+    let config_dir = Path::new(&loaded.instance.config).parent();
+    let path = config_dir.unwrap_or(Path::new("/")).join(path);
+    let secrets: SecretEnvironFile = image::read_config(&loaded.image.root, &path)?;
     Ok(secrets.0)
 }

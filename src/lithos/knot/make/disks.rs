@@ -1,20 +1,20 @@
 //! Resolves path-based disk I/O limits to per-device cgroup limits.
 
-use crate::lithos::knot::decide::design::DiskCeiling;
+use crate::lithos::knot::decide::design::DiskIoLimit;
 use crate::sys::block::{disk, disk_beneath};
-use crate::sys::cgroup::IoMax;
+use crate::sys::cgroup::DeviceIoLimit;
 
 /// Returns one limit per block device, using the lowest of all rates that apply to it. Also returns a warning
 /// for each path whose device cannot be determined.
-pub fn resolve(ceilings: &[DiskCeiling]) -> (Vec<IoMax>, Vec<String>) {
-    let (mut found, mut unknown): (Vec<IoMax>, _) = (Vec::new(), Vec::new());
-    for ceiling in ceilings {
-        let device = match &ceiling.path {
-            Some(path) => disk_beneath(&ceiling.beneath, path),
-            None => disk(&ceiling.beneath),
+pub fn resolve(limits: &[DiskIoLimit]) -> (Vec<DeviceIoLimit>, Vec<String>) {
+    let (mut resolved, mut warnings): (Vec<DeviceIoLimit>, _) = (Vec::new(), Vec::new());
+    for limit in limits {
+        let device = match &limit.path {
+            Some(path) => disk_beneath(&limit.beneath, path),
+            None => disk(&limit.beneath),
         };
-        let rates = &ceiling.rates;
-        let max = |device| IoMax {
+        let rates = &limit.rates;
+        let max = |device| DeviceIoLimit {
             device,
             read_bytes: rates.read_bytes,
             write_bytes: rates.write_bytes,
@@ -22,41 +22,41 @@ pub fn resolve(ceilings: &[DiskCeiling]) -> (Vec<IoMax>, Vec<String>) {
             write_operations: rates.write_operations,
         };
         match device.map(max) {
-            Ok(max) => match found.iter_mut().find(|other| other.device == max.device) {
-                Some(other) => *other = other.lower(&max),
-                None => found.push(max),
+            Ok(max) => match resolved.iter_mut().find(|other| other.device == max.device) {
+                Some(other) => *other = other.stricter(&max),
+                None => resolved.push(max),
             },
-            Err(e) => unknown.push(format!("{ceiling}: {e}")),
+            Err(e) => warnings.push(format!("{limit}: {e}")),
         }
     }
-    (found, unknown)
+    (resolved, warnings)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lithos::config::IoRates;
+    use crate::lithos::config::IoRateLimits;
 
     #[test]
-    fn places_without_a_disk_are_told() {
-        let rates = IoRates {
+    fn warns_about_paths_without_block_device() {
+        let rates = IoRateLimits {
             read_bytes: Some(5),
-            ..IoRates::default()
+            ..IoRateLimits::default()
         };
-        let ceiling = |beneath: &str, path: Option<&str>| DiskCeiling {
+        let limit = |beneath: &str, path: Option<&str>| DiskIoLimit {
             beneath: beneath.into(),
             path: path.map(Into::into),
             rates: rates.clone(),
         };
-        let (found, unknown) = resolve(&[ceiling("/proc", None), ceiling("/", Some("no/such"))]);
-        assert!(found.is_empty());
-        assert!(unknown[0].starts_with(
+        let (resolved, warnings) = resolve(&[limit("/proc", None), limit("/", Some("no/such"))]);
+        assert!(resolved.is_empty());
+        assert!(warnings[0].starts_with(
             "I/O limits for the disk that holds /proc read-bytes=5: is not directly on a block device"
         ));
         assert!(
-            unknown[1].starts_with("I/O limits for the disk that holds ///no/such read-bytes=5: "),
+            warnings[1].starts_with("I/O limits for the disk that holds ///no/such read-bytes=5: "),
             "{}",
-            unknown[1]
+            warnings[1]
         );
     }
 }

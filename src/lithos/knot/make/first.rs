@@ -3,12 +3,12 @@
 use std::io;
 use std::os::fd::BorrowedFd;
 
-use crate::sys::cgroup::Scope;
-use crate::sys::process::{self, Fork, Namespaces, Options};
+use crate::sys::cgroup::ContainerCgroup;
+use crate::sys::process::{self, ForkOptions, ForkOutcome, NamespaceFlags};
 
 /// Stop signals that are blocked from the moment of the fork. They stay pending until the init process is
 /// ready to handle them.
-const REQUESTS: [i32; 2] = [libc::SIGTERM, libc::SIGINT];
+const STOP_SIGNALS: [i32; 2] = [libc::SIGTERM, libc::SIGINT];
 
 /// Forks the init process. With `has_tree` it becomes a child of this process's parent, and otherwise of this
 /// process.
@@ -16,18 +16,22 @@ const REQUESTS: [i32; 2] = [libc::SIGTERM, libc::SIGINT];
 /// With `has_tree`, it is created directly in its cgroup, because moving a process between cgroups stalls
 /// every fork on the host. If clone3(2) cannot do that, this process, which exits soon, joins the cgroup
 /// first.
-pub fn fork(namespaces: Namespaces, has_tree: bool, scope: Option<&Scope>) -> io::Result<Fork> {
+pub fn fork(
+    namespaces: NamespaceFlags,
+    has_tree: bool,
+    scope: Option<&ContainerCgroup>,
+) -> io::Result<ForkOutcome> {
     let scope = scope.filter(|_| has_tree);
-    let options = Options {
-        blocked: &REQUESTS,
+    let options = ForkOptions {
+        blocked_signals: &STOP_SIGNALS,
         clone_parent: has_tree,
-        cgroup: scope.and_then(Scope::join_fd),
+        cgroup: scope.and_then(ContainerCgroup::clone_into_fd),
         ..namespaces.into()
     };
     match (process::fork(options), scope) {
-        (Err(e), Some(scope)) if options.cgroup.is_some() && is_unknown(&e) => {
+        (Err(e), Some(scope)) if options.cgroup.is_some() && is_unsupported(&e) => {
             scope.join()?;
-            process::fork(Options {
+            process::fork(ForkOptions {
                 cgroup: None,
                 ..options
             })
@@ -37,7 +41,7 @@ pub fn fork(namespaces: Namespaces, has_tree: bool, scope: Option<&Scope>) -> io
 }
 
 /// Returns `true` if the kernel or a seccomp filter does not support `clone3` with a target cgroup.
-fn is_unknown(e: &io::Error) -> bool {
+fn is_unsupported(e: &io::Error) -> bool {
     matches!(e.raw_os_error(), Some(libc::ENOSYS | libc::EINVAL | libc::E2BIG))
 }
 

@@ -17,15 +17,15 @@ use std::io::{self, Read};
 use nix::sys::stat::umask as set_umask;
 
 use crate::lithos::log::umask;
-use crate::sys::inheritance::{limits_as_usual, schedule_as_usual, usual_personality, Resource};
+use crate::sys::inheritance::{raise_limits_to_init, reset_personality, reset_scheduling, RlimitResource};
 use crate::sys::proc::running_name;
 
 /// See proc_pid_oom_score_adj(5).
-const OOM_SCORE: &str = "/proc/self/oom_score_adj";
+const OOM_SCORE_ADJ_PATH: &str = "/proc/self/oom_score_adj";
 /// The default timer slack, by which the kernel may delay a wakeup. See PR_SET_TIMERSLACK(2const).
-const TIMER_SLACK: u64 = 50_000;
+const DEFAULT_TIMER_SLACK_NS: u64 = 50_000;
 /// The resource limits to reset: all except those for open files and core dumps.
-const LIMITS: &[Resource] = &[
+const LIMITS: &[RlimitResource] = &[
     libc::RLIMIT_AS,
     libc::RLIMIT_CPU,
     libc::RLIMIT_DATA,
@@ -43,18 +43,18 @@ const LIMITS: &[Resource] = &[
 ];
 
 /// Process name of OpenRC's `supervise-daemon`, truncated by the kernel to 15 bytes.
-const OF_OPENRC: &str = "supervise-daemo";
+const OPENRC_SUPERVISOR_NAME: &str = "supervise-daemo";
 
 /// Resets the umask, resource limits, personality and timer slack. Every program that starts containers calls
 /// this first.
 ///
 /// Afterwards, new files are world-readable, and no limit is lower than that of the host's PID 1. Log files
 /// are an exception, see `crate::lithos::log::umask`.
-pub fn replace() {
-    umask::keep(set_umask(umask::USUAL));
-    limits_as_usual(LIMITS);
-    usual_personality();
-    let _ = nix::sys::prctl::set_timerslack(TIMER_SLACK);
+pub fn reset_attributes() {
+    umask::save_initial(set_umask(umask::DEFAULT_UMASK));
+    raise_limits_to_init(LIMITS);
+    reset_personality();
+    let _ = nix::sys::prctl::set_timerslack(DEFAULT_TIMER_SLACK_NS);
 }
 
 /// Resets the scheduling settings and OOM score of `lithos_tree`, unless an init system started it.
@@ -62,39 +62,39 @@ pub fn replace() {
 /// Containers inherit these settings, even across reloads. Settings from an init system's unit are
 /// intentional, but settings from an operator's shell are accidental.
 pub fn replace_schedule() {
-    if !is_of_init() {
-        schedule_as_usual();
-        replace_score();
+    if !is_started_by_init() {
+        reset_scheduling();
+        reset_oom_score();
     }
 }
 
-fn is_of_init() -> bool {
+fn is_started_by_init() -> bool {
     let parent = nix::unistd::getppid().as_raw();
     // The parent PID is 0 if this process is PID 1.
-    parent <= 1 || running_name(parent).as_deref() == Some(OF_OPENRC)
+    parent <= 1 || running_name(parent).as_deref() == Some(OPENRC_SUPERVISOR_NAME)
 }
 
 /// Resets a positive `oom_score_adj` to 0. Desktop sessions raise the score of their programs, which
 /// containers should not inherit.
-pub fn replace_score() {
-    if score().is_ok_and(|score| !score.starts_with(b"-") && score != b"0") {
+pub fn reset_oom_score() {
+    if read_oom_score().is_ok_and(|score| !score.starts_with(b"-") && score != b"0") {
         // Lowering the score needs a capability that may be missing if lithos itself runs in a container.
-        let _ = fs::write(OOM_SCORE, "0");
+        let _ = fs::write(OOM_SCORE_ADJ_PATH, "0");
     }
 }
 
 /// Resets a negative `oom_score_adj` to 0. An operator may protect `lithos_tree` from the OOM killer, but a
 /// container must not inherit that protection.
-pub fn give_up_protection() -> io::Result<()> {
-    let given_up = match score() {
-        Ok(score) if score.starts_with(b"-") => fs::write(OOM_SCORE, "0"),
+pub fn drop_oom_protection() -> io::Result<()> {
+    let result = match read_oom_score() {
+        Ok(score) if score.starts_with(b"-") => fs::write(OOM_SCORE_ADJ_PATH, "0"),
         read => read.map(drop),
     };
-    given_up.map_err(|e| io::Error::new(e.kind(), format!("{OOM_SCORE}: {e}")))
+    result.map_err(|e| io::Error::new(e.kind(), format!("{OOM_SCORE_ADJ_PATH}: {e}")))
 }
 
-fn score() -> io::Result<Vec<u8>> {
+fn read_oom_score() -> io::Result<Vec<u8>> {
     let mut score = [0; 16];
-    let length = File::open(OOM_SCORE)?.read(&mut score)?;
+    let length = File::open(OOM_SCORE_ADJ_PATH)?.read(&mut score)?;
     Ok(score.get(..length).unwrap_or_default().trim_ascii().to_vec())
 }

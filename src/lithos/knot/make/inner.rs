@@ -7,43 +7,43 @@
 use std::io;
 use std::os::fd::AsFd;
 
-use crate::container::Prepared;
-use crate::lithos::knot::decide::design::{Network, Socket};
-use crate::lithos::knot::make::sysctl::{vary_numbers, Settings};
+use crate::container::PreparedMountPlan;
+use crate::lithos::knot::decide::design::{ContainerNetworkMode, ListenSocketSpec};
+use crate::lithos::knot::make::sysctl::{randomize_next_pid, ContainerKernelSettings};
 use crate::lithos::knot::message::{self, exit};
-use crate::lithos::knot::watch::init::Init;
-use crate::lithos::knot::watch::relay::Relay;
-use crate::lithos::knot::watch::shortage::Shortage;
-use crate::lithos::log::renewal::Intake;
-use crate::sys::capability::{self, Capabilities};
-use crate::sys::descriptors::{close_all_but, hide};
+use crate::lithos::knot::watch::init::ContainerInitProcess;
+use crate::lithos::knot::watch::relay::ServiceOutputRelay;
+use crate::lithos::knot::watch::shortage::OomKillMonitor;
+use crate::lithos::log::renewal::LogFileReceiver;
+use crate::sys::capability::{self, CapabilitySet};
+use crate::sys::descriptors::{close_all_but, set_non_dumpable};
 use crate::sys::namespace::unshare;
-use crate::sys::poll::{self, Signals};
-use crate::sys::process::{self, Namespaces};
+use crate::sys::poll::{self, SignalReceiver};
+use crate::sys::process::{self, NamespaceFlags};
 use crate::sys::{keyring, listen};
 
 /// The settings that a container's init process applies before it starts the service.
 #[derive(Debug)]
-pub struct Inner {
+pub struct ContainerInitSetup {
     /// The hostname and sysctls.
-    pub settings: Settings,
+    pub settings: ContainerKernelSettings,
     /// Sockets to open in the container's network namespace.
-    pub inside: Vec<Socket>,
+    pub container_sockets: Vec<ListenSocketSpec>,
     /// The container's network mode.
-    pub network: Network,
+    pub network: ContainerNetworkMode,
     /// The supervisor that runs the service after setup.
-    pub init: Init,
+    pub init: ContainerInitProcess,
 }
 
-impl Inner {
+impl ContainerInitSetup {
     /// Sets up and supervises the container, then exits with the exit code of `lithos_knot`. The ID mappings
     /// must already be written.
-    pub fn run(mut self, root: Prepared<'_>) -> ! {
-        let lived = self
+    pub fn run(mut self, root: PreparedMountPlan<'_>) -> ! {
+        let result = self
             .set_up(root)
             .and_then(|signals| self.init.supervise(&signals));
-        let code = lived.unwrap_or_else(|e| {
-            self.init.failed(&e.to_string());
+        let code = result.unwrap_or_else(|e| {
+            self.init.report_failure(&e.to_string());
             exit::SETUP
         });
         // Exit without running destructors. Another process is waiting, and the kernel closes all descriptors
@@ -51,18 +51,18 @@ impl Inner {
         process::exit_now(code.into())
     }
 
-    fn set_up(&mut self, root: Prepared<'_>) -> io::Result<Signals> {
+    fn set_up(&mut self, root: PreparedMountPlan<'_>) -> io::Result<SignalReceiver> {
         // Leave the session keyring. Possessing a key is enough to read it, and a sandbox may disable the
         // seccomp filter. Errors are ignored, because some kernels have no keyrings.
-        let _ = keyring::forget_session();
+        let _ = keyring::join_new_session_keyring();
         // This process is already in its cgroup, which becomes the root of the new cgroup namespace.
-        unshare(Namespaces::CGROUP)?;
-        if self.network == Network::Loopback {
+        unshare(NamespaceFlags::CGROUP)?;
+        if self.network == ContainerNetworkMode::Loopback {
             crate::sys::loopback::up()?;
         }
         self.settings.apply()?;
         if self.init.daemon {
-            vary_numbers();
+            randomize_next_pid();
         }
         self.init.report.leave_root();
         root.enter().map_err(|e| {
@@ -73,16 +73,16 @@ impl Inner {
                 .unwrap_or_default();
             io::Error::other(format!("{e}{hint}"))
         })?;
-        for socket in std::mem::take(&mut self.inside) {
+        for socket in std::mem::take(&mut self.container_sockets) {
             let fd = listen::tcp(socket.address, &socket.options)
                 .map_err(|e| io::Error::new(e.kind(), format!("cannot listen on {}: {e}", socket.address)))?;
             self.init.sockets.push((fd, socket.fd));
         }
-        self.close_others()?;
-        self.give_up()?;
+        self.close_unused_fds()?;
+        self.drop_privileges()?;
         // This must follow the ID change, which can make the process dumpable. See `fs.suid_dumpable` in
         // proc(5).
-        hide()?;
+        set_non_dumpable()?;
         if std::env::var_os(message::DIE_WITH_TREE).is_some() {
             // This must follow the ID change, which clears the parent-death signal. See
             // PR_SET_PDEATHSIG(2const).
@@ -96,27 +96,27 @@ impl Inner {
                 ));
             }
         }
-        Signals::new(&[libc::SIGTERM, libc::SIGINT, libc::SIGCHLD])
+        SignalReceiver::new(&[libc::SIGTERM, libc::SIGINT, libc::SIGCHLD])
     }
 
     /// Closes all descriptors that the init process no longer needs, including detached mounts and host
     /// files.
-    fn close_others(&self) -> io::Result<()> {
+    fn close_unused_fds(&self) -> io::Result<()> {
         let mut keep = self.init.report.fds();
         keep.extend(self.init.sockets.iter().map(|(fd, _)| fd.as_fd()));
         keep.extend(self.init.record.fd());
         keep.extend(self.init.channel.as_ref().map(AsFd::as_fd));
-        keep.extend(self.init.shortage.iter().flat_map(Shortage::fds));
-        keep.extend(self.init.intake.iter().flat_map(Intake::fds));
+        keep.extend(self.init.oom_monitor.iter().flat_map(OomKillMonitor::fds));
+        keep.extend(self.init.log_receiver.iter().flat_map(LogFileReceiver::fds));
         close_all_but(3, &keep)
     }
 
     /// Drops privileges. Init keeps only the service's capabilities, plus the capabilities needed to signal
     /// the service and to switch to its user on restart.
-    fn give_up(&mut self) -> io::Result<()> {
-        let named = |what: &str, e: io::Error| io::Error::new(e.kind(), format!("{what}: {e}"));
-        capability::limit_bounding(self.init.process.capabilities).map_err(|e| {
-            named(
+    fn drop_privileges(&mut self) -> io::Result<()> {
+        let with_context = |context: &str, e: io::Error| io::Error::new(e.kind(), format!("{context}: {e}"));
+        capability::limit_bounding_set(self.init.process.capabilities).map_err(|e| {
+            with_context(
                 "cannot limit the capability bounding set (lithos needs CAP_SETPCAP)",
                 e,
             )
@@ -131,32 +131,34 @@ impl Inner {
         } else {
             self.init.ids.gid
         };
-        capability::keep_over_user_change()?;
+        capability::keep_across_setuid()?;
         process::set_ids(uid, gid, Some(&[])).map_err(|e| {
-            named(
+            with_context(
                 "cannot set the user and group of the init process (check uid-map and gid-map)",
                 e,
             )
         })?;
-        if self.init.process.output.is_none() && self.init.kept != [true; 2] {
-            let relay = Relay::new(self.init.report.has_form());
+        if self.init.process.output.is_none() && self.init.inherits_output != [true; 2] {
+            let relay = ServiceOutputRelay::new(self.init.report.formats_lines());
             self.init.relay = Some(relay.map_err(|e| {
-                named(
+                with_context(
                     "cannot create the output pipes (check the limit on open files)",
                     e,
                 )
             })?);
         }
-        let own = Capabilities::KILL
-            .and(Capabilities::SETUID)
-            .and(Capabilities::SETGID);
-        capability::reduce(own.and(self.init.process.capabilities), false).map_err(|e| {
-            named(
-                "cannot drop the capabilities of the init process (check that lithos runs as root with \
+        let init_capabilities = CapabilitySet::KILL
+            .union(CapabilitySet::SETUID)
+            .union(CapabilitySet::SETGID);
+        capability::restrict_to(init_capabilities.union(self.init.process.capabilities), false).map_err(
+            |e| {
+                with_context(
+                    "cannot drop the capabilities of the init process (check that lithos runs as root with \
                  all capabilities)",
-                e,
-            )
-        })?;
+                    e,
+                )
+            },
+        )?;
         capability::no_new_privileges()
     }
 }

@@ -7,40 +7,43 @@ use std::ffi::OsStr;
 use std::io::{self, Write};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 
-use crate::container::{Op, Source};
-use crate::lithos::knot::decide::design::Ids;
-use crate::lithos::knot::make::decrypted::Plain;
+use crate::container::{MountOp, MountOpSource};
+use crate::lithos::knot::decide::design::ContainerCredentials;
+use crate::lithos::knot::make::decrypted::NamedPlaintextSecret;
 use crate::lithos::policy::SECRETS_DIR;
-use crate::sys::mount::{self, Flags};
-use crate::sys::path::Root;
+use crate::sys::mount::{self, MountFlags};
+use crate::sys::path::ConfinedRoot;
 
 /// The allocation unit of tmpfs.
-const PAGE: usize = 4096;
+const PAGE_BYTES: usize = 4096;
 
 /// Creates a detached tmpfs that contains `secrets`. Returns its descriptor and the operation that mounts it.
 /// The descriptor must stay open until then.
 ///
 /// The directory has mode 500 and the files have mode 400. All belong to the container's user.
-pub fn make(secrets: &[Plain], ids: &Ids) -> io::Result<(OwnedFd, Op)> {
+pub fn create(
+    secrets: &[NamedPlaintextSecret],
+    ids: &ContainerCredentials,
+) -> io::Result<(OwnedFd, MountOp)> {
     let (Some(uid), Some(gid)) = (ids.outside_uid(ids.uid), ids.outside_gid(ids.gid)) else {
         return Err(io::Error::other(
             "the container's user is not mapped in uid-map, or its group in gid-map, so it cannot own \
              the secret files; extend the maps, or change user-id or group-id",
         ));
     };
-    let flags = Flags::NOSUID | Flags::NODEV | Flags::NOEXEC;
-    let options = format!("mode=500,size={},uid={uid},gid={gid}", room(secrets));
+    let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
+    let options = format!("mode=500,size={},uid={uid},gid={gid}", tmpfs_size(secrets));
     let tree = mount::detached_filesystem("tmpfs", flags, OsStr::new(&options))?;
-    let top = Root::from_fd(tree.try_clone()?, SECRETS_DIR.into());
+    let top = ConfinedRoot::from_fd(tree.try_clone()?, SECRETS_DIR.into());
     for (name, value) in secrets {
         let mut file = top.create_new(name, 0o400)?;
         nix::unistd::fchown(&file, Some(uid.into()), Some(gid.into()))?;
         file.write_all(value.as_bytes())?;
     }
-    let flags = flags | Flags::READ_ONLY;
+    let flags = flags | MountFlags::READ_ONLY;
     mount::set_flags(tree.as_fd(), false, flags)?;
-    let op = Op::Volume {
-        source: Source::Detached(tree.as_raw_fd()),
+    let op = MountOp::Volume {
+        source: MountOpSource::Detached(tree.as_raw_fd()),
         target: SECRETS_DIR.into(),
         flags,
     };
@@ -49,7 +52,7 @@ pub fn make(secrets: &[Plain], ids: &Ids) -> io::Result<(OwnedFd, Op)> {
 
 /// Returns the tmpfs size in bytes: whole pages for each secret, plus one page because a size of 0 means
 /// unlimited.
-fn room(secrets: &[Plain]) -> usize {
-    let pages = secrets.iter().map(|(_, value)| value.len().div_ceil(PAGE));
-    (pages.sum::<usize>() + 1) * PAGE
+fn tmpfs_size(secrets: &[NamedPlaintextSecret]) -> usize {
+    let pages = secrets.iter().map(|(_, value)| value.len().div_ceil(PAGE_BYTES));
+    (pages.sum::<usize>() + 1) * PAGE_BYTES
 }

@@ -12,23 +12,23 @@ use std::time::Duration;
 
 use nix::fcntl::{fcntl, FcntlArg, OFlag};
 
-use crate::lithos::knot::decide::design::{Ids, Process};
+use crate::lithos::knot::decide::design::{ContainerCredentials, ContainerProcessSpec};
 use crate::lithos::knot::decide::profile;
 use crate::lithos::knot::make::rlimits;
 use crate::sys::capability;
-use crate::sys::descriptors::{arrange, copy_above, hide};
-use crate::sys::handover::keep;
-use crate::sys::path::Root;
-use crate::sys::process::{self, Child, Fork, Namespaces, Program};
+use crate::sys::descriptors::{dup_at_least, remap_for_exec, set_non_dumpable};
+use crate::sys::handover::inheritable;
+use crate::sys::path::ConfinedRoot;
+use crate::sys::process::{self, ChildProcess, ForkOutcome, NamespaceFlags, PreparedExec};
 
 /// Maximum length of the error message that a failed child sends.
-const LONGEST: u64 = 4096;
+const MAX_ERROR_BYTES: u64 = 4096;
 /// Maximum time for a restarted process to reach `execve`.
-const PATIENCE: Duration = Duration::from_secs(10);
+const EXEC_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The file descriptors to pass to a container's service process.
 #[derive(Debug)]
-pub struct Descriptors<'a> {
+pub struct ServiceDescriptors<'a> {
     /// The descriptors for stdout and stderr. `None` keeps the stream inherited from `lithos_knot`.
     pub output: [Option<BorrowedFd<'a>>; 2],
     /// Sockets and their descriptor numbers in the process. Number 0 is stdin.
@@ -40,17 +40,21 @@ pub struct Descriptors<'a> {
 /// Starts the service and returns once its program has been executed.
 ///
 /// An error names the step that failed and the cause.
-pub fn start(process: &Process, ids: &Ids, descriptors: &Descriptors<'_>) -> io::Result<Child> {
+pub fn start(
+    process: &ContainerProcessSpec,
+    ids: &ContainerCredentials,
+    descriptors: &ServiceDescriptors<'_>,
+) -> io::Result<ChildProcess> {
     // The child shares our memory, so it stores its `execve` arguments here for the parent to free.
     let mut program = None;
-    let (child, failed) = process::vfork(|| become_service(process, ids, descriptors, None, &mut program))?;
+    let (child, failed) = process::vfork(|| exec_service(process, ids, descriptors, None, &mut program))?;
     match failed {
         None => Ok(child),
-        Some((step, error)) => Err(failed_child(&child, describe(&step, &error))),
+        Some((step, error)) => Err(reap_failed_child(&child, describe_failure(&step, &error))),
     }
 }
 
-fn describe(step: &str, error: &io::Error) -> String {
+fn describe_failure(step: &str, error: &io::Error) -> String {
     let hint = match error.raw_os_error() {
         Some(libc::ENOEXEC) => format!("; check that the image is built for {}", std::env::consts::ARCH),
         _ => String::new(),
@@ -58,46 +62,50 @@ fn describe(step: &str, error: &io::Error) -> String {
     format!("{step}: {error}{hint}")
 }
 
-fn failed_child(child: &Child, why: String) -> io::Error {
+fn reap_failed_child(child: &ChildProcess, reason: String) -> io::Error {
     let _ = process::wait(Some(child.pid), process::WaitOptions::default());
-    io::Error::other(why)
+    io::Error::other(reason)
 }
 
 /// Like [`start`], but safe while other processes of the same user are running. Those could suspend the child
 /// before `execve`, so the child is killed after `EXEC_TIMEOUT`.
-pub fn start_beside(process: &Process, ids: &Ids, descriptors: &Descriptors<'_>) -> io::Result<Child> {
-    let (ours, theirs) = UnixStream::pair()?;
-    match process::fork(Namespaces::empty())? {
-        Fork::Child => {
-            drop(ours);
+pub fn start_with_timeout(
+    process: &ContainerProcessSpec,
+    ids: &ContainerCredentials,
+    descriptors: &ServiceDescriptors<'_>,
+) -> io::Result<ChildProcess> {
+    let (parent_end, child_end) = UnixStream::pair()?;
+    match process::fork(NamespaceFlags::empty())? {
+        ForkOutcome::Child => {
+            drop(parent_end);
             // Move the error socket above all descriptor numbers that the process gets, so that none of them
             // overwrites it.
             let above = descriptors.sockets.iter().map(|(_, fd)| fd + 1).fold(3, i32::max);
-            if let Ok(answer) = copy_above(theirs.as_fd(), above) {
-                drop(theirs);
+            if let Ok(error_fd) = dup_at_least(child_end.as_fd(), above) {
+                drop(child_end);
                 let (step, error) =
-                    become_service(process, ids, descriptors, Some(answer.as_fd()), &mut None);
-                let _ = write!(File::from(answer), "{}", describe(&step, &error));
+                    exec_service(process, ids, descriptors, Some(error_fd.as_fd()), &mut None);
+                let _ = write!(File::from(error_fd), "{}", describe_failure(&step, &error));
             }
             process::exit_now(1)
         }
-        Fork::Parent(child) => {
-            drop(theirs);
-            executed(child, ours, PATIENCE)
+        ForkOutcome::Parent(child) => {
+            drop(child_end);
+            wait_for_exec(child, parent_end, EXEC_TIMEOUT)
         }
     }
 }
 
 /// Waits until execve(2) closes the child's end of `channel`, or returns the error that the child sent.
-fn executed(child: Child, channel: UnixStream, patience: Duration) -> io::Result<Child> {
-    channel.set_read_timeout(Some(patience))?;
+fn wait_for_exec(child: ChildProcess, channel: UnixStream, timeout: Duration) -> io::Result<ChildProcess> {
+    channel.set_read_timeout(Some(timeout))?;
     let mut message = Vec::new();
-    let read = channel.take(LONGEST).read_to_end(&mut message);
+    let read = channel.take(MAX_ERROR_BYTES).read_to_end(&mut message);
     match (message.as_slice(), read) {
         (b"", Ok(_)) => Ok(child),
         (b"", Err(e)) => {
             let _ = child.signal(libc::SIGKILL);
-            Err(failed_child(
+            Err(reap_failed_child(
                 &child,
                 format!(
                     "timed out waiting for the program to start ({e}); check for an unresponsive \
@@ -105,29 +113,29 @@ fn executed(child: Child, channel: UnixStream, patience: Duration) -> io::Result
                 ),
             ))
         }
-        (text, _) => Err(failed_child(&child, String::from_utf8_lossy(text).into())),
+        (text, _) => Err(reap_failed_child(&child, String::from_utf8_lossy(text).into())),
     }
 }
 
-type Failed = (String, io::Error);
+type ServiceStartFailure = (String, io::Error);
 
-fn step(what: impl Into<String>) -> impl FnOnce(io::Error) -> Failed {
-    |e| (what.into(), e)
+fn step(description: impl Into<String>) -> impl FnOnce(io::Error) -> ServiceStartFailure {
+    |e| (description.into(), e)
 }
 
 /// Prepares the child process and executes the program. Returns only on failure. `error_fd` stays open until
 /// `execve`.
-fn become_service(
-    process: &Process,
-    ids: &Ids,
-    given: &Descriptors<'_>,
-    answer: Option<BorrowedFd<'_>>,
-    program: &mut Option<Program>,
-) -> Failed {
-    match prepare(process, ids, given, answer).and_then(|()| words(process)) {
+fn exec_service(
+    process: &ContainerProcessSpec,
+    ids: &ContainerCredentials,
+    descriptors: &ServiceDescriptors<'_>,
+    error_fd: Option<BorrowedFd<'_>>,
+    program: &mut Option<PreparedExec>,
+) -> ServiceStartFailure {
+    match prepare(process, ids, descriptors, error_fd).and_then(|()| build_program(process)) {
         Err(failed) => failed,
-        Ok(words) => {
-            let program = program.insert(words);
+        Ok(prepared) => {
+            let program = program.insert(prepared);
             if process.seccomp {
                 if let Err(e) = profile::install() {
                     return (
@@ -141,14 +149,14 @@ fn become_service(
     }
 }
 
-fn enter_workdir(process: &Process) -> Result<(), Failed> {
+fn enter_workdir(process: &ContainerProcessSpec) -> Result<(), ServiceStartFailure> {
     let workdir = &process.workdir;
     nix::unistd::chdir(workdir)
         .map_err(|e| step(format!("cannot change to workdir {}", workdir.display()))(e.into()))
 }
 
 /// Opens `stdout-stderr-file`, if it is configured as a replacement for the output log.
-fn own_output(process: &Process) -> Result<Option<OwnedFd>, Failed> {
+fn open_configured_output(process: &ContainerProcessSpec) -> Result<Option<OwnedFd>, ServiceStartFailure> {
     if process.interactive {
         return Ok(None);
     }
@@ -157,20 +165,20 @@ fn own_output(process: &Process) -> Result<Option<OwnedFd>, Failed> {
         .transpose()
 }
 
-fn words(process: &Process) -> Result<Program, Failed> {
+fn build_program(process: &ContainerProcessSpec) -> Result<PreparedExec, ServiceStartFailure> {
     let words = std::iter::once(&process.program).chain(&process.arguments);
     let argv: Vec<_> = words.map(Into::into).collect();
-    Program::new(Path::new(&process.program), &argv, &environment(process))
+    PreparedExec::new(Path::new(&process.program), &argv, &environment(process))
         .map_err(step(format!("cannot execute {:?}", process.program)))
 }
 
 fn prepare(
-    process: &Process,
-    ids: &Ids,
-    given: &Descriptors<'_>,
-    answer: Option<BorrowedFd<'_>>,
-) -> Result<(), Failed> {
-    if !given.terminal {
+    process: &ContainerProcessSpec,
+    ids: &ContainerCredentials,
+    descriptors: &ServiceDescriptors<'_>,
+    error_fd: Option<BorrowedFd<'_>>,
+) -> Result<(), ServiceStartFailure> {
+    if !descriptors.terminal {
         // Start a new session. kill(2) on the own process group ignores namespaces, and would otherwise reach
         // `lithos_tree` and all its containers.
         nix::unistd::setsid().map_err(|e| {
@@ -182,33 +190,39 @@ fn prepare(
     }
     let (uid, gid) = (ids.uid, ids.gid);
     if process.ambient {
-        capability::keep_over_user_change().map_err(step("cannot keep capabilities"))?;
+        capability::keep_across_setuid().map_err(step("cannot keep capabilities"))?;
     }
-    rlimits::set(process).map_err(step("cannot set resource limits"))?;
+    rlimits::apply(process).map_err(step("cannot set resource limits"))?;
     process::set_ids(uid, gid, Some(&[])).map_err(step(format!(
         "cannot switch to user {uid} and group {gid} (check user-id and group-id against uid-map \
              and gid-map)"
     )))?;
-    capability::reduce(process.capabilities, process.ambient).map_err(step("cannot drop capabilities"))?;
+    capability::restrict_to(process.capabilities, process.ambient)
+        .map_err(step("cannot drop capabilities"))?;
     // The ID change may have made this process dumpable, which would expose the memory that it shares with
     // init.
-    hide().map_err(step(
+    set_non_dumpable().map_err(step(
         "cannot hide the memory of the process from other processes (check that prctl(2) is allowed)",
     ))?;
     enter_workdir(process)?;
-    let file = own_output(process)?;
-    let own = file.as_ref().map(AsFd::as_fd);
-    let output = given.output.map(|given| own.or(given));
-    let mut wanted: Vec<_> = given.sockets.iter().map(|(fd, n)| (fd.as_fd(), *n)).collect();
-    wanted.extend(
+    let file = open_configured_output(process)?;
+    let file_fd = file.as_ref().map(AsFd::as_fd);
+    let output = descriptors.output.map(|inherited| file_fd.or(inherited));
+    let mut fd_map: Vec<_> = descriptors
+        .sockets
+        .iter()
+        .map(|(fd, n)| (fd.as_fd(), *n))
+        .collect();
+    fd_map.extend(
         output
             .into_iter()
             .zip([1, 2])
             .filter_map(|(fd, n)| Some((fd?, n))),
     );
     process::reset_signals().map_err(step("cannot reset signal handlers"))?;
-    wanted.extend(answer.map(|fd| (fd, fd.as_raw_fd())));
-    let arranged = arrange(&wanted).and_then(|()| answer.map_or(Ok(()), |fd| keep(fd, false)));
+    fd_map.extend(error_fd.map(|fd| (fd, fd.as_raw_fd())));
+    let arranged =
+        remap_for_exec(&fd_map).and_then(|()| error_fd.map_or(Ok(()), |fd| inheritable(fd, false)));
     let arranged = arranged.map_err(step(
         "cannot set up file descriptors (check fileno-limit and the `fd` numbers in tcp-ports)",
     ));
@@ -221,17 +235,17 @@ fn prepare(
 /// are rejected.
 fn open_output(path: &Path) -> io::Result<OwnedFd> {
     let flags = OFlag::O_WRONLY | OFlag::O_APPEND | OFlag::O_CREAT | OFlag::O_NONBLOCK | OFlag::O_NOCTTY;
-    let fd = Root::open("/")?.open_with(path, flags, 0o644)?;
+    let fd = ConfinedRoot::open("/")?.open_with(path, flags, 0o644)?;
     fcntl(&fd, FcntlArg::F_SETFL(OFlag::O_APPEND))?;
     Ok(fd)
 }
 
-fn environment(process: &Process) -> Vec<(std::ffi::OsString, std::ffi::OsString)> {
+fn environment(process: &ContainerProcessSpec) -> Vec<(std::ffi::OsString, std::ffi::OsString)> {
     let pid = std::process::id().to_string();
     let fixed = process.environment.iter().map(|(name, value)| (name, value));
-    let own = process.pid_variables.iter().map(|name| (name, &pid));
+    let pid_entries = process.pid_variables.iter().map(|name| (name, &pid));
     fixed
-        .chain(own)
+        .chain(pid_entries)
         .map(|(name, value)| (name.into(), value.into()))
         .collect()
 }
@@ -241,16 +255,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_that_was_stopped_before_its_program_is_given_up() {
-        let (ours, theirs) = UnixStream::pair().unwrap();
-        let Fork::Parent(child) = process::fork(Namespaces::empty()).unwrap() else {
-            drop(ours);
+    fn kills_process_that_is_suspended_before_exec() {
+        let (parent_end, child_end) = UnixStream::pair().unwrap();
+        let ForkOutcome::Parent(child) = process::fork(NamespaceFlags::empty()).unwrap() else {
+            drop(parent_end);
             let _ = nix::sys::signal::raise(nix::sys::signal::Signal::SIGSTOP);
             process::exit_now(0)
         };
-        drop(theirs);
+        drop(child_end);
         let pid = child.pid;
-        assert!(executed(child, ours, Duration::from_millis(50)).is_err());
+        assert!(wait_for_exec(child, parent_end, Duration::from_millis(50)).is_err());
         assert!(process::kill(pid, 0).is_err(), "it is still there");
     }
 }

@@ -11,43 +11,43 @@ use std::path::Path;
 
 use nix::fcntl::OFlag;
 
-use crate::lithos::config::Master;
-use crate::lithos::knot::decide::design::{Directory, Generated};
+use crate::lithos::config::MasterConfig;
+use crate::lithos::knot::decide::design::{GeneratedContainerFile, VolumeDirectorySpec};
 use crate::lithos::log::umask;
 use crate::sys::at;
-use crate::sys::fs::{access, take_away_at};
-use crate::sys::path::Root;
+use crate::sys::fs::{access, force_remove_at};
+use crate::sys::path::ConfinedRoot;
 
 /// Creates an empty state directory for the container `name` below `base`, writable only by root.
 ///
 /// `lithos_tree` removes a sandbox's directory together with its last state directory, which can happen
 /// concurrently. In that case, creation is retried.
-pub fn make(base: &Path, name: &str) -> io::Result<Root> {
-    const TRIES: u32 = 1000;
+pub fn create(base: &Path, name: &str) -> io::Result<ConfinedRoot> {
+    const MAX_RETRIES: u32 = 1000;
     let (sandbox, instance) = split(name)?;
-    let top = Root::open(base)?;
+    let top = ConfinedRoot::open(base)?;
     let mut tries = 0;
     let dir = loop {
-        match make_below(&top, sandbox, instance.as_ref()) {
-            Err(e) if e.kind() == io::ErrorKind::NotFound && tries < TRIES => tries += 1,
-            made => break made?,
+        match create_instance_dir(&top, sandbox, instance.as_ref()) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound && tries < MAX_RETRIES => tries += 1,
+            result => break result?,
         }
     };
     at::chmod(dir.as_fd(), instance.as_ref(), 0o755)?;
     let flags = OFlag::O_PATH | OFlag::O_DIRECTORY;
     let fd = at::open(dir.as_fd(), instance.as_ref(), flags, 0)?;
-    Ok(Root::from_fd(fd, base.join(name)))
+    Ok(ConfinedRoot::from_fd(fd, base.join(name)))
 }
 
 /// Creates an empty directory for `instance` and returns the enclosing sandbox directory. Fails with
 /// `NotFound` if that directory was removed concurrently.
-fn make_below(top: &Root, sandbox: &str, instance: &OsStr) -> io::Result<OwnedFd> {
+fn create_instance_dir(top: &ConfinedRoot, sandbox: &str, instance: &OsStr) -> io::Result<OwnedFd> {
     match top.mkdir(sandbox, 0o755) {
         Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
-        made => made?,
+        result => result?,
     }
-    let dir = nofollow(top, sandbox)?;
-    take_away_at(dir.as_fd(), instance, None)?;
+    let dir = open_sandbox_dir(top, sandbox)?;
+    force_remove_at(dir.as_fd(), instance, None)?;
     at::mkdir(dir.as_fd(), instance, 0o700)?;
     Ok(dir)
 }
@@ -56,17 +56,17 @@ fn make_below(top: &Root, sandbox: &str, instance: &OsStr) -> io::Result<OwnedFd
 /// missing directory is not an error.
 pub fn remove(base: &Path, name: &str) -> io::Result<()> {
     let (sandbox, instance) = split(name)?;
-    let gone = |e: io::Error| match e.kind() {
+    let ignore_not_found = |e: io::Error| match e.kind() {
         io::ErrorKind::NotFound => Ok(()),
         _ => Err(e),
     };
-    let top = match Root::open(base) {
-        Err(e) => return gone(e),
+    let top = match ConfinedRoot::open(base) {
+        Err(e) => return ignore_not_found(e),
         Ok(top) => top,
     };
-    match nofollow(&top, sandbox) {
-        Err(e) => return gone(e),
-        Ok(dir) => take_away_at(dir.as_fd(), instance.as_ref(), None)?,
+    match open_sandbox_dir(&top, sandbox) {
+        Err(e) => return ignore_not_found(e),
+        Ok(dir) => force_remove_at(dir.as_fd(), instance.as_ref(), None)?,
     }
     // This fails while other instances still have state directories.
     let _ = top.rmdir(sandbox);
@@ -76,24 +76,26 @@ pub fn remove(base: &Path, name: &str) -> io::Result<()> {
 /// Creates the host's missing runtime and log directories, but not their parents.
 ///
 /// An error is a single line that names the directory. A non-directory at the same path is an error.
-pub fn make_bases(master: &Master) -> Result<(), String> {
+pub fn create_base_dirs(master: &MasterConfig) -> Result<(), String> {
     for dir in master.directories() {
         match std::fs::create_dir(&dir) {
             Err(_) if dir.is_dir() => {}
-            made => made.map_err(|e| format!("cannot create directory {}: {e}", dir.display()))?,
+            result => result.map_err(|e| format!("cannot create directory {}: {e}", dir.display()))?,
         }
     }
     // Containers can run without logs. A program that cannot open its log reports that itself.
     for dir in master.log_directories() {
-        let _ = umask::with(|| std::fs::create_dir(dir));
+        let _ = umask::with_log_umask(|| std::fs::create_dir(dir));
     }
     Ok(())
 }
 
 fn split(name: &str) -> io::Result<(&str, &str)> {
-    let plain = |part: &str| !part.is_empty() && !part.contains('/') && part != "." && part != "..";
+    let is_component = |part: &str| !part.is_empty() && !part.contains('/') && part != "." && part != "..";
     match name.split_once('/') {
-        Some((sandbox, instance)) if plain(sandbox) && plain(instance) => Ok((sandbox, instance)),
+        Some((sandbox, instance)) if is_component(sandbox) && is_component(instance) => {
+            Ok((sandbox, instance))
+        }
         _ => Err(io::Error::new(
             io::ErrorKind::InvalidInput,
             format!("invalid container name {name:?}; expected SANDBOX/PROCESS.NUMBER"),
@@ -101,7 +103,7 @@ fn split(name: &str) -> io::Result<(&str, &str)> {
     }
 }
 
-fn nofollow(top: &Root, sandbox: &str) -> io::Result<OwnedFd> {
+fn open_sandbox_dir(top: &ConfinedRoot, sandbox: &str) -> io::Result<OwnedFd> {
     at::open(
         top.as_fd(),
         sandbox.as_ref(),
@@ -111,24 +113,24 @@ fn nofollow(top: &Root, sandbox: &str) -> io::Result<OwnedFd> {
 }
 
 /// Creates the host directory of a volume and sets its owner and mode.
-pub fn make_directory(directory: &Directory) -> io::Result<()> {
-    let root = Root::open(&directory.beneath)?;
+pub fn create_volume_dir(directory: &VolumeDirectorySpec) -> io::Result<()> {
+    let root = ConfinedRoot::open(&directory.beneath)?;
     let path = directory.path.as_path();
-    if !directory.always && root.stat(path).is_ok() {
+    if !directory.reset_if_exists && root.stat(path).is_ok() {
         return Ok(());
     }
     root.mkdir_all(path.parent().unwrap_or(path), 0o755)?;
-    let place = root.place(path)?;
-    match at::mkdir(place.dir(), place.name, 0o700) {
-        Err(e) if e.kind() == io::ErrorKind::AlreadyExists && directory.always => {}
+    let entry = root.resolve_parent(path)?;
+    match at::mkdir(entry.dir(), entry.name, 0o700) {
+        Err(e) if e.kind() == io::ErrorKind::AlreadyExists && directory.reset_if_exists => {}
         // Another process has just created the directory, or the path is a dangling symlink.
         Err(e) if e.kind() == io::ErrorKind::AlreadyExists => return root.open_dir(path).map(drop),
-        made => made?,
+        result => result?,
     }
     // Use a descriptor from here on. A container with write access to the parent directory may have replaced
     // the entry.
-    let fd = at::open_dir(place.dir(), place.name)?;
-    if !directory.always && !at::list(fd.as_fd())?.is_empty() {
+    let fd = at::open_dir(entry.dir(), entry.name)?;
+    if !directory.reset_if_exists && !at::list(fd.as_fd())?.is_empty() {
         return Err(io::Error::other(
             "another process replaced the directory while it was being created; check whether \
                  another container writes to its parent directory",
@@ -138,7 +140,7 @@ pub fn make_directory(directory: &Directory) -> io::Result<()> {
     at::chown(fd.as_fd(), here, Some(directory.uid), Some(directory.gid))?;
     at::chmod(fd.as_fd(), here, directory.mode)?;
     let writers = &directory.writers;
-    match writers.is_empty() || access::permit(fd.as_fd(), directory.mode, writers).is_ok() {
+    match writers.is_empty() || access::grant_full_access(fd.as_fd(), directory.mode, writers).is_ok() {
         true => Ok(()),
         // The file system does not support ACLs. Grant write access through the mode, so that the container
         // still works.
@@ -150,36 +152,36 @@ pub fn make_directory(directory: &Directory) -> io::Result<()> {
 ///
 /// Root owns the file. A container that has the directory mounted can unlink the file, but cannot change the
 /// mounted contents. The next start recreates it.
-pub fn write_file(state: &Root, file: &Generated) -> io::Result<OwnedFd> {
-    let mut made = state.create_new(file.name, file.mode)?;
-    made.write_all(&file.content)?;
+pub fn write_file(state: &ConfinedRoot, file: &GeneratedContainerFile) -> io::Result<OwnedFd> {
+    let mut created = state.create_new(file.name, file.mode)?;
+    created.write_all(&file.content)?;
     // The umask is 022 (see `inherited`), so group and other write permissions must be set explicitly.
     if file.mode & 0o022 != 0 {
         let mode = nix::sys::stat::Mode::from_bits_truncate(file.mode & 0o777);
-        nix::sys::stat::fchmod(&made, mode)?;
+        nix::sys::stat::fchmod(&created, mode)?;
     }
-    Ok(made.into())
+    Ok(created.into())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
     use std::fs;
     use std::os::unix::fs::{symlink, MetadataExt};
 
     #[test]
-    fn directory_is_fresh_and_goes_with_what_is_in_it() {
-        let t = Temp::new();
-        make(&t.0, "app/web.0").unwrap();
+    fn recreates_directory_and_removes_it_recursively() {
+        let t = TestTempDir::new();
+        create(&t.0, "app/web.0").unwrap();
         let dir = t.0.join("app/web.0");
         assert_eq!(fs::metadata(&dir).unwrap().mode() & 0o7777, 0o755);
         fs::write(t.0.join("victim"), "kept").unwrap();
         symlink(t.0.join("victim"), dir.join("hosts")).unwrap();
         symlink("/nowhere", dir.join("dangling")).unwrap();
-        let state = make(&t.0, "app/web.0").unwrap();
+        let state = create(&t.0, "app/web.0").unwrap();
         assert_eq!(fs::read_dir(&dir).unwrap().count(), 0);
-        let file = Generated {
+        let file = GeneratedContainerFile {
             name: "hosts",
             target: None,
             mode: 0o644,
@@ -194,14 +196,14 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_one_container_does_not_disturb_the_start_of_another() {
-        let t = Temp::new();
+    fn concurrent_removal_does_not_break_creation() {
+        let t = TestTempDir::new();
         std::thread::scope(|scope| {
             for name in ["app/web.0", "app/web.1"] {
                 let base = &t.0;
                 scope.spawn(move || {
                     for _ in 0..1500 {
-                        make(base, name).unwrap();
+                        create(base, name).unwrap();
                         remove(base, name).unwrap();
                     }
                 });
@@ -211,27 +213,27 @@ mod tests {
     }
 
     #[test]
-    fn names_cannot_lead_elsewhere() {
-        let t = Temp::new();
+    fn names_cannot_escape_base_directory() {
+        let t = TestTempDir::new();
         for bad in ["web", "../x", "app/..", "a/b/c", "/x", "app/"] {
-            assert!(make(&t.0, bad).is_err() && remove(&t.0, bad).is_err(), "{bad}");
+            assert!(create(&t.0, bad).is_err() && remove(&t.0, bad).is_err(), "{bad}");
         }
         symlink("/tmp", t.0.join("app")).unwrap();
-        assert!(make(&t.0, "app/web.0").is_err());
+        assert!(create(&t.0, "app/web.0").is_err());
     }
 
     #[test]
-    fn directories_of_volumes_stay_beneath_and_keep_their_owner() {
-        let (t, outside) = (Temp::new(), Temp::new());
+    fn volume_directories_stay_beneath_base_and_keep_existing_mode() {
+        let (t, outside) = (TestTempDir::new(), TestTempDir::new());
         symlink(&outside.0, t.0.join("out")).unwrap();
         let make = |path: &str, mode, always| {
-            make_directory(&Directory {
+            create_volume_dir(&VolumeDirectorySpec {
                 beneath: t.0.clone(),
                 path: path.into(),
                 mode,
                 uid: nix::unistd::getuid().as_raw(),
                 gid: nix::unistd::getgid().as_raw(),
-                always,
+                reset_if_exists: always,
                 writers: Vec::new(),
             })
         };
@@ -252,32 +254,32 @@ mod tests {
     /// Simulates a process with write access to the parent directory that replaces the new directory with a
     /// symlink.
     #[test]
-    fn directories_that_are_swapped_while_they_are_made_are_not_given_away() {
-        let t = Temp::new();
+    fn symlink_race_does_not_change_other_directory() {
+        let t = TestTempDir::new();
         fs::create_dir_all(t.0.join("own")).unwrap();
         fs::create_dir_all(t.0.join("other/secret")).unwrap();
-        let (made, aside) = (t.0.join("own/x"), t.0.join("own/y"));
+        let (target, aside) = (t.0.join("own/x"), t.0.join("own/y"));
         let done = std::sync::atomic::AtomicBool::new(false);
         std::thread::scope(|scope| {
             scope.spawn(|| {
                 while !done.load(std::sync::atomic::Ordering::Relaxed) {
-                    if fs::rename(&made, &aside).is_ok() {
-                        let _ = symlink("../other", &made);
+                    if fs::rename(&target, &aside).is_ok() {
+                        let _ = symlink("../other", &target);
                         let _ = fs::remove_dir(&aside);
                     }
                 }
             });
             for _ in 0..3000 {
-                let _ = make_directory(&Directory {
+                let _ = create_volume_dir(&VolumeDirectorySpec {
                     beneath: t.0.clone(),
                     path: "/own/x".into(),
                     mode: 0o707,
                     uid: nix::unistd::getuid().as_raw(),
                     gid: nix::unistd::getgid().as_raw(),
-                    always: false,
+                    reset_if_exists: false,
                     writers: Vec::new(),
                 });
-                let _ = fs::remove_file(&made);
+                let _ = fs::remove_file(&target);
             }
             done.store(true, std::sync::atomic::Ordering::Relaxed);
         });

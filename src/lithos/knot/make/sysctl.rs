@@ -10,18 +10,18 @@ use crate::sys::monotonic;
 use crate::sys::process::{self, WaitOptions};
 
 /// Maximum length of a hostname label (RFC 1123, section 2.1).
-const LONGEST_LABEL: usize = 63;
+const MAX_LABEL_BYTES: usize = 63;
 
 /// A container's hostname and sysctls, which are applied before its root file system is entered.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Settings {
+pub struct ContainerKernelSettings {
     /// The container's hostname. `None` keeps the host's name.
     pub host_name: Option<String>,
     /// Sysctl values by dotted name.
     pub sysctls: BTreeMap<String, String>,
 }
 
-impl fmt::Display for Settings {
+impl fmt::Display for ContainerKernelSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(name) = &self.host_name {
             writeln!(f, "host-name {name}")?;
@@ -33,7 +33,7 @@ impl fmt::Display for Settings {
     }
 }
 
-impl Settings {
+impl ContainerKernelSettings {
     /// Applies the settings. The caller must be in the container's namespaces, with all capabilities and with
     /// the host's procfs still mounted.
     ///
@@ -48,10 +48,10 @@ impl Settings {
             return Ok(());
         }
         // Write the sysctls in a child process, because that may require switching users.
-        let (child, done) =
+        let (child, result) =
             process::vfork(|| self.sysctls.iter().try_for_each(|(name, value)| set(name, value)))?;
         process::wait(Some(child.pid), WaitOptions::default())?;
-        done.unwrap_or_else(|| {
+        result.unwrap_or_else(|| {
             Err(io::Error::other(
                 "sysctls: the helper process that sets them was killed; check the kernel log for \
                      the OOM killer",
@@ -61,15 +61,15 @@ impl Settings {
 }
 
 /// Size of the range from which the service's PID is chosen. `pid_max` is assumed to be larger.
-const NUMBERS: u64 = 30_000;
+const PID_RANGE: u64 = 30_000;
 
 /// Varies the PID of the next process in this PID namespace from one container start to the next.
 ///
 /// A killed service may leave its PID file on a volume. If the service always had PID 2, its successor would
 /// mistake itself for a running instance. With a read-only procfs, the PID remains 2.
-pub fn vary_numbers() {
+pub fn randomize_next_pid() {
     // The PID does not need to be unpredictable.
-    let number = monotonic::micros() % NUMBERS + 2;
+    let number = monotonic::micros() % PID_RANGE + 2;
     let _ = std::fs::write("/proc/sys/kernel/ns_last_pid", number.to_string());
 }
 
@@ -96,11 +96,11 @@ fn set(name: &str, value: &str) -> io::Result<()> {
 
 /// Returns the default hostname of a container with its own IP address, such as `web-0` for `app/web.0`.
 pub fn default_host_name(container: &str) -> String {
-    let (_, own) = container.split_once('/').unwrap_or_default();
-    let plain = |c: char| if c.is_ascii_alphanumeric() { c } else { '-' };
-    let name: String = own.chars().map(plain).collect();
+    let (_, instance) = container.split_once('/').unwrap_or_default();
+    let sanitize = |c: char| if c.is_ascii_alphanumeric() { c } else { '-' };
+    let name: String = instance.chars().map(sanitize).collect();
     // Truncate from the front, because the suffix distinguishes instances.
-    let cut = name.get(name.len().saturating_sub(LONGEST_LABEL)..);
+    let cut = name.get(name.len().saturating_sub(MAX_LABEL_BYTES)..);
     cut.unwrap_or_default().trim_start_matches('-').to_string()
 }
 
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn default_host_names_are_labels() {
+    fn default_hostnames_are_valid_labels() {
         for (container, name) in [
             ("app/web.0", "web-0"),
             ("app/my_app.v2.11", "my-app-v2-11"),
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn settings_are_printed() {
-        let settings = Settings {
+        let settings = ContainerKernelSettings {
             host_name: Some("web-0".into()),
             sysctls: BTreeMap::from([("kernel.sem".into(), "250 32000".into())]),
         };
@@ -132,6 +132,6 @@ mod tests {
             settings.to_string(),
             "host-name web-0\nsysctl kernel.sem=\"250 32000\"\n"
         );
-        assert_eq!(Settings::default().to_string(), "");
+        assert_eq!(ContainerKernelSettings::default().to_string(), "");
     }
 }

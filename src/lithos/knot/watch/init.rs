@@ -7,73 +7,76 @@ use std::time::{Duration, Instant};
 
 use log::Level;
 
-use super::health::liveness::Finding;
-use super::health::{News, Signs};
-use super::record::Record;
-use super::relay::Relay;
-use super::report::Report;
-use super::shortage::Shortage;
-use super::supervise::{Action, MainProcess};
-use crate::lithos::knot::decide::design::{Ids, Process, Supervision};
-use crate::lithos::knot::make::service::{self, Descriptors};
-use crate::lithos::knot::message::{self, Message};
-use crate::lithos::log::renewal::Intake;
-use crate::sys::passing::Passage;
-use crate::sys::poll::{self, Sign, Signals};
-use crate::sys::process::{self, Child, Status, WaitOptions};
+use super::health::liveness::LivenessProblem;
+use super::health::{HealthCheckEvent, ServiceHealthMonitor};
+use super::record::ExitRecordWriter;
+use super::relay::ServiceOutputRelay;
+use super::report::ContainerLogger;
+use super::shortage::OomKillMonitor;
+use super::supervise::{MainProcessLifecycle, ProcessLifecycleAction};
+use crate::lithos::knot::decide::design::{
+    ContainerCredentials, ContainerProcessSpec, ProcessSupervisionSpec,
+};
+use crate::lithos::knot::make::service::{self, ServiceDescriptors};
+use crate::lithos::knot::message::{self, StartChannelMessage};
+use crate::lithos::log::renewal::LogFileReceiver;
+use crate::sys::passing::FdPassingSocket;
+use crate::sys::poll::{self, PollCondition, SignalReceiver};
+use crate::sys::process::{self, ChildProcess, ChildWaitStatus, WaitOptions};
 use crate::sys::{memory, proc, tty};
 
 /// Maximum number of processes to reap per event loop iteration.
-const AT_ONCE: usize = 64;
+const MAX_REAPS_PER_POLL: usize = 64;
 
 /// The init process (PID 1) of a container, which supervises the service.
 #[derive(Debug)]
-pub struct Init {
+pub struct ContainerInitProcess {
     /// The container name, such as `SANDBOX/PROCESS.NUMBER`.
     pub name: String,
     /// The user and group that the service runs as.
-    pub ids: Ids,
+    pub ids: ContainerCredentials,
     /// The program to run.
-    pub process: Process,
+    pub process: ContainerProcessSpec,
     /// Stop, restart and health check settings.
-    pub supervision: Supervision,
+    pub supervision: ProcessSupervisionSpec,
     /// Whether the service is a daemon rather than a one-off command.
     pub daemon: bool,
     /// The sandbox log and the output log.
-    pub report: Report,
+    pub report: ContainerLogger,
     /// The pipes that carry the service's output to the output log.
-    pub relay: Option<Relay>,
+    pub relay: Option<ServiceOutputRelay>,
     /// Whether the service inherits the caller's stdout and stderr, respectively.
-    pub kept: [bool; 2],
+    pub inherits_output: [bool; 2],
     /// Listening sockets and their descriptor numbers in the service.
     pub sockets: Vec<(OwnedFd, i32)>,
     /// The container's exit record.
-    pub record: Record,
+    pub record: ExitRecordWriter,
     /// The start channel to `lithos_tree` or `lithos_cmd`, while it is open.
-    pub channel: Option<Passage>,
+    pub channel: Option<FdPassingSocket>,
     /// Receives reopened log files from `lithos_tree`.
-    pub intake: Option<Intake>,
+    pub log_receiver: Option<LogFileReceiver>,
     /// Tracks OOM kills in the container's cgroup.
-    pub shortage: Option<Shortage>,
+    pub oom_monitor: Option<OomKillMonitor>,
     /// Whether other child processes remained after the most recent reaping.
-    pub has_others: bool,
+    pub has_other_processes: bool,
 }
 
 /// Delay before unused memory is released after a start or after output. Other containers may be starting at
 /// the same time, or this one may exit soon anyway.
-const TIDY: Duration = Duration::from_secs(1);
+const MEMORY_TRIM_DELAY: Duration = Duration::from_secs(1);
 
 /// A function that starts the service process.
-type How = fn(&Process, &Ids, &Descriptors<'_>) -> io::Result<Child>;
+type SpawnServiceFn =
+    fn(&ContainerProcessSpec, &ContainerCredentials, &ServiceDescriptors<'_>) -> io::Result<ChildProcess>;
 
-impl Init {
+impl ContainerInitProcess {
     /// Logs that container setup failed, and reports `reason` on the start channel.
-    pub fn failed(&self, why: &str) {
-        self.report.say(Level::Error, &format!("{}: {why}", self.name));
-        self.tell(&Message::Failed(why.to_string()));
+    pub fn report_failure(&self, reason: &str) {
+        self.report.log(Level::Error, &format!("{}: {reason}", self.name));
+        self.send_message(&StartChannelMessage::Failed(reason.to_string()));
     }
 
-    fn tell(&self, message: &Message) {
+    fn send_message(&self, message: &StartChannelMessage) {
         if let Some(channel) = &self.channel {
             // The container keeps running even if `lithos_tree` has exited or is not reading.
             let _ = message::send(channel, message, None);
@@ -85,159 +88,180 @@ impl Init {
     /// A daemon without in-place restarts then closes the start channel, so that `lithos_tree` holds no
     /// descriptor per running container. Its exit status goes to the exit record. A command keeps the
     /// channel, because its caller waits for the exit status.
-    fn ready(&mut self, is: bool) {
-        self.record.ready(is);
-        self.tell(&Message::Ready(is));
-        if self.daemon && !self.supervision.in_place {
+    fn report_readiness(&mut self, is_ready: bool) {
+        self.record.set_ready(is_ready);
+        self.send_message(&StartChannelMessage::Ready(is_ready));
+        if self.daemon && !self.supervision.restart_in_place {
             self.channel = None;
         }
     }
 
-    fn start(&self, signs: &Signs) -> io::Result<Child> {
-        self.announce();
-        self.make(signs, service::start)
+    fn start(&self, health: &ServiceHealthMonitor) -> io::Result<ChildProcess> {
+        self.log_start();
+        self.spawn_with(health, service::start)
     }
 
     /// Restarts the service in the same container.
     ///
     /// Leftover processes could suspend the child before `execve`. This method therefore avoids `vfork`,
     /// which would block init and keep it from handling stop requests.
-    fn start_again(&self, signs: &Signs) -> io::Result<Child> {
-        self.announce();
-        self.relay.as_ref().map_or(Ok(()), Relay::renew)?;
-        self.make(signs, service::start_beside)
+    fn restart(&self, health: &ServiceHealthMonitor) -> io::Result<ChildProcess> {
+        self.log_start();
+        self.relay
+            .as_ref()
+            .map_or(Ok(()), ServiceOutputRelay::reset_blocking)?;
+        self.spawn_with(health, service::start_with_timeout)
     }
 
-    fn announce(&self) {
+    fn log_start(&self) {
         self.report
-            .starting(&self.process.program, &self.process.arguments);
+            .log_start(&self.process.program, &self.process.arguments);
     }
 
-    fn make(&self, signs: &Signs, how: How) -> io::Result<Child> {
-        let process = signs.told(&self.process);
-        let relayed = self.relay.as_ref().map(Relay::outputs);
-        let of = |n: usize| relayed.filter(|_| !self.kept[n]).map(|outputs| outputs[n]);
-        let descriptors = Descriptors {
-            output: [of(0), of(1)],
+    fn spawn_with(&self, health: &ServiceHealthMonitor, spawn: SpawnServiceFn) -> io::Result<ChildProcess> {
+        let process = health.with_notify_environment(&self.process);
+        let relayed = self.relay.as_ref().map(ServiceOutputRelay::outputs);
+        let output_fd = |n: usize| {
+            relayed
+                .filter(|_| !self.inherits_output[n])
+                .map(|outputs| outputs[n])
+        };
+        let descriptors = ServiceDescriptors {
+            output: [output_fd(0), output_fd(1)],
             sockets: &self.sockets,
             terminal: self.has_terminal(),
         };
-        how(&process, &self.ids, &descriptors)
+        spawn(&process, &self.ids, &descriptors)
     }
 
     /// Returns `true` if the container runs in a terminal, whose Ctrl-C must reach the service.
     fn has_terminal(&self) -> bool {
-        let of_tree = self.daemon && self.channel.is_some();
-        !of_tree && tty::any_standard()
+        let is_supervised_by_tree = self.daemon && self.channel.is_some();
+        !is_supervised_by_tree && tty::any_stdio_is_terminal()
     }
 
     /// Starts the service and supervises it until its final exit. Returns the exit code of `lithos_knot`.
-    pub fn supervise(&mut self, signals: &Signals) -> io::Result<u8> {
-        if let Some(shortage) = &self.shortage {
-            self.record.set_earlier_oom_kills(shortage.earlier_kills());
+    pub fn supervise(&mut self, signals: &SignalReceiver) -> io::Result<u8> {
+        if let Some(oom_monitor) = &self.oom_monitor {
+            self.record.set_earlier_oom_kills(oom_monitor.earlier_kills());
         }
-        let signs = Signs::new(&self.supervision, &self.name)?;
-        let child = self.start(&signs)?;
-        self.watch(signals, child, signs)
+        let health = ServiceHealthMonitor::new(&self.supervision, &self.name)?;
+        let child = self.start(&health)?;
+        self.run_event_loop(signals, child, health)
     }
 
-    fn watch(&mut self, signals: &Signals, mut child: Child, mut signs: Signs) -> io::Result<u8> {
-        let mut main = MainProcess::new(self.supervision.clone(), self.daemon, Instant::now());
-        self.begin(&mut signs);
-        let mut tidies = Some(Instant::now() + TIDY);
-        let mut more = false;
+    fn run_event_loop(
+        &mut self,
+        signals: &SignalReceiver,
+        mut child: ChildProcess,
+        mut health: ServiceHealthMonitor,
+    ) -> io::Result<u8> {
+        let mut main = MainProcessLifecycle::new(self.supervision.clone(), self.daemon, Instant::now());
+        self.start_health_checks(&mut health);
+        let mut trim_at = Some(Instant::now() + MEMORY_TRIM_DELAY);
+        let mut has_unreaped = false;
         loop {
-            let at_once = more.then(Instant::now);
-            let short = self.shortage.as_ref().and_then(Shortage::deadline);
-            let deadlines = [main.deadline(), signs.deadline(), at_once, tidies, short];
+            let immediately = has_unreaped.then(Instant::now);
+            let oom_deadline = self.oom_monitor.as_ref().and_then(OomKillMonitor::deadline);
+            let deadlines = [
+                main.deadline(),
+                health.deadline(),
+                immediately,
+                trim_at,
+                oom_deadline,
+            ];
             let deadline = deadlines.into_iter().flatten().min();
             let mut fds = vec![signals.fd()];
-            fds.extend(self.intake.as_ref().map(Intake::fd));
-            fds.extend(signs.fd());
-            fds.extend(self.relay.iter().flat_map(Relay::fds));
-            let short = self.shortage.as_ref().and_then(Shortage::sign);
-            let is_asked = short.is_some();
-            let also = signs.connecting().map(Sign::Connected).into_iter().chain(short);
-            let ready = poll::wait_also(&fds, also, deadline)?;
-            if is_asked && ready.last() == Some(&true) {
-                self.shortage
+            fds.extend(self.log_receiver.as_ref().map(LogFileReceiver::fd));
+            fds.extend(health.fd());
+            fds.extend(self.relay.iter().flat_map(ServiceOutputRelay::fds));
+            let oom_event = self.oom_monitor.as_ref().and_then(OomKillMonitor::poll_event);
+            let polls_oom = oom_event.is_some();
+            let extra_events = health
+                .connecting()
+                .map(PollCondition::Connected)
+                .into_iter()
+                .chain(oom_event);
+            let ready = poll::wait_with_conditions(&fds, extra_events, deadline)?;
+            if polls_oom && ready.last() == Some(&true) {
+                self.oom_monitor
                     .iter_mut()
-                    .for_each(|shortage| shortage.begins(Instant::now()));
+                    .for_each(|oom_monitor| oom_monitor.schedule_check(Instant::now()));
             }
-            if self.intake.is_some() && ready.get(1) == Some(&true) {
-                self.take_logs();
+            if self.log_receiver.is_some() && ready.get(1) == Some(&true) {
+                self.receive_log_files();
             }
-            if self.pump() {
-                tidies.get_or_insert_with(|| Instant::now() + TIDY);
+            if self.relay_output() {
+                trim_at.get_or_insert_with(|| Instant::now() + MEMORY_TRIM_DELAY);
             }
-            let mut heard = signals.drain()?;
-            heard.extend(more.then_some(libc::SIGCHLD));
-            for signal in heard {
+            let mut received = signals.drain()?;
+            received.extend(has_unreaped.then_some(libc::SIGCHLD));
+            for signal in received {
                 let actions = match signal {
                     libc::SIGTERM => main.stop(Instant::now()),
-                    libc::SIGINT => main.last_run(),
-                    _ => self.reap(&mut main, &child, &mut more)?,
+                    libc::SIGINT => main.disable_restart(),
+                    _ => self.reap(&mut main, &child, &mut has_unreaped)?,
                 };
-                if let Some(code) = self.act(actions, &mut main, &mut child, &mut signs)? {
+                if let Some(code) = self.perform(actions, &mut main, &mut child, &mut health)? {
                     return Ok(code);
                 }
             }
             let now = Instant::now();
-            if tidies.take_if(|at| *at <= now).is_some() {
+            if trim_at.take_if(|at| *at <= now).is_some() {
                 // Release the memory that the child used in our address space before `execve`.
-                let _ = memory::give_back();
+                let _ = memory::release_unused();
                 memory::trim_stack();
             }
-            self.tell_of_kills(now);
+            self.log_oom_kills(now);
             let mut actions = Vec::new();
-            for news in signs.look(now) {
-                if let News::Ends(more) = news {
-                    if let Some(at) = main.extend(more, now) {
-                        self.record.ends_within(at.saturating_duration_since(now));
+            for event in health.poll(now) {
+                if let HealthCheckEvent::ExtendStopTimeout(extension) = event {
+                    if let Some(at) = main.extend_stop_deadline(extension, now) {
+                        self.record.set_stop_deadline(at.saturating_duration_since(now));
                     }
-                } else if news == News::Ready(true) && proc::is_ending(child.pid) {
+                } else if event == HealthCheckEvent::Ready(true) && proc::is_exiting(child.pid) {
                     // The process has crashed since it became ready. Its exit is handled next.
-                } else if self.is_unhealthy(news) {
-                    actions.extend(main.unhealthy(now));
+                } else if self.handle_health_event(event) {
+                    actions.extend(main.on_unhealthy(now));
                 }
             }
             actions.extend(main.deadline_passed(now));
-            if let Some(code) = self.act(actions, &mut main, &mut child, &mut signs)? {
+            if let Some(code) = self.perform(actions, &mut main, &mut child, &mut health)? {
                 return Ok(code);
             }
         }
     }
 
     /// Starts the health checks for a service that has just started.
-    fn begin(&mut self, signs: &mut Signs) {
-        if signs.begin(Instant::now()) {
-            self.ready(true);
+    fn start_health_checks(&mut self, health: &mut ServiceHealthMonitor) {
+        if health.start(Instant::now()) {
+            self.report_readiness(true);
         }
     }
 
     /// Logs and reports a health check event. Returns `true` if the service is unhealthy and must be stopped.
-    fn is_unhealthy(&mut self, news: News) -> bool {
+    fn handle_health_event(&mut self, event: HealthCheckEvent) -> bool {
         let name = &self.name;
-        match news {
-            News::Ready(is) => {
-                if !is {
-                    self.report.say(
+        match event {
+            HealthCheckEvent::Ready(is_ready) => {
+                if !is_ready {
+                    self.report.log(
                         Level::Warn,
                         &format!("{name} did not become ready within its readiness timeout"),
                     );
                 }
-                self.ready(is);
+                self.report_readiness(is_ready);
             }
-            News::Health(Finding::Unseen(why)) => {
-                let text = format!("{name}: cannot run the liveness check: {why}");
-                self.report.say(Level::Warn, &text);
+            HealthCheckEvent::Liveness(LivenessProblem::CannotProbe(reason)) => {
+                let text = format!("{name}: cannot run the liveness check: {reason}");
+                self.report.log(Level::Warn, &text);
             }
-            News::Health(Finding::Sick(why)) => {
-                let text = format!("{name} is unhealthy and is being stopped: {why}");
-                self.report.say(Level::Error, &text);
+            HealthCheckEvent::Liveness(LivenessProblem::Unhealthy(reason)) => {
+                let text = format!("{name} is unhealthy and is being stopped: {reason}");
+                self.report.log(Level::Error, &text);
                 return true;
             }
-            News::Ends(_) => {}
+            HealthCheckEvent::ExtendStopTimeout(_) => {}
         }
         false
     }
@@ -245,126 +269,138 @@ impl Init {
     /// Switches to reopened log files. Not inlined, to keep its buffer out of the event loop's stack frame.
     #[cold]
     #[inline(never)]
-    fn take_logs(&mut self) {
-        for (which, file) in self.intake.iter().flat_map(Intake::take) {
-            self.report.replace(which, file);
+    fn receive_log_files(&mut self) {
+        for (kind, file) in self.log_receiver.iter().flat_map(LogFileReceiver::receive) {
+            self.report.replace(kind, file);
         }
     }
 
-    fn tell_of_kills(&mut self, now: Instant) {
-        if let Some(what) = self.shortage.as_mut().and_then(|shortage| shortage.look(now)) {
-            self.report.say(Level::Warn, &format!("{}: {what}", self.name));
+    fn log_oom_kills(&mut self, now: Instant) {
+        if let Some(warning) = self
+            .oom_monitor
+            .as_mut()
+            .and_then(|oom_monitor| oom_monitor.poll(now))
+        {
+            self.report.log(Level::Warn, &format!("{}: {warning}", self.name));
         }
     }
 
-    fn pump(&mut self) -> bool {
+    fn relay_output(&mut self) -> bool {
         let relay = self.relay.as_mut();
-        relay.is_some_and(|relay| relay.pump(&mut self.report))
+        relay.is_some_and(|relay| relay.drain(&mut self.report))
     }
 
     /// Reaps exited processes and passes the main process's exit to the state machine `main`.
     ///
     /// Processes can exit faster than they are reaped, so the batch is limited to keep stop requests
     /// responsive. `has_unreaped` is set if more may be waiting.
-    fn reap(&mut self, main: &mut MainProcess, child: &Child, more: &mut bool) -> io::Result<Vec<Action>> {
-        let any = WaitOptions {
+    fn reap(
+        &mut self,
+        main: &mut MainProcessLifecycle,
+        child: &ChildProcess,
+        has_unreaped: &mut bool,
+    ) -> io::Result<Vec<ProcessLifecycleAction>> {
+        let nonblocking = WaitOptions {
             nohang: true,
             ..WaitOptions::default()
         };
         let mut main_status = None;
-        (*more, self.has_others) = (true, true);
-        for _ in 0..AT_ONCE {
-            match process::wait(None, any) {
+        (*has_unreaped, self.has_other_processes) = (true, true);
+        for _ in 0..MAX_REAPS_PER_POLL {
+            match process::wait(None, nonblocking) {
                 Ok(Some((pid, status))) => {
-                    if pid == child.pid && main.is_running() && !matches!(status, Status::Stopped(_)) {
+                    if pid == child.pid && main.is_running() && !matches!(status, ChildWaitStatus::Stopped(_))
+                    {
                         main_status = Some(status);
                     }
                     continue;
                 }
                 Ok(None) => {}
-                Err(e) if e.raw_os_error() == Some(libc::ECHILD) => self.has_others = false,
+                Err(e) if e.raw_os_error() == Some(libc::ECHILD) => self.has_other_processes = false,
                 Err(e) => return Err(e),
             }
-            *more = false;
+            *has_unreaped = false;
             break;
         }
         let now = Instant::now();
-        Ok(match (main_status, self.has_others) {
-            (Some(status), true) => main.ended_before_others(status, self.out_of_memory(), now),
-            (Some(status), false) => main.ended(status, self.out_of_memory(), now),
+        Ok(match (main_status, self.has_other_processes) {
+            (Some(status), true) => main.on_exit_with_remaining(status, self.take_oom_flag(), now),
+            (Some(status), false) => main.on_exit(status, self.take_oom_flag(), now),
             (None, true) => Vec::new(),
-            (None, false) => main.others_ended(now),
+            (None, false) => main.on_remaining_exited(now),
         })
     }
 
-    fn out_of_memory(&mut self) -> bool {
-        self.shortage.as_mut().is_some_and(Shortage::end)
+    fn take_oom_flag(&mut self) -> bool {
+        self.oom_monitor.as_mut().is_some_and(OomKillMonitor::finish_run)
     }
 
     /// Performs `actions` in order. Returns the exit code if `lithos_knot` must exit.
-    fn act(
+    fn perform(
         &mut self,
-        actions: Vec<Action>,
-        main: &mut MainProcess,
-        child: &mut Child,
-        signs: &mut Signs,
+        actions: Vec<ProcessLifecycleAction>,
+        main: &mut MainProcessLifecycle,
+        child: &mut ChildProcess,
+        health: &mut ServiceHealthMonitor,
     ) -> io::Result<Option<u8>> {
         for action in actions {
             match action {
-                Action::Signal(signal) => {
+                ProcessLifecycleAction::Signal(signal) => {
                     // This fails only if the process has just exited, which the next SIGCHLD reports.
                     let _ = child.signal(signal);
-                    signs.ends();
+                    health.mark_stopping();
                 }
-                Action::SignalRemaining(signal) => {
+                ProcessLifecycleAction::SignalRemaining(signal) => {
                     // This fails only if the last process has just exited, which the next SIGCHLD reports.
                     let _ = process::kill_namespace(signal);
                 }
-                Action::Record(outcome) => {
-                    self.end_output();
-                    self.report.ended(&outcome);
-                    self.tell_of_others(&outcome);
-                    self.record.ended(&outcome);
-                    signs.cancel();
-                    self.tell(&Message::Exit(outcome));
+                ProcessLifecycleAction::Record(outcome) => {
+                    self.flush_output();
+                    self.report.log_exit(&outcome);
+                    self.warn_if_daemonized(&outcome);
+                    self.record.record_exit(&outcome);
+                    health.cancel();
+                    self.send_message(&StartChannelMessage::Exit(outcome));
                 }
-                Action::Overdue { after, uptime } => self.overdue(after, uptime),
-                Action::Start => {
-                    *signs = Signs::new(&self.supervision, &self.name)?;
-                    *child = self.start_again(signs)?;
-                    main.started(Instant::now());
-                    self.begin(signs);
+                ProcessLifecycleAction::ReportStopTimeout { after, uptime } => {
+                    self.report_stop_timeout(after, uptime)
                 }
-                Action::Leave(code) => return Ok(Some(code)),
+                ProcessLifecycleAction::Start => {
+                    *health = ServiceHealthMonitor::new(&self.supervision, &self.name)?;
+                    *child = self.restart(health)?;
+                    main.on_restart(Instant::now());
+                    self.start_health_checks(health);
+                }
+                ProcessLifecycleAction::Exit(code) => return Ok(Some(code)),
             }
         }
         Ok(None)
     }
 
     /// Logs a hint if the service daemonized, because that otherwise looks like an exit without a cause.
-    fn tell_of_others(&self, outcome: &message::Outcome) {
-        let is_daemon = self.daemon && !self.supervision.in_place && !outcome.stop;
-        if is_daemon && self.has_others && outcome.code == Some(0) {
+    fn warn_if_daemonized(&self, outcome: &message::ContainerExitStatus) {
+        let is_daemon = self.daemon && !self.supervision.restart_in_place && !outcome.stop;
+        if is_daemon && self.has_other_processes && outcome.code == Some(0) {
             let text = format!(
                 "{}: the main process exited, so its background processes are stopped too; configure the \
                  program to run in the foreground",
                 self.name
             );
-            self.report.say(Level::Warn, &text);
+            self.report.log(Level::Warn, &text);
         }
     }
 
-    fn end_output(&mut self) {
+    fn flush_output(&mut self) {
         if let Some(relay) = &mut self.relay {
-            relay.end(&mut self.report);
+            relay.flush(&mut self.report);
         }
     }
 
-    fn overdue(&mut self, after: Duration, uptime: Duration) {
-        self.end_output();
+    fn report_stop_timeout(&mut self, after: Duration, uptime: Duration) {
+        self.flush_output();
         let signal = self.supervision.stop_signal;
-        self.report.overdue(signal, after, uptime);
-        let outcome = message::Outcome {
+        self.report.log_stop_timeout(signal, after, uptime);
+        let outcome = message::ContainerExitStatus {
             code: None,
             signal: Some(libc::SIGKILL),
             oom: false,
@@ -375,7 +411,7 @@ impl Init {
             restarts: false,
             unhealthy: false,
         };
-        self.record.ended(&outcome);
-        self.tell(&Message::Exit(outcome));
+        self.record.record_exit(&outcome);
+        self.send_message(&StartChannelMessage::Exit(outcome));
     }
 }

@@ -6,25 +6,25 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
-use crate::lithos::knot::message::{Living, Outcome};
+use crate::lithos::knot::message::{ContainerExitStatus, RunningContainerState};
 use crate::sys::monotonic;
 
 /// Writes a container's exit record. Write errors are ignored, so on a full disk the record stays empty, as
 /// it does with older releases.
 #[derive(Debug)]
-pub struct Record {
+pub struct ExitRecordWriter {
     /// The record file, or `None` if `lithos_knot` was started manually.
     file: Option<File>,
-    living: Living,
+    state: RunningContainerState,
 }
 
-impl Record {
+impl ExitRecordWriter {
     /// Writes the initial `state` of a container to a new record file.
-    pub fn begin(file: Option<File>, living: Living) -> Record {
+    pub fn new(file: Option<File>, state: RunningContainerState) -> ExitRecordWriter {
         if let Some(file) = &file {
-            let _ = file.write_all_at(living.to_line().as_bytes(), 0);
+            let _ = file.write_all_at(state.to_line().as_bytes(), 0);
         }
-        Record { file, living }
+        ExitRecordWriter { file, state }
     }
 
     /// Returns the file's descriptor, which must stay open.
@@ -35,31 +35,31 @@ impl Record {
     /// Stores the baseline that lets `lithos_tree` detect an OOM kill of the init process itself.
     pub fn set_earlier_oom_kills(&mut self, kills: u64) {
         if kills > 0 {
-            self.living.earlier_oom_kills = Some(kills);
-            self.write(&self.living.to_line());
+            self.state.earlier_oom_kills = Some(kills);
+            self.write(&self.state.to_line());
         }
     }
 
     /// Records whether the readiness check passed or timed out.
-    pub fn ready(&mut self, is: bool) {
-        self.living.ready = Some(is);
-        self.write(&self.living.to_line());
+    pub fn set_ready(&mut self, is_ready: bool) {
+        self.state.ready = Some(is_ready);
+        self.write(&self.state.to_line());
     }
 
     /// Records that the stopping process has `remaining` time left to exit.
-    pub fn ends_within(&mut self, left: Duration) {
-        let left = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
-        self.living.stops_until = Some(monotonic::millis().saturating_add(left));
-        self.write(&self.living.to_line());
+    pub fn set_stop_deadline(&mut self, remaining: Duration) {
+        let remaining = u64::try_from(remaining.as_millis()).unwrap_or(u64::MAX);
+        self.state.stops_until = Some(monotonic::millis().saturating_add(remaining));
+        self.write(&self.state.to_line());
     }
 
     /// Records the exit of the process. If it will be restarted in place, the container's running state
     /// follows on a second line.
-    pub fn ended(&mut self, outcome: &Outcome) {
+    pub fn record_exit(&mut self, outcome: &ContainerExitStatus) {
         let mut text = outcome.to_line();
         if outcome.restarts {
-            (self.living.ready, self.living.stops_until) = (None, None);
-            text += &self.living.to_line();
+            (self.state.ready, self.state.stops_until) = (None, None);
+            text += &self.state.to_line();
         }
         self.write(&text);
     }

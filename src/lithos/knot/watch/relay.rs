@@ -13,45 +13,45 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use nix::fcntl::{fcntl, FcntlArg, OFlag};
 use nix::sys::stat::{fchmod, Mode};
 
-use crate::lithos::knot::watch::report::Report;
-use crate::lithos::log::lines::Lines;
+use crate::lithos::knot::watch::report::ContainerLogger;
+use crate::lithos::log::lines::OutputLineSplitter;
 use crate::sys::process::pipe;
 
 /// Size of a single read from a pipe.
-const CHUNK: usize = 16_384;
+const CHUNK_BYTES: usize = 16_384;
 /// Number of chunks that a full pipe holds. See pipe(7).
-const CHUNKS: usize = 4;
+const CHUNKS_PER_PIPE: usize = 4;
 /// Permissions of the output pipes. Every user in the container may open them, because servers often switch
 /// users after starting.
-pub const MODE: Mode = Mode::from_bits_truncate(0o666);
+pub const OUTPUT_PIPE_MODE: Mode = Mode::from_bits_truncate(0o666);
 
 /// The pipes that carry a service's stdout and stderr to the output log.
 #[derive(Debug)]
-pub struct Relay {
-    output: Stream,
+pub struct ServiceOutputRelay {
+    output: ServiceOutputPipe,
     /// A separate pipe for stderr, if the log format distinguishes the streams.
-    error: Option<Stream>,
+    error: Option<ServiceOutputPipe>,
 }
 
 #[derive(Debug)]
-struct Stream {
+struct ServiceOutputPipe {
     /// The non-blocking read end.
     read: File,
     /// The write end, which is reused when the service restarts in the same container.
     write: OwnedFd,
-    lines: Lines,
+    lines: OutputLineSplitter,
 }
 
-impl Stream {
-    fn new(name: &'static str) -> io::Result<Stream> {
+impl ServiceOutputPipe {
+    fn new(name: &'static str) -> io::Result<ServiceOutputPipe> {
         let (read, write) = pipe()?;
         // Allow programs to open `/dev/stdout`.
-        fchmod(&write, MODE)?;
+        fchmod(&write, OUTPUT_PIPE_MODE)?;
         fcntl(&read, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
-        Ok(Stream {
+        Ok(ServiceOutputPipe {
             read: read.into(),
             write,
-            lines: Lines::new(name),
+            lines: OutputLineSplitter::new(name),
         })
     }
 
@@ -60,15 +60,15 @@ impl Stream {
     ///
     /// Not inlined, so that `trim_stack` can release the buffer's stack pages.
     #[inline(never)]
-    fn pump(&mut self, report: &mut Report) -> bool {
-        let mut chunk = [0; CHUNK];
-        for round in 0..CHUNKS {
+    fn drain(&mut self, report: &mut ContainerLogger) -> bool {
+        let mut chunk = [0; CHUNK_BYTES];
+        for round in 0..CHUNKS_PER_PIPE {
             // Treat `EAGAIN` and read errors as no data.
             let count = self.read.read(&mut chunk).unwrap_or(0);
             if let Some(bytes) = chunk.get(..count).filter(|bytes| !bytes.is_empty()) {
                 report.relay(&mut self.lines, bytes);
             }
-            if count < CHUNK {
+            if count < CHUNK_BYTES {
                 return round > 0 || count > 0;
             }
         }
@@ -76,13 +76,17 @@ impl Stream {
     }
 }
 
-impl Relay {
+impl ServiceOutputRelay {
     /// Creates one pipe per stream if `separate_streams` is set. Otherwise both streams share a pipe, which
     /// preserves their order.
-    pub fn new(apart: bool) -> io::Result<Relay> {
-        Ok(Relay {
-            output: Stream::new("stdout")?,
-            error: if apart { Some(Stream::new("stderr")?) } else { None },
+    pub fn new(separate_streams: bool) -> io::Result<ServiceOutputRelay> {
+        Ok(ServiceOutputRelay {
+            output: ServiceOutputPipe::new("stdout")?,
+            error: if separate_streams {
+                Some(ServiceOutputPipe::new("stderr")?)
+            } else {
+                None
+            },
         })
     }
 
@@ -94,7 +98,7 @@ impl Relay {
 
     /// Resets the write ends to blocking mode for a restarted service. The previous process may have set
     /// `O_NONBLOCK`, which all writers share.
-    pub fn renew(&self) -> io::Result<()> {
+    pub fn reset_blocking(&self) -> io::Result<()> {
         for output in self.outputs() {
             fcntl(output, FcntlArg::F_SETFL(OFlag::empty()))?;
         }
@@ -107,25 +111,25 @@ impl Relay {
         streams.map(|stream| stream.read.as_fd())
     }
 
-    fn streams(&mut self) -> impl Iterator<Item = &mut Stream> {
+    fn streams(&mut self) -> impl Iterator<Item = &mut ServiceOutputPipe> {
         [&mut self.output].into_iter().chain(&mut self.error)
     }
 
     /// Copies pending output to the log. Returns `true` if there was any.
-    pub fn pump(&mut self, report: &mut Report) -> bool {
+    pub fn drain(&mut self, report: &mut ContainerLogger) -> bool {
         let mut moved = false;
         for stream in self.streams() {
-            moved |= stream.pump(report);
+            moved |= stream.drain(report);
         }
         moved
     }
 
     /// Writes the output that remains after the service exits, including an unterminated last line. Reads at
     /// most the pipes' capacity, because other processes may still be writing.
-    pub fn end(&mut self, report: &mut Report) {
+    pub fn flush(&mut self, report: &mut ContainerLogger) {
         for stream in self.streams() {
-            stream.pump(report);
-            report.relay_end(&mut stream.lines);
+            stream.drain(report);
+            report.flush_partial_line(&mut stream.lines);
         }
     }
 }

@@ -12,37 +12,37 @@ use std::time::Duration;
 
 use log::Level;
 
-use crate::daemon::journal::Journal;
-use crate::lithos::config::sandbox::OutputFormat;
-use crate::lithos::knot::message::{signal_name, Outcome};
-use crate::lithos::log::lines::{Form, Lines};
-use crate::lithos::log::renewal::{self, Which};
+use crate::daemon::journal::DaemonLogger;
+use crate::lithos::config::sandbox::OutputLogFormat;
+use crate::lithos::knot::message::{signal_name, ContainerExitStatus};
+use crate::lithos::log::lines::{OutputLineFormatter, OutputLineSplitter};
+use crate::lithos::log::renewal::{self, ContainerLogKind};
 
 /// Writes to the sandbox log and the output log of one container.
 #[derive(Debug)]
-pub struct Report {
-    form: Form,
-    journal: Journal,
+pub struct ContainerLogger {
+    formatter: OutputLineFormatter,
+    journal: DaemonLogger,
     /// The output log, or `None` if it could not be opened.
     output: Option<File>,
     /// Number of output lines dropped since the last successful write.
-    lost: u64,
+    dropped_lines: u64,
 }
 
-impl Report {
+impl ContainerLogger {
     /// Opens the log file `output` for appending, creating it if necessary. If that fails, logs an error and
     /// discards the output.
-    pub fn open(form: Form, journal: Journal, output: &Path) -> Report {
-        let opened = renewal::append(output);
+    pub fn open(formatter: OutputLineFormatter, journal: DaemonLogger, output: &Path) -> ContainerLogger {
+        let opened = renewal::open_for_append(output);
         if let Err(e) = &opened {
-            let name = &form.name;
+            let name = &formatter.name;
             journal.error(&format!(
                 "{name}: {e}; output is lost until you fix this and run lithos tree --reload"
             ));
         }
-        Report {
-            form,
-            lost: 0,
+        ContainerLogger {
+            formatter,
+            dropped_lines: 0,
             journal,
             output: opened.ok(),
         }
@@ -59,58 +59,58 @@ impl Report {
     }
 
     /// Writes a message to the sandbox log.
-    pub fn say(&self, level: Level, text: &str) {
-        self.journal.say(level, text);
+    pub fn log(&self, level: Level, text: &str) {
+        self.journal.log(level, text);
     }
 
     /// Replaces one of the two log files with a reopened `file`.
-    pub fn replace(&mut self, which: Which, file: File) {
-        match which {
-            Which::Output => self.output = Some(file),
-            Which::Own => self.journal.replace(file),
+    pub fn replace(&mut self, kind: ContainerLogKind, file: File) {
+        match kind {
+            ContainerLogKind::Output => self.output = Some(file),
+            ContainerLogKind::Own => self.journal.set_file(file),
         }
     }
 
     /// Stops connection attempts to syslog before the root is switched, because the socket path would then
     /// resolve inside the container.
     pub fn leave_root(&mut self) {
-        self.journal.leave_root();
+        self.journal.leave_host_root();
     }
 
     /// Logs that the process is about to start.
-    pub fn starting(&self, program: &str, arguments: &[String]) {
-        let name = &self.form.name;
+    pub fn log_start(&self, program: &str, arguments: &[String]) {
+        let name = &self.formatter.name;
         let mut text = format!("Starting {name:?}: {program:?}");
         for argument in arguments {
             text.push_str(&format!(" {argument:?}"));
         }
         self.marker(&text);
-        self.say(Level::Info, &format!("Starting {name:?}"));
+        self.log(Level::Info, &format!("Starting {name:?}"));
     }
 
     /// Logs the exit of the process.
-    pub fn ended(&self, outcome: &Outcome) {
-        let (name, uptime) = (&self.form.name, outcome.uptime as u64);
+    pub fn log_exit(&self, outcome: &ContainerExitStatus) {
+        let (name, uptime) = (&self.formatter.name, outcome.uptime as u64);
         let oom = if outcome.oom { ", out of memory" } else { "" };
         let health = if outcome.unhealthy { ", unhealthy" } else { "" };
         let text = format!("Process {name:?} {outcome}{oom}{health}, uptime {uptime}s");
         self.marker(&text);
         let level = if outcome.normal { Level::Info } else { Level::Error };
-        self.say(level, &text);
+        self.log(level, &text);
     }
 
     /// Logs that the process did not exit within `after` of receiving `signal`.
-    pub fn overdue(&self, signal: i32, after: Duration, uptime: Duration) {
-        let (name, uptime) = (&self.form.name, uptime.as_secs());
+    pub fn log_stop_timeout(&self, signal: i32, after: Duration, uptime: Duration) {
+        let (name, uptime) = (&self.formatter.name, uptime.as_secs());
         let signal = signal_name(signal);
         let text =
             format!("Process {name:?} did not respond to {signal} in {after:?}, uptime {uptime}s. Killing..");
         self.marker(&text);
-        self.say(Level::Error, &text);
+        self.log(Level::Error, &text);
     }
 
     fn marker(&self, text: &str) {
-        let line = self.form.marker(&self.form.timestamp(), text);
+        let line = self.formatter.marker(&self.formatter.timestamp(), text);
         let _ = self.append(&line);
     }
 
@@ -120,22 +120,22 @@ impl Report {
     }
 
     /// Returns `true` if output lines are reformatted rather than written unchanged.
-    pub fn has_form(&self) -> bool {
-        self.form.format != OutputFormat::Plain
+    pub fn formats_lines(&self) -> bool {
+        self.formatter.format != OutputLogFormat::Plain
     }
 
     /// Formats and writes the lines that `bytes` completes. With the plain format, writes `bytes` unchanged.
-    pub fn relay(&mut self, lines: &mut Lines, bytes: &[u8]) {
-        if !self.has_form() {
+    pub fn relay(&mut self, lines: &mut OutputLineSplitter, bytes: &[u8]) {
+        if !self.formats_lines() {
             return self.write(bytes);
         }
-        let text = lines.take(bytes, &self.form, &self.form.timestamp());
+        let text = lines.push(bytes, &self.formatter, &self.formatter.timestamp());
         self.write(&text);
     }
 
     /// Writes a final line that has no trailing newline.
-    pub fn relay_end(&mut self, lines: &mut Lines) {
-        let text = lines.end(&self.form, &self.form.timestamp());
+    pub fn flush_partial_line(&mut self, lines: &mut OutputLineSplitter) {
+        let text = lines.flush(&self.formatter, &self.formatter.timestamp());
         self.write(&text);
     }
 
@@ -143,23 +143,30 @@ impl Report {
         if text.is_empty() {
             return;
         }
-        if self.lost > 0 {
+        if self.dropped_lines > 0 {
             let note = format!(
                 "{} lines of output were lost: the log could not be written",
-                self.lost
+                self.dropped_lines
             );
             // The leading newline terminates a partially written line.
-            let note = [b"\n".as_slice(), &self.form.marker(&self.form.timestamp(), &note)].concat();
+            let note = [
+                b"\n".as_slice(),
+                &self.formatter.marker(&self.formatter.timestamp(), &note),
+            ]
+            .concat();
             if self.append(&note).is_ok() {
-                self.say(
+                self.log(
                     Level::Warn,
-                    &format!("{}: {} lines of output were lost", self.form.name, self.lost),
+                    &format!(
+                        "{}: {} lines of output were lost",
+                        self.formatter.name, self.dropped_lines
+                    ),
                 );
-                self.lost = 0;
+                self.dropped_lines = 0;
             }
         }
-        if self.lost > 0 || self.append(text).is_err() {
-            self.lost += text.iter().filter(|b| **b == b'\n').count() as u64;
+        if self.dropped_lines > 0 || self.append(text).is_err() {
+            self.dropped_lines += text.iter().filter(|b| **b == b'\n').count() as u64;
         }
     }
 }
@@ -167,26 +174,26 @@ impl Report {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
-    fn markers_and_log_lines_have_their_form() {
-        let t = Temp::new();
+    fn formats_markers_and_log_lines() {
+        let t = TestTempDir::new();
         let (log, output) = (t.0.join("log"), t.0.join("out"));
-        let form = Form {
-            format: OutputFormat::Plain,
+        let formatter = OutputLineFormatter {
+            format: OutputLogFormat::Plain,
             name: "app/web.0".into(),
         };
-        let journal = Journal::open(&log, "warn", false).unwrap();
-        let report = Report::open(form, journal, &output);
-        report.starting("/bin/x", &["a b".into(), "\n".into()]);
+        let journal = DaemonLogger::open(&log, "warn", false).unwrap();
+        let report = ContainerLogger::open(formatter, journal, &output);
+        report.log_start("/bin/x", &["a b".into(), "\n".into()]);
         let text = std::fs::read_to_string(&output).unwrap();
         assert!(
             text.ends_with("Z: ----- Starting \"app/web.0\": \"/bin/x\" \"a b\" \"\\n\" -----\n"),
             "{text}"
         );
-        report.say(Level::Info, "not shown");
-        report.say(Level::Error, "two\nlines");
+        report.log(Level::Info, "not shown");
+        report.log(Level::Error, "two\nlines");
         let text = std::fs::read_to_string(&log).unwrap();
         assert!(
             text.ends_with("Z][ERROR] two; lines\n") && text.lines().count() == 1,

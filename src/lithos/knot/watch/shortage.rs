@@ -5,45 +5,45 @@ use std::os::fd::BorrowedFd;
 use std::time::{Duration, Instant};
 
 use crate::sys::cgroup::OomCounter;
-use crate::sys::poll::Sign;
+use crate::sys::poll::PollCondition;
 
 /// Delay between an OOM notification and reading the kill counter. If the main process was killed, its exit
 /// is handled first.
-const MOMENT: Duration = Duration::from_millis(100);
+const CHECK_DELAY: Duration = Duration::from_millis(100);
 /// Minimum interval between checks, because a cgroup at its memory limit generates notifications
 /// continuously.
-const PAUSE: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Counts and reports the OOM kills in a container's cgroup.
 #[derive(Debug)]
-pub struct Shortage {
+pub struct OomKillMonitor {
     counter: OomCounter,
     /// The kill count when the current main process started.
-    before: u64,
+    kills_at_start: u64,
     /// The kill count up to which kills have been reported.
-    told: u64,
+    reported_kills: u64,
     /// Time of the next check, or `None` while waiting for a notification.
     due: Option<Instant>,
     /// Whether notifications are being ignored until the next periodic check.
-    rests: bool,
+    is_throttled: bool,
 }
 
-impl Shortage {
+impl OomKillMonitor {
     /// Creates a monitor that ignores all earlier kills.
-    pub fn new(counter: OomCounter) -> Shortage {
-        let now = counter.read();
-        Shortage {
+    pub fn new(counter: OomCounter) -> OomKillMonitor {
+        let kills = counter.read();
+        OomKillMonitor {
             counter,
-            before: now,
-            told: now,
+            kills_at_start: kills,
+            reported_kills: kills,
             due: None,
-            rests: false,
+            is_throttled: false,
         }
     }
 
     /// Returns the number of OOM kills in the cgroup before the current main process started.
     pub fn earlier_kills(&self) -> u64 {
-        self.before
+        self.kills_at_start
     }
 
     /// Returns the descriptors that must stay open.
@@ -52,8 +52,8 @@ impl Shortage {
     }
 
     /// Returns the OOM notification to poll for, or `None` if a check is already scheduled.
-    pub fn sign(&self) -> Option<Sign<'_>> {
-        self.due.is_none().then(|| self.counter.sign())
+    pub fn poll_event(&self) -> Option<PollCondition<'_>> {
+        self.due.is_none().then(|| self.counter.poll_condition())
     }
 
     /// Returns the time of the next scheduled check.
@@ -62,23 +62,23 @@ impl Shortage {
     }
 
     /// Schedules a check in response to an OOM notification.
-    pub fn begins(&mut self, now: Instant) {
-        self.due.get_or_insert(now + MOMENT);
+    pub fn schedule_check(&mut self, now: Instant) {
+        self.due.get_or_insert(now + CHECK_DELAY);
     }
 
     /// Returns a log message about unreported kills, if a check is due and finds any.
-    pub fn look(&mut self, now: Instant) -> Option<String> {
+    pub fn poll(&mut self, now: Instant) -> Option<String> {
         self.due.take_if(|due| *due <= now)?;
         let kills = self.counter.read();
-        let new = kills.saturating_sub(std::mem::replace(&mut self.told, kills));
+        let new_kills = kills.saturating_sub(std::mem::replace(&mut self.reported_kills, kills));
         // Throttle even after a notification without kills, because the next notification may already be
         // pending.
-        self.rests = new > 0 || !self.rests;
-        self.due = self.rests.then(|| now + PAUSE);
-        let processes = match new {
+        self.is_throttled = new_kills > 0 || !self.is_throttled;
+        self.due = self.is_throttled.then(|| now + CHECK_INTERVAL);
+        let processes = match new_kills {
             0 => return None,
             1 => "a process".into(),
-            _ => format!("{new} processes"),
+            _ => format!("{new_kills} processes"),
         };
         Some(format!(
             "out of memory: the OOM killer killed {processes} in the container"
@@ -87,8 +87,8 @@ impl Shortage {
 
     /// Returns `true` if there were any OOM kills during the run of the main process that just exited. Those
     /// kills then count as reported.
-    pub fn end(&mut self) -> bool {
-        self.told = self.counter.read();
-        std::mem::replace(&mut self.before, self.told) < self.told
+    pub fn finish_run(&mut self) -> bool {
+        self.reported_kills = self.counter.read();
+        std::mem::replace(&mut self.kills_at_start, self.reported_kills) < self.reported_kills
     }
 }

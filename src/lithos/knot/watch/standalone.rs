@@ -3,25 +3,25 @@
 use std::os::fd::BorrowedFd;
 
 use crate::lithos::knot::message::exit;
-use crate::sys::poll::{self, Signals};
-use crate::sys::process::{self, Child, WaitOptions};
+use crate::sys::poll::{self, SignalReceiver};
+use crate::sys::process::{self, ChildProcess, WaitOptions};
 
 /// Forwards signals to `child` until it exits, and returns its exit code.
 ///
 /// `before_wait` runs first. It must return as soon as its descriptor becomes readable, which indicates a
 /// pending signal.
-pub fn wait_for(child: &Child, first: impl FnOnce(BorrowedFd<'_>)) -> u8 {
-    let Ok(signals) = Signals::new(&[libc::SIGTERM, libc::SIGINT, libc::SIGCHLD]) else {
+pub fn wait_for(child: &ChildProcess, before_wait: impl FnOnce(BorrowedFd<'_>)) -> u8 {
+    let Ok(signals) = SignalReceiver::new(&[libc::SIGTERM, libc::SIGINT, libc::SIGCHLD]) else {
         return exit::SETUP;
     };
-    first(signals.fd());
+    before_wait(signals.fd());
     loop {
         let options = WaitOptions {
             nohang: true,
             ..WaitOptions::default()
         };
         match process::wait(Some(child.pid), options) {
-            Ok(Some((_, process::Status::Exited(code)))) => return code,
+            Ok(Some((_, process::ChildWaitStatus::Exited(code)))) => return code,
             Ok(Some(_)) => return exit::FAILURE,
             Ok(None) => {}
             Err(_) => return exit::SETUP,

@@ -15,23 +15,23 @@
 
 use std::time::{Duration, Instant};
 
-use crate::lithos::knot::decide::design::Supervision;
-use crate::lithos::knot::message::Outcome;
-use crate::lithos::knot::watch::health::sd_notify::LONGEST_TIME;
-use crate::sys::process::Status;
+use crate::lithos::knot::decide::design::ProcessSupervisionSpec;
+use crate::lithos::knot::message::ContainerExitStatus;
+use crate::lithos::knot::watch::health::sd_notify::MAX_REQUESTED_TIMEOUT;
+use crate::sys::process::ChildWaitStatus;
 
 /// An action that the lifecycle state machine requests from the init process. Actions are performed in order.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Action {
+pub enum ProcessLifecycleAction {
     /// Send the signal to the main process.
     Signal(i32),
     /// Send the signal to all processes that remain in the container.
     SignalRemaining(i32),
     /// Record the exit of the main process. `lithos_knot` keeps running if `restarts` is set.
-    Record(Outcome),
+    Record(ContainerExitStatus),
     /// Report that the process ignored the stop signal. Init exits next, and the kernel then kills every
     /// process in the container.
-    Overdue {
+    ReportStopTimeout {
         /// The grace period that expired.
         after: Duration,
         /// The total run time of the process.
@@ -40,50 +40,50 @@ pub enum Action {
     /// Restart the process in the same container.
     Start,
     /// Exit `lithos_knot` with this code.
-    Leave(u8),
+    Exit(u8),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum State {
+enum ProcessLifecycleState {
     Running,
     /// A stop was requested. The process is killed at this deadline.
     Stopping(Instant),
     /// The process is being stopped after a liveness failure. Holds the kill deadline, or `None` once SIGKILL
     /// has been sent.
-    Sick(Option<Instant>),
+    Unhealthy(Option<Instant>),
     /// Ctrl-C terminated the main process. The remaining processes received it too, and may clean up until
     /// this deadline.
     Interrupted(Instant),
     /// The process has exited and is restarted in place at this time.
-    Waiting(Instant),
+    AwaitingRestart(Instant),
 }
 
 /// The lifecycle state machine of a container's main process. It starts in the `Running` state.
 #[derive(Debug, Clone)]
-pub struct MainProcess {
-    rules: Supervision,
+pub struct MainProcessLifecycle {
+    config: ProcessSupervisionSpec,
     daemon: bool,
-    state: State,
+    state: ProcessLifecycleState,
     started: Instant,
     /// The time at which the stop signal was sent.
-    asked: Instant,
+    stop_requested_at: Instant,
     /// Whether the process must not be restarted after it exits.
-    last: bool,
+    is_last_run: bool,
     /// Exit status and OOM flag of the main process while the remaining processes are stopping.
-    deferred_exit: Option<(Status, bool)>,
+    deferred_exit: Option<(ChildWaitStatus, bool)>,
 }
 
-impl MainProcess {
+impl MainProcessLifecycle {
     /// Creates the state machine for a process that started at `now`. `daemon` is `false` for a one-off
     /// command.
-    pub fn new(rules: Supervision, daemon: bool, now: Instant) -> MainProcess {
-        MainProcess {
-            rules,
+    pub fn new(config: ProcessSupervisionSpec, daemon: bool, now: Instant) -> MainProcessLifecycle {
+        MainProcessLifecycle {
+            config,
             daemon,
-            state: State::Running,
+            state: ProcessLifecycleState::Running,
             started: now,
-            asked: now,
-            last: false,
+            stop_requested_at: now,
+            is_last_run: false,
             deferred_exit: None,
         }
     }
@@ -91,25 +91,27 @@ impl MainProcess {
     /// Returns the time at which `deadline_passed` must be called, unless another event occurs first.
     pub fn deadline(&self) -> Option<Instant> {
         match self.state {
-            State::Running => None,
-            State::Stopping(at) | State::Interrupted(at) | State::Waiting(at) => Some(at),
-            State::Sick(at) => at,
+            ProcessLifecycleState::Running => None,
+            ProcessLifecycleState::Stopping(at)
+            | ProcessLifecycleState::Interrupted(at)
+            | ProcessLifecycleState::AwaitingRestart(at) => Some(at),
+            ProcessLifecycleState::Unhealthy(at) => at,
         }
     }
 
     /// Returns `true` while the main process exists.
     pub fn is_running(&self) -> bool {
-        !matches!(self.state, State::Waiting(_)) && self.deferred_exit.is_none()
+        !matches!(self.state, ProcessLifecycleState::AwaitingRestart(_)) && self.deferred_exit.is_none()
     }
 
     /// Extends the stop deadline to at least `extension` from `now`, up to `MAX_REQUESTED_TIMEOUT` after the
     /// stop signal.
     ///
     /// Returns the new deadline, or `None` if the process is not stopping.
-    pub fn extend(&mut self, more: Duration, now: Instant) -> Option<Instant> {
+    pub fn extend_stop_deadline(&mut self, extension: Duration, now: Instant) -> Option<Instant> {
         match &mut self.state {
-            State::Stopping(at) | State::Sick(Some(at)) => {
-                *at = (*at).max((now + more).min(self.asked + LONGEST_TIME));
+            ProcessLifecycleState::Stopping(at) | ProcessLifecycleState::Unhealthy(Some(at)) => {
+                *at = (*at).max((now + extension).min(self.stop_requested_at + MAX_REQUESTED_TIMEOUT));
                 Some(*at)
             }
             _ => None,
@@ -117,78 +119,95 @@ impl MainProcess {
     }
 
     /// Handles a request to stop the container.
-    pub fn stop(&mut self, now: Instant) -> Vec<Action> {
-        self.last = true;
+    pub fn stop(&mut self, now: Instant) -> Vec<ProcessLifecycleAction> {
+        self.is_last_run = true;
         match self.state {
-            State::Running => {
-                self.asked = now;
-                self.state = State::Stopping(now + self.rules.kill_timeout);
-                vec![Action::Signal(self.rules.stop_signal)]
+            ProcessLifecycleState::Running => {
+                self.stop_requested_at = now;
+                self.state = ProcessLifecycleState::Stopping(now + self.config.kill_timeout);
+                vec![ProcessLifecycleAction::Signal(self.config.stop_signal)]
             }
-            State::Stopping(_) | State::Interrupted(_) => Vec::new(),
-            State::Sick(at) => {
-                self.state = State::Stopping(at.unwrap_or(now + self.rules.kill_timeout));
+            ProcessLifecycleState::Stopping(_) | ProcessLifecycleState::Interrupted(_) => Vec::new(),
+            ProcessLifecycleState::Unhealthy(at) => {
+                self.state = ProcessLifecycleState::Stopping(at.unwrap_or(now + self.config.kill_timeout));
                 Vec::new()
             }
-            State::Waiting(_) => vec![Action::Leave(0)],
+            ProcessLifecycleState::AwaitingRestart(_) => vec![ProcessLifecycleAction::Exit(0)],
         }
     }
 
     /// Handles a failed liveness check.
-    pub fn unhealthy(&mut self, now: Instant) -> Vec<Action> {
-        if self.state != State::Running {
+    pub fn on_unhealthy(&mut self, now: Instant) -> Vec<ProcessLifecycleAction> {
+        if self.state != ProcessLifecycleState::Running {
             return Vec::new();
         }
-        self.asked = now;
-        self.state = State::Sick(Some(now + self.rules.kill_timeout));
-        vec![Action::Signal(self.rules.stop_signal)]
+        self.stop_requested_at = now;
+        self.state = ProcessLifecycleState::Unhealthy(Some(now + self.config.kill_timeout));
+        vec![ProcessLifecycleAction::Signal(self.config.stop_signal)]
     }
 
     /// Prevents any further restart of the process.
-    pub fn last_run(&mut self) -> Vec<Action> {
-        self.last = true;
+    pub fn disable_restart(&mut self) -> Vec<ProcessLifecycleAction> {
+        self.is_last_run = true;
         match self.state {
-            State::Waiting(_) => vec![Action::Leave(0)],
+            ProcessLifecycleState::AwaitingRestart(_) => vec![ProcessLifecycleAction::Exit(0)],
             _ => Vec::new(),
         }
     }
 
     /// Records that the process was restarted.
-    pub fn started(&mut self, now: Instant) {
-        self.state = State::Running;
+    pub fn on_restart(&mut self, now: Instant) {
+        self.state = ProcessLifecycleState::Running;
         self.started = now;
     }
 
     /// Like `on_exit`, but for when other processes are still running in the container.
-    pub fn ended_before_others(&mut self, status: Status, oom: bool, now: Instant) -> Vec<Action> {
+    pub fn on_exit_with_remaining(
+        &mut self,
+        status: ChildWaitStatus,
+        oom: bool,
+        now: Instant,
+    ) -> Vec<ProcessLifecycleAction> {
         let signals = match self.state {
-            State::Sick(None) => vec![libc::SIGKILL],
+            ProcessLifecycleState::Unhealthy(None) => vec![libc::SIGKILL],
             // A suspended process handles the stop signal only after SIGCONT.
-            State::Stopping(_) | State::Sick(_) => vec![self.rules.stop_signal, libc::SIGCONT],
-            State::Running if self.last && status == Status::Signaled(libc::SIGINT) => {
-                self.state = State::Interrupted(now + self.rules.kill_timeout);
+            ProcessLifecycleState::Stopping(_) | ProcessLifecycleState::Unhealthy(_) => {
+                vec![self.config.stop_signal, libc::SIGCONT]
+            }
+            ProcessLifecycleState::Running
+                if self.is_last_run && status == ChildWaitStatus::Signaled(libc::SIGINT) =>
+            {
+                self.state = ProcessLifecycleState::Interrupted(now + self.config.kill_timeout);
                 Vec::new()
             }
-            _ => return self.ended(status, oom, now),
+            _ => return self.on_exit(status, oom, now),
         };
         self.deferred_exit = Some((status, oom));
-        signals.into_iter().map(Action::SignalRemaining).collect()
+        signals
+            .into_iter()
+            .map(ProcessLifecycleAction::SignalRemaining)
+            .collect()
     }
 
     /// Completes a deferred exit, if there is one, once no other process needs to be waited for.
-    pub fn others_ended(&mut self, now: Instant) -> Vec<Action> {
+    pub fn on_remaining_exited(&mut self, now: Instant) -> Vec<ProcessLifecycleAction> {
         match self.deferred_exit.take() {
-            Some((status, oom)) => self.ended(status, oom, now),
+            Some((status, oom)) => self.on_exit(status, oom, now),
             None => Vec::new(),
         }
     }
 
     /// Handles the exit of the main process. `oom` is `true` if the OOM killer killed any process in the
     /// container.
-    pub fn ended(&mut self, status: Status, oom: bool, now: Instant) -> Vec<Action> {
-        let stop = matches!(self.state, State::Stopping(_));
-        let unhealthy = matches!(self.state, State::Sick(_));
-        let mut outcome = Outcome {
+    pub fn on_exit(
+        &mut self,
+        status: ChildWaitStatus,
+        oom: bool,
+        now: Instant,
+    ) -> Vec<ProcessLifecycleAction> {
+        let stop = matches!(self.state, ProcessLifecycleState::Stopping(_));
+        let unhealthy = matches!(self.state, ProcessLifecycleState::Unhealthy(_));
+        let mut outcome = ContainerExitStatus {
             code: None,
             signal: None,
             oom,
@@ -196,50 +215,59 @@ impl MainProcess {
             uptime: now.saturating_duration_since(self.started).as_secs_f64(),
             stop,
             timeout: false,
-            restarts: self.rules.in_place && self.daemon && !self.last,
+            restarts: self.config.restart_in_place && self.daemon && !self.is_last_run,
             unhealthy,
         };
         match status {
-            Status::Exited(code) => outcome.code = Some(code),
-            Status::Signaled(signal) | Status::Stopped(signal) => outcome.signal = Some(signal),
-            Status::Continued => {}
+            ChildWaitStatus::Exited(code) => outcome.code = Some(code),
+            ChildWaitStatus::Signaled(signal) | ChildWaitStatus::Stopped(signal) => {
+                outcome.signal = Some(signal)
+            }
+            ChildWaitStatus::Continued => {}
         }
-        let code = outcome.knot_code();
+        let code = outcome.knot_exit_code();
         if outcome.restarts {
-            self.state = State::Waiting((self.started + self.rules.restart_timeout).max(now));
-            return vec![Action::Record(outcome)];
+            self.state =
+                ProcessLifecycleState::AwaitingRestart((self.started + self.config.restart_timeout).max(now));
+            return vec![ProcessLifecycleAction::Record(outcome)];
         }
-        vec![Action::Record(outcome), Action::Leave(code)]
+        vec![
+            ProcessLifecycleAction::Record(outcome),
+            ProcessLifecycleAction::Exit(code),
+        ]
     }
 
     /// Returns the actions that are due if the current deadline has passed.
-    pub fn deadline_passed(&mut self, now: Instant) -> Vec<Action> {
+    pub fn deadline_passed(&mut self, now: Instant) -> Vec<ProcessLifecycleAction> {
         match self.state {
-            State::Stopping(at) if now >= at => {
+            ProcessLifecycleState::Stopping(at) if now >= at => {
                 let uptime = now.saturating_duration_since(self.started);
-                let after = self.rules.kill_timeout;
-                vec![Action::Overdue { after, uptime }, Action::Leave(3)]
+                let after = self.config.kill_timeout;
+                vec![
+                    ProcessLifecycleAction::ReportStopTimeout { after, uptime },
+                    ProcessLifecycleAction::Exit(3),
+                ]
             }
-            State::Sick(Some(at)) if now >= at => {
-                self.state = State::Sick(None);
+            ProcessLifecycleState::Unhealthy(Some(at)) if now >= at => {
+                self.state = ProcessLifecycleState::Unhealthy(None);
                 match self.deferred_exit {
-                    Some(_) => vec![Action::SignalRemaining(libc::SIGKILL)],
-                    None => vec![Action::Signal(libc::SIGKILL)],
+                    Some(_) => vec![ProcessLifecycleAction::SignalRemaining(libc::SIGKILL)],
+                    None => vec![ProcessLifecycleAction::Signal(libc::SIGKILL)],
                 }
             }
-            State::Interrupted(at) if now >= at => self.others_ended(now),
-            State::Waiting(at) if now >= at => vec![Action::Start],
+            ProcessLifecycleState::Interrupted(at) if now >= at => self.on_remaining_exited(now),
+            ProcessLifecycleState::AwaitingRestart(at) if now >= at => vec![ProcessLifecycleAction::Start],
             _ => Vec::new(),
         }
     }
 
     /// Returns `true` if an exit that lithos did not request counts as a success. Death by SIGTERM does,
     /// because it implies a deliberate action by an operator.
-    fn is_normal(&self, status: Status) -> bool {
+    fn is_normal(&self, status: ChildWaitStatus) -> bool {
         match status {
-            Status::Signaled(signal) => signal == libc::SIGTERM,
-            Status::Exited(0) if self.rules.normal.is_empty() => !self.daemon,
-            Status::Exited(code) => self.rules.normal.contains(&code),
+            ChildWaitStatus::Signaled(signal) => signal == libc::SIGTERM,
+            ChildWaitStatus::Exited(0) if self.config.normal_exit_codes.is_empty() => !self.daemon,
+            ChildWaitStatus::Exited(code) => self.config.normal_exit_codes.contains(&code),
             _ => false,
         }
     }
@@ -249,186 +277,226 @@ impl MainProcess {
 mod tests {
     use super::*;
 
-    fn rules() -> Supervision {
-        Supervision {
+    fn default_spec() -> ProcessSupervisionSpec {
+        ProcessSupervisionSpec {
             stop_signal: libc::SIGTERM,
             kill_timeout: Duration::from_secs(2),
             restart_timeout: Duration::from_secs(1),
-            ..Supervision::default()
+            ..ProcessSupervisionSpec::default()
         }
     }
 
-    fn code(actions: &[Action]) -> Option<u8> {
+    fn exit_code(actions: &[ProcessLifecycleAction]) -> Option<u8> {
         actions.iter().find_map(|action| match action {
-            Action::Leave(code) => Some(*code),
+            ProcessLifecycleAction::Exit(code) => Some(*code),
             _ => None,
         })
     }
 
     #[test]
-    fn ends_become_exit_codes() {
+    fn maps_process_exit_to_knot_exit_code() {
         let now = Instant::now();
         let end = |daemon: bool, normal: &[u8], status| {
-            let rules = Supervision {
-                normal: normal.iter().copied().collect(),
-                ..rules()
+            let rules = ProcessSupervisionSpec {
+                normal_exit_codes: normal.iter().copied().collect(),
+                ..default_spec()
             };
-            code(&MainProcess::new(rules, daemon, now).ended(status, false, now)).unwrap()
+            exit_code(&MainProcessLifecycle::new(rules, daemon, now).on_exit(status, false, now)).unwrap()
         };
-        assert_eq!(end(true, &[], Status::Exited(0)), 2, "a daemon should not end");
-        assert_eq!(end(true, &[0], Status::Exited(0)), 0);
-        assert_eq!(end(false, &[], Status::Exited(0)), 0);
         assert_eq!(
-            end(false, &[1], Status::Exited(0)),
+            end(true, &[], ChildWaitStatus::Exited(0)),
+            2,
+            "a daemon should not end"
+        );
+        assert_eq!(end(true, &[0], ChildWaitStatus::Exited(0)), 0);
+        assert_eq!(end(false, &[], ChildWaitStatus::Exited(0)), 0);
+        assert_eq!(
+            end(false, &[1], ChildWaitStatus::Exited(0)),
             2,
             "a set replaces the implicit 0"
         );
-        assert_eq!(end(true, &[200], Status::Exited(200)), 0);
-        assert_eq!(end(true, &[200], Status::Exited(5)), 2);
-        assert_eq!(end(true, &[], Status::Signaled(libc::SIGTERM)), 0);
-        assert_eq!(end(true, &[], Status::Signaled(libc::SIGKILL)), 2);
+        assert_eq!(end(true, &[200], ChildWaitStatus::Exited(200)), 0);
+        assert_eq!(end(true, &[200], ChildWaitStatus::Exited(5)), 2);
+        assert_eq!(end(true, &[], ChildWaitStatus::Signaled(libc::SIGTERM)), 0);
+        assert_eq!(end(true, &[], ChildWaitStatus::Signaled(libc::SIGKILL)), 2);
     }
 
     #[test]
     fn stop_is_forwarded_once_and_then_enforced() {
         let now = Instant::now();
-        let mut main = MainProcess::new(rules(), true, now);
+        let mut main = MainProcessLifecycle::new(default_spec(), true, now);
         assert_eq!(main.deadline(), None);
-        assert_eq!(main.stop(now), [Action::Signal(libc::SIGTERM)]);
+        assert_eq!(main.stop(now), [ProcessLifecycleAction::Signal(libc::SIGTERM)]);
         let at = main.deadline().unwrap();
         assert_eq!(main.stop(now + Duration::from_secs(1)), []);
         assert_eq!(main.deadline(), Some(at), "later requests give no more time");
         assert_eq!(main.deadline_passed(now), []);
-        assert_eq!(code(&main.deadline_passed(at)), Some(3));
-        let mut main = MainProcess::new(rules(), true, now);
+        assert_eq!(exit_code(&main.deadline_passed(at)), Some(3));
+        let mut main = MainProcessLifecycle::new(default_spec(), true, now);
         main.stop(now);
-        let actions = main.ended(Status::Exited(9), false, now);
-        assert_eq!(code(&actions), Some(0), "whatever the code");
-        assert!(matches!(&actions[0], Action::Record(o) if o.stop && o.normal));
+        let actions = main.on_exit(ChildWaitStatus::Exited(9), false, now);
+        assert_eq!(exit_code(&actions), Some(0), "whatever the code");
+        assert!(matches!(&actions[0], ProcessLifecycleAction::Record(o) if o.stop && o.normal));
     }
 
     #[test]
-    fn who_asks_for_more_time_to_end_has_it_but_not_for_ever() {
+    fn stop_deadline_can_be_extended_up_to_limit() {
         let now = Instant::now();
-        let mut main = MainProcess::new(rules(), true, now);
+        let mut main = MainProcessLifecycle::new(default_spec(), true, now);
         let seconds = Duration::from_secs;
-        assert_eq!(main.extend(seconds(9), now), None, "it has all the time");
+        assert_eq!(
+            main.extend_stop_deadline(seconds(9), now),
+            None,
+            "it has all the time"
+        );
         main.stop(now);
-        assert_eq!(main.extend(seconds(1), now), Some(now + seconds(2)), "never less");
-        assert_eq!(main.extend(seconds(9), now), Some(now + seconds(9)));
+        assert_eq!(
+            main.extend_stop_deadline(seconds(1), now),
+            Some(now + seconds(2)),
+            "never less"
+        );
+        assert_eq!(main.extend_stop_deadline(seconds(9), now), Some(now + seconds(9)));
         assert_eq!(main.deadline_passed(now + seconds(8)), []);
         let late = now + seconds(86_399);
-        assert_eq!(main.extend(seconds(100), late), Some(now + seconds(86_400)));
+        assert_eq!(
+            main.extend_stop_deadline(seconds(100), late),
+            Some(now + seconds(86_400))
+        );
     }
 
     #[test]
-    fn restart_in_place_waits_for_the_throttle_and_not_longer() {
+    fn restart_in_place_waits_only_for_restart_timeout() {
         let now = Instant::now();
-        let rules = Supervision {
-            in_place: true,
-            ..rules()
+        let rules = ProcessSupervisionSpec {
+            restart_in_place: true,
+            ..default_spec()
         };
-        let mut main = MainProcess::new(rules.clone(), true, now);
-        let actions = main.ended(Status::Exited(5), false, now);
-        assert!(matches!(&actions[..], [Action::Record(o)] if o.restarts));
+        let mut main = MainProcessLifecycle::new(rules.clone(), true, now);
+        let actions = main.on_exit(ChildWaitStatus::Exited(5), false, now);
+        assert!(matches!(&actions[..], [ProcessLifecycleAction::Record(o)] if o.restarts));
         assert_eq!(main.deadline(), Some(now + Duration::from_secs(1)));
         let later = now + Duration::from_secs(1);
-        assert_eq!(main.deadline_passed(later), [Action::Start]);
-        main.started(later);
+        assert_eq!(main.deadline_passed(later), [ProcessLifecycleAction::Start]);
+        main.on_restart(later);
         let long = later + Duration::from_secs(3);
-        main.ended(Status::Exited(5), false, long);
-        assert_eq!(main.deadline_passed(long), [Action::Start], "at once");
-        assert_eq!(main.stop(long), [Action::Leave(0)]);
-        let mut command = MainProcess::new(rules, false, now);
-        assert_eq!(code(&command.ended(Status::Exited(5), false, now)), Some(2));
+        main.on_exit(ChildWaitStatus::Exited(5), false, long);
+        assert_eq!(
+            main.deadline_passed(long),
+            [ProcessLifecycleAction::Start],
+            "at once"
+        );
+        assert_eq!(main.stop(long), [ProcessLifecycleAction::Exit(0)]);
+        let mut command = MainProcessLifecycle::new(rules, false, now);
+        assert_eq!(
+            exit_code(&command.on_exit(ChildWaitStatus::Exited(5), false, now)),
+            Some(2)
+        );
     }
 
     #[test]
-    fn what_is_not_healthy_is_asked_then_killed_and_has_failed() {
+    fn unhealthy_process_is_signaled_then_killed_and_counts_as_failed() {
         let now = Instant::now();
-        let mut main = MainProcess::new(rules(), true, now);
-        assert_eq!(main.unhealthy(now), [Action::Signal(libc::SIGTERM)]);
-        assert_eq!(main.unhealthy(now), [], "once");
-        let failed = |actions: &[Action]| matches!(&actions[0], Action::Record(o) if o.unhealthy && !o.normal && !o.stop);
-        let mut asked = main.clone();
-        let end = asked.ended(Status::Signaled(libc::SIGTERM), false, now);
-        assert!(failed(&end) && code(&end) == Some(2), "SIGTERM was ours");
+        let mut main = MainProcessLifecycle::new(default_spec(), true, now);
+        assert_eq!(
+            main.on_unhealthy(now),
+            [ProcessLifecycleAction::Signal(libc::SIGTERM)]
+        );
+        assert_eq!(main.on_unhealthy(now), [], "once");
+        let failed = |actions: &[ProcessLifecycleAction]| matches!(&actions[0], ProcessLifecycleAction::Record(o) if o.unhealthy && !o.normal && !o.stop);
+        let mut signaled = main.clone();
+        let end = signaled.on_exit(ChildWaitStatus::Signaled(libc::SIGTERM), false, now);
+        assert!(failed(&end) && exit_code(&end) == Some(2), "SIGTERM was ours");
         let at = main.deadline().unwrap();
-        assert_eq!(main.deadline_passed(at), [Action::Signal(libc::SIGKILL)]);
+        assert_eq!(
+            main.deadline_passed(at),
+            [ProcessLifecycleAction::Signal(libc::SIGKILL)]
+        );
         assert_eq!((main.deadline(), main.deadline_passed(at)), (None, vec![]));
-        let end = main.ended(Status::Signaled(libc::SIGKILL), false, at);
-        assert!(failed(&end) && code(&end) == Some(2));
+        let end = main.on_exit(ChildWaitStatus::Signaled(libc::SIGKILL), false, at);
+        assert!(failed(&end) && exit_code(&end) == Some(2));
     }
 
     #[test]
-    fn what_is_not_healthy_restarts_in_place_or_stops_when_asked() {
+    fn unhealthy_process_restarts_in_place_unless_stopped() {
         let now = Instant::now();
-        let rules = Supervision {
-            in_place: true,
-            ..rules()
+        let rules = ProcessSupervisionSpec {
+            restart_in_place: true,
+            ..default_spec()
         };
-        let mut main = MainProcess::new(rules, true, now);
-        main.unhealthy(now);
+        let mut main = MainProcessLifecycle::new(rules, true, now);
+        main.on_unhealthy(now);
         let mut stopped = main.clone();
-        let end = main.ended(Status::Exited(0), false, now);
-        assert!(matches!(&end[..], [Action::Record(o)] if o.unhealthy && o.restarts && !o.normal));
-        assert_eq!(main.unhealthy(now), [], "there is no process");
+        let end = main.on_exit(ChildWaitStatus::Exited(0), false, now);
+        assert!(
+            matches!(&end[..], [ProcessLifecycleAction::Record(o)] if o.unhealthy && o.restarts && !o.normal)
+        );
+        assert_eq!(main.on_unhealthy(now), [], "there is no process");
         let at = stopped.deadline();
         assert_eq!(stopped.stop(now + Duration::from_secs(1)), [], "it was asked");
         assert_eq!(stopped.deadline(), at);
-        assert_eq!(code(&stopped.ended(Status::Exited(1), false, now)), Some(0));
+        assert_eq!(
+            exit_code(&stopped.on_exit(ChildWaitStatus::Exited(1), false, now)),
+            Some(0)
+        );
     }
 
     #[test]
     fn interrupt_only_prevents_the_restart() {
         let now = Instant::now();
-        let rules = Supervision {
-            in_place: true,
-            ..rules()
+        let rules = ProcessSupervisionSpec {
+            restart_in_place: true,
+            ..default_spec()
         };
-        let mut main = MainProcess::new(rules, true, now);
-        assert_eq!(main.last_run(), []);
-        assert_eq!(code(&main.ended(Status::Exited(1), false, now)), Some(2));
+        let mut main = MainProcessLifecycle::new(rules, true, now);
+        assert_eq!(main.disable_restart(), []);
+        assert_eq!(
+            exit_code(&main.on_exit(ChildWaitStatus::Exited(1), false, now)),
+            Some(2)
+        );
     }
 
     #[test]
     fn remaining_processes_get_the_stop_signal_and_the_rest_of_the_timeout() {
         let now = Instant::now();
-        let terminated = Status::Signaled(libc::SIGTERM);
-        let signals = [libc::SIGTERM, libc::SIGCONT].map(Action::SignalRemaining);
+        let terminated = ChildWaitStatus::Signaled(libc::SIGTERM);
+        let signals = [libc::SIGTERM, libc::SIGCONT].map(ProcessLifecycleAction::SignalRemaining);
         let (later, deadline) = (now + Duration::from_secs(1), now + Duration::from_secs(2));
 
-        let mut main = MainProcess::new(rules(), true, now);
-        assert_eq!(main.others_ended(now), []);
-        let unrequested = main.clone().ended_before_others(terminated, false, now);
-        assert_eq!(code(&unrequested), Some(0), "only a stop waits");
+        let mut main = MainProcessLifecycle::new(default_spec(), true, now);
+        assert_eq!(main.on_remaining_exited(now), []);
+        let unrequested = main.clone().on_exit_with_remaining(terminated, false, now);
+        assert_eq!(exit_code(&unrequested), Some(0), "only a stop waits");
         main.stop(now);
-        assert_eq!(main.ended_before_others(terminated, false, later), signals);
+        assert_eq!(main.on_exit_with_remaining(terminated, false, later), signals);
         assert_eq!((main.is_running(), main.deadline()), (false, Some(deadline)));
-        assert_eq!(code(&main.clone().deadline_passed(deadline)), Some(3));
-        assert_eq!(code(&main.others_ended(later)), Some(0));
+        assert_eq!(exit_code(&main.clone().deadline_passed(deadline)), Some(3));
+        assert_eq!(exit_code(&main.on_remaining_exited(later)), Some(0));
 
-        let mut main = MainProcess::new(rules(), true, now);
-        main.unhealthy(now);
-        assert_eq!(main.ended_before_others(terminated, false, later), signals);
+        let mut main = MainProcessLifecycle::new(default_spec(), true, now);
+        main.on_unhealthy(now);
+        assert_eq!(main.on_exit_with_remaining(terminated, false, later), signals);
         assert_eq!(
             main.deadline_passed(deadline),
-            [Action::SignalRemaining(libc::SIGKILL)]
+            [ProcessLifecycleAction::SignalRemaining(libc::SIGKILL)]
         );
-        assert!(matches!(&main.others_ended(deadline)[0], Action::Record(outcome) if outcome.unhealthy));
+        assert!(
+            matches!(&main.on_remaining_exited(deadline)[0], ProcessLifecycleAction::Record(outcome) if outcome.unhealthy)
+        );
     }
 
     #[test]
     fn remaining_processes_may_clean_up_after_ctrl_c() {
         let now = Instant::now();
-        let mut main = MainProcess::new(rules(), false, now);
-        main.last_run();
+        let mut main = MainProcessLifecycle::new(default_spec(), false, now);
+        main.disable_restart();
         assert_eq!(
-            main.ended_before_others(Status::Signaled(libc::SIGINT), false, now),
+            main.on_exit_with_remaining(ChildWaitStatus::Signaled(libc::SIGINT), false, now),
             []
         );
         let actions = main.deadline_passed(now + Duration::from_secs(2));
-        assert!(matches!(&actions[0], Action::Record(outcome) if outcome.signal == Some(libc::SIGINT)));
-        assert_eq!(code(&actions), Some(2));
+        assert!(
+            matches!(&actions[0], ProcessLifecycleAction::Record(outcome) if outcome.signal == Some(libc::SIGINT))
+        );
+        assert_eq!(exit_code(&actions), Some(2));
     }
 }

@@ -4,42 +4,44 @@
 use std::net::SocketAddr;
 
 use crate::lithos::config::sandbox::output_log_name;
-use crate::lithos::config::{Container, ProcessEntry, Sandbox, Volume};
-use crate::lithos::instance::{self, Effective, InstanceName, Listener};
+use crate::lithos::config::{LithosContainerConfig, LithosVolumeConfig, ProcessEntry, SandboxConfig};
+use crate::lithos::instance::{self, InstanceName, SubstitutedContainerConfig, TcpListenerSpec};
 use crate::lithos::policy::{self, BridgeAddress};
-use crate::lithos::tree::lifecycle::{Backoff, Instance, OutputLogFile, Port};
+use crate::lithos::tree::lifecycle::{
+    DesiredInstance, HostListenSocketSpec, OutputLogFile, RestartBackoffPolicy,
+};
 
 /// Builds the description of instance `index` of `entry`. Fails with a message that lists the violated policy
 /// rules.
-pub fn describe(
-    sandbox: &Sandbox,
-    container: &Container,
+pub fn describe_instance(
+    sandbox: &SandboxConfig,
+    container: &LithosContainerConfig,
     entry: &ProcessEntry,
     index: u32,
     name: InstanceName,
-) -> Result<Instance, String> {
-    let instance = instance::Instance::of(entry, index);
+) -> Result<DesiredInstance, String> {
+    let instance = instance::InstanceConfig::from_entry(entry, index);
     let effective = policy::check(sandbox, container, &instance, &name)
-        .map_err(|rules| format!("{name}: {}", policy::joined(&rules)))?;
+        .map_err(|violations| format!("{name}: {}", policy::join_violations(&violations)))?;
     let backoff = &container.restart_backoff;
     let port = effective.ready_port;
-    let is_kept = port.is_some_and(|port| policy::proves_nothing(&effective, port));
-    Ok(Instance {
+    let is_lithos_port = port.is_some_and(|port| policy::is_lithos_owned_port(&effective, port));
+    Ok(DesiredInstance {
         name: name.to_string(),
         json: instance.to_json(),
         image: None,
         restart_timeout: container.restart_timeout,
-        backoff: (backoff.max > 0).then_some(Backoff {
+        backoff: (backoff.max > 0).then_some(RestartBackoffPolicy {
             max: backoff.max,
             jitter: backoff.jitter,
         }),
         // Wait even without a readiness check: the instance becomes ready when its process runs, not when its
         // container is created.
-        waits: true,
-        silent: is_kept || !shows_itself(container),
-        ports: ports(sandbox, container, &effective),
-        address: BridgeAddress::of(sandbox, &instance),
-        places: Some(Vec::new()),
+        reports_readiness: true,
+        lacks_readiness_check: is_lithos_port || !has_reliable_readiness_check(container),
+        ports: host_sockets(sandbox, container, &effective),
+        address: BridgeAddress::for_instance(sandbox, &instance),
+        directories: Some(Vec::new()),
         output_log: Some(OutputLogFile {
             name: output_log_name(sandbox.output_log, &name.sandbox, &name.process),
             format: sandbox.output_format,
@@ -51,38 +53,54 @@ pub fn describe(
 ///
 /// A readiness file may be left over from an earlier process unless it is in a volume that is deleted with
 /// the container.
-fn shows_itself(container: &Container) -> bool {
+fn has_reliable_readiness_check(container: &LithosContainerConfig) -> bool {
     let Some(ready) = &container.ready else {
         return false;
     };
     ready.file.as_ref().is_none_or(|file| {
-        let around = container
+        let ancestors = container
             .volumes
             .iter()
             .filter(|(point, _)| file.starts_with(point));
-        let nearest = around.max_by_key(|(point, _)| point.components().count());
-        matches!(nearest, Some((_, Volume::Statedir(_) | Volume::Tmpfs(_))))
+        let nearest = ancestors.max_by_key(|(point, _)| point.components().count());
+        matches!(
+            nearest,
+            Some((_, LithosVolumeConfig::Statedir(_) | LithosVolumeConfig::Tmpfs(_)))
+        )
     })
 }
 
 /// Returns the listening sockets that must be opened in the host's network namespace.
-fn ports(sandbox: &Sandbox, container: &Container, effective: &Effective) -> Vec<Port> {
+fn host_sockets(
+    sandbox: &SandboxConfig,
+    container: &LithosContainerConfig,
+    effective: &SubstitutedContainerConfig,
+) -> Vec<HostListenSocketSpec> {
     let ids = policy::effective_ids(sandbox, container);
-    let (uids, gids) = policy::maps(sandbox, container);
+    let (uids, gids) = policy::id_maps(sandbox, container);
     let (uid, gid) = ids.map_or((0, 0), |ids| (ids.uid, ids.gid));
-    let uid = policy::outside(uids, uid).unwrap_or(uid);
-    let gid = policy::outside(gids, gid).unwrap_or(gid);
+    let uid = policy::to_host_id(uids, uid).unwrap_or(uid);
+    let gid = policy::to_host_id(gids, gid).unwrap_or(gid);
     let bridged = sandbox.bridged_network.is_some();
-    let of_host = effective
+    let host_listeners = effective
         .listeners
         .iter()
         .filter(|listener| !bridged || listener.socket.external);
-    of_host.map(|listener| port(listener, uid, gid)).collect()
+    host_listeners
+        .map(|listener| socket_spec(listener, uid, gid))
+        .collect()
 }
 
-fn port(Listener { port, socket }: &Listener, uid: u32, gid: u32) -> Port {
-    Port {
-        address: SocketAddr::new(socket.host, *port),
+fn socket_spec(
+    TcpListenerSpec {
+        port: socket_spec,
+        socket,
+    }: &TcpListenerSpec,
+    uid: u32,
+    gid: u32,
+) -> HostListenSocketSpec {
+    HostListenSocketSpec {
+        address: SocketAddr::new(socket.host, *socket_spec),
         fd: i32::from(socket.fd),
         reuse_addr: socket.reuse_addr,
         reuse_port: socket.reuse_port,
@@ -100,8 +118,8 @@ mod tests {
     use crate::lithos::config;
 
     #[test]
-    fn a_ready_file_counts_when_it_is_of_the_container() {
-        for (keys, shows) in [
+    fn readiness_file_is_reliable_only_in_private_volume() {
+        for (keys, expected) in [
             ("", false),
             ("ready: {tcp: 80}", true),
             ("ready: {notify: true}", true),
@@ -118,7 +136,7 @@ mod tests {
             ("ready: {file: /runs}\nvolumes: {/run: !Statedir}", false),
         ] {
             let container = config::parse("c", format!("executable: /bin/x\n{keys}").as_bytes()).unwrap();
-            assert_eq!(shows_itself(&container), shows, "{keys}");
+            assert_eq!(has_reliable_readiness_check(&container), expected, "{keys}");
         }
     }
 }

@@ -6,8 +6,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::daemon::last_good;
-use crate::lithos::log::rotation::Rules;
-use crate::lithos::tree::lifecycle::{Entry, Lifecycle, Reading, Readings};
+use crate::lithos::log::rotation::RotationRulesBySandbox;
+use crate::lithos::tree::lifecycle::{
+    ConfigReadResult, DesiredProcessEntry, LifecycleStateMachine, SandboxReadResults,
+};
 use crate::sys::fs::replace;
 
 fn path(runtime: &Path) -> PathBuf {
@@ -18,12 +20,12 @@ fn path(runtime: &Path) -> PathBuf {
 ///
 /// Without this file, the next `lithos_tree` leaves containers untouched if their configuration is
 /// unreadable.
-pub fn write(runtime: &Path, lifecycle: &Lifecycle) -> io::Result<()> {
+pub fn write(runtime: &Path, lifecycle: &LifecycleStateMachine) -> io::Result<()> {
     last_good::write(&path(runtime), &lifecycle.last_good())
 }
 
 /// Reads the saved entries, keyed by `SANDBOX/PROCESS`. Returns an empty map if the file does not exist.
-pub fn read(runtime: &Path) -> io::Result<BTreeMap<String, Entry>> {
+pub fn read(runtime: &Path) -> io::Result<BTreeMap<String, DesiredProcessEntry>> {
     Ok(last_good::read(&path(runtime))?.unwrap_or_default())
 }
 
@@ -31,21 +33,27 @@ pub fn read(runtime: &Path) -> io::Result<BTreeMap<String, Entry>> {
 /// the result in `RUNTIME/last-good/rotation.json`.
 ///
 /// Returns the merged rules, and an error message if saving failed.
-pub fn rotation(runtime: &Path, mut rules: Rules, readings: &Readings) -> (Rules, Option<String>) {
+pub fn merge_rotation_rules(
+    runtime: &Path,
+    mut rules: RotationRulesBySandbox,
+    readings: &SandboxReadResults,
+) -> (RotationRulesBySandbox, Option<String>) {
     let path = runtime.join("last-good/rotation.json");
     let text = std::fs::read(&path).unwrap_or_default();
-    let former: Rules = serde_json::from_slice(&text).unwrap_or_default();
+    let previous: RotationRulesBySandbox = serde_json::from_slice(&text).unwrap_or_default();
     let is_broken = |name: &str| match readings {
-        Reading::Broken(_) => true,
-        Reading::Good(sandboxes) => matches!(sandboxes.get(name), Some(Reading::Broken(_))),
+        ConfigReadResult::Broken(_) => true,
+        ConfigReadResult::Good(sandboxes) => matches!(sandboxes.get(name), Some(ConfigReadResult::Broken(_))),
     };
-    rules.extend(former.into_iter().filter(|(name, _)| is_broken(name)));
+    rules.extend(previous.into_iter().filter(|(name, _)| is_broken(name)));
     let written = serde_json::to_vec(&rules)
         .map_err(io::Error::from)
-        .and_then(|now| match now == text || rules.is_empty() && text.is_empty() {
-            true => Ok(()),
-            false => replace(&path, &now, 0o600),
-        });
+        .and_then(
+            |new_text| match new_text == text || rules.is_empty() && text.is_empty() {
+                true => Ok(()),
+                false => replace(&path, &new_text, 0o600),
+            },
+        );
     let failed = |e: io::Error| {
         format!(
             "cannot save the last good log rotation settings: {e}; check free space and permissions in \
@@ -58,18 +66,22 @@ pub fn rotation(runtime: &Path, mut rules: Rules, readings: &Readings) -> (Rules
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lithos::log::rotation::Rule;
-    use crate::lithos::tree::lifecycle::Entries;
+    use crate::lithos::log::rotation::LogRotationRule;
+    use crate::lithos::tree::lifecycle::EntryReadResults;
 
     #[test]
-    fn what_was_good_is_kept_over_the_death_of_the_tree() {
-        let t = crate::sys::fs::tests::Temp::new();
+    fn saves_and_reads_last_good_configuration() {
+        let t = crate::sys::fs::tests::TestTempDir::new();
         std::fs::create_dir(t.0.join("last-good")).unwrap();
         assert!(read(&t.0).unwrap().is_empty());
-        let mut lifecycle = Lifecycle::new(1);
-        let entries = [("web".to_string(), Reading::Good(Entry::default()))].into();
+        let mut lifecycle = LifecycleStateMachine::new(1);
+        let entries = [(
+            "web".to_string(),
+            ConfigReadResult::Good(DesiredProcessEntry::default()),
+        )]
+        .into();
         lifecycle.configure(
-            &Reading::Good([("app".to_string(), Reading::Good(entries))].into()),
+            &ConfigReadResult::Good([("app".to_string(), ConfigReadResult::Good(entries))].into()),
             0,
         );
         write(&t.0, &lifecycle).unwrap();
@@ -79,28 +91,34 @@ mod tests {
     }
 
     #[test]
-    fn rules_of_rotation_stay_while_a_sandbox_is_broken() {
-        let t = crate::sys::fs::tests::Temp::new();
+    fn keeps_rotation_rules_while_sandbox_is_invalid() {
+        let t = crate::sys::fs::tests::TestTempDir::new();
         std::fs::create_dir(t.0.join("last-good")).unwrap();
-        let rule = Rule {
+        let rule = LogRotationRule {
             size: Some(5),
             age: None,
             keep: 1,
         };
-        let rules: Rules = [("app".into(), [("/log".into(), rule)].into())].into();
-        let sandbox = |sandbox: Reading<Entries>| Reading::Good([("app".to_string(), sandbox)].into());
-        let good = sandbox(Reading::Good(Entries::new()));
-        let none = || Rules::new();
-        assert_eq!(rotation(&t.0, rules.clone(), &good).0, rules);
+        let rules: RotationRulesBySandbox = [("app".into(), [("/log".into(), rule)].into())].into();
+        let sandbox = |sandbox: ConfigReadResult<EntryReadResults>| {
+            ConfigReadResult::Good([("app".to_string(), sandbox)].into())
+        };
+        let good = sandbox(ConfigReadResult::Good(EntryReadResults::new()));
+        let none = || RotationRulesBySandbox::new();
+        assert_eq!(merge_rotation_rules(&t.0, rules.clone(), &good).0, rules);
         for broken in [
-            sandbox(Reading::Broken("x".into())),
-            Reading::Broken("dir".into()),
+            sandbox(ConfigReadResult::Broken("x".into())),
+            ConfigReadResult::Broken("dir".into()),
         ] {
-            assert_eq!(rotation(&t.0, none(), &broken).0, rules);
+            assert_eq!(merge_rotation_rules(&t.0, none(), &broken).0, rules);
         }
-        assert_eq!(rotation(&t.0, none(), &good).0, none(), "mended, without rules");
         assert_eq!(
-            rotation(&t.0, none(), &sandbox(Reading::Broken("x".into()))).0,
+            merge_rotation_rules(&t.0, none(), &good).0,
+            none(),
+            "mended, without rules"
+        );
+        assert_eq!(
+            merge_rotation_rules(&t.0, none(), &sandbox(ConfigReadResult::Broken("x".into()))).0,
             none()
         );
     }

@@ -14,104 +14,108 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::BorrowedFd;
 use std::path::Path;
 
-use self::read::{Alternates, Configuration, NO_END};
-use super::lifecycle::Entry;
-use super::HELPER;
-use crate::daemon::isolated::{self, Isolated};
-use crate::lithos::config::Master;
+use self::read::{LoadedNodeConfig, ProcessesFileOverrides, READ_STALLED_MESSAGE};
+use super::lifecycle::DesiredProcessEntry;
+use super::HELPER_PROCESS_NAME;
+use crate::daemon::isolated::{self, ForkedWorker};
+use crate::lithos::config::MasterConfig;
 use crate::sys::monotonic;
 
 /// The maximum time that the helper process may go without reporting progress. `lithos_switch` waits twice as
 /// long.
-const PATIENCE: u64 = 5000;
+const READ_STALL_TIMEOUT_MS: u64 = 5000;
 
 /// The inputs for loading the supervisor's configuration.
 #[derive(Debug, Clone)]
-pub struct Source<'a> {
+pub struct ConfigLoadInputs<'a> {
     /// The parsed master file.
-    pub master: &'a Master,
+    pub master: &'a MasterConfig,
     /// The absolute path of the master file.
     pub path: &'a Path,
     /// The currently active entries, which keep their IP addresses in case of a conflict.
-    pub in_force: BTreeMap<&'a str, &'a Entry>,
+    pub active_entries: BTreeMap<&'a str, &'a DesiredProcessEntry>,
 }
 
 /// A loaded configuration and the monotonic time in milliseconds at which loading started.
-pub type Read = (Configuration, u64);
+pub type TimestampedConfig = (LoadedNodeConfig, u64);
 
 /// Loads the supervisor's configuration in a helper process without blocking the main loop.
 #[derive(Debug, Default)]
-pub struct Reader(Option<Work>);
+pub struct BackgroundConfigLoader(Option<ConfigLoadJob>);
 
 /// A running helper process that loads the configuration.
 ///
 /// The helper prints each sandbox's name before reading the sandbox's files. Its last line is the complete
 /// configuration.
 #[derive(Debug)]
-struct Work {
-    process: Isolated,
-    begun: u64,
+struct ConfigLoadJob {
+    process: ForkedWorker,
+    started_at: u64,
     /// The monotonic time in milliseconds at which the helper is considered hung.
-    until: u64,
+    deadline: u64,
     /// The sandboxes to skip, because earlier helper processes hung or crashed while reading them.
-    stuck: BTreeSet<String>,
+    hung_sandboxes: BTreeSet<String>,
 }
 
-impl Work {
+impl ConfigLoadJob {
     fn lines(&self) -> impl DoubleEndedIterator<Item = &[u8]> {
-        let lines = self.process.text.split(|b| *b == b'\n');
+        let lines = self.process.received.split(|b| *b == b'\n');
         lines.filter(|line| !line.is_empty())
     }
 
-    fn last_name(&self) -> Option<String> {
+    fn last_sandbox_name(&self) -> Option<String> {
         self.lines()
             .rev()
             .find_map(|line| serde_json::from_slice(line).ok())
     }
 
-    fn result(&self) -> Option<Configuration> {
+    fn result(&self) -> Option<LoadedNodeConfig> {
         serde_json::from_slice(self.lines().next_back()?).ok()
     }
 }
 
-impl Reader {
+impl BackgroundConfigLoader {
     /// Starts loading the configuration and cancels any load in progress. Returns the result immediately if
     /// no helper process could be started.
-    pub fn begin(&mut self, source: &Source<'_>) -> Option<Read> {
-        self.read_without(source, BTreeSet::new())
+    pub fn start(&mut self, source: &ConfigLoadInputs<'_>) -> Option<TimestampedConfig> {
+        self.start_excluding(source, BTreeSet::new())
     }
 
-    fn read_without(&mut self, source: &Source<'_>, stuck: BTreeSet<String>) -> Option<Read> {
-        self.end();
-        let begun = monotonic::millis();
-        let read = |begins: &mut dyn FnMut(&str)| {
-            let none = Alternates::new();
-            read::read_watched(
+    fn start_excluding(
+        &mut self,
+        source: &ConfigLoadInputs<'_>,
+        hung_sandboxes: BTreeSet<String>,
+    ) -> Option<TimestampedConfig> {
+        self.cancel();
+        let started_at = monotonic::millis();
+        let read = |on_progress: &mut dyn FnMut(&str)| {
+            let none = ProcessesFileOverrides::new();
+            read::read_with_progress(
                 source.master,
                 source.path,
-                &source.in_force,
+                &source.active_entries,
                 &none,
-                &stuck,
-                begins,
+                &hung_sandboxes,
+                on_progress,
             )
         };
-        let process = Isolated::start(HELPER, |output| {
-            let read = read(&mut |name| drop(isolated::say(output, &name)));
-            isolated::say(output, &read)
+        let process = ForkedWorker::start(HELPER_PROCESS_NAME, |output| {
+            let read = read(&mut |name| drop(isolated::write_json_line(output, &name)));
+            isolated::write_json_line(output, &read)
         });
         match process {
             Ok(process) => {
-                self.0 = Some(Work {
+                self.0 = Some(ConfigLoadJob {
                     process,
-                    begun,
-                    until: begun + PATIENCE,
-                    stuck,
+                    started_at,
+                    deadline: started_at + READ_STALL_TIMEOUT_MS,
+                    hung_sandboxes,
                 });
                 None
             }
             // If no process can be forked, read in this process. The new configuration may be meant to reduce
             // the number of processes.
-            Err(_) => Some((read(&mut |_| {}), begun)),
+            Err(_) => Some((read(&mut |_| {}), started_at)),
         }
     }
 
@@ -122,58 +126,58 @@ impl Reader {
 
     /// Returns a descriptor that becomes readable when `read_output` should be called.
     pub fn fd(&self) -> Option<BorrowedFd<'_>> {
-        self.0.as_ref().map(|work| work.process.fd())
+        self.0.as_ref().map(|job| job.process.fd())
     }
 
     /// Returns the monotonic time in milliseconds at which to call `skip_hung_sandbox`.
     pub fn deadline(&self) -> Option<u64> {
-        self.0.as_ref().map(|work| work.until)
+        self.0.as_ref().map(|job| job.deadline)
     }
 
     /// Returns whether `pid` is the helper process. Its output may still be unread after it exits.
-    pub fn is(&self, pid: i32) -> bool {
-        self.0.as_ref().is_some_and(|work| work.process.pid() == pid)
+    pub fn is_helper(&self, pid: i32) -> bool {
+        self.0.as_ref().is_some_and(|job| job.process.pid() == pid)
     }
 
     /// Reads the helper's available output. Returns the configuration once loading is complete.
-    pub fn hear(&mut self, source: &Source<'_>) -> Option<Read> {
-        let work = self.0.as_mut()?;
-        let before = work.process.text.len();
-        if !work.process.take() {
-            if work.process.text.len() > before {
-                work.until = monotonic::millis() + PATIENCE;
+    pub fn read_output(&mut self, source: &ConfigLoadInputs<'_>) -> Option<TimestampedConfig> {
+        let job = self.0.as_mut()?;
+        let before = job.process.received.len();
+        if !job.process.read_output() {
+            if job.process.received.len() > before {
+                job.deadline = monotonic::millis() + READ_STALL_TIMEOUT_MS;
             }
             return None;
         }
-        match work.result() {
-            None => self.skip(source),
+        match job.result() {
+            None => self.skip_hung_sandbox(source),
             Some(read) => {
-                let begun = work.begun;
-                self.end();
-                Some((read, begun))
+                let started_at = job.started_at;
+                self.cancel();
+                Some((read, started_at))
             }
         }
     }
 
     /// Kills the helper and restarts loading without the sandbox on which the helper hung or crashed.
-    pub fn skip(&mut self, source: &Source<'_>) -> Option<Read> {
-        let lost = self.0.take()?;
-        let (name, begun) = (lost.last_name(), lost.begun);
-        let mut stuck = lost.stuck;
-        lost.process.end();
-        match name.is_some_and(|name| stuck.insert(name)) {
-            true => self.read_without(source, stuck),
+    pub fn skip_hung_sandbox(&mut self, source: &ConfigLoadInputs<'_>) -> Option<TimestampedConfig> {
+        let failed_job = self.0.take()?;
+        let (name, started_at) = (failed_job.last_sandbox_name(), failed_job.started_at);
+        let mut hung_sandboxes = failed_job.hung_sandboxes;
+        failed_job.process.kill();
+        match name.is_some_and(|name| hung_sandboxes.insert(name)) {
+            true => self.start_excluding(source, hung_sandboxes),
             false => {
-                let why = format!("the sandboxes directory {NO_END}");
-                Some((Configuration::broken(why), begun))
+                let reason = format!("the sandboxes directory {READ_STALLED_MESSAGE}");
+                Some((LoadedNodeConfig::broken(reason), started_at))
             }
         }
     }
 
     /// Cancels the load in progress, if any.
-    pub fn end(&mut self) {
-        if let Some(work) = self.0.take() {
-            work.process.end();
+    pub fn cancel(&mut self) {
+        if let Some(job) = self.0.take() {
+            job.process.kill();
         }
     }
 }

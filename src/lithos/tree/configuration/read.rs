@@ -10,36 +10,40 @@ use std::time::Duration;
 use serde_derive::{Deserialize, Serialize};
 
 use super::addresses;
-use super::describe::describe;
-use super::places::Places;
+use super::describe::describe_instance;
+use super::places::VolumePathResolver;
 use crate::lithos::config::sandbox::output_log_name;
 use crate::lithos::config::{
-    self, sandboxes, Container, Master, ProcessEntry, ProcessKind, Processes, Sandbox,
+    self, sandboxes, LithosContainerConfig, MasterConfig, ProcessEntry, ProcessKind, ProcessesConfig,
+    SandboxConfig,
 };
-use crate::lithos::image::trust::Look;
-use crate::lithos::instance::origin::Origin;
+use crate::lithos::image::trust::ImageVerificationMode;
+use crate::lithos::instance::origin::ContainerConfigFingerprints;
 use crate::lithos::instance::{self, InstanceName};
-use crate::lithos::log::rotation::{Rule, Rules};
-use crate::lithos::once::OnceFiles;
-use crate::lithos::policy::OutputLogs;
-use crate::lithos::tree::lifecycle::{split_name, Entries, Entry, Instance, Reading, Readings};
+use crate::lithos::log::rotation::{LogRotationRule, RotationRulesBySandbox};
+use crate::lithos::once::SingletonStateFiles;
+use crate::lithos::policy::OutputLogOwners;
+use crate::lithos::tree::lifecycle::{
+    split_name, ConfigReadResult, DesiredInstance, DesiredProcessEntry, EntryReadResults, SandboxReadResults,
+};
 use crate::lithos::{history, image, policy};
-use crate::sys::calendar::Date;
-use crate::sys::fs::Identity;
+use crate::sys::calendar::UtcDateTime;
+use crate::sys::fs::FileIdentity;
 
 /// The error text for files whose read never completes. It follows the file's name in a message.
-pub const NO_END: &str =
+pub const READ_STALLED_MESSAGE: &str =
     "cannot be read: its file system is not responding, or the process that reads it crashed";
 
 /// The result of loading all sandboxes, processes files and container files of a node.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Configuration {
+pub struct LoadedNodeConfig {
     /// The per-sandbox and per-entry results, which are the input for the lifecycle state machine.
-    pub readings: Readings,
+    pub readings: SandboxReadResults,
     /// Error messages for the log.
     pub problems: Vec<String>,
     /// Log messages about settings that are accepted but may be unintended.
-    pub remarks: Vec<String>,
+    #[serde(rename = "remarks")]
+    pub warnings: Vec<String>,
     /// The name and new deployment history line of each sandbox whose processes file could be read.
     pub history: Vec<(String, String)>,
     /// The number of sandbox files.
@@ -49,28 +53,29 @@ pub struct Configuration {
     #[serde(skip)]
     origins: BTreeMap<String, (u64, u64)>,
     /// The log files of each sandbox with their rotation rules.
-    pub rotated: Rules,
+    #[serde(rename = "rotated")]
+    pub rotation_rules: RotationRulesBySandbox,
 }
 
-impl Configuration {
+impl LoadedNodeConfig {
     /// Creates the result for a configuration that could not be read at all.
-    pub fn broken(why: String) -> Configuration {
-        Configuration {
-            readings: Reading::Broken(why.clone()),
-            problems: vec![why],
-            remarks: Vec::new(),
+    pub fn broken(reason: String) -> LoadedNodeConfig {
+        LoadedNodeConfig {
+            readings: ConfigReadResult::Broken(reason.clone()),
+            problems: vec![reason],
+            warnings: Vec::new(),
             history: Vec::new(),
             sandboxes: 0,
             origins: BTreeMap::new(),
-            rotated: Rules::new(),
+            rotation_rules: RotationRulesBySandbox::new(),
         }
     }
 
     /// Returns the fingerprints of the files from which the container `name` (`SANDBOX/PROCESS.N`) would
     /// start now. Returns `None` if its entry could not be read.
-    pub fn origin(&self, name: &str, master: u64) -> Option<Origin> {
+    pub fn origin(&self, name: &str, master: u64) -> Option<ContainerConfigFingerprints> {
         let (container, sandbox) = *self.origins.get(split_name(name)?.0)?;
-        Some(Origin {
+        Some(ContainerConfigFingerprints {
             container,
             sandbox,
             master,
@@ -80,19 +85,19 @@ impl Configuration {
 }
 
 /// Paths that override the processes files of some sandboxes, keyed by sandbox name.
-pub type Alternates = BTreeMap<String, PathBuf>;
+pub type ProcessesFileOverrides = BTreeMap<String, PathBuf>;
 
 /// Reads all sandboxes of a master file. In case of a conflict, `active_entries` keep their IP addresses.
 pub fn read(
-    master: &Master,
+    master: &MasterConfig,
     master_path: &Path,
-    in_force: &BTreeMap<&str, &Entry>,
-    alternates: &Alternates,
-) -> Configuration {
-    read_watched(
+    active_entries: &BTreeMap<&str, &DesiredProcessEntry>,
+    alternates: &ProcessesFileOverrides,
+) -> LoadedNodeConfig {
+    read_with_progress(
         master,
         master_path,
-        in_force,
+        active_entries,
         alternates,
         &BTreeSet::new(),
         &mut |_| {},
@@ -101,108 +106,117 @@ pub fn read(
 
 /// Reads the configuration like `read`, but skips `hung_sandboxes`. Calls `on_progress` with a sandbox's name
 /// before reading the sandbox and before reading each of its entries.
-pub fn read_watched(
-    master: &Master,
+pub fn read_with_progress(
+    master: &MasterConfig,
     master_path: &Path,
-    in_force: &BTreeMap<&str, &Entry>,
-    alternates: &Alternates,
-    stuck: &BTreeSet<String>,
-    begins: &mut dyn FnMut(&str),
-) -> Configuration {
-    let mut reader = Reader {
+    active_entries: &BTreeMap<&str, &DesiredProcessEntry>,
+    alternates: &ProcessesFileOverrides,
+    hung_sandboxes: &BTreeSet<String>,
+    on_progress: &mut dyn FnMut(&str),
+) -> LoadedNodeConfig {
+    let mut reader = ConfigFilesReader {
         master,
         master_path,
         alternates,
-        stuck,
-        begins,
+        hung_sandboxes,
+        on_progress,
         containers: BTreeMap::new(),
         origins: BTreeMap::new(),
         problems: Vec::new(),
-        remarks: Vec::new(),
+        warnings: Vec::new(),
         history: Vec::new(),
-        rotated: BTreeMap::new(),
-        logs: OutputLogs::default(),
-        places: Places::default(),
+        rotation_rules: BTreeMap::new(),
+        logs: OutputLogOwners::default(),
+        volume_paths: VolumePathResolver::default(),
     };
     let dir = master.sandboxes_dir(master_path);
     let mut count = 0;
     let mut readings = match sandboxes::list(&dir) {
-        Err(e) => Reading::Broken(reader.problem(format!(
+        Err(e) => ConfigReadResult::Broken(reader.record_problem(format!(
             "cannot list the sandboxes directory {}: {e}",
             dir.display()
         ))),
         Ok(files) => {
             count = files.len();
-            let read =
-                |file: &sandboxes::SandboxFile| (file.name.clone(), reader.sandbox(&file.name, &file.path));
-            Reading::Good(files.iter().map(read).collect())
+            let read = |file: &sandboxes::SandboxFile| {
+                (file.name.clone(), reader.read_sandbox(&file.name, &file.path))
+            };
+            ConfigReadResult::Good(files.iter().map(read).collect())
         }
     };
-    reader.places.tell(&mut readings);
-    reader.problems.extend(addresses::settle(&mut readings, in_force));
-    Configuration {
+    reader.volume_paths.resolve_into(&mut readings);
+    reader
+        .problems
+        .extend(addresses::resolve_conflicts(&mut readings, active_entries));
+    LoadedNodeConfig {
         readings,
         problems: reader.problems,
-        remarks: reader.remarks,
+        warnings: reader.warnings,
         history: reader.history,
         sandboxes: count,
         origins: reader.origins,
-        rotated: reader.rotated,
+        rotation_rules: reader.rotation_rules,
     }
 }
 
 /// A parsed container file, its fingerprint, and the identity of the image that contains it.
-type Found = (Container, u64, Option<Identity>);
+type LoadedContainerFile = (LithosContainerConfig, u64, Option<FileIdentity>);
 
 /// The cache key for a container file: the image path, the file's path in the image, and the sandbox's
 /// `image-keys` and `image-files` settings.
-type Place = (PathBuf, String, Vec<PathBuf>, bool);
+type ContainerFileCacheKey = (PathBuf, String, Vec<PathBuf>, bool);
 
-struct Reader<'a> {
-    master: &'a Master,
+struct ConfigFilesReader<'a> {
+    master: &'a MasterConfig,
     master_path: &'a Path,
-    alternates: &'a Alternates,
-    stuck: &'a BTreeSet<String>,
-    begins: &'a mut dyn FnMut(&str),
+    alternates: &'a ProcessesFileOverrides,
+    hung_sandboxes: &'a BTreeSet<String>,
+    on_progress: &'a mut dyn FnMut(&str),
     /// A cache of the container files read so far.
-    containers: BTreeMap<Place, Result<Found, String>>,
+    containers: BTreeMap<ContainerFileCacheKey, Result<LoadedContainerFile, String>>,
     origins: BTreeMap<String, (u64, u64)>,
     problems: Vec<String>,
-    remarks: Vec<String>,
+    warnings: Vec<String>,
     history: Vec<(String, String)>,
-    rotated: Rules,
-    logs: OutputLogs,
-    places: Places,
+    rotation_rules: RotationRulesBySandbox,
+    logs: OutputLogOwners,
+    volume_paths: VolumePathResolver,
 }
 
-impl Reader<'_> {
-    fn problem(&mut self, text: String) -> String {
+impl ConfigFilesReader<'_> {
+    fn record_problem(&mut self, text: String) -> String {
         self.problems.push(text.clone());
         text
     }
 
-    fn sandbox(&mut self, name: &str, path: &Path) -> Reading<Entries> {
-        if self.stuck.contains(name) {
-            return Reading::Broken(self.problem(format!(
-                "sandbox {name}: a configuration file {NO_END}; check the file systems that hold \
+    fn read_sandbox(&mut self, name: &str, path: &Path) -> ConfigReadResult<EntryReadResults> {
+        if self.hung_sandboxes.contains(name) {
+            return ConfigReadResult::Broken(self.record_problem(format!(
+                "sandbox {name}: a configuration file {READ_STALLED_MESSAGE}; check the file systems that hold \
                  its sandbox file, processes file and images, then reload"
             )));
         }
-        (self.begins)(name);
-        let (sandbox, mark): (Sandbox, u64) = match config::read_marked(path) {
-            Err(problems) => return Reading::Broken(self.problem(format!("sandbox {name}: {problems}"))),
+        (self.on_progress)(name);
+        let (sandbox, fingerprint): (SandboxConfig, u64) = match config::read_with_fingerprint(path) {
+            Err(problems) => {
+                return ConfigReadResult::Broken(self.record_problem(format!("sandbox {name}: {problems}")))
+            }
             Ok(read) => read,
         };
         let file = match self.alternates.get(name) {
             Some(file) => file.clone(),
             None => sandbox.processes_file(name, self.master, self.master_path),
         };
-        let processes: Processes = match config::read(&file) {
-            Err(problems) => return Reading::Broken(self.problem(format!("sandbox {name}: {problems}"))),
+        let processes: ProcessesConfig = match config::read(&file) {
+            Err(problems) => {
+                return ConfigReadResult::Broken(self.record_problem(format!("sandbox {name}: {problems}")))
+            }
             Ok(processes) => processes,
         };
-        let held = match OnceFiles::new(name, &file, &self.master.runtime_dir).held_entries() {
-            Err(error) => return Reading::Broken(self.problem(format!("sandbox {name}: {error}"))),
+        let held = match SingletonStateFiles::new(name, &file, &self.master.runtime_dir).held_entries() {
+            Err(error) => {
+                return ConfigReadResult::Broken(self.record_problem(format!("sandbox {name}: {error}")))
+            }
             Ok(held) => held,
         };
         let daemons = processes
@@ -210,29 +224,35 @@ impl Reader<'_> {
             .filter(|(_, entry)| entry.kind == ProcessKind::Daemon);
         let entries = daemons.map(|(process, entry)| {
             if held.contains(process) {
-                self.remarks.push(format!(
+                self.warnings.push(format!(
                     "{name}/{process} is not started: it must run only once in the cluster, \
                      and waits for verwalter to confirm this node after the boot"
                 ));
-                return (process.clone(), Reading::Good(Entry::default()));
+                return (
+                    process.clone(),
+                    ConfigReadResult::Good(DesiredProcessEntry::default()),
+                );
             }
             (
                 process.clone(),
-                self.entry(name, (&sandbox, mark), process, entry),
+                self.read_entry(name, (&sandbox, fingerprint), process, entry),
             )
         });
         let entries = entries.collect();
-        self.note_rotation(name, &sandbox, &processes);
-        self.remarks.extend(self.logs.take(name, &sandbox, &processes));
-        self.history
-            .push((name.to_string(), history::line(Date::now(), &processes)));
-        Reading::Good(entries)
+        self.add_rotation_rules(name, &sandbox, &processes);
+        self.warnings
+            .extend(self.logs.register(name, &sandbox, &processes));
+        self.history.push((
+            name.to_string(),
+            history::format_line(UtcDateTime::now(), &processes),
+        ));
+        ConfigReadResult::Good(entries)
     }
 
-    fn note_rotation(&mut self, name: &str, sandbox: &Sandbox, processes: &Processes) {
+    fn add_rotation_rules(&mut self, name: &str, sandbox: &SandboxConfig, processes: &ProcessesConfig) {
         let rule = match (sandbox.output_rotate_size, sandbox.output_rotate_age) {
-            (None, None) => Rule::NONE,
-            (size, age) => Rule {
+            (None, None) => LogRotationRule::NONE,
+            (size, age) => LogRotationRule {
                 size,
                 age: age.map(Duration::from_millis),
                 keep: sandbox.output_rotate_keep,
@@ -242,55 +262,65 @@ impl Reader<'_> {
             let log = output_log_name(sandbox.output_log, name, process);
             (self.master.stdio_log_dir.join(log), rule)
         };
-        let own = (sandbox.log_file(name, self.master), Rule::NONE);
-        let files = [own].into_iter().chain(processes.keys().map(log)).collect();
-        self.rotated.insert(name.to_string(), files);
+        let sandbox_log = (sandbox.log_file(name, self.master), LogRotationRule::NONE);
+        let files = [sandbox_log]
+            .into_iter()
+            .chain(processes.keys().map(log))
+            .collect();
+        self.rotation_rules.insert(name.to_string(), files);
     }
 
-    fn entry(
+    fn read_entry(
         &mut self,
         sandbox_name: &str,
-        sandbox: (&Sandbox, u64),
+        sandbox: (&SandboxConfig, u64),
         process: &str,
         entry: &ProcessEntry,
-    ) -> Reading<Entry> {
+    ) -> ConfigReadResult<DesiredProcessEntry> {
         // An entry without instances does not need its image to exist.
         if entry.instances == 0 {
-            return Reading::Good(Entry::default());
+            return ConfigReadResult::Good(DesiredProcessEntry::default());
         }
-        (self.begins)(sandbox_name);
-        match self.instances(sandbox_name, sandbox, process, entry) {
-            Ok(entry) => Reading::Good(entry),
-            Err(why) => Reading::Broken(self.problem(format!("{sandbox_name}/{process}: {why}"))),
+        (self.on_progress)(sandbox_name);
+        match self.build_instances(sandbox_name, sandbox, process, entry) {
+            Ok(entry) => ConfigReadResult::Good(entry),
+            Err(reason) => {
+                ConfigReadResult::Broken(self.record_problem(format!("{sandbox_name}/{process}: {reason}")))
+            }
         }
     }
 
-    fn instances(
+    fn build_instances(
         &mut self,
         sandbox_name: &str,
-        (sandbox, of_sandbox): (&Sandbox, u64),
+        (sandbox, sandbox_fingerprint): (&SandboxConfig, u64),
         process: &str,
         entry: &ProcessEntry,
-    ) -> Result<Entry, String> {
-        policy::require(policy::check_count(entry).into_iter().collect())?;
-        policy::require(policy::check_image(sandbox, &instance::Instance::of(entry, 0)))?;
-        let (container, of_container, image) = self.container(sandbox, entry)?;
-        policy::require(policy::check_entry(sandbox, entry, &container))?;
-        let one = |index: u32| -> Result<Instance, String> {
+    ) -> Result<DesiredProcessEntry, String> {
+        policy::ensure_no_violations(policy::check_instance_count(entry).into_iter().collect())?;
+        policy::ensure_no_violations(policy::check_image(
+            sandbox,
+            &instance::InstanceConfig::from_entry(entry, 0),
+        ))?;
+        let (container, container_fingerprint, image) = self.read_container_file(sandbox, entry)?;
+        policy::ensure_no_violations(policy::check_entry(sandbox, entry, &container))?;
+        let build_instance = |index: u32| -> Result<DesiredInstance, String> {
             let name = InstanceName::daemon(sandbox_name, process, index);
-            let described = describe(sandbox, &container, entry, index, name)?;
-            Ok(Instance { image, ..described })
+            let described = describe_instance(sandbox, &container, entry, index, name)?;
+            Ok(DesiredInstance { image, ..described })
         };
-        let instances: Vec<Instance> = (0..entry.instances).map(one).collect::<Result<_, String>>()?;
+        let instances: Vec<DesiredInstance> = (0..entry.instances)
+            .map(build_instance)
+            .collect::<Result<_, String>>()?;
         let rolling = entry.max_surge > 0 || entry.max_unavailable > 0;
-        let surge = entry.max_surge.min(policy::MOST_INSTANCES);
-        let origin = (of_container, of_sandbox);
+        let surge = entry.max_surge.min(policy::MAX_INSTANCES);
+        let origin = (container_fingerprint, sandbox_fingerprint);
         let key = format!("{sandbox_name}/{process}");
-        self.places.note(&key, sandbox, &container);
+        self.volume_paths.add_entry(&key, sandbox, &container);
         self.origins.insert(key, origin);
-        Ok(Entry {
-            spares: (entry.instances..entry.instances + surge)
-                .map(one)
+        Ok(DesiredProcessEntry {
+            surge_instances: (entry.instances..entry.instances + surge)
+                .map(build_instance)
                 .collect::<Result<_, String>>()?,
             max_unavailable: rolling.then_some(entry.max_unavailable as usize),
             instances,
@@ -298,14 +328,24 @@ impl Reader<'_> {
     }
 
     /// Reads the container file of `entry`. The result is cached for other entries that use the same file.
-    fn container(&mut self, sandbox: &Sandbox, entry: &ProcessEntry) -> Result<Found, String> {
+    fn read_container_file(
+        &mut self,
+        sandbox: &SandboxConfig,
+        entry: &ProcessEntry,
+    ) -> Result<LoadedContainerFile, String> {
         let image = sandbox.image_dir.join(&entry.image);
-        let wanted = (sandbox.image_keys.clone(), sandbox.image_files);
-        let key = (image, entry.config.clone(), wanted.0, wanted.1);
+        let trust_settings = (sandbox.image_keys.clone(), sandbox.image_files);
+        let key = (image, entry.config.clone(), trust_settings.0, trust_settings.1);
         let read = || {
-            let image = image::open(self.master, sandbox, &entry.image, Look::Signature)?;
-            let (container, mark) = image::read_container_marked(&image.root, &entry.config)?;
-            Ok((container, mark, image.identity))
+            let image = image::open(
+                self.master,
+                sandbox,
+                &entry.image,
+                ImageVerificationMode::SignatureOnly,
+            )?;
+            let (container, fingerprint) =
+                image::read_container_with_fingerprint(&image.root, &entry.config)?;
+            Ok((container, fingerprint, image.identity))
         };
         self.containers.entry(key).or_insert_with(read).clone()
     }
@@ -316,11 +356,11 @@ mod tests {
     use super::*;
     use std::fs;
 
-    struct Host(crate::sys::fs::tests::Temp);
+    struct TestConfigDir(crate::sys::fs::tests::TestTempDir);
 
-    impl Host {
-        fn new() -> Host {
-            let host = Host(crate::sys::fs::tests::Temp::new());
+    impl TestConfigDir {
+        fn new() -> TestConfigDir {
+            let host = TestConfigDir(crate::sys::fs::tests::TestTempDir::new());
             for dir in ["sandboxes", "processes", "images/img.v1/config"] {
                 fs::create_dir_all(host.0 .0.join(dir)).unwrap();
             }
@@ -346,27 +386,27 @@ mod tests {
             fs::write(self.0 .0.join(path), text).unwrap();
         }
 
-        fn read(&self) -> Configuration {
+        fn read(&self) -> LoadedNodeConfig {
             let path = self.0 .0.join("master.yaml");
-            let master: Master = config::parse("m", b"").unwrap();
-            super::read(&master, &path, &BTreeMap::new(), &Alternates::new())
+            let master: MasterConfig = config::parse("m", b"").unwrap();
+            super::read(&master, &path, &BTreeMap::new(), &ProcessesFileOverrides::new())
         }
 
-        fn web(&self) -> Option<Reading<Entry>> {
+        fn web(&self) -> Option<ConfigReadResult<DesiredProcessEntry>> {
             match self.read().readings {
-                Reading::Good(all) => match all.get("app") {
-                    Some(Reading::Good(entries)) => entries.get("web").cloned(),
+                ConfigReadResult::Good(all) => match all.get("app") {
+                    Some(ConfigReadResult::Good(entries)) => entries.get("web").cloned(),
                     _ => None,
                 },
-                Reading::Broken(_) => None,
+                ConfigReadResult::Broken(_) => None,
             }
         }
     }
 
     #[test]
-    fn files_become_instances() {
-        let host = Host::new();
-        let Some(Reading::Good(entry)) = host.web() else {
+    fn builds_instances_from_configuration_files() {
+        let host = TestConfigDir::new();
+        let Some(ConfigReadResult::Good(entry)) = host.web() else {
             panic!("{:?}", host.read().problems)
         };
         assert_eq!(entry.instances.len(), 2);
@@ -384,8 +424,8 @@ mod tests {
     }
 
     #[test]
-    fn an_output_log_of_two_sandboxes_is_a_remark() {
-        let host = Host::new();
+    fn warns_about_output_log_shared_by_two_sandboxes() {
+        let host = TestConfigDir::new();
         host.write("sandboxes/shop.yaml", "output-log: process");
         host.write("sandboxes/shop.eu.yaml", "");
         host.write("processes/shop.yaml", "eu: {image: a, config: /c, instances: 0}");
@@ -394,53 +434,59 @@ mod tests {
             "web: {image: a, config: /c, instances: 0}",
         );
         let read = host.read();
-        assert_eq!((read.problems.len(), read.remarks.len()), (0, 1));
-        assert!(read.remarks[0].contains("shop.eu.log"), "{:?}", read.remarks);
+        assert_eq!((read.problems.len(), read.warnings.len()), (0, 1));
+        assert!(read.warnings[0].contains("shop.eu.log"), "{:?}", read.warnings);
     }
 
     #[test]
-    fn errors_stay_where_they_are() {
-        let host = Host::new();
+    fn errors_invalidate_only_the_affected_part() {
+        let host = TestConfigDir::new();
         host.write("images/img.v1/config/web.yaml", "executable: [");
-        assert!(matches!(host.web(), Some(Reading::Broken(_))));
+        assert!(matches!(host.web(), Some(ConfigReadResult::Broken(_))));
         assert_eq!(host.read().problems.len(), 1);
         host.write(
             "images/img.v1/config/web.yaml",
             "executable: /bin/x\nuser-id: 1\ntcp-ports: {80: {fd: 3}}\n",
         );
         assert!(
-            matches!(host.web(), Some(Reading::Broken(why)) if why.contains("80")),
+            matches!(host.web(), Some(ConfigReadResult::Broken(reason)) if reason.contains("80")),
             "a rule is broken"
         );
         host.write("processes/app.yaml", "web: [");
-        let Reading::Good(all) = host.read().readings else {
+        let ConfigReadResult::Good(all) = host.read().readings else {
             panic!()
         };
-        assert!(matches!(all.get("app"), Some(Reading::Broken(_))));
+        assert!(matches!(all.get("app"), Some(ConfigReadResult::Broken(_))));
         host.write("processes/app.yaml", "");
-        let Reading::Good(all) = host.read().readings else {
+        let ConfigReadResult::Good(all) = host.read().readings else {
             panic!()
         };
-        assert_eq!(all.get("app"), Some(&Reading::Good(Entries::new())));
+        assert_eq!(
+            all.get("app"),
+            Some(&ConfigReadResult::Good(EntryReadResults::new()))
+        );
         fs::remove_dir_all(host.0 .0.join("sandboxes")).unwrap();
-        assert!(matches!(host.read().readings, Reading::Broken(_)));
+        assert!(matches!(host.read().readings, ConfigReadResult::Broken(_)));
     }
 
     #[test]
-    fn what_does_not_answer_is_named_before_and_left_out_then() {
-        let host = Host::new();
+    fn reports_progress_and_skips_hung_sandboxes() {
+        let host = TestConfigDir::new();
         let path = host.0 .0.join("master.yaml");
-        let master: Master = config::parse("m", b"").unwrap();
+        let master: MasterConfig = config::parse("m", b"").unwrap();
         let mut names = Vec::new();
-        let (none, same) = (BTreeMap::new(), Alternates::new());
-        let read = read_watched(&master, &path, &none, &same, &BTreeSet::new(), &mut |name| {
+        let (none, same) = (BTreeMap::new(), ProcessesFileOverrides::new());
+        let read = read_with_progress(&master, &path, &none, &same, &BTreeSet::new(), &mut |name| {
             names.push(name.to_string())
         });
         assert_eq!(names, ["app", "app"], "the sandbox and its entry");
         let text = serde_json::to_string(&read).unwrap();
-        let again: Configuration = serde_json::from_str(&text).unwrap();
-        assert_eq!((again.readings, again.history.len()), (read.readings, 1));
-        let read = read_watched(
+        let deserialized: LoadedNodeConfig = serde_json::from_str(&text).unwrap();
+        assert_eq!(
+            (deserialized.readings, deserialized.history.len()),
+            (read.readings, 1)
+        );
+        let read = read_with_progress(
             &master,
             &path,
             &none,
@@ -448,28 +494,33 @@ mod tests {
             &["app".to_string()].into(),
             &mut |_| panic!("it is read"),
         );
-        let Reading::Good(all) = read.readings else {
+        let ConfigReadResult::Good(all) = read.readings else {
             panic!()
         };
-        assert!(matches!(all.get("app"), Some(Reading::Broken(why)) if why.contains(NO_END)));
+        assert!(
+            matches!(all.get("app"), Some(ConfigReadResult::Broken(reason)) if reason.contains(READ_STALLED_MESSAGE))
+        );
     }
 
     #[test]
-    fn none_of_an_entry_needs_no_image_and_spares_follow_the_rest() {
-        let host = Host::new();
+    fn zero_instances_need_no_image_and_surge_instances_follow_regular_ones() {
+        let host = TestConfigDir::new();
         host.write(
             "processes/app.yaml",
             "web: {image: gone, config: /c.yaml, instances: 0}\n",
         );
-        assert_eq!(host.web(), Some(Reading::Good(Entry::default())));
+        assert_eq!(
+            host.web(),
+            Some(ConfigReadResult::Good(DesiredProcessEntry::default()))
+        );
         host.write(
             "processes/app.yaml",
             "web: {image: img.v1, config: /config/web.yaml, instances: 1, max-surge: 2}\n",
         );
-        let Some(Reading::Good(entry)) = host.web() else {
+        let Some(ConfigReadResult::Good(entry)) = host.web() else {
             panic!()
         };
-        assert_eq!((entry.spares.len(), entry.max_unavailable), (2, Some(0)));
-        assert_eq!(entry.spares[1].name, "app/web.2");
+        assert_eq!((entry.surge_instances.len(), entry.max_unavailable), (2, Some(0)));
+        assert_eq!(entry.surge_instances[1].name, "app/web.2");
     }
 }

@@ -11,27 +11,28 @@ use std::time::{Duration, Instant};
 
 use serde_derive::{Deserialize, Serialize};
 
-use crate::lithos::tree::lifecycle::{Entries, Reading, Readings};
+use crate::lithos::tree::lifecycle::{ConfigReadResult, EntryReadResults, SandboxReadResults};
 use crate::sys::fs::replace;
 use crate::sys::poll;
 
 /// The maximum size of a report file. Larger files are ignored.
-const LARGEST: u64 = 1 << 20;
+const MAX_REPORT_BYTES: u64 = 1 << 20;
 
 /// The result of one configuration reload of `lithos_tree`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Report {
+pub struct ReloadReport {
     /// The time at which reading started, in milliseconds of the monotonic clock, which all processes on the
     /// host share.
-    pub begun: u64,
+    #[serde(rename = "begun")]
+    pub started_at: u64,
     /// The errors, keyed by sandbox name. Errors that affect all sandboxes have the empty string as their
     /// key.
     pub problems: BTreeMap<String, Vec<String>>,
 }
 
-impl Report {
+impl ReloadReport {
     /// Returns the errors that affect `sandbox`, including the global errors.
-    pub fn of(&self, sandbox: &str) -> Vec<String> {
+    pub fn problems_for(&self, sandbox: &str) -> Vec<String> {
         let both = [self.problems.get(""), self.problems.get(sandbox)];
         both.into_iter().flatten().flatten().cloned().collect()
     }
@@ -42,17 +43,17 @@ fn path(runtime: &Path) -> PathBuf {
 }
 
 /// Atomically replaces the report file.
-pub fn write(runtime: &Path, report: &Report) -> io::Result<()> {
+pub fn write(runtime: &Path, report: &ReloadReport) -> io::Result<()> {
     // Use mode 0600, because an error message may quote the value of a template variable.
     replace(&path(runtime), &serde_json::to_vec(report)?, 0o600)
 }
 
 /// Reads the report file. Returns `None` if it is missing or invalid, which callers treat as an unconfirmed
 /// reload.
-pub fn read(runtime: &Path) -> Option<Report> {
+pub fn read(runtime: &Path) -> Option<ReloadReport> {
     let path = path(runtime);
-    let about = std::fs::symlink_metadata(&path).ok()?;
-    if !about.is_file() || about.len() > LARGEST {
+    let metadata = std::fs::symlink_metadata(&path).ok()?;
+    if !metadata.is_file() || metadata.len() > MAX_REPORT_BYTES {
         return None;
     }
     serde_json::from_slice(&std::fs::read(path).ok()?).ok()
@@ -64,12 +65,13 @@ pub fn wait_for_next(
     runtime: &Path,
     tree: &OwnedFd,
     since: u64,
-    previous: Option<&Report>,
+    previous: Option<&ReloadReport>,
     timeout: Duration,
-) -> Result<Report, String> {
+) -> Result<ReloadReport, String> {
     let deadline = Instant::now() + timeout;
     while Instant::now() < deadline {
-        if let Some(report) = read(runtime).filter(|report| report.begun > since && Some(report) != previous)
+        if let Some(report) =
+            read(runtime).filter(|report| report.started_at > since && Some(report) != previous)
         {
             return Ok(report);
         }
@@ -96,28 +98,28 @@ pub fn wait_for_next(
 }
 
 /// Builds the reload report from the errors in `readings`.
-pub fn of(readings: &Readings, begun: u64) -> Report {
+pub fn from_read_results(readings: &SandboxReadResults, started_at: u64) -> ReloadReport {
     let mut problems: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    let mut say = |sandbox: &str, text: &String| {
+    let mut add_problem = |sandbox: &str, text: &String| {
         problems.entry(sandbox.into()).or_default().push(text.clone());
     };
     match readings {
-        Reading::Broken(text) => say("", text),
-        Reading::Good(sandboxes) => {
+        ConfigReadResult::Broken(text) => add_problem("", text),
+        ConfigReadResult::Good(sandboxes) => {
             for (name, sandbox) in sandboxes {
-                refused(sandbox).for_each(|text| say(name, text));
+                sandbox_errors(sandbox).for_each(|text| add_problem(name, text));
             }
         }
     }
-    Report { begun, problems }
+    ReloadReport { started_at, problems }
 }
 
-fn refused(sandbox: &Reading<Entries>) -> Box<dyn Iterator<Item = &String> + '_> {
+fn sandbox_errors(sandbox: &ConfigReadResult<EntryReadResults>) -> Box<dyn Iterator<Item = &String> + '_> {
     match sandbox {
-        Reading::Broken(text) => Box::new(std::iter::once(text)),
-        Reading::Good(entries) => Box::new(entries.values().filter_map(|entry| match entry {
-            Reading::Broken(text) => Some(text),
-            Reading::Good(_) => None,
+        ConfigReadResult::Broken(text) => Box::new(std::iter::once(text)),
+        ConfigReadResult::Good(entries) => Box::new(entries.values().filter_map(|entry| match entry {
+            ConfigReadResult::Broken(text) => Some(text),
+            ConfigReadResult::Good(_) => None,
         })),
     }
 }
@@ -127,14 +129,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sandbox_has_its_problems_and_those_of_all() {
+    fn sandbox_problems_include_global_problems() {
         let problems = [("", "x"), ("app", "y"), ("other", "z")];
         let problems = problems.map(|(name, text)| (name.to_string(), vec![text.to_string()]));
-        let report = Report {
-            begun: 1,
+        let report = ReloadReport {
+            started_at: 1,
             problems: problems.into(),
         };
-        assert_eq!(report.of("app"), ["x", "y"]);
-        assert_eq!(report.of("none"), ["x"]);
+        assert_eq!(report.problems_for("app"), ["x", "y"]);
+        assert_eq!(report.problems_for("none"), ["x"]);
     }
 }

@@ -8,17 +8,17 @@ use std::path::PathBuf;
 
 use crate::lithos::instance;
 use crate::lithos::knot::message::{DIE_WITH_TREE, INSTANCE, START_FD};
-use crate::lithos::log::umask::UMASK;
-use crate::lithos::tree::lifecycle::Instance;
-use crate::sys::passing::Passage;
-use crate::sys::process::{self, Child};
+use crate::lithos::log::umask::LOG_UMASK_VAR;
+use crate::lithos::tree::lifecycle::DesiredInstance;
+use crate::sys::passing::FdPassingSocket;
+use crate::sys::process::{self, ChildProcess};
 
 /// The environment variables that `lithos_knot` inherits from the supervisor.
-const PASSED: [&str; 4] = ["TERM", "RUST_LOG", "RUST_BACKTRACE", UMASK];
+const INHERITED_ENV_VARS: [&str; 4] = ["TERM", "RUST_LOG", "RUST_BACKTRACE", LOG_UMASK_VAR];
 
 /// Spawns `lithos_knot` processes with the settings that all containers share.
 #[derive(Debug)]
-pub struct Launcher {
+pub struct KnotLauncher {
     /// The path of the `lithos_knot` executable.
     pub knot: PathBuf,
     /// The absolute path of the master file.
@@ -29,30 +29,33 @@ pub struct Launcher {
     pub die_with_tree: bool,
     /// The signals that the supervisor ignores but containers must not ignore. Bit `n - 1` represents signal
     /// `n`.
-    pub ignored: u64,
+    pub ignored_signals: u64,
 }
 
-impl Launcher {
+impl KnotLauncher {
     /// Builds the `lithos_knot` command line for `instance`. The leading arguments are a stable interface and
     /// must not change.
-    fn arguments(&self, instance: &Instance) -> Vec<OsString> {
+    fn arguments(&self, instance: &DesiredInstance) -> Vec<OsString> {
         let mut argv: Vec<OsString> = vec![self.knot.clone().into()];
         argv.extend(["--name", &instance.name, "--master"].map(OsString::from));
         argv.push(self.master.clone().into());
-        let shown = instance::Instance::shown(&instance.json);
-        argv.extend(["--config", shown.as_ref().unwrap_or(&instance.json)].map(OsString::from));
+        let visible_json = instance::InstanceConfig::redact_variables(&instance.json);
+        argv.extend(["--config", visible_json.as_ref().unwrap_or(&instance.json)].map(OsString::from));
         argv.extend(self.options.iter().map(OsString::from));
         argv
     }
 
-    fn environment(&self, instance: &Instance, channel: i32) -> Vec<(OsString, OsString)> {
-        let passed = PASSED
+    fn environment(&self, instance: &DesiredInstance, channel: i32) -> Vec<(OsString, OsString)> {
+        let inherited = INHERITED_ENV_VARS
             .iter()
             .filter_map(|name| Some((OsString::from(name), std::env::var_os(name)?)));
-        let number = (START_FD.into(), channel.to_string().into());
-        let dies = self.die_with_tree.then(|| (DIE_WITH_TREE.into(), "1".into()));
+        let channel_var = (START_FD.into(), channel.to_string().into());
+        let die_with_tree_var = self.die_with_tree.then(|| (DIE_WITH_TREE.into(), "1".into()));
         let json = (INSTANCE.into(), (&instance.json).into());
-        passed.chain([number, json]).chain(dies).collect()
+        inherited
+            .chain([channel_var, json])
+            .chain(die_with_tree_var)
+            .collect()
     }
 
     /// Spawns `lithos_knot` for `instance` with the given listening sockets. Returns the child and a
@@ -61,23 +64,23 @@ impl Launcher {
     /// Fails if file descriptors or processes are exhausted, or if the program cannot be executed.
     pub fn start(
         &self,
-        instance: &Instance,
+        instance: &DesiredInstance,
         sockets: &[(BorrowedFd<'_>, i32)],
-    ) -> io::Result<(Child, Passage)> {
-        let (ours, theirs) = Passage::pair()?;
+    ) -> io::Result<(ChildProcess, FdPassingSocket)> {
+        let (ours, theirs) = FdPassingSocket::pair()?;
         let channel = sockets.iter().map(|(_, number)| number + 1).fold(3, i32::max);
         let first = [(theirs.as_fd(), channel)];
         let descriptors: Vec<_> = first.iter().chain(sockets).copied().collect();
-        let child = process::spawn(&process::Start {
+        let child = process::spawn(&process::SpawnOptions {
             program: &self.knot,
             argv: &self.arguments(instance),
             env: &self.environment(instance, channel),
             descriptors: &descriptors,
-            ignored: self.ignored,
+            signals_to_reset: self.ignored_signals,
         });
         let child = child
             .map_err(|e| io::Error::new(e.kind(), format!("cannot execute {}: {e}", self.knot.display())))?;
-        Ok((child, ours.impatient()?))
+        Ok((child, ours.into_nonblocking()?))
     }
 }
 
@@ -86,26 +89,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn command_line_begins_as_the_contract_says() {
-        let launcher = Launcher {
+    fn command_line_has_stable_prefix_and_environment_is_minimal() {
+        let launcher = KnotLauncher {
             knot: "/usr/bin/lithos_knot".into(),
             master: "/etc/lithos/master.yaml".into(),
             options: vec!["--log-stderr".into()],
             die_with_tree: false,
-            ignored: 0,
+            ignored_signals: 0,
         };
-        let instance = Instance {
+        let instance = DesiredInstance {
             name: "app/web.0".into(),
             json: "{}".into(),
             image: None,
             restart_timeout: 0,
             backoff: None,
-            waits: false,
-            silent: false,
+            reports_readiness: false,
+            lacks_readiness_check: false,
             output_log: None,
             ports: Vec::new(),
             address: None,
-            places: Some(Vec::new()),
+            directories: Some(Vec::new()),
         };
         let expected = [
             "/usr/bin/lithos_knot",
@@ -125,6 +128,8 @@ mod tests {
             .collect();
         assert!(names
             .iter()
-            .all(|name| PASSED.iter().any(|p| name == p) || name == START_FD || name == INSTANCE));
+            .all(|name| INHERITED_ENV_VARS.iter().any(|p| name == p)
+                || name == START_FD
+                || name == INSTANCE));
     }
 }

@@ -10,45 +10,45 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use crate::daemon::isolated::Isolated;
+use crate::daemon::isolated::ForkedWorker;
 use crate::lithos::tree::takeover::adoption::command_pid;
-use crate::lithos::tree::HELPER;
+use crate::lithos::tree::HELPER_PROCESS_NAME;
 use crate::sys::at;
-use crate::sys::cgroup::{Cgroups, Scope};
-use crate::sys::fs::take_away_at;
+use crate::sys::cgroup::{CgroupManager, ContainerCgroup};
+use crate::sys::fs::force_remove_at;
 use crate::sys::monotonic;
-use crate::sys::path::Root;
+use crate::sys::path::ConfinedRoot;
 use crate::sys::proc::{is_alive, running_name};
 
 /// The time allowed for a cgroup to become empty after its container exits.
-const END: Duration = Duration::from_millis(100);
+const CGROUP_EMPTY_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Removes the state directories and cgroups that exited containers leave behind.
 #[derive(Debug)]
-pub struct Leftovers {
+pub struct ContainerCleaner {
     /// The parent directory of the containers' state directories.
     pub state: PathBuf,
     /// The supervisor's cgroup hierarchy, or `None` if cgroups are disabled.
-    pub cgroups: Option<Cgroups>,
+    pub cgroups: Option<CgroupManager>,
     /// The time allowed for removing a state directory in this process. A helper process removes whatever
     /// remains. `None` means no limit.
-    pub patience: Option<Duration>,
+    pub removal_time_limit: Option<Duration>,
     /// The helper processes that are still removing state directories.
-    pub removers: Vec<Isolated>,
+    pub removers: Vec<ForkedWorker>,
 }
 
-impl Leftovers {
+impl ContainerCleaner {
     /// Removes a container's state directory and, if `permanently` is set, its cgroup. The error is a log
     /// message.
-    pub fn clean(&mut self, name: &str, for_good: bool) -> Result<(), String> {
+    pub fn clean(&mut self, name: &str, permanently: bool) -> Result<(), String> {
         let state = self.remove_state(name).map_err(|e| {
             format!(
                 "cannot remove the state directory of {name}: {e}; the container has exited, but its \
                  temporary files remain under state-dir"
             )
         });
-        let group = match for_good {
-            true => self.remove_last_group(name).map_err(|e| {
+        let group = match permanently {
+            true => self.remove_cgroup_when_empty(name).map_err(|e| {
                 format!(
                     "cannot remove the cgroup of {name}: {e}; check its cgroup.procs file for \
                      processes that are still running"
@@ -68,10 +68,12 @@ impl Leftovers {
             opened => opened?,
         };
         let until = self
-            .patience
-            .and_then(|patience| Instant::now().checked_add(patience));
-        match take_away_at(top.as_fd(), OsStr::new(instance), until) {
-            Err(e) if e.kind() == io::ErrorKind::TimedOut => self.remove_apart(top, sandbox, instance)?,
+            .removal_time_limit
+            .and_then(|removal_time_limit| Instant::now().checked_add(removal_time_limit));
+        match force_remove_at(top.as_fd(), OsStr::new(instance), until) {
+            Err(e) if e.kind() == io::ErrorKind::TimedOut => {
+                self.remove_in_background(top, sandbox, instance)?
+            }
             done => done?,
         }
         // This fails harmlessly while the sandbox has other instances.
@@ -84,13 +86,13 @@ impl Leftovers {
     ///
     /// The new name matches no container. If the removal is interrupted, the next `lithos_tree` deletes the
     /// directory as an orphan.
-    fn remove_apart(&mut self, top: OwnedFd, sandbox: &str, instance: &str) -> io::Result<()> {
+    fn remove_in_background(&mut self, top: OwnedFd, sandbox: &str, instance: &str) -> io::Result<()> {
         let name = OsString::from(format!("{instance}~{}", monotonic::millis()));
         at::rename(top.as_fd(), OsStr::new(instance), top.as_fd(), &name)?;
         drop(top);
         let (state, sandbox) = (self.state.clone(), sandbox.to_string());
-        self.removers.push(Isolated::start(HELPER, |_| {
-            take_away_at(open_directory(&state, &sandbox)?.as_fd(), &name, None)?;
+        self.removers.push(ForkedWorker::start(HELPER_PROCESS_NAME, |_| {
+            force_remove_at(open_directory(&state, &sandbox)?.as_fd(), &name, None)?;
             let _ = std::fs::remove_dir(state.join(&sandbox));
             Ok(())
         })?);
@@ -98,7 +100,7 @@ impl Leftovers {
     }
 
     /// Handles the exit of the child process `pid`. Returns `false` if it is not a cleanup helper.
-    pub fn remover_ended(&mut self, pid: i32) -> bool {
+    pub fn handle_remover_exit(&mut self, pid: i32) -> bool {
         let before = self.removers.len();
         self.removers.retain(|remover| remover.pid() != pid);
         self.removers.len() < before
@@ -109,24 +111,24 @@ impl Leftovers {
     ///
     /// The container may have been killed with `cgroup.kill`. Some kernels immediately kill any process that
     /// is later cloned into such a cgroup.
-    pub fn give_up_group(&self, name: &str) {
-        let _ = self.remove_group(name);
+    pub fn discard_cgroup(&self, name: &str) {
+        let _ = self.remove_cgroup(name);
     }
 
     /// Removes a container's cgroup, waiting briefly for it to become empty.
     ///
     /// If `lithos_knot` was killed during setup, the cgroup may still contain an init process that is exiting
     /// and was never reported.
-    fn remove_last_group(&self, name: &str) -> io::Result<()> {
-        let removed = self.remove_group(name);
+    fn remove_cgroup_when_empty(&self, name: &str) -> io::Result<()> {
+        let removed = self.remove_cgroup(name);
         if !matches!(&removed, Err(e) if e.kind() == io::ErrorKind::ResourceBusy) {
             return removed;
         }
         let scope = self.cgroups.as_ref().and_then(|groups| groups.open(name).ok()?);
         if let Some(scope) = scope {
-            scope.wait_empty(Some(Instant::now() + END))?;
+            scope.wait_empty(Some(Instant::now() + CGROUP_EMPTY_TIMEOUT))?;
         }
-        self.remove_group(name)
+        self.remove_cgroup(name)
     }
 
     /// Returns the number of OOM kills in a container's cgroup, or 0 if the counter cannot be read.
@@ -136,7 +138,7 @@ impl Leftovers {
         counter.map_or(0, |counter| counter.read())
     }
 
-    fn remove_group(&self, name: &str) -> io::Result<()> {
+    fn remove_cgroup(&self, name: &str) -> io::Result<()> {
         let Some(groups) = &self.cgroups else {
             return Ok(());
         };
@@ -149,21 +151,21 @@ impl Leftovers {
     /// Resumes a container's processes if its cgroup is frozen.
     pub fn thaw(&self, name: &str) {
         let scope = self.cgroups.as_ref().and_then(|groups| groups.open(name).ok()?);
-        scope.iter().for_each(Scope::thaw);
+        scope.iter().for_each(ContainerCgroup::thaw);
     }
 
     /// Returns the PID of another `lithos_tree` that uses the same cgroup with a different runtime directory.
     /// Empty cgroups may then belong to containers that the other supervisor is starting.
     fn other_tree(&self) -> Option<i32> {
-        let own = std::process::id() as i32;
-        let members = self.cgroups.as_ref()?.members().into_iter();
-        let mut others = members.filter(|pid| *pid > 0 && *pid != own);
+        let own_pid = std::process::id() as i32;
+        let members = self.cgroups.as_ref()?.supervisor_pids().into_iter();
+        let mut others = members.filter(|pid| *pid > 0 && *pid != own_pid);
         others.find(|pid| running_name(*pid).as_deref() == Some("lithos_tree"))
     }
 
     /// Returns the names of the state directories that belong neither to a container in `alive` nor to a
     /// running command.
-    pub fn states_without(&self, alive: &BTreeSet<String>) -> Vec<String> {
+    pub fn orphaned_state_dirs(&self, alive: &BTreeSet<String>) -> Vec<String> {
         let mut names = self.state_names();
         names.retain(|name| !alive.contains(name) && !is_running_command(name));
         names
@@ -171,66 +173,66 @@ impl Leftovers {
 
     /// Removes the state directories and cgroups that belong neither to a container in `alive` nor to a
     /// running command. Returns messages for the log.
-    pub fn sweep(&mut self, alive: &BTreeSet<String>) -> Vec<String> {
-        let mut remarks = Vec::new();
-        let is_kept = |name: &str| alive.contains(name) || is_running_command(name);
-        for name in self.states_without(alive) {
+    pub fn remove_orphans(&mut self, alive: &BTreeSet<String>) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let is_in_use = |name: &str| alive.contains(name) || is_running_command(name);
+        for name in self.orphaned_state_dirs(alive) {
             match self.remove_state(&name) {
-                Ok(()) => remarks.push(format!(
+                Ok(()) => warnings.push(format!(
                     "removed the state directory of {name}, which is not running"
                 )),
-                Err(e) => remarks.push(format!(
+                Err(e) => warnings.push(format!(
                     "cannot remove the state directory of {name}: {e}; the container is not running, \
                      so you can delete the directory by hand"
                 )),
             }
         }
         if let Some(pid) = self.other_tree() {
-            remarks.push(format!(
+            warnings.push(format!(
                 "another lithos_tree (pid {pid}) uses the same cgroup, so unused cgroups are not removed; \
                  give each supervisor its own cgroup-name, or containers with the same name will share limits \
                  and be killed together"
             ));
-            return remarks;
+            return warnings;
         }
         let scopes = self.cgroups.as_ref().and_then(|groups| groups.scopes().ok());
         let (scopes, others) = scopes.unwrap_or_default();
-        for name in scopes.iter().filter(|name| !is_kept(name)) {
-            if let Err(e) = self.remove_group(name) {
-                remarks.push(format!(
+        for name in scopes.iter().filter(|name| !is_in_use(name)) {
+            if let Err(e) = self.remove_cgroup(name) {
+                warnings.push(format!(
                     "cannot remove the cgroup of {name}: {e}; check its cgroup.procs file for \
                      processes that are still running"
                 ));
             }
         }
-        remarks.extend(
+        warnings.extend(
             others
                 .iter()
                 .map(|name| format!("ignoring cgroup {name}, which was not created by lithos")),
         );
-        remarks
+        warnings
     }
 
     /// Removes the cgroups and state directories of commands whose `lithos_cmd` has died, unless they still
     /// have processes. Returns the names of the removed commands.
-    pub fn sweep_commands(&mut self) -> BTreeSet<String> {
+    pub fn remove_orphaned_commands(&mut self) -> BTreeSet<String> {
         let scopes = self.cgroups.as_ref().and_then(|groups| groups.scopes().ok());
         let scopes = scopes.unwrap_or_default().0.into_iter();
         let all = self.state_names().into_iter().chain(scopes);
-        let is_over = |name: &String| command_pid(name).is_some_and(|pid| !is_alive(pid));
-        let over: BTreeSet<String> = all.filter(is_over).collect();
-        let is_gone = |name: &String| {
-            self.remove_group(name)
+        let is_orphaned = |name: &String| command_pid(name).is_some_and(|pid| !is_alive(pid));
+        let orphaned: BTreeSet<String> = all.filter(is_orphaned).collect();
+        let try_remove = |name: &String| {
+            self.remove_cgroup(name)
                 .and_then(|()| self.remove_state(name))
                 .is_ok()
         };
-        over.into_iter().filter(is_gone).collect()
+        orphaned.into_iter().filter(try_remove).collect()
     }
 
     fn state_names(&self) -> Vec<String> {
         let mut names = Vec::new();
-        for sandbox in listed(&self.state, OsStr::new(".")) {
-            let instances = listed(&self.state, OsStr::new(&sandbox)).into_iter();
+        for sandbox in list_directory(&self.state, OsStr::new(".")) {
+            let instances = list_directory(&self.state, OsStr::new(&sandbox)).into_iter();
             names.extend(instances.map(|instance| format!("{sandbox}/{instance}")));
         }
         names
@@ -238,11 +240,11 @@ impl Leftovers {
 }
 
 fn open_directory(base: &Path, name: &str) -> io::Result<std::os::fd::OwnedFd> {
-    at::open_dir(Root::open(base)?.as_fd(), OsStr::new(name))
+    at::open_dir(ConfinedRoot::open(base)?.as_fd(), OsStr::new(name))
 }
 
-fn listed(base: &Path, name: &OsStr) -> Vec<String> {
-    let entries = Root::open(base)
+fn list_directory(base: &Path, name: &OsStr) -> Vec<String> {
+    let entries = ConfinedRoot::open(base)
         .and_then(|root| at::open_dir(root.as_fd(), name))
         .and_then(|dir| at::list(dir.as_fd()));
     let entries = entries.unwrap_or_default().into_iter();
@@ -262,8 +264,8 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     #[test]
-    fn only_what_belongs_to_nobody_is_removed() {
-        let t = crate::sys::fs::tests::Temp::new();
+    fn removes_only_orphaned_state_directories() {
+        let t = crate::sys::fs::tests::TestTempDir::new();
         let state = t.0.join("state");
         let mine = format!("cmd.sh.{}", std::process::id());
         for dir in [
@@ -278,52 +280,52 @@ mod tests {
         std::fs::write(t.0.join("victim"), "kept").unwrap();
         symlink("/nowhere", state.join("app/web.1/hosts")).unwrap();
         symlink(t.0.join("victim"), state.join("app/web.1/deep/x")).unwrap();
-        let mut leftovers = Leftovers {
+        let mut cleaner = ContainerCleaner {
             state: state.clone(),
             cgroups: None,
-            patience: None,
+            removal_time_limit: None,
             removers: Vec::new(),
         };
-        let remarks = leftovers.sweep(&["app/web.0".to_string()].into());
-        assert_eq!(remarks.len(), 3, "{remarks:?}");
-        let mut left = listed(&state, OsStr::new("app"));
+        let warnings = cleaner.remove_orphans(&["app/web.0".to_string()].into());
+        assert_eq!(warnings.len(), 3, "{warnings:?}");
+        let mut left = list_directory(&state, OsStr::new("app"));
         left.sort();
         assert_eq!(left, [mine, "web.0".to_string()]);
         assert!(!state.join("old").exists() && t.0.join("victim").exists());
-        leftovers.clean("app/web.0", true).unwrap();
-        leftovers.clean("nix/web.0", true).unwrap();
+        cleaner.clean("app/web.0", true).unwrap();
+        cleaner.clean("nix/web.0", true).unwrap();
         // `app/cmd.0` is a daemon named `cmd`, not a command.
         for dir in ["app/cmd.0", "app/cmd.sh.999999999/deep"] {
             std::fs::create_dir_all(state.join(dir)).unwrap();
         }
         assert_eq!(
-            leftovers.sweep_commands(),
+            cleaner.remove_orphaned_commands(),
             ["app/cmd.sh.999999999".to_string()].into()
         );
         assert!(!state.join("app/web.0").exists() && state.join("app/cmd.0").exists());
     }
 
     #[test]
-    fn nobody_waits_for_what_a_container_leaves_in_masses() {
-        let t = crate::sys::fs::tests::Temp::new();
+    fn removes_large_state_directory_in_background() {
+        let t = crate::sys::fs::tests::TestTempDir::new();
         let dir = t.0.join("app/web.0/deep");
         std::fs::create_dir_all(&dir).unwrap();
         for n in 0..50 {
             std::fs::write(dir.join(n.to_string()), "").unwrap();
         }
-        let mut leftovers = Leftovers {
+        let mut cleaner = ContainerCleaner {
             state: t.0.clone(),
             cgroups: None,
-            patience: Some(Duration::ZERO),
+            removal_time_limit: Some(Duration::ZERO),
             removers: Vec::new(),
         };
-        leftovers.clean("app/web.0", true).unwrap();
+        cleaner.clean("app/web.0", true).unwrap();
         assert!(!t.0.join("app/web.0").exists(), "its name is free at once");
-        let remover = leftovers.removers.pop().expect("a process does the rest");
-        while !remover.is_over() {
+        let remover = cleaner.removers.pop().expect("a process does the rest");
+        while !remover.has_exited() {
             std::thread::yield_now();
         }
         assert!(!t.0.join("app").exists());
-        remover.end();
+        remover.kill();
     }
 }

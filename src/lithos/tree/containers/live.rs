@@ -3,102 +3,105 @@
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-use crate::daemon::handover::{claim, pass};
-use crate::daemon::journal::Journal;
-use crate::lithos::instance::origin::Origin;
-use crate::lithos::knot::message::{self, Message, Outcome};
-use crate::lithos::tree::lifecycle::{End, Event};
-use crate::lithos::tree::takeover::handover::Life;
-use crate::metrics::instance::Cause;
-use crate::sys::passing::Passage;
+use crate::daemon::handover::{claim, set_inheritable};
+use crate::daemon::journal::DaemonLogger;
+use crate::lithos::instance::origin::ContainerConfigFingerprints;
+use crate::lithos::knot::message::{self, ContainerExitStatus, StartChannelMessage};
+use crate::lithos::tree::lifecycle::{ContainerEvent, ContainerExit};
+use crate::lithos::tree::takeover::handover::HandoverContainer;
+use crate::metrics::instance::InstanceExitCause;
+use crate::sys::passing::FdPassingSocket;
 use crate::sys::pidfd;
-use crate::sys::process::{self, Child, Status};
+use crate::sys::process::{self, ChildProcess, ChildWaitStatus};
 
 /// The supervisor's handle to one starting or running container.
 #[derive(Debug, Default)]
-pub struct Live {
+pub struct ContainerHandle {
     /// The `lithos_knot` process that sets up the container. `None` once that process has exited.
-    pub(super) outer: Option<Child>,
+    pub(super) setup_process: Option<ChildProcess>,
     /// The PID of the container's init process.
-    pub(super) inner: Option<i32>,
+    pub(super) init_pid: Option<i32>,
     /// Whether the init process is a child of this supervisor, which then receives its exit status.
-    ours: bool,
+    is_child: bool,
     /// A pidfd for the init process. A child needs none, because its PID cannot be reused until the
     /// supervisor reaps it.
     pidfd: Option<OwnedFd>,
     /// The channel for messages from `lithos_knot`. `None` once the other end is closed.
-    channel: Option<Passage>,
+    channel: Option<FdPassingSocket>,
     /// The fingerprints of the files and the image from which the container was started.
-    pub(super) origin: Option<Origin>,
+    pub(super) origin: Option<ContainerConfigFingerprints>,
     /// The reason why the container's setup failed.
     pub(super) failure: Option<String>,
     /// The exit outcome of the container's main process.
-    pub(super) outcome: Option<Box<Outcome>>,
+    pub(super) outcome: Option<Box<ContainerExitStatus>>,
     /// Whether the container was adopted before it reported readiness. The supervisor then polls its status
     /// file.
-    pub(super) awaited: bool,
+    pub(super) readiness_pending: bool,
 }
 
-impl Live {
+impl ContainerHandle {
     /// Creates a handle for a container that `knot` is setting up.
-    pub fn started(knot: Child, channel: Passage) -> Live {
-        Live {
-            outer: Some(knot),
+    pub fn started(knot: ChildProcess, channel: FdPassingSocket) -> ContainerHandle {
+        ContainerHandle {
+            setup_process: Some(knot),
             channel: Some(channel),
-            ..Live::default()
+            ..ContainerHandle::default()
         }
     }
 
     /// Creates a handle for an already running container whose init process has the PID `init`.
-    pub fn found(init: i32, ours: bool, pidfd: OwnedFd, awaited: bool) -> Live {
-        Live {
-            inner: Some(init),
-            ours,
+    pub fn adopted(init: i32, is_child: bool, pidfd: OwnedFd, readiness_pending: bool) -> ContainerHandle {
+        ContainerHandle {
+            init_pid: Some(init),
+            is_child,
             pidfd: Some(pidfd),
-            awaited,
-            ..Live::default()
+            readiness_pending,
+            ..ContainerHandle::default()
         }
     }
 
     /// Restores a handle that the previous program passed across `exec`.
-    pub fn inherited(life: Life) -> Live {
-        Live {
-            outer: life.outer.map(|pid| Child {
+    pub fn inherited(handover: HandoverContainer) -> ContainerHandle {
+        ContainerHandle {
+            setup_process: handover.outer.map(|pid| ChildProcess {
                 pid,
                 pidfd: pidfd::open(pid).ok(),
             }),
-            inner: life.inner,
-            ours: life.ours,
-            pidfd: claim(life.pidfd),
-            channel: claim(life.channel).and_then(|fd| Passage::inherited(fd).ok()),
-            awaited: life.awaited,
-            ..Live::default()
+            init_pid: handover.inner,
+            is_child: handover.is_child,
+            pidfd: claim(handover.pidfd),
+            channel: claim(handover.channel).and_then(|fd| FdPassingSocket::inherited(fd).ok()),
+            readiness_pending: handover.awaiting_readiness,
+            ..ContainerHandle::default()
         }
     }
 
     /// Sets whether the handle's descriptors survive `exec`, and returns the handle's description for the new
     /// program.
-    pub fn pass(&self, on: bool) -> Life {
+    pub fn prepare_handover(&self, inheritable: bool) -> HandoverContainer {
         let channel = self.channel.as_ref();
-        Life {
-            outer: self.outer.as_ref().map(|child| child.pid),
-            inner: self.inner,
-            ours: self.ours,
-            pidfd: self.pidfd.as_ref().and_then(|fd| pass(fd.as_fd(), on)),
-            channel: channel.and_then(|channel| pass(channel.as_fd(), on)),
-            awaited: self.awaited,
+        HandoverContainer {
+            outer: self.setup_process.as_ref().map(|child| child.pid),
+            inner: self.init_pid,
+            is_child: self.is_child,
+            pidfd: self
+                .pidfd
+                .as_ref()
+                .and_then(|fd| set_inheritable(fd.as_fd(), inheritable)),
+            channel: channel.and_then(|channel| set_inheritable(channel.as_fd(), inheritable)),
+            awaiting_readiness: self.readiness_pending,
         }
     }
 
     /// Returns a descriptor that becomes readable when `lithos_knot` sends a message.
-    pub fn voice(&self) -> Option<BorrowedFd<'_>> {
+    pub fn message_fd(&self) -> Option<BorrowedFd<'_>> {
         self.channel.as_ref().map(AsFd::as_fd)
     }
 
     /// Returns a pidfd that becomes readable when the container exits. Returns `None` for a child process,
     /// whose exit is reported by SIGCHLD.
-    pub fn end(&self) -> Option<BorrowedFd<'_>> {
-        if self.ours {
+    pub fn exit_fd(&self) -> Option<BorrowedFd<'_>> {
+        if self.is_child {
             None
         } else {
             self.pidfd.as_ref().map(AsFd::as_fd)
@@ -108,16 +111,16 @@ impl Live {
     /// Returns whether no process remains that could finish the container's setup. This state arises only in
     /// a handover from an older `lithos_tree`.
     pub fn is_lost(&self) -> bool {
-        self.channel.is_none() && self.outer.is_none() && self.inner.is_none()
+        self.channel.is_none() && self.setup_process.is_none() && self.init_pid.is_none()
     }
 
     /// Reads all pending messages from `lithos_knot` and returns the resulting events.
-    pub fn hear(&mut self, name: &str, journal: &Journal) -> Vec<Event> {
+    pub fn read_messages(&mut self, name: &str, journal: &DaemonLogger) -> Vec<ContainerEvent> {
         let mut events = Vec::new();
         while let Some(channel) = &self.channel {
             match channel.receive() {
                 Ok(Some((packet, _))) => match message::parse(&packet) {
-                    Some(message) => events.extend(self.take(name, message, journal)),
+                    Some(message) => events.extend(self.handle_message(name, message, journal)),
                     None => journal.warn(&format!(
                         "{name}: ignoring an unknown message from the container's init process \
                          (lithos_knot); the container is not affected, but check that all lithos \
@@ -131,21 +134,30 @@ impl Live {
         events
     }
 
-    fn take(&mut self, name: &str, message: Message, journal: &Journal) -> Option<Event> {
+    fn handle_message(
+        &mut self,
+        name: &str,
+        message: StartChannelMessage,
+        journal: &DaemonLogger,
+    ) -> Option<ContainerEvent> {
         match message {
-            Message::Started(pid) if pid > 1 && self.inner.is_none() => {
-                (self.inner, self.ours) = (Some(pid), true);
-                return Some(Event::Started(pid));
+            StartChannelMessage::Started(pid) if pid > 1 && self.init_pid.is_none() => {
+                (self.init_pid, self.is_child) = (Some(pid), true);
+                return Some(ContainerEvent::Started(pid));
             }
-            Message::Started(_) => {}
-            Message::Origin(origin) => self.origin = Some(origin),
-            Message::Failed(why) => self.failure = Some(why),
-            Message::Ready(is) => return Some(ready(name, is, journal)),
-            Message::Exit(outcome) if outcome.restarts => {
+            StartChannelMessage::Started(_) => {}
+            StartChannelMessage::Origin(origin) => self.origin = Some(origin),
+            StartChannelMessage::Failed(reason) => self.failure = Some(reason),
+            StartChannelMessage::Ready(is_ready) => return Some(readiness_event(name, is_ready, journal)),
+            StartChannelMessage::Exit(outcome) if outcome.restarts => {
                 journal.info(&format!("{name}: process {outcome}, restarting"));
-                return Some(Event::Restarted(end_of(outcome.normal, Some(&outcome), None)));
+                return Some(ContainerEvent::Restarted(container_exit(
+                    outcome.normal,
+                    Some(&outcome),
+                    None,
+                )));
             }
-            Message::Exit(outcome) => self.outcome = Some(Box::new(outcome)),
+            StartChannelMessage::Exit(outcome) => self.outcome = Some(Box::new(outcome)),
         }
         None
     }
@@ -153,7 +165,7 @@ impl Live {
     /// Sends `signal` to the container's init process or, during setup, to the `lithos_knot` that sets up the
     /// container.
     pub fn signal(&self, signal: i32) -> io::Result<()> {
-        match (&self.pidfd, self.inner, &self.outer) {
+        match (&self.pidfd, self.init_pid, &self.setup_process) {
             (Some(fd), _, _) => pidfd::send_signal(fd.as_fd(), signal),
             // The process is our child and has not been reaped, so its PID cannot have been reused.
             (None, Some(pid), _) => process::kill(pid, signal),
@@ -164,41 +176,46 @@ impl Live {
 }
 
 /// Converts a readiness report into an event, and logs a warning if the readiness check timed out.
-pub fn ready(name: &str, is: bool, journal: &Journal) -> Event {
-    if !is {
+pub fn readiness_event(name: &str, is_ready: bool, journal: &DaemonLogger) -> ContainerEvent {
+    if !is_ready {
         journal.warn(&format!(
             "{name} did not become ready within its readiness timeout; check the container's log and \
              its `ready` settings"
         ));
     }
-    Event::Ready(is)
+    ContainerEvent::Ready(is_ready)
 }
 
 /// Converts a container's outcome and wait status into the exit description that the lifecycle state machine
 /// uses.
-pub fn end_of(normal: bool, outcome: Option<&Outcome>, status: Option<Status>) -> End {
-    End {
-        cause: cause(outcome, status),
+pub fn container_exit(
+    normal: bool,
+    outcome: Option<&ContainerExitStatus>,
+    status: Option<ChildWaitStatus>,
+) -> ContainerExit {
+    ContainerExit {
+        cause: exit_cause(outcome, status),
         normal,
         oom: outcome.is_some_and(|outcome| outcome.oom),
         unhealthy: outcome.is_some_and(|outcome| outcome.unhealthy),
-        asked: outcome.is_some_and(|outcome| outcome.stop),
+        stop_requested: outcome.is_some_and(|outcome| outcome.stop),
         uptime: outcome.map_or(0, |outcome| (outcome.uptime * 1000.0) as u64),
     }
 }
 
 /// Determines the exit cause from the main process's outcome or, if there is none, from the wait status of
 /// `lithos_knot`.
-fn cause(outcome: Option<&Outcome>, status: Option<Status>) -> Cause {
-    let signal = |number: i32| u8::try_from(number).map_or(Cause::Unknown, Cause::Signal);
+fn exit_cause(outcome: Option<&ContainerExitStatus>, status: Option<ChildWaitStatus>) -> InstanceExitCause {
+    let signal =
+        |number: i32| u8::try_from(number).map_or(InstanceExitCause::Unknown, InstanceExitCause::Signal);
     match (outcome, status) {
-        (Some(outcome), _) if outcome.oom => Cause::Memory,
-        (Some(outcome), _) if outcome.unhealthy => Cause::Unhealthy,
+        (Some(outcome), _) if outcome.oom => InstanceExitCause::Memory,
+        (Some(outcome), _) if outcome.unhealthy => InstanceExitCause::Unhealthy,
         (Some(outcome), _) => match (outcome.signal, outcome.code) {
             (Some(number), _) => signal(number),
-            (None, code) => code.map_or(Cause::Unknown, Cause::Code),
+            (None, code) => code.map_or(InstanceExitCause::Unknown, InstanceExitCause::Code),
         },
-        (None, Some(Status::Signaled(number))) => signal(number),
-        (None, _) => Cause::Unknown,
+        (None, Some(ChildWaitStatus::Signaled(number))) => signal(number),
+        (None, _) => InstanceExitCause::Unknown,
     }
 }

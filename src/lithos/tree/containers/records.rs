@@ -8,16 +8,16 @@ use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
 
-use crate::lithos::instance::origin::Origin;
-use crate::lithos::knot::message::Living;
-use crate::lithos::tree::lifecycle::{split_name, Alive, Claims};
+use crate::lithos::instance::origin::ContainerConfigFingerprints;
+use crate::lithos::knot::message::RunningContainerState;
+use crate::lithos::tree::lifecycle::{split_name, LiveContainerInfo, ResourceClaims};
 use crate::sys::cgroup::scope_name;
 use crate::sys::fs::replace;
 use crate::sys::proc;
 
 /// The on-disk record of a running container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Record {
+pub struct ContainerRecord {
     /// The instance name, `SANDBOX/PROCESS.N`.
     pub name: String,
     /// The instance's JSON description, as passed to `lithos_knot`.
@@ -35,32 +35,33 @@ pub struct Record {
     /// The container's start time, in milliseconds of the monotonic clock.
     pub started_at: u64,
     /// The container's restart backoff state.
-    pub throttle: Throttle,
+    pub throttle: RestartThrottleState,
     /// The fingerprints of the files from which the container was started, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub origin: Option<Origin>,
+    pub origin: Option<ContainerConfigFingerprints>,
     /// The persistent directories and IP address that the container uses. `None` in records written by older
     /// versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub claims: Option<Claims>,
+    pub claims: Option<ResourceClaims>,
 }
 
 /// The persisted state that determines a container's restart backoff.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Throttle {
+pub struct RestartThrottleState {
     /// The number of consecutive rapid exits before this start.
-    pub ends: u32,
+    #[serde(rename = "ends")]
+    pub rapid_exits: u32,
 }
 
 /// The directory that stores the records of running containers.
 #[derive(Debug, Clone)]
-pub struct Records(PathBuf);
+pub struct ContainerRecordStore(PathBuf);
 
-impl Records {
+impl ContainerRecordStore {
     /// Creates a store for the `knots` subdirectory of the runtime directory.
-    pub fn new(runtime: &Path) -> Records {
-        Records(runtime.join("knots"))
+    pub fn new(runtime: &Path) -> ContainerRecordStore {
+        ContainerRecordStore(runtime.join("knots"))
     }
 
     /// Returns the directory that contains the records.
@@ -68,11 +69,11 @@ impl Records {
         &self.0
     }
 
-    fn path(&self, name: &str, end: &str) -> io::Result<PathBuf> {
+    fn path(&self, name: &str, extension: &str) -> io::Result<PathBuf> {
         let plain = |part: &str| !matches!(part, "" | "." | "..") && !part.contains(['/', '\0']);
         match name.split_once('/') {
             Some((sandbox, rest)) if plain(sandbox) && plain(rest) => {
-                Ok(self.0.join(sandbox).join(format!("{rest}.{end}")))
+                Ok(self.0.join(sandbox).join(format!("{rest}.{extension}")))
             }
             _ => Err(io::ErrorKind::InvalidInput.into()),
         }
@@ -92,15 +93,15 @@ impl Records {
     }
 
     /// Writes a record atomically.
-    pub fn write(&self, record: &Record) -> io::Result<()> {
+    pub fn write(&self, record: &ContainerRecord) -> io::Result<()> {
         let text = serde_json::to_string(record)? + "\n";
         replace(&self.path(&record.name, "json")?, text.as_bytes(), 0o600)
     }
 
     /// Removes a container's record and the status file that its `lithos_knot` wrote.
     pub fn remove(&self, name: &str) -> io::Result<()> {
-        for end in ["json", "exit"] {
-            match std::fs::remove_file(self.path(name, end)?) {
+        for extension in ["json", "exit"] {
+            match std::fs::remove_file(self.path(name, extension)?) {
                 Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
                 _ => {}
             }
@@ -110,8 +111,8 @@ impl Records {
 
     /// Reads the status of a running container's `lithos_knot`. Returns `None` if there is no status, as with
     /// older versions of `lithos_knot`.
-    pub fn living(&self, name: &str) -> Option<Living> {
-        Living::parse(&self.exit_text(name)?)
+    pub fn knot_status(&self, name: &str) -> Option<RunningContainerState> {
+        RunningContainerState::parse(&self.exit_text(name)?)
     }
 
     /// Reads the `.exit` file in which `lithos_knot` stores its status or the exit outcome of the container's
@@ -121,16 +122,16 @@ impl Records {
     }
 
     /// Reads all records and collects an error message for each unreadable one.
-    pub fn read_all(&self) -> Found {
-        let mut found = Found::default();
+    pub fn read_all(&self) -> ContainerRecordScan {
+        let mut found = ContainerRecordScan::default();
         for dir in found.entries(&self.0) {
             for path in found.entries(&dir) {
-                if path.extension().is_none_or(|end| end != "json") {
+                if path.extension().is_none_or(|extension| extension != "json") {
                     continue;
                 }
                 match read(&path) {
                     Ok(record) => found.records.push(record),
-                    Err(e) => found.miss("record", &path, &e),
+                    Err(e) => found.add_error("record", &path, &e),
                 }
             }
         }
@@ -140,23 +141,23 @@ impl Records {
 
 /// The result of reading all container records.
 #[derive(Debug, Default)]
-pub struct Found {
+pub struct ContainerRecordScan {
     /// The records that could be read.
-    pub records: Vec<Record>,
+    pub records: Vec<ContainerRecord>,
     /// One error message for each unreadable record or directory.
-    pub wrong: Vec<String>,
+    pub errors: Vec<String>,
     /// The first permission error, which means that the list may be incomplete. Only root can read the
     /// records.
-    pub hidden: Option<String>,
+    pub permission_error: Option<String>,
 }
 
-impl Found {
-    fn miss(&mut self, what: &str, path: &Path, error: &io::Error) {
-        let why = format!("{what} {}: {error}", path.display());
+impl ContainerRecordScan {
+    fn add_error(&mut self, kind: &str, path: &Path, error: &io::Error) {
+        let message = format!("{kind} {}: {error}", path.display());
         if error.kind() == io::ErrorKind::PermissionDenied {
-            self.hidden.get_or_insert(why.clone());
+            self.permission_error.get_or_insert(message.clone());
         }
-        self.wrong.push(why);
+        self.errors.push(message);
     }
 
     fn entries(&mut self, dir: &Path) -> Vec<PathBuf> {
@@ -164,7 +165,7 @@ impl Found {
             std::fs::read_dir(dir).and_then(|all| all.map(|entry| Ok(entry?.path())).collect());
         let mut paths = listed.unwrap_or_else(|e| {
             if !matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) {
-                self.miss("records", dir, &e);
+                self.add_error("records", dir, &e);
             }
             Vec::new()
         });
@@ -173,8 +174,8 @@ impl Found {
     }
 }
 
-fn read(path: &Path) -> io::Result<Record> {
-    let record: Record = serde_json::from_str(&std::fs::read_to_string(path)?)?;
+fn read(path: &Path) -> io::Result<ContainerRecord> {
+    let record: ContainerRecord = serde_json::from_str(&std::fs::read_to_string(path)?)?;
     match split_name(&record.name) {
         Some(_) if record.pid > 1 => Ok(record),
         _ => Err(io::Error::new(
@@ -184,11 +185,17 @@ fn read(path: &Path) -> io::Result<Record> {
     }
 }
 
-impl Record {
+impl ContainerRecord {
     /// Builds the record of a container that has just started.
-    pub fn of(name: &str, pid: i32, alive: Alive<'_>, master: &Path, in_group: bool) -> Record {
-        let group = in_group.then(|| scope_name(name).unwrap_or_default());
-        Record {
+    pub fn new(
+        name: &str,
+        pid: i32,
+        alive: LiveContainerInfo<'_>,
+        master: &Path,
+        uses_cgroup: bool,
+    ) -> ContainerRecord {
+        let group = uses_cgroup.then(|| scope_name(name).unwrap_or_default());
+        ContainerRecord {
             name: name.to_string(),
             instance: alive.json.to_string(),
             master: master.to_path_buf(),
@@ -197,7 +204,9 @@ impl Record {
             boot_id: proc::boot_id(),
             cgroup: group.unwrap_or_default(),
             started_at: alive.started.unwrap_or_default(),
-            throttle: Throttle { ends: alive.ends },
+            throttle: RestartThrottleState {
+                rapid_exits: alive.rapid_exits,
+            },
             origin: None,
             claims: alive.claims.cloned(),
         }
@@ -210,9 +219,9 @@ mod tests {
 
     #[test]
     fn records_are_written_read_and_removed() {
-        let t = crate::sys::fs::tests::Temp::new();
-        let records = Records::new(&t.0);
-        let record = Record {
+        let t = crate::sys::fs::tests::TestTempDir::new();
+        let records = ContainerRecordStore::new(&t.0);
+        let record = ContainerRecord {
             name: "app/web.0".into(),
             instance: "{}".into(),
             master: "/m".into(),
@@ -221,7 +230,7 @@ mod tests {
             boot_id: "b".into(),
             cgroup: String::new(),
             started_at: 9,
-            throttle: Throttle { ends: 2 },
+            throttle: RestartThrottleState { rapid_exits: 2 },
             origin: None,
             claims: None,
         };
@@ -230,7 +239,7 @@ mod tests {
         std::fs::write(t.0.join("knots/app/x.1.json"), "{").unwrap();
         let found = records.read_all();
         assert_eq!(
-            (found.records, found.wrong.len(), found.hidden),
+            (found.records, found.errors.len(), found.permission_error),
             (vec![record], 1, None)
         );
         assert!(records.has("app/web.0") && !records.has("app/web.1"));

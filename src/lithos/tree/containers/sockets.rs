@@ -11,13 +11,13 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use serde_derive::{Deserialize, Serialize};
 
-use crate::daemon::handover::{claim, pass};
-use crate::lithos::tree::lifecycle::{Instance, Port};
+use crate::daemon::handover::{claim, set_inheritable};
+use crate::lithos::tree::lifecycle::{DesiredInstance, HostListenSocketSpec};
 use crate::sys::{listen, pidfd, proc};
 
 /// Identifies a shared listening socket. The key includes the sandbox, because sandboxes never share sockets.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Key {
+pub struct ListenSocketKey {
     sandbox: String,
     address: SocketAddr,
     /// Whether the socket accepts both IPv4 and IPv6. This is part of the key because it cannot change on a
@@ -28,18 +28,18 @@ pub struct Key {
 
 /// The listening sockets that the supervisor keeps open for its containers.
 #[derive(Debug, Default)]
-pub struct Sockets {
-    open: BTreeMap<Key, OwnedFd>,
+pub struct ListenSocketPool {
+    open: BTreeMap<ListenSocketKey, OwnedFd>,
 }
 
-fn keys(instance: &Instance) -> impl Iterator<Item = (Key, &Port)> {
+fn keys(instance: &DesiredInstance) -> impl Iterator<Item = (ListenSocketKey, &HostListenSocketSpec)> {
     let sandbox = instance.name.split('/').next().unwrap_or_default();
     instance
         .ports
         .iter()
         .filter(|port| !port.reuse_port)
         .map(move |port| {
-            let key = Key {
+            let key = ListenSocketKey {
                 sandbox: sandbox.to_string(),
                 address: port.address,
                 dual_stack: port.dual_stack,
@@ -48,9 +48,9 @@ fn keys(instance: &Instance) -> impl Iterator<Item = (Key, &Port)> {
         })
 }
 
-impl Sockets {
+impl ListenSocketPool {
     /// Opens the shared sockets of `instance` that are not open yet. The error message includes the address.
-    pub fn open_for(&mut self, instance: &Instance) -> Result<(), String> {
+    pub fn open_for(&mut self, instance: &DesiredInstance) -> Result<(), String> {
         for (key, port) in keys(instance) {
             if self.open.contains_key(&key) {
                 continue;
@@ -65,12 +65,16 @@ impl Sockets {
     /// previous process may have changed the mode.
     ///
     /// A socket that is also used by one of the running containers in `others` is left unchanged.
-    pub fn renew<'a>(&self, instance: &Instance, others: impl Iterator<Item = &'a Instance> + Clone) {
+    pub fn reset_blocking_mode<'a>(
+        &self,
+        instance: &DesiredInstance,
+        others: impl Iterator<Item = &'a DesiredInstance> + Clone,
+    ) {
         for (key, port) in keys(instance) {
-            let has_it = |other: &Instance| {
+            let uses_socket = |other: &DesiredInstance| {
                 other.name != instance.name && keys(other).any(|(theirs, _)| theirs == key)
             };
-            if let Some(fd) = self.open.get(&key).filter(|_| !others.clone().any(has_it)) {
+            if let Some(fd) = self.open.get(&key).filter(|_| !others.clone().any(uses_socket)) {
                 // This call cannot fail on an open socket.
                 let _ = listen::set_non_block(fd.as_fd(), port.non_block);
             }
@@ -79,45 +83,45 @@ impl Sockets {
 
     /// Opens the `reuse-port` sockets of `instance`, which are not shared. Returns each socket with its
     /// descriptor number in the container. The error message includes the address.
-    pub fn open_own(instance: &Instance) -> Result<Vec<(OwnedFd, i32)>, String> {
-        let own = instance.ports.iter().filter(|port| port.reuse_port);
-        own.map(|port| Ok((listen(port)?, port.fd))).collect()
+    pub fn open_private(instance: &DesiredInstance) -> Result<Vec<(OwnedFd, i32)>, String> {
+        let private = instance.ports.iter().filter(|port| port.reuse_port);
+        private.map(|port| Ok((listen(port)?, port.fd))).collect()
     }
 
     /// Returns the shared sockets of `instance`, each with its descriptor number in the container.
-    pub fn of(&self, instance: &Instance) -> Vec<(BorrowedFd<'_>, i32)> {
+    pub fn fds_for(&self, instance: &DesiredInstance) -> Vec<(BorrowedFd<'_>, i32)> {
         let found = keys(instance).filter_map(|(key, port)| Some((self.open.get(&key)?.as_fd(), port.fd)));
         found.collect()
     }
 
     /// Closes the sockets that no instance in `in_use` needs.
-    pub fn keep_only<'a>(&mut self, in_use: impl Iterator<Item = &'a Instance>) {
+    pub fn keep_only<'a>(&mut self, in_use: impl Iterator<Item = &'a DesiredInstance>) {
         if self.open.is_empty() {
             return;
         }
-        let needed: std::collections::BTreeSet<Key> =
+        let needed: std::collections::BTreeSet<ListenSocketKey> =
             in_use.flat_map(|i| keys(i).map(|(key, _)| key)).collect();
         self.open.retain(|key, _| needed.contains(key));
     }
 
     /// Takes over the sockets that the previous program passed across `exec`.
-    pub fn inherit(&mut self, passed: Vec<(Key, i32)>) {
+    pub fn inherit(&mut self, passed: Vec<(ListenSocketKey, i32)>) {
         let passed = passed.into_iter();
         self.open
             .extend(passed.filter_map(|(key, number)| Some((key, claim(Some(number))?))));
     }
 
     /// Sets whether the sockets survive `exec`, and returns their keys and descriptor numbers.
-    pub fn pass(&self, on: bool) -> Vec<(Key, i32)> {
+    pub fn prepare_handover(&self, inheritable: bool) -> Vec<(ListenSocketKey, i32)> {
         let open = self.open.iter();
-        open.filter_map(|(key, fd)| Some((key.clone(), pass(fd.as_fd(), on)?)))
+        open.filter_map(|(key, fd)| Some((key.clone(), set_inheritable(fd.as_fd(), inheritable)?)))
             .collect()
     }
 
     /// Copies the missing sockets of `instance` from the `lithos_knot` process `pid` and its children.
     /// Sockets that cannot be copied are opened later, when needed.
-    pub fn recover(&mut self, instance: &Instance, pid: i32) {
-        let missing: Vec<Key> = keys(instance)
+    pub fn recover(&mut self, instance: &DesiredInstance, pid: i32) {
+        let missing: Vec<ListenSocketKey> = keys(instance)
             .map(|(key, _)| key)
             .filter(|key| !self.open.contains_key(key))
             .collect();
@@ -126,7 +130,7 @@ impl Sockets {
         }
         let mut processes = proc::children(pid);
         processes.push(pid);
-        for (address, fd) in processes.into_iter().flat_map(listening) {
+        for (address, fd) in processes.into_iter().flat_map(copy_listening_sockets) {
             if let Some(key) = missing.iter().find(|key| key.address == address) {
                 self.open.entry(key.clone()).or_insert(fd);
             }
@@ -134,8 +138,8 @@ impl Sockets {
     }
 }
 
-fn listen(port: &Port) -> Result<OwnedFd, String> {
-    let options = listen::Options {
+fn listen(port: &HostListenSocketSpec) -> Result<OwnedFd, String> {
+    let options = listen::TcpListenOptions {
         reuse_addr: port.reuse_addr,
         reuse_port: port.reuse_port,
         non_block: port.non_block,
@@ -147,13 +151,13 @@ fn listen(port: &Port) -> Result<OwnedFd, String> {
 }
 
 /// Duplicates the listening sockets of the process `pid` into this process.
-fn listening(pid: i32) -> Vec<(SocketAddr, OwnedFd)> {
+fn copy_listening_sockets(pid: i32) -> Vec<(SocketAddr, OwnedFd)> {
     let Ok(process) = pidfd::open(pid) else {
         return Vec::new();
     };
-    let copies = proc::sockets(pid).into_iter().filter_map(|number| {
-        let fd = pidfd::take(process.as_fd(), number).ok()?;
-        Some((listen::listens_at(fd.as_fd())?, fd))
+    let copies = proc::socket_fds(pid).into_iter().filter_map(|number| {
+        let fd = pidfd::get_fd(process.as_fd(), number).ok()?;
+        Some((listen::listening_address(fd.as_fd())?, fd))
     });
     copies.collect()
 }
@@ -162,19 +166,19 @@ fn listening(pid: i32) -> Vec<(SocketAddr, OwnedFd)> {
 mod tests {
     use super::*;
 
-    fn instance(name: &str, port: u16) -> Instance {
-        Instance {
+    fn instance(name: &str, port: u16) -> DesiredInstance {
+        DesiredInstance {
             name: name.into(),
             json: "{}".into(),
             image: None,
             restart_timeout: 1000,
             backoff: None,
-            waits: false,
-            silent: false,
+            reports_readiness: false,
+            lacks_readiness_check: false,
             output_log: None,
             address: None,
-            places: Some(Vec::new()),
-            ports: vec![Port {
+            directories: Some(Vec::new()),
+            ports: vec![HostListenSocketSpec {
                 address: SocketAddr::from(([127, 0, 0, 1], port)),
                 fd: 5,
                 reuse_addr: true,
@@ -194,14 +198,14 @@ mod tests {
     }
 
     #[test]
-    fn instances_of_a_sandbox_share_a_socket_others_may_not() {
+    fn socket_is_shared_within_a_sandbox_only() {
         let port = free_port();
-        let mut sockets = Sockets::default();
+        let mut sockets = ListenSocketPool::default();
         let (a, b) = (instance("app/web.0", port), instance("app/web.1", port));
         sockets.open_for(&a).unwrap();
         sockets.open_for(&b).unwrap();
         assert_eq!(sockets.open.len(), 1);
-        assert_eq!(sockets.of(&b)[0].1, 5);
+        assert_eq!(sockets.fds_for(&b)[0].1, 5);
         let other = sockets.open_for(&instance("other/web.0", port)).unwrap_err();
         assert!(other.contains(&format!("127.0.0.1:{port}")), "{other}");
         sockets.keep_only([&b].into_iter());
@@ -211,32 +215,33 @@ mod tests {
     }
 
     #[test]
-    fn the_next_process_gets_a_socket_as_it_was_made_unless_others_have_it() {
-        let waits = |sockets: &Sockets, instance: &Instance| {
-            let flags = nix::fcntl::fcntl(sockets.of(instance)[0].0, nix::fcntl::FcntlArg::F_GETFL).unwrap();
+    fn resets_blocking_mode_unless_socket_is_in_use() {
+        let is_blocking = |sockets: &ListenSocketPool, instance: &DesiredInstance| {
+            let flags =
+                nix::fcntl::fcntl(sockets.fds_for(instance)[0].0, nix::fcntl::FcntlArg::F_GETFL).unwrap();
             flags & libc::O_NONBLOCK == 0
         };
         let port = free_port();
-        let mut sockets = Sockets::default();
+        let mut sockets = ListenSocketPool::default();
         let (a, b) = (instance("app/web.0", port), instance("app/web.1", port));
         sockets.open_for(&a).unwrap();
-        listen::set_non_block(sockets.of(&a)[0].0, true).unwrap();
-        sockets.renew(&a, [&a, &b].into_iter());
-        assert!(!waits(&sockets, &a), "the other one has made it so");
-        sockets.renew(&a, [&a, &instance("app/web.2", port + 1)].into_iter());
-        assert!(waits(&sockets, &a));
+        listen::set_non_block(sockets.fds_for(&a)[0].0, true).unwrap();
+        sockets.reset_blocking_mode(&a, [&a, &b].into_iter());
+        assert!(!is_blocking(&sockets, &a), "the other one has made it so");
+        sockets.reset_blocking_mode(&a, [&a, &instance("app/web.2", port + 1)].into_iter());
+        assert!(is_blocking(&sockets, &a));
     }
 
     #[test]
-    fn sockets_are_recovered_from_a_process_that_has_them() {
+    fn recovers_sockets_from_running_process() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
-        let mut sockets = Sockets::default();
+        let mut sockets = ListenSocketPool::default();
         let mine = instance("app/web.0", port);
         sockets.recover(&mine, std::process::id() as i32);
         // Some test environments forbid `pidfd_getfd`. The socket then stays missing, as documented.
-        if let Some((fd, _)) = sockets.of(&mine).first() {
-            assert_eq!(listen::listens_at(*fd), listener.local_addr().ok());
+        if let Some((fd, _)) = sockets.fds_for(&mine).first() {
+            assert_eq!(listen::listening_address(*fd), listener.local_addr().ok());
         }
     }
 }

@@ -3,17 +3,17 @@
 
 use std::collections::BTreeMap;
 
-use super::claims::Claims;
-use super::desired::{split_name, Entry};
-use super::group::{Group, Wanted};
-use super::past::Past;
-use super::slot::{Slot, State};
-use super::Lifecycle;
-use crate::sys::fs::Identity;
+use super::claims::ResourceClaims;
+use super::desired::{split_name, DesiredProcessEntry};
+use super::group::{DesiredEntryState, InstanceGroup};
+use super::past::ExitHistory;
+use super::slot::{InstanceSlot, InstanceSlotState};
+use super::LifecycleStateMachine;
+use crate::sys::fs::FileIdentity;
 
 /// A container that was already running when the supervisor started.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Found {
+pub struct DiscoveredContainer {
     /// The instance name, `SANDBOX/PROCESS.N`.
     pub name: String,
     /// The PID of the container's init process.
@@ -21,25 +21,25 @@ pub struct Found {
     /// The JSON description of the instance that the container runs.
     pub json: String,
     /// The identity of the container's image, if known.
-    pub image: Option<Identity>,
+    pub image: Option<FileIdentity>,
     /// The start time in monotonic milliseconds. An unknown start time is treated as the time of adoption.
     pub started: Option<u64>,
     /// The number of consecutive rapid exits before this start.
-    pub ends: u32,
+    pub rapid_exits: u32,
     /// The result of the readiness check, or `None` if it is still pending.
     pub ready: Option<bool>,
     /// The directories and IP address listed in the container's record. `None` if an older version started
     /// the container.
-    pub claims: Option<Claims>,
+    pub claims: Option<ResourceClaims>,
 }
 
-impl Lifecycle {
+impl LifecycleStateMachine {
     /// Restores the saved last good configuration for entries whose configuration is still unknown.
-    pub fn restore(&mut self, last_good: BTreeMap<String, Entry>) {
+    pub fn restore(&mut self, last_good: BTreeMap<String, DesiredProcessEntry>) {
         for (key, entry) in last_good {
-            let group = self.groups.entry(key).or_insert_with(Group::unknown);
-            if group.wanted == Wanted::Unknown {
-                group.wanted = Wanted::Is(entry);
+            let group = self.groups.entry(key).or_insert_with(InstanceGroup::unknown);
+            if group.desired == DesiredEntryState::Unknown {
+                group.desired = DesiredEntryState::Is(entry);
             }
         }
     }
@@ -47,41 +47,44 @@ impl Lifecycle {
     /// Adopts a running container. Must be called before `configure`.
     ///
     /// Returns `false` if the name is invalid or a container with that name is already alive.
-    pub fn adopt(&mut self, found: Found, now: u64) -> bool {
+    pub fn adopt(&mut self, found: DiscoveredContainer, now: u64) -> bool {
         let Some((key, index)) = split_name(&found.name) else {
             return false;
         };
-        let group = self.groups.entry(key.to_string()).or_insert_with(Group::unknown);
+        let group = self
+            .groups
+            .entry(key.to_string())
+            .or_insert_with(InstanceGroup::unknown);
         if group.slots.get(&index).is_some_and(|slot| slot.json().is_some()) {
             return false;
         }
-        let state = State::Running {
+        let state = InstanceSlotState::Running {
             pid: found.pid,
             json: found.json,
             ready: found.ready == Some(true),
             stop: false,
         };
-        let slot = Slot {
+        let slot = InstanceSlot {
             state,
             started: Some(found.started.unwrap_or(now).min(now)),
-            ends: found.ends,
+            rapid_exits: found.rapid_exits,
             kill_at: None,
-            proves: None,
+            probation_end: None,
             image: group.entry().and_then(|entry| entry.instance(index)?.image),
             claims: found.claims,
-            behind: None,
-            past: Past::default(),
+            blocked_by: None,
+            history: ExitHistory::default(),
         };
         let slot_start = slot.started.unwrap_or(now);
         group.slots.insert(index, slot);
-        group.made_from(index, found.image);
-        group.learn();
-        let proves = group.proves(index, slot_start).filter(|at| *at > now);
+        group.record_image(index, found.image);
+        group.infer_missing_claims();
+        let probation_end = group.probation_end(index, slot_start).filter(|at| *at > now);
         if let Some(slot) = group.slots.get_mut(&index) {
-            slot.proves = proves.filter(|_| slot.serves());
+            slot.probation_end = probation_end.filter(|_| slot.is_serving());
         }
         let started = slot_start;
-        self.figures.count(key, |counts| {
+        self.counters.update(key, |counts| {
             counts.running += 1;
             counts.last_start = counts.last_start.max(started);
         });

@@ -6,14 +6,14 @@ use std::net::SocketAddr;
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::claims::{Claims, Place};
-use crate::lithos::config::sandbox::OutputFormat;
+use super::claims::{PersistentDirectory, ResourceClaims};
+use crate::lithos::config::sandbox::OutputLogFormat;
 use crate::lithos::policy::BridgeAddress;
-use crate::sys::fs::Identity;
+use crate::sys::fs::FileIdentity;
 
 /// The desired configuration of one container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Instance {
+pub struct DesiredInstance {
     /// The instance name, `SANDBOX/PROCESS.N`.
     pub name: String,
     /// The instance's JSON description. A running container is up to date only if its description is
@@ -22,28 +22,31 @@ pub struct Instance {
     /// The identity of the image that the image name resolves to. A container that runs another image is
     /// replaced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub image: Option<Identity>,
+    pub image: Option<FileIdentity>,
     /// The minimum time between two starts, in milliseconds.
     pub restart_timeout: u64,
     /// The exponential backoff for repeated failures, if enabled.
     #[serde(default)]
-    pub backoff: Option<Backoff>,
+    pub backoff: Option<RestartBackoffPolicy>,
     /// Whether `lithos_knot` reports readiness. If not, the container is ready as soon as it runs.
     #[serde(default)]
-    pub waits: bool,
+    #[serde(rename = "waits")]
+    pub reports_readiness: bool,
     /// Whether the instance lacks a reliable readiness check, so that only its uptime shows that it works. A
     /// readiness file that an earlier process may have left is not reliable.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub silent: bool,
+    #[serde(rename = "silent")]
+    pub lacks_readiness_check: bool,
     /// The listening sockets in the host's network that are passed to the container.
     #[serde(default)]
-    pub ports: Vec<Port>,
+    pub ports: Vec<HostListenSocketSpec>,
     /// The container's IP address in a bridged network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<BridgeAddress>,
     /// The host directories of the container's persistent volumes. `None` in state written by older versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub places: Option<Vec<Place>>,
+    #[serde(rename = "places")]
+    pub directories: Option<Vec<PersistentDirectory>>,
     /// The log that receives the container's output. `None` in state written by 0.10.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub output_log: Option<OutputLogFile>,
@@ -55,34 +58,37 @@ pub struct OutputLogFile {
     /// The file name in `stdio-log-dir`.
     pub name: String,
     /// The format of the log lines.
-    pub format: OutputFormat,
+    pub format: OutputLogFormat,
 }
 
 /// The minimum probation period, which applies even if `restart-timeout` is shorter.
-const LEAST_PROBATION: u64 = 1000;
+const MIN_PROBATION_MS: u64 = 1000;
 
-impl Instance {
+impl DesiredInstance {
     /// Returns whether a container with the given JSON description and image is up to date. An unknown image
     /// matches any image.
-    pub fn is(&self, json: &str, image: Option<Identity>) -> bool {
-        let is_other = self.image.zip(image).is_some_and(|(wanted, is)| wanted != is);
-        self.json == json && !is_other
+    pub fn matches(&self, json: &str, image: Option<FileIdentity>) -> bool {
+        let image_differs = self
+            .image
+            .zip(image)
+            .is_some_and(|(desired, actual)| desired != actual);
+        self.json == json && !image_differs
     }
 
     /// Returns the persistent directories and IP address that the instance uses, or `None` if they are
     /// unknown.
-    pub fn claims(&self) -> Option<Claims> {
-        Some(Claims {
-            places: self.places.clone()?,
+    pub fn claims(&self) -> Option<ResourceClaims> {
+        Some(ResourceClaims {
+            directories: self.directories.clone()?,
             address: self.address.clone(),
         })
     }
 
     /// Returns how many milliseconds the instance must run before a rolling update counts it as available.
     /// `rapid_exits` is its number of consecutive rapid exits.
-    pub fn probation(&self, ends: u32) -> u64 {
-        match self.silent || ends > 0 {
-            true => self.restart_timeout.max(LEAST_PROBATION),
+    pub fn probation(&self, rapid_exits: u32) -> u64 {
+        match self.lacks_readiness_check || rapid_exits > 0 {
+            true => self.restart_timeout.max(MIN_PROBATION_MS),
             false => 0,
         }
     }
@@ -90,7 +96,7 @@ impl Instance {
 
 /// The settings for a restart delay that doubles with each consecutive rapid exit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Backoff {
+pub struct RestartBackoffPolicy {
     /// The maximum delay in milliseconds. A container that runs for longer than this resets the backoff.
     pub max: u64,
     /// The maximum random addition to the delay, in percent of the delay.
@@ -99,7 +105,7 @@ pub struct Backoff {
 
 /// The settings of a listening socket that the supervisor opens for a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Port {
+pub struct HostListenSocketSpec {
     /// The address and port to listen on.
     pub address: SocketAddr,
     /// The socket's file descriptor number in the container's process.
@@ -123,13 +129,14 @@ pub struct Port {
 
 /// The desired instances and the rolling update settings of one entry in a processes file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Entry {
+pub struct DesiredProcessEntry {
     /// The regular instances, ordered by index from 0.
-    pub instances: Vec<Instance>,
+    pub instances: Vec<DesiredInstance>,
     /// The additional instances that run only during a rolling update (`max-surge`). Their indexes follow the
     /// regular instances.
     #[serde(default)]
-    pub spares: Vec<Instance>,
+    #[serde(rename = "spares")]
+    pub surge_instances: Vec<DesiredInstance>,
     /// The number of instances that may be unavailable during a rolling update. `None` replaces all instances
     /// at once.
     #[serde(default)]
@@ -138,7 +145,7 @@ pub struct Entry {
 
 /// The result of reading one part of the configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Reading<T> {
+pub enum ConfigReadResult<T> {
     /// The part is valid. Items that it does not contain have been removed.
     Good(T),
     /// The part is unreadable or invalid, so its last good version stays active.
@@ -146,19 +153,19 @@ pub enum Reading<T> {
 }
 
 /// The read results of one sandbox's daemon entries, keyed by process name.
-pub type Entries = BTreeMap<String, Reading<Entry>>;
+pub type EntryReadResults = BTreeMap<String, ConfigReadResult<DesiredProcessEntry>>;
 /// The read results of all sandboxes, keyed by sandbox name.
-pub type Readings = Reading<BTreeMap<String, Reading<Entries>>>;
+pub type SandboxReadResults = ConfigReadResult<BTreeMap<String, ConfigReadResult<EntryReadResults>>>;
 
-impl Entry {
+impl DesiredProcessEntry {
     /// Returns the regular or surge instance with the given index.
-    pub fn instance(&self, index: u32) -> Option<&Instance> {
-        self.all().nth(usize::try_from(index).ok()?)
+    pub fn instance(&self, index: u32) -> Option<&DesiredInstance> {
+        self.all_instances().nth(usize::try_from(index).ok()?)
     }
 
     /// Returns the regular instances followed by the surge instances, in index order.
-    pub fn all(&self) -> impl Iterator<Item = &Instance> {
-        self.instances.iter().chain(&self.spares)
+    pub fn all_instances(&self) -> impl Iterator<Item = &DesiredInstance> {
+        self.instances.iter().chain(&self.surge_instances)
     }
 }
 
@@ -171,42 +178,45 @@ pub fn split_name(name: &str) -> Option<(&str, u32)> {
 }
 
 /// The result of looking up a `SANDBOX/PROCESS` entry in a newly read configuration.
-pub enum Word {
+pub enum ConfigEntryLookup {
     /// The entry or its sandbox is unreadable or invalid.
-    Nothing,
+    Unreadable,
     /// The entry is not in the configuration.
     Removed,
     /// The entry is valid and has this configuration.
-    Is(Entry),
+    Configured(DesiredProcessEntry),
 }
 
 /// Looks up the entry `key` (`SANDBOX/PROCESS`) in `readings`.
-pub fn word_about(readings: &Readings, key: &str) -> Word {
-    let (Reading::Good(sandboxes), Some((sandbox, process))) = (readings, key.split_once('/')) else {
-        return Word::Nothing;
+pub fn look_up_entry(readings: &SandboxReadResults, key: &str) -> ConfigEntryLookup {
+    let (ConfigReadResult::Good(sandboxes), Some((sandbox, process))) = (readings, key.split_once('/'))
+    else {
+        return ConfigEntryLookup::Unreadable;
     };
     match sandboxes.get(sandbox) {
-        None => Word::Removed,
-        Some(Reading::Broken(_)) => Word::Nothing,
-        Some(Reading::Good(entries)) => match entries.get(process) {
-            None => Word::Removed,
-            Some(Reading::Broken(_)) => Word::Nothing,
-            Some(Reading::Good(entry)) => Word::Is(entry.clone()),
+        None => ConfigEntryLookup::Removed,
+        Some(ConfigReadResult::Broken(_)) => ConfigEntryLookup::Unreadable,
+        Some(ConfigReadResult::Good(entries)) => match entries.get(process) {
+            None => ConfigEntryLookup::Removed,
+            Some(ConfigReadResult::Broken(_)) => ConfigEntryLookup::Unreadable,
+            Some(ConfigReadResult::Good(entry)) => ConfigEntryLookup::Configured(entry.clone()),
         },
     }
 }
 
 /// Returns the `SANDBOX/PROCESS` keys of all valid entries.
-pub(super) fn good_keys(readings: &Readings) -> Vec<String> {
-    let Reading::Good(sandboxes) = readings else {
+pub(super) fn valid_entry_keys(readings: &SandboxReadResults) -> Vec<String> {
+    let ConfigReadResult::Good(sandboxes) = readings else {
         return Vec::new();
     };
     let mut keys = Vec::new();
     for (sandbox, entries) in sandboxes {
-        let Reading::Good(entries) = entries else { continue };
+        let ConfigReadResult::Good(entries) = entries else {
+            continue;
+        };
         let good = entries
             .iter()
-            .filter(|(_, entry)| matches!(entry, Reading::Good(_)));
+            .filter(|(_, entry)| matches!(entry, ConfigReadResult::Good(_)));
         keys.extend(good.map(|(process, _)| format!("{sandbox}/{process}")));
     }
     keys

@@ -8,7 +8,7 @@ use serde_derive::{Deserialize, Serialize};
 /// The counters of one `SANDBOX/PROCESS` entry. They survive reloads for as long as the entry is configured.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Counts {
+pub struct ContainerCounters {
     /// The number of starts, including failed starts.
     pub started: u64,
     /// The number of container exits, including failed starts.
@@ -30,7 +30,7 @@ pub struct Counts {
 /// All counters that `lithos_tree` publishes as metrics.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Figures {
+pub struct SupervisorCounters {
     /// The number of supervisor starts, including reloads.
     pub restarts: u64,
     /// The number of sandbox files in the last configuration read.
@@ -44,14 +44,14 @@ pub struct Figures {
     /// The number of main loop iterations.
     pub turns: u64,
     /// The totals over all entries, including removed entries.
-    pub total: Counts,
+    pub total: ContainerCounters,
     /// The counters of each entry, keyed by `SANDBOX/PROCESS`.
-    pub entries: BTreeMap<String, Counts>,
+    pub entries: BTreeMap<String, ContainerCounters>,
 }
 
-impl Figures {
+impl SupervisorCounters {
     /// Applies `change` to both the counters of `entry` and the totals.
-    pub fn count(&mut self, entry: &str, change: impl Fn(&mut Counts)) {
+    pub fn update(&mut self, entry: &str, change: impl Fn(&mut ContainerCounters)) {
         change(&mut self.total);
         match self.entries.get_mut(entry) {
             Some(counts) => change(counts),
@@ -65,14 +65,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_another_version_did_not_count_is_zero() {
+    fn missing_counters_deserialize_as_zero() {
         let older = r#"{"total":{"started":2,"ooms":1,"other":5},"entries":{"app/web":{"deaths":1}}}"#;
-        let figures: Figures = serde_json::from_str(older).unwrap();
-        assert_eq!((figures.total.ooms, figures.total.unhealthy), (1, 0));
+        let counters: SupervisorCounters = serde_json::from_str(older).unwrap();
+        assert_eq!((counters.total.ooms, counters.total.unhealthy), (1, 0));
         assert_eq!(
             (
-                figures.entries["app/web"].deaths,
-                figures.entries["app/web"].unhealthy
+                counters.entries["app/web"].deaths,
+                counters.entries["app/web"].unhealthy
             ),
             (1, 0)
         );

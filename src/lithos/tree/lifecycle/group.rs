@@ -5,47 +5,48 @@ use std::collections::BTreeMap;
 use serde_derive::{Deserialize, Serialize};
 
 use super::claims;
-use super::desired::{Entry, Instance};
+use super::desired::{DesiredInstance, DesiredProcessEntry};
 use super::rollout;
-use super::slot::{Slot, State};
-use super::Action;
-use crate::sys::fs::Identity;
+use super::slot::{InstanceSlot, InstanceSlotState};
+use super::SupervisorAction;
+use crate::sys::fs::FileIdentity;
 
 /// The desired state of a processes file entry, according to the configurations read so far.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Wanted {
+pub enum DesiredEntryState {
     /// The entry has never been read successfully. Its running containers are left alone.
     Unknown,
     /// The entry's last good configuration.
-    Is(Entry),
+    Is(DesiredProcessEntry),
     /// The entry was removed from the configuration.
     Removed,
 }
 
 /// A processes file entry together with the state of each of its instances.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Group {
+pub struct InstanceGroup {
     /// The entry's desired state.
-    pub wanted: Wanted,
+    #[serde(rename = "wanted")]
+    pub desired: DesiredEntryState,
     /// The state of each instance, keyed by index.
-    pub slots: BTreeMap<u32, Slot>,
+    pub slots: BTreeMap<u32, InstanceSlot>,
 }
 
-impl Group {
+impl InstanceGroup {
     /// Creates a group with an unknown configuration and no containers.
-    pub fn unknown() -> Group {
-        Group {
-            wanted: Wanted::Unknown,
+    pub fn unknown() -> InstanceGroup {
+        InstanceGroup {
+            desired: DesiredEntryState::Unknown,
             slots: BTreeMap::new(),
         }
     }
 
     /// Returns the entry's last good configuration, if it has one.
-    pub fn entry(&self) -> Option<&Entry> {
-        match &self.wanted {
-            Wanted::Is(entry) => Some(entry),
-            Wanted::Unknown | Wanted::Removed => None,
+    pub fn entry(&self) -> Option<&DesiredProcessEntry> {
+        match &self.desired {
+            DesiredEntryState::Is(entry) => Some(entry),
+            DesiredEntryState::Unknown | DesiredEntryState::Removed => None,
         }
     }
 
@@ -53,46 +54,48 @@ impl Group {
     /// available, or `None` if no probation applies.
     ///
     /// The probation protects against a new version that crashes right after it starts.
-    pub fn proves(&self, index: u32, since: u64) -> Option<u64> {
+    pub fn probation_end(&self, index: u32, since: u64) -> Option<u64> {
         let (entry, slot) = (self.entry()?, self.slots.get(&index)?);
-        let wanted = entry.instance(index).filter(|wanted| slot.is(wanted))?;
-        let least = wanted.probation(slot.ends);
-        (entry.max_unavailable.is_some() && least > 0).then(|| since.saturating_add(least))
+        let desired = entry.instance(index).filter(|desired| slot.matches(desired))?;
+        let probation = desired.probation(slot.rapid_exits);
+        (entry.max_unavailable.is_some() && probation > 0).then(|| since.saturating_add(probation))
     }
 
     /// Sets the entry's configuration. A changed instance skips its pending restart delay. An unchanged
     /// instance is retried without its backoff.
-    pub fn want(&mut self, entry: Entry, now: u64) {
+    pub fn set_desired(&mut self, entry: DesiredProcessEntry, now: u64) {
         for (index, slot) in &mut self.slots {
-            let old = match &self.wanted {
-                Wanted::Is(old) => old.instance(*index),
+            let old = match &self.desired {
+                DesiredEntryState::Is(old) => old.instance(*index),
                 _ => None,
             };
             let same = match (old, entry.instance(*index)) {
-                (Some(old), Some(new)) => new.is(&old.json, old.image),
+                (Some(old), Some(new)) => new.matches(&old.json, old.image),
                 (old, new) => old.is_none() && new.is_none(),
             };
             if !same {
-                slot.past.forget_completed_runs();
+                slot.history.forget_completed_runs();
             }
-            if matches!(slot.state, State::Waiting { .. }) && !same {
-                slot.state = State::Waiting { until: now };
-                slot.forget();
+            if matches!(slot.state, InstanceSlotState::Waiting { .. }) && !same {
+                slot.state = InstanceSlotState::Waiting { until: now };
+                slot.reset_history();
             } else if let Some(instance) = entry.instance(*index) {
                 slot.skip_backoff(instance);
             }
         }
-        self.wanted = Wanted::Is(entry);
-        self.learn();
+        self.desired = DesiredEntryState::Is(entry);
+        self.infer_missing_claims();
     }
 
     /// Fills in the unknown claims of containers that an older version started, if they match the current
     /// configuration.
-    pub fn learn(&mut self) {
-        let Wanted::Is(entry) = &self.wanted else { return };
+    pub fn infer_missing_claims(&mut self) {
+        let DesiredEntryState::Is(entry) = &self.desired else {
+            return;
+        };
         for (index, slot) in self.slots.iter_mut().filter(|(_, slot)| slot.claims.is_none()) {
-            let wanted = entry.instance(*index).filter(|wanted| slot.is(wanted));
-            slot.claims = wanted.and_then(Instance::claims);
+            let desired = entry.instance(*index).filter(|desired| slot.matches(desired));
+            slot.claims = desired.and_then(DesiredInstance::claims);
         }
     }
 
@@ -100,47 +103,53 @@ impl Group {
     ///
     /// The image's symlink may have changed since the configuration was read. In that case the new target
     /// becomes the desired image, so that the container is not replaced needlessly.
-    pub fn made_from(&mut self, index: u32, image: Option<Identity>) {
+    pub fn record_image(&mut self, index: u32, image: Option<FileIdentity>) {
         let Some(slot) = self.slots.get_mut(&index) else {
             return;
         };
         let expected = std::mem::replace(&mut slot.image, image);
-        let Wanted::Is(entry) = &mut self.wanted else {
+        let DesiredEntryState::Is(entry) = &mut self.desired else {
             return;
         };
-        let mut all = entry.instances.iter_mut().chain(&mut entry.spares);
+        let mut all = entry.instances.iter_mut().chain(&mut entry.surge_instances);
         match all.nth(index as usize) {
             // Update the desired image only if no reload has changed it since the container started.
-            Some(wanted) if wanted.image == expected && image.is_some() => wanted.image = image,
+            Some(desired) if desired.image == expected && image.is_some() => desired.image = image,
             _ => {}
         }
     }
 
     /// Appends the start and stop actions that move the group towards its desired state.
-    pub fn settle(
+    pub fn reconcile(
         &mut self,
         key: &str,
-        others: &BTreeMap<String, Group>,
+        others: &BTreeMap<String, InstanceGroup>,
         now: u64,
-        actions: &mut Vec<Action>,
+        actions: &mut Vec<SupervisorAction>,
     ) {
-        let plan = match &self.wanted {
-            Wanted::Unknown => return self.slots.retain(|_, slot| slot.json().is_some()),
-            Wanted::Removed => rollout::Plan::default(),
-            Wanted::Is(entry) => rollout::plan(entry, &self.slots),
+        let plan = match &self.desired {
+            DesiredEntryState::Unknown => return self.slots.retain(|_, slot| slot.json().is_some()),
+            DesiredEntryState::Removed => rollout::RolloutPlan::default(),
+            DesiredEntryState::Is(entry) => rollout::plan(entry, &self.slots),
         };
         // Use cheap range checks, because this code runs for every event of possibly thousands of containers.
-        if self.slots.range(plan.exist..).next().is_some() {
-            self.retire(|index| index >= plan.exist, key, actions);
+        if self.slots.range(plan.target_count..).next().is_some() {
+            self.retire(|index| index >= plan.target_count, key, actions);
         }
         for index in plan.replace {
-            if self.slots.get_mut(&index).is_some_and(Slot::stop) {
-                actions.push(Action::Stop(format!("{key}.{index}")));
+            if self
+                .slots
+                .get_mut(&index)
+                .is_some_and(InstanceSlot::mark_stopping)
+            {
+                actions.push(SupervisorAction::Stop(format!("{key}.{index}")));
             }
         }
-        if self.slots.range(..plan.exist).count() < plan.exist as usize {
-            for index in 0..plan.exist {
-                self.slots.entry(index).or_insert_with(|| Slot::waiting(now));
+        if self.slots.range(..plan.target_count).count() < plan.target_count as usize {
+            for index in 0..plan.target_count {
+                self.slots
+                    .entry(index)
+                    .or_insert_with(|| InstanceSlot::waiting(now));
             }
         }
         self.start_due(key, others, now, actions);
@@ -148,19 +157,25 @@ impl Group {
 
     /// Stops the containers whose index matches `should_retire`. Matching slots without a container are
     /// dropped, and the resources kept for their restart are cleaned up.
-    pub fn retire(&mut self, which: impl Fn(u32) -> bool, key: &str, actions: &mut Vec<Action>) {
-        let waits =
-            |(index, slot): &(&u32, &Slot)| which(**index) && slot.json().is_none() && slot.started.is_some();
-        let waiting = self.slots.iter().filter(waits);
-        actions.extend(waiting.map(|(index, _)| Action::Clean {
+    pub fn retire(
+        &mut self,
+        should_retire: impl Fn(u32) -> bool,
+        key: &str,
+        actions: &mut Vec<SupervisorAction>,
+    ) {
+        let needs_cleanup = |(index, slot): &(&u32, &InstanceSlot)| {
+            should_retire(**index) && slot.json().is_none() && slot.started.is_some()
+        };
+        let waiting = self.slots.iter().filter(needs_cleanup);
+        actions.extend(waiting.map(|(index, _)| SupervisorAction::Clean {
             name: format!("{key}.{index}"),
-            for_good: true,
+            permanently: true,
         }));
         self.slots
-            .retain(|index, slot| !which(*index) || slot.json().is_some());
+            .retain(|index, slot| !should_retire(*index) || slot.json().is_some());
         for (index, slot) in &mut self.slots {
-            if which(*index) && slot.stop() {
-                actions.push(Action::Stop(format!("{key}.{index}")));
+            if should_retire(*index) && slot.mark_stopping() {
+                actions.push(SupervisorAction::Stop(format!("{key}.{index}")));
             }
         }
     }
@@ -168,33 +183,35 @@ impl Group {
     fn start_due(
         &mut self,
         key: &str,
-        others: &BTreeMap<String, Group>,
+        others: &BTreeMap<String, InstanceGroup>,
         now: u64,
-        actions: &mut Vec<Action>,
+        actions: &mut Vec<SupervisorAction>,
     ) {
-        let Wanted::Is(entry) = &self.wanted else { return };
+        let DesiredEntryState::Is(entry) = &self.desired else {
+            return;
+        };
         for (index, slot) in &mut self.slots {
-            let due = matches!(slot.state, State::Waiting { until } if until <= now);
+            let due = matches!(slot.state, InstanceSlotState::Waiting { until } if until <= now);
             let Some(instance) = entry.instance(*index).filter(|_| due) else {
                 continue;
             };
-            let behind = claims::behind(others, key, instance, Some(slot));
-            let is_news = behind != slot.behind;
-            slot.behind.clone_from(&behind);
-            if let Some(behind) = behind {
+            let blocker = claims::find_blocker(others, key, instance, Some(slot));
+            let blocker_changed = blocker != slot.blocked_by;
+            slot.blocked_by.clone_from(&blocker);
+            if let Some(blocker) = blocker {
                 let instance = instance.clone();
-                actions.extend(is_news.then_some(Action::Wait { instance, behind }));
+                actions.extend(blocker_changed.then_some(SupervisorAction::Wait { instance, blocker }));
                 continue;
             }
             slot.started = Some(now);
-            slot.past.late = false;
+            slot.history.readiness_timed_out = false;
             slot.claims = instance.claims();
             slot.image = instance.image;
-            slot.state = State::Starting {
+            slot.state = InstanceSlotState::Starting {
                 json: instance.json.clone(),
                 stop: false,
             };
-            actions.push(Action::Start(instance.clone()));
+            actions.push(SupervisorAction::Start(instance.clone()));
         }
     }
 }

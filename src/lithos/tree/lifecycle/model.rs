@@ -12,53 +12,53 @@ use std::path::Path;
 use super::*;
 
 /// The version and instance count of a simulated entry. Even versions use a rolling update.
-type Said = (u32, u32);
+type SimulatedEntrySpec = (u32, u32);
 
 #[derive(Clone)]
-enum Sandbox {
+enum SimulatedSandboxConfig {
     Broken,
-    Good(BTreeMap<&'static str, Option<Said>>),
+    Good(BTreeMap<&'static str, Option<SimulatedEntrySpec>>),
 }
 
 /// A simulated `lithos_knot` with its container.
-struct Knot {
+struct SimulatedContainer {
     name: String,
     json: String,
     started: u64,
     /// The time at which the setup finishes and whether it fails. `None` once the setup has finished.
     setup: Option<(u64, bool)>,
     /// The time at which the container will report readiness.
-    ready: Option<u64>,
+    ready_at: Option<u64>,
     /// The time at which the container will exit after a stop request.
-    stops: Option<u64>,
+    exits_at: Option<u64>,
     /// Whether the init process ignores stop requests.
     hangs: bool,
     /// The time of the first stop request.
-    asked: Option<u64>,
+    stop_requested_at: Option<u64>,
     /// Whether the current supervisor process has sent a stop request.
-    told: bool,
+    stopped_by_current_supervisor: bool,
     /// The claims stored in the container's record.
-    claims: Option<Claims>,
+    claims: Option<ResourceClaims>,
 }
 
-impl Knot {
-    fn place(&self) -> &'static Path {
-        place(self.json[1..].parse().unwrap())
+impl SimulatedContainer {
+    fn directory(&self) -> &'static Path {
+        directory_for_version(self.json[1..].parse().unwrap())
     }
 }
 
-struct World {
+struct LifecycleSimulation {
     random: u64,
     now: u64,
     next_pid: i32,
-    knots: BTreeMap<i32, Knot>,
-    tree: Option<Lifecycle>,
+    containers: BTreeMap<i32, SimulatedContainer>,
+    tree: Option<LifecycleStateMachine>,
     /// The saved last good configuration, which survives a supervisor crash.
-    last_good: BTreeMap<String, Entry>,
-    config: BTreeMap<&'static str, Sandbox>,
+    last_good: BTreeMap<String, DesiredProcessEntry>,
+    config: BTreeMap<&'static str, SimulatedSandboxConfig>,
     /// The reference model: the expected version and instance count of each entry, updated on each
     /// configuration read.
-    should: BTreeMap<String, Said>,
+    expected: BTreeMap<String, SimulatedEntrySpec>,
     log: Vec<String>,
     /// The number of init processes that had to be killed.
     killed: usize,
@@ -71,54 +71,54 @@ struct World {
 const SANDBOXES: [&str; 2] = ["blue", "green"];
 const ENTRIES: [&str; 2] = ["web", "job.x"];
 /// The persistent directories that the versions use in turn. The last one is inside the first.
-const PLACES: [&str; 3] = ["/srv/a", "/srv/b", "/srv/a/deep"];
+const DIRECTORIES: [&str; 3] = ["/srv/a", "/srv/b", "/srv/a/deep"];
 /// The time allowed for a container to stop.
-const KILL_TIMEOUT: u64 = 3000;
+const KILL_TIMEOUT_MS: u64 = 3000;
 
-fn place(version: u32) -> &'static Path {
-    Path::new(PLACES[version as usize % PLACES.len()])
+fn directory_for_version(version: u32) -> &'static Path {
+    Path::new(DIRECTORIES[version as usize % DIRECTORIES.len()])
 }
 
-fn entry(key: &str, (version, instances): Said) -> Entry {
-    let instance = |index: u32| Instance {
+fn entry(key: &str, (version, instances): SimulatedEntrySpec) -> DesiredProcessEntry {
+    let instance = |index: u32| DesiredInstance {
         name: format!("{key}.{index}"),
         json: format!("v{version}"),
         image: None,
         restart_timeout: 1000,
-        backoff: (version % 3 == 0).then_some(Backoff {
+        backoff: (version % 3 == 0).then_some(RestartBackoffPolicy {
             max: 8000,
             jitter: 50,
         }),
-        waits: version % 2 == 0,
-        silent: version % 4 == 0,
+        reports_readiness: version % 2 == 0,
+        lacks_readiness_check: version % 4 == 0,
         output_log: None,
         ports: Vec::new(),
         address: None,
-        places: Some(vec![Place {
-            path: place(version).into(),
+        directories: Some(vec![PersistentDirectory {
+            path: directory_for_version(version).into(),
             id: None,
         }]),
     };
     let rolling = version % 2 == 0;
     let spares = if rolling { version % 3 } else { 0 };
-    Entry {
+    DesiredProcessEntry {
         instances: (0..instances).map(instance).collect(),
-        spares: (instances..instances + spares).map(instance).collect(),
+        surge_instances: (instances..instances + spares).map(instance).collect(),
         max_unavailable: rolling.then_some((version % 4 / 2) as usize),
     }
 }
 
-impl World {
-    fn new(seed: u64) -> World {
-        World {
+impl LifecycleSimulation {
+    fn new(seed: u64) -> LifecycleSimulation {
+        LifecycleSimulation {
             random: seed,
             now: 1_000_000,
             next_pid: 100,
-            knots: BTreeMap::new(),
+            containers: BTreeMap::new(),
             tree: None,
             last_good: BTreeMap::new(),
             config: BTreeMap::new(),
-            should: BTreeMap::new(),
+            expected: BTreeMap::new(),
             log: Vec::new(),
             killed: 0,
             crashed: BTreeMap::new(),
@@ -126,46 +126,49 @@ impl World {
         }
     }
 
-    fn pick(&mut self, below: u64) -> u64 {
+    fn random_below(&mut self, bound: u64) -> u64 {
         self.random = self
             .random
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1_442_695_040_888_963_407);
-        (self.random >> 33) % below
+        (self.random >> 33) % bound
     }
 
-    fn readings(&self) -> Readings {
-        let entries = |sandbox: &str, all: &BTreeMap<&'static str, Option<Said>>| -> Entries {
-            let one = |(process, said): (&&str, &Option<Said>)| {
-                let key = format!("{sandbox}/{process}");
-                let reading = said.map_or_else(
-                    || Reading::Broken("typo".into()),
-                    |said| Reading::Good(entry(&key, said)),
-                );
-                (process.to_string(), reading)
+    fn readings(&self) -> SandboxReadResults {
+        let entries =
+            |sandbox: &str, all: &BTreeMap<&'static str, Option<SimulatedEntrySpec>>| -> EntryReadResults {
+                let read_entry = |(process, spec): (&&str, &Option<SimulatedEntrySpec>)| {
+                    let key = format!("{sandbox}/{process}");
+                    let reading = spec.map_or_else(
+                        || ConfigReadResult::Broken("typo".into()),
+                        |spec| ConfigReadResult::Good(entry(&key, spec)),
+                    );
+                    (process.to_string(), reading)
+                };
+                all.iter().map(read_entry).collect()
             };
-            all.iter().map(one).collect()
-        };
         let sandboxes = self.config.iter().map(|(name, sandbox)| match sandbox {
-            Sandbox::Broken => (name.to_string(), Reading::Broken("typo".into())),
-            Sandbox::Good(all) => (name.to_string(), Reading::Good(entries(name, all))),
+            SimulatedSandboxConfig::Broken => (name.to_string(), ConfigReadResult::Broken("typo".into())),
+            SimulatedSandboxConfig::Good(all) => {
+                (name.to_string(), ConfigReadResult::Good(entries(name, all)))
+            }
         });
-        Reading::Good(sandboxes.collect())
+        ConfigReadResult::Good(sandboxes.collect())
     }
 
     /// Updates the reference model from the configuration, independently of the state machine.
-    fn model_reads(&mut self) {
+    fn update_model(&mut self) {
         for sandbox in SANDBOXES {
             for process in ENTRIES {
                 let key = format!("{sandbox}/{process}");
                 match self.config.get(sandbox) {
-                    Some(Sandbox::Broken) => {}
-                    Some(Sandbox::Good(all)) => match all.get(process) {
-                        Some(Some(said)) => drop(self.should.insert(key, *said)),
+                    Some(SimulatedSandboxConfig::Broken) => {}
+                    Some(SimulatedSandboxConfig::Good(all)) => match all.get(process) {
+                        Some(Some(spec)) => drop(self.expected.insert(key, *spec)),
                         Some(None) => {}
-                        None => drop(self.should.remove(&key)),
+                        None => drop(self.expected.remove(&key)),
                     },
-                    None => drop(self.should.remove(&key)),
+                    None => drop(self.expected.remove(&key)),
                 }
             }
         }
@@ -179,38 +182,38 @@ impl World {
         self.last_good = good
             .map(|(key, entry)| (key.to_string(), entry.clone()))
             .collect();
-        self.model_reads();
-        self.act(actions);
+        self.update_model();
+        self.execute_actions(actions);
         self.tick();
     }
 
     /// Starts a new supervisor from the saved configuration and the running containers only.
     fn start_tree(&mut self) {
-        let mut tree = Lifecycle::new(self.random);
+        let mut tree = LifecycleStateMachine::new(self.random);
         tree.restore(self.last_good.clone());
         // A new supervisor waits for pending setups, so containers whose setup fails are never adopted.
-        self.knots
+        self.containers
             .retain(|_, knot| !matches!(knot.setup, Some((_, true))));
-        for (pid, knot) in &mut self.knots {
-            knot.told = false;
+        for (pid, knot) in &mut self.containers {
+            knot.stopped_by_current_supervisor = false;
             if knot.setup.take().is_some() {
-                knot.ready = Some(self.now + 300);
+                knot.ready_at = Some(self.now + 300);
             }
-            let found = Found {
+            let found = DiscoveredContainer {
                 name: knot.name.clone(),
                 pid: *pid,
                 json: knot.json.clone(),
                 image: None,
                 started: Some(knot.started),
-                ends: 0,
-                ready: knot.ready.is_none().then_some(true),
+                rapid_exits: 0,
+                ready: knot.ready_at.is_none().then_some(true),
                 claims: knot.claims.clone(),
             };
             assert!(tree.adopt(found, self.now), "two of {}", knot.name);
         }
         self.tree = Some(tree);
         self.read_configuration();
-        self.wake_forgotten();
+        self.release_hung_containers();
     }
 
     /// Schedules the exit of containers that a crashed supervisor asked to stop but that the new supervisor
@@ -218,12 +221,16 @@ impl World {
     ///
     /// The new supervisor leaves containers with an unknown configuration alone, so they would otherwise hang
     /// forever.
-    fn wake_forgotten(&mut self) {
+    fn release_hung_containers(&mut self) {
         let Some(tree) = &self.tree else { return };
-        for knot in self.knots.values_mut().filter(|knot| knot.asked.is_some()) {
+        for knot in self
+            .containers
+            .values_mut()
+            .filter(|knot| knot.stop_requested_at.is_some())
+        {
             let (key, index) = split_name(&knot.name).expect("a name");
-            if !tree.slot(key, index).is_some_and(Slot::is_stopping) {
-                knot.stops.get_or_insert(self.now + 1);
+            if !tree.slot(key, index).is_some_and(InstanceSlot::is_stopping) {
+                knot.exits_at.get_or_insert(self.now + 1);
             }
         }
     }
@@ -236,86 +243,94 @@ impl World {
         }
     }
 
-    fn act(&mut self, actions: Vec<Action>) {
+    fn execute_actions(&mut self, actions: Vec<SupervisorAction>) {
         for action in actions {
             self.log.push(format!("{} {action:?}", self.now));
             match action {
-                Action::Start(instance) => self.spawn(instance),
-                Action::Stop(name) => {
-                    let at = self.now + self.pick(KILL_TIMEOUT);
-                    let knot = self.knots.values_mut().find(|knot| knot.name == name);
+                SupervisorAction::Start(instance) => self.spawn(instance),
+                SupervisorAction::Stop(name) => {
+                    let at = self.now + self.random_below(KILL_TIMEOUT_MS);
+                    let knot = self.containers.values_mut().find(|knot| knot.name == name);
                     let knot = knot.expect("stops only what lives");
-                    knot.asked.get_or_insert(self.now);
-                    knot.told = true;
+                    knot.stop_requested_at.get_or_insert(self.now);
+                    knot.stopped_by_current_supervisor = true;
                     if !knot.hangs {
-                        knot.stops.get_or_insert(at);
+                        knot.exits_at.get_or_insert(at);
                     }
                     if let Some(tree) = &mut self.tree {
-                        tree.told(&name, KILL_TIMEOUT, self.now);
+                        tree.record_stop_request(&name, KILL_TIMEOUT_MS, self.now);
                     }
                 }
-                Action::Kill(name) => {
-                    let knot = self.knots.values_mut().find(|knot| knot.name == name);
+                SupervisorAction::Kill(name) => {
+                    let knot = self.containers.values_mut().find(|knot| knot.name == name);
                     let knot = knot.expect("kills only what lives");
                     assert!(knot.hangs, "{name} would have ended");
-                    assert!(knot.asked.is_some_and(|at| at + KILL_TIMEOUT < self.now));
-                    knot.stops = Some(self.now);
+                    assert!(knot
+                        .stop_requested_at
+                        .is_some_and(|at| at + KILL_TIMEOUT_MS < self.now));
+                    knot.exits_at = Some(self.now);
                     self.killed += 1;
                 }
-                Action::Clean { name, .. } => {
-                    assert!(!self.knots.values().any(|knot| knot.name == name), "{name} lives");
+                SupervisorAction::Clean { name, .. } => {
+                    assert!(
+                        !self.containers.values().any(|knot| knot.name == name),
+                        "{name} lives"
+                    );
                 }
-                Action::Wait { instance, behind } => {
-                    let mut others = self.knots.values();
+                SupervisorAction::Wait {
+                    instance,
+                    blocker: behind,
+                } => {
+                    let mut others = self.containers.values();
                     assert!(others.any(|knot| knot.name == behind.name), "{}", instance.name);
                     self.waited += 1;
                 }
-                Action::Finish => panic!("nobody asked"),
+                SupervisorAction::Finish => panic!("nobody asked"),
             }
         }
     }
 
-    fn spawn(&mut self, instance: Instance) {
+    fn spawn(&mut self, instance: DesiredInstance) {
         assert!(
-            !self.knots.values().any(|knot| knot.name == instance.name),
+            !self.containers.values().any(|knot| knot.name == instance.name),
             "{} twice",
             instance.name
         );
-        self.check_place(&instance);
-        let setup = (self.now + self.pick(200), self.pick(10) == 0);
+        self.assert_no_directory_conflict(&instance);
+        let setup = (self.now + self.random_below(200), self.random_below(10) == 0);
         self.next_pid += 1;
-        let knot = Knot {
+        let knot = SimulatedContainer {
             claims: instance.claims(),
             name: instance.name,
             json: instance.json,
             started: self.now,
             setup: Some(setup),
-            ready: None,
-            stops: None,
-            hangs: self.pick(8) == 0,
-            asked: None,
-            told: false,
+            ready_at: None,
+            exits_at: None,
+            hangs: self.random_below(8) == 0,
+            stop_requested_at: None,
+            stopped_by_current_supervisor: false,
         };
-        self.knots.insert(self.next_pid, knot);
+        self.containers.insert(self.next_pid, knot);
     }
 
     /// Asserts that any running container of another entry that shares a directory with `instance` is still
     /// configured to use that directory.
-    fn check_place(&mut self, instance: &Instance) {
+    fn assert_no_directory_conflict(&mut self, instance: &DesiredInstance) {
         if self.crashed.remove(&instance.name).as_ref() == Some(&instance.json) {
             return;
         }
         let version = instance.json[1..].parse().unwrap();
         let (key, _) = split_name(&instance.name).unwrap();
-        for knot in self.knots.values() {
+        for knot in self.containers.values() {
             let (other, index) = split_name(&knot.name).unwrap();
-            let (is, new) = (knot.place(), place(version));
-            if other == key || !is.starts_with(new) && !new.starts_with(is) {
+            let (existing, new) = (knot.directory(), directory_for_version(version));
+            if other == key || !existing.starts_with(new) && !new.starts_with(existing) {
                 continue;
             }
-            let next = self.should.get(other).map(|said| entry(other, *said));
+            let next = self.expected.get(other).map(|spec| entry(other, *spec));
             let stays = next.is_some_and(|next| next.instance(index).is_some())
-                && is.starts_with(place(self.should[other].0));
+                && existing.starts_with(directory_for_version(self.expected[other].0));
             assert!(
                 stays,
                 "{} {} starts beside {} {}, which should be {:?}\n{}",
@@ -323,7 +338,7 @@ impl World {
                 instance.json,
                 knot.name,
                 knot.json,
-                self.should.get(other),
+                self.expected.get(other),
                 self.log.join("\n")
             );
         }
@@ -333,36 +348,36 @@ impl World {
     fn tick(&mut self) {
         if let Some(tree) = &mut self.tree {
             let actions = tree.tick(self.now);
-            self.act(actions);
+            self.execute_actions(actions);
         }
     }
 
-    fn tell(&mut self, name: &str, event: Event) {
+    fn send_event(&mut self, name: &str, event: ContainerEvent) {
         self.log.push(format!("{} {name} {event:?}", self.now));
         let now = self.now;
         if let Some(tree) = &mut self.tree {
             let actions = tree.handle(name, event, now);
-            self.act(actions);
+            self.execute_actions(actions);
         }
         self.tick();
     }
 
     /// Simulates the exit of the container with the given PID.
-    fn end(&mut self, pid: i32, normal: bool) {
-        let Some(knot) = self.knots.remove(&pid) else {
+    fn exit_container(&mut self, pid: i32, normal: bool) {
+        let Some(knot) = self.containers.remove(&pid) else {
             return;
         };
-        match knot.told {
+        match knot.stopped_by_current_supervisor {
             false => self.crashed.insert(knot.name.clone(), knot.json.clone()),
             true => self.crashed.remove(&knot.name),
         };
         match knot.setup {
-            Some(_) => self.tell(&knot.name, Event::Failed { counted: true }),
-            None => self.tell(
+            Some(_) => self.send_event(&knot.name, ContainerEvent::Failed { counted: true }),
+            None => self.send_event(
                 &knot.name,
-                Event::Ended(End {
+                ContainerEvent::Exited(ContainerExit {
                     normal,
-                    ..End::FAILURE
+                    ..ContainerExit::FAILURE
                 }),
             ),
         }
@@ -370,51 +385,51 @@ impl World {
 
     fn advance(&mut self, by: u64) {
         let until = self.now + by;
-        while let Some(at) = self.next_moment().filter(|at| *at <= until) {
+        while let Some(at) = self.next_event_time().filter(|at| *at <= until) {
             self.now = self.now.max(at);
-            self.happen();
+            self.run_due_events();
         }
         self.now = until;
     }
 
-    fn next_moment(&self) -> Option<u64> {
-        let knots = self.knots.values().flat_map(|knot| {
-            [knot.setup.map(|(at, _)| at), knot.ready, knot.stops]
+    fn next_event_time(&self) -> Option<u64> {
+        let containers = self.containers.values().flat_map(|knot| {
+            [knot.setup.map(|(at, _)| at), knot.ready_at, knot.exits_at]
                 .into_iter()
                 .flatten()
         });
-        knots
-            .chain(self.tree.as_ref().and_then(Lifecycle::deadline))
+        containers
+            .chain(self.tree.as_ref().and_then(LifecycleStateMachine::deadline))
             .min()
     }
 
     /// Delivers all simulated events that are due at the current time.
-    fn happen(&mut self) {
-        for pid in self.knots.keys().copied().collect::<Vec<_>>() {
+    fn run_due_events(&mut self) {
+        for pid in self.containers.keys().copied().collect::<Vec<_>>() {
             let now = self.now;
-            let Some(knot) = self.knots.get_mut(&pid) else {
+            let Some(knot) = self.containers.get_mut(&pid) else {
                 continue;
             };
             let name = knot.name.clone();
             let due = |at: Option<u64>| at.is_some_and(|at| at <= now);
-            if due(knot.stops) {
-                self.end(pid, true);
+            if due(knot.exits_at) {
+                self.exit_container(pid, true);
             } else if due(knot.setup.map(|(at, _)| at)) {
                 match knot.setup.take() {
                     Some((_, true)) => {
-                        if let Some(knot) = self.knots.remove(&pid) {
+                        if let Some(knot) = self.containers.remove(&pid) {
                             self.crashed.insert(knot.name, knot.json);
                         }
-                        self.tell(&name, Event::Failed { counted: true });
+                        self.send_event(&name, ContainerEvent::Failed { counted: true });
                     }
                     _ => {
-                        knot.ready = Some(now + 300);
-                        self.tell(&name, Event::Started(pid));
+                        knot.ready_at = Some(now + 300);
+                        self.send_event(&name, ContainerEvent::Started(pid));
                     }
                 }
-            } else if due(knot.ready) {
-                knot.ready = None;
-                self.tell(&name, Event::Ready(true));
+            } else if due(knot.ready_at) {
+                knot.ready_at = None;
+                self.send_event(&name, ContainerEvent::Ready(true));
             }
         }
         self.tick();

@@ -1,40 +1,42 @@
 //! Kills containers that do not exit in time after a stop request.
 
 use super::desired::split_name;
-use super::slot::Slot;
-use super::{Action, Lifecycle};
+use super::slot::InstanceSlot;
+use super::{LifecycleStateMachine, SupervisorAction};
 
 /// The extra time that a container's init process gets after the kill timeout before it is killed. It covers
 /// the init's own exit, kernel teardown and scheduling delays on a busy host.
-pub const GRACE: u64 = 5000;
+pub const KILL_GRACE_PERIOD_MS: u64 = 5000;
 
-impl Lifecycle {
+impl LifecycleStateMachine {
     /// Returns new stop actions for stopping containers that have no kill deadline. Such containers either
     /// survived SIGKILL or were asked to stop by an older version.
-    pub(super) fn forgotten(&self) -> Vec<Action> {
-        let is_forgotten = |slot: &Slot| slot.is_stopping() && slot.kill_at.is_none();
-        let all = self.slots().filter(|(_, _, slot)| is_forgotten(slot));
-        all.map(|(key, index, _)| Action::Stop(format!("{key}.{index}")))
+    pub(super) fn repeat_stop_requests(&self) -> Vec<SupervisorAction> {
+        let lacks_deadline = |slot: &InstanceSlot| slot.is_stopping() && slot.kill_at.is_none();
+        let all = self.slots().filter(|(_, _, slot)| lacks_deadline(slot));
+        all.map(|(key, index, _)| SupervisorAction::Stop(format!("{key}.{index}")))
             .collect()
     }
 
     /// Records that the container `name` received a stop request and has `kill_timeout` milliseconds to exit.
-    pub fn told(&mut self, name: &str, kill_timeout: u64, now: u64) {
+    pub fn record_stop_request(&mut self, name: &str, kill_timeout: u64, now: u64) {
         let slot = split_name(name).and_then(|(key, index)| self.groups.get_mut(key)?.slots.get_mut(&index));
         if let Some(slot) = slot.filter(|slot| slot.is_stopping()) {
-            let at = now.saturating_add(kill_timeout).saturating_add(GRACE);
+            let at = now
+                .saturating_add(kill_timeout)
+                .saturating_add(KILL_GRACE_PERIOD_MS);
             // A repeated stop request does not extend the deadline.
             slot.kill_at = Some(slot.kill_at.map_or(at, |before| before.min(at)));
         }
     }
 
     /// Returns one kill action for each container whose kill deadline has passed, and clears that deadline.
-    pub(super) fn overdue(&mut self, now: u64) -> Vec<Action> {
+    pub(super) fn kill_overdue(&mut self, now: u64) -> Vec<SupervisorAction> {
         let mut actions = Vec::new();
         for (key, group) in &mut self.groups {
             for (index, slot) in &mut group.slots {
                 if slot.kill_at.take_if(|at| *at <= now).is_some() {
-                    actions.push(Action::Kill(format!("{key}.{index}")));
+                    actions.push(SupervisorAction::Kill(format!("{key}.{index}")));
                 }
             }
         }

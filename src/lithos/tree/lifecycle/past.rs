@@ -4,44 +4,52 @@
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::slot::{Slot, State};
-use super::End;
-use crate::metrics::instance::{Cause, Instance, Phase, LONGEST_PACE, MOST_RESTARTS};
+use super::slot::{InstanceSlot, InstanceSlotState};
+use super::ContainerExit;
+use crate::metrics::instance::{
+    InstanceExitCause, InstancePhase, InstanceStateMetric, MAX_REPORTED_EXIT_INTERVAL_SECS,
+    MAX_REPORTED_RESTARTS,
+};
 
 /// The minimum uptime for exit code 0 to count as a completed run if `normal-exit-codes` does not list it.
 ///
 /// A server that prints its usage or forks into the background also exits with 0, but does so immediately.
-const MIN_UNDECLARED_RUN_TIME: u64 = 1000;
+const MIN_UNDECLARED_RUN_TIME_MS: u64 = 1000;
 
 /// A summary of the container exits that lithos did not request. Completed runs of a worker do not count as
 /// restarts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Past {
+pub struct ExitHistory {
     restarts: u32,
-    cause: Option<Cause>,
+    cause: Option<InstanceExitCause>,
     /// The time of the last exit, in milliseconds of the monotonic clock.
-    ended: u64,
+    #[serde(rename = "ended")]
+    last_exit_at: u64,
     /// The time between the last two exits, in seconds.
-    pace: u32,
+    #[serde(rename = "pace")]
+    exit_interval_secs: u32,
     /// Whether the container failed to become ready within its readiness timeout.
-    pub late: bool,
+    #[serde(rename = "late")]
+    pub readiness_timed_out: bool,
     /// Set while the instance is a worker whose last run completed normally. Such a worker counts as ready between runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     worker_ready_since: Option<u64>,
 }
 
-impl Past {
+impl ExitHistory {
     /// Records an unrequested exit that is followed by a restart.
-    pub fn add(&mut self, cause: Cause, now: u64) {
-        let pause = now.saturating_sub(self.ended).div_ceil(1000).max(1);
+    pub fn record_restart(&mut self, cause: InstanceExitCause, now: u64) {
+        let interval_secs = now.saturating_sub(self.last_exit_at).div_ceil(1000).max(1);
         if self.restarts > 0 {
-            self.pace = u32::try_from(pause).unwrap_or(LONGEST_PACE).min(LONGEST_PACE);
+            self.exit_interval_secs = u32::try_from(interval_secs)
+                .unwrap_or(MAX_REPORTED_EXIT_INTERVAL_SECS)
+                .min(MAX_REPORTED_EXIT_INTERVAL_SECS);
         }
-        *self = Past {
-            restarts: (self.restarts + 1).min(MOST_RESTARTS),
+        *self = ExitHistory {
+            restarts: (self.restarts + 1).min(MAX_REPORTED_RESTARTS),
             cause: Some(cause),
-            ended: now,
+            last_exit_at: now,
             worker_ready_since: None,
             ..*self
         };
@@ -55,67 +63,67 @@ impl Past {
 
     /// Returns whether nothing has been recorded.
     pub fn is_empty(&self) -> bool {
-        *self == Past::default()
+        *self == ExitHistory::default()
     }
 }
 
-impl Slot {
+impl InstanceSlot {
     /// Returns whether the exit completes a batch of work, meaning that the process became ready and then
     /// exited normally.
-    pub fn completes_run(&self, end: &End) -> bool {
+    pub fn completes_run(&self, end: &ContainerExit) -> bool {
         let is_normal = match end.cause {
-            Cause::Code(_) if end.normal => true,
-            Cause::Code(0) => end.uptime >= MIN_UNDECLARED_RUN_TIME,
+            InstanceExitCause::Code(_) if end.normal => true,
+            InstanceExitCause::Code(0) => end.uptime >= MIN_UNDECLARED_RUN_TIME_MS,
             _ => false,
         };
-        is_normal && self.serves()
+        is_normal && self.is_serving()
     }
 
     /// Records an exit after which the same configuration starts again. `completed` is the result of
     /// `completes_run` before the state changed.
-    pub fn record_exit(&mut self, cause: Cause, completed: bool, now: u64) {
+    pub fn record_exit(&mut self, cause: InstanceExitCause, completed: bool, now: u64) {
         if !completed {
-            return self.past.add(cause, now);
+            return self.history.record_restart(cause, now);
         }
         let started = self.started.unwrap_or(now);
-        self.past.worker_ready_since.get_or_insert(started);
+        self.history.worker_ready_since.get_or_insert(started);
         // The cause of a failure stays visible for as long as the failure is counted.
-        if self.past.restarts == 0 {
-            self.past.cause = Some(cause);
+        if self.history.restarts == 0 {
+            self.history.cause = Some(cause);
         }
     }
 
     /// Returns whether the instance is a worker whose last run completed and whose current run has not
     /// failed.
     pub fn is_healthy_worker(&self) -> bool {
-        self.past.worker_ready_since.is_some() && !self.past.late && !self.is_stopping()
+        self.history.worker_ready_since.is_some() && !self.history.readiness_timed_out && !self.is_stopping()
     }
 
     /// Returns the instance's status and the time of its last start or exit, in milliseconds of the monotonic
     /// clock.
-    pub fn fares(&self) -> (Instance, u64) {
-        let Past {
+    pub fn status(&self) -> (InstanceStateMetric, u64) {
+        let ExitHistory {
             restarts,
             cause,
-            ended,
-            pace,
-            late,
+            last_exit_at: ended,
+            exit_interval_secs: pace,
+            readiness_timed_out: late,
             worker_ready_since,
-        } = self.past;
+        } = self.history;
         let phase = match self.state {
-            _ if self.is_stopping() => Phase::Stopping,
-            _ if self.is_healthy_worker() => Phase::Ready,
-            State::Waiting { .. } if restarts > 0 => Phase::Restarting,
-            State::Waiting { .. } => Phase::Waiting,
-            State::Running { ready: true, .. } => Phase::Ready,
-            _ if late => Phase::Unready,
-            _ => Phase::Starting,
+            _ if self.is_stopping() => InstancePhase::Stopping,
+            _ if self.is_healthy_worker() => InstancePhase::Ready,
+            InstanceSlotState::Waiting { .. } if restarts > 0 => InstancePhase::Restarting,
+            InstanceSlotState::Waiting { .. } => InstancePhase::Waiting,
+            InstanceSlotState::Running { ready: true, .. } => InstancePhase::Ready,
+            _ if late => InstancePhase::Unready,
+            _ => InstancePhase::Starting,
         };
-        let instance = Instance {
+        let instance = InstanceStateMetric {
             phase,
             restarts,
             cause,
-            pace,
+            exit_interval_secs: pace,
         };
         let started = worker_ready_since.or(self.started).unwrap_or_default();
         (instance, started.max(ended))
@@ -124,73 +132,75 @@ impl Slot {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{entry, running, said};
-    use super::super::{Backoff, End, Event, Lifecycle, Reading};
-    use crate::metrics::instance::Cause;
+    use super::super::tests::{config_with, entry, running_lifecycle};
+    use super::super::{
+        ConfigReadResult, ContainerEvent, ContainerExit, LifecycleStateMachine, RestartBackoffPolicy,
+    };
+    use crate::metrics::instance::InstanceExitCause;
 
-    fn text(lifecycle: &Lifecycle) -> (String, u64) {
-        let (_, _, (instance, since)) = lifecycle.fares().next().unwrap();
+    fn status_text(lifecycle: &LifecycleStateMachine) -> (String, u64) {
+        let (_, _, (instance, since)) = lifecycle.instance_statuses().next().unwrap();
         (instance.to_string(), since)
     }
 
     #[test]
-    fn ends_are_counted_until_the_configuration_is_another() {
-        let mut lifecycle = running(entry("a", 1));
+    fn counts_exits_until_the_configuration_changes() {
+        let mut lifecycle = running_lifecycle(entry("a", 1));
         let end = |cause| {
-            Event::Ended(End {
+            ContainerEvent::Exited(ContainerExit {
                 cause,
-                ..End::FAILURE
+                ..ContainerExit::FAILURE
             })
         };
-        assert_eq!(text(&lifecycle), ("ready".into(), 0));
-        lifecycle.handle("app/web.0", end(Cause::Code(1)), 500);
+        assert_eq!(status_text(&lifecycle), ("ready".into(), 0));
+        lifecycle.handle("app/web.0", end(InstanceExitCause::Code(1)), 500);
         assert_eq!(
-            text(&lifecycle),
+            status_text(&lifecycle),
             ("restarting, exit code 1, 1 restart".into(), 500)
         );
         lifecycle.tick(2000);
-        assert!(text(&lifecycle).0.starts_with("starting, "));
-        lifecycle.handle("app/web.0", Event::Started(7), 2100);
-        lifecycle.handle("app/web.0", end(Cause::Memory), 3500);
+        assert!(status_text(&lifecycle).0.starts_with("starting, "));
+        lifecycle.handle("app/web.0", ContainerEvent::Started(7), 2100);
+        lifecycle.handle("app/web.0", end(InstanceExitCause::Memory), 3500);
         assert_eq!(
-            text(&lifecycle).0,
+            status_text(&lifecycle).0,
             "restarting, out of memory, 2 restarts, every 3 s"
         );
-        lifecycle.configure(&said(Some(Reading::Good(entry("b", 1)))), 3600);
-        assert_eq!(text(&lifecycle).0, "starting");
-        lifecycle.handle("app/web.0", Event::Started(8), 3700);
-        lifecycle.handle("app/web.0", Event::Ready(false), 9000);
-        assert_eq!(text(&lifecycle).0, "not ready");
+        lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("b", 1)))), 3600);
+        assert_eq!(status_text(&lifecycle).0, "starting");
+        lifecycle.handle("app/web.0", ContainerEvent::Started(8), 3700);
+        lifecycle.handle("app/web.0", ContainerEvent::Ready(false), 9000);
+        assert_eq!(status_text(&lifecycle).0, "not ready");
     }
 
     /// Builds a state machine with one ready instance that has a readiness check and a restart backoff.
-    fn worker() -> Lifecycle {
+    fn worker() -> LifecycleStateMachine {
         let mut entry = entry("a", 1);
         for instance in &mut entry.instances {
-            instance.waits = true;
+            instance.reports_readiness = true;
             instance.restart_timeout = 1000;
-            instance.backoff = Some(Backoff {
+            instance.backoff = Some(RestartBackoffPolicy {
                 max: 60_000,
                 jitter: 0,
             });
         }
-        let mut lifecycle = running(entry);
-        lifecycle.handle("app/web.0", Event::Ready(true), 0);
+        let mut lifecycle = running_lifecycle(entry);
+        lifecycle.handle("app/web.0", ContainerEvent::Ready(true), 0);
         lifecycle
     }
 
-    fn exit(code: u8, normal: bool, uptime: u64) -> End {
-        End {
-            cause: Cause::Code(code),
+    fn exit(code: u8, normal: bool, uptime: u64) -> ContainerExit {
+        ContainerExit {
+            cause: InstanceExitCause::Code(code),
             normal,
             uptime,
-            ..End::FAILURE
+            ..ContainerExit::FAILURE
         }
     }
 
-    fn start_again(lifecycle: &mut Lifecycle, now: u64) {
+    fn restart_at(lifecycle: &mut LifecycleStateMachine, now: u64) {
         assert_eq!(lifecycle.tick(now).len(), 1, "no start is due at {now}");
-        lifecycle.handle("app/web.0", Event::Started(7), now);
+        lifecycle.handle("app/web.0", ContainerEvent::Started(7), now);
     }
 
     #[test]
@@ -199,30 +209,30 @@ mod tests {
             let mut lifecycle = worker();
             let ready = (format!("ready, exit code {code}"), 0);
             for now in (2000..20_000).step_by(2000) {
-                lifecycle.handle("app/web.0", Event::Ended(end), now - 1500);
-                assert_eq!(text(&lifecycle), ready);
-                start_again(&mut lifecycle, now);
-                assert_eq!(text(&lifecycle), ready);
-                lifecycle.handle("app/web.0", Event::Ready(true), now);
+                lifecycle.handle("app/web.0", ContainerEvent::Exited(end), now - 1500);
+                assert_eq!(status_text(&lifecycle), ready);
+                restart_at(&mut lifecycle, now);
+                assert_eq!(status_text(&lifecycle), ready);
+                lifecycle.handle("app/web.0", ContainerEvent::Ready(true), now);
             }
-            lifecycle.handle("app/web.0", Event::Restarted(end), 20_000);
-            assert_eq!(text(&lifecycle), ready);
-            lifecycle.handle("app/web.0", Event::Ready(false), 21_000);
-            assert!(text(&lifecycle).0.starts_with("not ready"));
-            lifecycle.handle("app/web.0", Event::Ended(exit(1, false, 1500)), 22_000);
-            assert_eq!(text(&lifecycle).0, "starting, exit code 1, 1 restart");
+            lifecycle.handle("app/web.0", ContainerEvent::Restarted(end), 20_000);
+            assert_eq!(status_text(&lifecycle), ready);
+            lifecycle.handle("app/web.0", ContainerEvent::Ready(false), 21_000);
+            assert!(status_text(&lifecycle).0.starts_with("not ready"));
+            lifecycle.handle("app/web.0", ContainerEvent::Exited(exit(1, false, 1500)), 22_000);
+            assert_eq!(status_text(&lifecycle).0, "starting, exit code 1, 1 restart");
         }
     }
 
     #[test]
     fn exit_code_0_is_a_failure_before_readiness_or_immediately_after_the_start() {
         let mut lifecycle = worker();
-        lifecycle.handle("app/web.0", Event::Ended(exit(0, false, 10)), 10);
-        assert_eq!(text(&lifecycle).0, "restarting, exit code 0, 1 restart");
-        start_again(&mut lifecycle, 1000);
-        lifecycle.handle("app/web.0", Event::Ended(exit(0, true, 500)), 1500);
+        lifecycle.handle("app/web.0", ContainerEvent::Exited(exit(0, false, 10)), 10);
+        assert_eq!(status_text(&lifecycle).0, "restarting, exit code 0, 1 restart");
+        restart_at(&mut lifecycle, 1000);
+        lifecycle.handle("app/web.0", ContainerEvent::Exited(exit(0, true, 500)), 1500);
         assert_eq!(
-            text(&lifecycle).0,
+            status_text(&lifecycle).0,
             "restarting, exit code 0, 2 restarts, every 2 s"
         );
     }

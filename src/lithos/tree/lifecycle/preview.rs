@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use super::group::Wanted;
-use super::Lifecycle;
+use super::group::DesiredEntryState;
+use super::LifecycleStateMachine;
 
 /// The action that a configuration reload takes for one container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum ReloadAction {
     /// The container is configured but not running, and will be started.
     Start,
     /// The container is running but no longer configured, and will be stopped.
@@ -18,29 +18,31 @@ pub enum Verdict {
     Keep,
 }
 
-impl Lifecycle {
+impl LifecycleStateMachine {
     /// Returns the action that the current desired state implies for each container, keyed by name.
-    pub fn preview(&self) -> BTreeMap<String, Verdict> {
-        let mut verdicts = BTreeMap::new();
+    pub fn preview(&self) -> BTreeMap<String, ReloadAction> {
+        let mut actions = BTreeMap::new();
         for (key, group) in &self.groups {
             for (index, slot) in &group.slots {
-                let wanted = group
+                let desired = group
                     .entry()
                     .and_then(|entry| entry.instances.get(*index as usize));
-                let verdict = match (&group.wanted, slot.json(), wanted) {
-                    (Wanted::Unknown, _, _) => Verdict::Keep,
-                    (_, None, Some(_)) => Verdict::Start,
+                let action = match (&group.desired, slot.json(), desired) {
+                    (DesiredEntryState::Unknown, _, _) => ReloadAction::Keep,
+                    (_, None, Some(_)) => ReloadAction::Start,
                     (_, None, None) => continue,
-                    (_, Some(_), None) => Verdict::Stop,
-                    (_, Some(_), Some(wanted)) if slot.is(wanted) => Verdict::Keep,
-                    _ => Verdict::Replace,
+                    (_, Some(_), None) => ReloadAction::Stop,
+                    (_, Some(_), Some(desired)) if slot.matches(desired) => ReloadAction::Keep,
+                    _ => ReloadAction::Replace,
                 };
-                verdicts.insert(format!("{key}.{index}"), verdict);
+                actions.insert(format!("{key}.{index}"), action);
             }
             for instance in group.entry().iter().flat_map(|entry| &entry.instances) {
-                verdicts.entry(instance.name.clone()).or_insert(Verdict::Start);
+                actions
+                    .entry(instance.name.clone())
+                    .or_insert(ReloadAction::Start);
             }
         }
-        verdicts
+        actions
     }
 }

@@ -3,59 +3,66 @@
 
 use std::collections::BTreeMap;
 
-use super::desired::Entry;
-use super::slot::Slot;
+use super::desired::DesiredProcessEntry;
+use super::slot::InstanceSlot;
 
 /// The next step of an entry's rolling update.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Plan {
+pub struct RolloutPlan {
     /// The number of containers that should exist, including surge instances. Their indexes start at 0.
-    pub exist: u32,
+    pub target_count: u32,
     /// The indexes of the containers to stop, so that they restart with the current configuration.
     pub replace: Vec<u32>,
 }
 
 /// Plans the next step for `entry`, given the state of its instances by index.
-pub fn plan(entry: &Entry, slots: &BTreeMap<u32, Slot>) -> Plan {
-    let regular = count(entry.instances.len());
+pub fn plan(entry: &DesiredProcessEntry, slots: &BTreeMap<u32, InstanceSlot>) -> RolloutPlan {
+    let regular = to_u32_count(entry.instances.len());
     let outdated: Vec<u32> = slots
         .iter()
         .filter(|(index, slot)| is_outdated(entry, **index, slot))
         .map(|(index, _)| *index)
         .collect();
     let rolling = entry.max_unavailable.is_some();
-    let mut exist = regular;
-    if rolling && wants_spares(entry, slots, &outdated) {
-        exist += count(entry.spares.len());
+    let mut target_count = regular;
+    if rolling && needs_surge_instances(entry, slots, &outdated) {
+        target_count += to_u32_count(entry.surge_instances.len());
     }
-    let outdated = outdated.into_iter().filter(|index| *index < exist);
+    let outdated = outdated.into_iter().filter(|index| *index < target_count);
     let replace = match entry.max_unavailable {
         None => outdated.collect(),
-        Some(missing) => few(entry, slots, outdated, exist, missing),
+        Some(max_unavailable) => select_batch(entry, slots, outdated, target_count, max_unavailable),
     };
-    Plan { exist, replace }
+    RolloutPlan {
+        target_count,
+        replace,
+    }
 }
 
-fn count(n: usize) -> u32 {
+fn to_u32_count(n: usize) -> u32 {
     u32::try_from(n).unwrap_or(u32::MAX / 2)
 }
 
 /// Returns whether the container is alive with an outdated configuration or image and is not already
 /// stopping.
-fn is_outdated(entry: &Entry, index: u32, slot: &Slot) -> bool {
-    let is_wanted = entry.instance(index).is_some_and(|wanted| slot.is(wanted));
-    !slot.is_stopping() && slot.json().is_some() && !is_wanted
+fn is_outdated(entry: &DesiredProcessEntry, index: u32, slot: &InstanceSlot) -> bool {
+    let is_current = entry.instance(index).is_some_and(|desired| slot.matches(desired));
+    !slot.is_stopping() && slot.json().is_some() && !is_current
 }
 
 /// Returns whether surge instances should run. They start when a regular instance is outdated and stay until
 /// all regular instances are available.
-fn wants_spares(entry: &Entry, slots: &BTreeMap<u32, Slot>, outdated: &[u32]) -> bool {
-    let regular = count(entry.instances.len());
+fn needs_surge_instances(
+    entry: &DesiredProcessEntry,
+    slots: &BTreeMap<u32, InstanceSlot>,
+    outdated: &[u32],
+) -> bool {
+    let regular = to_u32_count(entry.instances.len());
     if outdated.iter().any(|index| *index < regular) {
         return true;
     }
-    let any_spare = slots.range(regular..).any(|(_, slot)| slot.json().is_some());
-    any_spare && !(0..regular).all(|index| slots.get(&index).is_some_and(Slot::is_available))
+    let has_surge_instance = slots.range(regular..).any(|(_, slot)| slot.json().is_some());
+    has_surge_instance && !(0..regular).all(|index| slots.get(&index).is_some_and(InstanceSlot::is_available))
 }
 
 /// Selects the outdated instances that may stop now.
@@ -63,27 +70,29 @@ fn wants_spares(entry: &Entry, slots: &BTreeMap<u32, Slot>, outdated: &[u32]) ->
 /// Instances that are not serving are always selected. Serving instances are selected only while enough
 /// others remain available. Instances beyond `target_count` do not count as available, because they are being
 /// stopped.
-fn few(
-    entry: &Entry,
-    slots: &BTreeMap<u32, Slot>,
+fn select_batch(
+    entry: &DesiredProcessEntry,
+    slots: &BTreeMap<u32, InstanceSlot>,
     outdated: impl Iterator<Item = u32>,
-    exist: u32,
-    missing: usize,
+    target_count: u32,
+    max_unavailable: usize,
 ) -> Vec<u32> {
     // Without surge instances, at least one instance must be allowed to be unavailable, or the update could
     // never progress.
-    let missing = if entry.spares.is_empty() {
-        missing.max(1)
+    let max_unavailable = if entry.surge_instances.is_empty() {
+        max_unavailable.max(1)
     } else {
-        missing
+        max_unavailable
     };
-    let least = entry.instances.len().saturating_sub(missing);
-    let stays = slots.range(..exist).filter(|(_, slot)| slot.is_available());
-    let mut left = stays.count();
+    let min_available = entry.instances.len().saturating_sub(max_unavailable);
+    let available = slots
+        .range(..target_count)
+        .filter(|(_, slot)| slot.is_available());
+    let mut available_count = available.count();
     let mut chosen = Vec::new();
     for (index, slot) in outdated.filter_map(|index| Some((index, slots.get(&index)?))) {
-        if !slot.serves() || left > least {
-            left -= usize::from(slot.is_available());
+        if !slot.is_serving() || available_count > min_available {
+            available_count -= usize::from(slot.is_available());
             chosen.push(index);
         }
     }
@@ -92,67 +101,110 @@ fn few(
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{entry, running, said};
-    use super::super::{Action, End, Event, Lifecycle, Reading};
+    use super::super::tests::{config_with, entry, running_lifecycle};
+    use super::super::{
+        ConfigReadResult, ContainerEvent, ContainerExit, LifecycleStateMachine, SupervisorAction,
+    };
     use super::*;
 
     /// Builds an entry with three instances that are replaced one at a time, with a restart timeout of one
     /// second.
-    fn rolling(json: &str, silent: bool) -> Entry {
+    fn rolling_entry(json: &str, lacks_readiness_check: bool) -> DesiredProcessEntry {
         let mut entry = entry(json, 3);
         entry.max_unavailable = Some(1);
         for instance in &mut entry.instances {
-            (instance.silent, instance.waits, instance.restart_timeout) = (silent, true, 1000);
+            (
+                instance.lacks_readiness_check,
+                instance.reports_readiness,
+                instance.restart_timeout,
+            ) = (lacks_readiness_check, true, 1000);
         }
         entry
     }
 
     /// Starts a rolling update whose first new instance reports readiness at 10 s. Returns the state machine
     /// and its next actions.
-    fn begun(silent: bool) -> (Lifecycle, Vec<Action>) {
-        let mut lifecycle = running(rolling("a", silent));
+    fn start_rollout(lacks_readiness_check: bool) -> (LifecycleStateMachine, Vec<SupervisorAction>) {
+        let mut lifecycle = running_lifecycle(rolling_entry("a", lacks_readiness_check));
         assert!(lifecycle.tick(5000).is_empty());
-        let actions = lifecycle.configure(&said(Some(Reading::Good(rolling("b", silent)))), 10_000);
-        assert_eq!(actions, [Action::Stop("app/web.0".into())]);
-        lifecycle.handle("app/web.0", Event::Ended(End::FAILURE), 10_000);
-        lifecycle.handle("app/web.0", Event::Started(9), 10_000);
-        let next = lifecycle.handle("app/web.0", Event::Ready(true), 10_000);
+        let actions = lifecycle.configure(
+            &config_with(Some(ConfigReadResult::Good(rolling_entry(
+                "b",
+                lacks_readiness_check,
+            )))),
+            10_000,
+        );
+        assert_eq!(actions, [SupervisorAction::Stop("app/web.0".into())]);
+        lifecycle.handle(
+            "app/web.0",
+            ContainerEvent::Exited(ContainerExit::FAILURE),
+            10_000,
+        );
+        lifecycle.handle("app/web.0", ContainerEvent::Started(9), 10_000);
+        let next = lifecycle.handle("app/web.0", ContainerEvent::Ready(true), 10_000);
         (lifecycle, next)
     }
 
     #[test]
-    fn a_version_without_ready_takes_the_place_of_others_when_it_has_lived_for_a_while() {
-        let (_, next) = begun(false);
-        assert_eq!(next, [Action::Stop("app/web.1".into())]);
-        let (mut lifecycle, next) = begun(true);
+    fn instance_without_readiness_check_must_pass_probation() {
+        let (_, next) = start_rollout(false);
+        assert_eq!(next, [SupervisorAction::Stop("app/web.1".into())]);
+        let (mut lifecycle, next) = start_rollout(true);
         assert_eq!((next, lifecycle.deadline()), (vec![], Some(11_000)));
         assert!(lifecycle.clone().tick(10_999).is_empty());
-        assert_eq!(lifecycle.clone().tick(11_000), [Action::Stop("app/web.1".into())]);
+        assert_eq!(
+            lifecycle.clone().tick(11_000),
+            [SupervisorAction::Stop("app/web.1".into())]
+        );
         for n in 0..20 {
             let at = 10_500 + n * 1000;
-            lifecycle.handle("app/web.0", Event::Ended(End::FAILURE), at);
-            assert!(matches!(lifecycle.tick(at + 500)[..], [Action::Start(_)]), "{n}");
-            lifecycle.handle("app/web.0", Event::Started(10), at + 500);
-            assert_eq!(lifecycle.handle("app/web.0", Event::Ready(true), at + 500), []);
+            lifecycle.handle("app/web.0", ContainerEvent::Exited(ContainerExit::FAILURE), at);
+            assert!(
+                matches!(lifecycle.tick(at + 500)[..], [SupervisorAction::Start(_)]),
+                "{n}"
+            );
+            lifecycle.handle("app/web.0", ContainerEvent::Started(10), at + 500);
+            assert_eq!(
+                lifecycle.handle("app/web.0", ContainerEvent::Ready(true), at + 500),
+                []
+            );
         }
     }
 
     #[test]
-    fn who_says_that_it_is_ready_and_crashes_is_believed_once() {
+    fn instance_that_crashed_must_pass_probation_despite_readiness() {
         for in_place in [false, true] {
-            let (mut lifecycle, _) = begun(false);
-            lifecycle.handle("app/web.1", Event::Ended(End::FAILURE), 10_001);
-            lifecycle.handle("app/web.1", Event::Started(9), 10_100);
+            let (mut lifecycle, _) = start_rollout(false);
+            lifecycle.handle(
+                "app/web.1",
+                ContainerEvent::Exited(ContainerExit::FAILURE),
+                10_001,
+            );
+            lifecycle.handle("app/web.1", ContainerEvent::Started(9), 10_100);
             match in_place {
-                true => drop(lifecycle.handle("app/web.1", Event::Restarted(End::FAILURE), 10_200)),
+                true => drop(lifecycle.handle(
+                    "app/web.1",
+                    ContainerEvent::Restarted(ContainerExit::FAILURE),
+                    10_200,
+                )),
                 false => {
-                    lifecycle.handle("app/web.1", Event::Ended(End::FAILURE), 10_200);
+                    lifecycle.handle(
+                        "app/web.1",
+                        ContainerEvent::Exited(ContainerExit::FAILURE),
+                        10_200,
+                    );
                     lifecycle.tick(11_100);
-                    lifecycle.handle("app/web.1", Event::Started(10), 11_100);
+                    lifecycle.handle("app/web.1", ContainerEvent::Started(10), 11_100);
                 }
             }
-            assert_eq!(lifecycle.handle("app/web.1", Event::Ready(true), 11_200), []);
-            assert_eq!(lifecycle.tick(12_200), [Action::Stop("app/web.2".into())]);
+            assert_eq!(
+                lifecycle.handle("app/web.1", ContainerEvent::Ready(true), 11_200),
+                []
+            );
+            assert_eq!(
+                lifecycle.tick(12_200),
+                [SupervisorAction::Stop("app/web.2".into())]
+            );
         }
     }
 }

@@ -3,48 +3,52 @@
 use serde_derive::{Deserialize, Serialize};
 
 use super::backoff;
-use super::claims::{Behind, Claims};
-use super::desired::Instance;
-use super::past::Past;
-use crate::sys::fs::Identity;
+use super::claims::{BlockingContainer, ResourceClaims};
+use super::desired::DesiredInstance;
+use super::past::ExitHistory;
+use crate::sys::fs::FileIdentity;
 
 /// The supervisor's state for one instance index of an entry, whether or not its container is running.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Slot {
+pub struct InstanceSlot {
     /// The instance's lifecycle state.
-    pub state: State,
+    pub state: InstanceSlotState,
     /// The time of the last start, in milliseconds of the monotonic clock.
     #[serde(default)]
     pub started: Option<u64>,
     /// The number of consecutive rapid exits, which determines the restart backoff.
     #[serde(default)]
-    pub ends: u32,
+    #[serde(rename = "ends")]
+    pub rapid_exits: u32,
     /// The deadline for killing the container after a stop request, in milliseconds of the monotonic clock.
     #[serde(default)]
     pub kill_at: Option<u64>,
     /// The time until which a ready container must keep running to count as available, in milliseconds of the
     /// monotonic clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub proves: Option<u64>,
+    #[serde(rename = "proves")]
+    pub probation_end: Option<u64>,
     /// The identity of the running container's image, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub image: Option<Identity>,
+    pub image: Option<FileIdentity>,
     /// The directories and IP address that the container uses, or used before a pending restart. `None` if
     /// unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub claims: Option<Claims>,
+    pub claims: Option<ResourceClaims>,
     /// The container that must exit before this instance, whose start is due, can start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub behind: Option<Behind>,
+    #[serde(rename = "behind")]
+    pub blocked_by: Option<BlockingContainer>,
     /// The exits since the last configuration change.
-    #[serde(default, skip_serializing_if = "Past::is_empty")]
-    pub past: Past,
+    #[serde(default, skip_serializing_if = "ExitHistory::is_empty")]
+    #[serde(rename = "past")]
+    pub history: ExitHistory,
 }
 
 /// The lifecycle state of one container instance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum State {
+pub enum InstanceSlotState {
     /// No container is running, and a start is scheduled.
     Waiting {
         /// The scheduled start time, in milliseconds of the monotonic clock.
@@ -70,54 +74,54 @@ pub enum State {
     },
 }
 
-impl Slot {
+impl InstanceSlot {
     /// Creates a slot whose container is scheduled to start at `until`.
-    pub fn waiting(until: u64) -> Slot {
-        Slot {
-            state: State::Waiting { until },
+    pub fn waiting(until: u64) -> InstanceSlot {
+        InstanceSlot {
+            state: InstanceSlotState::Waiting { until },
             started: None,
-            ends: 0,
+            rapid_exits: 0,
             kill_at: None,
-            proves: None,
+            probation_end: None,
             image: None,
             claims: None,
-            behind: None,
-            past: Past::default(),
+            blocked_by: None,
+            history: ExitHistory::default(),
         }
     }
 
     /// Returns the JSON description of the container, or `None` if it is neither starting nor running.
     pub fn json(&self) -> Option<&str> {
         match &self.state {
-            State::Waiting { .. } => None,
-            State::Starting { json, .. } | State::Running { json, .. } => Some(json),
+            InstanceSlotState::Waiting { .. } => None,
+            InstanceSlotState::Starting { json, .. } | InstanceSlotState::Running { json, .. } => Some(json),
         }
     }
 
     /// Returns whether the container is alive with the configuration and image of `desired`.
-    pub fn is(&self, wanted: &Instance) -> bool {
-        self.json().is_some_and(|json| wanted.is(json, self.image))
+    pub fn matches(&self, desired: &DesiredInstance) -> bool {
+        self.json().is_some_and(|json| desired.matches(json, self.image))
     }
 
     /// Returns whether the container has been asked to stop and has not exited yet.
     pub fn is_stopping(&self) -> bool {
         match self.state {
-            State::Waiting { .. } => false,
-            State::Starting { stop, .. } | State::Running { stop, .. } => stop,
+            InstanceSlotState::Waiting { .. } => false,
+            InstanceSlotState::Starting { stop, .. } | InstanceSlotState::Running { stop, .. } => stop,
         }
     }
 
     /// Returns whether the instance counts as available in a rolling update: it is serving and past its
     /// probation, or it is a healthy worker.
     pub fn is_available(&self) -> bool {
-        self.proves.is_none() && self.serves() || self.is_healthy_worker()
+        self.probation_end.is_none() && self.is_serving() || self.is_healthy_worker()
     }
 
     /// Returns whether the container is ready and has not been asked to stop.
-    pub fn serves(&self) -> bool {
+    pub fn is_serving(&self) -> bool {
         matches!(
             self.state,
-            State::Running {
+            InstanceSlotState::Running {
                 ready: true,
                 stop: false,
                 ..
@@ -127,10 +131,12 @@ impl Slot {
 
     /// Marks the container as stopping. Returns `true` if the caller must send the stop request, because the
     /// container is alive and was not already stopping.
-    pub fn stop(&mut self) -> bool {
+    pub fn mark_stopping(&mut self) -> bool {
         match &mut self.state {
-            State::Waiting { .. } => false,
-            State::Starting { stop, .. } | State::Running { stop, .. } => !std::mem::replace(stop, true),
+            InstanceSlotState::Waiting { .. } => false,
+            InstanceSlotState::Starting { stop, .. } | InstanceSlotState::Running { stop, .. } => {
+                !std::mem::replace(stop, true)
+            }
         }
     }
 
@@ -138,13 +144,13 @@ impl Slot {
     /// set.
     ///
     /// Clears the kill deadline, because a stop request sent during setup must be repeated.
-    pub fn run(&mut self, pid: i32, waits: bool) {
+    pub fn mark_running(&mut self, pid: i32, reports_readiness: bool) {
         self.kill_at = None;
-        if let State::Starting { json, stop } = &mut self.state {
-            self.state = State::Running {
+        if let InstanceSlotState::Starting { json, stop } = &mut self.state {
+            self.state = InstanceSlotState::Running {
                 pid,
                 json: std::mem::take(json),
-                ready: !waits,
+                ready: !reports_readiness,
                 stop: *stop,
             };
         }
@@ -152,63 +158,69 @@ impl Slot {
 
     /// Records the result of the readiness check. A ready container counts as available after
     /// `probation_end`.
-    pub fn set_ready(&mut self, is: bool, proves: Option<u64>) {
-        if let State::Running { ready, .. } = &mut self.state {
-            *ready = is;
-            self.proves = if is { proves } else { None };
+    pub fn set_ready(&mut self, is_ready: bool, probation_end: Option<u64>) {
+        if let InstanceSlotState::Running { ready, .. } = &mut self.state {
+            *ready = is_ready;
+            self.probation_end = if is_ready { probation_end } else { None };
         }
     }
 
     /// Records that the main process exited and is restarting inside the same container.
-    pub fn restart(&mut self) {
+    pub fn record_in_place_restart(&mut self) {
         self.set_ready(false, None);
-        self.ends = self.ends.max(1);
+        self.rapid_exits = self.rapid_exits.max(1);
     }
 
     /// Resets the backoff, exit history and claims, so that the next start is treated as a new container.
-    pub fn forget(&mut self) {
-        (self.ends, self.past) = (0, Past::default());
-        self.claims = Some(Claims::default());
+    pub fn reset_history(&mut self) {
+        (self.rapid_exits, self.history) = (0, ExitHistory::default());
+        self.claims = Some(ResourceClaims::default());
     }
 
     /// Schedules the next start after the container has exited.
     ///
     /// Returns `true` if the exit was unrequested and the same configuration will restart. The restart then
     /// happens no earlier than `min_delay` milliseconds after the last start.
-    pub fn wait(&mut self, wanted: Option<&Instance>, now: u64, random: &mut u64, least: u64) -> bool {
-        let again = wanted.filter(|wanted| self.is(wanted) && !self.is_stopping());
-        let until = match again {
+    pub fn schedule_restart(
+        &mut self,
+        desired: Option<&DesiredInstance>,
+        now: u64,
+        random: &mut u64,
+        min_delay: u64,
+    ) -> bool {
+        let to_restart = desired.filter(|desired| self.matches(desired) && !self.is_stopping());
+        let until = match to_restart {
             Some(instance) => {
                 let started = self.started.unwrap_or(now);
-                self.throttle(instance, now, random)
-                    .max(started.saturating_add(least))
+                self.advance_backoff(instance, now, random)
+                    .max(started.saturating_add(min_delay))
             }
             None => {
-                self.forget();
+                self.reset_history();
                 now
             }
         };
-        self.state = State::Waiting { until };
-        (self.kill_at, self.proves) = (None, None);
-        again.is_some()
+        self.state = InstanceSlotState::Waiting { until };
+        (self.kill_at, self.probation_end) = (None, None);
+        to_restart.is_some()
     }
 
     /// Shortens a pending backoff to `restart-timeout`, because the operator may have fixed the cause before a reload. The backoff
     /// continues if the next start fails too.
-    pub fn skip_backoff(&mut self, instance: &Instance) {
-        if let (State::Waiting { until }, Some(started)) = (&mut self.state, self.started) {
-            let delay = instance.restart_timeout.max(super::LEAST_AFTER_FAILURE);
+    pub fn skip_backoff(&mut self, instance: &DesiredInstance) {
+        if let (InstanceSlotState::Waiting { until }, Some(started)) = (&mut self.state, self.started) {
+            let delay = instance.restart_timeout.max(super::MIN_START_RETRY_DELAY_MS);
             *until = started.saturating_add(delay).min(*until);
         }
     }
 
     /// Updates the backoff after an unrequested exit and returns the time of the next start.
-    fn throttle(&mut self, instance: &Instance, now: u64, random: &mut u64) -> u64 {
+    fn advance_backoff(&mut self, instance: &DesiredInstance, now: u64, random: &mut u64) -> u64 {
         let started = self.started.unwrap_or(now);
-        if backoff::lived_well(instance, now.saturating_sub(started)) {
-            self.ends = 0;
+        if backoff::resets_backoff(instance, now.saturating_sub(started)) {
+            self.rapid_exits = 0;
         }
-        self.ends = self.ends.saturating_add(1);
-        started.saturating_add(backoff::delay(instance, self.ends, random))
+        self.rapid_exits = self.rapid_exits.saturating_add(1);
+        started.saturating_add(backoff::delay(instance, self.rapid_exits, random))
     }
 }

@@ -12,112 +12,118 @@ use std::time::{Duration, Instant};
 
 use log::Level;
 
-use self::start::AFTER_FAULT;
+use self::start::AFTER_FAULT_ENV_VAR;
 pub use self::start::{check, start};
-use super::configuration::read::Configuration;
-use super::configuration::report::{self, Report};
-use super::configuration::{last_good, Read, Reader, Source};
-use super::containers::{Containers, Sign};
-use super::lifecycle::{Action, Event, Lifecycle};
-use super::metrics::Publisher;
-use super::options::{self, Loaded};
-use super::output_logs::OutputLogs;
-use super::takeover::handover::{State, STATE_FD};
-use crate::daemon::handover::{self, pass};
-use crate::daemon::journal::Journal;
+use super::configuration::read::LoadedNodeConfig;
+use super::configuration::report::{self, ReloadReport};
+use super::configuration::{last_good, BackgroundConfigLoader, ConfigLoadInputs, TimestampedConfig};
+use super::containers::{ContainerManager, ContainerPollEvent};
+use super::lifecycle::{ContainerEvent, LifecycleStateMachine, SupervisorAction};
+use super::metrics::SupervisorMetricsPublisher;
+use super::options::{self, LoadedMasterFile};
+use super::output_logs::LogMaintenance;
+use super::takeover::handover::{TreeHandoverState, STATE_FD};
+use crate::daemon::handover::{self, set_inheritable};
+use crate::daemon::journal::DaemonLogger;
 use crate::daemon::pid_file::PidFile;
-use crate::lithos::log::lines::Form;
+use crate::lithos::log::lines::OutputLineFormatter;
 use crate::lithos::log::renewal;
 use crate::lithos::{history, init};
-use crate::sys::poll::{self, Signals};
+use crate::sys::poll::{self, SignalReceiver};
 use crate::sys::process::{self, WaitOptions};
 use crate::sys::{crash, memory, monotonic};
 
 /// The state of the `lithos_tree` event loop.
 #[derive(Debug)]
-pub struct Supervisor {
+pub struct NodeSupervisor {
     /// The state machine that decides which containers to start and stop.
-    lifecycle: Lifecycle,
+    lifecycle: LifecycleStateMachine,
     /// The container manager that executes the state machine's actions.
-    containers: Containers,
+    containers: ContainerManager,
     /// The background loader for the configuration.
-    reader: Reader,
+    config_loader: BackgroundConfigLoader,
     /// The rotation and reopening of log files.
-    logs: OutputLogs,
+    logs: LogMaintenance,
     /// The writer of the metrics files.
-    publisher: Publisher,
-    loaded: Loaded,
+    publisher: SupervisorMetricsPublisher,
+    master_file: LoadedMasterFile,
     /// The path from which this executable was started.
     program: PathBuf,
     /// The locked PID file, which prevents a second supervisor from starting.
     pid_file: PidFile,
     /// The supervisor's own log.
-    journal: Journal,
+    journal: DaemonLogger,
     /// The source of incoming signals.
-    signals: Signals,
+    signals: SignalReceiver,
     /// Whether free memory should be released once the containers started by the last reload are ready.
-    settling: bool,
+    memory_release_pending: bool,
     /// Whether the shutdown is complete.
     finished: bool,
     /// The most recent signal that requested the shutdown.
-    asked: i32,
+    shutdown_signal: i32,
     /// Whether exited children may still be waiting to be reaped.
-    more_ended: bool,
+    has_unreaped_children: bool,
 }
 
 /// The maximum number of children reaped per loop iteration. Crashing services can exit faster than they are
 /// reaped, and signals must still be handled.
-const AT_ONCE: usize = 64;
+const MAX_REAPED_PER_ITERATION: usize = 64;
 
 /// The event source that woke up the supervisor's loop.
-enum Ready {
-    Container(String, Sign),
+enum SupervisorWakeup {
+    Container(String, ContainerPollEvent),
     Signal,
-    Reader,
+    ConfigLoader,
 }
 
-impl Supervisor {
+impl NodeSupervisor {
     /// Runs the event loop until the shutdown is complete. Returns the signal that requested the shutdown.
     pub fn run(&mut self) -> i32 {
         while !self.finished {
-            self.settle();
-            let happened = self.wait();
-            self.lifecycle.figures.turns += 1;
-            for ready in happened {
+            self.release_memory_when_idle();
+            let wakeups = self.wait_for_events();
+            self.lifecycle.counters.turns += 1;
+            for ready in wakeups {
                 match ready {
-                    Ready::Signal => self.take_signals(),
-                    Ready::Container(name, Sign::Said) => self.hear(&name),
-                    Ready::Container(name, Sign::Gone) => {
-                        let events = self.containers.gone(&name, None, &self.journal);
-                        self.tell(&name, events);
+                    SupervisorWakeup::Signal => self.handle_signals(),
+                    SupervisorWakeup::Container(name, ContainerPollEvent::Message) => {
+                        self.handle_messages(&name)
                     }
-                    Ready::Reader => {
-                        let read = self.reader.hear(&source(&self.loaded, &self.lifecycle));
-                        self.apply(read);
+                    SupervisorWakeup::Container(name, ContainerPollEvent::Exited) => {
+                        let events = self.containers.handle_exit(&name, None, &self.journal);
+                        self.dispatch_events(&name, events);
+                    }
+                    SupervisorWakeup::ConfigLoader => {
+                        let read = self
+                            .config_loader
+                            .read_output(&config_load_inputs(&self.master_file, &self.lifecycle));
+                        self.apply_config(read);
                     }
                 }
             }
-            self.look();
+            self.run_periodic_tasks();
         }
-        self.asked
+        self.shutdown_signal
     }
 
     /// Runs the timer-driven tasks and publishes the metrics. Called after every loop iteration.
-    fn look(&mut self) {
+    fn run_periodic_tasks(&mut self) {
         let now = monotonic::millis();
-        if self.reader.deadline().is_some_and(|until| until <= now) {
-            let read = self.reader.skip(&source(&self.loaded, &self.lifecycle));
-            self.apply(read);
+        if self.config_loader.deadline().is_some_and(|until| until <= now) {
+            let read = self
+                .config_loader
+                .skip_hung_sandbox(&config_load_inputs(&self.master_file, &self.lifecycle));
+            self.apply_config(read);
         }
-        for (name, event) in self.containers.awaited(now, &self.journal) {
-            self.tell(&name, vec![event]);
+        for (name, event) in self.containers.poll_adopted_readiness(now, &self.journal) {
+            self.dispatch_events(&name, vec![event]);
         }
         let actions = self.lifecycle.tick(monotonic::millis());
-        self.act(actions);
+        self.execute_actions(actions);
         self.log_start_failures();
         self.logs
-            .look(&self.containers, &self.loaded.master, &self.journal);
-        self.publish();
+            .run_due_tasks(&self.containers, &self.master_file.master, &self.journal);
+        self.publish_metrics();
     }
 
     /// Copies the reason for each failed start to the container's output log, where users and verwalter look for it.
@@ -125,33 +131,33 @@ impl Supervisor {
         for (name, reason) in self.containers.take_start_failures() {
             let Some(log) = self
                 .lifecycle
-                .wanted(&name)
+                .desired_instance(&name)
                 .and_then(|wanted| wanted.output_log.as_ref())
             else {
                 continue;
             };
             let text = format!("Cannot start {name:?}: {}", reason.replace('\n', "; "));
-            let form = Form {
+            let form = OutputLineFormatter {
                 format: log.format,
                 name,
             };
             let marker = form.marker(&form.timestamp(), &text);
-            let path = self.loaded.master.stdio_log_dir.join(&log.name);
+            let path = self.master_file.master.stdio_log_dir.join(&log.name);
             // Ignore write errors, because the supervisor's own log already contains the reason.
-            let _ = renewal::append(&path).and_then(|mut file| file.write_all(&marker));
+            let _ = renewal::open_for_append(&path).and_then(|mut file| file.write_all(&marker));
         }
     }
 
     /// Blocks until a descriptor is readable or the next deadline passes.
-    fn wait(&mut self) -> Vec<Ready> {
+    fn wait_for_events(&mut self) -> Vec<SupervisorWakeup> {
         let mut fds = vec![self.signals.fd()];
-        fds.extend(self.reader.fd());
-        let before = fds.len();
-        let (mut names, mut signs) = (Vec::new(), Vec::new());
-        for (fd, name, sign) in self.containers.signs() {
+        fds.extend(self.config_loader.fd());
+        let first_container_fd = fds.len();
+        let (mut names, mut poll_events) = (Vec::new(), Vec::new());
+        for (fd, name, poll_event) in self.containers.poll_fds() {
             fds.push(fd);
             names.push(name);
-            signs.push(sign);
+            poll_events.push(poll_event);
         }
         // This descriptor only wakes the loop. The logs are checked after every iteration.
         fds.extend(self.logs.fd());
@@ -164,30 +170,38 @@ impl Supervisor {
                 ));
                 // Sleep to avoid a busy loop if the error persists.
                 std::thread::sleep(Duration::from_millis(100));
-                return vec![Ready::Signal];
+                return vec![SupervisorWakeup::Signal];
             }
         };
-        let of_containers = names.iter().zip(signs).zip(ready.iter().skip(before));
-        let ready_ones = of_containers.filter(|(_, ready)| **ready);
-        let mut happened: Vec<(Sign, Ready)> = ready_ones
-            .map(|((name, sign), _)| (sign, Ready::Container(name.to_string(), sign)))
+        let container_results = names
+            .iter()
+            .zip(poll_events)
+            .zip(ready.iter().skip(first_container_fd));
+        let readable = container_results.filter(|(_, ready)| **ready);
+        let mut wakeups: Vec<(ContainerPollEvent, SupervisorWakeup)> = readable
+            .map(|((name, poll_event), _)| {
+                (
+                    poll_event,
+                    SupervisorWakeup::Container(name.to_string(), poll_event),
+                )
+            })
             .collect();
         // Handle messages before exits and signals, so that a container's last messages are not lost.
-        happened.sort_by_key(|(sign, _)| *sign);
-        let mut happened: Vec<Ready> = happened.into_iter().map(|(_, ready)| ready).collect();
-        if before == 2 && ready.get(1) == Some(&true) {
-            happened.push(Ready::Reader);
+        wakeups.sort_by_key(|(poll_event, _)| *poll_event);
+        let mut wakeups: Vec<SupervisorWakeup> = wakeups.into_iter().map(|(_, ready)| ready).collect();
+        if first_container_fd == 2 && ready.get(1) == Some(&true) {
+            wakeups.push(SupervisorWakeup::ConfigLoader);
         }
-        if ready.first() == Some(&true) || self.more_ended {
-            happened.push(Ready::Signal);
+        if ready.first() == Some(&true) || self.has_unreaped_children {
+            wakeups.push(SupervisorWakeup::Signal);
         }
-        happened
+        wakeups
     }
 
     fn deadline(&self) -> Option<Instant> {
         let due = [
             self.lifecycle.deadline(),
-            self.reader.deadline(),
+            self.config_loader.deadline(),
             self.containers.deadline(),
         ];
         let due = due.into_iter().flatten().min().and_then(|at| {
@@ -196,24 +210,24 @@ impl Supervisor {
             // the deadline.
             Instant::now().checked_add(Duration::from_millis(left + 1))
         });
-        let at_once = self.more_ended.then(Instant::now);
+        let at_once = self.has_unreaped_children.then(Instant::now);
         due.into_iter().chain(self.logs.deadline()).chain(at_once).min()
     }
 
-    fn take_signals(&mut self) {
+    fn handle_signals(&mut self) {
         let signals = self.signals.drain().unwrap_or_default();
         self.reap();
         for signal in &signals {
-            if init::ends(*signal) {
-                self.asked = *signal;
+            if init::is_shutdown_signal(*signal) {
+                self.shutdown_signal = *signal;
                 self.journal.info("Stopping all containers");
                 let actions = self.lifecycle.terminate(monotonic::millis());
-                self.act(actions);
+                self.execute_actions(actions);
             }
         }
         let reload = [libc::SIGHUP, libc::SIGQUIT, libc::SIGUSR1, libc::SIGUSR2];
-        let asks = |signal: &i32| reload.contains(signal) && !init::ends(*signal);
-        if signals.iter().any(asks) {
+        let requests_reload = |signal: &i32| reload.contains(signal) && !init::is_shutdown_signal(*signal);
+        if signals.iter().any(requests_reload) {
             match self.lifecycle.is_stopping() {
                 true => self
                     .journal
@@ -229,126 +243,134 @@ impl Supervisor {
             nohang: true,
             ..WaitOptions::default()
         };
-        self.more_ended = false;
-        for _ in 0..AT_ONCE {
+        self.has_unreaped_children = false;
+        for _ in 0..MAX_REAPED_PER_ITERATION {
             let Ok(Some((pid, status))) = process::wait(None, nohang) else {
                 return;
             };
-            if self.child_ended(pid, status) || self.helper_ended(pid) {
+            if self.handle_container_exit(pid, status) || self.handle_helper_exit(pid) {
                 continue;
             }
             // A container can exit before the message with its init PID has been read.
             for name in self.containers.starting() {
-                self.hear(&name);
+                self.handle_messages(&name);
             }
-            if !self.child_ended(pid, status) {
-                self.journal.info(&init::reaped(pid, status));
+            if !self.handle_container_exit(pid, status) {
+                self.journal.info(&init::orphan_exit_message(pid, status));
             }
         }
-        self.more_ended = true;
+        self.has_unreaped_children = true;
     }
 
     /// Handles the exit of the child process `pid`. Returns `false` if it belongs to no container.
-    fn child_ended(&mut self, pid: i32, status: process::Status) -> bool {
-        let ended = self.containers.child_ended(pid, status, &self.journal);
+    fn handle_container_exit(&mut self, pid: i32, status: process::ChildWaitStatus) -> bool {
+        let ended = self.containers.handle_child_exit(pid, status, &self.journal);
         let is_known = ended.is_some();
         if let Some((name, events)) = ended {
-            self.tell(&name, events);
+            self.dispatch_events(&name, events);
         }
         is_known
     }
 
     /// Handles the exit of the child process `pid`. Returns `false` if it is not a helper process.
-    fn helper_ended(&mut self, pid: i32) -> bool {
-        self.reader.is(pid)
-            || self.containers.remover_ended(pid)
+    fn handle_helper_exit(&mut self, pid: i32) -> bool {
+        self.config_loader.is_helper(pid)
+            || self.containers.handle_remover_exit(pid)
             || self
                 .logs
-                .helper_ended(pid, &self.loaded.master, &mut self.journal)
+                .handle_helper_exit(pid, &self.master_file.master, &mut self.journal)
     }
 
-    fn hear(&mut self, name: &str) {
-        let events = self.containers.hear(name, &self.journal);
-        self.tell(name, events);
+    fn handle_messages(&mut self, name: &str) {
+        let events = self.containers.read_messages(name, &self.journal);
+        self.dispatch_events(name, events);
     }
 
     /// Passes a container's events to the state machine and executes the resulting actions.
-    fn tell(&mut self, name: &str, events: Vec<Event>) {
+    fn dispatch_events(&mut self, name: &str, events: Vec<ContainerEvent>) {
         for event in events {
-            if let Event::Started(pid) = event {
-                self.record(name, pid);
+            if let ContainerEvent::Started(pid) = event {
+                self.write_record(name, pid);
                 let origin = self.containers.origin(name);
                 self.lifecycle
-                    .made_from(name, origin.and_then(|origin| origin.image));
+                    .record_image(name, origin.and_then(|origin| origin.image));
             }
             let actions = self.lifecycle.handle(name, event, monotonic::millis());
-            self.act(actions);
+            self.execute_actions(actions);
         }
     }
 
     /// Writes the on-disk record of a container that has started.
-    fn record(&self, name: &str, pid: i32) {
-        if let Some(state) = self.lifecycle.live(name) {
-            self.containers.record(name, pid, state, &self.journal);
+    fn write_record(&self, name: &str, pid: i32) {
+        if let Some(state) = self.lifecycle.live_container(name) {
+            self.containers.write_record(name, pid, state, &self.journal);
         }
     }
 
     /// Executes the state machine's actions, including any follow-up actions that they cause.
-    fn act(&mut self, actions: Vec<Action>) {
+    fn execute_actions(&mut self, actions: Vec<SupervisorAction>) {
         let mut queue = VecDeque::from(actions);
         while let Some(action) = queue.pop_front() {
             let now = monotonic::millis();
             match action {
-                Action::Start(instance) => {
+                SupervisorAction::Start(instance) => {
                     let others = match instance.ports.is_empty() {
                         true => Vec::new(),
-                        false => self.lifecycle.in_use().collect(),
+                        false => self.lifecycle.socket_users().collect(),
                     };
                     if let Some(failed) = self.containers.start(&instance, &others, &self.journal) {
                         queue.extend(self.lifecycle.handle(&instance.name, failed, now));
                     }
                 }
-                Action::Wait { instance, behind } => self.containers.wait(&instance, &behind, &self.journal),
-                Action::Stop(name) => {
+                SupervisorAction::Wait {
+                    instance,
+                    blocker: behind,
+                } => self.containers.defer_start(&instance, &behind, &self.journal),
+                SupervisorAction::Stop(name) => {
                     if let Some(time) = self.containers.stop(&name, &self.journal) {
-                        self.lifecycle.told(&name, time, now);
+                        self.lifecycle.record_stop_request(&name, time, now);
                     }
                 }
-                Action::Kill(name) => {
+                SupervisorAction::Kill(name) => {
                     if let Some(left) = self.containers.kill(&name, now, &self.journal) {
-                        self.lifecycle.told(&name, left, now);
+                        self.lifecycle.record_stop_request(&name, left, now);
                     }
                 }
-                Action::Clean { name, for_good } => self.containers.clean(&name, for_good, &self.journal),
-                Action::Finish => self.finished = true,
+                SupervisorAction::Clean {
+                    name,
+                    permanently: for_good,
+                } => self.containers.clean(&name, for_good, &self.journal),
+                SupervisorAction::Finish => self.finished = true,
             }
         }
-        self.containers.keep_sockets(self.lifecycle.in_use());
+        self.containers.keep_sockets(self.lifecycle.socket_users());
     }
 
     /// Starts loading the configuration, which is applied once it is complete.
-    fn configure(&mut self) {
-        let read = self.reader.begin(&source(&self.loaded, &self.lifecycle));
-        self.apply(read);
+    fn start_config_load(&mut self) {
+        let read = self
+            .config_loader
+            .start(&config_load_inputs(&self.master_file, &self.lifecycle));
+        self.apply_config(read);
     }
 
     /// Applies a loaded configuration. Does nothing if `read` is `None`, which means that loading is still in
     /// progress.
-    fn apply(&mut self, read: Option<Read>) {
+    fn apply_config(&mut self, read: Option<TimestampedConfig>) {
         let Some((read, begun)) = read else { return };
-        self.settling = true;
+        self.memory_release_pending = true;
         for problem in &read.problems {
             self.journal.error(&format!("configuration: {problem}"));
         }
-        for remark in &read.remarks {
-            self.journal.warn(&format!("configuration: {remark}"));
+        for warning in &read.warnings {
+            self.journal.warn(&format!("configuration: {warning}"));
         }
-        self.lifecycle.figures.sandboxes = read.sandboxes as u64;
+        self.lifecycle.counters.sandboxes = read.sandboxes as u64;
         self.write_history(&read);
-        let runtime = &self.loaded.master.runtime_dir;
-        let (rules, e) = last_good::rotation(runtime, read.rotated, &read.readings);
+        let runtime = &self.master_file.master.runtime_dir;
+        let (rules, e) = last_good::merge_rotation_rules(runtime, read.rotation_rules, &read.readings);
         e.iter().for_each(|e| self.journal.warn(e));
-        self.logs.set(rules, &self.loaded.master);
+        self.logs.configure(rules, &self.master_file.master);
         let actions = self.lifecycle.configure(&read.readings, monotonic::millis());
         if let Err(e) = last_good::write(runtime, &self.lifecycle) {
             self.journal.error(&format!(
@@ -358,13 +380,13 @@ impl Supervisor {
             ));
         }
         // `lithos_switch --wait` reads the instance states as soon as it sees the report.
-        self.publish();
-        self.answer(&report::of(&read.readings, begun));
-        self.act(actions);
+        self.publish_metrics();
+        self.write_reload_report(&report::from_read_results(&read.readings, begun));
+        self.execute_actions(actions);
     }
 
-    fn write_history(&self, read: &Configuration) {
-        let Some(dir) = &self.loaded.master.config_log_dir else {
+    fn write_history(&self, read: &LoadedNodeConfig) {
+        let Some(dir) = &self.master_file.master.config_log_dir else {
             return;
         };
         for (sandbox, line) in &read.history {
@@ -379,8 +401,8 @@ impl Supervisor {
     }
 
     /// Writes the reload report that `lithos_switch` and `lithos_tree --reload` wait for.
-    fn answer(&self, answer: &Report) {
-        if let Err(e) = report::write(&self.loaded.master.runtime_dir, answer) {
+    fn write_reload_report(&self, write_reload_report: &ReloadReport) {
+        if let Err(e) = report::write(&self.master_file.master.runtime_dir, write_reload_report) {
             self.journal.warn(&format!(
                 "cannot report the result of this reload to lithos switch: {e}; that command may \
                      time out, so check free space and permissions in runtime-dir"
@@ -396,62 +418,64 @@ impl Supervisor {
     fn reload(&mut self) {
         // Check the new program's prerequisites now, while the reload can still be aborted.
         let usable = |(master, text)| options::make_directories(&master).map(|_| text);
-        match options::read_master(&self.loaded.path).and_then(usable) {
-            Ok(text) => self.loaded.text = text,
+        match options::read_master(&self.master_file.path).and_then(usable) {
+            Ok(text) => self.master_file.text = text,
             Err(e) => {
-                let why = format!("cannot reload, nothing was changed: {e}");
-                self.journal.error(&why);
-                return self.answer(&Report {
-                    begun: monotonic::millis(),
-                    problems: BTreeMap::from([(String::new(), vec![why])]),
+                let reason = format!("cannot reload, nothing was changed: {e}");
+                self.journal.error(&reason);
+                return self.write_reload_report(&ReloadReport {
+                    started_at: monotonic::millis(),
+                    problems: BTreeMap::from([(String::new(), vec![reason])]),
                 });
             }
         }
-        self.reader.end();
-        let why = self.replace_program();
-        self.pass(false);
+        self.config_loader.cancel();
+        let reason = self.replace_program();
+        self.prepare_handover(false);
         self.journal.error(&format!(
-            "cannot execute {}: {why}; the old lithos_tree keeps running with the new configuration",
+            "cannot execute {}: {reason}; the old lithos_tree keeps running with the new configuration",
             self.program.display()
         ));
-        self.configure();
+        self.start_config_load();
     }
 
     /// Re-executes the supervisor. Returns only on failure, with the reason.
     fn replace_program(&self) -> String {
-        let Some(state) = self.pass(true) else {
+        let Some(state) = self.prepare_handover(true) else {
             return "cannot pass the PID file lock to the new program".into();
         };
-        let _ = crash::hold(true);
+        let _ = crash::set_fatal_signals_blocked(true);
         let name = c"lithos_tree state";
-        let why = handover::replace(&self.program, STATE_FD, name, &state, &[AFTER_FAULT]);
-        let _ = crash::hold(false);
-        why
+        let reason = handover::reexec(&self.program, STATE_FD, name, &state, &[AFTER_FAULT_ENV_VAR]);
+        let _ = crash::set_fatal_signals_blocked(false);
+        reason
     }
 
     /// Sets whether the supervisor's descriptors survive `exec`, and returns the state for the new program.
-    fn pass(&self, on: bool) -> Option<State> {
-        let (lives, sockets) = self.containers.pass(on);
-        Some(State {
+    fn prepare_handover(&self, inheritable: bool) -> Option<TreeHandoverState> {
+        let (lives, sockets) = self.containers.prepare_handover(inheritable);
+        Some(TreeHandoverState {
             pid: std::process::id(),
-            master: self.loaded.path.clone(),
-            master_text: self.loaded.text.clone(),
+            master: self.master_file.path.clone(),
+            master_text: self.master_file.text.clone(),
             lifecycle: self.lifecycle.clone(),
-            lives,
+            containers: lives,
             sockets,
-            log_watch: self.logs.growth.pass(on),
+            log_watch: self.logs.growth.set_inheritable(inheritable),
             standbys: BTreeMap::new(),
-            pid_file: pass(self.pid_file.fd(), on)?,
+            pid_file: set_inheritable(self.pid_file.fd(), inheritable)?,
         })
     }
 
     /// Returns the memory used for loading the configuration to the system once all containers have started.
-    fn settle(&mut self) {
-        let is_quiet = || self.reader.is_idle() && self.containers.are_made() && self.lifecycle.is_settled();
-        if self.settling && is_quiet() {
-            self.settling = false;
-            if let Err(e) = memory::give_back() {
-                self.journal.say(
+    fn release_memory_when_idle(&mut self) {
+        let is_quiet = || {
+            self.config_loader.is_idle() && self.containers.is_setup_finished() && self.lifecycle.is_settled()
+        };
+        if self.memory_release_pending && is_quiet() {
+            self.memory_release_pending = false;
+            if let Err(e) = memory::release_unused() {
+                self.journal.log(
                     Level::Debug,
                     &format!("cannot return free memory to the system: {e}"),
                 );
@@ -459,11 +483,11 @@ impl Supervisor {
         }
     }
 
-    fn publish(&mut self) {
-        self.lifecycle.figures.queue = self.lifecycle.queue() as u64;
+    fn publish_metrics(&mut self) {
+        self.lifecycle.counters.queue = self.lifecycle.delayed_start_count() as u64;
         let published = self.publisher.publish(
-            &self.lifecycle.figures,
-            self.lifecycle.fares(),
+            &self.lifecycle.counters,
+            self.lifecycle.instance_statuses(),
             monotonic::millis(),
         );
         if let Err(e) = published {
@@ -472,17 +496,20 @@ impl Supervisor {
     }
 
     /// Stops the configuration loader and deletes the metrics files after a completed shutdown.
-    pub fn leave(&mut self) {
-        self.reader.end();
+    pub fn clean_up(&mut self) {
+        self.config_loader.cancel();
         self.publisher.remove();
     }
 }
 
 /// Returns the master file and the active entries as inputs for loading the configuration.
-fn source<'a>(loaded: &'a Loaded, lifecycle: &'a Lifecycle) -> Source<'a> {
-    Source {
+fn config_load_inputs<'a>(
+    loaded: &'a LoadedMasterFile,
+    lifecycle: &'a LifecycleStateMachine,
+) -> ConfigLoadInputs<'a> {
+    ConfigLoadInputs {
         master: &loaded.master,
         path: &loaded.path,
-        in_force: lifecycle.last_good(),
+        active_entries: lifecycle.last_good(),
     }
 }

@@ -4,35 +4,35 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::Supervisor;
-use crate::cli::Parsed;
+use super::NodeSupervisor;
+use crate::cli::ParsedArgs;
 use crate::daemon::handover::claim;
-use crate::daemon::journal::Journal;
+use crate::daemon::journal::DaemonLogger;
 use crate::daemon::pid_file::PidFile;
 use crate::daemon::{metric_files, program};
-use crate::lithos::config::Master;
+use crate::lithos::config::MasterConfig;
 use crate::lithos::policy;
-use crate::lithos::running::{KNOT, TREE};
-use crate::lithos::tree::configuration::read::Configuration;
-use crate::lithos::tree::configuration::Reader;
-use crate::lithos::tree::containers::launcher::Launcher;
-use crate::lithos::tree::containers::leftovers::Leftovers;
-use crate::lithos::tree::containers::records::Records;
-use crate::lithos::tree::containers::Containers;
-use crate::lithos::tree::lifecycle::Lifecycle;
-use crate::lithos::tree::metrics::{self, Publisher};
-use crate::lithos::tree::options::{self, Opt};
-use crate::lithos::tree::output_logs::OutputLogs;
+use crate::lithos::running::{KNOT_PROCESS_NAME, TREE_PROCESS_NAME};
+use crate::lithos::tree::configuration::read::LoadedNodeConfig;
+use crate::lithos::tree::configuration::BackgroundConfigLoader;
+use crate::lithos::tree::containers::launcher::KnotLauncher;
+use crate::lithos::tree::containers::leftovers::ContainerCleaner;
+use crate::lithos::tree::containers::records::ContainerRecordStore;
+use crate::lithos::tree::containers::ContainerManager;
+use crate::lithos::tree::lifecycle::LifecycleStateMachine;
+use crate::lithos::tree::metrics::{self, SupervisorMetricsPublisher};
+use crate::lithos::tree::options::{self, TreeOption};
+use crate::lithos::tree::output_logs::LogMaintenance;
 use crate::lithos::tree::takeover;
-use crate::lithos::tree::takeover::handover::{self, State};
+use crate::lithos::tree::takeover::handover::{self, TreeHandoverState};
 use crate::lithos::{init, log};
-use crate::sys::cgroup::{Cgroups, Options};
-use crate::sys::poll::Signals;
+use crate::sys::cgroup::{CgroupManager, CgroupOptions};
+use crate::sys::poll::SignalReceiver;
 use crate::sys::process::{self, close_from};
 use crate::sys::{crash, monotonic};
 
 /// The signals that the event loop handles.
-const SIGNALS: [i32; 8] = [
+const HANDLED_SIGNALS: [i32; 8] = [
     libc::SIGCHLD,
     libc::SIGTERM,
     libc::SIGINT,
@@ -44,17 +44,17 @@ const SIGNALS: [i32; 8] = [
 ];
 
 /// The maximum time that removing one container's state directory may block the event loop.
-const PATIENCE: Duration = Duration::from_millis(20);
+const STATE_REMOVAL_TIME_LIMIT: Duration = Duration::from_millis(20);
 /// The environment variable that indicates that the previous program crashed.
-pub const AFTER_FAULT: &str = "LITHOS_AFTER_FAULT";
+pub const AFTER_FAULT_ENV_VAR: &str = "LITHOS_AFTER_FAULT";
 
 /// The exit code and message of an error that prevents the supervisor from starting.
-pub type Fatal = (i32, String);
+pub type FatalStartupError = (i32, String);
 
 /// Initializes this process as the node's supervisor and takes over any running containers.
-pub fn start(parsed: &Parsed<Opt>) -> Result<Supervisor, Fatal> {
+pub fn start(parsed: &ParsedArgs<TreeOption>) -> Result<NodeSupervisor, FatalStartupError> {
     let fatal = |text: String| (1, text);
-    let (state, remark) = match handover::receive() {
+    let (state, handover_error) = match handover::receive() {
         Ok(state) => (state, None),
         Err(e) => (None, Some(e)),
     };
@@ -68,7 +68,7 @@ pub fn start(parsed: &Parsed<Opt>) -> Result<Supervisor, Fatal> {
             ))
         })?;
     }
-    let signals = Signals::with_hangup(&SIGNALS).map_err(|e| {
+    let signals = SignalReceiver::with_hangup(&HANDLED_SIGNALS).map_err(|e| {
         fatal(format!(
             "cannot set up signal handling: {e}; check the limits on open files and memory"
         ))
@@ -77,75 +77,75 @@ pub fn start(parsed: &Parsed<Opt>) -> Result<Supervisor, Fatal> {
         return Err(fatal("lithos_tree must be run as root".into()));
     }
     // When the supervisor runs as PID 1, `/proc` is not mounted until this call.
-    let begun = if init::is_first() {
-        init::begin()
+    let init_warnings = if init::is_pid1() {
+        init::set_up()
     } else {
         Vec::new()
     };
-    let program = program::own().map_err(fatal)?;
+    let program = program::current_path().map_err(fatal)?;
     recover_from_faults(&program).map_err(|e| {
         fatal(format!(
             "cannot set up signal handling: {e}; check the limits on open files and memory"
         ))
     })?;
     let loaded = options::load(parsed, state.as_ref()).map_err(fatal)?;
-    let missing = require(&loaded.master, state.is_some())?;
+    let missing = ensure_prerequisites(&loaded.master, state.is_some())?;
     // Use the environment variable to distinguish a reload from a first start, because the handover state may
     // be unreadable.
     let is_first = std::env::var_os(handover::STATE_FD).is_none();
     let metrics = loaded.master.runtime_dir.join("metrics");
-    let metrics = metric_files::place(&program, &metrics, is_first);
-    let journal = journal(&loaded.master, parsed);
-    let pid_file = pid_file(&loaded.master, state.as_ref()).map_err(fatal)?;
-    begun.iter().for_each(|remark| journal.warn(remark));
+    let metrics = metric_files::resolve_base_path(&program, &metrics, is_first);
+    let journal = open_journal(&loaded.master, parsed);
+    let pid_file = acquire_pid_file(&loaded.master, state.as_ref()).map_err(fatal)?;
+    init_warnings.iter().for_each(|warning| journal.warn(warning));
     if let Err(e) = log::umask::publish(&loaded.master.runtime_dir) {
         journal.error(&format!(
             "cannot save the log umask for lithos cmd: {e}; log files that lithos cmd creates may get \
              different permissions, so check free space and permissions in runtime-dir"
         ));
     }
-    let problems = remark.iter().chain(&missing);
+    let problems = handover_error.iter().chain(&missing);
     problems.for_each(|problem| journal.error(problem));
-    let leftovers = Leftovers {
+    let cleaner = ContainerCleaner {
         state: loaded.master.state_dir(),
-        cgroups: cgroups(&loaded.master, state.is_some(), &journal).map_err(fatal)?,
-        patience: Some(PATIENCE),
+        cgroups: set_up_cgroups(&loaded.master, state.is_some(), &journal).map_err(fatal)?,
+        removal_time_limit: Some(STATE_REMOVAL_TIME_LIMIT),
         removers: Vec::new(),
     };
-    let launcher = launcher(parsed, program.with_file_name(KNOT), &loaded.path);
-    let records = Records::new(&loaded.master.runtime_dir);
+    let launcher = build_launcher(parsed, program.with_file_name(KNOT_PROCESS_NAME), &loaded.path);
+    let records = ContainerRecordStore::new(&loaded.master.runtime_dir);
     raise_descriptor_limit();
-    let mut supervisor = Supervisor {
-        lifecycle: Lifecycle::new(u64::from(std::process::id()) ^ monotonic::millis()),
-        containers: Containers::new(launcher, records, leftovers),
-        reader: Reader::default(),
-        logs: OutputLogs::default(),
-        publisher: Publisher::new(metrics),
-        loaded,
+    let mut supervisor = NodeSupervisor {
+        lifecycle: LifecycleStateMachine::new(u64::from(std::process::id()) ^ monotonic::millis()),
+        containers: ContainerManager::new(launcher, records, cleaner),
+        config_loader: BackgroundConfigLoader::default(),
+        logs: LogMaintenance::default(),
+        publisher: SupervisorMetricsPublisher::new(metrics),
+        master_file: loaded,
         program,
         pid_file,
         journal,
         signals,
-        settling: true,
+        memory_release_pending: true,
         finished: false,
-        asked: libc::SIGPWR,
-        more_ended: false,
+        shutdown_signal: libc::SIGPWR,
+        has_unreaped_children: false,
     };
     supervisor.take_over(state);
     Ok(supervisor)
 }
 
 /// Implements `--check`. Sandboxes are not checked, because a broken sandbox must not keep the others from starting.
-pub fn check(parsed: &Parsed<Opt>) -> Result<(), Fatal> {
+pub fn check(parsed: &ParsedArgs<TreeOption>) -> Result<(), FatalStartupError> {
     let loaded = options::load(parsed, None).map_err(|text| (1, text))?;
-    require(&loaded.master, false).map(drop)
+    ensure_prerequisites(&loaded.master, false).map(drop)
 }
 
 /// Creates the required directories and checks that `devfs-dir` and `lithos_knot` exist.
 ///
 /// A reload cannot be undone, so after a reload failures are returned as messages for the log. The missing
 /// item may reappear before it is needed.
-fn require(master: &Master, reloaded: bool) -> Result<Vec<String>, Fatal> {
+fn ensure_prerequisites(master: &MasterConfig, reloaded: bool) -> Result<Vec<String>, FatalStartupError> {
     if !master.devfs_dir.is_dir() && !reloaded {
         let dir = master.devfs_dir.display();
         return Err((
@@ -154,12 +154,12 @@ fn require(master: &Master, reloaded: bool) -> Result<Vec<String>, Fatal> {
         ));
     }
     let mut missing = Vec::new();
-    for (code, done) in [
+    for (code, result) in [
         (1, options::make_directories(master)),
-        (127, program::sibling(KNOT).map(|_| Vec::new())),
+        (127, program::sibling(KNOT_PROCESS_NAME).map(|_| Vec::new())),
     ] {
-        match done {
-            Ok(remarks) => missing.extend(remarks),
+        match result {
+            Ok(warnings) => missing.extend(warnings),
             Err(e) if reloaded => missing.push(e),
             Err(e) => return Err((code, e)),
         }
@@ -169,9 +169,10 @@ fn require(master: &Master, reloaded: bool) -> Result<Vec<String>, Fatal> {
 
 fn recover_from_faults(program: &Path) -> std::io::Result<()> {
     let argv: Vec<_> = std::env::args_os().collect();
-    let kept = std::env::vars_os().filter(|(name, _)| name != handover::STATE_FD && name != AFTER_FAULT);
-    let env: Vec<_> = kept
-        .chain([(AFTER_FAULT.into(), "1".into())])
+    let inherited =
+        std::env::vars_os().filter(|(name, _)| name != handover::STATE_FD && name != AFTER_FAULT_ENV_VAR);
+    let env: Vec<_> = inherited
+        .chain([(AFTER_FAULT_ENV_VAR.into(), "1".into())])
         .map(|(mut name, value)| {
             name.push("=");
             name.push(value);
@@ -183,58 +184,63 @@ fn recover_from_faults(program: &Path) -> std::io::Result<()> {
 
 /// Opens the supervisor's log. Falls back to standard error if that fails, for example on a full or read-only
 /// disk.
-fn journal(master: &Master, parsed: &Parsed<Opt>) -> Journal {
+fn open_journal(master: &MasterConfig, parsed: &ParsedArgs<TreeOption>) -> DaemonLogger {
     let path = master.log_file();
-    let level = parsed.last(Opt::LogLevel).unwrap_or(&master.log_level);
-    let opened = log::umask::with(|| Journal::open(&path, level, parsed.has(Opt::LogStderr)));
+    let level = parsed.last(TreeOption::LogLevel).unwrap_or(&master.log_level);
+    let opened =
+        log::umask::with_log_umask(|| DaemonLogger::open(&path, level, parsed.has(TreeOption::LogStderr)));
     let journal = opened.unwrap_or_else(|e| {
-        let journal = Journal::stderr(level, true);
+        let journal = DaemonLogger::stderr(level, true);
         journal.error(&format!("cannot open log {}: {e}", path.display()));
         journal
     });
     journal.with_syslog(log::syslog(master, &format!("[{}]", std::process::id())))
 }
 
-fn pid_file(master: &Master, state: Option<&State>) -> Result<PidFile, String> {
+fn acquire_pid_file(master: &MasterConfig, state: Option<&TreeHandoverState>) -> Result<PidFile, String> {
     let path = master.runtime_dir.join("master.pid");
-    match state.and_then(|state| PidFile::inherit(claim(Some(state.pid_file))?, TREE)) {
-        Some(held) => held.stay_at(&path),
-        None => PidFile::take(&path, TREE),
+    match state.and_then(|state| PidFile::inherit(claim(Some(state.pid_file))?, TREE_PROCESS_NAME)) {
+        Some(held) => held.ensure_locked_at(&path),
+        None => PidFile::acquire(&path, TREE_PROCESS_NAME),
     }
 }
 
-fn launcher(parsed: &Parsed<Opt>, knot: PathBuf, master: &Path) -> Launcher {
+fn build_launcher(parsed: &ParsedArgs<TreeOption>, knot: PathBuf, master: &Path) -> KnotLauncher {
     let mut options = Vec::new();
-    if parsed.has(Opt::LogStderr) {
+    if parsed.has(TreeOption::LogStderr) {
         options.push("--log-stderr".to_string());
     }
-    if let Some(level) = parsed.last(Opt::LogLevel) {
+    if let Some(level) = parsed.last(TreeOption::LogLevel) {
         options.extend(["--log-level".to_string(), level.to_string()]);
     }
-    Launcher {
+    KnotLauncher {
         knot,
         master: master.to_path_buf(),
         options,
-        die_with_tree: parsed.has(Opt::DieWithTree),
-        ignored: process::ignored_signals(),
+        die_with_tree: parsed.has(TreeOption::DieWithTree),
+        ignored_signals: process::ignored_signals(),
     }
 }
 
 /// Sets up and enters the supervisor's cgroup, if one is configured. An error is fatal on the first start and
 /// is only logged after a reload.
-fn cgroups(master: &Master, running: bool, journal: &Journal) -> Result<Option<Cgroups>, String> {
+fn set_up_cgroups(
+    master: &MasterConfig,
+    reloaded: bool,
+    journal: &DaemonLogger,
+) -> Result<Option<CgroupManager>, String> {
     let Some(name) = &master.cgroup_name else {
         return Ok(None);
     };
-    let options = Options {
+    let options = CgroupOptions {
         name,
         controllers: &master.cgroup_controllers,
-        tree: None,
+        tree_pid: None,
     };
-    let entered = Cgroups::detect(&options).and_then(|groups| groups.enter().map(|()| groups));
+    let entered = CgroupManager::detect(&options).and_then(|groups| groups.enter().map(|()| groups));
     match entered {
         Ok(groups) => Ok(Some(groups)),
-        Err(e) if running => {
+        Err(e) if reloaded => {
             journal.error(&format!(
                 "cannot set up cgroups: {e}; the supervisor keeps running, but cannot remove the cgroups of \
                  exited containers until you fix this and reload it"
@@ -256,23 +262,23 @@ fn raise_descriptor_limit() {
     use nix::sys::resource::{getrlimit, setrlimit, Resource};
     if let Ok((_, hard)) = getrlimit(Resource::RLIMIT_NOFILE) {
         // Root may raise the hard limit, too.
-        let wanted = [hard.max(policy::MOST_FILENO), hard];
-        let _ = wanted
+        let candidates = [hard.max(policy::DEFAULT_HARD_FILENO_LIMIT), hard];
+        let _ = candidates
             .into_iter()
             .find(|limit| setrlimit(Resource::RLIMIT_NOFILE, *limit, *limit).is_ok());
     }
 }
 
-impl Supervisor {
+impl NodeSupervisor {
     /// Takes over the running containers and starts loading the configuration, which starts any missing
     /// containers.
-    fn take_over(&mut self, state: Option<State>) {
+    fn take_over(&mut self, state: Option<TreeHandoverState>) {
         let reloaded = state.is_some();
         match state {
             Some(state) => {
-                let State {
+                let TreeHandoverState {
                     lifecycle,
-                    lives,
+                    containers: lives,
                     sockets,
                     log_watch,
                     standbys,
@@ -280,46 +286,60 @@ impl Supervisor {
                 } = state;
                 self.logs.growth.inherit(log_watch);
                 self.lifecycle = lifecycle;
-                standbys.into_values().for_each(takeover::former::Standby::end);
+                standbys
+                    .into_values()
+                    .for_each(takeover::former::LegacyStandby::kill);
                 for (name, pid) in self.containers.inherit(lives, sockets, &self.journal) {
-                    self.record(&name, pid);
+                    self.write_record(&name, pid);
                 }
             }
             None => self.adopt(),
         }
-        self.lifecycle.figures.restarts += 1;
+        self.lifecycle.counters.restarts += 1;
         self.reap();
         let alive: BTreeSet<String> = self.lifecycle.alive().map(|(name, _)| name).collect();
-        self.containers.sweep(&alive, &self.journal);
-        match std::env::var_os(AFTER_FAULT).is_some() && !reloaded {
-            true => self.go_on_after_fault(),
-            false => self.configure(),
+        self.containers.remove_orphans(&alive, &self.journal);
+        match std::env::var_os(AFTER_FAULT_ENV_VAR).is_some() && !reloaded {
+            true => self.resume_after_crash(),
+            false => self.start_config_load(),
         }
-        self.publish();
+        self.publish_metrics();
     }
 
     /// Adopts the running containers on a first start or after a previous supervisor died.
     fn adopt(&mut self) {
-        let runtime = &self.loaded.master.runtime_dir;
+        let runtime = &self.master_file.master.runtime_dir;
         let (lifecycle, containers) = (&mut self.lifecycle, &mut self.containers);
         takeover::restore(lifecycle, runtime, &self.journal);
-        let knot = self.program.with_file_name(KNOT);
-        for (name, pid) in takeover::adopt(lifecycle, containers, &self.loaded.path, &knot, &self.journal) {
-            self.record(&name, pid);
+        let knot = self.program.with_file_name(KNOT_PROCESS_NAME);
+        for (name, pid) in takeover::adopt(
+            lifecycle,
+            containers,
+            &self.master_file.path,
+            &knot,
+            &self.journal,
+        ) {
+            self.write_record(&name, pid);
         }
-        self.lifecycle.count_configured();
-        let names = metrics::names(self.lifecycle.fares());
-        if let Err(e) = self.publisher.recall(&mut self.lifecycle.figures, names) {
+        self.lifecycle.init_entry_counters();
+        let names = metrics::instance_names(self.lifecycle.instance_statuses());
+        if let Err(e) = self
+            .publisher
+            .restore_counters(&mut self.lifecycle.counters, names)
+        {
             self.journal.error(&e);
         }
     }
 
     /// Resumes with the last good configuration after a crash. The files are not read until the next reload,
     /// because reading them may have caused the crash.
-    fn go_on_after_fault(&mut self) {
-        let why =
+    fn resume_after_crash(&mut self) {
+        let reason =
             "lithos_tree crashed and restarted with its last good configuration; reload it to read the \
          configuration files again";
-        self.apply(Some((Configuration::broken(why.into()), monotonic::millis())));
+        self.apply_config(Some((
+            LoadedNodeConfig::broken(reason.into()),
+            monotonic::millis(),
+        )));
     }
 }

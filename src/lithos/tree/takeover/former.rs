@@ -19,20 +19,20 @@ use crate::sys::process::{self, WaitOptions};
 use crate::sys::{pidfd, poll};
 
 /// Maximum time to wait for a killed standby to exit.
-const END: Duration = Duration::from_secs(1);
+const KILL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A standby container in the handover state of an older `lithos_tree`.
 #[derive(Debug, Deserialize)]
-pub struct Standby {
+pub struct LegacyStandby {
     outer: Option<i32>,
     inner: Option<i32>,
     pidfd: Option<i32>,
     channel: Option<i32>,
 }
 
-impl Standby {
+impl LegacyStandby {
     /// Kills the standby. If it does not exit in time, it is reaped later as an orphan.
-    pub fn end(self) {
+    pub fn kill(self) {
         drop((claim(self.pidfd), claim(self.channel)));
         let nohang = WaitOptions {
             nohang: true,
@@ -42,7 +42,7 @@ impl Standby {
         for pid in self.outer.into_iter().chain(self.inner) {
             let _ = process::kill(pid, libc::SIGKILL);
             if let Ok(fd) = pidfd::open(pid) {
-                let _ = poll::wait(&[fd.as_fd()], Some(Instant::now() + END));
+                let _ = poll::wait(&[fd.as_fd()], Some(Instant::now() + KILL_TIMEOUT));
             }
             let _ = process::wait(Some(pid), nohang);
         }
@@ -65,11 +65,11 @@ pub fn is_fork_server(line: &[u8], master: &Path) -> bool {
 
 /// Renames a container's files from `NAME~` to `NAME`. This is needed if a standby had just been activated
 /// when its `lithos_tree` died.
-pub fn rename_files(state: &Path, records: &Path, name: &str) -> io::Result<()> {
-    for (dir, end) in [(state, ""), (records, ".exit")] {
+pub fn rename_standby_files(state: &Path, records: &Path, name: &str) -> io::Result<()> {
+    for (dir, suffix) in [(state, ""), (records, ".exit")] {
         let (from, to) = (
-            dir.join(format!("{name}~{end}")),
-            dir.join(format!("{name}{end}")),
+            dir.join(format!("{name}~{suffix}")),
+            dir.join(format!("{name}{suffix}")),
         );
         if from.exists() {
             // Remove the file or directory of the previous container with this name.
@@ -83,13 +83,13 @@ pub fn rename_files(state: &Path, records: &Path, name: &str) -> io::Result<()> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lithos::tree::takeover::handover::State;
-    use crate::sys::fs::tests::Temp;
-    use crate::sys::process::{exit_now, fork, Fork, Namespaces};
+    use crate::lithos::tree::takeover::handover::TreeHandoverState;
+    use crate::sys::fs::tests::TestTempDir;
+    use crate::sys::process::{exit_now, fork, ForkOutcome, NamespaceFlags};
 
     /// Handover state of a `lithos_tree` version with standbys. Some fields that all versions share are
     /// omitted.
-    const STATE: &str = r#"{"pid":7,"master":"/m","master_text":"","machine":{"groups":{"app/web":{"wanted":{"is":{
+    const LEGACY_STATE_JSON: &str = r#"{"pid":7,"master":"/m","master_text":"","machine":{"groups":{"app/web":{"wanted":{"is":{
         "instances":[{"name":"app/web.0","json":"{}","restart_timeout":0,"backoff":null,"waits":true,"ports":[],"standby":true}],
         "spares":[],"max_unavailable":null}},"slots":{"0":{"state":{"running":{"pid":9,"json":"{}","ready":true,"stop":false}},
         "started":5,"ends":0,"kill_at":null,"ended":4}}}},"stopping":false,"random":1,"figures":{"standbys":1}},
@@ -98,22 +98,23 @@ mod tests {
         "channel":null,"stamps":[],"parked":true}}}"#;
 
     #[test]
-    fn containers_of_an_older_tree_go_on_and_its_standbys_end() {
-        let Fork::Parent(child) = fork(Namespaces::empty()).unwrap() else {
+    fn keeps_containers_and_kills_standbys_of_older_tree() {
+        let ForkOutcome::Parent(child) = fork(NamespaceFlags::empty()).unwrap() else {
             std::thread::sleep(Duration::from_secs(60));
             exit_now(0)
         };
-        let state: State = serde_json::from_str(&STATE.replace("INNER", &child.pid.to_string())).unwrap();
+        let state: TreeHandoverState =
+            serde_json::from_str(&LEGACY_STATE_JSON.replace("INNER", &child.pid.to_string())).unwrap();
         let alive: Vec<_> = state.lifecycle.alive().collect();
         assert_eq!(alive, [("app/web.0".to_string(), Some(9))]);
-        assert_eq!(state.lives["app/web.0"].inner, Some(9));
-        state.standbys.into_values().for_each(Standby::end);
+        assert_eq!(state.containers["app/web.0"].inner, Some(9));
+        state.standbys.into_values().for_each(LegacyStandby::kill);
         assert!(process::kill(child.pid, 0).is_err(), "it is still there");
     }
 
     #[test]
-    fn who_has_just_had_its_turn_gets_its_files() {
-        let t = Temp::new();
+    fn renames_files_of_activated_standby() {
+        let t = TestTempDir::new();
         let (state, records) = (t.0.join("state"), t.0.join("knots"));
         for dir in ["state/app/web.0", "state/app/web.0~", "knots/app"] {
             std::fs::create_dir_all(t.0.join(dir)).unwrap();
@@ -122,7 +123,7 @@ mod tests {
         std::fs::write(records.join("app/web.0~.exit"), "new").unwrap();
         std::fs::write(records.join("app/web.0.exit"), "old").unwrap();
         for _ in 0..2 {
-            rename_files(&state, &records, "app/web.0").unwrap();
+            rename_standby_files(&state, &records, "app/web.0").unwrap();
             assert!(state.join("app/web.0/own").exists() && !state.join("app/web.0~").exists());
             let exit = std::fs::read_to_string(records.join("app/web.0.exit"));
             assert_eq!(exit.unwrap(), "new");
@@ -130,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn command_lines_of_the_process_that_made_all_knots() {
+    fn recognizes_fork_server_command_line() {
         let line = b"/usr/bin/lithos_knot\0--fork-server\0--master\0/m\0";
         assert!(is_fork_server(line, Path::new("/m")));
         assert!(!is_fork_server(line, Path::new("/other")) && !is_fork_server(b"", Path::new("/m")));

@@ -6,17 +6,17 @@ use std::path::PathBuf;
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::former::Standby;
+use super::former::LegacyStandby;
 use crate::daemon::handover;
-use crate::lithos::tree::containers::sockets::Key;
-use crate::lithos::tree::lifecycle::Lifecycle;
+use crate::lithos::tree::containers::sockets::ListenSocketKey;
+use crate::lithos::tree::lifecycle::LifecycleStateMachine;
 
 /// Environment variable that holds the file descriptor number of the memfd with the handover state.
 pub const STATE_FD: &str = "LITHOS_STATE_FD";
 
 /// The state of `lithos_tree` that is preserved across an exec.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct State {
+pub struct TreeHandoverState {
     /// PID of the process that wrote this state.
     pub pid: u32,
     /// Absolute path of the master config.
@@ -26,11 +26,12 @@ pub struct State {
     /// Desired and actual state of all instances. The JSON key is `machine` for compatibility with released
     /// versions.
     #[serde(rename = "machine")]
-    pub lifecycle: Lifecycle,
+    pub lifecycle: LifecycleStateMachine,
     /// Processes and file descriptors of the running containers, by instance name.
-    pub lives: BTreeMap<String, Life>,
+    #[serde(rename = "lives")]
+    pub containers: BTreeMap<String, HandoverContainer>,
     /// Listening sockets and their file descriptor numbers.
-    pub sockets: Vec<(Key, i32)>,
+    pub sockets: Vec<(ListenSocketKey, i32)>,
     /// File descriptor of the locked PID file.
     pub pid_file: i32,
     /// File descriptor that reports writes to the log files.
@@ -38,33 +39,35 @@ pub struct State {
     pub log_watch: Option<i32>,
     /// Standby containers. Only older versions write this field.
     #[serde(default, skip_serializing)]
-    pub standbys: BTreeMap<String, Standby>,
+    pub standbys: BTreeMap<String, LegacyStandby>,
 }
 
 /// The processes and file descriptors of one container in the handover state. The container may still be in
 /// setup.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Life {
+pub struct HandoverContainer {
     /// PID of the `lithos_knot` process that sets up the container.
     pub outer: Option<i32>,
     /// PID of the container's init process.
     pub inner: Option<i32>,
     /// Whether the container is a child of `lithos_tree`.
-    pub ours: bool,
+    #[serde(rename = "ours")]
+    pub is_child: bool,
     /// File descriptor number of the container's pidfd.
     pub pidfd: Option<i32>,
     /// File descriptor number of the start channel.
     pub channel: Option<i32>,
     /// Whether the container has yet to report its readiness in its record.
-    pub awaited: bool,
+    #[serde(rename = "awaited")]
+    pub awaiting_readiness: bool,
 }
 
 /// Reads the handover state from the file descriptor in [`STATE_FD`]. Returns `None` if there is no state or
 /// it belongs to another process.
 ///
 /// Returns an error message if the state cannot be read.
-pub fn receive() -> Result<Option<State>, String> {
-    let state = handover::receive::<State>(STATE_FD)?;
+pub fn receive() -> Result<Option<TreeHandoverState>, String> {
+    let state = handover::receive::<TreeHandoverState>(STATE_FD)?;
     Ok(state.filter(|state| state.pid == std::process::id()))
 }

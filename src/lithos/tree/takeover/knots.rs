@@ -7,19 +7,19 @@ use crate::sys::proc;
 
 /// A process with a `lithos_knot` command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KnotLike {
+pub struct KnotProcess {
     pub pid: i32,
     /// The value of the `--name` argument.
     pub name: String,
     /// The value of the `--config` argument.
     pub json: String,
     /// The role of the process, derived from its PID namespace.
-    pub role: Role,
+    pub role: KnotProcessRole,
 }
 
 /// The role of a `lithos_knot` process: container setup or container init.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Role {
+pub enum KnotProcessRole {
     /// The process is setting up a container and is still in our PID namespace, or it is a standby of an
     /// older `lithos_tree`.
     Setup,
@@ -30,7 +30,7 @@ pub enum Role {
 /// Identifies `pid` as a `lithos_knot` that runs `program` with the master config `master`.
 ///
 /// A process that runs `program` but has no `lithos_knot` command line yet is returned with an empty name.
-pub fn knot_like(pid: i32, master: &Path, program: &Path) -> Option<KnotLike> {
+pub fn identify_knot(pid: i32, master: &Path, program: &Path) -> Option<KnotProcess> {
     let line = proc::command_line(pid)?;
     // During execve(2), a process briefly has the new executable but no command line. A later scan shows
     // which master config it belongs to.
@@ -39,23 +39,23 @@ pub fn knot_like(pid: i32, master: &Path, program: &Path) -> Option<KnotLike> {
         true => (String::new(), String::new()),
         false => parse_command_line(&line, master)?,
     };
-    if proc::program(pid)? != program {
+    if proc::executable_path(pid)? != program {
         return None;
     }
     let role = match proc::namespace_pids(pid)?.as_slice() {
-        [_] => Role::Setup,
-        [_, 1] if former::is_standby(pid) => Role::Setup,
-        [_, 1] => Role::Init,
+        [_] => KnotProcessRole::Setup,
+        [_, 1] if former::is_standby(pid) => KnotProcessRole::Setup,
+        [_, 1] => KnotProcessRole::Init,
         // An ordinary process in a container, or a nested `lithos_knot`.
         _ => return None,
     };
-    let like = KnotLike {
+    let process = KnotProcess {
         pid,
         name,
         json,
         role,
     };
-    (!is_new || role == Role::Setup).then_some(like)
+    (!is_new || role == KnotProcessRole::Setup).then_some(process)
 }
 
 /// Extracts the name and the JSON from the command line `PROGRAM --name NAME --master MASTER --config JSON
@@ -81,14 +81,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_knot_is_not_taken_for_one() {
+    fn ignores_processes_that_are_not_knots() {
         let me = std::process::id() as i32;
-        assert_eq!(knot_like(me, Path::new("/m"), Path::new("/x")), None);
-        assert_eq!(knot_like(-1, Path::new("/m"), Path::new("/x")), None);
+        assert_eq!(identify_knot(me, Path::new("/m"), Path::new("/x")), None);
+        assert_eq!(identify_knot(-1, Path::new("/m"), Path::new("/x")), None);
     }
 
     #[test]
-    fn command_lines_of_knots_are_recognised() {
+    fn parses_knot_command_lines() {
         let line = b"/usr/bin/lithos_knot\0--name\0app/web.0\0--master\0/m\0--config\0{}\0--log-stderr\0";
         let found = parse_command_line(line, Path::new("/m"));
         assert_eq!(found, Some(("app/web.0".into(), "{}".into())));

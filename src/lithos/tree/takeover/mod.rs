@@ -8,18 +8,18 @@ pub mod knots;
 
 use std::path::Path;
 
-use self::adoption::Adopted;
+use self::adoption::AdoptedContainer;
 use super::configuration::last_good;
-use super::containers::live::Live;
-use super::containers::Containers;
-use super::lifecycle::Lifecycle;
-use crate::daemon::journal::Journal;
+use super::containers::live::ContainerHandle;
+use super::containers::ContainerManager;
+use super::lifecycle::LifecycleStateMachine;
+use crate::daemon::journal::DaemonLogger;
 use crate::sys::monotonic;
 
 /// Restores the saved last good configuration into `lifecycle`.
-pub fn restore(lifecycle: &mut Lifecycle, runtime: &Path, journal: &Journal) {
+pub fn restore(lifecycle: &mut LifecycleStateMachine, runtime: &Path, journal: &DaemonLogger) {
     match last_good::read(runtime) {
-        Ok(known) => lifecycle.restore(known),
+        Ok(entries) => lifecycle.restore(entries),
         Err(e) => journal.error(&format!(
             "cannot read the last good configuration: {e}; a sandbox with invalid files has no saved \
              configuration to fall back to, so check the files with lithos check"
@@ -30,22 +30,22 @@ pub fn restore(lifecycle: &mut Lifecycle, runtime: &Path, journal: &Journal) {
 /// Finds and adopts the running containers that use the master file `master`. Returns the name and init PID
 /// of each adopted container without a record.
 pub fn adopt(
-    lifecycle: &mut Lifecycle,
-    containers: &mut Containers,
+    lifecycle: &mut LifecycleStateMachine,
+    containers: &mut ContainerManager,
     master: &Path,
     knot: &Path,
-    journal: &Journal,
+    journal: &DaemonLogger,
 ) -> Vec<(String, i32)> {
-    let patience = Some(adoption::PATIENCE);
-    let findings = adoption::find(containers.records(), master, knot, patience);
-    let remarks = findings.remarks.iter();
-    remarks.for_each(|remark| journal.warn(remark));
+    let timeout = Some(adoption::SETUP_TIMEOUT);
+    let findings = adoption::scan_containers(containers.records(), master, knot, timeout);
+    let warnings = findings.log_messages.iter();
+    warnings.for_each(|warning| journal.warn(warning));
     for (pid, name) in &findings.strays {
         journal.error(&format!(
             "Stray container {name:?} (pid: {pid}): no lithos_tree supervises it; stop it with kill"
         ));
     }
-    lifecycle.figures.unknown = findings.strays.len() as u64;
+    lifecycle.counters.unknown = findings.strays.len() as u64;
     for name in &findings.stale {
         if let Err(e) = containers.records().remove(name) {
             journal.warn(&format!(
@@ -55,34 +55,41 @@ pub fn adopt(
         }
     }
     let adopted = findings.adopted.into_iter();
-    let unrecorded = adopted.filter_map(|one| adopt_one(lifecycle, containers, one, journal));
+    let unrecorded = adopted.filter_map(|container| adopt_one(lifecycle, containers, container, journal));
     let unrecorded = unrecorded.collect();
-    containers.recover_sockets(lifecycle.in_use());
+    containers.recover_sockets(lifecycle.socket_users());
     unrecorded
 }
 
 /// Adopts one container. Returns its name and init PID if it still needs a record.
 fn adopt_one(
-    lifecycle: &mut Lifecycle,
-    containers: &mut Containers,
-    one: Adopted,
-    journal: &Journal,
+    lifecycle: &mut LifecycleStateMachine,
+    containers: &mut ContainerManager,
+    container: AdoptedContainer,
+    journal: &DaemonLogger,
 ) -> Option<(String, i32)> {
-    let (name, pid, ready) = (one.found.name.clone(), one.found.pid, one.found.ready);
-    if !lifecycle.adopt(one.found, monotonic::millis()) {
+    let (name, pid, ready) = (
+        container.container.name.clone(),
+        container.container.pid,
+        container.container.ready,
+    );
+    if !lifecycle.adopt(container.container, monotonic::millis()) {
         journal.error(&format!(
             "Stray container {name:?} (pid: {pid}): another container with this name is already supervised; \
              stop this one with kill"
         ));
-        lifecycle.figures.unknown += 1;
+        lifecycle.counters.unknown += 1;
         return None;
     }
     journal.warn(&format!("Taking over container {name:?} (pid: {pid})"));
-    containers.adopt(&name, Live::found(pid, one.ours, one.pidfd, ready.is_none()));
-    if one.recorded {
+    containers.adopt(
+        &name,
+        ContainerHandle::adopted(pid, container.is_child, container.pidfd, ready.is_none()),
+    );
+    if container.has_record {
         return None;
     }
-    if let Err(e) = former::rename_files(containers.states(), containers.records().dir(), &name) {
+    if let Err(e) = former::rename_standby_files(containers.state_dir(), containers.records().dir(), &name) {
         journal.warn(&format!(
             "container {name} was taken over from the previous supervisor and stays supervised, \
                  but its files {name}~* in state-dir and runtime-dir cannot be renamed: {e}; restart \

@@ -2,11 +2,11 @@
 //!
 //! See `io.max` in `cgroup-v2.rst`, and `cgroup-v1/blkio-controller.rst`.
 
-use super::{setting, Setting, Version};
+use super::{setting, CgroupVersion, ControlFileSetting};
 
 /// Bandwidth and IOPS limits for one block device. `None` means unlimited.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct IoMax {
+pub struct DeviceIoLimit {
     /// Major and minor number of a whole disk. The kernel does not accept partitions.
     pub device: (u32, u32),
     /// Maximum bytes read per second.
@@ -20,23 +20,23 @@ pub struct IoMax {
 }
 
 /// The cgroup v1 control file for each rate, in the order of `rates`.
-const THROTTLES: [&[&str]; 4] = [
+const V1_THROTTLE_FILES: [&[&str]; 4] = [
     &["blkio.throttle.read_bps_device"],
     &["blkio.throttle.write_bps_device"],
     &["blkio.throttle.read_iops_device"],
     &["blkio.throttle.write_iops_device"],
 ];
 
-impl IoMax {
+impl DeviceIoLimit {
     /// Returns the stricter of the two limits for each rate, for the device of `self`.
-    pub fn lower(&self, other: &IoMax) -> IoMax {
-        let least = |a: Option<u64>, b: Option<u64>| a.into_iter().chain(b).min();
-        IoMax {
+    pub fn stricter(&self, other: &DeviceIoLimit) -> DeviceIoLimit {
+        let min_limit = |a: Option<u64>, b: Option<u64>| a.into_iter().chain(b).min();
+        DeviceIoLimit {
             device: self.device,
-            read_bytes: least(self.read_bytes, other.read_bytes),
-            write_bytes: least(self.write_bytes, other.write_bytes),
-            read_operations: least(self.read_operations, other.read_operations),
-            write_operations: least(self.write_operations, other.write_operations),
+            read_bytes: min_limit(self.read_bytes, other.read_bytes),
+            write_bytes: min_limit(self.write_bytes, other.write_bytes),
+            read_operations: min_limit(self.read_operations, other.read_operations),
+            write_operations: min_limit(self.write_operations, other.write_operations),
         }
     }
 
@@ -50,7 +50,7 @@ impl IoMax {
     }
 
     /// Formats the limits as a line for the v2 file `io.max`: `MAJ:MIN rbps=… wbps=… riops=… wiops=…`.
-    pub(super) fn line(&self) -> String {
+    pub(super) fn io_max_line(&self) -> String {
         let (major, minor) = self.device;
         let mut line = format!("{major}:{minor}");
         for (name, rate) in ["rbps", "wbps", "riops", "wiops"].into_iter().zip(self.rates()) {
@@ -61,9 +61,9 @@ impl IoMax {
     }
 
     /// Returns the cgroup v1 settings for the rates that are limited.
-    pub(super) fn throttles(&self) -> Vec<Setting> {
+    pub(super) fn v1_settings(&self) -> Vec<ControlFileSetting> {
         let (major, minor) = self.device;
-        let values = THROTTLES.into_iter().zip(self.rates());
+        let values = V1_THROTTLE_FILES.into_iter().zip(self.rates());
         values
             .filter_map(|(file, rate)| Some(setting("io", file, format!("{major}:{minor} {}", rate?), false)))
             .collect()
@@ -72,24 +72,29 @@ impl IoMax {
 
 /// Returns settings that clear the cgroup's existing I/O limits that are not in `configured`. `read` returns
 /// the contents of a control file.
-pub(super) fn stale(wanted: &[IoMax], version: Version, read: impl Fn(&str) -> String) -> Vec<Setting> {
+pub(super) fn stale_limit_resets(
+    configured: &[DeviceIoLimit],
+    version: CgroupVersion,
+    read: impl Fn(&str) -> String,
+) -> Vec<ControlFileSetting> {
     match version {
-        Version::Two => {
-            let gone = |device: &(u32, u32)| !wanted.iter().any(|max| max.device == *device);
-            let nothing = |device| IoMax {
+        CgroupVersion::V2 => {
+            let is_stale = |device: &(u32, u32)| !configured.iter().any(|max| max.device == *device);
+            let unlimited = |device| DeviceIoLimit {
                 device,
-                ..IoMax::default()
+                ..DeviceIoLimit::default()
             };
-            let found = devices(&read("io.max")).into_iter().filter(gone);
-            found
-                .map(|device| setting("io", &["io.max"], nothing(device).line(), true))
+            let stale_devices = parse_devices(&read("io.max")).into_iter().filter(is_stale);
+            stale_devices
+                .map(|device| setting("io", &["io.max"], unlimited(device).io_max_line(), true))
                 .collect()
         }
-        Version::One => {
-            let kept: Vec<Setting> = wanted.iter().flat_map(IoMax::throttles).collect();
-            THROTTLES
+        CgroupVersion::V1 => {
+            let current_settings: Vec<ControlFileSetting> =
+                configured.iter().flat_map(DeviceIoLimit::v1_settings).collect();
+            V1_THROTTLE_FILES
                 .into_iter()
-                .flat_map(|files| stale_in(files, &kept, &read))
+                .flat_map(|files| v1_stale_limit_resets(files, &current_settings, &read))
                 .collect()
         }
     }
@@ -97,23 +102,27 @@ pub(super) fn stale(wanted: &[IoMax], version: Version, read: impl Fn(&str) -> S
 
 /// Returns settings that clear the stale limits in one cgroup v1 throttle file. Writing a rate of 0 removes a
 /// limit.
-fn stale_in(files: &'static [&'static str], kept: &[Setting], read: impl Fn(&str) -> String) -> Vec<Setting> {
+fn v1_stale_limit_resets(
+    files: &'static [&'static str],
+    current_settings: &[ControlFileSetting],
+    read: impl Fn(&str) -> String,
+) -> Vec<ControlFileSetting> {
     let text = files.first().map(|file| read(file)).unwrap_or_default();
-    let is_kept = |device: &str| {
-        let same = |s: &Setting| s.files == files && s.value.split(' ').next() == Some(device);
-        kept.iter().any(same)
+    let is_configured = |device: &str| {
+        let same = |s: &ControlFileSetting| s.files == files && s.value.split(' ').next() == Some(device);
+        current_settings.iter().any(same)
     };
-    let names = devices(&text)
+    let names = parse_devices(&text)
         .into_iter()
         .map(|(major, minor)| format!("{major}:{minor}"));
     names
-        .filter(|device| !is_kept(device))
+        .filter(|device| !is_configured(device))
         .map(|device| setting("io", files, format!("{device} 0"), true))
         .collect()
 }
 
 /// Parses the device number at the start of each `MAJ:MIN …` line.
-fn devices(text: &str) -> Vec<(u32, u32)> {
+fn parse_devices(text: &str) -> Vec<(u32, u32)> {
     let device = |line: &str| {
         let (major, minor) = line.split_ascii_whitespace().next()?.split_once(':')?;
         Some((major.parse().ok()?, minor.parse().ok()?))
@@ -125,35 +134,35 @@ fn devices(text: &str) -> Vec<(u32, u32)> {
 mod tests {
     use super::*;
 
-    fn max(minor: u32, read_bytes: Option<u64>) -> IoMax {
-        IoMax {
+    fn read_limit(minor: u32, read_bytes: Option<u64>) -> DeviceIoLimit {
+        DeviceIoLimit {
             device: (8, minor),
             read_bytes,
-            ..IoMax::default()
+            ..DeviceIoLimit::default()
         }
     }
 
     #[test]
-    fn the_lower_number_counts() {
-        let both = max(0, Some(5)).lower(&max(0, Some(3)));
+    fn stricter_picks_lower_rate() {
+        let both = read_limit(0, Some(5)).stricter(&read_limit(0, Some(3)));
         assert_eq!(both.read_bytes, Some(3));
-        let one = max(0, None).lower(&max(0, Some(3)));
+        let one = read_limit(0, None).stricter(&read_limit(0, Some(3)));
         assert_eq!((one.read_bytes, one.write_bytes), (Some(3), None));
     }
 
     #[test]
-    fn former_ceilings_are_taken_away() {
+    fn clears_stale_limits() {
         let text = "8:0 rbps=1 wbps=max riops=max wiops=max\n8:16 rbps=2 wbps=max riops=max wiops=max\nno\n";
-        let found = stale(&[max(0, Some(9))], Version::Two, |_| text.to_string());
-        let values: Vec<_> = found.iter().map(|s| s.value.as_str()).collect();
+        let resets = stale_limit_resets(&[read_limit(0, Some(9))], CgroupVersion::V2, |_| text.to_string());
+        let values: Vec<_> = resets.iter().map(|s| s.value.as_str()).collect();
         assert_eq!(values, ["8:16 rbps=max wbps=max riops=max wiops=max"]);
         let v1 = |file: &str| match file {
             "blkio.throttle.read_bps_device" => "8:0 1\n8:16 2\n".to_string(),
             "blkio.throttle.write_iops_device" => "8:0 7\n".to_string(),
             _ => String::new(),
         };
-        let found = stale(&[max(0, Some(9))], Version::One, v1);
-        let values: Vec<_> = found.iter().map(|s| (s.files[0], s.value.as_str())).collect();
+        let resets = stale_limit_resets(&[read_limit(0, Some(9))], CgroupVersion::V1, v1);
+        let values: Vec<_> = resets.iter().map(|s| (s.files[0], s.value.as_str())).collect();
         assert_eq!(
             values,
             [

@@ -5,18 +5,18 @@
 
 mod io;
 
-use super::Version;
-pub use io::IoMax;
+use super::CgroupVersion;
+pub use io::DeviceIoLimit;
 
 /// Length of the scheduling period to which the CPU quota applies, in microseconds.
-pub const CPU_PERIOD: u64 = 100_000;
+pub const CPU_PERIOD_US: u64 = 100_000;
 
 /// The kernel's default I/O weight for a cgroup.
-pub const USUAL_IO_WEIGHT: u64 = 100;
+pub const DEFAULT_IO_WEIGHT: u64 = 100;
 
 /// Resource limits of a cgroup. `None` or an empty list means unlimited.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Limits {
+pub struct CgroupLimits {
     /// Hard memory limit in bytes. At the limit the kernel reclaims memory and then invokes the OOM killer.
     pub memory: Option<u64>,
     /// Memory usage in bytes above which the cgroup is throttled. cgroup v2 only.
@@ -32,14 +32,14 @@ pub struct Limits {
     /// I/O weight, from 1 to 10000. The default is 100.
     pub io_weight: Option<u64>,
     /// I/O bandwidth and IOPS limits per device.
-    pub io_max: Vec<IoMax>,
+    pub io_max: Vec<DeviceIoLimit>,
     /// Whether the OOM killer kills the whole cgroup instead of a single process. cgroup v2 only.
     pub oom_group: bool,
 }
 
 /// A value to write to a cgroup control file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Setting {
+pub struct ControlFileSetting {
     /// The controller's v2 name: `memory`, `cpu`, `pids` or `io`.
     pub controller: &'static str,
     /// Candidate file names. The first file that exists is written.
@@ -52,32 +52,36 @@ pub struct Setting {
 }
 
 /// The name of a limit that the cgroup version in use does not support.
-pub type Missing = &'static str;
+pub type UnsupportedLimitName = &'static str;
 
-impl Limits {
+impl CgroupLimits {
     /// Returns the settings for `controller` in the order in which they must be written, and any limit that
     /// `version` does not support.
-    pub fn settings(&self, controller: &str, version: Version) -> (Vec<Setting>, Option<Missing>) {
+    pub fn settings(
+        &self,
+        controller: &str,
+        version: CgroupVersion,
+    ) -> (Vec<ControlFileSetting>, Option<UnsupportedLimitName>) {
         match (controller, version) {
-            ("memory", Version::Two) => (self.memory_v2(), None),
-            ("memory", Version::One) => (
+            ("memory", CgroupVersion::V2) => (self.memory_v2(), None),
+            ("memory", CgroupVersion::V1) => (
                 self.memory_v1(),
                 self.memory_high.map(|_| "memory-high (cgroup v2 only)"),
             ),
-            ("cpu", Version::Two) => (self.cpu_v2(), None),
-            ("cpu", Version::One) => (self.cpu_v1(), None),
-            ("pids", _) => (vec![limit("pids", &["pids.max"], self.pids, "max")], None),
-            ("io", Version::Two) => (self.io_v2(), None),
-            ("io", Version::One) => (self.io_v1(), None),
+            ("cpu", CgroupVersion::V2) => (self.cpu_v2(), None),
+            ("cpu", CgroupVersion::V1) => (self.cpu_v1(), None),
+            ("pids", _) => (vec![limit_setting("pids", &["pids.max"], self.pids, "max")], None),
+            ("io", CgroupVersion::V2) => (self.io_v2(), None),
+            ("io", CgroupVersion::V1) => (self.io_v1(), None),
             _ => (Vec::new(), None),
         }
     }
 
     /// Returns whether any configured limit needs `controller`.
-    pub fn wants(&self, controller: &str) -> bool {
+    pub fn uses_controller(&self, controller: &str) -> bool {
         match controller {
             "memory" => {
-                self.memory().is_some()
+                self.memory_limit().is_some()
                     || self.memory_high.is_some()
                     || self.memory_swap.is_some()
                     || self.oom_group
@@ -89,11 +93,16 @@ impl Limits {
         }
     }
 
-    fn memory_v2(&self) -> Vec<Setting> {
+    fn memory_v2(&self) -> Vec<ControlFileSetting> {
         vec![
-            limit("memory", &["memory.high"], self.memory_high, "max"),
-            limit("memory", &["memory.max"], self.memory(), "max"),
-            self.without_swap(limit("memory", &["memory.swap.max"], self.swap(), "max")),
+            limit_setting("memory", &["memory.high"], self.memory_high, "max"),
+            limit_setting("memory", &["memory.max"], self.memory_limit(), "max"),
+            self.optional_unless_swap_configured(limit_setting(
+                "memory",
+                &["memory.swap.max"],
+                self.swap_limit(),
+                "max",
+            )),
             setting(
                 "memory",
                 &["memory.oom.group"],
@@ -104,21 +113,21 @@ impl Limits {
     }
 
     /// Returns the memory limit. Values of `i64::MAX` and above mean unlimited.
-    fn memory(&self) -> Option<u64> {
+    fn memory_limit(&self) -> Option<u64> {
         self.memory.filter(|bytes| *bytes < i64::MAX as u64)
     }
 
     /// Returns the swap limit. It defaults to 0 if memory is limited, because the excess would otherwise just
     /// move to swap.
-    fn swap(&self) -> Option<u64> {
-        self.memory_swap.or(self.memory().map(|_| 0))
+    fn swap_limit(&self) -> Option<u64> {
+        self.memory_swap.or(self.memory_limit().map(|_| 0))
     }
 
     /// Marks `setting` as optional unless a swap limit was configured. Kernels without swap accounting lack
     /// the swap control files.
-    fn without_swap(&self, setting: Setting) -> Setting {
+    fn optional_unless_swap_configured(&self, setting: ControlFileSetting) -> ControlFileSetting {
         let is_optional = setting.is_optional || self.memory_swap.is_none();
-        Setting {
+        ControlFileSetting {
             is_optional,
             ..setting
         }
@@ -126,17 +135,17 @@ impl Limits {
 
     /// Returns the v1 memory settings. The memory+swap limit must never be below the memory limit, so the
     /// `scope` module has to write them in the right order.
-    fn memory_v1(&self) -> Vec<Setting> {
-        let (memory, swap) = (self.memory(), self.swap());
-        let both = memory.zip(swap).map(|(memory, swap)| memory.saturating_add(swap));
-        let both = limit("memory", &["memory.memsw.limit_in_bytes"], both, "-1");
+    fn memory_v1(&self) -> Vec<ControlFileSetting> {
+        let (memory, swap) = (self.memory_limit(), self.swap_limit());
+        let memory_and_swap = memory.zip(swap).map(|(memory, swap)| memory.saturating_add(swap));
+        let memsw_setting = limit_setting("memory", &["memory.memsw.limit_in_bytes"], memory_and_swap, "-1");
         vec![
-            limit("memory", &["memory.limit_in_bytes"], memory, "-1"),
-            self.without_swap(both),
+            limit_setting("memory", &["memory.limit_in_bytes"], memory, "-1"),
+            self.optional_unless_swap_configured(memsw_setting),
         ]
     }
 
-    fn cpu_v2(&self) -> Vec<Setting> {
+    fn cpu_v2(&self) -> Vec<ControlFileSetting> {
         let weight = self.cpu_shares.map_or(100, cpu_weight);
         let quota = self
             .cpu_quota
@@ -146,13 +155,13 @@ impl Limits {
             setting(
                 "cpu",
                 &["cpu.max"],
-                format!("{quota} {CPU_PERIOD}"),
+                format!("{quota} {CPU_PERIOD_US}"),
                 self.cpu_quota.is_none(),
             ),
         ]
     }
 
-    fn cpu_v1(&self) -> Vec<Setting> {
+    fn cpu_v1(&self) -> Vec<ControlFileSetting> {
         let shares = self.cpu_shares.map_or(1024, |shares| shares.clamp(2, 262_144));
         let quota = self
             .cpu_quota
@@ -160,25 +169,30 @@ impl Limits {
         let no_quota = self.cpu_quota.is_none();
         vec![
             setting("cpu", &["cpu.shares"], shares, self.cpu_shares.is_none()),
-            setting("cpu", &["cpu.cfs_period_us"], CPU_PERIOD, no_quota),
+            setting("cpu", &["cpu.cfs_period_us"], CPU_PERIOD_US, no_quota),
             setting("cpu", &["cpu.cfs_quota_us"], quota, no_quota),
         ]
     }
 
     /// Returns settings that clear obsolete I/O limits left in a reused cgroup. `read` returns the contents
     /// of a control file.
-    pub fn stale(&self, controller: &str, version: Version, read: impl Fn(&str) -> String) -> Vec<Setting> {
+    pub fn stale_limit_resets(
+        &self,
+        controller: &str,
+        version: CgroupVersion,
+        read: impl Fn(&str) -> String,
+    ) -> Vec<ControlFileSetting> {
         match controller {
-            "io" => io::stale(&self.io_max, version, read),
+            "io" => io::stale_limit_resets(&self.io_max, version, read),
             _ => Vec::new(),
         }
     }
 
-    fn io_v2(&self) -> Vec<Setting> {
-        let weight = self.io_weight.unwrap_or(USUAL_IO_WEIGHT).clamp(1, 10_000);
+    fn io_v2(&self) -> Vec<ControlFileSetting> {
+        let weight = self.io_weight.unwrap_or(DEFAULT_IO_WEIGHT).clamp(1, 10_000);
         // Set both files, because each disk uses either the `io.cost` model or the BFQ scheduler.
         let files: [(&[&str], u64); 2] = [(&["io.weight"], weight), (&["io.bfq.weight"], bfq_weight(weight))];
-        let weights = files.map(|(file, weight)| Setting {
+        let weights = files.map(|(file, weight)| ControlFileSetting {
             is_optional: true,
             ..setting("io", file, format!("default {weight}"), self.io_weight.is_none())
         });
@@ -186,19 +200,19 @@ impl Limits {
         settings.extend(
             self.io_max
                 .iter()
-                .map(|max| setting("io", &["io.max"], max.line(), false)),
+                .map(|max| setting("io", &["io.max"], max.io_max_line(), false)),
         );
         settings
     }
 
-    fn io_v1(&self) -> Vec<Setting> {
-        let weight = bfq_weight(self.io_weight.unwrap_or(USUAL_IO_WEIGHT));
+    fn io_v1(&self) -> Vec<ControlFileSetting> {
+        let weight = bfq_weight(self.io_weight.unwrap_or(DEFAULT_IO_WEIGHT));
         let file: &[&str] = &["blkio.bfq.weight", "blkio.weight"];
-        let mut settings = vec![Setting {
+        let mut settings = vec![ControlFileSetting {
             is_optional: true,
             ..setting("io", file, weight, self.io_weight.is_none())
         }];
-        settings.extend(self.io_max.iter().flat_map(IoMax::throttles));
+        settings.extend(self.io_max.iter().flat_map(DeviceIoLimit::v1_settings));
         settings
     }
 }
@@ -217,14 +231,14 @@ fn bfq_weight(weight: u64) -> u64 {
     }
 }
 
-fn limit(
+fn limit_setting(
     controller: &'static str,
     files: &'static [&'static str],
     value: Option<u64>,
-    none: &str,
-) -> Setting {
+    unlimited: &str,
+) -> ControlFileSetting {
     // The kernel parses signed integers and treats the maximum value as unlimited.
-    let text = value.map_or(none.to_string(), |n| n.min(i64::MAX as u64).to_string());
+    let text = value.map_or(unlimited.to_string(), |n| n.min(i64::MAX as u64).to_string());
     setting(controller, files, text, value.is_none())
 }
 
@@ -233,8 +247,8 @@ fn setting(
     files: &'static [&'static str],
     value: impl ToString,
     is_default: bool,
-) -> Setting {
-    Setting {
+) -> ControlFileSetting {
+    ControlFileSetting {
         controller,
         files,
         value: value.to_string(),
@@ -247,9 +261,9 @@ fn setting(
 mod tests {
     use super::*;
 
-    fn lines(limits: &Limits, controller: &str, version: Version) -> Vec<String> {
+    fn lines(limits: &CgroupLimits, controller: &str, version: CgroupVersion) -> Vec<String> {
         let (settings, _) = limits.settings(controller, version);
-        let line = |s: &Setting| {
+        let line = |s: &ControlFileSetting| {
             format!(
                 "{}{}={}",
                 if s.is_default { "-" } else { "" },
@@ -260,8 +274,8 @@ mod tests {
         settings.iter().map(line).collect()
     }
 
-    fn all() -> Limits {
-        Limits {
+    fn all_limits() -> CgroupLimits {
+        CgroupLimits {
             memory: Some(64 << 20),
             memory_high: Some(48 << 20),
             memory_swap: Some(1 << 20),
@@ -269,24 +283,24 @@ mod tests {
             cpu_quota: Some(150_000),
             pids: Some(50),
             io_weight: Some(200),
-            io_max: vec![IoMax {
+            io_max: vec![DeviceIoLimit {
                 device: (8, 16),
                 read_bytes: Some(1000),
                 write_operations: Some(7),
-                ..IoMax::default()
+                ..DeviceIoLimit::default()
             }],
             oom_group: true,
         }
     }
 
     #[test]
-    fn shares_become_weights() {
+    fn converts_cpu_shares_to_weights() {
         let weights = [0, 2, 512, 1024, 262_144, u64::MAX].map(cpu_weight);
         assert_eq!(weights, [1, 1, 20, 39, 10_000, 10_000]);
     }
 
     #[test]
-    fn disk_weights() {
+    fn converts_io_weights_to_bfq_weights() {
         assert_eq!(
             [0, 1, 100, 200, 10_000, u64::MAX].map(bfq_weight),
             [1, 1, 100, 109, 1000, 1000]
@@ -294,8 +308,8 @@ mod tests {
     }
 
     #[test]
-    fn files_of_version_two() {
-        let (limits, v2) = (all(), Version::Two);
+    fn generates_v2_settings() {
+        let (limits, v2) = (all_limits(), CgroupVersion::V2);
         assert_eq!(
             lines(&limits, "memory", v2),
             [
@@ -321,8 +335,8 @@ mod tests {
     }
 
     #[test]
-    fn files_of_version_one() {
-        let (limits, v1) = (all(), Version::One);
+    fn generates_v1_settings() {
+        let (limits, v1) = (all_limits(), CgroupVersion::V1);
         assert_eq!(
             lines(&limits, "memory", v1),
             [
@@ -350,11 +364,11 @@ mod tests {
     }
 
     #[test]
-    fn without_limits_everything_is_a_default() {
-        let none = Limits::default();
+    fn empty_limits_produce_only_defaults() {
+        let none = CgroupLimits::default();
         for controller in ["memory", "cpu", "pids", "io"] {
-            assert!(!none.wants(controller) && all().wants(controller));
-            for version in [Version::One, Version::Two] {
+            assert!(!none.uses_controller(controller) && all_limits().uses_controller(controller));
+            for version in [CgroupVersion::V1, CgroupVersion::V2] {
                 let (settings, missing) = none.settings(controller, version);
                 assert!(
                     missing.is_none() && settings.iter().all(|s| s.is_default),
@@ -363,44 +377,43 @@ mod tests {
             }
         }
         assert_eq!(
-            lines(&none, "memory", Version::One)[0],
+            lines(&none, "memory", CgroupVersion::V1)[0],
             "-memory.limit_in_bytes=-1"
         );
-        assert_eq!(lines(&none, "pids", Version::Two), ["-pids.max=max"]);
+        assert_eq!(lines(&none, "pids", CgroupVersion::V2), ["-pids.max=max"]);
     }
 
     /// The container config's default memory limit is 2⁶³−1. Adding swap to a large limit must not overflow.
     #[test]
-    fn the_largest_number_is_no_limit() {
+    fn maximum_value_means_unlimited() {
         for memory in [i64::MAX as u64, u64::MAX] {
-            let limits = Limits {
+            let limits = CgroupLimits {
                 memory: Some(memory),
-                ..Limits::default()
+                ..CgroupLimits::default()
             };
             assert_eq!(
-                limits.settings("memory", Version::Two),
-                Limits::default().settings("memory", Version::Two)
+                limits.settings("memory", CgroupVersion::V2),
+                CgroupLimits::default().settings("memory", CgroupVersion::V2)
             );
-            assert!(!limits.wants("memory"));
+            assert!(!limits.uses_controller("memory"));
         }
-        let limits = Limits {
+        let limits = CgroupLimits {
             memory: Some(1 << 62),
             memory_swap: Some(u64::MAX),
-            ..Limits::default()
+            ..CgroupLimits::default()
         };
         let both = format!("memory.memsw.limit_in_bytes={}", i64::MAX);
-        assert_eq!(lines(&limits, "memory", Version::One)[1], both);
+        assert_eq!(lines(&limits, "memory", CgroupVersion::V1)[1], both);
     }
 
     #[test]
-    fn a_limit_of_memory_forbids_swap() {
-        let limits = Limits {
+    fn memory_limit_disables_swap_by_default() {
+        let limits = CgroupLimits {
             memory: Some(4096),
-            ..Limits::default()
+            ..CgroupLimits::default()
         };
-        assert!(lines(&limits, "memory", Version::Two).contains(&"memory.swap.max=0".to_string()));
-        assert!(
-            lines(&limits, "memory", Version::One).contains(&"memory.memsw.limit_in_bytes=4096".to_string())
-        );
+        assert!(lines(&limits, "memory", CgroupVersion::V2).contains(&"memory.swap.max=0".to_string()));
+        assert!(lines(&limits, "memory", CgroupVersion::V1)
+            .contains(&"memory.memsw.limit_in_bytes=4096".to_string()));
     }
 }

@@ -6,105 +6,114 @@ mod oom;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 
-use super::branch::Branch;
-use super::limits::{Limits, Setting};
-use super::{control, scope_name, Version};
-use crate::sys::path::Root;
+use super::branch::CgroupHierarchy;
+use super::limits::{CgroupLimits, ControlFileSetting};
+use super::{control, scope_name, CgroupVersion};
+use crate::sys::path::ConfinedRoot;
 pub use oom::OomCounter;
 
 /// A container's cgroup directory in one hierarchy.
 #[derive(Debug)]
-struct Part {
-    version: Version,
+struct ScopeDirectory {
+    version: CgroupVersion,
     controllers: Vec<String>,
     /// Name of the hierarchy's mount directory, such as `memory` or `cpu,cpuacct`. `None` if the hierarchy
     /// does no resource accounting.
-    mounted: Option<String>,
+    mount_name: Option<String>,
     /// The parent cgroup.
-    slice: Root,
-    dir: Root,
+    slice: ConfinedRoot,
+    dir: ConfinedRoot,
     /// Whether the cgroup was newly created rather than reused.
     is_new: bool,
 }
 
 /// The cgroup of one container, across all hierarchies. Dropping the value does not remove the cgroup.
 #[derive(Debug)]
-pub struct Scope {
+pub struct ContainerCgroup {
     name: String,
-    parts: Vec<Part>,
-    unset: Vec<String>,
+    directories: Vec<ScopeDirectory>,
+    limit_warnings: Vec<String>,
 }
 
-impl Scope {
-    pub(super) fn create(branches: &[Branch], container: &str) -> io::Result<Scope> {
+impl ContainerCgroup {
+    pub(super) fn create(hierarchies: &[CgroupHierarchy], container: &str) -> io::Result<ContainerCgroup> {
         let name = scope_name(container)?;
-        let mut parts = Vec::new();
-        for branch in branches {
-            match Part::make(branch, &name) {
-                Ok(part) => parts.push(part),
+        let mut directories = Vec::new();
+        for hierarchy in hierarchies {
+            match ScopeDirectory::create(hierarchy, &name) {
+                Ok(part) => directories.push(part),
                 // On a hybrid host, a v2 hierarchy without controllers only helps with killing and waiting,
                 // so it is optional.
                 Err(_)
-                    if branch.version == Version::Two
-                        && !parts.is_empty()
-                        && branch.controllers.is_empty() => {}
+                    if hierarchy.version == CgroupVersion::V2
+                        && !directories.is_empty()
+                        && hierarchy.controllers.is_empty() => {}
                 Err(e) => return Err(e),
             }
         }
-        Ok(Scope::new(name, parts))
+        Ok(ContainerCgroup::new(name, directories))
     }
 
-    pub(super) fn open(branches: &[Branch], container: &str) -> io::Result<Option<Scope>> {
+    pub(super) fn open(
+        hierarchies: &[CgroupHierarchy],
+        container: &str,
+    ) -> io::Result<Option<ContainerCgroup>> {
         let name = scope_name(container)?;
-        let mut parts = Vec::new();
-        for branch in branches {
-            match Part::open(branch, &name) {
-                Ok(part) => parts.push(part),
-                Err(e) if control::is_gone(&e) => {}
+        let mut directories = Vec::new();
+        for hierarchy in hierarchies {
+            match ScopeDirectory::open(hierarchy, &name) {
+                Ok(part) => directories.push(part),
+                Err(e) if control::is_not_found(&e) => {}
                 Err(e) => return Err(e),
             }
         }
-        Ok((!parts.is_empty()).then(|| Scope::new(name, parts)))
+        Ok((!directories.is_empty()).then(|| ContainerCgroup::new(name, directories)))
     }
 
-    fn new(name: String, parts: Vec<Part>) -> Scope {
-        Scope {
+    fn new(name: String, directories: Vec<ScopeDirectory>) -> ContainerCgroup {
+        ContainerCgroup {
             name,
-            parts,
-            unset: Vec::new(),
+            directories,
+            limit_warnings: Vec::new(),
         }
     }
 
     /// Returns a log message for each limit that could not be set, because the controller is missing or the
     /// kernel rejected the value. The container runs without these limits.
-    pub fn unset(&self) -> &[String] {
-        &self.unset
+    pub fn limit_warnings(&self) -> &[String] {
+        &self.limit_warnings
     }
 
-    pub(super) fn limit(&mut self, limits: &Limits, absent: &[String]) {
+    pub(super) fn apply_limits(&mut self, limits: &CgroupLimits, missing_controllers: &[String]) {
         for controller in ["memory", "cpu", "pids", "io"] {
-            match self.parts.iter().find(|part| part.has(controller)) {
+            match self
+                .directories
+                .iter()
+                .find(|part| part.has_controller(controller))
+            {
                 Some(part) => {
                     let (mut settings, missing) = limits.settings(controller, part.version);
                     if !part.is_new {
-                        settings.extend(limits.stale(controller, part.version, |file| part.text(file)));
+                        settings.extend(limits.stale_limit_resets(controller, part.version, |file| {
+                            part.read_control_file(file)
+                        }));
                     }
-                    self.unset
-                        .extend(missing.map(|what| format!("{what} is not available")));
+                    self.limit_warnings
+                        .extend(missing.map(|limit_name| format!("{limit_name} is not available")));
                     let failed = part.apply(settings);
-                    self.unset.extend(failed);
+                    self.limit_warnings.extend(failed);
                 }
-                None if limits.wants(controller) => {
-                    let known = absent
+                None if limits.uses_controller(controller) => {
+                    let is_unavailable = missing_controllers
                         .iter()
                         .any(|name| name == controller || name == "blkio" && controller == "io");
-                    let why = if known {
+                    let reason = if is_unavailable {
                         "the controller is not available on this host"
                     } else {
                         "the controller is not listed in cgroup-controllers"
                     };
-                    self.unset
-                        .push(format!("{controller} limits are not enforced: {why}"));
+                    self.limit_warnings
+                        .push(format!("{controller} limits are not enforced: {reason}"));
                 }
                 None => {}
             }
@@ -112,18 +121,19 @@ impl Scope {
     }
 
     /// Records a warning that the configured I/O weight has no effect on this host.
-    pub(super) fn weighs_nothing(&mut self) {
-        if self.parts.iter().any(|part| part.has("io")) {
-            let why = "no disk on this host uses the bfq scheduler (/sys/block/*/queue/scheduler) or a cost model (io.cost.qos)";
-            self.unset.push(format!("io-weight has no effect: {why}"));
+    pub(super) fn warn_io_weight_ineffective(&mut self) {
+        if self.directories.iter().any(|part| part.has_controller("io")) {
+            let reason = "no disk on this host uses the bfq scheduler (/sys/block/*/queue/scheduler) or a cost model (io.cost.qos)";
+            self.limit_warnings
+                .push(format!("io-weight has no effect: {reason}"));
         }
     }
 
     /// Returns the version, mount directory name and cgroup descriptor for each hierarchy that does resource
     /// accounting.
-    pub fn hierarchies(&self) -> impl Iterator<Item = (Version, &str, BorrowedFd<'_>)> {
-        let parts = self.parts.iter();
-        parts.filter_map(|part| Some((part.version, part.mounted.as_deref()?, part.dir.as_fd())))
+    pub fn hierarchies(&self) -> impl Iterator<Item = (CgroupVersion, &str, BorrowedFd<'_>)> {
+        let parts = self.directories.iter();
+        parts.filter_map(|part| Some((part.version, part.mount_name.as_deref()?, part.dir.as_fd())))
     }
 
     /// Returns the v2 cgroup directory, if there is one, for use with `CLONE_INTO_CGROUP` of clone3(2). The
@@ -132,25 +142,28 @@ impl Scope {
     ///
     /// A cgroup namespace created by the same clone3 call is rooted at the *parent's* cgroup, so unshare the
     /// namespace afterwards instead.
-    pub fn join_fd(&self) -> Option<BorrowedFd<'_>> {
-        let part = self.parts.iter().find(|part| part.version == Version::Two)?;
+    pub fn clone_into_fd(&self) -> Option<BorrowedFd<'_>> {
+        let part = self
+            .directories
+            .iter()
+            .find(|part| part.version == CgroupVersion::V2)?;
         Some(part.dir.as_fd())
     }
 
     /// Moves this single-threaded process into the container's v1 cgroups, which its future children inherit.
     /// This is cheaper than `add_process`, and is meant to be followed by a clone into `clone_into_fd`.
     pub fn join_v1(&self) -> io::Result<()> {
-        let ours = |part: &&Part| part.version == Version::One;
-        self.parts
+        let matches_version = |part: &&ScopeDirectory| part.version == CgroupVersion::V1;
+        self.directories
             .iter()
-            .filter(ours)
+            .filter(matches_version)
             .try_for_each(|part| self.write(part, "tasks", "0"))
     }
 
     /// Moves this single-threaded process into the container's cgroup in every hierarchy.
     pub fn join(&self) -> io::Result<()> {
         self.join_v1()?;
-        self.members(Version::Two, "0")
+        self.write_procs(CgroupVersion::V2, "0")
     }
 
     /// Moves the process `pid` and all its threads into the cgroup. This takes a few milliseconds, which
@@ -158,20 +171,20 @@ impl Scope {
     ///
     /// Fails with `ESRCH` if the process has exited, with `EACCES`, or with `ENOMEM` or `EAGAIN` because of
     /// the cgroup's limits.
-    pub fn add(&self, pid: i32) -> io::Result<()> {
-        self.members(Version::One, &pid.to_string())?;
-        self.members(Version::Two, &pid.to_string())
+    pub fn add_process(&self, pid: i32) -> io::Result<()> {
+        self.write_procs(CgroupVersion::V1, &pid.to_string())?;
+        self.write_procs(CgroupVersion::V2, &pid.to_string())
     }
 
-    fn members(&self, version: Version, pid: &str) -> io::Result<()> {
-        let ours = |part: &&Part| part.version == version;
-        self.parts
+    fn write_procs(&self, version: CgroupVersion, pid: &str) -> io::Result<()> {
+        let matches_version = |part: &&ScopeDirectory| part.version == version;
+        self.directories
             .iter()
-            .filter(ours)
+            .filter(matches_version)
             .try_for_each(|part| self.write(part, "cgroup.procs", pid))
     }
 
-    fn write(&self, part: &Part, file: &str, value: &str) -> io::Result<()> {
+    fn write(&self, part: &ScopeDirectory, file: &str, value: &str) -> io::Result<()> {
         control::write(part.dir.as_fd(), file, value).map_err(|e| {
             io::Error::new(
                 e.kind(),
@@ -182,77 +195,86 @@ impl Scope {
 
     /// Returns the PIDs, in the current PID namespace, of the processes in the cgroup and its descendants.
     pub fn processes(&self) -> io::Result<Vec<i32>> {
-        let mut found = Vec::new();
-        for part in &self.parts {
-            match control::processes(part.dir.as_fd()) {
-                Ok(pids) => found.extend(pids),
-                Err(e) => control::gone_is_fine(Err(e))?,
+        let mut all_pids = Vec::new();
+        for part in &self.directories {
+            match control::subtree_pids(part.dir.as_fd()) {
+                Ok(pids) => all_pids.extend(pids),
+                Err(e) => control::ignore_not_found(Err(e))?,
             }
         }
-        found.sort_unstable();
-        found.dedup();
-        Ok(found)
+        all_pids.sort_unstable();
+        all_pids.dedup();
+        Ok(all_pids)
     }
 
     /// Opens the cgroup's OOM kill counter, which remains usable after this value is dropped.
     pub fn oom_counter(&self) -> Option<OomCounter> {
-        let part = self.parts.iter().find(|part| part.has("memory"))?;
+        let part = self
+            .directories
+            .iter()
+            .find(|part| part.has_controller("memory"))?;
         OomCounter::open(part.dir.as_fd(), part.version).ok()
     }
 }
 
-impl Part {
-    fn make(branch: &Branch, name: &str) -> io::Result<Part> {
-        let slice = branch.slice_root()?;
-        let is_new = branch.make_in(&slice, name)?;
-        let part = Part::of(branch, slice, name, is_new)?;
-        branch.fill(&part.slice, &part.dir)?;
+impl ScopeDirectory {
+    fn create(hierarchy: &CgroupHierarchy, name: &str) -> io::Result<ScopeDirectory> {
+        let slice = hierarchy.open_slice()?;
+        let is_new = hierarchy.create_child(&slice, name)?;
+        let part = ScopeDirectory::from_hierarchy(hierarchy, slice, name, is_new)?;
+        hierarchy.inherit_cpuset(&part.slice, &part.dir)?;
         Ok(part)
     }
 
-    fn open(branch: &Branch, name: &str) -> io::Result<Part> {
-        Part::of(branch, branch.slice_root()?, name, false)
+    fn open(hierarchy: &CgroupHierarchy, name: &str) -> io::Result<ScopeDirectory> {
+        ScopeDirectory::from_hierarchy(hierarchy, hierarchy.open_slice()?, name, false)
     }
 
-    fn of(branch: &Branch, slice: Root, name: &str, is_new: bool) -> io::Result<Part> {
-        Ok(Part {
-            version: branch.version,
-            controllers: branch.controllers.clone(),
-            mounted: branch.measures.then(|| branch.mounted()),
-            dir: slice.sub(name)?,
+    fn from_hierarchy(
+        hierarchy: &CgroupHierarchy,
+        slice: ConfinedRoot,
+        name: &str,
+        is_new: bool,
+    ) -> io::Result<ScopeDirectory> {
+        Ok(ScopeDirectory {
+            version: hierarchy.version,
+            controllers: hierarchy.controllers.clone(),
+            mount_name: hierarchy.tracks_resources.then(|| hierarchy.mount_name()),
+            dir: slice.subroot(name)?,
             slice,
             is_new,
         })
     }
 
     /// Returns the contents of a control file, or an empty string if it cannot be read.
-    fn text(&self, file: &str) -> String {
+    fn read_control_file(&self, file: &str) -> String {
         control::read(self.dir.as_fd(), file).unwrap_or_default()
     }
 
-    fn has(&self, controller: &str) -> bool {
+    fn has_controller(&self, controller: &str) -> bool {
         self.controllers.iter().any(|c| c == controller)
     }
 
     /// Writes `settings` and returns an error message for each one that fails. Rejected settings are retried
     /// once at the end, because their validity can depend on a later setting (such as the v1 memory and
     /// memory+swap limits).
-    fn apply(&self, settings: Vec<Setting>) -> Vec<String> {
-        let wanted = settings.into_iter().filter(|s| !(s.is_default && self.is_new));
-        let refused: Vec<Setting> = wanted.filter(|setting| self.set(setting).is_err()).collect();
-        let failure = |setting: &Setting| {
+    fn apply(&self, settings: Vec<ControlFileSetting>) -> Vec<String> {
+        let to_write = settings.into_iter().filter(|s| !(s.is_default && self.is_new));
+        let rejected: Vec<ControlFileSetting> =
+            to_write.filter(|setting| self.set(setting).is_err()).collect();
+        let failure = |setting: &ControlFileSetting| {
             let error = self.set(setting).err()?;
             let file = setting.files.first().copied().unwrap_or_default();
             Some(format!("cannot set {file} to {}: {error}", setting.value))
         };
-        refused.iter().filter_map(failure).collect()
+        rejected.iter().filter_map(failure).collect()
     }
 
-    fn set(&self, setting: &Setting) -> io::Result<()> {
+    fn set(&self, setting: &ControlFileSetting) -> io::Result<()> {
         for file in setting.files {
             match control::write(self.dir.as_fd(), file, &setting.value) {
-                Err(e) if control::is_gone(&e) => {}
-                done => return done,
+                Err(e) if control::is_not_found(&e) => {}
+                result => return result,
             }
         }
         match setting.is_optional {
@@ -263,10 +285,10 @@ impl Part {
 }
 
 #[cfg(test)]
-impl Scope {
+impl ContainerCgroup {
     /// Returns the contents of a control file from the first hierarchy that has it, or an empty string.
-    pub(super) fn text(&self, file: &str) -> String {
-        let read = |part: &Part| control::read(part.dir.as_fd(), file).ok();
-        self.parts.iter().find_map(read).unwrap_or_default()
+    pub(super) fn read_control_file(&self, file: &str) -> String {
+        let read = |part: &ScopeDirectory| control::read(part.dir.as_fd(), file).ok();
+        self.directories.iter().find_map(read).unwrap_or_default()
     }
 }

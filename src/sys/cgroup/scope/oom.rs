@@ -7,9 +7,9 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::os::unix::fs::FileExt;
 
-use super::super::{control, Version};
-use crate::sys::poll::Sign;
-use crate::sys::process::check;
+use super::super::{control, CgroupVersion};
+use crate::sys::poll::PollCondition;
+use crate::sys::process::check_errno;
 
 /// The open control file that holds a cgroup's OOM kill count. It remains readable after the root directory
 /// changes.
@@ -18,21 +18,21 @@ pub struct OomCounter {
     file: File,
     /// On cgroup v1, whose control file cannot be polled, an eventfd that becomes readable on an OOM
     /// condition, shortly before the kill.
-    alarm: Option<OwnedFd>,
+    eventfd: Option<OwnedFd>,
 }
 
 impl OomCounter {
-    pub(super) fn open(group: BorrowedFd<'_>, version: Version) -> io::Result<OomCounter> {
+    pub(super) fn open(group: BorrowedFd<'_>, version: CgroupVersion) -> io::Result<OomCounter> {
         let name = match version {
-            Version::One => "memory.oom_control",
-            Version::Two => "memory.events",
+            CgroupVersion::V1 => "memory.oom_control",
+            CgroupVersion::V2 => "memory.events",
         };
         let file = control::open(group, name)?;
         // Kills are still counted if the eventfd cannot be registered.
-        let alarm = (version == Version::One).then(|| alarm(group, &file).ok());
+        let eventfd = (version == CgroupVersion::V1).then(|| register_oom_eventfd(group, &file).ok());
         Ok(OomCounter {
             file,
-            alarm: alarm.flatten(),
+            eventfd: eventfd.flatten(),
         })
     }
 
@@ -40,8 +40,8 @@ impl OomCounter {
     /// the pending notification.
     pub fn read(&self) -> u64 {
         let mut buffer = [0; 512];
-        if let Some(alarm) = &self.alarm {
-            let _ = nix::unistd::read(alarm, &mut buffer);
+        if let Some(eventfd) = &self.eventfd {
+            let _ = nix::unistd::read(eventfd, &mut buffer);
         }
         let text = self
             .file
@@ -49,15 +49,15 @@ impl OomCounter {
             .ok()
             .and_then(|n| buffer.get(..n))
             .unwrap_or_default();
-        control::field(&String::from_utf8_lossy(text), "oom_kill").unwrap_or(0)
+        control::parse_field(&String::from_utf8_lossy(text), "oom_kill").unwrap_or(0)
     }
 
     /// Returns the poll condition that signals memory exhaustion. The kill count may have increased by then,
     /// or may increase shortly afterwards.
-    pub fn sign(&self) -> Sign<'_> {
-        match &self.alarm {
-            Some(alarm) => Sign::Readable(alarm.as_fd()),
-            None => Sign::Changed(self.file.as_fd()),
+    pub fn poll_condition(&self) -> PollCondition<'_> {
+        match &self.eventfd {
+            Some(eventfd) => PollCondition::Readable(eventfd.as_fd()),
+            None => PollCondition::Changed(self.file.as_fd()),
         }
     }
 
@@ -65,15 +65,15 @@ impl OomCounter {
     pub fn fds(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         [self.file.as_fd()]
             .into_iter()
-            .chain(self.alarm.iter().map(AsFd::as_fd))
+            .chain(self.eventfd.iter().map(AsFd::as_fd))
     }
 }
 
 /// Creates an eventfd(2) and registers it for the OOM notifications of a v1 cgroup.
-fn alarm(group: BorrowedFd<'_>, file: &File) -> io::Result<OwnedFd> {
+fn register_oom_eventfd(group: BorrowedFd<'_>, file: &File) -> io::Result<OwnedFd> {
     // SAFETY: the call takes only integer arguments.
     let fd = unsafe { libc::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_NONBLOCK) };
-    check(fd)?;
+    check_errno(fd)?;
     // SAFETY: `eventfd` just returned this descriptor, so nothing else owns it.
     let fd = unsafe { OwnedFd::from_raw_fd(fd) };
     let pair = format!("{} {}", fd.as_raw_fd(), file.as_raw_fd());

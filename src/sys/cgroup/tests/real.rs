@@ -7,32 +7,32 @@ use std::time::{Duration, Instant};
 
 use super::super::*;
 use crate::sys::process::{
-    exit_now, fork, kill, wait, Fork, Namespaces, Options as ForkOptions, Status, WaitOptions,
+    exit_now, fork, kill, wait, ChildWaitStatus, ForkOptions, ForkOutcome, NamespaceFlags, WaitOptions,
 };
 
-fn kill_all(scope: &Scope) {
+fn kill_all(scope: &ContainerCgroup) {
     for pid in scope.processes().unwrap() {
         kill(pid, libc::SIGKILL).unwrap();
     }
 }
 
 /// A slice in the host's cgroup hierarchies that belongs to one test and is removed on drop.
-struct Real {
-    groups: Cgroups,
+struct HostTestSlice {
+    cgroups: CgroupManager,
 }
 
-impl Real {
+impl HostTestSlice {
     /// Creates the slice. Reports the test as skipped and returns `None` if this user cannot create cgroups.
-    fn new(test: &str) -> Option<Real> {
+    fn new(test: &str) -> Option<HostTestSlice> {
         let name = format!("orchestration-{test}-{}.slice", std::process::id());
-        let options = Options {
+        let options = CgroupOptions {
             name: &name,
             controllers: &[],
-            tree: Some(1),
+            tree_pid: Some(1),
         };
-        let groups = Cgroups::detect(&options).and_then(|groups| groups.prepare().map(|()| groups));
-        match groups {
-            Ok(groups) => Some(Real { groups }),
+        let cgroups = CgroupManager::detect(&options).and_then(|cgroups| cgroups.prepare().map(|()| cgroups));
+        match cgroups {
+            Ok(cgroups) => Some(HostTestSlice { cgroups }),
             Err(e) => {
                 let needed = std::env::var_os("ORCHESTRATION_NEEDS_CGROUPS").is_some();
                 assert!(!needed, "{test}: no control groups of our own: {e}");
@@ -43,53 +43,55 @@ impl Real {
     }
 }
 
-impl Drop for Real {
+impl Drop for HostTestSlice {
     fn drop(&mut self) {
-        for branch in &self.groups.branches {
-            branch.remove_slice();
+        for hierarchy in &self.cgroups.hierarchies {
+            hierarchy.remove_slice();
         }
     }
 }
 
 /// Forks directly into the v2 cgroup of `scope`, if there is one.
-fn fork_into(scope: &Scope) -> Fork {
+fn fork_into(scope: &ContainerCgroup) -> ForkOutcome {
     let options = ForkOptions {
-        cgroup: scope.join_fd(),
-        ..Namespaces::empty().into()
+        cgroup: scope.clone_into_fd(),
+        ..NamespaceFlags::empty().into()
     };
     fork(options).unwrap()
 }
 
 /// Forks a process that sleeps in the cgroup until it is killed, and returns its PID.
-fn sleeper(scope: &Scope) -> i32 {
+fn spawn_sleeper(scope: &ContainerCgroup) -> i32 {
     match fork_into(scope) {
-        Fork::Parent(child) => {
-            scope.add(child.pid).unwrap();
+        ForkOutcome::Parent(child) => {
+            scope.add_process(child.pid).unwrap();
             child.pid
         }
-        Fork::Child => {
+        ForkOutcome::Child => {
             std::thread::sleep(Duration::from_secs(60));
             exit_now(1)
         }
     }
 }
 
-fn soon() -> Option<Instant> {
+fn test_deadline() -> Option<Instant> {
     Some(Instant::now() + Duration::from_secs(20))
 }
 
 #[test]
-fn a_real_group_is_limited_filled_killed_and_removed() {
-    let Some(real) = Real::new("life") else { return };
-    let limits = Limits {
+fn creates_populates_empties_and_removes_cgroup() {
+    let Some(real) = HostTestSlice::new("life") else {
+        return;
+    };
+    let limits = CgroupLimits {
         memory: Some(64 << 20),
         cpu_shares: Some(512),
         pids: Some(20),
-        ..Limits::default()
+        ..CgroupLimits::default()
     };
-    let scope = real.groups.create("app/web.0", &limits).unwrap();
-    assert_eq!(scope.unset(), [] as [String; 0]);
-    let pids = [sleeper(&scope), sleeper(&scope)];
+    let scope = real.cgroups.create("app/web.0", &limits).unwrap();
+    assert_eq!(scope.limit_warnings(), [] as [String; 0]);
+    let pids = [spawn_sleeper(&scope), spawn_sleeper(&scope)];
     let mut members = scope.processes().unwrap();
     members.sort_unstable();
     assert_eq!(members, {
@@ -104,27 +106,29 @@ fn a_real_group_is_limited_filled_killed_and_removed() {
     kill_all(&scope);
     for pid in pids {
         let (_, status) = wait(Some(pid), WaitOptions::default()).unwrap().unwrap();
-        assert_eq!(status, Status::Signaled(libc::SIGKILL));
+        assert_eq!(status, ChildWaitStatus::Signaled(libc::SIGKILL));
     }
-    assert!(scope.wait_empty(soon()).unwrap());
-    assert_eq!(real.groups.scopes().unwrap().0, ["app/web.0"]);
+    assert!(scope.wait_empty(test_deadline()).unwrap());
+    assert_eq!(real.cgroups.scopes().unwrap().0, ["app/web.0"]);
     scope.remove().unwrap();
     scope.remove().unwrap();
     assert!(scope.wait_empty(None).unwrap(), "a group that is gone is empty");
-    assert!(real.groups.open("app/web.0").unwrap().is_none());
+    assert!(real.cgroups.open("app/web.0").unwrap().is_none());
 }
 
 #[test]
-fn a_real_kill_for_want_of_memory_is_counted() {
-    let Some(real) = Real::new("oom") else { return };
-    let limits = Limits {
-        memory: Some(8 << 20),
-        ..Limits::default()
+fn counts_oom_kill() {
+    let Some(real) = HostTestSlice::new("oom") else {
+        return;
     };
-    let scope = real.groups.create("app/oom.0", &limits).unwrap();
+    let limits = CgroupLimits {
+        memory: Some(8 << 20),
+        ..CgroupLimits::default()
+    };
+    let scope = real.cgroups.create("app/oom.0", &limits).unwrap();
     let counter = scope.oom_counter().unwrap();
     let before = counter.read();
-    let Fork::Parent(child) = fork_into(&scope) else {
+    let ForkOutcome::Parent(child) = fork_into(&scope) else {
         let joined = scope.join();
         let mut memory = vec![0u8; 64 << 20];
         memory.iter_mut().step_by(4096).for_each(|byte| *byte = 1);
@@ -132,73 +136,82 @@ fn a_real_kill_for_want_of_memory_is_counted() {
         exit_now(if joined.is_ok() { 7 } else { 8 })
     };
     let (_, status) = wait(Some(child.pid), WaitOptions::default()).unwrap().unwrap();
-    assert_eq!(status, Status::Signaled(libc::SIGKILL));
+    assert_eq!(status, ChildWaitStatus::Signaled(libc::SIGKILL));
     assert_eq!(counter.read(), before + 1);
 }
 
 /// Mirrors `lithos_knot`: an intermediate process clones the container into the cgroup with `CLONE_PARENT`,
 /// so that the container becomes a child of the test process.
 #[test]
-fn a_real_group_gets_a_sibling_at_once() {
-    let Some(real) = Real::new("sibling") else { return };
-    let scope = real.groups.create("app/sib.0", &Limits::default()).unwrap();
-    let Some(group) = scope.join_fd() else {
+fn clones_sibling_directly_into_cgroup() {
+    let Some(real) = HostTestSlice::new("sibling") else {
+        return;
+    };
+    let scope = real
+        .cgroups
+        .create("app/sib.0", &CgroupLimits::default())
+        .unwrap();
+    let Some(group) = scope.clone_into_fd() else {
         return crate::skip::skip("cgroup v2 is not mounted");
     };
     let (read, write) = crate::sys::process::pipe().unwrap();
-    let Fork::Parent(between) = fork(Namespaces::empty()).unwrap() else {
+    let ForkOutcome::Parent(intermediate) = fork(NamespaceFlags::empty()).unwrap() else {
         if scope.join_v1().is_err() {
             exit_now(1);
         }
         let options = ForkOptions {
             cgroup: Some(group),
             clone_parent: true,
-            ..Namespaces::empty().into()
+            ..NamespaceFlags::empty().into()
         };
         match fork(options) {
-            Ok(Fork::Parent(sibling)) => {
-                let told = nix::unistd::write(&write, &sibling.pid.to_ne_bytes());
-                exit_now(if told.is_ok() { 0 } else { 2 })
+            Ok(ForkOutcome::Parent(sibling)) => {
+                let sent = nix::unistd::write(&write, &sibling.pid.to_ne_bytes());
+                exit_now(if sent.is_ok() { 0 } else { 2 })
             }
-            Ok(Fork::Child) => {
+            Ok(ForkOutcome::Child) => {
                 std::thread::sleep(Duration::from_secs(60));
                 exit_now(4)
             }
             Err(_) => exit_now(3),
         }
     };
-    let (_, status) = wait(Some(between.pid), WaitOptions::default()).unwrap().unwrap();
-    assert_eq!(status, Status::Exited(0));
+    let (_, status) = wait(Some(intermediate.pid), WaitOptions::default())
+        .unwrap()
+        .unwrap();
+    assert_eq!(status, ChildWaitStatus::Exited(0));
     let mut bytes = [0; 4];
     nix::unistd::read(&read, &mut bytes).unwrap();
     let sibling = i32::from_ne_bytes(bytes);
     assert_eq!(scope.processes().unwrap(), [sibling]);
     kill_all(&scope);
     let (_, status) = wait(Some(sibling), WaitOptions::default()).unwrap().unwrap();
-    assert_eq!(status, Status::Signaled(libc::SIGKILL));
+    assert_eq!(status, ChildWaitStatus::Signaled(libc::SIGKILL));
     scope.remove().unwrap();
 }
 
 #[test]
-fn a_real_group_is_taken_over_with_its_limits_renewed() {
-    let Some(real) = Real::new("again") else { return };
-    let limits = Limits {
+fn reused_cgroup_gets_new_limits() {
+    let Some(real) = HostTestSlice::new("again") else {
+        return;
+    };
+    let limits = CgroupLimits {
         memory: Some(1 << 20),
         pids: Some(3),
-        ..Limits::default()
+        ..CgroupLimits::default()
     };
-    real.groups.create("app/x.0", &limits).unwrap();
-    let limits = Limits {
+    real.cgroups.create("app/x.0", &limits).unwrap();
+    let limits = CgroupLimits {
         memory: Some(1 << 30),
-        ..Limits::default()
+        ..CgroupLimits::default()
     };
-    let scope = real.groups.create("app/x.0", &limits).unwrap();
-    assert_eq!(scope.unset(), [] as [String; 0]);
-    let pid = sleeper(&scope);
+    let scope = real.cgroups.create("app/x.0", &limits).unwrap();
+    assert_eq!(scope.limit_warnings(), [] as [String; 0]);
+    let pid = spawn_sleeper(&scope);
     kill(pid, libc::SIGKILL).unwrap();
     wait(Some(pid), WaitOptions::default()).unwrap();
-    assert!(scope.wait_empty(soon()).unwrap());
-    let value = |file: &str| scope.text(file).trim().to_string();
+    assert!(scope.wait_empty(test_deadline()).unwrap());
+    let value = |file: &str| scope.read_control_file(file).trim().to_string();
     assert_eq!(value("pids.max"), "max");
     let bytes = ["memory.limit_in_bytes", "memory.max"].map(value).concat();
     assert_eq!(bytes, (1u64 << 30).to_string());
@@ -206,48 +219,50 @@ fn a_real_group_is_taken_over_with_its_limits_renewed() {
 
 /// Simulates a start and a restart of `lithos_tree` in a systemd unit with `Delegate=yes`. Returns whether
 /// the slice stayed inside the unit.
-fn tree_in_unit(unit: &Path, name: &str) -> io::Result<bool> {
+fn start_twice_in_unit(unit: &Path, name: &str) -> io::Result<bool> {
     fs::write(unit.join("cgroup.procs"), "0")?;
-    let options = Options {
+    let options = CgroupOptions {
         name,
         controllers: &[],
-        tree: None,
+        tree_pid: None,
     };
-    let groups = Cgroups::detect(&options)?;
-    groups.enter()?;
-    let limits = Limits {
+    let cgroups = CgroupManager::detect(&options)?;
+    cgroups.enter()?;
+    let limits = CgroupLimits {
         memory: Some(64 << 20),
-        ..Limits::default()
+        ..CgroupLimits::default()
     };
-    let scope = groups.create("app/web.0", &limits)?;
-    let again = Cgroups::detect(&options)?;
-    again.enter()?;
-    let found = again.open("app/web.0")?.is_some();
-    let own = layout::memberships(&fs::read_to_string("/proc/self/cgroup")?);
-    let inside = format!("{name}/{SUPERVISOR}");
-    let moved = own
+    let scope = cgroups.create("app/web.0", &limits)?;
+    let restarted = CgroupManager::detect(&options)?;
+    restarted.enter()?;
+    let found = restarted.open("app/web.0")?.is_some();
+    let memberships = layout::parse_memberships(&fs::read_to_string("/proc/self/cgroup")?);
+    let inside = format!("{name}/{SUPERVISOR_CGROUP}");
+    let moved = memberships
         .iter()
         .any(|m| m.controllers.is_empty() && m.path.ends_with(&inside) && m.path != format!("/{inside}"));
-    let made = unit.join(name).join("app:web.0.scope").is_dir();
-    Ok(scope.unset().is_empty() && found && moved && made)
+    let created = unit.join(name).join("app:web.0.scope").is_dir();
+    Ok(scope.limit_warnings().is_empty() && found && moved && created)
 }
 
 #[test]
-fn a_tree_in_a_real_unit_stays_inside() {
-    let Some(real) = Real::new("unit") else { return };
-    let mounts = layout::mounts(&fs::read("/proc/self/mountinfo").unwrap());
-    let Some(mount) = mounts.iter().find(|mount| mount.version == Version::Two) else {
+fn slice_stays_inside_delegated_unit() {
+    let Some(real) = HostTestSlice::new("unit") else {
+        return;
+    };
+    let mounts = layout::parse_mounts(&fs::read("/proc/self/mountinfo").unwrap());
+    let Some(mount) = mounts.iter().find(|mount| mount.version == CgroupVersion::V2) else {
         return crate::skip::skip("cgroup v2 is not mounted");
     };
     let name = format!("orchestration-in-unit-{}.slice", std::process::id());
     let unit = mount
-        .point
+        .mount_point
         .join(format!("orchestration-{}.service", std::process::id()));
     fs::create_dir(&unit).unwrap();
     // The controllers that PID 1 enables for its units.
-    let given = fs::read_to_string(mount.point.join("cgroup.subtree_control")).unwrap();
-    let Fork::Parent(child) = fork(Namespaces::empty()).unwrap() else {
-        exit_now(match tree_in_unit(&unit, &name) {
+    let enabled = fs::read_to_string(mount.mount_point.join("cgroup.subtree_control")).unwrap();
+    let ForkOutcome::Parent(child) = fork(NamespaceFlags::empty()).unwrap() else {
+        exit_now(match start_twice_in_unit(&unit, &name) {
             Ok(true) => 0,
             Ok(false) => 1,
             Err(e) => {
@@ -257,16 +272,20 @@ fn a_tree_in_a_real_unit_stays_inside() {
         })
     };
     let (_, status) = wait(Some(child.pid), WaitOptions::default()).unwrap().unwrap();
-    let parent = fs::File::open(&mount.point).unwrap();
+    let parent = fs::File::open(&mount.mount_point).unwrap();
     control::remove(parent.as_fd(), unit.file_name().unwrap()).unwrap();
-    let ours = Options {
+    let cleanup_options = CgroupOptions {
         name: &name,
         controllers: &[],
-        tree: Some(1),
+        tree_pid: Some(1),
     };
-    let rest = Real {
-        groups: Cgroups::detect(&ours).unwrap(),
+    let leftover_slice = HostTestSlice {
+        cgroups: CgroupManager::detect(&cleanup_options).unwrap(),
     };
-    drop((rest, real));
-    assert_eq!(status, Status::Exited(0), "handed down at the top: {given}");
+    drop((leftover_slice, real));
+    assert_eq!(
+        status,
+        ChildWaitStatus::Exited(0),
+        "handed down at the top: {enabled}"
+    );
 }

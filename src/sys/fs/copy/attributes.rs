@@ -9,13 +9,13 @@ use std::os::fd::{AsFd, BorrowedFd};
 
 use nix::fcntl::OFlag;
 
-use super::{CopyOptions, CopyStats};
+use super::{TreeCopyOptions, TreeCopyStats};
 use crate::sys::at;
-use crate::sys::fs::{xattr, Kind, Stat};
+use crate::sys::fs::{xattr, FileKind, FileStatus};
 
 /// Name prefixes of extended attributes that are not copied, because they are only valid in their original
 /// location.
-const LEFT_BEHIND: [&str; 4] = [
+const SKIPPED_XATTR_PREFIXES: [&str; 4] = [
     "trusted.overlay.",
     "user.overlay.",
     "security.selinux",
@@ -23,73 +23,76 @@ const LEFT_BEHIND: [&str; 4] = [
 ];
 
 /// The names and values of a file's extended attributes.
-pub type Xattrs = Vec<(OsString, Vec<u8>)>;
+pub type XattrList = Vec<(OsString, Vec<u8>)>;
 
 /// Applies the metadata `original` and the extended attributes `xattrs` to the entry `name` in `dir`.
 pub fn apply(
     dir: BorrowedFd<'_>,
     name: &OsStr,
-    original: &Stat,
+    original: &FileStatus,
     xattrs: &[(OsString, Vec<u8>)],
-    options: &CopyOptions,
-    stats: &mut CopyStats,
+    options: &TreeCopyOptions,
+    stats: &mut TreeCopyStats,
 ) -> io::Result<()> {
     let uid = options.uid.unwrap_or(original.uid);
     let gid = options.gid.unwrap_or(original.gid);
     let mut mode = options.mode.apply(original);
     match at::chown(dir, name, Some(uid), Some(gid)) {
-        Err(e) if options.tolerate_owner && is_owner_refused(&e) => {
+        Err(e) if options.ignore_chown_errors && is_chown_denied(&e) => {
             stats.skipped_owners += 1;
-            if original.kind() != Kind::Dir {
+            if original.kind() != FileKind::Dir {
                 mode &= !0o6000;
             }
         }
-        done => done?,
+        result => result?,
     }
     if !xattrs.is_empty() {
         set_xattrs(dir, name, xattrs, stats)?;
     }
     let kind = original.kind();
-    if kind != Kind::Symlink {
+    if kind != FileKind::Symlink {
         at::chmod(dir, name, mode)?;
     }
     match options.times {
         None => at::set_times(dir, name, original.atime, original.mtime),
-        Some(time) if kind == Kind::File => at::set_times(dir, name, time, time),
+        Some(time) if kind == FileKind::File => at::set_times(dir, name, time, time),
         Some(_) => Ok(()),
     }
 }
 
 /// Reads the extended attributes of `fd` that should be copied.
-pub fn xattrs(fd: BorrowedFd<'_>, options: &CopyOptions) -> io::Result<Xattrs> {
-    let mut found = Vec::new();
-    if options.without_xattrs {
-        return Ok(found);
+pub fn read_xattrs(fd: BorrowedFd<'_>, options: &TreeCopyOptions) -> io::Result<XattrList> {
+    let mut attributes = Vec::new();
+    if options.skip_xattrs {
+        return Ok(attributes);
     }
     for name in xattr::list(fd)? {
         let text = name.to_string_lossy();
-        if LEFT_BEHIND.iter().any(|prefix| text.starts_with(prefix)) {
+        if SKIPPED_XATTR_PREFIXES
+            .iter()
+            .any(|prefix| text.starts_with(prefix))
+        {
             continue;
         }
         // Skip attributes that were removed concurrently or that cannot be read.
         if let Ok(Some(value)) = xattr::get(fd, &name) {
-            found.push((name, value));
+            attributes.push((name, value));
         }
     }
-    Ok(found)
+    Ok(attributes)
 }
 
 fn set_xattrs(
     dir: BorrowedFd<'_>,
     name: &OsStr,
     xattrs: &[(OsString, Vec<u8>)],
-    stats: &mut CopyStats,
+    stats: &mut TreeCopyStats,
 ) -> io::Result<()> {
     let file = at::open(dir, name, OFlag::O_PATH, 0)?;
     for (key, value) in xattrs {
         match xattr::set(file.as_fd(), key, value) {
-            Err(e) if is_xattr_refused(&e) => stats.skipped_xattrs += 1,
-            done => done?,
+            Err(e) if is_xattr_rejected(&e) => stats.skipped_xattrs += 1,
+            result => result?,
         }
     }
     Ok(())
@@ -97,12 +100,12 @@ fn set_xattrs(
 
 /// Returns whether chown failed because the ID is unmapped (`EINVAL`) or the process lacks permission
 /// (`EPERM`).
-fn is_owner_refused(error: &io::Error) -> bool {
+fn is_chown_denied(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EPERM | libc::EINVAL))
 }
 
 /// Returns whether the file system does not support the extended attribute or the process may not set it.
-fn is_xattr_refused(error: &io::Error) -> bool {
+fn is_xattr_rejected(error: &io::Error) -> bool {
     matches!(
         error.raw_os_error(),
         Some(libc::EPERM | libc::EACCES | libc::EOPNOTSUPP | libc::EINVAL)

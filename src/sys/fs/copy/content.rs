@@ -8,20 +8,20 @@ use std::os::fd::AsRawFd;
 
 use nix::fcntl::OFlag;
 
-use crate::sys::fs::Stat;
-use crate::sys::path::Root;
+use crate::sys::fs::FileStatus;
+use crate::sys::path::ConfinedRoot;
 
 /// Copies the contents of `from` into the empty file `to`. Returns `true` if a reflink was used. Clears
 /// `try_reflink` if reflinks turn out to be unsupported.
-pub fn copy(from: &mut File, to: &mut File, stat: &Stat, try_share: &mut bool) -> io::Result<bool> {
+pub fn copy(from: &mut File, to: &mut File, stat: &FileStatus, try_reflink: &mut bool) -> io::Result<bool> {
     if stat.size == 0 {
         return Ok(false);
     }
-    if *try_share {
-        match clone(from, to) {
+    if *try_reflink {
+        match reflink(from, to) {
             Ok(()) => return Ok(true),
             Err(e) if e.raw_os_error() == Some(libc::ENOSPC) => return Err(e),
-            Err(_) => *try_share = false,
+            Err(_) => *try_reflink = false,
         }
     }
     if stat.blocks.saturating_mul(512) < stat.size {
@@ -36,15 +36,15 @@ pub fn copy(from: &mut File, to: &mut File, stat: &Stat, try_share: &mut bool) -
 /// Copies only the data ranges of a sparse file. If the file system does not report holes, the whole file is
 /// copied.
 fn copy_sparse(from: &mut File, to: &mut File, size: u64) -> io::Result<()> {
-    let mut at = 0;
-    while let Some(part) = next_data(from, at, size)? {
-        from.seek(SeekFrom::Start(part.start))?;
-        to.seek(SeekFrom::Start(part.start))?;
-        let copied = io::copy(&mut Read::by_ref(from).take(part.end - part.start), to)?;
+    let mut offset = 0;
+    while let Some(range) = next_data_range(from, offset, size)? {
+        from.seek(SeekFrom::Start(range.start))?;
+        to.seek(SeekFrom::Start(range.start))?;
+        let copied = io::copy(&mut Read::by_ref(from).take(range.end - range.start), to)?;
         if copied == 0 {
             break;
         }
-        at = part.start + copied;
+        offset = range.start + copied;
     }
     if to.metadata()?.len() < size {
         to.set_len(size)?;
@@ -54,18 +54,19 @@ fn copy_sparse(from: &mut File, to: &mut File, size: u64) -> io::Result<()> {
 
 /// Returns the first range within `offset..end` that contains data rather than a hole. If the file system
 /// does not report holes, the whole file counts as data.
-pub fn next_data(file: &File, at: u64, end: u64) -> io::Result<Option<Range<u64>>> {
-    let start = seek(file, at, libc::SEEK_DATA)?.filter(|start| *start < end);
+pub fn next_data_range(file: &File, offset: u64, end: u64) -> io::Result<Option<Range<u64>>> {
+    let start = seek(file, offset, libc::SEEK_DATA)?.filter(|start| *start < end);
     let Some(start) = start else { return Ok(None) };
     let hole = seek(file, start, libc::SEEK_HOLE)?.unwrap_or(end);
     Ok(Some(start..hole.clamp(start, end)))
 }
 
 /// Returns the next data or hole position at or after `offset`, or `None` if there is no more data.
-fn seek(file: &File, at: u64, whence: libc::c_int) -> io::Result<Option<u64>> {
-    let at = libc::off64_t::try_from(at).map_err(|_| io::Error::from_raw_os_error(libc::EOVERFLOW))?;
+fn seek(file: &File, offset: u64, whence: libc::c_int) -> io::Result<Option<u64>> {
+    let offset =
+        libc::off64_t::try_from(offset).map_err(|_| io::Error::from_raw_os_error(libc::EOVERFLOW))?;
     // SAFETY: `file` keeps the descriptor open, and the other arguments are integers.
-    let n = unsafe { libc::lseek64(file.as_raw_fd(), at, whence) };
+    let n = unsafe { libc::lseek64(file.as_raw_fd(), offset, whence) };
     match u64::try_from(n) {
         Ok(n) => Ok(Some(n)),
         Err(_) => match io::Error::last_os_error() {
@@ -76,16 +77,16 @@ fn seek(file: &File, at: u64, whence: libc::c_int) -> io::Result<Option<u64>> {
 }
 
 /// Tests for reflink support by cloning one `O_TMPFILE` file in `dir` to another.
-pub fn can_share(dir: &Root) -> io::Result<bool> {
+pub fn supports_reflink(dir: &ConfinedRoot) -> io::Result<bool> {
     let flags = OFlag::O_TMPFILE | OFlag::O_RDWR;
-    let mut one = File::from(dir.open_with(".", flags, 0o600)?);
-    let two = File::from(dir.open_with(".", flags, 0o600)?);
-    one.write_all(&[0; 4096])?;
-    Ok(clone(&one, &two).is_ok())
+    let mut source = File::from(dir.open_with(".", flags, 0o600)?);
+    let target = File::from(dir.open_with(".", flags, 0o600)?);
+    source.write_all(&[0; 4096])?;
+    Ok(reflink(&source, &target).is_ok())
 }
 
 /// Makes `to` share all data blocks of `from` (`FICLONE`).
-fn clone(from: &File, to: &File) -> io::Result<()> {
+fn reflink(from: &File, to: &File) -> io::Result<()> {
     // SAFETY: `FICLONE` takes a descriptor as its argument and does not access this process's memory.
     let n = unsafe { libc::ioctl(to.as_raw_fd(), libc::FICLONE as _, from.as_raw_fd()) };
     match n {

@@ -9,13 +9,13 @@ mod tree;
 use std::io;
 use std::path::Path;
 
-use super::{Stat, Time};
-use crate::sys::path::Root;
-pub use content::next_data;
+use super::{FileStatus, FileTimestamp};
+use crate::sys::path::ConfinedRoot;
+pub use content::next_data_range;
 
 /// The method used to copy the contents of regular files.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Method {
+pub enum FileCopyMethod {
     /// Reflinks the file (`FICLONE`) if possible, and otherwise copies its data.
     #[default]
     Copy,
@@ -26,7 +26,7 @@ pub enum Method {
 
 /// The policy that determines the permission bits of copied files.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Mode {
+pub enum PermissionPolicy {
     /// Preserves all 12 permission bits of the source.
     #[default]
     Keep,
@@ -34,35 +34,35 @@ pub enum Mode {
     Umask(u32),
 }
 
-impl Mode {
+impl PermissionPolicy {
     /// Returns the permission bits for a copy of `original`, which must not be a symlink.
-    pub fn apply(self, original: &Stat) -> u32 {
-        let executable = original.kind() == super::Kind::Dir || original.mode & 0o100 != 0;
+    pub fn apply(self, original: &FileStatus) -> u32 {
+        let executable = original.kind() == super::FileKind::Dir || original.mode & 0o100 != 0;
         match self {
-            Mode::Keep => original.permissions(),
-            Mode::Umask(umask) if executable => 0o777 & !umask,
-            Mode::Umask(umask) => 0o666 & !umask,
+            PermissionPolicy::Keep => original.permissions(),
+            PermissionPolicy::Umask(umask) if executable => 0o777 & !umask,
+            PermissionPolicy::Umask(umask) => 0o666 & !umask,
         }
     }
 }
 
 /// A copy filter's decision for one directory entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Verdict {
+pub struct CopyFilterDecision {
     /// Whether to copy the entry. Its parent directories are created as needed.
     pub select: bool,
     /// Whether to visit the directory's contents, even if the directory itself is not selected.
     pub descend: bool,
 }
 
-impl Verdict {
+impl CopyFilterDecision {
     /// Skips the entry and everything below it.
-    pub const NONE: Verdict = Verdict {
+    pub const NONE: CopyFilterDecision = CopyFilterDecision {
         select: false,
         descend: false,
     };
     /// Copies the entry and visits everything below it.
-    pub const ALL: Verdict = Verdict {
+    pub const ALL: CopyFilterDecision = CopyFilterDecision {
         select: true,
         descend: true,
     };
@@ -70,34 +70,34 @@ impl Verdict {
 
 /// A callback that chooses the entries to copy. It receives an entry's metadata and its non-empty path
 /// relative to the source root. An error aborts the copy.
-pub type Select<'a> = &'a mut dyn FnMut(&Path, &Stat) -> io::Result<Verdict>;
+pub type CopyFilter<'a> = &'a mut dyn FnMut(&Path, &FileStatus) -> io::Result<CopyFilterDecision>;
 
 /// Options for copying a directory tree. The default preserves all attributes and fails if ownership cannot
 /// be preserved.
 #[derive(Debug, Clone, Default)]
-pub struct CopyOptions {
-    pub method: Method,
-    pub mode: Mode,
+pub struct TreeCopyOptions {
+    pub method: FileCopyMethod,
+    pub mode: PermissionPolicy,
     /// Owner of all copies. `None` preserves the source's owner.
     pub uid: Option<u32>,
     /// Group of all copies. `None` preserves the source's group.
     pub gid: Option<u32>,
     /// Whether to count ownership errors instead of failing, as needed in a user namespace with few mapped
     /// IDs. An affected file loses its setuid and setgid bits, because they were meant for a different user.
-    pub tolerate_owner: bool,
+    pub ignore_chown_errors: bool,
     /// Whether directories that already exist in the destination also receive the source's attributes.
-    pub take_over_directories: bool,
+    pub overwrite_dir_attributes: bool,
     /// Access and modification time to set on regular files. `None` preserves the timestamps of all entries.
-    pub times: Option<Time>,
+    pub times: Option<FileTimestamp>,
     /// Whether to skip extended attributes.
-    pub without_xattrs: bool,
+    pub skip_xattrs: bool,
     /// Whether to fail on FIFOs, sockets and devices instead of copying them.
-    pub refuse_special: bool,
+    pub reject_special_files: bool,
 }
 
 /// Totals for a completed directory tree copy.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct CopyStats {
+pub struct TreeCopyStats {
     /// Number of regular files copied, excluding hard links.
     pub files: u64,
     /// Number of directories created.
@@ -111,7 +111,7 @@ pub struct CopyStats {
     /// Total size of the copied regular files in bytes.
     pub bytes: u64,
     /// Number of files that were copied by reflink.
-    pub shared: u64,
+    pub reflinked: u64,
     /// Number of device files skipped for lack of permission to create them.
     pub skipped_devices: u64,
     /// Number of entries whose owner could not be set.
@@ -129,31 +129,33 @@ pub struct CopyStats {
 ///
 /// Entries are copied in the byte order of their names. Errors include the entry's path relative to `source`.
 pub fn copy_tree(
-    from: &Root,
+    from: &ConfinedRoot,
     source: impl AsRef<Path>,
-    to: &Root,
+    to: &ConfinedRoot,
     target: impl AsRef<Path>,
-    options: &CopyOptions,
-) -> io::Result<CopyStats> {
-    copy_selected(from, source, to, target, options, &mut |_, _| Ok(Verdict::ALL))
+    options: &TreeCopyOptions,
+) -> io::Result<TreeCopyStats> {
+    copy_selected(from, source, to, target, options, &mut |_, _| {
+        Ok(CopyFilterDecision::ALL)
+    })
 }
 
 /// Copies part of a tree like [`copy_tree`], calling `select` for every entry below `source`. A parent
 /// directory is created when the first selected entry inside it is reached.
 pub fn copy_selected(
-    from: &Root,
+    from: &ConfinedRoot,
     source: impl AsRef<Path>,
-    to: &Root,
+    to: &ConfinedRoot,
     target: impl AsRef<Path>,
-    options: &CopyOptions,
-    select: Select<'_>,
-) -> io::Result<CopyStats> {
-    tree::Copier::new(to, target.as_ref(), options).run(from, source.as_ref(), select)
+    options: &TreeCopyOptions,
+    select: CopyFilter<'_>,
+) -> io::Result<TreeCopyStats> {
+    tree::TreeCopier::new(to, target.as_ref(), options).run(from, source.as_ref(), select)
 }
 
 /// Returns whether the file system of `dir` supports reflinks (`FICLONE`), as btrfs, XFS and bcachefs do.
-pub fn can_share(dir: &Root) -> bool {
-    content::can_share(dir).unwrap_or(false)
+pub fn supports_reflink(dir: &ConfinedRoot) -> bool {
+    content::supports_reflink(dir).unwrap_or(false)
 }
 
 #[cfg(test)]

@@ -9,72 +9,77 @@ use std::path::{Path, PathBuf};
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
 
-use super::entry::Writer;
-use super::{attributes, CopyOptions, CopyStats, Select, Verdict};
+use super::entry::EntryCopier;
+use super::{attributes, CopyFilter, CopyFilterDecision, TreeCopyOptions, TreeCopyStats};
 use crate::sys::at;
-use crate::sys::fs::descent::Descent;
-use crate::sys::fs::{explain, Kind, Stat};
-use crate::sys::path::{Place, Root};
+use crate::sys::fs::descent::DirStack;
+use crate::sys::fs::{with_path_context, FileKind, FileStatus};
+use crate::sys::path::{ConfinedRoot, ParentDirAndName};
 
 /// The state of one directory tree copy.
-pub struct Copier<'a> {
-    to: &'a Root,
+pub struct TreeCopier<'a> {
+    to: &'a ConfinedRoot,
     target: &'a Path,
-    writer: Writer<'a>,
+    entry_copier: EntryCopier<'a>,
     /// Path of the current entry, relative to the source root.
     path: PathBuf,
     /// The source directories from the root down to the current directory.
-    source: Descent,
+    source: DirStack,
     /// The corresponding destination directories that have been created or opened so far.
-    copy: Descent,
-    levels: Vec<Level>,
+    destination: DirStack,
+    levels: Vec<CopyFrame>,
     /// Device and inode of the destination root. Finding it in the source means that the tree is being copied
     /// into itself.
-    copy_id: Option<(u64, u64)>,
+    destination_id: Option<(u64, u64)>,
 }
 
 /// A source directory that is being copied.
-struct Level {
+struct CopyFrame {
     name: OsString,
-    stat: Stat,
+    stat: FileStatus,
     /// Entries that remain to be copied, in reverse order.
-    rest: Vec<OsString>,
+    pending: Vec<OsString>,
     /// Whether to apply the source's attributes to the destination directory once its contents are copied.
-    finish: bool,
+    apply_attributes: bool,
 }
 
-impl<'a> Copier<'a> {
-    pub fn new(to: &'a Root, target: &'a Path, options: &'a CopyOptions) -> Copier<'a> {
-        Copier {
+impl<'a> TreeCopier<'a> {
+    pub fn new(to: &'a ConfinedRoot, target: &'a Path, options: &'a TreeCopyOptions) -> TreeCopier<'a> {
+        TreeCopier {
             to,
             target,
-            writer: Writer::new(to, target, options),
+            entry_copier: EntryCopier::new(to, target, options),
             path: PathBuf::new(),
-            source: Descent::default(),
-            copy: Descent::default(),
+            source: DirStack::default(),
+            destination: DirStack::default(),
             levels: Vec::new(),
-            copy_id: None,
+            destination_id: None,
         }
     }
 
-    pub fn run(mut self, from: &Root, source: &Path, select: Select<'_>) -> io::Result<CopyStats> {
-        let place = from.place(source)?;
-        let stat = at::stat(place.dir(), place.name)?;
-        let target = self.to.place(self.target)?;
-        if stat.kind() != Kind::Dir {
-            self.writer.entry(
-                (place.dir(), place.name),
+    pub fn run(
+        mut self,
+        from: &ConfinedRoot,
+        source: &Path,
+        select: CopyFilter<'_>,
+    ) -> io::Result<TreeCopyStats> {
+        let source_entry = from.resolve_parent(source)?;
+        let stat = at::stat(source_entry.dir(), source_entry.name)?;
+        let target = self.to.resolve_parent(self.target)?;
+        if stat.kind() != FileKind::Dir {
+            self.entry_copier.copy_entry(
+                (source_entry.dir(), source_entry.name),
                 (target.dir(), target.name),
                 &stat,
                 Path::new(""),
             )?;
-            return Ok(self.writer.stats);
+            return Ok(self.entry_copier.stats);
         }
-        let fd = at::open_dir(place.dir(), place.name)?;
-        self.enter(fd, place.name, stat)?;
-        self.make_directories(&target)?;
+        let fd = at::open_dir(source_entry.dir(), source_entry.name)?;
+        self.enter(fd, source_entry.name, stat)?;
+        self.create_directories(&target)?;
         while let Some(level) = self.levels.last_mut() {
-            match level.rest.pop() {
+            match level.pending.pop() {
                 Some(name) => {
                     self.path.push(&name);
                     if !self.visit(&name, &target, select)? {
@@ -84,98 +89,105 @@ impl<'a> Copier<'a> {
                 None => self.leave(&target)?,
             }
         }
-        Ok(self.writer.stats)
+        Ok(self.entry_copier.stats)
     }
 
     /// Processes one entry of the current directory. Returns `true` if the entry is a directory that was
     /// entered.
-    fn visit(&mut self, name: &OsStr, target: &Place<'_>, select: &mut SelectFn<'_>) -> io::Result<bool> {
-        let stat = match at::stat(self.source.here()?, name) {
+    fn visit(
+        &mut self,
+        name: &OsStr,
+        target: &ParentDirAndName<'_>,
+        select: &mut CopyFilterFn<'_>,
+    ) -> io::Result<bool> {
+        let stat = match at::stat(self.source.current()?, name) {
             // The entry was removed after the directory was listed.
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(false),
-            stat => stat.map_err(|e| explain(e, "read", &self.path))?,
+            stat => stat.map_err(|e| with_path_context(e, "read", &self.path))?,
         };
-        let verdict = select(&self.path, &stat)?;
-        if stat.kind() == Kind::Dir {
-            return self.directory(name, stat, verdict, target);
+        let decision = select(&self.path, &stat)?;
+        if stat.kind() == FileKind::Dir {
+            return self.visit_directory(name, stat, decision, target);
         }
-        if verdict.select {
-            self.make_directories(target)?;
-            let from = (self.source.here()?, name);
-            let to = (self.copy.here()?, name);
-            let done = self.writer.entry(from, to, &stat, &self.path);
-            done.map_err(|e| explain(e, "copy", &self.path))?;
+        if decision.select {
+            self.create_directories(target)?;
+            let from = (self.source.current()?, name);
+            let to = (self.destination.current()?, name);
+            let result = self.entry_copier.copy_entry(from, to, &stat, &self.path);
+            result.map_err(|e| with_path_context(e, "copy", &self.path))?;
         }
         Ok(false)
     }
 
-    fn directory(
+    fn visit_directory(
         &mut self,
         name: &OsStr,
-        stat: Stat,
-        verdict: Verdict,
-        target: &Place<'_>,
+        stat: FileStatus,
+        decision: CopyFilterDecision,
+        target: &ParentDirAndName<'_>,
     ) -> io::Result<bool> {
-        if !verdict.select && !verdict.descend {
+        if !decision.select && !decision.descend {
             return Ok(false);
         }
-        let fd = at::open_dir(self.source.here()?, name).map_err(|e| explain(e, "open", &self.path))?;
+        let fd = at::open_dir(self.source.current()?, name)
+            .map_err(|e| with_path_context(e, "open", &self.path))?;
         self.enter(fd, name, stat)?;
-        if verdict.select {
-            self.make_directories(target)?;
+        if decision.select {
+            self.create_directories(target)?;
         }
-        if let (false, Some(level)) = (verdict.descend, self.levels.last_mut()) {
-            level.rest.clear();
+        if let (false, Some(level)) = (decision.descend, self.levels.last_mut()) {
+            level.pending.clear();
         }
         Ok(true)
     }
 
-    fn enter(&mut self, fd: OwnedFd, name: &OsStr, stat: Stat) -> io::Result<()> {
-        if self.copy_id == Some((stat.dev, stat.ino)) {
-            return Err(contains_itself());
+    fn enter(&mut self, fd: OwnedFd, name: &OsStr, stat: FileStatus) -> io::Result<()> {
+        if self.destination_id == Some((stat.dev, stat.ino)) {
+            return Err(copy_into_itself_error());
         }
-        let entries = at::list(fd.as_fd()).map_err(|e| explain(e, "list", &self.path))?;
-        let mut rest: Vec<OsString> = entries.into_iter().map(|entry| entry.name).collect();
-        rest.sort_unstable_by(|a, b| b.cmp(a));
+        let entries = at::list(fd.as_fd()).map_err(|e| with_path_context(e, "list", &self.path))?;
+        let mut pending: Vec<OsString> = entries.into_iter().map(|entry| entry.name).collect();
+        pending.sort_unstable_by(|a, b| b.cmp(a));
         self.source.enter(fd)?;
-        self.levels.push(Level {
+        self.levels.push(CopyFrame {
             name: name.to_os_string(),
             stat,
-            rest,
-            finish: false,
+            pending,
+            apply_attributes: false,
         });
         Ok(())
     }
 
     /// Creates or opens the missing destination directories down to the current source directory.
-    fn make_directories(&mut self, target: &Place<'_>) -> io::Result<()> {
-        while let Some(level) = self.levels.get_mut(self.copy.depth()) {
-            let top = self.copy.depth() == 0;
-            let (dir, name) = match top {
+    fn create_directories(&mut self, target: &ParentDirAndName<'_>) -> io::Result<()> {
+        while let Some(level) = self.levels.get_mut(self.destination.depth()) {
+            let is_top_level = self.destination.depth() == 0;
+            let (dir, name) = match is_top_level {
                 true => (target.dir(), target.name),
-                false => (self.copy.here()?, level.name.as_os_str()),
+                false => (self.destination.current()?, level.name.as_os_str()),
             };
-            let made = make_directory(dir, name).map_err(|e| explain(e, "create directory", &self.path))?;
-            match made {
-                Made::New(fd) => {
-                    level.finish = true;
-                    self.writer.stats.directories += 1;
-                    self.copy.enter(fd)?;
+            let outcome = create_directory(dir, name)
+                .map_err(|e| with_path_context(e, "create directory", &self.path))?;
+            match outcome {
+                CreateDirOutcome::New(fd) => {
+                    level.apply_attributes = true;
+                    self.entry_copier.stats.directories += 1;
+                    self.destination.enter(fd)?;
                 }
-                Made::Existing(fd) => {
-                    level.finish = self.writer.options.take_over_directories;
-                    self.copy.enter(fd)?;
+                CreateDirOutcome::Existing(fd) => {
+                    level.apply_attributes = self.entry_copier.options.overwrite_dir_attributes;
+                    self.destination.enter(fd)?;
                 }
-                Made::Link => {
-                    let fd = self.linked_directory(self.copy.depth())?;
-                    self.copy.enter_elsewhere(fd)?;
+                CreateDirOutcome::Symlink => {
+                    let fd = self.open_symlinked_directory(self.destination.depth())?;
+                    self.destination.enter_via_symlink(fd)?;
                 }
             }
-            if top {
-                let stat = at::fstat(self.copy.here()?)?;
-                self.copy_id = Some((stat.dev, stat.ino));
+            if is_top_level {
+                let stat = at::fstat(self.destination.current()?)?;
+                self.destination_id = Some((stat.dev, stat.ino));
                 if self.levels.iter().any(|level| level.stat.same_file(&stat)) {
-                    return Err(contains_itself());
+                    return Err(copy_into_itself_error());
                 }
             }
         }
@@ -184,66 +196,66 @@ impl<'a> Copier<'a> {
 
     /// Opens the destination directory at `depth` if it is a symlink. The symlink is resolved inside the
     /// destination root.
-    fn linked_directory(&self, depth: usize) -> io::Result<OwnedFd> {
-        let below = self.path.components().take(depth);
-        let path = self.target.join(below.collect::<PathBuf>());
+    fn open_symlinked_directory(&self, depth: usize) -> io::Result<OwnedFd> {
+        let components = self.path.components().take(depth);
+        let path = self.target.join(components.collect::<PathBuf>());
         let fd = self.to.open_dir(&path);
-        fd.map_err(|e| explain(e, "follow the symbolic link to directory", &path))
+        fd.map_err(|e| with_path_context(e, "follow the symbolic link to directory", &path))
     }
 
-    fn leave(&mut self, target: &Place<'_>) -> io::Result<()> {
+    fn leave(&mut self, target: &ParentDirAndName<'_>) -> io::Result<()> {
         let Some(level) = self.levels.pop() else {
             return Ok(());
         };
-        let made = self.copy.depth() > self.levels.len();
-        let xattrs = match made && level.finish {
-            true => attributes::xattrs(self.source.here()?, self.writer.options)?,
+        let has_destination = self.destination.depth() > self.levels.len();
+        let xattrs = match has_destination && level.apply_attributes {
+            true => attributes::read_xattrs(self.source.current()?, self.entry_copier.options)?,
             false => Vec::new(),
         };
         self.source.leave()?;
-        if made {
-            self.copy.leave()?;
+        if has_destination {
+            self.destination.leave()?;
         }
-        if made && level.finish {
+        if has_destination && level.apply_attributes {
             let (dir, name): (BorrowedFd<'_>, _) = match self.levels.is_empty() {
                 true => (target.dir(), target.name),
-                false => (self.copy.here()?, level.name.as_os_str()),
+                false => (self.destination.current()?, level.name.as_os_str()),
             };
-            let Writer { options, stats, .. } = &mut self.writer;
+            let EntryCopier { options, stats, .. } = &mut self.entry_copier;
             attributes::apply(dir, name, &level.stat, &xattrs, options, stats)
-                .map_err(|e| explain(e, "set attributes of", &self.path))?;
+                .map_err(|e| with_path_context(e, "set attributes of", &self.path))?;
         }
         self.path.pop();
         Ok(())
     }
 }
 
-type SelectFn<'a> = dyn FnMut(&Path, &Stat) -> io::Result<Verdict> + 'a;
+type CopyFilterFn<'a> = dyn FnMut(&Path, &FileStatus) -> io::Result<CopyFilterDecision> + 'a;
 
 /// The outcome of creating a destination directory, which may already exist or be a symlink.
-enum Made {
+enum CreateDirOutcome {
     New(OwnedFd),
     Existing(OwnedFd),
-    Link,
+    Symlink,
 }
 
-fn make_directory(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<Made> {
+fn create_directory(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<CreateDirOutcome> {
     let flags = OFlag::O_PATH | OFlag::O_DIRECTORY;
     match at::mkdir(dir, name, 0o700) {
-        Ok(()) => return Ok(Made::New(at::open(dir, name, flags, 0)?)),
+        Ok(()) => return Ok(CreateDirOutcome::New(at::open(dir, name, flags, 0)?)),
         Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
         Err(e) => return Err(e),
     }
     match at::open(dir, name, flags, 0) {
-        Ok(fd) => Ok(Made::Existing(fd)),
+        Ok(fd) => Ok(CreateDirOutcome::Existing(fd)),
         Err(e) => match at::stat(dir, name)?.kind() {
-            Kind::Symlink => Ok(Made::Link),
+            FileKind::Symlink => Ok(CreateDirOutcome::Symlink),
             _ => Err(e),
         },
     }
 }
 
-fn contains_itself() -> io::Error {
+fn copy_into_itself_error() -> io::Error {
     let inner = io::Error::from(Errno::ELOOP);
     io::Error::new(inner.kind(), "cannot copy a directory into itself")
 }

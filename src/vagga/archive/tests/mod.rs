@@ -10,37 +10,42 @@ use ::tar::{Builder, EntryType, Header};
 use proptest::prelude::*;
 
 use super::*;
-use crate::sys::path::Root;
+use crate::sys::path::ConfinedRoot;
 
 mod formats;
 mod zip_files;
 
-static DIRS: AtomicUsize = AtomicUsize::new(0);
+static NEXT_TEMP_ID: AtomicUsize = AtomicUsize::new(0);
 
 /// A temporary directory that contains the destination `root` and a `secret` file, so that writes outside the
 /// destination can be detected.
-struct Temp(PathBuf);
+struct UnpackTestDir(PathBuf);
 
-impl Temp {
-    fn new() -> Temp {
-        let n = DIRS.fetch_add(1, Ordering::Relaxed);
+impl UnpackTestDir {
+    fn new() -> UnpackTestDir {
+        let n = NEXT_TEMP_ID.fetch_add(1, Ordering::Relaxed);
         let dir = std::env::temp_dir().join(format!("vagga-archive-{}-{n}", std::process::id()));
         fs::create_dir_all(dir.join("root")).unwrap();
         fs::write(dir.join("secret"), "secret").unwrap();
-        Temp(dir)
+        UnpackTestDir(dir)
     }
 
     fn root(&self) -> PathBuf {
         self.0.join("root")
     }
 
-    fn unpack(&self, tar: &[u8], to: &str, options: &Options) -> Result<Summary, ArchiveError> {
-        let root = Root::open(self.root()).unwrap();
-        let writer = Writer::new(&root, Path::new(to), options)?;
+    fn unpack(
+        &self,
+        tar: &[u8],
+        destination: &str,
+        options: &UnpackOptions,
+    ) -> Result<UnpackSummary, ArchiveError> {
+        let root = ConfinedRoot::open(self.root()).unwrap();
+        let writer = ArchiveEntryWriter::new(&root, Path::new(destination), options)?;
         unpack_tar(decompress(Cursor::new(tar.to_vec()))?, writer)
     }
 
-    fn is_unharmed(&self) -> bool {
+    fn is_untouched_outside_root(&self) -> bool {
         let names: Vec<_> = fs::read_dir(&self.0)
             .unwrap()
             .map(|e| e.unwrap().file_name())
@@ -51,18 +56,18 @@ impl Temp {
     }
 }
 
-impl Drop for Temp {
+impl Drop for UnpackTestDir {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.0);
     }
 }
 
 /// A test archive entry: path, entry type, link target and content.
-type Item<'a> = (&'a str, EntryType, &'a str, &'a [u8]);
+type TestTarEntry<'a> = (&'a str, EntryType, &'a str, &'a [u8]);
 
 const FILE: EntryType = EntryType::Regular;
 
-fn tar(items: &[Item]) -> Vec<u8> {
+fn build_tar(items: &[TestTarEntry]) -> Vec<u8> {
     let mut builder = Builder::new(Vec::new());
     for (name, kind, link, content) in items {
         let mut header = Header::new_gnu();
@@ -85,7 +90,7 @@ fn tar(items: &[Item]) -> Vec<u8> {
     builder.into_inner().unwrap()
 }
 
-fn compressed(tar: &[u8]) -> Vec<(&'static str, Vec<u8>)> {
+fn compress_in_all_formats(tar: &[u8]) -> Vec<(&'static str, Vec<u8>)> {
     let gz = |data: &[u8]| {
         let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
         encoder.write_all(data).unwrap();
@@ -115,47 +120,59 @@ fn compressed(tar: &[u8]) -> Vec<(&'static str, Vec<u8>)> {
 }
 
 #[test]
-fn every_compression_gives_the_same_tree() {
-    let plain = tar(&[
+fn unpacks_same_tree_with_every_compression() {
+    let plain = build_tar(&[
         ("a/", EntryType::Directory, "", b""),
         ("a/file", FILE, "", b"content"),
         ("a/hard", EntryType::Link, "a/file", b""),
         ("./link", EntryType::Symlink, "a/file", b""),
         ("deep/er/file", FILE, "", b"x"),
     ]);
-    for (name, data) in compressed(&plain) {
-        let temp = Temp::new();
-        let summary = temp.unpack(&data, "/opt", &Options::default()).unwrap();
-        let at = temp.root().join("opt");
-        assert_eq!(fs::read(at.join("link")).unwrap(), b"content", "{name}");
-        assert_eq!(fs::metadata(at.join("a/hard")).unwrap().nlink(), 2, "{name}");
+    for (name, data) in compress_in_all_formats(&plain) {
+        let temp = UnpackTestDir::new();
+        let summary = temp.unpack(&data, "/opt", &UnpackOptions::default()).unwrap();
+        let destination = temp.root().join("opt");
+        assert_eq!(fs::read(destination.join("link")).unwrap(), b"content", "{name}");
         assert_eq!(
-            fs::metadata(at.join("a/file")).unwrap().mtime(),
+            fs::metadata(destination.join("a/hard")).unwrap().nlink(),
+            2,
+            "{name}"
+        );
+        assert_eq!(
+            fs::metadata(destination.join("a/file")).unwrap().mtime(),
             1_000_000_000,
             "{name}"
         );
         assert_eq!(
-            fs::metadata(at.join("a")).unwrap().permissions().mode() & 0o7777,
+            fs::metadata(destination.join("a")).unwrap().permissions().mode() & 0o7777,
             0o750,
             "{name}"
         );
         assert_eq!(
-            fs::metadata(at.join("a")).unwrap().mtime(),
+            fs::metadata(destination.join("a")).unwrap().mtime(),
             1_000_000_000,
             "{name}"
         );
         assert_eq!(
-            fs::metadata(at.join("deep/er")).unwrap().permissions().mode() & 0o7777,
+            fs::metadata(destination.join("deep/er"))
+                .unwrap()
+                .permissions()
+                .mode()
+                & 0o7777,
             0o755,
             "{name}"
         );
-        assert_eq!(summary.top, ["a", "deep", "link"].map(PathBuf::from), "{name}");
+        assert_eq!(
+            summary.top_level_names,
+            ["a", "deep", "link"].map(PathBuf::from),
+            "{name}"
+        );
     }
 }
 
 #[test]
 fn existing_directories_keep_their_mode_and_other_names_are_replaced() {
-    let temp = Temp::new();
+    let temp = UnpackTestDir::new();
     let root = temp.root();
     fs::create_dir(root.join("a")).unwrap();
     fs::set_permissions(root.join("a"), fs::Permissions::from_mode(0o700)).unwrap();
@@ -166,7 +183,7 @@ fn existing_directories_keep_their_mode_and_other_names_are_replaced() {
     symlink("../secret", root.join("l")).unwrap();
     fs::write(root.join("becomes-dir"), "file").unwrap();
     symlink("nowhere", root.join("dangling")).unwrap();
-    let data = tar(&[
+    let data = build_tar(&[
         ("a/", EntryType::Directory, "", b""),
         ("linked/", EntryType::Directory, "", b""),
         ("linked/x", FILE, "", b"x"),
@@ -176,7 +193,7 @@ fn existing_directories_keep_their_mode_and_other_names_are_replaced() {
         ("becomes-dir/x", FILE, "", b"x"),
         ("dangling/", EntryType::Directory, "", b""),
     ]);
-    temp.unpack(&data, "/", &Options::default()).unwrap();
+    temp.unpack(&data, "/", &UnpackOptions::default()).unwrap();
     assert!(root.join("becomes-dir/x").is_file() && root.join("dangling").is_dir());
     assert_eq!(
         fs::metadata(root.join("a")).unwrap().permissions().mode() & 0o7777,
@@ -186,83 +203,87 @@ fn existing_directories_keep_their_mode_and_other_names_are_replaced() {
     assert_eq!(fs::read(root.join("old")).unwrap(), b"new");
     assert_eq!(fs::read(root.join("other")).unwrap(), b"old");
     assert_eq!(fs::read(root.join("l")).unwrap(), b"new");
-    assert!(temp.is_unharmed());
+    assert!(temp.is_untouched_outside_root());
 }
 
 #[test]
-fn names_that_leave_are_refused() {
+fn rejects_paths_with_parent_components() {
     for name in ["../evil", "a/../../evil", ".."] {
-        let temp = Temp::new();
+        let temp = UnpackTestDir::new();
         let error = temp
-            .unpack(&tar(&[(name, FILE, "", b"x")]), "/", &Options::default())
+            .unpack(
+                &build_tar(&[(name, FILE, "", b"x")]),
+                "/",
+                &UnpackOptions::default(),
+            )
             .unwrap_err();
         assert!(error.0.contains(name), "{error}");
-        assert!(temp.is_unharmed());
+        assert!(temp.is_untouched_outside_root());
     }
 }
 
 #[test]
-fn planted_links_lead_nowhere_outside() {
+fn symlinks_cannot_escape_destination() {
     for target in ["..", "../..", "/", "../../../../../../..", "/../.."] {
-        let temp = Temp::new();
+        let temp = UnpackTestDir::new();
         let absolute = format!("{target}{}", temp.0.display());
         for link in [target, &absolute] {
-            let data = tar(&[
+            let data = build_tar(&[
                 ("l", EntryType::Symlink, link, b""),
                 ("l/evil", FILE, "", b"x"),
                 ("l/secret", FILE, "", b"x"),
             ]);
-            let _ = temp.unpack(&data, "/opt", &Options::default());
-            assert!(temp.is_unharmed(), "{link}");
-            let data = tar(&[
+            let _ = temp.unpack(&data, "/opt", &UnpackOptions::default());
+            assert!(temp.is_untouched_outside_root(), "{link}");
+            let data = build_tar(&[
                 ("h", EntryType::Link, "l/secret", b""),
                 ("h", FILE, "", b"changed"),
             ]);
-            let _ = temp.unpack(&data, "/opt", &Options::default());
-            assert!(temp.is_unharmed(), "{link}");
+            let _ = temp.unpack(&data, "/opt", &UnpackOptions::default());
+            assert!(temp.is_untouched_outside_root(), "{link}");
         }
     }
 }
 
 #[test]
-fn hard_links_to_outside_are_refused() {
-    let temp = Temp::new();
+fn rejects_hard_links_to_files_outside_destination() {
+    let temp = UnpackTestDir::new();
     let outside = format!("{}/secret", temp.0.display());
     for target in ["../secret", outside.as_str()] {
-        let data = tar(&[("h", EntryType::Link, target, b"")]);
-        assert!(temp.unpack(&data, "/", &Options::default()).is_err());
-        assert!(temp.is_unharmed());
+        let data = build_tar(&[("h", EntryType::Link, target, b"")]);
+        assert!(temp.unpack(&data, "/", &UnpackOptions::default()).is_err());
+        assert!(temp.is_untouched_outside_root());
     }
 }
 
 #[test]
-fn a_sub_tree() {
-    let temp = Temp::new();
-    let data = tar(&[
+fn unpacks_only_requested_subdir() {
+    let temp = UnpackTestDir::new();
+    let data = build_tar(&[
         ("./p-1.0/", EntryType::Directory, "", b""),
         ("./p-1.0/bin/x", FILE, "", b"x"),
         ("./p-1.0/y", EntryType::Link, "./p-1.0/bin/x", b""),
         ("./p-1.0b/z", FILE, "", b"z"),
     ]);
-    let sub = |dir: &str| Options {
+    let with_subdir = |dir: &str| UnpackOptions {
         subdir: dir.into(),
-        ..Options::default()
+        ..UnpackOptions::default()
     };
-    temp.unpack(&data, "/opt", &sub("p-1.0")).unwrap();
+    temp.unpack(&data, "/opt", &with_subdir("p-1.0")).unwrap();
     assert!(temp.root().join("opt/bin/x").exists() && temp.root().join("opt/y").exists());
     assert!(!temp.root().join("opt/z").exists());
-    let error = temp.unpack(&data, "/", &sub("nosuch")).unwrap_err();
+    let error = temp.unpack(&data, "/", &with_subdir("nosuch")).unwrap_err();
     assert_eq!(
         error.0,
         "directory \"nosuch\" not found in the archive; check `subdir`"
     );
-    temp.unpack(&data, "/all", &sub(".")).unwrap();
+    temp.unpack(&data, "/all", &with_subdir(".")).unwrap();
     assert!(temp.root().join("all/p-1.0b/z").exists());
 }
 
 #[test]
-fn set_user_id_bits_survive_and_devices_are_left_out() {
-    let temp = Temp::new();
+fn preserves_setuid_bit_and_skips_devices() {
+    let temp = UnpackTestDir::new();
     let mut builder = Builder::new(Vec::new());
     let mut header = Header::new_gnu();
     header.set_path("su").unwrap();
@@ -279,7 +300,7 @@ fn set_user_id_bits_survive_and_devices_are_left_out() {
     device.set_cksum();
     builder.append(&device, &b""[..]).unwrap();
     let summary = temp
-        .unpack(&builder.into_inner().unwrap(), "/", &Options::default())
+        .unpack(&builder.into_inner().unwrap(), "/", &UnpackOptions::default())
         .unwrap();
     assert_eq!(summary.devices, 1);
     assert_eq!(
@@ -290,8 +311,8 @@ fn set_user_id_bits_survive_and_devices_are_left_out() {
 }
 
 #[test]
-fn long_names() {
-    let temp = Temp::new();
+fn supports_long_paths_and_link_targets() {
+    let temp = UnpackTestDir::new();
     let name = format!("{}/{}", "d".repeat(120), "f".repeat(200));
     let mut builder = Builder::new(Vec::new());
     let mut header = Header::new_gnu();
@@ -303,33 +324,33 @@ fn long_names() {
     link.set_size(0);
     link.set_mode(0o777);
     builder.append_link(&mut link, "l", &name).unwrap();
-    temp.unpack(&builder.into_inner().unwrap(), "/", &Options::default())
+    temp.unpack(&builder.into_inner().unwrap(), "/", &UnpackOptions::default())
         .unwrap();
     assert_eq!(fs::read(temp.root().join("l")).unwrap(), b"x");
 }
 
 #[test]
-fn an_announced_gigabyte_of_name_is_refused() {
-    let temp = Temp::new();
+fn rejects_oversized_long_name_header() {
+    let temp = UnpackTestDir::new();
     let mut header = Header::new_gnu();
     header.set_entry_type(EntryType::GNULongName);
     header.set_size(10 << 30);
     header.set_cksum();
     let data = header.as_bytes().to_vec();
-    let error = temp.unpack(&data, "/", &Options::default()).unwrap_err();
+    let error = temp.unpack(&data, "/", &UnpackOptions::default()).unwrap_err();
     assert!(error.0.contains("too large"), "{error}");
 }
 
 #[test]
-fn large_zeros_take_no_disk() {
-    let temp = Temp::new();
+fn writes_runs_of_zeros_as_holes() {
+    let temp = UnpackTestDir::new();
     let zeros = vec![0; 3 << 20];
     let mut tail = zeros.clone();
     tail.push(1);
     temp.unpack(
-        &tar(&[("zero", FILE, "", &zeros), ("tail", FILE, "", &tail)]),
+        &build_tar(&[("zero", FILE, "", &zeros), ("tail", FILE, "", &tail)]),
         "/",
-        &Options::default(),
+        &UnpackOptions::default(),
     )
     .unwrap();
     for (name, content) in [("zero", &zeros), ("tail", &tail)] {
@@ -340,7 +361,7 @@ fn large_zeros_take_no_disk() {
     }
 }
 
-fn names() -> impl Strategy<Value = String> {
+fn arbitrary_path() -> impl Strategy<Value = String> {
     proptest::collection::vec(
         prop_oneof![
             "[a-c]",
@@ -353,7 +374,7 @@ fn names() -> impl Strategy<Value = String> {
     .prop_map(|parts| parts.join("/"))
 }
 
-fn kinds() -> impl Strategy<Value = EntryType> {
+fn arbitrary_entry_type() -> impl Strategy<Value = EntryType> {
     prop_oneof![
         Just(EntryType::Regular),
         Just(EntryType::Directory),
@@ -367,37 +388,37 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn no_archive_escapes(items in proptest::collection::vec((names(), kinds(), names()), 1..12)) {
-        let temp = Temp::new();
+    fn no_archive_escapes(items in proptest::collection::vec((arbitrary_path(), arbitrary_entry_type(), arbitrary_path()), 1..12)) {
+        let temp = UnpackTestDir::new();
         let content = |kind: &EntryType| if *kind == EntryType::Regular { &b"evil"[..] } else { &b""[..] };
-        let items: Vec<Item> = items.iter().map(|(n, k, l)| (n.as_str(), *k, l.as_str(), content(k))).collect();
+        let items: Vec<TestTarEntry> = items.iter().map(|(n, k, l)| (n.as_str(), *k, l.as_str(), content(k))).collect();
         for item in &items {
-            let _ = temp.unpack(&tar(&[*item]), "/d", &Options::default());
+            let _ = temp.unpack(&build_tar(&[*item]), "/d", &UnpackOptions::default());
         }
-        prop_assert!(temp.is_unharmed());
+        prop_assert!(temp.is_untouched_outside_root());
     }
 
     #[test]
     fn damaged_archives_are_errors(at in 0usize..2048, value: u8, cut in 0usize..3000) {
-        let mut data = tar(&[("a", FILE, "", b"content"), ("b/", EntryType::Directory, "", b""), ("l", EntryType::Symlink, "a", b"")]);
+        let mut data = build_tar(&[("a", FILE, "", b"content"), ("b/", EntryType::Directory, "", b""), ("l", EntryType::Symlink, "a", b"")]);
         if let Some(byte) = data.get_mut(at) {
             *byte = value;
         }
         data.truncate(data.len().saturating_sub(cut));
-        let temp = Temp::new();
-        let _ = temp.unpack(&data, "/", &Options::default());
-        prop_assert!(temp.is_unharmed());
+        let temp = UnpackTestDir::new();
+        let _ = temp.unpack(&data, "/", &UnpackOptions::default());
+        prop_assert!(temp.is_untouched_outside_root());
     }
 
     #[test]
     fn damaged_compression_is_an_error(kind in 0usize..7, at in 0usize..200, value: u8, cut in 0usize..20) {
-        let (_, mut data) = compressed(&tar(&[("a", FILE, "", b"content")])).swap_remove(kind);
+        let (_, mut data) = compress_in_all_formats(&build_tar(&[("a", FILE, "", b"content")])).swap_remove(kind);
         if let Some(byte) = data.get_mut(at) {
             *byte = value;
         }
         data.truncate(data.len().saturating_sub(cut));
-        let temp = Temp::new();
-        let _ = temp.unpack(&data, "/", &Options::default());
-        prop_assert!(temp.is_unharmed());
+        let temp = UnpackTestDir::new();
+        let _ = temp.unpack(&data, "/", &UnpackOptions::default());
+        prop_assert!(temp.is_untouched_outside_root());
     }
 }

@@ -4,8 +4,8 @@ use std::io::{Read, Seek};
 
 use super::*;
 
-fn zip(items: &[(&str, u32, &[u8])]) -> fs::File {
-    let n = DIRS.fetch_add(1, Ordering::Relaxed);
+fn build_zip(items: &[(&str, u32, &[u8])]) -> fs::File {
+    let n = NEXT_TEMP_ID.fetch_add(1, Ordering::Relaxed);
     let path = std::env::temp_dir().join(format!("vagga-zip-{}-{n}", std::process::id()));
     let file = fs::File::options()
         .read(true)
@@ -30,21 +30,21 @@ fn zip(items: &[(&str, u32, &[u8])]) -> fs::File {
 }
 
 #[test]
-fn modes_links_and_sub_trees() {
-    let temp = Temp::new();
-    let root = Root::open(temp.root()).unwrap();
-    let file = zip(&[
+fn unpacks_modes_symlinks_and_subdir() {
+    let temp = UnpackTestDir::new();
+    let root = ConfinedRoot::open(temp.root()).unwrap();
+    let file = build_zip(&[
         ("dir/run", 0o755, b"#!"),
         ("dir/link", 0o120777, b"run"),
         ("other", 0o644, b"x"),
     ]);
-    let options = Options {
+    let options = UnpackOptions {
         subdir: "dir".into(),
-        ..Options::default()
+        ..UnpackOptions::default()
     };
     unpack_zip(
         file.try_clone().unwrap(),
-        Writer::new(&root, Path::new("/z"), &options).unwrap(),
+        ArchiveEntryWriter::new(&root, Path::new("/z"), &options).unwrap(),
     )
     .unwrap();
     assert_eq!(
@@ -60,31 +60,35 @@ fn modes_links_and_sub_trees() {
         Path::new("run")
     );
     assert!(!temp.root().join("z/other").exists());
-    let evil = zip(&[("../evil", 0o644, b"x")]);
-    let options = Options::default();
-    assert!(unpack_zip(evil, Writer::new(&root, Path::new("/"), &options).unwrap()).is_err());
-    assert!(temp.is_unharmed());
+    let evil = build_zip(&[("../evil", 0o644, b"x")]);
+    let options = UnpackOptions::default();
+    assert!(unpack_zip(
+        evil,
+        ArchiveEntryWriter::new(&root, Path::new("/"), &options).unwrap()
+    )
+    .is_err());
+    assert!(temp.is_untouched_outside_root());
 }
 
-fn unpack(temp: &Temp, file: fs::File, subdir: &str) -> Result<Summary, ArchiveError> {
-    let root = Root::open(temp.root()).unwrap();
-    let options = Options {
+fn unpack(temp: &UnpackTestDir, file: fs::File, subdir: &str) -> Result<UnpackSummary, ArchiveError> {
+    let root = ConfinedRoot::open(temp.root()).unwrap();
+    let options = UnpackOptions {
         subdir: subdir.into(),
-        ..Options::default()
+        ..UnpackOptions::default()
     };
-    unpack_zip(file, Writer::new(&root, Path::new("/"), &options)?)
+    unpack_zip(file, ArchiveEntryWriter::new(&root, Path::new("/"), &options)?)
 }
 
 /// Reads the whole zip file so that a test can corrupt its bytes.
-fn bytes(mut file: fs::File) -> Vec<u8> {
+fn read_bytes(mut file: fs::File) -> Vec<u8> {
     let mut data = Vec::new();
     file.rewind().unwrap();
     file.read_to_end(&mut data).unwrap();
     data
 }
 
-fn file_of(data: &[u8]) -> fs::File {
-    let mut file = zip(&[]);
+fn temp_file_with(data: &[u8]) -> fs::File {
+    let mut file = build_zip(&[]);
     file.set_len(0).unwrap();
     file.rewind().unwrap();
     file.write_all(data).unwrap();
@@ -92,13 +96,13 @@ fn file_of(data: &[u8]) -> fs::File {
 }
 
 #[test]
-fn encrypted_entries_are_named() {
-    let mut data = bytes(zip(&[("secret", 0o644, b"x")]));
+fn reports_encrypted_entry_by_name() {
+    let mut data = read_bytes(build_zip(&[("secret", 0o644, b"x")]));
     for (signature, flags) in [(b"PK\x01\x02", 8), (b"PK\x03\x04", 6)] {
         let at = data.windows(4).position(|four| four == signature).unwrap();
         data[at + flags] |= 1;
     }
-    let error = unpack(&Temp::new(), file_of(&data), "").unwrap_err();
+    let error = unpack(&UnpackTestDir::new(), temp_file_with(&data), "").unwrap_err();
     assert!(
         error.0.contains("secret") && error.0.contains("encrypted"),
         "{error}"
@@ -106,25 +110,25 @@ fn encrypted_entries_are_named() {
 }
 
 #[test]
-fn planted_links_of_zip_files_lead_nowhere_outside() {
-    let temp = Temp::new();
+fn zip_symlinks_cannot_escape_destination() {
+    let temp = UnpackTestDir::new();
     for target in ["..", "/", "../../../../../.."] {
-        let file = zip(&[
+        let file = build_zip(&[
             ("l", 0o120777, target.as_bytes()),
             ("l/evil", 0o644, b"x"),
             ("l/secret", 0o644, b"x"),
         ]);
         let _ = unpack(&temp, file, "");
-        assert!(temp.is_unharmed(), "{target}");
+        assert!(temp.is_untouched_outside_root(), "{target}");
     }
 }
 
 #[test]
-fn what_is_missing_or_no_zip_file_is_named() {
-    let temp = Temp::new();
-    let error = unpack(&temp, zip(&[("a/b", 0o644, b"")]), "c").unwrap_err();
+fn reports_missing_subdir_and_invalid_zip() {
+    let temp = UnpackTestDir::new();
+    let error = unpack(&temp, build_zip(&[("a/b", 0o644, b"")]), "c").unwrap_err();
     assert!(error.0.contains("\"c\" not found in the archive"), "{error}");
-    let error = unpack(&temp, file_of(b"no zip file"), "").unwrap_err();
+    let error = unpack(&temp, temp_file_with(b"no zip file"), "").unwrap_err();
     assert!(error.0.contains("zip archive"), "{error}");
 }
 
@@ -133,24 +137,24 @@ proptest! {
 
     #[test]
     fn damaged_zip_files_are_errors(at in 0usize..400, value: u8, cut in 0usize..50) {
-        let mut data = bytes(zip(&[("a/b", 0o644, b"content"), ("../l", 0o120777, b".."), ("l", 0o120777, b"..")]));
+        let mut data = read_bytes(build_zip(&[("a/b", 0o644, b"content"), ("../l", 0o120777, b".."), ("l", 0o120777, b"..")]));
         if let Some(byte) = data.get_mut(at) {
             *byte = value;
         }
         data.truncate(data.len().saturating_sub(cut));
-        let temp = Temp::new();
-        let _ = unpack(&temp, file_of(&data), "");
-        prop_assert!(temp.is_unharmed());
+        let temp = UnpackTestDir::new();
+        let _ = unpack(&temp, temp_file_with(&data), "");
+        prop_assert!(temp.is_untouched_outside_root());
     }
 }
 
 #[test]
-fn directories_of_windows() {
-    let temp = Temp::new();
-    let mut data = bytes(zip(&[("app\\conf\\main.ini", 0o644, b"x")]));
+fn converts_backslashes_only_in_windows_archives() {
+    let temp = UnpackTestDir::new();
+    let mut data = read_bytes(build_zip(&[("app\\conf\\main.ini", 0o644, b"x")]));
     // The host system is the upper byte of the "version made by" field in the central directory.
     let entry = data.windows(4).position(|w| w == b"PK\x01\x02").unwrap();
-    let unpacked = |data: &[u8]| unpack(&temp, file_of(data), "").unwrap();
+    let unpacked = |data: &[u8]| unpack(&temp, temp_file_with(data), "").unwrap();
     unpacked(&data);
     assert!(
         temp.root().join("app\\conf\\main.ini").exists(),

@@ -7,44 +7,44 @@ use std::fs::{self, File};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use super::apk::Apk;
-use super::digest::Checksum;
+use super::apk::ApkPackageFile;
+use super::digest::ApkChecksum;
 use super::index;
-use super::keys::Keys;
-use super::package::Package;
-use super::repository::Repository;
-use crate::sys::fs::Scratch;
+use super::keys::ApkKeyring;
+use super::package::ApkIndexPackage;
+use super::repository::ApkRepository;
+use crate::sys::fs::LockedTempDir;
 use crate::vagga::build::debian::mirror::local_path;
-use crate::vagga::build::debian::store::{self, Fetch, Http};
-use crate::vagga::failure::{Failure, IoContext};
-use crate::vagga::fetch::{self, Client, OnProgress, Proxies};
+use crate::vagga::build::debian::store::{self, HttpMirrorTransport, MirrorFetchError};
+use crate::vagga::failure::{IoContext, VaggaError};
+use crate::vagga::fetch::{self, DownloadClient, DownloadProgressCallback, ProxyMode};
 
 /// Controls whether a cached Alpine package index may be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Age {
+pub enum ApkIndexFreshness {
     /// Download the current index from the mirror.
-    New,
+    Latest,
     /// Use the cached index if there is one.
-    Any,
+    AllowCached,
 }
 
 /// The packages of an Alpine index, and the raw bytes of the verified index file.
-type Index = (Vec<Package>, Vec<u8>);
+type VerifiedApkIndex = (Vec<ApkIndexPackage>, Vec<u8>);
 
 /// Downloads Alpine indexes and packages from mirrors and caches them on disk.
-pub struct Cache {
+pub struct ApkDownloadCache {
     dir: PathBuf,
-    proxies: bool,
-    http: Http,
+    use_proxies: bool,
+    http: HttpMirrorTransport,
 }
 
-impl Cache {
+impl ApkDownloadCache {
     /// Creates a cache in `dir`. `use_proxies` is the value of the `proxy-env-vars` setting.
-    pub fn new(dir: &Path, proxies: bool) -> Cache {
-        Cache {
+    pub fn new(dir: &Path, use_proxies: bool) -> ApkDownloadCache {
+        ApkDownloadCache {
             dir: dir.to_path_buf(),
-            proxies,
-            http: Http::new(Proxies::by_setting(proxies)),
+            use_proxies,
+            http: HttpMirrorTransport::new(ProxyMode::from_setting(use_proxies)),
         }
     }
 
@@ -52,94 +52,107 @@ impl Cache {
     /// uses the cached index. Signatures are not checked if `keys` is `None`.
     pub fn index(
         &mut self,
-        repository: &Repository,
+        repository: &ApkRepository,
         arch: &str,
-        keys: Option<&Keys>,
-        age: Age,
-    ) -> Result<Index, Failure> {
+        keys: Option<&ApkKeyring>,
+        freshness: ApkIndexFreshness,
+    ) -> Result<VerifiedApkIndex, VaggaError> {
         let url = format!("{}/{arch}/APKINDEX.tar.gz", repository.url);
-        let short = Checksum::sha1(repository.url.as_bytes()).short();
-        let kept = self.dir.join(format!("APKINDEX.{short}.tar.gz"));
-        if age == Age::Any && kept.exists() {
-            if let Ok(index) = read_index(&kept, &url, keys) {
+        let short = ApkChecksum::sha1(repository.url.as_bytes()).short_hex();
+        let cached_path = self.dir.join(format!("APKINDEX.{short}.tar.gz"));
+        if freshness == ApkIndexFreshness::AllowCached && cached_path.exists() {
+            if let Ok(index) = read_index(&cached_path, &url, keys) {
                 return Ok(index);
             }
         }
-        let scratch = self.scratch()?;
-        let part = scratch.path().join("index");
-        let index = match store::get(&mut self.http, &url, &part, None) {
-            Ok(()) => read_index(&part, &url, keys),
-            Err(Fetch::NotFound(url)) => Err(Failure::new(format!("{url} does not exist"))
+        let scratch = self.create_temp_dir()?;
+        let download_path = scratch.path().join("index");
+        let index = match store::get(&mut self.http, &url, &download_path, None) {
+            Ok(()) => read_index(&download_path, &url, keys),
+            Err(MirrorFetchError::NotFound(url)) => Err(VaggaError::new(format!("{url} does not exist"))
                 .with_hint("check the Alpine version, the repository name and the `alpine-mirror` setting")),
-            Err(Fetch::Failed(why)) => {
-                let index = read_index(&kept, &url, keys).map_err(|_| {
-                    Failure::new(why.clone()).with_hint(
+            Err(MirrorFetchError::Failed(reason)) => {
+                let index = read_index(&cached_path, &url, keys).map_err(|_| {
+                    VaggaError::new(reason.clone()).with_hint(
                         "check that the mirror is reachable, or choose another with the \
                              `alpine-mirror` setting",
                     )
                 })?;
-                log::warn!("{why}; using the cached package index");
+                log::warn!("{reason}; using the cached package index");
                 return Ok(index);
             }
         };
         if index.is_ok() {
-            fs::rename(&part, &kept).at("save the package index to", &kept)?;
+            fs::rename(&download_path, &cached_path).with_path("save the package index to", &cached_path)?;
         }
         index
     }
 
     /// Creates a temporary directory in the cache for a single download operation.
-    fn scratch(&self) -> Result<Scratch, Failure> {
-        Scratch::new(&self.dir, ".fetch").at("create a temporary directory in", &self.dir)
+    fn create_temp_dir(&self) -> Result<LockedTempDir, VaggaError> {
+        LockedTempDir::new(&self.dir, ".fetch").with_path("create a temporary directory in", &self.dir)
     }
 
     /// Returns the name of the package's file in the cache.
-    pub fn name_of(package: &Package) -> String {
-        format!("{}.{}.apk", package.full_name(), package.checksum.short())
+    pub fn file_name(package: &ApkIndexPackage) -> String {
+        format!("{}.{}.apk", package.full_name(), package.checksum.short_hex())
     }
 
-    fn path_of(&self, package: &Package) -> PathBuf {
-        self.dir.join(Cache::name_of(package))
+    fn cached_file_path(&self, package: &ApkIndexPackage) -> PathBuf {
+        self.dir.join(ApkDownloadCache::file_name(package))
     }
 
     /// Downloads, opens and verifies the `requested` packages, each given with its URL. Returns the files in
     /// the same order.
-    pub fn packages(
+    pub fn fetch_verified_packages(
         &mut self,
-        wanted: &[(&Package, String)],
-        keys: &Keys,
-        progress: OnProgress,
-    ) -> Result<Vec<Apk>, Failure> {
+        requested: &[(&ApkIndexPackage, String)],
+        keys: &ApkKeyring,
+        progress: DownloadProgressCallback,
+    ) -> Result<Vec<ApkPackageFile>, VaggaError> {
         // A previously cached file that fails verification is downloaded once more.
-        let there: Vec<bool> = wanted.iter().map(|(p, _)| self.path_of(p).exists()).collect();
-        self.fetch(wanted, progress)?;
-        let mut opened = Vec::with_capacity(wanted.len());
-        for ((package, url), was_there) in wanted.iter().zip(there) {
-            let mut result = self.open(package, url, keys);
-            if let (Err(e), true) = (&result, was_there) {
+        let already_cached: Vec<bool> = requested
+            .iter()
+            .map(|(p, _)| self.cached_file_path(p).exists())
+            .collect();
+        self.fetch(requested, progress)?;
+        let mut opened = Vec::with_capacity(requested.len());
+        for ((package, url), was_cached) in requested.iter().zip(already_cached) {
+            let mut result = self.open_verified(package, url, keys);
+            if let (Err(e), true) = (&result, was_cached) {
                 log::warn!("{}; downloading it again", e.message);
                 self.fetch(&[(package, url.clone())], progress)?;
-                result = self.open(package, url, keys);
+                result = self.open_verified(package, url, keys);
             }
             opened.push(result?);
         }
         Ok(opened)
     }
 
-    fn fetch(&self, wanted: &[(&Package, String)], progress: OnProgress) -> Result<(), Failure> {
-        let files: Vec<fetch::Wanted> = wanted
+    fn fetch(
+        &self,
+        requested: &[(&ApkIndexPackage, String)],
+        progress: DownloadProgressCallback,
+    ) -> Result<(), VaggaError> {
+        let files: Vec<fetch::BatchDownload> = requested
             .iter()
-            .map(|(package, url)| fetch::Wanted {
+            .map(|(package, url)| fetch::BatchDownload {
                 url: local_path(url).map_or(url.clone(), |path| format!("file://{}", path.display())),
                 sha256: None,
                 size: package.size,
-                target: self.path_of(package),
+                target: self.cached_file_path(package),
             })
             .collect();
-        let proxies = Proxies::by_setting(self.proxies);
-        let scratch = self.scratch()?;
-        fetch::fetch_all(&|| Client::new(&proxies), &files, scratch.path(), progress).map_err(|e| {
-            Failure::new(e.0).with_hint(
+        let proxies = ProxyMode::from_setting(self.use_proxies);
+        let scratch = self.create_temp_dir()?;
+        fetch::fetch_all(
+            &|| DownloadClient::new(&proxies),
+            &files,
+            scratch.path(),
+            progress,
+        )
+        .map_err(|e| {
+            VaggaError::new(e.0).with_hint(
                 "if the mirror is reachable, it may be in the middle of an update; try again later, or \
                  choose another with the `alpine-mirror` setting",
             )
@@ -147,12 +160,17 @@ impl Cache {
     }
 
     /// Opens and verifies a cached package. Deletes the file if verification fails.
-    fn open(&self, package: &Package, url: &str, keys: &Keys) -> Result<Apk, Failure> {
-        let path = self.path_of(package);
-        let opened = Apk::open(&path).and_then(|apk| apk.verify(package, keys).map(|()| apk));
+    fn open_verified(
+        &self,
+        package: &ApkIndexPackage,
+        url: &str,
+        keys: &ApkKeyring,
+    ) -> Result<ApkPackageFile, VaggaError> {
+        let path = self.cached_file_path(package);
+        let opened = ApkPackageFile::open(&path).and_then(|apk| apk.verify(package, keys).map(|()| apk));
         opened.map_err(|e| {
             store::remove(&path);
-            Failure::new(format!(
+            VaggaError::new(format!(
                 "package {} from {url} does not match the repository index: {e}",
                 package.full_name()
             ))
@@ -164,18 +182,20 @@ impl Cache {
     }
 }
 
-fn read_index(path: &Path, url: &str, keys: Option<&Keys>) -> Result<Index, Failure> {
+fn read_index(path: &Path, url: &str, keys: Option<&ApkKeyring>) -> Result<VerifiedApkIndex, VaggaError> {
     let mut bytes = Vec::new();
     File::open(path)
-        .and_then(|file| file.take(index::MAX_FILE).read_to_end(&mut bytes))
-        .at("read", path)?;
+        .and_then(|file| file.take(index::MAX_INDEX_FILE_BYTES).read_to_end(&mut bytes))
+        .with_path("read", path)?;
     let packages = index::read(&bytes, keys).map_err(|e| match e {
-        index::Error::Broken(why) => Failure::new(format!(
-            "invalid package index {url}: {why}; try again later, or choose another mirror with the \
+        index::ApkIndexError::Malformed(reason) => VaggaError::new(format!(
+            "invalid package index {url}: {reason}; try again later, or choose another mirror with the \
              `alpine-mirror` setting"
         )),
-        index::Error::Refused(why) => Failure::new(format!("cannot verify the package index {url}: {why}"))
-            .with_hint(
+        index::ApkIndexError::Signature(reason) => VaggaError::new(format!(
+            "cannot verify the package index {url}: {reason}"
+        ))
+        .with_hint(
             "add the repository's public key to `keys` of !AlpineRepo or to the `alpine-keys` setting; to \
              skip verification, set `trusted: true`",
         ),

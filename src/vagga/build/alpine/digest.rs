@@ -11,32 +11,33 @@ static SHA1: &Algorithm = &digest::SHA1_FOR_LEGACY_USE_ONLY;
 
 /// An apk checksum that identifies a file, or a package by its control section.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Checksum(String);
+pub struct ApkChecksum(String);
 
-impl Checksum {
+impl ApkChecksum {
     /// Parses a checksum of the form `Q1…` or `Q2…`. Returns `None` for any other input.
-    pub fn parse(text: &str) -> Option<Checksum> {
+    pub fn parse(text: &str) -> Option<ApkChecksum> {
         let length = match text.get(..2)? {
             "Q1" => 20,
             "Q2" => 32,
             _ => return None,
         };
         let bytes = text.get(2..)?.from_base64().ok()?;
-        (bytes.len() == length && written(text.get(..2)?, &bytes) == text).then(|| Checksum(text.to_string()))
+        (bytes.len() == length && encode(text.get(..2)?, &bytes) == text)
+            .then(|| ApkChecksum(text.to_string()))
     }
 
     /// Computes the SHA-1 checksum of `bytes`.
-    pub fn sha1(bytes: &[u8]) -> Checksum {
-        Checksum(written("Q1", digest::digest(SHA1, bytes).as_ref()))
+    pub fn sha1(bytes: &[u8]) -> ApkChecksum {
+        ApkChecksum(encode("Q1", digest::digest(SHA1, bytes).as_ref()))
     }
 
     /// Returns whether `bytes` has this checksum.
-    pub fn fits(&self, bytes: &[u8]) -> bool {
+    pub fn matches(&self, bytes: &[u8]) -> bool {
         let (prefix, algorithm) = match self.0.starts_with("Q2") {
             true => ("Q2", &digest::SHA256),
             false => ("Q1", SHA1),
         };
-        written(prefix, digest::digest(algorithm, bytes).as_ref()) == self.0
+        encode(prefix, digest::digest(algorithm, bytes).as_ref()) == self.0
     }
 
     /// Returns the checksum as it is written in a package index.
@@ -46,7 +47,7 @@ impl Checksum {
     }
 
     /// Returns the first eight hex digits of the digest, which apk uses in cache file names.
-    pub fn short(&self) -> String {
+    pub fn short_hex(&self) -> String {
         let bytes = self
             .0
             .get(2..)
@@ -56,7 +57,7 @@ impl Checksum {
     }
 }
 
-fn written(prefix: &str, bytes: &[u8]) -> String {
+fn encode(prefix: &str, bytes: &[u8]) -> String {
     format!("{prefix}{}", bytes.to_base64(STANDARD))
 }
 
@@ -78,14 +79,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn checksums_of_an_empty_file() {
-        let sum = Checksum::sha1(b"");
+    fn computes_and_parses_checksums() {
+        let sum = ApkChecksum::sha1(b"");
         assert_eq!(sum.as_str(), "Q12jmj7l5rSw0yVb/vlWAYkK/YBwk=");
-        assert_eq!(sum.short(), "da39a3ee");
-        assert!(sum.fits(b"") && !sum.fits(b"x"));
-        assert_eq!(Checksum::parse(sum.as_str()), Some(sum));
-        let long = Checksum::parse("Q247DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU=").unwrap();
-        assert!(long.fits(b"") && !long.fits(b"x"));
+        assert_eq!(sum.short_hex(), "da39a3ee");
+        assert!(sum.matches(b"") && !sum.matches(b"x"));
+        assert_eq!(ApkChecksum::parse(sum.as_str()), Some(sum));
+        let long = ApkChecksum::parse("Q247DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU=").unwrap();
+        assert!(long.matches(b"") && !long.matches(b"x"));
         assert!(sha256_hex(&b""[..]).unwrap().starts_with("e3b0c442"));
         for bad in [
             "",
@@ -95,7 +96,7 @@ mod tests {
             "Q1ä",
             "Q2jmj7l5rSw0yVb/vlWAYkK/YBwk=",
         ] {
-            assert_eq!(Checksum::parse(bad), None, "{bad}");
+            assert_eq!(ApkChecksum::parse(bad), None, "{bad}");
         }
     }
 }

@@ -2,37 +2,37 @@
 
 use std::io::{self, Read};
 
-use super::keys::{Keys, Refusal, Signature};
-use super::package::Package;
-use super::segment::{self, Counter, MAX_CONTROL};
-use crate::vagga::archive::{decompress, Guard};
+use super::keys::{ApkKeyring, ApkSignatureError, ApkSignatureFile};
+use super::package::ApkIndexPackage;
+use super::segment::{self, PositionTrackingReader, MAX_CONTROL_BYTES};
+use crate::vagga::archive::{decompress, TarHeaderSizeGuard};
 
 /// Maximum size of a compressed index file. Alpine's own indexes are up to 3 MB.
-pub const MAX_FILE: u64 = 128 << 20;
+pub const MAX_INDEX_FILE_BYTES: u64 = 128 << 20;
 /// Maximum size of a decompressed index. Alpine's largest is about 12 MB.
-const MAX_TEXT: u64 = 256 << 20;
+const MAX_INDEX_TEXT_BYTES: u64 = 256 << 20;
 
 /// An error from reading an Alpine package index.
 #[derive(Debug)]
-pub enum Error {
+pub enum ApkIndexError {
     /// Signature verification failed.
-    Refused(Refusal),
+    Signature(ApkSignatureError),
     /// The index is corrupt or malformed.
-    Broken(io::Error),
+    Malformed(io::Error),
 }
 
-impl From<io::Error> for Error {
-    fn from(error: io::Error) -> Error {
-        Error::Broken(error)
+impl From<io::Error> for ApkIndexError {
+    fn from(error: io::Error) -> ApkIndexError {
+        ApkIndexError::Malformed(error)
     }
 }
 
 /// Parses an index file. If `keys` is given, the index must be signed by one of those keys.
-pub fn read(file: &[u8], keys: Option<&Keys>) -> Result<Vec<Package>, Error> {
-    let mut input = Counter::new(file);
-    let (signatures, signed) = match segment::begins(file, b".SIGN.")? {
+pub fn read(file: &[u8], keys: Option<&ApkKeyring>) -> Result<Vec<ApkIndexPackage>, ApkIndexError> {
+    let mut input = PositionTrackingReader::new(file);
+    let (signatures, signed) = match segment::first_segment_starts_with(file, b".SIGN.")? {
         true => {
-            let first = segment::one(&mut input, MAX_CONTROL)?;
+            let first = segment::read_segment(&mut input, MAX_CONTROL_BYTES)?;
             let rest = file.get(input.position as usize..);
             (signatures(&first)?, rest.unwrap_or_default())
         }
@@ -40,24 +40,25 @@ pub fn read(file: &[u8], keys: Option<&Keys>) -> Result<Vec<Package>, Error> {
     };
     // Verify the signature first, so that unauthenticated data is not decompressed any further.
     if let Some(keys) = keys {
-        keys.verify(&signatures, signed).map_err(Error::Refused)?;
+        keys.verify(&signatures, signed)
+            .map_err(ApkIndexError::Signature)?;
     }
     let text = index_text(signed)?;
-    parse(&text).map_err(|why| Error::Broken(segment::invalid(&why)))
+    parse(&text).map_err(|reason| ApkIndexError::Malformed(segment::invalid_data(&reason)))
 }
 
 /// Returns the signatures in the first segment of an apk file, or an empty list if it is not a signature
 /// segment.
-pub fn signatures(first: &[u8]) -> io::Result<Vec<Signature>> {
-    Ok(match first.starts_with(b".SIGN.") {
-        true => segment::files(first)?,
+pub fn signatures(first_segment: &[u8]) -> io::Result<Vec<ApkSignatureFile>> {
+    Ok(match first_segment.starts_with(b".SIGN.") {
+        true => segment::read_tar_files(first_segment)?,
         false => Vec::new(),
     })
 }
 
 fn index_text(signed: &[u8]) -> io::Result<String> {
-    let stream = decompress(io::Cursor::new(signed.to_vec()))?.take(MAX_TEXT);
-    let mut archive = tar::Archive::new(Guard::new(stream));
+    let stream = decompress(io::Cursor::new(signed.to_vec()))?.take(MAX_INDEX_TEXT_BYTES);
+    let mut archive = tar::Archive::new(TarHeaderSizeGuard::new(stream));
     let mut text = None;
     for entry in archive.entries()? {
         let mut entry = entry?;
@@ -69,54 +70,54 @@ fn index_text(signed: &[u8]) -> io::Result<String> {
     }
     // Read to the end so that the decoder verifies the stream's checksum.
     io::copy(&mut archive.into_inner(), &mut io::sink())?;
-    text.ok_or_else(|| segment::invalid("the archive contains no APKINDEX"))
+    text.ok_or_else(|| segment::invalid_data("the archive contains no APKINDEX"))
 }
 
 /// Parses the text of an index, which has one paragraph per package. Blank lines separate the paragraphs.
-pub fn parse(text: &str) -> Result<Vec<Package>, String> {
+pub fn parse(text: &str) -> Result<Vec<ApkIndexPackage>, String> {
     text.split("\n\n")
         .map(|paragraph| paragraph.trim_matches('\n'))
         .filter(|paragraph| !paragraph.is_empty())
-        .map(|paragraph| Package::parse(paragraph.lines()))
+        .map(|paragraph| ApkIndexPackage::parse(paragraph.lines()))
         .collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::segment::tests::part;
+    use super::super::segment::tests::build_segment;
     use super::*;
 
     const TEXT: &str =
         "C:Q12jmj7l5rSw0yVb/vlWAYkK/YBwk=\nP:a\nV:1\n\nC:Q12jmj7l5rSw0yVb/vlWAYkK/YBwk=\nP:b\nV:2\n\n";
 
     #[test]
-    fn packages_are_found() {
-        let file = part(&[("DESCRIPTION", b"x"), ("APKINDEX", TEXT.as_bytes())]);
+    fn reads_packages_and_checks_signature() {
+        let file = build_segment(&[("DESCRIPTION", b"x"), ("APKINDEX", TEXT.as_bytes())]);
         let packages = read(&file, None).unwrap();
         assert_eq!(
             packages.iter().map(|p| p.name.as_str()).collect::<Vec<_>>(),
             ["a", "b"]
         );
         assert!(matches!(
-            read(&file, Some(&Keys::default())),
-            Err(Error::Refused(Refusal::Unsigned))
+            read(&file, Some(&ApkKeyring::default())),
+            Err(ApkIndexError::Signature(ApkSignatureError::Unsigned))
         ));
-        let signed = [part(&[(".SIGN.RSA.k", b"s")]), file.clone()].concat();
+        let signed = [build_segment(&[(".SIGN.RSA.k", b"s")]), file.clone()].concat();
         assert_eq!(read(&signed, None).unwrap().len(), 2);
         assert!(matches!(
-            read(&signed, Some(&Keys::default())),
-            Err(Error::Refused(Refusal::UnknownKey(names))) if names == ["k"]
+            read(&signed, Some(&ApkKeyring::default())),
+            Err(ApkIndexError::Signature(ApkSignatureError::UnknownKey(names))) if names == ["k"]
         ));
     }
 
     #[test]
-    fn broken_files_are_refused() {
-        let file = part(&[("APKINDEX", TEXT.as_bytes())]);
+    fn rejects_malformed_index_files() {
+        let file = build_segment(&[("APKINDEX", TEXT.as_bytes())]);
         let cut = file.get(..file.len() / 2).unwrap();
-        let empty = part(&[("x", b"")]);
-        let bad = part(&[("APKINDEX", b"P:a\nV:1\n")]);
+        let empty = build_segment(&[("x", b"")]);
+        let bad = build_segment(&[("APKINDEX", b"P:a\nV:1\n")]);
         for bytes in [cut, &empty, &bad, b"", b"ADBc", b"garbage"] {
-            assert!(matches!(read(bytes, None), Err(Error::Broken(_))));
+            assert!(matches!(read(bytes, None), Err(ApkIndexError::Malformed(_))));
         }
     }
 }

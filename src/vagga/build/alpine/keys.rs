@@ -13,46 +13,46 @@ use rustc_serialize::base64::FromBase64;
 use super::shipped_keys;
 
 /// Maximum number of bytes read from a key file.
-pub const MAX_KEY: u64 = 64 << 10;
+pub const MAX_KEY_FILE_BYTES: u64 = 64 << 10;
 
 /// Trusted Alpine public keys, indexed by the file name that signatures refer to.
 #[derive(Debug, Default, Clone)]
-pub struct Keys(BTreeMap<String, Vec<u8>>);
+pub struct ApkKeyring(BTreeMap<String, Vec<u8>>);
 
 /// The reason why signature verification of an Alpine index or package failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Refusal {
+pub enum ApkSignatureError {
     /// The file has no supported signature.
     Unsigned,
     /// No signature was made by a trusted key. Contains the names of the signing keys.
     UnknownKey(Vec<String>),
     /// The signature by the named key does not match the data.
-    Bad(String),
+    Invalid(String),
 }
 
-impl std::fmt::Display for Refusal {
+impl std::fmt::Display for ApkSignatureError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Refusal::Unsigned => f.write_str("it is not signed"),
-            Refusal::UnknownKey(names) => {
+            ApkSignatureError::Unsigned => f.write_str("it is not signed"),
+            ApkSignatureError::UnknownKey(names) => {
                 write!(
                     f,
                     "it is signed by {}, which is not a trusted key",
                     names.join(", ")
                 )
             }
-            Refusal::Bad(name) => write!(f, "the signature by {name} is invalid"),
+            ApkSignatureError::Invalid(name) => write!(f, "the signature by {name} is invalid"),
         }
     }
 }
 
 /// The file name and content of one signature in an apk signature segment.
-pub type Signature = (String, Vec<u8>);
+pub type ApkSignatureFile = (String, Vec<u8>);
 
-impl Keys {
+impl ApkKeyring {
     /// Returns the official Alpine keys for `arch` that are bundled with vagga.
-    pub fn shipped(arch: &str) -> Keys {
-        let mut keys = Keys::default();
+    pub fn bundled(arch: &str) -> ApkKeyring {
+        let mut keys = ApkKeyring::default();
         for (name, arches, pem) in shipped_keys::KEYS {
             if arches.contains(&arch) {
                 // This cannot fail, because a test checks that every bundled key parses.
@@ -78,7 +78,7 @@ impl Keys {
     ///
     /// Fails if a file is unreadable or is not a key, or if the directory contains no keys.
     pub fn add_path(&mut self, path: &Path) -> Result<Vec<(String, String)>, String> {
-        let bad = |e: std::io::Error| {
+        let list_error = |e: std::io::Error| {
             format!(
                 "cannot list key directory {}: {e}; check that your user can read it",
                 path.display()
@@ -86,8 +86,12 @@ impl Keys {
         };
         let mut files = vec![path.to_path_buf()];
         if path.is_dir() {
-            let entries: Result<Vec<_>, _> = std::fs::read_dir(path).map_err(bad)?.collect();
-            files = entries.map_err(bad)?.into_iter().map(|e| e.path()).collect();
+            let entries: Result<Vec<_>, _> = std::fs::read_dir(path).map_err(list_error)?.collect();
+            files = entries
+                .map_err(list_error)?
+                .into_iter()
+                .map(|e| e.path())
+                .collect();
             files.retain(|f| f.extension().is_some_and(|e| e == "pub"));
             files.sort();
         }
@@ -98,7 +102,7 @@ impl Keys {
                 path.display()
             ));
         }
-        let mut read = Vec::new();
+        let mut loaded = Vec::new();
         for file in files {
             let pem = std::fs::read_to_string(&file).map_err(|e| {
                 format!(
@@ -112,22 +116,22 @@ impl Keys {
                 .to_string_lossy()
                 .into_owned();
             self.add(&name, &pem)?;
-            read.push((name, pem));
+            loaded.push((name, pem));
         }
-        Ok(read)
+        Ok(loaded)
     }
 
     /// Adds all keys of `other`.
-    pub fn extend(&mut self, other: &Keys) {
+    pub fn extend(&mut self, other: &ApkKeyring) {
         self.0
             .extend(other.0.iter().map(|(name, key)| (name.clone(), key.clone())));
     }
 
     /// Verifies `signatures` over the bytes `signed`. At least one signature must be by a trusted key, and
     /// all signatures by trusted keys must be valid.
-    pub fn verify(&self, signatures: &[Signature], signed: &[u8]) -> Result<(), Refusal> {
+    pub fn verify(&self, signatures: &[ApkSignatureFile], signed: &[u8]) -> Result<(), ApkSignatureError> {
         let mut unknown = Vec::new();
-        let mut good = false;
+        let mut verified = false;
         for (file, bytes) in signatures {
             let Some((parameters, name)) = parse_name(file) else {
                 continue;
@@ -137,15 +141,15 @@ impl Keys {
                 Some(key) => {
                     UnparsedPublicKey::new(parameters, key)
                         .verify(signed, bytes)
-                        .map_err(|_| Refusal::Bad(name.to_string()))?;
-                    good = true;
+                        .map_err(|_| ApkSignatureError::Invalid(name.to_string()))?;
+                    verified = true;
                 }
             }
         }
-        match (good, unknown.is_empty()) {
+        match (verified, unknown.is_empty()) {
             (true, _) => Ok(()),
-            (false, true) => Err(Refusal::Unsigned),
-            (false, false) => Err(Refusal::UnknownKey(unknown)),
+            (false, true) => Err(ApkSignatureError::Unsigned),
+            (false, false) => Err(ApkSignatureError::UnknownKey(unknown)),
         }
     }
 }
@@ -215,45 +219,51 @@ mod tests {
 
     /// A 1024-bit test key, generated with OpenSSL. `HELLO_SHA1_SIGNATURE` is its signature of `hello`.
     const PEM: &str = include_str!("tests/key.rsa.pub");
-    const SHA1: &str = include_str!("tests/hello.sha1.hex");
+    const HELLO_SHA1_SIGNATURE: &str = include_str!("tests/hello.sha1.hex");
 
     #[test]
-    fn signatures_are_checked() {
-        let mut keys = Keys::default();
+    fn accepts_only_valid_signatures_by_trusted_keys() {
+        let mut keys = ApkKeyring::default();
         keys.add("k.rsa.pub", PEM).unwrap();
-        let good = (".SIGN.RSA.k.rsa.pub".to_string(), SHA1.trim().from_hex().unwrap());
+        let good = (
+            ".SIGN.RSA.k.rsa.pub".to_string(),
+            HELLO_SHA1_SIGNATURE.trim().from_hex().unwrap(),
+        );
         assert_eq!(keys.verify(std::slice::from_ref(&good), b"hello"), Ok(()));
         assert_eq!(
             keys.verify(std::slice::from_ref(&good), b"hallo"),
-            Err(Refusal::Bad("k.rsa.pub".into()))
+            Err(ApkSignatureError::Invalid("k.rsa.pub".into()))
         );
         let other = (".SIGN.RSA.x".to_string(), good.1.clone());
         assert_eq!(keys.verify(&[other.clone(), good.clone()], b"hello"), Ok(()));
         assert_eq!(
             keys.verify(&[other], b"hello"),
-            Err(Refusal::UnknownKey(vec!["x".into()]))
+            Err(ApkSignatureError::UnknownKey(vec!["x".into()]))
         );
-        let wrong = (".SIGN.RSA256.k.rsa.pub".to_string(), good.1.clone());
+        let wrong_algorithm = (".SIGN.RSA256.k.rsa.pub".to_string(), good.1.clone());
         assert_eq!(
-            keys.verify(&[wrong], b"hello"),
-            Err(Refusal::Bad("k.rsa.pub".into()))
+            keys.verify(&[wrong_algorithm], b"hello"),
+            Err(ApkSignatureError::Invalid("k.rsa.pub".into()))
         );
-        let strange = (".SIGN.DSA.k.rsa.pub".to_string(), good.1);
-        assert_eq!(keys.verify(&[strange], b"hello"), Err(Refusal::Unsigned));
-        assert_eq!(keys.verify(&[], b"hello"), Err(Refusal::Unsigned));
+        let unsupported = (".SIGN.DSA.k.rsa.pub".to_string(), good.1);
+        assert_eq!(
+            keys.verify(&[unsupported], b"hello"),
+            Err(ApkSignatureError::Unsigned)
+        );
+        assert_eq!(keys.verify(&[], b"hello"), Err(ApkSignatureError::Unsigned));
     }
 
     #[test]
-    fn all_shipped_keys_are_read() {
+    fn all_bundled_keys_parse() {
         for (name, arches, pem) in shipped_keys::KEYS {
             assert!(!arches.is_empty() && from_pem(pem).is_some(), "{name}");
         }
-        assert_eq!(Keys::shipped("x86_64").0.len(), 3);
-        assert_eq!(Keys::shipped("vax").0.len(), 0);
+        assert_eq!(ApkKeyring::bundled("x86_64").0.len(), 3);
+        assert_eq!(ApkKeyring::bundled("vax").0.len(), 0);
     }
 
     #[test]
-    fn broken_keys_are_refused() {
+    fn rejects_malformed_keys() {
         for pem in [
             "",
             "-----BEGIN PUBLIC KEY-----",
@@ -261,7 +271,7 @@ mod tests {
             "-----BEGIN PUBLIC KEY-----\nMP8=\n-----END PUBLIC KEY-----",
             "-----BEGIN X-----\nMAA=\n-----END X-----",
         ] {
-            assert!(Keys::default().add("k", pem).is_err(), "{pem}");
+            assert!(ApkKeyring::default().add("k", pem).is_err(), "{pem}");
         }
     }
 }

@@ -1,23 +1,23 @@
 //! Parses Alpine package records from index paragraphs and `.PKGINFO` files. This module does no I/O.
 
-use super::digest::Checksum;
+use super::digest::ApkChecksum;
 
 /// A package listed in the index of an Alpine repository.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Package {
+pub struct ApkIndexPackage {
     pub name: String,
     pub version: String,
     /// Checksum of the package's control section, which identifies the package.
-    pub checksum: Checksum,
+    pub checksum: ApkChecksum,
     /// Size of the package file in bytes.
     pub size: u64,
 }
 
-impl Package {
+impl ApkIndexPackage {
     /// Parses one index paragraph, which consists of `K:value` lines.
     ///
     /// Fails if the name, version or checksum is missing or invalid.
-    pub fn parse<'a>(lines: impl IntoIterator<Item = &'a str>) -> Result<Package, String> {
+    pub fn parse<'a>(lines: impl IntoIterator<Item = &'a str>) -> Result<ApkIndexPackage, String> {
         let (mut name, mut version, mut checksum, mut size) = ("", "", "", 0);
         for line in lines {
             match split_field(line)? {
@@ -28,12 +28,12 @@ impl Package {
                 _ => {}
             }
         }
-        if !is_name(name) || !is_version(version) {
+        if !is_valid_name(name) || !is_valid_version(version) {
             return Err(format!("invalid package name or version: {name:?}, {version:?}"));
         }
-        let checksum =
-            Checksum::parse(checksum).ok_or_else(|| format!("package {name:?} has an invalid checksum"))?;
-        Ok(Package {
+        let checksum = ApkChecksum::parse(checksum)
+            .ok_or_else(|| format!("package {name:?} has an invalid checksum"))?;
+        Ok(ApkIndexPackage {
             name: name.to_string(),
             version: version.to_string(),
             checksum,
@@ -60,25 +60,25 @@ fn split_field(line: &str) -> Result<(char, &str), String> {
 }
 
 /// Returns whether a package name is safe to use in paths and URLs.
-fn is_name(name: &str) -> bool {
-    let plain = |b: u8| b.is_ascii_alphanumeric() || b"+-._".contains(&b);
+fn is_valid_name(name: &str) -> bool {
+    let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b"+-._".contains(&b);
     !name.is_empty()
         && name.len() < 128
         && !name.starts_with('-')
         && !name.starts_with("..")
-        && name.bytes().all(plain)
+        && name.bytes().all(is_allowed)
 }
 
 /// Returns whether a version is safe to use in paths and URLs. The check is lenient because some packages,
 /// such as virtual packages, do not follow apk's version syntax.
-fn is_version(version: &str) -> bool {
-    let plain = |b: u8| b.is_ascii_alphanumeric() || b"+-._~".contains(&b);
-    !version.is_empty() && version.len() < 128 && version.bytes().all(plain)
+fn is_valid_version(version: &str) -> bool {
+    let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b"+-._~".contains(&b);
+    !version.is_empty() && version.len() < 128 && version.bytes().all(is_allowed)
 }
 
 /// Returns the first value of `key` in the `key = value` lines of a `.PKGINFO` file, or an empty string if
 /// the key is missing.
-pub fn info<'a>(text: &'a str, key: &str) -> &'a str {
+pub fn pkginfo_value<'a>(text: &'a str, key: &str) -> &'a str {
     let assignments = text.lines().filter_map(|line| line.split_once(" = "));
     let mut values = assignments.filter(|(name, _)| name.trim() == key);
     values.next().map_or("", |(_, value)| value.trim())
@@ -91,9 +91,9 @@ mod tests {
     const SUM: &str = "Q12jmj7l5rSw0yVb/vlWAYkK/YBwk=";
 
     #[test]
-    fn paragraphs_become_packages() {
+    fn parses_and_validates_index_paragraphs() {
         let text = format!("C:{SUM}\nP:a\nV:1-r0\nS:12\nD:so:x b>1\nT:any text\nZ:?");
-        let package = Package::parse(text.lines()).unwrap();
+        let package = ApkIndexPackage::parse(text.lines()).unwrap();
         assert_eq!((package.full_name().as_str(), package.size), ("a-1-r0", 12));
         for bad in [
             "P:a\nV:1".to_string(),
@@ -104,14 +104,14 @@ mod tests {
             format!("C:{SUM}\nP:a\nV:1\nnonsense"),
             "C:Q1xx\nP:a\nV:1".to_string(),
         ] {
-            assert!(Package::parse(bad.lines()).is_err(), "{bad}");
+            assert!(ApkIndexPackage::parse(bad.lines()).is_err(), "{bad}");
         }
     }
 
     #[test]
-    fn values_of_a_package_are_found() {
+    fn looks_up_pkginfo_values() {
         let text = "# made by x\npkgname = a\npkgdesc = text = more\ndepend = b\ndepend = c>1\nnonsense\n";
-        let found = ["pkgname", "pkgdesc", "depend", "none"].map(|key| info(text, key));
+        let found = ["pkgname", "pkgdesc", "depend", "none"].map(|key| pkginfo_value(text, key));
         assert_eq!(found, ["a", "text = more", "b", ""]);
     }
 }

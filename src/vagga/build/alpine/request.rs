@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use crate::sys::path::Root;
-use crate::vagga::failure::{Failure, IoContext};
+use crate::sys::path::ConfinedRoot;
+use crate::vagga::failure::{IoContext, VaggaError};
 
 /// Path of apk's world file, which lists the explicitly requested packages.
-const WORLD: &str = "/etc/apk/world";
+const WORLD_PATH: &str = "/etc/apk/world";
 
 /// Returns the package name in `request`, without the version constraint and tag.
 pub fn bare_name(request: &str) -> &str {
@@ -22,10 +22,10 @@ pub fn is_request(text: &str) -> bool {
 }
 
 /// Returns the names of the packages that were explicitly installed in `root`, excluding their dependencies.
-pub fn world(root: &Root) -> Result<BTreeSet<String>, Failure> {
-    let text = match root.open_read(WORLD).and_then(io::read_to_string) {
+pub fn world(root: &ConfinedRoot) -> Result<BTreeSet<String>, VaggaError> {
+    let text = match root.open_read(WORLD_PATH).and_then(io::read_to_string) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => String::new(),
-        text => text.at("read", WORLD)?,
+        text => text.with_path("read", WORLD_PATH)?,
     };
     let names = text.split_whitespace().map(bare_name);
     Ok(names.map(str::to_string).collect())
@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_are_read() {
+    fn parses_and_validates_requests() {
         let requests = ["bc=1.06-r1", "tool@edge>2", "x~1", "so:libc.so.1", "gtk+3.0"];
         assert_eq!(
             requests.map(bare_name),

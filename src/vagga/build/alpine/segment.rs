@@ -7,25 +7,25 @@ use std::io::{self, BufRead, Read};
 
 use flate2::bufread::GzDecoder;
 
-use crate::vagga::archive::Guard;
+use crate::vagga::archive::TarHeaderSizeGuard;
 
 /// Maximum decompressed size of a signature or control segment.
-pub const MAX_CONTROL: u64 = 16 << 20;
+pub const MAX_CONTROL_BYTES: u64 = 16 << 20;
 
 /// A reader that counts the bytes consumed from it.
-pub struct Counter<R> {
+pub struct PositionTrackingReader<R> {
     inner: R,
     /// Number of bytes consumed so far.
     pub position: u64,
 }
 
-impl<R: BufRead> Counter<R> {
-    pub fn new(inner: R) -> Counter<R> {
-        Counter { inner, position: 0 }
+impl<R: BufRead> PositionTrackingReader<R> {
+    pub fn new(inner: R) -> PositionTrackingReader<R> {
+        PositionTrackingReader { inner, position: 0 }
     }
 }
 
-impl<R: BufRead> Read for Counter<R> {
+impl<R: BufRead> Read for PositionTrackingReader<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         let n = self.inner.read(buf)?;
         self.position += n as u64;
@@ -33,7 +33,7 @@ impl<R: BufRead> Read for Counter<R> {
     }
 }
 
-impl<R: BufRead> BufRead for Counter<R> {
+impl<R: BufRead> BufRead for PositionTrackingReader<R> {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
         self.inner.fill_buf()
     }
@@ -47,20 +47,22 @@ impl<R: BufRead> BufRead for Counter<R> {
 /// Decompresses exactly one gzip stream and leaves `input` positioned just after it.
 ///
 /// Fails if the stream is corrupt, decompresses to more than `limit` bytes, or uses the apk v3 format.
-pub fn one<R: BufRead>(input: &mut Counter<R>, limit: u64) -> io::Result<Vec<u8>> {
+pub fn read_segment<R: BufRead>(input: &mut PositionTrackingReader<R>, limit: u64) -> io::Result<Vec<u8>> {
     check_format(input.fill_buf()?)?;
-    let mut plain = Vec::new();
-    GzDecoder::new(input).take(limit + 1).read_to_end(&mut plain)?;
-    if plain.len() as u64 > limit {
-        return Err(invalid(&format!(
+    let mut decompressed = Vec::new();
+    GzDecoder::new(input)
+        .take(limit + 1)
+        .read_to_end(&mut decompressed)?;
+    if decompressed.len() as u64 > limit {
+        return Err(invalid_data(&format!(
             "an archive section is larger than {limit} bytes"
         )));
     }
-    Ok(plain)
+    Ok(decompressed)
 }
 
 /// Returns whether the decompressed content of the first gzip stream starts with `prefix`.
-pub fn begins(file: &[u8], prefix: &[u8]) -> io::Result<bool> {
+pub fn first_segment_starts_with(file: &[u8], prefix: &[u8]) -> io::Result<bool> {
     check_format(file)?;
     let mut start = Vec::new();
     GzDecoder::new(file)
@@ -71,7 +73,7 @@ pub fn begins(file: &[u8], prefix: &[u8]) -> io::Result<bool> {
 
 fn check_format(start: &[u8]) -> io::Result<()> {
     match start.starts_with(b"ADB") {
-        true => Err(invalid(
+        true => Err(invalid_data(
             "the file is in the apk v3 (ADB) format, but vagga supports only v2",
         )),
         false => Ok(()),
@@ -80,9 +82,9 @@ fn check_format(start: &[u8]) -> io::Result<()> {
 
 /// Returns the names and contents of the regular files in a small tar archive. The end-of-archive marker is
 /// optional.
-pub fn files(tar: &[u8]) -> io::Result<Vec<(String, Vec<u8>)>> {
+pub fn read_tar_files(tar: &[u8]) -> io::Result<Vec<(String, Vec<u8>)>> {
     let mut members = Vec::new();
-    for entry in tar::Archive::new(Guard::new(tar)).entries()? {
+    for entry in tar::Archive::new(TarHeaderSizeGuard::new(tar)).entries()? {
         let mut entry = entry?;
         if !entry.header().entry_type().is_file() {
             continue;
@@ -97,8 +99,8 @@ pub fn files(tar: &[u8]) -> io::Result<Vec<(String, Vec<u8>)>> {
 }
 
 /// Creates an `InvalidData` error.
-pub fn invalid(why: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, why)
+pub fn invalid_data(message: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
 #[cfg(test)]
@@ -108,7 +110,7 @@ pub(super) mod tests {
 
     /// Builds a gzipped tar archive without an end-of-archive marker, like the signature and control segments
     /// that abuild creates.
-    pub fn part(files: &[(&str, &[u8])]) -> Vec<u8> {
+    pub fn build_segment(files: &[(&str, &[u8])]) -> Vec<u8> {
         let mut tar = Vec::new();
         for (name, bytes) in files {
             let mut header = tar::Header::new_ustar();
@@ -126,31 +128,39 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn streams_are_taken_apart() {
-        let (a, b) = (part(&[(".SIGN.RSA.k", b"s")]), part(&[("b", b"x"), ("c", b"y")]));
+    fn splits_concatenated_gzip_streams() {
+        let (a, b) = (
+            build_segment(&[(".SIGN.RSA.k", b"s")]),
+            build_segment(&[("b", b"x"), ("c", b"y")]),
+        );
         let both = [a.clone(), b].concat();
-        let mut input = Counter::new(&both[..]);
-        let first = files(&one(&mut input, 4096).unwrap()).unwrap();
+        let mut input = PositionTrackingReader::new(&both[..]);
+        let first = read_tar_files(&read_segment(&mut input, 4096).unwrap()).unwrap();
         assert_eq!(
             (first[0].0.as_str(), first[0].1.as_slice()),
             (".SIGN.RSA.k", &b"s"[..])
         );
-        assert!(begins(&both, b".SIGN.").unwrap() && !begins(&both[a.len()..], b".SIGN.").unwrap());
+        assert!(
+            first_segment_starts_with(&both, b".SIGN.").unwrap()
+                && !first_segment_starts_with(&both[a.len()..], b".SIGN.").unwrap()
+        );
         assert_eq!(input.position, a.len() as u64);
-        let second = files(&one(&mut input, 4096).unwrap()).unwrap();
+        let second = read_tar_files(&read_segment(&mut input, 4096).unwrap()).unwrap();
         assert_eq!(second.len(), 2);
         assert_eq!(input.position, both.len() as u64);
     }
 
     #[test]
-    fn limits_and_broken_streams() {
-        let a = part(&[("b", &[0; 3000])]);
-        assert!(one(&mut Counter::new(&a[..]), 1000).is_err());
-        assert!(one(&mut Counter::new(&a[..a.len() - 2]), 1 << 20).is_err());
-        assert!(one(&mut Counter::new(&b"ADBd...."[..]), 1000)
-            .unwrap_err()
-            .to_string()
-            .contains("apk v3"));
-        assert!(one(&mut Counter::new(&b""[..]), 1000).is_err());
+    fn rejects_oversized_and_corrupt_segments() {
+        let a = build_segment(&[("b", &[0; 3000])]);
+        assert!(read_segment(&mut PositionTrackingReader::new(&a[..]), 1000).is_err());
+        assert!(read_segment(&mut PositionTrackingReader::new(&a[..a.len() - 2]), 1 << 20).is_err());
+        assert!(
+            read_segment(&mut PositionTrackingReader::new(&b"ADBd...."[..]), 1000)
+                .unwrap_err()
+                .to_string()
+                .contains("apk v3")
+        );
+        assert!(read_segment(&mut PositionTrackingReader::new(&b""[..]), 1000).is_err());
     }
 }

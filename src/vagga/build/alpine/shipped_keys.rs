@@ -2,7 +2,7 @@
 //! `assets/keyrings/README.md` for their origin.
 
 /// An Alpine key that is bundled with vagga: file name, architectures and PEM text.
-pub type Shipped = (&'static str, &'static [&'static str], &'static str);
+pub type BundledAlpineKey = (&'static str, &'static [&'static str], &'static str);
 
 macro_rules! key {
     ($id:literal, $arches:expr) => {
@@ -20,7 +20,7 @@ macro_rules! key {
 
 /// All Alpine keys that are bundled with vagga.
 #[rustfmt::skip]
-pub const KEYS: &[Shipped] = &[
+pub const KEYS: &[BundledAlpineKey] = &[
     key!("4a6a0840", ["x86", "x86_64"]),
     key!("5243ef4b", ["x86"]),
     key!("524d27bb", ["armhf", "armv7"]),

@@ -3,21 +3,21 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use super::repository::{Listing, Repository};
-use crate::sys::path::Root;
-use crate::vagga::failure::{Failure, IoContext};
+use super::repository::{ApkRepository, ApkRepositoryListParser};
+use crate::sys::path::ConfinedRoot;
+use crate::vagga::failure::{IoContext, VaggaError};
 
 /// Path of the main repository list, to which vagga's build steps append.
-pub const REPOSITORIES: &str = "/etc/apk/repositories";
+pub const REPOSITORIES_PATH: &str = "/etc/apk/repositories";
 /// Directories that contain additional repository lists for apk v3.
-const LISTS: [&str; 2] = ["/etc/apk/repositories.d", "/lib/apk/repositories.d"];
+const REPOSITORY_LIST_DIRS: [&str; 2] = ["/etc/apk/repositories.d", "/lib/apk/repositories.d"];
 
 /// Returns the usable repositories that are configured in `root`. Logs a warning for each ignored entry.
-pub fn repositories(root: &Root, arch: &str) -> Result<Vec<Repository>, Failure> {
-    let mut listing = Listing::new(arch);
-    let lists = lists(root)?;
-    let main = if lists.is_empty() || root.exists(REPOSITORIES) {
-        Some(REPOSITORIES.to_string())
+pub fn repositories(root: &ConfinedRoot, arch: &str) -> Result<Vec<ApkRepository>, VaggaError> {
+    let mut listing = ApkRepositoryListParser::new(arch);
+    let lists = additional_list_files(root)?;
+    let main = if lists.is_empty() || root.exists(REPOSITORIES_PATH) {
+        Some(REPOSITORIES_PATH.to_string())
     } else {
         None
     };
@@ -25,15 +25,15 @@ pub fn repositories(root: &Root, arch: &str) -> Result<Vec<Repository>, Failure>
         let text = root
             .open_read(&file)
             .and_then(io::read_to_string)
-            .at("read", &file)?;
-        listing.read(&file, &text);
+            .with_path("read", &file)?;
+        listing.parse_file(&file, &text);
     }
-    for line in &listing.left_out {
+    for line in &listing.warnings {
         log::warn!("ignoring a repository entry: {line}");
     }
     let all = listing.repositories.into_iter();
-    let (inside, usable): (Vec<_>, Vec<_>) = all.partition(|r| r.url.starts_with('/'));
-    for repository in inside {
+    let (local, usable): (Vec<_>, Vec<_>) = all.partition(|r| r.url.starts_with('/'));
+    for repository in local {
         log::warn!(
             "ignoring repository {} because it is a directory inside the image; to use it, run `!Sh apk \
              add --repository …`",
@@ -45,13 +45,13 @@ pub fn repositories(root: &Root, arch: &str) -> Result<Vec<Repository>, Failure>
 
 /// Returns the paths of the additional `*.list` files. If several directories contain the same file name,
 /// only the first file is used.
-fn lists(root: &Root) -> Result<Vec<String>, Failure> {
+fn additional_list_files(root: &ConfinedRoot) -> Result<Vec<String>, VaggaError> {
     let mut names = BTreeSet::new();
     let mut all = Vec::new();
-    for dir in LISTS {
+    for dir in REPOSITORY_LIST_DIRS {
         let entries = match root.read_dir(dir) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => continue,
-            other => other.at("read", dir)?,
+            other => other.with_path("read", dir)?,
         };
         let entries = entries
             .into_iter()

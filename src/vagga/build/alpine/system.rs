@@ -10,24 +10,24 @@ use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::cache::{Age, Cache};
+use super::cache::{ApkDownloadCache, ApkIndexFreshness};
 use super::features;
 use super::installed;
-use super::keys::{Keys, MAX_KEY};
-use super::package::Package;
-use super::program::{self, write, Planned, Program, CACHE};
-use super::repository::{self, Repository};
+use super::keys::{ApkKeyring, MAX_KEY_FILE_BYTES};
+use super::package::ApkIndexPackage;
+use super::program::{self, write, PlannedApkInstall, StaticApkTool, APK_CACHE_DIR};
+use super::repository::{self, ApkRepository};
 use super::request::{bare_name, is_request, world};
-use super::sources::{self, REPOSITORIES};
-use crate::vagga::build::builder::Builder;
-use crate::vagga::build::distro::{Distribution, Feature, Saved};
+use super::sources::{self, REPOSITORIES_PATH};
+use crate::vagga::build::builder::ImageBuilder;
+use crate::vagga::build::distro::{BaseDistribution, BaseSystemFeature, SavedDistributionState};
 use crate::vagga::build::step::AlpineRepo;
-use crate::vagga::failure::{Failure, IoContext};
+use crate::vagga::failure::{IoContext, VaggaError};
 
-const KEYS: &str = "/etc/apk/keys";
-const ARCH: &str = "/etc/apk/arch";
+const APK_KEYS_DIR: &str = "/etc/apk/keys";
+const APK_ARCH_FILE: &str = "/etc/apk/arch";
 /// The metapackage that is installed first in every Alpine system.
-const BASE: &str = "alpine-base";
+const BASE_PACKAGE: &str = "alpine-base";
 
 /// The package management state of a build that uses Alpine Linux.
 #[derive(Debug)]
@@ -37,24 +37,24 @@ pub struct AlpineSystem {
     /// Whether the package cache is mounted and the environment variables are set.
     prepared: bool,
     /// Keys added by the `alpine-keys` setting and by build steps.
-    keys: Keys,
+    keys: ApkKeyring,
     /// URLs of the repositories whose signatures are not verified.
-    trusted: BTreeSet<String>,
+    trusted_urls: BTreeSet<String>,
     /// The repositories whose indexes were loaded in this build. Other code refers to them by their position
     /// in this list.
-    known: Vec<(Repository, Vec<Package>)>,
+    loaded_repositories: Vec<(ApkRepository, Vec<ApkIndexPackage>)>,
     /// Packages requested by `!Install`, which must stay in the image.
-    kept: BTreeSet<String>,
+    runtime_packages: BTreeSet<String>,
     /// Packages to remove at the end of the build.
     build_deps: BTreeSet<String>,
     /// The static `apk`, once it has been unpacked in this build.
-    program: Option<Program>,
+    apk_tool: Option<StaticApkTool>,
 }
 
 /// The state of an `AlpineSystem` that is stored with a cached layer. Keys are omitted because they are in
 /// the image, and indexes are loaded again.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct SavedAlpine {
+pub struct SavedAlpineState {
     version: String,
     arch: String,
     prepared: bool,
@@ -64,18 +64,18 @@ pub struct SavedAlpine {
 }
 
 /// Implements `!Alpine`: installs and configures a base system in the empty root filesystem.
-pub fn bootstrap(b: &mut Builder, version: &str) -> Result<(), Failure> {
+pub fn bootstrap(b: &mut ImageBuilder, version: &str) -> Result<(), VaggaError> {
     b.state.set_distribution(Box::new(AlpineSystem::new(version)?))?;
-    if !b.root.exists(REPOSITORIES) {
+    if !b.root.exists(REPOSITORIES_PATH) {
         let mirror = repository::mirror(b.project.settings.alpine_mirror.as_deref());
         write(
             &b.root,
-            REPOSITORIES,
+            REPOSITORIES_PATH,
             format!("{mirror}{version}/main\n").as_bytes(),
         )?;
     }
     b.with_distribution(|distribution, b| match distribution.as_alpine() {
-        Some(system) => system.base(b),
+        Some(system) => system.install_base_system(b),
         None => Ok(()),
     })?;
     // The base system has installed its own name resolution files, so write the host's versions again.
@@ -83,7 +83,7 @@ pub fn bootstrap(b: &mut Builder, version: &str) -> Result<(), Failure> {
 }
 
 /// Activates Alpine for a derived container, whose root filesystem already contains the base system.
-pub fn replay(b: &mut Builder, version: &str) -> Result<(), Failure> {
+pub fn replay(b: &mut ImageBuilder, version: &str) -> Result<(), VaggaError> {
     let mut system = AlpineSystem::new(version)?;
     system.prepare(b)?;
     b.state.set_distribution(Box::new(system))
@@ -92,48 +92,48 @@ pub fn replay(b: &mut Builder, version: &str) -> Result<(), Failure> {
 impl AlpineSystem {
     /// Creates the initial state for Alpine `version` without installing anything. Fails if `version` is
     /// invalid.
-    pub fn new(version: &str) -> Result<AlpineSystem, Failure> {
+    pub fn new(version: &str) -> Result<AlpineSystem, VaggaError> {
         if !repository::is_version(version) {
-            return Err(Failure::new(format!("invalid Alpine version {version:?}"))
+            return Err(VaggaError::new(format!("invalid Alpine version {version:?}"))
                 .with_hint("use a release such as v3.22, edge or latest-stable"));
         }
         Ok(AlpineSystem {
             version: version.to_string(),
             arch: repository::native_arch().to_string(),
             prepared: false,
-            keys: Keys::default(),
-            trusted: BTreeSet::new(),
-            known: Vec::new(),
-            kept: BTreeSet::new(),
+            keys: ApkKeyring::default(),
+            trusted_urls: BTreeSet::new(),
+            loaded_repositories: Vec::new(),
+            runtime_packages: BTreeSet::new(),
             build_deps: BTreeSet::new(),
-            program: None,
+            apk_tool: None,
         })
     }
 
     /// Restores the state that an earlier build saved with a cached layer.
-    pub fn resume(saved: SavedAlpine) -> Result<AlpineSystem, Failure> {
+    pub fn resume(saved: SavedAlpineState) -> Result<AlpineSystem, VaggaError> {
         Ok(AlpineSystem {
             arch: saved.arch,
             prepared: saved.prepared,
-            trusted: saved.trusted,
-            kept: saved.kept,
+            trusted_urls: saved.trusted,
+            runtime_packages: saved.kept,
             build_deps: saved.build_deps,
             ..AlpineSystem::new(&saved.version)?
         })
     }
 
-    fn base(&mut self, b: &mut Builder) -> Result<(), Failure> {
-        write(&b.root, ARCH, format!("{}\n", self.arch).as_bytes())?;
+    fn install_base_system(&mut self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
+        write(&b.root, APK_ARCH_FILE, format!("{}\n", self.arch).as_bytes())?;
         // Remove the copies of the host's files, which apk would treat as user-modified configuration.
         for path in ["/etc/hosts", "/etc/resolv.conf"] {
-            b.root.remove_all(path).at("remove", path)?;
+            b.root.remove_all(path).with_path("remove", path)?;
         }
-        self.add(b, &[BASE.to_string()])
+        self.add(b, &[BASE_PACKAGE.to_string()])
     }
 
     /// Mounts the package cache, sets environment variables and loads the keys from the `alpine-keys`
     /// setting. Runs only once per build.
-    fn prepare(&mut self, b: &mut Builder) -> Result<(), Failure> {
+    fn prepare(&mut self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         if self.prepared {
             return Ok(());
         }
@@ -141,22 +141,22 @@ impl AlpineSystem {
         if let Some(path) = b.project.settings.alpine_keys.clone() {
             self.add_keys(b, &[b.project.root.join(path)])?;
         }
-        if !b.root.exists(CACHE) {
+        if !b.root.exists(APK_CACHE_DIR) {
             // If the directory stayed in the image, apk would start caching packages in it.
-            b.state.remove.insert(CACHE.into());
+            b.state.remove.insert(APK_CACHE_DIR.into());
         }
-        b.mount_cache(Path::new(CACHE), Path::new("alpine-cache"))?;
+        b.mount_cache(Path::new(APK_CACHE_DIR), Path::new("alpine-cache"))?;
         self.prepared = true;
         Ok(())
     }
 
     /// Adds the keys at `paths` to the keyring, and copies them into the image so that `apk` in the container
     /// trusts them too.
-    fn add_keys(&mut self, b: &mut Builder, paths: &[PathBuf]) -> Result<(), Failure> {
+    fn add_keys(&mut self, b: &mut ImageBuilder, paths: &[PathBuf]) -> Result<(), VaggaError> {
         for path in paths {
-            let read = self.keys.add_path(path).map_err(Failure::new)?;
-            for (name, pem) in read {
-                write(&b.root, &format!("{KEYS}/{name}"), pem.as_bytes())?;
+            let key_files = self.keys.add_path(path).map_err(VaggaError::new)?;
+            for (name, pem) in key_files {
+                write(&b.root, &format!("{APK_KEYS_DIR}/{name}"), pem.as_bytes())?;
             }
         }
         Ok(())
@@ -164,19 +164,19 @@ impl AlpineSystem {
 
     /// Returns all trusted keys: the bundled Alpine keys, the keys in the image, and the keys from settings
     /// and build steps.
-    fn all_keys(&self, b: &Builder) -> Result<Keys, Failure> {
-        let mut keys = Keys::shipped(&self.arch);
-        let entries = match b.root.read_dir(KEYS) {
+    fn all_keys(&self, b: &ImageBuilder) -> Result<ApkKeyring, VaggaError> {
+        let mut keys = ApkKeyring::bundled(&self.arch);
+        let entries = match b.root.read_dir(APK_KEYS_DIR) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => Vec::new(),
-            other => other.at("read", KEYS)?,
+            other => other.with_path("read", APK_KEYS_DIR)?,
         };
         for entry in entries {
-            let path = Path::new(KEYS).join(&entry.name);
+            let path = Path::new(APK_KEYS_DIR).join(&entry.name);
             let mut pem = String::new();
             let read = b
                 .root
                 .open_read(&path)
-                .and_then(|f| f.take(MAX_KEY).read_to_string(&mut pem));
+                .and_then(|f| f.take(MAX_KEY_FILE_BYTES).read_to_string(&mut pem));
             if read
                 .map_err(|e| e.to_string())
                 .and_then(|_| keys.add(&entry.name.to_string_lossy(), &pem))
@@ -196,17 +196,21 @@ impl AlpineSystem {
     /// Loads the indexes of `repositories` that have not been loaded yet in this build.
     fn read_indexes(
         &mut self,
-        b: &mut Builder,
-        cache: &mut Cache,
-        repositories: &[Repository],
-        keys: &Keys,
-        age: Age,
-    ) -> Result<(), Failure> {
+        b: &mut ImageBuilder,
+        cache: &mut ApkDownloadCache,
+        repositories: &[ApkRepository],
+        keys: &ApkKeyring,
+        freshness: ApkIndexFreshness,
+    ) -> Result<(), VaggaError> {
         for repository in repositories {
-            if self.known.iter().any(|(known, _)| known == repository) {
+            if self
+                .loaded_repositories
+                .iter()
+                .any(|(loaded, _)| loaded == repository)
+            {
                 continue;
             }
-            let trusted = self.trusted.contains(&repository.url);
+            let trusted = self.trusted_urls.contains(&repository.url);
             if trusted {
                 b.progress.warn(&format!(
                     "signatures of {} are not verified (trusted: true)",
@@ -214,158 +218,186 @@ impl AlpineSystem {
                 ));
             }
             let keys = if trusted { None } else { Some(keys) };
-            let (index, file) = cache.index(repository, &self.arch, keys, age)?;
-            let dir = program::repository(self.known.len(), &self.arch);
+            let (index, file) = cache.index(repository, &self.arch, keys, freshness)?;
+            let dir = program::repository_dir(self.loaded_repositories.len(), &self.arch);
             write(&b.root, &format!("{dir}/APKINDEX.tar.gz"), &file)?;
-            self.known.push((repository.clone(), index));
+            self.loaded_repositories.push((repository.clone(), index));
         }
         Ok(())
     }
 
-    fn cache(&self, b: &Builder) -> Result<Cache, Failure> {
+    fn cache(&self, b: &ImageBuilder) -> Result<ApkDownloadCache, VaggaError> {
         let dir = b.cache_dir(Path::new("alpine-cache"))?;
-        Ok(Cache::new(&dir, b.project.settings.proxy_env_vars))
+        Ok(ApkDownloadCache::new(&dir, b.project.settings.proxy_env_vars))
     }
 
     /// Installs packages and adds them to apk's world file.
-    fn add(&mut self, b: &mut Builder, requests: &[String]) -> Result<(), Failure> {
+    fn add(&mut self, b: &mut ImageBuilder, requests: &[String]) -> Result<(), VaggaError> {
         self.prepare(b)?;
         if let Some(bad) = requests.iter().find(|request| !is_request(request)) {
-            return Err(Failure::new(format!("invalid package specification {bad:?}"))
+            return Err(VaggaError::new(format!("invalid package specification {bad:?}"))
                 .with_hint("use name, name=version, name<version, name~version or name@tag"));
         }
-        let words = std::iter::once("add").chain(requests.iter().map(String::as_str));
-        self.apk(b, &words.collect::<Vec<_>>(), Age::New)
+        let args = std::iter::once("add").chain(requests.iter().map(String::as_str));
+        self.run_apk(b, &args.collect::<Vec<_>>(), ApkIndexFreshness::Latest)
     }
 
     /// Runs an `apk` command in the root filesystem, after downloading the packages that the command will
     /// install.
-    fn apk(&mut self, b: &mut Builder, words: &[&str], age: Age) -> Result<(), Failure> {
+    fn run_apk(
+        &mut self,
+        b: &mut ImageBuilder,
+        args: &[&str],
+        freshness: ApkIndexFreshness,
+    ) -> Result<(), VaggaError> {
         let keys = self.all_keys(b)?;
         let mut cache = self.cache(b)?;
         let repositories = sources::repositories(&b.root, &self.arch)?;
-        self.read_indexes(b, &mut cache, &repositories, &keys, age)?;
-        let place = |r: &Repository| self.known.iter().position(|(known, _)| known == r);
-        let places: Vec<usize> = repositories.iter().filter_map(place).collect();
-        let tagged = places
+        self.read_indexes(b, &mut cache, &repositories, &keys, freshness)?;
+        let id_of = |r: &ApkRepository| {
+            self.loaded_repositories
+                .iter()
+                .position(|(loaded, _)| loaded == r)
+        };
+        let repository_ids: Vec<usize> = repositories.iter().filter_map(id_of).collect();
+        let tagged = repository_ids
             .iter()
             .zip(&repositories)
-            .map(|(nth, r)| (*nth, r.tag.as_deref()));
-        program::list(&b.root, tagged)?;
-        let program = match self.program.take() {
+            .map(|(repository_id, r)| (*repository_id, r.tag.as_deref()));
+        program::write_repository_list(&b.root, tagged)?;
+        let program = match self.apk_tool.take() {
             Some(program) => program,
-            None => self.unpack_program(b, &mut cache, &places, &keys, age)?,
+            None => self.unpack_apk_tool(b, &mut cache, &repository_ids, &keys, freshness)?,
         };
-        let planned = program.plan(b, words)?;
-        self.provide(b, &mut cache, &places, &planned, &keys)?;
-        program.run(b, words, &planned)?;
-        self.program = Some(program);
+        let planned = program.plan(b, args)?;
+        self.stage_packages(b, &mut cache, &repository_ids, &planned, &keys)?;
+        program.run(b, args, &planned)?;
+        self.apk_tool = Some(program);
         Ok(())
     }
 
     /// Downloads and unpacks the release's static `apk`. Falls back to the mirror's `main` repository if none
     /// of the container's repositories has the package.
-    fn unpack_program(
+    fn unpack_apk_tool(
         &mut self,
-        b: &mut Builder,
-        cache: &mut Cache,
-        places: &[usize],
-        keys: &Keys,
-        age: Age,
-    ) -> Result<Program, Failure> {
-        let has_it = |nth: &&usize| {
-            let packages = self.known.get(**nth).map(|(_, packages)| packages);
-            packages.is_some_and(|all| all.iter().any(|p| p.name == program::PACKAGE))
+        b: &mut ImageBuilder,
+        cache: &mut ApkDownloadCache,
+        repository_ids: &[usize],
+        keys: &ApkKeyring,
+        freshness: ApkIndexFreshness,
+    ) -> Result<StaticApkTool, VaggaError> {
+        let has_apk_tools = |repository_id: &&usize| {
+            let packages = self
+                .loaded_repositories
+                .get(**repository_id)
+                .map(|(_, packages)| packages);
+            packages.is_some_and(|all| all.iter().any(|p| p.name == program::APK_TOOLS_PACKAGE))
         };
-        let nth = match places.iter().find(has_it) {
-            Some(nth) => *nth,
+        let repository_id = match repository_ids.iter().find(has_apk_tools) {
+            Some(repository_id) => *repository_id,
             None => {
                 let mirror = repository::mirror(b.project.settings.alpine_mirror.as_deref());
                 let url = format!("{mirror}{}/main", self.version);
-                self.read_indexes(b, cache, &[Repository { url, tag: None }], keys, age)?;
-                self.known.len().saturating_sub(1)
+                self.read_indexes(b, cache, &[ApkRepository { url, tag: None }], keys, freshness)?;
+                self.loaded_repositories.len().saturating_sub(1)
             }
         };
-        let found = self.known.get(nth).and_then(|(repository, packages)| {
-            let package = packages.iter().find(|p| p.name == program::PACKAGE)?;
-            Some((package, repository.url_of(&self.arch, package)))
-        });
+        let found = self
+            .loaded_repositories
+            .get(repository_id)
+            .and_then(|(repository, packages)| {
+                let package = packages.iter().find(|p| p.name == program::APK_TOOLS_PACKAGE)?;
+                Some((package, repository.package_url(&self.arch, package)))
+            });
         let progress = &mut b.progress;
-        let mut show = |done, all| progress.bytes("packages", done, all);
-        let opened = cache.packages(&Vec::from_iter(found), keys, &mut show)?;
+        let mut on_progress = |done, total| progress.report_bytes("packages", done, total);
+        let opened = cache.fetch_verified_packages(&Vec::from_iter(found), keys, &mut on_progress)?;
         let apk = opened.first().ok_or_else(|| {
-            Failure::new(format!(
+            VaggaError::new(format!(
                 "package {} not found in any repository",
-                program::PACKAGE
+                program::APK_TOOLS_PACKAGE
             ))
             .with_hint("every Alpine release has this package in `main`; check the `alpine-mirror` setting")
         })?;
-        let shelf = b.cache_dir(Path::new("alpine-cache"))?;
-        Program::unpack(b, apk, &shelf)
+        let cache_dir = b.cache_dir(Path::new("alpine-cache"))?;
+        StaticApkTool::unpack(b, apk, &cache_dir)
     }
 
     /// Downloads the `planned` packages and links them into the local repositories that `apk` reads.
-    fn provide(
+    fn stage_packages(
         &self,
-        b: &mut Builder,
-        cache: &mut Cache,
-        places: &[usize],
-        planned: &[Planned],
-        keys: &Keys,
-    ) -> Result<(), Failure> {
+        b: &mut ImageBuilder,
+        cache: &mut ApkDownloadCache,
+        repository_ids: &[usize],
+        planned: &[PlannedApkInstall],
+        keys: &ApkKeyring,
+    ) -> Result<(), VaggaError> {
         let planned: BTreeSet<(&str, &str)> = planned
             .iter()
             .map(|p| (p.name.as_str(), p.version.as_str()))
             .collect();
-        let mut wanted = Vec::new();
-        for nth in places {
-            let Some((repository, index)) = self.known.get(*nth) else {
+        let mut downloads = Vec::new();
+        for repository_id in repository_ids {
+            let Some((repository, index)) = self.loaded_repositories.get(*repository_id) else {
                 continue;
             };
             for package in index {
                 if planned.contains(&(package.name.as_str(), package.version.as_str())) {
                     let link = format!(
                         "{}/{}.apk",
-                        program::repository(*nth, &self.arch),
+                        program::repository_dir(*repository_id, &self.arch),
                         package.full_name()
                     );
-                    b.root.remove_all(&link).at("remove", &link)?;
+                    b.root.remove_all(&link).with_path("remove", &link)?;
                     b.root
-                        .symlink(format!("{}/{}", program::SHELF, Cache::name_of(package)), &link)
-                        .at("create symlink", &link)?;
-                    wanted.push((package, repository.url_of(&self.arch, package)));
+                        .symlink(
+                            format!(
+                                "{}/{}",
+                                program::PACKAGE_CACHE_MOUNT,
+                                ApkDownloadCache::file_name(package)
+                            ),
+                            &link,
+                        )
+                        .with_path("create symlink", &link)?;
+                    downloads.push((package, repository.package_url(&self.arch, package)));
                 }
             }
         }
         // The same package may be listed in several repositories.
         let mut seen = BTreeSet::new();
-        wanted.retain(|(package, _)| seen.insert(Cache::name_of(package)));
+        downloads.retain(|(package, _)| seen.insert(ApkDownloadCache::file_name(package)));
         let progress = &mut b.progress;
-        let show = &mut |done, all| progress.bytes("packages", done, all);
-        cache.packages(&wanted, keys, show).map(|_| ())
+        let on_progress = &mut |done, total| progress.report_bytes("packages", done, total);
+        cache
+            .fetch_verified_packages(&downloads, keys, on_progress)
+            .map(|_| ())
     }
 
     /// Removes the build dependencies and any packages that only they required.
-    fn remove_build_deps(&mut self, b: &mut Builder) -> Result<(), Failure> {
-        let mut names: Vec<String> = self.build_deps.difference(&self.kept).cloned().collect();
+    fn remove_build_deps(&mut self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
+        let mut names: Vec<String> = self
+            .build_deps
+            .difference(&self.runtime_packages)
+            .cloned()
+            .collect();
         // A command in the container may already have removed some of these packages.
         let world = world(&b.root)?;
         names.retain(|name| world.contains(name));
         if names.is_empty() {
             return Ok(());
         }
-        let words = std::iter::once("del").chain(names.iter().map(String::as_str));
-        self.apk(b, &words.collect::<Vec<_>>(), Age::Any)
+        let args = std::iter::once("del").chain(names.iter().map(String::as_str));
+        self.run_apk(b, &args.collect::<Vec<_>>(), ApkIndexFreshness::AllowCached)
     }
 
-    fn write_package_list(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn write_package_list(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         let path = b.image_dir.join("alpine-packages.txt");
         let written = installed::packages(&b.root)
             .map_err(|e| e.message)
             .and_then(|all| fs::write(&path, installed::listing(&all)).map_err(|e| e.to_string()));
-        if let Err(why) = written {
+        if let Err(reason) = written {
             b.progress.warn(&format!(
-                "cannot list the installed packages: {why}; only the package list saved with \
+                "cannot list the installed packages: {reason}; only the package list saved with \
                      the image is affected, and the build continues"
             ));
         }
@@ -373,67 +405,70 @@ impl AlpineSystem {
     }
 
     /// Implements `!AlpineRepo` and `!Repo` by appending a line to `/etc/apk/repositories`.
-    pub fn add_repository(&mut self, b: &mut Builder, repo: &AlpineRepo) -> Result<(), Failure> {
+    pub fn add_repository(&mut self, b: &mut ImageBuilder, repo: &AlpineRepo) -> Result<(), VaggaError> {
         let repository = self.repository(b, repo)?;
         self.trust(b, repo)?;
         // Keep the original file names, because signatures refer to keys by file name.
-        let named = |key| b.project.file(key).map(|_| b.project.root.join(key));
+        let key_path = |key| b.project.resolve_path(key).map(|_| b.project.root.join(key));
         let paths: Vec<PathBuf> = repo
             .keys
             .iter()
-            .map(|key| named(key.as_ref()))
+            .map(|key| key_path(key.as_ref()))
             .collect::<Result<_, _>>()?;
         self.add_keys(b, &paths)?;
-        let mut text = match b.root.open_read(REPOSITORIES).and_then(io::read_to_string) {
+        let mut text = match b.root.open_read(REPOSITORIES_PATH).and_then(io::read_to_string) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => String::new(),
-            other => other.at("read", REPOSITORIES)?,
+            other => other.with_path("read", REPOSITORIES_PATH)?,
         };
         if !text.is_empty() && !text.ends_with('\n') {
             text.push('\n');
         }
-        text.push_str(&format!("{}\n", repository.line()));
-        write(&b.root, REPOSITORIES, text.as_bytes())
+        text.push_str(&format!("{}\n", repository.to_line()));
+        write(&b.root, REPOSITORIES_PATH, text.as_bytes())
     }
 
     /// Disables signature verification for `repo` if it is marked as `trusted`.
-    pub fn trust(&mut self, b: &Builder, repo: &AlpineRepo) -> Result<(), Failure> {
+    pub fn trust(&mut self, b: &ImageBuilder, repo: &AlpineRepo) -> Result<(), VaggaError> {
         if repo.trusted {
-            self.trusted.insert(self.repository(b, repo)?.url);
+            self.trusted_urls.insert(self.repository(b, repo)?.url);
         }
         Ok(())
     }
 
-    fn repository(&self, b: &Builder, repo: &AlpineRepo) -> Result<Repository, Failure> {
+    fn repository(&self, b: &ImageBuilder, repo: &AlpineRepo) -> Result<ApkRepository, VaggaError> {
         let branch = repo.branch.as_deref().unwrap_or(&self.version);
-        let tag_is_plain = repo.tag.as_deref().is_none_or(repository::is_component);
-        if !repository::is_component(branch) || !repository::is_component(&repo.repo) || !tag_is_plain {
+        let tag_is_plain = repo.tag.as_deref().is_none_or(repository::is_valid_url_component);
+        if !repository::is_valid_url_component(branch)
+            || !repository::is_valid_url_component(&repo.repo)
+            || !tag_is_plain
+        {
             return Err(
-                Failure::new(format!("invalid repository {branch:?}/{:?}", repo.repo)).with_hint(
+                VaggaError::new(format!("invalid repository {branch:?}/{:?}", repo.repo)).with_hint(
                     "`branch`, `repo` and `tag` must be plain names such as v3.22, community or edge",
                 ),
             );
         }
         let setting = b.project.settings.alpine_mirror.as_deref();
         let base = repository::mirror(repo.url.as_deref().or(setting));
-        Ok(Repository {
+        Ok(ApkRepository {
             url: format!("{base}{branch}/{}", repo.repo),
             tag: repo.tag.clone(),
         })
     }
 }
 
-impl Distribution for AlpineSystem {
+impl BaseDistribution for AlpineSystem {
     fn name(&self) -> String {
         format!("Alpine {}", self.version)
     }
 
-    fn install(&mut self, b: &mut Builder, packages: &[String]) -> Result<(), Failure> {
+    fn install(&mut self, b: &mut ImageBuilder, packages: &[String]) -> Result<(), VaggaError> {
         self.add(b, packages)?;
         self.replay_install(packages);
         Ok(())
     }
 
-    fn build_deps(&mut self, b: &mut Builder, packages: &[String]) -> Result<(), Failure> {
+    fn build_deps(&mut self, b: &mut ImageBuilder, packages: &[String]) -> Result<(), VaggaError> {
         let before = world(&b.root)?;
         self.add(b, packages)?;
         let names = packages.iter().map(|p| bare_name(p).to_string());
@@ -442,7 +477,7 @@ impl Distribution for AlpineSystem {
         Ok(())
     }
 
-    fn add_repo(&mut self, b: &mut Builder, repo: &str) -> Result<(), Failure> {
+    fn add_repo(&mut self, b: &mut ImageBuilder, repo: &str) -> Result<(), VaggaError> {
         let (branch, repo) = match repo.split_once('/') {
             Some((branch, repo)) => (Some(branch.to_string()), repo),
             None => (None, repo),
@@ -461,19 +496,19 @@ impl Distribution for AlpineSystem {
         )
     }
 
-    fn ensure_feature(&mut self, b: &mut Builder, feature: Feature) -> Result<(), Failure> {
+    fn ensure_feature(&mut self, b: &mut ImageBuilder, feature: BaseSystemFeature) -> Result<(), VaggaError> {
         self.prepare(b)?;
         let (repositories, keys) = (sources::repositories(&b.root, &self.arch)?, self.all_keys(b)?);
         let mut cache = self.cache(b)?;
-        self.read_indexes(b, &mut cache, &repositories, &keys, Age::New)?;
+        self.read_indexes(b, &mut cache, &repositories, &keys, ApkIndexFreshness::Latest)?;
         let names = self
-            .known
+            .loaded_repositories
             .iter()
             .flat_map(|(_, index)| index)
             .map(|p| p.name.as_str());
         let packages = features::packages(feature, &self.version, names)?;
-        if !packages.kept.is_empty() {
-            self.install(b, &packages.kept)?;
+        if !packages.runtime.is_empty() {
+            self.install(b, &packages.runtime)?;
         }
         if !packages.build.is_empty() {
             self.build_deps(b, &packages.build)?;
@@ -485,23 +520,23 @@ impl Distribution for AlpineSystem {
         features::lacks_npm(&self.version)
     }
 
-    fn finish(&mut self, b: &mut Builder) -> Result<(), Failure> {
+    fn finish(&mut self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         self.remove_build_deps(b)?;
         self.write_package_list(b)
     }
 
     fn replay_install(&mut self, packages: &[String]) {
-        self.kept
+        self.runtime_packages
             .extend(packages.iter().map(|p| bare_name(p).to_string()));
     }
 
-    fn save(&self) -> Option<Saved> {
-        Some(Saved::Alpine(SavedAlpine {
+    fn save(&self) -> Option<SavedDistributionState> {
+        Some(SavedDistributionState::Alpine(SavedAlpineState {
             version: self.version.clone(),
             arch: self.arch.clone(),
             prepared: self.prepared,
-            trusted: self.trusted.clone(),
-            kept: self.kept.clone(),
+            trusted: self.trusted_urls.clone(),
+            kept: self.runtime_packages.clone(),
             build_deps: self.build_deps.clone(),
         }))
     }

@@ -8,68 +8,68 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use sha2::Sha256;
 
-use super::choice::{self, Choice};
+use super::choice::{self, SelectedDebianPackage};
 use super::keyrings;
-use super::mirror::{Archive, Family};
-use super::packages::{self, Index};
-use super::release::{self, Release};
+use super::mirror::{AptDistroFamily, AptSuiteLocation};
+use super::packages::{self, DebianPackageIndex};
+use super::release::{self, DebianReleaseFile};
 use super::resolve;
-use super::store::{self, Fetch, Store, Wanted};
-use super::variant::Variant;
-use crate::vagga::failure::{Failure, IoContext};
+use super::store::{self, DebianDownloadCache, ExpectedFileDigest, MirrorFetchError};
+use super::variant::DebianBootstrapVariant;
+use crate::vagga::failure::{IoContext, VaggaError};
 use crate::vagga::fetch::{self, digest};
-use crate::vagga::signature::{self, armor, Keyring, Refusal, Verifier};
+use crate::vagga::signature::{self, armor, OpenPgpKeyring, OpenPgpVerifier, SignatureVerifyError};
 
 /// Version of the dependency resolver. Change it whenever the resolution rules change, to invalidate cached
 /// results.
-const RULES: &str = "1";
+const RESOLVER_VERSION: &str = "1";
 
 /// Settings for verifying the signatures of Debian release files.
 #[derive(Debug, Clone)]
-pub struct Trust {
+pub struct ReleaseSignaturePolicy {
     /// Whether to skip signature verification.
     pub unverified: bool,
     /// Keyrings to try in order. The next keyring is tried only if the previous one lacks the signing key.
-    pub keyrings: Vec<Keyring>,
+    pub keyrings: Vec<OpenPgpKeyring>,
     /// The verification program, or `None` if neither `gpgv` nor `sqv` is installed.
-    pub verifier: Option<Verifier>,
+    pub verifier: Option<OpenPgpVerifier>,
 }
 
-impl Trust {
+impl ReleaseSignaturePolicy {
     /// Creates a policy that uses `keyring` if given. Otherwise it uses the host's keyring, then the keyring
     /// bundled with vagga.
-    pub fn new(family: Family, keyring: Option<&Path>, unverified: bool) -> Trust {
+    pub fn new(family: AptDistroFamily, keyring: Option<&Path>, unverified: bool) -> ReleaseSignaturePolicy {
         let path = std::env::var_os("PATH").unwrap_or_else(|| "/usr/bin:/bin".into());
-        Trust {
+        ReleaseSignaturePolicy {
             unverified,
             keyrings: match keyring {
-                Some(path) => vec![Keyring::Files(vec![path.to_path_buf()])],
-                None => keyrings::all(family),
+                Some(path) => vec![OpenPgpKeyring::Files(vec![path.to_path_buf()])],
+                None => keyrings::candidates(family),
             },
-            verifier: Verifier::find(&path),
+            verifier: OpenPgpVerifier::find(&path),
         }
     }
 }
 
 /// A Debian suite together with its verified release file.
 #[derive(Debug, Clone)]
-pub struct Suite {
-    pub archive: Archive,
-    pub release: Release,
+pub struct VerifiedDebianSuite {
+    pub archive: AptSuiteLocation,
+    pub release: DebianReleaseFile,
 }
 
 /// Downloads and verifies the release files of `archives`. Skips missing optional suites, and returns `None`
 /// if a required suite is missing.
-pub fn suites(
-    store: &mut Store<'_>,
-    family: Family,
-    archives: &[Archive],
-    trust: &Trust,
-) -> Result<Option<Vec<Suite>>, Failure> {
+pub fn fetch_suites(
+    store: &mut DebianDownloadCache<'_>,
+    family: AptDistroFamily,
+    archives: &[AptSuiteLocation],
+    trust: &ReleaseSignaturePolicy,
+) -> Result<Option<Vec<VerifiedDebianSuite>>, VaggaError> {
     let mut suites = Vec::new();
     for archive in archives {
-        match suite(store, family, archive, trust)? {
-            Some(release) => suites.push(Suite {
+        match load_suite_release(store, family, archive, trust)? {
+            Some(release) => suites.push(VerifiedDebianSuite {
                 archive: archive.clone(),
                 release,
             }),
@@ -84,165 +84,177 @@ pub fn suites(
     Ok(Some(suites))
 }
 
-fn suite(
-    store: &mut Store<'_>,
-    family: Family,
-    archive: &Archive,
-    trust: &Trust,
-) -> Result<Option<Release>, Failure> {
+fn load_suite_release(
+    store: &mut DebianDownloadCache<'_>,
+    family: AptDistroFamily,
+    archive: &AptSuiteLocation,
+    trust: &ReleaseSignaturePolicy,
+) -> Result<Option<DebianReleaseFile>, VaggaError> {
     let url = format!("{}/dists/{}", archive.site.url, archive.suite);
-    let kept = store.release_path(&archive.site.url, &archive.suite);
-    let seen = read(store, family, archive, trust, &kept).ok();
+    let cached_path = store.release_path(&archive.site.url, &archive.suite);
+    let cached = read_release(store, family, archive, trust, &cached_path).ok();
     let fresh = match fetch_release(store, &url) {
         Ok(path) => path,
-        Err(Fetch::NotFound(_)) => return Ok(None),
-        Err(Fetch::Failed(why)) => {
-            let seen = seen.ok_or_else(|| {
-                Failure::new(why.clone()).with_hint(format!(
+        Err(MirrorFetchError::NotFound(_)) => return Ok(None),
+        Err(MirrorFetchError::Failed(reason)) => {
+            let cached = cached.ok_or_else(|| {
+                VaggaError::new(reason.clone()).with_hint(format!(
                     "check that the mirror is reachable, or choose another with the `{}` setting",
-                    family.setting()
+                    family.mirror_setting_name()
                 ))
             })?;
-            let date = seen.date.map_or("unknown date".to_string(), release::show_date);
-            log::warn!("{why}; using the cached Release file dated {date}");
-            return Ok(Some(seen));
+            let date = cached
+                .date
+                .map_or("unknown date".to_string(), release::format_date);
+            log::warn!("{reason}; using the cached Release file dated {date}");
+            return Ok(Some(cached));
         }
     };
-    let result = read(store, family, archive, trust, &fresh);
+    let result = read_release(store, family, archive, trust, &fresh);
     let release = match result {
         Ok(release) => release,
         Err(e) => {
             store::remove(&fresh);
-            return Err(e.about(format!("{url}/InRelease")));
+            return Err(e.with_context(format!("{url}/InRelease")));
         }
     };
-    if let Some((seen, why)) = seen.and_then(|s| release.check_not_older(&s).err().map(|why| (s, why))) {
-        log::warn!("{url}: {why}; using the newer cached file");
+    if let Some((cached, reason)) =
+        cached.and_then(|s| release.check_not_older(&s).err().map(|reason| (s, reason)))
+    {
+        log::warn!("{url}: {reason}; using the newer cached file");
         store::remove(&fresh);
-        return Ok(Some(seen));
+        return Ok(Some(cached));
     }
-    fs::rename(&fresh, &kept).at("save the Release file to", &kept)?;
+    fs::rename(&fresh, &cached_path).with_path("save the Release file to", &cached_path)?;
     Ok(Some(release))
 }
 
-/// Downloads `InRelease`. If it does not exist (Ubuntu 14.04, unsigned archives), downloads `Release` and
+/// Downloads `InRelease`. If it does not exist (Ubuntu 14.04, unsigned archives), downloads `DebianReleaseFile` and
 /// appends the signature from `Release.gpg`, if any.
-fn fetch_release(store: &mut Store<'_>, url: &str) -> Result<PathBuf, Fetch> {
-    match store.fresh(&format!("{url}/InRelease"), "InRelease") {
-        Err(Fetch::NotFound(_)) => {}
+fn fetch_release(store: &mut DebianDownloadCache<'_>, url: &str) -> Result<PathBuf, MirrorFetchError> {
+    match store.fetch_uncached(&format!("{url}/InRelease"), "InRelease") {
+        Err(MirrorFetchError::NotFound(_)) => {}
         other => return other,
     }
-    let text = store.fresh(&format!("{url}/Release"), "InRelease")?;
-    let signature = match store.fresh(&format!("{url}/Release.gpg"), "signature") {
+    let text = store.fetch_uncached(&format!("{url}/Release"), "InRelease")?;
+    let signature = match store.fetch_uncached(&format!("{url}/Release.gpg"), "signature") {
         Ok(path) => path,
-        Err(Fetch::NotFound(_)) => return Ok(text),
-        Err(failed) => return Err(failed),
+        Err(MirrorFetchError::NotFound(_)) => return Ok(text),
+        Err(error) => return Err(error),
     };
     let both = fs::read(&text).and_then(|t| Ok(armor::append(t, &fs::read(&signature)?)));
     store::remove(&signature);
     both.and_then(|both| fs::write(&text, both))
-        .map_err(|e| Fetch::Failed(format!("cannot write {}: {e}", text.display())))?;
+        .map_err(|e| MirrorFetchError::Failed(format!("cannot write {}: {e}", text.display())))?;
     Ok(text)
 }
 
 /// Reads a release file and validates its signature, suite name and dates.
-fn read(
-    store: &Store<'_>,
-    family: Family,
-    archive: &Archive,
-    trust: &Trust,
+fn read_release(
+    store: &DebianDownloadCache<'_>,
+    family: AptDistroFamily,
+    archive: &AptSuiteLocation,
+    trust: &ReleaseSignaturePolicy,
     file: &Path,
-) -> Result<Release, Failure> {
+) -> Result<DebianReleaseFile, VaggaError> {
     let text = if trust.unverified {
-        let bytes = fs::read(file).at("read", file)?;
+        let bytes = fs::read(file).with_path("read", file)?;
         armor::unverified_text(&bytes)
     } else {
-        verified(store, family, trust, file)?
+        verify_signature(store, family, trust, file)?
     };
-    let release = release::parse(&text).map_err(Failure::new)?;
+    let release = release::parse(&text).map_err(VaggaError::new)?;
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .map_or(0, |d| d.as_secs() as i64);
     // The expiry date of an unverified file cannot be trusted, so it is not checked.
-    let may_be_old = archive.site.frozen || trust.unverified;
+    let allow_expired = archive.site.frozen || trust.unverified;
     release
         .check_suite(&archive.suite)
-        .and_then(|()| release.check_time(now, may_be_old))
-        .map_err(Failure::new)?;
+        .and_then(|()| release.check_time(now, allow_expired))
+        .map_err(VaggaError::new)?;
     Ok(release)
 }
 
-fn verified(store: &Store<'_>, family: Family, trust: &Trust, file: &Path) -> Result<Vec<u8>, Failure> {
-    let refuse = |refusal: &Refusal| {
-        let hint = match refusal {
-            Refusal::NoVerifier => {
+fn verify_signature(
+    store: &DebianDownloadCache<'_>,
+    family: AptDistroFamily,
+    trust: &ReleaseSignaturePolicy,
+    file: &Path,
+) -> Result<Vec<u8>, VaggaError> {
+    let to_failure = |error: &SignatureVerifyError| {
+        let hint = match error {
+            SignatureVerifyError::NoVerifier => {
                 "install gpgv (package gpgv, gnupg2 or gnupg) or sqv on the host; to skip verification, \
                  set `trusted: true`"
                     .to_string()
             }
-            Refusal::ExpiredKey => {
+            SignatureVerifyError::ExpiredKey => {
                 "the release has reached end of life, or the system clock is wrong; to skip verification, \
                  set `trusted: true`"
                     .to_string()
             }
-            Refusal::Unsigned => {
+            SignatureVerifyError::Unsigned => {
                 "if you trust the network and the mirror, set `trusted: true` to skip verification"
                     .to_string()
             }
-            Refusal::UnknownKey(_) => format!(
+            SignatureVerifyError::UnknownKey(_) => format!(
                 "set `keyring` to a file with the repository's key; if {} has new keys, install its {} \
                  package on the host",
                 family.name(),
                 family.keyring_package()
             ),
-            Refusal::Bad(_) => {
+            SignatureVerifyError::Bad(_) => {
                 "if the error reports a problem on this host, fix that problem; otherwise the download is \
                  corrupt or was tampered with, so try again or use another mirror"
                     .to_string()
             }
         };
-        Failure::new(format!("cannot verify the repository signature: {refusal}")).with_hint(hint)
+        VaggaError::new(format!("cannot verify the repository signature: {error}")).with_hint(hint)
     };
     let Some(verifier) = &trust.verifier else {
-        return Err(refuse(&Refusal::NoVerifier));
+        return Err(to_failure(&SignatureVerifyError::NoVerifier));
     };
-    let mut last = Refusal::UnknownKey(Vec::new());
+    let mut last_error = SignatureVerifyError::UnknownKey(Vec::new());
     for keyring in &trust.keyrings {
         match signature::verify_release(verifier, keyring, file, store.tmp()) {
             Ok(text) => return Ok(text),
-            Err(unknown @ Refusal::UnknownKey(_)) => last = unknown,
-            Err(other) => return Err(refuse(&other)),
+            Err(unknown @ SignatureVerifyError::UnknownKey(_)) => last_error = unknown,
+            Err(other) => return Err(to_failure(&other)),
         }
     }
-    Err(refuse(&last))
+    Err(to_failure(&last_error))
 }
 
 /// Specifies which packages to select for a Debian or Ubuntu base system.
 #[derive(Debug, Clone)]
-pub struct Request<'a> {
+pub struct PackageSelectionRequest<'a> {
     pub arch: &'a str,
     pub components: &'a [String],
-    pub variant: Variant,
+    pub variant: DebianBootstrapVariant,
     /// Names of additional packages to install.
-    pub also: &'a [String],
+    pub extra_packages: &'a [String],
 }
 
 /// Resolves the packages to install. If the result for the same request and indexes is cached, the indexes
 /// are not read.
-pub fn choose(
-    store: &mut Store<'_>,
-    suites: &[Suite],
-    request: &Request<'_>,
-) -> Result<Vec<Choice>, Failure> {
+pub fn select_packages(
+    store: &mut DebianDownloadCache<'_>,
+    suites: &[VerifiedDebianSuite],
+    request: &PackageSelectionRequest<'_>,
+) -> Result<Vec<SelectedDebianPackage>, VaggaError> {
     let indexes = list_indexes(suites, request)?;
-    let kept = store.plan_path(&key(&indexes, request));
-    if let Some(choices) = fs::read_to_string(&kept).ok().and_then(|t| choice::from_text(&t)) {
+    let cached_path = store.plan_path(&selection_cache_key(&indexes, request));
+    if let Some(choices) = fs::read_to_string(&cached_path)
+        .ok()
+        .and_then(|t| choice::from_text(&t))
+    {
         return Ok(choices);
     }
-    let mut index = Index::default();
-    for (nth, path, listed) in &indexes {
-        let suite = suites.get(usize::from(*nth)).ok_or_else(|| {
-            Failure::new(
+    let mut index = DebianPackageIndex::default();
+    for (suite_index, path, listed) in &indexes {
+        let suite = suites.get(usize::from(*suite_index)).ok_or_else(|| {
+            VaggaError::new(
                 "internal error: a package index refers to a suite that was not loaded; please \
                  report this bug",
             )
@@ -250,33 +262,36 @@ pub fn choose(
         let file = fetch_index(store, suite, path, listed)?;
         packages::open(&file)
             .map_err(|e| e.to_string())
-            .and_then(|input| index.read(input, *nth))
+            .and_then(|input| index.read(input, *suite_index))
             .map_err(|e| {
-                Failure::new(format!(
+                VaggaError::new(format!(
                     "{}/dists/{}/{path}: {e}; this package index cannot be read, so try again later or use \
                      another mirror",
                     suite.archive.site.url, suite.archive.suite
                 ))
             })?;
     }
-    let choices =
-        resolve::resolve(&index, request.arch, request.variant, request.also).map_err(Failure::new)?;
-    write_atomically(store.tmp(), &kept, choice::to_text(&choices).as_bytes())
-        .at("save the package list to", &kept)?;
+    let choices = resolve::resolve(&index, request.arch, request.variant, request.extra_packages)
+        .map_err(VaggaError::new)?;
+    write_atomically(store.tmp(), &cached_path, choice::to_text(&choices).as_bytes())
+        .with_path("save the package list to", &cached_path)?;
     Ok(choices)
 }
 
 /// A package index to download: the position of its suite, its path, and its entry in the release file.
-type Listing = (u16, String, release::Listed);
+type PackageIndexLocation = (u16, String, release::ReleaseIndexChecksum);
 
 /// Lists the `Packages` files of all suites and components, choosing the best available compression for each.
-fn list_indexes(suites: &[Suite], request: &Request<'_>) -> Result<Vec<Listing>, Failure> {
+fn list_indexes(
+    suites: &[VerifiedDebianSuite],
+    request: &PackageSelectionRequest<'_>,
+) -> Result<Vec<PackageIndexLocation>, VaggaError> {
     let mut all = Vec::new();
-    for (nth, suite) in (0u16..).zip(suites) {
+    for (suite_index, suite) in (0u16..).zip(suites) {
         for component in request.components {
             let base = format!("{component}/binary-{}/Packages", request.arch);
-            let found = [".xz", ".zst", ".gz", ""].iter().find_map(|ending| {
-                let path = format!("{base}{ending}");
+            let found = [".xz", ".zst", ".gz", ""].iter().find_map(|extension| {
+                let path = format!("{base}{extension}");
                 suite
                     .release
                     .files
@@ -284,9 +299,9 @@ fn list_indexes(suites: &[Suite], request: &Request<'_>) -> Result<Vec<Listing>,
                     .map(|listed| (path, listed.clone()))
             });
             match found {
-                Some((path, listed)) => all.push((nth, path, listed)),
+                Some((path, listed)) => all.push((suite_index, path, listed)),
                 None if suite.archive.required => {
-                    return Err(Failure::new(format!(
+                    return Err(VaggaError::new(format!(
                         "{}/dists/{} has no packages in component {component:?} for {} (available \
                          components: {}; architectures: {}); choose a component and an architecture from \
                          these lists",
@@ -307,55 +322,55 @@ fn list_indexes(suites: &[Suite], request: &Request<'_>) -> Result<Vec<Listing>,
 /// Downloads one index. Uses the `by-hash` URL if the mirror supports it, so that a concurrent mirror update
 /// cannot interfere.
 fn fetch_index(
-    store: &mut Store<'_>,
-    suite: &Suite,
+    store: &mut DebianDownloadCache<'_>,
+    suite: &VerifiedDebianSuite,
     path: &str,
-    listed: &release::Listed,
-) -> Result<PathBuf, Failure> {
-    let wanted = Wanted {
+    listed: &release::ReleaseIndexChecksum,
+) -> Result<PathBuf, VaggaError> {
+    let expected = ExpectedFileDigest {
         sha256: &listed.sha256,
         size: listed.size,
     };
     let base = format!("{}/dists/{}", suite.archive.site.url, suite.archive.suite);
-    let plain = format!("{base}/{path}");
+    let plain_url = format!("{base}/{path}");
     if suite.release.by_hash {
         let dir = path.rsplit_once('/').map_or("", |(dir, _)| dir);
         let by_hash = format!("{base}/{dir}/by-hash/SHA256/{}", listed.sha256);
-        match store.by_digest(&by_hash, wanted, path) {
-            Err(Fetch::NotFound(_)) => {}
+        match store.fetch_by_digest(&by_hash, expected, path) {
+            Err(MirrorFetchError::NotFound(_)) => {}
             other => return Ok(other?),
         }
     }
-    store.by_digest(&plain, wanted, path).map_err(|e| {
-        Failure::from(e).with_hint(
+    store.fetch_by_digest(&plain_url, expected, path).map_err(|e| {
+        VaggaError::from(e).with_hint(
             "the mirror may be unreachable or in the middle of an update; to change mirrors, set \
              `debian-mirror` or `ubuntu-mirror` in your settings, or `mirror` of !DebianRelease",
         )
     })
 }
 
-fn key(indexes: &[Listing], request: &Request<'_>) -> String {
+fn selection_cache_key(indexes: &[PackageIndexLocation], request: &PackageSelectionRequest<'_>) -> String {
     let indexes: Vec<String> = indexes
         .iter()
-        .map(|(nth, path, listed)| format!("{nth} {path} {}", listed.sha256))
+        .map(|(suite_index, path, listed)| format!("{suite_index} {path} {}", listed.sha256))
         .collect();
-    let fixed = [RULES, request.arch, request.variant.name()];
-    let names = request.also.iter().map(String::as_str);
+    let fixed = [RESOLVER_VERSION, request.arch, request.variant.name()];
+    let names = request.extra_packages.iter().map(String::as_str);
     let indexes = indexes.iter().map(String::as_str);
-    digest::of_texts::<Sha256>(fixed.into_iter().chain(names).chain(indexes))
+    digest::hash_strings::<Sha256>(fixed.into_iter().chain(names).chain(indexes))
 }
 
 /// Downloads the packages and returns their paths in the order of `choices`. Reports progress in bytes.
 pub fn fetch_packages(
-    store: &mut Store<'_>,
-    suites: &[Suite],
-    choices: &[Choice],
-    progress: fetch::OnProgress,
-) -> Result<Vec<PathBuf>, Failure> {
+    store: &mut DebianDownloadCache<'_>,
+    suites: &[VerifiedDebianSuite],
+    choices: &[SelectedDebianPackage],
+    progress: fetch::DownloadProgressCallback,
+) -> Result<Vec<PathBuf>, VaggaError> {
     let mut files = Vec::with_capacity(choices.len());
     for choice in choices {
         let suite = suites.get(usize::from(choice.archive)).ok_or_else(|| {
-            Failure::new(
+            VaggaError::new(
                 "internal error: a selected package refers to a suite that was not loaded; please \
                  report this bug",
             )
@@ -363,19 +378,19 @@ pub fn fetch_packages(
         let url = format!("{}/{}", suite.archive.site.url, choice.filename);
         files.push((
             url,
-            Wanted {
+            ExpectedFileDigest {
                 sha256: &choice.sha256,
                 size: choice.size,
             },
         ));
     }
-    store.all_by_digest(&files, progress).map_err(|e| {
-        Failure::from(e).with_hint(
+    store.fetch_all_by_digest(&files, progress).map_err(|e| {
+        VaggaError::from(e).with_hint(
             "the mirror may be unreachable or in the middle of an update; to change mirrors, set \
              `debian-mirror` or `ubuntu-mirror` in your settings, or `mirror` of !DebianRelease",
         )
     })?;
-    Ok(choices.iter().map(|c| store.path_of(&c.sha256)).collect())
+    Ok(choices.iter().map(|c| store.blob_path(&c.sha256)).collect())
 }
 
 fn write_atomically(scratch: &Path, path: &Path, bytes: &[u8]) -> io::Result<()> {

@@ -8,27 +8,27 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use super::sources::is_no;
-use crate::vagga::fetch::Fallback;
+use crate::vagga::fetch::FallbackProxies;
 
 /// Maximum number of bytes read from a configuration file.
-const MAX: u64 = 1 << 20;
+const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// Returns the proxies configured in `apt.conf.d` and `apt.conf` under `etc` (normally `/etc/apt`).
 /// Unreadable files are skipped, because the result is only a default.
-pub fn proxies(etc: &Path) -> Fallback {
-    chosen(&settings(etc))
+pub fn proxies(etc: &Path) -> FallbackProxies {
+    proxies_from_settings(&settings(etc))
 }
 
 /// Returns `false` if `Acquire::Check-Valid-Until` is disabled, which is common on hosts that use a snapshot
 /// mirror.
 pub fn checks_valid_until(etc: &Path) -> bool {
-    !last(&settings(etc), "Acquire::Check-Valid-Until").is_some_and(|(_, value)| is_no(value))
+    !last_setting(&settings(etc), "Acquire::Check-Valid-Until").is_some_and(|(_, value)| is_no(value))
 }
 
 /// Returns the last setting named `key`, which overrides earlier ones.
-fn last<'a>(settings: &'a [(String, String)], wanted: &str) -> Option<&'a (String, String)> {
+fn last_setting<'a>(settings: &'a [(String, String)], key: &str) -> Option<&'a (String, String)> {
     let mut found = settings.iter().rev();
-    found.find(|(name, _)| name.eq_ignore_ascii_case(wanted))
+    found.find(|(name, _)| name.eq_ignore_ascii_case(key))
 }
 
 fn settings(etc: &Path) -> Vec<(String, String)> {
@@ -36,7 +36,10 @@ fn settings(etc: &Path) -> Vec<(String, String)> {
     for file in files(etc) {
         let mut text = String::new();
         let open = fs::File::open(&file);
-        if open.and_then(|f| f.take(MAX).read_to_string(&mut text)).is_ok() {
+        if open
+            .and_then(|f| f.take(MAX_FILE_BYTES).read_to_string(&mut text))
+            .is_ok()
+        {
             settings.extend(parse(&text));
         }
     }
@@ -58,12 +61,12 @@ fn files(etc: &Path) -> Vec<PathBuf> {
 }
 
 /// Extracts the proxies from `settings`. HTTPS uses the HTTP proxy unless it has its own.
-fn chosen(settings: &[(String, String)]) -> Fallback {
+fn proxies_from_settings(settings: &[(String, String)]) -> FallbackProxies {
     let is_direct = |value: &str| value.is_empty() || value.eq_ignore_ascii_case("direct");
-    let last = |wanted| last(settings, wanted);
-    let address = |setting: Option<&(String, String)>| {
+    let last = |key| last_setting(settings, key);
+    let proxy_url = |setting: Option<&(String, String)>| {
         let (_, value) = setting.filter(|(_, value)| !is_direct(value))?;
-        usable(value)
+        safe_proxy_url(value)
     };
     let http = last("Acquire::http::Proxy");
     let direct_host = |(name, value): &(String, String)| {
@@ -72,17 +75,17 @@ fn chosen(settings: &[(String, String)]) -> Fallback {
         let host = rest.strip_prefix('s').unwrap_or(rest).strip_prefix("::proxy::")?;
         is_direct(value).then(|| host.to_string())
     };
-    Fallback {
-        http: address(http),
-        https: address(last("Acquire::https::Proxy").or(http)),
+    FallbackProxies {
+        http: proxy_url(http),
+        https: proxy_url(last("Acquire::https::Proxy").or(http)),
         direct: settings.iter().filter_map(direct_host).collect(),
     }
 }
 
 /// Returns `value` if it can be safely quoted in a generated apt configuration file.
-fn usable(value: &str) -> Option<String> {
-    let plain = value.bytes().all(|b| b.is_ascii_graphic() && b != b'"');
-    plain.then(|| value.to_string())
+fn safe_proxy_url(value: &str) -> Option<String> {
+    let is_safe = value.bytes().all(|b| b.is_ascii_graphic() && b != b'"');
+    is_safe.then(|| value.to_string())
 }
 
 /// Parses an apt configuration file into `(name, value)` pairs in file order. Names have the form `A::B::C`.
@@ -91,18 +94,18 @@ fn parse(text: &str) -> Vec<(String, String)> {
     let mut all = Vec::new();
     let mut scopes: Vec<String> = Vec::new();
     let mut words: Vec<&str> = Vec::new();
-    for token in (Tokens { rest: text }) {
+    for token in (AptConfTokenizer { rest: text }) {
         match token {
-            Token::Word(word) => words.push(word),
-            Token::Open => {
+            AptConfToken::Word(word) => words.push(word),
+            AptConfToken::Open => {
                 scopes.push(words.first().copied().unwrap_or_default().to_string());
                 words.clear();
             }
-            Token::Close => {
+            AptConfToken::Close => {
                 scopes.pop();
                 words.clear();
             }
-            Token::End => {
+            AptConfToken::End => {
                 if let [name, value] = words.as_slice() {
                     let mut path: Vec<&str> = scopes.iter().map(String::as_str).collect();
                     path.push(name);
@@ -115,7 +118,7 @@ fn parse(text: &str) -> Vec<(String, String)> {
     all
 }
 
-enum Token<'a> {
+enum AptConfToken<'a> {
     /// A name or value, without its surrounding quotes.
     Word(&'a str),
     Open,
@@ -123,11 +126,11 @@ enum Token<'a> {
     End,
 }
 
-struct Tokens<'a> {
+struct AptConfTokenizer<'a> {
     rest: &'a str,
 }
 
-impl<'a> Tokens<'a> {
+impl<'a> AptConfTokenizer<'a> {
     fn take(&mut self, length: usize) -> &'a str {
         let (token, rest) = self.rest.split_at_checked(length).unwrap_or((self.rest, ""));
         self.rest = rest;
@@ -140,10 +143,10 @@ impl<'a> Tokens<'a> {
     }
 }
 
-impl<'a> Iterator for Tokens<'a> {
-    type Item = Token<'a>;
+impl<'a> Iterator for AptConfTokenizer<'a> {
+    type Item = AptConfToken<'a>;
 
-    fn next(&mut self) -> Option<Token<'a>> {
+    fn next(&mut self) -> Option<AptConfToken<'a>> {
         loop {
             self.rest = self.rest.trim_start();
             match self.rest.as_bytes() {
@@ -154,9 +157,9 @@ impl<'a> Iterator for Tokens<'a> {
             }
         }
         let special = match self.rest.as_bytes().first() {
-            Some(b'{') => Some(Token::Open),
-            Some(b'}') => Some(Token::Close),
-            Some(b';') => Some(Token::End),
+            Some(b'{') => Some(AptConfToken::Open),
+            Some(b'}') => Some(AptConfToken::Close),
+            Some(b';') => Some(AptConfToken::End),
             _ => None,
         };
         if let Some(token) = special {
@@ -167,11 +170,11 @@ impl<'a> Iterator for Tokens<'a> {
             self.take(1);
             let value = self.take(self.rest.find('"').unwrap_or(self.rest.len()));
             self.take(1);
-            return Some(Token::Word(value));
+            return Some(AptConfToken::Word(value));
         }
-        let ends = |c: char| c.is_whitespace() || "\"{};".contains(c);
-        let length = self.rest.find(ends).unwrap_or(self.rest.len());
-        Some(Token::Word(self.take(length)))
+        let is_delimiter = |c: char| c.is_whitespace() || "\"{};".contains(c);
+        let length = self.rest.find(is_delimiter).unwrap_or(self.rest.len());
+        Some(AptConfToken::Word(self.take(length)))
     }
 }
 
@@ -180,12 +183,12 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn read(text: &str) -> Fallback {
-        chosen(&parse(text))
+    fn read(text: &str) -> FallbackProxies {
+        proxies_from_settings(&parse(text))
     }
 
     #[test]
-    fn both_ways_of_writing() {
+    fn parses_flat_and_nested_syntax() {
         let flat = read("Acquire::http::Proxy \"http://p:3142\"; // c\n");
         assert_eq!(flat.http.as_deref(), Some("http://p:3142"));
         assert_eq!(flat.https, flat.http);
@@ -199,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn later_lines_win_and_direct_is_none() {
+    fn last_setting_wins_and_direct_disables_proxy() {
         assert_eq!(
             read("Acquire::http::Proxy \"http://p\"; Acquire::http::Proxy \"false\"; Acquire::http::Proxy \"DIRECT\";")
                 .http,

@@ -3,8 +3,8 @@
 
 use blake2::Blake2b512;
 
-use super::mirror::Family;
-use crate::vagga::fetch::{digest, Fallback};
+use super::mirror::AptDistroFamily;
+use crate::vagga::fetch::{digest, FallbackProxies};
 
 /// A `policy-rc.d` script that prevents services from starting during a build. `invoke-rc.d` and
 /// `deb-systemd-invoke` run it and treat exit code 101 as a denial. See policy-rc.d(8).
@@ -21,7 +21,7 @@ pub const NO_RECOMMENDS: &str = "APT::Install-Recommends \"0\";\nAPT::Install-Su
 /// A shell command that stops the `makedev` package (Ubuntu 14.04 and 16.04) from creating device nodes,
 /// which is not permitted in a container. `makedev` skips `/dev` if `/dev/.devfsd` exists. Since Linux 5.8,
 /// unprivileged users may create a device node with number 0:0.
-pub const KEEP_DEVICES: &str = "[ -e /dev/.devfsd ] || mknod /dev/.devfsd c 0 0 2>/dev/null || :";
+pub const DISABLE_MAKEDEV_COMMAND: &str = "[ -e /dev/.devfsd ] || mknod /dev/.devfsd c 0 0 2>/dev/null || :";
 
 /// Path of the build-time apt configuration, which is on an in-memory filesystem.
 pub const BUILD_CONF_PATH: &str = "/run/vagga/apt.conf";
@@ -33,7 +33,7 @@ const CA_BUNDLE: &str = "/run/vagga/ca-certificates.crt";
 ///
 /// `has_host_certificates` indicates that the host's CA bundle is available. `proxies` are the proxies of the
 /// host's apt that no environment variable overrides.
-pub fn build_conf(certificates: bool, skip_locking: bool, proxies: &Fallback) -> String {
+pub fn build_conf(has_host_certificates: bool, skip_locking: bool, proxies: &FallbackProxies) -> String {
     let mut text = String::from(
         "APT::Sandbox::User \"root\";\n\
          APT::Get::Assume-Yes \"true\";\n\
@@ -46,8 +46,10 @@ pub fn build_conf(certificates: bool, skip_locking: bool, proxies: &Fallback) ->
          Dpkg::Use-Pty \"0\";\n\
          Dpkg::Options { \"--force-confold\"; };\n",
     );
-    text.push_str(&format!("DPkg::Pre-Invoke {{ \"{KEEP_DEVICES}\"; }};\n"));
-    if certificates {
+    text.push_str(&format!(
+        "DPkg::Pre-Invoke {{ \"{DISABLE_MAKEDEV_COMMAND}\"; }};\n"
+    ));
+    if has_host_certificates {
         text.push_str(&format!("Acquire::https::CaInfo \"{CA_BUNDLE}\";\n"));
     }
     if skip_locking {
@@ -65,10 +67,10 @@ pub fn build_conf(certificates: bool, skip_locking: bool, proxies: &Fallback) ->
 }
 
 /// Returns the path of the distribution's archive keyring inside the image.
-pub fn keyring_in_image(family: Family) -> &'static str {
+pub fn keyring_in_image(family: AptDistroFamily) -> &'static str {
     match family {
-        Family::Debian => "/usr/share/keyrings/debian-archive-keyring.gpg",
-        Family::Ubuntu => "/usr/share/keyrings/ubuntu-archive-keyring.gpg",
+        AptDistroFamily::Debian => "/usr/share/keyrings/debian-archive-keyring.gpg",
+        AptDistroFamily::Ubuntu => "/usr/share/keyrings/ubuntu-archive-keyring.gpg",
     }
 }
 
@@ -81,7 +83,7 @@ pub fn repo_file_name(url: Option<&str>, suite: &str, components: &[String]) -> 
     }
     fields.extend(["suite", suite, "components"]);
     fields.extend(components.iter().map(String::as_str));
-    let hex = digest::of_texts::<Blake2b512>(fields);
+    let hex = digest::hash_strings::<Blake2b512>(fields);
     let suite: String = suite.chars().map(|c| if c == '/' { '_' } else { c }).collect();
     format!("{}-{suite}.list", hex.get(..8).unwrap_or_default())
 }
@@ -103,13 +105,13 @@ mod tests {
 
     /// The expected file names come from the original vagga.
     #[test]
-    fn repo_files_keep_their_names() {
-        let given = repo_file_name(
+    fn repo_file_names_match_original_vagga() {
+        let name = repo_file_name(
             Some("http://example.org/deb"),
             "noble",
             &strings(&["main", "extra"]),
         );
-        assert_eq!(given, "4cdd20f7-noble.list");
+        assert_eq!(name, "4cdd20f7-noble.list");
         assert_eq!(
             repo_file_name(None, "noble", &strings(&["universe"])),
             "78123245-noble.list"
@@ -117,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn names_lose_versions() {
+    fn bare_name_strips_version_and_suite() {
         assert_eq!(bare_name("bc=1.06-1"), "bc");
         assert_eq!(bare_name("bc/trixie-backports"), "bc");
         assert_eq!(bare_name("g++:amd64"), "g++:amd64");

@@ -6,35 +6,35 @@ use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::acquire::{self, Request, Suite, Trust};
+use super::acquire::{self, PackageSelectionRequest, ReleaseSignaturePolicy, VerifiedDebianSuite};
 use super::apt_conf;
 use super::apt_files;
-use super::choice::Choice;
-use super::host::{self, Host};
+use super::choice::SelectedDebianPackage;
+use super::host::{self, HostAptConfig};
 use super::install;
-use super::mirror::{self, Archive, Family, Mirror};
-use super::releases::{self, Traits};
-use super::sources::{self, Source};
-use super::store::{Http, Store};
+use super::mirror::{self, AptDistroFamily, AptMirror, AptSuiteLocation};
+use super::releases::{self, DebianReleaseQuirks};
+use super::sources::{self, AptSourceEntry};
+use super::store::{DebianDownloadCache, HttpMirrorTransport};
 use super::system::AptSystem;
 use super::systems;
-use super::variant::Variant;
-use crate::vagga::build::builder::Builder;
+use super::variant::DebianBootstrapVariant;
+use crate::vagga::build::builder::ImageBuilder;
 use crate::vagga::build::command::GuestCommand;
-use crate::vagga::failure::{Failure, IoContext};
-use crate::vagga::fetch::Proxies;
+use crate::vagga::failure::{IoContext, VaggaError};
+use crate::vagga::fetch::ProxyMode;
 use crate::vagga::signature::armor;
 
 /// The Debian or Ubuntu base system that a build step requests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Release {
-    pub family: Family,
+pub struct DebianBootstrapSpec {
+    pub family: AptDistroFamily,
     /// Release codename or suite, such as `trixie`, `stable` or `noble`.
     pub codename: String,
     /// Mirror URL specified by the step. It overrides the mirror in the settings.
     pub mirror: Option<String>,
     pub arch: String,
-    pub variant: Variant,
+    pub variant: DebianBootstrapVariant,
     pub components: Vec<String>,
     /// Path of a keyring file, relative to the project directory.
     pub keyring: Option<PathBuf>,
@@ -43,82 +43,89 @@ pub struct Release {
     /// Whether to skip `fsync` while installing packages.
     pub eatmydata: bool,
     /// Packages to install in addition to the variant's packages.
-    pub also: Vec<String>,
+    #[serde(rename = "also")]
+    pub extra_packages: Vec<String>,
 }
 
-impl Release {
+impl DebianBootstrapSpec {
     /// Creates a spec with the distribution's defaults and the host's architecture.
-    pub fn new(family: Family, codename: &str) -> Release {
-        Release {
+    pub fn new(family: AptDistroFamily, codename: &str) -> DebianBootstrapSpec {
+        DebianBootstrapSpec {
             family,
             codename: codename.to_string(),
             mirror: None,
             arch: mirror::native_arch().to_string(),
-            variant: Variant::Minbase,
-            components: family.components(),
+            variant: DebianBootstrapVariant::Minbase,
+            components: family.default_components(),
             keyring: None,
             trusted: false,
             eatmydata: true,
-            also: Vec::new(),
+            extra_packages: Vec::new(),
         }
     }
 
     /// Returns the mirror specified by the step or the settings, or else the default candidate mirrors.
-    pub fn mirrors(&self, b: &Builder) -> Vec<Mirror> {
+    pub fn mirrors(&self, b: &ImageBuilder) -> Vec<AptMirror> {
         let setting = match self.family {
-            Family::Debian => &b.project.settings.debian_mirror,
-            Family::Ubuntu => &b.project.settings.ubuntu_mirror,
+            AptDistroFamily::Debian => &b.project.settings.debian_mirror,
+            AptDistroFamily::Ubuntu => &b.project.settings.ubuntu_mirror,
         };
-        let given = self.mirror.as_deref().or(setting.as_deref());
-        mirror::candidates(self.family, &self.codename, given, &Host::read(), &self.arch)
+        let configured = self.mirror.as_deref().or(setting.as_deref());
+        mirror::candidates(
+            self.family,
+            &self.codename,
+            configured,
+            &HostAptConfig::read(),
+            &self.arch,
+        )
     }
 
     /// Returns the properties in which this release differs from current releases.
-    pub fn traits(&self) -> &'static Traits {
-        releases::traits(self.family, &self.codename)
+    pub fn quirks(&self) -> &'static DebianReleaseQuirks {
+        releases::quirks(self.family, &self.codename)
     }
 
     /// Returns the path in the image of the sources file that lists the distribution's own archives.
     pub fn sources_path(&self) -> PathBuf {
-        let ending = match self.traits().reads_deb822() {
+        let extension = match self.quirks().reads_deb822() {
             true => "sources",
             false => "list",
         };
-        format!("/etc/apt/sources.list.d/{}.{ending}", self.family.id()).into()
+        format!("/etc/apt/sources.list.d/{}.{extension}", self.family.id()).into()
     }
 }
 
 /// Installs the base system and makes it the active distribution.
-pub fn bootstrap(b: &mut Builder, release: &Release) -> Result<(), Failure> {
+pub fn bootstrap(b: &mut ImageBuilder, release: &DebianBootstrapSpec) -> Result<(), VaggaError> {
     b.state
         .set_distribution(Box::new(AptSystem::new(release.clone())))?;
-    check(release)?;
-    let suites = unpack(b, release)?;
-    let archives: Vec<Archive> = suites.into_iter().map(|s| s.archive).collect();
+    validate_spec(release)?;
+    let suites = install_base_system(b, release)?;
+    let archives: Vec<AptSuiteLocation> = suites.into_iter().map(|s| s.archive).collect();
     configure_apt(b, release, &archives)?;
     prepare(b)
 }
 
-fn prepare(b: &mut Builder) -> Result<(), Failure> {
+fn prepare(b: &mut ImageBuilder) -> Result<(), VaggaError> {
     b.with_distribution(|distribution, b| distribution.as_apt().map_or(Ok(()), |system| system.prepare(b)))
 }
 
 /// Makes an existing system in the root filesystem, such as one unpacked from a tarball, the active
 /// distribution.
-pub fn adopt(b: &mut Builder, release: &Release) -> Result<(), Failure> {
+pub fn adopt(b: &mut ImageBuilder, release: &DebianBootstrapSpec) -> Result<(), VaggaError> {
     b.state
         .set_distribution(Box::new(AptSystem::new(release.clone())))?;
     let archives = archives(b, release);
     b.root
         .remove_all("/etc/apt/sources.list")
-        .at("remove", "/etc/apt/sources.list")?;
+        .with_path("remove", "/etc/apt/sources.list")?;
     write(b, "/etc/dpkg/dpkg.cfg.d/02apt-speedup", apt_files::DPKG_SPEEDUP)?;
     configure_apt(b, release, &archives)?;
     prepare(b)
 }
 
 /// Returns the archives of the first mirror, without checking that the mirror has the release.
-pub(super) fn archives(b: &Builder, release: &Release) -> Vec<Archive> {
+pub(super) fn archives(b: &ImageBuilder, release: &DebianBootstrapSpec) -> Vec<AptSuiteLocation> {
     let mirrors = release.mirrors(b);
     let first = mirrors.first();
     first.map_or_else(Vec::new, |m| {
@@ -126,17 +133,18 @@ pub(super) fn archives(b: &Builder, release: &Release) -> Vec<Archive> {
     })
 }
 
-fn check(release: &Release) -> Result<(), Failure> {
-    let plain = |s: &str| !s.is_empty() && s.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
-    if !plain(&release.codename) || !plain(&release.arch) {
-        return Err(Failure::new(format!(
+fn validate_spec(release: &DebianBootstrapSpec) -> Result<(), VaggaError> {
+    let is_valid_name =
+        |s: &str| !s.is_empty() && s.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
+    if !is_valid_name(&release.codename) || !is_valid_name(&release.arch) {
+        return Err(VaggaError::new(format!(
             "invalid codename or architecture: {:?}, {:?}",
             release.codename, release.arch
         ))
         .with_hint(format!(
             "use the codename of a release of {}, for example {}",
             release.family.name(),
-            example(release.family)
+            example_codename(release.family)
         )));
     }
     Ok(())
@@ -144,7 +152,7 @@ fn check(release: &Release) -> Result<(), Failure> {
 
 /// Checks that programs of a foreign architecture can run, so that the build does not fail halfway through a
 /// maintainer script.
-fn check_emulation(b: &mut Builder, release: &Release) -> Result<(), Failure> {
+fn check_emulation(b: &mut ImageBuilder, release: &DebianBootstrapSpec) -> Result<(), VaggaError> {
     let native = mirror::native_arch();
     if release.arch == native {
         return Ok(());
@@ -152,7 +160,7 @@ fn check_emulation(b: &mut Builder, release: &Release) -> Result<(), Failure> {
     let mut command = GuestCommand::new(["/bin/true"]);
     command.work_dir = "/".into();
     b.run(&command).map_err(|e| {
-        Failure::new(format!(
+        VaggaError::new(format!(
             "cannot run {} programs on this host ({native}): {e}",
             release.arch
         ))
@@ -163,56 +171,66 @@ fn check_emulation(b: &mut Builder, release: &Release) -> Result<(), Failure> {
     })
 }
 
-fn example(family: Family) -> &'static str {
+fn example_codename(family: AptDistroFamily) -> &'static str {
     match family {
-        Family::Debian => "trixie",
-        Family::Ubuntu => "noble",
+        AptDistroFamily::Debian => "trixie",
+        AptDistroFamily::Ubuntu => "noble",
     }
 }
 
 /// Downloads, verifies, unpacks and configures the base packages. Returns the suites that the mirror
 /// provides.
-fn unpack(b: &mut Builder, release: &Release) -> Result<Vec<Suite>, Failure> {
+fn install_base_system(
+    b: &mut ImageBuilder,
+    release: &DebianBootstrapSpec,
+) -> Result<Vec<VerifiedDebianSuite>, VaggaError> {
     let proxies = match b.project.settings.proxy_env_vars {
-        true => Proxies::EnvironmentElse(apt_conf::proxies(Path::new(host::APT))),
-        false => Proxies::None,
+        true => ProxyMode::EnvironmentWithFallback(apt_conf::proxies(Path::new(host::APT_CONFIG_DIR))),
+        false => ProxyMode::None,
     };
-    let keyring = release.keyring.as_ref().map(|k| b.project.file(k)).transpose()?;
-    let trust = Trust::new(release.family, keyring.as_deref(), release.trusted);
+    let keyring = release
+        .keyring
+        .as_ref()
+        .map(|k| b.project.resolve_path(k))
+        .transpose()?;
+    let trust = ReleaseSignaturePolicy::new(release.family, keyring.as_deref(), release.trusted);
     let mirrors = release.mirrors(b);
     let dir = b.storage.shared.join("debian");
-    let mut http = Http::new(proxies);
-    let mut store = Store::open(&dir, &mut http).at("open the cache", &dir)?;
-    let suites = find(&mut store, release, &mirrors, &trust)?;
+    let mut http = HttpMirrorTransport::new(proxies);
+    let mut store = DebianDownloadCache::open(&dir, &mut http).with_path("open the cache", &dir)?;
+    let suites = find_suites(&mut store, release, &mirrors, &trust)?;
     if let Some(suite) = suites.first().filter(|_| release.trusted) {
         b.progress.warn(&format!(
             "signatures of {} are not verified (trusted: true)",
             suite.archive.site.url
         ));
     }
-    let mut also = release.also.clone();
+    let mut extra_packages = release.extra_packages.clone();
     if suites.iter().any(|s| s.archive.site.url.starts_with("https:")) {
-        also.extend(
+        extra_packages.extend(
             release
-                .traits()
+                .quirks()
                 .packages_for_https()
                 .iter()
                 .map(ToString::to_string),
         );
     }
-    let request = Request {
+    let request = PackageSelectionRequest {
         arch: &release.arch,
         components: &release.components,
         variant: release.variant,
-        also: &also,
+        extra_packages: &extra_packages,
     };
-    let choices = acquire::choose(&mut store, &suites, &request)?;
-    let place = systems::place(b, release, &choices);
-    let place = place.map(|key| store.system_path(&key));
-    if !place.as_ref().is_some_and(|path| systems::unpack(b, path)) {
+    let choices = acquire::select_packages(&mut store, &suites, &request)?;
+    let cache_key = systems::cache_key(b, release, &choices);
+    let cached_system = cache_key.map(|key| store.system_path(&key));
+    if !cached_system
+        .as_ref()
+        .is_some_and(|path| systems::restore(b, path))
+    {
         install(b, release, &mut store, &suites, &choices)?;
-        if let Some(path) = &place {
-            systems::keep(b, path, store.tmp());
+        if let Some(path) = &cached_system {
+            systems::save(b, path, store.tmp());
         }
     }
     Ok(suites)
@@ -220,66 +238,68 @@ fn unpack(b: &mut Builder, release: &Release) -> Result<Vec<Suite>, Failure> {
 
 /// Downloads, unpacks and configures the selected packages.
 fn install(
-    b: &mut Builder,
-    release: &Release,
-    store: &mut Store<'_>,
-    suites: &[Suite],
-    choices: &[Choice],
-) -> Result<(), Failure> {
+    b: &mut ImageBuilder,
+    release: &DebianBootstrapSpec,
+    store: &mut DebianDownloadCache<'_>,
+    suites: &[VerifiedDebianSuite],
+    choices: &[SelectedDebianPackage],
+) -> Result<(), VaggaError> {
     let progress = &mut b.progress;
-    let files = acquire::fetch_packages(store, suites, choices, &mut |done, all| {
-        progress.bytes("packages", done, all)
+    let files = acquire::fetch_packages(store, suites, choices, &mut |done, total| {
+        progress.report_bytes("packages", done, total)
     })?;
-    let merged_usr = release.traits().has_merged_usr();
-    let owners = !b.ids.is_single();
-    let unpacked = install::unpack(&b.root, choices, &files, merged_usr, owners, store.tmp())?;
+    let merged_usr = release.quirks().has_merged_usr();
+    let preserve_owners = !b.ids.is_single_id();
+    let unpacked = install::unpack(&b.root, choices, &files, merged_usr, preserve_owners, store.tmp())?;
     write(b, "/etc/dpkg/dpkg.cfg.d/02apt-speedup", apt_files::DPKG_SPEEDUP)?;
     write(b, "/usr/sbin/policy-rc.d", apt_files::POLICY_RC_D)?;
     b.root
         .chmod("/usr/sbin/policy-rc.d", 0o755)
-        .at("change the mode of", "/usr/sbin/policy-rc.d")?;
+        .with_path("change the mode of", "/usr/sbin/policy-rc.d")?;
     check_emulation(b, release)?;
     configure(b, release, &install::configure_script(choices, &unpacked))
 }
 
 /// Returns the suites of the release from the first mirror that has it.
-fn find(
-    store: &mut Store<'_>,
-    release: &Release,
-    mirrors: &[Mirror],
-    trust: &Trust,
-) -> Result<Vec<Suite>, Failure> {
-    let mut without = Vec::new();
+fn find_suites(
+    store: &mut DebianDownloadCache<'_>,
+    release: &DebianBootstrapSpec,
+    mirrors: &[AptMirror],
+    trust: &ReleaseSignaturePolicy,
+) -> Result<Vec<VerifiedDebianSuite>, VaggaError> {
+    let mut mirror_errors = Vec::new();
     for mirror in mirrors {
         let archives = mirror::archives(release.family, &release.codename, mirror);
-        match acquire::suites(store, release.family, &archives, trust) {
+        match acquire::fetch_suites(store, release.family, &archives, trust) {
             Ok(Some(suites)) => return Ok(suites),
-            Ok(None) => without.push(format!("{} has no suite {:?}", mirror.main.url, release.codename)),
-            Err(e) if without.is_empty() => return Err(e),
-            Err(e) => without.push(e.message),
+            Ok(None) => {
+                mirror_errors.push(format!("{} has no suite {:?}", mirror.main.url, release.codename))
+            }
+            Err(e) if mirror_errors.is_empty() => return Err(e),
+            Err(e) => mirror_errors.push(e.message),
         }
     }
-    Err(Failure::new(without.join("; ")).with_hint(format!(
+    Err(VaggaError::new(mirror_errors.join("; ")).with_hint(format!(
         "check the codename, the step's `mirror` key and the `{}` setting",
-        release.family.setting()
+        release.family.mirror_setting_name()
     )))
 }
 
 /// Log file for the output of dpkg, which is shown only if dpkg fails.
-const LOG: &str = "/run/vagga/dpkg.log";
+const DPKG_LOG_PATH: &str = "/run/vagga/dpkg.log";
 
 /// Runs the maintainer scripts in the container.
-fn configure(b: &mut Builder, release: &Release, script: &str) -> Result<(), Failure> {
+fn configure(b: &mut ImageBuilder, release: &DebianBootstrapSpec, script: &str) -> Result<(), VaggaError> {
     b.root
         .mkdir_all("/run/vagga", 0o755)
-        .at("create directory", "/run/vagga")?;
+        .with_path("create directory", "/run/vagga")?;
     write(b, "/run/vagga/maintainer-scripts", script)?;
-    let keep_devices = apt_files::KEEP_DEVICES;
-    let quiet = format!(
-        "{keep_devices}\n/bin/sh /run/vagga/maintainer-scripts >{LOG} 2>&1 && exit\ncode=$?\ntail -n 60 {LOG} >&2\n\
+    let disable_makedev = apt_files::DISABLE_MAKEDEV_COMMAND;
+    let wrapper_script = format!(
+        "{disable_makedev}\n/bin/sh /run/vagga/maintainer-scripts >{DPKG_LOG_PATH} 2>&1 && exit\ncode=$?\ntail -n 60 {DPKG_LOG_PATH} >&2\n\
          exit $code\n"
     );
-    write(b, "/run/vagga/configure", &quiet)?;
+    write(b, "/run/vagga/configure", &wrapper_script)?;
     let mut command = GuestCommand::new(["/bin/sh", "/run/vagga/configure"]);
     command.work_dir = "/".into();
     command.environ = [
@@ -291,7 +311,7 @@ fn configure(b: &mut Builder, release: &Release, script: &str) -> Result<(), Fai
     .into();
     command.skip_sync = release.eatmydata;
     b.run(&command).map_err(|e| {
-        Failure::new(format!(
+        VaggaError::new(format!(
             "cannot configure the packages of {}: {e}; see the output of dpkg above for the package that \
              failed",
             release.codename
@@ -300,31 +320,38 @@ fn configure(b: &mut Builder, release: &Release, script: &str) -> Result<(), Fai
 }
 
 /// Writes the apt sources and configuration into a newly installed system.
-fn configure_apt(b: &mut Builder, release: &Release, archives: &[Archive]) -> Result<(), Failure> {
+fn configure_apt(
+    b: &mut ImageBuilder,
+    release: &DebianBootstrapSpec,
+    archives: &[AptSuiteLocation],
+) -> Result<(), VaggaError> {
     let signed_by = keyring_in_image(b, release)?;
-    let source = |archive: &Archive| Source {
+    let source = |archive: &AptSuiteLocation| AptSourceEntry {
         signed_by: signed_by.clone(),
         trusted: release.trusted && release.keyring.is_none(),
-        ..own_source(release, archive)
+        ..distribution_source(release, archive)
     };
-    let own: Vec<Source> = archives.iter().map(source).collect();
-    let text = match release.traits().reads_deb822() {
-        true => sources::paragraphs(&own),
-        false => sources::lines(&own),
+    let distribution_sources: Vec<AptSourceEntry> = archives.iter().map(source).collect();
+    let text = match release.quirks().reads_deb822() {
+        true => sources::format_deb822(&distribution_sources),
+        false => sources::format_lines(&distribution_sources),
     };
     write(b, release.sources_path(), &text)?;
     write(b, "/etc/apt/apt.conf.d/01norecommend", apt_files::NO_RECOMMENDS)
 }
 
 /// Returns the apt source entry for one of the distribution's own archives.
-pub(super) fn own_source(release: &Release, archive: &Archive) -> Source {
-    Source {
+pub(super) fn distribution_source(
+    release: &DebianBootstrapSpec,
+    archive: &AptSuiteLocation,
+) -> AptSourceEntry {
+    AptSourceEntry {
         url: archive.site.url.clone(),
         suite: archive.suite.clone(),
         components: release.components.clone(),
         // Otherwise apt would reject an expired release file that the bootstrap accepted.
         frozen: archive.site.frozen || release.trusted,
-        ..Source::default()
+        ..AptSourceEntry::default()
     }
 }
 
@@ -332,41 +359,45 @@ pub(super) fn own_source(release: &Release, archive: &Archive) -> Source {
 /// copied into the image, or else the keyring from the distribution's package.
 ///
 /// Returns `None` if apt should use all trusted keys, as versions without `signed-by` support do.
-fn keyring_in_image(b: &mut Builder, release: &Release) -> Result<Option<String>, Failure> {
-    let separate = release.traits().reads_deb822();
+fn keyring_in_image(
+    b: &mut ImageBuilder,
+    release: &DebianBootstrapSpec,
+) -> Result<Option<String>, VaggaError> {
+    let supports_signed_by = release.quirks().reads_deb822();
     if let Some(keyring) = &release.keyring {
         let bytes = b.project.read(keyring)?;
-        let dir = match separate {
+        let dir = match supports_signed_by {
             true => "/etc/apt/keyrings",
-            false => TRUSTED_KEYS,
+            false => TRUSTED_KEYS_DIR,
         };
         let target = write_key(b, release, dir, release.family.id(), &bytes)?;
-        return Ok(if separate { Some(target) } else { None });
+        return Ok(if supports_signed_by { Some(target) } else { None });
     }
-    let own = apt_files::keyring_in_image(release.family);
-    let has_own = !release.trusted && separate && b.root.exists(own);
-    Ok(has_own.then(|| own.to_string()))
+    let distribution_keyring = apt_files::keyring_in_image(release.family);
+    let use_distribution_keyring =
+        !release.trusted && supports_signed_by && b.root.exists(distribution_keyring);
+    Ok(use_distribution_keyring.then(|| distribution_keyring.to_string()))
 }
 
 /// Directory of the keys that apt trusts for sources without `signed-by`.
-pub(super) const TRUSTED_KEYS: &str = "/etc/apt/trusted.gpg.d";
+pub(super) const TRUSTED_KEYS_DIR: &str = "/etc/apt/trusted.gpg.d";
 
 /// Writes a key file to `dir` in a format that the release's apt can read. Returns the path of the file.
 pub(super) fn write_key(
-    b: &mut Builder,
-    release: &Release,
+    b: &mut ImageBuilder,
+    release: &DebianBootstrapSpec,
     dir: &str,
     name: &str,
     bytes: &[u8],
-) -> Result<String, Failure> {
+) -> Result<String, VaggaError> {
     let armored = armor::is_armored(bytes);
-    if !armored || release.traits().reads_armored_keys() {
+    if !armored || release.quirks().reads_armored_keys() {
         let path = format!("{dir}/{name}.{}", if armored { "asc" } else { "gpg" });
         write_bytes(b, &path, bytes)?;
         return Ok(path);
     }
     let binary = armor::dearmor(bytes).ok_or_else(|| {
-        Failure::new(format!(
+        VaggaError::new(format!(
             "key {name} is not a valid ASCII-armored key; export it again with `gpg --export --armor`"
         ))
     })?;
@@ -376,17 +407,17 @@ pub(super) fn write_key(
 }
 
 /// Writes `text` to a file in the root filesystem, creating its parent directories.
-pub fn write(b: &mut Builder, path: impl AsRef<Path>, text: &str) -> Result<(), Failure> {
+pub fn write(b: &mut ImageBuilder, path: impl AsRef<Path>, text: &str) -> Result<(), VaggaError> {
     write_bytes(b, path, text.as_bytes())
 }
 
 /// Writes `bytes` to a file in the root filesystem, creating its parent directories.
-pub fn write_bytes(b: &mut Builder, path: impl AsRef<Path>, bytes: &[u8]) -> Result<(), Failure> {
+pub fn write_bytes(b: &mut ImageBuilder, path: impl AsRef<Path>, bytes: &[u8]) -> Result<(), VaggaError> {
     let path = path.as_ref();
     let dir = path.parent().unwrap_or(Path::new("/"));
-    b.root.mkdir_all(dir, 0o755).at("create directory", dir)?;
+    b.root.mkdir_all(dir, 0o755).with_path("create directory", dir)?;
     b.root
         .create(path, 0o644)
         .and_then(|mut f| f.write_all(bytes))
-        .at("write", path)
+        .with_path("write", path)
 }

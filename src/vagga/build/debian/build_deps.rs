@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::io;
 
 use super::deb822;
-use super::system::{AptSystem, UNIVERSE};
-use crate::vagga::build::builder::Builder;
-use crate::vagga::failure::{Failure, IoContext};
+use super::system::{AptSystem, UNIVERSE_SOURCES_PATH};
+use crate::vagga::build::builder::ImageBuilder;
+use crate::vagga::failure::{IoContext, VaggaError};
 
-const STATUS: &str = "/var/lib/dpkg/status";
+const DPKG_STATUS_PATH: &str = "/var/lib/dpkg/status";
 
 /// apt options that stop `autoremove` from keeping packages that are only recommended or suggested.
-const STRICT: [&str; 4] = [
+const STRICT_AUTOREMOVE_OPTIONS: [&str; 4] = [
     "-o",
     "APT::AutoRemove::RecommendsImportant=false",
     "-o",
@@ -20,13 +20,20 @@ const STRICT: [&str; 4] = [
 
 impl AptSystem {
     /// Returns the names of the installed packages from dpkg's database.
-    pub(super) fn installed(b: &Builder) -> Result<BTreeSet<String>, Failure> {
-        let file = b.root.open_read(STATUS).at("read", STATUS)?;
-        let mut reader = deb822::Reader::new(io::BufReader::new(file));
-        let mut stanza = deb822::Stanza::default();
+    pub(super) fn installed(b: &ImageBuilder) -> Result<BTreeSet<String>, VaggaError> {
+        let file = b
+            .root
+            .open_read(DPKG_STATUS_PATH)
+            .with_path("read", DPKG_STATUS_PATH)?;
+        let mut reader = deb822::Deb822Reader::new(io::BufReader::new(file));
+        let mut stanza = deb822::Deb822Stanza::default();
         let mut names = BTreeSet::new();
-        let bad = |e: deb822::Error| Failure::new(format!("cannot read {STATUS:?}: {e}"));
-        while reader.next(&["Package", "Status"], &mut stanza).map_err(bad)? {
+        let read_error =
+            |e: deb822::Deb822ParseError| VaggaError::new(format!("cannot read {DPKG_STATUS_PATH:?}: {e}"));
+        while reader
+            .next(&["Package", "Status"], &mut stanza)
+            .map_err(read_error)?
+        {
             if stanza.get("Status").is_some_and(|s| s.ends_with(" installed")) {
                 names.extend(stanza.get("Package").map(str::to_string));
             }
@@ -40,41 +47,48 @@ impl AptSystem {
     /// By default, apt keeps packages that another package recommends or suggests. For example, apt itself
     /// suggests `dpkg-dev`, which pulls in the compiler. This function disables that rule, but protects the
     /// packages that were not installed as build dependencies.
-    pub(super) fn remove_build_deps(&mut self, b: &mut Builder) -> Result<(), Failure> {
-        let names: Vec<String> = self.build_deps.difference(&self.kept).cloned().collect();
+    pub(super) fn remove_build_deps(&mut self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
+        let names: Vec<String> = self
+            .build_deps
+            .difference(&self.runtime_packages)
+            .cloned()
+            .collect();
         if names.is_empty() {
             return Ok(());
         }
-        b.leave_out_tools(STATUS, UNIVERSE)?;
-        let there = Self::installed(b)?;
-        let names: Vec<String> = names.into_iter().filter(|name| there.contains(name)).collect();
+        b.drop_tool_layers(DPKG_STATUS_PATH, UNIVERSE_SOURCES_PATH)?;
+        let installed = Self::installed(b)?;
+        let names: Vec<String> = names
+            .into_iter()
+            .filter(|name| installed.contains(name))
+            .collect();
         if names.is_empty() {
             return Ok(());
         }
         self.mark(b, "auto", &names)?;
-        let mut words = vec!["apt-get", "autoremove", "--simulate", "-q"];
-        words.extend(STRICT);
-        let plan = b.output_of(&self.apt(&words))?;
-        let others: Vec<String> = removals(&String::from_utf8_lossy(&plan))
-            .filter(|name| !self.introduced.contains(*name))
+        let mut args = vec!["apt-get", "autoremove", "--simulate", "-q"];
+        args.extend(STRICT_AUTOREMOVE_OPTIONS);
+        let plan = b.capture_output(&self.apt_command(&args))?;
+        let protected: Vec<String> = removals(&String::from_utf8_lossy(&plan))
+            .filter(|name| !self.installed_for_build.contains(*name))
             .map(String::from)
             .collect();
-        self.mark(b, "manual", &others)?;
-        let mut words = vec!["apt-get", "autoremove", "--purge", "-q", "-y"];
-        words.extend(STRICT);
+        self.mark(b, "manual", &protected)?;
+        let mut args = vec!["apt-get", "autoremove", "--purge", "-q", "-y"];
+        args.extend(STRICT_AUTOREMOVE_OPTIONS);
         let lock = self.lock_archives(b)?;
-        b.run(&self.apt(&words))?;
+        b.run(&self.apt_command(&args))?;
         drop(lock);
-        self.mark(b, "auto", &others)
+        self.mark(b, "auto", &protected)
     }
 
-    fn mark(&self, b: &mut Builder, how: &str, names: &[String]) -> Result<(), Failure> {
+    fn mark(&self, b: &mut ImageBuilder, mode: &str, names: &[String]) -> Result<(), VaggaError> {
         if names.is_empty() {
             return Ok(());
         }
-        let mut words: Vec<String> = ["apt-mark", how].map(String::from).into();
-        words.extend_from_slice(names);
-        b.output_of(&self.apt(&words)).map(|_| ())
+        let mut args: Vec<String> = ["apt-mark", mode].map(String::from).into();
+        args.extend_from_slice(names);
+        b.capture_output(&self.apt_command(&args)).map(|_| ())
     }
 }
 
@@ -82,11 +96,11 @@ impl AptSystem {
 /// simulation.
 fn removals(plan: &str) -> impl Iterator<Item = &str> {
     plan.lines().filter_map(|line| {
-        let mut words = line.split_whitespace();
-        if !matches!(words.next(), Some("Remv" | "Purg")) {
+        let mut fields = line.split_whitespace();
+        if !matches!(fields.next(), Some("Remv" | "Purg")) {
             return None;
         }
-        let name = words.next()?;
+        let name = fields.next()?;
         Some(name.split_once(':').map_or(name, |(name, _)| name))
     })
 }
@@ -96,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn simulations_are_read() {
+    fn parses_removals_from_simulation() {
         let plan = "Reading...\nRemv gcc [12]\nPurg libx:amd64 [1] []\nInst y\n";
         assert_eq!(removals(plan).collect::<Vec<_>>(), ["gcc", "libx"]);
     }

@@ -2,7 +2,7 @@
 
 /// A Debian package that the resolver selected for installation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Choice {
+pub struct SelectedDebianPackage {
     pub name: String,
     pub version: String,
     pub arch: String,
@@ -18,13 +18,13 @@ pub struct Choice {
 }
 
 /// Serializes the selected packages for the cache, one per line.
-pub fn to_text(choices: &[Choice]) -> String {
-    choices
+pub fn to_text(packages: &[SelectedDebianPackage]) -> String {
+    packages
         .iter()
         .map(|c| {
-            let how = if c.automatic { "auto" } else { "manual" };
+            let install_mode = if c.automatic { "auto" } else { "manual" };
             format!(
-                "{} {} {} {} {} {} {} {how}\n",
+                "{} {} {} {} {} {} {} {install_mode}\n",
                 c.name, c.version, c.arch, c.archive, c.filename, c.size, c.sha256
             )
         })
@@ -32,14 +32,15 @@ pub fn to_text(choices: &[Choice]) -> String {
 }
 
 /// Parses the output of `to_text`. Returns `None` if the text is corrupt.
-pub fn from_text(text: &str) -> Option<Vec<Choice>> {
+pub fn from_text(text: &str) -> Option<Vec<SelectedDebianPackage>> {
     text.lines()
         .map(|line| {
             let words: Vec<&str> = line.split(' ').collect();
-            let [name, version, arch, archive, filename, size, sha256, how] = *words.as_slice() else {
+            let [name, version, arch, archive, filename, size, sha256, install_mode] = *words.as_slice()
+            else {
                 return None;
             };
-            Some(Choice {
+            Some(SelectedDebianPackage {
                 name: name.to_string(),
                 version: version.to_string(),
                 arch: arch.to_string(),
@@ -47,7 +48,7 @@ pub fn from_text(text: &str) -> Option<Vec<Choice>> {
                 filename: filename.to_string(),
                 size: size.parse().ok()?,
                 sha256: sha256.to_string(),
-                automatic: match how {
+                automatic: match install_mode {
                     "auto" => true,
                     "manual" => false,
                     _ => return None,

@@ -5,45 +5,45 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
-use crate::vagga::archive::{self, Guard};
+use crate::vagga::archive::{self, TarHeaderSizeGuard};
 
 /// Maximum size of the control archive and of any file in it. Real control archives are smaller than 1 MB.
-const MAX_CONTROL: u64 = 16 << 20;
+const MAX_CONTROL_BYTES: u64 = 16 << 20;
 
 const AR_MAGIC: &[u8] = b"!<arch>\n";
-const AR_HEADER: usize = 60;
+const AR_HEADER_BYTES: usize = 60;
 
 /// The offset and size of a member in an `ar` archive.
 #[derive(Debug, Clone, Copy)]
-struct Member {
+struct ArMemberRange {
     offset: u64,
     size: u64,
 }
 
 /// An open Debian package (`.deb`) file.
 #[derive(Debug)]
-pub struct Deb {
+pub struct DebPackageFile {
     file: File,
-    control: Member,
-    data: Member,
+    control: ArMemberRange,
+    data: ArMemberRange,
 }
 
-impl Deb {
+impl DebPackageFile {
     /// Opens a package and locates its control and data members.
     ///
     /// Fails with `InvalidData` if the file is not a Debian package in format 2.
-    pub fn open(path: &Path) -> io::Result<Deb> {
+    pub fn open(path: &Path) -> io::Result<DebPackageFile> {
         let mut file = File::open(path)?;
         let mut magic = [0; AR_MAGIC.len()];
         file.read_exact(&mut magic)?;
         if magic != AR_MAGIC {
-            return Err(invalid("not an ar archive"));
+            return Err(invalid_data("not an ar archive"));
         }
         let (mut control, mut data, mut version) = (None, None, false);
         let mut offset = AR_MAGIC.len() as u64;
         while let Some((name, member)) = next_member(&mut file, offset)? {
             match name.as_str() {
-                "debian-binary" => version = format_version(&mut file, member)?,
+                "debian-binary" => version = is_format_version_2(&mut file, member)?,
                 n if n.starts_with("control.tar") => control = control.or(Some(member)),
                 n if n.starts_with("data.tar") => data = data.or(Some(member)),
                 _ => {}
@@ -51,8 +51,8 @@ impl Deb {
             offset = member.offset + member.size + member.size % 2;
         }
         match (version, control, data) {
-            (true, Some(control), Some(data)) => Ok(Deb { file, control, data }),
-            _ => Err(invalid(
+            (true, Some(control), Some(data)) => Ok(DebPackageFile { file, control, data }),
+            _ => Err(invalid_data(
                 "not a Debian package in format 2: expected an ar archive with debian-binary, control.tar \
                  and data.tar",
             )),
@@ -61,7 +61,7 @@ impl Deb {
 
     /// Returns the name, mode and contents of each file in the control archive.
     pub fn control(&self) -> io::Result<Vec<(String, u32, Vec<u8>)>> {
-        let stream = Guard::new(self.stream(self.control)?).take(MAX_CONTROL);
+        let stream = TarHeaderSizeGuard::new(self.stream(self.control)?).take(MAX_CONTROL_BYTES);
         let mut files = Vec::new();
         for entry in tar::Archive::new(stream).entries()? {
             let mut entry = entry?;
@@ -72,7 +72,7 @@ impl Deb {
                 .trim_start_matches("./")
                 .to_string();
             if name.is_empty() || name.contains('/') {
-                return Err(invalid("invalid file name in the control archive"));
+                return Err(invalid_data("invalid file name in the control archive"));
             }
             let mode = entry.header().mode()?;
             let mut bytes = Vec::new();
@@ -87,53 +87,53 @@ impl Deb {
         self.stream(self.data)
     }
 
-    fn stream(&self, member: Member) -> io::Result<Box<dyn Read>> {
+    fn stream(&self, member: ArMemberRange) -> io::Result<Box<dyn Read>> {
         let mut file = self.file.try_clone()?;
         file.seek(SeekFrom::Start(member.offset))?;
         archive::decompress(file.take(member.size))
     }
 }
 
-fn next_member(file: &mut File, offset: u64) -> io::Result<Option<(String, Member)>> {
+fn next_member(file: &mut File, offset: u64) -> io::Result<Option<(String, ArMemberRange)>> {
     file.seek(SeekFrom::Start(offset))?;
-    let mut header = [0; AR_HEADER];
-    let mut got = 0;
-    while let Some(rest) = header.get_mut(got..).filter(|r| !r.is_empty()) {
+    let mut header = [0; AR_HEADER_BYTES];
+    let mut filled = 0;
+    while let Some(rest) = header.get_mut(filled..).filter(|r| !r.is_empty()) {
         match file.read(rest)? {
-            0 if got == 0 => return Ok(None),
-            0 => return Err(invalid("truncated")),
-            n => got += n,
+            0 if filled == 0 => return Ok(None),
+            0 => return Err(invalid_data("truncated")),
+            n => filled += n,
         }
     }
     let text = |range: std::ops::Range<usize>| {
         String::from_utf8_lossy(header.get(range).unwrap_or_default()).into_owned()
     };
     if text(58..60) != "`\n" {
-        return Err(invalid("invalid ar header"));
+        return Err(invalid_data("invalid ar header"));
     }
     let name = text(0..16).trim_end().trim_end_matches('/').to_string();
     let size = text(48..58)
         .trim()
         .parse()
-        .map_err(|_| invalid("invalid ar header"))?;
+        .map_err(|_| invalid_data("invalid ar header"))?;
     Ok(Some((
         name,
-        Member {
-            offset: offset + AR_HEADER as u64,
+        ArMemberRange {
+            offset: offset + AR_HEADER_BYTES as u64,
             size,
         },
     )))
 }
 
-fn format_version(file: &mut File, member: Member) -> io::Result<bool> {
+fn is_format_version_2(file: &mut File, member: ArMemberRange) -> io::Result<bool> {
     file.seek(SeekFrom::Start(member.offset))?;
     let mut text = String::new();
     file.take(member.size.min(64)).read_to_string(&mut text)?;
     Ok(text.starts_with("2."))
 }
 
-fn invalid(why: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, why)
+fn invalid_data(message: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
 #[cfg(test)]
@@ -217,7 +217,7 @@ pub(super) mod tests {
             &[("./control", "Package: a\n")],
             &[("./x", 0o644, Some("hi"))],
         );
-        let deb = Deb::open(&path).unwrap();
+        let deb = DebPackageFile::open(&path).unwrap();
         assert_eq!(
             deb.control().unwrap(),
             [("control".to_string(), 0o755, b"Package: a\n".to_vec())]
@@ -228,7 +228,7 @@ pub(super) mod tests {
             let bytes = std::fs::read(&path).unwrap();
             let cut = dir.join("cut.deb");
             std::fs::write(&cut, &bytes[..length]).unwrap();
-            assert!(Deb::open(&cut).is_err(), "{length}");
+            assert!(DebPackageFile::open(&cut).is_err(), "{length}");
         }
         std::fs::remove_dir_all(&dir).unwrap();
     }

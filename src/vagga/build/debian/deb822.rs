@@ -9,40 +9,40 @@ use std::ops::Range;
 
 /// Maximum length of a line. Real lines, such as descriptions and long `Provides` fields, are shorter than
 /// 100 kB.
-const MAX_LINE: usize = 1 << 20;
-const MAX_STANZA: usize = 8 << 20;
+const MAX_LINE_BYTES: usize = 1 << 20;
+const MAX_STANZA_BYTES: usize = 8 << 20;
 
 /// An error from reading a Debian control file.
 #[derive(Debug)]
-pub enum Error {
+pub enum Deb822ParseError {
     Io(io::Error),
     /// A syntax error, with its 1-based line number and a description.
     Syntax(usize, &'static str),
 }
 
-impl std::fmt::Display for Error {
+impl std::fmt::Display for Deb822ParseError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Error::Io(e) => write!(f, "{e}"),
-            Error::Syntax(line, what) => write!(f, "line {line}: {what}"),
+            Deb822ParseError::Io(e) => write!(f, "{e}"),
+            Deb822ParseError::Syntax(line, message) => write!(f, "line {line}: {message}"),
         }
     }
 }
 
-impl From<io::Error> for Error {
-    fn from(e: io::Error) -> Error {
-        Error::Io(e)
+impl From<io::Error> for Deb822ParseError {
+    fn from(e: io::Error) -> Deb822ParseError {
+        Deb822ParseError::Io(e)
     }
 }
 
 /// One stanza of a Debian control file. The same value can be reused for each stanza to avoid allocations.
 #[derive(Debug, Default, Clone)]
-pub struct Stanza {
+pub struct Deb822Stanza {
     text: String,
     fields: Vec<(Range<usize>, Range<usize>)>,
 }
 
-impl Stanza {
+impl Deb822Stanza {
     /// Returns the value of the field `name`, ignoring case. Continuation lines are joined with `\n`, without
     /// their first space.
     pub fn get(&self, name: &str) -> Option<&str> {
@@ -54,8 +54,8 @@ impl Stanza {
     /// Iterates over the `(name, value)` pairs in file order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.fields.iter().map(|(n, v)| {
-            let at = |r: &Range<usize>| self.text.get(r.clone()).unwrap_or_default();
-            (at(n), at(v))
+            let slice = |r: &Range<usize>| self.text.get(r.clone()).unwrap_or_default();
+            (slice(n), slice(v))
         })
     }
 
@@ -64,7 +64,7 @@ impl Stanza {
         self.fields.clear();
     }
 
-    fn start(&mut self, name: &str, value: &str) {
+    fn push_field(&mut self, name: &str, value: &str) {
         let begin = self.text.len();
         self.text.push_str(name);
         let middle = self.text.len();
@@ -72,7 +72,7 @@ impl Stanza {
         self.fields.push((begin..middle, middle..self.text.len()));
     }
 
-    fn continue_last(&mut self, line: &str) {
+    fn append_continuation(&mut self, line: &str) {
         self.text.push('\n');
         self.text.push_str(line);
         if let Some((_, value)) = self.fields.last_mut() {
@@ -82,27 +82,27 @@ impl Stanza {
 }
 
 /// A streaming reader of the stanzas in a Debian control file.
-pub struct Reader<R> {
+pub struct Deb822Reader<R> {
     input: R,
     line: Vec<u8>,
-    number: usize,
+    line_number: usize,
 }
 
 /// Records whether the previous field of a stanza was stored or skipped, which decides how continuation lines
 /// are handled.
 #[derive(PartialEq, Clone, Copy)]
-enum Last {
+enum PreviousFieldState {
     None,
-    Kept,
+    Stored,
     Skipped,
 }
 
-impl<R: BufRead> Reader<R> {
-    pub fn new(input: R) -> Reader<R> {
-        Reader {
+impl<R: BufRead> Deb822Reader<R> {
+    pub fn new(input: R) -> Deb822Reader<R> {
+        Deb822Reader {
             input,
             line: Vec::new(),
-            number: 0,
+            line_number: 0,
         }
     }
 
@@ -111,31 +111,38 @@ impl<R: BufRead> Reader<R> {
     ///
     /// Fails if a size limit is exceeded, or if a line is not a field, a continuation, a comment (`#`) or
     /// blank.
-    pub fn next(&mut self, wanted: &[&str], stanza: &mut Stanza) -> Result<bool, Error> {
+    pub fn next(
+        &mut self,
+        field_filter: &[&str],
+        stanza: &mut Deb822Stanza,
+    ) -> Result<bool, Deb822ParseError> {
         stanza.clear();
-        let mut last = Last::None;
+        let mut last = PreviousFieldState::None;
         while self.read_line()? {
             match self.line.first() {
-                None if last == Last::None => continue,
+                None if last == PreviousFieldState::None => continue,
                 None => return Ok(true),
                 Some(b'#') => continue,
                 Some(b' ' | b'\t') => match last {
-                    Last::None => return Err(self.error("continuation line without a field")),
-                    Last::Skipped => {}
-                    Last::Kept => {
-                        stanza.continue_last(&String::from_utf8_lossy(self.line.get(1..).unwrap_or(&[])))
-                    }
+                    PreviousFieldState::None => return Err(self.error("continuation line without a field")),
+                    PreviousFieldState::Skipped => {}
+                    PreviousFieldState::Stored => stanza
+                        .append_continuation(&String::from_utf8_lossy(self.line.get(1..).unwrap_or(&[]))),
                 },
-                Some(_) => last = self.field(wanted, stanza)?,
+                Some(_) => last = self.parse_field(field_filter, stanza)?,
             }
-            if stanza.text.len() > MAX_STANZA {
+            if stanza.text.len() > MAX_STANZA_BYTES {
                 return Err(self.error("stanza too large"));
             }
         }
-        Ok(last != Last::None)
+        Ok(last != PreviousFieldState::None)
     }
 
-    fn field(&self, wanted: &[&str], stanza: &mut Stanza) -> Result<Last, Error> {
+    fn parse_field(
+        &self,
+        field_filter: &[&str],
+        stanza: &mut Deb822Stanza,
+    ) -> Result<PreviousFieldState, Deb822ParseError> {
         let colon = self
             .line
             .iter()
@@ -145,26 +152,30 @@ impl<R: BufRead> Reader<R> {
         if name.is_empty() || !name.iter().all(|b| b.is_ascii_graphic()) {
             return Err(self.error("invalid field name"));
         }
-        if !wanted.is_empty() && !wanted.iter().any(|w| w.as_bytes().eq_ignore_ascii_case(name)) {
-            return Ok(Last::Skipped);
+        if !field_filter.is_empty()
+            && !field_filter
+                .iter()
+                .any(|w| w.as_bytes().eq_ignore_ascii_case(name))
+        {
+            return Ok(PreviousFieldState::Skipped);
         }
         let name = String::from_utf8_lossy(name);
         let value = String::from_utf8_lossy(rest.get(1..).unwrap_or(&[]));
-        stanza.start(&name, value.trim());
-        Ok(Last::Kept)
+        stanza.push_field(&name, value.trim());
+        Ok(PreviousFieldState::Stored)
     }
 
     /// Reads one line and strips trailing whitespace, so a whitespace-only line becomes empty. Returns
     /// `false` at the end of the input.
-    fn read_line(&mut self) -> Result<bool, Error> {
+    fn read_line(&mut self) -> Result<bool, Deb822ParseError> {
         self.line.clear();
-        let limit = MAX_LINE as u64 + 1;
+        let limit = MAX_LINE_BYTES as u64 + 1;
         let n = (&mut self.input).take(limit).read_until(b'\n', &mut self.line)?;
-        self.number += 1;
+        self.line_number += 1;
         if n == 0 {
             return Ok(false);
         }
-        if n > MAX_LINE {
+        if n > MAX_LINE_BYTES {
             return Err(self.error("line too long"));
         }
         while self.line.last().is_some_and(|b| b.is_ascii_whitespace()) {
@@ -173,16 +184,16 @@ impl<R: BufRead> Reader<R> {
         Ok(true)
     }
 
-    fn error(&self, what: &'static str) -> Error {
-        Error::Syntax(self.number, what)
+    fn error(&self, message: &'static str) -> Deb822ParseError {
+        Deb822ParseError::Syntax(self.line_number, message)
     }
 }
 
 /// Parses all stanzas of a small in-memory file.
-pub fn parse(bytes: &[u8]) -> Result<Vec<Stanza>, Error> {
-    let mut reader = Reader::new(bytes);
+pub fn parse(bytes: &[u8]) -> Result<Vec<Deb822Stanza>, Deb822ParseError> {
+    let mut reader = Deb822Reader::new(bytes);
     let mut all = Vec::new();
-    let mut stanza = Stanza::default();
+    let mut stanza = Deb822Stanza::default();
     while reader.next(&[], &mut stanza)? {
         all.push(stanza.clone());
     }
@@ -206,18 +217,18 @@ mod tests {
     }
 
     #[test]
-    fn keeps_only_wanted_fields() {
-        let mut r = Reader::new(&b"Package: a\nLong: 1\n 2\nVersion: 3\n"[..]);
-        let mut s = Stanza::default();
+    fn stores_only_requested_fields() {
+        let mut r = Deb822Reader::new(&b"Package: a\nLong: 1\n 2\nVersion: 3\n"[..]);
+        let mut s = Deb822Stanza::default();
         assert!(r.next(&["package", "Version"], &mut s).unwrap());
         assert_eq!(s.iter().collect::<Vec<_>>(), [("Package", "a"), ("Version", "3")]);
         assert!(!r.next(&[], &mut s).unwrap());
     }
 
     #[test]
-    fn skipped_only_stanza_is_still_a_stanza() {
-        let mut r = Reader::new(&b"A: 1\n\nB: 2\n"[..]);
-        let mut s = Stanza::default();
+    fn yields_stanza_whose_fields_are_all_skipped() {
+        let mut r = Deb822Reader::new(&b"A: 1\n\nB: 2\n"[..]);
+        let mut s = Deb822Stanza::default();
         assert!(r.next(&["B"], &mut s).unwrap());
         assert_eq!(s.iter().count(), 0);
         assert!(r.next(&["B"], &mut s).unwrap());
@@ -225,14 +236,14 @@ mod tests {
     }
 
     #[test]
-    fn refuses_junk_with_the_line() {
+    fn rejects_invalid_lines_with_line_number() {
         assert_eq!(
             parse(b"A: 1\njunk\n").unwrap_err().to_string(),
             "line 2: no colon after the field name"
         );
         assert!(parse(b" x\n").is_err());
         assert!(parse(b"a b: x\n").is_err());
-        assert!(parse(&vec![b'x'; MAX_LINE + 2]).is_err());
+        assert!(parse(&vec![b'x'; MAX_LINE_BYTES + 2]).is_err());
     }
 
     proptest! {
@@ -242,7 +253,7 @@ mod tests {
         }
 
         #[test]
-        fn what_is_written_is_read(fields in proptest::collection::vec(("[A-Z][a-z-]{0,8}", "[!-~]{0,12}"), 1..6)) {
+        fn written_fields_round_trip(fields in proptest::collection::vec(("[A-Z][a-z-]{0,8}", "[!-~]{0,12}"), 1..6)) {
             let text: String = fields.iter().map(|(n, v)| format!("{n}: {v}\n")).collect();
             let all = parse(text.as_bytes()).unwrap();
             prop_assert_eq!(all.len(), 1);

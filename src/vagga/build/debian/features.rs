@@ -1,26 +1,26 @@
 //! Maps the features that language build steps require to Debian and Ubuntu package names.
 
-use super::mirror::Family;
+use super::mirror::AptDistroFamily;
 use super::releases;
-use crate::vagga::build::distro::Feature;
-use crate::vagga::failure::Failure;
+use crate::vagga::build::distro::BaseSystemFeature;
+use crate::vagga::failure::VaggaError;
 
 /// The Debian or Ubuntu packages that provide a feature, such as Python or a compiler.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Packages {
+pub struct DebianFeaturePackages {
     /// Packages that stay in the image.
-    pub kept: Vec<String>,
+    pub runtime: Vec<String>,
     /// Packages that are installed only for the duration of the build.
     pub build: Vec<String>,
 }
 
 /// The last Debian and Ubuntu releases that include Python 2 with pip.
-const PYTHON2: (&str, &str) = ("buster", "eoan");
+const LAST_PYTHON2_RELEASES: (&str, &str) = ("buster", "eoan");
 
 /// Packages that had other names in old releases. Each entry has the current name, the old names, and the
 /// last Debian and Ubuntu releases that used them. The list of old names is empty if the package was part of
 /// another one.
-const OLDER: [(&str, &[&str], (&str, &str)); 7] = [
+const RENAMED_PACKAGES: [(&str, &[&str], (&str, &str)); 7] = [
     ("nodejs", &["nodejs", "nodejs-legacy"], ("stretch", "zesty")),
     ("libnode-dev", &["nodejs-dev"], ("stretch", "cosmic")),
     ("php-cli", &["php5-cli"], ("jessie", "wily")),
@@ -32,48 +32,54 @@ const OLDER: [(&str, &[&str], (&str, &str)); 7] = [
 
 /// Returns the packages that provide `feature` in a release. Fails if the release no longer supports the
 /// feature.
-pub fn packages(feature: Feature, family: Family, codename: &str) -> Result<Packages, Failure> {
-    let (kept, build): (&[&str], &[&str]) = match feature {
-        Feature::BuildTools => (&[], &["build-essential", "ca-certificates"]),
-        Feature::Https => (&[], &["ca-certificates"]),
-        Feature::Python3 => (&["python3"], &[]),
-        Feature::Python3Dev => (&[], &["python3-dev"]),
-        Feature::Python2 | Feature::Python2Dev if !releases::is_until(family, codename, PYTHON2) => {
+pub fn packages(
+    feature: BaseSystemFeature,
+    family: AptDistroFamily,
+    codename: &str,
+) -> Result<DebianFeaturePackages, VaggaError> {
+    let (runtime, build): (&[&str], &[&str]) = match feature {
+        BaseSystemFeature::BuildTools => (&[], &["build-essential", "ca-certificates"]),
+        BaseSystemFeature::Https => (&[], &["ca-certificates"]),
+        BaseSystemFeature::Python3 => (&["python3"], &[]),
+        BaseSystemFeature::Python3Dev => (&[], &["python3-dev"]),
+        BaseSystemFeature::Python2 | BaseSystemFeature::Python2Dev
+            if !releases::is_at_most(family, codename, LAST_PYTHON2_RELEASES) =>
+        {
             return Err(
-                Failure::new("Python 2 is not available in current Debian and Ubuntu releases").with_hint(
+                VaggaError::new("Python 2 is not available in current Debian and Ubuntu releases").with_hint(
                     "use !Py3Install, or install an interpreter yourself and set `python-exe` in !PipConfig",
                 ),
             )
         }
-        Feature::Python2 => (&["python"], &[]),
-        Feature::Python2Dev => (
+        BaseSystemFeature::Python2 => (&["python"], &[]),
+        BaseSystemFeature::Python2Dev => (
             &[],
             &["build-essential", "ca-certificates", "python-dev", "python-pip"],
         ),
-        Feature::Pip3 => (&[], &["python3-pip"]),
-        Feature::Node => (&["nodejs", "npm"], &[]),
-        Feature::NodeDev => (&[], &["libnode-dev"]),
-        Feature::Php => (&["php-cli", "php-common", "php-zip", "php-xml"], &[]),
-        Feature::PhpDev => (&[], &["php-dev"]),
-        Feature::Composer => (&[], &["composer"]),
-        Feature::ComposerToKeep => (&["composer"], &[]),
-        Feature::Ruby => (&["ruby"], &[]),
-        Feature::RubyDev => (&[], &["ruby-dev"]),
-        Feature::Bundler => (&["bundler"], &[]),
-        Feature::Git => (&[], &["git", "ca-certificates"]),
-        Feature::Mercurial => (&[], &["mercurial", "ca-certificates"]),
+        BaseSystemFeature::Pip3 => (&[], &["python3-pip"]),
+        BaseSystemFeature::Node => (&["nodejs", "npm"], &[]),
+        BaseSystemFeature::NodeDev => (&[], &["libnode-dev"]),
+        BaseSystemFeature::Php => (&["php-cli", "php-common", "php-zip", "php-xml"], &[]),
+        BaseSystemFeature::PhpDev => (&[], &["php-dev"]),
+        BaseSystemFeature::Composer => (&[], &["composer"]),
+        BaseSystemFeature::ComposerToKeep => (&["composer"], &[]),
+        BaseSystemFeature::Ruby => (&["ruby"], &[]),
+        BaseSystemFeature::RubyDev => (&[], &["ruby-dev"]),
+        BaseSystemFeature::Bundler => (&["bundler"], &[]),
+        BaseSystemFeature::Git => (&[], &["git", "ca-certificates"]),
+        BaseSystemFeature::Mercurial => (&[], &["mercurial", "ca-certificates"]),
     };
     let in_release = |names: &[&str]| -> Vec<String> {
         let named = names.iter().flat_map(|name| {
-            let older = OLDER
-                .iter()
-                .find(|(today, _, last)| today == name && releases::is_until(family, codename, *last));
-            older.map_or_else(|| vec![*name], |(_, then, _)| then.to_vec())
+            let older = RENAMED_PACKAGES.iter().find(|(current_name, _, last)| {
+                current_name == name && releases::is_at_most(family, codename, *last)
+            });
+            older.map_or_else(|| vec![*name], |(_, old_names, _)| old_names.to_vec())
         });
         named.map(str::to_string).collect()
     };
-    Ok(Packages {
-        kept: in_release(kept),
+    Ok(DebianFeaturePackages {
+        runtime: in_release(runtime),
         build: in_release(build),
     })
 }
@@ -83,16 +89,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn packages_have_the_names_of_their_release() {
-        let of = |feature, codename| {
-            let found = packages(feature, Family::Ubuntu, codename).map_err(|e| e.message)?;
-            Ok::<_, String>([found.kept, found.build].concat().join(" "))
+    fn uses_release_specific_package_names() {
+        let packages_for = |feature, codename| {
+            let found = packages(feature, AptDistroFamily::Ubuntu, codename).map_err(|e| e.message)?;
+            Ok::<_, String>([found.runtime, found.build].concat().join(" "))
         };
-        assert_eq!(of(Feature::Node, "xenial").unwrap(), "nodejs nodejs-legacy npm");
-        assert_eq!(of(Feature::Node, "noble").unwrap(), "nodejs npm");
-        assert_eq!(of(Feature::NodeDev, "bionic").unwrap(), "nodejs-dev");
-        assert_eq!(of(Feature::Php, "trusty").unwrap(), "php5-cli php5-common");
-        assert_eq!(of(Feature::Python2, "bionic").unwrap(), "python");
-        assert!(of(Feature::Python2, "focal").unwrap_err().contains("Python 2"));
+        assert_eq!(
+            packages_for(BaseSystemFeature::Node, "xenial").unwrap(),
+            "nodejs nodejs-legacy npm"
+        );
+        assert_eq!(
+            packages_for(BaseSystemFeature::Node, "noble").unwrap(),
+            "nodejs npm"
+        );
+        assert_eq!(
+            packages_for(BaseSystemFeature::NodeDev, "bionic").unwrap(),
+            "nodejs-dev"
+        );
+        assert_eq!(
+            packages_for(BaseSystemFeature::Php, "trusty").unwrap(),
+            "php5-cli php5-common"
+        );
+        assert_eq!(
+            packages_for(BaseSystemFeature::Python2, "bionic").unwrap(),
+            "python"
+        );
+        assert!(packages_for(BaseSystemFeature::Python2, "focal")
+            .unwrap_err()
+            .contains("Python 2"));
     }
 }

@@ -5,15 +5,15 @@ use rustc_serialize::hex::ToHex;
 use sha2::{Digest, Sha256};
 
 /// OpenPGP packet tags for public keys and public subkeys.
-const PUBLIC_KEYS: [u8; 2] = [6, 14];
+const PUBLIC_KEY_TAGS: [u8; 2] = [6, 14];
 
 /// Returns the uppercase fingerprints of all keys and subkeys in a binary key file. Data that cannot be
 /// parsed is skipped.
 pub fn fingerprints(binary: &[u8]) -> Vec<String> {
     let mut all = Vec::new();
     let mut rest = binary;
-    while let Some((tag, body, after)) = packet(rest) {
-        if PUBLIC_KEYS.contains(&tag) {
+    while let Some((tag, body, after)) = parse_packet(rest) {
+        if PUBLIC_KEY_TAGS.contains(&tag) {
             all.extend(fingerprint(body));
         }
         rest = after;
@@ -23,9 +23,9 @@ pub fn fingerprints(binary: &[u8]) -> Vec<String> {
 
 /// Returns whether any of `fingerprints` matches `key_id`, which is a full fingerprint or a suffix of one,
 /// with an optional `0x` prefix.
-pub fn matches(fingerprints: &[String], wanted: &str) -> bool {
-    let wanted = normalize(wanted);
-    fingerprints.iter().any(|f| f.ends_with(&wanted))
+pub fn matches(fingerprints: &[String], key_id: &str) -> bool {
+    let key_id = normalize(key_id);
+    fingerprints.iter().any(|f| f.ends_with(&key_id))
 }
 
 /// Converts a key ID or fingerprint to uppercase, and removes whitespace and the `0x` prefix.
@@ -40,13 +40,13 @@ pub fn normalize(key: &str) -> String {
 
 /// Parses one OpenPGP packet (RFC 9580 §4.2). Returns its tag, its body and the remaining input, or `None` if
 /// the input is empty or malformed.
-fn packet(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
+fn parse_packet(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let (&first, rest) = bytes.split_first()?;
     if first & 0x80 == 0 {
         return None;
     }
     let (tag, length, rest) = if first & 0x40 != 0 {
-        let (length, rest) = new_length(rest)?;
+        let (length, rest) = parse_new_format_length(rest)?;
         (first & 0x3f, length, rest)
     } else {
         let size = 1usize << (first & 3);
@@ -62,7 +62,7 @@ fn packet(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     Some((tag, rest.get(..length)?, rest.get(length..)?))
 }
 
-fn new_length(bytes: &[u8]) -> Option<(usize, &[u8])> {
+fn parse_new_format_length(bytes: &[u8]) -> Option<(usize, &[u8])> {
     match *bytes.first()? {
         first @ 0..=191 => Some((usize::from(first), bytes.get(1..)?)),
         first @ 192..=223 => {
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn sha1_at_the_ends_of_blocks() {
+    fn sha1_handles_block_boundaries() {
         assert_eq!(
             sha1(&[b'a'; 55]).to_hex(),
             "c1c8bbdc22796e28c0e15163d20899b65621d65a"
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn knows_the_keys_of_debian() {
+    fn finds_debian_release_key_in_keyring() {
         let keys = fingerprints(include_bytes!(
             "../../../../assets/keyrings/debian-archive-keyring.gpg"
         ));

@@ -7,29 +7,29 @@ use std::path::{Path, PathBuf};
 use super::bootstrap;
 use super::fingerprint;
 use super::system::AptSystem;
-use crate::sys::fs::{replace, Scratch};
-use crate::vagga::build::builder::Builder;
-use crate::vagga::failure::{Failure, IoContext};
-use crate::vagga::fetch::{Client, Proxies};
+use crate::sys::fs::{replace, LockedTempDir};
+use crate::vagga::build::builder::ImageBuilder;
+use crate::vagga::failure::{IoContext, VaggaError};
+use crate::vagga::fetch::{DownloadClient, ProxyMode};
 use crate::vagga::signature::armor;
 
 /// The documented default key server.
-const SERVER: &str = "hkps://keyserver.ubuntu.com:443";
+const DEFAULT_KEY_SERVER: &str = "hkps://keyserver.ubuntu.com:443";
 /// Base URL of the Launchpad API, which reports the signing key of each PPA.
-const LAUNCHPAD: &str = "https://api.launchpad.net/devel";
+const LAUNCHPAD_API_URL: &str = "https://api.launchpad.net/devel";
 /// Base URL of the PPA repositories.
-const PPA: &str = "https://ppa.launchpadcontent.net";
+const PPA_BASE_URL: &str = "https://ppa.launchpadcontent.net";
 /// Maximum size of a response from a key server or Launchpad.
-const MAX_ANSWER: u64 = 4 << 20;
+const MAX_RESPONSE_BYTES: u64 = 4 << 20;
 
 /// Implements `!AptTrust`, which makes apt trust `keys`. Each key is a key ID, a fingerprint, or the path of
 /// a project file (recognized by its `/`).
 pub fn trust(
-    b: &mut Builder,
+    b: &mut ImageBuilder,
     system: &AptSystem,
     server: Option<&str>,
     keys: &[String],
-) -> Result<(), Failure> {
+) -> Result<(), VaggaError> {
     for key in keys {
         if key.contains('/') {
             let bytes = b.project.read(Path::new(key))?;
@@ -40,7 +40,7 @@ pub fn trust(
             continue;
         }
         let id = check_id(b, key)?;
-        let bytes = from_server(b, server.unwrap_or(SERVER), &id)?;
+        let bytes = fetch_from_key_server(b, server.unwrap_or(DEFAULT_KEY_SERVER), &id)?;
         install(b, system, &id, &bytes)?;
     }
     Ok(())
@@ -48,42 +48,44 @@ pub fn trust(
 
 /// Implements `!UbuntuPPA`, which adds the PPA's repository and the signing key that Launchpad reports for
 /// it.
-pub fn add_ppa(b: &mut Builder, system: &mut AptSystem, ppa: &str) -> Result<(), Failure> {
-    let bad = || Failure::new(format!("invalid PPA name {ppa:?}")).with_hint("use !UbuntuPPA owner/name");
-    let (owner, name) = ppa.split_once('/').ok_or_else(bad)?;
-    let plain = |s: &str| !s.is_empty() && s.chars().all(|c| c.is_ascii_alphanumeric() || "-+.".contains(c));
-    if !plain(owner) || !plain(name) {
-        return Err(bad());
+pub fn add_ppa(b: &mut ImageBuilder, system: &mut AptSystem, ppa: &str) -> Result<(), VaggaError> {
+    let invalid_name =
+        || VaggaError::new(format!("invalid PPA name {ppa:?}")).with_hint("use !UbuntuPPA owner/name");
+    let (owner, name) = ppa.split_once('/').ok_or_else(invalid_name)?;
+    let is_valid_name =
+        |s: &str| !s.is_empty() && s.chars().all(|c| c.is_ascii_alphanumeric() || "-+.".contains(c));
+    if !is_valid_name(owner) || !is_valid_name(name) {
+        return Err(invalid_name());
     }
-    let about = format!("{LAUNCHPAD}/~{owner}/+archive/ubuntu/{name}");
-    let answer = download(b, &about)
+    let metadata_url = format!("{LAUNCHPAD_API_URL}/~{owner}/+archive/ubuntu/{name}");
+    let response = download(b, &metadata_url)
         .map_err(|e| e.with_hint("check that the PPA exists and that Launchpad is reachable"))?;
-    let key = signing_key(&answer).ok_or_else(|| {
-        Failure::new(format!(
-            "{about} lists no signing key for PPA {ppa:?}, so its packages cannot be verified; check that \
+    let key = signing_key(&response).ok_or_else(|| {
+        VaggaError::new(format!(
+            "{metadata_url} lists no signing key for PPA {ppa:?}, so its packages cannot be verified; check that \
              the PPA has published packages"
         ))
     })?;
-    let bytes = from_server(b, SERVER, &key)?;
+    let bytes = fetch_from_key_server(b, DEFAULT_KEY_SERVER, &key)?;
     install(b, system, &key, &bytes)?;
     system.add_source(
         b,
-        Some(&format!("{PPA}/{owner}/{name}/ubuntu")),
+        Some(&format!("{PPA_BASE_URL}/{owner}/{name}/ubuntu")),
         None,
         &["main".to_string()],
         false,
     )
 }
 
-fn signing_key(answer: &[u8]) -> Option<String> {
-    let value: serde_json::Value = serde_json::from_slice(answer).ok()?;
+fn signing_key(response: &[u8]) -> Option<String> {
+    let value: serde_json::Value = serde_json::from_slice(response).ok()?;
     let key = value.get("signing_key_fingerprint")?.as_str()?;
     (key.len() >= 40 && key.bytes().all(|b| b.is_ascii_hexdigit())).then(|| key.to_string())
 }
 
 /// Validates a key ID or fingerprint and returns it in uppercase. Warns about short IDs, which are easy to
 /// forge.
-fn check_id(b: &mut Builder, key: &str) -> Result<String, Failure> {
+fn check_id(b: &mut ImageBuilder, key: &str) -> Result<String, VaggaError> {
     let id = fingerprint::normalize(key);
     let hex = id.bytes().all(|c| c.is_ascii_hexdigit());
     match id.len() {
@@ -94,7 +96,7 @@ fn check_id(b: &mut Builder, key: &str) -> Result<String, Failure> {
             ));
             Ok(id)
         }
-        _ => Err(Failure::new(format!("invalid key {key:?}")).with_hint(
+        _ => Err(VaggaError::new(format!("invalid key {key:?}")).with_hint(
             "use a fingerprint (40 hex digits), or a path to a key file that contains a slash, such as \
                  ./key.asc",
         )),
@@ -103,15 +105,15 @@ fn check_id(b: &mut Builder, key: &str) -> Result<String, Failure> {
 
 /// Downloads a key from a key server and checks that its fingerprint matches `id`. Uses the cached key if the
 /// download fails.
-fn from_server(b: &mut Builder, server: &str, id: &str) -> Result<Vec<u8>, Failure> {
+fn fetch_from_key_server(b: &mut ImageBuilder, server: &str, id: &str) -> Result<Vec<u8>, VaggaError> {
     let url = format!(
         "{}/pks/lookup?op=get&options=mr&search=0x{id}",
         server_url(server)
     );
-    let kept = keys_dir(b)?.join(format!("{id}.asc"));
+    let cached_path = keys_dir(b)?.join(format!("{id}.asc"));
     let armored = match download(b, &url) {
         Ok(bytes) => bytes,
-        Err(e) => match fs::read(&kept) {
+        Err(e) => match fs::read(&cached_path) {
             Ok(bytes) => {
                 b.progress.warn(&format!("{e}; using the cached key"));
                 bytes
@@ -124,17 +126,17 @@ fn from_server(b: &mut Builder, server: &str, id: &str) -> Result<Vec<u8>, Failu
             }
         },
     };
-    let found = armor::dearmor(&armored)
+    let received = armor::dearmor(&armored)
         .map(|binary| fingerprint::fingerprints(&binary))
         .unwrap_or_default();
-    if !fingerprint::matches(&found, id) {
-        return Err(Failure::new(format!(
+    if !fingerprint::matches(&received, id) {
+        return Err(VaggaError::new(format!(
             "key server {server} did not return key {id} (it returned {}); check the fingerprint, or put \
              the key file in the project and use its path",
-            summary(&found)
+            summary(&received)
         )));
     }
-    replace(&kept, &armored, 0o644).at("write", &kept)?;
+    replace(&cached_path, &armored, 0o644).with_path("write", &cached_path)?;
     Ok(armored)
 }
 
@@ -145,7 +147,7 @@ fn summary(fingerprints: &[String]) -> String {
     }
 }
 
-fn keys_dir(b: &Builder) -> Result<PathBuf, Failure> {
+fn keys_dir(b: &ImageBuilder) -> Result<PathBuf, VaggaError> {
     b.cache_dir(Path::new("debian/keys"))
 }
 
@@ -162,19 +164,19 @@ fn server_url(server: &str) -> String {
     }
 }
 
-fn download(b: &Builder, url: &str) -> Result<Vec<u8>, Failure> {
-    let proxies = Proxies::by_setting(b.project.settings.proxy_env_vars);
+fn download(b: &ImageBuilder, url: &str) -> Result<Vec<u8>, VaggaError> {
+    let proxies = ProxyMode::from_setting(b.project.settings.proxy_env_vars);
     let dir = keys_dir(b)?;
-    let scratch = Scratch::new(&dir, "answer").at("create a temporary directory in", &dir)?;
+    let scratch = LockedTempDir::new(&dir, "answer").with_path("create a temporary directory in", &dir)?;
     let part = scratch.path().join("key");
-    Client::new(&proxies)
-        .download(url, &part, false, Some(MAX_ANSWER), &mut |_, _| {})
-        .map_err(|e| Failure::new(e.to_string()))
-        .and_then(|_| fs::read(&part).at("read", &part))
+    DownloadClient::new(&proxies)
+        .download(url, &part, false, Some(MAX_RESPONSE_BYTES), &mut |_, _| {})
+        .map_err(|e| VaggaError::new(e.to_string()))
+        .and_then(|_| fs::read(&part).with_path("read", &part))
 }
 
 /// Writes a key to `trusted.gpg.d`, which apt uses for sources without `signed-by`.
-fn install(b: &mut Builder, system: &AptSystem, name: &str, bytes: &[u8]) -> Result<(), Failure> {
+fn install(b: &mut ImageBuilder, system: &AptSystem, name: &str, bytes: &[u8]) -> Result<(), VaggaError> {
     let name: String = name
         .chars()
         .map(|c| {
@@ -186,7 +188,7 @@ fn install(b: &mut Builder, system: &AptSystem, name: &str, bytes: &[u8]) -> Res
         })
         .collect();
     let name = format!("vagga-{name}");
-    bootstrap::write_key(b, &system.release, bootstrap::TRUSTED_KEYS, &name, bytes).map(drop)
+    bootstrap::write_key(b, &system.release, bootstrap::TRUSTED_KEYS_DIR, &name, bytes).map(drop)
 }
 
 #[cfg(test)]
@@ -194,8 +196,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn servers_become_urls() {
-        assert_eq!(server_url(SERVER), "https://keyserver.ubuntu.com:443");
+    fn converts_key_server_addresses_to_urls() {
+        assert_eq!(server_url(DEFAULT_KEY_SERVER), "https://keyserver.ubuntu.com:443");
         assert_eq!(server_url("hkp://k"), "http://k:11371");
         assert_eq!(server_url("hkp://k:80/"), "http://k:80");
         assert_eq!(server_url("http://127.0.0.1:8000"), "http://127.0.0.1:8000");
@@ -203,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn launchpad_names_the_key() {
+    fn parses_signing_key_from_launchpad_response() {
         let key = "A".repeat(40);
         assert_eq!(
             signing_key(format!("{{\"signing_key_fingerprint\": \"{key}\"}}").as_bytes()),

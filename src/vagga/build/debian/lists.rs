@@ -4,52 +4,54 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::sys::fs::{lock_waiting, CopyOptions, Kind, Lock};
-use crate::sys::path::Root;
-use crate::vagga::build::builder::Builder;
-use crate::vagga::failure::{Failure, IoContext};
+use crate::sys::fs::{lock_waiting, FileKind, FileLock, TreeCopyOptions};
+use crate::sys::path::ConfinedRoot;
+use crate::vagga::build::builder::ImageBuilder;
+use crate::vagga::failure::{IoContext, VaggaError};
 
 /// The directory in which apt stores its package lists.
-pub const LISTS: &str = "/var/lib/apt/lists";
+pub const APT_LISTS_DIR: &str = "/var/lib/apt/lists";
 
 /// Copies the cached package lists into the root filesystem.
-pub fn load(b: &mut Builder, codename: &str) -> Result<(), Failure> {
+pub fn load(b: &mut ImageBuilder, codename: &str) -> Result<(), VaggaError> {
     let cache = dir(b, codename)?;
-    let partial = format!("{LISTS}/partial");
+    let partial = format!("{APT_LISTS_DIR}/partial");
     b.root
         .mkdir_all(&partial, 0o755)
-        .at("create directory", &partial)?;
+        .with_path("create directory", &partial)?;
     let _lock = lock(&cache)?;
-    let kept = Root::open(&cache).at("open", &cache)?;
-    copy_lists(&kept, Path::new("/"), &b.root, Path::new(LISTS)).at("copy package lists from", &cache)
+    let cache_root = ConfinedRoot::open(&cache).with_path("open", &cache)?;
+    copy_lists(&cache_root, Path::new("/"), &b.root, Path::new(APT_LISTS_DIR))
+        .with_path("copy package lists from", &cache)
 }
 
 /// Copies the package lists from the root filesystem into the cache for later builds.
-pub fn save(b: &mut Builder, codename: &str) -> Result<(), Failure> {
+pub fn save(b: &mut ImageBuilder, codename: &str) -> Result<(), VaggaError> {
     let cache = dir(b, codename)?;
     let _lock = lock(&cache)?;
-    let kept = Root::open(&cache).at("open", &cache)?;
-    copy_lists(&b.root, Path::new(LISTS), &kept, Path::new("/")).at("copy package lists to", &cache)
+    let cache_root = ConfinedRoot::open(&cache).with_path("open", &cache)?;
+    copy_lists(&b.root, Path::new(APT_LISTS_DIR), &cache_root, Path::new("/"))
+        .with_path("copy package lists to", &cache)
 }
 
-fn dir(b: &Builder, codename: &str) -> Result<PathBuf, Failure> {
+fn dir(b: &ImageBuilder, codename: &str) -> Result<PathBuf, VaggaError> {
     b.cache_dir(Path::new(&format!("apt-lists-{codename}")))
 }
 
-fn lock(cache: &Path) -> Result<Lock, Failure> {
-    lock_waiting(&cache.join("lock"), || {}).at("lock", cache)
+fn lock(cache: &Path) -> Result<FileLock, VaggaError> {
+    lock_waiting(&cache.join("lock"), || {}).with_path("lock", cache)
 }
 
 /// Copies apt's list files and preserves their timestamps. Skips the lock file and partial downloads.
-fn copy_lists(from: &Root, source: &Path, to: &Root, target: &Path) -> io::Result<()> {
+fn copy_lists(from: &ConfinedRoot, source: &Path, to: &ConfinedRoot, target: &Path) -> io::Result<()> {
     for entry in from.read_dir(source)? {
-        if entry.kind != Kind::File || entry.name == "lock" {
+        if entry.kind != FileKind::File || entry.name == "lock" {
             continue;
         }
-        let options = CopyOptions {
-            tolerate_owner: true,
-            without_xattrs: true,
-            ..CopyOptions::default()
+        let options = TreeCopyOptions {
+            ignore_chown_errors: true,
+            skip_xattrs: true,
+            ..TreeCopyOptions::default()
         };
         crate::sys::fs::copy_tree(
             from,

@@ -4,75 +4,75 @@ use std::path::Path;
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::host::{is_security, Host};
-use super::releases::{traits, Traits};
-use super::sources::Source;
+use super::host::{is_security, HostAptConfig};
+use super::releases::{quirks, DebianReleaseQuirks};
+use super::sources::AptSourceEntry;
 
 /// The documented default Debian mirror, used if neither the settings nor the host specify one.
-const DEBIAN: &str = "http://deb.debian.org/debian";
+const DEBIAN_MIRROR: &str = "http://deb.debian.org/debian";
 /// The default Ubuntu mirror for amd64 and i386.
-const UBUNTU: &str = "http://archive.ubuntu.com/ubuntu";
+const UBUNTU_MIRROR: &str = "http://archive.ubuntu.com/ubuntu";
 /// The default Ubuntu mirror for architectures other than amd64 and i386.
-const UBUNTU_PORTS: &str = "http://ports.ubuntu.com/ubuntu-ports";
+const UBUNTU_PORTS_MIRROR: &str = "http://ports.ubuntu.com/ubuntu-ports";
 /// The archive of end-of-life Debian releases, which regular mirrors remove.
-const ENDED_DEBIAN: &str = "http://archive.debian.org/debian";
+const DEBIAN_EOL_MIRROR: &str = "http://archive.debian.org/debian";
 /// The archive of end-of-life Ubuntu releases, which regular mirrors remove.
-const ENDED_UBUNTU: &str = "http://old-releases.ubuntu.com/ubuntu";
+const UBUNTU_EOL_MIRROR: &str = "http://old-releases.ubuntu.com/ubuntu";
 
 /// A supported distribution that uses apt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Family {
+pub enum AptDistroFamily {
     Debian,
     Ubuntu,
 }
 
-impl Family {
+impl AptDistroFamily {
     /// Returns the distribution's display name.
     pub fn name(self) -> &'static str {
         match self {
-            Family::Debian => "Debian",
-            Family::Ubuntu => "Ubuntu",
+            AptDistroFamily::Debian => "Debian",
+            AptDistroFamily::Ubuntu => "Ubuntu",
         }
     }
 
     /// Returns the distribution's lowercase name, for use in file names.
     pub fn id(self) -> &'static str {
         match self {
-            Family::Debian => "debian",
-            Family::Ubuntu => "ubuntu",
+            AptDistroFamily::Debian => "debian",
+            AptDistroFamily::Ubuntu => "ubuntu",
         }
     }
 
     /// Returns the components to use if the build step specifies none.
-    pub fn components(self) -> Vec<String> {
+    pub fn default_components(self) -> Vec<String> {
         let names: &[&str] = match self {
-            Family::Debian => &["main"],
-            Family::Ubuntu => &["main", "restricted"],
+            AptDistroFamily::Debian => &["main"],
+            AptDistroFamily::Ubuntu => &["main", "restricted"],
         };
         names.iter().map(ToString::to_string).collect()
     }
 
     /// Returns the name of the setting that selects the distribution's mirror.
-    pub fn setting(self) -> &'static str {
+    pub fn mirror_setting_name(self) -> &'static str {
         match self {
-            Family::Debian => "debian-mirror",
-            Family::Ubuntu => "ubuntu-mirror",
+            AptDistroFamily::Debian => "debian-mirror",
+            AptDistroFamily::Ubuntu => "ubuntu-mirror",
         }
     }
 
     /// Returns the name of the package that installs the archive keyring on a host.
     pub fn keyring_package(self) -> &'static str {
         match self {
-            Family::Debian => "debian-archive-keyring",
-            Family::Ubuntu => "ubuntu-keyring",
+            AptDistroFamily::Debian => "debian-archive-keyring",
+            AptDistroFamily::Ubuntu => "ubuntu-keyring",
         }
     }
 }
 
 /// One suite of an apt repository, such as `trixie-updates` on a given mirror.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Archive {
-    pub site: Site,
+pub struct AptSuiteLocation {
+    pub site: AptRepositorySite,
     pub suite: String,
     /// Whether the base system needs this suite. An optional suite is skipped with a warning if the mirror
     /// lacks it.
@@ -81,7 +81,7 @@ pub struct Archive {
 
 /// The location of an apt repository, independent of its suites.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Site {
+pub struct AptRepositorySite {
     /// Base URL without a trailing slash.
     pub url: String,
     /// Whether the repository is no longer updated, so that expired `Release` files are acceptable.
@@ -90,21 +90,21 @@ pub struct Site {
 
 /// The main and security repositories that together serve a Debian or Ubuntu release.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Mirror {
-    pub main: Site,
+pub struct AptMirror {
+    pub main: AptRepositorySite,
     /// The repository with security updates. It may not exist on the server.
-    pub security: Site,
+    pub security: AptRepositorySite,
 }
 
-impl Mirror {
-    fn at(family: Family, url: &str, frozen: bool) -> Mirror {
-        let site = |url: String| Site {
+impl AptMirror {
+    fn from_url(family: AptDistroFamily, url: &str, frozen: bool) -> AptMirror {
+        let site = |url: String| AptRepositorySite {
             frozen: frozen || is_snapshot(&url),
             url,
         };
         let url = url.trim_end_matches('/').to_string();
-        Mirror {
-            security: site(security_beside(family, &url)),
+        AptMirror {
+            security: site(security_url(family, &url)),
             main: site(url),
         }
     }
@@ -114,37 +114,38 @@ impl Mirror {
 /// that one is returned. Otherwise the order is the host's mirror, the default mirror, and the archive of
 /// end-of-life releases.
 pub fn candidates(
-    family: Family,
+    family: AptDistroFamily,
     codename: &str,
-    given: Option<&str>,
-    host: &Host,
+    configured: Option<&str>,
+    host: &HostAptConfig,
     arch: &str,
-) -> Vec<Mirror> {
-    if let Some(url) = given {
-        return vec![Mirror::at(family, url, false)];
+) -> Vec<AptMirror> {
+    if let Some(url) = configured {
+        return vec![AptMirror::from_url(family, url, false)];
     }
-    let release = traits(family, codename);
+    let release = quirks(family, codename);
     let site = |security| {
-        let wanted = |s: &Source| is_security(s) == security && serves(family, release, &s.url, arch);
-        host.archive(family, wanted).map(|source| Site {
+        let is_usable =
+            |s: &AptSourceEntry| is_security(s) == security && serves_arch(family, release, &s.url, arch);
+        host.archive(family, is_usable).map(|source| AptRepositorySite {
             url: source.url.clone(),
             frozen: source.frozen || is_snapshot(&source.url),
         })
     };
-    let (default, ended) = match (family, arch) {
-        (Family::Debian, _) => (DEBIAN, ENDED_DEBIAN),
-        (Family::Ubuntu, "amd64" | "i386") => (UBUNTU, ENDED_UBUNTU),
-        (Family::Ubuntu, _) => (UBUNTU_PORTS, ENDED_UBUNTU),
+    let (default, end_of_life) = match (family, arch) {
+        (AptDistroFamily::Debian, _) => (DEBIAN_MIRROR, DEBIAN_EOL_MIRROR),
+        (AptDistroFamily::Ubuntu, "amd64" | "i386") => (UBUNTU_MIRROR, UBUNTU_EOL_MIRROR),
+        (AptDistroFamily::Ubuntu, _) => (UBUNTU_PORTS_MIRROR, UBUNTU_EOL_MIRROR),
     };
     let mut all = vec![
-        Mirror::at(family, default, false),
-        Mirror::at(family, ended, true),
+        AptMirror::from_url(family, default, false),
+        AptMirror::from_url(family, end_of_life, true),
     ];
     if let Some(main) = site(false) {
-        let beside = Mirror::at(family, &main.url, main.frozen).security;
-        let security = site(true).unwrap_or(beside);
+        let derived_security = AptMirror::from_url(family, &main.url, main.frozen).security;
+        let security = site(true).unwrap_or(derived_security);
         all.retain(|mirror| mirror.main.url != main.url);
-        all.insert(0, Mirror { main, security });
+        all.insert(0, AptMirror { main, security });
     }
     all
 }
@@ -161,7 +162,7 @@ fn is_snapshot(url: &str) -> bool {
 
 /// Derives the URL of the security repository from `url`. Debian serves security updates from
 /// `…/debian-security`, next to `…/debian`.
-fn security_beside(family: Family, url: &str) -> String {
+fn security_url(family: AptDistroFamily, url: &str) -> String {
     let parts = match is_snapshot(url) {
         true => url
             .rsplit_once('/')
@@ -169,34 +170,34 @@ fn security_beside(family: Family, url: &str) -> String {
         false => Some((url, String::new())),
     };
     match parts.and_then(|(base, time)| Some((base.strip_suffix("/debian")?, time))) {
-        Some((base, time)) if family == Family::Debian => format!("{base}/debian-security{time}"),
+        Some((base, time)) if family == AptDistroFamily::Debian => format!("{base}/debian-security{time}"),
         _ => url.to_string(),
     }
 }
 
 /// Returns the suites of `codename` on `mirror`, starting with the release's main suite.
-pub fn archives(family: Family, codename: &str, mirror: &Mirror) -> Vec<Archive> {
-    let archive = |site: &Site, suite: String, required| Archive {
+pub fn archives(family: AptDistroFamily, codename: &str, mirror: &AptMirror) -> Vec<AptSuiteLocation> {
+    let archive = |site: &AptRepositorySite, suite: String, required| AptSuiteLocation {
         site: site.clone(),
         suite,
         required,
     };
     let mut all = vec![archive(&mirror.main, codename.to_string(), true)];
     let rolling = matches!(codename, "sid" | "unstable" | "experimental" | "rc-buggy");
-    if family == Family::Debian && rolling {
+    if family == AptDistroFamily::Debian && rolling {
         return all;
     }
     all.push(archive(&mirror.main, format!("{codename}-updates"), false));
-    let security = traits(family, codename).security_suite(codename);
+    let security = quirks(family, codename).security_suite(codename);
     all.push(archive(&mirror.security, security, false));
     all
 }
 
 /// Returns whether the mirror at `url` has packages for `arch`. Ubuntu splits its architectures between the
 /// main and ports archives.
-fn serves(family: Family, release: &Traits, url: &str, arch: &str) -> bool {
+fn serves_arch(family: AptDistroFamily, release: &DebianReleaseQuirks, url: &str, arch: &str) -> bool {
     match url.ends_with("ubuntu-ports") {
-        _ if family != Family::Ubuntu => true,
+        _ if family != AptDistroFamily::Ubuntu => true,
         true => !matches!(arch, "amd64" | "i386"),
         false => release.in_main_archive(arch),
     }
@@ -241,12 +242,12 @@ mod tests {
     use super::super::host::tests::host;
     use super::*;
 
-    fn urls(mirrors: &[Mirror]) -> Vec<&str> {
+    fn urls(mirrors: &[AptMirror]) -> Vec<&str> {
         mirrors.iter().map(|m| m.main.url.as_str()).collect()
     }
 
     #[test]
-    fn given_beats_host_beats_default() {
+    fn prefers_configured_then_host_then_default_mirror() {
         let host = host(
             "debian",
             "deb https://download.example.com/linux/debian bookworm stable\n\
@@ -254,49 +255,54 @@ mod tests {
              deb http://ftp.example.org/debian bookworm-updates main\n\
              deb http://security.example.org/debian-security bookworm-security main\n",
         );
-        let debian = |given, host: &Host| candidates(Family::Debian, "trixie", given, host, "amd64");
+        let debian = |configured, host: &HostAptConfig| {
+            candidates(AptDistroFamily::Debian, "trixie", configured, host, "amd64")
+        };
         let m = debian(None, &host);
-        assert_eq!(urls(&m), ["http://ftp.example.org/debian", DEBIAN, ENDED_DEBIAN]);
+        assert_eq!(
+            urls(&m),
+            ["http://ftp.example.org/debian", DEBIAN_MIRROR, DEBIAN_EOL_MIRROR]
+        );
         assert_eq!(m[0].security.url, "http://security.example.org/debian-security");
         let m = debian(Some("file:/srv/repo/"), &host);
         assert_eq!(urls(&m), ["file:/srv/repo"]);
         assert_eq!(m[0].security.url, "file:/srv/repo");
         let m = debian(Some("https://m/debian"), &host);
         assert_eq!(m[0].security.url, "https://m/debian-security");
-        let m = debian(None, &Host::default());
-        assert_eq!(urls(&m), [DEBIAN, ENDED_DEBIAN]);
+        let m = debian(None, &HostAptConfig::default());
+        assert_eq!(urls(&m), [DEBIAN_MIRROR, DEBIAN_EOL_MIRROR]);
         assert!(m[0].security.url.ends_with("/debian-security"));
         assert!(!m[0].main.frozen && m[1].main.frozen && m[1].security.frozen);
-        let ubuntu = |arch| candidates(Family::Ubuntu, "noble", None, &host, arch);
-        assert_eq!(urls(&ubuntu("amd64")), [UBUNTU, ENDED_UBUNTU]);
-        assert_eq!(urls(&ubuntu("arm64")), [UBUNTU_PORTS, ENDED_UBUNTU]);
+        let ubuntu = |arch| candidates(AptDistroFamily::Ubuntu, "noble", None, &host, arch);
+        assert_eq!(urls(&ubuntu("amd64")), [UBUNTU_MIRROR, UBUNTU_EOL_MIRROR]);
+        assert_eq!(urls(&ubuntu("arm64")), [UBUNTU_PORTS_MIRROR, UBUNTU_EOL_MIRROR]);
     }
 
     /// Ubuntu's main archive has arm64 packages since 25.10.
     #[test]
-    fn arm64_of_ubuntu_is_in_two_archives() {
+    fn ubuntu_arm64_archive_depends_on_release() {
         let main = host(
             "ubuntu",
             "deb http://m/ubuntu questing main\ndeb http://m/ubuntu questing-updates main\n",
         );
-        let first = |codename, host: &Host, arch| {
-            let all = candidates(Family::Ubuntu, codename, None, host, arch);
+        let first = |codename, host: &HostAptConfig, arch| {
+            let all = candidates(AptDistroFamily::Ubuntu, codename, None, host, arch);
             all[0].main.url.clone()
         };
         assert_eq!(first("questing", &main, "arm64"), "http://m/ubuntu");
-        assert_eq!(first("noble", &main, "arm64"), UBUNTU_PORTS);
-        assert_eq!(first("questing", &main, "riscv64"), UBUNTU_PORTS);
+        assert_eq!(first("noble", &main, "arm64"), UBUNTU_PORTS_MIRROR);
+        assert_eq!(first("questing", &main, "riscv64"), UBUNTU_PORTS_MIRROR);
         let ports = host(
             "ubuntu",
             "deb http://m/ubuntu-ports noble main\ndeb http://m/ubuntu-ports noble-updates main\n",
         );
         assert_eq!(first("noble", &ports, "arm64"), "http://m/ubuntu-ports");
-        assert_eq!(first("noble", &ports, "amd64"), UBUNTU);
+        assert_eq!(first("noble", &ports, "amd64"), UBUNTU_MIRROR);
     }
 
     #[test]
-    fn snapshots_are_out_of_date_by_nature() {
-        let at = |url| Mirror::at(Family::Debian, url, false);
+    fn snapshot_mirrors_are_frozen() {
+        let at = |url| AptMirror::from_url(AptDistroFamily::Debian, url, false);
         let m = at("http://s/archive/debian/20250520T000000Z/");
         assert!(m.main.frozen && m.security.frozen);
         assert_eq!(
@@ -307,8 +313,8 @@ mod tests {
     }
 
     #[test]
-    fn suites_of_releases() {
-        let m = Mirror::at(Family::Debian, "http://m/debian", false);
+    fn lists_update_and_security_suites() {
+        let m = AptMirror::from_url(AptDistroFamily::Debian, "http://m/debian", false);
         let names = |family, codename| -> Vec<String> {
             archives(family, codename, &m)
                 .into_iter()
@@ -316,16 +322,16 @@ mod tests {
                 .collect()
         };
         assert_eq!(
-            names(Family::Debian, "trixie"),
+            names(AptDistroFamily::Debian, "trixie"),
             ["trixie", "trixie-updates", "trixie-security"]
         );
-        assert_eq!(names(Family::Debian, "buster")[2], "buster/updates");
-        assert_eq!(names(Family::Debian, "sid"), ["sid"]);
-        assert_eq!(names(Family::Ubuntu, "noble")[2], "noble-security");
+        assert_eq!(names(AptDistroFamily::Debian, "buster")[2], "buster/updates");
+        assert_eq!(names(AptDistroFamily::Debian, "sid"), ["sid"]);
+        assert_eq!(names(AptDistroFamily::Ubuntu, "noble")[2], "noble-security");
     }
 
     #[test]
-    fn names_and_paths() {
+    fn converts_urls_to_file_names_and_paths() {
         assert_eq!(flat_name("http://u:p@m/debian/", "sid"), "m_debian_dists_sid");
         assert_eq!(flat_name("file:/srv/a_b", "x"), "file:_srv_a%5fb_dists_x");
         assert_eq!(local_path("file:///srv/x"), Some(Path::new("/srv/x")));

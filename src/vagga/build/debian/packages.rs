@@ -10,7 +10,7 @@ use super::deb822;
 use crate::vagga::archive;
 
 /// The index fields that the parser stores. All other fields are skipped.
-const FIELDS: [&str; 13] = [
+const STORED_FIELDS: [&str; 13] = [
     "Package",
     "Version",
     "Architecture",
@@ -26,9 +26,9 @@ const FIELDS: [&str; 13] = [
     "SHA256",
 ];
 
-/// The `Priority` field of a Debian package, from most to least important.
+/// The `DebianPackagePriority` field of a Debian package, from most to least important.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Priority {
+pub enum DebianPackagePriority {
     Required,
     Important,
     Standard,
@@ -37,11 +37,11 @@ pub enum Priority {
 
 /// The stored data of one Debian package. Strings are byte ranges in the index's shared text buffer.
 #[derive(Debug, Clone)]
-struct Record {
+struct PackageIndexRecord {
     text: [Range<u32>; 9],
     sha256: Range<u32>,
     size: u64,
-    priority: Priority,
+    priority: DebianPackagePriority,
     essential: bool,
     /// Caller-assigned number of the archive that lists the package.
     archive: u16,
@@ -49,7 +49,7 @@ struct Record {
 
 /// The position of each string field in `PackageIndexRecord::text`.
 #[derive(Clone, Copy)]
-enum Field {
+enum PackageRecordField {
     Name,
     Version,
     Arch,
@@ -63,28 +63,31 @@ enum Field {
 
 /// The combined packages from one or more Debian `Packages` files.
 #[derive(Debug, Default)]
-pub struct Index {
+pub struct DebianPackageIndex {
     text: String,
-    records: Vec<Record>,
+    records: Vec<PackageIndexRecord>,
 }
 
 /// A borrowed view of one package in a `DebianPackageIndex`.
 #[derive(Clone, Copy)]
-pub struct Package<'a> {
-    index: &'a Index,
-    record: &'a Record,
+pub struct DebianPackageRef<'a> {
+    index: &'a DebianPackageIndex,
+    record: &'a PackageIndexRecord,
 }
 
-impl Index {
+impl DebianPackageIndex {
     /// Adds the packages from an uncompressed `Packages` stream. `archive` is a number that the caller
     /// assigns to identify the source archive.
     ///
     /// Fails if the text is malformed, or if a package lacks a name, version, file name, size or SHA-256
     /// digest.
     pub fn read(&mut self, input: impl BufRead, archive: u16) -> Result<(), String> {
-        let mut reader = deb822::Reader::new(input);
-        let mut stanza = deb822::Stanza::default();
-        while reader.next(&FIELDS, &mut stanza).map_err(|e| e.to_string())? {
+        let mut reader = deb822::Deb822Reader::new(input);
+        let mut stanza = deb822::Deb822Stanza::default();
+        while reader
+            .next(&STORED_FIELDS, &mut stanza)
+            .map_err(|e| e.to_string())?
+        {
             self.add(&stanza, archive)?;
         }
         Ok(())
@@ -96,22 +99,24 @@ impl Index {
     }
 
     /// Iterates over all packages in the order in which they were read.
-    pub fn iter(&self) -> impl Iterator<Item = Package<'_>> {
-        self.records.iter().map(|record| Package { index: self, record })
+    pub fn iter(&self) -> impl Iterator<Item = DebianPackageRef<'_>> {
+        self.records
+            .iter()
+            .map(|record| DebianPackageRef { index: self, record })
     }
 
-    fn add(&mut self, stanza: &deb822::Stanza, archive: u16) -> Result<(), String> {
+    fn add(&mut self, stanza: &deb822::Deb822Stanza, archive: u16) -> Result<(), String> {
         let get = |name: &str| stanza.get(name).unwrap_or_default();
         let name = get("Package");
-        let need = |field: &str| match get(field) {
+        let required = |field: &str| match get(field) {
             "" => Err(format!("package {name:?} has no {field} field")),
             value => Ok(value),
         };
-        let (version, filename) = (need("Version")?, need("Filename")?);
-        let size = need("Size")?
+        let (version, filename) = (required("Version")?, required("Filename")?);
+        let size = required("Size")?
             .parse()
             .map_err(|_| format!("package {name:?} has an invalid Size field"))?;
-        let sha256 = need("SHA256")?;
+        let sha256 = required("SHA256")?;
         if name.is_empty() || sha256.len() != 64 || !sha256.bytes().all(|b| b.is_ascii_hexdigit()) {
             return Err(format!("package {name:?} has an invalid name or SHA256 field"));
         }
@@ -130,10 +135,10 @@ impl Index {
             filename,
         ];
         let priority = match get("Priority") {
-            "required" => Priority::Required,
-            "important" => Priority::Important,
-            "standard" => Priority::Standard,
-            _ => Priority::Optional,
+            "required" => DebianPackagePriority::Required,
+            "important" => DebianPackagePriority::Important,
+            "standard" => DebianPackagePriority::Standard,
+            _ => DebianPackagePriority::Optional,
         };
         let sha256 = self.intern(sha256)?;
         let mut text: [Range<u32>; 9] = Default::default();
@@ -141,7 +146,7 @@ impl Index {
             *slot = self.intern(field)?;
         }
         let essential = get("Essential") == "yes";
-        self.records.push(Record {
+        self.records.push(PackageIndexRecord {
             text,
             sha256,
             size,
@@ -155,63 +160,66 @@ impl Index {
     fn intern(&mut self, text: &str) -> Result<Range<u32>, String> {
         let start = self.text.len();
         self.text.push_str(text);
-        let at = |n: usize| {
+        let to_offset = |n: usize| {
             u32::try_from(n)
                 .map_err(|_| "the package indexes together exceed the limit of 4 GiB of text".to_string())
         };
-        Ok(at(start)?..at(self.text.len())?)
+        Ok(to_offset(start)?..to_offset(self.text.len())?)
     }
 }
 
-impl<'a> Package<'a> {
-    fn at(&self, range: &Range<u32>) -> &'a str {
+impl<'a> DebianPackageRef<'a> {
+    fn text_at(&self, range: &Range<u32>) -> &'a str {
         self.index
             .text
             .get(range.start as usize..range.end as usize)
             .unwrap_or_default()
     }
 
-    fn field(&self, field: Field) -> &'a str {
-        self.record.text.get(field as usize).map_or("", |r| self.at(r))
+    fn field(&self, field: PackageRecordField) -> &'a str {
+        self.record
+            .text
+            .get(field as usize)
+            .map_or("", |r| self.text_at(r))
     }
 
     pub fn name(&self) -> &'a str {
-        self.field(Field::Name)
+        self.field(PackageRecordField::Name)
     }
     pub fn version(&self) -> &'a str {
-        self.field(Field::Version)
+        self.field(PackageRecordField::Version)
     }
     pub fn arch(&self) -> &'a str {
-        self.field(Field::Arch)
+        self.field(PackageRecordField::Arch)
     }
     pub fn depends(&self) -> &'a str {
-        self.field(Field::Depends)
+        self.field(PackageRecordField::Depends)
     }
     pub fn pre_depends(&self) -> &'a str {
-        self.field(Field::PreDepends)
+        self.field(PackageRecordField::PreDepends)
     }
     pub fn provides(&self) -> &'a str {
-        self.field(Field::Provides)
+        self.field(PackageRecordField::Provides)
     }
     pub fn conflicts(&self) -> &'a str {
-        self.field(Field::Conflicts)
+        self.field(PackageRecordField::Conflicts)
     }
     pub fn breaks(&self) -> &'a str {
-        self.field(Field::Breaks)
+        self.field(PackageRecordField::Breaks)
     }
     /// Returns the path of the package file, relative to the archive's base URL.
     pub fn filename(&self) -> &'a str {
-        self.field(Field::Filename)
+        self.field(PackageRecordField::Filename)
     }
     /// Returns the SHA-256 digest of the package file as hex, in either case.
     pub fn sha256(&self) -> &'a str {
-        self.at(&self.record.sha256)
+        self.text_at(&self.record.sha256)
     }
     /// Returns the size of the `.deb` file in bytes.
     pub fn size(&self) -> u64 {
         self.record.size
     }
-    pub fn priority(&self) -> Priority {
+    pub fn priority(&self) -> DebianPackagePriority {
         self.record.priority
     }
     pub fn essential(&self) -> bool {
@@ -234,7 +242,7 @@ pub(super) mod tests {
     use super::*;
 
     /// Builds an index from `(name, version, extra lines)` tuples. The resolver's tests also use this helper.
-    pub fn index(packages: &[(&str, &str, &str)]) -> Index {
+    pub fn index(packages: &[(&str, &str, &str)]) -> DebianPackageIndex {
         let mut text = String::new();
         for (name, version, extra) in packages {
             text.push_str(&format!(
@@ -243,13 +251,13 @@ pub(super) mod tests {
                 "0".repeat(64)
             ));
         }
-        let mut index = Index::default();
+        let mut index = DebianPackageIndex::default();
         index.read(text.as_bytes(), 0).unwrap();
         index
     }
 
     #[test]
-    fn keeps_what_is_needed() {
+    fn stores_fields_needed_for_bootstrap() {
         let i = index(&[
             ("a", "1", "Essential: yes\nPriority: required\nDepends: b"),
             ("b", "2", "Provides: c"),
@@ -257,27 +265,30 @@ pub(super) mod tests {
         let all: Vec<_> = i.iter().collect();
         assert_eq!(all.len(), 2);
         assert!(all[0].essential());
-        assert_eq!(all[0].priority(), Priority::Required);
+        assert_eq!(all[0].priority(), DebianPackagePriority::Required);
         assert_eq!(all[0].depends(), "b");
         assert_eq!(all[1].provides(), "c");
         assert_eq!(all[1].filename(), "pool/b_2.deb");
-        assert_eq!(all[1].priority(), Priority::Optional);
+        assert_eq!(all[1].priority(), DebianPackagePriority::Optional);
     }
 
     #[test]
-    fn refuses_incomplete_packages() {
+    fn rejects_incomplete_packages() {
         for text in [
             "Package: a\n",
             "Package: a\nVersion: 1\nFilename: x\nSize: a\nSHA256: 0\n",
             "Package: a\nVersion: 1\nFilename: ../x\nSize: 1\nSHA256: \
              0000000000000000000000000000000000000000000000000000000000000000\n",
         ] {
-            assert!(Index::default().read(text.as_bytes(), 0).is_err(), "{text}");
+            assert!(
+                DebianPackageIndex::default().read(text.as_bytes(), 0).is_err(),
+                "{text}"
+            );
         }
     }
 
     #[test]
-    fn opens_by_magic() {
+    fn detects_compression_from_magic_bytes() {
         use std::io::{Read, Write};
         let dir = std::env::temp_dir().join(format!("vagga-packages-{}", std::process::id()));
         std::fs::create_dir_all(&dir).unwrap();

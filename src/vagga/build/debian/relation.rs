@@ -7,7 +7,7 @@ use super::version;
 
 /// The comparison operator in a Debian version constraint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Operator {
+pub enum DebianVersionOperator {
     Earlier,
     EarlierOrEqual,
     Equal,
@@ -17,39 +17,39 @@ pub enum Operator {
 
 /// A package name with an optional version constraint, borrowed from a field such as `Depends`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Relation<'a> {
+pub struct DebianPackageRelation<'a> {
     pub name: &'a str,
-    pub constraint: Option<(Operator, &'a str)>,
+    pub constraint: Option<(DebianVersionOperator, &'a str)>,
 }
 
-impl Relation<'_> {
+impl DebianPackageRelation<'_> {
     /// Returns whether `version` satisfies the constraint.
-    pub fn admits(&self, version: &str) -> bool {
-        let Some((operator, wanted)) = self.constraint else {
+    pub fn accepts_version(&self, version: &str) -> bool {
+        let Some((operator, bound)) = self.constraint else {
             return true;
         };
-        let order = version::compare(version, wanted);
+        let order = version::compare(version, bound);
         match operator {
-            Operator::Earlier => order == Ordering::Less,
-            Operator::EarlierOrEqual => order != Ordering::Greater,
-            Operator::Equal => order == Ordering::Equal,
-            Operator::LaterOrEqual => order != Ordering::Less,
-            Operator::Later => order == Ordering::Greater,
+            DebianVersionOperator::Earlier => order == Ordering::Less,
+            DebianVersionOperator::EarlierOrEqual => order != Ordering::Greater,
+            DebianVersionOperator::Equal => order == Ordering::Equal,
+            DebianVersionOperator::LaterOrEqual => order != Ordering::Less,
+            DebianVersionOperator::Later => order == Ordering::Greater,
         }
     }
 }
 
-impl std::fmt::Display for Relation<'_> {
+impl std::fmt::Display for DebianPackageRelation<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Some((operator, version)) = self.constraint else {
             return f.write_str(self.name);
         };
         let sign = match operator {
-            Operator::Earlier => "<<",
-            Operator::EarlierOrEqual => "<=",
-            Operator::Equal => "=",
-            Operator::LaterOrEqual => ">=",
-            Operator::Later => ">>",
+            DebianVersionOperator::Earlier => "<<",
+            DebianVersionOperator::EarlierOrEqual => "<=",
+            DebianVersionOperator::Equal => "=",
+            DebianVersionOperator::LaterOrEqual => ">=",
+            DebianVersionOperator::Later => ">>",
         };
         write!(f, "{} ({sign} {version})", self.name)
     }
@@ -57,15 +57,19 @@ impl std::fmt::Display for Relation<'_> {
 
 /// Parses a relationship field into groups of alternatives. Alternatives that are malformed or do not apply
 /// to `arch` are dropped, and groups that become empty are omitted.
-pub fn groups<'a>(field: &'a str, arch: &'a str) -> impl Iterator<Item = Vec<Relation<'a>>> + 'a {
+pub fn groups<'a>(
+    field: &'a str,
+    arch: &'a str,
+) -> impl Iterator<Item = Vec<DebianPackageRelation<'a>>> + 'a {
     field.split(',').filter_map(move |group| {
-        let alternatives: Vec<Relation<'a>> = group.split('|').filter_map(|a| parse(a, arch)).collect();
+        let alternatives: Vec<DebianPackageRelation<'a>> =
+            group.split('|').filter_map(|a| parse(a, arch)).collect();
         (!alternatives.is_empty()).then_some(alternatives)
     })
 }
 
 /// Parses one alternative. Returns `None` if it is malformed or does not apply to `arch`.
-fn parse<'a>(text: &'a str, arch: &str) -> Option<Relation<'a>> {
+fn parse<'a>(text: &'a str, arch: &str) -> Option<DebianPackageRelation<'a>> {
     let text = text.trim();
     let end = text
         .find(|c: char| c.is_whitespace() || matches!(c, '(' | '[' | '<'))
@@ -87,7 +91,7 @@ fn parse<'a>(text: &'a str, arch: &str) -> Option<Relation<'a>> {
             }
             Some('[') => {
                 let (inner, after) = rest.get(1..)?.split_once(']')?;
-                if !applies(inner, arch) {
+                if !arch_list_matches(inner, arch) {
                     return None;
                 }
                 rest = after;
@@ -103,20 +107,20 @@ fn parse<'a>(text: &'a str, arch: &str) -> Option<Relation<'a>> {
             Some(_) => return None,
         }
     }
-    Some(Relation { name, constraint })
+    Some(DebianPackageRelation { name, constraint })
 }
 
-fn parse_constraint(text: &str) -> Option<(Operator, &str)> {
+fn parse_constraint(text: &str) -> Option<(DebianVersionOperator, &str)> {
     let text = text.trim();
     let end = text.find(|c| !matches!(c, '<' | '>' | '='))?;
     let (sign, version) = text.split_at(end);
     let operator = match sign {
-        "<<" => Operator::Earlier,
+        "<<" => DebianVersionOperator::Earlier,
         // `<` and `>` are the deprecated spellings of `<=` and `>=`.
-        "<=" | "<" => Operator::EarlierOrEqual,
-        "=" => Operator::Equal,
-        ">=" | ">" => Operator::LaterOrEqual,
-        ">>" => Operator::Later,
+        "<=" | "<" => DebianVersionOperator::EarlierOrEqual,
+        "=" => DebianVersionOperator::Equal,
+        ">=" | ">" => DebianVersionOperator::LaterOrEqual,
+        ">>" => DebianVersionOperator::Later,
         _ => return None,
     };
     let version = version.trim();
@@ -124,14 +128,14 @@ fn parse_constraint(text: &str) -> Option<(Operator, &str)> {
 }
 
 /// Returns whether an architecture list such as `amd64 arm64` or `!i386 !hurd-any` includes `arch`.
-fn applies(list: &str, arch: &str) -> bool {
+fn arch_list_matches(list: &str, arch: &str) -> bool {
     let matches = |pattern: &str| {
         pattern == arch || pattern == "any" || pattern == "linux-any" || pattern == format!("any-{arch}")
     };
     let mut positive = false;
     for word in list.split_whitespace() {
         match word.strip_prefix('!') {
-            Some(not) if matches(not) => return false,
+            Some(excluded) if matches(excluded) => return false,
             Some(_) => {}
             None if matches(word) => return true,
             None => positive = true,
@@ -168,13 +172,13 @@ mod tests {
     }
 
     #[test]
-    fn constraints_hold() {
-        let one = |f: &'static str| groups(f, "amd64").next().unwrap()[0];
-        assert!(one("a (>= 1)").admits("1"));
-        assert!(!one("a (>> 1)").admits("1"));
-        assert!(one("a (= 1-0)").admits("1"));
-        assert!(one("a (<< 2)").admits("2~rc"));
-        assert!(one("a").admits("0"));
+    fn evaluates_version_constraints() {
+        let relation = |f: &'static str| groups(f, "amd64").next().unwrap()[0];
+        assert!(relation("a (>= 1)").accepts_version("1"));
+        assert!(!relation("a (>> 1)").accepts_version("1"));
+        assert!(relation("a (= 1-0)").accepts_version("1"));
+        assert!(relation("a (<< 2)").accepts_version("2~rc"));
+        assert!(relation("a").accepts_version("0"));
     }
 
     proptest! {

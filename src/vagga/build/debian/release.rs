@@ -1,26 +1,26 @@
-//! Parses and validates `Release` files, which describe one suite of an archive. See "Release files" in the
+//! Parses and validates `DebianReleaseFile` files, which describe one suite of an archive. See "Release files" in the
 //! Debian repository format.
 
 use std::collections::HashMap;
 
 use super::deb822;
-use crate::sys::calendar::{parse_mail_date as parse_date, Date};
+use crate::sys::calendar::{parse_http_date as parse_date, UtcDateTime};
 
-/// Tolerated difference between the local clock and the dates in a `Release` file.
-const CLOCK_SKEW: i64 = 24 * 3600;
+/// Tolerated difference between the local clock and the dates in a `DebianReleaseFile` file.
+const MAX_CLOCK_SKEW_SECS: i64 = 24 * 3600;
 
-/// The checksum and size of an index file listed in a `Release` file.
+/// The checksum and size of an index file listed in a `DebianReleaseFile` file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Listed {
+pub struct ReleaseIndexChecksum {
     /// SHA-256 digest as 64 lowercase hex digits.
     pub sha256: String,
     /// File size in bytes.
     pub size: u64,
 }
 
-/// A parsed Debian `Release` file.
+/// A parsed Debian `DebianReleaseFile` file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Release {
+pub struct DebianReleaseFile {
     pub origin: String,
     pub suite: String,
     pub codename: String,
@@ -33,14 +33,14 @@ pub struct Release {
     /// Whether index files can also be downloaded by digest, which avoids inconsistent downloads during a
     /// mirror update.
     pub by_hash: bool,
-    /// The index files, keyed by their path relative to the directory of the `Release` file.
-    pub files: HashMap<String, Listed>,
+    /// The index files, keyed by their path relative to the directory of the `DebianReleaseFile` file.
+    pub files: HashMap<String, ReleaseIndexChecksum>,
 }
 
-/// Parses a `Release` file. The caller must already have verified the signature of `text`.
+/// Parses a `DebianReleaseFile` file. The caller must already have verified the signature of `text`.
 ///
 /// Returns a user-facing error message if the file is malformed.
-pub fn parse(text: &[u8]) -> Result<Release, String> {
+pub fn parse(text: &[u8]) -> Result<DebianReleaseFile, String> {
     let stanzas = deb822::parse(text).map_err(|e| {
         format!(
             "the Release file is malformed: {e}; the mirror's repository metadata is invalid, so try \
@@ -69,7 +69,7 @@ pub fn parse(text: &[u8]) -> Result<Release, String> {
             })
             .transpose()
     };
-    Ok(Release {
+    Ok(DebianReleaseFile {
         origin: field("Origin").to_string(),
         suite: field("Suite").to_string(),
         codename: field("Codename").to_string(),
@@ -82,7 +82,7 @@ pub fn parse(text: &[u8]) -> Result<Release, String> {
     })
 }
 
-fn parse_files(list: &str) -> Result<HashMap<String, Listed>, String> {
+fn parse_files(list: &str) -> Result<HashMap<String, ReleaseIndexChecksum>, String> {
     let mut files = HashMap::new();
     for line in list.lines().filter(|l| !l.trim().is_empty()) {
         let mut words = line.split_whitespace();
@@ -90,10 +90,11 @@ fn parse_files(list: &str) -> Result<HashMap<String, Listed>, String> {
             let (digest, size, path) = (words.next()?, words.next()?, words.next()?);
             let sha256 = digest.to_ascii_lowercase();
             let hex = sha256.len() == 64 && sha256.bytes().all(|b| b.is_ascii_hexdigit());
-            let plain = !path.starts_with('/') && path.split('/').all(|c| !matches!(c, "" | "." | ".."));
-            (hex && plain).then_some((
+            let is_safe_path =
+                !path.starts_with('/') && path.split('/').all(|c| !matches!(c, "" | "." | ".."));
+            (hex && is_safe_path).then_some((
                 path.to_string(),
-                Listed {
+                ReleaseIndexChecksum {
                     sha256,
                     size: size.parse().ok()?,
                 },
@@ -110,23 +111,23 @@ fn parse_files(list: &str) -> Result<HashMap<String, Listed>, String> {
     Ok(files)
 }
 
-impl Release {
+impl DebianReleaseFile {
     /// Checks that this file describes the `requested` suite, and is not another signed file from the same
     /// archive.
     ///
     /// Either the suite or the codename may match. For example, `bookworm-security` is also called
     /// `stable-security`, and Ubuntu pockets such as `noble-updates` share one codename. For a path such as
     /// `buster/updates`, the part before the last slash also matches, as it does in apt.
-    pub fn check_suite(&self, wanted: &str) -> Result<(), String> {
-        let name = wanted.rsplit_once('/').map_or(wanted, |(name, _)| name);
-        if [wanted, name]
+    pub fn check_suite(&self, requested: &str) -> Result<(), String> {
+        let name = requested.rsplit_once('/').map_or(requested, |(name, _)| name);
+        if [requested, name]
             .iter()
             .any(|n| self.suite == *n || self.codename == *n)
         {
             return Ok(());
         }
         Err(format!(
-            "requested suite {wanted:?}, but the mirror returned a Release file for suite {:?}, \
+            "requested suite {requested:?}, but the mirror returned a Release file for suite {:?}, \
                  codename {:?}; check the codename and the mirror URL",
             self.suite, self.codename
         ))
@@ -134,20 +135,23 @@ impl Release {
 
     /// Checks that the file is neither expired nor dated in the future at `now`, in seconds since the Unix
     /// epoch. Skips the expiry check if `allow_expired` is set.
-    pub fn check_time(&self, now: i64, may_be_old: bool) -> Result<(), String> {
-        if let Some(until) = self.valid_until.filter(|u| !may_be_old && *u + CLOCK_SKEW < now) {
+    pub fn check_time(&self, now: i64, allow_expired: bool) -> Result<(), String> {
+        if let Some(until) = self
+            .valid_until
+            .filter(|u| !allow_expired && *u + MAX_CLOCK_SKEW_SECS < now)
+        {
             return Err(format!(
                 "the Release file expired on {} (current time: {}); use an up-to-date mirror, or check the \
                  system clock",
-                show_date(until),
-                show_date(now)
+                format_date(until),
+                format_date(now)
             ));
         }
-        if let Some(date) = self.date.filter(|d| now + CLOCK_SKEW < *d) {
+        if let Some(date) = self.date.filter(|d| now + MAX_CLOCK_SKEW_SECS < *d) {
             return Err(format!(
                 "the Release file is dated in the future: {} (current time: {}); check the system clock",
-                show_date(date),
-                show_date(now)
+                format_date(date),
+                format_date(now)
             ));
         }
         Ok(())
@@ -155,13 +159,13 @@ impl Release {
 
     /// Checks that this file is not older than `previous`, the last file downloaded from the same URL. An
     /// older file could be a replay attack that hides security updates.
-    pub fn check_not_older(&self, seen: &Release) -> Result<(), String> {
-        match (self.date, seen.date) {
+    pub fn check_not_older(&self, previous: &DebianReleaseFile) -> Result<(), String> {
+        match (self.date, previous.date) {
             (Some(new), Some(old)) if new < old => Err(format!(
                 "the mirror returned a Release file dated {}, older than the previously downloaded one \
                  dated {}",
-                show_date(new),
-                show_date(old)
+                format_date(new),
+                format_date(old)
             )),
             _ => Ok(()),
         }
@@ -169,15 +173,15 @@ impl Release {
 }
 
 /// Formats a Unix timestamp, for example as `2026-09-12 07:55 UTC`.
-pub fn show_date(seconds: i64) -> String {
-    let Date {
+pub fn format_date(seconds: i64) -> String {
+    let UtcDateTime {
         year,
         month,
         day,
         hour,
         minute,
         ..
-    } = Date::from_seconds(seconds);
+    } = UtcDateTime::from_seconds(seconds);
     format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02} UTC")
 }
 
@@ -206,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn knows_stale_future_and_older() {
+    fn rejects_expired_future_and_replayed_files() {
         let r = parse(TEXT.as_bytes()).unwrap();
         let date = r.date.unwrap();
         r.check_time(date, false).unwrap();
@@ -220,16 +224,16 @@ mod tests {
             .check_time(date - 2 * 86400, true)
             .unwrap_err()
             .contains("future"));
-        let older = Release {
+        let older = DebianReleaseFile {
             date: Some(date - 1),
-            ..Release::default()
+            ..DebianReleaseFile::default()
         };
         assert!(older.check_not_older(&r).is_err());
         r.check_not_older(&r).unwrap();
     }
 
     #[test]
-    fn refuses_bad_lines() {
+    fn rejects_malformed_release_files() {
         for bad in [
             "xx 20 a",
             "f61f27bd17de546264aa58f40f3aafaac7021e0ef69c17f6b1b4cd7664a037ec 1 ../a",

@@ -1,49 +1,49 @@
 //! A table of the ways in which older Debian and Ubuntu releases differ from current ones. Releases that are
 //! not listed, including names such as `stable` and `sid`, are treated as current.
 
-use super::mirror::Family;
+use super::mirror::AptDistroFamily;
 
 /// Properties that vary between Debian or Ubuntu releases and affect bootstrapping.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Traits {
+pub struct DebianReleaseQuirks {
     version: &'static str,
     codename: &'static str,
     /// Major and minor version of the release's apt, which determines the formats that it supports.
-    apt: (u8, u8),
+    apt_version: (u8, u8),
     /// Whether `/bin`, `/sbin` and `/lib` are symlinks into `/usr`.
-    usr: Usr,
+    usr_layout: UsrDirLayout,
     /// Suffix that is appended to the codename to name the security suite.
-    security: &'static str,
+    security_suffix: &'static str,
     /// Architectures in Ubuntu's main archive. All others are in the ports archive.
-    main_archive: &'static [&'static str],
+    main_archive_arches: &'static [&'static str],
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Usr {
+enum UsrDirLayout {
     /// `/bin` and `/usr/bin` are separate directories, in which packages may install different files or
     /// symlinks to each other.
     Split,
     Merged,
 }
-use Usr::{Merged, Split};
+use UsrDirLayout::{Merged, Split};
 
-const TODAY: Traits = Traits {
+const CURRENT_RELEASE: DebianReleaseQuirks = DebianReleaseQuirks {
     version: "",
     codename: "",
-    apt: (u8::MAX, 0),
-    usr: Merged,
-    security: "-security",
-    main_archive: &["amd64", "i386", "arm64"],
+    apt_version: (u8::MAX, 0),
+    usr_layout: Merged,
+    security_suffix: "-security",
+    main_archive_arches: &["amd64", "i386", "arm64"],
 };
 
-const DEBIAN: [Traits; 4] = [
+const OLD_DEBIAN_RELEASES: [DebianReleaseQuirks; 4] = [
     debian("7", "wheezy", (0, 9), Split),
     debian("8", "jessie", (1, 0), Split),
     debian("9", "stretch", (1, 4), Split),
     debian("10", "buster", (1, 8), Merged),
 ];
 
-const UBUNTU: [Traits; 27] = [
+const OLD_UBUNTU_RELEASES: [DebianReleaseQuirks; 27] = [
     ubuntu("12.04", "precise", (0, 8), Split),
     ubuntu("12.10", "quantal", (0, 9), Split),
     ubuntu("13.04", "raring", (0, 9), Split),
@@ -73,73 +73,89 @@ const UBUNTU: [Traits; 27] = [
     ubuntu("25.04", "plucky", (3, 0), Merged),
 ];
 
-const fn debian(version: &'static str, codename: &'static str, apt: (u8, u8), usr: Usr) -> Traits {
-    Traits {
+const fn debian(
+    version: &'static str,
+    codename: &'static str,
+    apt: (u8, u8),
+    usr: UsrDirLayout,
+) -> DebianReleaseQuirks {
+    DebianReleaseQuirks {
         version,
         codename,
-        apt,
-        usr,
-        security: "/updates",
-        ..TODAY
+        apt_version: apt,
+        usr_layout: usr,
+        security_suffix: "/updates",
+        ..CURRENT_RELEASE
     }
 }
 
-const fn ubuntu(version: &'static str, codename: &'static str, apt: (u8, u8), usr: Usr) -> Traits {
-    Traits {
+const fn ubuntu(
+    version: &'static str,
+    codename: &'static str,
+    apt: (u8, u8),
+    usr: UsrDirLayout,
+) -> DebianReleaseQuirks {
+    DebianReleaseQuirks {
         version,
         codename,
-        apt,
-        usr,
-        main_archive: &["amd64", "i386"],
-        ..TODAY
+        apt_version: apt,
+        usr_layout: usr,
+        main_archive_arches: &["amd64", "i386"],
+        ..CURRENT_RELEASE
     }
 }
 
-fn table(family: Family) -> &'static [Traits] {
+fn table(family: AptDistroFamily) -> &'static [DebianReleaseQuirks] {
     match family {
-        Family::Debian => &DEBIAN,
-        Family::Ubuntu => &UBUNTU,
+        AptDistroFamily::Debian => &OLD_DEBIAN_RELEASES,
+        AptDistroFamily::Ubuntu => &OLD_UBUNTU_RELEASES,
     }
 }
 
 /// Returns the quirks of a release, or the current defaults if `codename` is not in the table.
-pub fn traits(family: Family, codename: &str) -> &'static Traits {
-    let mut known = table(family).iter();
-    known.find(|r| r.codename == codename).unwrap_or(&TODAY)
+pub fn quirks(family: AptDistroFamily, codename: &str) -> &'static DebianReleaseQuirks {
+    let mut releases = table(family).iter();
+    releases
+        .find(|r| r.codename == codename)
+        .unwrap_or(&CURRENT_RELEASE)
 }
 
 /// Returns whether `codename` is no newer than `last`, which is a pair of a Debian and an Ubuntu codename.
-pub fn is_until(family: Family, codename: &str, last: (&str, &str)) -> bool {
-    let place = |name| table(family).iter().position(|r| r.codename == name);
+pub fn is_at_most(family: AptDistroFamily, codename: &str, last: (&str, &str)) -> bool {
+    let position = |name| table(family).iter().position(|r| r.codename == name);
     let last = match family {
-        Family::Debian => last.0,
-        Family::Ubuntu => last.1,
+        AptDistroFamily::Debian => last.0,
+        AptDistroFamily::Ubuntu => last.1,
     };
-    place(codename).is_some_and(|at| Some(at) <= place(last))
+    position(codename).is_some_and(|index| Some(index) <= position(last))
 }
 
 /// Returns the codename of an Ubuntu `version` such as `16.04` or `16.04.7`.
 pub fn ubuntu_codename(version: &str) -> Option<&'static str> {
-    let rest_of = |r: &Traits| version.strip_prefix(r.version).map(str::to_string);
-    let is_it = |r: &&Traits| rest_of(r).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'));
-    UBUNTU.iter().find(is_it).map(|r| r.codename)
+    let rest_of = |r: &DebianReleaseQuirks| version.strip_prefix(r.version).map(str::to_string);
+    let matches_version =
+        |r: &&DebianReleaseQuirks| rest_of(r).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'));
+    OLD_UBUNTU_RELEASES
+        .iter()
+        .find(matches_version)
+        .map(|r| r.codename)
 }
 
 /// The apt versions in these checks come from sources.list(5), apt-key(8) and apt-transport-https(1).
-impl Traits {
+impl DebianReleaseQuirks {
     /// Returns whether apt supports `*.sources` files and the `signed-by` option.
     pub fn reads_deb822(&self) -> bool {
-        self.apt >= (1, 1)
+        self.apt_version >= (1, 1)
     }
 
     /// Returns whether apt supports ASCII-armored keys.
     pub fn reads_armored_keys(&self) -> bool {
-        self.apt >= (1, 4)
+        self.apt_version >= (1, 4)
     }
 
     /// Returns the extra packages that apt needs for HTTPS repositories.
     pub fn packages_for_https(&self) -> &'static [&'static str] {
-        match self.apt >= (1, 5) {
+        match self.apt_version >= (1, 5) {
             true => &[],
             false => &["apt-transport-https"],
         }
@@ -147,17 +163,17 @@ impl Traits {
 
     /// Returns whether `/bin`, `/sbin` and `/lib` should be symlinks into `/usr`.
     pub fn has_merged_usr(&self) -> bool {
-        self.usr == Merged
+        self.usr_layout == Merged
     }
 
     /// Returns the name of the security updates suite for `codename`.
     pub fn security_suite(&self, codename: &str) -> String {
-        format!("{codename}{}", self.security)
+        format!("{codename}{}", self.security_suffix)
     }
 
     /// Returns whether Ubuntu's main archive has packages for `arch`.
     pub fn in_main_archive(&self, arch: &str) -> bool {
-        self.main_archive.contains(&arch)
+        self.main_archive_arches.contains(&arch)
     }
 }
 
@@ -166,9 +182,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn apt_of_old_releases_reads_less() {
-        let of = |family, codename| {
-            let t = traits(family, codename);
+    fn old_releases_support_fewer_apt_features() {
+        let capabilities = |family, codename| {
+            let t = quirks(family, codename);
             let https = t.packages_for_https().is_empty();
             (
                 t.reads_deb822(),
@@ -177,27 +193,51 @@ mod tests {
                 t.has_merged_usr(),
             )
         };
-        assert_eq!(of(Family::Ubuntu, "trusty"), (false, false, false, false));
-        assert_eq!(of(Family::Ubuntu, "xenial"), (true, false, false, false));
-        assert_eq!(of(Family::Debian, "stretch"), (true, true, false, false));
-        assert_eq!(of(Family::Ubuntu, "bionic"), (true, true, true, false));
-        for (family, new) in [(Family::Debian, "stable"), (Family::Ubuntu, "a-later-one")] {
-            assert_eq!(of(family, new), (true, true, true, true));
+        assert_eq!(
+            capabilities(AptDistroFamily::Ubuntu, "trusty"),
+            (false, false, false, false)
+        );
+        assert_eq!(
+            capabilities(AptDistroFamily::Ubuntu, "xenial"),
+            (true, false, false, false)
+        );
+        assert_eq!(
+            capabilities(AptDistroFamily::Debian, "stretch"),
+            (true, true, false, false)
+        );
+        assert_eq!(
+            capabilities(AptDistroFamily::Ubuntu, "bionic"),
+            (true, true, true, false)
+        );
+        for (family, new) in [
+            (AptDistroFamily::Debian, "stable"),
+            (AptDistroFamily::Ubuntu, "a-later-one"),
+        ] {
+            assert_eq!(capabilities(family, new), (true, true, true, true));
         }
         // A codename of one distribution must not match in the other distribution.
-        assert_eq!(traits(Family::Debian, "xenial"), &TODAY);
+        assert_eq!(quirks(AptDistroFamily::Debian, "xenial"), &CURRENT_RELEASE);
     }
 
     #[test]
-    fn releases_are_in_their_order() {
+    fn compares_releases_by_age() {
         let last = ("stretch", "zesty");
-        assert!(is_until(Family::Ubuntu, "trusty", last) && is_until(Family::Ubuntu, "zesty", last));
-        assert!(is_until(Family::Debian, "stretch", last) && !is_until(Family::Debian, "buster", last));
-        assert!(!is_until(Family::Ubuntu, "artful", last) && !is_until(Family::Ubuntu, "stretch", last));
+        assert!(
+            is_at_most(AptDistroFamily::Ubuntu, "trusty", last)
+                && is_at_most(AptDistroFamily::Ubuntu, "zesty", last)
+        );
+        assert!(
+            is_at_most(AptDistroFamily::Debian, "stretch", last)
+                && !is_at_most(AptDistroFamily::Debian, "buster", last)
+        );
+        assert!(
+            !is_at_most(AptDistroFamily::Ubuntu, "artful", last)
+                && !is_at_most(AptDistroFamily::Ubuntu, "stretch", last)
+        );
     }
 
     #[test]
-    fn versions_of_ubuntu_have_codenames() {
+    fn maps_ubuntu_versions_to_codenames() {
         assert_eq!(ubuntu_codename("14.04.3"), Some("trusty"));
         assert_eq!(ubuntu_codename("24.04"), Some("noble"));
         assert_eq!(ubuntu_codename("14.0"), None);

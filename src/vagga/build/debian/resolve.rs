@@ -7,63 +7,68 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
-use super::choice::Choice;
-use super::packages::{Index, Package};
-use super::relation::{self, Relation};
-use super::variant::Variant;
+use super::choice::SelectedDebianPackage;
+use super::packages::{DebianPackageIndex, DebianPackageRef};
+use super::relation::{self, DebianPackageRelation};
+use super::variant::DebianBootstrapVariant;
 use super::version;
 
 /// Selects the packages of `variant` and `extra_packages`, with their dependencies. The result is ordered so
 /// that `preinst` scripts can run in sequence, with pre-dependencies first.
 ///
 /// Fails if a package or dependency is unavailable, or if packages conflict.
-pub fn resolve(index: &Index, arch: &str, variant: Variant, also: &[String]) -> Result<Vec<Choice>, String> {
-    let universe = Universe::new(index, arch);
-    let mut chosen = Chosen::new(&universe);
-    for package in universe.candidates() {
-        if variant.wants(package) {
-            chosen.add(package, false);
+pub fn resolve(
+    index: &DebianPackageIndex,
+    arch: &str,
+    variant: DebianBootstrapVariant,
+    extra_packages: &[String],
+) -> Result<Vec<SelectedDebianPackage>, String> {
+    let available = AvailableDebianPackages::new(index, arch);
+    let mut selection = PartialPackageSelection::new(&available);
+    for package in available.candidates() {
+        if variant.includes(package) {
+            selection.add(package, false);
         }
     }
-    if chosen.order.is_empty() {
+    if selection.order.is_empty() {
         return Err(format!(
             "the package index has no essential packages for {arch}; check the architecture, the \
              codename and the mirror URL"
         ));
     }
     for name in variant
-        .extra()
+        .extra_packages()
         .iter()
         .copied()
-        .chain(also.iter().map(String::as_str))
+        .chain(extra_packages.iter().map(String::as_str))
     {
-        let relation = Relation {
+        let relation = DebianPackageRelation {
             name,
             constraint: None,
         };
-        let package = chosen.best(&relation).ok_or_else(|| {
+        let package = selection.best_candidate(&relation).ok_or_else(|| {
             format!(
                 "package {name:?} is not available for {arch}; check the package name and that its \
                  repository component is enabled; if both are correct, the mirror is incomplete"
             )
         })?;
-        chosen.add(package, false);
+        selection.add(package, false);
     }
-    chosen.close()?;
-    chosen.check_conflicts()?;
-    Ok(chosen.install_order())
+    selection.add_dependencies()?;
+    selection.check_conflicts()?;
+    Ok(selection.install_order())
 }
 
 /// The highest version of each available package, and the providers of each virtual package.
-struct Universe<'a> {
+struct AvailableDebianPackages<'a> {
     arch: &'a str,
-    by_name: HashMap<&'a str, Package<'a>>,
-    providers: HashMap<&'a str, Vec<(Package<'a>, Option<&'a str>)>>,
+    by_name: HashMap<&'a str, DebianPackageRef<'a>>,
+    providers: HashMap<&'a str, Vec<(DebianPackageRef<'a>, Option<&'a str>)>>,
 }
 
-impl<'a> Universe<'a> {
-    fn new(index: &'a Index, arch: &'a str) -> Universe<'a> {
-        let mut by_name: HashMap<&str, Package<'_>> = HashMap::with_capacity(index.count());
+impl<'a> AvailableDebianPackages<'a> {
+    fn new(index: &'a DebianPackageIndex, arch: &'a str) -> AvailableDebianPackages<'a> {
+        let mut by_name: HashMap<&str, DebianPackageRef<'_>> = HashMap::with_capacity(index.count());
         for package in index.iter().filter(|p| p.arch() == arch || p.arch() == "all") {
             by_name
                 .entry(package.name())
@@ -74,45 +79,45 @@ impl<'a> Universe<'a> {
                 })
                 .or_insert(package);
         }
-        let mut universe = Universe {
+        let mut available = AvailableDebianPackages {
             arch,
             by_name,
             providers: HashMap::new(),
         };
-        for package in universe.candidates() {
+        for package in available.candidates() {
             for provided in relation::groups(package.provides(), arch).flatten() {
                 let version = provided.constraint.map(|(_, v)| v);
-                universe
+                available
                     .providers
                     .entry(provided.name)
                     .or_default()
                     .push((package, version));
             }
         }
-        universe
+        available
     }
 
     /// Returns all candidate packages, sorted by name.
-    fn candidates(&self) -> Vec<Package<'a>> {
+    fn candidates(&self) -> Vec<DebianPackageRef<'a>> {
         let mut all: Vec<_> = self.by_name.values().copied().collect();
-        all.sort_unstable_by_key(Package::name);
+        all.sort_unstable_by_key(DebianPackageRef::name);
         all
     }
 
     /// Returns all packages that satisfy `relation`. The package with the exact name comes first, followed by
     /// providers sorted by priority and name.
-    fn satisfying(&self, relation: &Relation<'_>) -> Vec<Package<'a>> {
+    fn satisfying(&self, relation: &DebianPackageRelation<'_>) -> Vec<DebianPackageRef<'a>> {
         let real = self
             .by_name
             .get(relation.name)
-            .filter(|p| relation.admits(p.version()));
-        let mut providers: Vec<Package<'a>> = self
+            .filter(|p| relation.accepts_version(p.version()));
+        let mut providers: Vec<DebianPackageRef<'a>> = self
             .providers
             .get(relation.name)
             .into_iter()
             .flatten()
             .filter(|(_, version)| {
-                relation.constraint.is_none() || version.is_some_and(|v| relation.admits(v))
+                relation.constraint.is_none() || version.is_some_and(|v| relation.accepts_version(v))
             })
             .map(|(package, _)| *package)
             .collect();
@@ -122,24 +127,24 @@ impl<'a> Universe<'a> {
 }
 
 /// The packages that the resolver has selected so far.
-struct Chosen<'u, 'a> {
-    universe: &'u Universe<'a>,
-    order: Vec<(Package<'a>, bool)>,
+struct PartialPackageSelection<'u, 'a> {
+    available: &'u AvailableDebianPackages<'a>,
+    order: Vec<(DebianPackageRef<'a>, bool)>,
     names: HashSet<&'a str>,
-    queue: VecDeque<Package<'a>>,
+    queue: VecDeque<DebianPackageRef<'a>>,
 }
 
-impl<'u, 'a> Chosen<'u, 'a> {
-    fn new(universe: &'u Universe<'a>) -> Chosen<'u, 'a> {
-        Chosen {
-            universe,
+impl<'u, 'a> PartialPackageSelection<'u, 'a> {
+    fn new(available: &'u AvailableDebianPackages<'a>) -> PartialPackageSelection<'u, 'a> {
+        PartialPackageSelection {
+            available,
             order: Vec::new(),
             names: HashSet::new(),
             queue: VecDeque::new(),
         }
     }
 
-    fn add(&mut self, package: Package<'a>, automatic: bool) {
+    fn add(&mut self, package: DebianPackageRef<'a>, automatic: bool) {
         if self.names.insert(package.name()) {
             self.order.push((package, automatic));
             self.queue.push_back(package);
@@ -147,15 +152,15 @@ impl<'u, 'a> Chosen<'u, 'a> {
     }
 
     /// Adds the transitive dependencies of the selected packages.
-    fn close(&mut self) -> Result<(), String> {
+    fn add_dependencies(&mut self) -> Result<(), String> {
         while let Some(package) = self.queue.pop_front() {
             for field in [package.pre_depends(), package.depends()] {
-                for group in relation::groups(field, self.universe.arch) {
-                    if group.iter().any(|r| self.chosen_for(r).is_some()) {
+                for group in relation::groups(field, self.available.arch) {
+                    if group.iter().any(|r| self.selected_for(r).is_some()) {
                         continue;
                     }
-                    let found = group.iter().find_map(|r| self.best(r));
-                    let found = found.ok_or_else(|| self.unsatisfied(package, &group))?;
+                    let found = group.iter().find_map(|r| self.best_candidate(r));
+                    let found = found.ok_or_else(|| self.unsatisfied_message(package, &group))?;
                     self.add(found, true);
                 }
             }
@@ -163,81 +168,89 @@ impl<'u, 'a> Chosen<'u, 'a> {
         Ok(())
     }
 
-    fn chosen_for(&self, relation: &Relation<'_>) -> Option<Package<'a>> {
-        self.universe
+    fn selected_for(&self, relation: &DebianPackageRelation<'_>) -> Option<DebianPackageRef<'a>> {
+        self.available
             .satisfying(relation)
             .into_iter()
             .find(|p| self.names.contains(p.name()))
     }
 
     /// Returns the preferred package for `relation` that does not conflict with the selected packages.
-    fn best(&self, relation: &Relation<'_>) -> Option<Package<'a>> {
-        self.universe.satisfying(relation).into_iter().find(|p| {
+    fn best_candidate(&self, relation: &DebianPackageRelation<'_>) -> Option<DebianPackageRef<'a>> {
+        self.available.satisfying(relation).into_iter().find(|p| {
             self.names.contains(p.name()) || self.order.iter().all(|(c, _)| self.conflict(*c, *p).is_none())
         })
     }
 
-    fn unsatisfied(&self, package: Package<'_>, group: &[Relation<'_>]) -> String {
-        let wanted: Vec<String> = group.iter().map(ToString::to_string).collect();
-        let rival = group.iter().find_map(|relation| {
-            let candidate = self.universe.satisfying(relation).into_iter().next()?;
+    fn unsatisfied_message(
+        &self,
+        package: DebianPackageRef<'_>,
+        group: &[DebianPackageRelation<'_>],
+    ) -> String {
+        let alternatives: Vec<String> = group.iter().map(ToString::to_string).collect();
+        let conflicting = group.iter().find_map(|relation| {
+            let candidate = self.available.satisfying(relation).into_iter().next()?;
             self.order
                 .iter()
                 .find_map(|(c, _)| Some(format!("{} {}", candidate.name(), self.conflict(*c, candidate)?)))
         });
-        let why = rival.map_or("which is not available".to_string(), |r| format!("but {r}"));
+        let reason = conflicting.map_or("which is not available".to_string(), |r| format!("but {r}"));
         format!(
-            "{} {} depends on {}, {why}; check the requested packages and repository \
+            "{} {} depends on {}, {reason}; check the requested packages and repository \
                  components, or try another mirror",
             package.name(),
             package.version(),
-            wanted.join(" | ")
+            alternatives.join(" | ")
         )
     }
 
     /// Returns the reason why `a` and `b` cannot be installed together, or `None` if they can.
-    fn conflict(&self, a: Package<'_>, b: Package<'_>) -> Option<String> {
-        let against = |by: Package<'_>, on: Package<'_>| {
-            [("conflicts with", by.conflicts()), ("breaks", by.breaks())]
-                .into_iter()
-                .find_map(|(verb, field)| {
-                    relation::groups(field, self.universe.arch)
-                        .flatten()
-                        .find(|r| by.name() != on.name() && self.hits(r, on))
-                        .map(|r| (verb, r.to_string()))
-                })
+    fn conflict(&self, a: DebianPackageRef<'_>, b: DebianPackageRef<'_>) -> Option<String> {
+        let find_conflict = |declarer: DebianPackageRef<'_>, target: DebianPackageRef<'_>| {
+            [
+                ("conflicts with", declarer.conflicts()),
+                ("breaks", declarer.breaks()),
+            ]
+            .into_iter()
+            .find_map(|(verb, field)| {
+                relation::groups(field, self.available.arch)
+                    .flatten()
+                    .find(|r| declarer.name() != target.name() && self.relation_matches(r, target))
+                    .map(|r| (verb, r.to_string()))
+            })
         };
-        match (against(a, b), against(b, a)) {
+        match (find_conflict(a, b), find_conflict(b, a)) {
             (Some((verb, _)), _) => Some(format!("cannot be installed: {} {verb} it", a.name())),
-            (None, Some((verb, what))) => {
-                Some(format!("{verb} {what}, which is already selected ({})", a.name()))
-            }
+            (None, Some((verb, conflicting_relation))) => Some(format!(
+                "{verb} {conflicting_relation}, which is already selected ({})",
+                a.name()
+            )),
             (None, None) => None,
         }
     }
 
-    fn hits(&self, relation: &Relation<'_>, package: Package<'_>) -> bool {
+    fn relation_matches(&self, relation: &DebianPackageRelation<'_>, package: DebianPackageRef<'_>) -> bool {
         if relation.name == package.name() {
-            return relation.admits(package.version());
+            return relation.accepts_version(package.version());
         }
         !package.provides().is_empty()
-            && relation::groups(package.provides(), self.universe.arch)
+            && relation::groups(package.provides(), self.available.arch)
                 .flatten()
                 .any(|p| {
                     p.name == relation.name
                         && (relation.constraint.is_none()
-                            || p.constraint.is_some_and(|(_, v)| relation.admits(v)))
+                            || p.constraint.is_some_and(|(_, v)| relation.accepts_version(v)))
                 })
     }
 
     fn check_conflicts(&self) -> Result<(), String> {
         for (package, _) in &self.order {
             for field in [package.conflicts(), package.breaks()] {
-                for relation in relation::groups(field, self.universe.arch).flatten() {
+                for relation in relation::groups(field, self.available.arch).flatten() {
                     let other = self
                         .order
                         .iter()
-                        .find(|(o, _)| o.name() != package.name() && self.hits(&relation, *o));
+                        .find(|(o, _)| o.name() != package.name() && self.relation_matches(&relation, *o));
                     if let Some((other, _)) = other {
                         return Err(format!(
                             "{} {} conflicts with {} {}, but both are required; request fewer packages for \
@@ -256,36 +269,36 @@ impl<'u, 'a> Chosen<'u, 'a> {
 
     /// Sorts the packages depth first, so that pre-dependencies and dependencies precede each package.
     /// `base-passwd` and `base-files` come first, because they create the system users and directories.
-    fn install_order(&self) -> Vec<Choice> {
+    fn install_order(&self) -> Vec<SelectedDebianPackage> {
         let position: HashMap<&str, usize> = self
             .order
             .iter()
             .enumerate()
             .map(|(i, (p, _))| (p.name(), i))
             .collect();
-        let mut done = vec![false; self.order.len()];
+        let mut visited = vec![false; self.order.len()];
         let mut sorted = Vec::with_capacity(self.order.len());
         let first = ["base-passwd", "base-files"];
         let starts = first
             .iter()
             .filter_map(|n| position.get(n).copied())
             .chain(0..self.order.len());
-        for (nth, start) in starts.enumerate() {
+        for (start_number, start) in starts.enumerate() {
             // Add the two base packages without their dependencies. In a fresh system, their scripts need
             // only files from essential packages.
-            if nth < first.len() && position.contains_key("base-passwd") {
-                if let Some(flag) = done.get_mut(start).filter(|f| !**f) {
+            if start_number < first.len() && position.contains_key("base-passwd") {
+                if let Some(flag) = visited.get_mut(start).filter(|f| !**f) {
                     *flag = true;
                     sorted.push(start);
                 }
             } else {
-                self.visit(start, &position, &mut done, &mut sorted);
+                self.visit(start, &position, &mut visited, &mut sorted);
             }
         }
         sorted
             .into_iter()
             .filter_map(|i| self.order.get(i))
-            .map(|(p, auto)| choice(*p, *auto))
+            .map(|(p, auto)| to_selected_package(*p, *auto))
             .collect()
     }
 
@@ -293,26 +306,28 @@ impl<'u, 'a> Chosen<'u, 'a> {
         &self,
         start: usize,
         position: &HashMap<&str, usize>,
-        done: &mut [bool],
+        visited: &mut [bool],
         sorted: &mut Vec<usize>,
     ) {
         let mut stack = vec![(start, false)];
-        while let Some((at, children_done)) = stack.pop() {
+        while let Some((current, children_done)) = stack.pop() {
             if children_done {
-                sorted.push(at);
+                sorted.push(current);
                 continue;
             }
-            let Some(flag) = done.get_mut(at) else { continue };
+            let Some(flag) = visited.get_mut(current) else {
+                continue;
+            };
             if std::mem::replace(flag, true) {
                 continue;
             }
-            stack.push((at, true));
-            let Some((package, _)) = self.order.get(at) else {
+            stack.push((current, true));
+            let Some((package, _)) = self.order.get(current) else {
                 continue;
             };
             for field in [package.depends(), package.pre_depends()] {
-                for group in relation::groups(field, self.universe.arch) {
-                    let needed = group.iter().filter_map(|r| self.chosen_for(r)).next();
+                for group in relation::groups(field, self.available.arch) {
+                    let needed = group.iter().filter_map(|r| self.selected_for(r)).next();
                     stack.extend(needed.and_then(|p| position.get(p.name())).map(|i| (*i, false)));
                 }
             }
@@ -320,8 +335,8 @@ impl<'u, 'a> Chosen<'u, 'a> {
     }
 }
 
-fn choice(package: Package<'_>, automatic: bool) -> Choice {
-    Choice {
+fn to_selected_package(package: DebianPackageRef<'_>, automatic: bool) -> SelectedDebianPackage {
+    SelectedDebianPackage {
         name: package.name().to_string(),
         version: package.version().to_string(),
         arch: package.arch().to_string(),
@@ -340,7 +355,10 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn names(packages: &[(&str, &str, &str)], variant: Variant) -> Result<Vec<String>, String> {
+    fn names(
+        packages: &[(&str, &str, &str)],
+        variant: DebianBootstrapVariant,
+    ) -> Result<Vec<String>, String> {
         let choices = resolve(&index(packages), "amd64", variant, &[])?;
         assert_eq!(from_text(&to_text(&choices)).as_ref(), Some(&choices));
         Ok(choices.into_iter().map(|c| c.name).collect())
@@ -349,7 +367,7 @@ mod tests {
     const ESSENTIAL: &str = "Essential: yes\nPriority: required";
 
     #[test]
-    fn variants_differ() {
+    fn each_variant_selects_its_packages() {
         let all = [
             ("base", "1", ESSENTIAL),
             ("tool", "1", "Priority: required"),
@@ -359,14 +377,17 @@ mod tests {
             ("build-essential", "1", "Depends: gcc"),
             ("gcc", "1", ""),
         ];
-        assert_eq!(names(&all, Variant::Essential).unwrap(), ["base"]);
-        assert_eq!(names(&all, Variant::Apt).unwrap(), ["base", "libapt", "apt"]);
+        assert_eq!(names(&all, DebianBootstrapVariant::Essential).unwrap(), ["base"]);
         assert_eq!(
-            names(&all, Variant::Minbase).unwrap(),
+            names(&all, DebianBootstrapVariant::Apt).unwrap(),
+            ["base", "libapt", "apt"]
+        );
+        assert_eq!(
+            names(&all, DebianBootstrapVariant::Minbase).unwrap(),
             ["base", "tool", "libapt", "apt"]
         );
-        assert_eq!(names(&all, Variant::Buildd).unwrap().len(), 6);
-        assert_eq!(names(&all, Variant::Standard).unwrap().len(), 5);
+        assert_eq!(names(&all, DebianBootstrapVariant::Buildd).unwrap().len(), 6);
+        assert_eq!(names(&all, DebianBootstrapVariant::Standard).unwrap().len(), 5);
     }
 
     #[test]
@@ -379,7 +400,7 @@ mod tests {
             ("x", "1", "Depends: z"),
             ("base-passwd", "1", ESSENTIAL),
         ];
-        let choices = resolve(&index(&all), "amd64", Variant::Essential, &[]).unwrap();
+        let choices = resolve(&index(&all), "amd64", DebianBootstrapVariant::Essential, &[]).unwrap();
         let got: Vec<_> = choices
             .iter()
             .map(|c| (c.name.as_str(), c.version.as_str(), c.automatic))
@@ -396,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn alternatives_and_providers() {
+    fn prefers_first_alternative_and_best_provider() {
         let all = [
             (
                 "a",
@@ -411,19 +432,19 @@ mod tests {
             ("gawk", "1", "Provides: awk"),
         ];
         assert_eq!(
-            names(&all, Variant::Essential).unwrap(),
+            names(&all, DebianBootstrapVariant::Essential).unwrap(),
             ["p-req", "mawk", "first", "a"].map(String::from).to_vec()
         );
     }
 
     #[test]
-    fn missing_and_conflicting_are_named() {
+    fn reports_missing_and_conflicting_packages() {
         let missing = names(
             &[
                 ("a", "1", &format!("{ESSENTIAL}\nDepends: b (>= 2) | c")),
                 ("b", "1", ""),
             ],
-            Variant::Essential,
+            DebianBootstrapVariant::Essential,
         );
         assert_eq!(
             missing.unwrap_err(),
@@ -435,7 +456,7 @@ mod tests {
             ("b", "1", ESSENTIAL),
         ];
         assert_eq!(
-            names(&all, Variant::Essential).unwrap_err(),
+            names(&all, DebianBootstrapVariant::Essential).unwrap_err(),
             "a 1 conflicts with b 1, but both are required; request fewer packages for the base system, or \
              try another mirror"
         );
@@ -445,12 +466,15 @@ mod tests {
             ("b", "1", ""),
             ("d", "1", "Conflicts: mta\nProvides: mta"),
         ];
-        assert_eq!(names(&all, Variant::Essential).unwrap(), ["a", "d", "c"]);
-        assert!(names(&all[..3], Variant::Essential)
+        assert_eq!(
+            names(&all, DebianBootstrapVariant::Essential).unwrap(),
+            ["a", "d", "c"]
+        );
+        assert!(names(&all[..3], DebianBootstrapVariant::Essential)
             .unwrap_err()
             .contains("a conflicts with it"));
-        assert!(names(&[], Variant::Essential).is_err());
-        assert!(resolve(&index(&all), "amd64", Variant::Apt, &[])
+        assert!(names(&[], DebianBootstrapVariant::Essential).is_err());
+        assert!(resolve(&index(&all), "amd64", DebianBootstrapVariant::Apt, &[])
             .unwrap_err()
             .contains("\"apt\""));
     }
@@ -468,7 +492,7 @@ mod tests {
                 (format!("p{i}"), format!("{essential}Depends: {}", d.join(", ")))
             }).collect();
             let all: Vec<(&str, &str, &str)> = owned.iter().map(|(n, e)| (n.as_str(), "1", e.as_str())).collect();
-            let got: HashSet<String> = names(&all, Variant::Essential).unwrap().into_iter().collect();
+            let got: HashSet<String> = names(&all, DebianBootstrapVariant::Essential).unwrap().into_iter().collect();
             prop_assert!(got.contains("p0") && got.contains("p1"));
             for (i, groups) in depends.iter().enumerate().filter(|(i, _)| got.contains(&format!("p{i}"))) {
                 for group in groups {

@@ -4,14 +4,14 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use super::deb822;
-use crate::sys::path::Root;
+use crate::sys::path::ConfinedRoot;
 
 /// Maximum number of bytes read from a sources file.
-const MAX: u64 = 1 << 20;
+const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// An apt source for one suite of binary packages, with its verification options.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Source {
+pub struct AptSourceEntry {
     /// Base URL without a trailing slash.
     pub url: String,
     pub suite: String,
@@ -28,13 +28,13 @@ pub struct Source {
 /// Reads `/etc/apt/sources.list` and `sources.list.d` under `root`, which may be the host or an image.
 /// Missing, unreadable, malformed or oversized files are skipped, because the result is only used to find
 /// defaults.
-pub fn read(root: &Root) -> Vec<Source> {
-    let parts = Path::new("/etc/apt/sources.list.d");
+pub fn read(root: &ConfinedRoot) -> Vec<AptSourceEntry> {
+    let dir = Path::new("/etc/apt/sources.list.d");
     let mut files: Vec<_> = root
-        .read_dir(parts)
+        .read_dir(dir)
         .into_iter()
         .flatten()
-        .map(|entry| parts.join(entry.name))
+        .map(|entry| dir.join(entry.name))
         .collect();
     files.sort();
     files.insert(0, PathBuf::from("/etc/apt/sources.list"));
@@ -43,10 +43,13 @@ pub fn read(root: &Root) -> Vec<Source> {
 
 /// Reads one sources file, choosing the format by its extension. Returns an empty list if the file cannot be
 /// read.
-pub fn read_file(root: &Root, file: &Path) -> Vec<Source> {
+pub fn read_file(root: &ConfinedRoot, file: &Path) -> Vec<AptSourceEntry> {
     let mut bytes = Vec::new();
     let open = root.open_read(file);
-    if open.and_then(|f| f.take(MAX).read_to_end(&mut bytes)).is_err() {
+    if open
+        .and_then(|f| f.take(MAX_FILE_BYTES).read_to_end(&mut bytes))
+        .is_err()
+    {
         return Vec::new();
     }
     match file.extension().and_then(|e| e.to_str()) {
@@ -57,11 +60,11 @@ pub fn read_file(root: &Root, file: &Path) -> Vec<Source> {
 }
 
 /// Parses the one-line format: `deb [option=value …] URI suite component…`.
-pub fn parse_lines(text: &str) -> Vec<Source> {
+pub fn parse_lines(text: &str) -> Vec<AptSourceEntry> {
     text.lines().filter_map(parse_line).collect()
 }
 
-fn parse_line(line: &str) -> Option<Source> {
+fn parse_line(line: &str) -> Option<AptSourceEntry> {
     let line = line.split_once('#').map_or(line, |(before, _)| before).trim();
     let mut rest = line.strip_prefix("deb")?.strip_prefix([' ', '\t'])?.trim_start();
     let mut options = "";
@@ -74,7 +77,7 @@ fn parse_line(line: &str) -> Option<Source> {
     };
     let mut words = rest.split_whitespace();
     let (url, suite) = (words.next()?, words.next()?);
-    Some(Source {
+    Some(AptSourceEntry {
         url: url.trim_end_matches('/').to_string(),
         suite: suite.to_string(),
         components: words.map(str::to_string).collect(),
@@ -85,7 +88,7 @@ fn parse_line(line: &str) -> Option<Source> {
 }
 
 /// Parses sources in the deb822 format.
-pub fn parse_deb822(bytes: &[u8]) -> Vec<Source> {
+pub fn parse_deb822(bytes: &[u8]) -> Vec<AptSourceEntry> {
     let mut all = Vec::new();
     for stanza in deb822::parse(bytes).unwrap_or_default() {
         let words = |name: &str| stanza.get(name).unwrap_or_default().split_whitespace();
@@ -95,7 +98,7 @@ pub fn parse_deb822(bytes: &[u8]) -> Vec<Source> {
         }
         for url in words("URIs") {
             for suite in words("Suites") {
-                all.push(Source {
+                all.push(AptSourceEntry {
                     url: url.trim_end_matches('/').to_string(),
                     suite: suite.to_string(),
                     components: words("Components").map(str::to_string).collect(),
@@ -125,7 +128,7 @@ pub(super) fn is_no(value: &str) -> bool {
 }
 
 /// Formats a source in the one-line format, without a trailing newline.
-pub fn line(source: &Source) -> String {
+pub fn format_line(source: &AptSourceEntry) -> String {
     let mut options = Vec::new();
     if source.trusted {
         options.push("trusted=yes".to_string());
@@ -145,25 +148,25 @@ pub fn line(source: &Source) -> String {
 }
 
 /// Formats `sources` as the contents of a `*.list` file.
-pub fn lines(sources: &[Source]) -> String {
-    sources.iter().map(|source| line(source) + "\n").collect()
+pub fn format_lines(sources: &[AptSourceEntry]) -> String {
+    sources.iter().map(|source| format_line(source) + "\n").collect()
 }
 
 /// Formats `sources` as the contents of a `*.sources` file. Sources that differ only in their suite share one
 /// paragraph.
-pub fn paragraphs(sources: &[Source]) -> String {
-    let mut groups: Vec<(Source, Vec<&str>)> = Vec::new();
+pub fn format_deb822(sources: &[AptSourceEntry]) -> String {
+    let mut groups: Vec<(AptSourceEntry, Vec<&str>)> = Vec::new();
     for source in sources {
-        let rest = Source {
+        let without_suite = AptSourceEntry {
             suite: String::new(),
             ..source.clone()
         };
-        match groups.iter_mut().find(|(known, _)| *known == rest) {
+        match groups.iter_mut().find(|(key, _)| *key == without_suite) {
             Some((_, suites)) => suites.push(&source.suite),
-            None => groups.push((rest, vec![&source.suite])),
+            None => groups.push((without_suite, vec![&source.suite])),
         }
     }
-    let paragraph = |(source, suites): &(Source, Vec<&str>)| {
+    let paragraph = |(source, suites): &(AptSourceEntry, Vec<&str>)| {
         let mut text = format!(
             "Types: deb\nURIs: {}\nSuites: {}\nComponents: {}\n",
             source.url,
@@ -208,46 +211,46 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_again() {
-        let source = |url: &str, suite: &str| Source {
+    fn formatted_sources_round_trip() {
+        let source = |url: &str, suite: &str| AptSourceEntry {
             url: url.into(),
             suite: suite.into(),
             components: vec!["main".into(), "extra".into()],
-            ..Source::default()
+            ..AptSourceEntry::default()
         };
-        let signed = |suite: &str| Source {
+        let signed = |suite: &str| AptSourceEntry {
             signed_by: Some("/k".into()),
             ..source("http://m/debian", suite)
         };
         let list = [
             signed("a"),
             signed("a-updates"),
-            Source {
+            AptSourceEntry {
                 frozen: true,
                 ..source("http://s", "b")
             },
-            Source {
+            AptSourceEntry {
                 trusted: true,
                 ..source("file:/x", "./")
             },
         ];
         assert_eq!(
-            lines(&list),
+            format_lines(&list),
             "deb [signed-by=/k] http://m/debian a main extra\ndeb [signed-by=/k] http://m/debian a-updates main extra\n\
              deb [check-valid-until=no] http://s b main extra\ndeb [trusted=yes] file:/x ./ main extra\n"
         );
         assert_eq!(
-            paragraphs(&list[..3]),
+            format_deb822(&list[..3]),
             "Types: deb\nURIs: http://m/debian\nSuites: a a-updates\nComponents: main extra\nSigned-By: /k\n\n\
              Types: deb\nURIs: http://s\nSuites: b\nComponents: main extra\nCheck-Valid-Until: no\n"
         );
-        assert_eq!(parse_lines(&lines(&list)), list);
-        assert_eq!(parse_deb822(paragraphs(&list).as_bytes()), list);
-        let flat = Source {
+        assert_eq!(parse_lines(&format_lines(&list)), list);
+        assert_eq!(parse_deb822(format_deb822(&list).as_bytes()), list);
+        let flat = AptSourceEntry {
             components: Vec::new(),
             ..source("http://x", "./")
         };
-        assert_eq!(line(&flat), "deb http://x ./");
+        assert_eq!(format_line(&flat), "deb http://x ./");
     }
 
     proptest! {

@@ -16,56 +16,58 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::mirror;
-use crate::sys::fs::{lock, lock_waiting, Lock, Scratch};
-use crate::vagga::failure::Failure;
-use crate::vagga::fetch::{self, digest, Client, FetchError, Proxies};
+use crate::sys::fs::{lock, lock_waiting, FileLock, LockedTempDir};
+use crate::vagga::failure::VaggaError;
+use crate::vagga::fetch::{self, digest, DownloadClient, FetchError, ProxyMode};
 use crate::vagga::storage::lock::archive_lock;
 
 /// Maximum size of a download whose size is not known in advance. `InRelease` is about 150 kB.
-const MAX_FRESH: u64 = 64 << 20;
+const MAX_UNKNOWN_SIZE_BYTES: u64 = 64 << 20;
 
 /// Downloads files from a package mirror. The cache itself handles file names, digests, locking and `file:`
 /// URLs.
-pub trait Transport {
+pub trait MirrorTransport {
     /// Downloads `url` to `partial_path`, resuming a partial download if the server supports it. `size` is
     /// the expected size in bytes, if known.
-    fn get(&mut self, url: &str, part: &Path, size: Option<u64>) -> Result<(), TransportError>;
+    fn get(&mut self, url: &str, partial_path: &Path, size: Option<u64>) -> Result<(), MirrorTransportError>;
 
     /// Downloads `files` to their target paths and verifies their digests. `scratch` must be a directory that
     /// only the caller uses.
     fn get_all(
         &mut self,
-        files: &[fetch::Wanted],
+        files: &[fetch::BatchDownload],
         scratch: &Path,
-        progress: fetch::OnProgress,
-    ) -> Result<(), TransportError>;
+        progress: fetch::DownloadProgressCallback,
+    ) -> Result<(), MirrorTransportError>;
 }
 
 /// Downloads from package mirrors with vagga's HTTP client, which fetches several files in parallel.
-pub struct Http {
-    proxies: Proxies,
-    client: Option<Client>,
+pub struct HttpMirrorTransport {
+    proxies: ProxyMode,
+    client: Option<DownloadClient>,
 }
 
-impl Http {
+impl HttpMirrorTransport {
     /// Creates a transport that uses `proxies`, as determined by the `proxy-env-vars` setting.
-    pub fn new(proxies: Proxies) -> Http {
-        Http {
+    pub fn new(proxies: ProxyMode) -> HttpMirrorTransport {
+        HttpMirrorTransport {
             proxies,
             client: None,
         }
     }
 }
 
-impl Transport for Http {
-    fn get(&mut self, url: &str, part: &Path, size: Option<u64>) -> Result<(), TransportError> {
-        let client = self.client.get_or_insert_with(|| Client::new(&self.proxies));
+impl MirrorTransport for HttpMirrorTransport {
+    fn get(&mut self, url: &str, partial_path: &Path, size: Option<u64>) -> Result<(), MirrorTransportError> {
+        let client = self
+            .client
+            .get_or_insert_with(|| DownloadClient::new(&self.proxies));
         client
             .download(
                 url,
-                part,
+                partial_path,
                 size.is_some(),
-                size.or(Some(MAX_FRESH)),
+                size.or(Some(MAX_UNKNOWN_SIZE_BYTES)),
                 &mut |_, _| {},
             )
             .map(|_| ())
@@ -74,45 +76,45 @@ impl Transport for Http {
 
     fn get_all(
         &mut self,
-        files: &[fetch::Wanted],
+        files: &[fetch::BatchDownload],
         scratch: &Path,
-        progress: fetch::OnProgress,
-    ) -> Result<(), TransportError> {
+        progress: fetch::DownloadProgressCallback,
+    ) -> Result<(), MirrorTransportError> {
         let proxies = &self.proxies;
-        fetch::fetch_all(&|| Client::new(proxies), files, scratch, progress).map_err(classify)
+        fetch::fetch_all(&|| DownloadClient::new(proxies), files, scratch, progress).map_err(classify)
     }
 }
 
 /// Distinguishes missing files from other download errors. Some servers return HTTP 403 for a missing file.
-fn classify(error: FetchError) -> TransportError {
+fn classify(error: FetchError) -> MirrorTransportError {
     let missing = ["returned HTTP 404", "returned HTTP 403", "returned HTTP 410"];
     match missing.iter().any(|m| error.0.contains(m)) {
-        true => TransportError::NotFound,
-        false => TransportError::Failed(error.0),
+        true => MirrorTransportError::NotFound,
+        false => MirrorTransportError::Failed(error.0),
     }
 }
 
 /// An error from downloading a file from a package mirror.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum TransportError {
+pub enum MirrorTransportError {
     /// The server does not have the file (HTTP 404, 410, or 403 on some mirrors).
     NotFound,
     /// Any other error, with its message.
     Failed(String),
 }
 
-impl std::fmt::Display for TransportError {
+impl std::fmt::Display for MirrorTransportError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            TransportError::NotFound => f.write_str("not found"),
-            TransportError::Failed(why) => f.write_str(why),
+            MirrorTransportError::NotFound => f.write_str("not found"),
+            MirrorTransportError::Failed(reason) => f.write_str(reason),
         }
     }
 }
 
 /// The expected digest and size of a file in the Debian download cache.
 #[derive(Debug, Clone, Copy)]
-pub struct Wanted<'a> {
+pub struct ExpectedFileDigest<'a> {
     /// SHA-256 digest as hex.
     pub sha256: &'a str,
     /// File size in bytes.
@@ -120,23 +122,23 @@ pub struct Wanted<'a> {
 }
 
 /// Downloads files from Debian mirrors and caches them by digest.
-pub struct Store<'t> {
+pub struct DebianDownloadCache<'t> {
     /// A shared lock on the cache. `_clean --cache` takes the same lock exclusively.
-    _lock: Lock,
-    scratch: Scratch,
+    _lock: FileLock,
+    scratch: LockedTempDir,
     dir: PathBuf,
-    transport: &'t mut dyn Transport,
+    transport: &'t mut dyn MirrorTransport,
 }
 
-impl<'t> Store<'t> {
+impl<'t> DebianDownloadCache<'t> {
     /// Opens the cache in `dir`, creating it if necessary.
-    pub fn open(dir: &Path, transport: &'t mut dyn Transport) -> io::Result<Store<'t>> {
+    pub fn open(dir: &Path, transport: &'t mut dyn MirrorTransport) -> io::Result<DebianDownloadCache<'t>> {
         for sub in ["sha256", "releases", "plans", "systems", "tmp"] {
             fs::create_dir_all(dir.join(sub))?;
         }
         let lock = lock(&archive_lock(dir), false, true)?.ok_or(io::ErrorKind::WouldBlock)?;
-        let scratch = Scratch::new(&dir.join("tmp"), "build")?;
-        Ok(Store {
+        let scratch = LockedTempDir::new(&dir.join("tmp"), "build")?;
+        Ok(DebianDownloadCache {
             _lock: lock,
             scratch,
             dir: dir.to_path_buf(),
@@ -165,7 +167,7 @@ impl<'t> Store<'t> {
     }
 
     /// Returns the cache path for a file with the given digest. The file may not exist.
-    pub fn path_of(&self, sha256: &str) -> PathBuf {
+    pub fn blob_path(&self, sha256: &str) -> PathBuf {
         let hex = sha256.to_ascii_lowercase();
         self.dir
             .join("sha256")
@@ -175,129 +177,144 @@ impl<'t> Store<'t> {
 
     /// Returns whether the file is cached with the expected size. Its digest was verified when it was
     /// downloaded.
-    pub fn has(&self, wanted: Wanted<'_>) -> bool {
-        fs::metadata(self.path_of(wanted.sha256)).is_ok_and(|m| m.is_file() && m.len() == wanted.size)
+    pub fn contains(&self, expected: ExpectedFileDigest<'_>) -> bool {
+        fs::metadata(self.blob_path(expected.sha256)).is_ok_and(|m| m.is_file() && m.len() == expected.size)
     }
 
     /// Returns the cache path of the `expected` file, downloading it from `url` if necessary. `description`
     /// names the file in error messages.
-    pub fn by_digest(&mut self, url: &str, wanted: Wanted<'_>, what: &str) -> Result<PathBuf, Fetch> {
-        let path = self.path_of(wanted.sha256);
-        if self.has(wanted) {
+    pub fn fetch_by_digest(
+        &mut self,
+        url: &str,
+        expected: ExpectedFileDigest<'_>,
+        description: &str,
+    ) -> Result<PathBuf, MirrorFetchError> {
+        let path = self.blob_path(expected.sha256);
+        if self.contains(expected) {
             return Ok(path);
         }
-        let io = |e: io::Error| Fetch::Failed(format!("cannot save {what} to {}: {e}", path.display()));
-        fs::create_dir_all(path.parent().unwrap_or(&self.dir)).map_err(io)?;
-        let part = self
+        let save_error = |e: io::Error| {
+            MirrorFetchError::Failed(format!("cannot save {description} to {}: {e}", path.display()))
+        };
+        fs::create_dir_all(path.parent().unwrap_or(&self.dir)).map_err(save_error)?;
+        let partial_path = self
             .dir
             .join("tmp")
-            .join(format!("{}.part", wanted.sha256.to_ascii_lowercase()));
-        let lock_path = part.with_extension("lock");
-        let _lock = lock_waiting(&lock_path, || {}).map_err(io)?;
-        if self.has(wanted) {
+            .join(format!("{}.part", expected.sha256.to_ascii_lowercase()));
+        let lock_path = partial_path.with_extension("lock");
+        let _lock = lock_waiting(&lock_path, || {}).map_err(save_error)?;
+        if self.contains(expected) {
             return Ok(path);
         }
-        self.get(url, &part, Some(wanted.size))?;
-        if let Err(why) = check(&part, wanted) {
-            remove(&part);
-            return Err(Fetch::Failed(format!(
-                "{what} from {url} does not match the repository index: {why}; the download was \
+        self.get(url, &partial_path, Some(expected.size))?;
+        if let Err(reason) = verify_file(&partial_path, expected) {
+            remove(&partial_path);
+            return Err(MirrorFetchError::Failed(format!(
+                "{description} from {url} does not match the repository index: {reason}; the download was \
                      discarded, so try again or use another mirror"
             )));
         }
-        fs::rename(&part, &path).map_err(io)?;
+        fs::rename(&partial_path, &path).map_err(save_error)?;
         remove(&lock_path);
         Ok(path)
     }
 
     /// Downloads each of `files` that is not cached yet. Each file is given by its URL and expected digest.
-    pub fn all_by_digest(
+    pub fn fetch_all_by_digest(
         &mut self,
-        files: &[(String, Wanted<'_>)],
-        progress: fetch::OnProgress,
-    ) -> Result<(), Fetch> {
+        files: &[(String, ExpectedFileDigest<'_>)],
+        progress: fetch::DownloadProgressCallback,
+    ) -> Result<(), MirrorFetchError> {
         let mut remote = Vec::new();
-        for (url, wanted) in files {
-            if self.has(*wanted) {
+        for (url, expected) in files {
+            if self.contains(*expected) {
                 continue;
             }
             if mirror::local_path(url).is_some() {
-                self.by_digest(url, *wanted, url)?;
+                self.fetch_by_digest(url, *expected, url)?;
                 continue;
             }
-            remote.push(fetch::Wanted {
+            remote.push(fetch::BatchDownload {
                 url: url.clone(),
-                sha256: Some(wanted.sha256.to_ascii_lowercase()),
-                size: wanted.size,
-                target: self.path_of(wanted.sha256),
+                sha256: Some(expected.sha256.to_ascii_lowercase()),
+                size: expected.size,
+                target: self.blob_path(expected.sha256),
             });
         }
         self.transport
             .get_all(&remote, self.scratch.path(), progress)
             .map_err(|e| match e {
-                TransportError::NotFound => Fetch::NotFound("a package file".into()),
-                TransportError::Failed(why) => Fetch::Failed(why),
+                MirrorTransportError::NotFound => MirrorFetchError::NotFound("a package file".into()),
+                MirrorTransportError::Failed(reason) => MirrorFetchError::Failed(reason),
             })
     }
 
     /// Downloads a file whose digest is unknown into the temporary directory.
-    pub fn fresh(&mut self, url: &str, name: &str) -> Result<PathBuf, Fetch> {
+    pub fn fetch_uncached(&mut self, url: &str, name: &str) -> Result<PathBuf, MirrorFetchError> {
         let path = self.tmp().join(name);
         remove(&path);
         self.get(url, &path, None)?;
         Ok(path)
     }
 
-    fn get(&mut self, url: &str, part: &Path, size: Option<u64>) -> Result<(), Fetch> {
-        get(self.transport, url, part, size)
+    fn get(&mut self, url: &str, partial_path: &Path, size: Option<u64>) -> Result<(), MirrorFetchError> {
+        get(self.transport, url, partial_path, size)
     }
 }
 
 /// Downloads `url` to `partial_path` through `transport`, or copies the file if `url` is a `file:` URL.
-pub fn get(transport: &mut dyn Transport, url: &str, part: &Path, size: Option<u64>) -> Result<(), Fetch> {
+pub fn get(
+    transport: &mut dyn MirrorTransport,
+    url: &str,
+    partial_path: &Path,
+    size: Option<u64>,
+) -> Result<(), MirrorFetchError> {
     let Some(local) = mirror::local_path(url) else {
-        return transport.get(url, part, size).map_err(|e| match e {
-            TransportError::NotFound => Fetch::NotFound(url.to_string()),
-            TransportError::Failed(why) => Fetch::Failed(why),
+        return transport.get(url, partial_path, size).map_err(|e| match e {
+            MirrorTransportError::NotFound => MirrorFetchError::NotFound(url.to_string()),
+            MirrorTransportError::Failed(reason) => MirrorFetchError::Failed(reason),
         });
     };
-    match fs::copy(local, part) {
+    match fs::copy(local, partial_path) {
         Ok(_) => Ok(()),
-        Err(e) if e.kind() == io::ErrorKind::NotFound => Err(Fetch::NotFound(url.to_string())),
-        Err(e) => Err(Fetch::Failed(format!("cannot read {}: {e}", local.display()))),
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Err(MirrorFetchError::NotFound(url.to_string())),
+        Err(e) => Err(MirrorFetchError::Failed(format!(
+            "cannot read {}: {e}",
+            local.display()
+        ))),
     }
 }
 
 /// An error from fetching a file into the Debian download cache.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Fetch {
+pub enum MirrorFetchError {
     /// The mirror does not have the file at this URL.
     NotFound(String),
     /// Any other error, with its message.
     Failed(String),
 }
 
-impl From<Fetch> for Failure {
-    fn from(e: Fetch) -> Failure {
+impl From<MirrorFetchError> for VaggaError {
+    fn from(e: MirrorFetchError) -> VaggaError {
         match e {
-            Fetch::NotFound(url) => Failure::new(format!(
+            MirrorFetchError::NotFound(url) => VaggaError::new(format!(
                 "{url} does not exist on the mirror; check the mirror URL, or try again after the \
                  mirror has finished syncing"
             )),
-            Fetch::Failed(why) => Failure::new(why),
+            MirrorFetchError::Failed(reason) => VaggaError::new(reason),
         }
     }
 }
 
 /// Checks that the file at `path` has the expected size and digest.
-fn check(path: &Path, wanted: Wanted<'_>) -> Result<(), String> {
+fn verify_file(path: &Path, expected: ExpectedFileDigest<'_>) -> Result<(), String> {
     let size = fs::metadata(path).map_err(|e| e.to_string())?.len();
-    if size != wanted.size {
-        return Err(format!("{size} bytes instead of {}", wanted.size));
+    if size != expected.size {
+        return Err(format!("{size} bytes instead of {}", expected.size));
     }
-    let got = digest::sha256_of(path).map_err(|e| e.to_string())?;
-    if !got.eq_ignore_ascii_case(wanted.sha256) {
-        return Err(format!("sha256 {got} instead of {}", wanted.sha256));
+    let actual = digest::sha256_of(path).map_err(|e| e.to_string())?;
+    if !actual.eq_ignore_ascii_case(expected.sha256) {
+        return Err(format!("sha256 {actual} instead of {}", expected.sha256));
     }
     Ok(())
 }
@@ -314,56 +331,66 @@ pub fn remove(path: &Path) {
 mod tests {
     use super::*;
 
-    struct Canned(Vec<u8>, usize);
+    struct CannedMirrorTransport(Vec<u8>, usize);
 
-    impl Transport for Canned {
-        fn get(&mut self, url: &str, part: &Path, _size: Option<u64>) -> Result<(), TransportError> {
+    impl MirrorTransport for CannedMirrorTransport {
+        fn get(
+            &mut self,
+            url: &str,
+            partial_path: &Path,
+            _size: Option<u64>,
+        ) -> Result<(), MirrorTransportError> {
             self.1 += 1;
             if url.ends_with("missing") {
-                return Err(TransportError::NotFound);
+                return Err(MirrorTransportError::NotFound);
             }
-            fs::write(part, &self.0).map_err(|e| TransportError::Failed(e.to_string()))
+            fs::write(partial_path, &self.0).map_err(|e| MirrorTransportError::Failed(e.to_string()))
         }
 
         fn get_all(
             &mut self,
-            _: &[fetch::Wanted],
+            _: &[fetch::BatchDownload],
             _: &Path,
-            _: fetch::OnProgress,
-        ) -> Result<(), TransportError> {
-            Err(TransportError::NotFound)
+            _: fetch::DownloadProgressCallback,
+        ) -> Result<(), MirrorTransportError> {
+            Err(MirrorTransportError::NotFound)
         }
     }
 
     #[test]
-    fn keeps_by_digest_and_refuses_the_rest() {
+    fn caches_by_digest_and_rejects_mismatches() {
         let dir = std::env::temp_dir().join(format!("vagga-store-{}", std::process::id()));
-        let mut canned = Canned(b"hello".to_vec(), 0);
+        let mut canned = CannedMirrorTransport(b"hello".to_vec(), 0);
         let sha256 = "2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824";
-        let wanted = Wanted { sha256, size: 5 };
-        let mut store = Store::open(&dir, &mut canned).unwrap();
-        let path = store.by_digest("http://m/x", wanted, "x").unwrap();
-        assert_eq!(store.by_digest("http://m/x", wanted, "x").unwrap(), path);
+        let expected = ExpectedFileDigest { sha256, size: 5 };
+        let mut store = DebianDownloadCache::open(&dir, &mut canned).unwrap();
+        let path = store.fetch_by_digest("http://m/x", expected, "x").unwrap();
+        assert_eq!(store.fetch_by_digest("http://m/x", expected, "x").unwrap(), path);
         assert_eq!(fs::read(&path).unwrap(), b"hello");
-        let other = Wanted {
+        let other = ExpectedFileDigest {
             sha256: &sha256.replace('2', "3"),
             size: 5,
         };
         assert!(
-            matches!(store.by_digest("http://m/x", other, "x"), Err(Fetch::Failed(w)) if w.contains("sha256 2cf"))
+            matches!(store.fetch_by_digest("http://m/x", other, "x"), Err(MirrorFetchError::Failed(w)) if w.contains("sha256 2cf"))
         );
-        let short = Wanted {
+        let short = ExpectedFileDigest {
             sha256: &sha256.replace('2', "4"),
             size: 6,
         };
         assert!(
-            matches!(store.by_digest("http://m/x", short, "x"), Err(Fetch::Failed(w)) if w.contains("5 bytes"))
+            matches!(store.fetch_by_digest("http://m/x", short, "x"), Err(MirrorFetchError::Failed(w)) if w.contains("5 bytes"))
         );
-        let missing = store.by_digest("http://m/missing", other, "x");
-        assert_eq!(missing, Err(Fetch::NotFound("http://m/missing".into())));
+        let missing = store.fetch_by_digest("http://m/missing", other, "x");
+        assert_eq!(
+            missing,
+            Err(MirrorFetchError::NotFound("http://m/missing".into()))
+        );
         let local = dir.join("local");
         fs::write(&local, b"local").unwrap();
-        let fresh = store.fresh(&format!("file://{}", local.display()), "l").unwrap();
+        let fresh = store
+            .fetch_uncached(&format!("file://{}", local.display()), "l")
+            .unwrap();
         assert_eq!(fs::read(fresh).unwrap(), b"local");
         assert!(fs::read_dir(dir.join("tmp"))
             .unwrap()

@@ -13,29 +13,29 @@ use serde_derive::{Deserialize, Serialize};
 
 use super::apt_conf;
 use super::apt_files;
-use super::bootstrap::{self, Release};
+use super::bootstrap::{self, DebianBootstrapSpec};
 use super::features;
 use super::host;
-use super::lists::{self, LISTS};
+use super::lists::{self, APT_LISTS_DIR};
 use super::local;
-use super::mirror::Family;
-use super::sources::{self, Source};
-use crate::sys::fs::{lock_waiting, Lock};
-use crate::vagga::build::builder::Builder;
+use super::mirror::AptDistroFamily;
+use super::sources::{self, AptSourceEntry};
+use crate::sys::fs::{lock_waiting, FileLock};
+use crate::vagga::build::builder::ImageBuilder;
 use crate::vagga::build::command::GuestCommand;
-use crate::vagga::build::distro::{Distribution, Feature, Saved};
+use crate::vagga::build::distro::{BaseDistribution, BaseSystemFeature, SavedDistributionState};
 use crate::vagga::build::finish;
-use crate::vagga::failure::{Failure, IoContext};
-use crate::vagga::fetch::Fallback;
+use crate::vagga::failure::{IoContext, VaggaError};
+use crate::vagga::fetch::FallbackProxies;
 
-const POLICY: &str = "/usr/sbin/policy-rc.d";
+const POLICY_RC_D_PATH: &str = "/usr/sbin/policy-rc.d";
 /// Path of the sources file that enables Ubuntu's `universe` component.
-pub(super) const UNIVERSE: &str = "/etc/apt/sources.list.d/universe.list";
+pub(super) const UNIVERSE_SOURCES_PATH: &str = "/etc/apt/sources.list.d/universe.list";
 const APT_GET: &str = "/usr/bin/apt-get";
-const ARCHIVES: &str = "/var/cache/apt";
+const APT_CACHE_DIR: &str = "/var/cache/apt";
 
 /// Logs and backup files from package management that are removed from the image.
-const LEFTOVERS: [&str; 12] = [
+const LEFTOVER_PATHS: [&str; 12] = [
     "/var/log/alternatives.log",
     "/var/log/bootstrap.log",
     "/var/log/dpkg.log",
@@ -53,7 +53,7 @@ const LEFTOVERS: [&str; 12] = [
 /// The package management state of a build that uses Debian or Ubuntu.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct AptSystem {
-    pub(super) release: Release,
+    pub(super) release: DebianBootstrapSpec,
     /// Whether this build has mounted the caches and written the build-time apt configuration.
     prepared: bool,
     /// Whether the sources have changed since the last `apt-get update`.
@@ -63,17 +63,20 @@ pub struct AptSystem {
     /// Whether Ubuntu's `universe` component is enabled.
     universe: bool,
     /// Packages requested by `!Install`, which must stay in the image.
-    pub(super) kept: BTreeSet<String>,
+    #[serde(rename = "kept")]
+    pub(super) runtime_packages: BTreeSet<String>,
     /// Packages to remove at the end of the build.
     pub(super) build_deps: BTreeSet<String>,
     /// All packages that were installed for build dependencies, including transitive dependencies.
-    pub(super) introduced: BTreeSet<String>,
-    eatmydata_said: bool,
+    #[serde(rename = "introduced")]
+    pub(super) installed_for_build: BTreeSet<String>,
+    #[serde(rename = "eatmydata_said")]
+    eatmydata_logged: bool,
 }
 
 impl AptSystem {
     /// Creates the initial state for `release` without installing anything.
-    pub fn new(release: Release) -> AptSystem {
+    pub fn new(release: DebianBootstrapSpec) -> AptSystem {
         let universe = release.components.iter().any(|c| c == "universe");
         AptSystem {
             release,
@@ -81,26 +84,26 @@ impl AptSystem {
             stale: true,
             updated: false,
             universe,
-            kept: BTreeSet::new(),
+            runtime_packages: BTreeSet::new(),
             build_deps: BTreeSet::new(),
-            introduced: BTreeSet::new(),
-            eatmydata_said: false,
+            installed_for_build: BTreeSet::new(),
+            eatmydata_logged: false,
         }
     }
 
     /// Resumes from the state that an earlier build saved with a cached layer. The package lists in that
     /// layer are treated as stale.
-    pub fn resume(mut self, b: &mut Builder) -> Result<AptSystem, Failure> {
+    pub fn resume(mut self, b: &mut ImageBuilder) -> Result<AptSystem, VaggaError> {
         self.stale = true;
         self.updated = false;
         if self.prepared {
             self.write_build_conf(b)?;
-            local::show(b)?;
+            local::mount_all(b)?;
         }
         Ok(self)
     }
 
-    pub fn family(&self) -> Family {
+    pub fn family(&self) -> AptDistroFamily {
         self.release.family
     }
 
@@ -110,13 +113,13 @@ impl AptSystem {
     }
 
     /// Prepares the root filesystem for apt and dpkg. Runs only once per build.
-    pub(super) fn prepare(&mut self, b: &mut Builder) -> Result<(), Failure> {
+    pub(super) fn prepare(&mut self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         if self.prepared {
             return Ok(());
         }
         let language = match self.family() {
-            Family::Debian => "C.UTF-8",
-            Family::Ubuntu => "en_US.UTF-8",
+            AptDistroFamily::Debian => "C.UTF-8",
+            AptDistroFamily::Ubuntu => "en_US.UTF-8",
         };
         let games = ":/usr/games:/usr/local/games";
         let path = b.environ.entry("PATH".to_string()).or_default();
@@ -131,9 +134,11 @@ impl AptSystem {
             b.environ.insert(name.to_string(), value.to_string());
         }
         self.write_build_conf(b)?;
-        if !b.root.exists(POLICY) {
-            bootstrap::write(b, POLICY, apt_files::POLICY_RC_D)?;
-            b.root.chmod(POLICY, 0o755).at("change the mode of", POLICY)?;
+        if !b.root.exists(POLICY_RC_D_PATH) {
+            bootstrap::write(b, POLICY_RC_D_PATH, apt_files::POLICY_RC_D)?;
+            b.root
+                .chmod(POLICY_RC_D_PATH, 0o755)
+                .with_path("change the mode of", POLICY_RC_D_PATH)?;
         }
         if b.root.exists(APT_GET) {
             self.prepare_apt(b)?;
@@ -143,35 +148,35 @@ impl AptSystem {
     }
 
     /// Mounts apt's cache and the host's local archives, and restores the cached package lists.
-    fn prepare_apt(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn prepare_apt(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         let cache = b.cache_dir(Path::new("apt-cache"))?;
         let partial = cache.join("archives/partial");
-        fs::create_dir_all(&partial).at("create directory", &partial)?;
+        fs::create_dir_all(&partial).with_path("create directory", &partial)?;
         // `mount_cache` would delete the empty subdirectories that the image must keep.
-        b.mount_dir(Path::new(ARCHIVES), &cache, false)?;
+        b.mount_dir(Path::new(APT_CACHE_DIR), &cache, false)?;
         lists::load(b, self.codename())?;
-        local::show(b)
+        local::mount_all(b)
     }
 
-    fn write_build_conf(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn write_build_conf(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         let certificates = b.root.exists("/run/vagga/ca-certificates.crt");
         let skip_locking = b.project.settings.ubuntu_skip_locking;
-        let conf = apt_files::build_conf(certificates, skip_locking, &proxies_of_host(b));
+        let conf = apt_files::build_conf(certificates, skip_locking, &host_apt_proxies(b));
         bootstrap::write(b, apt_files::BUILD_CONF_PATH, &conf)
     }
 
-    fn update(&mut self, b: &mut Builder) -> Result<(), Failure> {
+    fn update(&mut self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         if !self.stale {
             return Ok(());
         }
-        local::show(b)?;
-        let mut command = self.apt(&["apt-get", "update", "-q"]);
+        local::mount_all(b)?;
+        let mut command = self.apt_command(&["apt-get", "update", "-q"]);
         command.skip_sync = true;
         b.run(&command).map_err(|e| {
-            Failure::new(format!("cannot update the package lists: {e}")).with_hint(format!(
+            VaggaError::new(format!("cannot update the package lists: {e}")).with_hint(format!(
                 "see apt's output above for the repository that failed; if it is the distribution's \
                  mirror, choose another with the `{}` setting",
-                self.family().setting()
+                self.family().mirror_setting_name()
             ))
         })?;
         self.stale = false;
@@ -179,60 +184,66 @@ impl AptSystem {
         Ok(())
     }
 
-    pub(super) fn apt<S: AsRef<str>>(&self, words: &[S]) -> GuestCommand {
-        let mut command = GuestCommand::new(words.iter().map(|w| w.as_ref().to_string()));
+    pub(super) fn apt_command<S: AsRef<str>>(&self, args: &[S]) -> GuestCommand {
+        let mut command = GuestCommand::new(args.iter().map(|w| w.as_ref().to_string()));
         command.work_dir = "/".into();
         command.skip_sync = self.release.eatmydata;
         command
     }
 
     /// Runs `apt-get install` while holding a lock that excludes other builds that share the cache.
-    pub(super) fn apt_install(&mut self, b: &mut Builder, packages: &[String]) -> Result<(), Failure> {
+    pub(super) fn apt_install(
+        &mut self,
+        b: &mut ImageBuilder,
+        packages: &[String],
+    ) -> Result<(), VaggaError> {
         if packages.is_empty() {
             return Ok(());
         }
         self.prepare(b)?;
         if !b.root.exists(APT_GET) {
             return Err(
-                Failure::new("apt-get is not installed in the container").with_hint(
+                VaggaError::new("apt-get is not installed in the container").with_hint(
                     "the `essential` variant does not include apt; use `variant: apt` or `variant: minbase`",
                 ),
             );
         }
         self.update(b)?;
-        if self.release.eatmydata && !self.eatmydata_said {
+        if self.release.eatmydata && !self.eatmydata_logged {
             log::info!("eatmydata is enabled: a seccomp filter skips fsync");
-            self.eatmydata_said = true;
+            self.eatmydata_logged = true;
         }
-        let mut words: Vec<String> = ["apt-get", "install", "-q", "-y", "--"].map(String::from).into();
-        words.extend_from_slice(packages);
+        let mut args: Vec<String> = ["apt-get", "install", "-q", "-y", "--"].map(String::from).into();
+        args.extend_from_slice(packages);
         let _lock = self.lock_archives(b)?;
-        b.run(&self.apt(&words))
+        b.run(&self.apt_command(&args))
     }
 
-    pub(super) fn lock_archives(&self, b: &mut Builder) -> Result<Option<Lock>, Failure> {
+    pub(super) fn lock_archives(&self, b: &mut ImageBuilder) -> Result<Option<FileLock>, VaggaError> {
         if b.project.settings.ubuntu_skip_locking {
             return Ok(None);
         }
         let path = b.cache_dir(Path::new("apt-cache"))?.join("apt-get-install.lock");
-        let say = || {
+        let notify_waiting = || {
             b.progress
                 .note("Another build is installing packages with apt-get. Waiting...");
         };
-        lock_waiting(&path, say).map(Some).at("lock", &path)
+        lock_waiting(&path, notify_waiting)
+            .map(Some)
+            .with_path("lock", &path)
     }
 
     /// Enables Ubuntu's `universe` component.
-    pub fn enable_universe(&mut self, b: &mut Builder) -> Result<(), Failure> {
-        if self.universe || self.family() != Family::Ubuntu {
+    pub fn enable_universe(&mut self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
+        if self.universe || self.family() != AptDistroFamily::Ubuntu {
             return Ok(());
         }
-        let mut universe = self.own_sources(b);
+        let mut universe = self.distribution_sources(b);
         universe
             .iter_mut()
             .for_each(|source| source.components = vec!["universe".to_string()]);
-        let text = sources::lines(&universe);
-        bootstrap::write(b, UNIVERSE, &text)?;
+        let text = sources::format_lines(&universe);
+        bootstrap::write(b, UNIVERSE_SOURCES_PATH, &text)?;
         self.universe = true;
         self.stale = true;
         Ok(())
@@ -244,72 +255,76 @@ impl AptSystem {
     }
 
     /// Returns the distribution's own apt sources, as configured in the image.
-    fn own_sources(&self, b: &Builder) -> Vec<Source> {
-        let named = sources::read_file(&b.root, &self.release.sources_path());
-        if !named.is_empty() {
-            return named;
+    fn distribution_sources(&self, b: &ImageBuilder) -> Vec<AptSourceEntry> {
+        let configured = sources::read_file(&b.root, &self.release.sources_path());
+        if !configured.is_empty() {
+            return configured;
         }
         let archives = bootstrap::archives(b, &self.release);
-        let source = |archive| bootstrap::own_source(&self.release, archive);
+        let source = |archive| bootstrap::distribution_source(&self.release, archive);
         archives.iter().map(source).collect()
     }
 
     /// Implements `!UbuntuRepo` and `!Repo` by adding an apt source.
     pub fn add_source(
         &mut self,
-        b: &mut Builder,
+        b: &mut ImageBuilder,
         url: Option<&str>,
         suite: Option<&str>,
         components: &[String],
         trusted: bool,
-    ) -> Result<(), Failure> {
-        let own_suite = suite.unwrap_or(self.codename()).to_string();
-        let name = apt_files::repo_file_name(url, &own_suite, components);
-        let own = self.own_sources(b).into_iter().next().unwrap_or_default();
-        let url = url.unwrap_or(&own.url);
+    ) -> Result<(), VaggaError> {
+        let suite_name = suite.unwrap_or(self.codename()).to_string();
+        let name = apt_files::repo_file_name(url, &suite_name, components);
+        let main_source = self
+            .distribution_sources(b)
+            .into_iter()
+            .next()
+            .unwrap_or_default();
+        let url = url.unwrap_or(&main_source.url);
         // apt requires all entries for the same archive to have the same verification options.
-        let like = match url.trim_end_matches('/') == own.url {
-            true => own.clone(),
-            false => Source {
+        let template = match url.trim_end_matches('/') == main_source.url {
+            true => main_source.clone(),
+            false => AptSourceEntry {
                 trusted,
-                ..Source::default()
+                ..AptSourceEntry::default()
             },
         };
-        let source = Source {
+        let source = AptSourceEntry {
             url: url.to_string(),
-            suite: own_suite,
+            suite: suite_name,
             components: components.to_vec(),
-            ..like
+            ..template
         };
         if url.starts_with("https:") {
             self.install_https(b)?;
         }
         let path = format!("/etc/apt/sources.list.d/{name}");
-        bootstrap::write(b, path, &sources::line(&source))?;
+        bootstrap::write(b, path, &sources::format_line(&source))?;
         self.stale = true;
         Ok(())
     }
 
     /// Installs the packages that apt needs for HTTPS sources. They stay in the image, because apt fails
     /// without them while such a source is configured.
-    fn install_https(&mut self, b: &mut Builder) -> Result<(), Failure> {
-        let packages = self.release.traits().packages_for_https().iter();
+    fn install_https(&mut self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
+        let packages = self.release.quirks().packages_for_https().iter();
         let missing: Vec<String> = packages
             .map(ToString::to_string)
-            .filter(|p| !self.kept.contains(p))
+            .filter(|p| !self.runtime_packages.contains(p))
             .collect();
         self.apt_install(b, &missing)?;
-        self.kept.extend(missing);
+        self.runtime_packages.extend(missing);
         Ok(())
     }
 
-    fn write_package_list(&self, b: &mut Builder) -> Result<(), Failure> {
-        let mut command = self.apt(&["dpkg", "-l"]);
+    fn write_package_list(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
+        let mut command = self.apt_command(&["dpkg", "-l"]);
         command.environ.insert("COLUMNS".into(), "200".into());
-        match b.output_of(&command) {
+        match b.capture_output(&command) {
             Ok(text) => {
                 let path = b.image_dir.join("debian-packages.txt");
-                fs::write(&path, text).at("write", &path)
+                fs::write(&path, text).with_path("write", &path)
             }
             Err(e) => {
                 b.progress.warn(&format!(
@@ -321,44 +336,46 @@ impl AptSystem {
         }
     }
 
-    fn clean_up(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn clean_up(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         if b.root.exists(APT_GET) {
-            finish::empty_dir(&b.root, Path::new(LISTS))?;
-            let partial = format!("{LISTS}/partial");
+            finish::empty_dir(&b.root, Path::new(APT_LISTS_DIR))?;
+            let partial = format!("{APT_LISTS_DIR}/partial");
             b.root
                 .mkdir_all(&partial, 0o755)
-                .at("create directory", &partial)?;
+                .with_path("create directory", &partial)?;
         }
-        for path in LEFTOVERS {
-            b.root.remove_all(path).at("remove", path)?;
+        for path in LEFTOVER_PATHS {
+            b.root.remove_all(path).with_path("remove", path)?;
         }
-        let ours = b
+        let written_by_vagga = b
             .root
-            .open_read(POLICY)
+            .open_read(POLICY_RC_D_PATH)
             .and_then(io::read_to_string)
             .is_ok_and(|t| t == apt_files::POLICY_RC_D);
-        if ours {
-            b.root.unlink(POLICY).at("remove", POLICY)?;
+        if written_by_vagga {
+            b.root
+                .unlink(POLICY_RC_D_PATH)
+                .with_path("remove", POLICY_RC_D_PATH)?;
         }
         Ok(())
     }
 }
 
-impl Distribution for AptSystem {
+impl BaseDistribution for AptSystem {
     fn name(&self) -> String {
         format!("{} {}", self.family().name(), self.codename())
     }
 
-    fn install(&mut self, b: &mut Builder, packages: &[String]) -> Result<(), Failure> {
+    fn install(&mut self, b: &mut ImageBuilder, packages: &[String]) -> Result<(), VaggaError> {
         self.apt_install(b, packages)?;
         self.replay_install(packages);
         Ok(())
     }
 
-    fn build_deps(&mut self, b: &mut Builder, packages: &[String]) -> Result<(), Failure> {
+    fn build_deps(&mut self, b: &mut ImageBuilder, packages: &[String]) -> Result<(), VaggaError> {
         let before = Self::installed(b)?;
         self.apt_install(b, packages)?;
-        self.introduced
+        self.installed_for_build
             .extend(Self::installed(b)?.difference(&before).cloned());
         let new = packages
             .iter()
@@ -368,7 +385,7 @@ impl Distribution for AptSystem {
         Ok(())
     }
 
-    fn add_repo(&mut self, b: &mut Builder, repo: &str) -> Result<(), Failure> {
+    fn add_repo(&mut self, b: &mut ImageBuilder, repo: &str) -> Result<(), VaggaError> {
         let (suite, component) = match repo.split_once('/') {
             Some((suite, component)) => (Some(suite), component),
             None => (None, repo),
@@ -376,11 +393,11 @@ impl Distribution for AptSystem {
         self.add_source(b, None, suite, &[component.to_string()], self.release.trusted)
     }
 
-    fn ensure_feature(&mut self, b: &mut Builder, feature: Feature) -> Result<(), Failure> {
+    fn ensure_feature(&mut self, b: &mut ImageBuilder, feature: BaseSystemFeature) -> Result<(), VaggaError> {
         self.enable_universe(b)?;
         let packages = features::packages(feature, self.family(), self.codename())?;
-        if !packages.kept.is_empty() {
-            self.install(b, &packages.kept)?;
+        if !packages.runtime.is_empty() {
+            self.install(b, &packages.runtime)?;
         }
         if !packages.build.is_empty() {
             self.build_deps(b, &packages.build)?;
@@ -388,7 +405,7 @@ impl Distribution for AptSystem {
         Ok(())
     }
 
-    fn finish(&mut self, b: &mut Builder) -> Result<(), Failure> {
+    fn finish(&mut self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         // Save the package lists first, because they may be in a layer that is about to be dropped.
         if self.updated {
             lists::save(b, self.codename())?;
@@ -401,22 +418,25 @@ impl Distribution for AptSystem {
         Ok(())
     }
 
-    fn leaving(&self) -> Vec<String> {
-        self.introduced.difference(&self.kept).cloned().collect()
+    fn build_only_packages(&self) -> Vec<String> {
+        self.installed_for_build
+            .difference(&self.runtime_packages)
+            .cloned()
+            .collect()
     }
 
     fn replay_install(&mut self, packages: &[String]) {
-        self.kept
+        self.runtime_packages
             .extend(packages.iter().map(|p| apt_files::bare_name(p).to_string()));
     }
 
-    fn save(&self) -> Option<Saved> {
+    fn save(&self) -> Option<SavedDistributionState> {
         // Reset the fields that are specific to this run, so that two builds at the same step save identical
         // state.
-        Some(Saved::Apt(AptSystem {
+        Some(SavedDistributionState::Apt(AptSystem {
             stale: true,
             updated: false,
-            eatmydata_said: false,
+            eatmydata_logged: false,
             ..self.clone()
         }))
     }
@@ -428,15 +448,15 @@ impl Distribution for AptSystem {
 
 /// Returns the host's apt proxies for the schemes that have no proxy environment variable in the build. The
 /// others are omitted because apt would prefer its configuration over the variables.
-fn proxies_of_host(b: &Builder) -> Fallback {
+fn host_apt_proxies(b: &ImageBuilder) -> FallbackProxies {
     if !b.project.settings.proxy_env_vars {
-        return Fallback::default();
+        return FallbackProxies::default();
     }
-    let set = |name: &str| b.environ.contains_key(name) || b.environ.contains_key("all_proxy");
-    let host = apt_conf::proxies(Path::new(host::APT));
-    Fallback {
-        http: host.http.filter(|_| !set("http_proxy")),
-        https: host.https.filter(|_| !set("https_proxy")),
+    let has_proxy_var = |name: &str| b.environ.contains_key(name) || b.environ.contains_key("all_proxy");
+    let host = apt_conf::proxies(Path::new(host::APT_CONFIG_DIR));
+    FallbackProxies {
+        http: host.http.filter(|_| !has_proxy_var("http_proxy")),
+        https: host.https.filter(|_| !has_proxy_var("https_proxy")),
         direct: host.direct,
     }
 }

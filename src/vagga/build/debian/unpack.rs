@@ -10,18 +10,20 @@ use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::deb::Deb;
+use super::deb::DebPackageFile;
 use super::deb822;
-use crate::sys::path::Root;
-use crate::vagga::archive::{self, ArchiveError, Options, Owners, Package, Writer};
-use crate::vagga::failure::Failure;
+use crate::sys::path::ConfinedRoot;
+use crate::vagga::archive::{
+    self, ArchiveEntryWriter, ArchiveError, DebUnpackOptions, UnpackOptions, UnpackOwnership,
+};
+use crate::vagga::failure::VaggaError;
 
 /// Path of dpkg's database, relative to the root filesystem.
-pub const ADMIN_DIR: &str = "var/lib/dpkg";
+pub const DPKG_ADMIN_DIR: &str = "var/lib/dpkg";
 
 /// The data that dpkg's database records about an unpacked package.
 #[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Unpacked {
+pub struct UnpackedDebPackage {
     /// The package's paragraph in dpkg's `status` file, without the trailing blank line.
     pub status: String,
     /// Base name of the package's files in `info/`: `name`, or `name:arch` for co-installable packages.
@@ -33,39 +35,43 @@ pub struct Unpacked {
 }
 
 /// Unpacks `.deb` files into a root filesystem.
-pub struct Unpacker<'a> {
-    root: &'a Root,
-    owners: Owners,
+pub struct DebPackageUnpacker<'a> {
+    root: &'a ConfinedRoot,
+    owners: UnpackOwnership,
 }
 
-impl<'a> Unpacker<'a> {
+impl<'a> DebPackageUnpacker<'a> {
     /// Creates an unpacker. If `preserve_owners` is set, files get the owners recorded in the package. The
     /// caller must have set the umask to 0.
-    pub fn new(root: &'a Root, owners: bool) -> Unpacker<'a> {
-        Unpacker {
+    pub fn new(root: &'a ConfinedRoot, preserve_owners: bool) -> DebPackageUnpacker<'a> {
+        DebPackageUnpacker {
             root,
-            owners: if owners { Owners::Keep } else { Owners::Root },
+            owners: if preserve_owners {
+                UnpackOwnership::Keep
+            } else {
+                UnpackOwnership::Root
+            },
         }
     }
 
     /// Unpacks the `.deb` file at `path`.
-    pub fn unpack(&self, path: &Path) -> Result<Unpacked, Failure> {
-        let invalid_package = |why: &str| {
-            Failure::new(format!(
-                "invalid package file {}: {why}; use another mirror, or report the package to the \
+    pub fn unpack(&self, path: &Path) -> Result<UnpackedDebPackage, VaggaError> {
+        let invalid_package = |reason: &str| {
+            VaggaError::new(format!(
+                "invalid package file {}: {reason}; use another mirror, or report the package to the \
                  repository's maintainer",
                 path.display()
             ))
         };
-        let bad = |e: io::Error| {
-            Failure::new(format!(
+        let unpack_error = |e: io::Error| {
+            VaggaError::new(format!(
                 "cannot unpack package file {}: {e}; if the file is corrupt, remove it so that the next \
              build downloads it again",
                 path.display()
             ))
         };
-        let deb = Deb::open(path).map_err(bad)?;
-        let control = deb.control().map_err(bad)?;
+        let deb = DebPackageFile::open(path).map_err(unpack_error)?;
+        let control = deb.control().map_err(unpack_error)?;
         let text = |name: &str| {
             control
                 .iter()
@@ -74,26 +80,31 @@ impl<'a> Unpacker<'a> {
         };
         let fields = text("control").ok_or_else(|| invalid_package("no control file"))?;
         let conffiles = parse_conffiles(&text("conffiles").unwrap_or_default());
-        let unpacked = describe(&fields, &conffiles, &text("triggers").unwrap_or_default())
-            .map_err(|why| invalid_package(&why))?;
+        let unpacked = build_database_record(&fields, &conffiles, &text("triggers").unwrap_or_default())
+            .map_err(|reason| invalid_package(&reason))?;
         let list = self
-            .data(&deb, &conffiles)
-            .map_err(|e| Failure::new(format!("cannot unpack {}: {e}", unpacked.info_name)))?;
+            .unpack_data(&deb, &conffiles)
+            .map_err(|e| VaggaError::new(format!("cannot unpack {}: {e}", unpacked.info_name)))?;
         self.write_info(&unpacked, &control, &list).map_err(|e| {
-            Failure::new(format!(
+            VaggaError::new(format!(
                 "cannot add {} to the dpkg database: {e}",
                 unpacked.info_name
             ))
         })?;
-        Ok(Unpacked {
+        Ok(UnpackedDebPackage {
             preinst: control.iter().any(|(n, ..)| n == "preinst"),
             ..unpacked
         })
     }
 
-    fn write_info(&self, of: &Unpacked, control: &[(String, u32, Vec<u8>)], list: &str) -> io::Result<()> {
+    fn write_info(
+        &self,
+        package: &UnpackedDebPackage,
+        control: &[(String, u32, Vec<u8>)],
+        list: &str,
+    ) -> io::Result<()> {
         let write = |name: &str, mode: u32, bytes: &[u8]| {
-            let path = format!("{ADMIN_DIR}/info/{}.{name}", of.info_name);
+            let path = format!("{DPKG_ADMIN_DIR}/info/{}.{name}", package.info_name);
             self.root.create(Path::new(&path), mode)?.write_all(bytes)
         };
         for (name, mode, bytes) in control.iter().filter(|(n, ..)| n != "control") {
@@ -103,17 +114,17 @@ impl<'a> Unpacker<'a> {
     }
 
     /// Unpacks the package's data archive and returns the contents of its `.list` file.
-    fn data(&self, deb: &Deb, conffiles: &[String]) -> Result<String, ArchiveError> {
-        let package = Package {
+    fn unpack_data(&self, deb: &DebPackageFile, conffiles: &[String]) -> Result<String, ArchiveError> {
+        let package = DebUnpackOptions {
             conffiles: conffiles.iter().map(PathBuf::from).collect(),
         };
-        let options = Options {
+        let options = UnpackOptions {
             owners: self.owners,
             package: Some(package),
-            ..Options::default()
+            ..UnpackOptions::default()
         };
-        let writer = Writer::new(self.root, Path::new("/"), &options)?;
-        Ok(archive::unpack_tar(deb.data()?, writer)?.list)
+        let writer = ArchiveEntryWriter::new(self.root, Path::new("/"), &options)?;
+        Ok(archive::unpack_tar(deb.data()?, writer)?.package_file_list)
     }
 }
 
@@ -127,7 +138,11 @@ fn parse_conffiles(text: &str) -> Vec<String> {
 }
 
 /// Builds the package's database record, with the status `install ok unpacked`, from its control files.
-fn describe(control: &str, conffiles: &[String], triggers: &str) -> Result<Unpacked, String> {
+fn build_database_record(
+    control: &str,
+    conffiles: &[String],
+    triggers: &str,
+) -> Result<UnpackedDebPackage, String> {
     let stanzas = deb822::parse(control.as_bytes()).map_err(|e| format!("invalid control file: {e}"))?;
     let [stanza] = stanzas.as_slice() else {
         return Err("invalid control file".into());
@@ -137,11 +152,11 @@ fn describe(control: &str, conffiles: &[String], triggers: &str) -> Result<Unpac
         field("Package").ok_or("the control file has no Package field")?,
         field("Architecture").ok_or("the control file has no Architecture field")?,
     );
-    let plain = |s: &str| {
+    let is_valid_name = |s: &str| {
         s.bytes()
             .all(|b| b.is_ascii_alphanumeric() || b"+-.".contains(&b))
     };
-    if !plain(name) || !plain(arch) {
+    if !is_valid_name(name) || !is_valid_name(arch) {
         return Err(format!("invalid package name {name:?}"));
     }
     let mut status = format!("Package: {name}\nStatus: install ok unpacked\n");
@@ -158,7 +173,7 @@ fn describe(control: &str, conffiles: &[String], triggers: &str) -> Result<Unpac
         Some("same") => format!("{name}:{arch}"),
         _ => name.to_string(),
     };
-    Ok(Unpacked {
+    Ok(UnpackedDebPackage {
         status,
         info_name,
         interests: parse_interests(triggers),
@@ -223,8 +238,8 @@ mod tests {
                 ("./etc/a.conf", 0o640, Some("conf")),
             ],
         );
-        let root = Root::open(&root_dir).unwrap();
-        let unpacked = Unpacker::new(&root, false).unpack(&deb).unwrap();
+        let root = ConfinedRoot::open(&root_dir).unwrap();
+        let unpacked = DebPackageUnpacker::new(&root, false).unpack(&deb).unwrap();
         assert_eq!(unpacked.info_name, "a:amd64");
         assert!(unpacked.preinst);
         assert_eq!(
@@ -262,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn links_to_directories_and_directories_stay() {
+    fn preserves_existing_directories_and_directory_symlinks() {
         let dir = temp("stay");
         let root_dir = dir.join("root");
         fs::create_dir_all(root_dir.join("run/lock")).unwrap();
@@ -282,8 +297,8 @@ mod tests {
                 ("./var/stale/y", 0o644, Some("y")),
             ],
         );
-        let root = Root::open(&root_dir).unwrap();
-        Unpacker::new(&root, false).unpack(&deb).unwrap();
+        let root = ConfinedRoot::open(&root_dir).unwrap();
+        DebPackageUnpacker::new(&root, false).unpack(&deb).unwrap();
         assert!(root_dir.join("var/run").is_symlink() && root_dir.join("run/x").is_file());
         let lock = fs::symlink_metadata(root_dir.join("run/lock")).unwrap();
         assert!(lock.is_dir());
@@ -294,22 +309,18 @@ mod tests {
             &[("./control", control)],
             &[("./a\nb", 0o644, Some("x"))],
         );
-        let refused = Unpacker::new(&root, false).unpack(&deb).unwrap_err();
-        assert!(
-            refused.message.contains("contains a newline"),
-            "{}",
-            refused.message
-        );
+        let error = DebPackageUnpacker::new(&root, false).unpack(&deb).unwrap_err();
+        assert!(error.message.contains("contains a newline"), "{}", error.message);
         fs::remove_dir_all(&dir).unwrap();
     }
 
     #[test]
-    fn stays_inside() {
+    fn package_cannot_write_outside_root() {
         let dir = temp("inside");
-        let root = Root::open(dir.join("root")).unwrap();
+        let root = ConfinedRoot::open(dir.join("root")).unwrap();
         let control = &[("./control", "Package: a\nVersion: 1\nArchitecture: all\n")];
         let deb = build(&dir, "a.deb", control, &[("./../evil", 0o644, Some("x"))]);
-        assert!(Unpacker::new(&root, false)
+        assert!(DebPackageUnpacker::new(&root, false)
             .unpack(&deb)
             .unwrap_err()
             .message
@@ -323,7 +334,7 @@ mod tests {
                 ("./l/evil", 0o644, Some("x")),
             ],
         );
-        Unpacker::new(&root, false).unpack(&deb).unwrap();
+        DebPackageUnpacker::new(&root, false).unpack(&deb).unwrap();
         assert!(!dir.join("evil").exists() && dir.join("root/evil").exists());
         let deb = build(
             &dir,
@@ -331,7 +342,7 @@ mod tests {
             &[("./control", "Package: ../x\nArchitecture: all\n")],
             &[],
         );
-        assert!(Unpacker::new(&root, false).unpack(&deb).is_err());
+        assert!(DebPackageUnpacker::new(&root, false).unpack(&deb).is_err());
         fs::remove_dir_all(&dir).unwrap();
     }
 }

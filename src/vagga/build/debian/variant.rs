@@ -3,11 +3,11 @@
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::packages::{Package, Priority};
+use super::packages::{DebianPackagePriority, DebianPackageRef};
 
 /// The set of packages that a new Debian or Ubuntu system starts with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Variant {
+pub enum DebianBootstrapVariant {
     /// Packages marked `Essential: yes`.
     Essential,
     /// Essential packages and apt.
@@ -20,15 +20,15 @@ pub enum Variant {
     Standard,
 }
 
-impl Variant {
+impl DebianBootstrapVariant {
     /// Parses a variant name as written in `vagga.yaml`.
-    pub fn parse(name: &str) -> Option<Variant> {
+    pub fn parse(name: &str) -> Option<DebianBootstrapVariant> {
         Some(match name {
-            "essential" => Variant::Essential,
-            "apt" => Variant::Apt,
-            "minbase" => Variant::Minbase,
-            "buildd" => Variant::Buildd,
-            "standard" => Variant::Standard,
+            "essential" => DebianBootstrapVariant::Essential,
+            "apt" => DebianBootstrapVariant::Apt,
+            "minbase" => DebianBootstrapVariant::Minbase,
+            "buildd" => DebianBootstrapVariant::Buildd,
+            "standard" => DebianBootstrapVariant::Standard,
             _ => return None,
         })
     }
@@ -36,31 +36,35 @@ impl Variant {
     /// Returns the variant's name as written in `vagga.yaml`.
     pub fn name(self) -> &'static str {
         match self {
-            Variant::Essential => "essential",
-            Variant::Apt => "apt",
-            Variant::Minbase => "minbase",
-            Variant::Buildd => "buildd",
-            Variant::Standard => "standard",
+            DebianBootstrapVariant::Essential => "essential",
+            DebianBootstrapVariant::Apt => "apt",
+            DebianBootstrapVariant::Minbase => "minbase",
+            DebianBootstrapVariant::Buildd => "buildd",
+            DebianBootstrapVariant::Standard => "standard",
         }
     }
 
     /// Returns whether the variant includes `package` because of its priority or `Essential` flag, regardless
     /// of dependencies.
-    pub fn wants(self, package: Package<'_>) -> bool {
+    pub fn includes(self, package: DebianPackageRef<'_>) -> bool {
         let lowest = match self {
-            Variant::Essential | Variant::Apt => return package.essential(),
-            Variant::Minbase | Variant::Buildd => Priority::Required,
-            Variant::Standard => Priority::Standard,
+            DebianBootstrapVariant::Essential | DebianBootstrapVariant::Apt => return package.essential(),
+            DebianBootstrapVariant::Minbase | DebianBootstrapVariant::Buildd => {
+                DebianPackagePriority::Required
+            }
+            DebianBootstrapVariant::Standard => DebianPackagePriority::Standard,
         };
         package.essential() || package.priority() <= lowest
     }
 
     /// Returns the names of the packages that the variant adds regardless of their priority.
-    pub fn extra(self) -> &'static [&'static str] {
+    pub fn extra_packages(self) -> &'static [&'static str] {
         match self {
-            Variant::Essential => &[],
-            Variant::Apt | Variant::Minbase | Variant::Standard => &["apt"],
-            Variant::Buildd => &["apt", "build-essential"],
+            DebianBootstrapVariant::Essential => &[],
+            DebianBootstrapVariant::Apt
+            | DebianBootstrapVariant::Minbase
+            | DebianBootstrapVariant::Standard => &["apt"],
+            DebianBootstrapVariant::Buildd => &["apt", "build-essential"],
         }
     }
 }

@@ -40,8 +40,8 @@ fn compare_part(mut a: &[u8], mut b: &[u8]) -> Ordering {
     Ordering::Equal
 }
 
-fn split_run(bytes: &[u8], inside: impl Fn(u8) -> bool) -> (&[u8], &[u8]) {
-    let end = bytes.iter().position(|c| !inside(*c)).unwrap_or(bytes.len());
+fn split_run(bytes: &[u8], predicate: impl Fn(u8) -> bool) -> (&[u8], &[u8]) {
+    let end = bytes.iter().position(|c| !predicate(*c)).unwrap_or(bytes.len());
     bytes.split_at(end)
 }
 
@@ -74,7 +74,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn known_orders() {
+    fn orders_known_version_pairs() {
         for (a, b) in [
             ("1.0~rc1", "1.0"),
             ("1.0", "1.0-1"),
@@ -119,7 +119,7 @@ mod tests {
         }
 
         #[test]
-        fn takes_anything(a in ".*", b in ".*") {
+        fn is_antisymmetric_for_arbitrary_strings(a in ".*", b in ".*") {
             prop_assert_eq!(compare(&a, &b), compare(&b, &a).reverse());
         }
     }

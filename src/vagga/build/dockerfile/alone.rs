@@ -4,22 +4,22 @@
 use std::path::Path;
 
 use crate::sys::mount;
-use crate::vagga::build::builder::Builder;
+use crate::vagga::build::builder::ImageBuilder;
 use crate::vagga::build::finish::ensure_dir;
 use crate::vagga::build::mounts;
-use crate::vagga::failure::{Failure, IoContext};
+use crate::vagga::failure::{IoContext, VaggaError};
 
 /// Runs `work` while `/work` and `/run` are unmounted.
-pub fn alone<T>(
-    b: &mut Builder,
-    work: impl FnOnce(&mut Builder) -> Result<T, Failure>,
-) -> Result<T, Failure> {
-    for at in ["/run", "/work"] {
-        mount::umount(&b.root, at).at("unmount", at)?;
+pub fn without_project_mounts<T>(
+    b: &mut ImageBuilder,
+    work: impl FnOnce(&mut ImageBuilder) -> Result<T, VaggaError>,
+) -> Result<T, VaggaError> {
+    for mount_point in ["/run", "/work"] {
+        mount::umount(&b.root, mount_point).with_path("unmount", mount_point)?;
     }
     let result = work(b);
-    for at in ["/run", "/work"] {
-        ensure_dir(&b.root, Path::new(at))?;
+    for mount_point in ["/run", "/work"] {
+        ensure_dir(&b.root, Path::new(mount_point))?;
     }
     match &b.stack {
         Some(stack) => mounts::attach_staged(&b.root, &stack.stage()?)?,

@@ -3,51 +3,51 @@
 use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
 
-use crate::sys::fs::Kind;
-use crate::sys::path::{leads_out, Root};
-use crate::vagga::selection::{whole_path, IgnoreFile, Selection};
+use crate::sys::fs::FileKind;
+use crate::sys::path::{is_escape_error, ConfinedRoot};
+use crate::vagga::selection::{compile_path_glob, DockerignoreFile, FileSelection};
 
 /// Maximum size of a Dockerfile or `.dockerignore` file.
-const MAX: u64 = 1 << 20;
+const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// Maximum number of symlinks to follow, which matches the kernel's limit.
 const MAX_LINKS: u32 = 40;
 
 /// A Dockerfile build context: a project directory and its ignore rules.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Context {
+pub struct DockerBuildContext {
     /// The context directory, relative to the project.
     pub dir: PathBuf,
     /// The rules from the context's `.dockerignore`.
-    pub ignored: IgnoreFile,
+    pub ignored: DockerignoreFile,
 }
 
 /// A file or directory that a `COPY` source pattern matched.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Source {
+pub struct ResolvedCopySource {
     /// The path relative to the build context.
     pub name: PathBuf,
     /// The path relative to the project, with symlinks resolved.
-    pub place: PathBuf,
+    pub resolved_path: PathBuf,
 }
 
 /// Reads a small text file from the project. Error messages do not include the path.
-pub fn read(project: &Root, path: &Path) -> io::Result<String> {
+pub fn read(project: &ConfinedRoot, path: &Path) -> io::Result<String> {
     let mut text = String::new();
     let file = project.read_inside(path)?;
-    if file.take(MAX + 1).read_to_string(&mut text)? as u64 > MAX {
+    if file.take(MAX_FILE_BYTES + 1).read_to_string(&mut text)? as u64 > MAX_FILE_BYTES {
         return Err(io::Error::other(format!(
-            "the file is larger than {MAX} bytes, which is the limit for a Dockerfile or .dockerignore"
+            "the file is larger than {MAX_FILE_BYTES} bytes, which is the limit for a Dockerfile or .dockerignore"
         )));
     }
     Ok(text)
 }
 
-impl Context {
+impl DockerBuildContext {
     /// Opens the build context `dir`. A `NAME.dockerignore` file next to the Dockerfile takes precedence over
     /// `.dockerignore`.
-    pub fn open(project: &Root, dir: &Path, dockerfile: &Path) -> Result<Context, String> {
-        let unreadable = |path: &Path, e: &io::Error| match leads_out(e) {
+    pub fn open(project: &ConfinedRoot, dir: &Path, dockerfile: &Path) -> Result<DockerBuildContext, String> {
+        let unreadable = |path: &Path, e: &io::Error| match is_escape_error(e) {
             true => format!(
                 "{path:?} points outside the project; copy the files that the build needs into the \
                  build context"
@@ -58,140 +58,155 @@ impl Context {
             .components()
             .filter(|c| !matches!(c, Component::CurDir))
             .collect();
-        let shown = if dir.as_os_str().is_empty() {
+        let display_path = if dir.as_os_str().is_empty() {
             Path::new(".")
         } else {
             &dir
         };
-        let place = project.path_inside(shown).map_err(|e| unreadable(shown, &e))?;
-        if !place.is_dir() {
+        let resolved = project
+            .canonicalize_inside(display_path)
+            .map_err(|e| unreadable(display_path, &e))?;
+        if !resolved.is_dir() {
             return Err(format!(
-                "the build context {shown:?} is not a directory; set `context` of !Dockerfile to a \
+                "the build context {display_path:?} is not a directory; set `context` of !Dockerfile to a \
                  directory in the project"
             ));
         }
-        let mut own = dockerfile.as_os_str().to_owned();
-        own.push(".dockerignore");
-        let mut ignored = IgnoreFile::default();
-        for path in [PathBuf::from(own), dir.join(".dockerignore")] {
+        let mut specific_ignore_file = dockerfile.as_os_str().to_owned();
+        specific_ignore_file.push(".dockerignore");
+        let mut ignored = DockerignoreFile::default();
+        for path in [PathBuf::from(specific_ignore_file), dir.join(".dockerignore")] {
             match read(project, &path) {
                 Ok(text) => {
-                    ignored = IgnoreFile::new(&text);
+                    ignored = DockerignoreFile::new(&text);
                     break;
                 }
                 Err(e) if e.kind() == io::ErrorKind::NotFound => {}
                 Err(e) => return Err(unreadable(&path, &e)),
             }
         }
-        Ok(Context { dir, ignored })
+        Ok(DockerBuildContext { dir, ignored })
     }
 
     /// Returns the filter for the files under `source`, which combines `.dockerignore` with the `exclude`
     /// patterns.
-    pub fn selection(&self, source: &Source, exclude: &[String]) -> Result<Selection, String> {
-        let below = source.name.to_string_lossy();
+    pub fn selection(
+        &self,
+        source: &ResolvedCopySource,
+        exclude: &[String],
+    ) -> Result<FileSelection, String> {
+        let prefix = source.name.to_string_lossy();
         // An instruction's exclude patterns are relative to its source.
-        let extra: Vec<String> = exclude.iter().map(|line| format!("{below}/{line}")).collect();
-        Selection::unless_ignored(&self.ignored, &extra, &below)
+        let extra: Vec<String> = exclude.iter().map(|line| format!("{prefix}/{line}")).collect();
+        FileSelection::unless_ignored(&self.ignored, &extra, &prefix)
     }
 
     /// Returns the context paths that match `source_pattern`, which may contain wildcards. Fails if nothing
     /// matches or a match is outside the project.
-    pub fn find(&self, project: &Root, word: &str) -> Result<Vec<Source>, String> {
+    pub fn find(
+        &self,
+        project: &ConfinedRoot,
+        source_pattern: &str,
+    ) -> Result<Vec<ResolvedCopySource>, String> {
         let mut names = vec![PathBuf::new()];
-        for component in Path::new(word).components() {
+        for component in Path::new(source_pattern).components() {
             match component {
                 Component::Normal(part) => {
                     let part = part.to_string_lossy();
-                    names = self.next(project, names, &part, word)?;
+                    names = self.expand_component(project, names, &part, source_pattern)?;
                 }
                 Component::ParentDir => {
                     return Err(format!(
-                        "{word:?} points outside the build context; copy the files that the build needs \
+                        "{source_pattern:?} points outside the build context; copy the files that the build needs \
                      into the build context"
                     ))
                 }
                 _ => {}
             }
         }
-        let has_wildcards = has_wildcards(word);
+        let has_wildcards = has_wildcards(source_pattern);
         let mut found = Vec::new();
         for name in names {
-            let source = match self.place(project, &name) {
-                Ok(place) => Source { name, place },
-                Err(e) if leads_out(&e) => {
+            let source = match self.resolve_path(project, &name) {
+                Ok(resolved) => ResolvedCopySource { name, resolved_path: resolved },
+                Err(e) if is_escape_error(&e) => {
                     return Err(format!(
-                        "{word:?} points outside the project; copy the files that the build needs into \
+                        "{source_pattern:?} points outside the project; copy the files that the build needs into \
                      the build context"
                     ))
                 }
                 Err(_) => continue,
             };
-            if self.selection(&source, &[])?.takes_source() || source.name.as_os_str().is_empty() {
+            if self.selection(&source, &[])?.selects_source() || source.name.as_os_str().is_empty() {
                 found.push(source);
             }
         }
         match found.is_empty() {
             false => Ok(found),
             true if has_wildcards => Err(format!(
-                "no files in the build context {:?} match {word:?}",
-                self.shown()
+                "no files in the build context {:?} match {source_pattern:?}",
+                self.display_dir()
             )),
             true => Err(format!(
-                "{word:?} is not in the build context {:?}, or is excluded by .dockerignore",
-                self.shown()
+                "{source_pattern:?} is not in the build context {:?}, or is excluded by .dockerignore",
+                self.display_dir()
             )),
         }
     }
 
-    fn shown(&self) -> &Path {
+    fn display_dir(&self) -> &Path {
         match self.dir.as_os_str().is_empty() {
             true => Path::new("."),
             false => &self.dir,
         }
     }
 
-    fn place(&self, project: &Root, name: &Path) -> io::Result<PathBuf> {
+    fn resolve_path(&self, project: &ConfinedRoot, name: &Path) -> io::Result<PathBuf> {
         let path = self.dir.join(name);
         let path = if path.as_os_str().is_empty() {
             Path::new(".")
         } else {
             &path
         };
-        let place = project.path_inside(path)?;
-        let top = project.path_inside(".")?;
-        Ok(place.strip_prefix(top).map(Path::to_path_buf).unwrap_or_default())
+        let resolved = project.canonicalize_inside(path)?;
+        let project_dir = project.canonicalize_inside(".")?;
+        Ok(resolved
+            .strip_prefix(project_dir)
+            .map(Path::to_path_buf)
+            .unwrap_or_default())
     }
 
     /// Extends each of `names` by the path component `part`, expanding wildcards.
-    fn next(
+    fn expand_component(
         &self,
-        project: &Root,
+        project: &ConfinedRoot,
         names: Vec<PathBuf>,
         part: &str,
-        word: &str,
+        source_pattern: &str,
     ) -> Result<Vec<PathBuf>, String> {
         if !has_wildcards(part) {
             return Ok(names.into_iter().map(|name| name.join(part)).collect());
         }
         if part.contains("**") {
             return Err(format!(
-                "{word:?}: `**` is not supported in a source path; copy the whole directory, or use `*` \
+                "{source_pattern:?}: `**` is not supported in a source path; copy the whole directory, or use `*` \
                  for each level"
             ));
         }
-        let pattern = whole_path(&part.replace('{', "\\{").replace('}', "\\}"))?;
+        let pattern = compile_path_glob(&part.replace('{', "\\{").replace('}', "\\}"))?;
         let mut found = Vec::new();
         for name in names {
-            let Ok(place) = self.place(project, &name) else {
+            let Ok(resolved) = self.resolve_path(project, &name) else {
                 continue;
             };
-            let entries = project.read_dir(Path::new("/").join(place)).unwrap_or_default();
-            let fitting = entries
+            let entries = project
+                .read_dir(Path::new("/").join(resolved))
+                .unwrap_or_default();
+            let matching = entries
                 .iter()
                 .filter_map(|e| e.name.to_str())
                 .filter(|n| pattern.is_match(n));
-            found.extend(fitting.map(|entry| name.join(entry)));
+            found.extend(matching.map(|entry| name.join(entry)));
         }
         found.sort();
         Ok(found)
@@ -199,9 +214,9 @@ impl Context {
 }
 
 /// Returns the paths in `image` that match `source_pattern`, which is relative to the image's root.
-pub fn in_image(image: &Root, word: &str) -> Result<Vec<Source>, String> {
+pub fn find_in_image(image: &ConfinedRoot, source_pattern: &str) -> Result<Vec<ResolvedCopySource>, String> {
     let mut names = vec![PathBuf::from("/")];
-    for component in Path::new(word).components() {
+    for component in Path::new(source_pattern).components() {
         let Component::Normal(part) = component else {
             continue;
         };
@@ -210,25 +225,25 @@ pub fn in_image(image: &Root, word: &str) -> Result<Vec<Source>, String> {
             names.iter_mut().for_each(|name| name.push(part));
             continue;
         }
-        let pattern = whole_path(&text.replace('{', "\\{").replace('}', "\\}"))?;
+        let pattern = compile_path_glob(&text.replace('{', "\\{").replace('}', "\\}"))?;
         let entries = names.iter().flat_map(|name| {
             let entries = image.read_dir(name).unwrap_or_default();
             entries.into_iter().map(move |entry| name.join(entry.name))
         });
-        let fits = |path: &PathBuf| {
+        let is_match = |path: &PathBuf| {
             let name = path.file_name().and_then(|name| name.to_str());
             name.is_some_and(|name| pattern.is_match(name))
         };
-        names = entries.filter(fits).collect();
+        names = entries.filter(is_match).collect();
         names.sort();
     }
-    let found: Vec<Source> = names
+    let found: Vec<ResolvedCopySource> = names
         .into_iter()
-        .filter_map(|name| followed(image, name))
+        .filter_map(|name| follow_symlinks(image, name))
         .collect();
     match found.is_empty() {
         true => Err(format!(
-            "{word:?} not found in the source stage or image; check the path, which is relative to the root \
+            "{source_pattern:?} not found in the source stage or image; check the path, which is relative to the root \
              of the `--from` source"
         )),
         false => Ok(found),
@@ -236,12 +251,17 @@ pub fn in_image(image: &Root, word: &str) -> Result<Vec<Source>, String> {
 }
 
 /// Follows symlinks in the last component of `name` inside `image`.
-fn followed(image: &Root, name: PathBuf) -> Option<Source> {
-    let mut place = name.clone();
+fn follow_symlinks(image: &ConfinedRoot, name: PathBuf) -> Option<ResolvedCopySource> {
+    let mut resolved = name.clone();
     for _ in 0..MAX_LINKS {
-        match image.lstat(&place).ok()?.kind() {
-            Kind::Symlink => place = place.parent()?.join(image.read_link(&place).ok()?),
-            _ => return Some(Source { name, place }),
+        match image.lstat(&resolved).ok()?.kind() {
+            FileKind::Symlink => resolved = resolved.parent()?.join(image.read_link(&resolved).ok()?),
+            _ => {
+                return Some(ResolvedCopySource {
+                    name,
+                    resolved_path: resolved,
+                })
+            }
         }
     }
     None

@@ -3,14 +3,14 @@
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::text::{begins_document, Document, Fault, Line};
+use super::text::{parse_heredoc_marker, DockerfileHeredoc, DockerfileLogicalLine, DockerfileSyntaxError};
 use super::words;
-use crate::vagga::expansion::Budget;
+use crate::vagga::expansion::ExpansionBudget;
 
 /// A parsed Dockerfile instruction. Instructions that affect neither files nor commands, such as `EXPOSE` and
-/// `LABEL`, are not represented.
+/// `LABEL_PATTERN`, are not represented.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Op {
+pub enum DockerfileOperation {
     /// A `FROM` instruction.
     From {
         /// The base image, or the name of an earlier stage.
@@ -28,14 +28,15 @@ pub enum Op {
         default: Option<String>,
         /// The value supplied by the build step, or inherited from an `ARG` of the same name before the first
         /// `FROM`.
-        given: Option<String>,
+        #[serde(rename = "given")]
+        supplied: Option<String>,
     },
     /// An `ENV` instruction, with its name and value pairs.
     Env(Vec<(String, String)>),
     /// A `RUN` instruction.
-    Run(Run),
+    Run(DockerfileRunInstruction),
     /// A `COPY` or `ADD` instruction.
-    Copy(Copy),
+    Copy(DockerfileCopyInstruction),
     /// A `WORKDIR` instruction.
     WorkDir(String),
     /// A `USER` instruction.
@@ -45,11 +46,11 @@ pub enum Op {
     /// A `SHELL` instruction.
     Shell(Vec<String>),
     /// An `ENTRYPOINT` instruction.
-    Entrypoint(Program),
+    Entrypoint(DockerfileCommandForm),
     /// A `CMD` instruction.
-    Cmd(Program),
+    Cmd(DockerfileCommandForm),
     /// An `ONBUILD` trigger, which runs in stages that are based on this stage.
-    OnBuild(Box<Op>),
+    OnBuild(Box<DockerfileOperation>),
     /// A no-op that only declares a dependency on the named container. It precedes a `RUN` that mounts files
     /// from several containers.
     Need(String),
@@ -59,7 +60,7 @@ pub enum Op {
 
 /// The command of a `RUN`, `CMD` or `ENTRYPOINT` instruction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Program {
+pub enum DockerfileCommandForm {
     /// The shell form, which is a script passed to the shell.
     Text(String),
     /// The exec form, which is a program and its arguments.
@@ -68,29 +69,29 @@ pub enum Program {
 
 /// A parsed Dockerfile `RUN` instruction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Run {
+pub struct DockerfileRunInstruction {
     /// The command to run.
-    pub program: Program,
+    pub program: DockerfileCommandForm,
     /// The `--mount` flags, in the order written.
-    pub mounts: Vec<Mount>,
+    pub mounts: Vec<DockerfileRunMount>,
     /// Whether `--network=none` was specified.
     pub isolated: bool,
 }
 
 /// A `--mount` flag of a Dockerfile `RUN` instruction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Mount {
+pub struct DockerfileRunMount {
     /// The type and source of the mount.
-    pub kind: MountKind,
+    pub kind: DockerfileMountKind,
     /// The mount point, with variables unexpanded.
     pub target: String,
 }
 
-impl Mount {
+impl DockerfileRunMount {
     /// Returns the name of the container that a bind mount takes its files from, if any.
     pub fn container(&self) -> Option<&str> {
         match &self.kind {
-            MountKind::Bind { from, .. } => from.as_deref(),
+            DockerfileMountKind::Bind { from, .. } => from.as_deref(),
             _ => None,
         }
     }
@@ -98,9 +99,9 @@ impl Mount {
 
 /// The type of a `RUN --mount` flag, with its options.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum MountKind {
+pub enum DockerfileMountKind {
     /// A directory that persists between builds.
-    Cache(Cache),
+    Cache(DockerfileCacheMount),
     /// A bind mount of files from the build context, a stage or an image.
     Bind {
         /// The source stage or image, or `None` for the build context.
@@ -114,7 +115,7 @@ pub enum MountKind {
 
 /// The options of `RUN --mount=type=cache`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Cache {
+pub struct DockerfileCacheMount {
     /// Name of the cache. Defaults to the mount point.
     pub id: String,
     /// UID of the cache directory's owner.
@@ -125,11 +126,11 @@ pub struct Cache {
 
 /// A parsed Dockerfile `COPY` or `ADD` instruction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Copy {
+pub struct DockerfileCopyInstruction {
     /// Source paths, patterns or URLs.
     pub sources: Vec<String>,
     /// Source files that are given inline as here-documents.
-    pub documents: Vec<Inline>,
+    pub documents: Vec<DockerfileInlineFile>,
     /// The destination path.
     pub target: String,
     /// The source stage or image, or `None` for the build context.
@@ -143,14 +144,15 @@ pub struct Copy {
     /// Whether `--parents` was specified.
     pub parents: bool,
     /// Whether this is an `ADD` instruction, which also unpacks archives and downloads URLs.
-    pub adds: bool,
+    #[serde(rename = "adds")]
+    pub is_add: bool,
     /// The SHA-256 digest from `--checksum`, for a URL source.
     pub sha256: Option<String>,
 }
 
 /// A file whose content is given as a here-document in a `COPY` or `ADD` instruction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Inline {
+pub struct DockerfileInlineFile {
     /// The file name to use if the destination is a directory.
     pub name: String,
     pub content: String,
@@ -159,62 +161,70 @@ pub struct Inline {
 }
 
 /// Instructions that are ignored because they affect neither files nor commands.
-const SILENT: [&str; 5] = ["EXPOSE", "LABEL", "MAINTAINER", "HEALTHCHECK", "STOPSIGNAL"];
+const IGNORED_INSTRUCTIONS: [&str; 5] = ["EXPOSE", "LABEL", "MAINTAINER", "HEALTHCHECK", "STOPSIGNAL"];
 
 /// Parses one instruction. Returns `None` for an instruction that vagga ignores.
-pub fn parse(line: &Line, escape: char) -> Result<Option<Op>, Fault> {
-    let fail = |text: String| Fault::new(line.number, format!("{}: {text}", line.keyword));
+pub fn parse(
+    line: &DockerfileLogicalLine,
+    escape: char,
+) -> Result<Option<DockerfileOperation>, DockerfileSyntaxError> {
+    let fail = |text: String| DockerfileSyntaxError::new(line.number, format!("{}: {text}", line.keyword));
     let rest = line.rest.trim();
     if rest.is_empty() && !matches!(line.keyword.as_str(), "CMD" | "ENTRYPOINT") {
         return Err(fail("an argument is required".into()));
     }
     let op = match line.keyword.as_str() {
-        "FROM" => from(rest),
-        "ARG" => arg(rest, escape),
-        "ENV" => variables(rest).map(Op::Env),
-        "RUN" => run(rest, &line.documents).map(Op::Run),
-        "COPY" | "ADD" => copy(rest, &line.documents, line.keyword == "ADD").map(Op::Copy),
-        "WORKDIR" => Ok(Op::WorkDir(rest.into())),
-        "USER" => Ok(Op::User(rest.into())),
-        "VOLUME" => Ok(Op::Volume(match program(rest) {
-            Program::Words(paths) => paths,
-            Program::Text(text) => words::split(&text),
+        "FROM" => parse_from(rest),
+        "ARG" => parse_arg(rest, escape),
+        "ENV" => parse_env(rest).map(DockerfileOperation::Env),
+        "RUN" => parse_run(rest, &line.documents).map(DockerfileOperation::Run),
+        "COPY" | "ADD" => {
+            parse_copy(rest, &line.documents, line.keyword == "ADD").map(DockerfileOperation::Copy)
+        }
+        "WORKDIR" => Ok(DockerfileOperation::WorkDir(rest.into())),
+        "USER" => Ok(DockerfileOperation::User(rest.into())),
+        "VOLUME" => Ok(DockerfileOperation::Volume(match parse_command(rest) {
+            DockerfileCommandForm::Words(paths) => paths,
+            DockerfileCommandForm::Text(text) => words::split(&text),
         })),
-        "SHELL" => match program(rest) {
-            Program::Words(words) if !words.is_empty() => Ok(Op::Shell(words)),
+        "SHELL" => match parse_command(rest) {
+            DockerfileCommandForm::Words(words) if !words.is_empty() => Ok(DockerfileOperation::Shell(words)),
             _ => Err("expected a JSON array, such as [\"/bin/bash\", \"-c\"]".into()),
         },
-        "ENTRYPOINT" => Ok(Op::Entrypoint(program(rest))),
-        "CMD" => Ok(Op::Cmd(program(rest))),
-        "ONBUILD" => return on_build(line, escape),
-        known if SILENT.contains(&known) => return Ok(None),
+        "ENTRYPOINT" => Ok(DockerfileOperation::Entrypoint(parse_command(rest))),
+        "CMD" => Ok(DockerfileOperation::Cmd(parse_command(rest))),
+        "ONBUILD" => return parse_on_build(line, escape),
+        keyword if IGNORED_INSTRUCTIONS.contains(&keyword) => return Ok(None),
         _ => {
             let text = format!("unknown Dockerfile instruction {}", line.keyword);
-            return Err(Fault::new(line.number, text));
+            return Err(DockerfileSyntaxError::new(line.number, text));
         }
     };
     op.map(Some).map_err(fail)
 }
 
-fn on_build(line: &Line, escape: char) -> Result<Option<Op>, Fault> {
+fn parse_on_build(
+    line: &DockerfileLogicalLine,
+    escape: char,
+) -> Result<Option<DockerfileOperation>, DockerfileSyntaxError> {
     let (keyword, rest) = line
         .rest
         .split_once(char::is_whitespace)
         .unwrap_or((&line.rest, ""));
-    let inner = Line {
+    let inner = DockerfileLogicalLine {
         keyword: keyword.to_ascii_uppercase(),
         rest: rest.trim_start().into(),
         ..line.clone()
     };
     if matches!(inner.keyword.as_str(), "ONBUILD" | "FROM" | "MAINTAINER") {
         let text = format!("ONBUILD: {} is not allowed after ONBUILD", inner.keyword);
-        return Err(Fault::new(line.number, text));
+        return Err(DockerfileSyntaxError::new(line.number, text));
     }
-    Ok(parse(&inner, escape)?.map(|op| Op::OnBuild(Box::new(op))))
+    Ok(parse(&inner, escape)?.map(|op| DockerfileOperation::OnBuild(Box::new(op))))
 }
 
-fn from(rest: &str) -> Result<Op, String> {
-    let (flags, rest) = flags(rest);
+fn parse_from(rest: &str) -> Result<DockerfileOperation, String> {
+    let (flags, rest) = split_flags(rest);
     let mut platform = None;
     for (name, value) in flags {
         match name.as_str() {
@@ -238,14 +248,14 @@ fn from(rest: &str) -> Result<Op, String> {
             "invalid stage name {name:?}; use letters, digits, `-`, `_` and `.`"
         ));
     }
-    Ok(Op::From {
+    Ok(DockerfileOperation::From {
         image: image.into(),
         platform,
         name,
     })
 }
 
-fn arg(rest: &str, escape: char) -> Result<Op, String> {
+fn parse_arg(rest: &str, escape: char) -> Result<DockerfileOperation, String> {
     let words = words::split(rest);
     let [word] = &words[..] else {
         return Err("only one variable per ARG is supported; write a separate ARG for each".into());
@@ -254,15 +264,15 @@ fn arg(rest: &str, escape: char) -> Result<Op, String> {
         Some((name, default)) => (name, Some(default.to_string())),
         None => (word.as_str(), None),
     };
-    Ok(Op::Arg {
-        name: words::expand(name, escape, &Budget::default(), &mut |_| None)?,
+    Ok(DockerfileOperation::Arg {
+        name: words::expand(name, escape, &ExpansionBudget::default(), &mut |_| None)?,
         default,
-        given: None,
+        supplied: None,
     })
 }
 
 /// Parses the arguments of `ENV`, either as `A=1 B="2 3"` or in the legacy form `A 1 2`.
-fn variables(rest: &str) -> Result<Vec<(String, String)>, String> {
+fn parse_env(rest: &str) -> Result<Vec<(String, String)>, String> {
     let words = words::split(rest);
     if words.first().is_some_and(|word| !word.contains('=')) {
         let (name, value) = rest
@@ -278,21 +288,21 @@ fn variables(rest: &str) -> Result<Vec<(String, String)>, String> {
 }
 
 /// Parses a command in exec form (a JSON array), falling back to shell form.
-fn program(rest: &str) -> Program {
+fn parse_command(rest: &str) -> DockerfileCommandForm {
     match serde_json::from_str(rest) {
-        Ok(words) if rest.starts_with('[') => Program::Words(words),
-        _ => Program::Text(rest.into()),
+        Ok(words) if rest.starts_with('[') => DockerfileCommandForm::Words(words),
+        _ => DockerfileCommandForm::Text(rest.into()),
     }
 }
 
 /// Splits the leading `--name=value` flags from an instruction's arguments. Returns the flags without their
 /// dashes, and the remaining text.
-fn flags(rest: &str) -> (Vec<(String, String)>, &str) {
+fn split_flags(rest: &str) -> (Vec<(String, String)>, &str) {
     let mut all = Vec::new();
     let mut rest = rest.trim_start();
-    while let Some(behind) = rest.strip_prefix("--") {
-        let word = words::split(behind).into_iter().next().unwrap_or_default();
-        rest = behind.get(word.len()..).unwrap_or_default().trim_start();
+    while let Some(after_dashes) = rest.strip_prefix("--") {
+        let word = words::split(after_dashes).into_iter().next().unwrap_or_default();
+        rest = after_dashes.get(word.len()..).unwrap_or_default().trim_start();
         let word = word.replace(['"', '\''], "");
         let (name, value) = word.split_once('=').unwrap_or((&word, "true"));
         all.push((name.to_string(), value.to_string()));
@@ -300,16 +310,16 @@ fn flags(rest: &str) -> (Vec<(String, String)>, &str) {
     (all, rest)
 }
 
-fn run(rest: &str, documents: &[Document]) -> Result<Run, String> {
-    let (flags, rest) = flags(rest);
-    let mut run = Run {
-        program: script(rest, documents),
+fn parse_run(rest: &str, documents: &[DockerfileHeredoc]) -> Result<DockerfileRunInstruction, String> {
+    let (flags, rest) = split_flags(rest);
+    let mut run = DockerfileRunInstruction {
+        program: command_with_heredocs(rest, documents),
         mounts: Vec::new(),
         isolated: false,
     };
     for (name, value) in flags {
         match (name.as_str(), value.as_str()) {
-            ("mount", value) => run.mounts.extend(mount(value)?),
+            ("mount", value) => run.mounts.extend(parse_mount(value)?),
             ("network", "none") => run.isolated = true,
             ("network", "default" | "host") | ("security", "sandbox") => {}
             ("security", _) => {
@@ -331,24 +341,24 @@ fn run(rest: &str, documents: &[Document]) -> Result<Run, String> {
 
 /// Builds the command of a `RUN` instruction. A here-document without a command is the script itself.
 /// Otherwise here-documents are passed to the shell with the command.
-fn script(rest: &str, documents: &[Document]) -> Program {
-    let alone = || begins_document(rest).is_some() && words::split(rest).len() == 1;
+fn command_with_heredocs(rest: &str, documents: &[DockerfileHeredoc]) -> DockerfileCommandForm {
+    let is_heredoc_only = || parse_heredoc_marker(rest).is_some() && words::split(rest).len() == 1;
     match documents {
-        [] => program(rest),
-        [document] if alone() => Program::Text(document.content.clone()),
+        [] => parse_command(rest),
+        [document] if is_heredoc_only() => DockerfileCommandForm::Text(document.content.clone()),
         all => {
             let mut text = format!("{rest}\n");
             for document in all {
                 text.push_str(&format!("{}{}\n", document.content, document.name));
             }
-            Program::Text(text)
+            DockerfileCommandForm::Text(text)
         }
     }
 }
 
 /// Parses a `--mount` value such as `type=cache,target=/x`. Returns `None` for an optional secret or SSH
 /// mount, which Docker also omits if it is not provided.
-fn mount(text: &str) -> Result<Option<Mount>, String> {
+fn parse_mount(text: &str) -> Result<Option<DockerfileRunMount>, String> {
     let (mut kind, mut target, mut id, mut source, mut from) = ("bind", None, None, None, None);
     let mut required = false;
     let (mut uid, mut gid) = (0, 0);
@@ -384,13 +394,13 @@ fn mount(text: &str) -> Result<Option<Mount>, String> {
         "cache" if from.is_some() => {
             return Err("--mount: type=cache with from= is not supported; remove from=".into())
         }
-        "cache" => MountKind::Cache(Cache {
+        "cache" => DockerfileMountKind::Cache(DockerfileCacheMount {
             id: id.unwrap_or(&target).into(),
             uid,
             gid,
         }),
-        "tmpfs" => MountKind::Tmpfs,
-        "bind" => MountKind::Bind {
+        "tmpfs" => DockerfileMountKind::Tmpfs,
+        "bind" => DockerfileMountKind::Bind {
             from,
             source: source.unwrap_or("/").into(),
         },
@@ -400,34 +410,38 @@ fn mount(text: &str) -> Result<Option<Mount>, String> {
             ))
         }
     };
-    Ok(Some(Mount { kind, target }))
+    Ok(Some(DockerfileRunMount { kind, target }))
 }
 
-fn copy(rest: &str, documents: &[Document], adds: bool) -> Result<Copy, String> {
-    let (flags, rest) = flags(rest);
-    let mut words = match program(rest) {
-        Program::Words(words) => words,
-        Program::Text(text) => words::split(&text),
+fn parse_copy(
+    rest: &str,
+    documents: &[DockerfileHeredoc],
+    is_add: bool,
+) -> Result<DockerfileCopyInstruction, String> {
+    let (flags, rest) = split_flags(rest);
+    let mut words = match parse_command(rest) {
+        DockerfileCommandForm::Words(words) => words,
+        DockerfileCommandForm::Text(text) => words::split(&text),
     };
     let target = words.pop().filter(|_| !words.is_empty());
-    let mut copy = Copy {
+    let mut copy = DockerfileCopyInstruction {
         target: target.ok_or("expected one or more sources and a destination")?,
         sources: words
             .into_iter()
-            .filter(|w| begins_document(w).is_none())
+            .filter(|w| parse_heredoc_marker(w).is_none())
             .collect(),
-        documents: documents.iter().map(inline).collect(),
+        documents: documents.iter().map(to_inline_file).collect(),
         from: None,
         owner: None,
         mode: None,
         exclude: Vec::new(),
         parents: false,
-        adds,
+        is_add,
         sha256: None,
     };
     for (name, value) in flags {
         match name.as_str() {
-            "from" if !adds => copy.from = Some(value),
+            "from" if !is_add => copy.from = Some(value),
             "chown" => copy.owner = Some(value),
             "chmod" => {
                 let mode = u32::from_str_radix(&value, 8).ok().filter(|mode| *mode <= 0o7777);
@@ -438,7 +452,7 @@ fn copy(rest: &str, documents: &[Document], adds: bool) -> Result<Copy, String> 
             "parents" => copy.parents = value != "false",
             // `--link` only affects how layers are composed, which vagga decides itself.
             "link" => {}
-            "checksum" if adds => {
+            "checksum" if is_add => {
                 let digest = value.strip_prefix("sha256:");
                 copy.sha256 = Some(digest.ok_or("--checksum: expected sha256:DIGEST")?.into());
             }
@@ -452,8 +466,8 @@ fn copy(rest: &str, documents: &[Document], adds: bool) -> Result<Copy, String> 
     Ok(copy)
 }
 
-fn inline(document: &Document) -> Inline {
-    Inline {
+fn to_inline_file(document: &DockerfileHeredoc) -> DockerfileInlineFile {
+    DockerfileInlineFile {
         name: document.name.clone(),
         content: document.content.clone(),
         expands: document.expands,

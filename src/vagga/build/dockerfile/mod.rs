@@ -20,31 +20,31 @@ mod words;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use crate::sys::path::{leads_out, Root};
+use crate::sys::path::{is_escape_error, ConfinedRoot};
 use crate::vagga::build::step::containers::container::Container as Base;
 use crate::vagga::build::step::containers::dockerfile::{Dockerfile, Instruction};
 use crate::vagga::build::step::Step;
-use crate::vagga::config::{Config, Container};
-use crate::vagga::oci::Platform;
+use crate::vagga::config::{ContainerConfig, ProjectConfig};
+use crate::vagga::oci::OciPlatform;
 
-pub use alone::alone;
-pub use context::Context;
-pub use copy::{copy, enter, hash as hash_copy};
-use instruction::MountKind;
-pub use instruction::{Op, Program};
+pub use alone::without_project_mounts;
+pub use context::DockerBuildContext;
+pub use copy::{copy, hash as hash_copy, set_work_dir};
+use instruction::DockerfileMountKind;
+pub use instruction::{DockerfileCommandForm, DockerfileOperation};
 pub use run::{hash as hash_mounts, run};
-use stage::{Placed, Plan, Request};
+use stage::{DockerfileBuildPlan, DockerfileBuildRequest, LocatedDockerInstruction};
 pub use words::{expand, expand_document};
 
 /// Separates the file name from the stage name in the name of a generated container.
-const OF_STAGE: char = '@';
+const STAGE_SEPARATOR: char = '@';
 
 /// Replaces the `!Dockerfile` step of every container with the Dockerfile's instructions.
 ///
 /// If expansion fails, the step is left in place and reports the error when its version is computed. This
 /// keeps the other containers usable.
-pub fn expand_all(config: &mut Config, project: &Path) {
-    let is_dockerfile = |container: &Container| {
+pub fn expand_all(config: &mut ProjectConfig, project: &Path) {
+    let is_dockerfile = |container: &ContainerConfig| {
         let mut steps = container.setup.iter();
         steps.any(|step| matches!(step, Step::Dockerfile(_)))
     };
@@ -58,7 +58,7 @@ pub fn expand_all(config: &mut Config, project: &Path) {
         let Some(container) = config.containers.get(&name) else {
             continue;
         };
-        let (like, first) = (container.clone(), container.setup.first());
+        let (template, first) = (container.clone(), container.setup.first());
         let Some(Step::Dockerfile(step)) = first else {
             continue;
         };
@@ -71,36 +71,36 @@ pub fn expand_all(config: &mut Config, project: &Path) {
                 format!("{file}-{n}")
             }
         });
-        let found = prefixes.find_map(|prefix| match read(step, &prefix, project) {
+        let expanded = prefixes.find_map(|prefix| match expand_dockerfile(step, &prefix, project) {
             Err(_) => Some(None),
-            Ok(found) => {
-                let mut others = found.others.iter();
-                let is_free = others.all(|(stage, setup)| match config.containers.get(stage) {
-                    Some(other) => *other == only(&like, setup.clone()),
+            Ok(expanded) => {
+                let mut others = expanded.dependencies.iter();
+                let names_available = others.all(|(stage, setup)| match config.containers.get(stage) {
+                    Some(other) => *other == stage_container(&template, setup.clone()),
                     None => true,
                 });
-                is_free.then_some(Some(found))
+                names_available.then_some(Some(expanded))
             }
         });
-        let Some(Some(found)) = found else {
+        let Some(Some(expanded)) = expanded else {
             continue;
         };
-        for (stage, setup) in found.others {
+        for (stage, setup) in expanded.dependencies {
             config
                 .containers
                 .entry(stage)
-                .or_insert_with(|| only(&like, setup));
+                .or_insert_with(|| stage_container(&template, setup));
         }
         if let Some(container) = config.containers.get_mut(&name) {
-            container.setup.splice(..1, found.steps);
+            container.setup.splice(..1, expanded.steps);
         }
     }
 }
 
 /// Creates a helper container that only provides files. It inherits the ID mappings of `template`, but none
 /// of its runtime configuration.
-fn only(like: &Container, setup: Vec<Step>) -> Container {
-    Container {
+fn stage_container(template: &ContainerConfig, setup: Vec<Step>) -> ContainerConfig {
+    ContainerConfig {
         setup,
         environ: BTreeMap::new(),
         environ_file: None,
@@ -110,97 +110,100 @@ fn only(like: &Container, setup: Vec<Step>) -> Container {
         image_cache_url: None,
         image_cache_sha256: None,
         image_cache_keyring: None,
-        ..like.clone()
+        ..template.clone()
     }
 }
 
 /// The build steps of a Dockerfile's target stage, and of the helper containers that it depends on.
-struct Found {
+struct ExpandedDockerfile {
     steps: Vec<Step>,
-    others: Vec<(String, Vec<Step>)>,
+    dependencies: Vec<(String, Vec<Step>)>,
 }
 
 /// Returns a one-line error message with the file position if the Dockerfile cannot be built.
-pub fn fault(step: &Dockerfile, project: &Path) -> Option<String> {
-    read(step, "", project).err()
+pub fn find_error(step: &Dockerfile, project: &Path) -> Option<String> {
+    expand_dockerfile(step, "", project).err()
 }
 
-fn read(step: &Dockerfile, prefix: &str, project: &Path) -> Result<Found, String> {
+fn expand_dockerfile(step: &Dockerfile, prefix: &str, project: &Path) -> Result<ExpandedDockerfile, String> {
     let path = &step.path;
-    let project = Root::open(project).map_err(|e| format!("cannot open {project:?}: {e}"))?;
-    let text = context::read(&project, path).map_err(|e| match leads_out(&e) {
+    let project = ConfinedRoot::open(project).map_err(|e| format!("cannot open {project:?}: {e}"))?;
+    let text = context::read(&project, path).map_err(|e| match is_escape_error(&e) {
         true => format!("{path:?} is a symlink that points outside the project; replace it with a copy"),
         false => format!("cannot read {path:?}: {e}"),
     })?;
-    let beside = || path.parent().map(Path::to_path_buf).unwrap_or_default();
-    let dir: PathBuf = step.context.clone().unwrap_or_else(beside);
-    let context = Context::open(&project, &dir, path)?;
-    let request = Request {
+    let dockerfile_dir = || path.parent().map(Path::to_path_buf).unwrap_or_default();
+    let dir: PathBuf = step.context.clone().unwrap_or_else(dockerfile_dir);
+    let context = DockerBuildContext::open(&project, &dir, path)?;
+    let request = DockerfileBuildRequest {
         target: step.target.as_deref(),
         args: &step.args,
-        platform: &Platform::host().to_string(),
+        platform: &OciPlatform::host().to_string(),
     };
-    let Plan {
+    let DockerfileBuildPlan {
         steps,
-        others,
+        dependencies: others,
         escape,
     } = stage::plan(&text, request)
-        .map_err(|fault| format!("{}:{}: {}", path.display(), fault.line, fault.text))?;
-    let named = |key: &str| format!("{prefix}{OF_STAGE}{key}");
-    let steps_of = |all: Vec<Placed>| {
-        let instruction = |placed: Placed| {
+        .map_err(|error| format!("{}:{}: {}", path.display(), error.line, error.message))?;
+    let container_name = |key: &str| format!("{prefix}{STAGE_SEPARATOR}{key}");
+    let to_steps = |all: Vec<LocatedDockerInstruction>| {
+        let instruction = |planned: LocatedDockerInstruction| {
             Step::Instruction(Instruction {
-                place: format!("{}:{}", path.display(), placed.line),
-                op: with_containers(placed.op, &named),
-                title: placed.title,
+                location: format!("{}:{}", path.display(), planned.line),
+                op: with_container_names(planned.op, &container_name),
+                title: planned.title,
                 context: context.clone(),
                 escape,
             })
         };
-        let step_of = |placed: Placed| match &placed.op {
-            Op::From { image, .. } if step.images.contains_key(image) => {
+        let to_step = |planned: LocatedDockerInstruction| match &planned.op {
+            DockerfileOperation::From { image, .. } if step.images.contains_key(image) => {
                 Step::Container(Base(step.images.get(image).cloned().unwrap_or_default()))
             }
-            _ => instruction(placed),
+            _ => instruction(planned),
         };
         all.into_iter()
-            .flat_map(|placed| needs(&placed).into_iter().chain([placed]))
-            .map(step_of)
+            .flat_map(|planned| extra_dependency_steps(&planned).into_iter().chain([planned]))
+            .map(to_step)
             .collect::<Vec<Step>>()
     };
-    Ok(Found {
-        steps: steps_of(steps),
-        others: others
+    Ok(ExpandedDockerfile {
+        steps: to_steps(steps),
+        dependencies: others
             .into_iter()
-            .map(|(key, steps)| (named(&key), steps_of(steps)))
+            .map(|(key, steps)| (container_name(&key), to_steps(steps)))
             .collect(),
     })
 }
 
 /// Returns a dependency step for each additional container that a `RUN` instruction mounts. A step can depend
 /// on only one container, and the `RUN` step itself covers the first mount.
-fn needs(placed: &Placed) -> Vec<Placed> {
-    let Op::Run(run) = &placed.op else {
+fn extra_dependency_steps(planned: &LocatedDockerInstruction) -> Vec<LocatedDockerInstruction> {
+    let DockerfileOperation::Run(run) = &planned.op else {
         return Vec::new();
     };
     let mut names: Vec<&str> = run.mounts.iter().filter_map(|mount| mount.container()).collect();
     names.dedup();
-    let need = |name: &&str| Placed {
-        op: Op::Need(name.to_string()),
-        ..placed.clone()
+    let need = |name: &&str| LocatedDockerInstruction {
+        op: DockerfileOperation::Need(name.to_string()),
+        ..planned.clone()
     };
     names.iter().skip(1).map(need).collect()
 }
 
 /// Replaces the stage keys in `op` with the names of the containers that build those stages.
-fn with_containers(mut op: Op, named: &dyn Fn(&str) -> String) -> Op {
+fn with_container_names(
+    mut op: DockerfileOperation,
+    container_name: &dyn Fn(&str) -> String,
+) -> DockerfileOperation {
     match &mut op {
-        Op::Need(key) => *key = named(key),
-        Op::Copy(copy) => copy.from = copy.from.take().map(|key| named(&key)),
-        Op::Run(run) => {
+        DockerfileOperation::Need(key) => *key = container_name(key),
+        DockerfileOperation::Copy(copy) => copy.from = copy.from.take().map(|key| container_name(&key)),
+        DockerfileOperation::Run(run) => {
             for mount in &mut run.mounts {
-                if let MountKind::Bind { from, .. } = &mut mount.kind {
-                    *from = from.take().map(|key| named(&key));
+                if let DockerfileMountKind::Bind { from, .. } = &mut mount.kind {
+                    *from = from.take().map(|key| container_name(&key));
                 }
             }
         }

@@ -6,32 +6,38 @@ use std::io;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
-use crate::sys::fs::{copy_selected, CopyOptions, Kind, Scratch, Stat, Verdict};
-use crate::sys::mount::{self, Flags};
-use crate::sys::path::Root;
-use crate::vagga::account::Account;
-use crate::vagga::build::builder::Builder;
+use crate::sys::fs::{
+    copy_selected, CopyFilterDecision, FileKind, FileStatus, LockedTempDir, TreeCopyOptions,
+};
+use crate::sys::mount::{self, MountFlags};
+use crate::sys::path::ConfinedRoot;
+use crate::vagga::account::ImageUserAccount;
+use crate::vagga::build::builder::ImageBuilder;
 use crate::vagga::build::command::GuestCommand;
 use crate::vagga::build::{keeping, mounts};
-use crate::vagga::failure::{Failure, IoContext};
-use crate::vagga::version::{Encoder, VersionError};
+use crate::vagga::failure::{IoContext, VaggaError};
+use crate::vagga::version::{VersionEncoder, VersionHashError};
 
-use super::context::{in_image, Context, Source};
-use super::copy::{absolute, hash_word};
-use super::instruction::{Mount, MountKind, Run};
+use super::context::{find_in_image, DockerBuildContext, ResolvedCopySource};
+use super::copy::{absolute_path, hash_source};
+use super::instruction::{DockerfileMountKind, DockerfileRunInstruction, DockerfileRunMount};
 
 /// Subdirectory of the cache that holds the `--mount=type=cache` directories.
-const CACHES: &str = "dockerfile";
+const MOUNT_CACHE_DIR: &str = "dockerfile";
 
 /// Adds the files of the instruction's bind mounts to the version hash.
-pub fn hash(e: &mut Encoder, run: &Run, context: &Context) -> Result<(), VersionError> {
+pub fn hash(
+    e: &mut VersionEncoder,
+    run: &DockerfileRunInstruction,
+    context: &DockerBuildContext,
+) -> Result<(), VersionHashError> {
     for mount in &run.mounts {
         match &mount.kind {
-            MountKind::Bind {
+            DockerfileMountKind::Bind {
                 from: Some(container),
                 ..
-            } => e.steps_of(container)?,
-            MountKind::Bind { from: None, source } => hash_word(e, source, context, &[])?,
+            } => e.container_steps(container)?,
+            DockerfileMountKind::Bind { from: None, source } => hash_source(e, source, context, &[])?,
             _ => {}
         }
     }
@@ -40,95 +46,98 @@ pub fn hash(e: &mut Encoder, run: &Run, context: &Context) -> Result<(), Version
 
 /// Runs `argv` with the image's current working directory and user. `build_args` are the `ARG` variables.
 pub fn run(
-    b: &mut Builder,
-    run: &Run,
+    b: &mut ImageBuilder,
+    run: &DockerfileRunInstruction,
     argv: Vec<String>,
-    context: &Context,
-    arguments: Vec<(String, String)>,
-    word: &dyn Fn(&Builder, &str) -> Result<String, Failure>,
-) -> Result<(), Failure> {
+    context: &DockerBuildContext,
+    build_args: Vec<(String, String)>,
+    expand_word: &dyn Fn(&ImageBuilder, &str) -> Result<String, VaggaError>,
+) -> Result<(), VaggaError> {
     let user = b.state.startup.user.clone();
-    let account = Account::find(&b.root, &user).map_err(Failure::new)?;
+    let account = ImageUserAccount::find(&b.root, &user).map_err(VaggaError::new)?;
     let mut command = GuestCommand {
-        work_dir: absolute(&b.state.startup.work_dir, "")?,
+        work_dir: absolute_path(&b.state.startup.work_dir, "")?,
         user_id: account.uid,
         group_id: account.gid,
         supplementary_gids: account.groups,
         isolate_network: run.isolated,
-        alone: true,
+        without_project: true,
         ..GuestCommand::new(argv)
     };
-    if b.ids.is_single() {
+    if b.ids.is_single_id() {
         command.external_user_id = (account.uid != 0).then_some(0);
         (command.group_id, command.supplementary_gids) = (0, Vec::new());
     }
-    command.environ.extend(arguments);
-    command.environ.extend(mounts::certificates_alone(&b.environ));
+    command.environ.extend(build_args);
+    command
+        .environ
+        .extend(mounts::certificate_environ_without_run(&b.environ));
     if !b.state.image_environ.contains_key("HOME") {
         let home = account.home.unwrap_or_else(|| "/".into());
         command.environ.insert("HOME".into(), home);
     }
-    let mut mounted = Mounted::default();
-    let done = run.mounts.iter().try_for_each(|mount| {
-        let target = word(b, &mount.target)?;
-        let target = absolute(&b.state.startup.work_dir, &target)?;
+    let mut mounted = ActiveRunMounts::default();
+    let mount_result = run.mounts.iter().try_for_each(|mount| {
+        let target = expand_word(b, &mount.target)?;
+        let target = absolute_path(&b.state.startup.work_dir, &target)?;
         mounted.add(b, mount, context, &target)
     });
-    let keeps = |mount: &Mount| matches!(mount.kind, MountKind::Cache(_));
-    let done = done.and_then(|()| match run.mounts.iter().any(keeps) {
-        true => keeping::with_new_copies(b, |b| b.run(&command)),
+    let is_cache = |mount: &DockerfileRunMount| matches!(mount.kind, DockerfileMountKind::Cache(_));
+    let run_result = mount_result.and_then(|()| match run.mounts.iter().any(is_cache) {
+        true => keeping::with_fresh_source_mtimes(b, |b| b.run(&command)),
         false => b.run(&command),
     });
-    done.and(mounted.remove(b))
+    run_result.and(mounted.remove(b))
 }
 
 /// The mounts of one `RUN` instruction, tracked so that they can be removed afterwards.
 #[derive(Default)]
-struct Mounted {
+struct ActiveRunMounts {
     targets: Vec<PathBuf>,
     /// Mount points that had to be created, with parents before their children.
-    made: Vec<PathBuf>,
+    created_mount_points: Vec<PathBuf>,
     /// Temporary copies of the bind-mounted parts of the build context.
-    copies: Vec<Scratch>,
+    copies: Vec<LockedTempDir>,
 }
 
-impl Mounted {
+impl ActiveRunMounts {
     fn add(
         &mut self,
-        b: &mut Builder,
-        mount: &Mount,
-        context: &Context,
+        b: &mut ImageBuilder,
+        mount: &DockerfileRunMount,
+        context: &DockerBuildContext,
         target: &Path,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), VaggaError> {
         match &mount.kind {
-            MountKind::Tmpfs => {
+            DockerfileMountKind::Tmpfs => {
                 self.make_dir(b, target)?;
                 mounts::hide(&b.root, target)?;
             }
-            MountKind::Cache(cache) => {
-                let dir = b.cache_dir(&Path::new(CACHES).join(file_name(&cache.id)))?;
-                let top = Root::open(&dir).at("open", &dir)?;
+            DockerfileMountKind::Cache(cache) => {
+                let dir = b.cache_dir(&Path::new(MOUNT_CACHE_DIR).join(cache_dir_name(&cache.id)))?;
+                let cache_root = ConfinedRoot::open(&dir).with_path("open", &dir)?;
                 // Set the owner every time, because commands may use the same cache as different users.
-                top.chown("/", cache.uid, cache.gid)
-                    .at("change the owner of", &dir)?;
+                cache_root
+                    .chown("/", cache.uid, cache.gid)
+                    .with_path("change the owner of", &dir)?;
                 self.make_dir(b, target)?;
                 mounts::bind(&b.root, &dir, target, false)?;
             }
-            MountKind::Bind {
+            DockerfileMountKind::Bind {
                 from: Some(container),
                 source,
             } => {
                 let image = b.image_root(container)?;
-                let root = Root::open(&image).at("open", &image)?;
-                for found in in_image(&root, source).map_err(Failure::new)? {
-                    self.bind(b, &root, &found.place, target, false)?;
+                let root = ConfinedRoot::open(&image).with_path("open", &image)?;
+                for found in find_in_image(&root, source).map_err(VaggaError::new)? {
+                    self.bind(b, &root, &found.resolved_path, target, false)?;
                 }
             }
-            MountKind::Bind { from: None, source } => {
-                let project = Root::open(&b.project.root).at("open", &b.project.root)?;
-                for found in context.find(&project, source).map_err(Failure::new)? {
-                    let copy = copied(b, &project, context, &found)?;
-                    let root = Root::open(copy.path()).at("open", copy.path())?;
+            DockerfileMountKind::Bind { from: None, source } => {
+                let project = ConfinedRoot::open(&b.project.root).with_path("open", &b.project.root)?;
+                for found in context.find(&project, source).map_err(VaggaError::new)? {
+                    let copy = copy_context_source(b, &project, context, &found)?;
+                    let root = ConfinedRoot::open(copy.path()).with_path("open", copy.path())?;
                     self.copies.push(copy);
                     self.bind(b, &root, Path::new("/it"), target, true)?;
                 }
@@ -141,51 +150,55 @@ impl Mounted {
     /// Bind-mounts the file or directory `source` from the tree `from` at `target`.
     fn bind(
         &mut self,
-        b: &Builder,
-        from: &Root,
+        b: &ImageBuilder,
+        from: &ConfinedRoot,
         source: &Path,
         target: &Path,
         write: bool,
-    ) -> Result<(), Failure> {
-        let is_dir = from.stat(source).at("read", source)?.kind() == Kind::Dir;
+    ) -> Result<(), VaggaError> {
+        let is_dir = from.stat(source).with_path("read", source)?.kind() == FileKind::Dir;
         let source = match is_dir {
-            true => File::from(from.open_dir(source).at("open", source)?),
-            false => from.open_read(source).at("open", source)?,
+            true => File::from(from.open_dir(source).with_path("open", source)?),
+            false => from.open_read(source).with_path("open", source)?,
         };
         match is_dir {
             true => self.make_dir(b, target)?,
             false => {
                 self.make_dir(b, target.parent().unwrap_or(Path::new("/")))?;
                 match b.root.create_new(target, 0o644) {
-                    Ok(_) => self.made.push(target.to_path_buf()),
+                    Ok(_) => self.created_mount_points.push(target.to_path_buf()),
                     Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
-                    Err(e) => return Err(Failure::io("create", target, &e)),
+                    Err(e) => return Err(VaggaError::io("create", target, &e)),
                 }
             }
         }
-        let flags = if write { Flags::empty() } else { Flags::READ_ONLY };
-        mount::bind(source.as_fd(), &b.root, target, true, flags).at("mount", target)
+        let flags = if write {
+            MountFlags::empty()
+        } else {
+            MountFlags::READ_ONLY
+        };
+        mount::bind(source.as_fd(), &b.root, target, true, flags).with_path("mount", target)
     }
 
-    fn make_dir(&mut self, b: &Builder, dir: &Path) -> Result<(), Failure> {
+    fn make_dir(&mut self, b: &ImageBuilder, dir: &Path) -> Result<(), VaggaError> {
         let missing: Vec<PathBuf> = dir
             .ancestors()
             .filter(|dir| b.root.stat(dir).is_err())
             .map(Path::to_path_buf)
             .collect();
-        self.made.extend(missing.into_iter().rev());
+        self.created_mount_points.extend(missing.into_iter().rev());
         crate::vagga::build::finish::ensure_dir(&b.root, dir)
     }
 
     /// Unmounts everything and removes the created mount points. Files that the command wrote next to a mount
     /// are preserved.
-    fn remove(mut self, b: &Builder) -> Result<(), Failure> {
+    fn remove(mut self, b: &ImageBuilder) -> Result<(), VaggaError> {
         for target in self.targets.drain(..).rev() {
-            mount::umount(&b.root, &target).at("unmount", &target)?;
+            mount::umount(&b.root, &target).with_path("unmount", &target)?;
         }
-        for path in self.made.iter().rev() {
+        for path in self.created_mount_points.iter().rev() {
             let _ = b.root.rmdir(path).or_else(|_| match b.root.lstat(path) {
-                Ok(stat) if stat.kind() == Kind::File && stat.size == 0 => b.root.unlink(path),
+                Ok(stat) if stat.kind() == FileKind::File && stat.size == 0 => b.root.unlink(path),
                 _ => Ok(()),
             });
         }
@@ -195,34 +208,39 @@ impl Mounted {
 
 /// Copies `source` from the build context into a temporary directory, under the name `it`. Mounting a copy
 /// keeps the command from modifying the project or seeing files that `.dockerignore` excludes.
-fn copied(b: &Builder, project: &Root, context: &Context, source: &Source) -> Result<Scratch, Failure> {
+fn copy_context_source(
+    b: &ImageBuilder,
+    project: &ConfinedRoot,
+    context: &DockerBuildContext,
+    source: &ResolvedCopySource,
+) -> Result<LockedTempDir, VaggaError> {
     let dir = &b.image_dir;
-    let scratch = Scratch::new(dir, "context").at("create a temporary directory in", dir)?;
-    let to = Root::open(scratch.path()).at("open", scratch.path())?;
-    let selection = context.selection(source, &[]).map_err(Failure::new)?;
-    let mut select = |path: &Path, stat: &Stat| {
-        let decision = selection.decide(&path.to_string_lossy(), stat.kind() == Kind::Dir);
-        Ok(Verdict {
+    let scratch = LockedTempDir::new(dir, "context").with_path("create a temporary directory in", dir)?;
+    let to = ConfinedRoot::open(scratch.path()).with_path("open", scratch.path())?;
+    let selection = context.selection(source, &[]).map_err(VaggaError::new)?;
+    let mut select = |path: &Path, stat: &FileStatus| {
+        let decision = selection.decide(&path.to_string_lossy(), stat.kind() == FileKind::Dir);
+        Ok(CopyFilterDecision {
             select: decision.select,
             descend: decision.descend,
         })
     };
-    let options = CopyOptions {
+    let options = TreeCopyOptions {
         uid: Some(0),
         gid: Some(0),
-        tolerate_owner: true,
-        without_xattrs: true,
-        ..CopyOptions::default()
+        ignore_chown_errors: true,
+        skip_xattrs: true,
+        ..TreeCopyOptions::default()
     };
-    copy_selected(project, &source.place, &to, "/it", &options, &mut select)
-        .map_err(|e| Failure::io("copy", &source.name, &e))?;
+    copy_selected(project, &source.resolved_path, &to, "/it", &options, &mut select)
+        .map_err(|e| VaggaError::io("copy", &source.name, &e))?;
     Ok(scratch)
 }
 
 /// Converts a cache ID to a safe directory name.
-fn file_name(id: &str) -> String {
-    let plain = id.trim_matches('/').replace(['/', '\0'], "_");
-    match plain.trim_start_matches('.') {
+fn cache_dir_name(id: &str) -> String {
+    let sanitized = id.trim_matches('/').replace(['/', '\0'], "_");
+    match sanitized.trim_start_matches('.') {
         "" => "cache".into(),
         name => name.into(),
     }

@@ -6,17 +6,17 @@
 
 use std::collections::BTreeMap;
 
-use super::instruction::{parse, MountKind, Op};
-use super::text::{self, Fault};
+use super::instruction::{parse, DockerfileMountKind, DockerfileOperation};
+use super::text::{self, DockerfileSyntaxError};
 use super::words;
-use crate::vagga::expansion::Budget;
+use crate::vagga::expansion::ExpansionBudget;
 
 /// Maximum number of stages in a file. Stages that copy from one another are planned recursively.
 const MAX_STAGES: usize = 256;
 
 /// Selects the target stage, build arguments and platform of a Dockerfile build.
 #[derive(Debug, Clone, Copy)]
-pub struct Request<'a> {
+pub struct DockerfileBuildRequest<'a> {
     /// The name or number of the stage to build. Defaults to the last stage.
     pub target: Option<&'a str>,
     /// Values for the `ARG` instructions.
@@ -27,11 +27,11 @@ pub struct Request<'a> {
 
 /// A parsed Dockerfile instruction with its line number and original text.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Placed {
+pub struct LocatedDockerInstruction {
     /// The 1-based line number in the Dockerfile.
     pub line: usize,
     /// The parsed instruction.
-    pub op: Op,
+    pub op: DockerfileOperation,
     /// The original text of the instruction, joined into one line.
     pub title: String,
 }
@@ -39,34 +39,37 @@ pub struct Placed {
 /// The instructions that build a Dockerfile target. They refer to other stages and images by their key in
 /// `dependencies`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Plan {
+pub struct DockerfileBuildPlan {
     /// The instructions of the target stage, including its base stages.
-    pub steps: Vec<Placed>,
+    pub steps: Vec<LocatedDockerInstruction>,
     /// The instructions of each stage or image that the target takes files from, keyed by stage or image
     /// name.
-    pub others: BTreeMap<String, Vec<Placed>>,
+    pub dependencies: BTreeMap<String, Vec<LocatedDockerInstruction>>,
     /// The Dockerfile's escape character.
     pub escape: char,
 }
 
 /// Suffixes of the predefined `TARGET*` and `BUILD*` arguments, each with the 1-based component of the
 /// platform string that it selects. 0 selects the whole string.
-const PLATFORM: [(&str, usize); 4] = [("PLATFORM", 0), ("OS", 1), ("ARCH", 2), ("VARIANT", 3)];
+const PLATFORM_ARGS: [(&str, usize); 4] = [("PLATFORM", 0), ("OS", 1), ("ARCH", 2), ("VARIANT", 3)];
 
 /// Parses a Dockerfile and computes the build plan for the requested target.
-pub fn plan(text: &str, request: Request<'_>) -> Result<Plan, Fault> {
+pub fn plan(
+    text: &str,
+    request: DockerfileBuildRequest<'_>,
+) -> Result<DockerfileBuildPlan, DockerfileSyntaxError> {
     let text = text::read(text)?;
-    let mut file = File {
+    let mut file = DockerfileStagePlanner {
         stages: Vec::new(),
-        global: BTreeMap::new(),
+        global_args: BTreeMap::new(),
         request,
         escape: text.escape,
-        budget: Budget::default(),
+        budget: ExpansionBudget::default(),
     };
     for line in &text.lines {
         if let Some(op) = parse(line, text.escape)? {
             let title = format!("{} {}", line.keyword, line.rest);
-            file.add(Placed {
+            file.add(LocatedDockerInstruction {
                 line: line.number,
                 op,
                 title,
@@ -74,59 +77,59 @@ pub fn plan(text: &str, request: Request<'_>) -> Result<Plan, Fault> {
         }
     }
     let target = file.target()?;
-    let mut plan = Plan {
+    let mut plan = DockerfileBuildPlan {
         escape: text.escape,
-        ..Plan::default()
+        ..DockerfileBuildPlan::default()
     };
-    plan.steps = file.steps(target, &mut plan.others)?;
+    plan.steps = file.steps(target, &mut plan.dependencies)?;
     Ok(plan)
 }
 
 /// One stage of a Dockerfile, without the instructions of its base stages.
 #[derive(Debug)]
-struct Stage {
+struct DockerfileStage {
     name: Option<String>,
     /// The stage's `FROM` instruction, with variables expanded.
-    from: Placed,
-    ops: Vec<Placed>,
+    from: LocatedDockerInstruction,
+    ops: Vec<LocatedDockerInstruction>,
 }
 
 #[derive(Debug)]
-struct File<'a> {
-    stages: Vec<Stage>,
+struct DockerfileStagePlanner<'a> {
+    stages: Vec<DockerfileStage>,
     /// Values of the `ARG` instructions before the first `FROM`.
-    global: BTreeMap<String, String>,
-    request: Request<'a>,
+    global_args: BTreeMap<String, String>,
+    request: DockerfileBuildRequest<'a>,
     escape: char,
-    budget: Budget,
+    budget: ExpansionBudget,
 }
 
-impl File<'_> {
-    fn add(&mut self, mut placed: Placed) -> Result<(), Fault> {
-        let line = placed.line;
-        match (&mut placed.op, self.stages.last_mut()) {
+impl DockerfileStagePlanner<'_> {
+    fn add(&mut self, mut located: LocatedDockerInstruction) -> Result<(), DockerfileSyntaxError> {
+        let line = located.line;
+        match (&mut located.op, self.stages.last_mut()) {
             (
-                Op::From {
+                DockerfileOperation::From {
                     image,
                     platform,
                     name,
                 },
                 _,
             ) => {
-                *image = self.globally(image, line)?;
+                *image = self.expand_global(image, line)?;
                 *platform = match platform {
-                    Some(text) => Some(self.globally(text, line)?),
+                    Some(text) => Some(self.expand_global(text, line)?),
                     None => None,
                 };
                 if image.is_empty() {
-                    return Err(Fault::new(
+                    return Err(DockerfileSyntaxError::new(
                         line,
                         "FROM: the image name is empty; set the variable that it uses in `args` of \
                          !Dockerfile",
                     ));
                 }
                 if self.stages.len() >= MAX_STAGES {
-                    return Err(Fault::new(
+                    return Err(DockerfileSyntaxError::new(
                         line,
                         format!(
                             "FROM: the file has more than {MAX_STAGES} stages, which is the limit; merge or \
@@ -134,53 +137,67 @@ impl File<'_> {
                         ),
                     ));
                 }
-                self.stages.push(Stage {
+                self.stages.push(DockerfileStage {
                     name: name.clone(),
-                    from: placed,
+                    from: located,
                     ops: Vec::new(),
                 });
             }
-            (Op::Arg { name, default, .. }, None) => {
-                let value = match (self.given(name), default) {
-                    (Some(given), _) => Some(given),
-                    (None, Some(default)) => Some(self.globally(default, line)?),
+            (DockerfileOperation::Arg { name, default, .. }, None) => {
+                let value = match (self.supplied_arg(name), default) {
+                    (Some(supplied), _) => Some(supplied),
+                    (None, Some(default)) => Some(self.expand_global(default, line)?),
                     (None, None) => None,
                 };
-                self.global.extend(value.map(|value| (name.clone(), value)));
+                self.global_args.extend(value.map(|value| (name.clone(), value)));
             }
-            (_, None) => return Err(Fault::new(line, "only ARG is allowed before the first FROM")),
-            (Op::Arg { name, default, given }, Some(_)) => {
-                let outside = self.given(name);
+            (_, None) => {
+                return Err(DockerfileSyntaxError::new(
+                    line,
+                    "only ARG is allowed before the first FROM",
+                ))
+            }
+            (
+                DockerfileOperation::Arg {
+                    name,
+                    default,
+                    supplied: given,
+                },
+                Some(_),
+            ) => {
+                let supplied_value = self.supplied_arg(name);
                 *given = match default {
                     // An `ARG` without a default inherits the global value from before the first `FROM`.
-                    None => outside.or_else(|| self.global.get(name.as_str()).cloned()),
-                    Some(_) => outside,
+                    None => supplied_value.or_else(|| self.global_args.get(name.as_str()).cloned()),
+                    Some(_) => supplied_value,
                 };
                 self.spend(given.as_ref().map_or(0, String::len), line)?;
-                self.push(placed);
+                self.push(located);
             }
-            _ => self.push(placed),
+            _ => self.push(located),
         }
         Ok(())
     }
 
-    fn spend(&self, bytes: usize, line: usize) -> Result<(), Fault> {
-        self.budget.spend(bytes).map_err(|why| Fault::new(line, why))
+    fn spend(&self, bytes: usize, line: usize) -> Result<(), DockerfileSyntaxError> {
+        self.budget
+            .spend(bytes)
+            .map_err(|reason| DockerfileSyntaxError::new(line, reason))
     }
 
-    fn push(&mut self, placed: Placed) {
+    fn push(&mut self, located: LocatedDockerInstruction) {
         if let Some(stage) = self.stages.last_mut() {
-            stage.ops.push(placed);
+            stage.ops.push(located);
         }
     }
 
     /// Returns the value of a build argument from the request, or else the predefined platform value.
-    fn given(&self, name: &str) -> Option<String> {
-        let of_platform = || {
+    fn supplied_arg(&self, name: &str) -> Option<String> {
+        let platform_value = || {
             let rest = name
                 .strip_prefix("TARGET")
                 .or_else(|| name.strip_prefix("BUILD"))?;
-            let (_, part) = PLATFORM.iter().find(|(word, _)| *word == rest)?;
+            let (_, part) = PLATFORM_ARGS.iter().find(|(word, _)| *word == rest)?;
             Some(match part {
                 0 => self.request.platform.to_string(),
                 part => self
@@ -192,19 +209,26 @@ impl File<'_> {
                     .into(),
             })
         };
-        self.request.args.get(name).cloned().or_else(of_platform)
+        self.request.args.get(name).cloned().or_else(platform_value)
     }
 
     /// Expands `text` using the global build arguments, as is done in and before `FROM` instructions.
-    fn globally(&self, text: &str, line: usize) -> Result<String, Fault> {
-        let mut lookup = |name: &str| self.global.get(name).cloned().or_else(|| self.given(name));
-        words::expand(text, self.escape, &self.budget, &mut lookup).map_err(|why| Fault::new(line, why))
+    fn expand_global(&self, text: &str, line: usize) -> Result<String, DockerfileSyntaxError> {
+        let mut lookup = |name: &str| {
+            self.global_args
+                .get(name)
+                .cloned()
+                .or_else(|| self.supplied_arg(name))
+        };
+        words::expand(text, self.escape, &self.budget, &mut lookup)
+            .map_err(|reason| DockerfileSyntaxError::new(line, reason))
     }
 
     /// Returns the index of the target stage.
-    fn target(&self) -> Result<usize, Fault> {
+    fn target(&self) -> Result<usize, DockerfileSyntaxError> {
         let last = self.stages.len().checked_sub(1);
-        let last = last.ok_or_else(|| Fault::new(1, "the Dockerfile has no FROM instruction"))?;
+        let last =
+            last.ok_or_else(|| DockerfileSyntaxError::new(1, "the Dockerfile has no FROM instruction"))?;
         let Some(target) = self.request.target else {
             return Ok(last);
         };
@@ -214,7 +238,7 @@ impl File<'_> {
                 "stage {target:?} not found; available stages: {}",
                 names.join(", ")
             );
-            Fault::new(1, text)
+            DockerfileSyntaxError::new(1, text)
         })
     }
 
@@ -222,14 +246,18 @@ impl File<'_> {
     /// the last one wins.
     fn find(&self, name: &str, before: usize) -> Option<usize> {
         let lower = name.to_ascii_lowercase();
-        self.named(&lower, before)
+        self.find_by_name(&lower, before)
             .or_else(|| name.parse().ok().filter(|number| *number < before))
     }
 
     /// Returns all instructions that build stage `number`, starting with its base stages.
-    fn steps(&self, number: usize, others: &mut BTreeMap<String, Vec<Placed>>) -> Result<Vec<Placed>, Fault> {
+    fn steps(
+        &self,
+        number: usize,
+        dependencies: &mut BTreeMap<String, Vec<LocatedDockerInstruction>>,
+    ) -> Result<Vec<LocatedDockerInstruction>, DockerfileSyntaxError> {
         let mut chain = vec![number];
-        let mut known = Known {
+        let mut variables = StaticDockerVariables {
             args: BTreeMap::new(),
             environ: BTreeMap::new(),
             budget: &self.budget,
@@ -238,36 +266,39 @@ impl File<'_> {
         while let Some(base) = chain.last().and_then(|last| self.base(*last)) {
             chain.push(base);
         }
-        let mut triggers: Vec<Placed> = Vec::new();
+        let mut triggers: Vec<LocatedDockerInstruction> = Vec::new();
         for (n, number) in chain.into_iter().rev().enumerate() {
             let Some(stage) = self.stages.get(number) else {
                 continue;
             };
             steps.push(match n {
                 0 => stage.from.clone(),
-                _ => Placed {
-                    op: Op::Stage,
+                _ => LocatedDockerInstruction {
+                    op: DockerfileOperation::Stage,
                     ..stage.from.clone()
                 },
             });
-            known.args.clear();
-            for placed in std::mem::take(&mut triggers).iter().chain(&stage.ops) {
+            variables.args.clear();
+            for located in std::mem::take(&mut triggers).iter().chain(&stage.ops) {
                 // Every stage that is based on this one gets its own copy of the instruction.
-                let size = serde_json::to_vec(&placed.op).map_or(0, |json| json.len());
-                self.spend(size_of::<Placed>() + placed.title.len() + size, placed.line)?;
-                if let Op::OnBuild(op) = &placed.op {
-                    triggers.push(Placed {
+                let size = serde_json::to_vec(&located.op).map_or(0, |json| json.len());
+                self.spend(
+                    size_of::<LocatedDockerInstruction>() + located.title.len() + size,
+                    located.line,
+                )?;
+                if let DockerfileOperation::OnBuild(op) = &located.op {
+                    triggers.push(LocatedDockerInstruction {
                         op: (**op).clone(),
-                        ..placed.clone()
+                        ..located.clone()
                     });
                     continue;
                 }
-                let mut placed = placed.clone();
-                known
-                    .learn(&placed.op, self.escape)
-                    .map_err(|why| Fault::new(placed.line, why))?;
-                self.name_sources(&mut placed, number, &known, others)?;
-                steps.push(placed);
+                let mut located = located.clone();
+                variables
+                    .apply(&located.op, self.escape)
+                    .map_err(|reason| DockerfileSyntaxError::new(located.line, reason))?;
+                self.resolve_sources(&mut located, number, &variables, dependencies)?;
+                steps.push(located);
             }
         }
         Ok(steps)
@@ -276,12 +307,12 @@ impl File<'_> {
     /// Returns the index of the stage that stage `number` is based on, or `None` if it is based on an image.
     fn base(&self, number: usize) -> Option<usize> {
         match &self.stages.get(number)?.from.op {
-            Op::From { image, .. } => self.named(&image.to_ascii_lowercase(), number),
+            DockerfileOperation::From { image, .. } => self.find_by_name(&image.to_ascii_lowercase(), number),
             _ => None,
         }
     }
 
-    fn named(&self, name: &str, before: usize) -> Option<usize> {
+    fn find_by_name(&self, name: &str, before: usize) -> Option<usize> {
         let earlier = self.stages.iter().enumerate().take(before);
         let with_name = earlier.filter(|(_, stage)| stage.name.as_deref() == Some(name));
         with_name.map(|(number, _)| number).next_back()
@@ -289,44 +320,44 @@ impl File<'_> {
 
     /// Replaces stage and image names with their dependency keys, and expands the variables in source paths.
     /// The paths must be known before the build, because the container's version depends on those files.
-    fn name_sources(
+    fn resolve_sources(
         &self,
-        placed: &mut Placed,
+        located: &mut LocatedDockerInstruction,
         number: usize,
-        known: &Known<'_>,
-        others: &mut BTreeMap<String, Vec<Placed>>,
-    ) -> Result<(), Fault> {
-        let line = placed.line;
-        let mut name = |from: &mut Option<String>| -> Result<(), Fault> {
+        variables: &StaticDockerVariables<'_>,
+        dependencies: &mut BTreeMap<String, Vec<LocatedDockerInstruction>>,
+    ) -> Result<(), DockerfileSyntaxError> {
+        let line = located.line;
+        let mut resolve_from = |from: &mut Option<String>| -> Result<(), DockerfileSyntaxError> {
             if let Some(from) = from {
-                *from = self.other(from, number, line, others)?;
+                *from = self.add_dependency(from, number, line, dependencies)?;
             }
             Ok(())
         };
-        match &mut placed.op {
-            Op::Copy(copy) => {
-                name(&mut copy.from)?;
+        match &mut located.op {
+            DockerfileOperation::Copy(copy) => {
+                resolve_from(&mut copy.from)?;
                 for word in copy.sources.iter_mut().chain(&mut copy.exclude) {
-                    *word = known
+                    *word = variables
                         .value(word, self.escape)
-                        .map_err(|why| Fault::new(line, why))?;
+                        .map_err(|reason| DockerfileSyntaxError::new(line, reason))?;
                 }
             }
-            Op::Run(run) => {
+            DockerfileOperation::Run(run) => {
                 for mount in &mut run.mounts {
                     match &mut mount.kind {
-                        MountKind::Bind { from, source } => {
-                            name(from)?;
-                            *source = known
+                        DockerfileMountKind::Bind { from, source } => {
+                            resolve_from(from)?;
+                            *source = variables
                                 .value(source, self.escape)
-                                .map_err(|why| Fault::new(line, why))?;
+                                .map_err(|reason| DockerfileSyntaxError::new(line, reason))?;
                         }
-                        MountKind::Cache(cache) => {
-                            cache.id = known
+                        DockerfileMountKind::Cache(cache) => {
+                            cache.id = variables
                                 .value(&cache.id, self.escape)
-                                .map_err(|why| Fault::new(line, why))?;
+                                .map_err(|reason| DockerfileSyntaxError::new(line, reason))?;
                         }
-                        MountKind::Tmpfs => {}
+                        DockerfileMountKind::Tmpfs => {}
                     }
                 }
             }
@@ -336,33 +367,36 @@ impl File<'_> {
     }
 
     /// Adds the stage or image `name` to `dependencies` and returns its key.
-    fn other(
+    fn add_dependency(
         &self,
         name: &str,
         before: usize,
         line: usize,
-        others: &mut BTreeMap<String, Vec<Placed>>,
-    ) -> Result<String, Fault> {
+        dependencies: &mut BTreeMap<String, Vec<LocatedDockerInstruction>>,
+    ) -> Result<String, DockerfileSyntaxError> {
         let (key, steps) = match self.find(name, before) {
             Some(number) => {
-                let own = self.stages.get(number).and_then(|stage| stage.name.clone());
-                let key = own.unwrap_or_else(|| number.to_string());
-                if others.contains_key(&key) {
+                let stage_name = self.stages.get(number).and_then(|stage| stage.name.clone());
+                let key = stage_name.unwrap_or_else(|| number.to_string());
+                if dependencies.contains_key(&key) {
                     return Ok(key);
                 }
-                (key, self.steps(number, others)?)
+                (key, self.steps(number, dependencies)?)
             }
             None => {
-                let op = Op::From {
+                let op = DockerfileOperation::From {
                     image: name.into(),
                     platform: None,
                     name: None,
                 };
                 let title = format!("FROM {name}");
-                (name.replace('/', "_"), vec![Placed { line, op, title }])
+                (
+                    name.replace('/', "_"),
+                    vec![LocatedDockerInstruction { line, op, title }],
+                )
             }
         };
-        others.insert(key.clone(), steps);
+        dependencies.insert(key.clone(), steps);
         Ok(key)
     }
 }
@@ -370,24 +404,28 @@ impl File<'_> {
 /// The variable values that can be determined from the Dockerfile alone. Variables defined by base images are
 /// not known yet.
 #[derive(Debug)]
-struct Known<'a> {
+struct StaticDockerVariables<'a> {
     args: BTreeMap<String, Option<String>>,
     environ: BTreeMap<String, Option<String>>,
-    budget: &'a Budget,
+    budget: &'a ExpansionBudget,
 }
 
-impl Known<'_> {
-    fn learn(&mut self, op: &Op, escape: char) -> Result<(), String> {
+impl StaticDockerVariables<'_> {
+    fn apply(&mut self, op: &DockerfileOperation, escape: char) -> Result<(), String> {
         match op {
-            Op::Arg { name, default, given } => {
+            DockerfileOperation::Arg {
+                name,
+                default,
+                supplied: given,
+            } => {
                 let value = match (given, default) {
-                    (Some(given), _) => Some(given.clone()),
+                    (Some(supplied), _) => Some(supplied.clone()),
                     (None, Some(default)) => self.try_value(default, escape)?,
                     (None, None) => Some(String::new()),
                 };
                 self.args.insert(name.clone(), value);
             }
-            Op::Env(pairs) => {
+            DockerfileOperation::Env(pairs) => {
                 let values = pairs
                     .iter()
                     .map(|(name, value)| Ok((name.clone(), self.try_value(value, escape)?)));
@@ -402,13 +440,13 @@ impl Known<'_> {
     /// Expands `text`. Returns `None` if the result depends on a variable from the base image.
     fn try_value(&self, text: &str, escape: char) -> Result<Option<String>, String> {
         let mut unknown = None;
-        let value = self.look(text, escape, &mut unknown)?;
+        let value = self.expand(text, escape, &mut unknown)?;
         Ok(unknown.is_none().then_some(value))
     }
 
     fn value(&self, text: &str, escape: char) -> Result<String, String> {
         let mut unknown = None;
-        let value = self.look(text, escape, &mut unknown)?;
+        let value = self.expand(text, escape, &mut unknown)?;
         match unknown {
             None => Ok(value),
             Some(name) => Err(format!(
@@ -417,7 +455,7 @@ impl Known<'_> {
         }
     }
 
-    fn look(&self, text: &str, escape: char, unknown: &mut Option<String>) -> Result<String, String> {
+    fn expand(&self, text: &str, escape: char, unknown: &mut Option<String>) -> Result<String, String> {
         let mut lookup = |name: &str| match self.environ.get(name).or_else(|| self.args.get(name)) {
             Some(Some(value)) => Some(value.clone()),
             _ => {
@@ -433,12 +471,16 @@ impl Known<'_> {
 mod tests {
     use super::*;
 
-    fn planned(text: &str, target: Option<&str>, args: &[(&str, &str)]) -> Result<Plan, Fault> {
+    fn planned(
+        text: &str,
+        target: Option<&str>,
+        args: &[(&str, &str)],
+    ) -> Result<DockerfileBuildPlan, DockerfileSyntaxError> {
         let args = args.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect();
         let platform = "linux/arm64";
         plan(
             text,
-            Request {
+            DockerfileBuildRequest {
                 target,
                 args: &args,
                 platform,
@@ -446,7 +488,7 @@ mod tests {
         )
     }
 
-    fn titles(steps: &[Placed]) -> Vec<&str> {
+    fn titles(steps: &[LocatedDockerInstruction]) -> Vec<&str> {
         steps.iter().map(|step| step.title.as_str()).collect()
     }
 
@@ -454,7 +496,7 @@ mod tests {
                         COPY --from=tools /x /y\nCOPY --from=0 /x /y\nCOPY --from=c/d:1 /x /y\n";
 
     #[test]
-    fn a_target_has_what_leads_to_it() {
+    fn plan_includes_base_stages_and_dependencies() {
         let tools = planned(FILE, Some("TOOLS"), &[("TAG", "2")]).unwrap();
         assert_eq!(
             titles(&tools.steps),
@@ -466,12 +508,12 @@ mod tests {
                 "RUN two"
             ]
         );
-        assert!(matches!(&tools.steps[0].op, Op::From { image, .. } if image == "a:2"));
-        assert!(tools.others.is_empty());
+        assert!(matches!(&tools.steps[0].op, DockerfileOperation::From { image, .. } if image == "a:2"));
+        assert!(tools.dependencies.is_empty());
         let last = planned(FILE, None, &[]).unwrap();
         assert_eq!(last.steps.len(), 4);
-        let others: Vec<&str> = last.others.keys().map(String::as_str).collect();
-        assert_eq!(others, ["base", "c_d:1", "tools"]);
+        let dependencies: Vec<&str> = last.dependencies.keys().map(String::as_str).collect();
+        assert_eq!(dependencies, ["base", "c_d:1", "tools"]);
         assert_eq!(
             planned(FILE, Some("1"), &[]).unwrap().steps,
             planned(FILE, Some("tools"), &[]).unwrap().steps
@@ -479,11 +521,11 @@ mod tests {
     }
 
     #[test]
-    fn names_of_files_are_known_before_the_build() {
-        let copy = |text: &str, args: &[(&str, &str)]| -> Result<Vec<String>, Fault> {
+    fn resolves_source_paths_before_build() {
+        let copy = |text: &str, args: &[(&str, &str)]| -> Result<Vec<String>, DockerfileSyntaxError> {
             let plan = planned(text, None, args)?;
             match &plan.steps.last().unwrap().op {
-                Op::Copy(copy) => Ok(copy.sources.clone()),
+                DockerfileOperation::Copy(copy) => Ok(copy.sources.clone()),
                 other => panic!("{other:?}"),
             }
         };
@@ -495,7 +537,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_have_their_line() {
+    fn errors_report_line_number() {
         for (text, line, part) in [
             ("", 1, "no FROM"),
             ("RUN x\nFROM a", 1, "only ARG"),
@@ -513,10 +555,10 @@ mod tests {
             ("FROM a AS x/../../y", 1, "invalid stage name"),
             ("FROM a\nSHELL sh", 2, "JSON"),
         ] {
-            let fault = planned(text, None, &[]).unwrap_err();
+            let error = planned(text, None, &[]).unwrap_err();
             assert!(
-                fault.line == line && fault.text.contains(part),
-                "{text:?}: {fault:?}"
+                error.line == line && error.message.contains(part),
+                "{text:?}: {error:?}"
             );
         }
     }
@@ -537,8 +579,8 @@ mod tests {
             (format!("FROM {}", "${A:-".repeat(100_000)), "nested more than"),
             ("FROM a\n".repeat(1000), "stages"),
         ] {
-            let fault = planned(&text, None, &[]).unwrap_err();
-            assert!(fault.text.contains(part), "{part}: {fault:?}");
+            let error = planned(&text, None, &[]).unwrap_err();
+            assert!(error.message.contains(part), "{part}: {error:?}");
         }
         planned(&format!("FROM a\n{}", doubling("ENV", 16)), None, &[]).unwrap();
     }

@@ -5,7 +5,7 @@ use super::words;
 
 /// One logical line of a Dockerfile: an instruction with its continuation lines and here-documents.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Line {
+pub struct DockerfileLogicalLine {
     /// The 1-based number of the line on which the instruction starts.
     pub number: usize,
     /// The instruction keyword in uppercase.
@@ -13,12 +13,12 @@ pub struct Line {
     /// The text after the keyword.
     pub rest: String,
     /// The here-documents that follow the instruction.
-    pub documents: Vec<Document>,
+    pub documents: Vec<DockerfileHeredoc>,
 }
 
 /// A here-document in a Dockerfile.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Document {
+pub struct DockerfileHeredoc {
     /// The delimiter that terminates the here-document.
     pub name: String,
     /// The body of the here-document.
@@ -29,9 +29,9 @@ pub struct Document {
 
 /// A Dockerfile that has been split into logical lines.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Text {
+pub struct LexedDockerfile {
     /// The instructions in file order.
-    pub lines: Vec<Line>,
+    pub lines: Vec<DockerfileLogicalLine>,
     /// The character for escapes and line continuations. It is `\` unless an `# escape=` directive changes
     /// it.
     pub escape: char,
@@ -39,32 +39,32 @@ pub struct Text {
 
 /// An error in a Dockerfile, with its line number.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Fault {
+pub struct DockerfileSyntaxError {
     /// The 1-based line number.
     pub line: usize,
     /// A description of the problem and how to fix it.
-    pub text: String,
+    pub message: String,
 }
 
-impl Fault {
-    pub fn new(line: usize, text: impl Into<String>) -> Fault {
-        Fault {
+impl DockerfileSyntaxError {
+    pub fn new(line: usize, message: impl Into<String>) -> DockerfileSyntaxError {
+        DockerfileSyntaxError {
             line,
-            text: text.into(),
+            message: message.into(),
         }
     }
 }
 
 /// Instructions that support here-documents.
-const WITH_DOCUMENTS: [&str; 3] = ["RUN", "COPY", "ADD"];
+const HEREDOC_INSTRUCTIONS: [&str; 3] = ["RUN", "COPY", "ADD"];
 
 /// Splits the text of a Dockerfile into logical lines.
-pub fn read(text: &str) -> Result<Text, Fault> {
+pub fn read(text: &str) -> Result<LexedDockerfile, DockerfileSyntaxError> {
     let text = text.trim_start_matches('\u{feff}');
     let mut lines = text
         .split('\n')
         .map(|line| line.strip_suffix('\r').unwrap_or(line));
-    let escape = escape(text)?;
+    let escape = parse_escape_directive(text)?;
     let mut all = Vec::new();
     let mut number = 0;
     while let Some(first) = lines.next() {
@@ -72,39 +72,39 @@ pub fn read(text: &str) -> Result<Text, Fault> {
         if is_blank(first) {
             continue;
         }
-        let begin = number;
-        let mut whole = first.trim_start().to_string();
-        while let Some(cut) = goes_on(&whole, escape) {
-            whole.truncate(cut);
+        let start_line = number;
+        let mut joined = first.trim_start().to_string();
+        while let Some(cut) = continuation_offset(&joined, escape) {
+            joined.truncate(cut);
             // Comments and blank lines inside a continued instruction do not end it.
             let next = lines
                 .by_ref()
                 .inspect(|_| number += 1)
                 .find(|line| !is_blank(line));
             match next {
-                Some(next) => whole.push_str(next),
+                Some(next) => joined.push_str(next),
                 None => break,
             }
         }
-        let whole = whole.trim_end();
-        let (keyword, rest) = whole.split_once(char::is_whitespace).unwrap_or((whole, ""));
+        let joined = joined.trim_end();
+        let (keyword, rest) = joined.split_once(char::is_whitespace).unwrap_or((joined, ""));
         let keyword = keyword.to_ascii_uppercase();
-        let documents = match WITH_DOCUMENTS.contains(&keyword.as_str()) {
-            true => documents(rest, &mut lines, &mut number, begin)?,
+        let documents = match HEREDOC_INSTRUCTIONS.contains(&keyword.as_str()) {
+            true => read_heredocs(rest, &mut lines, &mut number, start_line)?,
             false => Vec::new(),
         };
-        all.push(Line {
-            number: begin,
+        all.push(DockerfileLogicalLine {
+            number: start_line,
             keyword,
             rest: rest.trim_start().to_string(),
             documents,
         });
     }
-    Ok(Text { lines: all, escape })
+    Ok(LexedDockerfile { lines: all, escape })
 }
 
 /// Returns the escape character, honouring an `# escape=` parser directive at the top of the file.
-fn escape(text: &str) -> Result<char, Fault> {
+fn parse_escape_directive(text: &str) -> Result<char, DockerfileSyntaxError> {
     for (n, line) in text.lines().enumerate() {
         let Some((name, value)) = line.trim().strip_prefix('#').and_then(|l| l.split_once('=')) else {
             break;
@@ -115,7 +115,7 @@ fn escape(text: &str) -> Result<char, Fault> {
             ("escape", "`") => return Ok('`'),
             ("escape", other) => {
                 let text = format!("`escape` must be a backslash or a backtick, not {other:?}");
-                return Err(Fault::new(n + 1, text));
+                return Err(DockerfileSyntaxError::new(n + 1, text));
             }
             ("syntax" | "check", _) => {}
             _ => break,
@@ -132,21 +132,21 @@ fn is_blank(line: &str) -> bool {
 
 /// Returns the offset of the trailing escape character if `line` continues on the next line. A doubled escape
 /// character is not a continuation.
-fn goes_on(line: &str, escape: char) -> Option<usize> {
+fn continuation_offset(line: &str, escape: char) -> Option<usize> {
     let line = line.trim_end_matches([' ', '\t']);
     let rest = line.strip_suffix(escape)?;
     (!rest.ends_with(escape)).then_some(rest.len())
 }
 
-fn documents<'a>(
+fn read_heredocs<'a>(
     rest: &str,
     lines: &mut impl Iterator<Item = &'a str>,
     number: &mut usize,
-    begin: usize,
-) -> Result<Vec<Document>, Fault> {
+    start_line: usize,
+) -> Result<Vec<DockerfileHeredoc>, DockerfileSyntaxError> {
     let mut all = Vec::new();
     for word in words::split(rest) {
-        let Some((name, expands, tabs)) = begins_document(&word) else {
+        let Some((name, expands, strip_tabs)) = parse_heredoc_marker(&word) else {
             continue;
         };
         let mut content = String::new();
@@ -154,17 +154,21 @@ fn documents<'a>(
             let Some(line) = lines.next() else {
                 let text =
                     format!("unterminated here-document; end it with a line that contains only {name}");
-                return Err(Fault::new(begin, text));
+                return Err(DockerfileSyntaxError::new(start_line, text));
             };
             *number += 1;
-            let line = if tabs { line.trim_start_matches('\t') } else { line };
+            let line = if strip_tabs {
+                line.trim_start_matches('\t')
+            } else {
+                line
+            };
             if line == name {
                 break;
             }
             content.push_str(line);
             content.push('\n');
         }
-        all.push(Document {
+        all.push(DockerfileHeredoc {
             name,
             content,
             expands,
@@ -176,17 +180,17 @@ fn documents<'a>(
 /// Parses a here-document marker such as `<<WORD`, `<<-WORD` or `<<"WORD"`, optionally preceded by a file
 /// descriptor number. Returns the delimiter, whether variables are expanded, and whether leading tabs are
 /// stripped.
-pub fn begins_document(word: &str) -> Option<(String, bool, bool)> {
+pub fn parse_heredoc_marker(word: &str) -> Option<(String, bool, bool)> {
     let rest = word.trim_start_matches(|c: char| c.is_ascii_digit());
     let rest = rest.strip_prefix("<<")?;
-    let (rest, tabs) = match rest.strip_prefix('-') {
+    let (rest, strip_tabs) = match rest.strip_prefix('-') {
         Some(rest) => (rest, true),
         None => (rest, false),
     };
     let name: String = rest.chars().filter(|c| !matches!(c, '"' | '\'')).collect();
     (!name.is_empty() && !name.contains('<')).then(|| {
         let expands = name.len() == rest.len();
-        (name, expands, tabs)
+        (name, expands, strip_tabs)
     })
 }
 
@@ -200,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_go_on_over_comments_and_with_the_line_ends_of_windows() {
+    fn joins_continuation_lines_across_comments_and_crlf() {
         let text = "\u{feff}# syntax=docker/dockerfile:1\r\n\r\nfrom a\r\nRUN one \\\r\n  # why\r\n\r\n  && two \\ \r\n  && three\r\nCMD x\\\\\r\n";
         assert_eq!(
             lines(text),
@@ -218,10 +222,10 @@ mod tests {
     }
 
     #[test]
-    fn here_documents_belong_to_their_instruction() {
+    fn attaches_heredocs_to_their_instruction() {
         let text = "RUN cat <<A > x && python3 - <<-'B'\n$one\nA\n\ttwo\n\tB\nCMD 1 <<C\n";
         let read = read(text).unwrap();
-        let document = |name: &str, content: &str, expands| Document {
+        let document = |name: &str, content: &str, expands| DockerfileHeredoc {
             name: name.into(),
             content: content.into(),
             expands,
@@ -232,8 +236,8 @@ mod tests {
         );
         assert_eq!((read.lines[1].number, read.lines[1].rest.as_str()), (6, "1 <<C"));
         assert_eq!(super::read("FROM a\nRUN <<E\nx\n").unwrap_err().line, 2);
-        for no in ["a<<b", "<<", "<<<x", "\"<<a\""] {
-            assert_eq!(begins_document(no), None, "{no}");
+        for not_a_marker in ["a<<b", "<<", "<<<x", "\"<<a\""] {
+            assert_eq!(parse_heredoc_marker(not_a_marker), None, "{not_a_marker}");
         }
     }
 }

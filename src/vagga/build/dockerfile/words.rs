@@ -3,10 +3,10 @@
 
 use regex::Regex;
 
-use crate::vagga::expansion::{nest, Budget};
+use crate::vagga::expansion::{nest, ExpansionBudget};
 
 /// A callback that returns the value of a variable, or `None` if it is not set.
-pub type Lookup<'a> = &'a mut dyn FnMut(&str) -> Option<String>;
+pub type DockerVariableLookup<'a> = &'a mut dyn FnMut(&str) -> Option<String>;
 
 /// Splits `text` into words at unquoted whitespace. Quotes and escapes are preserved.
 pub fn split(text: &str) -> Vec<String> {
@@ -42,28 +42,33 @@ pub fn split(text: &str) -> Vec<String> {
 /// Removes the quotes from `text` and substitutes its variables.
 ///
 /// Returns a user-facing error message if the syntax is invalid.
-pub fn expand(text: &str, escape: char, budget: &Budget, lookup: Lookup<'_>) -> Result<String, String> {
-    let mut reader = Reader {
+pub fn expand(
+    text: &str,
+    escape: char,
+    budget: &ExpansionBudget,
+    lookup: DockerVariableLookup<'_>,
+) -> Result<String, String> {
+    let mut reader = DockerWordExpander {
         chars: text.chars().collect(),
-        at: 0,
+        position: 0,
         depth: 0,
         escape,
         budget,
         lookup,
     };
-    reader.until(None)
+    reader.expand_until(None)
 }
 
 /// Substitutes the variables in the body of a here-document, where quotes have no special meaning.
 pub fn expand_document(
     text: &str,
     escape: char,
-    budget: &Budget,
-    lookup: Lookup<'_>,
+    budget: &ExpansionBudget,
+    lookup: DockerVariableLookup<'_>,
 ) -> Result<String, String> {
-    let mut reader = Reader {
+    let mut reader = DockerWordExpander {
         chars: text.chars().collect(),
-        at: 0,
+        position: 0,
         depth: 0,
         escape,
         budget,
@@ -72,7 +77,7 @@ pub fn expand_document(
     let mut out = String::new();
     while let Some(c) = reader.next() {
         match c {
-            '$' => out.push_str(&reader.variable()?),
+            '$' => out.push_str(&reader.expand_variable()?),
             c if c == escape => match reader.next() {
                 Some(next) if next == '$' || next == escape => out.push(next),
                 Some(next) => out.extend([c, next]),
@@ -84,41 +89,41 @@ pub fn expand_document(
     Ok(out)
 }
 
-struct Reader<'a, 'b> {
+struct DockerWordExpander<'a, 'b> {
     chars: Vec<char>,
-    at: usize,
+    position: usize,
     /// Current nesting depth of `${…}` expressions.
     depth: u32,
     escape: char,
-    budget: &'b Budget,
+    budget: &'b ExpansionBudget,
     lookup: &'b mut (dyn FnMut(&str) -> Option<String> + 'a),
 }
 
-impl Reader<'_, '_> {
+impl DockerWordExpander<'_, '_> {
     fn peek(&self) -> Option<char> {
-        self.chars.get(self.at).copied()
+        self.chars.get(self.position).copied()
     }
 
     fn next(&mut self) -> Option<char> {
         let next = self.peek();
-        self.at += usize::from(next.is_some());
+        self.position += usize::from(next.is_some());
         next
     }
 
-    fn takes(&mut self, wanted: char) -> bool {
-        let found = self.peek() == Some(wanted);
-        self.at += usize::from(found);
+    fn consume_if(&mut self, expected: char) -> bool {
+        let found = self.peek() == Some(expected);
+        self.position += usize::from(found);
         found
     }
 
     /// Expands the input up to the character `end`, which is not consumed, or to the end of the input.
-    fn until(&mut self, end: Option<char>) -> Result<String, String> {
+    fn expand_until(&mut self, end: Option<char>) -> Result<String, String> {
         let mut out = String::new();
         while let Some(c) = self.peek() {
             if Some(c) == end {
                 break;
             }
-            self.at += 1;
+            self.position += 1;
             match c {
                 '\'' => loop {
                     match self.next() {
@@ -127,8 +132,8 @@ impl Reader<'_, '_> {
                         None => return Err("unterminated single quote".into()),
                     }
                 },
-                '"' => self.quoted(&mut out)?,
-                '$' => out.push_str(&self.variable()?),
+                '"' => self.expand_double_quoted(&mut out)?,
+                '$' => out.push_str(&self.expand_variable()?),
                 c if c == self.escape => out.extend(self.next()),
                 c => out.push(c),
             }
@@ -137,12 +142,12 @@ impl Reader<'_, '_> {
     }
 
     /// Expands a double-quoted string up to and including its closing quote.
-    fn quoted(&mut self, out: &mut String) -> Result<(), String> {
+    fn expand_double_quoted(&mut self, out: &mut String) -> Result<(), String> {
         loop {
             match self.next() {
                 None => return Err("unterminated double quote".into()),
                 Some('"') => return Ok(()),
-                Some('$') => out.push_str(&self.variable()?),
+                Some('$') => out.push_str(&self.expand_variable()?),
                 Some(c) if c == self.escape => match self.next() {
                     Some(next) if matches!(next, '"' | '$') || next == self.escape => out.push(next),
                     Some(next) => out.extend([c, next]),
@@ -154,23 +159,23 @@ impl Reader<'_, '_> {
     }
 
     /// Expands a variable reference whose `$` has already been consumed.
-    fn variable(&mut self) -> Result<String, String> {
-        if !self.takes('{') {
-            let name = self.name();
+    fn expand_variable(&mut self) -> Result<String, String> {
+        if !self.consume_if('{') {
+            let name = self.read_name();
             return Ok(match name.is_empty() {
                 true => "$".into(),
                 false => self.value(&name)?.unwrap_or_default(),
             });
         }
-        let name = self.name();
+        let name = self.read_name();
         if name.is_empty() {
             return Err("missing variable name after `${`".into());
         }
         let value = self.value(&name)?;
         self.depth = nest(self.depth)?;
-        let value = self.modified(&name, value)?;
+        let value = self.apply_modifier(&name, value)?;
         self.depth -= 1;
-        match self.takes('}') {
+        match self.consume_if('}') {
             true => Ok(value),
             false => Err(format!(
                 "`${{{name}` has no closing brace or uses an unsupported modifier; expected a form such as \
@@ -185,26 +190,27 @@ impl Reader<'_, '_> {
         Ok(value)
     }
 
-    fn name(&mut self) -> String {
+    fn read_name(&mut self) -> String {
         let mut name = String::new();
         while let Some(c) = self.peek() {
-            let fits = c == '_' || c.is_ascii_alphabetic() || (!name.is_empty() && c.is_ascii_digit());
-            if !fits {
+            let is_name_char =
+                c == '_' || c.is_ascii_alphabetic() || (!name.is_empty() && c.is_ascii_digit());
+            if !is_name_char {
                 break;
             }
             name.push(c);
-            self.at += 1;
+            self.position += 1;
         }
         name
     }
 
     /// Applies the modifier that follows a variable name, such as `:-`, `:+` or `:?`. Stops before the
     /// closing brace.
-    fn modified(&mut self, name: &str, value: Option<String>) -> Result<String, String> {
-        let colon = self.takes(':');
+    fn apply_modifier(&mut self, name: &str, value: Option<String>) -> Result<String, String> {
+        let colon = self.consume_if(':');
         let is_set = value.as_ref().is_some_and(|value| !colon || !value.is_empty());
         let value = value.unwrap_or_default();
-        let Some(sign) = self.peek().filter(|c| *c != '}') else {
+        let Some(operator) = self.peek().filter(|c| *c != '}') else {
             return match colon {
                 true => Err(format!(
                     "`${{{name}:}}` has no modifier after the colon; remove the colon, or write \
@@ -213,11 +219,11 @@ impl Reader<'_, '_> {
                 false => Ok(value),
             };
         };
-        self.at += 1;
-        match sign {
+        self.position += 1;
+        match operator {
             '-' | '+' | '?' => {
-                let word = self.until(Some('}'))?;
-                match (sign, is_set) {
+                let word = self.expand_until(Some('}'))?;
+                match (operator, is_set) {
                     ('-', false) | ('+', true) => Ok(word),
                     ('?', false) => Err(match word.is_empty() {
                         true => format!(
@@ -231,21 +237,21 @@ impl Reader<'_, '_> {
                 }
             }
             '#' | '%' if !colon => {
-                let longest = self.takes(sign);
-                let pattern = self.until(Some('}'))?;
-                without(&value, &pattern, sign == '#', longest)
+                let longest = self.consume_if(operator);
+                let pattern = self.expand_until(Some('}'))?;
+                strip_matching(&value, &pattern, operator == '#', longest)
             }
             '/' if !colon => {
-                let all = self.takes('/');
-                let pattern = self.until(Some('/'))?;
-                self.takes('/');
-                let other = self.until(Some('}'))?;
+                let all = self.consume_if('/');
+                let pattern = self.expand_until(Some('/'))?;
+                self.consume_if('/');
+                let replacement = self.expand_until(Some('}'))?;
                 let count = if all { value.matches(&pattern).count() } else { 1 };
-                self.budget.spend(count.saturating_mul(other.len()))?;
-                Ok(value.replacen(&pattern, &other, count))
+                self.budget.spend(count.saturating_mul(replacement.len()))?;
+                Ok(value.replacen(&pattern, &replacement, count))
             }
             _ => Err(format!(
-                "unsupported variable substitution `${{{name}{sign}`; compute the value in a RUN \
+                "unsupported variable substitution `${{{name}{operator}`; compute the value in a RUN \
                  instruction instead"
             )),
         }
@@ -253,7 +259,7 @@ impl Reader<'_, '_> {
 }
 
 /// Removes the shortest or `longest` prefix or suffix of `value` that matches the glob `pattern`.
-fn without(value: &str, pattern: &str, start: bool, longest: bool) -> Result<String, String> {
+fn strip_matching(value: &str, pattern: &str, from_start: bool, longest: bool) -> Result<String, String> {
     let body = pattern.chars().map(|c| match c {
         '*' => ".*".to_string(),
         '?' => ".".to_string(),
@@ -264,15 +270,19 @@ fn without(value: &str, pattern: &str, start: bool, longest: bool) -> Result<Str
     })?;
     let mut cuts: Vec<usize> = value
         .char_indices()
-        .map(|(at, _)| at)
+        .map(|(offset, _)| offset)
         .chain([value.len()])
         .collect();
-    if start == longest {
+    if from_start == longest {
         cuts.reverse();
     }
-    let cut = cuts.into_iter().find_map(|at| {
-        let (before, behind) = value.split_at(at);
-        let (part, rest) = if start { (before, behind) } else { (behind, before) };
+    let cut = cuts.into_iter().find_map(|offset| {
+        let (before, after) = value.split_at(offset);
+        let (part, rest) = if from_start {
+            (before, after)
+        } else {
+            (after, before)
+        };
         regex.is_match(part).then_some(rest)
     });
     Ok(cut.unwrap_or(value).to_string())
@@ -292,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_quotes_and_what_stands_behind_names() {
+    fn expands_variables_quotes_and_modifiers() {
         for (text, expected) in [
             ("$A/x", "one.two.three/x"),
             ("'$A' \"$A\" \\$A", "$A one.two.three $A"),
@@ -312,7 +322,7 @@ mod tests {
             ("$1", "$1"),
         ] {
             assert_eq!(
-                expand(text, '\\', &Budget::default(), &mut lookup).as_deref(),
+                expand(text, '\\', &ExpansionBudget::default(), &mut lookup).as_deref(),
                 Ok(expected),
                 "{text}"
             );
@@ -326,18 +336,23 @@ mod tests {
             ("\"a", "double quote"),
             ("${}", "missing"),
         ] {
-            let error = expand(text, '\\', &Budget::default(), &mut lookup).unwrap_err();
+            let error = expand(text, '\\', &ExpansionBudget::default(), &mut lookup).unwrap_err();
             assert!(error.contains(part), "{text}: {error}");
         }
     }
 
     #[test]
-    fn words_keep_their_quotes() {
+    fn split_and_heredoc_expansion_preserve_quotes() {
         assert_eq!(
             split(" a=\"b c\"  'd e'\\ f\tg "),
             ["a=\"b c\"", "'d e'\\ f", "g"]
         );
-        let text = expand_document("'$A' \\$A \\n \"x\"", '\\', &Budget::default(), &mut lookup);
+        let text = expand_document(
+            "'$A' \\$A \\n \"x\"",
+            '\\',
+            &ExpansionBudget::default(),
+            &mut lookup,
+        );
         assert_eq!(text.as_deref(), Ok("'one.two.three' $A \\n \"x\""));
     }
 }

@@ -5,25 +5,25 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::{fail, Lifecycle};
-use crate::sys::process::Status;
-use crate::vagga::config::Container;
-use crate::vagga::failure::Failure;
+use super::{fail, ContainerBuildCoordinator};
+use crate::sys::process::ChildWaitStatus;
+use crate::vagga::config::ContainerConfig;
+use crate::vagga::failure::VaggaError;
 use crate::vagga::ids;
 use crate::vagga::image;
 use crate::vagga::sandbox;
-use crate::vagga::storage::{Image, Storage};
-use crate::vagga::version::Version;
+use crate::vagga::storage::{ContainerImage, ProjectStorage};
+use crate::vagga::version::ContainerVersion;
 
-impl Lifecycle<'_> {
+impl ContainerBuildCoordinator<'_> {
     /// Hard-links identical files with other images if the settings enable that, then moves the build to its
     /// final directory.
     pub(super) fn share_and_commit(
         &self,
         name: &str,
-        version: &Version,
+        version: &ContainerVersion,
         dir: &Path,
-    ) -> Result<Committed, Failure> {
+    ) -> Result<CommittedImage, VaggaError> {
         let target = self.storage.image_dir(name, &version.short());
         image::share::after_build(self.project, self.storage, name, dir, &target);
         commit(self.storage, name, version, dir)
@@ -31,7 +31,11 @@ impl Lifecycle<'_> {
 
     /// Points the container's symlink to `image`. With `auto-clean`, also removes the previously linked
     /// image.
-    pub(super) fn settle(&self, image: &Image, config: &Container) -> Result<(), Failure> {
+    pub(super) fn activate_image(
+        &self,
+        image: &ContainerImage,
+        config: &ContainerConfig,
+    ) -> Result<(), VaggaError> {
         let clean = config.auto_clean && !self.project.settings.disable_auto_clean;
         let previous = if clean {
             self.storage.linked_version(&image.name)
@@ -67,8 +71,8 @@ impl Lifecycle<'_> {
 }
 
 /// A finished image that has been moved to its final directory.
-pub(super) struct Committed {
-    pub image: Image,
+pub(super) struct CommittedImage {
+    pub image: ContainerImage,
     /// Temporary path of the replaced image of the same version, which still has to be deleted.
     replaced: Option<PathBuf>,
 }
@@ -78,7 +82,12 @@ pub(super) struct Committed {
 /// This function does not sync to disk. A kill can only interrupt it between renames, and after a power
 /// failure a journaling filesystem replays the renames in order. An image whose small files were lost has no
 /// ID maps, so it is considered unusable and is rebuilt.
-fn commit(storage: &Storage, name: &str, version: &Version, dir: &Path) -> Result<Committed, Failure> {
+fn commit(
+    storage: &ProjectStorage,
+    name: &str,
+    version: &ContainerVersion,
+    dir: &Path,
+) -> Result<CommittedImage, VaggaError> {
     let target = storage.image_dir(name, &version.short());
     let old = storage.roots().join(format!(".tmp.{name}.old"));
     let replaces = target.symlink_metadata().is_ok();
@@ -87,8 +96,8 @@ fn commit(storage: &Storage, name: &str, version: &Version, dir: &Path) -> Resul
         rename(&target, &old)?;
     }
     rename(dir, &target)?;
-    Ok(Committed {
-        image: Image {
+    Ok(CommittedImage {
+        image: ContainerImage {
             name: name.to_string(),
             dir: target,
         },
@@ -96,10 +105,10 @@ fn commit(storage: &Storage, name: &str, version: &Version, dir: &Path) -> Resul
     })
 }
 
-impl Committed {
+impl CommittedImage {
     /// Deletes the replaced image. Call this while holding the build lock, but after the new image has been
     /// reported and linked, because deleting a hundred thousand files is slow.
-    pub fn finish(self, storage: &Storage) -> Result<Image, Failure> {
+    pub fn finish(self, storage: &ProjectStorage) -> Result<ContainerImage, VaggaError> {
         if let Some(old) = &self.replaced {
             // Make the rename durable before deleting the old image, because some filesystems do not order
             // these operations.
@@ -114,18 +123,18 @@ impl Committed {
 
 /// Renames `dir` to `temporary` before deleting it, so that a partly deleted image is never mistaken for a
 /// valid one.
-fn discard(dir: &Path, temporary: &Path) -> Result<(), Failure> {
+fn discard(dir: &Path, temporary: &Path) -> Result<(), VaggaError> {
     discard_leftover(temporary)?;
     rename(dir, temporary)?;
     discard_leftover(temporary)
 }
 
 /// Deletes a directory whose files may belong to any of the user's subordinate IDs.
-pub(super) fn discard_leftover(dir: &Path) -> Result<(), Failure> {
+pub(super) fn discard_leftover(dir: &Path) -> Result<(), VaggaError> {
     if dir.symlink_metadata().is_err() {
         return Ok(());
     }
-    let ids = ids::maximal()?;
+    let ids = ids::maximal_maps()?;
     let path = PathBuf::from(dir);
     let status = sandbox::run(&ids, move || match crate::sys::fs::remove_tree(&path) {
         Ok(()) => 0,
@@ -135,12 +144,12 @@ pub(super) fn discard_leftover(dir: &Path) -> Result<(), Failure> {
         }
     })?;
     match status {
-        Status::Exited(0) => Ok(()),
+        ChildWaitStatus::Exited(0) => Ok(()),
         _ => Err(fail(format!("cannot remove {dir:?}; see the error above"))),
     }
 }
 
-fn rename(from: &Path, to: &Path) -> Result<(), Failure> {
+fn rename(from: &Path, to: &Path) -> Result<(), VaggaError> {
     fs::rename(from, to).map_err(|e| {
         fail(format!(
             "cannot rename {from:?} to {to:?}: {e}; check that the parent directory is writable"

@@ -4,69 +4,98 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use super::{fail, Lifecycle};
-use crate::vagga::build::basis::Basis;
+use super::{fail, ContainerBuildCoordinator};
+use crate::vagga::build::basis::BuildInputState;
 use crate::vagga::build::step::repositories::tracked::is_tracked_image;
-use crate::vagga::failure::{exit, Failure, IoContext};
-use crate::vagga::ids::IdMaps;
-use crate::vagga::storage::{metadata, Image};
-use crate::vagga::version::{self, Digest, Known, Version, VersionError};
+use crate::vagga::failure::{exit, IoContext, VaggaError};
+use crate::vagga::ids::ContainerIdMaps;
+use crate::vagga::storage::{metadata, ContainerImage};
+use crate::vagga::version::{self, ContainerVersion, RecordedVersion, VersionHashError, VersionHasher};
 
 /// Name of the file, next to an image's root directory, that holds the digest of the inputs that are not part
 /// of the version. Images without this file are assumed to match.
-const OTHERS: &str = "inputs";
+const EXTRA_INPUTS_FILE: &str = "inputs";
 
 /// Writes the digest of the inputs that are not part of the version to the image directory `dir`.
-pub(super) fn write_others(dir: &Path, others: &str) -> Result<(), Failure> {
-    let path = dir.join(OTHERS);
-    fs::write(&path, others).at("write", &path)
+pub(super) fn write_extra_inputs_digest(dir: &Path, extra_inputs: &str) -> Result<(), VaggaError> {
+    let path = dir.join(EXTRA_INPUTS_FILE);
+    fs::write(&path, extra_inputs).with_path("write", &path)
 }
 
-impl Lifecycle<'_> {
+impl ContainerBuildCoordinator<'_> {
     /// Returns the image for a cached version, if an earlier run computed that version from the same files.
     /// This avoids reading the files again.
-    pub(super) fn recalled(&self, name: &str, ids: &IdMaps) -> Option<Image> {
+    pub(super) fn image_from_version_cache(
+        &self,
+        name: &str,
+        ids: &ContainerIdMaps,
+    ) -> Option<ContainerImage> {
         if self.force {
             return None;
         }
-        let known = self.memory.recall(self.project, self.with_cache(), ids, name)?;
-        self.others.borrow_mut().insert(name.to_string(), known.others);
-        self.usable(name, Some(known.version), ids)
+        let cached = self
+            .version_cache
+            .recorded_version(self.project, self.active_storage(), ids, name)?;
+        self.extra_input_digests
+            .borrow_mut()
+            .insert(name.to_string(), cached.extra_hash);
+        self.reusable_image(name, Some(cached.version), ids)
     }
 
     /// Computes the container's version. Returns `None` if it can be determined only after the build.
-    pub(super) fn version(&self, name: &str, ids: &IdMaps) -> Result<Option<Version>, Failure> {
-        let (version, boundaries) =
-            version::version_by_steps(&self.memory, self.project, self.with_cache(), ids, name);
-        let others = boundaries.last().and_then(Digest::others);
-        self.others.borrow_mut().insert(name.to_string(), others.clone());
-        self.boundaries.borrow_mut().insert(name.to_string(), boundaries);
+    pub(super) fn version(
+        &self,
+        name: &str,
+        ids: &ContainerIdMaps,
+    ) -> Result<Option<ContainerVersion>, VaggaError> {
+        let (version, step_digests) = version::version_by_steps(
+            &self.version_cache,
+            self.project,
+            self.active_storage(),
+            ids,
+            name,
+        );
+        let extra_inputs = step_digests.last().and_then(VersionHasher::extra_hash);
+        self.extra_input_digests
+            .borrow_mut()
+            .insert(name.to_string(), extra_inputs.clone());
+        self.step_digests
+            .borrow_mut()
+            .insert(name.to_string(), step_digests);
         match version {
             Ok(version) => {
-                let known = Known { version, others };
-                self.memory.note(self.storage, name, &known);
+                let cached = RecordedVersion {
+                    version,
+                    extra_hash: extra_inputs,
+                };
+                self.version_cache.record_version(self.storage, name, &cached);
                 Ok(Some(version))
             }
-            Err(VersionError::NotReady(why)) => {
-                log::info!("the version of container {name:?} cannot be computed yet: {why}");
+            Err(VersionHashError::NotReady(reason)) => {
+                log::info!("the version of container {name:?} cannot be computed yet: {reason}");
                 Ok(None)
             }
-            Err(VersionError::Failed(failure)) => Err(failure
-                .about(format!("container {name:?}"))
+            Err(VersionHashError::Failed(failure)) => Err(failure
+                .with_context(format!("container {name:?}"))
                 .with_exit(exit::LAUNCHER)),
         }
     }
 
     /// Returns the image of `version` if it exists and was built with the same ID maps and inputs.
-    pub(super) fn usable(&self, name: &str, version: Option<Version>, ids: &IdMaps) -> Option<Image> {
+    pub(super) fn reusable_image(
+        &self,
+        name: &str,
+        version: Option<ContainerVersion>,
+        ids: &ContainerIdMaps,
+    ) -> Option<ContainerImage> {
         let dir = self
             .storage
             .image_dir(name, &version.filter(|_| !self.force)?.short());
         match metadata::same_maps(&dir, ids) {
             Ok(true) if !self.storage.is_image_dir(&dir) => None,
             Ok(true) if is_tracked_image(&dir) || metadata::is_copy(&dir, ids) => None,
-            Ok(true) if !self.has_same_files(name, &dir) => None,
-            Ok(true) => Some(Image {
+            Ok(true) if !self.extra_inputs_match(name, &dir) => None,
+            Ok(true) => Some(ContainerImage {
                 name: name.to_string(),
                 dir,
             }),
@@ -81,7 +110,12 @@ impl Lifecycle<'_> {
     }
 
     /// Prints the reason why an existing image is rebuilt even though the configuration has not changed.
-    pub(super) fn explain_other_ids(&self, name: &str, version: Option<Version>, ids: &IdMaps) {
+    pub(super) fn explain_rebuild(
+        &self,
+        name: &str,
+        version: Option<ContainerVersion>,
+        ids: &ContainerIdMaps,
+    ) {
         let Some(dir) = version.map(|v| self.storage.image_dir(name, &v.short())) else {
             return;
         };
@@ -95,7 +129,7 @@ impl Lifecycle<'_> {
             Ok(true) if !self.force && metadata::is_copy(&dir, ids) => {
                 crate::tell!("warning: {dir:?} was copied without preserving file ownership; rebuilding it");
             }
-            Ok(true) if !self.force && !self.has_same_files(name, &dir) => {
+            Ok(true) if !self.force && !self.extra_inputs_match(name, &dir) => {
                 crate::tell!("An archive or symlink target used by container {name:?} has changed.");
             }
             _ => {}
@@ -104,18 +138,18 @@ impl Lifecycle<'_> {
 
     /// Returns whether the image in `dir` was built from the current contents of the inputs that are not part
     /// of its version.
-    fn has_same_files(&self, name: &str, dir: &Path) -> bool {
-        let now = self.others.borrow().get(name).cloned().flatten();
-        match fs::read_to_string(dir.join(OTHERS)) {
-            Ok(then) => now.is_none_or(|now| now == then),
+    fn extra_inputs_match(&self, name: &str, dir: &Path) -> bool {
+        let current = self.extra_input_digests.borrow().get(name).cloned().flatten();
+        match fs::read_to_string(dir.join(EXTRA_INPUTS_FILE)) {
+            Ok(recorded) => current.is_none_or(|now| now == recorded),
             Err(_) => true,
         }
     }
 
     /// Returns whether a local image of `version` exists but was built from different extra inputs. A
     /// prebuilt image could then be stale too.
-    pub(super) fn has_other_files(&self, name: &str, version: Version) -> bool {
-        !self.has_same_files(name, &self.storage.image_dir(name, &version.short()))
+    pub(super) fn extra_inputs_changed(&self, name: &str, version: ContainerVersion) -> bool {
+        !self.extra_inputs_match(name, &self.storage.image_dir(name, &version.short()))
     }
 
     /// Returns the version under which to store a newly built image, based on the files that the build
@@ -123,26 +157,33 @@ impl Lifecycle<'_> {
     pub(super) fn final_version(
         &self,
         name: &str,
-        ids: &IdMaps,
-        before: Option<Version>,
-        basis: Basis,
-        from: &[String],
-    ) -> Result<Version, Failure> {
+        ids: &ContainerIdMaps,
+        before: Option<ContainerVersion>,
+        input_state: BuildInputState,
+        dependencies: &[String],
+    ) -> Result<ContainerVersion, VaggaError> {
         let after = self.version(name, ids)?;
         if before.or(after).is_none() {
-            let (again, _) =
-                version::version_by_steps(&self.memory, self.project, self.with_cache(), ids, name);
-            let why = match again {
-                Err(VersionError::NotReady(why)) => format!(": {why}"),
+            let (recomputed, _) = version::version_by_steps(
+                &self.version_cache,
+                self.project,
+                self.active_storage(),
+                ids,
+                name,
+            );
+            let reason = match recomputed {
+                Err(VersionHashError::NotReady(reason)) => format!(": {reason}"),
                 _ => String::new(),
             };
             return Err(fail(format!(
                 "cannot compute the version of container {name:?} even after building it, because a file \
-                 that its steps depend on is missing or out of date{why}"
+                 that its steps depend on is missing or out of date{reason}"
             )));
         }
-        let is_outdated = from.iter().any(|image| self.outdated.borrow().contains(image));
-        let version = basis.version(before, after).filter(|_| !is_outdated);
+        let is_outdated = dependencies
+            .iter()
+            .any(|image| self.outdated.borrow().contains(image));
+        let version = input_state.version(before, after).filter(|_| !is_outdated);
         if version.is_none() || after.is_some_and(|after| version != Some(after)) {
             self.outdated.borrow_mut().insert(name.to_string());
             crate::tell!(
@@ -152,7 +193,7 @@ impl Lifecycle<'_> {
         }
         match version {
             Some(version) => Ok(version),
-            None => Version::of_nothing().map_err(|e| {
+            None => ContainerVersion::random().map_err(|e| {
                 fail(format!(
                     "cannot generate a name for the image of {name:?}: {e}; check that no seccomp filter or sandbox blocks getrandom(2)"
                 ))

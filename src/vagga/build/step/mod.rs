@@ -118,25 +118,25 @@ use std::path::PathBuf;
 use serde::de::DeserializeOwned;
 use serde_derive::{Deserialize, Serialize};
 
-use crate::config::keys::{self as declared, Typed};
-use crate::config::logins::without_logins;
-use crate::config::schema::{variant, Kind, Variant};
+use crate::config::keys::{self as declared, HasConfigSchema};
+use crate::config::logins::redact_url_credentials;
+use crate::config::schema::{variant, ValueSchema, YamlTagSchema};
 
 // Re-exports that most step modules need.
-pub use super::builder::Builder;
+pub use super::builder::ImageBuilder;
 pub(crate) use crate::config::keys::keys;
-pub use crate::vagga::failure::{Failure, IoContext};
-pub use crate::vagga::version::{Encoder, VersionError};
+pub use crate::vagga::failure::{IoContext, VaggaError};
+pub use crate::vagga::version::{VersionEncoder, VersionHashError};
 
 /// The behaviour of a build step. The step's YAML keys are the fields of the implementing type, declared with
 /// `keys!`.
 pub trait BuildStep {
     /// Adds the step's inputs to the version hash. Images are looked up by this hash, so the encoding of an
     /// existing step must never change.
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError>;
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError>;
 
     /// Runs the step.
-    fn build(&self, b: &mut Builder) -> Result<(), Failure>;
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError>;
 
     /// Returns the revision of the step's implementation. Increment it when a fix changes the step's output
     /// for the same configuration. This invalidates the cached layers of this step and later steps, but no
@@ -147,7 +147,7 @@ pub trait BuildStep {
 
     /// Restores the step's effect on the build state without running it. Called when a container is based on
     /// an image that includes this step.
-    fn replay(&self, _: &mut Builder) -> Result<(), Failure> {
+    fn replay(&self, _: &mut ImageBuilder) -> Result<(), VaggaError> {
         Ok(())
     }
 
@@ -163,7 +163,7 @@ pub trait BuildStep {
 
     /// Returns whether the paths from `project_files` may be symlinks, which the step then uses without
     /// following them.
-    fn takes_links(&self) -> bool {
+    fn accepts_symlinks(&self) -> bool {
         false
     }
 
@@ -180,7 +180,7 @@ pub trait BuildStep {
 
     /// Returns whether the step never writes to the project directory, either directly or through
     /// user-specified programs.
-    fn spares_project(&self) -> bool {
+    fn never_writes_to_project(&self) -> bool {
         false
     }
 }
@@ -227,7 +227,7 @@ macro_rules! steps {
             }
         }
 
-        const TAGS: &[Variant] = &[
+        const TAGS: &[YamlTagSchema] = &[
             $(variant(stringify!($step), $step::KIND, $step::ABOUT),)*
             $(variant(
                 stringify!($word),
@@ -295,8 +295,8 @@ steps!(
     [containers::dockerfile::Instruction,]
 );
 
-impl Typed for Step {
-    const KIND: Kind = Kind::Tagged {
+impl HasConfigSchema for Step {
+    const KIND: ValueSchema = ValueSchema::Tagged {
         variants: TAGS,
         default: None,
     };
@@ -304,9 +304,9 @@ impl Typed for Step {
 
 impl Step {
     /// Runs the step, after installing any deferred features that its programs may need.
-    pub(super) fn carry_out(&self, b: &mut Builder) -> Result<(), Failure> {
+    pub(super) fn execute(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         if self.runs_programs() && b.state.distribution.is_some() {
-            b.provide_announced()?;
+            b.install_deferred_features()?;
         }
         self.build(b)
     }
@@ -314,8 +314,8 @@ impl Step {
     /// Returns the step's tag and the start of its value, for use in progress output, timings, layer titles
     /// and errors.
     pub fn describe(&self) -> String {
-        const MAX: usize = 60;
-        let line: String = without_logins(&self.title())
+        const MAX_CHARS: usize = 60;
+        let line: String = redact_url_credentials(&self.title())
             .split_whitespace()
             .collect::<Vec<_>>()
             .join(" ");
@@ -323,7 +323,7 @@ impl Step {
             Step::Instruction(_) => line,
             _ => format!("!{} {line}", self.name()),
         };
-        if let Some((cut, _)) = text.char_indices().nth(MAX) {
+        if let Some((cut, _)) = text.char_indices().nth(MAX_CHARS) {
             text.truncate(cut);
             text.push('…');
         }
@@ -332,13 +332,13 @@ impl Step {
 }
 
 /// Replays the steps of a base container in order, to restore the build state.
-pub fn replay_all(b: &mut Builder, steps: &[Step]) -> Result<(), Failure> {
+pub fn replay_all(b: &mut ImageBuilder, steps: &[Step]) -> Result<(), VaggaError> {
     steps.iter().try_for_each(|step| step.replay(b))
 }
 
 /// Writes the lists of packages that language steps installed. Must run before the base system removes the
 /// package managers.
-pub fn finish(b: &mut Builder) -> Result<(), Failure> {
+pub fn finish(b: &mut ImageBuilder) -> Result<(), VaggaError> {
     python::pip::finish(b)?;
     node::npm::finish(b)?;
     ruby::gems::finish(b)?;
@@ -346,10 +346,10 @@ pub fn finish(b: &mut Builder) -> Result<(), Failure> {
 }
 
 /// Returns the settings from the most recent configuration step, or the defaults if there was none.
-fn settings<T: Typed + Clone + DeserializeOwned>(last: &Option<T>) -> Result<T, Failure> {
+fn settings<T: HasConfigSchema + Clone + DeserializeOwned>(last: &Option<T>) -> Result<T, VaggaError> {
     match last {
         Some(settings) => Ok(settings.clone()),
-        None => declared::defaults().map_err(|e| Failure::new(e.to_string())),
+        None => declared::defaults().map_err(|e| VaggaError::new(e.to_string())),
     }
 }
 

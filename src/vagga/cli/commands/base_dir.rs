@@ -1,11 +1,11 @@
 //! The `vagga _base_dir` command, which prints the project's root directory.
 
-use super::{output, BuiltIn, Work};
+use super::{output, BuiltinCommand, BuiltinHandler};
 
-pub const COMMAND: BuiltIn = BuiltIn::new(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_base_dir",
     "Print the project's root directory",
-    Work::Project(|project, _, _| output::out(&format!("{}\n", project.root.display()))),
+    BuiltinHandler::Project(|project, _, _| output::out(&format!("{}\n", project.root.display()))),
 )
 .examples(&["vagga _base_dir"])
-.lenient();
+.ignore_arguments();

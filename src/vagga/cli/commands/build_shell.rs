@@ -1,12 +1,12 @@
 //! The `vagga _build_shell` command, which opens a shell with access to the project and vagga's storage.
 
-use super::{BuiltIn, Work};
+use super::{BuiltinCommand, BuiltinHandler};
 use crate::vagga::run::decide::build_shell;
 
-pub const COMMAND: BuiltIn = BuiltIn::new(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_build_shell",
     "Open a BusyBox shell with access to the project and vagga's storage",
-    Work::Project(|project, globals, _| build_shell::run(project, globals)),
+    BuiltinHandler::Project(|project, globals, _| build_shell::run(project, globals)),
 )
 .examples(&["vagga _build_shell"])
-.lenient();
+.ignore_arguments();

@@ -7,41 +7,44 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Command;
 
-use super::{names, output, BuiltIn, Failure, Globals, Project, Storage, Work};
-use crate::cli::{Arity, Offer, Positional};
+use super::{
+    names, output, BuiltinCommand, BuiltinHandler, ProjectStorage, VaggaError, VaggaGlobalOptions,
+    VaggaProject,
+};
+use crate::cli::{CompletionSource, PositionalArg, PositionalArity};
 use crate::vagga::build;
-use crate::vagga::build::step::repositories::tracked::with_own_cache;
+use crate::vagga::build::step::repositories::tracked::with_untracked_cache;
 use crate::vagga::cli::{dispatch, run};
 use crate::vagga::failure::exit;
-use crate::vagga::fetch::{self, Client, Proxies, Request};
+use crate::vagga::fetch::{self, DownloadClient, FetchRequest, ProxyMode};
 use crate::vagga::options::BuildMode;
 
-pub const COMMAND: BuiltIn = BuiltIn::new(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_capsule",
     "Build, run or download from inside a !CapsuleCommand",
-    Work::Words(command),
+    BuiltinHandler::RawArgs(run_subcommand),
 )
 .examples(&["vagga _capsule build app", "vagga _capsule run app make test"])
 .positionals(&[
-    Positional {
+    PositionalArg {
         name: "subcommand",
-        arity: Arity::Required,
+        arity: PositionalArity::Required,
         help: "One of: build [--force] [--print-version] CONTAINER; run CONTAINER COMMAND; download URL; script URL",
-        offer: Offer::Words(&["build", "run", "download", "script"]),
+        completion: CompletionSource::Words(&["build", "run", "download", "script"]),
     },
-    Positional {
+    PositionalArg {
         name: "args",
-        arity: Arity::Rest,
+        arity: PositionalArity::Rest,
         help: "Arguments of the subcommand; download and script accept --sha256 HASH and --refresh",
-        offer: Offer::Nothing,
+        completion: CompletionSource::Nothing,
     },
 ])
-.stops()
-.rare();
+.stop_at_positional()
+.uncommon();
 
 /// The options of a `_capsule` subcommand, which precede its positional arguments.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Options {
+struct CapsuleOptions {
     force: bool,
     print_version: bool,
     refresh: bool,
@@ -50,8 +53,8 @@ struct Options {
 
 /// Runs a `_capsule` subcommand. Fails with exit code 127 for an unknown subcommand and with 122 for a usage
 /// error.
-fn command(globals: &Globals, args: &[String]) -> Result<u8, Failure> {
-    if super::asks_for_help(args) {
+fn run_subcommand(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> {
+    if super::is_help_request(args) {
         return output::out(&COMMAND.help());
     }
     let Some((subcommand, rest)) = args.split_first() else {
@@ -62,27 +65,30 @@ fn command(globals: &Globals, args: &[String]) -> Result<u8, Failure> {
         "run" => run(globals, rest),
         "download" => download(globals, rest),
         "script" => script(globals, rest),
-        other => Err(Failure::new(format!("unknown subcommand {other:?}"))
+        other => Err(VaggaError::new(format!("unknown subcommand {other:?}"))
             .with_exit(exit::NO_COMMAND)
             .with_hint("the subcommands of vagga _capsule are build, run, download and script")),
     }
 }
 
-fn usage(what: &str) -> Failure {
+fn usage(message: &str) -> VaggaError {
     let text = format!(
         "Usage:\n  vagga _capsule build [--force] [--print-version] CONTAINER\n  vagga _capsule run CONTAINER COMMAND [ARG...]\n  \
          vagga _capsule download [--sha256 HASH] [--refresh] URL\n  \
-         vagga _capsule script [--sha256 HASH] [--refresh] URL [ARG...]\n\nvagga _capsule: {what}"
+         vagga _capsule script [--sha256 HASH] [--refresh] URL [ARG...]\n\nvagga _capsule: {message}"
     );
-    Failure::new(text).with_exit(exit::USAGE)
+    VaggaError::new(text).with_exit(exit::USAGE)
 }
 
 /// Parses the leading options, which must be in `allowed`, and returns them with the remaining arguments.
-fn options<'a>(args: &'a [String], known: &[&str]) -> Result<(Options, &'a [String]), Failure> {
-    let mut options = Options::default();
+fn parse_options<'a>(
+    args: &'a [String],
+    allowed: &[&str],
+) -> Result<(CapsuleOptions, &'a [String]), VaggaError> {
+    let mut options = CapsuleOptions::default();
     let mut rest = args;
     while let Some((word, after)) = rest.split_first().filter(|(word, _)| word.starts_with("--")) {
-        if !known.contains(&word.as_str()) {
+        if !allowed.contains(&word.as_str()) {
             return Err(usage(&format!("Unknown option {word}")));
         }
         rest = after;
@@ -102,14 +108,14 @@ fn options<'a>(args: &'a [String], known: &[&str]) -> Result<(Options, &'a [Stri
     Ok((options, rest))
 }
 
-fn build(globals: &Globals, args: &[String]) -> Result<u8, Failure> {
-    let (options, rest) = options(args, &["--force", "--print-version"])?;
+fn build(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> {
+    let (options, rest) = parse_options(args, &["--force", "--print-version"])?;
     let [container] = rest else {
         return Err(usage("expected exactly one CONTAINER"));
     };
     let project = dispatch::checked_project(globals)?;
     names::check_container(&project.config, container)?;
-    let storage = Storage::open(&project)?;
+    let storage = ProjectStorage::open(&project)?;
     let image = build::ensure(&project, &storage, container, BuildMode::Normal, options.force)?;
     match options.print_version {
         true => output::out(&format!(
@@ -120,7 +126,7 @@ fn build(globals: &Globals, args: &[String]) -> Result<u8, Failure> {
     }
 }
 
-fn run(globals: &Globals, args: &[String]) -> Result<u8, Failure> {
+fn run(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> {
     let Some((container, argv)) = args.split_first().filter(|(_, argv)| !argv.is_empty()) else {
         return Err(usage("expected CONTAINER and COMMAND"));
     };
@@ -128,44 +134,44 @@ fn run(globals: &Globals, args: &[String]) -> Result<u8, Failure> {
     run::in_container(&project, globals, container, false, argv, None)
 }
 
-fn download(globals: &Globals, args: &[String]) -> Result<u8, Failure> {
-    let (options, rest) = options(args, &["--sha256", "--refresh"])?;
+fn download(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> {
+    let (options, rest) = parse_options(args, &["--sha256", "--refresh"])?;
     let [url] = rest else {
         return Err(usage("expected exactly one URL"));
     };
     let project = dispatch::checked_project(globals)?;
-    let path = fetched(&project, url, &options)?;
+    let path = fetch_cached(&project, url, &options)?;
     output::out(&format!("{}\n", path.display()))
 }
 
-fn script(globals: &Globals, args: &[String]) -> Result<u8, Failure> {
-    let (options, rest) = options(args, &["--sha256", "--refresh"])?;
+fn script(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> {
+    let (options, rest) = parse_options(args, &["--sha256", "--refresh"])?;
     let (url, arguments) = rest.split_first().ok_or_else(|| usage("expected a URL"))?;
     let project = dispatch::checked_project(globals)?;
-    let path = fetched(&project, url, &options)?;
-    let failed = |e: io::Error| Failure::new(format!("cannot run {}: {e}", path.display()));
-    let mode = fs::metadata(&path).map_err(failed)?.permissions().mode();
+    let path = fetch_cached(&project, url, &options)?;
+    let exec_error = |e: io::Error| VaggaError::new(format!("cannot run {}: {e}", path.display()));
+    let mode = fs::metadata(&path).map_err(exec_error)?.permissions().mode();
     if mode & 0o111 != 0o111 {
-        fs::set_permissions(&path, fs::Permissions::from_mode(mode | 0o755)).map_err(failed)?;
+        fs::set_permissions(&path, fs::Permissions::from_mode(mode | 0o755)).map_err(exec_error)?;
     }
-    Err(failed(Command::new(&path).args(arguments).exec()))
+    Err(exec_error(Command::new(&path).args(arguments).exec()))
 }
 
 /// Downloads `url` into the cache, unless it is already there and `--refresh` is not given. Returns the
 /// file's path.
-fn fetched(project: &Project, url: &str, options: &Options) -> Result<PathBuf, Failure> {
-    let storage = with_own_cache(&Storage::open(project)?)?;
-    let fail = |e: fetch::FetchError| Failure::new(e.to_string());
+fn fetch_cached(project: &VaggaProject, url: &str, options: &CapsuleOptions) -> Result<PathBuf, VaggaError> {
+    let storage = with_untracked_cache(&ProjectStorage::open(project)?)?;
+    let fail = |e: fetch::FetchError| VaggaError::new(e.to_string());
     let urls = [url.to_string()];
-    let request = Request {
+    let request = FetchRequest {
         urls: &urls,
         sha256: options.sha256.as_deref(),
         cache: &storage.cache,
         project: &project.root,
         external_volumes: &project.settings.external_volumes,
     };
-    let proxies = Proxies::by_setting(project.settings.proxy_env_vars);
-    let client = || Client::new(&proxies);
+    let proxies = ProxyMode::from_setting(project.settings.proxy_env_vars);
+    let client = || DownloadClient::new(&proxies);
     let fetched = match options.refresh {
         true => fetch::refresh(&mut None, &request, client, &mut |_, _| ()),
         false => fetch::fetch(&mut None, &request, client, &mut |_, _| ()),

@@ -2,41 +2,41 @@
 
 use std::path::Path;
 
-use super::{flag, output, BuiltIn, Failure, Flag, Parsed, Work};
-use crate::cli::{Arity, Offer, Positional};
-use crate::config::problem::shown;
-use crate::vagga::check::{self, Report};
+use super::{flag, output, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, VaggaError, VaggaFlag};
+use crate::cli::{CompletionSource, PositionalArg, PositionalArity};
+use crate::config::problem::sanitize_for_terminal;
+use crate::vagga::check::{self, ProjectCheckReport};
 use crate::vagga::cli::dispatch;
 use crate::vagga::failure::exit;
 
-const STRICT: Flag = flag(&["--strict"], "Treat warnings as errors");
+const STRICT: VaggaFlag = flag(&["--strict"], "Treat warnings as errors");
 
-pub const COMMAND: BuiltIn = BuiltIn::new(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_check",
     "Validate the configuration; exits with code 126 on errors",
-    Work::Anywhere(run),
+    BuiltinHandler::Standalone(run),
 )
 .examples(&["vagga _check", "vagga _check --strict vagga.yaml"])
 .flags(&[STRICT])
-.positionals(&[Positional {
+.positionals(&[PositionalArg {
     name: "file",
-    arity: Arity::Optional,
+    arity: PositionalArity::Optional,
     help: "Check only this file and its mixins (default: all files of the project)",
-    offer: Offer::Nothing,
+    completion: CompletionSource::Nothing,
 }])
-.rare();
+.uncommon();
 
 /// Prints the problems to stdout and the summary to stderr.
-fn run(parsed: &Parsed) -> Result<u8, Failure> {
+fn run(parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     let report = match parsed.positionals.first() {
-        Some(file) => check::file(Path::new(file)),
-        None => check::project(&dispatch::current_dir()?, &dispatch::variable)?,
+        Some(file) => check::check_file(Path::new(file)),
+        None => check::check_project(&dispatch::current_dir()?, &dispatch::env_var)?,
     };
-    let Report { errors, warnings, .. } = report;
+    let ProjectCheckReport { errors, warnings, .. } = report;
     if errors + warnings > 0 {
         output::err(&format!("vagga: {errors} errors, {warnings} warnings\n"));
     }
-    output::out(&shown(&report.text))?;
-    let bad = errors > 0 || (warnings > 0 && parsed.has(STRICT.key));
-    Ok(if bad { exit::CONFIG } else { 0 })
+    output::out(&sanitize_for_terminal(&report.text))?;
+    let has_failed = errors > 0 || (warnings > 0 && parsed.has(STRICT.key));
+    Ok(if has_failed { exit::CONFIG } else { 0 })
 }

@@ -1,82 +1,85 @@
 //! The `vagga _clean` command, which frees disk space.
 
-use super::{flag, BuiltIn, Failure, Flag, Globals, Parsed, Project, Work};
+use super::{
+    flag, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, VaggaError, VaggaFlag, VaggaGlobalOptions,
+    VaggaProject,
+};
 use crate::config::number;
-use crate::vagga::clean::{self, Action, Actions};
+use crate::vagga::clean::{self, CleanAction, CleanOptions};
 use crate::vagga::cli::dispatch;
-use crate::vagga::cli::parser::Outcome;
+use crate::vagga::cli::parser::VaggaParseOutcome;
 
-const TMP: Flag = flag(
+const TMP: VaggaFlag = flag(
     &["--tmp", "--tmp-folders"],
     "Remove temporary files left by failed or interrupted builds",
 );
-const OLD: Flag = flag(
+const OLD: VaggaFlag = flag(
     &["--old", "--old-containers"],
     "Remove all images except the latest build of each container",
 );
-const UNUSED: Flag = flag(
+const UNUSED: VaggaFlag = flag(
     &["--unused"],
     "Remove images that do not match the current configuration",
 );
-const AT_LEAST: Flag = flag(
+const AT_LEAST: VaggaFlag = flag(
     &["--at-least"],
     "Minimum time since the last use, such as 10days or \"2h 30m\". With --unused, select images by this age instead of by the configuration. Also applies to --layers and --cache (default for --cache: 30days)",
 )
 .takes("DURATION")
 .once();
-const TRANSIENT: Flag = flag(
+const TRANSIENT: VaggaFlag = flag(
     &["--transient"],
     "Remove writable container copies whose process has exited",
 );
-const VOLUMES: Flag = flag(&["--volumes"], "Remove all persistent volumes and their data");
-const UNUSED_VOLUMES: Flag = flag(
+const VOLUMES: VaggaFlag = flag(&["--volumes"], "Remove all persistent volumes and their data");
+const UNUSED_VOLUMES: VaggaFlag = flag(
     &["--unused-volumes"],
     "Remove persistent volumes that the configuration no longer uses",
 );
-const LAYERS: Flag = flag(
+const LAYERS: VaggaFlag = flag(
     &["--layers"],
     "Remove cached build layers that no image uses; with --at-least or --max-size, remove the layers that exceed that limit",
 );
-const MAX_SIZE: Flag = flag(
+const MAX_SIZE: VaggaFlag = flag(
     &["--max-size"],
     "With --layers, remove the least recently used layers until the rest fit in this size, such as 10G",
 )
 .takes("SIZE")
 .once();
-const CACHE: Flag = flag(
+const CACHE: VaggaFlag = flag(
     &["--cache"],
     "Remove cached packages and downloads that have not been used recently",
 );
-const EVERYTHING: Flag = flag(
+const EVERYTHING: VaggaFlag = flag(
     &["--everything"],
     "Remove all of the project's images and volumes, and the .vagga directory",
 );
-const GLOBAL: Flag = flag(
+const GLOBAL: VaggaFlag = flag(
     &["--global"],
     "Clean all projects in storage-dir; requires --everything, or --unused with --at-least",
 );
-const DRY_RUN: Flag = flag(
+const DRY_RUN: VaggaFlag = flag(
     &["-n", "--dry-run"],
     "List the files to remove without removing them",
 );
 
 /// Maps each flag that selects something to remove to its action.
-const ACTIONS: &[(Flag, Action)] = &[
-    (TMP, Action::Tmp),
-    (OLD, Action::Old),
-    (UNUSED, Action::Unused),
-    (TRANSIENT, Action::Transient),
-    (VOLUMES, Action::Volumes),
-    (UNUSED_VOLUMES, Action::UnusedVolumes),
-    (LAYERS, Action::Layers),
-    (CACHE, Action::Cache),
-    (EVERYTHING, Action::Everything),
+const ACTIONS: &[(VaggaFlag, CleanAction)] = &[
+    (TMP, CleanAction::Tmp),
+    (OLD, CleanAction::Old),
+    (UNUSED, CleanAction::Unused),
+    (TRANSIENT, CleanAction::Transient),
+    (VOLUMES, CleanAction::Volumes),
+    (UNUSED_VOLUMES, CleanAction::UnusedVolumes),
+    (LAYERS, CleanAction::Layers),
+    (CACHE, CleanAction::Cache),
+    (EVERYTHING, CleanAction::Everything),
 ];
 
-pub const COMMAND: BuiltIn = BuiltIn::new(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_clean",
     "Free disk space by removing images, volumes, caches or temporary files",
-    Work::Words(run),
+    BuiltinHandler::RawArgs(run),
 )
 .examples(&[
     "vagga _clean --unused --tmp",
@@ -100,29 +103,34 @@ pub const COMMAND: BuiltIn = BuiltIn::new(
 ]);
 
 /// Runs `_clean`. `--everything` also works in a project whose configuration file is missing.
-fn run(globals: &Globals, args: &[String]) -> Result<u8, Failure> {
+fn run(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> {
     match COMMAND.parse(args) {
-        Outcome::Right(parsed) if parsed.has(EVERYTHING.key) && !parsed.has(GLOBAL.key) => {
+        VaggaParseOutcome::Success(parsed) if parsed.has(EVERYTHING.key) && !parsed.has(GLOBAL.key) => {
             clean(&dispatch::project_to_remove(globals)?, globals, &parsed)
         }
         _ => {
-            let work = Work::Project(clean);
-            BuiltIn { work, ..COMMAND }.run(globals, args)
+            let work = BuiltinHandler::Project(clean);
+            BuiltinCommand {
+                handler: work,
+                ..COMMAND
+            }
+            .run(globals, args)
         }
     }
 }
 
-fn clean(project: &Project, _: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
-    clean::clean(project, &actions(parsed)?).map(|()| 0)
+fn clean(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
+    clean::clean(project, &clean_options(parsed)?).map(|()| 0)
 }
 
 /// Converts the parsed command line to clean options.
-fn actions(parsed: &Parsed) -> Result<Actions, Failure> {
-    let bad = |text: &str, why: &str| COMMAND.wrong(&format!("Invalid value {text:?}: {why}"));
-    let mut actions = Actions {
+fn clean_options(parsed: &ParsedVaggaArgs) -> Result<CleanOptions, VaggaError> {
+    let invalid_value =
+        |text: &str, reason: &str| COMMAND.usage_failure(&format!("Invalid value {text:?}: {reason}"));
+    let mut actions = CleanOptions {
         global: parsed.has(GLOBAL.key),
         dry_run: parsed.has(DRY_RUN.key),
-        ..Actions::default()
+        ..CleanOptions::default()
     };
     for (key, _) in &parsed.options {
         let action = ACTIONS.iter().find(|(flag, _)| flag.key == *key);
@@ -133,15 +141,16 @@ fn actions(parsed: &Parsed) -> Result<Actions, Failure> {
     if let Some(text) = parsed.last(MAX_SIZE.key) {
         let size = number::parse(text)
             .and_then(|n| u64::try_from(n).map_err(|_| "a size cannot be negative"))
-            .map_err(|why| bad(text, &format!("{why}; use a size such as 10G")))?;
+            .map_err(|reason| invalid_value(text, &format!("{reason}; use a size such as 10G")))?;
         actions.max_size = Some(size);
     }
     if let Some(text) = parsed.last(AT_LEAST.key) {
-        actions.at_least = Some(clean::parse_age(text).map_err(|why| bad(text, &why.to_string()))?);
+        actions.at_least =
+            Some(clean::parse_age(text).map_err(|reason| invalid_value(text, &reason.to_string()))?);
     }
     if actions.actions.is_empty() {
         let all: Vec<&str> = ACTIONS.iter().flat_map(|(flag, _)| flag.names).copied().collect();
-        return Err(COMMAND.wrong(&format!("One of the options {all:?} is required")));
+        return Err(COMMAND.usage_failure(&format!("One of the options {all:?} is required")));
     }
     Ok(actions)
 }
@@ -151,34 +160,37 @@ mod tests {
     use super::*;
     use std::time::Duration;
 
-    fn of(line: &str) -> Result<Actions, Failure> {
+    fn parse_line(line: &str) -> Result<CleanOptions, VaggaError> {
         let args: Vec<String> = line
             .split(' ')
             .filter(|w| !w.is_empty())
             .map(|w| w.replace('~', " "))
             .collect();
         match COMMAND.parse(&args) {
-            Outcome::Right(parsed) => actions(&parsed),
+            VaggaParseOutcome::Success(parsed) => clean_options(&parsed),
             other => panic!("{other:?}"),
         }
     }
 
     #[test]
     fn clean_actions_keep_their_order() {
-        let a = of("--volumes --tmp-folders --unused --at-least 2h~30m -n --global --tmp").unwrap();
-        assert_eq!(a.actions, [Action::Volumes, Action::Tmp, Action::Unused]);
+        let a = parse_line("--volumes --tmp-folders --unused --at-least 2h~30m -n --global --tmp").unwrap();
+        assert_eq!(
+            a.actions,
+            [CleanAction::Volumes, CleanAction::Tmp, CleanAction::Unused]
+        );
         assert_eq!(a.at_least, Some(Duration::from_secs(9000)));
         assert!(a.global && a.dry_run);
     }
 
     #[test]
-    fn bad_clean_lines_are_usage_errors() {
+    fn invalid_clean_arguments_are_usage_errors() {
         for (line, part) in [
             ("", "One of the options"),
             ("-n", "is required"),
             ("--unused --at-least 5parsecs", "Invalid value"),
         ] {
-            let e = of(line).unwrap_err();
+            let e = parse_line(line).unwrap_err();
             assert_eq!(e.exit, 122);
             assert!(e.message.contains(part), "{e}");
         }

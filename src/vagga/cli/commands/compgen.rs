@@ -1,18 +1,18 @@
 //! The `vagga _compgen` command, which prints shell completion candidates.
 
-use super::{output, BuiltIn, Work};
+use super::{output, BuiltinCommand, BuiltinHandler};
 use crate::vagga::cli::{completion, dispatch};
 
 /// The `_compgen` command. Outside a project, it offers only built-in commands and options. It never reports
 /// errors.
-pub const COMMAND: BuiltIn = BuiltIn::new(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_compgen",
     "Print completion candidates (used by the shell completion scripts)",
-    Work::Words(|_, args| {
+    BuiltinHandler::RawArgs(|_, args| {
         let config = dispatch::project().map(|p| p.config).unwrap_or_default();
         output::out(&completion::candidates(&config, args))
     }),
 )
 .examples(&["vagga _compgen _build -- ap"])
-.lenient()
-.rare();
+.ignore_arguments()
+.uncommon();

@@ -1,27 +1,27 @@
 //! The `vagga _completion` command, which prints a shell completion script.
 
-use super::{output, BuiltIn, Failure, Parsed, Work};
-use crate::cli::{Arity, Offer, Positional};
+use super::{output, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, VaggaError};
+use crate::cli::{CompletionSource, PositionalArg, PositionalArity};
 use crate::vagga::cli::completion;
 
-pub const COMMAND: BuiltIn = BuiltIn::new(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_completion",
     "Print a shell completion script",
-    Work::Anywhere(run),
+    BuiltinHandler::Standalone(run),
 )
 .examples(&["vagga _completion bash > ~/.local/share/bash-completion/completions/vagga"])
-.positionals(&[Positional {
+.positionals(&[PositionalArg {
     name: "shell",
-    arity: Arity::Required,
+    arity: PositionalArity::Required,
     help: "bash, zsh or fish",
-    offer: Offer::Words(&["bash", "zsh", "fish"]),
+    completion: CompletionSource::Words(&["bash", "zsh", "fish"]),
 }])
-.rare();
+.uncommon();
 
-fn run(parsed: &Parsed) -> Result<u8, Failure> {
-    let shell = parsed.word(0);
+fn run(parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
+    let shell = parsed.positional(0);
     match completion::script(shell) {
         Some(text) => output::out(text),
-        None => Err(COMMAND.wrong(&format!("Invalid value {shell:?}: expected bash, zsh or fish"))),
+        None => Err(COMMAND.usage_failure(&format!("Invalid value {shell:?}: expected bash, zsh or fish"))),
     }
 }

@@ -11,71 +11,71 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use super::{
-    flag, names, to_lithos::PROCESSES, BuiltIn, Failure, Flag, Globals, Parsed, Project, Storage, Work,
-    CONTAINER,
+    flag, names, to_lithos::PROCESSES, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, ProjectStorage,
+    VaggaError, VaggaFlag, VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
 use crate::daemon::program;
-use crate::sys::process::{spawn, wait, Start, Status, WaitOptions};
+use crate::sys::process::{spawn, wait, ChildWaitStatus, SpawnOptions, WaitOptions};
 use crate::vagga::clean::remove_trees;
 use crate::vagga::sandbox;
 use crate::vagga::storage::lock::lock_path;
-use crate::vagga::to_lithos::{self, Exported};
+use crate::vagga::to_lithos::{self, LithosExport};
 
-const TO: Flag = flag(
+const TO: VaggaFlag = flag(
     &["--to"],
     "Address of any cluster node; repeat to add fallback nodes (default: the deploy-to setting)",
 )
 .takes("ADDRESS");
-const KEY: Flag = flag(
+const KEY: VaggaFlag = flag(
     &["--key"],
     "Private Ed25519 deploy key that the cluster authorizes (default: the deploy-key setting)",
 )
 .takes("FILE")
 .once();
-const APPLICATION: Flag = flag(
+const APPLICATION: VaggaFlag = flag(
     &["--application"],
     "Name of the application's sandbox (default: the container name)",
 )
 .takes("NAME")
 .once();
-const VERSION: Flag = flag(
+const VERSION: VaggaFlag = flag(
     &["--version"],
     "Version name, starting with v and a digit (default: v followed by a timestamp)",
 )
 .takes("NAME")
 .once();
-const SET: Flag = flag(
+const SET: VaggaFlag = flag(
     &["--set"],
     "Pass a variable to the scheduler, in addition to image, daemons and commit",
 )
 .takes("NAME=VALUE");
-const SIGN_KEY: Flag = flag(
+const SIGN_KEY: VaggaFlag = flag(
     &["--sign-key"],
     "Sign the image with this key, for sandboxes that set image-keys",
 )
 .takes("FILE")
 .once();
-const WAIT: Flag = flag(
+const WAIT: VaggaFlag = flag(
     &["--wait"],
     "How long to wait for the rollout (default: 15m); 0 waits only until a second node has the image",
 )
 .takes("DURATION")
 .once();
-const RATE: Flag = flag(
+const RATE: VaggaFlag = flag(
     &["--rate"],
     "Limit the upload to this many bytes per second, such as 2M",
 )
 .takes("SIZE")
 .once();
-const FLAGS: &[Flag] = &[TO, KEY, APPLICATION, VERSION, SET, SIGN_KEY, WAIT, RATE];
+const FLAGS: &[VaggaFlag] = &[TO, KEY, APPLICATION, VERSION, SET, SIGN_KEY, WAIT, RATE];
 
 /// Exit code of `verwalter_ctl` for a usage error.
-const WRONG: u8 = 2;
+const VERWALTER_USAGE_EXIT_CODE: u8 = 2;
 
-pub const COMMAND: BuiltIn = BuiltIn::new(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_deploy",
     "Deploy a container to a cluster and wait for the rollout or rollback",
-    Work::Project(run),
+    BuiltinHandler::Project(run),
 )
 .examples(&[
     "vagga _deploy app --to alpha --key ~/.ssh/deploy",
@@ -83,21 +83,25 @@ pub const COMMAND: BuiltIn = BuiltIn::new(
 ])
 .flags(FLAGS)
 .positionals(&[CONTAINER, PROCESSES])
-.rare();
+.uncommon();
 
-fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
-    let name = parsed.word(0);
+fn run(
+    project: &VaggaProject,
+    globals: &VaggaGlobalOptions,
+    parsed: &ParsedVaggaArgs,
+) -> Result<u8, VaggaError> {
+    let name = parsed.positional(0);
     names::check_container(&project.config, name)?;
-    let program = program::sibling("verwalter_ctl").map_err(Failure::new)?;
+    let program = program::sibling("verwalter_ctl").map_err(VaggaError::new)?;
     let mut argv: Vec<OsString> = vec!["verwalter_ctl".into(), "deploy".into()];
-    argv.extend(defaults(project, parsed)?);
+    argv.extend(default_arguments(project, parsed)?);
     // Add the commit before the user's flags, because later values override earlier ones.
-    argv.extend(commit(&project.root).map(|commit| format!("--set=commit={commit}").into()));
+    argv.extend(head_commit(&project.root).map(|commit| format!("--set=commit={commit}").into()));
     for flag in FLAGS {
         let values = parsed.values(flag.key).into_iter();
         argv.extend(values.map(|value| format!("{}={value}", flag.names.concat()).into()));
     }
-    let storage = Storage::open(project)?;
+    let storage = ProjectStorage::open(project)?;
     crate::vagga::storage::check_container_name(name)?;
     storage.create_dir(&storage.roots())?;
     // The `.tmp.` prefix lets `_clean --tmp` remove the directory if this process is killed.
@@ -105,17 +109,24 @@ fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Fail
         .roots()
         .join(format!(".tmp.{name}.deploy-{}", std::process::id()));
     let lock = storage.lock_build(&dir, true)?;
-    let exported = to_lithos::export(project, &storage, name, parsed.after(1), &dir, globals.build_mode);
+    let exported = to_lithos::export(
+        project,
+        &storage,
+        name,
+        parsed.positionals_from(1),
+        &dir,
+        globals.build_mode,
+    );
     let status = exported.and_then(|exported| {
         warn_about_jobs(&exported.jobs, parsed.last(APPLICATION.key).unwrap_or(name));
-        send(&program, argv, &exported)
+        run_verwalter_ctl(&program, argv, &exported)
     });
     let removed = remove_trees(&[lock_path(&dir), dir]);
     drop(lock);
     match (status?, removed?) {
-        (Status::Exited(WRONG), ()) => Ok(COMMAND.wrong("").exit),
-        (Status::Exited(code), ()) => Ok(code),
-        (status, ()) => Err(Failure::new(format!(
+        (ChildWaitStatus::Exited(VERWALTER_USAGE_EXIT_CODE), ()) => Ok(COMMAND.usage_failure("").exit),
+        (ChildWaitStatus::Exited(code), ()) => Ok(code),
+        (status, ()) => Err(VaggaError::new(format!(
             "_deploy: `verwalter deploy` terminated abnormally: {status:?}; the rollout may still be \
              running, so check `verwalter status --node ADDRESS` before you deploy again"
         ))),
@@ -126,26 +137,26 @@ fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Fail
 ///
 /// Fails if neither the command line nor the settings provide a cluster address and a readable deploy key.
 /// This is checked before the build starts.
-fn defaults(project: &Project, parsed: &Parsed) -> Result<Vec<OsString>, Failure> {
+fn default_arguments(project: &VaggaProject, parsed: &ParsedVaggaArgs) -> Result<Vec<OsString>, VaggaError> {
     let settings = &project.settings;
-    let mut words = vec![format!("--application={}", parsed.word(0)).into()];
+    let mut args = vec![format!("--application={}", parsed.positional(0)).into()];
     if !parsed.has(TO.key) {
         if settings.deploy_to.is_empty() {
-            return Err(
-                COMMAND.wrong("no cluster address; pass --to ADDRESS or set deploy-to in ~/.vagga.yaml")
-            );
+            return Err(COMMAND
+                .usage_failure("no cluster address; pass --to ADDRESS or set deploy-to in ~/.vagga.yaml"));
         }
-        words.extend(settings.deploy_to.iter().map(|to| format!("--to={to}").into()));
+        args.extend(settings.deploy_to.iter().map(|to| format!("--to={to}").into()));
     }
     let key = parsed
         .last(KEY.key)
         .map(Path::new)
         .or(settings.deploy_key.as_deref());
-    let key = key
-        .ok_or_else(|| COMMAND.wrong("no deploy key; pass --key FILE or set deploy-key in ~/.vagga.yaml"))?;
-    std::fs::File::open(key).map_err(|e| Failure::io("read", key, &e))?;
-    words.extend(["--key".into(), key.into()]);
-    Ok(words)
+    let key = key.ok_or_else(|| {
+        COMMAND.usage_failure("no deploy key; pass --key FILE or set deploy-key in ~/.vagga.yaml")
+    })?;
+    std::fs::File::open(key).map_err(|e| VaggaError::io("read", key, &e))?;
+    args.extend(["--key".into(), key.into()]);
+    Ok(args)
 }
 
 /// Warns that jobs must be run manually from the image, because the scheduler writes only daemons to a node's
@@ -159,20 +170,25 @@ fn warn_about_jobs(jobs: &[String], sandbox: &str) {
     }
 }
 
-fn commit(project: &Path) -> Option<String> {
+fn head_commit(project: &Path) -> Option<String> {
     let mut git = Command::new("git");
-    let said = git
+    let result = git
         .args(["rev-parse", "--verify", "--quiet", "HEAD"])
         .current_dir(project)
         .stderr(Stdio::null())
         .output()
         .ok()?;
-    said.status
+    result
+        .status
         .success()
-        .then(|| String::from_utf8_lossy(&said.stdout).trim().into())
+        .then(|| String::from_utf8_lossy(&result.stdout).trim().into())
 }
 
-fn send(program: &Path, mut argv: Vec<OsString>, exported: &Exported) -> Result<Status, Failure> {
+fn run_verwalter_ctl(
+    program: &Path,
+    mut argv: Vec<OsString>,
+    exported: &LithosExport,
+) -> Result<ChildWaitStatus, VaggaError> {
     for note in &exported.notes {
         log::warn!("{note}");
     }
@@ -181,17 +197,17 @@ fn send(program: &Path, mut argv: Vec<OsString>, exported: &Exported) -> Result<
     argv.push(exported.image.clone().into());
     // Duplicate stdout now, because it is redirected to stderr inside the sandbox.
     let out = io::stdout().as_fd().try_clone_to_owned();
-    let out = out.map_err(|e| Failure::new(format!("cannot use stdout: {e}")))?;
-    let start = Start {
+    let out = out.map_err(|e| VaggaError::new(format!("cannot use stdout: {e}")))?;
+    let start = SpawnOptions {
         program,
         argv: &argv,
         env: &Vec::from_iter(std::env::vars_os()),
         descriptors: &[(out.as_fd(), 1)],
-        ignored: 0,
+        signals_to_reset: 0,
     };
     sandbox::run(&exported.ids, || {
         match spawn(&start).and_then(|child| wait(Some(child.pid), WaitOptions::default())) {
-            Ok(Some((_, Status::Exited(code)))) => code,
+            Ok(Some((_, ChildWaitStatus::Exited(code)))) => code,
             Ok(_) => 1,
             Err(e) => {
                 crate::tell!("{}: {e}", program.display());

@@ -1,13 +1,13 @@
 //! The `vagga _doctor` command, which checks that the host can run vagga.
 
-use super::{BuiltIn, Work};
+use super::{BuiltinCommand, BuiltinHandler};
 use crate::vagga::cli::dispatch;
 use crate::vagga::doctor;
 
-pub const COMMAND: BuiltIn = BuiltIn::new(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_doctor",
     "Check that this host can run vagga, and suggest fixes",
-    Work::Anywhere(|_| {
+    BuiltinHandler::Standalone(|_| {
         let storage = match dispatch::project() {
             Ok(p) => p.settings.storage_dir.unwrap_or_else(|| p.root.join(".vagga")),
             Err(_) => std::env::current_dir().unwrap_or_default(),
@@ -16,4 +16,4 @@ pub const COMMAND: BuiltIn = BuiltIn::new(
     }),
 )
 .examples(&["vagga _doctor"])
-.rare();
+.uncommon();

@@ -1,25 +1,28 @@
 //! The `vagga _dump_config` command, which prints the configuration as JSON.
 
-use super::{flag, output, BuiltIn, Failure, Flag, Globals, Parsed, Project, Work};
+use super::{
+    flag, output, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, VaggaError, VaggaFlag, VaggaGlobalOptions,
+    VaggaProject,
+};
 
-const PRETTY: Flag = flag(&["--pretty"], "Indent the output");
+const PRETTY: VaggaFlag = flag(&["--pretty"], "Indent the output");
 
-pub const COMMAND: BuiltIn = BuiltIn::new(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_dump_config",
     "Print the configuration, including mixins, as JSON",
-    Work::Project(run),
+    BuiltinHandler::Project(run),
 )
 .examples(&["vagga _dump_config --pretty"])
 .flags(&[PRETTY])
-.rare();
+.uncommon();
 
-fn run(project: &Project, _: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
+fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     let text = match parsed.has(PRETTY.key) {
         true => serde_json::to_string_pretty(&project.config),
         false => serde_json::to_string(&project.config),
     };
     let text = text.map_err(|e| {
-        Failure::new(format!(
+        VaggaError::new(format!(
             "cannot write the configuration as JSON: {e}; please report this bug"
         ))
     })?;

@@ -1,61 +1,61 @@
 //! The `vagga _exec` command, which runs a program inside a running service or command.
 
-use super::{BuiltIn, Failure, Globals, Parsed, Project, Work};
-use crate::cli::{Arity, Offer, Positional};
+use super::{BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions, VaggaProject};
+use crate::cli::{CompletionSource, PositionalArg, PositionalArity};
 use crate::vagga::cli::table::RUNNING;
-use crate::vagga::run::running_groups::Groups;
+use crate::vagga::run::running_groups::RunningGroups;
 use crate::vagga::run::watch::neighbour;
 
-pub const COMMAND: BuiltIn = BuiltIn::new(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_exec",
     "Run a program inside a running service or command, as its user",
-    Work::Project(run),
+    BuiltinHandler::Project(run),
 )
 .examples(&["vagga _exec web sh", "vagga _exec run/db psql"])
 .positionals(&[
-    Positional {
+    PositionalArg {
         name: "child",
-        arity: Arity::Required,
+        arity: PositionalArity::Required,
         help: "The running command or service: COMMAND, CHILD or GROUP/CHILD",
-        offer: RUNNING,
+        completion: RUNNING,
     },
-    Positional {
+    PositionalArg {
         name: "command",
-        arity: Arity::Required,
+        arity: PositionalArity::Required,
         help: "Program to run",
-        offer: Offer::Nothing,
+        completion: CompletionSource::Nothing,
     },
-    Positional {
+    PositionalArg {
         name: "args",
-        arity: Arity::Rest,
+        arity: PositionalArity::Rest,
         help: "Arguments for the program, passed unchanged",
-        offer: Offer::Nothing,
+        completion: CompletionSource::Nothing,
     },
 ])
-.stops()
-.rare()
-.yields();
+.stop_at_positional()
+.uncommon()
+.overridable();
 
-fn run(project: &Project, _: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
+fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     let name = parsed.positionals.get(..1).unwrap_or_default();
-    let groups = Groups::of(project)?;
+    let groups = RunningGroups::for_project(project)?;
     let targets = groups.targets(name)?;
     let Some(target) = targets
         .first()
-        .filter(|target| target.child.is_some() || target.group.running.single)
+        .filter(|target| target.child.is_some() || target.group.record.single)
     else {
-        let failure = Failure::new(format!("{:?} is a service group", parsed.word(0)));
+        let failure = VaggaError::new(format!("{:?} is a service group", parsed.positional(0)));
         return Err(failure.with_hint("name one of its services; `vagga _ps` lists them"));
     };
     match target.state()? {
         Some(child) => match child.pid {
-            Some(pid) => neighbour::run(pid, parsed.after(1)),
-            None => Err(Failure::new(format!(
+            Some(pid) => neighbour::run(pid, parsed.positionals_from(1)),
+            None => Err(VaggaError::new(format!(
                 "{:?} is not running (state: {}); `vagga _logs` shows its output",
-                parsed.word(0),
+                parsed.positional(0),
                 child.state
             ))),
         },
-        None => Err(Failure::new(format!("{:?} has exited", target.group.name()))),
+        None => Err(VaggaError::new(format!("{:?} has exited", target.group.name()))),
     }
 }

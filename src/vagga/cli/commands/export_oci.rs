@@ -2,41 +2,48 @@
 
 use std::path::PathBuf;
 
-use super::{flag, names, BuiltIn, Failure, Flag, Globals, Parsed, Project, Storage, Work, CONTAINER};
+use super::{
+    flag, names, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, ProjectStorage, VaggaError, VaggaFlag,
+    VaggaGlobalOptions, VaggaProject, CONTAINER,
+};
 use crate::vagga::build;
-use crate::vagga::oci::export::{Export, Packing};
+use crate::vagga::oci::export::{LayerCompression, OciExport};
 use crate::vagga::run::decide::environ::DEFAULT_PATH;
 use crate::vagga::storage::metadata;
 
-const OUTPUT: Flag = flag(
+const OUTPUT: VaggaFlag = flag(
     &["-o", "--output"],
     "Directory to create, or an archive if the name ends in .tar (default: CONTAINER.oci)",
 )
 .takes("PATH")
 .once();
-const TAG: Flag = flag(&["--tag"], "Image tag (default: the version hash)")
+const TAG: VaggaFlag = flag(&["--tag"], "Image tag (default: the version hash)")
     .takes("TAG")
     .once();
-const ZSTD: Flag = flag(&["--zstd"], "Compress layers with zstd instead of gzip");
+const ZSTD: VaggaFlag = flag(&["--zstd"], "Compress layers with zstd instead of gzip");
 
-pub const COMMAND: BuiltIn = BuiltIn::new(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_export_oci",
     "Export a container's image in OCI format, for Podman, skopeo or Docker",
-    Work::Project(run),
+    BuiltinHandler::Project(run),
 )
 .examples(&["vagga _export_oci app --output app.tar --tag v1"])
 .flags(&[OUTPUT, TAG, ZSTD])
 .positionals(&[CONTAINER])
-.rare();
+.uncommon();
 
-fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
-    let container = parsed.word(0);
+fn run(
+    project: &VaggaProject,
+    globals: &VaggaGlobalOptions,
+    parsed: &ParsedVaggaArgs,
+) -> Result<u8, VaggaError> {
+    let container = parsed.positional(0);
     names::check_container(&project.config, container)?;
-    let storage = Storage::open(project)?;
+    let storage = ProjectStorage::open(project)?;
     let image = build::ensure(project, &storage, container, globals.build_mode, false)?;
-    let _used = storage.use_image(&image);
+    let _image_guard = storage.use_image(&image);
     let mut environ = metadata::read_environ(&image.dir).map_err(|e| {
-        Failure::new(format!(
+        VaggaError::new(format!(
             "cannot read the environment variables of image {:?}: {e}; rebuild the container with `vagga \
              _build --force CONTAINER`",
             image.dir
@@ -50,15 +57,15 @@ fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Fail
     }
     let version = image.dir.extension().unwrap_or_default().to_string_lossy();
     let target = parsed.last(OUTPUT.key).map(PathBuf::from);
-    let export = Export {
+    let export = OciExport {
         image: &image,
         layers: &storage.layers(),
         tag: parsed.last(TAG.key).unwrap_or(&version),
         environ,
-        epoch: image.time_limit(project.settings.source_date_epoch),
-        packing: match parsed.has(ZSTD.key) {
-            true => Packing::Zstd,
-            false => Packing::Gzip,
+        epoch: image.max_mtime(project.settings.source_date_epoch),
+        compression: match parsed.has(ZSTD.key) {
+            true => LayerCompression::Zstd,
+            false => LayerCompression::Gzip,
         },
     };
     let target = target.unwrap_or_else(|| PathBuf::from(format!("{container}.oci")));

@@ -1,47 +1,47 @@
 //! The `vagga _help` command, which shows the help of a project command or built-in command.
 
-use super::{names, output, BuiltIn, Failure, Globals, Work};
-use crate::cli::{Arity, Positional};
-use crate::config::problem::shown;
-use crate::vagga::cli::parser::Outcome;
+use super::{names, output, BuiltinCommand, BuiltinHandler, VaggaError, VaggaGlobalOptions};
+use crate::cli::{PositionalArg, PositionalArity};
+use crate::config::problem::sanitize_for_terminal;
+use crate::vagga::cli::parser::VaggaParseOutcome;
 use crate::vagga::cli::table::COMMANDS;
 use crate::vagga::cli::{arguments, dispatch};
 
-pub const COMMAND: BuiltIn = BuiltIn::new(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_help",
     "Show the help of a project command or built-in command",
-    Work::Words(run),
+    BuiltinHandler::RawArgs(run),
 )
 .examples(&["vagga _help test", "vagga _help _run"])
-.positionals(&[Positional {
+.positionals(&[PositionalArg {
     name: "name",
-    arity: Arity::Optional,
+    arity: PositionalArity::Optional,
     help: "Name of the command (default: list the project's commands)",
-    offer: COMMANDS,
+    completion: COMMANDS,
 }])
-.rare();
+.uncommon();
 
 /// Shows the requested help. `-h` and `--help` are ignored next to a command name, because zsh completion
 /// adds them.
-fn run(globals: &Globals, args: &[String]) -> Result<u8, Failure> {
+fn run(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> {
     let is_help = |a: &String| a == "-h" || a == "--help";
     let rest: Vec<String> = args.iter().filter(|a| !is_help(a)).cloned().collect();
     let parsed = match COMMAND.parse(if rest.is_empty() { args } else { &rest }) {
-        Outcome::Help(text) => return output::out(&text),
-        Outcome::Wrong(text) => return Err(arguments::usage_error(text)),
-        Outcome::Right(parsed) => parsed,
+        VaggaParseOutcome::Help(text) => return output::out(&text),
+        VaggaParseOutcome::UsageError(text) => return Err(arguments::usage_error(text)),
+        VaggaParseOutcome::Success(parsed) => parsed,
     };
     let Some(name) = parsed.positionals.first() else {
         return dispatch::overview(&dispatch::checked_project(globals)?);
     };
-    if let Some(builtin) = BuiltIn::find(name) {
+    if let Some(builtin) = BuiltinCommand::find(name) {
         return output::out(&builtin.help());
     }
     let project = dispatch::checked_project(globals)?;
     match project.config.commands.get(name) {
-        Some(command) => output::out(&shown(&arguments::help(name, command)?)),
+        Some(command) => output::out(&sanitize_for_terminal(&arguments::help(name, command)?)),
         None => {
-            let failure = Failure::new(format!("command {name:?} not found"));
+            let failure = VaggaError::new(format!("command {name:?} not found"));
             Err(names::with_suggestion(failure, name, &project.config))
         }
     }

@@ -1,28 +1,28 @@
 //! The `vagga _import` command, which converts a Docker Compose file or a Procfile.
 
-use super::{BuiltIn, Failure, Parsed, Work};
-use crate::cli::{Arity, Offer, Positional};
+use super::{BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, VaggaError};
+use crate::cli::{CompletionSource, PositionalArg, PositionalArity};
 use crate::vagga::cli::dispatch;
-use crate::vagga::cli::import::{finish, STDOUT};
+use crate::vagga::cli::import::{write_or_print, STDOUT};
 use crate::vagga::import;
 
-pub const COMMAND: BuiltIn = BuiltIn::new(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_import",
     "Create vagga.yaml from a Docker Compose file or a Procfile",
-    Work::Anywhere(run),
+    BuiltinHandler::Standalone(run),
 )
 .examples(&["vagga _import", "vagga _import --stdout compose.yaml compose.dev.yaml"])
 .flags(&[STDOUT])
-.positionals(&[Positional {
+.positionals(&[PositionalArg {
     name: "file",
-    arity: Arity::Rest,
+    arity: PositionalArity::Rest,
     help: "Compose files, where later files override earlier ones, or a Procfile (default: search the current directory)",
-    offer: Offer::Files,
+    completion: CompletionSource::Files,
 }])
-.rare()
-.yields();
+.uncommon()
+.overridable();
 
-fn run(parsed: &Parsed) -> Result<u8, Failure> {
+fn run(parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     let dir = dispatch::current_dir()?;
-    finish(&dir, &import::import(&dir, &parsed.positionals)?, parsed)
+    write_or_print(&dir, &import::import(&dir, &parsed.positionals)?, parsed)
 }

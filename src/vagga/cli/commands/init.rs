@@ -1,21 +1,21 @@
 //! The `vagga _init` command, which creates a starter `vagga.yaml`.
 
-use super::{BuiltIn, Failure, Parsed, Work};
+use super::{BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, VaggaError};
 use crate::vagga::cli::dispatch;
-use crate::vagga::cli::import::{finish, STDOUT};
+use crate::vagga::cli::import::{write_or_print, STDOUT};
 use crate::vagga::import;
 
-pub const COMMAND: BuiltIn = BuiltIn::new(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_init",
     "Create a starter vagga.yaml for the project's language",
-    Work::Anywhere(run),
+    BuiltinHandler::Standalone(run),
 )
 .examples(&["vagga _init", "vagga _init --stdout"])
 .flags(&[STDOUT])
-.rare()
-.yields();
+.uncommon()
+.overridable();
 
-fn run(parsed: &Parsed) -> Result<u8, Failure> {
+fn run(parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     let dir = dispatch::current_dir()?;
-    finish(&dir, &import::begin(&dir)?, parsed)
+    write_or_print(&dir, &import::init_config(&dir)?, parsed)
 }

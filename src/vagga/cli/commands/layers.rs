@@ -3,39 +3,44 @@
 use std::io;
 
 use super::{
-    flag, names, output, BuiltIn, Failure, Flag, Globals, Parsed, Project, Storage, Work, CONTAINER,
+    flag, names, output, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, ProjectStorage, VaggaError,
+    VaggaFlag, VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
-use crate::cli::{Arity, Positional};
+use crate::cli::{PositionalArg, PositionalArity};
 use crate::vagga::layers;
 
-const JSON: Flag = flag(&["--json"], "Print JSON");
+const JSON: VaggaFlag = flag(&["--json"], "Print JSON");
 
-pub const COMMAND: BuiltIn = BuiltIn::new(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_layers",
     "List cached build layers with their size and last use",
-    Work::Project(run),
+    BuiltinHandler::Project(run),
 )
 .examples(&["vagga _layers", "vagga _layers --json app"])
 .flags(&[JSON])
-.positionals(&[Positional {
-    arity: Arity::Optional,
+.positionals(&[PositionalArg {
+    arity: PositionalArity::Optional,
     help: "List only layers that were built for this container or that its images use",
     ..CONTAINER
 }])
-.rare();
+.uncommon();
 
-fn run(project: &Project, _: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
+fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     let container = parsed.positionals.first();
     if let Some(name) = container {
         names::check_container(&project.config, name)?;
     }
-    let storage = Storage::open(project)?;
-    let fail = |e: io::Error| Failure::new(format!("cannot list {:?}: {e}", storage.layers()));
+    let storage = ProjectStorage::open(project)?;
+    let fail = |e: io::Error| VaggaError::new(format!("cannot list {:?}: {e}", storage.layers()));
     let mut all = layers::inventory(&storage, &Default::default()).map_err(fail)?;
-    all.retain(|kept| {
+    all.retain(|layer| {
         container.is_none_or(|name| {
-            let of_image = |image: &String| image.rsplit_once('.').is_some_and(|(of, _)| of == name);
-            kept.container == *name || kept.images.iter().any(of_image)
+            let belongs_to_container = |image: &String| {
+                image
+                    .rsplit_once('.')
+                    .is_some_and(|(image_container, _)| image_container == name)
+            };
+            layer.container == *name || layer.images.iter().any(belongs_to_container)
         })
     });
     match parsed.has(JSON.key) {

@@ -1,31 +1,34 @@
 //! The `vagga _list` command, which lists the project's commands or containers.
 
-use super::{flag, output, BuiltIn, Failure, Flag, Globals, Parsed, Project, Work};
-use crate::vagga::cli::listing::{self, Options};
+use super::{
+    flag, output, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, VaggaError, VaggaFlag, VaggaGlobalOptions,
+    VaggaProject,
+};
+use crate::vagga::cli::listing::{self, CommandListOptions};
 
-const CONTAINERS: Flag = flag(&["--containers"], "List containers instead of commands");
-const ALL: Flag = flag(
+const CONTAINERS: VaggaFlag = flag(&["--containers"], "List containers instead of commands");
+const ALL: VaggaFlag = flag(
     &["-A", "--all", "--hidden"],
     "Include built-in commands and hidden commands, whose names start with an underscore",
 );
-const BUILT_INS: Flag = flag(&["--builtin"], "List built-in commands only");
-const ZSH: Flag = flag(&["--zsh"], "Print NAME:DESCRIPTION lines for zsh completion");
-const NO_ALIASES: Flag = flag(&["--no-aliases"], "Omit aliases");
-const VERBOSE: Flag = flag(&["-v", "--verbose"], "Show the file that defines each command");
+const BUILT_INS: VaggaFlag = flag(&["--builtin"], "List built-in commands only");
+const ZSH: VaggaFlag = flag(&["--zsh"], "Print NAME:DESCRIPTION lines for zsh completion");
+const NO_ALIASES: VaggaFlag = flag(&["--no-aliases"], "Omit aliases");
+const VERBOSE: VaggaFlag = flag(&["-v", "--verbose"], "Show the file that defines each command");
 
-pub const COMMAND: BuiltIn = BuiltIn::new(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_list",
     "List the project's commands or containers",
-    Work::Project(run),
+    BuiltinHandler::Project(run),
 )
 .examples(&["vagga _list", "vagga _list --containers"])
 .flags(&[CONTAINERS, ALL, BUILT_INS, ZSH, NO_ALIASES, VERBOSE]);
 
-fn run(project: &Project, _: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
+fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     if parsed.has(CONTAINERS.key) {
         return output::out(&listing::containers(&project.config));
     }
-    let options = Options {
+    let options = CommandListOptions {
         all: parsed.has(ALL.key),
         builtins: parsed.has(BUILT_INS.key),
         zsh: parsed.has(ZSH.key),

@@ -4,17 +4,17 @@
 //! parser, help, shell completion, man page and listings are generated from these tables.
 
 use super::table::CONTAINERS;
-use crate::cli::{help_section, Arity, Positional};
+use crate::cli::{help_section, PositionalArg, PositionalArity};
 
 // Shared imports for the command modules.
-use super::builtin::{BuiltIn, Work};
-use super::parser::Parsed;
-use super::table::{flag, Flag};
+use super::builtin::{BuiltinCommand, BuiltinHandler};
+use super::parser::ParsedVaggaArgs;
+use super::table::{flag, VaggaFlag};
 use super::{names, output};
-use crate::vagga::config::Project;
-use crate::vagga::failure::Failure;
-use crate::vagga::options::Globals;
-use crate::vagga::storage::Storage;
+use crate::vagga::config::VaggaProject;
+use crate::vagga::failure::VaggaError;
+use crate::vagga::options::VaggaGlobalOptions;
+use crate::vagga::storage::ProjectStorage;
 
 mod base_dir;
 mod build;
@@ -57,7 +57,7 @@ mod verify;
 mod version_hash;
 
 /// All built-in commands, in the order in which shell completion offers them.
-pub const ALL: &[BuiltIn] = &[
+pub const ALL: &[BuiltinCommand] = &[
     build::COMMAND,
     build_shell::COMMAND,
     clean::COMMAND,
@@ -100,7 +100,7 @@ pub const ALL: &[BuiltIn] = &[
 ];
 
 /// The sections of `vagga --help`, with the most common tasks first.
-pub const BY_TASK: &[(&str, &[BuiltIn])] = &[
+pub const HELP_SECTIONS: &[(&str, &[BuiltinCommand])] = &[
     (
         "Commands for everyday use",
         &[
@@ -174,7 +174,7 @@ pub const BY_TASK: &[(&str, &[BuiltIn])] = &[
 
 /// Returns the sections of `vagga --help` that list the built-in commands.
 pub fn help_sections() -> String {
-    let sections = BY_TASK.iter().map(|(title, builtins)| {
+    let sections = HELP_SECTIONS.iter().map(|(title, builtins)| {
         help_section(
             title,
             builtins.iter().map(|builtin| (builtin.name, builtin.about)),
@@ -184,25 +184,25 @@ pub fn help_sections() -> String {
 }
 
 /// The container name argument that many commands share.
-const CONTAINER: Positional = Positional {
+const CONTAINER: PositionalArg = PositionalArg {
     name: "container",
-    arity: Arity::Required,
+    arity: PositionalArity::Required,
     help: "Name of the container",
-    offer: CONTAINERS,
+    completion: CONTAINERS,
 };
 
 /// Returns true if the first argument is `-h` or `--help`. Used by commands that parse their own arguments.
-pub fn asks_for_help(args: &[String]) -> bool {
+pub fn is_help_request(args: &[String]) -> bool {
     args.first().is_some_and(|a| a == "-h" || a == "--help")
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::parser::Outcome;
+    use super::super::parser::VaggaParseOutcome;
     use super::*;
 
     #[test]
-    fn every_builtin_has_help_and_a_line_in_the_help_of_vagga() {
+    fn every_builtin_has_help_and_is_listed_once() {
         let all = help_sections();
         for b in ALL {
             let rows = all
@@ -211,7 +211,7 @@ mod tests {
             assert_eq!(rows.count(), 1, "{}", b.name);
             let help = b.parse(&["--help".to_string()]);
             assert!(
-                matches!(help, Outcome::Help(text) if text.contains("\nExamples:\n  vagga ")),
+                matches!(help, VaggaParseOutcome::Help(text) if text.contains("\nExamples:\n  vagga ")),
                 "{}",
                 b.name
             );
@@ -230,7 +230,7 @@ mod tests {
                 let words: Vec<String> = words.map(String::from).collect();
                 assert_eq!(words[..2], ["vagga", builtin.name]);
                 assert!(
-                    matches!(builtin.parse(&words[2..]), Outcome::Right(_)),
+                    matches!(builtin.parse(&words[2..]), VaggaParseOutcome::Success(_)),
                     "{example}"
                 );
             }

@@ -1,35 +1,35 @@
 //! The `vagga _network` command, which simulates network partitions between services.
 
-use super::{output, BuiltIn, Failure, Globals, Work};
-use crate::cli::{Arity, Offer, Positional};
+use super::{output, BuiltinCommand, BuiltinHandler, VaggaError, VaggaGlobalOptions};
+use crate::cli::{CompletionSource, PositionalArg, PositionalArity};
 use crate::vagga::network::partition;
 
-pub const COMMAND: BuiltIn = BuiltIn::new(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_network",
     "Simulate network partitions between the services of a group",
-    Work::Words(run),
+    BuiltinHandler::RawArgs(run),
 )
 .examples(&["vagga _network isolate db", "vagga _network fullmesh"])
 .positionals(&[
-    Positional {
+    PositionalArg {
         name: "kind",
-        arity: Arity::Required,
+        arity: PositionalArity::Required,
         help: "fullmesh, isolate, disjoint or split sets which services can reach each other; run executes a program in the network of a service",
-        offer: Offer::Words(&["fullmesh", "isolate", "disjoint", "split", "run"]),
+        completion: CompletionSource::Words(&["fullmesh", "isolate", "disjoint", "split", "run"]),
     },
-    Positional {
+    PositionalArg {
         name: "nodes",
-        arity: Arity::Rest,
+        arity: PositionalArity::Rest,
         help: "Service names, with `--` between the sets of disjoint and split; for run: NODE CMD ARG...",
-        offer: Offer::Nothing,
+        completion: CompletionSource::Nothing,
     },
 ])
-.stops()
-.rare();
+.stop_at_positional()
+.uncommon();
 
-fn run(_: &Globals, args: &[String]) -> Result<u8, Failure> {
-    if super::asks_for_help(args) {
+fn run(_: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> {
+    if super::is_help_request(args) {
         return output::out(&COMMAND.help());
     }
-    partition::command(args, &COMMAND.wrong("Expected KIND [NODE...]").message)
+    partition::command(args, &COMMAND.usage_failure("Expected KIND [NODE...]").message)
 }

@@ -5,35 +5,38 @@ use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
 use std::path::Path;
 
-use super::{flag, names, BuiltIn, Failure, Flag, Globals, Parsed, Project, Storage, Work, CONTAINER};
-use crate::sys::fs::Lock;
+use super::{
+    flag, names, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, ProjectStorage, VaggaError, VaggaFlag,
+    VaggaGlobalOptions, VaggaProject, CONTAINER,
+};
+use crate::sys::fs::FileLock;
 use crate::vagga::build;
 use crate::vagga::cli::globals;
 use crate::vagga::cli::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK};
 use crate::vagga::failure::exit;
-use crate::vagga::image::pack::{pack, Compression};
+use crate::vagga::image::pack::{pack, PackCompression};
 use crate::vagga::options::BuildMode;
-use crate::vagga::storage::Image;
+use crate::vagga::storage::ContainerImage;
 
-const FILE: Flag = flag(&["-f", "--file"], "Write the archive to a file instead of stdout")
+const FILE: VaggaFlag = flag(&["-f", "--file"], "Write the archive to a file instead of stdout")
     .takes("FILE")
     .once();
-const GZIP: Flag = flag(&["-z", "--gzip"], "Compress with gzip");
-const BZIP2: Flag = flag(&["-j", "--bzip2"], "Compress with bzip2");
-const XZ: Flag = flag(&["-J", "--xz"], "Compress with xz");
-const ZSTD: Flag = flag(&["--zstd"], "Compress with zstd");
+const GZIP: VaggaFlag = flag(&["-z", "--gzip"], "Compress with gzip");
+const BZIP2: VaggaFlag = flag(&["-j", "--bzip2"], "Compress with bzip2");
+const XZ: VaggaFlag = flag(&["-J", "--xz"], "Compress with xz");
+const ZSTD: VaggaFlag = flag(&["--zstd"], "Compress with zstd");
 
-const COMPRESSIONS: &[(Flag, Compression)] = &[
-    (GZIP, Compression::Gzip),
-    (BZIP2, Compression::Bzip2),
-    (XZ, Compression::Xz),
-    (ZSTD, Compression::Zstd),
+const COMPRESSIONS: &[(VaggaFlag, PackCompression)] = &[
+    (GZIP, PackCompression::Gzip),
+    (BZIP2, PackCompression::Bzip2),
+    (XZ, PackCompression::Xz),
+    (ZSTD, PackCompression::Zstd),
 ];
 
-pub const COMMAND: BuiltIn = BuiltIn::new(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_pack_image",
     "Write a container's image as a tar archive",
-    Work::Project(run),
+    BuiltinHandler::Project(run),
 )
 .examples(&["vagga _pack_image --zstd --file app.tar.zst app"])
 .flags(&[
@@ -48,27 +51,32 @@ pub const COMMAND: BuiltIn = BuiltIn::new(
 ])
 .positionals(&[CONTAINER]);
 
-fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
+fn run(
+    project: &VaggaProject,
+    globals: &VaggaGlobalOptions,
+    parsed: &ParsedVaggaArgs,
+) -> Result<u8, VaggaError> {
     let file = parsed.last(FILE.key);
     if file.is_none() && io::stdout().is_terminal() {
         return Err(
-            Failure::new("_pack_image: cannot write the archive to a terminal")
+            VaggaError::new("_pack_image: cannot write the archive to a terminal")
                 .with_exit(exit::USAGE)
                 .with_hint("name a file with --file, or redirect stdout"),
         );
     }
     let compression = compression(parsed);
-    let container = parsed.word(0);
-    let (image, _used) = current(project, &globals::with_build_mode(globals, parsed), container)?;
-    if compression != Compression::None {
+    let container = parsed.positional(0);
+    let (image, _image_guard) =
+        image_to_pack(project, &globals::with_build_mode(globals, parsed), container)?;
+    if compression != PackCompression::None {
         crate::tell!("Packing and compressing the image of {container}, this may take a while...");
     }
-    let epoch = image.time_limit(project.settings.source_date_epoch);
+    let epoch = image.max_mtime(project.settings.source_date_epoch);
     match file {
-        Some(path) => into_file(Path::new(path), |out| pack(&image, compression, epoch, out))?,
+        Some(path) => write_atomically(Path::new(path), |out| pack(&image, compression, epoch, out))?,
         None => {
             let out = io::stdout().as_fd().try_clone_to_owned();
-            let out = out.map_err(|e| Failure::new(format!("cannot use stdout: {e}")))?;
+            let out = out.map_err(|e| VaggaError::new(format!("cannot use stdout: {e}")))?;
             pack(&image, compression, epoch, &File::from(out))?;
         }
     }
@@ -76,11 +84,11 @@ fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Fail
 }
 
 /// Returns the compression selected by the last compression flag.
-fn compression(parsed: &Parsed) -> Compression {
-    let of = |key| COMPRESSIONS.iter().find(|(flag, _)| flag.key == key);
-    let mut given = parsed.options.iter().rev();
-    given
-        .find_map(|(key, _)| of(*key))
+fn compression(parsed: &ParsedVaggaArgs) -> PackCompression {
+    let find_flag = |key| COMPRESSIONS.iter().find(|(flag, _)| flag.key == key);
+    let mut options = parsed.options.iter().rev();
+    options
+        .find_map(|(key, _)| find_flag(*key))
         .map(|(_, c)| *c)
         .unwrap_or_default()
 }
@@ -89,32 +97,35 @@ fn compression(parsed: &Parsed) -> Compression {
 ///
 /// An outdated image is built locally and not downloaded, unless the options select another build mode. A
 /// previously downloaded image is accepted.
-pub fn current(
-    project: &Project,
-    globals: &Globals,
+pub fn image_to_pack(
+    project: &VaggaProject,
+    globals: &VaggaGlobalOptions,
     container: &str,
-) -> Result<(Image, Option<Lock>), Failure> {
+) -> Result<(ContainerImage, Option<FileLock>), VaggaError> {
     names::check_container(&project.config, container)?;
-    let storage = Storage::open(project)?;
+    let storage = ProjectStorage::open(project)?;
     let mode = match globals.build_mode {
         BuildMode::Normal => BuildMode::NoImageDownload,
         mode => mode,
     };
     let image = build::ensure(project, &storage, container, mode, false)?;
-    let used = storage.use_image(&image);
-    Ok((image, used))
+    let guard = storage.use_image(&image);
+    Ok((image, guard))
 }
 
 /// Calls `write` with a temporary file and renames that file to `path` once it is complete. An existing pipe
 /// or device is written to directly.
-fn into_file(path: &Path, write: impl FnOnce(&File) -> Result<(), Failure>) -> Result<(), Failure> {
-    let cant = |path: &Path, e: io::Error| Failure::new(format!("cannot write {path:?}: {e}"));
+fn write_atomically(
+    path: &Path,
+    write: impl FnOnce(&File) -> Result<(), VaggaError>,
+) -> Result<(), VaggaError> {
+    let write_error = |path: &Path, e: io::Error| VaggaError::new(format!("cannot write {path:?}: {e}"));
     if fs::metadata(path).is_ok_and(|meta| !meta.is_file() && !meta.is_dir()) {
         let file = OpenOptions::new().write(true).open(path);
-        return write(&file.map_err(|e| cant(path, e))?);
+        return write(&file.map_err(|e| write_error(path, e))?);
     }
     let Some(name) = path.file_name() else {
-        return Err(Failure::new(format!(
+        return Err(VaggaError::new(format!(
             "cannot write {path:?}: the path has no file name; pass a path such as image.tar to --file"
         )));
     };
@@ -123,41 +134,41 @@ fn into_file(path: &Path, write: impl FnOnce(&File) -> Result<(), Failure>) -> R
     temporary.push(format!(".{}.tmp", std::process::id()));
     let temporary = path.with_file_name(temporary);
     let file = OpenOptions::new().write(true).create_new(true).open(&temporary);
-    let file = file.map_err(|e| cant(&temporary, e))?;
-    let done = write(&file).and_then(|()| {
+    let file = file.map_err(|e| write_error(&temporary, e))?;
+    let result = write(&file).and_then(|()| {
         let renamed = file.sync_all().and_then(|()| fs::rename(&temporary, path));
-        renamed.map_err(|e| cant(path, e))
+        renamed.map_err(|e| write_error(path, e))
     });
-    if done.is_err() {
+    if result.is_err() {
         let _ = fs::remove_file(&temporary);
     }
-    done
+    result
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vagga::storage::tests::Temp;
+    use crate::vagga::storage::tests::StorageTestDir;
 
     #[test]
-    fn files_appear_whole_or_not_at_all() {
-        let t = Temp::new("into");
+    fn output_file_is_replaced_atomically() {
+        let t = StorageTestDir::new("into");
         let path = t.0.join("x.tar");
         fs::write(&path, "old").unwrap();
-        let failed = into_file(&path, |mut out| {
+        let failed = write_atomically(&path, |mut out| {
             io::Write::write_all(&mut out, b"half").unwrap();
-            Err(Failure::new("no"))
+            Err(VaggaError::new("no"))
         });
         assert!(failed.is_err());
         assert_eq!(fs::read(&path).unwrap(), b"old");
-        into_file(&path, |mut out| {
+        write_atomically(&path, |mut out| {
             io::Write::write_all(&mut out, b"new").unwrap();
             Ok(())
         })
         .unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"new");
         assert_eq!(fs::read_dir(&t.0).unwrap().count(), 1);
-        into_file(Path::new("/dev/null"), |_| Ok(())).unwrap();
-        assert!(into_file(&t.0, |_| Ok(())).is_err());
+        write_atomically(Path::new("/dev/null"), |_| Ok(())).unwrap();
+        assert!(write_atomically(&t.0, |_| Ok(())).is_err());
     }
 }

@@ -3,40 +3,42 @@
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
-use super::{output, BuiltIn, Failure, Globals, Parsed, Project, Work};
+use super::{
+    output, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions, VaggaProject,
+};
 use crate::cli::columns::table;
-use crate::config::problem::shown;
-use crate::sys::proc::{Proc, Stat};
+use crate::config::problem::sanitize_for_terminal;
+use crate::sys::proc::{ProcReader, ProcessStat};
 use crate::sys::{clock, listeners};
-use crate::vagga::run::running_groups::Groups;
-use crate::vagga::run::watch::control::Child;
+use crate::vagga::run::running_groups::RunningGroups;
+use crate::vagga::run::watch::control::ServiceStatusResponse;
 
-pub const COMMAND: BuiltIn = BuiltIn::new(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_ps",
     "List running commands and services with their state and ports",
-    Work::Project(run),
+    BuiltinHandler::Project(run),
 )
 .examples(&["vagga _ps"])
-.rare()
-.yields();
+.uncommon()
+.overridable();
 
-const HEAD: [&str; 6] = ["COMMAND", "SERVICE", "PID", "SINCE", "STATE", "PORTS"];
+const TABLE_HEADER: [&str; 6] = ["COMMAND", "SERVICE", "PID", "SINCE", "STATE", "PORTS"];
 
-fn run(project: &Project, _: &Globals, _: &Parsed) -> Result<u8, Failure> {
-    let mut rows = vec![HEAD.map(String::from)];
+fn run(project: &VaggaProject, _: &VaggaGlobalOptions, _: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
+    let mut rows = vec![TABLE_HEADER.map(String::from)];
     let mut first_failure = None;
-    for group in Groups::of(project)?.iter() {
-        let children = match group.children() {
+    for group in RunningGroups::for_project(project)?.iter() {
+        let children = match group.service_statuses() {
             Ok(children) => children.into_iter(),
             Err(failure) => {
-                let pid = group.running.process.to_string();
+                let pid = group.record.process.to_string();
                 rows.push([group.name(), "-", &pid, "-", "unreachable", ""].map(String::from));
                 first_failure.get_or_insert(failure);
                 continue;
             }
         };
         rows.extend(children.map(|mut child| {
-            if group.running.single {
+            if group.record.single {
                 child.name = "-".into();
             }
             row(group.name(), child)
@@ -46,11 +48,11 @@ fn run(project: &Project, _: &Globals, _: &Parsed) -> Result<u8, Failure> {
         output::err("vagga: no commands or services are running in this project\n");
         return Ok(0);
     }
-    let status = output::out(&shown(&table(&rows)))?;
+    let status = output::out(&sanitize_for_terminal(&table(&rows)))?;
     first_failure.map_or(Ok(status), Err)
 }
 
-fn row(command: &str, child: Child) -> [String; 6] {
+fn row(command: &str, child: ServiceStatusResponse) -> [String; 6] {
     let since = |seconds| clock::time_of_day(UNIX_EPOCH + Duration::from_secs(seconds));
     let state = match child.restarts {
         0 => child.state,
@@ -62,18 +64,18 @@ fn row(command: &str, child: Child) -> [String; 6] {
         child.pid.map_or("-".into(), |pid| pid.to_string()),
         child.since.map_or("-".into(), since),
         state,
-        child.pid.map(ports).unwrap_or_default(),
+        child.pid.map(listening_ports).unwrap_or_default(),
     ]
 }
 
 /// Returns the listening ports of the container whose init process is `init_pid`. Ports that the user has no
 /// permission to see are omitted.
-fn ports(first: i32) -> String {
-    let found = Proc::open(Path::new("/proc")).and_then(|mut proc| {
-        let pids = container(&mut proc, first.unsigned_abs())?;
-        listeners::of_processes(&proc, &pids)
+fn listening_ports(init_pid: i32) -> String {
+    let sockets = ProcReader::open(Path::new("/proc")).and_then(|mut proc| {
+        let pids = process_tree(&mut proc, init_pid.unsigned_abs())?;
+        listeners::addresses_of_processes(&proc, &pids)
     });
-    let mut ports: Vec<String> = found
+    let mut ports: Vec<String> = sockets
         .unwrap_or_default()
         .iter()
         .map(ToString::to_string)
@@ -84,22 +86,22 @@ fn ports(first: i32) -> String {
 }
 
 /// Returns `init_pid` and the PIDs of all its descendants.
-fn container(proc: &mut Proc, first: u32) -> std::io::Result<Vec<u32>> {
+fn process_tree(proc: &mut ProcReader, init_pid: u32) -> std::io::Result<Vec<u32>> {
     let mut parents = Vec::new();
     for pid in proc.pids()? {
-        let stat = proc.read(pid, "stat").ok().and_then(Stat::parse);
-        parents.extend(stat.map(|stat| (pid, stat.parent)));
+        let stat = proc.read(pid, "stat").ok().and_then(ProcessStat::parse);
+        parents.extend(stat.map(|stat| (pid, stat.parent_pid)));
     }
-    let mut found = vec![first];
+    let mut tree = vec![init_pid];
     let mut next = 0;
-    while let Some(parent) = found.get(next).copied() {
-        found.extend(
+    while let Some(parent) = tree.get(next).copied() {
+        tree.extend(
             parents
                 .iter()
-                .filter(|(_, of)| *of == parent)
+                .filter(|(_, ppid)| *ppid == parent)
                 .map(|(pid, _)| *pid),
         );
         next += 1;
     }
-    Ok(found)
+    Ok(tree)
 }

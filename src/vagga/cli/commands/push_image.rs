@@ -1,34 +1,41 @@
 //! The `vagga _push_image` command, which uploads an image with the user's push script.
 
-use super::pack_image::current;
-use super::{BuiltIn, Failure, Globals, Parsed, Project, Storage, Work, CONTAINER};
+use super::pack_image::image_to_pack;
+use super::{
+    BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, ProjectStorage, VaggaError, VaggaGlobalOptions,
+    VaggaProject, CONTAINER,
+};
 use crate::vagga::cli::globals;
 use crate::vagga::cli::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK};
 use crate::vagga::ids;
 use crate::vagga::image::push;
 use crate::vagga::options::BuildMode;
-use crate::vagga::storage::Image;
+use crate::vagga::storage::ContainerImage;
 use crate::vagga::version;
 
-pub const COMMAND: BuiltIn = BuiltIn::new(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_push_image",
     "Upload a container's image using the push-image-script setting",
-    Work::Project(run),
+    BuiltinHandler::Project(run),
 )
 .examples(&["vagga _push_image app"])
 .flags(&[NO_IMAGE_DOWNLOAD, NO_BUILD, NO_VERSION_CHECK])
 .positionals(&[CONTAINER]);
 
-fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
-    let script = push::script(project.settings.push_image_script.as_deref())?;
+fn run(
+    project: &VaggaProject,
+    globals: &VaggaGlobalOptions,
+    parsed: &ParsedVaggaArgs,
+) -> Result<u8, VaggaError> {
+    let script = push::require_script(project.settings.push_image_script.as_deref())?;
     let globals = globals::with_build_mode(globals, parsed);
-    let container = parsed.word(0);
-    let (image, _used) = current(project, &globals, container)?;
+    let container = parsed.positional(0);
+    let (image, _image_guard) = image_to_pack(project, &globals, container)?;
     check_is_current(project, &globals, container, &image)?;
     push::push(
         &image,
         script,
-        image.time_limit(project.settings.source_date_epoch),
+        image.max_mtime(project.settings.source_date_epoch),
     )
     .map(|()| 0)
 }
@@ -36,20 +43,22 @@ fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Fail
 /// Checks that the image still matches the project's current version. Other users download the image by the
 /// version in its name, so a mismatch would give them the wrong contents.
 fn check_is_current(
-    project: &Project,
-    globals: &Globals,
+    project: &VaggaProject,
+    globals: &VaggaGlobalOptions,
     container: &str,
-    image: &Image,
-) -> Result<(), Failure> {
+    image: &ContainerImage,
+) -> Result<(), VaggaError> {
     let unchecked = globals.build_mode == BuildMode::NoVersionCheck || !project.settings.version_check;
     let (Some(config), false) = (project.config.containers.get(container), unchecked) else {
         return Ok(());
     };
     let ids = ids::maps_for(&config.uids, &config.gids)?;
-    let storage = Storage::open(project)?;
-    let now = version::version(project, &storage, &ids, container);
-    match now.is_ok_and(|now| storage.image_dir(container, &now.short()) != image.dir) {
-        true => Err(Failure::new(format!(
+    let storage = ProjectStorage::open(project)?;
+    let current_version = version::version(project, &storage, &ids, container);
+    match current_version
+        .is_ok_and(|current_version| storage.image_dir(container, &current_version.short()) != image.dir)
+    {
+        true => Err(VaggaError::new(format!(
             "_push_image: files that container {container:?} depends on changed during the build"
         ))
         .with_hint("run the command again")),

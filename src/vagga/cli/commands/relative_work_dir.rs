@@ -1,11 +1,11 @@
 //! The `vagga _relative_work_dir` command, which prints the current directory relative to the project root.
 
-use super::{output, BuiltIn, Work};
+use super::{output, BuiltinCommand, BuiltinHandler};
 
-pub const COMMAND: BuiltIn = BuiltIn::new(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_relative_work_dir",
     "Print the current directory relative to the project's root",
-    Work::Project(|project, _, _| output::out(&format!("{}\n", project.work_dir.display()))),
+    BuiltinHandler::Project(|project, _, _| output::out(&format!("{}\n", project.work_dir.display()))),
 )
 .examples(&["vagga _relative_work_dir"])
-.lenient();
+.ignore_arguments();

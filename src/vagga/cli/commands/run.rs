@@ -1,47 +1,65 @@
 //! The `vagga _run` command, which runs a program in a container.
 
-use super::{flag, BuiltIn, Failure, Flag, Globals, Parsed, Project, Work, CONTAINER};
-use crate::cli::{Arity, Offer, Positional};
+use super::{
+    flag, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, VaggaError, VaggaFlag, VaggaGlobalOptions,
+    VaggaProject, CONTAINER,
+};
+use crate::cli::{CompletionSource, PositionalArg, PositionalArity};
 use crate::vagga::cli::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK, RUNNABLE};
 use crate::vagga::cli::{globals, run};
 
-const WRITABLE: Flag = flag(
+const WRITABLE: VaggaFlag = flag(
     &["-W", "--writable", "--writeable"],
     "Use a writable copy of the container, which is discarded on exit",
 )
-.offered(2);
+.suggest_first(2);
 
-pub const COMMAND: BuiltIn = BuiltIn::new("_run", "Run a program in a container", Work::Project(run))
-    .examples(&[
-        "vagga _run app sh",
-        "vagga _run --writable app apt-get install strace",
-    ])
-    .flags(&[WRITABLE, NO_IMAGE_DOWNLOAD, NO_BUILD, NO_VERSION_CHECK])
-    .positionals(POSITIONALS)
-    .stops();
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
+    "_run",
+    "Run a program in a container",
+    BuiltinHandler::Project(run),
+)
+.examples(&[
+    "vagga _run app sh",
+    "vagga _run --writable app apt-get install strace",
+])
+.flags(&[WRITABLE, NO_IMAGE_DOWNLOAD, NO_BUILD, NO_VERSION_CHECK])
+.positionals(POSITIONALS)
+.stop_at_positional();
 
 /// The positional arguments of `_run` and `_run_in_netns`: a container, a program and its arguments.
-pub const POSITIONALS: &[Positional] = &[
-    Positional {
-        offer: RUNNABLE,
+pub const POSITIONALS: &[PositionalArg] = &[
+    PositionalArg {
+        completion: RUNNABLE,
         ..CONTAINER
     },
-    Positional {
+    PositionalArg {
         name: "command",
-        arity: Arity::Required,
+        arity: PositionalArity::Required,
         help: "Program to run",
-        offer: Offer::Nothing,
+        completion: CompletionSource::Nothing,
     },
-    Positional {
+    PositionalArg {
         name: "args",
-        arity: Arity::Rest,
+        arity: PositionalArity::Rest,
         help: "Arguments for the program, passed unchanged",
-        offer: Offer::Nothing,
+        completion: CompletionSource::Nothing,
     },
 ];
 
-fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
+fn run(
+    project: &VaggaProject,
+    globals: &VaggaGlobalOptions,
+    parsed: &ParsedVaggaArgs,
+) -> Result<u8, VaggaError> {
     let globals = globals::with_build_mode(globals, parsed);
     let writable = parsed.has(WRITABLE.key);
-    run::in_container(project, &globals, parsed.word(0), writable, parsed.after(1), None)
+    run::in_container(
+        project,
+        &globals,
+        parsed.positional(0),
+        writable,
+        parsed.positionals_from(1),
+        None,
+    )
 }

@@ -6,72 +6,79 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 
 use super::run::POSITIONALS;
-use super::{flag, BuiltIn, Failure, Flag, Globals, Parsed, Project, Work};
+use super::{
+    flag, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, VaggaError, VaggaFlag, VaggaGlobalOptions,
+    VaggaProject,
+};
 use crate::sys::namespace::{self, IdMap, IdMapping};
 use crate::vagga::cli::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK};
 use crate::vagga::cli::{globals, run};
 use crate::vagga::ids;
-use crate::vagga::network::gateway::Gateway;
+use crate::vagga::network::gateway::NetworkGateway;
 use crate::vagga::network::lookup;
-use crate::vagga::network::place::Place;
-use crate::vagga::run::decide::spec::Lookup;
-use crate::vagga::run::make::place::Inside;
+use crate::vagga::network::place::NetworkNamespaces;
+use crate::vagga::run::decide::spec::NameResolutionFiles;
+use crate::vagga::run::make::place::TargetNetwork;
 
-const PID: Flag = flag(
+const PID: VaggaFlag = flag(
     &["--pid"],
     "Use the network namespace of this process instead of the gateway",
 )
 .takes("PID")
 .once();
 
-pub const COMMAND: BuiltIn = BuiltIn::new(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_run_in_netns",
     "Run a program in a container, inside the gateway network namespace",
-    Work::Project(run),
+    BuiltinHandler::Project(run),
 )
 .examples(&["vagga _run_in_netns app ping 172.23.0.2"])
 .flags(&[PID, NO_IMAGE_DOWNLOAD, NO_BUILD, NO_VERSION_CHECK])
 .positionals(POSITIONALS)
-.stops();
+.stop_at_positional();
 
-fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
-    let inside = match parsed.last(PID.key) {
-        Some(pid) => of_process(pid).map_err(|e| {
+fn run(
+    project: &VaggaProject,
+    globals: &VaggaGlobalOptions,
+    parsed: &ParsedVaggaArgs,
+) -> Result<u8, VaggaError> {
+    let namespaces = match parsed.last(PID.key) {
+        Some(pid) => process_namespaces(pid).map_err(|e| {
             let text = format!(
                 "cannot use the network namespace of process {pid}: {e}; check that the process is running \
                  and belongs to you"
             );
-            Failure::new(text)
+            VaggaError::new(text)
         })?,
-        None => of_gateway()?,
+        None => gateway_namespaces()?,
     };
     let globals = globals::with_build_mode(globals, parsed);
-    let container = parsed.word(0);
+    let container = parsed.positional(0);
     run::in_container(
         project,
         &globals,
         container,
         false,
-        parsed.after(1),
-        Some(&inside),
+        parsed.positionals_from(1),
+        Some(&namespaces),
     )
 }
 
-fn of_gateway() -> Result<Inside, Failure> {
-    let opened = Gateway::of_caller().open().ok_or_else(|| {
-        Failure::new("the gateway network namespace does not exist")
+fn gateway_namespaces() -> Result<TargetNetwork, VaggaError> {
+    let opened = NetworkGateway::for_current_user().open().ok_or_else(|| {
+        VaggaError::new("the gateway network namespace does not exist")
             .with_hint("create it with `vagga _create_netns`")
     })?;
-    let maps = ids::maximal()?;
+    let maps = ids::maximal_maps()?;
     let hosts = || std::fs::read("/etc/hosts").unwrap_or_default();
-    Ok(Inside {
-        place: Place {
+    Ok(TargetNetwork {
+        namespaces: NetworkNamespaces {
             user: Some(opened.user),
             net: opened.net,
             uts: None,
-            outer: Some((maps.uid, maps.gid)),
+            outer_id_maps: Some((maps.uid, maps.gid)),
         },
-        lookup: lookup::resolv_conf().map(|text| Lookup {
+        name_resolution: lookup::resolv_conf().map(|text| NameResolutionFiles {
             hosts: hosts(),
             resolv_conf: Some(text),
         }),
@@ -79,30 +86,33 @@ fn of_gateway() -> Result<Inside, Failure> {
 }
 
 /// Opens the network namespace of a process, together with the user namespace that owns it.
-fn of_process(pid: &str) -> io::Result<Inside> {
+fn process_namespaces(pid: &str) -> io::Result<TargetNetwork> {
     let pid: u32 = pid
         .parse()
         .map_err(|_| io::Error::other("the PID is not a number"))?;
     let net: OwnedFd = File::open(format!("/proc/{pid}/ns/net"))?.into();
     let owner = File::from(namespace::owner(net.as_fd())?);
-    let own = File::open("/proc/self/ns/user")?;
-    let ours = owner.metadata()?.ino() == own.metadata()?.ino();
-    let everybody = || {
+    let current_user_ns = File::open("/proc/self/ns/user")?;
+    let is_current_user_ns = owner.metadata()?.ino() == current_user_ns.metadata()?.ino();
+    let identity_map = || {
         IdMap(vec![IdMapping {
             inside: 0,
             outside: 0,
             count: u32::MAX,
         }])
     };
-    let (user, outer) = match ours {
-        true => (None, Some((everybody(), everybody()))),
+    let (user, outer) = match is_current_user_ns {
+        true => (None, Some((identity_map(), identity_map()))),
         false => (Some(owner.into()), None),
     };
-    let place = Place {
+    let namespaces = NetworkNamespaces {
         user,
         net,
         uts: None,
-        outer,
+        outer_id_maps: outer,
     };
-    Ok(Inside { place, lookup: None })
+    Ok(TargetNetwork {
+        namespaces,
+        name_resolution: None,
+    })
 }

@@ -1,32 +1,32 @@
 //! The `vagga _schema` command, which prints a JSON Schema.
 
-use super::{output, BuiltIn, Failure, Parsed, Work};
-use crate::cli::{Arity, Offer, Positional};
+use super::{output, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, VaggaError};
+use crate::cli::{CompletionSource, PositionalArg, PositionalArity};
 use crate::config::json_schema::json_schema;
 use crate::vagga::config::schema::{CONFIG, USER_SETTINGS};
 
-pub const COMMAND: BuiltIn = BuiltIn::new(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_schema",
     "Print a JSON Schema for editor validation and completion",
-    Work::Anywhere(run),
+    BuiltinHandler::Standalone(run),
 )
 .examples(&["vagga _schema > vagga.schema.json"])
-.positionals(&[Positional {
+.positionals(&[PositionalArg {
     name: "of",
-    arity: Arity::Optional,
+    arity: PositionalArity::Optional,
     help: "vagga.yaml (the default) or settings",
-    offer: Offer::Words(&["vagga.yaml", "settings"]),
+    completion: CompletionSource::Words(&["vagga.yaml", "settings"]),
 }])
-.rare();
+.uncommon();
 
 /// Prints the schema on a single line, because it is meant for programs.
-fn run(parsed: &Parsed) -> Result<u8, Failure> {
-    let (name, kind) = match parsed.word(0) {
+fn run(parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
+    let (name, kind) = match parsed.positional(0) {
         "" | "vagga.yaml" => ("config", &CONFIG),
         "settings" => ("settings", &USER_SETTINGS),
         other => {
             let message = format!("Invalid value {other:?}: expected vagga.yaml or settings");
-            return Err(COMMAND.wrong(&message));
+            return Err(COMMAND.usage_failure(&message));
         }
     };
     let id = format!("urn:vagga:{name}:{}", env!("CARGO_PKG_VERSION"));

@@ -1,29 +1,31 @@
 //! The `vagga _stop` command, which stops running service groups, services or commands.
 
-use super::{output, BuiltIn, Failure, Globals, Parsed, Project, Work};
-use crate::cli::{Arity, Positional};
+use super::{
+    output, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions, VaggaProject,
+};
+use crate::cli::{PositionalArg, PositionalArity};
 use crate::vagga::cli::table::RUNNING;
-use crate::vagga::run::running_groups::Groups;
-use crate::vagga::run::watch::control::Request;
+use crate::vagga::run::running_groups::RunningGroups;
+use crate::vagga::run::watch::control::GroupControlRequest;
 
-pub const COMMAND: BuiltIn = BuiltIn::new(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_stop",
     "Stop running service groups, services or commands",
-    Work::Project(run),
+    BuiltinHandler::Project(run),
 )
 .examples(&["vagga _stop", "vagga _stop web"])
-.positionals(&[Positional {
+.positionals(&[PositionalArg {
     name: "name",
-    arity: Arity::Rest,
+    arity: PositionalArity::Rest,
     help: "Service groups, services or commands (default: all groups)",
-    offer: RUNNING,
+    completion: RUNNING,
 }])
-.rare()
-.yields();
+.uncommon()
+.overridable();
 
 /// Stops the named targets and waits until they have exited.
-fn run(project: &Project, _: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
-    let groups = Groups::of(project)?;
+fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
+    let groups = RunningGroups::for_project(project)?;
     if parsed.positionals.is_empty() && !groups.has_group() {
         output::err("vagga: no service groups are running in this project\n");
         if let Some(command) = groups.iter().next() {
@@ -38,11 +40,11 @@ fn run(project: &Project, _: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
     let mut first_failure = None;
     for target in groups.targets(&parsed.positionals)? {
         let request = match target.child {
-            Some(child) => Request::Stop(child.to_string()),
-            None => Request::End,
+            Some(child) => GroupControlRequest::Stop(child.to_string()),
+            None => GroupControlRequest::End,
         };
         // One unreachable group must not keep the others running.
-        if let Err(failure) = target.group.ask(&request) {
+        if let Err(failure) = target.group.call(&request) {
             first_failure.get_or_insert(failure);
         }
     }

@@ -1,29 +1,30 @@
 //! The `vagga _to_lithos` command, which exports an image and its configuration for lithos.
 
 use super::{
-    flag, names, output, BuiltIn, Failure, Flag, Globals, Parsed, Project, Storage, Work, CONTAINER,
+    flag, names, output, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, ProjectStorage, VaggaError,
+    VaggaFlag, VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
-use crate::cli::{Arity, Offer, Positional};
+use crate::cli::{CompletionSource, PositionalArg, PositionalArity};
 use crate::vagga::to_lithos;
 
-const OUTPUT: Flag = flag(
+const OUTPUT: VaggaFlag = flag(
     &["-o", "--output"],
     "Directory to create (default: lithos-CONTAINER)",
 )
 .takes("DIR")
 .once();
 
-pub(super) const PROCESSES: Positional = Positional {
+pub(super) const PROCESSES: PositionalArg = PositionalArg {
     name: "process",
-    arity: Arity::Rest,
+    arity: PositionalArity::Rest,
     help: "Commands to export, with services named GROUP-CHILD (default: all that use the container)",
-    offer: Offer::Nothing,
+    completion: CompletionSource::Nothing,
 };
 
-pub const COMMAND: BuiltIn = BuiltIn::new(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_to_lithos",
     "Export a container's image and configuration for lithos",
-    Work::Project(run),
+    BuiltinHandler::Project(run),
 )
 .examples(&[
     "vagga _to_lithos app",
@@ -31,15 +32,19 @@ pub const COMMAND: BuiltIn = BuiltIn::new(
 ])
 .flags(&[OUTPUT])
 .positionals(&[CONTAINER, PROCESSES])
-.rare();
+.uncommon();
 
-fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
-    let name = parsed.word(0);
+fn run(
+    project: &VaggaProject,
+    globals: &VaggaGlobalOptions,
+    parsed: &ParsedVaggaArgs,
+) -> Result<u8, VaggaError> {
+    let name = parsed.positional(0);
     names::check_container(&project.config, name)?;
     let dir = parsed.last(OUTPUT.key).map(String::from);
     let dir = dir.unwrap_or_else(|| format!("lithos-{name}"));
-    let storage = Storage::open(project)?;
-    let processes = parsed.after(1);
+    let storage = ProjectStorage::open(project)?;
+    let processes = parsed.positionals_from(1);
     let mode = globals.build_mode;
     let exported = to_lithos::export(project, &storage, name, processes, dir.as_ref(), mode)?;
     for note in &exported.notes {

@@ -1,31 +1,34 @@
 //! The `vagga _update_symlinks` command, which creates symlinks for commands that set `symlink-name`.
 
-use super::{flag, BuiltIn, Failure, Flag, Globals, Parsed, Project, Work};
+use super::{
+    flag, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, VaggaError, VaggaFlag, VaggaGlobalOptions,
+    VaggaProject,
+};
 use crate::vagga::cli::dispatch;
-use crate::vagga::symlinks::{self, Places};
+use crate::vagga::symlinks::{self, SymlinkLocations};
 
-const LOCAL_ONLY: Flag = flag(
+const LOCAL_ONLY: VaggaFlag = flag(
     &["--local-only"],
     "Create links only in the project's .vagga/.cmd",
 );
-const USER_ONLY: Flag = flag(&["--user-only"], "Create links only in ~/.vagga/cmd");
+const USER_ONLY: VaggaFlag = flag(&["--user-only"], "Create links only in ~/.vagga/cmd");
 
-pub const COMMAND: BuiltIn = BuiltIn::new(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_update_symlinks",
     "Create symlinks for commands that set symlink-name",
-    Work::Project(run),
+    BuiltinHandler::Project(run),
 )
 .examples(&["vagga _update_symlinks", "vagga _update_symlinks --local-only"])
 .flags(&[LOCAL_ONLY, USER_ONLY]);
 
-fn run(project: &Project, _: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
+fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     let (local, user) = (parsed.has(LOCAL_ONLY.key), parsed.has(USER_ONLY.key));
     if local && user {
-        return Err(COMMAND.wrong("--local-only and --user-only cannot be used together"));
+        return Err(COMMAND.usage_failure("--local-only and --user-only cannot be used together"));
     }
-    let places = Places {
+    let locations = SymlinkLocations {
         project: !user,
         home: !local,
     };
-    symlinks::update(project, places, dispatch::variable("HOME").as_deref()).map(|()| 0)
+    symlinks::update(project, locations, dispatch::env_var("HOME").as_deref()).map(|()| 0)
 }

@@ -2,25 +2,25 @@
 
 use std::path::Path;
 
-use super::{flag, BuiltIn, Flag, Storage, Work, CONTAINER};
+use super::{flag, BuiltinCommand, BuiltinHandler, ProjectStorage, VaggaFlag, CONTAINER};
 use crate::vagga::image::verify::verify;
 
-const AGAINST: Flag = flag(
+const AGAINST: VaggaFlag = flag(
     &["--against"],
     "Compare with the index of another build, for example from another host",
 )
 .takes("FILE")
 .once();
 
-pub const COMMAND: BuiltIn = BuiltIn::new(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_verify",
     "Check a container's files against its index",
-    Work::Project(|project, _, parsed| {
+    BuiltinHandler::Project(|project, _, parsed| {
         let against = parsed.last(AGAINST.key).map(Path::new);
-        verify(&Storage::open(project)?, parsed.word(0), against)
+        verify(&ProjectStorage::open(project)?, parsed.positional(0), against)
     }),
 )
 .examples(&["vagga _verify app", "vagga _verify --against index.ds1 app"])
 .flags(&[AGAINST])
 .positionals(&[CONTAINER])
-.rare();
+.uncommon();

@@ -1,40 +1,43 @@
 //! The `vagga _version_hash` command, which prints a container's version hash.
 
-use super::{flag, names, BuiltIn, Failure, Flag, Globals, Parsed, Project, Storage, Work, CONTAINER};
+use super::{
+    flag, names, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, ProjectStorage, VaggaError, VaggaFlag,
+    VaggaGlobalOptions, VaggaProject, CONTAINER,
+};
 use crate::vagga::ids;
-use crate::vagga::version::{self, PrintOptions};
+use crate::vagga::version::{self, VersionHashPrintOptions};
 
-const SHORT: Flag = flag(
+const SHORT: VaggaFlag = flag(
     &["-s", "--short"],
     "Print only the 8 digits used in the image name",
 );
-const DEBUG: Flag = flag(&["--debug-versioning"], "Also print the inputs of the hash");
-const DUMP: Flag = flag(
+const DEBUG: VaggaFlag = flag(&["--debug-versioning"], "Also print the inputs of the hash");
+const DUMP: VaggaFlag = flag(
     &["--dump-version-data"],
     "Print the hashed bytes instead of the hash (may be binary)",
 );
 
-pub const COMMAND: BuiltIn = BuiltIn::new(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_version_hash",
     "Print a container's version hash; exits with code 29 if that requires a build",
-    Work::Project(run),
+    BuiltinHandler::Project(run),
 )
 .examples(&["vagga _version_hash --short app"])
 .flags(&[SHORT, DEBUG, DUMP])
 .positionals(&[CONTAINER]);
 
-fn run(project: &Project, _: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
-    let container = parsed.word(0);
+fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
+    let container = parsed.positional(0);
     names::check_container(&project.config, container)?;
-    let storage = Storage::open(project)?;
-    let options = PrintOptions {
+    let storage = ProjectStorage::open(project)?;
+    let options = VersionHashPrintOptions {
         short: parsed.has(SHORT.key),
         debug: parsed.has(DEBUG.key),
         dump: parsed.has(DUMP.key),
     };
     let ids = match project.config.containers.get(container) {
         Some(config) => ids::maps_for(&config.uids, &config.gids)?,
-        None => ids::maximal()?,
+        None => ids::maximal_maps()?,
     };
     version::print(project, &storage, &ids, container, options)
 }

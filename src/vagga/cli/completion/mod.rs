@@ -3,13 +3,13 @@
 #[cfg(test)]
 mod tests;
 
-use super::builtin::BuiltIn;
+use super::builtin::BuiltinCommand;
 use super::commands;
 use super::names;
-use super::table::{Flag, Key, COMMANDS, CONTAINERS, GLOBAL, RUNNABLE, RUNNING, SUPERVISE};
-use crate::cli::{Offer, Positional, Value};
-use crate::vagga::config::{Config, MainCommand, SuperviseInfo};
-use crate::vagga::docopt::Document;
+use super::table::{VaggaFlag, VaggaFlagKey, COMMANDS, CONTAINERS, GLOBAL, RUNNABLE, RUNNING, SUPERVISE};
+use crate::cli::{CompletionSource, OptionValueKind, PositionalArg};
+use crate::vagga::config::{MainCommand, ProjectConfig, SuperviseInfo};
+use crate::vagga::docopt::DocoptSpec;
 
 /// Returns the completion script for `shell`, or `None` if the shell is not supported.
 pub fn script(shell: &str) -> Option<&'static str> {
@@ -22,47 +22,50 @@ pub fn script(shell: &str) -> Option<&'static str> {
 }
 
 /// Returns the completions for the arguments `[--describe] WORD… -- CURRENT`, one per line. Each starts with
-/// `CURRENT`.
+/// `CURRENT_NAMES`.
 ///
 /// With `--describe`, each candidate is followed by a tab and a one-line description.
-pub fn candidates(config: &Config, args: &[String]) -> String {
+pub fn candidates(config: &ProjectConfig, args: &[String]) -> String {
     match args {
         [first, args @ ..] if first == "--describe" => {
             let (words, _) = split(args);
             let line = |name: String| {
-                let about = description(config, words, &name);
-                format!("{name}\t{}\n", about.replace(['\t', '\n'], " "))
+                let summary = description(config, words, &name);
+                format!("{name}\t{}\n", summary.replace(['\t', '\n'], " "))
             };
-            found(config, args).into_iter().map(line).collect()
+            matching_candidates(config, args).into_iter().map(line).collect()
         }
-        args => found(config, args).into_iter().map(|c| c + "\n").collect(),
+        args => matching_candidates(config, args)
+            .into_iter()
+            .map(|c| c + "\n")
+            .collect(),
     }
 }
 
-fn found(config: &Config, args: &[String]) -> Vec<String> {
+fn matching_candidates(config: &ProjectConfig, args: &[String]) -> Vec<String> {
     let (words, current) = split(args);
-    let found = Completion { config, current }.after(words);
-    let mut shown: Vec<String> = Vec::new();
-    for candidate in found {
-        if candidate.starts_with(current) && !shown.contains(&candidate) {
-            shown.push(candidate);
+    let all_candidates = CommandLineCompleter { config, current }.candidates_after(words);
+    let mut unique: Vec<String> = Vec::new();
+    for candidate in all_candidates {
+        if candidate.starts_with(current) && !unique.contains(&candidate) {
+            unique.push(candidate);
         }
     }
-    shown
+    unique
 }
 
 /// Returns a one-line description of the candidate `name`, or an empty string if there is none.
-fn description(config: &Config, words: &[String], name: &str) -> String {
-    let builtin = words.iter().find_map(|word| BuiltIn::find(word));
-    let own = builtin.map_or(&[][..], |b| b.flags);
-    let flag = |flags: &[Flag]| flags.iter().find(|f| f.names.contains(&name)).map(|f| f.help);
-    if let Some(help) = [own, SUPERVISE, GLOBAL].into_iter().find_map(flag) {
+fn description(config: &ProjectConfig, words: &[String], name: &str) -> String {
+    let builtin = words.iter().find_map(|word| BuiltinCommand::find(word));
+    let builtin_flags = builtin.map_or(&[][..], |b| b.flags);
+    let flag = |flags: &[VaggaFlag]| flags.iter().find(|f| f.names.contains(&name)).map(|f| f.help);
+    if let Some(help) = [builtin_flags, SUPERVISE, GLOBAL].into_iter().find_map(flag) {
         return help.to_string();
     }
-    if let Some(builtin) = BuiltIn::find(name) {
+    if let Some(builtin) = BuiltinCommand::find(name) {
         return builtin.about.to_string();
     }
-    let takes_container = |p: &Positional| matches!(p.offer, CONTAINERS | RUNNABLE);
+    let takes_container = |p: &PositionalArg| matches!(p.completion, CONTAINERS | RUNNABLE);
     if builtin.is_some_and(|b| b.positionals.iter().any(takes_container)) {
         return if config.containers.contains_key(name) {
             "container"
@@ -88,146 +91,154 @@ fn split(args: &[String]) -> (&[String], &str) {
 }
 
 /// The state of scanning the options typed so far.
-struct Scan<'a> {
+struct OptionScanner<'a> {
     /// The options that have already been typed.
-    given: Vec<Key>,
+    seen_flags: Vec<VaggaFlagKey>,
     /// The option whose values are being typed.
-    open: Option<&'a Flag>,
+    open_flag: Option<&'a VaggaFlag>,
     /// The values typed so far for `open_flag`.
     values: Vec<&'a str>,
 }
 
-impl<'a> Scan<'a> {
-    fn new() -> Scan<'a> {
-        Scan {
-            given: Vec::new(),
-            open: None,
+impl<'a> OptionScanner<'a> {
+    fn new() -> OptionScanner<'a> {
+        OptionScanner {
+            seen_flags: Vec::new(),
+            open_flag: None,
             values: Vec::new(),
         }
     }
 
     /// Consumes `word` and returns true if it is an option or an option's value.
-    fn take(&mut self, flags: &'a [Flag], word: &'a str) -> bool {
-        if let Some(flag) = self.open {
-            let single = matches!(flag.value, Value::One(_));
+    fn consume(&mut self, flags: &'a [VaggaFlag], word: &'a str) -> bool {
+        if let Some(flag) = self.open_flag {
+            let single = matches!(flag.value, OptionValueKind::One(_));
             if single || !word.starts_with('-') {
                 self.values.push(word);
-                self.open = (!single).then_some(flag);
+                self.open_flag = (!single).then_some(flag);
                 return true;
             }
-            self.open = None;
+            self.open_flag = None;
         }
         if !word.starts_with('-') {
             return false;
         }
         let name = word.split('=').next().unwrap_or(word);
-        let attached = |f: &&Flag| {
+        let attached = |f: &&VaggaFlag| {
             let short = f.names.iter().find(|n| !n.starts_with("--"));
-            f.value != Value::Flag && short.is_some_and(|n| word.starts_with(n))
+            f.value != OptionValueKind::Flag && short.is_some_and(|n| word.starts_with(n))
         };
         let exact = flags.iter().find(|f| f.names.contains(&name));
         if let Some(flag) = exact.or_else(|| flags.iter().find(attached)) {
-            self.given.push(flag.key);
+            self.seen_flags.push(flag.key);
             self.values.clear();
-            let waits = flag.value != Value::Flag && flag.names.contains(&word);
-            self.open = waits.then_some(flag);
+            let awaits_value = flag.value != OptionValueKind::Flag && flag.names.contains(&word);
+            self.open_flag = awaits_value.then_some(flag);
         }
         true
     }
 
     /// Returns true if the next word is the single value of an option. Such values cannot be completed.
-    fn wants_value(&self) -> bool {
+    fn expects_single_value(&self) -> bool {
         matches!(
-            self.open,
-            Some(Flag {
-                value: Value::One(_),
+            self.open_flag,
+            Some(VaggaFlag {
+                value: OptionValueKind::One(_),
                 ..
             })
         )
     }
 }
 
-struct Completion<'a> {
-    config: &'a Config,
+struct CommandLineCompleter<'a> {
+    config: &'a ProjectConfig,
     current: &'a str,
 }
 
-impl<'a> Completion<'a> {
+impl<'a> CommandLineCompleter<'a> {
     /// Returns the candidates that may follow `words`. The caller must still filter them by the current word.
-    fn after(&self, words: &'a [String]) -> Vec<String> {
-        let mut scan = Scan::new();
+    fn candidates_after(&self, words: &'a [String]) -> Vec<String> {
+        let mut scan = OptionScanner::new();
         let mut rest = words.iter().map(String::as_str);
         while let Some(word) = rest.next() {
-            if scan.take(GLOBAL, word) {
+            if scan.consume(GLOBAL, word) {
                 continue;
             }
-            if let Some(builtin) = BuiltIn::find(word) {
-                return self.of_builtin(builtin, rest);
+            if let Some(builtin) = BuiltinCommand::find(word) {
+                return self.complete_builtin(builtin, rest);
             }
             if let Some((name, command)) = self.config.command(word) {
-                return self.of_command(name, command, rest);
+                return self.complete_command(name, command, rest);
             }
         }
-        if scan.wants_value() {
+        if scan.expects_single_value() {
             return Vec::new();
         }
-        let mut found = self.commands();
-        if scan.open.is_none() && self.current.starts_with('_') {
-            found.extend(self.builtins());
+        let mut matches = self.commands();
+        if scan.open_flag.is_none() && self.current.starts_with('_') {
+            matches.extend(self.builtins());
         }
         if self.current.starts_with('-') {
-            found.extend(self.flags(GLOBAL, &scan.given));
+            matches.extend(self.flags(GLOBAL, &scan.seen_flags));
         }
-        found
+        matches
     }
 
     /// Returns the names of all project commands. Includes aliases once the user has typed a prefix.
     fn commands(&self) -> Vec<String> {
-        let mut found: Vec<String> = self.config.commands.keys().cloned().collect();
+        let mut matches: Vec<String> = self.config.commands.keys().cloned().collect();
         if !self.current.is_empty() {
             for (name, command) in &self.config.commands {
                 let aliases = names::visible_aliases(self.config, name, command);
-                found.extend(aliases.into_iter().map(String::from));
+                matches.extend(aliases.into_iter().map(String::from));
             }
         }
-        found
+        matches
     }
 
     fn builtins(&self) -> Vec<String> {
         let bare = self.current == "_";
-        let offered = commands::ALL.iter().filter(|b| b.offered || !bare);
+        let offered = commands::ALL.iter().filter(|b| b.is_common || !bare);
         offered.map(|b| b.name.to_string()).collect()
     }
 
     /// Returns the names of the options that can still be used. If only dashes or nothing has been typed,
     /// returns only the names that every vagga version supports.
-    fn flags(&self, flags: &[Flag], given: &[Key]) -> Vec<String> {
+    fn flags(&self, flags: &[VaggaFlag], seen_flags: &[VaggaFlagKey]) -> Vec<String> {
         let bare = matches!(self.current, "" | "-" | "--");
-        let mut found = Vec::new();
-        for flag in flags.iter().filter(|f| f.repeat || !given.contains(&f.key)) {
-            let shown = if bare { flag.offered } else { flag.names.len() };
-            found.extend(flag.names.iter().take(shown).map(ToString::to_string));
+        let mut matches = Vec::new();
+        for flag in flags.iter().filter(|f| f.repeat || !seen_flags.contains(&f.key)) {
+            let shown = if bare {
+                flag.suggested_names
+            } else {
+                flag.names.len()
+            };
+            matches.extend(flag.names.iter().take(shown).map(ToString::to_string));
         }
         if !bare {
-            found.push("--help".to_string());
+            matches.push("--help".to_string());
         }
-        found
+        matches
     }
 
-    fn of_builtin(&self, builtin: &'a BuiltIn, words: impl Iterator<Item = &'a str>) -> Vec<String> {
-        let mut scan = Scan::new();
+    fn complete_builtin(
+        &self,
+        builtin: &'a BuiltinCommand,
+        words: impl Iterator<Item = &'a str>,
+    ) -> Vec<String> {
+        let mut scan = OptionScanner::new();
         let mut positionals = 0;
         for word in words {
-            let literal = builtin.stops && positionals > 0;
-            if literal || !scan.take(builtin.flags, word) {
+            let literal = builtin.stops_at_positional && positionals > 0;
+            if literal || !scan.consume(builtin.flags, word) {
                 positionals += 1;
             }
         }
-        let literal = builtin.stops && positionals > 0;
-        if scan.wants_value() {
+        let literal = builtin.stops_at_positional && positionals > 0;
+        if scan.expects_single_value() {
             Vec::new()
-        } else if self.current.starts_with('-') && !literal && !builtin.lenient {
-            self.flags(builtin.flags, &scan.given)
+        } else if self.current.starts_with('-') && !literal && !builtin.ignores_arguments {
+            self.flags(builtin.flags, &scan.seen_flags)
         } else {
             builtin
                 .positionals
@@ -236,85 +247,90 @@ impl<'a> Completion<'a> {
         }
     }
 
-    fn positional(&self, positional: &Positional) -> Vec<String> {
+    fn positional(&self, positional: &PositionalArg) -> Vec<String> {
         let containers = self.config.containers.iter();
-        match positional.offer {
+        match positional.completion {
             CONTAINERS => containers.map(|(n, _)| n.clone()).collect(),
             RUNNABLE => {
                 let runnable = containers.filter(|(_, c)| !c.is_data_container());
                 runnable.map(|(n, _)| n.clone()).collect()
             }
-            Offer::Words(words) => words.iter().map(ToString::to_string).collect(),
+            CompletionSource::Words(words) => words.iter().map(ToString::to_string).collect(),
             RUNNING => {
-                let mut found = Vec::new();
+                let mut matches = Vec::new();
                 for (name, command) in &self.config.commands {
-                    found.push(name.clone());
+                    matches.push(name.clone());
                     if let MainCommand::Supervise(group) = command {
-                        found.extend(group.children.keys().cloned());
+                        matches.extend(group.children.keys().cloned());
                     }
                 }
-                found
+                matches
             }
             COMMANDS => {
-                let mut found = self.commands();
+                let mut matches = self.commands();
                 if self.current.starts_with('_') {
-                    found.extend(self.builtins());
+                    matches.extend(self.builtins());
                 }
-                found
+                matches
             }
             _ => Vec::new(),
         }
     }
 
-    fn of_command(
+    fn complete_command(
         &self,
         name: &str,
         command: &'a MainCommand,
         words: impl Iterator<Item = &'a str>,
     ) -> Vec<String> {
         // Invalid `options` text yields no candidates. The error is reported when the command runs.
-        let own = Document::of(name, command)
+        let docopt_options = DocoptSpec::for_command(name, command)
             .ok()
             .flatten()
             .map(|d| d.option_names());
-        match (command, own) {
-            (MainCommand::Supervise(group), own) => self.of_group(group, own, words),
+        match (command, docopt_options) {
+            (MainCommand::Supervise(group), docopt_options) => {
+                self.complete_group(group, docopt_options, words)
+            }
             (_, Some(options)) if self.current.starts_with('-') => options,
             _ => Vec::new(),
         }
     }
 
-    fn of_group(
+    fn complete_group(
         &self,
         group: &SuperviseInfo,
-        own: Option<Vec<String>>,
+        docopt_options: Option<Vec<String>>,
         words: impl Iterator<Item = &'a str>,
     ) -> Vec<String> {
-        let mut scan = Scan::new();
+        let mut scan = OptionScanner::new();
         words.for_each(|word| {
-            scan.take(SUPERVISE, word);
+            scan.consume(SUPERVISE, word);
         });
-        let mut found = Vec::new();
-        if scan.open.is_some() {
+        let mut matches = Vec::new();
+        if scan.open_flag.is_some() {
             for (name, child) in &group.children {
                 let tags = child.info().common.tags.iter();
                 let unused = [name]
                     .into_iter()
                     .chain(tags)
                     .filter(|w| !scan.values.contains(&w.as_str()));
-                found.extend(unused.cloned());
+                matches.extend(unused.cloned());
             }
             if !self.current.starts_with('-') {
-                return found;
+                return matches;
             }
         }
-        match own {
-            Some(options) => found.extend(options),
+        match docopt_options {
+            Some(options) => matches.extend(options),
             None => {
-                let once = SUPERVISE.iter().filter(|f| !scan.given.contains(&f.key)).copied();
-                found.extend(self.flags(&once.collect::<Vec<Flag>>(), &[]));
+                let unused_flags = SUPERVISE
+                    .iter()
+                    .filter(|f| !scan.seen_flags.contains(&f.key))
+                    .copied();
+                matches.extend(self.flags(&unused_flags.collect::<Vec<VaggaFlag>>(), &[]));
             }
         }
-        found
+        matches
     }
 }

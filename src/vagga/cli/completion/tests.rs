@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::vagga::config::samples::{command, config, container, group};
 
-fn sample() -> Config {
+fn sample() -> ProjectConfig {
     let mut tagged = command();
     tagged.common.tags = vec!["t".into()];
     let mut with_tags = group([("no", tagged.clone()), ("yes", tagged)]);
@@ -31,7 +31,7 @@ fn sample() -> Config {
     c
 }
 
-fn complete(c: &Config, words: &str, current: &str) -> String {
+fn complete(c: &ProjectConfig, words: &str, current: &str) -> String {
     let mut args: Vec<String> = words.split_whitespace().map(String::from).collect();
     args.push("--".into());
     args.push(current.into());
@@ -47,7 +47,7 @@ const BUILTINS: &str =
                         _relative_work_dir _update_symlinks";
 
 #[test]
-fn table_of_the_manual() {
+fn matches_the_completion_table_in_the_manual() {
     let mut c = sample();
     c.commands.retain(|n, _| !n.starts_with("zz"));
     let long: String = GLOBALS
@@ -56,7 +56,7 @@ fn table_of_the_manual() {
         .collect::<Vec<_>>()
         .join(" ");
     let no_build = GLOBALS.replace(" --no-build", "");
-    let five = "--only --exclude --no-image-download --no-build --no-version-check";
+    let group_flags = "--only --exclude --no-image-download --no-build --no-version-check";
     for (words, current, expected) in [
         ("", "", "dont_care no yes"),
         ("", "-", GLOBALS),
@@ -69,8 +69,8 @@ fn table_of_the_manual() {
         ("--unknown-option", "", "dont_care no yes"),
         ("-E test=123", "", "dont_care no yes"),
         ("--no-build", "-", &no_build),
-        ("dont_care", "", five),
-        ("--no-version-check -E HOME=/work dont_care", "", five),
+        ("dont_care", "", group_flags),
+        ("--no-version-check -E HOME=/work dont_care", "", group_flags),
         (
             "dont_care --no-build",
             "",
@@ -109,7 +109,7 @@ fn table_of_the_manual() {
 }
 
 #[test]
-fn what_the_original_did_not_offer() {
+fn offers_completions_beyond_the_original_vagga() {
     let c = sample();
     for (words, current, expected) in [
         ("", "g", "grp"),
@@ -140,7 +140,7 @@ fn what_the_original_did_not_offer() {
 }
 
 #[test]
-fn scripts_exist() {
+fn provides_scripts_for_supported_shells() {
     for shell in ["bash", "zsh", "fish"] {
         assert!(script(shell).is_some_and(|s| s.contains("vagga")));
     }

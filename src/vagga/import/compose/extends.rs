@@ -2,47 +2,47 @@
 
 use std::rc::Rc;
 
-use super::item::Item;
+use super::item::ComposeNode;
 use super::paths::join;
-use crate::vagga::expansion::Budget;
+use crate::vagga::expansion::ExpansionBudget;
 
 /// Maximum length of a chain of services that extend one another.
 const MAX_CHAIN: usize = 64;
 
 /// The services of one file, before their `extends` keys are resolved.
-pub struct ServiceFile {
+pub struct ComposeServiceFile {
     /// Path in the project; empty for the merged configuration.
     pub path: String,
     /// Base directory for relative paths.
     pub dir: String,
     /// The `services` mapping.
-    pub services: Item,
+    pub services: ComposeNode,
 }
 
 /// Callback that loads another Compose file of the project. Returns `None` if the file is not available.
-pub type OpenFile<'a> = &'a mut dyn FnMut(&str) -> Result<Option<Rc<ServiceFile>>, String>;
+pub type ComposeFileLoader<'a> = &'a mut dyn FnMut(&str) -> Result<Option<Rc<ComposeServiceFile>>, String>;
 
 /// Returns `service` from `file`, merged with everything that it inherits. If a base service is not
 /// available, the `extends` key is kept and is reported when the service is converted.
 ///
 /// Errors have the form `FILE:LINE: REASON`.
 pub fn resolve(
-    file: &Rc<ServiceFile>,
-    service: &Item,
-    open: OpenFile<'_>,
-    budget: &Budget,
-) -> Result<Item, String> {
+    file: &Rc<ComposeServiceFile>,
+    service: &ComposeNode,
+    open: ComposeFileLoader<'_>,
+    budget: &ExpansionBudget,
+) -> Result<ComposeNode, String> {
     let mut file = file.clone();
     let mut resolved = service.clone();
-    let mut heirs = Vec::new();
+    let mut derived = Vec::new();
     let mut visited: Vec<(String, String)> = Vec::new();
     while let Some(extends) = resolved.get("extends") {
-        let fail = |reason: String| format!("{}: extends: {reason}", extends.at);
+        let fail = |reason: String| format!("{}: extends: {reason}", extends.location);
         let name = extends
             .text()
-            .or_else(|| extends.text_of("service"))
+            .or_else(|| extends.get_text("service"))
             .unwrap_or_default();
-        if let Some(path) = extends.text_of("file") {
+        if let Some(path) = extends.get_text("file") {
             let Some(other) = join(&file.dir, path)
                 .map(|path| open(&path))
                 .transpose()?
@@ -72,16 +72,16 @@ pub fn resolve(
         }
         visited.push(key);
         budget.spend(base.size()).map_err(fail)?;
-        heirs.push(std::mem::replace(&mut resolved, base.clone()));
+        derived.push(std::mem::replace(&mut resolved, base.clone()));
     }
-    Ok(heirs.into_iter().rev().fold(resolved, inherit))
+    Ok(derived.into_iter().rev().fold(resolved, inherit))
 }
 
 /// Merges `service` over its `base`.
-fn inherit(mut base: Item, mut service: Item) -> Item {
+fn inherit(mut base: ComposeNode, mut service: ComposeNode) -> ComposeNode {
     // Dependencies are not inherited.
     base.remove("depends_on");
     service.remove("extends");
-    base.lay("", Item { tag: None, ..service });
+    base.merge("", ComposeNode { tag: None, ..service });
     base
 }

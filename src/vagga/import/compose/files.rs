@@ -3,26 +3,26 @@
 
 use std::path::Path;
 
-use super::item::Item;
-use super::volumes::{inside, mounted};
-use crate::vagga::import::interpolate::Variables;
-use crate::vagga::import::yaml::{Entry, Yaml};
-use crate::vagga::import::Note;
+use super::item::ComposeNode;
+use super::volumes::{container_path, project_relative};
+use crate::vagga::import::interpolate::VariableSource;
+use crate::vagga::import::yaml::{YamlEntry, YamlValue};
+use crate::vagga::import::ImportWarning;
 
 /// Default directory for secrets in a container.
-const SECRETS: &str = "/run/secrets";
+const SECRETS_DIR: &str = "/run/secrets";
 
 /// The volumes and build steps that provide a service's secrets and configs.
 #[derive(Debug, Default)]
-pub struct Files {
+pub struct SecretAndConfigFiles {
     /// Volumes that are mounted while the service runs.
-    pub volumes: Vec<Entry>,
+    pub volumes: Vec<YamlEntry>,
     /// Build steps that write files into the service's container.
-    pub steps: Vec<Yaml>,
+    pub steps: Vec<YamlValue>,
 }
 
 /// The source of the content of a Compose secret or config.
-enum Content {
+enum SecretOrConfigSource {
     /// The path of a file in the project.
     File(String),
     Text(String),
@@ -30,69 +30,83 @@ enum Content {
 
 /// Converts the `secrets` and `configs` of the service `item`. `config` is the whole Compose file, which has
 /// their top-level definitions.
-pub fn translate(whole: &Item, variables: &dyn Variables, item: &Item, notes: &mut Vec<Note>) -> Files {
-    let mut files = Files::default();
+pub fn translate(
+    config: &ComposeNode,
+    variables: &dyn VariableSource,
+    item: &ComposeNode,
+    notes: &mut Vec<ImportWarning>,
+) -> SecretAndConfigFiles {
+    let mut files = SecretAndConfigFiles::default();
     // Secrets with inline values go in a tmpfs, so that they are not stored in an image.
     let mut in_memory: Vec<(String, String)> = Vec::new();
-    for (kind, dir) in [("secrets", SECRETS), ("configs", "/")] {
-        for wanted in item.get(kind).map(Item::list).unwrap_or_default() {
-            let name = wanted.text().or_else(|| wanted.text_of("source"));
+    for (kind, dir) in [("secrets", SECRETS_DIR), ("configs", "/")] {
+        for reference in item.get(kind).map(ComposeNode::list).unwrap_or_default() {
+            let name = reference.text().or_else(|| reference.get_text("source"));
             let name = name.unwrap_or_default();
-            let known = whole.get(kind).and_then(|all| all.get(name));
-            let content = match content(known, variables) {
+            let definition = config.get(kind).and_then(|all| all.get(name));
+            let content = match content_source(definition, variables) {
                 Ok(content) => content,
-                Err(why) => {
-                    notes.push(Note::new(&wanted.at, format!("{kind}: {name} {why}")));
+                Err(reason) => {
+                    notes.push(ImportWarning::new(
+                        &reference.location,
+                        format!("{kind}: {name} {reason}"),
+                    ));
                     continue;
                 }
             };
-            let target = Path::new(dir).join(wanted.text_of("target").unwrap_or(name));
-            let below = target
-                .strip_prefix(SECRETS)
+            let target = Path::new(dir).join(reference.get_text("target").unwrap_or(name));
+            let secret_name = target
+                .strip_prefix(SECRETS_DIR)
                 .map(|rest| rest.to_string_lossy().into_owned());
             let target = target.to_string_lossy().into_owned();
-            match (content, below) {
-                (Content::File(source), below) => {
-                    in_memory.extend(below.ok().map(|name| (name, String::new())));
-                    let value = Yaml::tagged("BindRO", Yaml::text(source));
-                    files.volumes.push(Entry::new(target, value));
+            match (content, secret_name) {
+                (SecretOrConfigSource::File(source), secret_name) => {
+                    in_memory.extend(secret_name.ok().map(|name| (name, String::new())));
+                    let value = YamlValue::tagged("BindRO", YamlValue::text(source));
+                    files.volumes.push(YamlEntry::new(target, value));
                 }
-                (Content::Text(text), Ok(name)) => in_memory.push((name, text)),
-                (Content::Text(text), Err(_)) => {
+                (SecretOrConfigSource::Text(text), Ok(name)) => in_memory.push((name, text)),
+                (SecretOrConfigSource::Text(text), Err(_)) => {
                     files
                         .steps
-                        .push(Yaml::tagged("Text", Yaml::pairs([(target, text)])));
+                        .push(YamlValue::tagged("Text", YamlValue::pairs([(target, text)])));
                 }
             }
         }
     }
     if in_memory.iter().any(|(_, text)| !text.is_empty()) {
-        let content = Yaml::Map(vec![Entry::new("files", Yaml::pairs(in_memory))]);
-        files
-            .volumes
-            .insert(0, Entry::new(SECRETS, Yaml::tagged("Tmpfs", content)));
+        let content = YamlValue::Map(vec![YamlEntry::new("files", YamlValue::pairs(in_memory))]);
+        files.volumes.insert(
+            0,
+            YamlEntry::new(SECRETS_DIR, YamlValue::tagged("Tmpfs", content)),
+        );
     }
     files
 }
 
 /// Returns the content source of a top-level secret or config. The error describes the problem and its fix.
-fn content(known: Option<&Item>, variables: &dyn Variables) -> Result<Content, String> {
-    let Some(known) = known else {
+fn content_source(
+    definition: Option<&ComposeNode>,
+    variables: &dyn VariableSource,
+) -> Result<SecretOrConfigSource, String> {
+    let Some(definition) = definition else {
         return Err(
             "is not defined at the top level of the Compose file; define it there, or remove it from the \
              service"
                 .into(),
         );
     };
-    if let Some(name) = known.text_of("environment") {
-        let value = variables.get(name).map(|value| Content::Text(value.into()));
+    if let Some(name) = definition.get_text("environment") {
+        let value = variables
+            .get(name)
+            .map(|value| SecretOrConfigSource::Text(value.into()));
         return value
             .ok_or_else(|| format!("comes from the environment variable {name}, which is not set in .env"));
     }
-    if let Some(text) = known.text_of("content") {
-        return Ok(Content::Text(text.into()));
+    if let Some(text) = definition.get_text("content") {
+        return Ok(SecretOrConfigSource::Text(text.into()));
     }
-    let file = known.text_of("file").and_then(inside);
-    let file = file.map(|file| Content::File(mounted(&file)));
+    let file = definition.get_text("file").and_then(project_relative);
+    let file = file.map(|file| SecretOrConfigSource::File(container_path(&file)));
     file.ok_or_else(|| "is not a file in the project; create one and mount it in `volumes`".into())
 }

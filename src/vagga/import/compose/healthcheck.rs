@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use super::item::{Item, Value};
-use crate::vagga::import::yaml::{Entry, Yaml};
-use crate::vagga::import::Note;
+use super::item::{ComposeNode, ComposeValue};
+use crate::vagga::import::yaml::{YamlEntry, YamlValue};
+use crate::vagga::import::ImportWarning;
 
 /// vagga's default readiness timeout.
-const USUAL: Duration = Duration::from_secs(60);
+const DEFAULT_READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns the value of the service's `ready` key, or `None` if the service is ready as soon as it starts.
-pub fn translate(check: &Item, notes: &mut Vec<Note>) -> Option<Yaml> {
-    if check.get("disable").is_some_and(Item::is_true) {
+pub fn translate(check: &ComposeNode, notes: &mut Vec<ImportWarning>) -> Option<YamlValue> {
+    if check.get("disable").is_some_and(ComposeNode::is_true) {
         return None;
     }
     let test = check.get("test")?;
@@ -22,45 +22,46 @@ pub fn translate(check: &Item, notes: &mut Vec<Note>) -> Option<Yaml> {
         .collect();
     let words = words?;
     let command = match (&test.value, words.split_first()) {
-        (Value::Text(text), _) => Yaml::text(text),
+        (ComposeValue::Text(text), _) => YamlValue::text(text),
         (_, Some((first, _))) if first == "NONE" => return None,
-        (_, Some((first, [text]))) if first == "CMD-SHELL" => Yaml::text(text),
-        (_, Some((first, rest))) if first == "CMD" && !rest.is_empty() => Yaml::texts(rest),
+        (_, Some((first, [text]))) if first == "CMD-SHELL" => YamlValue::text(text),
+        (_, Some((first, rest))) if first == "CMD" && !rest.is_empty() => YamlValue::texts(rest),
         _ => {
-            notes.push(Note::new(
-                &test.at,
+            notes.push(ImportWarning::new(
+                &test.location,
                 "healthcheck: `test` must start with CMD or CMD-SHELL",
             ));
             return None;
         }
     };
-    let mut keys = vec![Entry::new("command", command)];
-    let time = |key: &str, usual: u64| {
-        let text = check.text_of(key);
-        text.and_then(duration).unwrap_or(Duration::from_secs(usual))
+    let mut keys = vec![YamlEntry::new("command", command)];
+    let duration_of = |key: &str, default_secs: u64| {
+        let text = check.get_text(key);
+        text.and_then(parse_duration)
+            .unwrap_or(Duration::from_secs(default_secs))
     };
     let retries = check
-        .text_of("retries")
+        .get_text("retries")
         .and_then(|text| text.parse::<u32>().ok())
         .unwrap_or(3);
-    let patience =
-        time("start_period", 0) + (time("interval", 30) + time("timeout", 30)).saturating_mul(retries);
-    if patience > USUAL && check.get("retries").is_some() {
-        let seconds = patience.as_secs().min(86_400);
-        keys.push(Entry::new("timeout", Yaml::text(format!("{seconds}s"))));
+    let timeout = duration_of("start_period", 0)
+        + (duration_of("interval", 30) + duration_of("timeout", 30)).saturating_mul(retries);
+    if timeout > DEFAULT_READY_TIMEOUT && check.get("retries").is_some() {
+        let seconds = timeout.as_secs().min(86_400);
+        keys.push(YamlEntry::new("timeout", YamlValue::text(format!("{seconds}s"))));
     }
-    Some(Yaml::Map(keys))
+    Some(YamlValue::Map(keys))
 }
 
 /// Parses a Compose duration such as `1m30s`, `500ms` or `1.5s`.
-pub fn duration(text: &str) -> Option<Duration> {
+pub fn parse_duration(text: &str) -> Option<Duration> {
     let mut rest = text.trim();
     let mut sum = 0.0;
     while !rest.is_empty() {
         let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let (number, behind) = rest.split_at(digits);
-        let unit = behind.find(|c: char| c.is_ascii_digit()).unwrap_or(behind.len());
-        let (unit, next) = behind.split_at(unit);
+        let (number, suffix) = rest.split_at(digits);
+        let unit = suffix.find(|c: char| c.is_ascii_digit()).unwrap_or(suffix.len());
+        let (unit, next) = suffix.split_at(unit);
         let factor = match unit {
             "us" => 1e-6,
             "ms" => 1e-3,
@@ -80,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations() {
+    fn parses_durations() {
         for (text, ms) in [
             ("1m30s", 90_000),
             ("500ms", 500),
@@ -88,10 +89,10 @@ mod tests {
             ("2h", 7_200_000),
             ("", 0),
         ] {
-            assert_eq!(duration(text), Some(Duration::from_millis(ms)), "{text}");
+            assert_eq!(parse_duration(text), Some(Duration::from_millis(ms)), "{text}");
         }
         for bad in ["5", "5x", "s"] {
-            assert_eq!(duration(bad), None, "{bad}");
+            assert_eq!(parse_duration(bad), None, "{bad}");
         }
     }
 }

@@ -3,69 +3,78 @@
 
 use std::rc::Rc;
 
-use crate::config::node::{Content, Node};
-use crate::config::source::Sources;
-use crate::vagga::import::interpolate::{fill, Variables};
-use crate::vagga::import::Note;
+use crate::config::node::{LocatedYamlNode, YamlNodeContent};
+use crate::config::source::ConfigSourceMap;
+use crate::vagga::import::interpolate::{interpolate_variables, VariableSource};
+use crate::vagga::import::ImportWarning;
 
 /// A YAML value from a Compose file, with its source location.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Item {
+pub struct ComposeNode {
     /// Source location as `FILE:LINE`.
-    pub at: Rc<str>,
+    pub location: Rc<str>,
     /// The YAML tag. `reset` and `override` control how the value is merged.
     pub tag: Option<String>,
-    pub value: Value,
+    pub value: ComposeValue,
 }
 
 /// The content of a YAML node in a Compose file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Value {
+pub enum ComposeValue {
     Null,
     /// A scalar.
     Text(String),
     /// A sequence.
-    List(Vec<Item>),
+    List(Vec<ComposeNode>),
     /// A mapping, in source order.
-    Map(Vec<(String, Item)>),
+    Map(Vec<(String, ComposeNode)>),
 }
 
 /// Substitutes variables in a Compose file, and records the variables used and any warnings.
-pub struct Filler<'a> {
+pub struct ComposeInterpolator<'a> {
     /// The variables that are available for substitution.
-    pub variables: &'a dyn Variables,
+    pub variables: &'a dyn VariableSource,
     /// Names of the variables that were substituted.
     pub used: Vec<String>,
     /// Warnings about unset variables and stray `$` characters.
-    pub notes: Vec<Note>,
+    pub notes: Vec<ImportWarning>,
 }
 
-impl Filler<'_> {
+impl ComposeInterpolator<'_> {
     /// Converts a parsed YAML node, substituting variables in all scalars.
     ///
     /// Errors have the form `FILE:LINE: REASON`.
-    pub fn item(&mut self, node: &Node, sources: &Sources) -> Result<Item, String> {
+    pub fn interpolate(
+        &mut self,
+        node: &LocatedYamlNode,
+        sources: &ConfigSourceMap,
+    ) -> Result<ComposeNode, String> {
         let name = sources
-            .get(node.place.source)
+            .get(node.location.source)
             .map_or("", |source| source.name.as_str());
-        let at: Rc<str> = format!("{name}:{}", node.place.line).into();
+        let location: Rc<str> = format!("{name}:{}", node.location.line).into();
         let budget = self.variables.budget();
-        let spend = |bytes| budget.spend(bytes).map_err(|why| format!("{at}: {why}"));
-        spend(size_of::<Item>())?;
+        let spend = |bytes| {
+            budget
+                .spend(bytes)
+                .map_err(|reason| format!("{location}: {reason}"))
+        };
+        spend(size_of::<ComposeNode>())?;
         let value = match &node.content {
-            Content::Null => Value::Null,
-            Content::Text { text, .. } => {
+            YamlNodeContent::Null => ComposeValue::Null,
+            YamlNodeContent::Text { text, .. } => {
                 spend(text.len())?;
-                let filled = fill(text, self.variables).map_err(|why| format!("{at}: {why}"))?;
-                if filled.odd {
+                let filled = interpolate_variables(text, self.variables)
+                    .map_err(|reason| format!("{location}: {reason}"))?;
+                if filled.has_stray_dollar {
                     let text = "a single `$` was kept as a literal character; Compose expects `$$`";
-                    self.notes.push(Note::new(&at, text));
+                    self.notes.push(ImportWarning::new(&location, text));
                 }
                 for name in filled.unset {
                     let text =
                         format!("the variable {name} is not set and was replaced with an empty string");
                     if self.notes.iter().all(|note| note.text != text) {
-                        self.notes.push(Note::new(&at, text));
+                        self.notes.push(ImportWarning::new(&location, text));
                     }
                 }
                 for name in filled.used {
@@ -73,21 +82,23 @@ impl Filler<'_> {
                         self.used.push(name);
                     }
                 }
-                Value::Text(filled.text)
+                ComposeValue::Text(filled.text)
             }
-            Content::List(items) => Value::List(
+            YamlNodeContent::List(items) => ComposeValue::List(
                 items
                     .iter()
-                    .map(|item| self.item(item, sources))
+                    .map(|item| self.interpolate(item, sources))
                     .collect::<Result<_, _>>()?,
             ),
-            Content::Map(entries) => {
-                let entry = |(key, node): &(String, Node)| Ok((key.clone(), self.item(node, sources)?));
-                Value::Map(entries.iter().map(entry).collect::<Result<_, String>>()?)
+            YamlNodeContent::Map(entries) => {
+                let entry = |(key, node): &(String, LocatedYamlNode)| {
+                    Ok((key.clone(), self.interpolate(node, sources)?))
+                };
+                ComposeValue::Map(entries.iter().map(entry).collect::<Result<_, String>>()?)
             }
         };
-        Ok(Item {
-            at,
+        Ok(ComposeNode {
+            location,
             tag: node.tag.clone(),
             value,
         })
@@ -95,68 +106,68 @@ impl Filler<'_> {
 }
 
 /// Keys whose sequences are replaced, not appended to, when files are merged.
-const REPLACED: [&str; 3] = ["command", "entrypoint", "test"];
+const REPLACED_KEYS: [&str; 3] = ["command", "entrypoint", "test"];
 /// Keys that accept either a mapping or a sequence of `NAME=VALUE` strings.
-const PAIRS: [&str; 4] = ["environment", "args", "labels", "extra_hosts"];
+const PAIR_KEYS: [&str; 4] = ["environment", "args", "labels", "extra_hosts"];
 
-impl Item {
+impl ComposeNode {
     /// Creates a scalar node.
-    pub fn of_text(at: &Rc<str>, text: &str) -> Item {
-        Item {
-            at: at.clone(),
+    pub fn from_text(location: &Rc<str>, text: &str) -> ComposeNode {
+        ComposeNode {
+            location: location.clone(),
             tag: None,
-            value: Value::Text(text.into()),
+            value: ComposeValue::Text(text.into()),
         }
     }
 
     /// Creates an empty mapping node.
-    pub fn of_map(at: &Rc<str>) -> Item {
-        Item {
-            at: at.clone(),
+    pub fn empty_map(location: &Rc<str>) -> ComposeNode {
+        ComposeNode {
+            location: location.clone(),
             tag: None,
-            value: Value::Map(Vec::new()),
+            value: ComposeValue::Map(Vec::new()),
         }
     }
 
     /// Returns the approximate memory use in bytes, including all descendants.
     pub fn size(&self) -> usize {
         let content = match &self.value {
-            Value::Null => 0,
-            Value::Text(text) => text.len(),
-            Value::List(items) => items.iter().map(Item::size).sum(),
-            Value::Map(entries) => entries.iter().map(|(key, item)| key.len() + item.size()).sum(),
+            ComposeValue::Null => 0,
+            ComposeValue::Text(text) => text.len(),
+            ComposeValue::List(items) => items.iter().map(ComposeNode::size).sum(),
+            ComposeValue::Map(entries) => entries.iter().map(|(key, item)| key.len() + item.size()).sum(),
         };
-        size_of::<Item>() + content
+        size_of::<ComposeNode>() + content
     }
 
     /// Returns the text if this node is a scalar.
     pub fn text(&self) -> Option<&str> {
         match &self.value {
-            Value::Text(text) => Some(text),
+            ComposeValue::Text(text) => Some(text),
             _ => None,
         }
     }
 
     /// Returns the elements of a sequence. Null has no elements, and any other value is its own single
     /// element.
-    pub fn list(&self) -> Vec<&Item> {
+    pub fn list(&self) -> Vec<&ComposeNode> {
         match &self.value {
-            Value::List(items) => items.iter().collect(),
-            Value::Null => Vec::new(),
+            ComposeValue::List(items) => items.iter().collect(),
+            ComposeValue::Null => Vec::new(),
             _ => vec![self],
         }
     }
 
     /// Returns the entries of a mapping, or an empty slice for other values.
-    pub fn entries(&self) -> &[(String, Item)] {
+    pub fn entries(&self) -> &[(String, ComposeNode)] {
         match &self.value {
-            Value::Map(entries) => entries,
+            ComposeValue::Map(entries) => entries,
             _ => &[],
         }
     }
 
     /// Returns the value of `key` in a mapping.
-    pub fn get(&self, key: &str) -> Option<&Item> {
+    pub fn get(&self, key: &str) -> Option<&ComposeNode> {
         self.entries()
             .iter()
             .find(|(name, _)| name == key)
@@ -164,9 +175,9 @@ impl Item {
     }
 
     /// Returns a mutable reference to the value of `key` in a mapping.
-    pub fn get_mut(&mut self, key: &str) -> Option<&mut Item> {
+    pub fn get_mut(&mut self, key: &str) -> Option<&mut ComposeNode> {
         match &mut self.value {
-            Value::Map(entries) => entries
+            ComposeValue::Map(entries) => entries
                 .iter_mut()
                 .find(|(name, _)| name == key)
                 .map(|(_, item)| item),
@@ -175,31 +186,31 @@ impl Item {
     }
 
     /// Returns mutable references to the values of a mapping.
-    pub fn values_mut(&mut self) -> Vec<&mut Item> {
+    pub fn values_mut(&mut self) -> Vec<&mut ComposeNode> {
         match &mut self.value {
-            Value::Map(entries) => entries.iter_mut().map(|(_, item)| item).collect(),
+            ComposeValue::Map(entries) => entries.iter_mut().map(|(_, item)| item).collect(),
             _ => Vec::new(),
         }
     }
 
     /// Like [`Self::list`], but returns mutable references.
-    pub fn list_mut(&mut self) -> Vec<&mut Item> {
+    pub fn list_mut(&mut self) -> Vec<&mut ComposeNode> {
         match self.value {
-            Value::Null => Vec::new(),
-            Value::List(ref mut items) => items.iter_mut().collect(),
+            ComposeValue::Null => Vec::new(),
+            ComposeValue::List(ref mut items) => items.iter_mut().collect(),
             _ => vec![self],
         }
     }
 
     /// Removes `key` from a mapping.
     pub fn remove(&mut self, key: &str) {
-        if let Value::Map(entries) = &mut self.value {
+        if let ComposeValue::Map(entries) = &mut self.value {
             entries.retain(|(name, _)| name != key);
         }
     }
 
     /// Returns the value of `key` in a mapping if it is a scalar.
-    pub fn text_of(&self, key: &str) -> Option<&str> {
+    pub fn get_text(&self, key: &str) -> Option<&str> {
         self.get(key)?.text()
     }
 
@@ -211,15 +222,15 @@ impl Item {
 
     /// Returns the name, value and node of each entry, which may be written as `NAME: VALUE`, `[NAME=VALUE]`
     /// or `[NAME]`.
-    pub fn pairs(&self) -> Vec<(String, Option<String>, &Item)> {
-        let text = |item: &Item| item.text().map(str::to_string);
+    pub fn pairs(&self) -> Vec<(String, Option<String>, &ComposeNode)> {
+        let text = |item: &ComposeNode| item.text().map(str::to_string);
         match &self.value {
-            Value::Map(entries) => entries
+            ComposeValue::Map(entries) => entries
                 .iter()
                 .map(|(name, item)| (name.clone(), text(item), item))
                 .collect(),
             _ => {
-                let pair = |item: &'_ Item| {
+                let pair = |item: &'_ ComposeNode| {
                     let text = item.text().unwrap_or_default();
                     match text.split_once('=') {
                         Some((name, value)) => (name.to_string(), Some(value.to_string())),
@@ -236,112 +247,113 @@ impl Item {
 
     /// Merges `overlay` into this node by Compose's rules. `key` is the mapping key of this node and selects
     /// the rule.
-    pub fn lay(&mut self, key: &str, over: Item) {
-        match (&mut self.value, over.value) {
-            _ if over.tag.as_deref() == Some("reset") => self.value = Value::Null,
-            (own, value) if over.tag.as_deref() == Some("override") => *own = value,
-            (Value::Map(own), Value::Map(entries)) => {
+    pub fn merge(&mut self, key: &str, overlay: ComposeNode) {
+        match (&mut self.value, overlay.value) {
+            _ if overlay.tag.as_deref() == Some("reset") => self.value = ComposeValue::Null,
+            (base, value) if overlay.tag.as_deref() == Some("override") => *base = value,
+            (ComposeValue::Map(base), ComposeValue::Map(entries)) => {
                 for (name, item) in entries {
-                    match own.iter_mut().find(|(known, _)| *known == name) {
-                        Some((_, known)) => known.lay(&name, item),
-                        None => own.push((name, item)),
+                    match base.iter_mut().find(|(existing, _)| *existing == name) {
+                        Some((_, existing)) => existing.merge(&name, item),
+                        None => base.push((name, item)),
                     }
                 }
                 return;
             }
-            (Value::List(own), Value::List(items)) if !REPLACED.contains(&key) => {
+            (ComposeValue::List(base), ComposeValue::List(items)) if !REPLACED_KEYS.contains(&key) => {
                 for item in items {
-                    let same = identity(key, &item);
-                    own.retain(|known| same.is_none() || identity(key, known) != same);
-                    own.push(item);
+                    let item_key = merge_key(key, &item);
+                    base.retain(|existing| item_key.is_none() || merge_key(key, existing) != item_key);
+                    base.push(item);
                 }
                 return;
             }
-            (own @ (Value::Map(_) | Value::List(_)), value @ (Value::Map(_) | Value::List(_)))
-                if PAIRS.contains(&key) =>
-            {
-                let (mut below, above) = (as_map(own), as_map(&value));
-                let mut item = Item {
-                    at: over.at,
+            (
+                base @ (ComposeValue::Map(_) | ComposeValue::List(_)),
+                value @ (ComposeValue::Map(_) | ComposeValue::List(_)),
+            ) if PAIR_KEYS.contains(&key) => {
+                let (mut base_map, overlay_map) = (as_map(base), as_map(&value));
+                let mut item = ComposeNode {
+                    location: overlay.location,
                     tag: None,
-                    value: Value::Null,
+                    value: ComposeValue::Null,
                 };
-                std::mem::swap(&mut item.value, &mut below);
-                item.lay(
+                std::mem::swap(&mut item.value, &mut base_map);
+                item.merge(
                     key,
-                    Item {
-                        value: above,
+                    ComposeNode {
+                        value: overlay_map,
                         ..item.clone()
                     },
                 );
-                *own = item.value;
+                *base = item.value;
                 return;
             }
-            (own, value) => *own = value,
+            (base, value) => *base = value,
         }
-        self.at = over.at;
+        self.location = overlay.location;
     }
 }
 
 /// Returns the key by which a sequence element replaces an earlier one in a merge: the name for variables,
 /// the mount point for volumes and the text for others.
-fn identity(key: &str, item: &Item) -> Option<String> {
+fn merge_key(key: &str, item: &ComposeNode) -> Option<String> {
     let text = item.text();
     match key {
-        _ if PAIRS.contains(&key) => Some(text?.split('=').next()?.to_string()),
+        _ if PAIR_KEYS.contains(&key) => Some(text?.split('=').next()?.to_string()),
         "volumes" => match text {
             Some(text) => {
                 let parts: Vec<&str> = text.split(':').collect();
                 parts.get(1).or(parts.first()).map(ToString::to_string)
             }
-            None => item.text_of("target").map(str::to_string),
+            None => item.get_text("target").map(str::to_string),
         },
         _ => text.map(str::to_string),
     }
 }
 
-fn as_map(value: &Value) -> Value {
-    let Value::List(items) = value else {
+fn as_map(value: &ComposeValue) -> ComposeValue {
+    let ComposeValue::List(items) = value else {
         return value.clone();
     };
-    let entry = |item: &Item| {
+    let entry = |item: &ComposeNode| {
         let text = item.text().unwrap_or_default();
         let (name, value) = match text.split_once('=') {
-            Some((name, value)) => (name, Value::Text(value.into())),
-            None => (text, Value::Null),
+            Some((name, value)) => (name, ComposeValue::Text(value.into())),
+            None => (text, ComposeValue::Null),
         };
         (
             name.to_string(),
-            Item {
+            ComposeNode {
                 value,
                 ..item.clone()
             },
         )
     };
-    Value::Map(items.iter().map(entry).collect())
+    ComposeValue::Map(items.iter().map(entry).collect())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Document;
+    use crate::config::YamlDocument;
     use crate::vagga::import::interpolate::VariableMap;
 
-    fn item(text: &str) -> Item {
-        let (node, sources) = Document::parse("c", text).into_node().unwrap();
-        let mut filler = Filler {
+    fn item(text: &str) -> ComposeNode {
+        let (node, sources) = YamlDocument::parse("c", text).into_node().unwrap();
+        let mut interpolator = ComposeInterpolator {
             variables: &VariableMap::default(),
             used: Vec::new(),
             notes: Vec::new(),
         };
-        filler.item(&node, &sources).unwrap()
+        interpolator.interpolate(&node, &sources).unwrap()
     }
 
     #[test]
-    fn files_lie_over_one_another() {
-        let mut below = item("s:\n  command: [a, b]\n  ports: ['1:1']\n  volumes: ['./a:/x', './b:/y']\n  environment: [A=1, B=2]\n  image: old\n  gone: 1\n  whole: [1]\n");
-        below.lay("", item("s:\n  command: [c]\n  ports: ['2:2', '1:1']\n  volumes: ['./c:/x:ro']\n  environment: {B: 3, C: 4}\n  gone: !reset null\n  whole: !override [2]\n"));
-        let s = below.get("s").unwrap();
+    fn merges_files_by_compose_rules() {
+        let mut base = item("s:\n  command: [a, b]\n  ports: ['1:1']\n  volumes: ['./a:/x', './b:/y']\n  environment: [A=1, B=2]\n  image: old\n  gone: 1\n  whole: [1]\n");
+        base.merge("", item("s:\n  command: [c]\n  ports: ['2:2', '1:1']\n  volumes: ['./c:/x:ro']\n  environment: {B: 3, C: 4}\n  gone: !reset null\n  whole: !override [2]\n"));
+        let s = base.get("s").unwrap();
         let texts = |key: &str| -> Vec<String> {
             let all = s.get(key).unwrap().list().into_iter();
             all.map(|item| item.text().unwrap().to_string()).collect()
@@ -350,13 +362,13 @@ mod tests {
         assert_eq!(texts("ports"), ["2:2", "1:1"]);
         assert_eq!(texts("volumes"), ["./b:/y", "./c:/x:ro"]);
         assert_eq!(texts("whole"), ["2"]);
-        assert_eq!(s.get("gone").unwrap().value, Value::Null);
+        assert_eq!(s.get("gone").unwrap().value, ComposeValue::Null);
         let pairs = s.get("environment").unwrap().pairs();
         let pairs: Vec<_> = pairs
             .iter()
             .map(|(name, value, _)| (name.as_str(), value.as_deref()))
             .collect();
         assert_eq!(pairs, [("A", Some("1")), ("B", Some("3")), ("C", Some("4"))]);
-        assert_eq!(&*s.get("image").unwrap().at, "c:6");
+        assert_eq!(&*s.get("image").unwrap().location, "c:6");
     }
 }

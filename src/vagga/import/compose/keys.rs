@@ -1,11 +1,11 @@
 //! Classifies the keys of a Compose service and warns about unsupported or unknown ones.
 
-use super::item::Item;
+use super::item::ComposeNode;
 use crate::config::suggest;
-use crate::vagga::import::Note;
+use crate::vagga::import::ImportWarning;
 
 /// Keys that need no warning, because they are handled elsewhere or are unnecessary in vagga.
-const NEEDLESS: [&str; 19] = [
+const IMPLICIT_KEYS: [&str; 19] = [
     "annotations",
     "attach",
     "container_name",
@@ -28,7 +28,7 @@ const NEEDLESS: [&str; 19] = [
 ];
 
 /// Unsupported keys that control privileges and resource limits.
-const RIGHTS: [&str; 16] = [
+const PRIVILEGE_KEYS: [&str; 16] = [
     "cap_add",
     "cap_drop",
     "cgroup",
@@ -47,7 +47,7 @@ const RIGHTS: [&str; 16] = [
     "userns_mode",
 ];
 /// Other keys that vagga has no equivalent for.
-const WITHOUT: [&str; 21] = [
+const UNSUPPORTED_KEYS: [&str; 21] = [
     "blkio_config",
     "credential_spec",
     "dns",
@@ -72,7 +72,7 @@ const WITHOUT: [&str; 21] = [
 ];
 
 /// Keys that are converted.
-const KNOWN: [&str; 18] = [
+const CONVERTED_KEYS: [&str; 18] = [
     "build",
     "command",
     "configs",
@@ -94,12 +94,12 @@ const KNOWN: [&str; 18] = [
 ];
 
 /// Adds a warning for each unsupported or unknown key of the service `item`.
-pub fn others(item: &Item, notes: &mut Vec<Note>) {
+pub fn warn_unsupported(item: &ComposeNode, notes: &mut Vec<ImportWarning>) {
     for (key, value) in item.entries() {
-        let mut note = |text: String| notes.push(Note::new(&value.at, text));
+        let mut note = |text: String| notes.push(ImportWarning::new(&value.location, text));
         match key.as_str() {
             "deploy" | "scale" => {
-                let count = value.text().or_else(|| value.text_of("replicas")).unwrap_or("1");
+                let count = value.text().or_else(|| value.get_text("replicas")).unwrap_or("1");
                 if count != "1" {
                     note(format!("{key}: vagga runs one instance instead of {count}"));
                 }
@@ -118,22 +118,27 @@ pub fn others(item: &Item, notes: &mut Vec<Note>) {
                         .into(),
                 );
             }
-            key if KNOWN.contains(&key) || NEEDLESS.contains(&key) || key.starts_with("x-") => {}
+            key if CONVERTED_KEYS.contains(&key) || IMPLICIT_KEYS.contains(&key) || key.starts_with("x-") => {
+            }
             "extra_hosts" => {
                 note("extra_hosts is not supported; add the entries to /etc/hosts on the host".into())
             }
-            key if RIGHTS.contains(&key) => {
+            key if PRIVILEGE_KEYS.contains(&key) => {
                 note(format!(
                     "{key} is not supported: services run with the privileges of the user who starts them"
                 ));
             }
-            key if WITHOUT.contains(&key) || key.starts_with("cpu") || key.starts_with("mem") => {
+            key if UNSUPPORTED_KEYS.contains(&key) || key.starts_with("cpu") || key.starts_with("mem") => {
                 note(format!("{key} is not supported"));
             }
             key => {
-                let known = KNOWN.iter().chain(&NEEDLESS).chain(&RIGHTS).chain(&WITHOUT);
+                let known = CONVERTED_KEYS
+                    .iter()
+                    .chain(&IMPLICIT_KEYS)
+                    .chain(&PRIVILEGE_KEYS)
+                    .chain(&UNSUPPORTED_KEYS);
                 note(match suggest::closest(key, known.copied()) {
-                    Some(near) => format!("unknown service key {key}; did you mean {near}?"),
+                    Some(suggestion) => format!("unknown service key {key}; did you mean {suggestion}?"),
                     None => format!("unknown service key {key}"),
                 });
             }

@@ -4,114 +4,125 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use super::extends::{self, ServiceFile};
-use super::item::{Filler, Item};
+use super::extends::{self, ComposeServiceFile};
+use super::item::{ComposeInterpolator, ComposeNode};
 pub use super::paths::join;
 use super::paths::rebase;
-use crate::config::Document;
-use crate::sys::path::Root;
-use crate::vagga::expansion::Budget;
-use crate::vagga::import::interpolate::Variables;
-use crate::vagga::import::{dotenv, read, Note};
+use crate::config::YamlDocument;
+use crate::sys::path::ConfinedRoot;
+use crate::vagga::expansion::ExpansionBudget;
+use crate::vagga::import::interpolate::VariableSource;
+use crate::vagga::import::{dotenv, read_project_file, ImportWarning};
 
 /// Maximum nesting depth of `include`. Deeper nesting is reported as a cycle.
-const MAX_DEPTH: u32 = 20;
+const MAX_INCLUDE_DEPTH: u32 = 20;
 
 /// Cost charged to the expansion budget for each file read, in addition to the file's size. This limits the
 /// number of reads.
 const FILE_COST_BYTES: usize = 4096;
 
 /// Name of the environment variable that holds the caller's working directory.
-pub const DIRECTORY: &str = "PWD";
+pub const WORKING_DIR_VARIABLE: &str = "PWD";
 
 /// Variables loaded from `.env` files.
 #[derive(Debug, Default)]
-pub struct Environment {
+pub struct DotenvVariables {
     values: BTreeMap<String, String>,
-    budget: Budget,
+    budget: ExpansionBudget,
 }
 
-impl Variables for Environment {
+impl VariableSource for DotenvVariables {
     fn get(&self, name: &str) -> Option<&str> {
         match name {
             // `$PWD` expands to the project root, as a relative path.
-            DIRECTORY => Some("."),
+            WORKING_DIR_VARIABLE => Some("."),
             _ => self.values.get(name).map(String::as_str),
         }
     }
 
-    fn budget(&self) -> &Budget {
+    fn budget(&self) -> &ExpansionBudget {
         &self.budget
     }
 }
 
 /// A variable source that records the name of each variable that is looked up successfully.
-pub struct Taken<'a> {
+pub struct RecordingVariables<'a> {
     /// The wrapped variable source.
-    pub from: &'a Environment,
+    pub source: &'a DotenvVariables,
     /// Names of the variables that were looked up and had a value.
-    pub names: RefCell<Vec<String>>,
+    pub used_names: RefCell<Vec<String>>,
 }
 
-impl Variables for Taken<'_> {
+impl VariableSource for RecordingVariables<'_> {
     fn get(&self, name: &str) -> Option<&str> {
-        let value = self.from.get(name);
-        let mut names = self.names.borrow_mut();
-        if value.is_some() && names.iter().all(|known| known != name) {
+        let value = self.source.get(name);
+        let mut names = self.used_names.borrow_mut();
+        if value.is_some() && names.iter().all(|used| used != name) {
             names.push(name.into());
         }
         value
     }
 
-    fn budget(&self) -> &Budget {
-        self.from.budget()
+    fn budget(&self) -> &ExpansionBudget {
+        self.source.budget()
     }
 }
 
 /// The variables of an included Compose file. The including file's variables take precedence over the
 /// `env_file` of the `include` entry.
-struct Defaults<'a> {
-    above: &'a dyn Variables,
-    own: Environment,
+struct IncludeVariables<'a> {
+    parent: &'a dyn VariableSource,
+    fallback: DotenvVariables,
 }
 
-impl Variables for Defaults<'_> {
+impl VariableSource for IncludeVariables<'_> {
     fn get(&self, name: &str) -> Option<&str> {
-        self.above.get(name).or_else(|| self.own.get(name))
+        self.parent.get(name).or_else(|| self.fallback.get(name))
     }
 
-    fn budget(&self) -> &Budget {
-        self.above.budget()
+    fn budget(&self) -> &ExpansionBudget {
+        self.parent.budget()
     }
 }
 
-impl Environment {
+impl DotenvVariables {
     /// Loads the `.env` file in `dir`, the directory of the first Compose file, or else the one in the
     /// project root. Warnings are appended to `notes`.
-    pub fn open(project: &Root, dir: &str, notes: &mut Vec<Note>) -> Result<Environment, String> {
-        let mut environment = Environment::default();
-        let beside = join(dir, ".env").unwrap_or_default();
-        let is_there = read(project, &beside)?.is_some();
-        environment.add(project, if is_there { &beside } else { ".env" }, notes)?;
+    pub fn open(
+        project: &ConfinedRoot,
+        dir: &str,
+        notes: &mut Vec<ImportWarning>,
+    ) -> Result<DotenvVariables, String> {
+        let mut environment = DotenvVariables::default();
+        let local_file = join(dir, ".env").unwrap_or_default();
+        let local_exists = read_project_file(project, &local_file)?.is_some();
+        environment.add_file(project, if local_exists { &local_file } else { ".env" }, notes)?;
         Ok(environment)
     }
 
     /// Adds the variables defined in `file`. A missing file is ignored.
-    fn add(&mut self, project: &Root, file: &str, notes: &mut Vec<Note>) -> Result<(), String> {
-        let Some(text) = read(project, file)? else {
+    fn add_file(
+        &mut self,
+        project: &ConfinedRoot,
+        file: &str,
+        notes: &mut Vec<ImportWarning>,
+    ) -> Result<(), String> {
+        let Some(text) = read_project_file(project, file)? else {
             return Ok(());
         };
-        let all = dotenv::parse(&text, self).map_err(|(line, why)| format!("{file}:{line}: {why}"))?;
-        for one in all {
-            if one.odd {
+        let assignments =
+            dotenv::parse(&text, self).map_err(|(line, reason)| format!("{file}:{line}: {reason}"))?;
+        for assignment in assignments {
+            if assignment.has_stray_dollar {
                 let text = format!(
                     "a single `$` in {} was kept as a literal character; Compose expects `$$` or single \
                      quotes",
-                    one.name
+                    assignment.name
                 );
-                notes.push(Note::new(&format!("{file}:{}", one.line), text));
+                notes.push(ImportWarning::new(&format!("{file}:{}", assignment.line), text));
             }
-            self.values.extend(one.value.map(|value| (one.name, value)));
+            self.values
+                .extend(assignment.value.map(|value| (assignment.name, value)));
         }
         Ok(())
     }
@@ -138,142 +149,151 @@ impl Environment {
 ///
 /// Errors have the form `FILE:LINE: REASON`.
 pub fn load(
-    project: &Root,
+    project: &ConfinedRoot,
     file: &str,
     dir: &str,
-    filler: &mut Filler<'_>,
+    filler: &mut ComposeInterpolator<'_>,
     depth: u32,
-) -> Result<Item, String> {
-    let mut own = parse(project, file, dir, filler)?;
-    extend_from_files(project, &mut own, dir, filler)?;
-    let included = own.get("include").cloned();
-    for item in included.iter().flat_map(Item::list) {
-        if depth >= MAX_DEPTH {
+) -> Result<ComposeNode, String> {
+    let mut document = parse(project, file, dir, filler)?;
+    extend_from_files(project, &mut document, dir, filler)?;
+    let included = document.get("include").cloned();
+    for item in included.iter().flat_map(ComposeNode::list) {
+        if depth >= MAX_INCLUDE_DEPTH {
             return Err(format!(
                 "{}: include: the files include each other in a cycle; remove one `include` to break it",
-                item.at
+                item.location
             ));
         }
-        let mut below = include(project, item, dir, filler, depth + 1)?;
-        below.lay("", own);
-        own = below;
+        let mut merged = include(project, item, dir, filler, depth + 1)?;
+        merged.merge("", document);
+        document = merged;
     }
-    Ok(own)
+    Ok(document)
 }
 
 /// Reads one file without resolving its `include` and `extends` keys.
-fn parse(project: &Root, file: &str, dir: &str, filler: &mut Filler<'_>) -> Result<Item, String> {
-    let text = read(project, file)?.ok_or_else(|| format!("{file}: no such file"))?;
+fn parse(
+    project: &ConfinedRoot,
+    file: &str,
+    dir: &str,
+    filler: &mut ComposeInterpolator<'_>,
+) -> Result<ComposeNode, String> {
+    let text = read_project_file(project, file)?.ok_or_else(|| format!("{file}: no such file"))?;
     let spent = filler.variables.budget().spend(FILE_COST_BYTES + text.len());
-    spent.map_err(|why| format!("{file}: {why}"))?;
-    let parsed = Document::parse(file, &text).into_node();
+    spent.map_err(|reason| format!("{file}: {reason}"))?;
+    let parsed = YamlDocument::parse(file, &text).into_node();
     let (node, sources) = parsed.map_err(|problems| problems.to_string().trim_end().to_string())?;
-    let mut own = filler.item(&node, &sources)?;
-    rebase(&mut own, dir);
-    Ok(own)
+    let mut document = filler.interpolate(&node, &sources)?;
+    rebase(&mut document, dir);
+    Ok(document)
 }
 
 /// Loads one entry of `include`. An entry merges one or more files and can set its own variables and project
 /// directory.
 fn include(
-    project: &Root,
-    item: &Item,
+    project: &ConfinedRoot,
+    item: &ComposeNode,
     dir: &str,
-    filler: &mut Filler<'_>,
+    filler: &mut ComposeInterpolator<'_>,
     depth: u32,
-) -> Result<Item, String> {
-    let mut whole = Item::of_map(&item.at);
+) -> Result<ComposeNode, String> {
+    let mut merged = ComposeNode::empty_map(&item.location);
     let paths = match item.text() {
         Some(path) => vec![path],
-        None => texts(item.get("path")),
+        None => string_list(item.get("path")),
     };
     let mut files = Vec::new();
     for path in paths {
-        match join(dir, path).filter(|file| is_there(project, file)) {
+        match join(dir, path).filter(|file| file_exists(project, file)) {
             Some(file) => files.push(file),
             None => {
                 let text = format!("include: {path} does not exist in this project");
-                filler.notes.push(Note::new(&item.at, text));
-                return Ok(whole);
+                filler.notes.push(ImportWarning::new(&item.location, text));
+                return Ok(merged);
             }
         }
     }
-    let beside = || files.first().map(|file| dir_of(file).to_string());
-    let own_dir = item
-        .text_of("project_directory")
+    let first_file_dir = || files.first().map(|file| parent_dir(file).to_string());
+    let project_dir = item
+        .get_text("project_directory")
         .and_then(|path| join(dir, path))
-        .or_else(beside)
+        .or_else(first_file_dir)
         .unwrap_or_default();
-    let mut defaults = Defaults {
-        above: filler.variables,
-        own: Environment::default(),
+    let mut defaults = IncludeVariables {
+        parent: filler.variables,
+        fallback: DotenvVariables::default(),
     };
-    for path in texts(item.get("env_file")) {
+    for path in string_list(item.get("env_file")) {
         let file = join(dir, path).unwrap_or_default();
-        defaults.own.add(project, &file, &mut filler.notes)?;
+        defaults.fallback.add_file(project, &file, &mut filler.notes)?;
     }
-    let mut inner = Filler {
+    let mut inner = ComposeInterpolator {
         variables: &defaults,
         used: Vec::new(),
         notes: Vec::new(),
     };
     for file in &files {
-        whole.lay("", load(project, file, &own_dir, &mut inner, depth)?);
+        merged.merge("", load(project, file, &project_dir, &mut inner, depth)?);
     }
-    let Filler { used, notes, .. } = inner;
+    let ComposeInterpolator { used, notes, .. } = inner;
     let new = used.into_iter().filter(|name| !filler.used.contains(name));
     let new: Vec<String> = new.collect();
     filler.used.extend(new);
     filler.notes.extend(notes);
-    Ok(whole)
+    Ok(merged)
 }
 
-fn texts(item: Option<&Item>) -> Vec<&str> {
-    let all = item.map(Item::list).unwrap_or_default();
-    all.into_iter().filter_map(Item::text).collect()
+fn string_list(item: Option<&ComposeNode>) -> Vec<&str> {
+    let all = item.map(ComposeNode::list).unwrap_or_default();
+    all.into_iter().filter_map(ComposeNode::text).collect()
 }
 
-fn is_there(project: &Root, file: &str) -> bool {
-    read(project, file).is_ok_and(|text| text.is_some())
+fn file_exists(project: &ConfinedRoot, file: &str) -> bool {
+    read_project_file(project, file).is_ok_and(|text| text.is_some())
 }
 
 /// Resolves `extends` keys that name a file. Each file is read once. The other `extends` keys are resolved after all
 /// files have been merged.
 fn extend_from_files(
-    project: &Root,
-    whole: &mut Item,
+    project: &ConfinedRoot,
+    document: &mut ComposeNode,
     dir: &str,
-    filler: &mut Filler<'_>,
+    filler: &mut ComposeInterpolator<'_>,
 ) -> Result<(), String> {
     let budget = filler.variables.budget();
-    let origin = Rc::new(ServiceFile {
+    let origin = Rc::new(ComposeServiceFile {
         path: String::new(),
         dir: dir.into(),
-        services: Item::of_map(&whole.at),
+        services: ComposeNode::empty_map(&document.location),
     });
-    let mut cache: BTreeMap<String, Rc<ServiceFile>> = BTreeMap::new();
+    let mut cache: BTreeMap<String, Rc<ComposeServiceFile>> = BTreeMap::new();
     let mut open = |path: &str| {
-        if !cache.contains_key(path) && is_there(project, path) {
-            let other = parse(project, path, dir_of(path), filler)?;
-            let file = ServiceFile {
+        if !cache.contains_key(path) && file_exists(project, path) {
+            let other = parse(project, path, parent_dir(path), filler)?;
+            let file = ComposeServiceFile {
                 path: path.into(),
-                dir: dir_of(path).into(),
+                dir: parent_dir(path).into(),
                 services: other
                     .get("services")
                     .cloned()
-                    .unwrap_or_else(|| Item::of_map(&other.at)),
+                    .unwrap_or_else(|| ComposeNode::empty_map(&other.location)),
             };
             cache.insert(path.into(), Rc::new(file));
         }
         Ok(cache.get(path).cloned())
     };
-    for service in whole.get_mut("services").into_iter().flat_map(Item::values_mut) {
+    for service in document
+        .get_mut("services")
+        .into_iter()
+        .flat_map(ComposeNode::values_mut)
+    {
         *service = extends::resolve(&origin, service, &mut open, budget)?;
     }
     Ok(())
 }
 
 /// Returns the parent directory of a project-relative file path.
-pub fn dir_of(file: &str) -> &str {
+pub fn parent_dir(file: &str) -> &str {
     file.rsplit_once('/').map_or("", |(dir, _)| dir)
 }

@@ -18,19 +18,19 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::rc::Rc;
 
-use crate::sys::path::Root;
-use crate::vagga::import::interpolate::Variables;
-use crate::vagga::import::yaml::{document, Entry, Yaml};
-use crate::vagga::import::{Note, Written};
+use crate::sys::path::ConfinedRoot;
+use crate::vagga::import::interpolate::VariableSource;
+use crate::vagga::import::yaml::{render_document, YamlEntry, YamlValue};
+use crate::vagga::import::{GeneratedVaggaConfig, ImportWarning};
 
-use containers::Containers;
-use extends::ServiceFile;
-use item::{Filler, Item};
-use load::{Environment, Taken};
-use service::{Scope, Service};
+use containers::ComposeContainerSet;
+use extends::ComposeServiceFile;
+use item::{ComposeInterpolator, ComposeNode};
+use load::{DotenvVariables, RecordingVariables};
+use service::{ServiceTranslator, TranslatedService};
 
 /// File names that Compose looks for, in order of preference.
-pub const NAMES: [&str; 4] = [
+pub const COMPOSE_FILE_NAMES: [&str; 4] = [
     "compose.yaml",
     "compose.yml",
     "docker-compose.yml",
@@ -38,221 +38,239 @@ pub const NAMES: [&str; 4] = [
 ];
 
 /// Name of the generated command that runs all services.
-const UP: &str = "up";
+const UP_COMMAND: &str = "up";
 
 /// Returns `name`, followed by its `.override` file if one exists. Compose merges that file automatically.
 pub fn with_override(dir: &Path, name: &str) -> Vec<String> {
     let stem = name.rsplit_once('.').map_or(name, |(stem, _)| stem);
-    let others = ["yml", "yaml"].map(|end| format!("{stem}.override.{end}"));
-    let other = others.into_iter().find(|name| dir.join(name).is_file());
-    std::iter::once(name.to_string()).chain(other).collect()
+    let candidates = ["yml", "yaml"].map(|extension| format!("{stem}.override.{extension}"));
+    let override_file = candidates.into_iter().find(|name| dir.join(name).is_file());
+    std::iter::once(name.to_string()).chain(override_file).collect()
 }
 
 /// Returns the files that Compose loads by default: the `COMPOSE_FILE` list from `.env`, or else `name` and
 /// its override file.
-pub fn usual(project: &Root, dir: &Path, name: &str) -> Result<Vec<String>, String> {
-    let environment = Environment::open(project, "", &mut Vec::new())?;
+pub fn default_files(project: &ConfinedRoot, dir: &Path, name: &str) -> Result<Vec<String>, String> {
+    let environment = DotenvVariables::open(project, "", &mut Vec::new())?;
     let separator = environment.get("COMPOSE_PATH_SEPARATOR").unwrap_or(":");
-    let named = environment.list("COMPOSE_FILE", separator);
-    Ok(match named.is_empty() {
+    let listed = environment.list("COMPOSE_FILE", separator);
+    Ok(match listed.is_empty() {
         true => with_override(dir, name),
-        false => named,
+        false => listed,
     })
 }
 
 /// Generates a `vagga.yaml` from Compose `files`. Later files override earlier ones.
 ///
 /// Errors are one line and include the source location.
-pub fn translate(project: &Root, files: &[String]) -> Result<Written, String> {
+pub fn translate(project: &ConfinedRoot, files: &[String]) -> Result<GeneratedVaggaConfig, String> {
     let first = files
         .first()
         .map(String::as_str)
         .ok_or("no Compose file was specified; run `vagga _import FILE`")?;
-    let dir = load::dir_of(first);
+    let dir = load::parent_dir(first);
     let mut notes = Vec::new();
-    let variables = Environment::open(project, dir, &mut notes)?;
-    let mut filler = Filler {
+    let variables = DotenvVariables::open(project, dir, &mut notes)?;
+    let mut interpolator = ComposeInterpolator {
         variables: &variables,
         used: Vec::new(),
         notes,
     };
-    let mut whole = load::load(project, first, dir, &mut filler, 0)?;
+    let mut config = load::load(project, first, dir, &mut interpolator, 0)?;
     for file in files.iter().skip(1) {
-        whole.lay("", load::load(project, file, dir, &mut filler, 0)?);
+        config.merge("", load::load(project, file, dir, &mut interpolator, 0)?);
     }
-    let services = whole.get("services").filter(|s| !s.entries().is_empty());
+    let services = config.get("services").filter(|s| !s.entries().is_empty());
     let services = services.ok_or_else(|| {
         format!(
             "{first}: no `services` are defined; list the services under a top-level `services` key \
              (Compose file format version 1, which lacks that key, is not supported)"
         )
     })?;
-    let taken = Taken {
-        from: &variables,
-        names: RefCell::new(filler.used),
+    let tracked_variables = RecordingVariables {
+        source: &variables,
+        used_names: RefCell::new(interpolator.used),
     };
-    let mut scope = Scope {
+    let mut scope = ServiceTranslator {
         project,
-        whole: &whole,
-        variables: &taken,
-        active: variables.list("COMPOSE_PROFILES", ","),
-        completed: service::completed(services),
-        taken: BTreeSet::new(),
-        containers: Containers::new(project, &taken, services),
+        document: &config,
+        variables: &tracked_variables,
+        active_profiles: variables.list("COMPOSE_PROFILES", ","),
+        jobs: service::job_names(services),
+        used_ports: BTreeSet::new(),
+        containers: ComposeContainerSet::new(project, &tracked_variables, services),
     };
-    let merged = Rc::new(ServiceFile {
+    let merged = Rc::new(ComposeServiceFile {
         path: String::new(),
         dir: dir.into(),
         services: services.clone(),
     });
-    let mut all = Vec::new();
-    for (number, (name, item)) in services.entries().iter().enumerate() {
+    let mut converted = Vec::new();
+    for (index, (name, item)) in services.entries().iter().enumerate() {
         let item = extends::resolve(&merged, item, &mut |_| Ok(None), variables.budget())?;
-        all.push(scope.service(name, &item, number));
+        converted.push(scope.translate_service(name, &item, index));
     }
-    let gone: Vec<String> = all
+    let skipped: Vec<String> = converted
         .iter()
-        .filter(|s| s.left_out)
+        .filter(|s| s.is_skipped)
         .map(|s| s.name.clone())
         .collect();
-    if let (true, Some(note)) = (gone.len() == all.len(), all.iter().find_map(|s| s.notes.last())) {
-        return Err(format!("no service can be imported: {}", note.line()));
+    if let (true, Some(note)) = (
+        skipped.len() == converted.len(),
+        converted.iter().find_map(|s| s.notes.last()),
+    ) {
+        return Err(format!("no service can be imported: {}", note.to_line()));
     }
-    all.iter_mut().for_each(|service| service.forget(&gone));
-    forget_repeated(&mut all);
-    let mut notes = filler.notes;
-    notes.extend(top_notes(&whole));
-    let mut used = taken.names.take();
-    used.retain(|name| name != load::DIRECTORY);
-    let place = load::join(dir, ".env").unwrap_or_default();
-    let example = environment::example(project, &place).filter(|_| variables.is_empty());
-    let mut written = written(files, &scope, all, &used, &notes);
-    written.notes.extend(example.map(|example| {
+    converted
+        .iter_mut()
+        .for_each(|service| service.remove_dependencies(&skipped));
+    dedup_warnings(&mut converted);
+    let mut notes = interpolator.notes;
+    notes.extend(top_level_warnings(&config));
+    let mut used = tracked_variables.used_names.take();
+    used.retain(|name| name != load::WORKING_DIR_VARIABLE);
+    let env_path = load::join(dir, ".env").unwrap_or_default();
+    let example = environment::find_template(project, &env_path).filter(|_| variables.is_empty());
+    let mut generated = render_config(files, &scope, converted, &used, &notes);
+    generated.notes.extend(example.map(|example| {
         format!(
-            "{place} does not exist, but {example} does. To use it, run `cp {example} {place}`, remove \
+            "{env_path} does not exist, but {example} does. To use it, run `cp {example} {env_path}`, remove \
              vagga.yaml, and import again."
         )
     }));
-    Ok(written)
+    Ok(generated)
 }
 
 /// Removes duplicate warnings, which occur when several services share a source line.
-fn forget_repeated(services: &mut [Service]) {
-    let mut known = BTreeSet::new();
-    for service in services.iter_mut().filter(|service| !service.left_out) {
-        service.notes.retain(|note| known.insert(note.line()));
+fn dedup_warnings(services: &mut [TranslatedService]) {
+    let mut seen = BTreeSet::new();
+    for service in services.iter_mut().filter(|service| !service.is_skipped) {
+        service.notes.retain(|note| seen.insert(note.to_line()));
     }
 }
 
-fn written(
+fn render_config(
     files: &[String],
-    scope: &Scope,
-    services: Vec<Service>,
+    scope: &ServiceTranslator,
+    services: Vec<TranslatedService>,
     used: &[String],
-    notes: &[Note],
-) -> Written {
+    notes: &[ImportWarning],
+) -> GeneratedVaggaConfig {
     let names = files.join(" and ");
-    let (left_out, services): (Vec<Service>, Vec<Service>) = services.into_iter().partition(|s| s.left_out);
+    let (left_out, services): (Vec<TranslatedService>, Vec<TranslatedService>) =
+        services.into_iter().partition(|s| s.is_skipped);
     let count = notes.len() + services.iter().map(|s| s.notes.len()).sum::<usize>();
     let commands = commands(&names, services);
-    let first = commands.first().map_or(UP, |command| command.key.as_str());
+    let first = commands
+        .first()
+        .map_or(UP_COMMAND, |command| command.key.as_str());
     let first = format!("vagga {first}");
     let mut header = vec![
         format!("Generated from {names} by `vagga _import`. You can edit this file freely."),
         format!("`{first}` runs all services. Changes to the source files take effect immediately."),
     ];
-    let mut told = Vec::new();
+    let mut messages = Vec::new();
     if !used.is_empty() {
         let text = format!("These values were copied from .env: {}.", used.join(", "));
-        told.push(format!("{text} Do not publish vagga.yaml if they are secrets."));
+        messages.push(format!("{text} Do not publish vagga.yaml if they are secrets."));
         header.push(text);
     }
-    header.extend(notes.iter().map(Note::line));
+    header.extend(notes.iter().map(ImportWarning::to_line));
     for service in &left_out {
         header.push(format!("The service {} was not imported:", service.name));
-        header.extend(service.notes.iter().map(|note| format!("  {}", note.line())));
+        header.extend(service.notes.iter().map(|note| format!("  {}", note.to_line())));
     }
     if count > 0 {
-        told.push(format!(
+        messages.push(format!(
             "Found {count} {} from {names}; see the comments in vagga.yaml.",
             if count == 1 { "difference" } else { "differences" }
         ));
     }
     for service in &left_out {
-        let why = service.notes.last().map(Note::line).unwrap_or_default();
-        told.push(format!("The service {} was not imported: {why}", service.name));
+        let reason = service
+            .notes
+            .last()
+            .map(ImportWarning::to_line)
+            .unwrap_or_default();
+        messages.push(format!("The service {} was not imported: {reason}", service.name));
     }
-    let mut containers = Entry::new("containers", Yaml::Map(scope.containers.entries()));
+    let mut containers = YamlEntry::new("containers", YamlValue::Map(scope.containers.entries()));
     containers.comments = header;
-    Written {
-        text: document(&[containers, Entry::new("commands", Yaml::Map(commands))]),
-        notes: told,
-        first,
-        short_name: scope.containers.short_name(),
+    GeneratedVaggaConfig {
+        text: render_document(&[containers, YamlEntry::new("commands", YamlValue::Map(commands))]),
+        notes: messages,
+        first_command: first,
+        unqualified_image: scope.containers.first_unqualified_image(),
     }
 }
 
 /// Returns a warning for each unknown top-level key.
-fn top_notes(whole: &Item) -> Vec<Note> {
+fn top_level_warnings(config: &ComposeNode) -> Vec<ImportWarning> {
     let known = [
         "services", "volumes", "networks", "secrets", "configs", "version", "name", "include",
     ];
-    let strange = whole
+    let unknown = config
         .entries()
         .iter()
         .filter(|(key, _)| !known.contains(&key.as_str()) && !key.starts_with("x-"));
-    strange
-        .map(|(key, item)| Note::new(&item.at, format!("{key}: unknown top-level key, ignored")))
+    unknown
+        .map(|(key, item)| {
+            ImportWarning::new(&item.location, format!("{key}: unknown top-level key, ignored"))
+        })
         .collect()
 }
 
 /// Generates the `up` command and one `up-PROFILE` command per profile. Each profile command also runs the
 /// services of `up`.
-fn commands(files: &str, services: Vec<Service>) -> Vec<Entry> {
+fn commands(files: &str, services: Vec<TranslatedService>) -> Vec<YamlEntry> {
     let profiles: BTreeSet<String> = services.iter().flat_map(|s| s.profiles.clone()).collect();
-    let grace = services.iter().filter_map(|s| s.grace).max();
-    let group = |name: &str, about: String, children: Entry| {
+    let grace_period = services.iter().filter_map(|s| s.stop_grace_secs).max();
+    let group = |name: &str, description: String, children: YamlEntry| {
         let mut keys = vec![
-            Entry::new("description", Yaml::text(about)),
+            YamlEntry::new("description", YamlValue::text(description)),
             // As in Compose, the other services keep running when one exits successfully.
-            Entry::new("mode", Yaml::text("wait-all-successful")),
+            YamlEntry::new("mode", YamlValue::text("wait-all-successful")),
         ];
-        if let Some(grace) = grace {
-            keys.push(Entry::new(
+        if let Some(grace) = grace_period {
+            keys.push(YamlEntry::new(
                 "kill-unresponsive-after",
-                Yaml::text(grace.to_string()),
+                YamlValue::text(grace.to_string()),
             ));
         }
         keys.push(children);
-        Entry::new(name, Yaml::tagged("Supervise", Yaml::Map(keys)))
+        YamlEntry::new(name, YamlValue::tagged("Supervise", YamlValue::Map(keys)))
     };
-    let usual: Vec<Entry> = services
+    let default_services: Vec<YamlEntry> = services
         .iter()
         .filter(|s| s.profiles.is_empty())
-        .map(Service::entry)
+        .map(TranslatedService::to_entry)
         .collect();
     let mut all = Vec::new();
     let mut merged = None;
-    if !usual.is_empty() {
-        let mut children = Entry::new("children", Yaml::Map(usual));
+    if !default_services.is_empty() {
+        let mut children = YamlEntry::new("children", YamlValue::Map(default_services));
         if !profiles.is_empty() {
             children.anchor = Some("services".into());
-            merged = Some(Entry::new("<<", Yaml::Alias("services")));
+            merged = Some(YamlEntry::new("<<", YamlValue::Alias("services")));
         }
-        all.push(group(UP, format!("Run the services of {files}"), children));
+        all.push(group(
+            UP_COMMAND,
+            format!("Run the services of {files}"),
+            children,
+        ));
     }
     for profile in profiles {
-        let own = services
+        let profile_services = services
             .iter()
             .filter(|s| s.profiles.contains(&profile))
-            .map(Service::entry);
-        let children = Yaml::Map(merged.iter().cloned().chain(own).collect());
-        let about = match merged {
+            .map(TranslatedService::to_entry);
+        let children = YamlValue::Map(merged.iter().cloned().chain(profile_services).collect());
+        let description = match merged {
             Some(_) => format!("Also run the services of the profile {profile}"),
             None => format!("Run the profile {profile} of {files}"),
         };
-        let children = Entry::new("children", children);
-        all.push(group(&format!("{UP}-{profile}"), about, children));
+        let children = YamlEntry::new("children", children);
+        all.push(group(&format!("{UP_COMMAND}-{profile}"), description, children));
     }
     all
 }

@@ -2,127 +2,139 @@
 
 use std::collections::BTreeSet;
 
-use super::item::Item;
-use crate::vagga::import::Note;
+use super::item::ComposeNode;
+use crate::vagga::import::ImportWarning;
 
 /// Maximum number of ports in a range that is expanded into individual mappings.
-const MOST: u16 = 100;
+const MAX_RANGE_PORTS: u16 = 100;
 /// Binding a port below this number requires root.
-const FREE: u16 = 1024;
+const FIRST_UNPRIVILEGED_PORT: u16 = 1024;
 /// Offset added to privileged host ports, so that 80 becomes 8080.
-const ABOVE: u16 = 8000;
+const PRIVILEGED_PORT_OFFSET: u16 = 8000;
 
 /// A parsed entry of a Compose service's `ports` list. Port ranges are inclusive.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Port {
-    host: Option<String>,
-    outside: Option<(u16, u16)>,
-    own: (u16, u16),
+struct ComposePortMapping {
+    host_ip: Option<String>,
+    published: Option<(u16, u16)>,
+    target: (u16, u16),
     protocol: String,
 }
 
 /// Translates a `ports` list into pairs of host port and container port. `used_ports` holds the host ports
 /// assigned so far and is updated.
-pub fn translate(list: &Item, taken: &mut BTreeSet<u16>, notes: &mut Vec<Note>) -> Vec<(u16, u16)> {
-    let mut all = Vec::new();
+pub fn translate(
+    list: &ComposeNode,
+    used_ports: &mut BTreeSet<u16>,
+    notes: &mut Vec<ImportWarning>,
+) -> Vec<(u16, u16)> {
+    let mut mappings = Vec::new();
     for item in list.list() {
-        let shown = item.text().unwrap_or("port").to_string();
-        let mut note = |text: String| notes.push(Note::new(&item.at, format!("ports: {text}")));
+        let label = item.text().unwrap_or("port").to_string();
+        let mut note =
+            |text: String| notes.push(ImportWarning::new(&item.location, format!("ports: {text}")));
         let port = match item.text() {
-            Some(text) => short(text),
-            None => long(item),
+            Some(text) => parse_short_syntax(text),
+            None => parse_long_syntax(item),
         };
         let Some(port) = port else {
             note(format!(
-                "cannot parse {shown:?}; the port was skipped, so add it to `ports` in vagga.yaml"
+                "cannot parse {label:?}; the port was skipped, so add it to `ports` in vagga.yaml"
             ));
             continue;
         };
         if port.protocol != "tcp" {
-            note(format!("{shown:?} was skipped: only TCP ports can be forwarded"));
+            note(format!("{label:?} was skipped: only TCP ports can be forwarded"));
             continue;
         }
         if let Some(host) = port
-            .host
+            .host_ip
             .filter(|host| !["", "127.0.0.1", "localhost", "0.0.0.0", "::", "::1"].contains(&host.as_str()))
         {
-            note(format!("{shown:?} is published on 127.0.0.1 instead of {host}"));
+            note(format!("{label:?} is published on 127.0.0.1 instead of {host}"));
         }
-        let (first, last) = port.own;
-        let outside = port.outside.unwrap_or((first, last));
-        if last < first || last - first >= MOST || outside.1.wrapping_sub(outside.0) != last - first {
+        let (first, last) = port.target;
+        let published = port.published.unwrap_or((first, last));
+        if last < first
+            || last - first >= MAX_RANGE_PORTS
+            || published.1.wrapping_sub(published.0) != last - first
+        {
             note(format!(
-                "{shown:?} was skipped: the port ranges are too large or differ in length"
+                "{label:?} was skipped: the port ranges are too large or differ in length"
             ));
             continue;
         }
-        if port.outside.is_none() {
+        if port.published.is_none() {
             note(format!(
-                "{shown:?} has no host port; vagga uses the same port number instead of a random one"
+                "{label:?} has no host port; vagga uses the same port number instead of a random one"
             ));
         }
-        for step in 0..=last - first {
-            let (wanted, own) = (outside.0 + step, first + step);
-            let mut free = if wanted < FREE { wanted + ABOVE } else { wanted };
-            while taken.contains(&free) && free < u16::MAX {
-                free += 1;
+        for offset in 0..=last - first {
+            let (requested, target) = (published.0 + offset, first + offset);
+            let mut assigned = if requested < FIRST_UNPRIVILEGED_PORT {
+                requested + PRIVILEGED_PORT_OFFSET
+            } else {
+                requested
+            };
+            while used_ports.contains(&assigned) && assigned < u16::MAX {
+                assigned += 1;
             }
-            if wanted < FREE {
+            if requested < FIRST_UNPRIVILEGED_PORT {
                 note(format!(
-                    "host port {wanted} was changed to {free}, because ports below {FREE} require root"
+                    "host port {requested} was changed to {assigned}, because ports below {FIRST_UNPRIVILEGED_PORT} require root"
                 ));
-            } else if free != wanted {
+            } else if assigned != requested {
                 note(format!(
-                    "host port {wanted} was changed to {free}, because another service uses {wanted}"
+                    "host port {requested} was changed to {assigned}, because another service uses {requested}"
                 ));
             }
-            taken.insert(free);
-            all.push((free, own));
+            used_ports.insert(assigned);
+            mappings.push((assigned, target));
         }
     }
-    all
+    mappings
 }
 
 /// Parses the short port syntax, `[[HOST_IP:]PUBLISHED:]TARGET[/PROTOCOL]`.
-fn short(text: &str) -> Option<Port> {
+fn parse_short_syntax(text: &str) -> Option<ComposePortMapping> {
     let (rest, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
-    let (rest, own) = rest
+    let (rest, target) = rest
         .rsplit_once(':')
-        .map_or((None, rest), |(rest, own)| (Some(rest), own));
-    let (host, outside) = match rest {
+        .map_or((None, rest), |(rest, target)| (Some(rest), target));
+    let (host, published) = match rest {
         None => (None, None),
         Some(rest) => match rest.rsplit_once(':') {
-            Some((host, outside)) => (Some(host.trim_matches(['[', ']'])), Some(outside)),
+            Some((host, published)) => (Some(host.trim_matches(['[', ']'])), Some(published)),
             None if rest.contains('.') => (Some(rest), None),
             None => (None, Some(rest)),
         },
     };
-    let outside = match outside.filter(|outside| !outside.is_empty()) {
-        Some(outside) => Some(range(outside)?),
+    let published = match published.filter(|published| !published.is_empty()) {
+        Some(published) => Some(parse_range(published)?),
         None => None,
     };
-    Some(Port {
-        host: host.map(str::to_string),
-        outside,
-        own: range(own)?,
+    Some(ComposePortMapping {
+        host_ip: host.map(str::to_string),
+        published,
+        target: parse_range(target)?,
         protocol: protocol.to_ascii_lowercase(),
     })
 }
 
-fn long(item: &Item) -> Option<Port> {
-    let outside = match item.text_of("published").filter(|text| !text.is_empty()) {
-        Some(text) => Some(range(text)?),
+fn parse_long_syntax(item: &ComposeNode) -> Option<ComposePortMapping> {
+    let published = match item.get_text("published").filter(|text| !text.is_empty()) {
+        Some(text) => Some(parse_range(text)?),
         None => None,
     };
-    Some(Port {
-        host: item.text_of("host_ip").map(str::to_string),
-        outside,
-        own: range(item.text_of("target")?)?,
-        protocol: item.text_of("protocol").unwrap_or("tcp").to_ascii_lowercase(),
+    Some(ComposePortMapping {
+        host_ip: item.get_text("host_ip").map(str::to_string),
+        published,
+        target: parse_range(item.get_text("target")?)?,
+        protocol: item.get_text("protocol").unwrap_or("tcp").to_ascii_lowercase(),
     })
 }
 
-fn range(text: &str) -> Option<(u16, u16)> {
+fn parse_range(text: &str) -> Option<(u16, u16)> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let port = |text: &str| text.trim().parse::<u16>().ok().filter(|port| *port > 0);
     Some((port(first)?, port(last)?))
@@ -133,17 +145,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn short_forms() {
+    fn parses_short_syntax() {
         let show = |text| {
-            let port = short(text)?;
+            let port = parse_short_syntax(text)?;
             Some((
-                port.host.unwrap_or_default(),
-                port.outside.map(|o| o.0).unwrap_or(0),
-                port.own,
+                port.host_ip.unwrap_or_default(),
+                port.published.map(|o| o.0).unwrap_or(0),
+                port.target,
                 port.protocol,
             ))
         };
-        let all = [
+        let cases = [
             ("80", ("", 0, (80, 80), "tcp")),
             ("8080:80", ("", 8080, (80, 80), "tcp")),
             ("127.0.0.1:8080:80/udp", ("127.0.0.1", 8080, (80, 80), "udp")),
@@ -151,10 +163,10 @@ mod tests {
             ("[::1]:1:2", ("::1", 1, (2, 2), "tcp")),
             ("3000-3005:4000-4005", ("", 3000, (4000, 4005), "tcp")),
         ];
-        for (text, (host, outside, own, protocol)) in all {
+        for (text, (host, published, target, protocol)) in cases {
             assert_eq!(
                 show(text),
-                Some((host.into(), outside, own, protocol.into())),
+                Some((host.into(), published, target, protocol.into())),
                 "{text}"
             );
         }

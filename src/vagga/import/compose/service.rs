@@ -2,204 +2,226 @@
 
 use std::collections::BTreeSet;
 
-use super::containers::Containers;
-use super::healthcheck::{self, duration};
-use super::item::{Item, Value};
+use super::containers::ComposeContainerSet;
+use super::healthcheck::{self, parse_duration};
+use super::item::{ComposeNode, ComposeValue};
 use super::volumes;
 use super::{environment, files, keys, ports};
-use crate::sys::path::Root;
-use crate::vagga::import::interpolate::Variables;
-use crate::vagga::import::yaml::{Entry, Yaml};
-use crate::vagga::import::{words, Note};
+use crate::sys::path::ConfinedRoot;
+use crate::vagga::import::interpolate::VariableSource;
+use crate::vagga::import::yaml::{YamlEntry, YamlValue};
+use crate::vagga::import::{words, ImportWarning};
 
 /// A Compose service after translation to vagga configuration.
 #[derive(Debug)]
-pub struct Service {
+pub struct TranslatedService {
     pub name: String,
     /// Compose profiles that enable the service. If empty, the service always runs.
     pub profiles: Vec<String>,
     /// Warnings about Compose settings that have no vagga equivalent.
-    pub notes: Vec<Note>,
+    pub notes: Vec<ImportWarning>,
     /// The service's `stop_grace_period`, in seconds.
-    pub grace: Option<u64>,
+    pub stop_grace_secs: Option<u64>,
     /// Whether the service is omitted because it cannot be translated.
-    pub left_out: bool,
-    keys: Vec<Entry>,
+    pub is_skipped: bool,
+    keys: Vec<YamlEntry>,
 }
 
-impl Service {
+impl TranslatedService {
     /// Removes the services named in `skipped` from this service's `after` dependencies.
-    pub fn forget(&mut self, gone: &[String]) {
+    pub fn remove_dependencies(&mut self, skipped: &[String]) {
         for entry in self.keys.iter_mut().filter(|entry| entry.key == "after") {
-            if let Yaml::List(names) = &mut entry.value {
-                names.retain(|name| !matches!(name, Yaml::Text(name) if gone.contains(name)));
+            if let YamlValue::List(names) = &mut entry.value {
+                names.retain(|name| !matches!(name, YamlValue::Text(name) if skipped.contains(name)));
             }
         }
         self.keys
-            .retain(|entry| entry.key != "after" || entry.value != Yaml::List(Vec::new()));
+            .retain(|entry| entry.key != "after" || entry.value != YamlValue::List(Vec::new()));
     }
 
     /// Returns the service as an entry for the `children` of a `!Supervise` command.
-    pub fn entry(&self) -> Entry {
-        let mut entry = Entry::new(&self.name, Yaml::tagged("Command", Yaml::Map(self.keys.clone())));
-        entry.comments = self.notes.iter().map(Note::line).collect();
+    pub fn to_entry(&self) -> YamlEntry {
+        let mut entry = YamlEntry::new(
+            &self.name,
+            YamlValue::tagged("Command", YamlValue::Map(self.keys.clone())),
+        );
+        entry.comments = self.notes.iter().map(ImportWarning::to_line).collect();
         entry
     }
 }
 
 /// State shared by the translation of all services in a Compose file.
-pub struct Scope<'a> {
+pub struct ServiceTranslator<'a> {
     /// The project's root directory.
-    pub project: &'a Root,
+    pub project: &'a ConfinedRoot,
     /// The complete Compose file.
-    pub whole: &'a Item,
+    pub document: &'a ComposeNode,
     /// Profiles enabled by `COMPOSE_PROFILES` in `.env`.
-    pub active: Vec<String>,
+    pub active_profiles: Vec<String>,
     /// Variables from the `.env` file.
-    pub variables: &'a dyn Variables,
+    pub variables: &'a dyn VariableSource,
     /// Names of one-shot services, whose successful exit another service waits for.
-    pub completed: BTreeSet<String>,
+    pub jobs: BTreeSet<String>,
     /// Host ports that are already assigned to a service.
-    pub taken: BTreeSet<u16>,
+    pub used_ports: BTreeSet<u16>,
     /// The containers generated so far.
-    pub containers: Containers<'a>,
+    pub containers: ComposeContainerSet<'a>,
 }
 
 /// Returns the services that another service depends on with the condition `service_completed_successfully`.
-pub fn completed(services: &Item) -> BTreeSet<String> {
+pub fn job_names(services: &ComposeNode) -> BTreeSet<String> {
     let conditions = services
         .entries()
         .iter()
         .filter_map(|(_, item)| item.get("depends_on"));
     let names = conditions
-        .flat_map(Item::entries)
-        .filter(|(_, how)| how.text_of("condition") == Some("service_completed_successfully"));
+        .flat_map(ComposeNode::entries)
+        .filter(|(_, dependency)| dependency.get_text("condition") == Some("service_completed_successfully"));
     names.map(|(name, _)| name.clone()).collect()
 }
 
-impl Scope<'_> {
+impl ServiceTranslator<'_> {
     /// Translates one service. `number` determines its IP address.
-    pub fn service(&mut self, name: &str, item: &Item, number: usize) -> Service {
+    pub fn translate_service(&mut self, name: &str, item: &ComposeNode, number: usize) -> TranslatedService {
         let mut notes = Vec::new();
-        let keys = self.keys(name, item, number, &mut notes);
-        let grace = item.text_of("stop_grace_period").and_then(duration);
-        Service {
+        let keys = self.command_keys(name, item, number, &mut notes);
+        let grace = item.get_text("stop_grace_period").and_then(parse_duration);
+        TranslatedService {
             name: name.into(),
             profiles: self.profiles(item),
             notes,
-            grace: grace.map(|time| time.as_secs().max(1)),
-            left_out: keys.is_none(),
+            stop_grace_secs: grace.map(|time| time.as_secs().max(1)),
+            is_skipped: keys.is_none(),
             keys: keys.unwrap_or_default(),
         }
     }
 
     /// Returns the profiles that enable a service, or an empty list if the service always runs or one of its
     /// profiles is active.
-    fn profiles(&self, item: &Item) -> Vec<String> {
-        let all = texts(item.get("profiles"));
-        let is_active =
-            |name: &String| name.is_empty() || self.active.iter().any(|one| one == name || one == "*");
-        match all.iter().any(is_active) {
+    fn profiles(&self, item: &ComposeNode) -> Vec<String> {
+        let profiles = string_list(item.get("profiles"));
+        let is_active = |name: &String| {
+            name.is_empty()
+                || self
+                    .active_profiles
+                    .iter()
+                    .any(|active| active == name || active == "*")
+        };
+        match profiles.iter().any(is_active) {
             true => Vec::new(),
-            false => all,
+            false => profiles,
         }
     }
 
     /// Builds the keys of the service's `!Command`. Returns `None` if the service cannot be translated.
-    fn keys(&mut self, name: &str, item: &Item, number: usize, notes: &mut Vec<Note>) -> Option<Vec<Entry>> {
-        if let Some(socket) = item.get("volumes").and_then(volumes::socket_of_engine) {
+    fn command_keys(
+        &mut self,
+        name: &str,
+        item: &ComposeNode,
+        number: usize,
+        notes: &mut Vec<ImportWarning>,
+    ) -> Option<Vec<YamlEntry>> {
+        if let Some(socket) = item.get("volumes").and_then(volumes::find_docker_socket) {
             let text = "the service needs the Docker daemon's socket, which vagga does not provide";
-            notes.push(Note::new(&socket.at, text));
+            notes.push(ImportWarning::new(&socket.location, text));
             return None;
         }
         let (file, environ) = environment::translate(self.project, self.variables, item, notes);
-        let files = files::translate(self.whole, self.variables, item, notes);
+        let files = files::translate(self.document, self.variables, item, notes);
         let container = self.containers.add(name, item, (file, files.steps), notes)?;
-        let mut own = vec![
-            Entry::new("container", Yaml::text(&container)),
-            Entry::new("run", Yaml::tagged("Image", start(item, notes))),
+        let mut entries = vec![
+            YamlEntry::new("container", YamlValue::text(&container)),
+            YamlEntry::new("run", YamlValue::tagged("Image", image_overrides(item, notes))),
         ];
         // Set even for `read_only` services, because the volumes that an image declares are always writable.
-        own.push(Entry::new("write-mode", Yaml::text("transient-hard-link-copy")));
-        own.extend(
-            item.text_of("working_dir")
-                .map(|dir| Entry::new("work-dir", Yaml::text(dir))),
+        entries.push(YamlEntry::new(
+            "write-mode",
+            YamlValue::text("transient-hard-link-copy"),
+        ));
+        entries.extend(
+            item.get_text("working_dir")
+                .map(|dir| YamlEntry::new("work-dir", YamlValue::text(dir))),
         );
-        own.extend(self.network(name, item, number, notes));
+        entries.extend(self.network(name, item, number, notes));
         let pairs = environ
             .into_iter()
             .filter_map(|(name, value)| Some((name, value?)));
         let pairs: Vec<_> = pairs.collect();
         if !pairs.is_empty() {
-            own.push(Entry::new("environ", Yaml::pairs(pairs)));
+            entries.push(YamlEntry::new("environ", YamlValue::pairs(pairs)));
         }
         let mounted = self.volumes(name, item, &container, files.volumes, notes);
         if !mounted.is_empty() {
-            own.push(Entry::new("volumes", Yaml::Map(mounted)));
+            entries.push(YamlEntry::new("volumes", YamlValue::Map(mounted)));
         }
-        own.extend(self.order(name, item, notes));
-        keys::others(item, notes);
-        Some(own)
+        entries.extend(self.lifecycle_keys(name, item, notes));
+        keys::warn_unsupported(item, notes);
+        Some(entries)
     }
 
     /// Builds the keys for start order, readiness and restart policy: `after`, `job`, `ready` and `restart`.
-    fn order(&self, name: &str, item: &Item, notes: &mut Vec<Note>) -> Vec<Entry> {
-        let mut own = Vec::new();
-        let after = self.after(name, item, notes);
+    fn lifecycle_keys(
+        &self,
+        name: &str,
+        item: &ComposeNode,
+        notes: &mut Vec<ImportWarning>,
+    ) -> Vec<YamlEntry> {
+        let mut entries = Vec::new();
+        let after = self.dependencies(name, item, notes);
         if !after.is_empty() {
-            own.push(Entry::new("after", Yaml::texts(after)));
+            entries.push(YamlEntry::new("after", YamlValue::texts(after)));
         }
         let check = item.get("healthcheck");
-        if self.completed.contains(name) {
-            own.push(Entry::new("job", Yaml::text("true")));
+        if self.jobs.contains(name) {
+            entries.push(YamlEntry::new("job", YamlValue::text("true")));
         } else if let Some(ready) = check.and_then(|check| healthcheck::translate(check, notes)) {
-            own.push(Entry::new("ready", ready));
+            entries.push(YamlEntry::new("ready", ready));
         }
-        let restart = self.restart(name, item);
-        own.extend(restart.map(|word| Entry::new("restart", Yaml::text(word))));
-        own
+        let restart = self.restart_policy(name, item);
+        entries.extend(restart.map(|word| YamlEntry::new("restart", YamlValue::text(word))));
+        entries
     }
 
     /// Returns the `depends_on` services that run in the same group and must be ready before the service
     /// `name` starts.
-    fn after(&self, name: &str, item: &Item, notes: &mut Vec<Note>) -> Vec<String> {
-        let Some(on) = item.get("depends_on") else {
+    fn dependencies(&self, name: &str, item: &ComposeNode, notes: &mut Vec<ImportWarning>) -> Vec<String> {
+        let Some(depends_on) = item.get("depends_on") else {
             return Vec::new();
         };
-        let all: Vec<String> = match on.entries() {
-            [] => texts(Some(on)),
+        let all: Vec<String> = match depends_on.entries() {
+            [] => string_list(Some(depends_on)),
             entries => entries.iter().map(|(name, _)| name.clone()).collect(),
         };
         let profiles = self.profiles(item);
-        let runs_along = |other: &String| {
-            let other = self.whole.get("services").and_then(|all| all.get(other));
+        let is_in_same_group = |other: &String| {
+            let other = self.document.get("services").and_then(|all| all.get(other));
             other.is_some_and(|other| {
-                let theirs = self.profiles(other);
-                theirs.is_empty() || theirs.iter().any(|profile| profiles.contains(profile))
+                let other_profiles = self.profiles(other);
+                other_profiles.is_empty() || other_profiles.iter().any(|profile| profiles.contains(profile))
             })
         };
-        let (after, missing): (Vec<String>, Vec<String>) = all.into_iter().partition(runs_along);
+        let (after, missing): (Vec<String>, Vec<String>) = all.into_iter().partition(is_in_same_group);
         for other in missing {
-            let text = match self.whole.get("services").and_then(|all| all.get(&other)) {
+            let text = match self.document.get("services").and_then(|all| all.get(&other)) {
                 Some(_) => format!(
                     "depends_on: {other} does not run in the same group as {name}, so the \
                      dependency was dropped; check their `profiles`"
                 ),
                 None => format!("depends_on: service {other} is not defined, so the dependency was dropped"),
             };
-            notes.push(Note::new(&on.at, text));
+            notes.push(ImportWarning::new(&depends_on.location, text));
         }
         after
     }
 
-    fn restart(&self, name: &str, item: &Item) -> Option<&'static str> {
+    fn restart_policy(&self, name: &str, item: &ComposeNode) -> Option<&'static str> {
         let policy = item.get("deploy").and_then(|deploy| deploy.get("restart_policy"));
         let word = item
-            .text_of("restart")
-            .or_else(|| policy.map(|p| p.text_of("condition").unwrap_or("any")))?;
+            .get_text("restart")
+            .or_else(|| policy.map(|p| p.get_text("condition").unwrap_or("any")))?;
         match word.split(':').next().unwrap_or_default() {
             // A job that is always restarted would never complete.
-            "always" | "unless-stopped" | "any" if self.completed.contains(name) => Some("on-failure"),
+            "always" | "unless-stopped" | "any" if self.jobs.contains(name) => Some("on-failure"),
             "always" | "unless-stopped" | "any" => Some("always"),
             "on-failure" => Some("on-failure"),
             _ => None,
@@ -208,64 +230,83 @@ impl Scope<'_> {
 
     /// Builds the `network` key. Each service gets its own network namespace, so services can reach each
     /// other by name and listen on the same ports.
-    fn network(&mut self, name: &str, item: &Item, number: usize, notes: &mut Vec<Note>) -> Option<Entry> {
+    fn network(
+        &mut self,
+        name: &str,
+        item: &ComposeNode,
+        number: usize,
+        notes: &mut Vec<ImportWarning>,
+    ) -> Option<YamlEntry> {
         let mode = item.get("network_mode");
-        match mode.and_then(Item::text) {
+        match mode.and_then(ComposeNode::text) {
             Some("host") => {
-                let others = self.whole.get("services").map_or(0, |all| all.entries().len()) > 1;
-                if let Some(mode) = mode.filter(|_| others) {
+                let has_other_services =
+                    self.document.get("services").map_or(0, |all| all.entries().len()) > 1;
+                if let Some(mode) = mode.filter(|_| has_other_services) {
                     let text = "network_mode: from the host network, reach the other services at 127.0.0.1 \
                          through their `ports`";
-                    notes.push(Note::new(&mode.at, text));
+                    notes.push(ImportWarning::new(&mode.location, text));
                 }
                 return None;
             }
             Some("bridge" | "default") | None => {}
             Some(other) => {
-                let at = mode.map_or(&item.at, |mode| &mode.at);
-                notes.push(Note::new(at, format!("network_mode: {other} is not supported")));
+                let at = mode.map_or(&item.location, |mode| &mode.location);
+                notes.push(ImportWarning::new(
+                    at,
+                    format!("network_mode: {other} is not supported"),
+                ));
             }
         }
-        let mut keys = vec![Entry::new("ip", Yaml::text(format!("172.23.0.{}", number + 2)))];
+        let mut keys = vec![YamlEntry::new(
+            "ip",
+            YamlValue::text(format!("172.23.0.{}", number + 2)),
+        )];
         // Only the first alias is kept, so the aliases that other services use come first.
-        let mut names = self.links_to(name);
-        let networks = item.get("networks").map(Item::entries).unwrap_or_default();
+        let mut names = self.link_aliases(name);
+        let networks = item.get("networks").map(ComposeNode::entries).unwrap_or_default();
         names.extend(
             networks
                 .iter()
-                .flat_map(|(_, network)| texts(network.get("aliases"))),
+                .flat_map(|(_, network)| string_list(network.get("aliases"))),
         );
-        names.extend(texts(item.get("container_name")));
-        names.extend(texts(item.get("hostname")));
+        names.extend(string_list(item.get("container_name")));
+        names.extend(string_list(item.get("hostname")));
         names.retain(|other| other != name);
-        let mut known = BTreeSet::new();
-        names.retain(|name| known.insert(name.clone()));
+        let mut seen = BTreeSet::new();
+        names.retain(|name| seen.insert(name.clone()));
         if let Some((first, more)) = names.split_first() {
-            keys.push(Entry::new("hostname", Yaml::text(first)));
+            keys.push(YamlEntry::new("hostname", YamlValue::text(first)));
             if !more.is_empty() {
                 let text = format!(
                     "this service is reachable only as {name} and {first}, not as {}",
                     more.join(", ")
                 );
-                notes.push(Note::new(&item.at, text));
+                notes.push(ImportWarning::new(&item.location, text));
             }
         }
         if let Some(list) = item.get("ports") {
-            let ports = ports::translate(list, &mut self.taken, notes);
+            let ports = ports::translate(list, &mut self.used_ports, notes);
             if !ports.is_empty() {
                 let pairs = ports
                     .into_iter()
                     .map(|(outside, own)| (outside.to_string(), own.to_string()));
-                keys.push(Entry::new("ports", Yaml::pairs(pairs)));
+                keys.push(YamlEntry::new("ports", YamlValue::pairs(pairs)));
             }
         }
-        Some(Entry::new("network", Yaml::Map(keys)))
+        Some(YamlEntry::new("network", YamlValue::Map(keys)))
     }
 
     /// Returns the aliases that the `links` of other services assign to the service `name`.
-    fn links_to(&self, name: &str) -> Vec<String> {
-        let services = self.whole.get("services").map(Item::entries).unwrap_or_default();
-        let links = services.iter().flat_map(|(_, item)| texts(item.get("links")));
+    fn link_aliases(&self, name: &str) -> Vec<String> {
+        let services = self
+            .document
+            .get("services")
+            .map(ComposeNode::entries)
+            .unwrap_or_default();
+        let links = services
+            .iter()
+            .flat_map(|(_, item)| string_list(item.get("links")));
         let alias = links.filter_map(|link| {
             let (service, alias) = link.split_once(':')?;
             (service == name).then(|| alias.to_string())
@@ -278,36 +319,39 @@ impl Scope<'_> {
     fn volumes(
         &self,
         name: &str,
-        item: &Item,
+        item: &ComposeNode,
         container: &str,
-        files: Vec<Entry>,
-        notes: &mut Vec<Note>,
-    ) -> Vec<Entry> {
+        files: Vec<YamlEntry>,
+        notes: &mut Vec<ImportWarning>,
+    ) -> Vec<YamlEntry> {
         let mut all = match item.get("volumes") {
-            Some(list) => volumes::translate(list, name, self.whole.get("volumes"), notes),
+            Some(list) => volumes::translate(list, name, self.document.get("volumes"), notes),
             None => Vec::new(),
         };
-        let watched = item.get("develop").map(|d| volumes::watched(d, container));
+        let watched = item.get("develop").map(|d| volumes::watch_volumes(d, container));
         for watched in watched.unwrap_or_default() {
             if all.iter().all(|entry| entry.key != watched.key) {
                 all.push(watched);
             }
         }
         all.extend(files);
-        for path in texts(item.get("tmpfs")) {
+        for path in string_list(item.get("tmpfs")) {
             let path = path.split(':').next().unwrap_or_default().to_string();
-            all.push(Entry::new(path, Yaml::tagged("Tmpfs", Yaml::Map(Vec::new()))));
+            all.push(YamlEntry::new(
+                path,
+                YamlValue::tagged("Tmpfs", YamlValue::Map(Vec::new())),
+            ));
         }
-        if let Some(size) = item.text_of("shm_size").and_then(bytes) {
-            let size = Yaml::pairs([("size".to_string(), size)]);
-            all.push(Entry::new("/dev/shm", Yaml::tagged("Tmpfs", size)));
+        if let Some(size) = item.get_text("shm_size").and_then(convert_size) {
+            let size = YamlValue::pairs([("size".to_string(), size)]);
+            all.push(YamlEntry::new("/dev/shm", YamlValue::tagged("Tmpfs", size)));
         }
         all
     }
 }
 
 /// Converts a Compose size such as `64m`, `1gb` or a plain number to vagga's size syntax.
-fn bytes(text: &str) -> Option<String> {
+fn convert_size(text: &str) -> Option<String> {
     let text = text.trim().to_ascii_lowercase();
     let text = text.strip_suffix('b').unwrap_or(&text);
     let unit = match text.chars().last()? {
@@ -321,32 +365,32 @@ fn bytes(text: &str) -> Option<String> {
     digits.parse::<u64>().ok().map(|number| format!("{number}{unit}"))
 }
 
-fn texts(item: Option<&Item>) -> Vec<String> {
-    let all = item.map(Item::list).unwrap_or_default();
+fn string_list(item: Option<&ComposeNode>) -> Vec<String> {
+    let all = item.map(ComposeNode::list).unwrap_or_default();
     all.into_iter()
         .filter_map(|item| item.text().map(str::to_string))
         .collect()
 }
 
 /// Builds the value of `run: !Image` from the service's `entrypoint`, `command` and `user`, where set.
-fn start(item: &Item, notes: &mut Vec<Note>) -> Yaml {
+fn image_overrides(item: &ComposeNode, notes: &mut Vec<ImportWarning>) -> YamlValue {
     let mut keys = Vec::new();
     for key in ["entrypoint", "command"] {
-        let Some(given) = item.get(key).filter(|given| given.value != Value::Null) else {
+        let Some(value) = item.get(key).filter(|value| value.value != ComposeValue::Null) else {
             continue;
         };
-        let all = match given.text() {
+        let args = match value.text() {
             Some(text) => words::split(text),
-            None => Ok(texts(Some(given))),
+            None => Ok(string_list(Some(value))),
         };
-        match all {
-            Ok(all) => keys.push(Entry::new(key, Yaml::texts(all))),
-            Err(why) => notes.push(Note::new(&given.at, format!("{key}: {why}"))),
+        match args {
+            Ok(args) => keys.push(YamlEntry::new(key, YamlValue::texts(args))),
+            Err(reason) => notes.push(ImportWarning::new(&value.location, format!("{key}: {reason}"))),
         }
     }
     keys.extend(
-        item.text_of("user")
-            .map(|user| Entry::new("user", Yaml::text(user))),
+        item.get_text("user")
+            .map(|user| YamlEntry::new("user", YamlValue::text(user))),
     );
-    Yaml::Map(keys)
+    YamlValue::Map(keys)
 }

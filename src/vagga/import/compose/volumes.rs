@@ -2,24 +2,24 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use super::item::Item;
-use super::UP;
-use crate::vagga::import::yaml::{Entry, Yaml};
-use crate::vagga::import::Note;
-use crate::vagga::storage::VolumeOwner;
+use super::item::ComposeNode;
+use super::UP_COMMAND;
+use crate::vagga::import::yaml::{YamlEntry, YamlValue};
+use crate::vagga::import::ImportWarning;
+use crate::vagga::storage::AnonymousVolumeOwner;
 
 /// Returns the entry of a `volumes` list that mounts the Docker daemon's socket, if any.
-pub fn socket_of_engine(list: &Item) -> Option<&Item> {
-    let source = |item: &Item| match item.text() {
-        Some(text) => short(text).map(|mount| mount.source),
-        None => long(item).map(|mount| mount.source),
+pub fn find_docker_socket(list: &ComposeNode) -> Option<&ComposeNode> {
+    let source = |item: &ComposeNode| match item.text() {
+        Some(text) => parse_short_syntax(text).map(|mount| mount.source),
+        None => parse_long_syntax(item).map(|mount| mount.source),
     };
-    let is_socket = |item: &&Item| source(item).is_some_and(|source| source.ends_with("docker.sock"));
+    let is_socket = |item: &&ComposeNode| source(item).is_some_and(|source| source.ends_with("docker.sock"));
     list.list().into_iter().find(is_socket)
 }
 
 /// A parsed entry of a Compose service's `volumes` list.
-struct Mount {
+struct ComposeMount {
     kind: &'static str,
     source: String,
     target: String,
@@ -28,17 +28,23 @@ struct Mount {
 
 /// Host files whose bind mounts are dropped silently, because every container already has them or they only
 /// set the time zone.
-const NEEDLESS: [&str; 3] = ["/etc/localtime", "/etc/timezone", "/etc/resolv.conf"];
+const IGNORED_HOST_FILES: [&str; 3] = ["/etc/localtime", "/etc/timezone", "/etc/resolv.conf"];
 
 /// Translates a service's `volumes` list into entries keyed by mount point. `top_level` is the file's
 /// top-level `volumes` section.
-pub fn translate(list: &Item, service: &str, top: Option<&Item>, notes: &mut Vec<Note>) -> Vec<Entry> {
-    let mut all: Vec<Entry> = Vec::new();
+pub fn translate(
+    list: &ComposeNode,
+    service: &str,
+    top_level: Option<&ComposeNode>,
+    notes: &mut Vec<ImportWarning>,
+) -> Vec<YamlEntry> {
+    let mut entries: Vec<YamlEntry> = Vec::new();
     for item in list.list() {
-        let mut note = |text: String| notes.push(Note::new(&item.at, format!("volumes: {text}")));
+        let mut note =
+            |text: String| notes.push(ImportWarning::new(&item.location, format!("volumes: {text}")));
         let mount = match item.text() {
-            Some(text) => short(text),
-            None => long(item),
+            Some(text) => parse_short_syntax(text),
+            None => parse_long_syntax(item),
         };
         let Some(mount) = mount else {
             note("cannot parse this entry; it was skipped, so add it to `volumes` in vagga.yaml".into());
@@ -52,23 +58,27 @@ pub fn translate(list: &Item, service: &str, top: Option<&Item>, notes: &mut Vec
             continue;
         }
         let value = match mount.kind {
-            "tmpfs" => Yaml::tagged("Tmpfs", Yaml::Map(Vec::new())),
+            "tmpfs" => YamlValue::tagged("Tmpfs", YamlValue::Map(Vec::new())),
             "anonymous" => {
-                let name = VolumeOwner::service(UP, service).volume_name(Path::new(&mount.target));
-                Yaml::tagged("Persistent", Yaml::text(name))
+                let name =
+                    AnonymousVolumeOwner::service(UP_COMMAND, service).volume_name(Path::new(&mount.target));
+                YamlValue::tagged("Persistent", YamlValue::text(name))
             }
             "volume" => {
-                if let Some(odd) = top.and_then(|top| top.get(&mount.source)).and_then(strange) {
-                    note(format!("{}: {odd}", mount.source));
+                if let Some(warning) = top_level
+                    .and_then(|top| top.get(&mount.source))
+                    .and_then(unsupported_option_warning)
+                {
+                    note(format!("{}: {warning}", mount.source));
                 }
-                Yaml::tagged("Persistent", Yaml::text(mount.source.replace('/', "-")))
+                YamlValue::tagged("Persistent", YamlValue::text(mount.source.replace('/', "-")))
             }
-            _ => match inside(&mount.source) {
+            _ => match project_relative(&mount.source) {
                 Some(path) => {
                     let tag = if mount.read_only { "BindRO" } else { "BindRW" };
-                    Yaml::tagged(tag, Yaml::text(mounted(&path)))
+                    YamlValue::tagged(tag, YamlValue::text(container_path(&path)))
                 }
-                None if NEEDLESS.contains(&mount.source.as_str()) => continue,
+                None if IGNORED_HOST_FILES.contains(&mount.source.as_str()) => continue,
                 None => {
                     note(format!(
                         "{} is outside the project; add it to `external-volumes` in your settings, then \
@@ -79,36 +89,36 @@ pub fn translate(list: &Item, service: &str, top: Option<&Item>, notes: &mut Vec
                 }
             },
         };
-        all.retain(|entry| entry.key != mount.target);
-        all.push(Entry::new(mount.target, value));
+        entries.retain(|entry| entry.key != mount.target);
+        entries.push(YamlEntry::new(mount.target, value));
     }
-    all
+    entries
 }
 
 /// Returns a `!Snapshot` volume, which exposes the image's files at a path even if a parent directory is
 /// mounted over.
-fn of_image(container: &str) -> Yaml {
-    Yaml::tagged(
+fn image_snapshot(container: &str) -> YamlValue {
+    YamlValue::tagged(
         "Snapshot",
-        Yaml::pairs([("container".to_string(), container.to_string())]),
+        YamlValue::pairs([("container".to_string(), container.to_string())]),
     )
 }
 
 /// Translates `develop.watch` into volumes. Compose copies each edit into the container, whereas vagga
 /// bind-mounts the directory. Ignored paths keep the image's files.
-pub fn watched(develop: &Item, container: &str) -> Vec<Entry> {
-    let mut all = Vec::new();
-    for watch in develop.get("watch").map(Item::list).unwrap_or_default() {
-        let action = watch.text_of("action").unwrap_or_default();
-        let source = watch.text_of("path").and_then(inside);
-        let target = watch.text_of("target").and_then(absolute);
+pub fn watch_volumes(develop: &ComposeNode, container: &str) -> Vec<YamlEntry> {
+    let mut entries = Vec::new();
+    for watch in develop.get("watch").map(ComposeNode::list).unwrap_or_default() {
+        let action = watch.get_text("action").unwrap_or_default();
+        let source = watch.get_text("path").and_then(project_relative);
+        let target = watch.get_text("target").and_then(normalize_absolute);
         let (Some(source), Some(target), true) = (source, target, action.starts_with("sync")) else {
             continue;
         };
-        for item in watch.get("ignore").map(Item::list).unwrap_or_default() {
+        for item in watch.get("ignore").map(ComposeNode::list).unwrap_or_default() {
             let below = item
                 .text()
-                .and_then(inside)
+                .and_then(project_relative)
                 .filter(|path| !path.to_string_lossy().contains('*'));
             if let Some(below) = below.filter(|path| !path.as_os_str().is_empty()) {
                 let below = below
@@ -116,19 +126,19 @@ pub fn watched(develop: &Item, container: &str) -> Vec<Entry> {
                     .map(Path::to_path_buf)
                     .unwrap_or(below);
                 let path = Path::new(&target).join(below);
-                all.push(Entry::new(path.to_string_lossy(), of_image(container)));
+                entries.push(YamlEntry::new(path.to_string_lossy(), image_snapshot(container)));
             }
         }
-        all.push(Entry::new(
+        entries.push(YamlEntry::new(
             target,
-            Yaml::tagged("BindRW", Yaml::text(mounted(&source))),
+            YamlValue::tagged("BindRW", YamlValue::text(container_path(&source))),
         ));
     }
-    all
+    entries
 }
 
 /// Returns a warning if a named volume is `external` or has `driver_opts`. vagga supports neither.
-fn strange(volume: &Item) -> Option<String> {
+fn unsupported_option_warning(volume: &ComposeNode) -> Option<String> {
     if volume
         .get("external")
         .is_some_and(|e| e.is_true() || !e.entries().is_empty())
@@ -144,7 +154,7 @@ fn strange(volume: &Item) -> Option<String> {
 }
 
 /// Parses the short volume syntax, `[SOURCE:]TARGET[:MODE]`.
-fn short(text: &str) -> Option<Mount> {
+fn parse_short_syntax(text: &str) -> Option<ComposeMount> {
     let parts: Vec<&str> = text.split(':').collect();
     let (source, target, mode) = match parts[..] {
         [target] => ("", target, ""),
@@ -157,8 +167,8 @@ fn short(text: &str) -> Option<Mount> {
         Some('.' | '/' | '~') => "bind",
         Some(_) => "volume",
     };
-    let target = absolute(target)?;
-    Some(Mount {
+    let target = normalize_absolute(target)?;
+    Some(ComposeMount {
         kind,
         source: source.into(),
         target,
@@ -166,50 +176,54 @@ fn short(text: &str) -> Option<Mount> {
     })
 }
 
-fn long(item: &Item) -> Option<Mount> {
+fn parse_long_syntax(item: &ComposeNode) -> Option<ComposeMount> {
     let source = item
-        .text_of("source")
-        .or_else(|| item.text_of("src"))
+        .get_text("source")
+        .or_else(|| item.get_text("src"))
         .unwrap_or_default();
-    let kind = match (item.text_of("type")?, source) {
+    let kind = match (item.get_text("type")?, source) {
         ("bind", _) => "bind",
         ("tmpfs", _) => "tmpfs",
         ("volume", "") => "anonymous",
         ("volume", _) => "volume",
         _ => return None,
     };
-    let target = item.text_of("target").or_else(|| item.text_of("destination"))?;
-    Some(Mount {
+    let target = item.get_text("target").or_else(|| item.get_text("destination"))?;
+    Some(ComposeMount {
         kind,
         source: source.into(),
-        target: absolute(target)?,
-        read_only: item.get("read_only").is_some_and(Item::is_true),
+        target: normalize_absolute(target)?,
+        read_only: item.get("read_only").is_some_and(ComposeNode::is_true),
     })
 }
 
-fn absolute(target: &str) -> Option<String> {
-    let plain: PathBuf = Path::new(target).components().collect();
-    plain.is_absolute().then(|| plain.to_string_lossy().into_owned())
+fn normalize_absolute(target: &str) -> Option<String> {
+    let normalized: PathBuf = Path::new(target).components().collect();
+    normalized
+        .is_absolute()
+        .then(|| normalized.to_string_lossy().into_owned())
 }
 
 /// Converts a project-relative path to its location under `/work` in a container.
-pub fn mounted(path: &Path) -> String {
+pub fn container_path(path: &Path) -> String {
     let path = Path::new("/work").join(path);
     path.to_string_lossy().trim_end_matches('/').to_string()
 }
 
 /// Normalizes a project-relative path. Returns `None` if the path is outside the project.
-pub fn inside(path: &str) -> Option<PathBuf> {
-    let mut inside = PathBuf::new();
+pub fn project_relative(path: &str) -> Option<PathBuf> {
+    let mut normalized = PathBuf::new();
     for component in Path::new(path).components() {
         match component {
             Component::CurDir => {}
-            Component::Normal(name) if name != "~" || !inside.as_os_str().is_empty() => inside.push(name),
-            Component::ParentDir if inside.pop() => {}
+            Component::Normal(name) if name != "~" || !normalized.as_os_str().is_empty() => {
+                normalized.push(name)
+            }
+            Component::ParentDir if normalized.pop() => {}
             _ => return None,
         }
     }
-    Some(inside)
+    Some(normalized)
 }
 
 #[cfg(test)]
@@ -217,13 +231,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_of_the_project() {
-        let shown = |path| inside(path).map(|p| p.to_string_lossy().into_owned());
+    fn normalizes_project_paths_and_rejects_others() {
+        let normalize = |path| project_relative(path).map(|p| p.to_string_lossy().into_owned());
         for (path, expected) in [("./a/b", "a/b"), (".", ""), ("a/../b", "b"), ("./~x", "~x")] {
-            assert_eq!(shown(path).as_deref(), Some(expected), "{path}");
+            assert_eq!(normalize(path).as_deref(), Some(expected), "{path}");
         }
         for outside in ["..", "../x", "/etc", "~/x", "a/../../b"] {
-            assert_eq!(shown(outside), None, "{outside}");
+            assert_eq!(normalize(outside), None, "{outside}");
         }
     }
 }

@@ -1,16 +1,16 @@
 //! Adds PostgreSQL to the starter configuration of projects that depend on a client library. Development uses
 //! a persistent server, and each test run gets a fresh one.
 
-use crate::vagga::import::yaml::Entry;
+use crate::vagga::import::yaml::YamlEntry;
 
-use super::{environ, Draft};
+use super::{environ, StarterConfig};
 
 /// The environment variable that points libraries and frameworks at the database. The development and test
 /// servers use the same URL.
-const ADDRESS: (&str, &str) = ("DATABASE_URL", "postgresql://app@127.0.0.1:5433/postgres");
+const DATABASE_URL_VARIABLE: (&str, &str) = ("DATABASE_URL", "postgresql://app@127.0.0.1:5433/postgres");
 
 /// PostgreSQL client libraries of several languages, spelled as they appear in package manifests.
-const LIBRARIES: [&str; 11] = [
+const CLIENT_LIBRARIES: [&str; 11] = [
     "psycopg",
     "asyncpg",
     "\"pg\"",
@@ -25,10 +25,10 @@ const LIBRARIES: [&str; 11] = [
 ];
 
 /// Container and command names that are reserved for the PostgreSQL configuration.
-pub const NAMES: [&str; 3] = ["postgres", "services", "psql"];
+pub const RESERVED_NAMES: [&str; 3] = ["postgres", "services", "psql"];
 
 /// YAML for the PostgreSQL container, appended to the `containers` section.
-pub const CONTAINER: &str = r#"  postgres:
+pub const CONTAINER_YAML: &str = r#"  postgres:
     setup:
     - !Debian trixie
     - !Install [postgresql]
@@ -40,7 +40,7 @@ pub const CONTAINER: &str = r#"  postgres:
 "#;
 
 /// YAML for the PostgreSQL commands, appended to the `commands` section.
-pub const COMMANDS: &str = r#"  services: !Supervise
+pub const COMMANDS_YAML: &str = r#"  services: !Supervise
     description: Run the database on 127.0.0.1:5433
     children:
       postgres: !Command
@@ -75,37 +75,37 @@ pub const COMMANDS: &str = r#"  services: !Supervise
 
 /// Whether a container needs the PostgreSQL server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Database(bool);
+pub struct PostgresUsage(bool);
 
-impl Database {
+impl PostgresUsage {
     /// Searches `manifests` for a PostgreSQL client library, and enables the database in `draft` if one is
     /// found.
-    pub fn of(draft: &mut Draft, manifests: &str) -> Database {
-        let is_used = LIBRARIES.iter().any(|name| manifests.contains(name));
-        if is_used && !draft.database {
-            draft.database = true;
-            draft.before.push("services".into());
+    pub fn detect(draft: &mut StarterConfig, manifests: &str) -> PostgresUsage {
+        let is_used = CLIENT_LIBRARIES.iter().any(|name| manifests.contains(name));
+        if is_used && !draft.uses_postgres {
+            draft.uses_postgres = true;
+            draft.prerequisites.push("services".into());
         }
-        Database(is_used)
+        PostgresUsage(is_used)
     }
 
     /// Returns the `environ` entry for `variables`, adding `DATABASE_URL` if the database is used.
-    pub fn environ(self, variables: &[(&str, &str)]) -> Vec<Entry> {
+    pub fn environ(self, variables: &[(&str, &str)]) -> Vec<YamlEntry> {
         match self.0 {
-            true => environ(&[variables, &[ADDRESS]].concat()),
+            true => environ(&[variables, &[DATABASE_URL_VARIABLE]].concat()),
             false => environ(variables),
         }
     }
 
     /// Returns a command's prerequisites: `others`, followed by the development database if the database is
     /// used.
-    pub fn before<'a>(self, others: &[&'a str]) -> Vec<&'a str> {
+    pub fn prerequisites<'a>(self, others: &[&'a str]) -> Vec<&'a str> {
         [others, if self.0 { &["services"] } else { &[] }].concat()
     }
 
     /// Returns a test command's prerequisites: `others`, followed by the test database if the database is
     /// used.
-    pub fn before_tests<'a>(self, others: &[&'a str]) -> Vec<&'a str> {
+    pub fn test_prerequisites<'a>(self, others: &[&'a str]) -> Vec<&'a str> {
         [others, if self.0 { &["_test-services"] } else { &[] }].concat()
     }
 }

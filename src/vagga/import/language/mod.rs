@@ -11,14 +11,14 @@ mod place;
 mod python;
 mod web;
 
-use crate::sys::path::Root;
-use crate::vagga::import::yaml::{document, Entry, Yaml};
-use crate::vagga::import::Written;
-use place::Place;
+use crate::sys::path::ConfinedRoot;
+use crate::vagga::import::yaml::{render_document, YamlEntry, YamlValue};
+use crate::vagga::import::GeneratedVaggaConfig;
+use place::ProjectComponent;
 
 /// Files that identify a project's language, in order of precedence. `Dockerfile` is the fallback and needs
 /// no language.
-pub const SIGNS: [&str; 9] = [
+pub const MARKER_FILES: [&str; 9] = [
     "pyproject.toml",
     "requirements.txt",
     "Pipfile",
@@ -31,41 +31,41 @@ pub const SIGNS: [&str; 9] = [
 ];
 
 /// The Debian release that the generated containers are based on.
-const SYSTEM: &str = "trixie";
+const DEBIAN_RELEASE: &str = "trixie";
 
 /// The containers and commands of a starter `vagga.yaml` that is being generated.
 #[derive(Debug, Default)]
-pub struct Draft {
+pub struct StarterConfig {
     /// The generated containers, starting with the one for the first detected language.
-    pub containers: Vec<Entry>,
+    pub containers: Vec<YamlEntry>,
     /// The generated commands.
-    pub commands: Vec<Entry>,
+    pub commands: Vec<YamlEntry>,
     /// Names of the commands that must run before the project's own programs.
-    pub before: Vec<String>,
+    pub prerequisites: Vec<String>,
     /// Whether the project has several components. If so, commands for a subdirectory are prefixed with its
     /// container's name.
-    are_parts: bool,
+    has_multiple_components: bool,
     /// Whether any component depends on a PostgreSQL client library.
-    database: bool,
+    uses_postgres: bool,
 }
 
 /// Generates a `vagga.yaml` for the languages found in `project`.
 ///
 /// Fails if no language is detected or a manifest cannot be read.
-pub fn translate(project: &Root) -> Result<Written, String> {
-    let places = place::all(project)?;
-    let mut draft = Draft {
-        are_parts: places.len() > 1,
-        ..Draft::default()
+pub fn translate(project: &ConfinedRoot) -> Result<GeneratedVaggaConfig, String> {
+    let components = place::find_all(project)?;
+    let mut draft = StarterConfig {
+        has_multiple_components: components.len() > 1,
+        ..StarterConfig::default()
     };
-    for place in &places {
-        draft.add(place)?;
+    for component in &components {
+        draft.add(component)?;
     }
-    let is_program = |entry: &&Entry| !draft.before.contains(&entry.key);
+    let is_program = |entry: &&YamlEntry| !draft.prerequisites.contains(&entry.key);
     let Some(first) = draft.commands.iter().find(is_program) else {
         return Err(format!(
             "cannot detect the project's language; expected one of these files: {}",
-            SIGNS.join(", ")
+            MARKER_FILES.join(", ")
         ));
     };
     let first = format!("vagga {}", first.key);
@@ -75,35 +75,35 @@ pub fn translate(project: &Root) -> Result<Written, String> {
             .into(),
         "The project is mounted at /work in every container, so source changes need no rebuild.".into(),
     ];
-    Ok(Written {
-        text: draft.text(comments),
-        first,
-        ..Written::default()
+    Ok(GeneratedVaggaConfig {
+        text: draft.render(comments),
+        first_command: first,
+        ..GeneratedVaggaConfig::default()
     })
 }
 
 /// Generates the configuration for the first language found in the project root. Used when the processes are
 /// defined elsewhere, as in a Procfile.
-pub fn detect(project: &Root) -> Result<Option<Draft>, String> {
-    let mut draft = Draft::default();
-    let places = place::all(project)?;
-    match places.iter().find(|place| place.dir.is_empty()) {
-        Some(place) => draft.add(place).map(|()| Some(draft)),
+pub fn detect(project: &ConfinedRoot) -> Result<Option<StarterConfig>, String> {
+    let mut draft = StarterConfig::default();
+    let components = place::find_all(project)?;
+    match components.iter().find(|component| component.dir.is_empty()) {
+        Some(component) => draft.add(component).map(|()| Some(draft)),
         None => Ok(None),
     }
 }
 
-impl Draft {
+impl StarterConfig {
     /// Renders the complete `vagga.yaml`, with `comments` at the top.
-    pub fn text(self, comments: Vec<String>) -> String {
-        let containers = Entry {
+    pub fn render(self, comments: Vec<String>) -> String {
+        let containers = YamlEntry {
             comments,
-            ..Entry::new("containers", Yaml::Map(self.containers))
+            ..YamlEntry::new("containers", YamlValue::Map(self.containers))
         };
-        let commands = Entry::new("commands", Yaml::Map(self.commands));
-        let [mut text, commands] = [containers, commands].map(|part| document(&[part]));
-        let (container, services) = match self.database {
-            true => (database::CONTAINER, database::COMMANDS),
+        let commands = YamlEntry::new("commands", YamlValue::Map(self.commands));
+        let [mut text, commands] = [containers, commands].map(|part| render_document(&[part]));
+        let (container, services) = match self.uses_postgres {
+            true => (database::CONTAINER_YAML, database::COMMANDS_YAML),
             false => ("", ""),
         };
         for part in [container, &commands, services] {
@@ -112,104 +112,115 @@ impl Draft {
         text
     }
 
-    fn add(&mut self, place: &Place<'_>) -> Result<(), String> {
-        let family = place::family(place.sign);
-        let name = free(&self.containers, place.name(), family);
-        match place.sign {
-            "pyproject.toml" | "requirements.txt" | "Pipfile" => python::add(self, place, &name),
-            "package.json" => node::add(self, place, &name),
-            "Cargo.toml" => compiled::rust(self, place, &name),
-            "go.mod" => compiled::go(self, place, &name),
-            "Gemfile" => web::ruby(self, place, &name),
-            "composer.json" => web::php(self, place, &name),
+    fn add(&mut self, component: &ProjectComponent<'_>) -> Result<(), String> {
+        let family = place::language_name(component.marker_file);
+        let name = unique_name(&self.containers, component.container_name(), family);
+        match component.marker_file {
+            "pyproject.toml" | "requirements.txt" | "Pipfile" => python::add(self, component, &name),
+            "package.json" => node::add(self, component, &name),
+            "Cargo.toml" => compiled::add_rust(self, component, &name),
+            "go.mod" => compiled::add_go(self, component, &name),
+            "Gemfile" => web::add_ruby(self, component, &name),
+            "composer.json" => web::add_php(self, component, &name),
             _ => {
-                dockerfile(self, &name);
+                add_dockerfile(self, &name);
                 Ok(())
             }
         }
     }
 
-    fn container(&mut self, name: &str, steps: Vec<Yaml>, mut keys: Vec<Entry>) {
-        let system = step("Debian", Yaml::text(SYSTEM));
+    fn add_container(&mut self, name: &str, steps: Vec<YamlValue>, mut keys: Vec<YamlEntry>) {
+        let system = step("Debian", YamlValue::text(DEBIAN_RELEASE));
         let steps = std::iter::once(system).chain(steps).collect();
-        keys.insert(0, Entry::new("setup", Yaml::List(steps)));
-        self.containers.push(Entry::new(name, Yaml::Map(keys)));
+        keys.insert(0, YamlEntry::new("setup", YamlValue::List(steps)));
+        self.containers.push(YamlEntry::new(name, YamlValue::Map(keys)));
     }
 
     /// Adds a command that runs after `prerequisites` and forwards its arguments. Returns the name assigned
     /// to the command.
-    fn command(
+    fn add_command(
         &mut self,
-        place: &Place<'_>,
+        component: &ProjectComponent<'_>,
         container: &str,
-        (name, about): (&str, &str),
-        before: &[&str],
-        words: &[&str],
+        (name, description): (&str, &str),
+        prerequisites: &[&str],
+        args: &[&str],
     ) -> String {
-        let name = match self.are_parts && !place.dir.is_empty() && name != container {
+        let name = match self.has_multiple_components && !component.dir.is_empty() && name != container {
             true => format!("{container}-{name}"),
             false => name.into(),
         };
-        let name = free(&self.commands, &name, container);
+        let name = unique_name(&self.commands, &name, container);
         let mut keys = vec![
-            Entry::new("description", Yaml::text(about)),
-            Entry::new("container", Yaml::text(container)),
+            YamlEntry::new("description", YamlValue::text(description)),
+            YamlEntry::new("container", YamlValue::text(container)),
         ];
-        if !place.dir.is_empty() {
-            keys.push(Entry::new("work-dir", Yaml::text(&place.dir)));
+        if !component.dir.is_empty() {
+            keys.push(YamlEntry::new("work-dir", YamlValue::text(&component.dir)));
         }
-        if !before.is_empty() {
-            keys.push(Entry::new("prerequisites", Yaml::texts(before.iter().copied())));
+        if !prerequisites.is_empty() {
+            keys.push(YamlEntry::new(
+                "prerequisites",
+                YamlValue::texts(prerequisites.iter().copied()),
+            ));
         }
-        keys.push(Entry::new("run", Yaml::texts(words.iter().copied())));
-        self.commands
-            .push(Entry::new(&name, Yaml::tagged("Command", Yaml::Map(keys))));
+        keys.push(YamlEntry::new("run", YamlValue::texts(args.iter().copied())));
+        self.commands.push(YamlEntry::new(
+            &name,
+            YamlValue::tagged("Command", YamlValue::Map(keys)),
+        ));
         name
     }
 }
 
 /// Returns a name that no item of `entries` uses: `name` if possible, else `PREFIX-NAME`, with a numeric
 /// suffix if necessary.
-fn free(all: &[Entry], name: &str, more: &str) -> String {
-    let is_free =
-        |name: &String| !all.iter().any(|entry| entry.key == *name) && !database::NAMES.contains(&&**name);
-    let longer = format!("{more}-{name}");
-    let counted = (2..).map(|number| format!("{longer}-{number}"));
-    let mut names = [name.to_string(), longer.clone()].into_iter().chain(counted);
-    names.find(is_free).unwrap_or(longer)
+fn unique_name(entries: &[YamlEntry], name: &str, prefix: &str) -> String {
+    let is_free = |name: &String| {
+        !entries.iter().any(|entry| entry.key == *name) && !database::RESERVED_NAMES.contains(&&**name)
+    };
+    let prefixed = format!("{prefix}-{name}");
+    let numbered = (2..).map(|number| format!("{prefixed}-{number}"));
+    let mut names = [name.to_string(), prefixed.clone()].into_iter().chain(numbered);
+    names.find(is_free).unwrap_or(prefixed)
 }
 
-fn step(tag: &'static str, value: Yaml) -> Yaml {
-    Yaml::tagged(tag, value)
+fn step(tag: &'static str, value: YamlValue) -> YamlValue {
+    YamlValue::tagged(tag, value)
 }
 
-fn install(packages: &[&str]) -> Yaml {
-    step("Install", Yaml::texts(packages.iter().copied()))
+fn install(packages: &[&str]) -> YamlValue {
+    step("Install", YamlValue::texts(packages.iter().copied()))
 }
 
-fn pairs(pairs: &[(&str, &str)]) -> Yaml {
-    Yaml::pairs(pairs.iter().map(|(k, v)| (k.to_string(), v.to_string())))
+fn pairs(pairs: &[(&str, &str)]) -> YamlValue {
+    YamlValue::pairs(pairs.iter().map(|(k, v)| (k.to_string(), v.to_string())))
 }
 
 /// Returns an `environ` entry for `variables`, or no entry if there are none.
-fn environ(variables: &[(&str, &str)]) -> Vec<Entry> {
+fn environ(variables: &[(&str, &str)]) -> Vec<YamlEntry> {
     match variables {
         [] => Vec::new(),
-        _ => vec![Entry::new("environ", pairs(variables))],
+        _ => vec![YamlEntry::new("environ", pairs(variables))],
     }
 }
 
 /// Adds a container built from the Dockerfile, and a `run` command that starts the image's default command.
-fn dockerfile(draft: &mut Draft, name: &str) {
+fn add_dockerfile(draft: &mut StarterConfig, name: &str) {
     let keys = vec![
-        Entry::new("description", Yaml::text("Run the Dockerfile's default command")),
-        Entry::new("container", Yaml::text(name)),
-        Entry::new("run", Yaml::tagged("Image", Yaml::Map(Vec::new()))),
-        Entry::new("write-mode", Yaml::text("transient-hard-link-copy")),
+        YamlEntry::new(
+            "description",
+            YamlValue::text("Run the Dockerfile's default command"),
+        ),
+        YamlEntry::new("container", YamlValue::text(name)),
+        YamlEntry::new("run", YamlValue::tagged("Image", YamlValue::Map(Vec::new()))),
+        YamlEntry::new("write-mode", YamlValue::text("transient-hard-link-copy")),
     ];
-    let steps = Yaml::List(vec![step("Dockerfile", Yaml::text("Dockerfile"))]);
-    let setup = Entry::new("setup", steps);
-    draft.containers.push(Entry::new(name, Yaml::Map(vec![setup])));
-    let run = Yaml::tagged("Command", Yaml::Map(keys));
-    draft.commands.push(Entry::new("run", run));
+    let steps = YamlValue::List(vec![step("Dockerfile", YamlValue::text("Dockerfile"))]);
+    let setup = YamlEntry::new("setup", steps);
+    draft
+        .containers
+        .push(YamlEntry::new(name, YamlValue::Map(vec![setup])));
+    let run = YamlValue::tagged("Command", YamlValue::Map(keys));
+    draft.commands.push(YamlEntry::new("run", run));
 }

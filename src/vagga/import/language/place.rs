@@ -1,13 +1,13 @@
 //! Finds the components of a project: the languages used in its root directory and in its subdirectories.
 
-use crate::sys::fs::Kind;
-use crate::sys::path::Root;
-use crate::vagga::import::read;
+use crate::sys::fs::FileKind;
+use crate::sys::path::ConfinedRoot;
+use crate::vagga::import::read_project_file;
 
-use super::SIGNS;
+use super::MARKER_FILES;
 
 /// Directories that are not searched, because manifests in them do not belong to a project component.
-const PASSED_BY: [&str; 14] = [
+const IGNORED_DIRS: [&str; 14] = [
     "build",
     "dist",
     "doc",
@@ -24,19 +24,19 @@ const PASSED_BY: [&str; 14] = [
     "venv",
 ];
 /// Maximum number of components that get a container. Larger configurations are easier to write by hand.
-const MOST: usize = 8;
+const MAX_COMPONENTS: usize = 8;
 
 /// A directory of the project, together with one language detected in it.
 #[derive(Debug, Clone)]
-pub struct Place<'a> {
-    project: &'a Root,
+pub struct ProjectComponent<'a> {
+    project: &'a ConfinedRoot,
     /// The directory, relative to the project root. Empty for the root itself.
     pub dir: String,
     /// The file that identified the language, such as `Cargo.toml`.
-    pub sign: &'static str,
+    pub marker_file: &'static str,
 }
 
-impl Place<'_> {
+impl ProjectComponent<'_> {
     /// Returns the project-relative path of `file` in this component, as build steps expect it.
     pub fn path(&self, file: &str) -> String {
         match self.dir.as_str() {
@@ -46,7 +46,7 @@ impl Place<'_> {
     }
 
     /// Returns `true` if the component contains `file`.
-    pub fn has(&self, file: &str) -> bool {
+    pub fn has_file(&self, file: &str) -> bool {
         self.project.read_inside(self.path(file)).is_ok()
     }
 
@@ -56,28 +56,28 @@ impl Place<'_> {
     }
 
     /// Returns the first of `files` that exists in the component.
-    pub fn first(&self, files: &[&'static str]) -> Option<&'static str> {
-        files.iter().copied().find(|file| self.has(file))
+    pub fn first_existing(&self, files: &[&'static str]) -> Option<&'static str> {
+        files.iter().copied().find(|file| self.has_file(file))
     }
 
     /// Reads `file` from the component. A missing file yields an empty string.
-    pub fn text(&self, file: &str) -> Result<String, String> {
-        Ok(read(self.project, &self.path(file))?.unwrap_or_default())
+    pub fn read_text(&self, file: &str) -> Result<String, String> {
+        Ok(read_project_file(self.project, &self.path(file))?.unwrap_or_default())
     }
 
     /// Returns the name for the component's container: its directory name, or the language name for the
     /// project root.
-    pub fn name(&self) -> &str {
+    pub fn container_name(&self) -> &str {
         match self.dir.rsplit('/').next().unwrap_or_default() {
-            "" => family(self.sign),
+            "" => language_name(self.marker_file),
             dir => dir,
         }
     }
 }
 
 /// Returns the name of the language that `marker_file` identifies.
-pub fn family(sign: &str) -> &'static str {
-    match sign {
+pub fn language_name(marker_file: &str) -> &'static str {
+    match marker_file {
         "pyproject.toml" | "requirements.txt" | "Pipfile" => "python",
         "package.json" => "node",
         "Cargo.toml" => "rust",
@@ -90,54 +90,63 @@ pub fn family(sign: &str) -> &'static str {
 
 /// Finds all components, starting with the project root. A language found in the root is ignored in
 /// subdirectories, because its tools handle workspaces themselves.
-pub fn all(project: &Root) -> Result<Vec<Place<'_>>, String> {
-    let mut places = of(project, "");
-    let above: Vec<&str> = places.iter().map(|place| family(place.sign)).collect();
-    let mut below = Vec::new();
-    for dir in directories(project, "")? {
-        let mut here = of(project, &dir);
-        if here.is_empty() {
-            for deeper in directories(project, &dir)? {
-                here.extend(of(project, &deeper));
+pub fn find_all(project: &ConfinedRoot) -> Result<Vec<ProjectComponent<'_>>, String> {
+    let mut components = find_in_dir(project, "");
+    let root_languages: Vec<&str> = components
+        .iter()
+        .map(|component| language_name(component.marker_file))
+        .collect();
+    let mut nested = Vec::new();
+    for dir in subdirectories(project, "")? {
+        let mut in_dir = find_in_dir(project, &dir);
+        if in_dir.is_empty() {
+            for subdir in subdirectories(project, &dir)? {
+                in_dir.extend(find_in_dir(project, &subdir));
             }
         }
-        below.extend(here);
+        nested.extend(in_dir);
     }
-    below.retain(|place| !above.contains(&family(place.sign)));
-    places.extend(below);
+    nested.retain(|component| !root_languages.contains(&language_name(component.marker_file)));
+    components.extend(nested);
     // A Dockerfile probably builds the same project, so it is used only if no language was detected.
-    if places.iter().any(|place| place.sign != "Dockerfile") {
-        places.retain(|place| place.sign != "Dockerfile");
+    if components
+        .iter()
+        .any(|component| component.marker_file != "Dockerfile")
+    {
+        components.retain(|component| component.marker_file != "Dockerfile");
     }
-    places.truncate(MOST);
-    Ok(places)
+    components.truncate(MAX_COMPONENTS);
+    Ok(components)
 }
 
 /// Returns one component for each language detected in `dir`.
-fn of<'a>(project: &'a Root, dir: &str) -> Vec<Place<'a>> {
-    let mut places: Vec<Place<'_>> = Vec::new();
-    for sign in SIGNS {
-        let place = Place {
+fn find_in_dir<'a>(project: &'a ConfinedRoot, dir: &str) -> Vec<ProjectComponent<'a>> {
+    let mut components: Vec<ProjectComponent<'_>> = Vec::new();
+    for marker_file in MARKER_FILES {
+        let component = ProjectComponent {
             project,
             dir: dir.into(),
-            sign,
+            marker_file,
         };
-        let is_known = places.iter().any(|other| family(other.sign) == family(sign));
-        if !is_known && place.has(sign) && (dir.is_empty() || sign != "Dockerfile") {
-            places.push(place);
+        let is_duplicate = components
+            .iter()
+            .any(|other| language_name(other.marker_file) == language_name(marker_file));
+        if !is_duplicate && component.has_file(marker_file) && (dir.is_empty() || marker_file != "Dockerfile")
+        {
+            components.push(component);
         }
     }
-    places
+    components
 }
 
-fn directories(project: &Root, dir: &str) -> Result<Vec<String>, String> {
+fn subdirectories(project: &ConfinedRoot, dir: &str) -> Result<Vec<String>, String> {
     let path = if dir.is_empty() { "." } else { dir };
     let entries = project.read_dir(path).map_err(|e| format!("{path}: {e}"))?;
     let mut names: Vec<String> = entries
         .into_iter()
-        .filter(|entry| entry.kind == Kind::Dir)
+        .filter(|entry| entry.kind == FileKind::Dir)
         .filter_map(|entry| entry.name.into_string().ok())
-        .filter(|name| is_plain(name) && !PASSED_BY.contains(&name.as_str()))
+        .filter(|name| is_valid_container_name(name) && !IGNORED_DIRS.contains(&name.as_str()))
         .map(|name| match dir {
             "" => name,
             _ => format!("{dir}/{name}"),
@@ -148,7 +157,7 @@ fn directories(project: &Root, dir: &str) -> Result<Vec<String>, String> {
 }
 
 /// Returns `true` if a directory name is also a valid container name. This excludes hidden directories.
-fn is_plain(name: &str) -> bool {
-    let is_fine = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
-    name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.chars().all(is_fine)
+fn is_valid_container_name(name: &str) -> bool {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
+    name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.chars().all(is_allowed)
 }

@@ -1,51 +1,55 @@
 //! Starter configuration for Python. Packages are installed in the image, from the project's lock file if it
 //! has one.
 
-use crate::vagga::import::yaml::Yaml;
+use crate::vagga::import::yaml::YamlValue;
 
-use super::database::Database;
-use super::place::Place;
-use super::{install, pairs, step, Draft};
+use super::database::PostgresUsage;
+use super::place::ProjectComponent;
+use super::{install, pairs, step, StarterConfig};
 
 /// Requirements files that list development dependencies.
-const FOR_DEVELOPMENT: [&str; 4] = [
+const DEV_REQUIREMENTS_FILES: [&str; 4] = [
     "requirements-dev.txt",
     "dev-requirements.txt",
     "requirements/dev.txt",
     "requirements/development.txt",
 ];
 /// Files that may contain the application's entry point, in order of precedence.
-const PROGRAMS: [&str; 5] = ["main.py", "app.py", "app/main.py", "src/main.py", "api/main.py"];
+const ENTRY_POINTS: [&str; 5] = ["main.py", "app.py", "app/main.py", "src/main.py", "api/main.py"];
 
-pub fn add(draft: &mut Draft, place: &Place<'_>, name: &str) -> Result<(), String> {
+pub fn add(draft: &mut StarterConfig, component: &ProjectComponent<'_>, name: &str) -> Result<(), String> {
     let mut manifests = String::new();
     let listed = ["pyproject.toml", "requirements.txt", "Pipfile"];
-    for file in listed.into_iter().chain(FOR_DEVELOPMENT) {
-        manifests += &place.text(file)?;
+    for file in listed.into_iter().chain(DEV_REQUIREMENTS_FILES) {
+        manifests += &component.read_text(file)?;
     }
     let manifests = manifests.to_lowercase();
-    let database = Database::of(draft, &manifests);
+    let database = PostgresUsage::detect(draft, &manifests);
     let mut variables = vec![
         ("LANG", "C.UTF-8"),
         ("PYTHONDONTWRITEBYTECODE", "1"),
         ("PYTHONUNBUFFERED", "1"),
     ];
-    let source = format!("/work/{}", place.path("src"));
-    if place.has_dir("src") {
+    let source = format!("/work/{}", component.path("src"));
+    if component.has_dir("src") {
         variables.push(("PYTHONPATH", &source));
     }
-    draft.container(name, steps(place, &manifests), database.environ(&variables));
+    draft.add_container(
+        name,
+        install_steps(component, &manifests),
+        database.environ(&variables),
+    );
 
-    let run = database.before(&[]);
-    let program = place.first(&PROGRAMS);
+    let run = database.prerequisites(&[]);
+    let program = component.first_existing(&ENTRY_POINTS);
     let module = program
         .unwrap_or("main.py")
         .trim_end_matches(".py")
         .replace('/', ".");
-    let served = format!("{module}:app");
-    let is_django = place.has("manage.py");
-    let mut command = |name_and_about, before: &[&str], words: &[&str]| {
-        draft.command(place, name, name_and_about, before, words);
+    let asgi_app = format!("{module}:app");
+    let is_django = component.has_file("manage.py");
+    let mut command = |name_and_description, prerequisites: &[&str], args: &[&str]| {
+        draft.add_command(component, name, name_and_description, prerequisites, args);
     };
     let serve = ("run", "Run the server with automatic reload");
     match program {
@@ -54,7 +58,7 @@ pub fn add(draft: &mut Draft, place: &Place<'_>, name: &str) -> Result<(), Strin
             command(("manage", "Run manage.py"), &run, &["python3", "manage.py"]);
         }
         Some(_) if manifests.contains("fastapi") || manifests.contains("uvicorn") => {
-            command(serve, &run, &["python3", "-m", "uvicorn", &served, "--reload"]);
+            command(serve, &run, &["python3", "-m", "uvicorn", &asgi_app, "--reload"]);
         }
         Some(_) if manifests.contains("flask") => {
             command(
@@ -71,64 +75,64 @@ pub fn add(draft: &mut Draft, place: &Place<'_>, name: &str) -> Result<(), Strin
         false if is_django => &["python3", "manage.py", "test"],
         false => &["python3", "-m", "unittest"],
     };
-    let about = match manifests.contains("pytest") {
+    let description = match manifests.contains("pytest") {
         true => "Run the tests; `-k WORD` selects tests by name",
         false => "Run the tests",
     };
-    command(("test", about), &database.before_tests(&[]), tests);
+    command(("test", description), &database.test_prerequisites(&[]), tests);
     Ok(())
 }
 
 /// Returns the build steps that install the dependencies. uv installs from its own lock file and from the
 /// lock files of Poetry and Pipenv.
-fn steps(place: &Place<'_>, manifests: &str) -> Vec<Yaml> {
+fn install_steps(component: &ProjectComponent<'_>, manifests: &str) -> Vec<YamlValue> {
     const INSTALL: &str = "uv pip install --system --break-system-packages -r";
-    let by_uv = |files: &[&str], list: &str| {
-        let enter = match place.dir.as_str() {
+    let with_uv = |files: &[&str], list: &str| {
+        let enter = match component.dir.as_str() {
             "" => String::new(),
             dir => format!("cd {dir} && "),
         };
         let mut steps = vec![
             install(&["python3", "ca-certificates"]),
-            step("Py3Install", Yaml::texts(["uv"])),
+            step("Py3Install", YamlValue::texts(["uv"])),
         ];
-        let depends = |file: &&str| step("Depends", Yaml::text(place.path(file)));
+        let depends = |file: &&str| step("Depends", YamlValue::text(component.path(file)));
         steps.extend(files.iter().map(depends));
-        steps.push(step("Sh", Yaml::text(format!("{enter}{list}"))));
+        steps.push(step("Sh", YamlValue::text(format!("{enter}{list}"))));
         steps
     };
-    if place.has("uv.lock") {
+    if component.has_file("uv.lock") {
         let list = format!("uv export --quiet --frozen --no-emit-project | {INSTALL} -");
-        by_uv(&["pyproject.toml", "uv.lock"], &list)
-    } else if place.has("poetry.lock") {
+        with_uv(&["pyproject.toml", "uv.lock"], &list)
+    } else if component.has_file("poetry.lock") {
         let list =
             format!("uvx --quiet --with poetry-plugin-export poetry export --all-groups | {INSTALL} -");
-        by_uv(&["pyproject.toml", "poetry.lock"], &list)
-    } else if place.has("Pipfile.lock") {
-        by_uv(
+        with_uv(&["pyproject.toml", "poetry.lock"], &list)
+    } else if component.has_file("Pipfile.lock") {
+        with_uv(
             &["Pipfile.lock"],
             &format!("uvx --quiet pipenv requirements --dev | {INSTALL} -"),
         )
-    } else if place.has("requirements.txt") {
-        let files = ["requirements.txt"].into_iter().chain(FOR_DEVELOPMENT);
-        let files = files.filter(|file| place.has(file));
-        let lists = files.map(|file| step("Py3Requirements", Yaml::text(place.path(file))));
+    } else if component.has_file("requirements.txt") {
+        let files = ["requirements.txt"].into_iter().chain(DEV_REQUIREMENTS_FILES);
+        let files = files.filter(|file| component.has_file(file));
+        let lists = files.map(|file| step("Py3Requirements", YamlValue::text(component.path(file))));
         let settings = step("PipConfig", pairs(&[("dependencies", "true")]));
         [install(&["python3"]), settings]
             .into_iter()
             .chain(lists)
             .collect()
-    } else if place.has("pyproject.toml") {
+    } else if component.has_file("pyproject.toml") {
         let group = match manifests.contains("[dependency-groups]\ndev") {
             true => " --group dev",
             false => "",
         };
-        by_uv(
+        with_uv(
             &["pyproject.toml"],
             &format!("{INSTALL} pyproject.toml --all-extras{group}"),
         )
     } else {
         let list = format!("uvx --quiet pipenv requirements --dev | {INSTALL} -");
-        by_uv(&["Pipfile"], &format!("uvx --quiet pipenv lock && {list}"))
+        with_uv(&["Pipfile"], &format!("uvx --quiet pipenv lock && {list}"))
     }
 }

@@ -1,30 +1,34 @@
 //! Starter configuration for Ruby and PHP. Packages are installed in the image, at the versions locked by
 //! Bundler and Composer.
 
-use crate::vagga::import::yaml::Yaml;
+use crate::vagga::import::yaml::YamlValue;
 
-use super::database::Database;
-use super::place::Place;
-use super::{install, pairs, step, Draft};
+use super::database::PostgresUsage;
+use super::place::ProjectComponent;
+use super::{install, pairs, step, StarterConfig};
 
-pub fn ruby(draft: &mut Draft, place: &Place<'_>, name: &str) -> Result<(), String> {
-    let database = Database::of(draft, &place.text("Gemfile")?);
+pub fn add_ruby(
+    draft: &mut StarterConfig,
+    component: &ProjectComponent<'_>,
+    name: &str,
+) -> Result<(), String> {
+    let database = PostgresUsage::detect(draft, &component.read_text("Gemfile")?);
     let steps = vec![
         install(&["ruby", "bundler"]),
-        step("GemBundle", Yaml::text(place.path("Gemfile"))),
+        step("GemBundle", YamlValue::text(component.path("Gemfile"))),
     ];
-    draft.container(name, steps, database.environ(&[]));
-    let (run, test) = (database.before(&[]), database.before_tests(&[]));
-    let mut command = |name_and_about, before: &[&str], words: &[&str]| {
-        draft.command(
-            place,
+    draft.add_container(name, steps, database.environ(&[]));
+    let (run, test) = (database.prerequisites(&[]), database.test_prerequisites(&[]));
+    let mut command = |name_and_description, prerequisites: &[&str], args: &[&str]| {
+        draft.add_command(
+            component,
             name,
-            name_and_about,
-            before,
-            &[&["bundle", "exec"], words].concat(),
+            name_and_description,
+            prerequisites,
+            &[&["bundle", "exec"], args].concat(),
         );
     };
-    match place.has("bin/rails") {
+    match component.has_file("bin/rails") {
         true => {
             command(("run", "Run the server"), &run, &["rails", "server"]);
             command(("test", "Run the tests"), &test, &["rails", "test"]);
@@ -38,8 +42,12 @@ pub fn ruby(draft: &mut Draft, place: &Place<'_>, name: &str) -> Result<(), Stri
     Ok(())
 }
 
-pub fn php(draft: &mut Draft, place: &Place<'_>, name: &str) -> Result<(), String> {
-    let dir = match place.dir.as_str() {
+pub fn add_php(
+    draft: &mut StarterConfig,
+    component: &ProjectComponent<'_>,
+    name: &str,
+) -> Result<(), String> {
+    let dir = match component.dir.as_str() {
         "" => ".",
         dir => dir,
     };
@@ -47,17 +55,23 @@ pub fn php(draft: &mut Draft, place: &Place<'_>, name: &str) -> Result<(), Strin
         install(&["php-cli"]),
         step("ComposerDependencies", pairs(&[("working-dir", dir)])),
     ];
-    draft.container(name, steps, Vec::new());
-    let is_laravel = place.has("artisan");
-    let run: &[&str] = match place.has("public/index.php") {
+    draft.add_container(name, steps, Vec::new());
+    let is_laravel = component.has_file("artisan");
+    let run: &[&str] = match component.has_file("public/index.php") {
         _ if is_laravel => &["php", "artisan", "serve"],
         true => &["php", "-S", "127.0.0.1:8000", "-t", "public"],
         false => &["php", "-S", "127.0.0.1:8000"],
     };
-    draft.command(place, name, ("run", "Run the server"), &[], run);
+    draft.add_command(component, name, ("run", "Run the server"), &[], run);
     if is_laravel {
-        draft.command(place, name, ("artisan", "Run artisan"), &[], &["php", "artisan"]);
+        draft.add_command(
+            component,
+            name,
+            ("artisan", "Run artisan"),
+            &[],
+            &["php", "artisan"],
+        );
     }
-    draft.command(place, name, ("php", "Run PHP"), &[], &["php"]);
+    draft.add_command(component, name, ("php", "Run PHP"), &[], &["php"]);
     Ok(())
 }

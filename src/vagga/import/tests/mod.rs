@@ -5,18 +5,18 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::*;
-use crate::config::Document;
-use crate::sys::fs::Scratch;
+use crate::config::YamlDocument;
+use crate::sys::fs::LockedTempDir;
 use crate::vagga::config::{load_file, load_project};
 
-fn cases() -> PathBuf {
+fn cases_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("src/vagga/import/tests/cases")
 }
 
 #[test]
-fn projects_are_taken_over_as_recorded() {
-    let mut number = 0;
-    for entry in fs::read_dir(cases()).unwrap() {
+fn imported_projects_match_snapshots() {
+    let mut case_count = 0;
+    for entry in fs::read_dir(cases_dir()).unwrap() {
         let dir = entry.unwrap().path();
         let written = import(&dir, &[]).unwrap_or_else(|e| panic!("{dir:?}: {e}"));
         let expected = dir.join("vagga.yaml");
@@ -24,18 +24,18 @@ fn projects_are_taken_over_as_recorded() {
             fs::write(&expected, &written.text).unwrap();
         }
         assert_eq!(written.text, fs::read_to_string(&expected).unwrap(), "{dir:?}");
-        let sound = load_file(Document::parse("vagga.yaml", &written.text));
-        sound.unwrap_or_else(|problems| panic!("{dir:?}: {problems}"));
+        let loaded = load_file(YamlDocument::parse("vagga.yaml", &written.text));
+        loaded.unwrap_or_else(|problems| panic!("{dir:?}: {problems}"));
         let project = load_project(&dir, &|_| None).unwrap();
         assert!(project.config.commands.contains_key("up"));
-        number += 1;
+        case_count += 1;
     }
-    assert!(number >= 4);
+    assert!(case_count >= 4);
 }
 
 /// Creates a temporary project that contains `files`.
-fn project(files: &[(&str, &str)]) -> Scratch {
-    let dir = Scratch::new(&std::env::temp_dir(), "import").unwrap();
+fn project(files: &[(&str, &str)]) -> LockedTempDir {
+    let dir = LockedTempDir::new(&std::env::temp_dir(), "import").unwrap();
     for (name, text) in files {
         fs::write(dir.path().join(name), text).unwrap();
     }
@@ -43,7 +43,7 @@ fn project(files: &[(&str, &str)]) -> Scratch {
 }
 
 #[test]
-fn mistakes_are_told_with_their_line() {
+fn errors_report_file_and_line() {
     let web = "services: {web: {image: a}}";
     for (files, part) in [
         (
@@ -79,11 +79,12 @@ fn mistakes_are_told_with_their_line() {
 
 #[test]
 fn services_can_extend_their_own_file() {
-    let heir = |name| format!("  {name}: {{ extends: {{ file: compose.yaml, service: middle }} }}\n");
-    let heirs: String = ["a", "b", "c"].map(heir).concat();
+    let derived_service =
+        |name| format!("  {name}: {{ extends: {{ file: compose.yaml, service: middle }} }}\n");
+    let derived_services: String = ["a", "b", "c"].map(derived_service).concat();
     let text = format!(
         "services:\n  base: {{ image: example.org/a, environment: {{ A: one, B: one }} }}\n  \
-         middle: {{ extends: base, environment: {{ B: two }} }}\n{heirs}"
+         middle: {{ extends: base, environment: {{ B: two }} }}\n{derived_services}"
     );
     let dir = project(&[("compose.yaml", &text)]);
     let written = import(dir.path(), &[]).unwrap().text;
@@ -110,7 +111,7 @@ fn expansion_is_limited() {
     let doubling = |lines| "A=x\n".to_string() + &"A=$A$A\n".repeat(lines);
     let service =
         |command: &str| format!("services:\n  web: {{ image: example.org/a, command: [{command}] }}\n");
-    let heirs: String = (0..100)
+    let derived_services: String = (0..100)
         .map(|n| format!("  heir{n}: {{ extends: web }}\n"))
         .collect();
     for (env, compose, part) in [
@@ -118,7 +119,7 @@ fn expansion_is_limited() {
         (doubling(20), service(&"$A,".repeat(100)), "expands to more than"),
         (
             doubling(20),
-            service("x").replace("command", "x-large").replace("[x]", "$A") + &heirs,
+            service("x").replace("command", "x-large").replace("[x]", "$A") + &derived_services,
             "expands to more than",
         ),
         (
@@ -134,7 +135,7 @@ fn expansion_is_limited() {
 }
 
 #[test]
-fn nothing_is_overwritten() {
+fn existing_config_is_not_overwritten() {
     let dir = project(&[("vagga.yaml", "mine")]);
     assert!(write(dir.path(), "other")
         .unwrap_err()
@@ -145,29 +146,32 @@ fn nothing_is_overwritten() {
 
 /// Generates the `_init` configuration for `dir` and checks that it loads and refers only to defined commands
 /// and containers.
-fn first_file(dir: &Path) -> Written {
-    let written = begin(dir).unwrap();
-    let config = load_file(Document::parse("vagga.yaml", &written.text));
+fn generate_starter_config(dir: &Path) -> GeneratedVaggaConfig {
+    let written = init_config(dir).unwrap();
+    let config = load_file(YamlDocument::parse("vagga.yaml", &written.text));
     let config = config.unwrap_or_else(|problems| panic!("{dir:?}: {problems}\n{}", written.text));
-    let first = written.first.strip_prefix("vagga ").unwrap();
+    let first = written.first_command.strip_prefix("vagga ").unwrap();
     assert!(config.commands.contains_key(first), "{dir:?}");
     for (name, command) in &config.commands {
         let command = format!("{command:?}");
-        let known = |name: &&String| command.contains(&format!("container: {name:?}"));
-        assert!(config.containers.keys().any(|c| known(&c)), "{dir:?}: {name}");
+        let uses_container = |name: &&String| command.contains(&format!("container: {name:?}"));
+        assert!(
+            config.containers.keys().any(|c| uses_container(&c)),
+            "{dir:?}: {name}"
+        );
     }
     written
 }
 
 #[test]
-fn a_first_file_for_every_language() {
-    for sign in language::SIGNS {
-        let text = if sign == "package.json" {
+fn generates_starter_config_for_every_language() {
+    for marker_file in language::MARKER_FILES {
+        let text = if marker_file == "package.json" {
             r#"{"scripts":{"dev":"vite","other":"x"},"dependencies":{"pg":"8"}}"#
         } else {
             "FROM scratch\npsycopg pgx \"pg\""
         };
-        for more in [
+        for extra_file in [
             "uv.lock",
             "poetry.lock",
             "Pipfile.lock",
@@ -175,16 +179,20 @@ fn a_first_file_for_every_language() {
             "manage.py",
             "other",
         ] {
-            let dir = project(&[(sign, text), (more, "")]);
-            let written = first_file(dir.path());
-            let has_database = !["Dockerfile", "composer.json"].contains(&sign);
-            assert_eq!(written.text.contains("_test-services"), has_database, "{sign}");
+            let dir = project(&[(marker_file, text), (extra_file, "")]);
+            let written = generate_starter_config(dir.path());
+            let has_database = !["Dockerfile", "composer.json"].contains(&marker_file);
+            assert_eq!(
+                written.text.contains("_test-services"),
+                has_database,
+                "{marker_file}"
+            );
         }
     }
 }
 
 #[test]
-fn parts_of_a_project_have_names_of_their_own() {
+fn project_components_get_distinct_names() {
     let dir = project(&[("go.mod", ""), ("requirements.txt", "flask")]);
     for (path, text) in [
         (
@@ -200,8 +208,8 @@ fn parts_of_a_project_have_names_of_their_own() {
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, text).unwrap();
     }
-    let text = first_file(dir.path()).text;
-    let config = load_file(Document::parse("vagga.yaml", &text)).unwrap();
+    let text = generate_starter_config(dir.path()).text;
+    let config = load_file(YamlDocument::parse("vagga.yaml", &text)).unwrap();
     let containers: Vec<&str> = config.containers.keys().map(String::as_str).collect();
     assert_eq!(containers, ["api", "go", "python", "web"], "{text}");
     for part in [
@@ -219,7 +227,7 @@ fn parts_of_a_project_have_names_of_their_own() {
 /// Checks that the recipes in the manual match the output of `_init` for the projects in
 /// `vagga-tests/languages`, which the shell tests run. Set `UPDATE_DOCS=1` to regenerate the recipes.
 #[test]
-fn the_manual_has_what_init_writes() {
+fn manual_matches_init_output() {
     const MARK: &str = "<!-- test: check=\"made by `vagga _init` in vagga-tests/languages/";
     let sources = Path::new(env!("CARGO_MANIFEST_DIR"));
     let page = sources.join("docs/development/languages.md");
@@ -230,7 +238,7 @@ fn the_manual_has_what_init_writes() {
     for part in parts {
         let (name, rest) = part.split_once('"').unwrap();
         let (head, rest) = rest.split_once('\n').unwrap();
-        let (_, behind) = rest.split_once("```\n").unwrap();
+        let (_, after_block) = rest.split_once("```\n").unwrap();
         let mut dir = sources.join("vagga-tests/languages").join(name);
         // The fixture is not named `Cargo.toml`, because Cargo would treat it as a package of this
         // repository.
@@ -239,12 +247,12 @@ fn the_manual_has_what_init_writes() {
             fs::create_dir(&dir).unwrap();
             fs::write(dir.join("Cargo.toml"), manifest).unwrap();
         }
-        let written = first_file(&dir).text;
+        let written = generate_starter_config(&dir).text;
         let recipe: String = written
             .split_inclusive('\n')
             .skip_while(|line| line.starts_with('#'))
             .collect();
-        expected += &format!("{MARK}{name}\"{head}\n```yaml\n{recipe}```\n{behind}");
+        expected += &format!("{MARK}{name}\"{head}\n```yaml\n{recipe}```\n{after_block}");
     }
     if std::env::var_os("UPDATE_DOCS").is_some() {
         fs::write(&page, &expected).unwrap();

@@ -7,31 +7,31 @@ use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::container::plan::Owner;
-use crate::container::{dev, Base, Op, Plan, Source};
+use crate::container::plan::OwnerOverride;
+use crate::container::{dev, MountOp, MountOpSource, MountPlan, RootfsBase};
 use crate::sys::interpreter;
-use crate::vagga::config::command::{Common, Pid1Mode};
-use crate::vagga::config::Project;
-use crate::vagga::failure::Failure;
-use crate::vagga::ids::{self, Ids};
-use crate::vagga::options::Globals;
-use crate::vagga::run::watch::background::Behind;
-use crate::vagga::run::watch::group::GRACE;
+use crate::vagga::config::command::{CommonCommandOptions, Pid1Mode};
+use crate::vagga::config::VaggaProject;
+use crate::vagga::failure::VaggaError;
+use crate::vagga::ids::{self, CommandCredentials};
+use crate::vagga::options::VaggaGlobalOptions;
+use crate::vagga::run::watch::background::PrerequisiteServices;
+use crate::vagga::run::watch::group::DEFAULT_GRACE_PERIOD;
 use crate::vagga::run::watch::single;
 use crate::vagga::session;
-use crate::vagga::storage::Storage;
+use crate::vagga::storage::ProjectStorage;
 
-use super::environ::{self, Configured};
+use super::environ::{self, ConfiguredEnvironment};
 use super::spec::{check_external_volumes, ProcessSpec};
-use super::volumes::WORK;
-use crate::vagga::program::Program;
+use super::volumes::PROJECT_MOUNT_POINT;
+use crate::vagga::program::ProgramInvocation;
 
-/// The value of `PATH` in the build shell.
-const PATH: &str = "/vagga/bin:/bin";
+/// The value of `SHELL_PATH` in the build shell.
+const SHELL_PATH: &str = "/vagga/bin:/bin";
 /// Path of the busybox binary inside the build shell.
-const BUSYBOX: &str = "/bin/busybox";
+const BUSYBOX_PATH: &str = "/bin/busybox";
 /// Directories to create in the root file system. Parents are listed before their children.
-const DIRECTORIES: [&str; 14] = [
+const ROOT_DIRECTORIES: [&str; 14] = [
     "/bin",
     "/dev",
     "/etc",
@@ -51,116 +51,121 @@ const DIRECTORIES: [&str; 14] = [
 /// Runs the build shell and returns its exit code.
 ///
 /// Fails with exit code 121 if the host has no static busybox.
-pub fn run(project: &Project, globals: &Globals) -> Result<u8, Failure> {
-    let storage = Storage::open(project)?;
+pub fn run(project: &VaggaProject, globals: &VaggaGlobalOptions) -> Result<u8, VaggaError> {
+    let storage = ProjectStorage::open(project)?;
     check_external_volumes(project)?;
     for dir in [&storage.base, &storage.cache] {
         storage.create_dir(dir)?;
     }
-    let busybox = busybox()?;
+    let busybox = host_busybox()?;
     single::run(
-        process(project, globals, &storage, &busybox)?,
-        &Common::default(),
-        &Behind::default(),
+        shell_process_spec(project, globals, &storage, &busybox)?,
+        &CommonCommandOptions::default(),
+        &PrerequisiteServices::default(),
         || None,
     )
 }
 
-fn process(
-    project: &Project,
-    globals: &Globals,
-    storage: &Storage,
+fn shell_process_spec(
+    project: &VaggaProject,
+    globals: &VaggaGlobalOptions,
+    storage: &ProjectStorage,
     busybox: &Path,
-) -> Result<ProcessSpec, Failure> {
-    let caller: Vec<(OsString, OsString)> = std::env::vars_os().collect();
-    let none = Default::default();
-    let mut environ = environ::layers(
-        &caller,
+) -> Result<ProcessSpec, VaggaError> {
+    let caller_env: Vec<(OsString, OsString)> = std::env::vars_os().collect();
+    let empty = Default::default();
+    let mut environ = environ::combine_layers(
+        &caller_env,
         &project.settings,
         globals,
-        Configured {
-            image: &none,
+        ConfiguredEnvironment {
+            image: &empty,
             file: None,
-            container: &none,
-            command: &none,
+            container: &empty,
+            command: &empty,
             fixed: &[],
         },
     );
-    environ.below.insert("PATH".into(), PATH.into());
-    let guard = nix::unistd::geteuid().is_root();
-    let whole = project.settings.storage_dir.as_ref();
-    let whole = whole.map(|all| Op::writable(all, "/vagga/storage"));
-    let install = format!("{BUSYBOX} --install -s /bin; exec /bin/sh");
+    environ.defaults.insert("PATH".into(), SHELL_PATH.into());
+    let is_host_root = nix::unistd::geteuid().is_root();
+    let storage_mount = project.settings.storage_dir.as_ref();
+    let storage_mount = storage_mount.map(|all| MountOp::writable(all, "/vagga/storage"));
+    let install = format!("{BUSYBOX_PATH} --install -s /bin; exec /bin/sh");
     Ok(ProcessSpec {
-        program: Program {
-            script: None,
-            argv: [BUSYBOX, "sh", "-c", &install].map(OsString::from).to_vec(),
+        program: ProgramInvocation {
+            script_index: None,
+            argv: [BUSYBOX_PATH, "sh", "-c", &install].map(OsString::from).to_vec(),
             search: false,
         },
-        work_dir: Path::new(WORK).join(&project.work_dir),
+        work_dir: Path::new(PROJECT_MOUNT_POINT).join(&project.work_dir),
         environ,
-        plan: Plan {
-            base: Base::Tmpfs,
-            ops: operations(project, storage, busybox, guard)
+        plan: MountPlan {
+            base: RootfsBase::Tmpfs,
+            ops: root_operations(project, storage, busybox, is_host_root)
                 .into_iter()
-                .chain(whole)
+                .chain(storage_mount)
                 .collect(),
         },
         project: None,
-        chores: Vec::new(),
-        ids: Ids {
+        setup_tasks: Vec::new(),
+        ids: CommandCredentials {
             uid: 0,
             external: None,
             gid: 0,
             groups: Vec::new(),
         },
-        maps: ids::maximal()?,
+        maps: ids::maximal_maps()?,
         socket: None,
-        isolate: globals.isolate_network,
+        isolate_network: globals.isolate_network,
         probe: None,
         pid1: Pid1Mode::wait,
-        grace: GRACE,
-        fixed_mounts: guard,
-        enclosure: None,
-        mounted: Vec::new(),
+        grace: DEFAULT_GRACE_PERIOD,
+        forbid_mounts: is_host_root,
+        user_namespace: None,
+        mount_fds: Vec::new(),
         transient: None,
-        fillings: Vec::new(),
-        _held: None,
+        pending_volumes: Vec::new(),
+        _image_lock: None,
     })
 }
 
 /// Returns the operations that build the root file system of the build shell. Capsule commands use the same
 /// root.
-pub(super) fn operations(project: &Project, storage: &Storage, busybox: &Path, guard: bool) -> Vec<Op> {
-    let dir = |path: &Path| Op::Dir {
+pub(super) fn root_operations(
+    project: &VaggaProject,
+    storage: &ProjectStorage,
+    busybox: &Path,
+    is_host_root: bool,
+) -> Vec<MountOp> {
+    let dir = |path: &Path| MountOp::Dir {
         path: path.into(),
         mode: 0o755,
-        owner: Owner::default(),
+        owner: OwnerOverride::default(),
     };
-    let mut ops: Vec<Op> = DIRECTORIES.iter().map(|path| dir(Path::new(path))).collect();
+    let mut ops: Vec<MountOp> = ROOT_DIRECTORIES.iter().map(|path| dir(Path::new(path))).collect();
     ops.extend(dev::minimal());
     ops.extend([
-        Op::Tmpfs {
+        MountOp::Tmpfs {
             target: "/run".into(),
             size: None,
             mode: 0o755,
-            owner: Owner::default(),
+            owner: OwnerOverride::default(),
         },
-        Op::Proc {
+        MountOp::Proc {
             target: "/proc".into(),
-            guard,
+            guard: is_host_root,
         },
-        Op::read_only("/sys", "/sys"),
-        Op::writable(&project.root, WORK),
-        Op::writable(&storage.base, "/vagga/base"),
-        Op::writable(&storage.cache, "/vagga/cache"),
+        MountOp::read_only("/sys", "/sys"),
+        MountOp::writable(&project.root, PROJECT_MOUNT_POINT),
+        MountOp::writable(&storage.base, "/vagga/base"),
+        MountOp::writable(&storage.cache, "/vagga/cache"),
     ]);
-    let file = |from: &Path, to: &str| Op::Bind {
-        source: Source::Host(from.into()),
+    let file = |from: &Path, to: &str| MountOp::Bind {
+        source: MountOpSource::Host(from.into()),
         target: to.into(),
         write: false,
     };
-    ops.push(file(busybox, BUSYBOX));
+    ops.push(file(busybox, BUSYBOX_PATH));
     for path in ["/etc/hosts", "/etc/resolv.conf"] {
         if Path::new(path).exists() {
             ops.push(file(Path::new(path), path));
@@ -169,23 +174,23 @@ pub(super) fn operations(project: &Project, storage: &Storage, busybox: &Path, g
     session::add_certificates(&mut ops);
     let binary = std::env::current_exe().unwrap_or_default();
     if let Some(parent) = binary.parent() {
-        ops.push(Op::read_only(parent, "/vagga/bin"));
+        ops.push(MountOp::read_only(parent, "/vagga/bin"));
     }
     for (name, path) in &project.settings.external_volumes {
         let target = Path::new("/volumes").join(name);
-        let below = name.ancestors().filter(|a| !a.as_os_str().is_empty());
-        let mut parents: Vec<PathBuf> = below.map(|a| Path::new("/volumes").join(a)).collect();
+        let ancestors = name.ancestors().filter(|a| !a.as_os_str().is_empty());
+        let mut parents: Vec<PathBuf> = ancestors.map(|a| Path::new("/volumes").join(a)).collect();
         parents.reverse();
         ops.extend(parents.iter().map(|p| dir(p)));
-        ops.push(Op::writable(path, target));
+        ops.push(MountOp::writable(path, target));
     }
     ops
 }
 
 /// Returns the path of the host's static busybox. Fails with exit code 121 if there is none.
-pub(super) fn busybox() -> Result<PathBuf, Failure> {
+pub(super) fn host_busybox() -> Result<PathBuf, VaggaError> {
     find_busybox(&std::env::var_os("PATH").unwrap_or_default()).ok_or_else(|| {
-        Failure::new("cannot find a statically linked busybox on this host")
+        VaggaError::new("cannot find a statically linked busybox on this host")
             .with_hint("install the Debian package busybox-static, or put a static busybox in your PATH")
     })
 }
@@ -202,10 +207,10 @@ fn is_static(path: &Path) -> bool {
         .metadata()
         .is_ok_and(|m| m.is_file() && m.mode() & 0o111 != 0);
     let mut head = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(interpreter::HEAD).read_to_end(&mut head));
+    let read = File::open(path).and_then(|file| file.take(interpreter::HEAD_BYTES).read_to_end(&mut head));
     let order = if cfg!(target_endian = "little") { 1 } else { 2 };
     let is_native = head.get(4..6) == Some(&[2, order][..]);
-    executable && read.is_ok() && is_native && interpreter::loader(&head) == Some(None)
+    executable && read.is_ok() && is_native && interpreter::elf_loader(&head) == Some(None)
 }
 
 #[cfg(test)]
@@ -213,16 +218,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_static_programs_will_do() {
+    fn rejects_files_that_are_not_static_executables() {
         assert!(!is_static(Path::new("/nonexistent")));
         assert!(!is_static(Path::new("/etc/passwd")));
         assert!(!is_static(Path::new("/bin/sh")), "of a usual system");
     }
 
     #[test]
-    fn parents_come_before_their_children() {
+    fn root_directories_list_parents_first() {
         let mut seen: Vec<&Path> = vec![Path::new("/")];
-        for dir in DIRECTORIES {
+        for dir in ROOT_DIRECTORIES {
             assert!(seen.contains(&Path::new(dir).parent().unwrap()), "{dir}");
             seen.push(Path::new(dir));
         }

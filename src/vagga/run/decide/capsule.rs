@@ -9,68 +9,68 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::container::plan::Owner;
-use crate::container::{Base, Op, Plan, Source};
+use crate::container::plan::OwnerOverride;
+use crate::container::{MountOp, MountOpSource, MountPlan, RootfsBase};
 use crate::sys::interpreter;
 use crate::vagga::config::command::{CapsuleInfo, Pid1Mode};
-use crate::vagga::failure::Failure;
+use crate::vagga::failure::VaggaError;
 use crate::vagga::fetch;
-use crate::vagga::ids::{self, Ids};
-use crate::vagga::storage::Storage;
+use crate::vagga::ids::{self, CommandCredentials};
+use crate::vagga::storage::ProjectStorage;
 
 use super::build_shell;
-use super::environ::{self, Configured};
-use super::spec::{Context, ProcessSpec};
-use crate::vagga::program::Program;
-use crate::vagga::run::watch::group::GRACE;
+use super::environ::{self, ConfiguredEnvironment};
+use super::spec::{CommandRunContext, ProcessSpec};
+use crate::vagga::program::ProgramInvocation;
+use crate::vagga::run::watch::group::DEFAULT_GRACE_PERIOD;
 
-/// The value of `PATH` in the capsule.
-const PATH: &str = "/vagga/bin:/bin";
+/// The value of `CAPSULE_PATH` in the capsule.
+const CAPSULE_PATH: &str = "/vagga/bin:/bin";
 /// Path of the cache directory inside the capsule.
-pub const CACHE: &str = "/vagga/cache";
+pub const CAPSULE_CACHE_DIR: &str = "/vagga/cache";
 /// Path of the host's CA bundle inside the capsule.
-const CERTIFICATES: &str = "/etc/ssl/certs/ca-certificates.crt";
+const CA_BUNDLE_PATH: &str = "/etc/ssl/certs/ca-certificates.crt";
 
-impl Context<'_> {
+impl CommandRunContext<'_> {
     /// Builds the process spec of a capsule command. Fails with exit code 121 if the host has no static
     /// busybox.
-    pub fn capsule(
+    pub fn plan_capsule(
         &self,
         info: &CapsuleInfo,
         arguments: &[String],
         fixed: &[(String, String)],
-    ) -> Result<ProcessSpec, Failure> {
+    ) -> Result<ProcessSpec, VaggaError> {
         let mut fixed = fixed.to_vec();
         fixed.push(("VAGGA_SETTINGS".into(), self.nested_settings()));
-        let path = BTreeMap::from([("PATH".to_string(), PATH.to_string())]);
-        let none = BTreeMap::new();
+        let path = BTreeMap::from([("PATH".to_string(), CAPSULE_PATH.to_string())]);
+        let empty = BTreeMap::new();
         let listen = info
             .common
             .pass_tcp_socket
             .as_deref()
             .map(crate::vagga::run::make::socket::listen);
         Ok(ProcessSpec {
-            program: Program::new(&info.run, &[], arguments),
+            program: ProgramInvocation::new(&info.run, &[], arguments),
             work_dir: self.work_dir(info.work_dir.as_deref()),
-            environ: environ::layers(
-                self.caller,
+            environ: environ::combine_layers(
+                self.caller_env,
                 &self.project.settings,
                 self.globals,
-                Configured {
+                ConfiguredEnvironment {
                     image: &path,
                     file: None,
-                    container: &none,
+                    container: &empty,
                     command: &info.environ,
                     fixed: &fixed,
                 },
             ),
-            plan: Plan {
-                base: Base::Tmpfs,
+            plan: MountPlan {
+                base: RootfsBase::Tmpfs,
                 ops: self.capsule_root()?,
             },
             project: None,
-            chores: Vec::new(),
-            ids: Ids {
+            setup_tasks: Vec::new(),
+            ids: CommandCredentials {
                 uid: 0,
                 external: None,
                 gid: 0,
@@ -78,16 +78,16 @@ impl Context<'_> {
             },
             maps: ids::maps_for(&info.uids, &info.gids)?,
             socket: listen.transpose()?,
-            isolate: self.globals.isolate_network || info.common.isolate_network,
+            isolate_network: self.globals.isolate_network || info.common.isolate_network,
             probe: None,
             pid1: Pid1Mode::wait,
-            grace: GRACE,
-            fixed_mounts: true,
-            enclosure: None,
-            mounted: Vec::new(),
+            grace: DEFAULT_GRACE_PERIOD,
+            forbid_mounts: true,
+            user_namespace: None,
+            mount_fds: Vec::new(),
             transient: None,
-            fillings: Vec::new(),
-            _held: None,
+            pending_volumes: Vec::new(),
+            _image_lock: None,
         })
     }
 
@@ -101,7 +101,7 @@ impl Context<'_> {
             "environ": s.environ,
             "index_all_images": s.index_all_images,
             "run_symlinks_as_commands": s.run_symlinks_as_commands,
-            "cache_dir": CACHE,
+            "cache_dir": CAPSULE_CACHE_DIR,
         });
         let optional = [
             ("ubuntu_mirror", s.ubuntu_mirror.clone()),
@@ -122,93 +122,100 @@ impl Context<'_> {
 
     /// Returns the operations that build the capsule's root: the root of `_build_shell` plus the files that
     /// vagga needs to run.
-    fn capsule_root(&self) -> Result<Vec<Op>, Failure> {
-        let busybox = build_shell::busybox()?;
+    fn capsule_root(&self) -> Result<Vec<MountOp>, VaggaError> {
+        let busybox = build_shell::host_busybox()?;
         let settings = &self.project.settings;
         // Use a private cache, because other projects trust the contents of a shared cache.
-        let storage = Storage {
+        let storage = ProjectStorage {
             cache: self.storage.base.join(".cache"),
             ..self.storage.clone()
         };
         storage.create_dir(&storage.cache)?;
-        let guard = nix::unistd::geteuid().is_root();
-        let mut ops = build_shell::operations(self.project, &storage, &busybox, guard);
-        ops.push(dir("/tmp".as_ref(), 0o1777));
-        ops.extend(applets(&busybox)?);
+        let is_host_root = nix::unistd::geteuid().is_root();
+        let mut ops = build_shell::root_operations(self.project, &storage, &busybox, is_host_root);
+        ops.push(create_dir_op("/tmp".as_ref(), 0o1777));
+        ops.extend(applet_symlinks(&busybox)?);
         // The project's symlinks point to its storage directory by host path, so mount it at the same path.
         if settings.storage_dir.is_some() {
-            let own = &storage.base;
-            let parents: Vec<&Path> = own.ancestors().filter(|p| p.parent().is_some()).collect();
-            ops.extend(parents.into_iter().rev().map(|path| dir(path, 0o755)));
-            ops.push(Op::writable(own, own));
+            let project_storage = &storage.base;
+            let parents: Vec<&Path> = project_storage
+                .ancestors()
+                .filter(|p| p.parent().is_some())
+                .collect();
+            ops.extend(parents.into_iter().rev().map(|path| create_dir_op(path, 0o755)));
+            ops.push(MountOp::writable(project_storage, project_storage));
         }
-        ops.extend(fetch::ca_bundle().map(|bundle| file(bundle, CERTIFICATES.into())));
+        ops.extend(fetch::ca_bundle().map(|bundle| bind_file_op(bundle, CA_BUNDLE_PATH.into())));
         let vagga = std::env::current_exe().unwrap_or_default();
-        ops.extend(libraries(&vagga).into_iter().map(|path| file(path.clone(), path)));
+        ops.extend(
+            shared_libraries(&vagga)
+                .into_iter()
+                .map(|path| bind_file_op(path.clone(), path)),
+        );
         Ok(ops)
     }
 }
 
-fn dir(path: &Path, mode: u32) -> Op {
-    Op::Dir {
+fn create_dir_op(path: &Path, mode: u32) -> MountOp {
+    MountOp::Dir {
         path: path.into(),
         mode,
-        owner: Owner::default(),
+        owner: OwnerOverride::default(),
     }
 }
 
 /// Returns an operation that bind-mounts a host file read-only.
-fn file(from: PathBuf, target: PathBuf) -> Op {
-    Op::Bind {
-        source: Source::Host(from),
+fn bind_file_op(from: PathBuf, target: PathBuf) -> MountOp {
+    MountOp::Bind {
+        source: MountOpSource::Host(from),
         target,
         write: false,
     }
 }
 
 /// Returns operations that create a symlink in `/bin` for each busybox applet.
-fn applets(busybox: &Path) -> Result<Vec<Op>, Failure> {
+fn applet_symlinks(busybox: &Path) -> Result<Vec<MountOp>, VaggaError> {
     let list = Command::new(busybox).arg("--list").output().map_err(|e| {
-        Failure::new(format!(
+        VaggaError::new(format!(
             "cannot run {busybox:?} --list: {e}; reinstall the static busybox on the host"
         ))
     })?;
-    let plain = |name: &&str| !["busybox", "", ".", ".."].contains(name) && !name.contains('/');
+    let is_applet_name = |name: &&str| !["busybox", "", ".", ".."].contains(name) && !name.contains('/');
     let names = String::from_utf8_lossy(&list.stdout).into_owned();
-    let link = |name| Op::Symlink {
+    let link = |name| MountOp::Symlink {
         path: Path::new("/bin").join(name),
         to: "busybox".into(),
     };
-    Ok(names.lines().filter(plain).map(link).collect())
+    Ok(names.lines().filter(is_applet_name).map(link).collect())
 }
 
 /// Returns the loader and shared libraries of `program`, as listed by the loader. This matters for a
 /// dynamically linked vagga, such as one from `cargo build`.
-fn libraries(program: &Path) -> Vec<PathBuf> {
-    let Some(loader) = loader_of(program) else {
+fn shared_libraries(program: &Path) -> Vec<PathBuf> {
+    let Some(loader) = dynamic_loader(program) else {
         return Vec::new();
     };
     let listed = Command::new(&loader).arg("--list").arg(program).output();
     let text = listed
         .map(|o| String::from_utf8_lossy(&o.stdout).into_owned())
         .unwrap_or_default();
-    let mut found = vec![loader];
+    let mut paths = vec![loader];
     for path in text
         .split_whitespace()
         .filter(|word| word.starts_with('/'))
         .map(PathBuf::from)
     {
-        if !found.contains(&path) {
-            found.push(path);
+        if !paths.contains(&path) {
+            paths.push(path);
         }
     }
-    found
+    paths
 }
 
 /// Returns the dynamic loader of `program`, or `None` if it is not a dynamically linked executable.
-fn loader_of(program: &Path) -> Option<PathBuf> {
+fn dynamic_loader(program: &Path) -> Option<PathBuf> {
     let bytes = fs::read(program).ok()?;
-    let name = interpreter::loader(&bytes)??;
+    let name = interpreter::elf_loader(&bytes)??;
     Some(PathBuf::from(OsStr::from_bytes(name))).filter(|path| path.is_absolute())
 }
 
@@ -217,12 +224,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn loaders_are_read_from_programs_only() {
-        let own = Path::new("/proc/self/exe");
-        if let Some(loader) = loader_of(own) {
+    fn reads_loader_only_from_executables() {
+        let current_exe = Path::new("/proc/self/exe");
+        if let Some(loader) = dynamic_loader(current_exe) {
             assert!(loader.is_file(), "{loader:?}");
-            assert!(libraries(own).contains(&loader));
+            assert!(shared_libraries(current_exe).contains(&loader));
         }
-        assert_eq!(loader_of(Path::new("/etc/passwd")), None);
+        assert_eq!(dynamic_loader(Path::new("/etc/passwd")), None);
     }
 }

@@ -6,73 +6,73 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::PathBuf;
 
-use crate::vagga::config::Settings;
+use crate::vagga::config::VaggaSettings;
 use crate::vagga::fetch;
-use crate::vagga::options::Globals;
-use crate::vagga::program::Variables;
+use crate::vagga::options::VaggaGlobalOptions;
+use crate::vagga::program::OsEnvironment;
 use crate::vagga::proxies;
 use crate::vagga::session;
 
 /// The value of `PATH` if the container does not set one.
 pub const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// Loopback host names and addresses, which must bypass any proxy.
-pub const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+pub const LOOPBACK_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 /// Prefix that forwards an environment variable of the caller: `VAGGAENV_X` becomes `X`.
-const PREFIX: &[u8] = b"VAGGAENV_";
+const FORWARD_PREFIX: &[u8] = b"VAGGAENV_";
 
 /// The environment of a command, except for the contents of `environ-file`, which can only be read inside the
 /// container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Environ {
+pub struct LayeredEnvironment {
     /// Variables that `environ-file` can override.
-    pub below: Variables,
+    pub defaults: OsEnvironment,
     /// Path of `environ-file` inside the container.
     pub file: Option<PathBuf>,
     /// Variables that take precedence over `environ-file`.
-    pub above: Variables,
+    pub overrides: OsEnvironment,
 }
 
-impl Environ {
+impl LayeredEnvironment {
     /// Returns the final environment, given the variables from `environ-file`. Must be called after entering
     /// the container's root.
-    pub fn merge(&self, file: Variables) -> Variables {
-        let mut all = self.below.clone();
+    pub fn merge(&self, file: OsEnvironment) -> OsEnvironment {
+        let mut all = self.defaults.clone();
         all.extend(file);
-        all.extend(self.above.clone());
-        session::defer(&mut all);
+        all.extend(self.overrides.clone());
+        session::yield_to_custom_certificates(&mut all);
         all
     }
 
     /// Adds `hosts` to `no_proxy` if the caller's proxy variables are passed to the command.
-    pub fn reach_directly(&mut self, hosts: &[&str]) {
+    pub fn bypass_proxy_for(&mut self, hosts: &[&str]) {
         let no_proxy = OsStr::new("no_proxy");
-        let is_proxy = |name: &&str| no_proxy != *name && self.below.contains_key(OsStr::new(name));
-        if !proxies::NAMES.iter().any(is_proxy) {
+        let is_proxy = |name: &&str| no_proxy != *name && self.defaults.contains_key(OsStr::new(name));
+        if !proxies::PROXY_VARIABLES.iter().any(is_proxy) {
             return;
         }
         let old = self
-            .below
+            .defaults
             .get(no_proxy)
             .and_then(|list| list.to_str())
             .unwrap_or_default();
-        let known: Vec<&str> = old.split(',').map(str::trim).collect();
-        let new = hosts.iter().copied().filter(|host| !known.contains(host));
-        if !known.contains(&"*") {
-            let all: Vec<&str> = known
+        let existing: Vec<&str> = old.split(',').map(str::trim).collect();
+        let new = hosts.iter().copied().filter(|host| !existing.contains(host));
+        if !existing.contains(&"*") {
+            let all: Vec<&str> = existing
                 .iter()
                 .copied()
                 .filter(|host| !host.is_empty())
                 .chain(new)
                 .collect();
             let all = all.join(",");
-            self.below.insert(no_proxy.into(), all.into());
+            self.defaults.insert(no_proxy.into(), all.into());
         }
     }
 }
 
 /// The environment variables that the configuration defines for one process, by source.
 #[derive(Debug, Clone, Copy)]
-pub struct Configured<'a> {
+pub struct ConfiguredEnvironment<'a> {
     /// Variables from the container's base image.
     pub image: &'a BTreeMap<String, String>,
     /// The container's `environ-file`.
@@ -88,42 +88,46 @@ pub struct Configured<'a> {
 /// Combines the environment layers. From lowest to highest precedence, they are: automatic variables, the OCI
 /// image, `environ-file`, the container, the command, `propagate-environ`, settings, `VAGGAENV_*`, `-e`, `-E`
 /// and parsed options.
-pub fn layers(
-    caller: &[(OsString, OsString)],
-    settings: &Settings,
-    globals: &Globals,
-    c: Configured<'_>,
-) -> Environ {
-    let mut above = Variables::new();
-    above.extend(strings(c.container));
-    above.extend(strings(c.command));
-    above.extend(
-        caller
+pub fn combine_layers(
+    caller_env: &[(OsString, OsString)],
+    settings: &VaggaSettings,
+    globals: &VaggaGlobalOptions,
+    configured: ConfiguredEnvironment<'_>,
+) -> LayeredEnvironment {
+    let mut high_precedence = OsEnvironment::new();
+    high_precedence.extend(to_os_strings(configured.container));
+    high_precedence.extend(to_os_strings(configured.command));
+    high_precedence.extend(
+        caller_env
             .iter()
             .filter(|(name, _)| settings.propagates(name))
             .cloned(),
     );
-    above.extend(strings(&settings.environ));
-    above.extend(overrides(caller, globals));
-    above.extend(c.fixed.iter().map(|(n, v)| (n.into(), v.into())));
-    let mut below = automatic(caller, settings);
-    below.extend(strings(c.image));
-    Environ {
-        below,
-        file: c.file.cloned(),
-        above,
+    high_precedence.extend(to_os_strings(&settings.environ));
+    high_precedence.extend(command_line_overrides(caller_env, globals));
+    high_precedence.extend(configured.fixed.iter().map(|(n, v)| (n.into(), v.into())));
+    let mut low_precedence = automatic_variables(caller_env, settings);
+    low_precedence.extend(to_os_strings(configured.image));
+    LayeredEnvironment {
+        defaults: low_precedence,
+        file: configured.file.cloned(),
+        overrides: high_precedence,
     }
 }
 
-/// Returns the variables that every process gets: `TERM`, `PATH` and the host's session variables, such as
+/// Returns the variables that every process gets: `TERM_VARIABLE`, `PATH` and the host's session variables, such as
 /// proxies and certificates.
-fn automatic(caller: &[(OsString, OsString)], settings: &Settings) -> Variables {
-    let mut out = Variables::new();
-    let term = find(caller, "TERM".as_ref()).unwrap_or("dumb".as_ref());
+fn automatic_variables(caller_env: &[(OsString, OsString)], settings: &VaggaSettings) -> OsEnvironment {
+    let mut out = OsEnvironment::new();
+    let term = find_variable(caller_env, "TERM".as_ref()).unwrap_or("dumb".as_ref());
     out.insert("TERM".into(), term.into());
     out.insert("PATH".into(), DEFAULT_PATH.into());
-    let get = |name: &str| find(caller, name.as_ref())?.to_str().map(String::from);
-    let certificates = fetch::ca_bundle().map(|_| session::CERTIFICATES);
+    let get = |name: &str| {
+        find_variable(caller_env, name.as_ref())?
+            .to_str()
+            .map(String::from)
+    };
+    let certificates = fetch::ca_bundle().map(|_| session::CA_BUNDLE_PATH);
     let session = session::variables(settings.proxy_env_vars, certificates, &get).into_iter();
     out.extend(session.map(|(name, value)| (name.into(), value.into())));
     out
@@ -131,10 +135,13 @@ fn automatic(caller: &[(OsString, OsString)], settings: &Settings) -> Variables 
 
 /// Returns the variables set by `VAGGAENV_*`, `-e` and `-E`. `-E X` without a value removes `X` from the
 /// result.
-fn overrides(caller: &[(OsString, OsString)], globals: &Globals) -> Variables {
-    let mut out = Variables::new();
-    for (name, value) in caller {
-        match name.as_bytes().strip_prefix(PREFIX) {
+fn command_line_overrides(
+    caller_env: &[(OsString, OsString)],
+    globals: &VaggaGlobalOptions,
+) -> OsEnvironment {
+    let mut out = OsEnvironment::new();
+    for (name, value) in caller_env {
+        match name.as_bytes().strip_prefix(FORWARD_PREFIX) {
             Some(name) if !name.is_empty() => {
                 out.insert(OsString::from_vec(name.to_vec()), value.clone());
             }
@@ -142,7 +149,7 @@ fn overrides(caller: &[(OsString, OsString)], globals: &Globals) -> Variables {
         }
     }
     for name in &globals.use_env {
-        let value = find(caller, name.as_ref()).unwrap_or_default();
+        let value = find_variable(caller_env, name.as_ref()).unwrap_or_default();
         out.insert(name.into(), value.into());
     }
     for (name, value) in &globals.environ {
@@ -154,13 +161,13 @@ fn overrides(caller: &[(OsString, OsString)], globals: &Globals) -> Variables {
     out
 }
 
-fn find<'a>(variables: &'a [(OsString, OsString)], name: &OsStr) -> Option<&'a OsStr> {
+fn find_variable<'a>(variables: &'a [(OsString, OsString)], name: &OsStr) -> Option<&'a OsStr> {
     variables
         .iter()
         .find_map(|(n, value)| (n == name).then_some(value.as_os_str()))
 }
 
-fn strings(map: &BTreeMap<String, String>) -> impl Iterator<Item = (OsString, OsString)> + '_ {
+fn to_os_strings(map: &BTreeMap<String, String>) -> impl Iterator<Item = (OsString, OsString)> + '_ {
     map.iter().map(|(name, value)| (name.into(), value.into()))
 }
 
@@ -168,7 +175,7 @@ fn strings(map: &BTreeMap<String, String>) -> impl Iterator<Item = (OsString, Os
 mod tests {
     use super::*;
 
-    fn caller(vars: &[(&str, &str)]) -> Vec<(OsString, OsString)> {
+    fn caller_env(vars: &[(&str, &str)]) -> Vec<(OsString, OsString)> {
         vars.iter().map(|(n, v)| (n.into(), v.into())).collect()
     }
 
@@ -178,36 +185,36 @@ mod tests {
 
     /// Returns the variables of the layer with the given precedence. Each layer also sets the variables of
     /// all lower layers, so `L3` is set by layers 3 and above.
-    fn layered(strongest: usize) -> BTreeMap<String, String> {
-        (1..=strongest)
-            .map(|n| (format!("L{n}"), strongest.to_string()))
+    fn layer_variables(precedence: usize) -> BTreeMap<String, String> {
+        (1..=precedence)
+            .map(|n| (format!("L{n}"), precedence.to_string()))
             .collect()
     }
 
     #[test]
-    fn layers_rank_as_documented() {
+    fn layers_have_documented_precedence() {
         let mut from_caller: Vec<_> = (1..=4)
             .map(|n| (OsString::from(format!("L{n}")), "4".into()))
             .collect();
         from_caller.extend((1..=6).map(|n| (format!("VAGGAENV_L{n}").into(), "6".into())));
         from_caller.push(("E7".into(), "7".into()));
-        let settings = Settings {
+        let settings = VaggaSettings {
             propagate_environ: vec!["L*".into()],
-            environ: layered(5),
-            ..Settings::default()
+            environ: layer_variables(5),
+            ..VaggaSettings::default()
         };
-        let globals = Globals {
+        let globals = VaggaGlobalOptions {
             use_env: vec!["E7".into()],
             environ: vec![("E7".into(), Some("8".into())), ("L6".into(), None)],
-            ..Globals::default()
+            ..VaggaGlobalOptions::default()
         };
-        let (container, command) = (layered(2), layered(3));
+        let (container, command) = (layer_variables(2), layer_variables(3));
         let fixed = [("VAGGAOPT_X".to_string(), "9".to_string())];
-        let environ = layers(
+        let environ = combine_layers(
             &from_caller,
             &settings,
             &globals,
-            Configured {
+            ConfiguredEnvironment {
                 image: &map(&[("L1", "image"), ("I", "image")]),
                 file: None,
                 container: &container,
@@ -215,7 +222,7 @@ mod tests {
                 fixed: &fixed,
             },
         );
-        let all = environ.merge(Variables::from([
+        let all = environ.merge(OsEnvironment::from([
             ("L1".into(), "1".into()),
             ("F".into(), "1".into()),
         ]));
@@ -232,38 +239,43 @@ mod tests {
     }
 
     #[test]
-    fn settings_outrank_propagated_variables() {
-        let settings = Settings {
+    fn settings_override_propagated_variables() {
+        let settings = VaggaSettings {
             propagate_environ: vec!["A".into()],
             environ: map(&[("A", "settings")]),
-            ..Settings::default()
+            ..VaggaSettings::default()
         };
         let none = BTreeMap::new();
-        let c = Configured {
+        let c = ConfiguredEnvironment {
             image: &none,
             file: None,
             container: &none,
             command: &none,
             fixed: &[],
         };
-        let environ = layers(&caller(&[("A", "caller")]), &settings, &Globals::default(), c);
-        assert_eq!(environ.above[OsStr::new("A")], "settings");
+        let environ = combine_layers(
+            &caller_env(&[("A", "caller")]),
+            &settings,
+            &VaggaGlobalOptions::default(),
+            c,
+        );
+        assert_eq!(environ.overrides[OsStr::new("A")], "settings");
     }
 
     #[test]
-    fn proxies_get_small_letters_and_can_be_switched_off() {
-        let vars = caller(&[
+    fn proxy_variables_are_lowercased_and_can_be_disabled() {
+        let vars = caller_env(&[
             ("http_proxy", "p"),
             ("HTTP_PROXY", "P"),
             ("HTTPS_PROXY", "S"),
             ("HOME", "/h"),
             ("TERM", "x"),
         ]);
-        let mut settings = Settings::default();
+        let mut settings = VaggaSettings::default();
         // The certificate variables depend on the host, so ignore them.
-        let automatic = |settings: &Settings| {
-            let mut all = automatic(&vars, settings);
-            all.retain(|_, value| value != session::CERTIFICATES);
+        let automatic = |settings: &VaggaSettings| {
+            let mut all = automatic_variables(&vars, settings);
+            all.retain(|_, value| value != session::CA_BUNDLE_PATH);
             all
         };
         let with = automatic(&settings);
@@ -276,15 +288,15 @@ mod tests {
     }
 
     #[test]
-    fn neighbours_are_reached_without_the_proxy() {
+    fn other_services_bypass_the_proxy() {
         let list = |variables: &[(&str, &str)]| {
             let below = variables.iter().map(|(n, v)| (n.into(), v.into())).collect();
-            let mut environ = Environ {
-                below,
-                ..Environ::default()
+            let mut environ = LayeredEnvironment {
+                defaults: below,
+                ..LayeredEnvironment::default()
             };
-            environ.reach_directly(&["localhost", "db"]);
-            let found = environ.below.get(OsStr::new("no_proxy"));
+            environ.bypass_proxy_for(&["localhost", "db"]);
+            let found = environ.defaults.get(OsStr::new("no_proxy"));
             found.map(|list| list.to_str().unwrap().to_string())
         };
         let proxy = ("http_proxy", "http://proxy");
@@ -296,11 +308,11 @@ mod tests {
     }
 
     #[test]
-    fn unset_variable_given_by_e_is_empty() {
-        let globals = Globals {
+    fn unset_variable_passed_with_e_flag_is_empty() {
+        let globals = VaggaGlobalOptions {
             use_env: vec!["UNSET".into()],
-            ..Globals::default()
+            ..VaggaGlobalOptions::default()
         };
-        assert_eq!(overrides(&[], &globals)[OsStr::new("UNSET")], "");
+        assert_eq!(command_line_overrides(&[], &globals)[OsStr::new("UNSET")], "");
     }
 }

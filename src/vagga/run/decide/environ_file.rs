@@ -4,7 +4,7 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 
-use crate::vagga::program::Variables;
+use crate::vagga::program::OsEnvironment;
 
 /// Parses an environment file. Blank lines and comments are skipped. An `export ` prefix and whitespace
 /// around `=` are allowed.
@@ -15,13 +15,13 @@ use crate::vagga::program::Variables;
 /// stripped.
 ///
 /// On failure, returns the 1-based line number and an error message.
-pub fn parse(text: &[u8]) -> Result<Variables, (usize, &'static str)> {
-    let text = decoded(text);
-    let mut out = Variables::new();
+pub fn parse(text: &[u8]) -> Result<OsEnvironment, (usize, &'static str)> {
+    let text = normalize_encoding(text);
+    let mut out = OsEnvironment::new();
     let mut rest = text.as_slice();
     let mut line = 1;
     while !rest.is_empty() {
-        let (entry, next) = entry(rest).map_err(|why| (line, why))?;
+        let (entry, next) = parse_entry(rest).map_err(|reason| (line, reason))?;
         out.extend(entry.map(|(name, value)| (OsString::from_vec(name), OsString::from_vec(value))));
         let used = rest.get(..rest.len() - next.len()).unwrap_or_default();
         line += used.iter().filter(|&&c| c == b'\n').count();
@@ -32,7 +32,7 @@ pub fn parse(text: &[u8]) -> Result<Variables, (usize, &'static str)> {
 
 /// Normalizes the encoding of the file. Strips a byte order mark, converts UTF-16LE (which Windows editors
 /// call "Unicode") to UTF-8, and converts CR line endings to LF if the file contains no LF.
-fn decoded(text: &[u8]) -> Vec<u8> {
+fn normalize_encoding(text: &[u8]) -> Vec<u8> {
     let mut text = match text.strip_prefix(b"\xff\xfe") {
         Some(wide) => {
             let units = wide
@@ -52,8 +52,8 @@ fn decoded(text: &[u8]) -> Vec<u8> {
 /// Parses the entry at the start of `text`. Returns the variable (`None` for a blank line or comment) and the
 /// remaining input.
 #[allow(clippy::type_complexity)]
-fn entry(text: &[u8]) -> Result<(Option<(Vec<u8>, Vec<u8>)>, &[u8]), &'static str> {
-    let (line, next) = cut_line(text);
+fn parse_entry(text: &[u8]) -> Result<(Option<(Vec<u8>, Vec<u8>)>, &[u8]), &'static str> {
+    let (line, next) = split_first_line(text);
     let mut start = line.trim_ascii_start();
     if start.is_empty() || start.starts_with(b"#") {
         return Ok((None, next));
@@ -77,12 +77,12 @@ fn entry(text: &[u8]) -> Result<(Option<(Vec<u8>, Vec<u8>)>, &[u8]), &'static st
         return Err("the variable name before `=` is missing");
     }
     let from_value = text.get(line.len() - value.len()..).unwrap_or_default();
-    let (value, next) = quoted(from_value).unwrap_or_else(|| (unquoted(value), next));
+    let (value, next) = parse_quoted(from_value).unwrap_or_else(|| (parse_unquoted(value), next));
     Ok((Some((name.to_vec(), value)), next))
 }
 
 /// Returns the first line without its line ending, and the remaining input.
-fn cut_line(text: &[u8]) -> (&[u8], &[u8]) {
+fn split_first_line(text: &[u8]) -> (&[u8], &[u8]) {
     let end = text.iter().position(|&c| c == b'\n');
     let (line, next) = text.split_at(end.unwrap_or(text.len()));
     (
@@ -92,7 +92,7 @@ fn cut_line(text: &[u8]) -> (&[u8], &[u8]) {
 }
 
 /// Parses a quoted value that is followed by at most a comment. Returns the value and the remaining lines.
-fn quoted(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
+fn parse_quoted(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     let blanks = text.iter().take_while(|c| b" \t".contains(c)).count();
     let (&quote, inner) = text.get(blanks..)?.split_first()?;
     let mut escaped = false;
@@ -104,37 +104,37 @@ fn quoted(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     if !b"\"'".contains(&quote) {
         return None;
     }
-    let (value, behind) = inner.split_at(end?);
-    let (tail, next) = cut_line(behind.get(1..)?);
-    let comment = without_comment(tail).trim_ascii().is_empty();
+    let (value, after_value) = inner.split_at(end?);
+    let (tail, next) = split_first_line(after_value.get(1..)?);
+    let only_comment_follows = strip_comment(tail).trim_ascii().is_empty();
     let value = match quote {
         b'"' => unescape(value),
         _ => value.to_vec(),
     };
-    (comment && !value.contains(&0)).then_some((value, next))
+    (only_comment_follows && !value.contains(&0)).then_some((value, next))
 }
 
 /// Strips a trailing comment, which starts at a `#` that follows whitespace.
-fn without_comment(value: &[u8]) -> &[u8] {
+fn strip_comment(value: &[u8]) -> &[u8] {
     let starts = |two: &[u8]| matches!(two, [b' ' | b'\t', b'#']);
     let end = value.windows(2).position(starts);
     value.get(..end.unwrap_or(value.len())).unwrap_or_default()
 }
 
-fn unquoted(value: &[u8]) -> Vec<u8> {
+fn parse_unquoted(value: &[u8]) -> Vec<u8> {
     let whole = value.trim_ascii();
     match whole.first() {
-        Some(b'"') => unescape(trim(whole, b'"')),
+        Some(b'"') => unescape(trim_quotes(whole, b'"')),
         Some(b'\'') => {
             let inner = whole.strip_prefix(b"'").unwrap_or(whole);
             inner.strip_suffix(b"'").unwrap_or(inner).to_vec()
         }
-        _ => without_comment(value).trim_ascii().to_vec(),
+        _ => strip_comment(value).trim_ascii().to_vec(),
     }
 }
 
 /// Strips all leading and trailing `quote` characters. An escaped quote at the end is kept.
-fn trim(mut value: &[u8], quote: u8) -> &[u8] {
+fn trim_quotes(mut value: &[u8], quote: u8) -> &[u8] {
     while let Some((&first, rest)) = value.split_first() {
         if first != quote {
             break;
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn values_lose_their_quotes() {
+    fn strips_quotes_from_values() {
         assert_eq!(value("A=b"), "b");
         assert_eq!(value("A=x=y"), "x=y");
         assert_eq!(value("A="), "");
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn quotes_end_values_and_comments_follow_them() {
+    fn strips_comments_after_values() {
         assert_eq!(value("A=\"Our shop\" # on top"), "Our shop");
         assert_eq!(value("A='it # is'\t#x"), "it # is");
         assert_eq!(value("A=debug # or info"), "debug");
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quote_left_open_takes_no_further_lines() {
+    fn unclosed_quote_does_not_consume_following_lines() {
         let all = parse(b"A=\"x\nB=\"y\"\nC='z\nD=1\n").unwrap();
         let values: Vec<_> = all.values().map(|v| v.to_str().unwrap()).collect();
         assert_eq!(values, ["x", "y", "z", "1"]);
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn files_of_windows_are_read() {
+    fn parses_windows_encodings_and_line_endings() {
         assert_eq!(value("\u{feff}A=1\r\n"), "1");
         assert_eq!(parse(b"# x\rA=1\rB=2\r").unwrap().len(), 2);
         let wide = "\u{feff}A=\"ä\"\r\n".encode_utf16().flat_map(u16::to_le_bytes);
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_lines_are_named() {
+    fn reports_line_number_of_invalid_line() {
         assert_eq!(parse(b"A=1\ntext\n").unwrap_err().0, 2);
         assert_eq!(parse(b"=1").unwrap_err().0, 1);
         assert_eq!(parse(b"A=\0").unwrap_err().0, 1);
@@ -234,7 +234,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_parsed_or_refused(text in proptest::collection::vec(any::<u8>(), 0..200)) {
+        fn never_panics_on_arbitrary_bytes(text in proptest::collection::vec(any::<u8>(), 0..200)) {
             let _ = parse(&text);
         }
     }

@@ -9,61 +9,61 @@ use std::path::{Path, PathBuf};
 
 use nix::unistd::{access, AccessFlags};
 
-use crate::sys::path::Root;
+use crate::sys::path::ConfinedRoot;
 use crate::sys::user::parse_passwd;
 
 /// The fallback home directory, which is writable for all users.
-pub const OTHERWISE: &str = "/tmp";
+pub const FALLBACK_HOME: &str = "/tmp";
 /// The cache directory in the fallback home. The `home_cache` module preserves its contents between runs.
-pub const CACHE: &str = "/tmp/.cache";
+pub const HOME_CACHE_DIR: &str = "/tmp/.cache";
 /// Environment variables and their values that redirect downloads to [`HOME_CACHE_DIR`], for tools that would
 /// otherwise store them elsewhere in the home directory.
-pub const CACHES_OF_PROGRAMS: [(&str, &str); 3] = [
+pub const TOOL_CACHE_VARIABLES: [(&str, &str); 3] = [
     ("CARGO_HOME", "/tmp/.cache/cargo"),
     ("GOMODCACHE", "/tmp/.cache/go-mod"),
     ("npm_config_cache", "/tmp/.cache/npm"),
 ];
 /// Default files that every new user gets. They do not indicate that a home directory is in use.
-const SKELETON: [&str; 3] = [".bashrc", ".profile", ".bash_logout"];
+const SKELETON_FILES: [&str; 3] = [".bashrc", ".profile", ".bash_logout"];
 /// Maximum number of bytes read from `/etc/passwd`.
-const MAX_USERS: u64 = 1 << 20;
+const MAX_PASSWD_BYTES: u64 = 1 << 20;
 
 /// The home directory chosen for a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Home {
+pub struct HomeDirectory {
     /// Path inside the container.
     pub path: PathBuf,
-    pub is_fixed: bool,
+    pub is_read_only: bool,
 }
 
 /// Returns the home directory for `uid`. Must be called after entering the container's root.
-pub fn of(uid: u32) -> Home {
-    let otherwise = || Home {
-        path: OTHERWISE.into(),
-        is_fixed: false,
+pub fn for_user(uid: u32) -> HomeDirectory {
+    let fallback = || HomeDirectory {
+        path: FALLBACK_HOME.into(),
+        is_read_only: false,
     };
-    let Ok(root) = Root::open("/") else {
-        return otherwise();
+    let Ok(root) = ConfinedRoot::open("/") else {
+        return fallback();
     };
-    let listed = match uid {
+    let configured = match uid {
         0 => Some("/root".into()),
-        _ => listed(&root, uid),
+        _ => home_from_passwd(&root, uid),
     };
-    let Some(path) = listed.filter(|home: &PathBuf| home.parent().is_some()) else {
-        return otherwise();
+    let Some(path) = configured.filter(|home: &PathBuf| home.parent().is_some()) else {
+        return fallback();
     };
-    let is_fixed = !is_writable(&path);
-    match is_fixed && !is_furnished(&root, &path) {
-        true => otherwise(),
-        false => Home { path, is_fixed },
+    let is_read_only = !is_writable(&path);
+    match is_read_only && !has_custom_files(&root, &path) {
+        true => fallback(),
+        false => HomeDirectory { path, is_read_only },
     }
 }
 
 /// Looks up the home directory of `uid` in `/etc/passwd`.
-fn listed(root: &Root, uid: u32) -> Option<PathBuf> {
+fn home_from_passwd(root: &ConfinedRoot, uid: u32) -> Option<PathBuf> {
     let mut text = Vec::new();
     let file = root.open_read("/etc/passwd").ok()?;
-    file.take(MAX_USERS).read_to_end(&mut text).ok()?;
+    file.take(MAX_PASSWD_BYTES).read_to_end(&mut text).ok()?;
     let user = parse_passwd(&text).into_iter().find(|user| user.uid == uid)?;
     Some(user.home.into())
 }
@@ -72,8 +72,8 @@ fn is_writable(home: &Path) -> bool {
     access(home, AccessFlags::W_OK).is_ok()
 }
 
-fn is_furnished(root: &Root, home: &Path) -> bool {
+fn has_custom_files(root: &ConfinedRoot, home: &Path) -> bool {
     let entries = root.read_dir(home).unwrap_or_default();
     let mut names = entries.iter().map(|e| e.name.to_string_lossy());
-    names.any(|name| !SKELETON.contains(&&*name))
+    names.any(|name| !SKELETON_FILES.contains(&&*name))
 }

@@ -3,41 +3,42 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::volumes::WORK;
-use crate::sys::fs::Kind;
-use crate::sys::path::Root;
-use crate::vagga::config::volume::Persistent;
-use crate::vagga::config::{CommandInfo, Container, Run};
-use crate::vagga::failure::{Failure, IoContext};
-use crate::vagga::storage::{Image, Startup, VolumeOwner};
+use super::volumes::PROJECT_MOUNT_POINT;
+use crate::sys::fs::FileKind;
+use crate::sys::path::ConfinedRoot;
+use crate::vagga::config::volume::PersistentVolume;
+use crate::vagga::config::{CommandInfo, ContainerConfig, RunSpec};
+use crate::vagga::failure::{IoContext, VaggaError};
+use crate::vagga::storage::{AnonymousVolumeOwner, ContainerImage, ImageStartupConfig};
 
 /// Standard mounts, which a `VOLUME` must not hide (images with systemd declare `/sys/fs/cgroup`).
-const RESERVED: [&str; 4] = ["/dev", "/proc", "/sys", WORK];
+const RESERVED: [&str; 4] = ["/dev", "/proc", "/sys", PROJECT_MOUNT_POINT];
 
 /// Returns the volumes that the image adds to a command, by mount point.
 ///
 /// A configured volume at the same path takes precedence. Unlike in Docker, so does a configured volume at a
 /// parent path: it may already contain data there, which a new volume would hide.
 pub fn find(
-    owner: VolumeOwner<'_>,
-    container: &Container,
+    owner: AnonymousVolumeOwner<'_>,
+    container: &ContainerConfig,
     info: &CommandInfo,
-    image: &Image,
-) -> Result<BTreeMap<PathBuf, Persistent>, Failure> {
-    if !matches!(info.run, Run::Image(_)) {
+    image: &ContainerImage,
+) -> Result<BTreeMap<PathBuf, PersistentVolume>, VaggaError> {
+    if !matches!(info.run, RunSpec::Image(_)) {
         return Ok(BTreeMap::new());
     }
-    let startup = Startup::read(&image.dir).at("read the entrypoint metadata of", &image.dir)?;
-    let root = Root::open(image.root()).at("open", image.root())?;
+    let startup =
+        ImageStartupConfig::read(&image.dir).with_path("read the entrypoint metadata of", &image.dir)?;
+    let root = ConfinedRoot::open(image.root()).with_path("open", image.root())?;
     let is_free = |path: &PathBuf| {
         let configured = container.volumes.keys().chain(info.volumes.keys());
         let mut taken = configured.map(PathBuf::as_path).chain(RESERVED.map(Path::new));
         !taken.any(|above| path.starts_with(above))
     };
     // Some images declare a file, such as a socket, that the user is expected to mount.
-    let is_file = |path: &PathBuf| root.stat(path).is_ok_and(|stat| stat.kind() != Kind::Dir);
+    let is_file = |path: &PathBuf| root.stat(path).is_ok_and(|stat| stat.kind() != FileKind::Dir);
     let volume = |path: PathBuf| {
-        let volume = Persistent {
+        let volume = PersistentVolume {
             name: owner.volume_name(&path),
             init_command: None,
             owner_uid: 0,
@@ -56,8 +57,9 @@ pub fn find(
 ///
 /// The image is not rebuilt automatically, because its tag may now refer to a newer database version that
 /// cannot open the existing named volumes.
-pub fn unrecorded_warning(info: &CommandInfo, image: &Image) -> Option<String> {
-    let is_affected = matches!(info.run, Run::Image(_)) && Startup::read(&image.dir).ok()?.may_lack_volumes();
+pub fn unrecorded_warning(info: &CommandInfo, image: &ContainerImage) -> Option<String> {
+    let is_affected = matches!(info.run, RunSpec::Image(_))
+        && ImageStartupConfig::read(&image.dir).ok()?.may_lack_volumes();
     let name = &image.name;
     if !is_affected {
         return None;

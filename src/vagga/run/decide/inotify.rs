@@ -4,15 +4,15 @@
 use std::fs;
 use std::process::Command;
 
-const PATH: &str = "/proc/sys/fs/inotify/max_user_watches";
+const MAX_USER_WATCHES_PATH: &str = "/proc/sys/fs/inotify/max_user_watches";
 /// Name of the inotify watch limit in sysctl(8).
-const NAME: &str = "fs.inotify.max_user_watches";
+const SYSCTL_NAME: &str = "fs.inotify.max_user_watches";
 /// The highest limit that is set automatically. Each watch uses about a kilobyte of kernel memory.
-const MAX_AUTO: u64 = 524_288;
+const MAX_AUTOMATIC_WATCHES: u64 = 524_288;
 
 /// The action to take after comparing the current inotify limit with the expected limit.
 #[derive(Debug, PartialEq, Eq)]
-enum Advice {
+enum InotifyLimitAction {
     Nothing,
     /// Raise the limit automatically.
     Raise,
@@ -22,40 +22,43 @@ enum Advice {
 
 /// Checks the inotify limit against `expected`. `auto_apply` is the `auto-apply-sysctl` setting. Never fails,
 /// because the command runs regardless.
-pub fn check(expected: u64, auto: bool) {
-    let Some(now) = fs::read_to_string(PATH).ok().and_then(|s| s.trim().parse().ok()) else {
-        log::warn!("cannot read {PATH}, so `expect-inotify-limit` is not checked; the command runs anyway");
+pub fn check(expected: u64, auto_apply: bool) {
+    let Some(current) = fs::read_to_string(MAX_USER_WATCHES_PATH)
+        .ok()
+        .and_then(|s| s.trim().parse().ok())
+    else {
+        log::warn!("cannot read {MAX_USER_WATCHES_PATH}, so `expect-inotify-limit` is not checked; the command runs anyway");
         return;
     };
-    match advise(now, expected, auto) {
-        Advice::Nothing => {}
-        Advice::Warn(text) => log::warn!("{text}"),
-        Advice::Raise => raise(expected),
+    match choose_action(current, expected, auto_apply) {
+        InotifyLimitAction::Nothing => {}
+        InotifyLimitAction::Warn(text) => log::warn!("{text}"),
+        InotifyLimitAction::Raise => raise(expected),
     }
 }
 
-fn advise(now: u64, expected: u64, auto: bool) -> Advice {
-    if now >= expected {
-        return Advice::Nothing;
+fn choose_action(current: u64, expected: u64, auto_apply: bool) -> InotifyLimitAction {
+    if current >= expected {
+        return InotifyLimitAction::Nothing;
     }
-    if auto && expected <= MAX_AUTO {
-        return Advice::Raise;
+    if auto_apply && expected <= MAX_AUTOMATIC_WATCHES {
+        return InotifyLimitAction::Raise;
     }
     let mut text = format!(
-        "{NAME} is {now}, but the command expects {expected}; run: sysctl {NAME}={expected} (as root, or with sudo)"
+        "{SYSCTL_NAME} is {current}, but the command expects {expected}; run: sysctl {SYSCTL_NAME}={expected} (as root, or with sudo)"
     );
-    if expected > MAX_AUTO {
+    if expected > MAX_AUTOMATIC_WATCHES {
         text.push_str("; the value is too large to be set automatically");
     }
-    Advice::Warn(text)
+    InotifyLimitAction::Warn(text)
 }
 
 /// Raises the limit by writing to procfs, which requires root, or else by running `sudo sysctl`.
 fn raise(expected: u64) {
-    if fs::write(PATH, expected.to_string()).is_ok() {
+    if fs::write(MAX_USER_WATCHES_PATH, expected.to_string()).is_ok() {
         return;
     }
-    let setting = format!("{NAME}={expected}");
+    let setting = format!("{SYSCTL_NAME}={expected}");
     log::warn!("running: sudo -k sysctl {setting}");
     match Command::new("sudo").args(["-k", "sysctl", &setting]).status() {
         Ok(status) if status.success() => {}
@@ -73,16 +76,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn enough_is_enough() {
-        assert_eq!(advise(10, 10, true), Advice::Nothing);
+    fn does_nothing_when_limit_is_sufficient() {
+        assert_eq!(choose_action(10, 10, true), InotifyLimitAction::Nothing);
     }
 
     #[test]
     fn large_values_are_never_set_automatically() {
-        assert_eq!(advise(1, MAX_AUTO, true), Advice::Raise);
-        assert!(matches!(advise(1, MAX_AUTO + 1, true), Advice::Warn(t) if t.contains("too large")));
+        assert_eq!(
+            choose_action(1, MAX_AUTOMATIC_WATCHES, true),
+            InotifyLimitAction::Raise
+        );
         assert!(
-            matches!(advise(1, 2, false), Advice::Warn(t) if t.contains("sysctl fs.inotify.max_user_watches=2"))
+            matches!(choose_action(1, MAX_AUTOMATIC_WATCHES + 1, true), InotifyLimitAction::Warn(t) if t.contains("too large"))
+        );
+        assert!(
+            matches!(choose_action(1, 2, false), InotifyLimitAction::Warn(t) if t.contains("sysctl fs.inotify.max_user_watches=2"))
         );
     }
 }

@@ -3,30 +3,31 @@
 
 use std::path::Path;
 
-use crate::sys::path::Root;
-use crate::vagga::account::Account;
-use crate::vagga::config::command::OfImage;
-use crate::vagga::config::{CommandInfo, Run};
-use crate::vagga::failure::{exit, Failure, IoContext};
-use crate::vagga::ids::IdMaps;
-use crate::vagga::storage::{Image, Startup};
+use crate::sys::path::ConfinedRoot;
+use crate::vagga::account::ImageUserAccount;
+use crate::vagga::config::command::ImageRunOptions;
+use crate::vagga::config::{CommandInfo, RunSpec};
+use crate::vagga::failure::{exit, IoContext, VaggaError};
+use crate::vagga::ids::ContainerIdMaps;
+use crate::vagga::storage::{ContainerImage, ImageStartupConfig};
 
 /// Fills in the program, working directory and user of a command from its image. Settings of the command take
 /// precedence. Returns the resolved command and the remaining arguments.
 ///
 /// Fails with exit code 124 if the image defines no program or refers to a user that does not exist in it.
-pub fn said(
+pub fn resolve(
     info: &CommandInfo,
-    image: &Image,
-    maps: &IdMaps,
+    image: &ContainerImage,
+    maps: &ContainerIdMaps,
     arguments: &[String],
-) -> Result<(CommandInfo, Vec<String>), Failure> {
-    let Run::Image(wanted) = &info.run else {
+) -> Result<(CommandInfo, Vec<String>), VaggaError> {
+    let RunSpec::Image(overrides) = &info.run else {
         return Ok((info.clone(), arguments.to_vec()));
     };
-    let startup = Startup::read(&image.dir).at("read the entrypoint metadata of", &image.dir)?;
-    let words = words(wanted, &startup, arguments);
-    if words.is_empty() {
+    let startup =
+        ImageStartupConfig::read(&image.dir).with_path("read the entrypoint metadata of", &image.dir)?;
+    let argv = build_argv(overrides, &startup, arguments);
+    if argv.is_empty() {
         let text = format!(
             "the image of container {:?} has no entrypoint or command",
             info.container
@@ -36,50 +37,55 @@ pub fn said(
              _build --force {}`",
             info.container
         );
-        return Err(Failure::new(text).with_exit(exit::SETUP).with_hint(hint));
+        return Err(VaggaError::new(text).with_exit(exit::SETUP).with_hint(hint));
     }
-    let mut said = CommandInfo {
-        run: Run::Command(words),
+    let mut resolved = CommandInfo {
+        run: RunSpec::Command(argv),
         ..info.clone()
     };
-    said.work_dir
+    resolved
+        .work_dir
         .get_or_insert_with(|| match startup.work_dir.as_str() {
             "" => "/".into(),
             dir => Path::new("/").join(dir),
         });
-    let is_given = (info.user_id, info.group_id, info.external_user_id) != (0, 0, None);
-    let user = wanted.user.as_ref().unwrap_or(&startup.user);
-    if !is_given && !user.is_empty() {
-        let root = Root::open(image.root()).at("open", image.root())?;
-        let person = Account::find(&root, user).map_err(|why| {
-            Failure::new(format!("container {:?}: {why}", info.container)).with_exit(exit::SETUP)
+    let has_explicit_ids = (info.user_id, info.group_id, info.external_user_id) != (0, 0, None);
+    let user = overrides.user.as_ref().unwrap_or(&startup.user);
+    if !has_explicit_ids && !user.is_empty() {
+        let root = ConfinedRoot::open(image.root()).with_path("open", image.root())?;
+        let account = ImageUserAccount::find(&root, user).map_err(|reason| {
+            VaggaError::new(format!("container {:?}: {reason}", info.container)).with_exit(exit::SETUP)
         })?;
-        become_user(&mut said, person, maps);
+        set_user(&mut resolved, account, maps);
     }
-    Ok((said, Vec::new()))
+    Ok((resolved, Vec::new()))
 }
 
 /// Combines the entrypoint and the command in the same way as Docker.
-fn words(wanted: &OfImage, startup: &Startup, arguments: &[String]) -> Vec<String> {
-    let command = match (arguments, &wanted.command, &wanted.entrypoint) {
+fn build_argv(
+    overrides: &ImageRunOptions,
+    startup: &ImageStartupConfig,
+    arguments: &[String],
+) -> Vec<String> {
+    let command = match (arguments, &overrides.command, &overrides.entrypoint) {
         ([_, ..], _, _) => arguments,
         ([], Some(command), _) => command,
         ([], None, Some(_)) => &[],
         ([], None, None) => &startup.command,
     };
-    let entrypoint = wanted.entrypoint.as_ref().unwrap_or(&startup.entrypoint);
+    let entrypoint = overrides.entrypoint.as_ref().unwrap_or(&startup.entrypoint);
     entrypoint.iter().chain(command).cloned().collect()
 }
 
-fn become_user(info: &mut CommandInfo, person: Account, maps: &IdMaps) {
-    info.user_id = person.uid;
-    if maps.is_single() {
+fn set_user(info: &mut CommandInfo, account: ImageUserAccount, maps: &ContainerIdMaps) {
+    info.user_id = account.uid;
+    if maps.is_single_id() {
         // The program sees the UID that it expects, but its files belong to the only mapped ID.
-        info.external_user_id = (person.uid != 0).then_some(0);
+        info.external_user_id = (account.uid != 0).then_some(0);
         return;
     }
-    info.group_id = person.gid;
-    info.supplementary_gids = person.groups;
+    info.group_id = account.gid;
+    info.supplementary_gids = account.groups;
 }
 
 #[cfg(test)]
@@ -91,26 +97,29 @@ mod tests {
     }
 
     #[test]
-    fn words_are_put_together_as_by_docker() {
-        let startup = Startup {
+    fn combines_entrypoint_and_command_like_docker() {
+        let startup = ImageStartupConfig {
             entrypoint: list(&["entry"]),
             command: list(&["serve"]),
-            ..Startup::default()
+            ..ImageStartupConfig::default()
         };
-        let own = OfImage::default();
-        let command = OfImage {
+        let no_overrides = ImageRunOptions::default();
+        let command = ImageRunOptions {
             command: Some(list(&["migrate"])),
-            ..OfImage::default()
+            ..ImageRunOptions::default()
         };
-        let entrypoint = OfImage {
+        let entrypoint = ImageRunOptions {
             entrypoint: Some(list(&["sh"])),
-            ..OfImage::default()
+            ..ImageRunOptions::default()
         };
-        assert_eq!(words(&own, &startup, &[]), ["entry", "serve"]);
-        assert_eq!(words(&own, &startup, &list(&["x"])), ["entry", "x"]);
-        assert_eq!(words(&command, &startup, &[]), ["entry", "migrate"]);
-        assert_eq!(words(&command, &startup, &list(&["x"])), ["entry", "x"]);
-        assert_eq!(words(&entrypoint, &startup, &[]), ["sh"]);
-        assert_eq!(words(&own, &Startup::default(), &[]), [""; 0]);
+        assert_eq!(build_argv(&no_overrides, &startup, &[]), ["entry", "serve"]);
+        assert_eq!(build_argv(&no_overrides, &startup, &list(&["x"])), ["entry", "x"]);
+        assert_eq!(build_argv(&command, &startup, &[]), ["entry", "migrate"]);
+        assert_eq!(build_argv(&command, &startup, &list(&["x"])), ["entry", "x"]);
+        assert_eq!(build_argv(&entrypoint, &startup, &[]), ["sh"]);
+        assert_eq!(
+            build_argv(&no_overrides, &ImageStartupConfig::default(), &[]),
+            [""; 0]
+        );
     }
 }

@@ -18,13 +18,13 @@ use std::path::PathBuf;
 use serde_derive::{Deserialize, Serialize};
 
 use super::volumes;
-use crate::vagga::config::{CommandInfo, Config, Project};
-use crate::vagga::failure::Failure;
+use crate::vagga::config::{CommandInfo, ProjectConfig, VaggaProject};
+use crate::vagga::failure::VaggaError;
 
 /// Describes a service group that is running or about to start, as stored in its registry file. Newer
 /// releases may add fields, so unknown fields are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Running {
+pub struct ServiceGroupRecord {
     /// Name of the command that defines the group.
     pub command: String,
     /// The project directory. Several checkouts can share the same volumes.
@@ -33,25 +33,26 @@ pub struct Running {
     /// PID of the process that supervises the group, in that process's own PID namespace.
     pub process: u32,
     /// The resources used by each service, by service name.
-    pub children: BTreeMap<String, Taken>,
+    pub children: BTreeMap<String, ExclusiveResources>,
     /// Whether the services run in an isolated network.
     #[serde(default)]
     pub isolated: bool,
     /// Whether the group was started as a prerequisite. Such a group stops when the last dependent command
     /// exits.
     #[serde(default)]
-    pub serves: bool,
+    #[serde(rename = "serves")]
+    pub is_prerequisite: bool,
     /// Whether this is a single command rather than a group. Conflict checks ignore single commands.
     #[serde(default)]
     pub single: bool,
     /// PIDs of the group's own prerequisites. Sharing volumes with them is intended and is not a conflict.
     #[serde(skip)]
-    pub needs: BTreeSet<u32>,
+    pub prerequisite_pids: BTreeSet<u32>,
 }
 
 /// The resources that a service needs exclusive access to.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Taken {
+pub struct ExclusiveResources {
     /// Names of the service's `!Persistent` volumes and of its image's `VOLUME`s.
     #[serde(default)]
     pub volumes: BTreeSet<String>,
@@ -63,61 +64,67 @@ pub struct Taken {
     pub definition: String,
 }
 
-impl Taken {
-    fn has_same_definition(&self, other: &Taken) -> bool {
+impl ExclusiveResources {
+    fn has_same_definition(&self, other: &ExclusiveResources) -> bool {
         !self.definition.is_empty() && self.definition == other.definition
     }
 }
 
 /// The decision to start, reuse or refuse a service group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Decision {
+pub enum GroupStartDecision {
     /// Start the group and print these warnings.
     Start(Vec<String>),
     /// Reuse the running group with this index.
-    Use(usize),
+    Reuse(usize),
     /// Refuse to start the group because of a conflict.
-    Refuse(Failure),
+    Refuse(VaggaError),
 }
 
-impl Running {
+impl ServiceGroupRecord {
     /// Creates the record of a group with the given services.
-    pub fn new(project: &Project, name: &str, isolated: bool, children: &[(&str, &CommandInfo)]) -> Running {
-        let taken = |(child, info): &(&str, &CommandInfo)| {
-            let in_host = !isolated && info.network.is_none();
+    pub fn new(
+        project: &VaggaProject,
+        name: &str,
+        isolated: bool,
+        children: &[(&str, &CommandInfo)],
+    ) -> ServiceGroupRecord {
+        let to_entry = |(child, info): &(&str, &CommandInfo)| {
+            let uses_host_network = !isolated && info.network.is_none();
             let port = info.ready.as_ref().and_then(|ready| ready.tcp.clone());
-            let taken = Taken {
-                volumes: volumes::persistent(&project.config, info),
-                port: port.filter(|_| in_host),
-                definition: definition(&project.config, info),
+            let resources = ExclusiveResources {
+                volumes: volumes::persistent_volume_names(&project.config, info),
+                port: port.filter(|_| uses_host_network),
+                definition: definition_hash(&project.config, info),
             };
-            (child.to_string(), taken)
+            (child.to_string(), resources)
         };
-        Running {
+        ServiceGroupRecord {
             command: name.into(),
             project: project.root.clone(),
             isolated,
-            children: children.iter().map(taken).collect(),
-            ..Running::default()
+            children: children.iter().map(to_entry).collect(),
+            ..ServiceGroupRecord::default()
         }
     }
 
     /// Returns whether any service uses a persistent volume or a host port.
-    pub fn takes_something(&self) -> bool {
-        let takes = |child: &Taken| !child.volumes.is_empty() || child.port.is_some();
-        self.children.values().any(takes)
+    pub fn uses_exclusive_resources(&self) -> bool {
+        let is_exclusive = |child: &ExclusiveResources| !child.volumes.is_empty() || child.port.is_some();
+        self.children.values().any(is_exclusive)
     }
 
     /// Returns whether this group provides all services of `requested`. A group with a different name
     /// qualifies if its services are defined identically.
-    fn covers(&self, wanted: &Running) -> bool {
-        let same_group = self.command == wanted.command;
-        let has = |(name, child): (&String, &Taken)| {
+    fn provides(&self, requested: &ServiceGroupRecord) -> bool {
+        let same_group = self.command == requested.command;
+        let has_service = |(name, child): (&String, &ExclusiveResources)| {
             let own = self.children.get(name);
             own.is_some_and(|own| same_group || own == child || own.has_same_definition(child))
         };
-        let same_place = (&self.project, self.isolated) == (&wanted.project, wanted.isolated);
-        same_place && wanted.children.iter().all(has)
+        let same_project_and_network =
+            (&self.project, self.isolated) == (&requested.project, requested.isolated);
+        same_project_and_network && requested.children.iter().all(has_service)
     }
 
     /// Finds a service that is in both groups and would use the same resource twice. Returns the service's
@@ -125,31 +132,36 @@ impl Running {
     ///
     /// Two services count as the same if they are defined identically, or if both their names and their group
     /// names match.
-    fn shared_by_child<'a>(
+    fn find_conflict<'a>(
         &'a self,
-        wanted: &'a Running,
-        thing: impl Fn(&Taken, &Taken) -> Option<String>,
+        requested: &'a ServiceGroupRecord,
+        common_resource: impl Fn(&ExclusiveResources, &ExclusiveResources) -> Option<String>,
     ) -> Option<(&'a str, String)> {
-        let same_group = self.command == wanted.command;
-        let is_one = |(name, own): (&String, &Taken), (other, child): (&String, &Taken)| {
+        let same_group = self.command == requested.command;
+        let is_same_service = |(name, own): (&String, &ExclusiveResources),
+                               (other, child): (&String, &ExclusiveResources)| {
             own.has_same_definition(child) || (same_group && name == other)
         };
         self.children.iter().find_map(|own| {
-            let mut twins = wanted.children.iter().filter(|child| is_one(own, *child));
-            let shared = twins.find_map(|(_, child)| thing(own.1, child))?;
+            let mut matching = requested
+                .children
+                .iter()
+                .filter(|child| is_same_service(own, *child));
+            let shared = matching.find_map(|(_, child)| common_resource(own.1, child))?;
             Some((own.0.as_str(), shared))
         })
     }
 
     /// Returns a warning if `requested` is a second instance of this group in the same network.
-    fn is_repeated_by(&self, wanted: &Running) -> Option<String> {
-        let same_place = !self.isolated && !wanted.isolated && self.project == wanted.project;
-        let again = wanted
+    fn duplicate_warning(&self, requested: &ServiceGroupRecord) -> Option<String> {
+        let same_project_and_network =
+            !self.isolated && !requested.isolated && self.project == requested.project;
+        let has_common_service = requested
             .children
             .keys()
             .any(|child| self.children.contains_key(child));
-        let Running { command, process, .. } = self;
-        if !same_place || !again {
+        let ServiceGroupRecord { command, process, .. } = self;
+        if !same_project_and_network || !has_common_service {
             return None;
         }
         Some(format!(
@@ -165,57 +177,65 @@ impl Running {
 
 /// Decides whether to start, reuse or refuse the group `requested`. `prerequisite` is true if another command
 /// needs the group, and false if the user started it directly.
-pub fn decide(wanted: &Running, prerequisite: bool, running: &[Running]) -> Decision {
-    let used = running.iter().position(|r| r.covers(wanted));
-    if let (true, Some(index)) = (prerequisite, used) {
-        return Decision::Use(index);
+pub fn decide(
+    requested: &ServiceGroupRecord,
+    prerequisite: bool,
+    running: &[ServiceGroupRecord],
+) -> GroupStartDecision {
+    let reusable = running.iter().position(|r| r.provides(requested));
+    if let (true, Some(index)) = (prerequisite, reusable) {
+        return GroupStartDecision::Reuse(index);
     }
     let others = || {
         running
             .iter()
-            .filter(|group| !wanted.needs.contains(&group.process))
+            .filter(|group| !requested.prerequisite_pids.contains(&group.process))
     };
     for group in others() {
-        let volume = |own: &Taken, other: &Taken| own.volumes.intersection(&other.volumes).next().cloned();
-        if let Some((child, volume)) = group.shared_by_child(wanted, volume) {
-            return Decision::Refuse(match prerequisite && group.command == wanted.command {
-                true => unusable(group, wanted),
-                false => refusal(
+        let volume = |own: &ExclusiveResources, other: &ExclusiveResources| {
+            own.volumes.intersection(&other.volumes).next().cloned()
+        };
+        if let Some((child, volume)) = group.find_conflict(requested, volume) {
+            return GroupStartDecision::Refuse(match prerequisite && group.command == requested.command {
+                true => unusable_prerequisite_error(group, requested),
+                false => already_running_error(
                     group,
                     &format!("its service {child:?} uses the volume {volume:?}"),
                 ),
             });
         }
-        let port = |own: &Taken, other: &Taken| own.port.clone().filter(|_| own.port == other.port);
-        if let (false, Some((child, port))) = (prerequisite, group.shared_by_child(wanted, port)) {
+        let port = |own: &ExclusiveResources, other: &ExclusiveResources| {
+            own.port.clone().filter(|_| own.port == other.port)
+        };
+        if let (false, Some((child, port))) = (prerequisite, group.find_conflict(requested, port)) {
             let text = format!("its service {child:?} listens on {port}");
-            return Decision::Refuse(refusal(group, &text));
+            return GroupStartDecision::Refuse(already_running_error(group, &text));
         }
     }
-    let mine = wanted.volumes();
-    let warning = |group: &Running| {
+    let requested_volumes = requested.volumes();
+    let warning = |group: &ServiceGroupRecord| {
         // Services of the same group may share volumes, even if they are started separately.
-        if group.command == wanted.command {
-            return group.is_repeated_by(wanted).filter(|_| !prerequisite);
+        if group.command == requested.command {
+            return group.duplicate_warning(requested).filter(|_| !prerequisite);
         }
-        let theirs = group.volumes();
-        let volume = mine.intersection(&theirs).next()?;
+        let running_volumes = group.volumes();
+        let volume = requested_volumes.intersection(&running_volumes).next()?;
         Some(format!(
             "{:?} and {:?} (running as process {}) share the volume {volume:?}; data may be lost if both \
              write to it",
-            wanted.command, group.command, group.process
+            requested.command, group.command, group.process
         ))
     };
-    Decision::Start(others().filter_map(warning).collect())
+    GroupStartDecision::Start(others().filter_map(warning).collect())
 }
 
 /// Returns the error for a group that is already running. `reason` explains why it cannot run twice.
-fn refusal(group: &Running, why: &str) -> Failure {
-    let Running { command, process, .. } = group;
-    let failure = Failure::new(format!(
-        "{command:?} is already running as process {process}, and {why}"
+fn already_running_error(group: &ServiceGroupRecord, reason: &str) -> VaggaError {
+    let ServiceGroupRecord { command, process, .. } = group;
+    let failure = VaggaError::new(format!(
+        "{command:?} is already running as process {process}, and {reason}"
     ));
-    failure.with_hint(match group.serves {
+    failure.with_hint(match group.is_prerequisite {
         true => format!(
             "the group was started as a prerequisite and stops when the last command that needs it \
              exits; to share it, set `prerequisites: [{command}]` on your command"
@@ -229,33 +249,33 @@ fn refusal(group: &Running, why: &str) -> Failure {
 }
 
 /// Returns the error for a running group that cannot serve as the requested prerequisite.
-fn unusable(group: &Running, wanted: &Running) -> Failure {
-    let Running { command, process, .. } = group;
-    let missing = wanted
+fn unusable_prerequisite_error(group: &ServiceGroupRecord, requested: &ServiceGroupRecord) -> VaggaError {
+    let ServiceGroupRecord { command, process, .. } = group;
+    let missing = requested
         .children
         .keys()
         .find(|child| !group.children.contains_key(*child));
-    let why = match missing {
+    let reason = match missing {
         Some(child) => format!("without the service {child:?}"),
-        None if group.project != wanted.project => format!("for the project {:?}", group.project),
+        None if group.project != requested.project => format!("for the project {:?}", group.project),
         None if group.isolated => "in an isolated network".into(),
         None => "in the host's network".into(),
     };
-    Failure::new(format!(
-        "cannot use the prerequisite {command:?}: it is already running as process {process}, {why}"
+    VaggaError::new(format!(
+        "cannot use the prerequisite {command:?}: it is already running as process {process}, {reason}"
     ))
     .with_hint("stop that process first; two servers on the same volume would corrupt its data")
 }
 
 /// Hashes the configuration of a service. Identically defined services have the same hash in any group.
-fn definition(config: &Config, info: &CommandInfo) -> String {
+fn definition_hash(config: &ProjectConfig, info: &CommandInfo) -> String {
     let mut hasher = DefaultHasher::new();
     // The service's dependencies (`after`) and its name are not part of its identity.
-    let own = CommandInfo {
+    let normalized = CommandInfo {
         after: Vec::new(),
         ..info.clone()
     };
-    format!("{own:?} {:?}", config.containers.get(&info.container)).hash(&mut hasher);
+    format!("{normalized:?} {:?}", config.containers.get(&info.container)).hash(&mut hasher);
     format!("{:016x}", hasher.finish())
 }
 
@@ -263,41 +283,41 @@ fn definition(config: &Config, info: &CommandInfo) -> String {
 mod tests {
     use super::*;
 
-    fn group(command: &str, children: &[(&str, &[&str])]) -> Running {
-        let taken = |(name, volumes): &(&str, &[&str])| {
-            let taken = Taken {
+    fn group(command: &str, children: &[(&str, &[&str])]) -> ServiceGroupRecord {
+        let to_entry = |(name, volumes): &(&str, &[&str])| {
+            let resources = ExclusiveResources {
                 volumes: volumes.iter().map(|v| v.to_string()).collect(),
-                ..Taken::default()
+                ..ExclusiveResources::default()
             };
-            (name.to_string(), taken)
+            (name.to_string(), resources)
         };
-        Running {
+        ServiceGroupRecord {
             command: command.into(),
             process: 7,
-            children: children.iter().map(taken).collect(),
-            ..Running::default()
+            children: children.iter().map(to_entry).collect(),
+            ..ServiceGroupRecord::default()
         }
     }
 
     #[test]
-    fn the_same_child_on_the_same_volume_is_refused_or_used() {
+    fn same_service_on_same_volume_is_refused_or_reused() {
         let services = group("services", &[("db", &["data"]), ("cache", &[])]);
         let running = [group("other", &[]), services.clone()];
-        let Decision::Refuse(failure) = decide(&services, false, &running) else {
+        let GroupStartDecision::Refuse(failure) = decide(&services, false, &running) else {
             panic!("typed again")
         };
         for part in ["\"services\"", "process 7", "\"db\"", "\"data\""] {
             assert!(failure.message.contains(part), "{failure}");
         }
         assert_eq!(failure.exit, 121);
-        assert_eq!(decide(&services, true, &running), Decision::Use(1));
+        assert_eq!(decide(&services, true, &running), GroupStartDecision::Reuse(1));
     }
 
     #[test]
-    fn the_same_child_on_the_same_port_is_refused() {
+    fn same_service_on_same_port_is_refused() {
         let mut run = group("run", &[("web", &[]), ("db", &[])]);
         run.children.get_mut("web").unwrap().port = Some("8000".into());
-        let Decision::Refuse(failure) = decide(&run, false, std::slice::from_ref(&run)) else {
+        let GroupStartDecision::Refuse(failure) = decide(&run, false, std::slice::from_ref(&run)) else {
             panic!("typed again")
         };
         assert!(
@@ -306,106 +326,129 @@ mod tests {
         );
         let mut other = run.clone();
         other.children.get_mut("web").unwrap().port = Some("8001".into());
-        assert!(matches!(decide(&other, false, &[run]), Decision::Start(_)));
+        assert!(matches!(
+            decide(&other, false, &[run]),
+            GroupStartDecision::Start(_)
+        ));
     }
 
     #[test]
-    fn a_part_of_a_prerequisite_is_not_enough() {
+    fn partially_running_prerequisite_is_refused() {
         let all = group("services", &[("db", &["data"]), ("queue", &["jobs"])]);
         let part = [group("services", &[("db", &["data"])])];
-        let Decision::Refuse(failure) = decide(&all, true, &part) else {
+        let GroupStartDecision::Refuse(failure) = decide(&all, true, &part) else {
             panic!("a second server")
         };
         assert!(
             failure.message.ends_with("without the service \"queue\""),
             "{failure}"
         );
-        let isolated = Running {
+        let isolated = ServiceGroupRecord {
             isolated: true,
             ..all.clone()
         };
-        let of_another_checkout = Running {
+        let of_another_checkout = ServiceGroupRecord {
             project: "/elsewhere".into(),
             ..all.clone()
         };
         for other in [isolated, of_another_checkout] {
-            assert!(matches!(decide(&all, true, &[other]), Decision::Refuse(_)));
+            assert!(matches!(
+                decide(&all, true, &[other]),
+                GroupStartDecision::Refuse(_)
+            ));
         }
     }
 
     #[test]
-    fn other_children_and_other_volumes_start() {
-        let free = Decision::Start(Vec::new());
+    fn starts_group_with_different_services_or_volumes() {
+        let free = GroupStartDecision::Start(Vec::new());
         let app = group("run", &[("app", &["data"])]);
         assert_eq!(decide(&app, false, &[group("run", &[("db", &["data"])])]), free);
         let tests = group("test", &[("db", &[])]);
-        let isolated = Running {
+        let isolated = ServiceGroupRecord {
             isolated: true,
             ..tests.clone()
         };
         assert_eq!(decide(&isolated, false, std::slice::from_ref(&isolated)), free);
         assert_eq!(decide(&tests, true, std::slice::from_ref(&isolated)), free);
-        let Decision::Start(said) = decide(&tests, false, std::slice::from_ref(&tests)) else {
+        let GroupStartDecision::Start(warnings) = decide(&tests, false, std::slice::from_ref(&tests)) else {
             panic!("nothing is shared")
         };
-        assert!(said[0].contains("\"test\" is already running as process 7"));
+        assert!(warnings[0].contains("\"test\" is already running as process 7"));
         let elsewhere = [group("run", &[("app", &["other"])])];
-        assert!(matches!(decide(&app, false, &elsewhere), Decision::Start(_)));
+        assert!(matches!(
+            decide(&app, false, &elsewhere),
+            GroupStartDecision::Start(_)
+        ));
     }
 
     #[test]
-    fn two_groups_on_one_volume_are_both_named() {
+    fn warning_names_both_groups_that_share_a_volume() {
         let one = group("one", &[("db", &["data"])]);
         let two = group("two", &[("server", &["data"])]);
         for prerequisite in [false, true] {
-            let Decision::Start(said) = decide(&two, prerequisite, std::slice::from_ref(&one)) else {
+            let GroupStartDecision::Start(warnings) = decide(&two, prerequisite, std::slice::from_ref(&one))
+            else {
                 panic!("it may start")
             };
-            assert!(said.len() == 1 && said[0].contains("\"one\"") && said[0].contains("\"two\""));
+            assert!(
+                warnings.len() == 1 && warnings[0].contains("\"one\"") && warnings[0].contains("\"two\"")
+            );
         }
         let needs = BTreeSet::from([one.process]);
         assert_eq!(
-            decide(&Running { needs, ..two }, false, &[one]),
-            Decision::Start(Vec::new())
+            decide(
+                &ServiceGroupRecord {
+                    prerequisite_pids: needs,
+                    ..two
+                },
+                false,
+                &[one]
+            ),
+            GroupStartDecision::Start(Vec::new())
         );
     }
 
     #[test]
-    fn one_server_in_two_groups_is_refused() {
-        let written = |mut group: Running, definition: &str| {
+    fn same_service_in_two_groups_is_refused() {
+        let with_definition = |mut group: ServiceGroupRecord, definition: &str| {
             for child in group.children.values_mut() {
                 child.definition = definition.into();
             }
             group
         };
-        let services = written(group("services", &[("db", &["data"])]), "postgres");
-        let run = written(group("run", &[("database", &["data"]), ("app", &[])]), "postgres");
-        let Decision::Refuse(failure) = decide(&run, false, std::slice::from_ref(&services)) else {
+        let services = with_definition(group("services", &[("db", &["data"])]), "postgres");
+        let run = with_definition(group("run", &[("database", &["data"]), ("app", &[])]), "postgres");
+        let GroupStartDecision::Refuse(failure) = decide(&run, false, std::slice::from_ref(&services)) else {
             panic!("two servers on one directory")
         };
         assert!(failure.message.contains("\"services\"") && failure.message.contains("\"db\""));
-        let backup = written(group("backup", &[("db", &["data"])]), "pg_dump");
-        assert!(matches!(decide(&backup, false, &[services]), Decision::Start(said) if said.len() == 1));
+        let backup = with_definition(group("backup", &[("db", &["data"])]), "pg_dump");
+        assert!(
+            matches!(decide(&backup, false, &[services]), GroupStartDecision::Start(warnings) if warnings.len() == 1)
+        );
     }
 
     #[test]
-    fn a_larger_group_with_the_same_server_serves() {
+    fn reuses_larger_group_that_has_the_same_service() {
         let services = group("services", &[("db", &["data"])]);
         let mut run = group("run", &[("db", &["data"]), ("app", &[])]);
         assert_eq!(
             decide(&services, true, std::slice::from_ref(&run)),
-            Decision::Use(0)
+            GroupStartDecision::Reuse(0)
         );
         if let Some(db) = run.children.get_mut("db") {
             db.definition = "another server".into();
         }
-        assert!(matches!(decide(&services, true, &[run]), Decision::Start(said) if said.len() == 1));
+        assert!(
+            matches!(decide(&services, true, &[run]), GroupStartDecision::Start(warnings) if warnings.len() == 1)
+        );
     }
 
     #[test]
-    fn files_of_other_releases_are_read() {
+    fn parses_records_with_unknown_fields() {
         let text = r#"{"command":"run","process":3,"children":{"db":{"volumes":["data"],"new":1}},"new":[]}"#;
-        let read: Running = serde_json::from_str(text).unwrap();
+        let read: ServiceGroupRecord = serde_json::from_str(text).unwrap();
         assert_eq!((read.process, read.volumes().len()), (3, 1));
     }
 }

@@ -7,21 +7,21 @@ use std::path::PathBuf;
 use nix::errno::Errno;
 use nix::fcntl::{renameat2, RenameFlags};
 
-use crate::sys::fs::{copy_tree, CopyOptions, Kind};
-use crate::sys::path::Root;
+use crate::sys::fs::{copy_tree, FileKind, TreeCopyOptions};
+use crate::sys::path::ConfinedRoot;
 use crate::sys::random;
-use crate::vagga::failure::{exit, Failure};
+use crate::vagga::failure::{exit, VaggaError};
 
-use super::stored::Stored;
+use super::stored::ConfinedStoragePath;
 
 /// A storage operation to run before a container's root is built. All IDs are relative to the container's
 /// user namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Chore {
+pub enum StorageSetupTask {
     /// Creates a volume unless it already exists.
     CreateVolume {
         /// The directory that contains the volumes.
-        volumes: Stored,
+        volumes: ConfinedStoragePath,
         /// Directory name of the volume. The volume is created under a temporary name and then renamed.
         name: PathBuf,
         /// UID of the volume's owner.
@@ -29,12 +29,12 @@ pub enum Chore {
         /// GID of the volume's group.
         gid: u32,
         /// An image root and a path in it. The new volume starts with a copy of that directory.
-        like: Option<(Stored, PathBuf)>,
+        seed: Option<(ConfinedStoragePath, PathBuf)>,
     },
     /// Creates an empty directory, replacing any existing one.
-    EmptyVolume {
+    ResetVolume {
         /// The directory that contains the volumes.
-        volumes: Stored,
+        volumes: ConfinedStoragePath,
         /// Directory name of the volume.
         name: PathBuf,
         /// UID of the volume's owner.
@@ -43,58 +43,62 @@ pub enum Chore {
         gid: u32,
     },
     /// Copies the mode and owner of one directory to another.
-    Resemble {
+    CopyPermissions {
         /// The directory to change.
-        dir: Stored,
+        dir: ConfinedStoragePath,
         /// The directory whose mode and owner are copied.
-        like: Stored,
+        reference: ConfinedStoragePath,
     },
 }
 
-impl Chore {
+impl StorageSetupTask {
     /// Runs the task. Fails with exit code 124 and a message that names the path.
-    pub fn run(&self) -> Result<(), Failure> {
+    pub fn run(&self) -> Result<(), VaggaError> {
         let (path, result) = match self {
-            Chore::CreateVolume {
+            StorageSetupTask::CreateVolume {
                 volumes,
                 name,
                 uid,
                 gid,
-                like,
+                seed: like,
             } => (
                 volumes.join(name),
-                create(volumes, name, (*uid, *gid), like.as_ref()),
+                create_volume(volumes, name, (*uid, *gid), like.as_ref()),
             ),
-            Chore::EmptyVolume {
+            StorageSetupTask::ResetVolume {
                 volumes,
                 name,
                 uid,
                 gid,
             } => (
                 volumes.join(name),
-                volumes.open().and_then(|root| empty(&root, name, *uid, *gid)),
+                volumes
+                    .open()
+                    .and_then(|root| recreate_empty(&root, name, *uid, *gid)),
             ),
-            Chore::Resemble { dir, like } => (dir.clone(), resemble(dir, like)),
+            StorageSetupTask::CopyPermissions { dir, reference: like } => {
+                (dir.clone(), copy_permissions(dir, like))
+            }
         };
         result.map_err(|e| {
-            Failure::new(format!("cannot prepare {:?}: {e}", path.full())).with_exit(exit::SETUP)
+            VaggaError::new(format!("cannot prepare {:?}: {e}", path.full_path())).with_exit(exit::SETUP)
         })
     }
 }
 
-fn create(
-    volumes: &Stored,
+fn create_volume(
+    volumes: &ConfinedStoragePath,
     name: &PathBuf,
     (uid, gid): (u32, u32),
-    like: Option<&(Stored, PathBuf)>,
+    seed: Option<&(ConfinedStoragePath, PathBuf)>,
 ) -> io::Result<()> {
     let root = volumes.open()?;
     // Use a random name, because several services of a group may create the same volume concurrently.
     let number = u64::from_ne_bytes(random::bytes()?);
     let temporary = PathBuf::from(format!(".tmp.{}.{number:x}.new", name.display()));
-    empty(&root, &temporary, uid, gid)?;
-    if let Some((image, path)) = like {
-        begin_like(&root, &temporary, &image.open()?, path)?;
+    recreate_empty(&root, &temporary, uid, gid)?;
+    if let Some((image, path)) = seed {
+        seed_from_image(&root, &temporary, &image.open()?, path)?;
     }
     match renameat2(&root, &temporary, &root, name, RenameFlags::RENAME_NOREPLACE) {
         // Another process created the volume first.
@@ -106,41 +110,46 @@ fn create(
 }
 
 /// Copies the contents, owner and permissions of a directory in `image` to a new volume.
-fn begin_like(root: &Root, name: &PathBuf, image: &Root, path: &PathBuf) -> io::Result<()> {
-    if !image.stat(path).is_ok_and(|stat| stat.kind() == Kind::Dir) {
+fn seed_from_image(
+    root: &ConfinedRoot,
+    name: &PathBuf,
+    image: &ConfinedRoot,
+    path: &PathBuf,
+) -> io::Result<()> {
+    if !image.stat(path).is_ok_and(|stat| stat.kind() == FileKind::Dir) {
         return Ok(());
     }
-    let options = CopyOptions {
-        take_over_directories: true,
-        tolerate_owner: true,
-        ..CopyOptions::default()
+    let options = TreeCopyOptions {
+        overwrite_dir_attributes: true,
+        ignore_chown_errors: true,
+        ..TreeCopyOptions::default()
     };
     // `path` may be a symbolic link to the directory.
-    copy_tree(&image.sub(path)?, "/", root, name, &options).map(drop)
+    copy_tree(&image.subroot(path)?, "/", root, name, &options).map(drop)
 }
 
-fn empty(root: &Root, name: &PathBuf, uid: u32, gid: u32) -> io::Result<()> {
+fn recreate_empty(root: &ConfinedRoot, name: &PathBuf, uid: u32, gid: u32) -> io::Result<()> {
     root.remove_all(name)?;
     root.mkdir(name, 0o755)?;
-    give(root, name, uid, gid)
+    set_owner(root, name, uid, gid)
 }
 
-fn resemble(dir: &Stored, like: &Stored) -> io::Result<()> {
-    let model = like.open()?.stat("/")?;
+fn copy_permissions(dir: &ConfinedStoragePath, reference: &ConfinedStoragePath) -> io::Result<()> {
+    let expected = reference.open()?.stat("/")?;
     let root = dir.open()?;
-    let mine = root.stat("/")?;
-    if (mine.uid, mine.gid) != (model.uid, model.gid) {
-        give(&root, &PathBuf::from("/"), model.uid, model.gid)?;
+    let actual = root.stat("/")?;
+    if (actual.uid, actual.gid) != (expected.uid, expected.gid) {
+        set_owner(&root, &PathBuf::from("/"), expected.uid, expected.gid)?;
     }
-    if mine.mode != model.mode {
-        root.chmod("/", model.mode & 0o7777)?;
+    if actual.mode != expected.mode {
+        root.chmod("/", expected.mode & 0o7777)?;
     }
     Ok(())
 }
 
 /// Changes the owner of `name`. If the IDs are not mapped, as in single-ID mode, logs a warning and keeps the
 /// current owner.
-fn give(root: &Root, name: &PathBuf, uid: u32, gid: u32) -> io::Result<()> {
+fn set_owner(root: &ConfinedRoot, name: &PathBuf, uid: u32, gid: u32) -> io::Result<()> {
     if (uid, gid) == (0, 0) {
         return Ok(());
     }

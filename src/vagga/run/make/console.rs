@@ -11,23 +11,23 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::PathBuf;
 
-use crate::container::{Op, Source};
+use crate::container::{MountOp, MountOpSource};
 use crate::sys::{at, process, tty};
 
 /// Path of the terminal inside the container.
-const CONSOLE: &str = "/dev/console";
+const CONSOLE_PATH: &str = "/dev/console";
 
 /// Returns an operation that bind-mounts the terminal of our standard streams. Returns `None` if no stream is
 /// a terminal, or if the terminal's path refers to a different device.
-pub fn mount() -> Option<Op> {
+pub fn mount() -> Option<MountOp> {
     let names = [
-        name(io::stdin().as_fd()),
-        name(io::stdout().as_fd()),
-        name(io::stderr().as_fd()),
+        terminal_path(io::stdin().as_fd()),
+        terminal_path(io::stdout().as_fd()),
+        terminal_path(io::stderr().as_fd()),
     ];
-    Some(Op::Bind {
-        source: Source::Host(names.into_iter().flatten().next()?),
-        target: CONSOLE.into(),
+    Some(MountOp::Bind {
+        source: MountOpSource::Host(names.into_iter().flatten().next()?),
+        target: CONSOLE_PATH.into(),
         write: true,
     })
 }
@@ -36,20 +36,20 @@ pub fn mount() -> Option<Op> {
 ///
 /// Must be called in the container's root, before switching to the command's user. If the terminal cannot be
 /// opened, the inherited streams remain usable.
-pub fn open_anew() -> io::Result<()> {
+pub fn reopen_streams() -> io::Result<()> {
     let mut options = OpenOptions::new();
     let console = options
         .read(true)
         .write(true)
         .custom_flags(libc::O_NOCTTY)
-        .open(CONSOLE)?;
-    let device = terminal(console.as_fd());
+        .open(CONSOLE_PATH)?;
+    let device = terminal_device(console.as_fd());
     for (number, stream) in [
         (0, io::stdin().as_fd()),
         (1, io::stdout().as_fd()),
         (2, io::stderr().as_fd()),
     ] {
-        if device.is_some() && terminal(stream) == device {
+        if device.is_some() && terminal_device(stream) == device {
             process::dup_to(console.as_fd(), number)?;
         }
     }
@@ -57,7 +57,7 @@ pub fn open_anew() -> io::Result<()> {
 }
 
 /// Returns the device number of `fd` if it is a terminal.
-fn terminal(fd: BorrowedFd<'_>) -> Option<u64> {
+fn terminal_device(fd: BorrowedFd<'_>) -> Option<u64> {
     if !tty::is_terminal(fd) {
         return None;
     }
@@ -65,8 +65,8 @@ fn terminal(fd: BorrowedFd<'_>) -> Option<u64> {
 }
 
 /// Returns the host path of the terminal `fd`.
-fn name(fd: BorrowedFd<'_>) -> Option<PathBuf> {
-    let device = terminal(fd)?;
-    let name = fs::read_link(at::handle(fd)).ok()?;
+fn terminal_path(fd: BorrowedFd<'_>) -> Option<PathBuf> {
+    let device = terminal_device(fd)?;
+    let name = fs::read_link(at::proc_fd_path(fd)).ok()?;
     (fs::metadata(&name).ok()?.rdev() == device).then_some(name)
 }

@@ -6,36 +6,36 @@
 
 use std::path::PathBuf;
 
-use crate::vagga::storage::Storage;
+use crate::vagga::storage::ProjectStorage;
 
-use super::chore::Chore;
-use super::stored::Stored;
+use super::chore::StorageSetupTask;
+use super::stored::ConfinedStoragePath;
 
 /// Returns the cache directory for `uid` in `container`, and the task that creates it if it is missing.
 ///
 /// Returns `None` if the directory cannot be created, for example in a read-only project. The command then
 /// runs without a persistent cache.
 pub fn prepare(
-    caches: Stored,
-    storage: &Storage,
+    caches: ConfinedStoragePath,
+    storage: &ProjectStorage,
     container: &str,
     (uid, gid): (u32, u32),
-) -> Option<(Stored, Option<Chore>)> {
+) -> Option<(ConfinedStoragePath, Option<StorageSetupTask>)> {
     let name = PathBuf::from(format!("{container}.{uid}"));
     let dir = caches.join(&name);
-    if dir.full().is_dir() {
+    if dir.full_path().is_dir() {
         return Some((dir, None));
     }
     if let Err(e) = storage.create_dir(&storage.home_caches()) {
         log::info!("~/.cache of container {container} will not be kept between runs: {e}");
         return None;
     }
-    let chore = Chore::CreateVolume {
+    let task = StorageSetupTask::CreateVolume {
         volumes: caches,
         name,
         uid,
         gid,
-        like: None,
+        seed: None,
     };
-    Some((dir, Some(chore)))
+    Some((dir, Some(task)))
 }

@@ -9,19 +9,19 @@ use std::io;
 use std::os::fd::OwnedFd;
 
 use crate::sys::loopback;
-use crate::sys::process::{self, Fork, Namespaces, WaitOptions};
-use crate::vagga::failure::Failure;
+use crate::sys::process::{self, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::vagga::failure::VaggaError;
 use crate::vagga::ids;
-use crate::vagga::network::place::Place;
+use crate::vagga::network::place::NetworkNamespaces;
 
-use crate::vagga::run::watch::link::{Link, Order, Report};
+use crate::vagga::run::watch::link::{InitProcessChannel, InitToLauncherMessage, LauncherToInitMessage};
 
 /// Creates a network namespace that has only a loopback interface, and brings that interface up.
-pub fn network() -> Result<Place, Failure> {
-    let maps = ids::maximal()?;
-    let (ours, theirs) = Link::pair().map_err(error)?;
-    match process::fork(Namespaces::USER | Namespaces::NET).map_err(error)? {
-        Fork::Child => {
+pub fn create() -> Result<NetworkNamespaces, VaggaError> {
+    let maps = ids::maximal_maps()?;
+    let (ours, theirs) = InitProcessChannel::pair().map_err(network_error)?;
+    match process::fork(NamespaceFlags::USER | NamespaceFlags::NET).map_err(network_error)? {
+        ForkOutcome::Child => {
             drop(ours);
             if let Err(e) = prepare(&theirs) {
                 crate::tell!(
@@ -31,42 +31,42 @@ pub fn network() -> Result<Place, Failure> {
             }
             process::exit_now(0)
         }
-        Fork::Parent(maker) => {
+        ForkOutcome::Parent(helper) => {
             drop(theirs);
-            let begun = maps
-                .write(maker.pid)
-                .and_then(|()| ours.order(Order::Begin).map_err(error));
-            let opened = begun.and_then(|()| open_namespaces(maker.pid, &ours));
+            let started = maps
+                .write(helper.pid)
+                .and_then(|()| ours.message(LauncherToInitMessage::Begin).map_err(network_error));
+            let opened = started.and_then(|()| open_namespaces(helper.pid, &ours));
             // Closing the channel makes the helper process exit.
             drop(ours);
-            process::wait(Some(maker.pid), WaitOptions::default()).map_err(error)?;
+            process::wait(Some(helper.pid), WaitOptions::default()).map_err(network_error)?;
             let (user, net) = opened?;
-            Ok(Place {
+            Ok(NetworkNamespaces {
                 user: Some(user),
                 net,
                 uts: None,
-                outer: Some((maps.uid, maps.gid)),
+                outer_id_maps: Some((maps.uid, maps.gid)),
             })
         }
     }
 }
 
 /// Configures the new namespaces from inside, then blocks until the launcher has opened them.
-fn prepare(link: &Link) -> io::Result<()> {
+fn prepare(channel: &InitProcessChannel) -> io::Result<()> {
     process::set_parent_death_signal(libc::SIGKILL)?;
-    match link.next_order()? {
-        Some(Order::Begin) => {}
+    match channel.receive_from_launcher()? {
+        Some(LauncherToInitMessage::Begin) => {}
         _ => return Err(io::ErrorKind::BrokenPipe.into()),
     }
     loopback::up()?;
-    open_to_containers();
-    link.report(Report::Ready)?;
-    link.next_order().map(drop)
+    allow_low_ports_and_ping();
+    channel.send_to_launcher(InitToLauncherMessage::Ready)?;
+    channel.receive_from_launcher().map(drop)
 }
 
 /// Allows unprivileged processes to bind low ports and to ping. The containers have their own user
 /// namespaces, so their root user has no capabilities in this network namespace.
-fn open_to_containers() {
+fn allow_low_ports_and_ping() {
     let map = fs::read_to_string("/proc/self/gid_map").unwrap_or_default();
     let last = map.lines().filter_map(|line| {
         let mut numbers = line.split_whitespace().map(|n| n.parse::<u64>().ok());
@@ -83,22 +83,22 @@ fn open_to_containers() {
 
 /// Waits until the helper process `pid` has configured its namespaces, then opens its user and network
 /// namespaces.
-fn open_namespaces(pid: i32, link: &Link) -> Result<(OwnedFd, OwnedFd), Failure> {
-    match link.next_report().map_err(error)? {
-        Some(Report::Ready) => {}
+fn open_namespaces(pid: i32, channel: &InitProcessChannel) -> Result<(OwnedFd, OwnedFd), VaggaError> {
+    match channel.receive_from_init().map_err(network_error)? {
+        Some(InitToLauncherMessage::Ready) => {}
         _ => {
-            return Err(Failure::new(
+            return Err(VaggaError::new(
                 "cannot create an isolated network; run `vagga _doctor` to check this host's network \
              support",
             ))
         }
     }
-    let open = |name: &str| File::open(format!("/proc/{pid}/ns/{name}")).map_err(error);
+    let open = |name: &str| File::open(format!("/proc/{pid}/ns/{name}")).map_err(network_error);
     Ok((open("user")?.into(), open("net")?.into()))
 }
 
-fn error(e: io::Error) -> Failure {
-    Failure::new(format!(
+fn network_error(e: io::Error) -> VaggaError {
+    VaggaError::new(format!(
         "cannot create an isolated network: {e}; run `vagga _doctor` to check this host's network \
          support"
     ))

@@ -11,35 +11,38 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use crate::container::dev::MADE;
-use crate::vagga::failure::{exit, Failure};
-use crate::vagga::program::{Program, Variables};
+use crate::container::dev::GENERATED_FILES_DIR;
+use crate::vagga::failure::{exit, VaggaError};
+use crate::vagga::program::{OsEnvironment, ProgramInvocation};
 
 /// Maximum length of `NAME=VALUE`: Linux's `MAX_ARG_STRLEN` minus the terminating NUL.
-const LONGEST: usize = (128 << 10) - 1;
+const MAX_VARIABLE_BYTES: usize = (128 << 10) - 1;
 /// Name of the file from which the shell reads the oversized variables.
-const FILE: &str = "variables";
+const VARIABLES_FILE_NAME: &str = "variables";
 
 /// Moves oversized variables from `variables` to a file, and returns a version of `program` that reads that
 /// file first. Returns `None` if all variables fit. Must be called in the container's root.
 ///
 /// Fails with exit code 124 if the program is not run by a shell.
-pub fn read_by_shell(program: &Program, variables: &mut Variables) -> Result<Option<Program>, Failure> {
-    let is_long = |(name, value): &(&OsString, &OsString)| name.len() + value.len() + 1 > LONGEST;
+pub fn move_to_file(
+    program: &ProgramInvocation,
+    variables: &mut OsEnvironment,
+) -> Result<Option<ProgramInvocation>, VaggaError> {
+    let is_long = |(name, value): &(&OsString, &OsString)| name.len() + value.len() + 1 > MAX_VARIABLE_BYTES;
     let Some((name, value)) = variables.iter().find(is_long) else {
         return Ok(None);
     };
-    let fail = |why: String| {
+    let fail = |reason: String| {
         let text = format!(
-            "environment variable {} is too large ({} bytes including its name): {why}",
+            "environment variable {} is too large ({} bytes including its name): {reason}",
             name.to_string_lossy(),
             name.len() + value.len() + 1
         );
-        Failure::new(text).with_exit(exit::SETUP)
+        VaggaError::new(text).with_exit(exit::SETUP)
     };
-    let file = Path::new(MADE).join(FILE);
-    let reader = program.after_reading(&file).ok_or_else(|| {
-        fail(format!("the kernel's limit is {LONGEST} bytes")).with_hint(
+    let file = Path::new(GENERATED_FILES_DIR).join(VARIABLES_FILE_NAME);
+    let reader = program.with_sourced_file(&file).ok_or_else(|| {
+        fail(format!("the kernel's limit is {MAX_VARIABLE_BYTES} bytes")).with_hint(
             "write `run` as a string, because the shell can load larger values, or use \
              `accepts-arguments: true` instead of `options`",
         )
@@ -52,10 +55,10 @@ pub fn read_by_shell(program: &Program, variables: &mut Variables) -> Result<Opt
 
 fn write<'a>(file: &Path, variables: impl Iterator<Item = (&'a OsString, &'a OsString)>) -> io::Result<()> {
     let lines: Vec<Vec<u8>> = variables.map(|(name, value)| assignment(name, value)).collect();
-    fs::create_dir_all(MADE)?;
+    fs::create_dir_all(GENERATED_FILES_DIR)?;
     fs::write(file, lines.concat())?;
     // The command may run as another user.
-    fs::set_permissions(MADE, Permissions::from_mode(0o755))?;
+    fs::set_permissions(GENERATED_FILES_DIR, Permissions::from_mode(0o755))?;
     fs::set_permissions(file, Permissions::from_mode(0o644))
 }
 
@@ -68,10 +71,10 @@ fn assignment(name: &OsStr, value: &OsStr) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vagga::config::Run;
+    use crate::vagga::config::RunSpec;
 
     #[test]
-    fn values_survive_the_shell() {
+    fn shell_reads_quoted_value_unchanged() {
         let value = "it's $HOME \\ `x`\n\"";
         let mut text = assignment("A".as_ref(), value.as_ref());
         text.extend(b"printf %s \"$A\"");
@@ -83,13 +86,13 @@ mod tests {
     }
 
     #[test]
-    fn a_program_without_a_shell_is_told_the_limit() {
-        let run = Run::Command(vec!["lint".into()]);
-        let mut variables = Variables::from([("A".into(), "b".into())]);
-        let program = Program::new(&run, &[], &[]);
-        assert_eq!(read_by_shell(&program, &mut variables).unwrap(), None);
-        variables.insert("FILES".into(), "x".repeat(LONGEST).into());
-        let e = read_by_shell(&program, &mut variables).unwrap_err();
+    fn reports_size_limit_for_program_without_shell() {
+        let run = RunSpec::Command(vec!["lint".into()]);
+        let mut variables = OsEnvironment::from([("A".into(), "b".into())]);
+        let program = ProgramInvocation::new(&run, &[], &[]);
+        assert_eq!(move_to_file(&program, &mut variables).unwrap(), None);
+        variables.insert("FILES".into(), "x".repeat(MAX_VARIABLE_BYTES).into());
+        let e = move_to_file(&program, &mut variables).unwrap_err();
         let expected = "environment variable FILES is too large (131077 bytes including its name): the kernel's limit is 131071 bytes";
         assert_eq!(e.message, expected);
     }

@@ -3,47 +3,47 @@
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
-use crate::sys::fs::{lock, lock_waiting, Kind, Lock};
-use crate::vagga::config::volume::Persistent;
-use crate::vagga::config::{cross, Project};
-use crate::vagga::failure::{exit, Failure};
-use crate::vagga::storage::{is_real_dir, Storage};
+use crate::sys::fs::{lock, lock_waiting, FileKind, FileLock};
+use crate::vagga::config::volume::PersistentVolume;
+use crate::vagga::config::{cross, VaggaProject};
+use crate::vagga::failure::{exit, VaggaError};
+use crate::vagga::storage::{is_real_dir, ProjectStorage};
 
-use super::chore::Chore;
-use super::stored::Stored;
+use super::chore::StorageSetupTask;
+use super::stored::ConfinedStoragePath;
 
 /// A persistent volume that has been resolved for one run of a command.
 #[derive(Debug)]
-pub struct Prepared {
+pub struct PreparedVolume {
     /// The directory to mount.
-    pub dir: Stored,
+    pub dir: ConfinedStoragePath,
     /// A task to run with the container's IDs before mounting.
-    pub chore: Option<Chore>,
+    pub setup_task: Option<StorageSetupTask>,
     /// Set if this run initializes the volume.
-    pub filling: Option<Filling>,
+    pub pending_init: Option<PendingVolumeInit>,
 }
 
 /// A volume that its init command is currently initializing. Dropping this value without committing it leaves
 /// the volume uninitialized.
 #[derive(Debug)]
-pub struct Filling {
-    volumes: Stored,
+pub struct PendingVolumeInit {
+    volumes: ConfinedStoragePath,
     temporary: PathBuf,
     name: PathBuf,
-    _lock: Lock,
+    _lock: FileLock,
 }
 
-impl Filling {
+impl PendingVolumeInit {
     /// Moves the volume to its final name. Call this after the init command has succeeded.
-    pub fn commit(self) -> Result<(), Failure> {
+    pub fn commit(self) -> Result<(), VaggaError> {
         self.volumes
             .open()
             .and_then(|root| root.rename(&self.temporary, &self.name))
             .map_err(|e| {
-                fail(format!(
+                setup_error(format!(
                     "cannot rename volume {:?} to {:?}: {e}; if the target already exists, move it away and \
                      run the command again",
-                    self.volumes.join(&self.temporary).full(),
+                    self.volumes.join(&self.temporary).full_path(),
                     self.name
                 ))
             })
@@ -56,43 +56,43 @@ impl Filling {
 /// Fails with exit code 124 if the name is invalid, the volume is uninitialized, or another process is
 /// initializing it.
 pub fn prepare(
-    project: &Project,
-    storage: &Storage,
-    volume: &Persistent,
+    project: &VaggaProject,
+    storage: &ProjectStorage,
+    volume: &PersistentVolume,
     command: Option<&str>,
-    like: Option<(Stored, PathBuf)>,
-) -> Result<Prepared, Failure> {
+    seed: Option<(ConfinedStoragePath, PathBuf)>,
+) -> Result<PreparedVolume, VaggaError> {
     let name = checked_name(&volume.name)?;
     let path = storage.base.join(".volumes");
     storage.create_dir(&path)?;
-    let volumes = Stored::new(&project.root, storage, &path);
+    let volumes = ConfinedStoragePath::new(&project.root, storage, &path);
     let dir = volumes.join(name);
     match volumes.open().and_then(|root| root.lstat(name)) {
-        Ok(m) if m.kind() == Kind::Dir => Ok(Prepared {
+        Ok(m) if m.kind() == FileKind::Dir => Ok(PreparedVolume {
             dir,
-            chore: None,
-            filling: None,
+            setup_task: None,
+            pending_init: None,
         }),
-        Ok(_) => Err(fail(format!(
+        Ok(_) => Err(setup_error(format!(
             "volume {:?} must be a directory; move the file away so that vagga can create the volume",
-            dir.full()
+            dir.full_path()
         ))),
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
             // The init command may mount the volume by name, without repeating `init-command`.
-            let mut fillers = cross::init_commands(&project.config, &volume.name);
-            let fills =
-                command.is_some_and(|c| volume.init_command.as_deref() == Some(c) || fillers.any(|f| f == c));
-            create(volumes, volume, fills, like)
+            let mut init_commands = cross::init_commands(&project.config, &volume.name);
+            let is_init_command = command
+                .is_some_and(|c| volume.init_command.as_deref() == Some(c) || init_commands.any(|f| f == c));
+            create(volumes, volume, is_init_command, seed)
         }
-        Err(e) => Err(fail(format!("cannot read {:?}: {e}", dir.full()))),
+        Err(e) => Err(setup_error(format!("cannot read {:?}: {e}", dir.full_path()))),
     }
 }
 
-fn checked_name(name: &str) -> Result<&Path, Failure> {
+fn checked_name(name: &str) -> Result<&Path, VaggaError> {
     let mut parts = Path::new(name).components();
     let (first, more) = (parts.next(), parts.next());
     if !matches!(first, Some(Component::Normal(_))) || more.is_some() || name.starts_with(".tmp.") {
-        return Err(fail(format!(
+        return Err(setup_error(format!(
             "cannot mount !Persistent {name:?}: the volume name must be a plain file name, such as `db`, \
              without `/`"
         )));
@@ -103,12 +103,12 @@ fn checked_name(name: &str) -> Result<&Path, Failure> {
 /// Prepares a volume that does not exist yet. `is_init_command` is true if the current command initializes
 /// it.
 fn create(
-    volumes: Stored,
-    volume: &Persistent,
-    fills: bool,
-    like: Option<(Stored, PathBuf)>,
-) -> Result<Prepared, Failure> {
-    let Persistent {
+    volumes: ConfinedStoragePath,
+    volume: &PersistentVolume,
+    is_init_command: bool,
+    seed: Option<(ConfinedStoragePath, PathBuf)>,
+) -> Result<PreparedVolume, VaggaError> {
+    let PersistentVolume {
         name,
         owner_uid: uid,
         owner_gid: gid,
@@ -116,44 +116,44 @@ fn create(
     } = volume;
     let (uid, gid) = (*uid, *gid);
     match init_command {
-        _ if fills => {}
+        _ if is_init_command => {}
         Some(init) => {
-            return Err(fail(format!("volume {name:?} is not initialized"))
+            return Err(setup_error(format!("volume {name:?} is not initialized"))
                 .with_hint(format!("run `vagga {init}` to initialize it")));
         }
         None => {
-            return Ok(Prepared {
+            return Ok(PreparedVolume {
                 dir: volumes.join(name),
-                chore: Some(Chore::CreateVolume {
+                setup_task: Some(StorageSetupTask::CreateVolume {
                     volumes,
                     name: name.into(),
                     uid,
                     gid,
-                    like,
+                    seed,
                 }),
-                filling: None,
+                pending_init: None,
             });
         }
     }
     let temporary = PathBuf::from(format!(".tmp.{name}"));
-    let path = volumes.join(lock_name(name)).full();
+    let path = volumes.join(lock_name(name)).full_path();
     let lock = lock(&path, true, false)
-        .map_err(|e| fail(format!("cannot lock volume {path:?}: {e}")))?
+        .map_err(|e| setup_error(format!("cannot lock volume {path:?}: {e}")))?
         .ok_or_else(|| {
-            fail(format!(
+            setup_error(format!(
                 "volume {name:?} is being initialized by another process; try again when its init-command \
                  has finished"
             ))
         })?;
-    Ok(Prepared {
+    Ok(PreparedVolume {
         dir: volumes.join(&temporary),
-        chore: Some(Chore::EmptyVolume {
+        setup_task: Some(StorageSetupTask::ResetVolume {
             volumes: volumes.clone(),
             name: temporary.clone(),
             uid,
             gid,
         }),
-        filling: Some(Filling {
+        pending_init: Some(PendingVolumeInit {
             volumes,
             temporary,
             name: name.into(),
@@ -163,37 +163,38 @@ fn create(
 }
 
 /// Returns whether the volume `name` is initialized. Blocks while another process is initializing it.
-pub fn is_filled(storage: &Storage, name: &str) -> Result<bool, Failure> {
+pub fn is_initialized(storage: &ProjectStorage, name: &str) -> Result<bool, VaggaError> {
     checked_name(name)?;
     let volumes = storage.base.join(".volumes");
-    let is_there = || volumes.join(name).symlink_metadata().is_ok();
-    if is_there() || !is_real_dir(&volumes) {
-        return Ok(is_there());
+    let exists = || volumes.join(name).symlink_metadata().is_ok();
+    if exists() || !is_real_dir(&volumes) {
+        return Ok(exists());
     }
     let path = volumes.join(lock_name(name));
-    let say =
+    let print_waiting =
         || crate::tell!("vagga: waiting for another process to initialize the volume {name:?} ({path:?})");
-    let _lock = lock_waiting(&path, say).map_err(|e| fail(format!("cannot lock volume {path:?}: {e}")))?;
-    Ok(is_there())
+    let _lock = lock_waiting(&path, print_waiting)
+        .map_err(|e| setup_error(format!("cannot lock volume {path:?}: {e}")))?;
+    Ok(exists())
 }
 
 fn lock_name(volume: &str) -> String {
     format!(".tmp.{volume}.lock")
 }
 
-fn fail(message: String) -> Failure {
-    Failure::new(message).with_exit(exit::SETUP)
+fn setup_error(message: String) -> VaggaError {
+    VaggaError::new(message).with_exit(exit::SETUP)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vagga::config::Settings;
-    use crate::vagga::storage::tests::{project, Temp};
+    use crate::vagga::config::VaggaSettings;
+    use crate::vagga::storage::tests::{project, StorageTestDir};
     use std::fs;
 
-    fn volume(name: &str, init: Option<&str>) -> Persistent {
-        Persistent {
+    fn volume(name: &str, init: Option<&str>) -> PersistentVolume {
+        PersistentVolume {
             name: name.into(),
             owner_uid: 1,
             owner_gid: 2,
@@ -202,14 +203,14 @@ mod tests {
     }
 
     #[test]
-    fn names_cannot_leave_the_directory_of_volumes() {
-        let t = Temp::new("persistent");
-        let p = project(&t, Settings::default());
-        let s = Storage::open(&p).unwrap();
+    fn rejects_names_that_escape_volumes_directory() {
+        let t = StorageTestDir::new("persistent");
+        let p = project(&t, VaggaSettings::default());
+        let s = ProjectStorage::open(&p).unwrap();
         for name in ["../x", "/etc", "a/b", "", "..", ".tmp.x"] {
             let e = prepare(&p, &s, &volume(name, None), None, None).unwrap_err();
             assert!(e.message.contains("plain file name"), "{name}: {e}");
-            assert_eq!(is_filled(&s, name), Err(e));
+            assert_eq!(is_initialized(&s, name), Err(e));
         }
         fs::create_dir(s.base.join(".volumes")).unwrap();
         std::os::unix::fs::symlink("/etc", s.base.join(".volumes/l")).unwrap();
@@ -217,22 +218,24 @@ mod tests {
     }
 
     #[test]
-    fn only_the_init_command_sees_an_empty_volume() {
-        let t = Temp::new("persistent");
-        let p = project(&t, Settings::default());
-        let s = Storage::open(&p).unwrap();
+    fn only_init_command_can_mount_uninitialized_volume() {
+        let t = StorageTestDir::new("persistent");
+        let p = project(&t, VaggaSettings::default());
+        let s = ProjectStorage::open(&p).unwrap();
         let v = volume("db", Some("_init"));
         let e = prepare(&p, &s, &v, Some("serve"), None).unwrap_err();
         assert!(e.message.contains("volume \"db\" is not initialized"), "{e}");
         assert_eq!(e.exit, exit::SETUP);
         let first = prepare(&p, &s, &v, Some("_init"), None).unwrap();
-        assert!(first.dir.full().ends_with(".volumes/.tmp.db"));
+        assert!(first.dir.full_path().ends_with(".volumes/.tmp.db"));
         assert!(prepare(&p, &s, &v, Some("_init"), None).is_err(), "locked");
-        fs::create_dir(first.dir.full()).unwrap();
-        first.filling.unwrap().commit().unwrap();
+        fs::create_dir(first.dir.full_path()).unwrap();
+        first.pending_init.unwrap().commit().unwrap();
         let second = prepare(&p, &s, &v, Some("_init"), None).unwrap();
         assert!(
-            second.dir.full().ends_with(".volumes/db") && second.filling.is_none() && second.chore.is_none()
+            second.dir.full_path().ends_with(".volumes/db")
+                && second.pending_init.is_none()
+                && second.setup_task.is_none()
         );
     }
 }

@@ -9,33 +9,43 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
 
-use crate::sys::process::{self, Child, Fork, Namespaces, Status, WaitOptions};
+use crate::sys::process::{self, ChildProcess, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
 use crate::sys::{namespace, pidfd};
-use crate::vagga::failure::{exit, Failure};
-use crate::vagga::ids::{method_inside, nested};
-use crate::vagga::network::place::Place;
+use crate::vagga::failure::{exit, VaggaError};
+use crate::vagga::ids::{method_inside, translate_to_namespace};
+use crate::vagga::network::place::NetworkNamespaces;
 
-use crate::vagga::run::decide::spec::{Lookup, ProcessSpec};
-use crate::vagga::run::watch::launcher::{Launcher, Running};
-use crate::vagga::run::watch::link::{Link, Order};
-use crate::vagga::run::watch::terminal::SIGNALS;
+use crate::vagga::run::decide::spec::{NameResolutionFiles, ProcessSpec};
+use crate::vagga::run::watch::launcher::{CommandLauncher, ContainerProcessHandle};
+use crate::vagga::run::watch::link::{InitProcessChannel, LauncherToInitMessage};
+use crate::vagga::run::watch::terminal::HANDLED_SIGNALS;
 
 /// An existing network that a single command joins instead of the host's network.
 #[derive(Debug)]
-pub struct Inside {
-    pub place: Place,
+pub struct TargetNetwork {
+    pub namespaces: NetworkNamespaces,
     /// The name resolution files of the network. If `None`, the host's files are used.
-    pub lookup: Option<Lookup>,
+    pub name_resolution: Option<NameResolutionFiles>,
 }
 
 /// Starts `process` in the namespaces of `network`. Fails with exit code 121.
-pub fn start(place: &Place, launcher: &Launcher, process: &ProcessSpec) -> Result<Running, Failure> {
-    let (ours, theirs) = Link::pair().map_err(error)?;
-    let (pid, report) = process::pipe().map_err(error)?;
-    match process::fork(Namespaces::empty()).map_err(error)? {
-        Fork::Child => {
-            drop(pid);
-            let result = spawn(place, launcher, process, (&ours, theirs), File::from(report));
+pub fn start(
+    network: &NetworkNamespaces,
+    launcher: &CommandLauncher,
+    process: &ProcessSpec,
+) -> Result<ContainerProcessHandle, VaggaError> {
+    let (ours, theirs) = InitProcessChannel::pair().map_err(spawn_error)?;
+    let (pid_reader, pid_writer) = process::pipe().map_err(spawn_error)?;
+    match process::fork(NamespaceFlags::empty()).map_err(spawn_error)? {
+        ForkOutcome::Child => {
+            drop(pid_reader);
+            let result = spawn(
+                network,
+                launcher,
+                process,
+                (&ours, theirs),
+                File::from(pid_writer),
+            );
             if let Err(e) = &result {
                 crate::tell!(
                     "vagga: cannot start the container in the isolated or service group network: {e}"
@@ -43,24 +53,29 @@ pub fn start(place: &Place, launcher: &Launcher, process: &ProcessSpec) -> Resul
             }
             process::exit_now(if result.is_ok() { 0 } else { exit::LAUNCHER.into() })
         }
-        Fork::Parent(spawner) => {
-            drop((theirs, report));
-            let mut number = [0; 4];
-            let told = File::from(pid).read_exact(&mut number);
-            let end = process::wait(Some(spawner.pid), WaitOptions::default()).map_err(error)?;
-            match end {
+        ForkOutcome::Parent(spawner) => {
+            drop((theirs, pid_writer));
+            let mut pid_bytes = [0; 4];
+            let read_result = File::from(pid_reader).read_exact(&mut pid_bytes);
+            let spawner_status =
+                process::wait(Some(spawner.pid), WaitOptions::default()).map_err(spawn_error)?;
+            match spawner_status {
                 // On failure, an init process that was already forked exits when its channel is closed.
-                Some((_, Status::Exited(0))) => told.map_err(error)?,
+                Some((_, ChildWaitStatus::Exited(0))) => read_result.map_err(spawn_error)?,
                 _ => {
-                    return Err(Failure::new(
+                    return Err(VaggaError::new(
                         "cannot start the container in the isolated or service group network; see the \
                      error above, and run `vagga _doctor`",
                     ))
                 }
             }
-            let pid = i32::from_ne_bytes(number);
+            let pid = i32::from_ne_bytes(pid_bytes);
             let pidfd = pidfd::open(pid).ok();
-            Ok(Running::new(process, Child { pid, pidfd }, ours))
+            Ok(ContainerProcessHandle::new(
+                process,
+                ChildProcess { pid, pidfd },
+                ours,
+            ))
         }
     }
 }
@@ -68,43 +83,43 @@ pub fn start(place: &Place, launcher: &Launcher, process: &ProcessSpec) -> Resul
 /// Runs in the spawner process. Forks the init process, reports its PID, writes its ID maps and sends it the
 /// start message.
 fn spawn(
-    place: &Place,
-    launcher: &Launcher,
+    network: &NetworkNamespaces,
+    launcher: &CommandLauncher,
     process: &ProcessSpec,
-    (ours, theirs): (&Link, Link),
-    mut report: File,
+    (ours, theirs): (&InitProcessChannel, InitProcessChannel),
+    mut pid_writer: File,
 ) -> io::Result<()> {
-    if let Some(user) = &place.user {
-        namespace::setns(user.as_fd(), Namespaces::USER)?;
+    if let Some(user) = &network.user {
+        namespace::setns(user.as_fd(), NamespaceFlags::USER)?;
     }
-    namespace::setns(place.net.as_fd(), Namespaces::NET)?;
-    if let Some(uts) = &place.uts {
-        namespace::setns(uts.as_fd(), Namespaces::UTS)?;
+    namespace::setns(network.net.as_fd(), NamespaceFlags::NET)?;
+    if let Some(uts) = &network.uts {
+        namespace::setns(uts.as_fd(), NamespaceFlags::UTS)?;
     }
     process::set_parent_death_signal(libc::SIGKILL)?;
-    let mut namespaces = Namespaces::MOUNT | Namespaces::PID | Namespaces::IPC;
-    if place.outer.is_some() {
-        namespaces = namespaces | Namespaces::USER;
+    let mut namespaces = NamespaceFlags::MOUNT | NamespaceFlags::PID | NamespaceFlags::IPC;
+    if network.outer_id_maps.is_some() {
+        namespaces = namespaces | NamespaceFlags::USER;
     }
-    let options = process::Options {
-        blocked: &SIGNALS,
+    let options = process::ForkOptions {
+        blocked_signals: &HANDLED_SIGNALS,
         clone_parent: true,
         ..namespaces.into()
     };
-    let Fork::Parent(Child { pid, .. }) = process::fork(options)? else {
-        launcher.become_first(process, theirs);
+    let ForkOutcome::Parent(ChildProcess { pid, .. }) = process::fork(options)? else {
+        launcher.run_init_process(process, theirs);
     };
-    report.write_all(&pid.to_ne_bytes())?;
-    if let Some((uids, gids)) = &place.outer {
-        let uid = nested(&process.maps.uid, uids)?;
-        let gid = nested(&process.maps.gid, gids)?;
+    pid_writer.write_all(&pid.to_ne_bytes())?;
+    if let Some((uids, gids)) = &network.outer_id_maps {
+        let uid = translate_to_namespace(&process.maps.uid, uids)?;
+        let gid = translate_to_namespace(&process.maps.gid, gids)?;
         namespace::write_maps(pid, &uid, &gid, &method_inside(&process.maps.method))?;
     }
-    ours.order(Order::Begin)
+    ours.message(LauncherToInitMessage::Begin)
 }
 
-fn error(e: io::Error) -> Failure {
-    Failure::new(format!(
+fn spawn_error(e: io::Error) -> VaggaError {
+    VaggaError::new(format!(
         "cannot start the container in the isolated or service group network: {e}; check the \
          process and open file limits (`ulimit -a`)"
     ))

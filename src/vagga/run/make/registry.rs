@@ -18,47 +18,47 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 
-use crate::sys::fs::{lock, lock_file, lock_waiting, Lock};
-use crate::vagga::failure::Failure;
+use crate::sys::fs::{lock, lock_waiting, try_lock_file, FileLock};
+use crate::vagga::failure::VaggaError;
 use crate::vagga::network::gateway::check_owner;
-use crate::vagga::run::decide::running::Running;
-use crate::vagga::storage::Storage;
+use crate::vagga::run::decide::running::ServiceGroupRecord;
+use crate::vagga::storage::ProjectStorage;
 
 /// Maximum number of bytes read from a registry file.
-const LONGEST: u64 = 1 << 20;
+const MAX_RECORD_BYTES: u64 = 1 << 20;
 
 /// The registry of running service groups, locked for exclusive access while this value exists.
 #[derive(Debug)]
-pub struct Registry {
+pub struct RunningGroupRegistry {
     dir: PathBuf,
-    lock: Lock,
+    lock: FileLock,
 }
 
 /// A running service group or command that was found in the registry.
 #[derive(Debug)]
-pub struct Found {
+pub struct RegisteredGroup {
     /// The contents of the group's registry file.
-    pub running: Running,
+    pub record: ServiceGroupRecord,
     file: PathBuf,
     socket: PathBuf,
 }
 
 /// The registry file of a group that this process runs. Dropping this value unregisters the group.
 #[derive(Debug)]
-pub struct Entry {
+pub struct GroupRegistration {
     file: PathBuf,
     socket: PathBuf,
     /// The control socket for other vagga commands, or `None` if it could not be created.
     pub listener: Option<UnixListener>,
-    _lock: Lock,
+    _lock: FileLock,
     /// Locks that prevent `vagga _clean` from removing the group's volumes.
-    _volumes: Vec<Lock>,
+    _volume_locks: Vec<FileLock>,
 }
 
-impl Registry {
+impl RunningGroupRegistry {
     /// Opens and locks the registry of a project.
-    pub fn open(storage: &Storage) -> Result<Registry, Failure> {
-        Registry::open_saying(storage, &|path| {
+    pub fn open(storage: &ProjectStorage) -> Result<RunningGroupRegistry, VaggaError> {
+        RunningGroupRegistry::open_with_wait_callback(storage, &|path| {
             crate::tell!(
                 "vagga: waiting for another vagga process to start or stop a service group ({path:?})"
             );
@@ -66,24 +66,28 @@ impl Registry {
     }
 
     /// Opens and locks the registry of a project, calling `on_wait` if it has to wait for the lock.
-    pub fn open_saying(storage: &Storage, say: &dyn Fn(&Path)) -> Result<Registry, Failure> {
+    pub fn open_with_wait_callback(
+        storage: &ProjectStorage,
+        on_wait: &dyn Fn(&Path),
+    ) -> Result<RunningGroupRegistry, VaggaError> {
         let dir = storage.base.join(".running");
         for dir in [&dir, &storage.base.join(".volumes")] {
             storage.create_dir(dir)?;
         }
         let path = dir.join("lock");
-        let lock = lock_waiting(&path, || say(&path))
-            .map_err(|e| Failure::new(format!("cannot lock the list of running commands {path:?}: {e}")))?;
-        Ok(Registry { dir, lock })
+        let lock = lock_waiting(&path, || on_wait(&path)).map_err(|e| {
+            VaggaError::new(format!("cannot lock the list of running commands {path:?}: {e}"))
+        })?;
+        Ok(RunningGroupRegistry { dir, lock })
     }
 
     /// Returns all running groups and commands.
-    pub fn running(&self) -> io::Result<Vec<Found>> {
+    pub fn list(&self) -> io::Result<Vec<RegisteredGroup>> {
         let mut all = Vec::new();
         for entry in fs::read_dir(&self.dir)? {
             let path = entry?.path();
             if path.extension().is_some_and(|e| e == "json") {
-                let found = look(&path).inspect_err(|e| {
+                let found = read_or_remove_stale(&path).inspect_err(|e| {
                     log::warn!(
                         "cannot read the record of a running command from {path:?}: {e}; that \
                          command is not affected, but `vagga _ps` and `vagga _stop` will not find \
@@ -98,9 +102,9 @@ impl Registry {
 
     /// Registers a group or command that this process runs. On failure, logs the error and returns `None`, so
     /// other commands will not find the group.
-    pub fn enter(self, running: &Running) -> Option<Entry> {
-        let entry = self.write(running);
-        let name = &running.command;
+    pub fn register(self, record: &ServiceGroupRecord) -> Option<GroupRegistration> {
+        let entry = self.write(record);
+        let name = &record.command;
         entry
             .inspect_err(|e| {
                 let text = format!(
@@ -108,56 +112,56 @@ impl Registry {
                      {:?}: {e}",
                     self.dir
                 );
-                log::log!(weight(running), "{text}")
+                log::log!(failure_log_level(record), "{text}")
             })
             .ok()
     }
 
-    fn write(&self, running: &Running) -> io::Result<Entry> {
-        let (file, mut text) = self.create(running.process)?;
-        let socket = socket_of(&text)?;
-        serde_json::to_writer(&mut text, running)?;
-        text.write_all(b"\n")?;
-        let lock = lock_file(text, true)?.ok_or(io::ErrorKind::WouldBlock)?;
+    fn write(&self, record: &ServiceGroupRecord) -> io::Result<GroupRegistration> {
+        let (file, mut handle) = self.create_file(record.process)?;
+        let socket = socket_path(&handle)?;
+        serde_json::to_writer(&mut handle, record)?;
+        handle.write_all(b"\n")?;
+        let lock = try_lock_file(handle, true)?.ok_or(io::ErrorKind::WouldBlock)?;
         let listener = listen(&socket)
             .inspect_err(|e| {
-                let text = format!(
+                let handle = format!(
                     "other vagga commands will not be able to connect to {:?}: cannot listen on \
                      {socket:?}: {e}",
-                    running.command
+                    record.command
                 );
-                log::log!(weight(running), "{text}")
+                log::log!(failure_log_level(record), "{handle}")
             })
             .ok();
-        Ok(Entry {
+        Ok(GroupRegistration {
             file,
             socket,
             listener,
             _lock: lock,
-            _volumes: self.hold(running),
+            _volume_locks: self.lock_volumes(record),
         })
     }
 
     /// Locks the volumes of a group, so that `vagga _clean` treats them as in use.
-    fn hold(&self, running: &Running) -> Vec<Lock> {
-        let names = running.children.values().flat_map(|child| &child.volumes);
+    fn lock_volumes(&self, record: &ServiceGroupRecord) -> Vec<FileLock> {
+        let names = record.children.values().flat_map(|child| &child.volumes);
         let names: BTreeSet<&String> = names.filter(|name| !name.contains('/')).collect();
         let volumes = self.dir.with_file_name(".volumes");
-        let held = names.into_iter().map(|name| {
+        let locks = names.into_iter().map(|name| {
             let path = volumes.join(format!("{name}.lock"));
             lock(&path, false, false).ok().flatten()
         });
-        held.flatten().collect()
+        locks.flatten().collect()
     }
 
     /// Creates a new registry file. Adds a counter to the name if a process in another PID namespace has the
     /// same PID.
-    fn create(&self, process: u32) -> io::Result<(PathBuf, File)> {
+    fn create_file(&self, pid: u32) -> io::Result<(PathBuf, File)> {
         let mut n = 0;
         loop {
             let path = self.dir.join(match n {
-                0 => format!("{process}.json"),
-                n => format!("{process}.{n}.json"),
+                0 => format!("{pid}.json"),
+                n => format!("{pid}.{n}.json"),
             });
             let file = OpenOptions::new()
                 .read(true)
@@ -175,7 +179,7 @@ impl Registry {
 
 /// Exposes the lock's file descriptor, which a forked process must keep open until it has registered its
 /// group.
-impl AsFd for Registry {
+impl AsFd for RunningGroupRegistry {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.lock.as_fd()
     }
@@ -183,8 +187,8 @@ impl AsFd for Registry {
 
 /// Returns the log level for a registration failure, which matters more for a group than for a single
 /// command.
-fn weight(running: &Running) -> log::Level {
-    match running.single {
+fn failure_log_level(record: &ServiceGroupRecord) -> log::Level {
+    match record.single {
         true => log::Level::Info,
         false => log::Level::Warn,
     }
@@ -200,30 +204,30 @@ fn open_entry(path: &Path) -> io::Result<Option<File>> {
 }
 
 /// Reads a registry file. If the file is not locked, removes it as stale and returns `None`.
-fn look(path: &Path) -> io::Result<Option<Found>> {
+fn read_or_remove_stale(path: &Path) -> io::Result<Option<RegisteredGroup>> {
     let Some(file) = open_entry(path)? else {
         return Ok(None);
     };
-    let socket = socket_of(&file)?;
-    if lock_file(file.try_clone()?, false)?.is_some() {
+    let socket = socket_path(&file)?;
+    if try_lock_file(file.try_clone()?, false)?.is_some() {
         remove(path, &socket);
         return Ok(None);
     }
     let mut text = Vec::new();
-    (&file).take(LONGEST).read_to_end(&mut text)?;
-    let running = serde_json::from_slice(&text)?;
-    Ok(Some(Found {
-        running,
+    (&file).take(MAX_RECORD_BYTES).read_to_end(&mut text)?;
+    let record = serde_json::from_slice(&text)?;
+    Ok(Some(RegisteredGroup {
+        record,
         file: path.into(),
         socket,
     }))
 }
 
-impl Found {
+impl RegisteredGroup {
     /// Returns whether the group's process still holds the lock on its registry file.
     pub fn is_running(&self) -> io::Result<bool> {
         match open_entry(&self.file)? {
-            Some(file) if socket_of(&file)? == self.socket => Ok(lock_file(file, false)?.is_none()),
+            Some(file) if socket_path(&file)? == self.socket => Ok(try_lock_file(file, false)?.is_none()),
             _ => Ok(false),
         }
     }
@@ -235,7 +239,7 @@ impl Found {
     }
 }
 
-impl Drop for Entry {
+impl Drop for GroupRegistration {
     fn drop(&mut self) {
         remove(&self.file, &self.socket);
     }
@@ -252,7 +256,7 @@ fn remove(file: &Path, socket: &Path) {
 
 /// Returns the control socket path for a registry file. The path does not depend on environment variables, so
 /// it is the same in all terminals of a user.
-fn socket_of(file: &File) -> io::Result<PathBuf> {
+fn socket_path(file: &File) -> io::Result<PathBuf> {
     let meta = file.metadata()?;
     let user = nix::unistd::geteuid();
     Ok(format!("/tmp/vagga-{user}/run.{:x}.{:x}", meta.dev(), meta.ino()).into())
@@ -285,47 +289,47 @@ fn listen(socket: &Path) -> io::Result<UnixListener> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vagga::config::Settings;
-    use crate::vagga::storage::tests::{project, Temp};
+    use crate::vagga::config::VaggaSettings;
+    use crate::vagga::storage::tests::{project, StorageTestDir};
 
-    fn group(process: u32) -> Running {
-        Running {
+    fn group(process: u32) -> ServiceGroupRecord {
+        ServiceGroupRecord {
             command: "run".into(),
             process,
-            ..Running::default()
+            ..ServiceGroupRecord::default()
         }
     }
 
     #[test]
-    fn what_runs_is_found_and_what_is_left_over_goes() {
-        let t = Temp::new("registry");
-        let storage = Storage::open(&project(&t, Settings::default())).unwrap();
-        let open = || Registry::open(&storage).unwrap();
-        let first = open().enter(&group(1)).unwrap();
-        let second = open().enter(&group(1)).unwrap();
-        let found = open().running().unwrap();
+    fn lists_running_groups_and_removes_stale_files() {
+        let t = StorageTestDir::new("registry");
+        let storage = ProjectStorage::open(&project(&t, VaggaSettings::default())).unwrap();
+        let open = || RunningGroupRegistry::open(&storage).unwrap();
+        let first = open().register(&group(1)).unwrap();
+        let second = open().register(&group(1)).unwrap();
+        let found = open().list().unwrap();
         assert_eq!(found.len(), 2);
-        assert!(found.iter().all(|f| f.running.command == "run"));
+        assert!(found.iter().all(|f| f.record.command == "run"));
         found[0].connect().unwrap();
         drop(first);
-        assert_eq!(open().running().unwrap().len(), 1);
+        assert_eq!(open().list().unwrap().len(), 1);
         // Simulate `kill -9`, which releases the lock but leaves the file.
         let path = second.file.clone();
         let text = fs::read(&path).unwrap();
         drop(second);
         fs::write(&path, text).unwrap();
-        assert!(open().running().unwrap().is_empty() && !path.exists());
+        assert!(open().list().unwrap().is_empty() && !path.exists());
     }
 
     #[test]
-    fn a_file_that_somebody_holds_and_nobody_understands_stops_nothing() {
-        let t = Temp::new("registry");
-        let storage = Storage::open(&project(&t, Settings::default())).unwrap();
-        let registry = Registry::open(&storage).unwrap();
+    fn skips_locked_file_with_invalid_contents() {
+        let t = StorageTestDir::new("registry");
+        let storage = ProjectStorage::open(&project(&t, VaggaSettings::default())).unwrap();
+        let registry = RunningGroupRegistry::open(&storage).unwrap();
         let path = registry.dir.join("5.json");
         fs::write(&path, "[").unwrap();
-        let _held = lock_file(File::open(&path).unwrap(), true).unwrap().unwrap();
+        let _held = try_lock_file(File::open(&path).unwrap(), true).unwrap().unwrap();
         std::os::unix::fs::symlink("/etc/passwd", registry.dir.join("6.json")).unwrap();
-        assert!(registry.running().unwrap().is_empty() && path.exists());
+        assert!(registry.list().unwrap().is_empty() && path.exists());
     }
 }

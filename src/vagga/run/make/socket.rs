@@ -6,11 +6,11 @@ use std::net::{SocketAddr, TcpListener};
 use std::os::fd::OwnedFd;
 
 use crate::sys::names;
-use crate::vagga::failure::Failure;
+use crate::vagga::failure::VaggaError;
 
 /// A parsed `pass-tcp-socket` address.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Address {
+enum PassedSocketAddress {
     /// An IP address and port that need no name resolution.
     Numeric(SocketAddr),
     /// A host name that must be resolved, and a port.
@@ -18,20 +18,20 @@ enum Address {
 }
 
 /// Error message for an invalid port.
-const BAD_PORT: &str = "the port must be a number up to 65535";
+const INVALID_PORT_MESSAGE: &str = "the port must be a number up to 65535";
 
 /// Creates a listening socket for the address `value`, with `SO_REUSEADDR` and close-on-exec. Fails with exit
 /// code 121.
-pub fn listen(value: &str) -> Result<OwnedFd, Failure> {
-    let fail = |why: String| {
-        let text = format!("cannot listen on {value:?}: {why}");
-        Failure::new(text).with_hint("check the command's `pass-tcp-socket`")
+pub fn listen(value: &str) -> Result<OwnedFd, VaggaError> {
+    let fail = |reason: String| {
+        let text = format!("cannot listen on {value:?}: {reason}");
+        VaggaError::new(text).with_hint("check the command's `pass-tcp-socket`")
     };
-    let address = match parse(value).map_err(|why| fail(why.into()))? {
-        Address::Numeric(address) => address,
-        Address::Named(name, port) => {
-            let found = names::addresses(&name, port).map_err(|e| fail(e.to_string()))?;
-            found
+    let address = match parse(value).map_err(|reason| fail(reason.into()))? {
+        PassedSocketAddress::Numeric(address) => address,
+        PassedSocketAddress::Named(name, port) => {
+            let addresses = names::resolve(&name, port).map_err(|e| fail(e.to_string()))?;
+            addresses
                 .first()
                 .copied()
                 .ok_or_else(|| fail("the hostname does not resolve to an address".into()))?
@@ -40,7 +40,7 @@ pub fn listen(value: &str) -> Result<OwnedFd, Failure> {
     let listener = TcpListener::bind(address).map_err(|e| {
         let failure = fail(e.to_string());
         match e.kind() {
-            io::ErrorKind::PermissionDenied => failure.with_hint(low_port(address.port())),
+            io::ErrorKind::PermissionDenied => failure.with_hint(privileged_port_hint(address.port())),
             _ => failure,
         }
     })?;
@@ -48,7 +48,7 @@ pub fn listen(value: &str) -> Result<OwnedFd, Failure> {
 }
 
 /// Returns the hint shown when the user is not allowed to bind a privileged port.
-fn low_port(port: u16) -> String {
+fn privileged_port_hint(port: u16) -> String {
     let setting = format!("net.ipv4.ip_unprivileged_port_start={port}");
     format!(
         "use port 1024 or higher, or allow all users of this host to bind this port: `sudo sysctl \
@@ -57,28 +57,28 @@ fn low_port(port: u16) -> String {
 }
 
 /// Parses an address such as `8080`, `*:8080`, `192.0.2.1:8080`, `[2001:db8::1]:8080` or `name:8080`.
-fn parse(value: &str) -> Result<Address, &'static str> {
+fn parse(value: &str) -> Result<PassedSocketAddress, &'static str> {
     if let Ok(port) = value.parse::<u16>() {
-        return Ok(Address::Numeric(([127, 0, 0, 1], port).into()));
+        return Ok(PassedSocketAddress::Numeric(([127, 0, 0, 1], port).into()));
     }
     if let Some(port) = value.strip_prefix("*:") {
-        let port: u16 = port.parse().map_err(|_| BAD_PORT)?;
-        return Ok(Address::Numeric(([0, 0, 0, 0], port).into()));
+        let port: u16 = port.parse().map_err(|_| INVALID_PORT_MESSAGE)?;
+        return Ok(PassedSocketAddress::Numeric(([0, 0, 0, 0], port).into()));
     }
     if let Ok(address) = value.parse() {
-        return Ok(Address::Numeric(address));
+        return Ok(PassedSocketAddress::Numeric(address));
     }
     let (name, port) = value.rsplit_once(':').ok_or(
         match value.bytes().all(|b| b.is_ascii_digit()) && !value.is_empty() {
-            true => BAD_PORT,
+            true => INVALID_PORT_MESSAGE,
             false => "expected PORT, *:PORT or ADDRESS:PORT",
         },
     )?;
-    let port = port.parse().map_err(|_| BAD_PORT)?;
+    let port = port.parse().map_err(|_| INVALID_PORT_MESSAGE)?;
     if name.is_empty() || name.contains(':') || name.contains('[') {
         return Err("invalid address");
     }
-    Ok(Address::Named(name.to_string(), port))
+    Ok(PassedSocketAddress::Named(name.to_string(), port))
 }
 
 #[cfg(test)]
@@ -87,24 +87,27 @@ mod tests {
     use crate::vagga::failure::exit;
 
     #[test]
-    fn documented_forms_are_understood() {
+    fn parses_documented_address_forms() {
         let numeric = |s: &str| match parse(s) {
-            Ok(Address::Numeric(a)) => a.to_string(),
+            Ok(PassedSocketAddress::Numeric(a)) => a.to_string(),
             other => panic!("{s}: {other:?}"),
         };
         assert_eq!(numeric("8080"), "127.0.0.1:8080");
         assert_eq!(numeric("*:8080"), "0.0.0.0:8080");
         assert_eq!(numeric("192.0.2.1:80"), "192.0.2.1:80");
         assert_eq!(numeric("[2001:db8::1]:80"), "[2001:db8::1]:80");
-        assert_eq!(parse("localhost:80"), Ok(Address::Named("localhost".into(), 80)));
+        assert_eq!(
+            parse("localhost:80"),
+            Ok(PassedSocketAddress::Named("localhost".into(), 80))
+        );
         for bad in ["foo", "", "70000", "*:x", "a:b", ":80", "::1:80x"] {
             assert!(parse(bad).is_err(), "{bad}");
         }
-        assert_eq!(parse("70000"), Err(BAD_PORT));
+        assert_eq!(parse("70000"), Err(INVALID_PORT_MESSAGE));
     }
 
     #[test]
-    fn bad_text_is_a_launcher_error_with_the_value() {
+    fn invalid_address_is_launcher_error_that_quotes_it() {
         let e = listen("foo").unwrap_err();
         assert_eq!(e.exit, exit::LAUNCHER);
         assert!(e.message.starts_with("cannot listen on \"foo\": "), "{e}");

@@ -7,58 +7,58 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::container::Source;
-use crate::sys::path::Root;
-use crate::vagga::storage::Storage;
+use crate::container::MountOpSource;
+use crate::sys::path::ConfinedRoot;
+use crate::vagga::storage::ProjectStorage;
 
 /// A path in the project's storage that is resolved beneath `anchor` and cannot escape from it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Stored {
+pub struct ConfinedStoragePath {
     anchor: PathBuf,
     path: PathBuf,
 }
 
-impl Stored {
+impl ConfinedStoragePath {
     /// Confines `path` to the project directory if it is inside the project, or else to the storage
     /// directory. Any other path becomes its own anchor.
-    pub fn new(project: &Path, storage: &Storage, path: &Path) -> Stored {
+    pub fn new(project: &Path, storage: &ProjectStorage, path: &Path) -> ConfinedStoragePath {
         for anchor in [project, &storage.base] {
             if let Ok(rest) = path.strip_prefix(anchor) {
-                return Stored {
+                return ConfinedStoragePath {
                     anchor: anchor.into(),
                     path: rest.into(),
                 };
             }
         }
-        Stored {
+        ConfinedStoragePath {
             anchor: path.into(),
             path: PathBuf::new(),
         }
     }
 
     /// Appends `name` to the path, keeping the same anchor.
-    pub fn join(&self, name: impl AsRef<Path>) -> Stored {
-        Stored {
+    pub fn join(&self, name: impl AsRef<Path>) -> ConfinedStoragePath {
+        ConfinedStoragePath {
             anchor: self.anchor.clone(),
             path: self.path.join(name),
         }
     }
 
     /// Opens the directory at this path.
-    pub fn open(&self) -> io::Result<Root> {
-        Root::open(&self.anchor)?.sub(&self.path)
+    pub fn open(&self) -> io::Result<ConfinedRoot> {
+        ConfinedRoot::open(&self.anchor)?.subroot(&self.path)
     }
 
     /// Returns this path as a mount source.
-    pub fn source(&self) -> Source {
-        Source::Beneath {
+    pub fn source(&self) -> MountOpSource {
+        MountOpSource::Beneath {
             dir: self.anchor.clone(),
             path: self.path.clone(),
         }
     }
 
     /// Returns the full host path without confinement, for example for error messages.
-    pub fn full(&self) -> PathBuf {
+    pub fn full_path(&self) -> PathBuf {
         self.anchor.join(&self.path)
     }
 }

@@ -9,56 +9,60 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::container::Base;
-use crate::sys::fs::{copy_tree, lock, CopyOptions, Kind, Lock};
-use crate::sys::process::{self, Fork, Namespaces, Status, WaitOptions};
-use crate::vagga::failure::{exit, Failure};
+use crate::container::RootfsBase;
+use crate::sys::fs::{copy_tree, lock, FileKind, FileLock, TreeCopyOptions};
+use crate::sys::process::{self, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::vagga::failure::{exit, VaggaError};
 use crate::vagga::ids;
-use crate::vagga::storage::{Image, Storage};
+use crate::vagga::storage::{ContainerImage, ProjectStorage};
 
-use super::chore::Chore;
-use super::stored::Stored;
+use super::chore::StorageSetupTask;
+use super::stored::ConfinedStoragePath;
 
 /// A temporary writable root file system for one command. Its directory is removed on drop.
 #[derive(Debug)]
-pub struct Transient {
-    all: Stored,
+pub struct TransientRoot {
+    parent_dir: ConfinedStoragePath,
     name: PathBuf,
-    image: Stored,
+    image: ConfinedStoragePath,
     overlay: bool,
     /// PID of the process that created the directory. Forked children must not remove it on drop.
-    owner: u32,
-    _lock: Option<Lock>,
+    creator_pid: u32,
+    _lock: Option<FileLock>,
 }
 
-impl Transient {
+impl TransientRoot {
     /// Creates the directory `.transient/NAME.HASH8.PID`, or `NAME.HASH8.N.PID` if that name is taken. Also
     /// removes the directories of processes that have exited.
-    pub fn create(project: &Path, storage: &Storage, image: &Image) -> Result<Transient, Failure> {
+    pub fn create(
+        project: &Path,
+        storage: &ProjectStorage,
+        image: &ContainerImage,
+    ) -> Result<TransientRoot, VaggaError> {
         let path = storage.base.join(".transient");
         storage.create_dir(&path)?;
-        let all = Stored::new(project, storage, &path);
-        sweep(&all);
+        let parent_dir = ConfinedStoragePath::new(project, storage, &path);
+        remove_stale_dirs(&parent_dir);
         let version = image.dir.file_name().unwrap_or_default().to_string_lossy();
-        let name = make_dir(&all, &version).map_err(|e| fail(&path, &e))?;
-        let dir = all.join(&name).full();
-        let held = lock(&dir, true, false).map_err(|e| fail(&dir, &e))?;
-        let mut transient = Transient {
-            image: Stored::new(project, storage, &image.root()),
+        let name = create_unique_dir(&parent_dir, &version).map_err(|e| copy_error(&path, &e))?;
+        let dir = parent_dir.join(&name).full_path();
+        let dir_lock = lock(&dir, true, false).map_err(|e| copy_error(&dir, &e))?;
+        let mut transient = TransientRoot {
+            image: ConfinedStoragePath::new(project, storage, &image.root()),
             overlay: true,
-            owner: std::process::id(),
-            _lock: held,
-            all,
+            creator_pid: std::process::id(),
+            _lock: dir_lock,
+            parent_dir,
             name,
         };
-        transient.overlay = transient.make_layers().map_err(|e| fail(&dir, &e))?;
+        transient.overlay = transient.create_layer_dirs().map_err(|e| copy_error(&dir, &e))?;
         Ok(transient)
     }
 
     /// Returns the base mount for the container's root.
-    pub fn base(&self) -> Base {
+    pub fn base(&self) -> RootfsBase {
         match self.overlay {
-            true => Base::Overlay {
+            true => RootfsBase::Overlay {
                 lower: self.image.source(),
                 upper: self.upper().source(),
                 work: self.dir().join("work").source(),
@@ -68,17 +72,21 @@ impl Transient {
     }
 
     /// Returns the task that must run before the root is mounted.
-    pub fn chore(&self) -> Chore {
-        Chore::Resemble {
-            dir: if self.overlay { self.upper() } else { self.copy() },
-            like: self.image.clone(),
+    pub fn setup_task(&self) -> StorageSetupTask {
+        StorageSetupTask::CopyPermissions {
+            dir: if self.overlay {
+                self.upper()
+            } else {
+                self.copy_dir()
+            },
+            reference: self.image.clone(),
         }
     }
 
     /// Returns the base mount to use without an overlay. [`TransientRoot::copy_image`] must be called first.
-    pub fn copied_base(&self) -> Base {
-        Base::Bind {
-            source: self.copy().source(),
+    pub fn copied_base(&self) -> RootfsBase {
+        RootfsBase::Bind {
+            source: self.copy_dir().source(),
             write: true,
         }
     }
@@ -90,44 +98,44 @@ impl Transient {
 
     /// Copies the image into the transient directory. Must be called in the container's init process, which
     /// has the container's IDs.
-    pub fn fill_copy(&self) -> Result<(), Failure> {
+    pub fn copy_image(&self) -> Result<(), VaggaError> {
         let copy = || {
-            let (from, to) = (self.image.open()?, self.copy().open()?);
+            let (from, to) = (self.image.open()?, self.copy_dir().open()?);
             copy_tree(
                 &from,
                 Path::new("/"),
                 &to,
                 Path::new("/"),
-                &CopyOptions::default(),
+                &TreeCopyOptions::default(),
             )
         };
         copy()
             .map(drop)
-            .map_err(|e| fail(&self.copy().full(), &e))
+            .map_err(|e| copy_error(&self.copy_dir().full_path(), &e))
             .and_then(|()| {
-                Chore::Resemble {
-                    dir: self.copy(),
-                    like: self.image.clone(),
+                StorageSetupTask::CopyPermissions {
+                    dir: self.copy_dir(),
+                    reference: self.image.clone(),
                 }
                 .run()
             })
     }
 
-    fn dir(&self) -> Stored {
-        self.all.join(&self.name)
+    fn dir(&self) -> ConfinedStoragePath {
+        self.parent_dir.join(&self.name)
     }
 
-    fn upper(&self) -> Stored {
+    fn upper(&self) -> ConfinedStoragePath {
         self.dir().join("upper")
     }
 
-    fn copy(&self) -> Stored {
+    fn copy_dir(&self) -> ConfinedStoragePath {
         self.dir().join("root")
     }
 
     /// Creates the directories for both the overlay and the fallback copy. Returns whether the file system
     /// supports the `user.*` extended attributes that an overlay needs.
-    fn make_layers(&self) -> io::Result<bool> {
+    fn create_layer_dirs(&self) -> io::Result<bool> {
         let dir = self.dir().open()?;
         for name in ["upper", "work", "root"] {
             dir.mkdir(name, 0o755)?;
@@ -137,17 +145,17 @@ impl Transient {
     }
 }
 
-impl Drop for Transient {
+impl Drop for TransientRoot {
     fn drop(&mut self) {
-        if self.owner == std::process::id() {
-            remove(&self.all, &self.name);
+        if self.creator_pid == std::process::id() {
+            remove(&self.parent_dir, &self.name);
         }
     }
 }
 
 /// Creates a uniquely named directory in `parent_dir` and returns its name.
-fn make_dir(all: &Stored, version: &str) -> io::Result<PathBuf> {
-    let root = all.open()?;
+fn create_unique_dir(parent_dir: &ConfinedStoragePath, version: &str) -> io::Result<PathBuf> {
+    let root = parent_dir.open()?;
     let pid = std::process::id();
     let mut n = 0;
     loop {
@@ -163,8 +171,8 @@ fn make_dir(all: &Stored, version: &str) -> io::Result<PathBuf> {
 }
 
 /// Removes the transient directories left behind by killed processes.
-fn sweep(all: &Stored) {
-    let Ok(entries) = all.open().and_then(|root| root.read_dir("/")) else {
+fn remove_stale_dirs(parent_dir: &ConfinedStoragePath) {
+    let Ok(entries) = parent_dir.open().and_then(|root| root.read_dir("/")) else {
         return;
     };
     for entry in entries {
@@ -175,9 +183,9 @@ fn sweep(all: &Stored) {
         });
         let alive = pid.is_none_or(|pid| process::kill(pid, 0).is_ok());
         // Also check the lock, because the PID may belong to another PID namespace or may have been reused.
-        if !alive && entry.kind == Kind::Dir {
-            if let Ok(Some(_held)) = lock(&all.join(&name).full(), true, false) {
-                remove(all, &name);
+        if !alive && entry.kind == FileKind::Dir {
+            if let Ok(Some(_held)) = lock(&parent_dir.join(&name).full_path(), true, false) {
+                remove(parent_dir, &name);
             }
         }
     }
@@ -185,13 +193,13 @@ fn sweep(all: &Stored) {
 
 /// Removes a directory whose files may belong to any container ID. A failure is only logged, because `vagga
 /// _clean` can retry later.
-fn remove(all: &Stored, name: &Path) {
-    let removed = all.open().and_then(|root| root.remove_all(name));
+fn remove(parent_dir: &ConfinedStoragePath, name: &Path) {
+    let removed = parent_dir.open().and_then(|root| root.remove_all(name));
     if removed.is_err() {
-        if let Err(e) = remove_with_ids(all, name) {
+        if let Err(e) = remove_in_user_namespace(parent_dir, name) {
             log::warn!(
                 "cannot remove {:?}: {e}; remove it later with `vagga _clean --transient`",
-                all.join(name).full()
+                parent_dir.join(name).full_path()
             );
         }
     }
@@ -199,24 +207,24 @@ fn remove(all: &Stored, name: &Path) {
 
 /// Removes a directory from a child process that is root in a user namespace with all of the user's
 /// subordinate IDs.
-fn remove_with_ids(all: &Stored, name: &Path) -> Result<(), String> {
-    let maps = ids::maximal().map_err(|e| e.report())?;
+fn remove_in_user_namespace(parent_dir: &ConfinedStoragePath, name: &Path) -> Result<(), String> {
+    let maps = ids::maximal_maps().map_err(|e| e.report())?;
     let (read, write) = process::pipe().map_err(|e| e.to_string())?;
-    match process::fork(Namespaces::USER).map_err(|e| e.to_string())? {
-        Fork::Child => {
+    match process::fork(NamespaceFlags::USER).map_err(|e| e.to_string())? {
+        ForkOutcome::Child => {
             drop(write);
             let mut byte = [0];
-            let begun = matches!(io::Read::read(&mut fs::File::from(read), &mut byte), Ok(1));
-            let result = match begun {
-                true => all.open().and_then(|root| root.remove_all(name)),
+            let started = matches!(io::Read::read(&mut fs::File::from(read), &mut byte), Ok(1));
+            let result = match started {
+                true => parent_dir.open().and_then(|root| root.remove_all(name)),
                 false => Ok(()),
             };
             process::exit_now(result.err().and_then(|e| e.raw_os_error()).unwrap_or(0))
         }
-        Fork::Parent(child) => {
+        ForkOutcome::Parent(child) => {
             drop(read);
             let mapped = maps.write(child.pid).map_err(|e| e.to_string());
-            let begun = match &mapped {
+            let started = match &mapped {
                 Ok(()) => io::Write::write(&mut fs::File::from(write), b"x").map_err(|e| e.to_string()),
                 Err(_) => {
                     drop(write);
@@ -225,10 +233,10 @@ fn remove_with_ids(all: &Stored, name: &Path) -> Result<(), String> {
             };
             let waited = process::wait(Some(child.pid), WaitOptions::default());
             mapped?;
-            begun?;
+            started?;
             match waited {
-                Ok(Some((_, Status::Exited(0)))) => Ok(()),
-                Ok(Some((_, Status::Exited(errno)))) => {
+                Ok(Some((_, ChildWaitStatus::Exited(0)))) => Ok(()),
+                Ok(Some((_, ChildWaitStatus::Exited(errno)))) => {
                     Err(io::Error::from_raw_os_error(errno.into()).to_string())
                 }
                 other => Err(format!("{other:?}")),
@@ -237,6 +245,6 @@ fn remove_with_ids(all: &Stored, name: &Path) -> Result<(), String> {
     }
 }
 
-fn fail(path: &Path, e: &io::Error) -> Failure {
-    Failure::new(format!("cannot create the writable copy {path:?}: {e}")).with_exit(exit::SETUP)
+fn copy_error(path: &Path, e: &io::Error) -> VaggaError {
+    VaggaError::new(format!("cannot create the writable copy {path:?}: {e}")).with_exit(exit::SETUP)
 }

@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use nix::sys::statfs::{self, FsType};
 
-use crate::sys::inotify::Watch;
+use crate::sys::inotify::InotifyWatcher;
 use crate::sys::poll;
 
 /// Local file systems, on which inotify reports every change. The magic numbers are from `linux/magic.h`,
 /// except for 0x2fc1_2fc1, which is ZFS.
-const LOCAL: [FsType; 7] = [
+const LOCAL_FILE_SYSTEMS: [FsType; 7] = [
     statfs::TMPFS_MAGIC,
     statfs::EXT4_SUPER_MAGIC,
     statfs::BTRFS_SUPER_MAGIC,
@@ -26,7 +26,7 @@ const LOCAL: [FsType; 7] = [
     FsType(0x2fc1_2fc1),
 ];
 /// Delay after an inotify event, so that a burst of events in a busy directory causes only one check.
-const BREATH: Duration = Duration::from_millis(10);
+const DEBOUNCE_DELAY: Duration = Duration::from_millis(10);
 
 /// Blocks until `exists` returns true for the absolute path `path`. The watches are added before each call to
 /// `exists`, so no change is missed.
@@ -34,29 +34,29 @@ const BREATH: Duration = Duration::from_millis(10);
 /// Returns `Ok(true)` once the file exists, or `Ok(false)` if inotify cannot be used for this path.
 pub fn wait(path: &Path, exists: &dyn Fn() -> bool) -> io::Result<bool> {
     loop {
-        let Ok(Some(mut watch)) = watch_above(path) else {
+        let Ok(Some(mut watch)) = watch_ancestors(path) else {
             return Ok(false);
         };
         if exists() {
             return Ok(true);
         }
         poll::wait(&[watch.as_fd()], None)?;
-        thread::sleep(BREATH);
+        thread::sleep(DEBOUNCE_DELAY);
         watch.drain()?;
     }
 }
 
 /// Watches all existing ancestors of `path`. Returns `None` if inotify could miss changes to this path.
-fn watch_above(path: &Path) -> io::Result<Option<Watch>> {
-    let watch = Watch::new()?;
+fn watch_ancestors(path: &Path) -> io::Result<Option<InotifyWatcher>> {
+    let watch = InotifyWatcher::new()?;
     let plain = |c: &Component<'_>| matches!(c, Component::RootDir | Component::Normal(_));
     if !path.has_root() || !path.components().all(|c| plain(&c)) {
         return Ok(None);
     }
-    let mut above: Vec<&Path> = path.ancestors().collect();
-    above.reverse();
-    for place in above {
-        match place.symlink_metadata() {
+    let mut ancestors: Vec<&Path> = path.ancestors().collect();
+    ancestors.reverse();
+    for ancestor in ancestors {
+        match ancestor.symlink_metadata() {
             Ok(meta) if meta.is_dir() => {}
             // The target of a symlink would not be watched.
             Ok(meta) if meta.is_symlink() => return Ok(None),
@@ -65,10 +65,10 @@ fn watch_above(path: &Path) -> io::Result<Option<Watch>> {
             Err(e) if e.kind() == io::ErrorKind::NotFound => break,
             Err(e) => return Err(e),
         }
-        if !LOCAL.contains(&statfs::statfs(place)?.filesystem_type()) {
+        if !LOCAL_FILE_SYSTEMS.contains(&statfs::statfs(ancestor)?.filesystem_type()) {
             return Ok(None);
         }
-        watch.add(place)?;
+        watch.add(ancestor)?;
     }
     Ok(Some(watch))
 }
@@ -88,10 +88,10 @@ mod tests {
     }
 
     #[test]
-    fn directories_above_may_come_and_go() {
+    fn detects_file_while_parent_directories_change() {
         let dir = dir("steps");
         let file = dir.join("a/b/up");
-        let maker = thread::spawn({
+        let creator = thread::spawn({
             let dir = dir.clone();
             move || {
                 let pause = || thread::sleep(Duration::from_millis(40));
@@ -110,13 +110,13 @@ mod tests {
         let begin = Instant::now();
         assert!(wait(&file, &|| file.exists()).unwrap());
         assert!(begin.elapsed() >= Duration::from_millis(160));
-        maker.join().unwrap();
+        creator.join().unwrap();
         assert!(wait(&file, &|| file.exists()).unwrap(), "at once");
         fs::remove_dir_all(dir).unwrap();
     }
 
     #[test]
-    fn links_and_kernel_files_are_not_watched() {
+    fn symlinks_and_kernel_files_are_not_watched() {
         let dir = dir("links");
         symlink("elsewhere", dir.join("link")).unwrap();
         for path in [

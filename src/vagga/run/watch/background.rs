@@ -13,27 +13,27 @@ use std::time::{Duration, Instant};
 
 use nix::sys::socket::{shutdown, Shutdown};
 
-use crate::sys::passing::Passage;
-use crate::sys::poll::{self, Signals};
-use crate::sys::process::{self, Child, Fork, Namespaces, Status, WaitOptions};
+use crate::sys::passing::FdPassingSocket;
+use crate::sys::poll::{self, SignalReceiver};
+use crate::sys::process::{self, ChildProcess, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
 use crate::sys::{descriptors, tty};
 use crate::vagga::config::{MainCommand, SuperviseInfo};
-use crate::vagga::failure::Failure;
+use crate::vagga::failure::VaggaError;
 use crate::vagga::ids;
-use crate::vagga::network::place::Place;
-use crate::vagga::run::decide::running::Running;
-use crate::vagga::run::make::registry::{Found, Registry};
+use crate::vagga::network::place::NetworkNamespaces;
+use crate::vagga::run::decide::running::ServiceGroupRecord;
+use crate::vagga::run::make::registry::{RegisteredGroup, RunningGroupRegistry};
 
-use super::door::{Door, STAYS};
-use super::relay::{Relay, Streams};
-use super::terminal::SIGNALS;
+use super::door::{GroupControlSocket, STILL_IN_USE_MESSAGE};
+use super::relay::{OutputRelay, ReplacementOutputStreams};
+use super::terminal::HANDLED_SIGNALS;
 
 /// Delay before printing a message while waiting for services that another terminal has started.
-const LONG_WAIT: Duration = Duration::from_secs(1);
+const WAIT_MESSAGE_DELAY: Duration = Duration::from_secs(1);
 
 /// Returns whether `command` is a service group that can run in the background as a prerequisite. This
 /// requires that every service has a readiness check or is a job.
-pub fn is_services(command: &MainCommand) -> bool {
+pub fn can_run_in_background(command: &MainCommand) -> bool {
     let all_ready = |group: &SuperviseInfo| {
         !group.children.is_empty()
             && group
@@ -46,40 +46,40 @@ pub fn is_services(command: &MainCommand) -> bool {
 
 /// A connection to a background service group. The group keeps running at least until this value is dropped.
 #[derive(Debug)]
-pub struct Services {
+pub struct BackgroundServices {
     name: String,
     /// PID of the group's launcher if another command started the group.
-    process: Option<u32>,
-    line: Passage,
-    place: Option<Place>,
-    launcher: Option<Child>,
-    output: Option<Relay>,
-    left: bool,
+    external_pid: Option<u32>,
+    connection: FdPassingSocket,
+    network: Option<NetworkNamespaces>,
+    launcher: Option<ChildProcess>,
+    output: Option<OutputRelay>,
+    disconnected: bool,
 }
 
 /// The outcome of starting or joining a background service group.
 #[derive(Debug)]
-pub enum Begun {
+pub enum ServiceStartOutcome {
     /// All services are ready.
-    Ready(Services),
+    Ready(BackgroundServices),
     /// The group exited before it became ready, or vagga received a termination signal. Contains vagga's exit
     /// code.
-    Ended(u8),
+    Exited(u8),
 }
 
 /// The running prerequisite services of a command, and the network that they use.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Behind<'a> {
+pub struct PrerequisiteServices<'a> {
     /// The background service groups that the command depends on.
-    pub services: &'a [&'a Services],
+    pub services: &'a [&'a BackgroundServices],
     /// The network that the command must join. If `None`, the command uses the host's network or its own.
-    pub place: Option<&'a Place>,
+    pub network: Option<&'a NetworkNamespaces>,
 }
 
 /// The event that ended the wait for services to become ready.
-enum First {
+enum ReadinessWaitOutcome {
     Ready,
-    Ended,
+    Exited,
     Signal(i32),
 }
 
@@ -87,97 +87,105 @@ enum First {
 /// all services are ready. If `claim` is given, the group is registered so that other commands can share it.
 pub fn start(
     name: &str,
-    claim: Option<(Registry, Running)>,
-    behind: &Behind<'_>,
-    run: &mut dyn FnMut(Door) -> Result<u8, Failure>,
-) -> Result<Begun, Failure> {
+    claim: Option<(RunningGroupRegistry, ServiceGroupRecord)>,
+    prerequisites: &PrerequisiteServices<'_>,
+    run: &mut dyn FnMut(GroupControlSocket) -> Result<u8, VaggaError>,
+) -> Result<ServiceStartOutcome, VaggaError> {
     let fail = |e: io::Error| {
-        Failure::new(format!(
+        VaggaError::new(format!(
             "cannot start {name:?}: {e}; check the process and open file limits (`ulimit -a`)"
         ))
     };
-    let signals = Signals::new(&SIGNALS).map_err(fail)?;
-    let (ours, theirs) = Passage::pair().map_err(fail)?;
-    let shared = claim.as_ref().filter(|(_, running)| running.takes_something());
-    let relay = shared.map(|_| Relay::start()).transpose().map_err(fail)?;
+    let signals = SignalReceiver::new(&HANDLED_SIGNALS).map_err(fail)?;
+    let (ours, theirs) = FdPassingSocket::pair().map_err(fail)?;
+    let shared = claim
+        .as_ref()
+        .filter(|(_, running)| running.uses_exclusive_resources());
+    let relay = shared.map(|_| OutputRelay::start()).transpose().map_err(fail)?;
     let (output, streams) = relay.unzip();
-    match process::fork(Namespaces::empty()).map_err(fail)? {
-        Fork::Child => {
+    match process::fork(NamespaceFlags::empty()).map_err(fail)? {
+        ForkOutcome::Child => {
             drop((signals, ours, output));
-            process::exit_now(lead(theirs, claim, streams, behind, run).into())
+            process::exit_now(run_background_launcher(theirs, claim, streams, prerequisites, run).into())
         }
-        Fork::Parent(launcher) => {
+        ForkOutcome::Parent(launcher) => {
             drop((theirs, streams, claim));
-            let services = Services {
+            let services = BackgroundServices {
                 name: name.to_string(),
-                process: None,
-                line: ours,
-                place: None,
+                external_pid: None,
+                connection: ours,
+                network: None,
                 launcher: Some(launcher),
                 output,
-                left: false,
+                disconnected: false,
             };
-            let begun = services.begin(&signals).map_err(fail)?;
-            Ok(begun.unwrap_or_else(Begun::Ended))
+            let outcome = services.await_startup(&signals).map_err(fail)?;
+            Ok(outcome.unwrap_or_else(ServiceStartOutcome::Exited))
         }
     }
 }
 
 /// Joins a running group and waits until it is ready. Returns `None` if the group exits first.
-pub fn join(name: &str, found: &Found) -> io::Result<Option<Begun>> {
-    let signals = Signals::new(&SIGNALS)?;
-    let services = Services {
+pub fn join(name: &str, group: &RegisteredGroup) -> io::Result<Option<ServiceStartOutcome>> {
+    let signals = SignalReceiver::new(&HANDLED_SIGNALS)?;
+    let services = BackgroundServices {
         name: name.to_string(),
-        process: Some(found.running.process),
-        line: Passage::inherited(found.connect()?.into())?,
-        place: None,
+        external_pid: Some(group.record.process),
+        connection: FdPassingSocket::inherited(group.connect()?.into())?,
+        network: None,
         launcher: None,
         output: None,
-        left: false,
+        disconnected: false,
     };
-    Ok(services.begin(&signals)?.ok())
+    Ok(services.await_startup(&signals)?.ok())
 }
 
 /// Runs the background launcher in the forked child and returns its exit code.
-fn lead(
-    first: Passage,
-    claim: Option<(Registry, Running)>,
-    streams: Option<Streams>,
-    behind: &Behind<'_>,
-    run: &mut dyn FnMut(Door) -> Result<u8, Failure>,
+fn run_background_launcher(
+    first_client: FdPassingSocket,
+    claim: Option<(RunningGroupRegistry, ServiceGroupRecord)>,
+    streams: Option<ReplacementOutputStreams>,
+    prerequisites: &PrerequisiteServices<'_>,
+    run: &mut dyn FnMut(GroupControlSocket) -> Result<u8, VaggaError>,
 ) -> u8 {
     let fail = |e: io::Error| {
-        Failure::new(format!(
+        VaggaError::new(format!(
             "cannot run the service group in the background: {e}; check the process and open file \
          limits (`ulimit -a`)"
         ))
     };
-    let door = || {
-        let outlives = streams.is_some();
+    let open_control_socket = || {
+        let may_outlive_caller = streams.is_some();
         detach(streams)?;
         let entry = match claim {
             Some((registry, running)) => {
-                if outlives {
+                if may_outlive_caller {
                     // Close inherited file descriptors, so that the caller's terminal is not held open after
                     // the caller exits.
-                    let mut keep = vec![first.as_fd(), registry.as_fd()];
-                    keep.extend(behind.fds());
+                    let mut keep = vec![first_client.as_fd(), registry.as_fd()];
+                    keep.extend(prerequisites.fds());
                     descriptors::close_all_but(3, &keep)?;
                 }
                 let process = std::process::id();
-                registry.enter(&Running { process, ..running })
+                registry.register(&ServiceGroupRecord { process, ..running })
             }
             None => None,
         };
-        Ok(Door::of_services(first.impatient()?, entry))
+        Ok(GroupControlSocket::for_prerequisite(
+            first_client.into_nonblocking()?,
+            entry,
+        ))
     };
-    door().map_err(fail).and_then(run).unwrap_or_else(|failure| {
-        crate::tell!("vagga: {}", failure.report());
-        failure.exit
-    })
+    open_control_socket()
+        .map_err(fail)
+        .and_then(run)
+        .unwrap_or_else(|failure| {
+            crate::tell!("vagga: {}", failure.report());
+            failure.exit
+        })
 }
 
-fn detach(streams: Option<Streams>) -> io::Result<()> {
+fn detach(streams: Option<ReplacementOutputStreams>) -> io::Result<()> {
     nix::unistd::setsid()?;
     let null = OpenOptions::new().read(true).open("/dev/null")?;
     process::dup_to(null.as_fd(), 0)?;
@@ -189,31 +197,33 @@ fn detach(streams: Option<Streams>) -> io::Result<()> {
     Ok(())
 }
 
-impl Services {
+impl BackgroundServices {
     /// Waits until all services are ready. If the group exits first, the inner error contains its exit code.
-    fn begin(mut self, signals: &Signals) -> io::Result<Result<Begun, u8>> {
+    fn await_startup(mut self, signals: &SignalReceiver) -> io::Result<Result<ServiceStartOutcome, u8>> {
         Ok(match self.wait_until_ready(signals)? {
-            First::Ready => Ok(Begun::Ready(self)),
-            First::Ended => Err(self.leave()?),
-            First::Signal(signal) => {
-                self.leave()?;
-                Ok(Begun::Ended(128 + signal as u8))
+            ReadinessWaitOutcome::Ready => Ok(ServiceStartOutcome::Ready(self)),
+            ReadinessWaitOutcome::Exited => Err(self.disconnect()?),
+            ReadinessWaitOutcome::Signal(signal) => {
+                self.disconnect()?;
+                Ok(ServiceStartOutcome::Exited(128 + signal as u8))
             }
         })
     }
 
-    fn wait_until_ready(&mut self, signals: &Signals) -> io::Result<First> {
-        let mut announce = self.process.map(|process| (process, Instant::now() + LONG_WAIT));
+    fn wait_until_ready(&mut self, signals: &SignalReceiver) -> io::Result<ReadinessWaitOutcome> {
+        let mut announce = self
+            .external_pid
+            .map(|process| (process, Instant::now() + WAIT_MESSAGE_DELAY));
         loop {
             let deadline = announce.map(|(_, at)| at);
-            let ready = poll::wait(&[signals.fd(), self.line.as_fd()], deadline)?;
+            let ready = poll::wait(&[signals.fd(), self.connection.as_fd()], deadline)?;
             if let [_, true] = ready[..] {
-                return Ok(match self.line.receive()? {
+                return Ok(match self.connection.receive()? {
                     Some((_, namespaces)) => {
-                        self.place = place(namespaces)?;
-                        First::Ready
+                        self.network = network_from_fds(namespaces)?;
+                        ReadinessWaitOutcome::Ready
                     }
-                    None => First::Ended,
+                    None => ReadinessWaitOutcome::Exited,
                 });
             }
             if let (Some((process, _)), [false, false]) = (announce, &ready[..]) {
@@ -227,7 +237,7 @@ impl Services {
                 match signal {
                     libc::SIGTSTP | libc::SIGTTIN | libc::SIGTTOU => tty::suspend(signal, false)?,
                     libc::SIGCHLD | libc::SIGCONT => {}
-                    signal => return Ok(First::Signal(signal)),
+                    signal => return Ok(ReadinessWaitOutcome::Signal(signal)),
                 }
             }
         }
@@ -239,22 +249,26 @@ impl Services {
     }
 
     /// Returns the PID of the group's launcher.
-    pub fn process(&self) -> u32 {
-        let own = self.launcher.as_ref().map(|l| l.pid.unsigned_abs());
-        self.process.or(own).unwrap_or_default()
+    pub fn launcher_pid(&self) -> u32 {
+        let child_pid = self.launcher.as_ref().map(|l| l.pid.unsigned_abs());
+        self.external_pid.or(child_pid).unwrap_or_default()
     }
 
     /// Fails with exit code 121 if the services have exited while they are still needed.
-    pub fn check(&mut self) -> Result<(), Failure> {
-        match poll::wait(&[self.line.as_fd()], Some(Instant::now())) {
-            Ok(ended) if ended == [true] => Err(Failure::new(self.farewell())),
+    pub fn check_running(&mut self) -> Result<(), VaggaError> {
+        match poll::wait(&[self.connection.as_fd()], Some(Instant::now())) {
+            Ok(ended) if ended == [true] => Err(VaggaError::new(self.unexpected_exit_message())),
             _ => Ok(()),
         }
     }
 
     /// Returns the message to print if the services exit while they are still needed.
-    pub fn farewell(&self) -> String {
-        let Services { name, process, .. } = self;
+    pub fn unexpected_exit_message(&self) -> String {
+        let BackgroundServices {
+            name,
+            external_pid: process,
+            ..
+        } = self;
         match process {
             Some(process) => {
                 format!(
@@ -267,27 +281,27 @@ impl Services {
     }
 
     /// Returns the connection to the group, which becomes readable when the group exits.
-    pub fn line(&self) -> BorrowedFd<'_> {
-        self.line.as_fd()
+    pub fn connection_fd(&self) -> BorrowedFd<'_> {
+        self.connection.as_fd()
     }
 
     /// Disconnects from the group, and waits for it to exit unless other commands still use it. Returns the
     /// group's exit code, or 0 if it is unknown.
-    fn leave(&mut self) -> io::Result<u8> {
-        if std::mem::replace(&mut self.left, true) {
+    fn disconnect(&mut self) -> io::Result<u8> {
+        if std::mem::replace(&mut self.disconnected, true) {
             return Ok(0);
         }
         // An error means that the group has already exited.
-        let _ = shutdown(self.line.as_fd().as_raw_fd(), Shutdown::Write);
-        let mut stay = false;
-        while let (false, Ok(_)) = (stay, poll::wait(&[self.line.as_fd()], None)) {
-            match self.line.receive() {
-                Ok(Some((said, _))) => stay = said.contains(&STAYS),
+        let _ = shutdown(self.connection.as_fd().as_raw_fd(), Shutdown::Write);
+        let mut still_in_use = false;
+        while let (false, Ok(_)) = (still_in_use, poll::wait(&[self.connection.as_fd()], None)) {
+            match self.connection.receive() {
+                Ok(Some((message, _))) => still_in_use = message.contains(&STILL_IN_USE_MESSAGE),
                 _ => break,
             }
         }
         let status = match &self.launcher {
-            Some(launcher) if !stay => wait_for_end(launcher)?,
+            Some(launcher) if !still_in_use => wait_for_exit(launcher)?,
             _ => 0,
         };
         if let Some(output) = self.output.take() {
@@ -298,77 +312,78 @@ impl Services {
 }
 
 /// Waits for the launcher and returns its exit code, or 0 if it has already been reaped elsewhere.
-fn wait_for_end(launcher: &Child) -> io::Result<u8> {
+fn wait_for_exit(launcher: &ChildProcess) -> io::Result<u8> {
     match process::wait(Some(launcher.pid), WaitOptions::default()) {
-        Ok(found) => Ok(found.map_or(0, |(_, status): (i32, Status)| status.exit_code())),
+        Ok(found) => Ok(found.map_or(0, |(_, status): (i32, ChildWaitStatus)| status.exit_code())),
         Err(e) if e.raw_os_error() == Some(libc::ECHILD) => Ok(0),
         Err(e) => Err(e),
     }
 }
 
-impl Drop for Services {
+impl Drop for BackgroundServices {
     fn drop(&mut self) {
-        let begun = Instant::now();
-        let _ = self.leave();
+        let start = Instant::now();
+        let _ = self.disconnect();
         log::info!(
             "disconnected from service group {:?} in {:?}",
             self.name,
-            begun.elapsed()
+            start.elapsed()
         );
     }
 }
 
 /// Builds the network of a service group from the user and network namespaces that the group sent.
-fn place(namespaces: Vec<OwnedFd>) -> io::Result<Option<Place>> {
+fn network_from_fds(namespaces: Vec<OwnedFd>) -> io::Result<Option<NetworkNamespaces>> {
     let mut namespaces = namespaces.into_iter();
     let (Some(user), Some(net)) = (namespaces.next(), namespaces.next()) else {
         return Ok(None);
     };
-    let maps = ids::maximal().map_err(io::Error::other)?;
-    Ok(Some(Place {
+    let maps = ids::maximal_maps().map_err(io::Error::other)?;
+    Ok(Some(NetworkNamespaces {
         user: Some(user),
         net,
         uts: None,
-        outer: Some((maps.uid, maps.gid)),
+        outer_id_maps: Some((maps.uid, maps.gid)),
     }))
 }
 
-impl<'a> Behind<'a> {
+impl<'a> PrerequisiteServices<'a> {
     /// Determines the network that a command must join to reach `services`. Fails with exit code 121 if they
     /// use different networks.
-    pub fn new(services: &'a [&'a Services]) -> Result<Behind<'a>, Failure> {
-        let mut first: Option<(&Services, Option<u64>)> = None;
-        for &one in services {
-            let network = network_of(one)?;
+    pub fn new(services: &'a [&'a BackgroundServices]) -> Result<PrerequisiteServices<'a>, VaggaError> {
+        let mut first: Option<(&BackgroundServices, Option<u64>)> = None;
+        for &group in services {
+            let network = network_id(group)?;
             match first {
                 Some((other, same)) if same != network => {
-                    return Err(Failure::new(format!(
+                    return Err(VaggaError::new(format!(
                         "prerequisites {:?} and {:?} use different networks, but a command can join only \
                          one",
-                        other.name, one.name
+                        other.name, group.name
                     ))
                     .with_hint("set `isolate-network` on both or on neither, or merge them into one group"));
                 }
-                _ => first = Some((one, network)),
+                _ => first = Some((group, network)),
             }
         }
-        Ok(Behind {
+        Ok(PrerequisiteServices {
             services,
-            place: first.and_then(|(one, _)| one.place.as_ref()),
+            network: first.and_then(|(group, _)| group.network.as_ref()),
         })
     }
 
     /// Returns the file descriptors that must stay open to start a command with these prerequisites.
     fn fds(&self) -> impl Iterator<Item = BorrowedFd<'a>> {
-        let user = self.place.and_then(|place| place.user.as_ref());
-        let net = self.place.map(|place| &place.net);
-        let lines = self.services.iter().map(|one| one.line());
-        user.into_iter().chain(net).map(AsFd::as_fd).chain(lines)
+        let user = self.network.and_then(|network| network.user.as_ref());
+        let net = self.network.map(|network| &network.net);
+        let connections = self.services.iter().map(|group| group.connection_fd());
+        user.into_iter().chain(net).map(AsFd::as_fd).chain(connections)
     }
 }
 
 /// Returns the inode number that identifies the group's network namespace, or `None` for the host's network.
-fn network_of(services: &Services) -> io::Result<Option<u64>> {
-    let file = |place: &Place| Ok(std::fs::File::from(place.net.try_clone()?).metadata()?.ino());
-    services.place.as_ref().map(file).transpose()
+fn network_id(services: &BackgroundServices) -> io::Result<Option<u64>> {
+    let inode =
+        |network: &NetworkNamespaces| Ok(std::fs::File::from(network.net.try_clone()?).metadata()?.ino());
+    services.network.as_ref().map(inode).transpose()
 }

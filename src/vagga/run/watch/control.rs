@@ -11,22 +11,22 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use serde_derive::{Deserialize, Serialize};
 
-use crate::sys::passing::Passage;
+use crate::sys::passing::FdPassingSocket;
 
-use super::group::{Group, Wish};
-use super::log::{Line, Log, Wanted};
+use super::group::{GroupStateMachine, ServiceControlRequest};
+use super::log::{ServiceGroupLog, ServiceLogLine, ServiceLogQuery};
 
 /// Maximum time to wait for a client that does not read its response.
-const PATIENCE: Duration = Duration::from_secs(1);
+const RESPONSE_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A request to a running service group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Request {
+pub enum GroupControlRequest {
     /// Returns the status of all services.
     Children,
     /// Returns buffered output of the services.
-    Log(Wanted),
+    Log(ServiceLogQuery),
     /// Stops the named service and leaves the others running.
     Stop(String),
     /// Restarts the named service. The response is sent once the service is ready or has exited.
@@ -39,19 +39,19 @@ pub enum Request {
 /// set.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Answer {
+pub struct GroupControlResponse {
     /// The reason why the request was rejected.
     pub error: Option<String>,
     /// The status of all services.
-    pub children: Vec<Child>,
+    pub children: Vec<ServiceStatusResponse>,
     /// Output lines of the services.
-    pub lines: Vec<Line>,
+    pub lines: Vec<ServiceLogLine>,
 }
 
 /// The status of one service in a control response.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Child {
+pub struct ServiceStatusResponse {
     pub name: String,
     /// Human-readable description of the service's state.
     pub state: String,
@@ -67,33 +67,33 @@ pub struct Child {
 
 /// A client connection with a control request that has not been answered yet.
 #[derive(Debug)]
-pub struct Asker {
+pub struct PendingControlRequest {
     stream: UnixStream,
-    request: Option<Request>,
+    request: Option<GroupControlRequest>,
     /// Whether the requested action has already been triggered.
-    begun: bool,
+    triggered: bool,
 }
 
 /// The next step in handling a control request.
 #[derive(Debug)]
-pub enum Reaction {
+pub enum ControlRequestAction {
     /// The response is not available yet.
     Wait,
     /// Send this response.
-    Answer(Answer),
+    Respond(GroupControlResponse),
     /// Stop or restart the service with this index.
-    Wish(usize, Wish),
+    ControlService(usize, ServiceControlRequest),
     /// Stop the whole group.
-    End,
+    StopGroup,
 }
 
-impl Asker {
+impl PendingControlRequest {
     /// Parses the request `text` that a client sent on `connection`.
-    pub fn new(line: Passage, text: &[u8]) -> Asker {
-        Asker {
-            stream: OwnedFd::from(line).into(),
+    pub fn new(connection: FdPassingSocket, text: &[u8]) -> PendingControlRequest {
+        PendingControlRequest {
+            stream: OwnedFd::from(connection).into(),
             request: serde_json::from_slice(text).ok(),
-            begun: false,
+            triggered: false,
         }
     }
 
@@ -103,101 +103,105 @@ impl Asker {
     }
 
     /// Returns whether the client has disconnected.
-    pub fn has_gone(&self) -> bool {
+    pub fn is_disconnected(&self) -> bool {
         !matches!((&self.stream).read(&mut [0]), Err(e) if e.kind() == io::ErrorKind::WouldBlock)
     }
 
     /// Returns the next step for this request, given the current state of `group`. A stop or restart action
     /// is returned only once. `log` is `None` for a single command.
-    pub fn react(&mut self, group: &Group, log: Option<&Log>) -> Reaction {
-        let begun = std::mem::replace(&mut self.begun, true);
-        let named = |name: &str| {
-            group.index(name).ok_or_else(|| {
-                refusal(format!(
+    pub fn next_action(
+        &mut self,
+        group: &GroupStateMachine,
+        log: Option<&ServiceGroupLog>,
+    ) -> ControlRequestAction {
+        let triggered = std::mem::replace(&mut self.triggered, true);
+        let find_service = |name: &str| {
+            group.find_by_name(name).ok_or_else(|| {
+                error_response(format!(
                     "this service group has no service named {name:?}; `vagga _ps` lists its services"
                 ))
             })
         };
-        let wish = |name: &str, wish| match named(name) {
-            Err(refusal) => Reaction::Answer(refusal),
-            Ok(child) if !begun => Reaction::Wish(child, wish),
-            Ok(child) if group.is_settled(child) => Reaction::Answer(children(group)),
-            Ok(_) => Reaction::Wait,
+        let control_service = |name: &str, control_service| match find_service(name) {
+            Err(response) => ControlRequestAction::Respond(response),
+            Ok(child) if !triggered => ControlRequestAction::ControlService(child, control_service),
+            Ok(child) if group.is_settled(child) => ControlRequestAction::Respond(status_response(group)),
+            Ok(_) => ControlRequestAction::Wait,
         };
         match &self.request {
-            None => Reaction::Answer(refusal(
+            None => ControlRequestAction::Respond(error_response(
                 "the group was started by a different version of vagga; stop it in its terminal and \
                  start it again"
                     .into(),
             )),
-            Some(Request::Children) => Reaction::Answer(children(group)),
-            Some(Request::Log(wanted)) => match log.map(|log| log.lines(wanted)) {
-                None => Reaction::Answer(refusal(
+            Some(GroupControlRequest::Children) => ControlRequestAction::Respond(status_response(group)),
+            Some(GroupControlRequest::Log(query)) => match log.map(|log| log.lines(query)) {
+                None => ControlRequestAction::Respond(error_response(
                     "logs are kept only for service groups; this command prints to its own terminal".into(),
                 )),
-                Some(lines) if lines.is_empty() && wanted.wait => Reaction::Wait,
-                Some(lines) => Reaction::Answer(Answer {
+                Some(lines) if lines.is_empty() && query.wait => ControlRequestAction::Wait,
+                Some(lines) => ControlRequestAction::Respond(GroupControlResponse {
                     lines,
-                    ..Answer::default()
+                    ..GroupControlResponse::default()
                 }),
             },
-            Some(Request::Restart(_)) if log.is_none() => {
+            Some(GroupControlRequest::Restart(_)) if log.is_none() => {
                 let text =
                     "only services can be restarted; stop this command with `vagga _stop` and run it again";
-                Reaction::Answer(refusal(text.into()))
+                ControlRequestAction::Respond(error_response(text.into()))
             }
-            Some(Request::Stop(name)) => wish(name, Wish::Stop),
-            Some(Request::Restart(name)) => wish(name, Wish::Restart),
-            Some(Request::End) if begun => Reaction::Wait,
-            Some(Request::End) => Reaction::End,
+            Some(GroupControlRequest::Stop(name)) => control_service(name, ServiceControlRequest::Stop),
+            Some(GroupControlRequest::Restart(name)) => control_service(name, ServiceControlRequest::Restart),
+            Some(GroupControlRequest::End) if triggered => ControlRequestAction::Wait,
+            Some(GroupControlRequest::End) => ControlRequestAction::StopGroup,
         }
     }
 
     /// Sends the response. Errors are ignored, because the client may have disconnected.
-    pub fn answer(self, answer: &Answer) {
+    pub fn response(self, response: &GroupControlResponse) {
         let send = || -> io::Result<()> {
             self.stream.set_nonblocking(false)?;
-            self.stream.set_write_timeout(Some(PATIENCE))?;
-            (&self.stream).write_all(&serde_json::to_vec(answer)?)
+            self.stream.set_write_timeout(Some(RESPONSE_WRITE_TIMEOUT))?;
+            (&self.stream).write_all(&serde_json::to_vec(response)?)
         };
         let _ = send();
     }
 }
 
-fn refusal(error: String) -> Answer {
-    Answer {
+fn error_response(error: String) -> GroupControlResponse {
+    GroupControlResponse {
         error: Some(error),
-        ..Answer::default()
+        ..GroupControlResponse::default()
     }
 }
 
-fn children(group: &Group) -> Answer {
+fn status_response(group: &GroupStateMachine) -> GroupControlResponse {
     let (instant, wall) = (Instant::now(), SystemTime::now());
     let seconds = |at: Instant| {
         let wall = wall - instant.saturating_duration_since(at);
         wall.duration_since(UNIX_EPOCH).map_or(0, |time| time.as_secs())
     };
-    let children = group.standings().into_iter().map(|standing| Child {
-        name: standing.name.to_string(),
-        state: standing.state,
-        pid: standing.pid,
-        is_down: standing.is_down,
-        since: standing.since.map(seconds),
-        restarts: standing.restarts,
+    let children = group.statuses().into_iter().map(|status| ServiceStatusResponse {
+        name: status.name.to_string(),
+        state: status.state,
+        pid: status.pid,
+        is_down: status.is_down,
+        since: status.since.map(seconds),
+        restarts: status.restarts,
     });
-    Answer {
+    GroupControlResponse {
         children: children.collect(),
-        ..Answer::default()
+        ..GroupControlResponse::default()
     }
 }
 
 /// Sends `request` to a running group.
-pub fn send(mut stream: &UnixStream, request: &Request) -> io::Result<()> {
+pub fn send(mut stream: &UnixStream, request: &GroupControlRequest) -> io::Result<()> {
     stream.write_all(&serde_json::to_vec(request)?)
 }
 
 /// Waits for the response to a request. Returns `None` if the group exited without responding.
-pub fn receive(mut stream: UnixStream) -> io::Result<Option<Answer>> {
+pub fn receive(mut stream: UnixStream) -> io::Result<Option<GroupControlResponse>> {
     let mut text = Vec::new();
     match stream.read_to_end(&mut text) {
         Err(e) if e.kind() != io::ErrorKind::ConnectionReset => return Err(e),
@@ -205,9 +209,9 @@ pub fn receive(mut stream: UnixStream) -> io::Result<Option<Answer>> {
     }
     // Skip any readiness byte. The group may have treated this client as a dependent command before reading
     // its request.
-    let begin = text.iter().position(|b| *b == b'{').unwrap_or(text.len());
-    match text.get(begin..) {
+    let json_start = text.iter().position(|b| *b == b'{').unwrap_or(text.len());
+    match text.get(json_start..) {
         None | Some([]) => Ok(None),
-        Some(answer) => Ok(Some(serde_json::from_slice(answer)?)),
+        Some(json) => Ok(Some(serde_json::from_slice(json)?)),
     }
 }

@@ -17,138 +17,152 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 
-use crate::sys::passing::Passage;
-use crate::vagga::network::place::Place;
-use crate::vagga::run::make::registry::Entry;
+use crate::sys::passing::FdPassingSocket;
+use crate::vagga::network::place::NetworkNamespaces;
+use crate::vagga::run::make::registry::GroupRegistration;
 
-use super::control::Asker;
+use super::control::PendingControlRequest;
 
 /// Sent to a dependent command when all services are ready.
-pub const READY: u8 = b'r';
+pub const READY_MESSAGE: u8 = b'r';
 /// Sent to a disconnecting command when the group keeps running without it.
-pub const STAYS: u8 = b's';
+pub const STILL_IN_USE_MESSAGE: u8 = b's';
 
 /// The control socket of a service group, with its client connections.
 #[derive(Debug)]
-pub struct Door {
+pub struct GroupControlSocket {
     /// The group's registration. This field is dropped first, so that a client whose connection closes no
     /// longer finds the group in the registry.
-    entry: Option<Entry>,
-    users: Vec<User>,
+    registration: Option<GroupRegistration>,
+    clients: Vec<DependentCommandConnection>,
     /// Control requests that have not been answered yet.
-    pub askers: Vec<Asker>,
+    pub pending_requests: Vec<PendingControlRequest>,
     /// The last clients to disconnect. Their connections stay open until the group exits, so that they can
     /// wait for it.
-    last: Vec<User>,
+    waiting_for_exit: Vec<DependentCommandConnection>,
     /// Whether the group keeps running when it has no clients.
-    lasting: bool,
+    standalone: bool,
     /// The user and network namespaces of the services.
     network: Option<(OwnedFd, OwnedFd)>,
 }
 
 #[derive(Debug)]
-struct User {
-    line: Passage,
-    told: bool,
+struct DependentCommandConnection {
+    connection: FdPassingSocket,
+    notified_ready: bool,
 }
 
-impl Door {
+impl GroupControlSocket {
     /// Creates the control socket of a group or command that the user started directly.
-    pub fn of_typed(entry: Entry) -> Door {
-        Door {
-            entry: Some(entry),
-            users: Vec::new(),
-            askers: Vec::new(),
-            last: Vec::new(),
-            lasting: true,
+    pub fn for_standalone(registration: GroupRegistration) -> GroupControlSocket {
+        GroupControlSocket {
+            registration: Some(registration),
+            clients: Vec::new(),
+            pending_requests: Vec::new(),
+            waiting_for_exit: Vec::new(),
+            standalone: true,
             network: None,
         }
     }
 
     /// Creates the control socket of a prerequisite group, which stops when its last client disconnects.
     /// Without a `registration`, no other clients can connect.
-    pub fn of_services(first: Passage, entry: Option<Entry>) -> Door {
-        Door {
-            entry,
-            users: vec![User {
-                line: first,
-                told: false,
+    pub fn for_prerequisite(
+        first_client: FdPassingSocket,
+        registration: Option<GroupRegistration>,
+    ) -> GroupControlSocket {
+        GroupControlSocket {
+            registration,
+            clients: vec![DependentCommandConnection {
+                connection: first_client,
+                notified_ready: false,
             }],
-            askers: Vec::new(),
-            last: Vec::new(),
-            lasting: false,
+            pending_requests: Vec::new(),
+            waiting_for_exit: Vec::new(),
+            standalone: false,
             network: None,
         }
     }
 
     /// Returns whether the group runs only as a prerequisite of other commands.
-    pub fn is_of_services(&self) -> bool {
-        !self.lasting
+    pub fn is_prerequisite(&self) -> bool {
+        !self.standalone
     }
 
     /// Sets the network that dependent commands must join.
-    pub fn set_network(&mut self, place: &Place) -> io::Result<()> {
-        if let Some(user) = &place.user {
-            self.network = Some((user.try_clone()?, place.net.try_clone()?));
+    pub fn set_network(&mut self, namespaces: &NetworkNamespaces) -> io::Result<()> {
+        if let Some(user) = &namespaces.user {
+            self.network = Some((user.try_clone()?, namespaces.net.try_clone()?));
         }
         Ok(())
     }
 
     /// Returns the file descriptors to poll for new connections and client messages.
     pub fn fds(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
-        let listener = self.entry.as_ref().and_then(|e| e.listener.as_ref());
-        let users = self.users.iter().map(|u| u.line.as_fd());
-        let askers = self.askers.iter().map(Asker::fd);
-        listener.map(AsFd::as_fd).into_iter().chain(users).chain(askers)
+        let listener = self.registration.as_ref().and_then(|e| e.listener.as_ref());
+        let clients = self.clients.iter().map(|u| u.connection.as_fd());
+        let pending_requests = self.pending_requests.iter().map(PendingControlRequest::fd);
+        listener
+            .map(AsFd::as_fd)
+            .into_iter()
+            .chain(clients)
+            .chain(pending_requests)
     }
 
     /// Accepts new connections and processes client messages. `ready` indicates whether all services are
     /// ready.
     ///
     /// Returns `true` once a prerequisite group has no clients left.
-    pub fn attend(&mut self, ready: bool) -> bool {
-        while let Some(stream) = self.next_visitor() {
+    pub fn process_clients(&mut self, ready: bool) -> bool {
+        while let Some(stream) = self.accept() {
             // Ignore errors, because a client that has already disconnected needs no response.
-            let line = Passage::inherited(stream.into());
-            self.users
-                .extend(line.ok().map(|line| User { line, told: false }));
+            let connection = FdPassingSocket::inherited(stream.into());
+            self.clients
+                .extend(connection.ok().map(|connection| DependentCommandConnection {
+                    connection,
+                    notified_ready: false,
+                }));
         }
         if ready {
-            self.tell_ready();
+            self.notify_ready();
         }
-        self.askers.retain(|asker| !asker.has_gone());
-        let mut gone = Vec::new();
-        for user in std::mem::take(&mut self.users) {
-            match user.line.receive() {
-                Err(e) if e.kind() == io::ErrorKind::WouldBlock => self.users.push(user),
-                Ok(Some((text, _))) => self.askers.push(Asker::new(user.line, &text)),
-                _ => gone.push(user),
+        self.pending_requests.retain(|request| !request.is_disconnected());
+        let mut disconnected = Vec::new();
+        for client in std::mem::take(&mut self.clients) {
+            match client.connection.receive() {
+                Err(e) if e.kind() == io::ErrorKind::WouldBlock => self.clients.push(client),
+                Ok(Some((text, _))) => self
+                    .pending_requests
+                    .push(PendingControlRequest::new(client.connection, &text)),
+                _ => disconnected.push(client),
             }
         }
-        let abandoned = !self.lasting && self.users.is_empty();
-        if abandoned {
-            self.last.extend(gone);
+        let is_unused = !self.standalone && self.clients.is_empty();
+        if is_unused {
+            self.waiting_for_exit.extend(disconnected);
         } else {
-            gone.iter().for_each(|user| drop(user.line.send(&[STAYS], &[])));
+            disconnected
+                .iter()
+                .for_each(|user| drop(user.connection.send(&[STILL_IN_USE_MESSAGE], &[])));
         }
-        abandoned
+        is_unused
     }
 
-    fn next_visitor(&self) -> Option<UnixStream> {
-        let listener = self.entry.as_ref()?.listener.as_ref()?;
+    fn accept(&self) -> Option<UnixStream> {
+        let listener = self.registration.as_ref()?.listener.as_ref()?;
         listener.accept().ok().map(|(stream, _)| stream)
     }
 
-    fn tell_ready(&mut self) {
+    fn notify_ready(&mut self) {
         let network = self.network.as_ref();
         let fds: Vec<BorrowedFd<'_>> = network
             .into_iter()
             .flat_map(|(user, net)| [user.as_fd(), net.as_fd()])
             .collect();
-        for user in self.users.iter_mut().filter(|user| !user.told) {
+        for user in self.clients.iter_mut().filter(|user| !user.notified_ready) {
             // An error means that the client has disconnected.
-            let _ = user.line.send(&[READY], &fds);
-            user.told = true;
+            let _ = user.connection.send(&[READY_MESSAGE], &fds);
+            user.notified_ready = true;
         }
     }
 }
@@ -157,46 +171,50 @@ impl Door {
 mod tests {
     use super::*;
 
-    fn user() -> (Passage, Passage) {
-        let (ours, theirs) = Passage::pair().unwrap();
-        (ours, theirs.impatient().unwrap())
+    fn client_connection() -> (FdPassingSocket, FdPassingSocket) {
+        let (ours, theirs) = FdPassingSocket::pair().unwrap();
+        (ours, theirs.into_nonblocking().unwrap())
     }
 
-    fn leave(line: &Passage) {
+    fn disconnect(connection: &FdPassingSocket) {
         use nix::sys::socket::{shutdown, Shutdown};
-        shutdown(std::os::fd::AsRawFd::as_raw_fd(&line.as_fd()), Shutdown::Write).unwrap();
+        shutdown(
+            std::os::fd::AsRawFd::as_raw_fd(&connection.as_fd()),
+            Shutdown::Write,
+        )
+        .unwrap();
     }
 
     #[test]
-    fn services_end_with_the_last_user_and_not_before() {
-        let (first, theirs) = user();
-        let mut door = Door::of_services(theirs, None);
-        assert!(!door.attend(false));
-        assert!(!door.attend(true) && !door.attend(true));
-        assert_eq!(first.receive().unwrap().unwrap().0, [READY]);
-        let (second, theirs) = user();
-        door.users.push(User {
-            line: theirs,
-            told: true,
+    fn group_stops_only_after_last_client_disconnects() {
+        let (first, theirs) = client_connection();
+        let mut socket = GroupControlSocket::for_prerequisite(theirs, None);
+        assert!(!socket.process_clients(false));
+        assert!(!socket.process_clients(true) && !socket.process_clients(true));
+        assert_eq!(first.receive().unwrap().unwrap().0, [READY_MESSAGE]);
+        let (second, theirs) = client_connection();
+        socket.clients.push(DependentCommandConnection {
+            connection: theirs,
+            notified_ready: true,
         });
-        leave(&first);
-        assert!(!door.attend(true));
-        assert_eq!(first.receive().unwrap().unwrap().0, [STAYS]);
+        disconnect(&first);
+        assert!(!socket.process_clients(true));
+        assert_eq!(first.receive().unwrap().unwrap().0, [STILL_IN_USE_MESSAGE]);
         assert!(first.receive().unwrap().is_none());
         // Simulate `kill -9`.
         drop(second);
-        assert!(door.attend(true));
+        assert!(socket.process_clients(true));
     }
 
     #[test]
-    fn the_last_user_hears_nothing_until_the_end() {
-        let (first, theirs) = user();
-        let mut door = Door::of_services(theirs, None);
-        leave(&first);
-        assert!(door.attend(false) && door.attend(false));
-        let first = first.impatient().unwrap();
+    fn last_client_receives_nothing_until_group_exits() {
+        let (first, theirs) = client_connection();
+        let mut socket = GroupControlSocket::for_prerequisite(theirs, None);
+        disconnect(&first);
+        assert!(socket.process_clients(false) && socket.process_clients(false));
+        let first = first.into_nonblocking().unwrap();
         assert_eq!(first.receive().unwrap_err().kind(), io::ErrorKind::WouldBlock);
-        drop(door);
+        drop(socket);
         assert!(first.receive().unwrap().is_none());
     }
 }

@@ -6,18 +6,18 @@ use std::collections::{BTreeMap, VecDeque};
 use serde_derive::{Deserialize, Serialize};
 
 /// Maximum size of the buffered output of each service.
-const KEPT: usize = 256 << 10;
+const MAX_BYTES_PER_SERVICE: usize = 256 << 10;
 /// Maximum line length. Longer lines are split.
-const LONGEST: usize = 8 << 10;
+const MAX_LINE_BYTES: usize = 8 << 10;
 /// Estimated memory overhead of a line, in addition to its text.
-const OVERHEAD: usize = 64;
+const LINE_OVERHEAD_BYTES: usize = 64;
 /// Approximate maximum size of the lines in one response.
-const ANSWER: usize = 64 << 10;
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
 /// A query for the buffered output lines of services.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Wanted {
+pub struct ServiceLogQuery {
     /// Names of the services to include. An empty list selects all services.
     pub children: Vec<String>,
     /// Only lines with a higher sequence number are returned.
@@ -30,7 +30,7 @@ pub struct Wanted {
 
 /// One line of a service's output.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Line {
+pub struct ServiceLogLine {
     /// Sequence number. Lines are numbered in order of arrival, across all services.
     pub number: u64,
     /// Name of the service that printed the line.
@@ -41,43 +41,43 @@ pub struct Line {
 
 /// The recent output lines of all services in a group.
 #[derive(Debug)]
-pub struct Log {
-    children: Vec<Kept>,
-    next: u64,
+pub struct ServiceGroupLog {
+    children: Vec<ServiceLogBuffer>,
+    next_number: u64,
 }
 
 #[derive(Debug, Default)]
-struct Kept {
+struct ServiceLogBuffer {
     name: String,
     lines: VecDeque<(u64, Box<[u8]>)>,
     size: usize,
     /// Incomplete lines, by file descriptor number.
-    begun: BTreeMap<i32, Vec<u8>>,
+    partial_lines: BTreeMap<i32, Vec<u8>>,
 }
 
-impl Log {
+impl ServiceGroupLog {
     /// Creates an empty log for the services with the given names.
-    pub fn new(children: &[&str]) -> Log {
-        let kept = |name: &&str| Kept {
+    pub fn new(children: &[&str]) -> ServiceGroupLog {
+        let new_buffer = |name: &&str| ServiceLogBuffer {
             name: name.to_string(),
-            ..Kept::default()
+            ..ServiceLogBuffer::default()
         };
-        Log {
-            children: children.iter().map(kept).collect(),
-            next: 1,
+        ServiceGroupLog {
+            children: children.iter().map(new_buffer).collect(),
+            next_number: 1,
         }
     }
 
     /// Appends output that the service `child` wrote to `stream`.
     pub fn add(&mut self, child: usize, stream: i32, text: &[u8]) {
         let lines = text.split_inclusive(|b| *b == b'\n');
-        for part in lines.flat_map(|line| line.chunks(LONGEST)) {
-            let Some(kept) = self.children.get_mut(child) else {
+        for part in lines.flat_map(|line| line.chunks(MAX_LINE_BYTES)) {
+            let Some(buffer) = self.children.get_mut(child) else {
                 return;
             };
-            let begun = kept.begun.entry(stream).or_default();
-            begun.extend_from_slice(part);
-            if part.ends_with(b"\n") || begun.len() >= LONGEST {
+            let partial_line = buffer.partial_lines.entry(stream).or_default();
+            partial_line.extend_from_slice(part);
+            if part.ends_with(b"\n") || partial_line.len() >= MAX_LINE_BYTES {
                 self.end_line(child, stream);
             }
         }
@@ -86,10 +86,10 @@ impl Log {
     /// Stores the incomplete line of `stream` as a complete line, and evicts the oldest lines if the buffer
     /// is full.
     pub fn end_line(&mut self, child: usize, stream: i32) {
-        let Some(kept) = self.children.get_mut(child) else {
+        let Some(buffer) = self.children.get_mut(child) else {
             return;
         };
-        let mut line = kept.begun.remove(&stream).unwrap_or_default();
+        let mut line = buffer.partial_lines.remove(&stream).unwrap_or_default();
         if line.is_empty() {
             return;
         }
@@ -98,43 +98,44 @@ impl Log {
                 line.pop();
             }
         }
-        kept.size += line.len() + OVERHEAD;
-        kept.lines.push_back((self.next, line.into()));
-        self.next += 1;
-        while kept.size > KEPT {
-            let Some((_, line)) = kept.lines.pop_front() else {
+        buffer.size += line.len() + LINE_OVERHEAD_BYTES;
+        buffer.lines.push_back((self.next_number, line.into()));
+        self.next_number += 1;
+        while buffer.size > MAX_BYTES_PER_SERVICE {
+            let Some((_, line)) = buffer.lines.pop_front() else {
                 break;
             };
-            kept.size -= line.len() + OVERHEAD;
+            buffer.size -= line.len() + LINE_OVERHEAD_BYTES;
         }
     }
 
     /// Returns the lines that match `query`, oldest first, limited to the size of one response.
-    pub fn lines(&self, wanted: &Wanted) -> Vec<Line> {
-        let is_wanted = |kept: &&Kept| wanted.children.is_empty() || wanted.children.contains(&kept.name);
-        let of_child = |kept: &'_ Kept| {
-            let first = kept.lines.partition_point(|(number, _)| *number <= wanted.after);
-            first..kept.lines.len()
+    pub fn lines(&self, query: &ServiceLogQuery) -> Vec<ServiceLogLine> {
+        let is_selected =
+            |buffer: &&ServiceLogBuffer| query.children.is_empty() || query.children.contains(&buffer.name);
+        let matching_range = |buffer: &'_ ServiceLogBuffer| {
+            let first = buffer.lines.partition_point(|(number, _)| *number <= query.after);
+            first..buffer.lines.len()
         };
-        let mut found: Vec<(u64, &str, &[u8])> = Vec::new();
-        for kept in self.children.iter().filter(is_wanted) {
-            let lines = kept.lines.range(of_child(kept));
-            found.extend(lines.map(|(number, text)| (*number, kept.name.as_str(), &**text)));
+        let mut matches: Vec<(u64, &str, &[u8])> = Vec::new();
+        for buffer in self.children.iter().filter(is_selected) {
+            let lines = buffer.lines.range(matching_range(buffer));
+            matches.extend(lines.map(|(number, text)| (*number, buffer.name.as_str(), &**text)));
         }
-        found.sort_unstable_by_key(|(number, ..)| *number);
-        let first = wanted.last.map_or(0, |last| found.len().saturating_sub(last));
+        matches.sort_unstable_by_key(|(number, ..)| *number);
+        let first = query.last.map_or(0, |last| matches.len().saturating_sub(last));
         let mut size = 0;
         let fits = |(_, name, text): &(u64, &str, &[u8])| {
             let before = size;
-            size += name.len() + text.len() + OVERHEAD;
-            before < ANSWER
+            size += name.len() + text.len() + LINE_OVERHEAD_BYTES;
+            before < MAX_RESPONSE_BYTES
         };
-        let line = |(number, child, text): (u64, &str, &[u8])| Line {
+        let line = |(number, child, text): (u64, &str, &[u8])| ServiceLogLine {
             number,
             child: child.into(),
             text: String::from_utf8_lossy(text).into_owned(),
         };
-        found.drain(first..).take_while(fits).map(line).collect()
+        matches.drain(first..).take_while(fits).map(line).collect()
     }
 }
 
@@ -142,28 +143,28 @@ impl Log {
 mod tests {
     use super::*;
 
-    fn texts(log: &Log, wanted: &Wanted) -> Vec<String> {
-        let lines = log.lines(wanted).into_iter();
+    fn texts(log: &ServiceGroupLog, query: &ServiceLogQuery) -> Vec<String> {
+        let lines = log.lines(query).into_iter();
         lines
             .map(|line| format!("{} {}", line.child, line.text))
             .collect()
     }
 
     #[test]
-    fn lines_are_whole_and_in_the_order_in_which_they_ended() {
-        let mut log = Log::new(&["db", "web"]);
+    fn lines_are_reassembled_and_ordered_by_completion() {
+        let mut log = ServiceGroupLog::new(&["db", "web"]);
         log.add(0, 1, b"one\ntw");
         log.add(1, 1, b"three\r\n");
         log.add(0, 2, b"error\n");
         log.add(0, 1, b"o\n\n");
         log.add(1, 1, b"the end");
         log.end_line(1, 1);
-        let all = texts(&log, &Wanted::default());
+        let all = texts(&log, &ServiceLogQuery::default());
         assert_eq!(
             all,
             ["db one", "web three", "db error", "db two", "db ", "web the end"]
         );
-        let some = Wanted {
+        let some = ServiceLogQuery {
             children: vec!["db".into()],
             after: 1,
             last: Some(2),
@@ -173,19 +174,22 @@ mod tests {
     }
 
     #[test]
-    fn who_prints_much_loses_only_lines_of_its_own() {
-        let mut log = Log::new(&["quiet", "loud"]);
+    fn noisy_service_evicts_only_its_own_lines() {
+        let mut log = ServiceGroupLog::new(&["quiet", "loud"]);
         log.add(0, 1, b"begun\n");
         for _ in 0..100 {
-            log.add(1, 1, &[b'x'; 3 * LONGEST]);
+            log.add(1, 1, &[b'x'; 3 * MAX_LINE_BYTES]);
         }
-        assert!(log.children[1].size <= KEPT);
-        let mut wanted = Wanted::default();
+        assert!(log.children[1].size <= MAX_BYTES_PER_SERVICE);
+        let mut query = ServiceLogQuery::default();
         let mut count = 0;
-        while let Some(last) = log.lines(&wanted).last() {
-            count += log.lines(&wanted).len();
-            wanted.after = last.number;
+        while let Some(last) = log.lines(&query).last() {
+            count += log.lines(&query).len();
+            query.after = last.number;
         }
-        assert_eq!(count, 1 + KEPT / (LONGEST + OVERHEAD));
+        assert_eq!(
+            count,
+            1 + MAX_BYTES_PER_SERVICE / (MAX_LINE_BYTES + LINE_OVERHEAD_BYTES)
+        );
     }
 }

@@ -3,12 +3,12 @@
 //! | Event | `wait` | `wait-all-children` |
 //! |---|---|---|
 //! | `INT`, `QUIT`, `HUP` | forward to the command's process group | forward to all processes |
-//! | `TERM` | forward to the command | forward to all processes |
+//! | `TERM_VARIABLE` | forward to the command | forward to all processes |
 //! | `TSTP`, `TTIN`, `TTOU` | send `TSTP` to the command's process group | same |
 //! | `CONT` | forward to the command's process group | same |
 //! | command is suspended | report to the launcher, unless it requested the suspension | same |
 //! | launcher's grace period expires | send `KILL` to the command | |
-//! | command exits | send `TERM` to the remaining processes | wait for the remaining processes |
+//! | command exits | send `TERM_VARIABLE` to the remaining processes | wait for the remaining processes |
 //! | no processes remain | exit with the command's status | same |
 //! | grace period of the remaining processes expires | exit, so that the kernel kills them | |
 //! | terminal is granted | move the command's process group to the foreground and send `CONT` | same |
@@ -17,21 +17,21 @@
 //! particular order. A shell does not forward signals, so its children receive SIGTERM after the shell has
 //! exited.
 
-use crate::sys::process::Status;
+use crate::sys::process::ChildWaitStatus;
 
 /// An input to the state machine of a container's init process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Event {
+pub enum InitProcessEvent {
     /// The init process received this signal.
     Signal(i32),
     /// The command was suspended by this signal.
     Stopped(i32),
     /// The command exited with this status.
-    Ended(Status),
+    Exited(ChildWaitStatus),
     /// No process is left in the container.
-    NoneLeft,
+    NoProcessesLeft,
     /// The launcher requested that the command be killed, because its grace period has expired.
-    Condemned,
+    KillRequested,
     /// The grace period of the processes that outlived the command has expired.
     Deadline,
     /// The launcher granted the terminal to the command.
@@ -40,7 +40,7 @@ pub enum Event {
 
 /// An action for a container's init process to perform. Actions are performed in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Action {
+pub enum InitProcessAction {
     /// Send this signal to the command's process group.
     SignalGroup(i32),
     /// Send this signal to the command only.
@@ -48,81 +48,86 @@ pub enum Action {
     /// Send this signal to every process in the container.
     SignalAll(i32),
     /// Send SIGTERM to all remaining processes, including suspended ones, and start their grace period.
-    AskRest,
+    TerminateRemaining,
     /// Make the command's process group the terminal's foreground group.
     TakeTerminal,
     /// Report to the launcher that the command was suspended by this signal.
     ReportStop(i32),
     /// Report the command's exit status to the launcher.
-    ReportEnd(Status),
+    ReportExit(ChildWaitStatus),
     /// Exit with this code.
     Exit(u8),
 }
 
 /// The state machine of a container's init process.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Pid1 {
+pub struct InitStateMachine {
     /// Whether to wait for all processes rather than only for the command.
-    all: bool,
+    wait_for_all: bool,
     /// The command's exit status, once it has exited.
-    ended: Option<Status>,
+    exit_status: Option<ChildWaitStatus>,
     /// Whether the launcher requested that the command be suspended.
-    stop_asked: bool,
+    suspend_requested: bool,
 }
 
-impl Pid1 {
+impl InitStateMachine {
     /// Creates the state machine. `wait_for_all` corresponds to `pid1mode: wait-all-children`.
-    pub fn new(all: bool) -> Pid1 {
-        Pid1 {
-            all,
-            ended: None,
-            stop_asked: false,
+    pub fn new(wait_for_all: bool) -> InitStateMachine {
+        InitStateMachine {
+            wait_for_all,
+            exit_status: None,
+            suspend_requested: false,
         }
     }
 
     /// Handles `event` and returns the actions to perform.
-    pub fn step(&mut self, event: Event) -> Vec<Action> {
+    pub fn step(&mut self, event: InitProcessEvent) -> Vec<InitProcessAction> {
         match event {
-            Event::Signal(signal) => self.signal(signal).into_iter().collect(),
-            Event::Stopped(_) if self.stop_asked => Vec::new(),
-            Event::Stopped(signal) => vec![Action::ReportStop(signal)],
-            Event::Ended(status) => {
-                self.ended = Some(status);
-                let mut actions = vec![Action::ReportEnd(status)];
-                if !self.all {
-                    actions.push(Action::AskRest);
+            InitProcessEvent::Signal(signal) => self.on_signal(signal).into_iter().collect(),
+            InitProcessEvent::Stopped(_) if self.suspend_requested => Vec::new(),
+            InitProcessEvent::Stopped(signal) => vec![InitProcessAction::ReportStop(signal)],
+            InitProcessEvent::Exited(status) => {
+                self.exit_status = Some(status);
+                let mut actions = vec![InitProcessAction::ReportExit(status)];
+                if !self.wait_for_all {
+                    actions.push(InitProcessAction::TerminateRemaining);
                 }
                 actions
             }
-            Event::NoneLeft | Event::Deadline => {
-                let code = self.ended.map_or(0, Status::exit_code);
-                vec![Action::Exit(code)]
+            InitProcessEvent::NoProcessesLeft | InitProcessEvent::Deadline => {
+                let code = self.exit_status.map_or(0, ChildWaitStatus::exit_code);
+                vec![InitProcessAction::Exit(code)]
             }
-            Event::Condemned if self.ended.is_none() => vec![Action::SignalCommand(libc::SIGKILL)],
-            Event::Condemned => Vec::new(),
-            Event::TerminalGranted if self.ended.is_none() => {
-                self.stop_asked = false;
-                vec![Action::TakeTerminal, Action::SignalGroup(libc::SIGCONT)]
+            InitProcessEvent::KillRequested if self.exit_status.is_none() => {
+                vec![InitProcessAction::SignalCommand(libc::SIGKILL)]
             }
-            Event::TerminalGranted => Vec::new(),
+            InitProcessEvent::KillRequested => Vec::new(),
+            InitProcessEvent::TerminalGranted if self.exit_status.is_none() => {
+                self.suspend_requested = false;
+                vec![
+                    InitProcessAction::TakeTerminal,
+                    InitProcessAction::SignalGroup(libc::SIGCONT),
+                ]
+            }
+            InitProcessEvent::TerminalGranted => Vec::new(),
         }
     }
 
-    fn signal(&mut self, signal: i32) -> Option<Action> {
-        let to_all = self.all || self.ended.is_some();
-        match signal {
+    fn on_signal(&mut self, on_signal: i32) -> Option<InitProcessAction> {
+        let to_all = self.wait_for_all || self.exit_status.is_some();
+        match on_signal {
             libc::SIGINT | libc::SIGQUIT | libc::SIGTERM | libc::SIGHUP if to_all => {
-                Some(Action::SignalAll(signal))
+                Some(InitProcessAction::SignalAll(on_signal))
             }
-            libc::SIGINT | libc::SIGQUIT | libc::SIGHUP => Some(Action::SignalGroup(signal)),
-            libc::SIGTERM => Some(Action::SignalCommand(signal)),
+            libc::SIGINT | libc::SIGQUIT | libc::SIGHUP => Some(InitProcessAction::SignalGroup(on_signal)),
+            libc::SIGTERM => Some(InitProcessAction::SignalCommand(on_signal)),
             libc::SIGTSTP | libc::SIGTTIN | libc::SIGTTOU => {
-                self.stop_asked = true;
-                Some(Action::SignalGroup(libc::SIGTSTP))
+                self.suspend_requested = true;
+                Some(InitProcessAction::SignalGroup(libc::SIGTSTP))
             }
             libc::SIGCONT => {
-                self.stop_asked = false;
-                Some(Action::SignalGroup(libc::SIGCONT))
+                self.suspend_requested = false;
+                Some(InitProcessAction::SignalGroup(libc::SIGCONT))
             }
             _ => None,
         }
@@ -135,60 +140,93 @@ mod tests {
     use libc::{SIGCONT, SIGINT, SIGTERM, SIGTSTP, SIGTTIN};
 
     #[test]
-    fn signals_are_passed_on_by_kind() {
-        let mut p = Pid1::new(false);
-        assert_eq!(p.step(Event::Signal(SIGINT)), [Action::SignalGroup(SIGINT)]);
-        assert_eq!(p.step(Event::Signal(SIGTERM)), [Action::SignalCommand(SIGTERM)]);
-        assert_eq!(p.step(Event::Signal(SIGTTIN)), [Action::SignalGroup(SIGTSTP)]);
-        let mut p = Pid1::new(true);
-        assert_eq!(p.step(Event::Signal(SIGTERM)), [Action::SignalAll(SIGTERM)]);
+    fn forwards_each_signal_to_its_target() {
+        let mut p = InitStateMachine::new(false);
+        assert_eq!(
+            p.step(InitProcessEvent::Signal(SIGINT)),
+            [InitProcessAction::SignalGroup(SIGINT)]
+        );
+        assert_eq!(
+            p.step(InitProcessEvent::Signal(SIGTERM)),
+            [InitProcessAction::SignalCommand(SIGTERM)]
+        );
+        assert_eq!(
+            p.step(InitProcessEvent::Signal(SIGTTIN)),
+            [InitProcessAction::SignalGroup(SIGTSTP)]
+        );
+        let mut p = InitStateMachine::new(true);
+        assert_eq!(
+            p.step(InitProcessEvent::Signal(SIGTERM)),
+            [InitProcessAction::SignalAll(SIGTERM)]
+        );
     }
 
     #[test]
-    fn stops_at_the_launchers_request_are_not_reported() {
-        let mut p = Pid1::new(false);
-        p.step(Event::Signal(SIGTSTP));
-        assert!(p.step(Event::Stopped(SIGTSTP)).is_empty());
-        p.step(Event::Signal(SIGCONT));
-        assert_eq!(p.step(Event::Stopped(SIGTSTP)), [Action::ReportStop(SIGTSTP)]);
+    fn requested_suspension_is_not_reported() {
+        let mut p = InitStateMachine::new(false);
+        p.step(InitProcessEvent::Signal(SIGTSTP));
+        assert!(p.step(InitProcessEvent::Stopped(SIGTSTP)).is_empty());
+        p.step(InitProcessEvent::Signal(SIGCONT));
+        assert_eq!(
+            p.step(InitProcessEvent::Stopped(SIGTSTP)),
+            [InitProcessAction::ReportStop(SIGTSTP)]
+        );
     }
 
     #[test]
-    fn who_is_left_by_the_command_is_asked_and_with_wait_all_waited_for() {
-        let status = Status::Signaled(9);
-        for last in [Event::NoneLeft, Event::Deadline] {
-            let mut p = Pid1::new(false);
+    fn remaining_processes_are_terminated_or_awaited() {
+        let status = ChildWaitStatus::Signaled(9);
+        for last in [InitProcessEvent::NoProcessesLeft, InitProcessEvent::Deadline] {
+            let mut p = InitStateMachine::new(false);
             assert_eq!(
-                p.step(Event::Ended(status)),
-                [Action::ReportEnd(status), Action::AskRest]
+                p.step(InitProcessEvent::Exited(status)),
+                [
+                    InitProcessAction::ReportExit(status),
+                    InitProcessAction::TerminateRemaining
+                ]
             );
-            assert_eq!(p.step(Event::Signal(SIGINT)), [Action::SignalAll(SIGINT)]);
-            assert_eq!(p.step(last), [Action::Exit(137)]);
+            assert_eq!(
+                p.step(InitProcessEvent::Signal(SIGINT)),
+                [InitProcessAction::SignalAll(SIGINT)]
+            );
+            assert_eq!(p.step(last), [InitProcessAction::Exit(137)]);
         }
-        let mut p = Pid1::new(true);
-        assert_eq!(p.step(Event::Ended(status)), [Action::ReportEnd(status)]);
-        assert_eq!(p.step(Event::NoneLeft), [Action::Exit(137)]);
+        let mut p = InitStateMachine::new(true);
+        assert_eq!(
+            p.step(InitProcessEvent::Exited(status)),
+            [InitProcessAction::ReportExit(status)]
+        );
+        assert_eq!(
+            p.step(InitProcessEvent::NoProcessesLeft),
+            [InitProcessAction::Exit(137)]
+        );
     }
 
     #[test]
-    fn a_condemned_command_is_killed_alone() {
-        let mut p = Pid1::new(false);
-        assert_eq!(p.step(Event::Condemned), [Action::SignalCommand(libc::SIGKILL)]);
-        p.step(Event::Ended(Status::Signaled(libc::SIGKILL)));
+    fn kill_request_kills_only_the_command() {
+        let mut p = InitStateMachine::new(false);
+        assert_eq!(
+            p.step(InitProcessEvent::KillRequested),
+            [InitProcessAction::SignalCommand(libc::SIGKILL)]
+        );
+        p.step(InitProcessEvent::Exited(ChildWaitStatus::Signaled(libc::SIGKILL)));
         assert!(
-            p.step(Event::Condemned).is_empty(),
+            p.step(InitProcessEvent::KillRequested).is_empty(),
             "the others have their own time"
         );
     }
 
     #[test]
-    fn terminal_is_granted_only_to_the_living() {
-        let mut p = Pid1::new(true);
+    fn terminal_is_not_granted_after_command_exits() {
+        let mut p = InitStateMachine::new(true);
         assert_eq!(
-            p.step(Event::TerminalGranted),
-            [Action::TakeTerminal, Action::SignalGroup(SIGCONT)]
+            p.step(InitProcessEvent::TerminalGranted),
+            [
+                InitProcessAction::TakeTerminal,
+                InitProcessAction::SignalGroup(SIGCONT)
+            ]
         );
-        p.step(Event::Ended(Status::Exited(0)));
-        assert!(p.step(Event::TerminalGranted).is_empty());
+        p.step(InitProcessEvent::Exited(ChildWaitStatus::Exited(0)));
+        assert!(p.step(InitProcessEvent::TerminalGranted).is_empty());
     }
 }

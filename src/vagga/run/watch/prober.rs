@@ -14,60 +14,72 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
-use crate::daemon::ready::{self, holder};
-use crate::sys::fs::{Kind, Stat};
-use crate::sys::listeners::Holder;
-use crate::sys::path::Root;
-use crate::sys::process::{self, Child, Fork, Namespaces, Status, WaitOptions};
+use crate::daemon::ready::{self, listener_owner};
+use crate::sys::fs::{FileKind, FileStatus};
+use crate::sys::listeners::ListenerOwner;
+use crate::sys::path::ConfinedRoot;
+use crate::sys::process::{self, ChildProcess, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
 use crate::vagga::config::children::tcp_addresses;
-use crate::vagga::config::command::{CommandInfo, Ready};
-use crate::vagga::failure::Failure;
+use crate::vagga::config::command::{CommandInfo, ServiceReadinessCheck};
+use crate::vagga::failure::VaggaError;
 
 use super::appearance;
-use super::link::{Link, Report};
-use crate::vagga::program::Program;
+use super::link::{InitProcessChannel, InitToLauncherMessage};
+use crate::vagga::program::ProgramInvocation;
 
 /// Delay before the first retry of a readiness check.
-const FIRST_PAUSE: Duration = Duration::from_millis(10);
+const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(10);
 /// Timeout of one TCP connection attempt.
-const CONNECT: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The condition that a readiness check tests.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Condition {
+pub enum ReadinessProbeCondition {
     /// The container accepts TCP connections on one of these addresses.
     Tcp(Vec<SocketAddr>),
     /// This path exists.
     File(PathBuf),
     /// This program exits with code 0.
-    Program(Program),
+    Program(ProgramInvocation),
 }
 
 /// A readiness check and its retry interval.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Probe {
-    pub condition: Condition,
+pub struct ReadinessProbe {
+    pub condition: ReadinessProbeCondition,
     /// Maximum delay between two attempts.
     pub interval: Duration,
 }
 
-impl Probe {
+impl ReadinessProbe {
     /// Builds the readiness check of a service. `shell` is the container's `default-shell`.
     ///
     /// Fails with exit code 121 for an invalid check, which configuration validation should already have
     /// rejected.
-    pub fn new(ready: &Ready, info: &CommandInfo, shell: &[String]) -> Result<Probe, Failure> {
-        let own: Option<IpAddr> = info.network.as_ref().and_then(|n| n.ip.parse().ok());
+    pub fn new(
+        ready: &ServiceReadinessCheck,
+        info: &CommandInfo,
+        shell: &[String],
+    ) -> Result<ReadinessProbe, VaggaError> {
+        let service_ip: Option<IpAddr> = info.network.as_ref().and_then(|n| n.ip.parse().ok());
         let condition = match ready {
-            Ready { tcp: Some(tcp), .. } => tcp_addresses(tcp, own).map(Condition::Tcp),
-            Ready { file: Some(file), .. } => Some(Condition::File(file.clone())),
-            Ready {
+            ServiceReadinessCheck { tcp: Some(tcp), .. } => {
+                tcp_addresses(tcp, service_ip).map(ReadinessProbeCondition::Tcp)
+            }
+            ServiceReadinessCheck { file: Some(file), .. } => {
+                Some(ReadinessProbeCondition::File(file.clone()))
+            }
+            ServiceReadinessCheck {
                 command: Some(run), ..
-            } => Some(Condition::Program(Program::new(run, shell, &[]))),
+            } => Some(ReadinessProbeCondition::Program(ProgramInvocation::new(
+                run,
+                shell,
+                &[],
+            ))),
             _ => None,
         };
-        Ok(Probe {
-            condition: condition.ok_or_else(|| Failure::new("invalid `ready` check"))?,
+        Ok(ReadinessProbe {
+            condition: condition.ok_or_else(|| VaggaError::new("invalid `ready` check"))?,
             interval: Duration::from_millis(ready.interval),
         })
     }
@@ -76,23 +88,23 @@ impl Probe {
 /// Forks the prober process, with its standard streams redirected to `/dev/null`. The `start` callback starts
 /// a check program with the same settings as the container's command.
 pub fn start(
-    probe: &Probe,
-    link: &Link,
-    start: &dyn Fn(&Program) -> Result<i32, Failure>,
-) -> io::Result<Child> {
+    probe: &ReadinessProbe,
+    channel: &InitProcessChannel,
+    start: &dyn Fn(&ProgramInvocation) -> Result<i32, VaggaError>,
+) -> io::Result<ChildProcess> {
     // Record any existing socket before the command starts, so that it is not mistaken for a new one.
-    let left = match &probe.condition {
-        Condition::File(path) => socket(path),
+    let stale_socket = match &probe.condition {
+        ReadinessProbeCondition::File(path) => socket_stat(path),
         _ => None,
     };
-    match process::fork(Namespaces::empty())? {
-        Fork::Parent(child) => Ok(child),
-        Fork::Child => {
+    match process::fork(NamespaceFlags::empty())? {
+        ForkOutcome::Parent(child) => Ok(child),
+        ForkOutcome::Child => {
             // If the container has no `/dev/null`, the output of the checks remains visible.
-            let _ = silence();
+            let _ = silence_output();
             let result = process::set_parent_death_signal(libc::SIGKILL)
-                .and_then(|()| crate::sys::descriptors::hide())
-                .and_then(|()| watch(probe, left, link, start));
+                .and_then(|()| crate::sys::descriptors::set_non_dumpable())
+                .and_then(|()| probe_until_ready(probe, stale_socket, channel, start));
             process::exit_now(if result.is_ok() { 0 } else { 1 })
         }
     }
@@ -100,49 +112,56 @@ pub fn start(
 
 /// Redirects the standard streams to `/dev/null`, so that repeated check output does not drown out the
 /// command's output.
-fn silence() -> io::Result<()> {
+fn silence_output() -> io::Result<()> {
     let null = OpenOptions::new().read(true).write(true).open("/dev/null")?;
     (0..3).try_for_each(|fd| process::dup_to(null.as_fd(), fd))
 }
 
 /// Retries the check until it passes or this process is killed. `stale_socket` is a socket that a killed
 /// server left at the checked path.
-fn watch(
-    probe: &Probe,
-    left: Option<Stat>,
-    link: &Link,
-    start: &dyn Fn(&Program) -> Result<i32, Failure>,
+fn probe_until_ready(
+    probe: &ReadinessProbe,
+    stale_socket: Option<FileStatus>,
+    channel: &InitProcessChannel,
+    start: &dyn Fn(&ProgramInvocation) -> Result<i32, VaggaError>,
 ) -> io::Result<()> {
-    let holds = || match &probe.condition {
-        Condition::File(path) if left.is_some() && socket(path) == left => Ok(false),
-        condition => holds(condition, start),
+    let is_ready = || match &probe.condition {
+        ReadinessProbeCondition::File(path)
+            if stale_socket.is_some() && socket_stat(path) == stale_socket =>
+        {
+            Ok(false)
+        }
+        condition => check_condition(condition, start),
     };
-    if let Condition::File(path) = &probe.condition {
-        if appearance::wait(path, &|| holds().unwrap_or(false))? {
-            return link.report(Report::Ready);
+    if let ReadinessProbeCondition::File(path) = &probe.condition {
+        if appearance::wait(path, &|| is_ready().unwrap_or(false))? {
+            return channel.send_to_launcher(InitToLauncherMessage::Ready);
         }
     }
-    let mut pause = FIRST_PAUSE;
-    let mut told = false;
-    while !holds()? {
-        if !told && is_taken(&probe.condition) {
-            link.report(Report::Taken)?;
-            told = true;
+    let mut delay = INITIAL_RETRY_DELAY;
+    let mut conflict_reported = false;
+    while !is_ready()? {
+        if !conflict_reported && is_port_in_use(&probe.condition) {
+            channel.send_to_launcher(InitToLauncherMessage::PortInUse)?;
+            conflict_reported = true;
         }
-        thread::sleep(pause.min(probe.interval));
-        pause = pause.saturating_mul(2);
+        thread::sleep(delay.min(probe.interval));
+        delay = delay.saturating_mul(2);
     }
-    link.report(Report::Ready)
+    channel.send_to_launcher(InitToLauncherMessage::Ready)
 }
 
-fn holds(condition: &Condition, start: &dyn Fn(&Program) -> Result<i32, Failure>) -> io::Result<bool> {
+fn check_condition(
+    condition: &ReadinessProbeCondition,
+    start: &dyn Fn(&ProgramInvocation) -> Result<i32, VaggaError>,
+) -> io::Result<bool> {
     Ok(match condition {
-        Condition::Tcp(addresses) => addresses.iter().any(serves),
-        Condition::File(path) => ready::exists(path),
-        Condition::Program(program) => match start(program) {
+        ReadinessProbeCondition::Tcp(addresses) => addresses.iter().any(is_listening),
+        ReadinessProbeCondition::File(path) => ready::exists(path),
+        ReadinessProbeCondition::Program(program) => match start(program) {
             Ok(pid) => {
-                let end = process::wait(Some(pid), WaitOptions::default())?;
-                matches!(end, Some((_, Status::Exited(0))))
+                let exit = process::wait(Some(pid), WaitOptions::default())?;
+                matches!(exit, Some((_, ChildWaitStatus::Exited(0))))
             }
             Err(_) => false,
         },
@@ -150,10 +169,10 @@ fn holds(condition: &Condition, start: &dyn Fn(&Program) -> Result<i32, Failure>
 }
 
 /// Returns the metadata of the Unix socket at `path`, if there is one.
-fn socket(path: &Path) -> Option<Stat> {
-    let stat = Root::open("/").and_then(|root| root.stat(path)).ok()?;
+fn socket_stat(path: &Path) -> Option<FileStatus> {
+    let stat = ConfinedRoot::open("/").and_then(|root| root.stat(path)).ok()?;
     // Ignore the access time, because it can change while the socket stays the same.
-    (stat.kind() == Kind::Socket).then_some(Stat {
+    (stat.kind() == FileKind::Socket).then_some(FileStatus {
         atime: stat.ctime,
         ..stat
     })
@@ -161,18 +180,20 @@ fn socket(path: &Path) -> Option<Stat> {
 
 /// Returns whether another program on the host is listening on the checked port, such as another instance of
 /// the same server.
-fn is_taken(condition: &Condition) -> bool {
-    matches!(condition, Condition::Tcp(addresses) if addresses.iter().any(|a| holder(a) == Holder::Other))
+fn is_port_in_use(condition: &ReadinessProbeCondition) -> bool {
+    matches!(condition, ReadinessProbeCondition::Tcp(addresses) if addresses.iter().any(|a| listener_owner(a) == ListenerOwner::Other))
 }
 
 /// Returns whether the container is listening on `address`. Falls back to a connection attempt if the
 /// listener's owner is unknown, or if a non-loopback address has no local listener.
-fn serves(address: &SocketAddr) -> bool {
-    match holder(address) {
-        Holder::Ours => true,
-        Holder::Other => false,
-        Holder::Nobody if address.ip().is_loopback() => false,
-        Holder::Nobody | Holder::Unknown => ready::accepts(&[*address], CONNECT),
+fn is_listening(address: &SocketAddr) -> bool {
+    match listener_owner(address) {
+        ListenerOwner::Candidate => true,
+        ListenerOwner::Other => false,
+        ListenerOwner::NoListener if address.ip().is_loopback() => false,
+        ListenerOwner::NoListener | ListenerOwner::Unknown => {
+            ready::accepts_connection(&[*address], CONNECT_TIMEOUT)
+        }
     }
 }
 
@@ -181,33 +202,36 @@ mod tests {
     use super::*;
     use std::net::TcpListener;
 
-    fn no_program(_: &Program) -> Result<i32, Failure> {
+    fn no_program(_: &ProgramInvocation) -> Result<i32, VaggaError> {
         unreachable!("no program is to be started")
     }
 
     #[test]
-    fn ports_and_files_are_seen() {
+    fn detects_open_ports_and_existing_files() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
-        let tcp = Condition::Tcp(vec!["[::1]:1".parse().unwrap(), address]);
-        assert!(holds(&tcp, &no_program).unwrap());
+        let tcp = ReadinessProbeCondition::Tcp(vec!["[::1]:1".parse().unwrap(), address]);
+        assert!(check_condition(&tcp, &no_program).unwrap());
         drop(listener);
-        assert!(!holds(&tcp, &no_program).unwrap());
-        for (path, there) in [("/proc/self/status", true), ("/no/such/file", false)] {
-            assert_eq!(holds(&Condition::File(path.into()), &no_program).unwrap(), there);
+        assert!(!check_condition(&tcp, &no_program).unwrap());
+        for (path, exists) in [("/proc/self/status", true), ("/no/such/file", false)] {
+            assert_eq!(
+                check_condition(&ReadinessProbeCondition::File(path.into()), &no_program).unwrap(),
+                exists
+            );
         }
     }
 
     #[test]
-    fn a_socket_that_a_killed_server_left_does_not_count() {
-        let dir = crate::sys::fs::tests::Temp::new();
+    fn ignores_stale_socket_of_killed_server() {
+        let dir = crate::sys::fs::tests::TestTempDir::new();
         let path = dir.0.join("socket");
         drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
-        let left = socket(&path);
-        assert!(left.is_some());
-        let (ours, theirs) = Link::pair().unwrap();
-        let probe = Probe {
-            condition: Condition::File(path.clone()),
+        let stale_socket = socket_stat(&path);
+        assert!(stale_socket.is_some());
+        let (ours, theirs) = InitProcessChannel::pair().unwrap();
+        let probe = ReadinessProbe {
+            condition: ReadinessProbeCondition::File(path.clone()),
             interval: Duration::from_millis(10),
         };
         let server = thread::spawn(move || {
@@ -215,21 +239,27 @@ mod tests {
             std::fs::remove_file(&path).unwrap();
             std::os::unix::net::UnixListener::bind(&path).unwrap()
         });
-        let begun = std::time::Instant::now();
-        watch(&probe, left, &theirs, &no_program).unwrap();
-        assert!(begun.elapsed() >= Duration::from_millis(100));
-        assert_eq!(ours.next_report().unwrap(), Some(Report::Ready));
+        let start_time = std::time::Instant::now();
+        probe_until_ready(&probe, stale_socket, &theirs, &no_program).unwrap();
+        assert!(start_time.elapsed() >= Duration::from_millis(100));
+        assert_eq!(
+            ours.receive_from_init().unwrap(),
+            Some(InitToLauncherMessage::Ready)
+        );
         server.join().unwrap();
     }
 
     #[test]
-    fn one_report_when_the_condition_holds() {
-        let (ours, theirs) = Link::pair().unwrap();
-        let probe = Probe {
-            condition: Condition::File("/".into()),
+    fn reports_ready_when_condition_is_met() {
+        let (ours, theirs) = InitProcessChannel::pair().unwrap();
+        let probe = ReadinessProbe {
+            condition: ReadinessProbeCondition::File("/".into()),
             interval: Duration::from_millis(250),
         };
-        watch(&probe, None, &theirs, &no_program).unwrap();
-        assert_eq!(ours.next_report().unwrap(), Some(Report::Ready));
+        probe_until_ready(&probe, None, &theirs, &no_program).unwrap();
+        assert_eq!(
+            ours.receive_from_init().unwrap(),
+            Some(InitToLauncherMessage::Ready)
+        );
     }
 }

@@ -18,58 +18,58 @@ use nix::pty::{openpty, Winsize};
 use nix::sys::stat::{fstat, SFlag};
 use nix::sys::termios::{tcgetattr, OutputFlags};
 
-use crate::sys::process::{self, Fork, Namespaces};
+use crate::sys::process::{self, ForkOutcome, NamespaceFlags};
 use crate::sys::{descriptors, poll, tty};
 
 /// Number of bytes copied at a time, equal to the capacity of a pipe.
-const PART: usize = 1 << 16;
+const CHUNK_BYTES: usize = 1 << 16;
 /// Maximum number of chunks copied after the command exits, in case the services keep writing.
-const LAST_PARTS: usize = 64;
+const MAX_FINAL_CHUNKS: usize = 64;
 /// Maximum time to wait for the relay to copy the remaining output.
-const PATIENCE: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A handle to the relay process. Output is forwarded until the handle is dropped.
 #[derive(Debug)]
-pub struct Relay(UnixStream);
+pub struct OutputRelay(UnixStream);
 
 /// Replacement stdout and stderr streams for services, each with the file descriptor numbers that it
 /// replaces.
-pub type Streams = Vec<(OwnedFd, Vec<i32>)>;
+pub type ReplacementOutputStreams = Vec<(OwnedFd, Vec<i32>)>;
 
 /// The read end of a service output stream, and the destination that it is copied to.
 #[derive(Debug)]
-pub struct Source {
+pub struct ForwardedOutputStream {
     /// The read end of the pipe or pseudo-terminal that the services write to.
     pub from: File,
     /// The stdout or stderr of vagga that receives the output.
     pub to: File,
     /// File descriptor number of the destination (1 or 2).
-    pub number: i32,
+    pub fd_number: i32,
     /// Whether the services write to a pseudo-terminal.
     pub is_terminal: bool,
 }
 
-impl Relay {
+impl OutputRelay {
     /// Forks the relay process. Returns its handle and the streams to give to the services.
-    pub fn start() -> io::Result<(Relay, Streams)> {
+    pub fn start() -> io::Result<(OutputRelay, ReplacementOutputStreams)> {
         let (ours, theirs) = UnixStream::pair()?;
-        let (streams, sources) = streams(false)?;
-        if let Fork::Child = process::fork(Namespaces::empty())? {
+        let (streams, sources) = create_streams(false)?;
+        if let ForkOutcome::Child = process::fork(NamespaceFlags::empty())? {
             let mut keep: Vec<BorrowedFd<'_>> = vec![theirs.as_fd()];
             keep.extend(sources.iter().flat_map(|s| [s.from.as_fd(), s.to.as_fd()]));
-            let alone = nix::unistd::setsid()
+            let detached = nix::unistd::setsid()
                 .map_err(io::Error::from)
                 .and_then(|_| descriptors::close_all_but(3, &keep));
-            let done = alone.and_then(|()| carry(theirs, sources));
-            process::exit_now(if done.is_ok() { 0 } else { 1 })
+            let result = detached.and_then(|()| run_relay(theirs, sources));
+            process::exit_now(if result.is_ok() { 0 } else { 1 })
         }
-        Ok((Relay(ours), streams))
+        Ok((OutputRelay(ours), streams))
     }
 
     /// Waits until the output written so far has been forwarded. Call this before the command exits.
     pub fn finish(self) {
         let _ = self.0.shutdown(Shutdown::Write);
-        let _ = poll::wait(&[self.0.as_fd()], Some(Instant::now() + PATIENCE));
+        let _ = poll::wait(&[self.0.as_fd()], Some(Instant::now() + FLUSH_TIMEOUT));
     }
 }
 
@@ -77,25 +77,29 @@ impl Relay {
 ///
 /// If stdout and stderr are the same file, they share one replacement, which preserves the order of lines.
 /// Regular files are only replaced if `include_files` is true.
-pub fn streams(all: bool) -> io::Result<(Streams, Vec<Source>)> {
-    let mut streams = Streams::new();
+pub fn create_streams(
+    include_files: bool,
+) -> io::Result<(ReplacementOutputStreams, Vec<ForwardedOutputStream>)> {
+    let mut streams = ReplacementOutputStreams::new();
     let mut sources = Vec::new();
-    let mut known = None;
+    let mut previous_identity = None;
     let (out, err) = (io::stdout(), io::stderr());
     for (number, fd) in [(1, out.as_fd()), (2, err.as_fd())] {
         let stat = fstat(fd)?;
         let identity = Some((stat.st_dev, stat.st_ino));
-        if let Some((_, numbers)) = streams.first_mut().filter(|_| known == identity) {
+        if let Some((_, numbers)) = streams.first_mut().filter(|_| previous_identity == identity) {
             numbers.push(number);
-        } else if let Some((from, into)) = instead_of(fd, SFlag::from_bits_truncate(stat.st_mode), all)? {
-            known = identity;
+        } else if let Some((from, into)) =
+            create_replacement(fd, SFlag::from_bits_truncate(stat.st_mode), include_files)?
+        {
+            previous_identity = identity;
             streams.push((into, vec![number]));
             let to = fd.try_clone_to_owned()?.into();
             let is_terminal = tty::is_terminal(from.as_fd());
-            sources.push(Source {
+            sources.push(ForwardedOutputStream {
                 from,
                 to,
-                number,
+                fd_number: number,
                 is_terminal,
             });
         }
@@ -105,14 +109,18 @@ pub fn streams(all: bool) -> io::Result<(Streams, Vec<Source>)> {
 
 /// Returns the read and write ends of a replacement for the stream `fd`, or `None` if the stream can be used
 /// directly.
-fn instead_of(fd: BorrowedFd<'_>, mode: SFlag, all: bool) -> io::Result<Option<(File, OwnedFd)>> {
+fn create_replacement(
+    fd: BorrowedFd<'_>,
+    mode: SFlag,
+    include_files: bool,
+) -> io::Result<Option<(File, OwnedFd)>> {
     if tty::is_terminal(fd) {
-        if let Ok((from, into)) = terminal_like(fd) {
+        if let Ok((from, into)) = open_matching_pty(fd) {
             return Ok(Some((from, into)));
         }
     }
     let kind = mode & SFlag::S_IFMT;
-    if !all && !tty::is_terminal(fd) && kind != SFlag::S_IFIFO && kind != SFlag::S_IFSOCK {
+    if !include_files && !tty::is_terminal(fd) && kind != SFlag::S_IFIFO && kind != SFlag::S_IFSOCK {
         return Ok(None);
     }
     let (from, into) = process::pipe()?;
@@ -121,7 +129,7 @@ fn instead_of(fd: BorrowedFd<'_>, mode: SFlag, all: bool) -> io::Result<Option<(
 
 /// Opens a pseudo-terminal with the size and settings of `fd`. Output processing is disabled, because the
 /// real terminal already does it.
-fn terminal_like(fd: BorrowedFd<'_>) -> io::Result<(File, OwnedFd)> {
+fn open_matching_pty(fd: BorrowedFd<'_>) -> io::Result<(File, OwnedFd)> {
     let mut settings = tcgetattr(fd)?;
     settings.output_flags.remove(OutputFlags::OPOST);
     let size = tty::size(fd).map(|(columns, rows)| Winsize {
@@ -135,23 +143,23 @@ fn terminal_like(fd: BorrowedFd<'_>) -> io::Result<(File, OwnedFd)> {
 }
 
 /// Copies output until all services have exited. Output is discarded after the command has exited.
-fn carry(command: UnixStream, mut sources: Vec<Source>) -> io::Result<()> {
+fn run_relay(command: UnixStream, mut sources: Vec<ForwardedOutputStream>) -> io::Result<()> {
     let null = OpenOptions::new().read(true).write(true).open("/dev/null")?;
     process::dup_to(null.as_fd(), 0)?;
     loop {
         let mut fds: Vec<BorrowedFd<'_>> = vec![command.as_fd()];
         fds.extend(sources.iter().map(|s| s.from.as_fd()));
-        let has_ended = poll::wait(&fds, None)?.first() == Some(&true);
-        copy(&mut sources)?;
+        let command_exited = poll::wait(&fds, None)?.first() == Some(&true);
+        copy_available(&mut sources)?;
         if sources.is_empty() {
             return Ok(());
         }
-        if has_ended {
+        if command_exited {
             break;
         }
     }
-    for _ in 0..LAST_PARTS {
-        if !copy(&mut sources)? {
+    for _ in 0..MAX_FINAL_CHUNKS {
+        if !copy_available(&mut sources)? {
             break;
         }
     }
@@ -165,27 +173,27 @@ fn carry(command: UnixStream, mut sources: Vec<Source>) -> io::Result<()> {
     while !sources.is_empty() {
         let fds: Vec<BorrowedFd<'_>> = sources.iter().map(|s| s.from.as_fd()).collect();
         poll::wait(&fds, None)?;
-        copy(&mut sources)?;
+        copy_available(&mut sources)?;
     }
     Ok(())
 }
 
 /// Copies one chunk from each readable source and removes the sources that have reached EOF. Returns `false`
 /// if there was nothing to do.
-fn copy(sources: &mut Vec<Source>) -> io::Result<bool> {
+fn copy_available(sources: &mut Vec<ForwardedOutputStream>) -> io::Result<bool> {
     let fds: Vec<BorrowedFd<'_>> = sources.iter().map(|s| s.from.as_fd()).collect();
     let mut ready = poll::wait(&fds, Some(Instant::now()))?.into_iter();
     let before = sources.len();
     let mut copied = false;
-    let mut part = vec![0; PART];
+    let mut buffer = vec![0; CHUNK_BYTES];
     sources.retain_mut(|source| {
         if ready.next() != Some(true) {
             return true;
         }
         // Reading a pseudo-terminal fails when all writers have closed it, so treat errors as EOF.
-        let length = source.from.read(&mut part).unwrap_or(0);
+        let length = source.from.read(&mut buffer).unwrap_or(0);
         // Ignore write errors, because a closed reader must not stop the services.
-        let _ = source.to.write_all(part.get(..length).unwrap_or_default());
+        let _ = source.to.write_all(buffer.get(..length).unwrap_or_default());
         copied |= length > 0;
         length > 0
     });

@@ -2,55 +2,56 @@
 
 use std::time::{Duration, Instant};
 
-use crate::vagga::config::command::Common;
-use crate::vagga::failure::Failure;
-use crate::vagga::run::decide::environ::LOOPBACK;
+use crate::vagga::config::command::CommonCommandOptions;
+use crate::vagga::failure::VaggaError;
+use crate::vagga::run::decide::environ::LOOPBACK_HOSTS;
 use crate::vagga::run::decide::spec::ProcessSpec;
-use crate::vagga::run::make::persistent::Filling;
+use crate::vagga::run::make::persistent::PendingVolumeInit;
 use crate::vagga::run::make::place;
 
-use super::background::Behind;
-use super::door::Door;
-use super::group::{Group, Policy, Rules};
-use super::launcher::{Launcher, Roster};
+use super::background::PrerequisiteServices;
+use super::door::GroupControlSocket;
+use super::group::{GroupStateMachine, ServiceSupervisionRules, SupervisionPolicy};
+use super::launcher::{CommandLauncher, ServiceProcessTable};
 
 /// Runs `process` and returns its exit code. `register` is called after the start, and returns the control
 /// socket through which other terminals reach the command.
 pub fn run(
     mut process: ProcessSpec,
-    common: &Common,
-    behind: &Behind<'_>,
-    mention: impl FnOnce() -> Option<Door>,
-) -> Result<u8, Failure> {
-    let mut launcher = Launcher::new(None, None)?;
-    launcher.set_needed(behind.services);
+    common: &CommonCommandOptions,
+    prerequisites: &PrerequisiteServices<'_>,
+    register: impl FnOnce() -> Option<GroupControlSocket>,
+) -> Result<u8, VaggaError> {
+    let mut launcher = CommandLauncher::new(None, None)?;
+    launcher.set_prerequisites(prerequisites.services);
     // When joining the network of a prerequisite, do not create another one.
-    process.isolate &= behind.place.is_none();
-    if !behind.services.is_empty() {
-        process.environ.reach_directly(&LOOPBACK);
+    process.isolate_network &= prerequisites.network.is_none();
+    if !prerequisites.services.is_empty() {
+        process.environ.bypass_proxy_for(&LOOPBACK_HOSTS);
     }
-    let mut group = Group::new(Policy::Single);
-    group.add("command", Rules::default());
+    let mut group = GroupStateMachine::new(SupervisionPolicy::Single);
+    group.add("command", ServiceSupervisionRules::default());
     launcher.lend_terminal(&process, &mut group);
-    let mut running = Some(match behind.place {
-        Some(place) => place::start(place, &launcher, &process)?,
+    let mut running = Some(match prerequisites.network {
+        Some(network) => place::start(network, &launcher, &process)?,
         None => launcher.start(&process)?,
     });
     // Close our copy of the socket, now that the command has inherited it.
     process.socket = None;
     set_banner(&mut launcher, common);
-    launcher.set_door(mention());
-    let mut starter = |_: &Launcher, _: usize| {
-        let again =
-            || Failure::new("internal error: the command has already been started; please report this bug");
-        running.take().ok_or_else(again)
+    launcher.set_control_socket(register());
+    let mut starter = |_: &CommandLauncher, _: usize| {
+        let already_started = || {
+            VaggaError::new("internal error: the command has already been started; please report this bug")
+        };
+        running.take().ok_or_else(already_started)
     };
-    let result = launcher.attend(&mut group, &mut Roster::new(1, &mut starter));
+    let result = launcher.supervise(&mut group, &mut ServiceProcessTable::new(1, &mut starter));
     finish(&launcher, vec![process], result)
 }
 
 /// Schedules the command's banner, which is printed `banner-delay` seconds from now.
-pub fn set_banner(launcher: &mut Launcher, common: &Common) {
+pub fn set_banner(launcher: &mut CommandLauncher, common: &CommonCommandOptions) {
     if let Some(text) = &common.banner {
         let delay = Duration::from_secs(common.banner_delay.unwrap_or(0).into());
         launcher.add_banner(Instant::now() + delay, text.clone());
@@ -63,21 +64,23 @@ pub fn set_banner(launcher: &mut Launcher, common: &Common) {
 /// A fatal signal is returned as an exit code rather than raised, so that the caller can also stop the
 /// prerequisite services.
 pub fn finish(
-    launcher: &Launcher,
+    launcher: &CommandLauncher,
     processes: Vec<ProcessSpec>,
-    result: Result<u8, Failure>,
-) -> Result<u8, Failure> {
-    let mut fillings = Vec::new();
+    result: Result<u8, VaggaError>,
+) -> Result<u8, VaggaError> {
+    let mut pending_volumes = Vec::new();
     for process in processes {
         // Dropping the rest of `process` removes its transient root.
-        fillings.extend(process.fillings);
+        pending_volumes.extend(process.pending_volumes);
     }
-    if let Some(signal) = launcher.fatal() {
+    if let Some(signal) = launcher.fatal_signal() {
         return Ok(128 + signal as u8);
     }
     let code = result?;
     if code == 0 {
-        fillings.into_iter().try_for_each(Filling::commit)?;
+        pending_volumes
+            .into_iter()
+            .try_for_each(PendingVolumeInit::commit)?;
     }
     Ok(code)
 }

@@ -5,58 +5,62 @@ use std::io;
 use std::time::Instant;
 
 use crate::sys::poll;
-use crate::sys::process::{self, Child, Status};
+use crate::sys::process::{self, ChildProcess, ChildWaitStatus};
 use crate::vagga::config::command::Pid1Mode;
 use crate::vagga::run::decide::spec::ProcessSpec;
 
-use super::link::{Link, Order, Report};
-use super::terminal::Terminal;
+use super::link::{InitProcessChannel, InitToLauncherMessage, LauncherToInitMessage};
+use super::terminal::ControllingTerminal;
 
 /// The launcher's handle to the init process of a started container.
 #[derive(Debug)]
-pub struct Running {
-    child: Child,
+pub struct ContainerProcessHandle {
+    child: ChildProcess,
     /// The channel to the init process, or `None` after that process has exited.
-    pub(super) link: Option<Link>,
+    pub(super) channel: Option<InitProcessChannel>,
     /// Exit status of the command, which may differ from that of the init process.
-    pub(super) status: Option<Status>,
+    pub(super) status: Option<ChildWaitStatus>,
     /// Whether this process is the command itself, without a separate init process.
-    pub(super) direct: bool,
+    pub(super) is_command: bool,
     /// Whether the command's descendants have also been sent SIGTERM, so that the next SIGKILL targets the
     /// whole container.
-    condemned: Cell<bool>,
+    escalated: Cell<bool>,
 }
 
-impl Running {
+impl ContainerProcessHandle {
     /// Creates a handle for the init process `child`, which is connected through `channel`.
-    pub fn new(process: &ProcessSpec, child: Child, link: Link) -> Running {
-        Running {
+    pub fn new(
+        process: &ProcessSpec,
+        child: ChildProcess,
+        channel: InitProcessChannel,
+    ) -> ContainerProcessHandle {
+        ContainerProcessHandle {
             child,
-            link: Some(link),
+            channel: Some(channel),
             status: None,
-            direct: process.pid1 == Pid1Mode::exec,
+            is_command: process.pid1 == Pid1Mode::exec,
             // With `wait-all-children`, the first SIGTERM already reaches all processes.
-            condemned: Cell::new(process.pid1 == Pid1Mode::wait_all_children),
+            escalated: Cell::new(process.pid1 == Pid1Mode::wait_all_children),
         }
     }
 
     /// Creates a handle for a process that is the command itself.
-    pub fn direct(child: Child) -> Running {
-        Running {
+    pub fn without_init(child: ChildProcess) -> ContainerProcessHandle {
+        ContainerProcessHandle {
             child,
-            direct: true,
-            ..Running::absent()
+            is_command: true,
+            ..ContainerProcessHandle::not_started()
         }
     }
 
     /// Creates a placeholder for a process that has not been started.
-    pub fn absent() -> Running {
-        Running {
-            child: Child { pid: 0, pidfd: None },
-            link: None,
+    pub fn not_started() -> ContainerProcessHandle {
+        ContainerProcessHandle {
+            child: ChildProcess { pid: 0, pidfd: None },
+            channel: None,
             status: None,
-            direct: false,
-            condemned: Cell::new(true),
+            is_command: false,
+            escalated: Cell::new(true),
         }
     }
 
@@ -71,20 +75,20 @@ impl Running {
         if self.child.pid == 0 {
             return;
         }
-        if signal == libc::SIGKILL && !self.condemned.replace(true) {
-            let told = match &self.link {
+        if signal == libc::SIGKILL && !self.escalated.replace(true) {
+            let result = match &self.channel {
                 // A shell running as PID 1 does not receive signals that it has no handler for, so signal the
                 // other processes directly.
-                _ if self.direct => process::kill_others(self.child.pid, libc::SIGTERM),
-                Some(link) => link.order(Order::Kill),
+                _ if self.is_command => process::kill_all_except_init(self.child.pid, libc::SIGTERM),
+                Some(channel) => channel.message(LauncherToInitMessage::Kill),
                 None => Err(io::ErrorKind::NotConnected.into()),
             };
-            if told.is_ok() {
+            if result.is_ok() {
                 return;
             }
         }
         // An error means that the process has just exited.
-        let to_group = self.direct && signal != libc::SIGTERM && signal != libc::SIGKILL;
+        let to_group = self.is_command && signal != libc::SIGTERM && signal != libc::SIGKILL;
         let _ = match to_group {
             true => process::kill_group(self.child.pid, signal),
             false => self.child.signal(signal),
@@ -92,10 +96,10 @@ impl Running {
     }
 
     /// Makes the command's process group the terminal's foreground group, and resumes it.
-    pub fn give_terminal(&self, terminal: &Terminal) {
-        match &self.link {
-            Some(link) if !self.direct => {
-                let _ = link.order(Order::GrantTerminal);
+    pub fn give_terminal(&self, terminal: &ControllingTerminal) {
+        match &self.channel {
+            Some(channel) if !self.is_command => {
+                let _ = channel.message(LauncherToInitMessage::GrantTerminal);
             }
             _ => {
                 terminal.give(self.child.pid);
@@ -106,17 +110,17 @@ impl Running {
 }
 
 /// Returns the next report from the init process without blocking. Drops the channel if it has been closed.
-pub fn next_report(running: Option<&mut Running>) -> Option<Report> {
+pub fn next_report(running: Option<&mut ContainerProcessHandle>) -> Option<InitToLauncherMessage> {
     let running = running?;
-    let link = running.link.as_ref()?;
-    match poll::wait(&[link.fd()], Some(Instant::now())) {
+    let channel = running.channel.as_ref()?;
+    match poll::wait(&[channel.fd()], Some(Instant::now())) {
         Ok(ready) if ready == [true] => {}
         _ => return None,
     }
-    match link.next_report() {
+    match channel.receive_from_init() {
         Ok(Some(report)) => Some(report),
         _ => {
-            running.link = None;
+            running.channel = None;
             None
         }
     }

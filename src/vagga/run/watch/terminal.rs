@@ -10,7 +10,7 @@ use crate::sys::{poll, process, tty};
 
 /// The signals that both the launcher and a container's init process handle. Both monitor their children and
 /// forward signals from the terminal or the user.
-pub const SIGNALS: [i32; 9] = [
+pub const HANDLED_SIGNALS: [i32; 9] = [
     libc::SIGCHLD,
     libc::SIGHUP,
     libc::SIGINT,
@@ -24,25 +24,25 @@ pub const SIGNALS: [i32; 9] = [
 
 /// The controlling terminal, if there is one, and vagga's process group.
 #[derive(Debug)]
-pub struct Terminal {
+pub struct ControllingTerminal {
     file: Option<File>,
-    group: i32,
+    process_group: i32,
     /// Whether the command starts as the terminal's foreground process group.
     lent: Cell<bool>,
 }
 
-impl Terminal {
+impl ControllingTerminal {
     /// Opens `/dev/tty`, which works even if the standard streams are redirected.
-    pub fn open() -> Terminal {
+    pub fn open() -> ControllingTerminal {
         let file = OpenOptions::new()
             .read(true)
             .write(true)
             .custom_flags(libc::O_NOCTTY | libc::O_NONBLOCK)
             .open("/dev/tty")
             .ok();
-        Terminal {
+        ControllingTerminal {
             file,
-            group: tty::own_group(),
+            process_group: tty::current_process_group(),
             lent: Cell::new(false),
         }
     }
@@ -54,15 +54,15 @@ impl Terminal {
     /// Otherwise the command is suspended on its first terminal access, given the terminal and resumed. Some
     /// programs, such as the Python REPL, cannot handle that during startup.
     pub fn lend(&self) -> bool {
-        let is_leader = i32::try_from(std::process::id()) == Ok(self.group);
+        let is_leader = i32::try_from(std::process::id()) == Ok(self.process_group);
         let interactive = tty::is_terminal(io::stdin().as_fd()) && tty::is_terminal(io::stdout().as_fd());
-        self.lent.set(is_leader && interactive && self.is_ours());
+        self.lent.set(is_leader && interactive && self.is_foreground());
         self.lent.get()
     }
 
     /// Cancels lending the terminal if the user has suspended vagga in the meantime. The init process calls
     /// this just before it starts the command.
-    pub fn reconsider(&self) {
+    pub fn cancel_lend_if_suspended(&self) {
         if self.lent.get() && poll::is_pending(&[libc::SIGTSTP]) {
             self.lent.set(false);
         }
@@ -72,7 +72,7 @@ impl Terminal {
     /// calls this after becoming a group leader.
     pub fn take_lent(&self) {
         if self.lent.get() {
-            self.give(tty::own_group());
+            self.give(tty::current_process_group());
         }
     }
 
@@ -88,23 +88,23 @@ impl Terminal {
 
     /// Returns whether vagga's process group is in the foreground, or the foreground group has no processes
     /// left.
-    pub fn is_ours(&self) -> bool {
-        let Some(group) = self.fd().and_then(|fd| tty::foreground(fd).ok()) else {
+    pub fn is_foreground(&self) -> bool {
+        let Some(group) = self.fd().and_then(|fd| tty::foreground_group(fd).ok()) else {
             return false;
         };
-        group == self.group || (group > 1 && !group_exists(group))
+        group == self.process_group || (group > 1 && !group_exists(group))
     }
 
     /// Moves vagga's process group to the foreground. Errors are ignored, because they mean that the terminal
     /// is gone.
     pub fn take(&self) {
-        self.give(self.group);
+        self.give(self.process_group);
     }
 
     /// Moves vagga's process group to the foreground if the current foreground group has no processes left.
     pub fn reclaim(&self) {
-        let group = self.fd().and_then(|fd| tty::foreground(fd).ok());
-        if group.is_some_and(|group| group != self.group) && self.is_ours() {
+        let group = self.fd().and_then(|fd| tty::foreground_group(fd).ok());
+        if group.is_some_and(|group| group != self.process_group) && self.is_foreground() {
             self.take();
         }
     }
@@ -112,7 +112,7 @@ impl Terminal {
     /// Makes `group`, a process group of this session, the terminal's foreground group.
     pub fn give(&self, group: i32) {
         if let Some(fd) = self.fd() {
-            let _ = tty::set_foreground(fd, group);
+            let _ = tty::set_foreground_group(fd, group);
         }
     }
 }

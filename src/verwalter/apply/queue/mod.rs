@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 /// The desired or actual state of a role on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Goal {
+pub enum RoleGoal {
     /// The role is rendered from the inputs that have this fingerprint.
     Rendered(String),
     /// The role is removed from this node.
@@ -14,42 +14,42 @@ pub enum Goal {
 
 /// A failed render or removal of a role.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Failure {
+pub struct RenderFailure {
     /// The error message for the operator.
     pub message: String,
     /// Whether the role's commands may have run before the failure.
-    pub is_touched: bool,
+    pub may_have_side_effects: bool,
 }
 
 /// The concurrency limit and the retry backoff for rendering roles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Pace {
+pub struct RenderQueueLimits {
     /// Maximum number of roles that are rendered at the same time. At least 1.
-    pub parallel: usize,
+    pub max_parallel: usize,
     /// Delay after the first failure. It doubles with each further failure.
-    pub first_wait: u64,
+    pub initial_backoff_ms: u64,
     /// Upper limit for the retry delay.
-    pub longest_wait: u64,
+    pub max_backoff_ms: u64,
 }
 
-impl Default for Pace {
+impl Default for RenderQueueLimits {
     /// Allows 4 parallel renders, with a backoff from 5 s to 5 min.
-    fn default() -> Pace {
-        Pace {
-            parallel: 4,
-            first_wait: 5_000,
-            longest_wait: 300_000,
+    fn default() -> RenderQueueLimits {
+        RenderQueueLimits {
+            max_parallel: 4,
+            initial_backoff_ms: 5_000,
+            max_backoff_ms: 300_000,
         }
     }
 }
 
 /// A render that takes longer than this no longer counts against the concurrency limit.
-const SLOW: u64 = 60_000;
+const SLOW_RENDER_MS: u64 = 60_000;
 
 /// The render state of a role, as shown to the operator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde_derive::Serialize, serde_derive::Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum State {
+pub enum RoleRenderState {
     /// The role is waiting to be rendered.
     Waiting,
     /// The role is being rendered or removed.
@@ -62,13 +62,13 @@ pub enum State {
 
 /// The render queue's bookkeeping for one role.
 #[derive(Debug, Clone, Default)]
-pub struct Role {
+pub struct RenderQueueEntry {
     /// The desired state, or `None` if no schedule has arrived since the daemon started.
-    goal: Option<Goal>,
-    reached: Option<Goal>,
-    working: Option<Goal>,
+    goal: Option<RoleGoal>,
+    reached: Option<RoleGoal>,
+    in_progress: Option<RoleGoal>,
     /// Whether files or processes of the role may exist on this node.
-    is_touched: bool,
+    may_be_present: bool,
     is_forced: bool,
     /// Whether the role belongs to a deployment and is waiting for a free render slot.
     is_queued: bool,
@@ -83,27 +83,27 @@ pub struct Role {
     pub deployment: Option<String>,
 }
 
-impl Role {
+impl RenderQueueEntry {
     fn needs_work(&self) -> bool {
-        self.working.is_none() && self.goal.is_some() && (self.is_forced || self.reached != self.goal)
+        self.in_progress.is_none() && self.goal.is_some() && (self.is_forced || self.reached != self.goal)
     }
 
     fn is_due(&self, now: u64) -> bool {
         self.needs_work() && self.not_before <= now
     }
 
-    pub fn state(&self) -> State {
+    pub fn state(&self) -> RoleRenderState {
         match self {
-            role if role.working.is_some() => State::Working,
-            role if role.error.is_some() => State::Failed,
-            role if role.needs_work() || role.goal.is_none() => State::Waiting,
-            _ => State::Applied,
+            role if role.in_progress.is_some() => RoleRenderState::Working,
+            role if role.error.is_some() => RoleRenderState::Failed,
+            role if role.needs_work() || role.goal.is_none() => RoleRenderState::Waiting,
+            _ => RoleRenderState::Applied,
         }
     }
 
     /// Returns whether the role has left the schedule but has not been removed from this node yet.
     pub fn is_leaving(&self) -> bool {
-        self.goal == Some(Goal::Removed)
+        self.goal == Some(RoleGoal::Removed)
     }
 
     /// Returns the time of the next retry in milliseconds, if the last attempt failed.
@@ -111,19 +111,19 @@ impl Role {
         (self.needs_work() && self.failures > 0).then_some(self.not_before)
     }
 
-    fn set_goal(&mut self, goal: Goal, now: u64) {
+    fn set_goal(&mut self, goal: RoleGoal, now: u64) {
         // A role that is still queued in an older deployment moves to the new deployment.
         self.is_queued = false;
         if self.goal.as_ref() != Some(&goal) {
             self.goal = Some(goal);
-            self.try_soon(now);
+            self.reset_backoff(now);
         }
     }
 
-    fn try_soon(&mut self, now: u64) {
+    fn reset_backoff(&mut self, now: u64) {
         self.failures = 0;
         self.not_before = 0;
-        if self.working.is_none() {
+        if self.in_progress.is_none() {
             self.since = now;
         }
     }
@@ -131,49 +131,49 @@ impl Role {
 
 /// The render queue, which tracks all roles on this node.
 #[derive(Debug, Clone, Default)]
-pub struct Queue {
-    pace: Pace,
-    roles: BTreeMap<String, Role>,
+pub struct RenderQueue {
+    limits: RenderQueueLimits,
+    roles: BTreeMap<String, RenderQueueEntry>,
 }
 
-impl Queue {
+impl RenderQueue {
     /// Creates a queue. `known` lists the roles that may have left files on this node.
-    pub fn new(pace: Pace, known: impl IntoIterator<Item = String>) -> Queue {
+    pub fn new(limits: RenderQueueLimits, known: impl IntoIterator<Item = String>) -> RenderQueue {
         let role = |name| {
-            let role = Role {
-                is_touched: true,
-                ..Role::default()
+            let role = RenderQueueEntry {
+                may_be_present: true,
+                ..RenderQueueEntry::default()
             };
             (name, role)
         };
-        Queue {
-            pace,
+        RenderQueue {
+            limits,
             roles: known.into_iter().map(role).collect(),
         }
     }
 
     /// Returns all roles by name.
-    pub fn roles(&self) -> &BTreeMap<String, Role> {
+    pub fn roles(&self) -> &BTreeMap<String, RenderQueueEntry> {
         &self.roles
     }
 
     /// Sets the desired fingerprint of each role from a new schedule. Roles that are not in `fingerprints`
     /// will be removed.
-    pub fn want(&mut self, wanted: BTreeMap<String, String>, now: u64) {
+    pub fn set_goals(&mut self, fingerprints: BTreeMap<String, String>, now: u64) {
         for (name, role) in &mut self.roles {
-            if !wanted.contains_key(name) {
-                role.set_goal(Goal::Removed, now);
+            if !fingerprints.contains_key(name) {
+                role.set_goal(RoleGoal::Removed, now);
             }
         }
-        for (name, fingerprint) in wanted {
+        for (name, fingerprint) in fingerprints {
             let role = self.roles.entry(name).or_default();
-            role.set_goal(Goal::Rendered(fingerprint), now);
+            role.set_goal(RoleGoal::Rendered(fingerprint), now);
         }
-        self.drop_gone();
+        self.drop_removed();
     }
 
     /// Marks all roles for another render, and retries failed roles immediately.
-    pub fn force(&mut self, now: u64) {
+    pub fn force_all(&mut self, now: u64) {
         let names: Vec<String> = self.roles.keys().cloned().collect();
         names.iter().for_each(|name| self.force_role(name, now));
     }
@@ -183,19 +183,19 @@ impl Queue {
         if let Some(role) = self.roles.get_mut(name).filter(|role| role.goal.is_some()) {
             role.is_forced = true;
             role.is_queued = false;
-            role.try_soon(now);
+            role.reset_backoff(now);
         }
     }
 
     /// Returns whether any role is due but does not belong to a deployment yet.
-    pub fn has_new(&self, now: u64) -> bool {
+    pub fn has_unassigned_work(&self, now: u64) -> bool {
         self.roles
             .values()
             .any(|role| role.is_due(now) && !role.is_queued)
     }
 
     /// Assigns all roles that are due to `deployment`.
-    pub fn open(&mut self, deployment: &str, now: u64) {
+    pub fn open_deployment(&mut self, deployment: &str, now: u64) {
         for role in self.roles.values_mut().filter(|role| role.is_due(now)) {
             role.is_queued = true;
             role.deployment = Some(deployment.to_string());
@@ -208,13 +208,13 @@ impl Queue {
             .roles
             .values()
             .filter(|r| r.deployment.as_deref() == Some(deployment));
-        members.any(|role| role.is_queued || role.working.is_some())
+        members.any(|role| role.is_queued || role.in_progress.is_some())
     }
 
     /// Marks the next queued role as running and returns it, if a render slot is free.
-    pub fn start(&mut self, now: u64) -> Option<(String, Goal)> {
-        let quick = self.quick().filter(|end| now < *end).count();
-        if quick >= self.pace.parallel.max(1) {
+    pub fn start_next(&mut self, now: u64) -> Option<(String, RoleGoal)> {
+        let used_slots = self.slot_expiry_times().filter(|end| now < *end).count();
+        if used_slots >= self.limits.max_parallel.max(1) {
             return None;
         }
         let (name, role) = self
@@ -222,7 +222,7 @@ impl Queue {
             .iter_mut()
             .find(|(_, r)| r.is_queued && r.is_due(now))?;
         let goal = role.goal.clone()?;
-        role.working = Some(goal.clone());
+        role.in_progress = Some(goal.clone());
         role.is_queued = false;
         role.is_forced = false;
         role.since = now;
@@ -231,56 +231,59 @@ impl Queue {
 
     /// Returns, for each running role, the time at which the role counts as slow and releases its render
     /// slot.
-    fn quick(&self) -> impl Iterator<Item = u64> + '_ {
-        let working = self.roles.values().filter(|role| role.working.is_some());
-        working.map(|role| role.since.saturating_add(SLOW))
+    fn slot_expiry_times(&self) -> impl Iterator<Item = u64> + '_ {
+        let working = self.roles.values().filter(|role| role.in_progress.is_some());
+        working.map(|role| role.since.saturating_add(SLOW_RENDER_MS))
     }
 
     /// Records the result of a render or removal.
-    pub fn ended(&mut self, name: &str, result: Result<(), Failure>, now: u64) {
+    pub fn finish(&mut self, name: &str, result: Result<(), RenderFailure>, now: u64) {
         let Some(role) = self.roles.get_mut(name) else {
             return;
         };
-        let goal = role.working.take();
+        let goal = role.in_progress.take();
         role.since = now;
         match result {
             Ok(()) => {
-                role.is_touched = goal != Some(Goal::Removed);
+                role.may_be_present = goal != Some(RoleGoal::Removed);
                 role.reached = goal;
                 role.error = None;
                 role.failures = 0;
                 role.not_before = 0;
             }
             Err(failure) => {
-                role.is_touched |= failure.is_touched;
+                role.may_be_present |= failure.may_have_side_effects;
                 role.error = Some(failure.message);
                 // After a failure, the previously reached state may no longer be intact.
                 role.reached = None;
                 role.failures = role.failures.saturating_add(1);
-                role.not_before = now.saturating_add(wait(self.pace, role.failures));
+                role.not_before = now.saturating_add(backoff_ms(self.limits, role.failures));
             }
         }
-        self.drop_gone();
+        self.drop_removed();
     }
 
     /// Returns the next time in milliseconds at which a retry is due or a render slot is released.
     pub fn deadline(&self, now: u64) -> Option<u64> {
         let waiting = self.roles.values().filter(|r| r.needs_work() && !r.is_queued);
         let is_queued = self.roles.values().any(|role| role.is_queued);
-        let places = self.quick().filter(|end| is_queued && now < *end);
-        waiting.map(|role| role.not_before).chain(places).min()
+        let slot_releases = self.slot_expiry_times().filter(|end| is_queued && now < *end);
+        waiting.map(|role| role.not_before).chain(slot_releases).min()
     }
 
     /// Drops the roles whose removal is complete.
-    fn drop_gone(&mut self) {
+    fn drop_removed(&mut self) {
         self.roles
-            .retain(|_, role| !role.is_leaving() || role.is_touched || role.working.is_some());
+            .retain(|_, role| !role.is_leaving() || role.may_be_present || role.in_progress.is_some());
     }
 }
 
-fn wait(pace: Pace, failures: u32) -> u64 {
+fn backoff_ms(limits: RenderQueueLimits, failures: u32) -> u64 {
     let factor = 1u64.checked_shl(failures.saturating_sub(1)).unwrap_or(u64::MAX);
-    pace.first_wait.saturating_mul(factor).min(pace.longest_wait)
+    limits
+        .initial_backoff_ms
+        .saturating_mul(factor)
+        .min(limits.max_backoff_ms)
 }
 
 #[cfg(test)]

@@ -4,81 +4,81 @@ use std::collections::BTreeSet;
 
 use super::*;
 
-const PACE: Pace = Pace {
-    parallel: 1,
-    first_wait: 5_000,
-    longest_wait: 300_000,
+const LIMITS: RenderQueueLimits = RenderQueueLimits {
+    max_parallel: 1,
+    initial_backoff_ms: 5_000,
+    max_backoff_ms: 300_000,
 };
 
-fn wanted(roles: &[(&str, &str)]) -> BTreeMap<String, String> {
-    let own = |(role, fingerprint): &(&str, &str)| (role.to_string(), fingerprint.to_string());
-    roles.iter().map(own).collect()
+fn fingerprints(roles: &[(&str, &str)]) -> BTreeMap<String, String> {
+    let to_owned = |(role, fingerprint): &(&str, &str)| (role.to_string(), fingerprint.to_string());
+    roles.iter().map(to_owned).collect()
 }
 
-fn failure(is_touched: bool) -> Result<(), Failure> {
-    Err(Failure {
+fn failure(may_have_side_effects: bool) -> Result<(), RenderFailure> {
+    Err(RenderFailure {
         message: "no".into(),
-        is_touched,
+        may_have_side_effects,
     })
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Event {
-    Want(&'static [(&'static str, &'static str)]),
+enum QueueTestEvent {
+    SetGoals(&'static [(&'static str, &'static str)]),
     Force,
     Start,
     End(Option<bool>),
-    Later,
+    AdvanceTime,
 }
 
-const EVENTS: [Event; 10] = [
-    Event::Want(&[]),
-    Event::Want(&[("a", "1")]),
-    Event::Want(&[("a", "2"), ("b", "1")]),
-    Event::Want(&[("b", "1")]),
-    Event::Force,
-    Event::Start,
-    Event::End(None),
-    Event::End(Some(true)),
-    Event::End(Some(false)),
-    Event::Later,
+const EVENTS: [QueueTestEvent; 10] = [
+    QueueTestEvent::SetGoals(&[]),
+    QueueTestEvent::SetGoals(&[("a", "1")]),
+    QueueTestEvent::SetGoals(&[("a", "2"), ("b", "1")]),
+    QueueTestEvent::SetGoals(&[("b", "1")]),
+    QueueTestEvent::Force,
+    QueueTestEvent::Start,
+    QueueTestEvent::End(None),
+    QueueTestEvent::End(Some(true)),
+    QueueTestEvent::End(Some(false)),
+    QueueTestEvent::AdvanceTime,
 ];
 
 /// The queue under test, together with a model of the roles that are really present on the node.
 #[derive(Clone, Default)]
-struct World {
-    queue: Queue,
+struct QueueModel {
+    queue: RenderQueue,
     present: BTreeSet<String>,
-    working: Option<(String, Goal)>,
+    working: Option<(String, RoleGoal)>,
     now: u64,
 }
 
-impl World {
-    fn happen(&mut self, event: Event) {
+impl QueueModel {
+    fn handle(&mut self, event: QueueTestEvent) {
         match event {
-            Event::Want(roles) => self.queue.want(wanted(roles), self.now),
-            Event::Force => self.queue.force(self.now),
-            Event::Later => self.now += 10_000,
-            Event::Start => {
-                if self.queue.has_new(self.now) {
-                    self.queue.open("D", self.now);
+            QueueTestEvent::SetGoals(roles) => self.queue.set_goals(fingerprints(roles), self.now),
+            QueueTestEvent::Force => self.queue.force_all(self.now),
+            QueueTestEvent::AdvanceTime => self.now += 10_000,
+            QueueTestEvent::Start => {
+                if self.queue.has_unassigned_work(self.now) {
+                    self.queue.open_deployment("D", self.now);
                 }
-                if let Some(started) = self.queue.start(self.now) {
+                if let Some(started) = self.queue.start_next(self.now) {
                     assert!(self.working.is_none(), "one at a time");
                     self.working = Some(started);
                 }
             }
-            Event::End(failed) => {
+            QueueTestEvent::End(failed) => {
                 let Some((role, goal)) = self.working.take() else {
                     return;
                 };
                 match (failed, goal) {
-                    (None, Goal::Removed) => self.present.remove(&role),
+                    (None, RoleGoal::Removed) => self.present.remove(&role),
                     (None | Some(true), _) => self.present.insert(role.clone()),
                     _ => false,
                 };
                 let result = failed.map_or(Ok(()), failure);
-                self.queue.ended(&role, result, self.now);
+                self.queue.finish(&role, result, self.now);
             }
         }
         for role in &self.present {
@@ -91,27 +91,27 @@ impl World {
 
     /// Lets every further render succeed, then checks that only role `a` remains and the queue is idle.
     fn settle(mut self) {
-        self.happen(Event::Want(&[("a", "9")]));
-        self.queue.force(self.now);
+        self.handle(QueueTestEvent::SetGoals(&[("a", "9")]));
+        self.queue.force_all(self.now);
         for _ in 0..6 {
-            self.happen(Event::Start);
-            self.happen(Event::End(None));
+            self.handle(QueueTestEvent::Start);
+            self.handle(QueueTestEvent::End(None));
         }
         assert_eq!(self.queue.roles.keys().collect::<Vec<_>>(), ["a"]);
-        assert_eq!(self.queue.roles["a"].state(), State::Applied);
+        assert_eq!(self.queue.roles["a"].state(), RoleRenderState::Applied);
         assert_eq!(self.present, BTreeSet::from(["a".to_string()]));
-        assert!(!self.queue.has_new(u64::MAX) && self.queue.deadline(0).is_none());
+        assert!(!self.queue.has_unassigned_work(u64::MAX) && self.queue.deadline(0).is_none());
         assert!(!self.queue.is_open("D"));
     }
 }
 
-fn explore(world: &World, left: u32, seen: &mut u64) {
+fn explore(model: &QueueModel, depth: u32, seen: &mut u64) {
     for event in EVENTS {
-        let mut next = world.clone();
-        next.happen(event);
+        let mut next = model.clone();
+        next.handle(event);
         *seen += 1;
-        if left > 0 {
-            explore(&next, left - 1, seen);
+        if depth > 0 {
+            explore(&next, depth - 1, seen);
         } else {
             next.settle();
         }
@@ -119,85 +119,88 @@ fn explore(world: &World, left: u32, seen: &mut u64) {
 }
 
 #[test]
-fn whatever_happens_nothing_is_forgotten_and_all_settles() {
+fn every_event_sequence_converges_without_losing_roles() {
     let mut seen = 0;
-    let world = World {
-        queue: Queue::new(PACE, []),
-        ..World::default()
+    let model = QueueModel {
+        queue: RenderQueue::new(LIMITS, []),
+        ..QueueModel::default()
     };
-    explore(&world, 4, &mut seen);
+    explore(&model, 4, &mut seen);
     assert_eq!(seen, 111_110);
 }
 
 #[test]
-fn failed_roles_wait_longer_each_time_and_others_go_on() {
-    let mut queue = Queue::new(PACE, []);
-    queue.want(wanted(&[("a", "1"), ("b", "1")]), 0);
+fn failed_role_backs_off_while_other_roles_continue() {
+    let mut queue = RenderQueue::new(LIMITS, []);
+    queue.set_goals(fingerprints(&[("a", "1"), ("b", "1")]), 0);
     let mut now = 0;
     for wait in [5_000, 10_000, 20_000, 40_000, 80_000, 160_000, 300_000, 300_000] {
-        assert!(queue.has_new(now), "{now}");
-        queue.open("D", now);
-        assert_eq!(queue.start(now).unwrap().0, "a");
-        queue.ended("a", failure(true), now);
-        while let Some((role, _)) = queue.start(now) {
+        assert!(queue.has_unassigned_work(now), "{now}");
+        queue.open_deployment("D", now);
+        assert_eq!(queue.start_next(now).unwrap().0, "a");
+        queue.finish("a", failure(true), now);
+        while let Some((role, _)) = queue.start_next(now) {
             assert_eq!(role, "b");
-            queue.ended("b", Ok(()), now);
+            queue.finish("b", Ok(()), now);
         }
-        assert!(!queue.has_new(now + wait - 1));
+        assert!(!queue.has_unassigned_work(now + wait - 1));
         assert_eq!(queue.deadline(0), Some(now + wait));
         now += wait;
     }
-    assert_eq!(queue.roles["a"].state(), State::Failed);
+    assert_eq!(queue.roles["a"].state(), RoleRenderState::Failed);
     // A new schedule resets the backoff.
-    queue.want(wanted(&[("a", "2"), ("b", "1")]), now - 1);
-    assert!(queue.has_new(now - 1));
+    queue.set_goals(fingerprints(&[("a", "2"), ("b", "1")]), now - 1);
+    assert!(queue.has_unassigned_work(now - 1));
 }
 
 #[test]
-fn known_roles_are_left_alone_until_a_schedule_comes() {
-    let mut queue = Queue::new(PACE, ["old".to_string()]);
-    queue.force(0);
-    assert!(!queue.has_new(u64::MAX) && queue.deadline(0).is_none());
-    queue.want(wanted(&[]), 5);
-    queue.open("D", 5);
-    assert_eq!(queue.start(5), Some(("old".into(), Goal::Removed)));
-    queue.ended("old", Ok(()), 6);
+fn known_roles_are_untouched_until_first_schedule() {
+    let mut queue = RenderQueue::new(LIMITS, ["old".to_string()]);
+    queue.force_all(0);
+    assert!(!queue.has_unassigned_work(u64::MAX) && queue.deadline(0).is_none());
+    queue.set_goals(fingerprints(&[]), 5);
+    queue.open_deployment("D", 5);
+    assert_eq!(queue.start_next(5), Some(("old".into(), RoleGoal::Removed)));
+    queue.finish("old", Ok(()), 6);
     assert!(queue.roles.is_empty());
 }
 
 #[test]
-fn the_newest_schedule_counts_and_takes_over_what_waits() {
-    let mut queue = Queue::new(PACE, []);
-    queue.want(wanted(&[("a", "1"), ("b", "1")]), 0);
-    queue.open("D1", 0);
-    assert_eq!(queue.start(0).unwrap().0, "a");
+fn newest_schedule_takes_over_queued_roles() {
+    let mut queue = RenderQueue::new(LIMITS, []);
+    queue.set_goals(fingerprints(&[("a", "1"), ("b", "1")]), 0);
+    queue.open_deployment("D1", 0);
+    assert_eq!(queue.start_next(0).unwrap().0, "a");
     for fingerprint in ["2", "3"] {
-        queue.want(wanted(&[("a", fingerprint), ("b", fingerprint)]), 1);
+        queue.set_goals(fingerprints(&[("a", fingerprint), ("b", fingerprint)]), 1);
     }
-    queue.open("D2", 1);
+    queue.open_deployment("D2", 1);
     assert!(queue.is_open("D1") && queue.is_open("D2"));
-    queue.ended("a", Ok(()), 2);
+    queue.finish("a", Ok(()), 2);
     assert!(!queue.is_open("D1"));
-    assert_eq!(queue.start(2), Some(("b".into(), Goal::Rendered("3".into()))));
-    queue.ended("b", Ok(()), 3);
+    assert_eq!(
+        queue.start_next(2),
+        Some(("b".into(), RoleGoal::Rendered("3".into())))
+    );
+    queue.finish("b", Ok(()), 3);
     assert!(
-        queue.has_new(3),
+        queue.has_unassigned_work(3),
         "what was begun before the newest schedule is rendered again"
     );
 }
 
 #[test]
-fn slow_roles_keep_nobody_waiting_for_long() {
-    let mut queue = Queue::new(PACE, []);
-    queue.want(wanted(&[("a", "1"), ("b", "1")]), 5);
-    queue.open("D", 5);
-    assert_eq!(queue.start(5).unwrap().0, "a");
-    assert_eq!(queue.start(5 + SLOW - 1), None);
-    assert_eq!(queue.deadline(0), Some(5 + SLOW));
+fn slow_render_releases_its_slot() {
+    let mut queue = RenderQueue::new(LIMITS, []);
+    queue.set_goals(fingerprints(&[("a", "1"), ("b", "1")]), 5);
+    queue.open_deployment("D", 5);
+    assert_eq!(queue.start_next(5).unwrap().0, "a");
+    assert_eq!(queue.start_next(5 + SLOW_RENDER_MS - 1), None);
+    assert_eq!(queue.deadline(0), Some(5 + SLOW_RENDER_MS));
     assert_eq!(
-        queue.deadline(5 + SLOW),
+        queue.deadline(5 + SLOW_RENDER_MS),
         None,
         "what is slow already wakes nobody"
     );
-    assert_eq!(queue.start(5 + SLOW).unwrap().0, "b");
+    assert_eq!(queue.start_next(5 + SLOW_RENDER_MS).unwrap().0, "b");
 }

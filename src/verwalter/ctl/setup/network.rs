@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use crate::cluster::subnet::{is_public, Subnet};
+use crate::cluster::subnet::{is_public, IpSubnet};
 use crate::sys::interfaces;
 
 /// Name prefixes of the bridges that container and VM managers create. Other nodes cannot reach their private addresses.
@@ -12,7 +12,7 @@ const HOST_ONLY_INTERFACES: [&str; 8] = [
 
 /// Returns the address at which other nodes should reach this node, if there is one. Fails if this node has
 /// no address in `networks`.
-pub fn own_address(networks: &[Subnet]) -> Result<Option<IpAddr>, String> {
+pub fn advertised_address(networks: &[IpSubnet]) -> Result<Option<IpAddr>, String> {
     let all = interfaces::named_addresses().map_err(|e| {
         format!(
             "cannot list the addresses of this node: {e}; check that no seccomp filter or security \
@@ -22,21 +22,21 @@ pub fn own_address(networks: &[Subnet]) -> Result<Option<IpAddr>, String> {
     match preferred_address(&all, networks) {
         None if !networks.is_empty() => Err(format!(
             "this node has no address in the cluster network {}; connect it to that network first",
-            Subnet::list(networks)
+            IpSubnet::list(networks)
         )),
         address => Ok(address),
     }
 }
 
 /// Prefers real interfaces to container bridges, then private to public addresses, then IPv4 to IPv6.
-fn preferred_address(all: &[(String, IpAddr)], networks: &[Subnet]) -> Option<IpAddr> {
+fn preferred_address(all: &[(String, IpAddr)], networks: &[IpSubnet]) -> Option<IpAddr> {
     let is_link_local = |ip: &IpAddr| match ip {
         IpAddr::V4(ip) => ip.is_link_local(),
         IpAddr::V6(ip) => ip.is_unicast_link_local(),
     };
     let is_host_only = |name: &str| HOST_ONLY_INTERFACES.iter().any(|prefix| name.starts_with(prefix));
     all.iter()
-        .filter(|(_, ip)| !ip.is_loopback() && !is_link_local(ip) && Subnet::allow(networks, *ip))
+        .filter(|(_, ip)| !ip.is_loopback() && !is_link_local(ip) && IpSubnet::allow(networks, *ip))
         .min_by_key(|(name, ip)| (is_host_only(name), is_public(*ip), ip.is_ipv6()))
         .map(|(_, ip)| *ip)
 }
@@ -64,7 +64,7 @@ mod tests {
         ]
         .map(|(name, ip)| (name.to_string(), ip.parse().unwrap()));
         let preferred = |count: usize, networks: &[&str]| {
-            let networks: Vec<Subnet> = networks.iter().map(|text| text.parse().unwrap()).collect();
+            let networks: Vec<IpSubnet> = networks.iter().map(|text| text.parse().unwrap()).collect();
             preferred_address(&all[..count], &networks).map(|ip| ip.to_string())
         };
         assert_eq!(preferred(6, &[]).unwrap(), "10.1.0.5");

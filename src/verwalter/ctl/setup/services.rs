@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use super::say;
+use super::print_line;
 use crate::sys::fs::replace;
 
 const UNITS: [&str; 3] = ["cantal", "lithos", "verwalter"];
@@ -24,7 +24,7 @@ pub fn prepare_lithos() -> Result<(), String> {
         let defaults = include_bytes!("../../../../packaging/master.yaml");
         replace(LITHOS_CONFIG.as_ref(), defaults, 0o644)
             .map_err(|e| format!("cannot write {LITHOS_CONFIG}: {e}"))?;
-        say(&format!("wrote {LITHOS_CONFIG}"))?;
+        print_line(&format!("wrote {LITHOS_CONFIG}"))?;
     }
     // An operator who has chosen another `devfs-dir` also provides its contents.
     let config = fs::read_to_string(LITHOS_CONFIG).unwrap_or_default();
@@ -38,7 +38,7 @@ pub fn prepare_lithos() -> Result<(), String> {
                 {LITHOS_DEVICES}\" as root, then repeat this command"
             )
         })?;
-        say(&format!("created {LITHOS_DEVICES}"))?;
+        print_line(&format!("created {LITHOS_DEVICES}"))?;
     }
     Ok(())
 }
@@ -63,7 +63,7 @@ pub fn start(options_changed: bool) -> Result<bool, String> {
     let enable = [&["enable", "--now"][..], &UNITS].concat();
     for arguments in restart.into_iter().chain([enable]) {
         let Ok(status) = Command::new("systemctl").args(&arguments).status() else {
-            say("systemctl was not found: start cantal, lithos and verwalter with this system's service manager")?;
+            print_line("systemctl was not found: start cantal, lithos and verwalter with this system's service manager")?;
             return Ok(false);
         };
         if !status.success() {
@@ -84,7 +84,7 @@ pub fn start(options_changed: bool) -> Result<bool, String> {
             inactive.join(" ")
         ));
     }
-    say(&format!("started {}", UNITS.join(", ")))?;
+    print_line(&format!("started {}", UNITS.join(", ")))?;
     Ok(true)
 }
 

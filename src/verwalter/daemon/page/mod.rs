@@ -11,10 +11,10 @@
 use std::sync::OnceLock;
 
 use super::routes::ROUTES;
-use crate::http::page::{self, Frame};
-use crate::http::{Ready, Request, Response};
+use crate::http::page::{self, WebPageLayout};
+use crate::http::{CachedHttpBody, HttpRequest, HttpResponse};
 
-const FRAME: Frame<'_> = Frame {
+const FRAME: WebPageLayout<'_> = WebPageLayout {
     tool: "verwalter",
     menu: &[
         ("/", "Cluster"),
@@ -25,7 +25,7 @@ const FRAME: Frame<'_> = Frame {
 };
 
 /// The static assets of the web UI, as URL path, content type and content.
-const FILES: [(&str, &str, &str); 14] = [
+const ASSETS: [(&str, &str, &str); 14] = [
     ("/cluster.css", "text/css", include_str!("cluster.css")),
     ("/act.js", "text/javascript", include_str!("act.js")),
     ("/charts.js", "text/javascript", include_str!("charts.js")),
@@ -43,32 +43,32 @@ const FILES: [(&str, &str, &str); 14] = [
 ];
 
 /// Returns the requested stylesheet or script, or `None` if the path is not an asset.
-pub fn asset(request: &Request) -> Option<Response> {
-    static READY: [OnceLock<Ready>; FILES.len()] = [const { OnceLock::new() }; FILES.len()];
-    let mut all = FILES.iter().zip(&READY);
+pub fn asset(request: &HttpRequest) -> Option<HttpResponse> {
+    static READY: [OnceLock<CachedHttpBody>; ASSETS.len()] = [const { OnceLock::new() }; ASSETS.len()];
+    let mut all = ASSETS.iter().zip(&READY);
     let Some(((_, kind, text), ready)) = all.find(|((path, ..), _)| *path == request.path) else {
         return page::asset(&request.path);
     };
-    let ready = ready.get_or_init(|| Ready::new(kind, text.as_bytes()).packed());
-    Some(Response::ready(ready))
+    let ready = ready.get_or_init(|| CachedHttpBody::new(kind, text.as_bytes()).with_gzip());
+    Some(HttpResponse::from_cached(ready))
 }
 
 /// Returns the HTML page for the URL path `path`.
-pub fn at(path: &str) -> Response {
-    static READY: OnceLock<[Ready; 5]> = OnceLock::new();
+pub fn page_for_path(path: &str) -> HttpResponse {
+    static READY: OnceLock<[CachedHttpBody; 5]> = OnceLock::new();
     let [cluster, role, events, logs, api] = READY.get_or_init(|| {
-        let waits =
+        let placeholder =
             "<p class=\"quiet\">Loading… If this page does not load behind a proxy, add a trailing slash \
              to the URL.</p>";
         [
-            FRAME.page("/", "/cluster.js", waits),
-            FRAME.page("/role/", "/role.js", waits),
-            FRAME.page("/events", "/events.js", waits),
-            FRAME.page("/logs", "/logs.js", waits),
+            FRAME.page("/", "/cluster.js", placeholder),
+            FRAME.page("/role/", "/role.js", placeholder),
+            FRAME.page("/events", "/events.js", placeholder),
+            FRAME.page("/logs", "/logs.js", placeholder),
             FRAME.api("/api", &ROUTES),
         ]
     });
-    Response::ready(match path {
+    HttpResponse::from_cached(match path {
         "/events" => events,
         "/logs" => logs,
         "/api" => api,
@@ -83,8 +83,8 @@ mod tests {
     use std::process::Command;
 
     #[test]
-    fn nothing_comes_from_elsewhere_and_texts_stay_texts() {
-        for (path, _, text) in FILES {
+    fn assets_load_nothing_external_and_inject_no_html() {
+        for (path, _, text) in ASSETS {
             for word in [
                 "innerHTML",
                 "outerHTML",
@@ -101,7 +101,7 @@ mod tests {
 
     /// Runs the JavaScript tests. Skipped if Node.js is not installed, because nothing else needs it.
     #[test]
-    fn the_scripts_do_what_they_say() {
+    fn javascript_tests_pass() {
         let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/src/verwalter/daemon/page");
         match Command::new("node")
             .arg("page.test.mjs")

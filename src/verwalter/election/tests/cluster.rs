@@ -7,60 +7,63 @@ use std::rc::Rc;
 
 use serde_json::{Map, Value};
 
-use super::super::gate::Gate;
-use super::super::role::Role;
-use super::super::{Action, Durable, Election, Event, Message, Packet, Settings};
-use crate::cluster::{MachineId, Random};
-use crate::verwalter::exchange::{self, Exchange};
+use super::super::gate::ElectionPacketFilter;
+use super::super::role::ElectionRole;
+use super::super::{
+    DurableElectionState, ElectionAction, ElectionEvent, ElectionMessage, ElectionPacket, ElectionSettings,
+    LeaderElection,
+};
+use crate::cluster::{MachineId, SeededRng};
+use crate::verwalter::exchange::{self, ScheduleExchange};
 use crate::verwalter::schedule::Schedule;
 
 /// Interval at which each node receives its peer list.
-const GOSSIP: u64 = 1000;
+const PEER_LIST_INTERVAL_MS: u64 = 1000;
 /// Duration of one scheduler run.
-const RUN: u64 = 100;
+const SCHEDULER_RUN_MS: u64 = 100;
 /// Timeout of a request to an unreachable node.
-const TIMEOUT: u64 = 3000;
+const REQUEST_TIMEOUT_MS: u64 = 3000;
 
 /// The packet loss, duplication and latency of the simulated network.
 #[derive(Clone, Copy)]
-pub struct Network {
+pub struct SimulatedNetworkConditions {
     /// The number of packets per 1000 that are dropped.
     pub loss: u64,
     /// The number of packets per 1000 that are delivered twice.
-    pub repeated: u64,
+    pub duplication: u64,
     /// The minimum and maximum latency, in milliseconds.
     pub delay: (u64, u64),
 }
 
-pub struct Node {
+pub struct SimulatedElectionNode {
     pub id: MachineId,
-    pub election: Election,
-    pub exchange: Exchange,
+    pub election: LeaderElection,
+    pub exchange: ScheduleExchange,
     pub up: bool,
-    pub hears: bool,
-    pub speaks: bool,
+    pub can_receive: bool,
+    pub can_send: bool,
     /// Whether the node's cantal agent delivers peer lists.
-    pub gossips: bool,
+    pub cantal_up: bool,
     /// The node's network partition. Nodes in different partitions cannot reach each other.
-    pub part: usize,
+    pub partition: usize,
     /// The nodes in this node's peer list.
-    pub view: Vec<MachineId>,
+    pub peer_list: Vec<MachineId>,
     /// The offset of the node's clock from the simulation clock, in milliseconds.
-    pub ahead: u64,
+    pub clock_offset: u64,
     /// The rate at which the node's clock runs fast, in parts per thousand.
     pub drift: u64,
-    durable: Durable,
+    durable: DurableElectionState,
     disk: Option<Rc<Schedule>>,
-    settings: Settings,
-    gate: Gate,
-    gossip: u64,
-    wakes: u64,
+    settings: ElectionSettings,
+    filter: ElectionPacketFilter,
+    next_peer_list_at: u64,
+    wakes_at: u64,
     /// The last state that was written to the log for this node.
-    said: String,
+    logged_state: String,
 }
 
-enum Happening {
-    Packet(usize, usize, Rc<Packet>),
+enum ElectionSimulationEvent {
+    Packet(usize, usize, Rc<ElectionPacket>),
     /// The first node requests the schedule of the second node.
     Request(usize, usize),
     Response(usize, usize, Option<Rc<Schedule>>),
@@ -68,20 +71,20 @@ enum Happening {
     Computed(usize, u64, Rc<Schedule>),
 }
 
-pub struct Cluster {
+pub struct SimulatedElectionCluster {
     pub now: u64,
-    pub nodes: Vec<Node>,
-    pub network: Network,
-    pub random: Random,
+    pub nodes: Vec<SimulatedElectionNode>,
+    pub network: SimulatedNetworkConditions,
+    pub random: SeededRng,
     /// The number of packets sent so far.
     pub sent: u64,
     /// The event log. It is only written for clusters of up to 26 nodes.
     pub log: Vec<String>,
     /// Whether the state has changed in a way that could affect the condition of `run_until`.
     changed: bool,
-    queue: BTreeMap<(u64, u64), Happening>,
+    queue: BTreeMap<(u64, u64), ElectionSimulationEvent>,
     timers: BTreeSet<(u64, usize)>,
-    order: u64,
+    sequence: u64,
 }
 
 /// Returns the machine ID of node `n`.
@@ -100,64 +103,75 @@ fn name(id: MachineId) -> char {
     letter(usize::from(id.as_bytes()[7]) - 1)
 }
 
-impl Node {
-    fn new(settings: Settings, view: Vec<MachineId>, random: &mut Random) -> Node {
-        let ahead = random.between(1, 1_000_000);
-        let durable = Durable::default();
-        Node {
+impl SimulatedElectionNode {
+    fn new(
+        settings: ElectionSettings,
+        view: Vec<MachineId>,
+        random: &mut SeededRng,
+    ) -> SimulatedElectionNode {
+        let clock_offset = random.between(1, 1_000_000);
+        let durable = DurableElectionState::default();
+        SimulatedElectionNode {
             id: settings.id,
-            election: Election::new(settings, durable, Random::new(random.number()), ahead),
-            exchange: Exchange::new(None, Random::new(random.number())),
+            election: LeaderElection::new(settings, durable, SeededRng::new(random.next_u64()), clock_offset),
+            exchange: ScheduleExchange::new(None, SeededRng::new(random.next_u64())),
             up: true,
-            hears: true,
-            speaks: true,
-            gossips: true,
-            part: 0,
-            view,
-            ahead,
+            can_receive: true,
+            can_send: true,
+            cantal_up: true,
+            partition: 0,
+            peer_list: view,
+            clock_offset,
             drift: 0,
             durable,
             disk: None,
             settings,
-            gate: Gate::default(),
-            gossip: random.between(0, GOSSIP),
-            wakes: 0,
-            said: String::new(),
+            filter: ElectionPacketFilter::default(),
+            next_peer_list_at: random.between(0, PEER_LIST_INTERVAL_MS),
+            wakes_at: 0,
+            logged_state: String::new(),
         }
     }
 
     pub fn clock(&self, now: u64) -> u64 {
-        self.ahead + now + now * self.drift / 1000
+        self.clock_offset + now + now * self.drift / 1000
     }
 
     /// Returns the simulation time at which this node's next timer fires.
     fn due(&self) -> u64 {
         let deadline = self.election.deadline().min(self.exchange.deadline());
-        let local = deadline.saturating_sub(self.ahead);
-        (local * 1000).div_ceil(1000 + self.drift).min(self.gossip)
+        let local = deadline.saturating_sub(self.clock_offset);
+        (local * 1000)
+            .div_ceil(1000 + self.drift)
+            .min(self.next_peer_list_at)
     }
 }
 
-impl Cluster {
-    pub fn new(count: usize, seed: u64, allow_minority: bool, force_leader: bool) -> Cluster {
-        let mut random = Random::new(seed);
+impl SimulatedElectionCluster {
+    pub fn new(
+        count: usize,
+        seed: u64,
+        allow_minority: bool,
+        force_leader: bool,
+    ) -> SimulatedElectionCluster {
+        let mut random = SeededRng::new(seed);
         let ids: Vec<_> = (0..count).map(id).collect();
         let node = |id: &MachineId| {
-            let settings = Settings {
+            let settings = ElectionSettings {
                 id: *id,
                 allow_minority,
                 force_leader,
             };
-            Node::new(settings, ids.clone(), &mut random)
+            SimulatedElectionNode::new(settings, ids.clone(), &mut random)
         };
         let nodes: Vec<_> = ids.iter().map(node).collect();
-        Cluster {
+        SimulatedElectionCluster {
             now: 0,
             timers: (0..count).map(|n| (0, n)).collect(),
             nodes,
-            network: Network {
+            network: SimulatedNetworkConditions {
                 loss: 0,
-                repeated: 0,
+                duplication: 0,
                 delay: (1, 3),
             },
             random,
@@ -165,13 +179,13 @@ impl Cluster {
             log: Vec::new(),
             changed: true,
             queue: BTreeMap::new(),
-            order: 0,
+            sequence: 0,
         }
     }
 
     /// Advances the simulation until `done` returns `true` or the time `end` is reached. Returns whether
     /// `done` was satisfied.
-    pub fn run_until(&mut self, end: u64, mut done: impl FnMut(&Cluster) -> bool) -> bool {
+    pub fn run_until(&mut self, end: u64, mut done: impl FnMut(&SimulatedElectionCluster) -> bool) -> bool {
         self.changed = true;
         loop {
             if std::mem::take(&mut self.changed) && done(self) {
@@ -185,8 +199,8 @@ impl Cluster {
             }
             self.now = self.now.max(arrival.min(timer.0));
             if arrival <= timer.0 {
-                if let Some((_, happening)) = self.queue.pop_first() {
-                    self.happen(happening);
+                if let Some((_, event)) = self.queue.pop_first() {
+                    self.handle_event(event);
                 }
             } else {
                 self.wake(timer.1);
@@ -199,63 +213,72 @@ impl Cluster {
     }
 
     fn wake(&mut self, n: usize) {
-        if self.nodes[n].gossip <= self.now {
-            self.nodes[n].gossip = self.now + GOSSIP;
-            if self.nodes[n].gossips {
-                let view = self.nodes[n].view.clone();
-                self.elect(n, Event::Peers(&view));
+        if self.nodes[n].next_peer_list_at <= self.now {
+            self.nodes[n].next_peer_list_at = self.now + PEER_LIST_INTERVAL_MS;
+            if self.nodes[n].cantal_up {
+                let view = self.nodes[n].peer_list.clone();
+                self.step_election(n, ElectionEvent::Peers(&view));
                 let others: Vec<_> = self.nodes[n].election.members().iter().map(|m| m.id).collect();
-                self.exchange(n, exchange::Event::Peers(&others));
+                self.step_exchange(n, exchange::ScheduleExchangeEvent::Peers(&others));
             }
         }
-        self.elect(n, Event::Timer);
-        self.exchange(n, exchange::Event::Timer);
+        self.step_election(n, ElectionEvent::Timer);
+        self.step_exchange(n, exchange::ScheduleExchangeEvent::Timer);
     }
 
     fn reaches(&self, from: usize, to: usize) -> bool {
         let (a, b) = (&self.nodes[from], &self.nodes[to]);
-        a.speaks && b.up && b.hears && a.part == b.part
+        a.can_send && b.up && b.can_receive && a.partition == b.partition
     }
 
-    fn happen(&mut self, happening: Happening) {
-        match happening {
-            Happening::Packet(from, to, packet) if self.reaches(from, to) => self.receive(from, to, &packet),
-            Happening::Packet(..) => {}
-            Happening::Request(from, to) => {
+    fn handle_event(&mut self, event: ElectionSimulationEvent) {
+        match event {
+            ElectionSimulationEvent::Packet(from, to, packet) if self.reaches(from, to) => {
+                self.receive(from, to, &packet)
+            }
+            ElectionSimulationEvent::Packet(..) => {}
+            ElectionSimulationEvent::Request(from, to) => {
                 let reached = self.reaches(from, to) && self.reaches(to, from);
-                let answer = self.nodes[to].exchange.last().cloned().filter(|_| reached);
-                let after = if reached { self.delay() } else { TIMEOUT };
-                self.later(after, Happening::Response(from, to, answer));
+                let response = self.nodes[to].exchange.last().cloned().filter(|_| reached);
+                let after = if reached { self.delay() } else { REQUEST_TIMEOUT_MS };
+                self.enqueue(after, ElectionSimulationEvent::Response(from, to, response));
             }
-            Happening::Response(from, to, schedule) if self.nodes[from].up => {
+            ElectionSimulationEvent::Response(from, to, schedule) if self.nodes[from].up => {
                 let server = self.nodes[to].id;
-                self.exchange(from, exchange::Event::Fetched(server, schedule));
+                self.step_exchange(from, exchange::ScheduleExchangeEvent::Fetched(server, schedule));
             }
-            Happening::Response(..) => {}
-            Happening::Computed(n, epoch, schedule) => {
+            ElectionSimulationEvent::Response(..) => {}
+            ElectionSimulationEvent::Computed(n, epoch, schedule) => {
                 let status = self.nodes[n].election.status();
                 if self.nodes[n].up && status.is_leader && status.epoch == epoch {
                     self.nodes[n].disk = Some(schedule.clone());
-                    self.note(n, &format!("decides {}", facts(&schedule)));
-                    self.exchange(n, exchange::Event::Computed(schedule));
-                    self.elect(n, Event::Announce);
+                    self.note(n, &format!("decides {}", schedule_keys(&schedule)));
+                    self.step_exchange(n, exchange::ScheduleExchangeEvent::Computed(schedule));
+                    self.step_election(n, ElectionEvent::Announce);
                 }
             }
         }
     }
 
-    fn receive(&mut self, from: usize, to: usize, packet: &Packet) {
+    fn receive(&mut self, from: usize, to: usize, packet: &ElectionPacket) {
         let source = IpAddr::V4(Ipv4Addr::from(from as u32));
-        if self.nodes[to].gate.know(packet.id, source, self.now).is_err() {
+        if self.nodes[to]
+            .filter
+            .check_sender(packet.id, source, self.now)
+            .is_err()
+        {
             return self.note(to, &format!("refuses {}, which is two machines", name(packet.id)));
         }
-        self.elect(to, Event::Message(packet.id, packet.message));
-        if self.nodes[to].election.vouches_for(packet.id, &packet.message) {
-            self.exchange(to, exchange::Event::Packet(packet));
+        self.step_election(to, ElectionEvent::Message(packet.id, packet.message));
+        if self.nodes[to]
+            .election
+            .is_fresh_message(packet.id, &packet.message)
+        {
+            self.step_exchange(to, exchange::ScheduleExchangeEvent::Packet(packet));
         }
     }
 
-    fn elect(&mut self, n: usize, event: Event<'_>) {
+    fn step_election(&mut self, n: usize, event: ElectionEvent<'_>) {
         let node = &mut self.nodes[n];
         let before = node.election.role.clone();
         let mut actions = Vec::new();
@@ -265,13 +288,13 @@ impl Cluster {
             self.changed = true;
             self.note_state(n);
             let status = self.nodes[n].election.status();
-            self.exchange(n, exchange::Event::Election(&status));
+            self.step_exchange(n, exchange::ScheduleExchangeEvent::Election(&status));
         }
         for action in actions {
             match action {
-                Action::Persist(durable) => self.nodes[n].durable = durable,
-                Action::Send(to, message) => self.send(n, &[to], message),
-                Action::Broadcast(message) => {
+                ElectionAction::Persist(durable) => self.nodes[n].durable = durable,
+                ElectionAction::Send(to, message) => self.send(n, &[to], message),
+                ElectionAction::Broadcast(message) => {
                     let members = self.nodes[n].election.members();
                     let members: Vec<_> = members.iter().map(|m| m.id).collect();
                     self.send(n, &members, message);
@@ -281,7 +304,7 @@ impl Cluster {
         self.reschedule(n);
     }
 
-    fn exchange(&mut self, n: usize, event: exchange::Event<'_>) {
+    fn step_exchange(&mut self, n: usize, event: exchange::ScheduleExchangeEvent<'_>) {
         let mut actions = Vec::new();
         let node = &mut self.nodes[n];
         let now = node.clock(self.now);
@@ -289,15 +312,16 @@ impl Cluster {
         for action in actions {
             self.changed = true;
             match action {
-                exchange::Action::Fetch(from) => {
+                exchange::ScheduleExchangeAction::Fetch(from) => {
                     if let Some(server) = self.nodes.iter().position(|node| node.id == from) {
                         let after = self.delay();
-                        self.later(after, Happening::Request(n, server));
+                        self.enqueue(after, ElectionSimulationEvent::Request(n, server));
                     }
                 }
-                exchange::Action::Collected | exchange::Action::Joined => self.decide(n),
-                exchange::Action::Confirmed(schedule) => {
-                    self.note(n, &format!("has {}", facts(&schedule)));
+                exchange::ScheduleExchangeAction::ParentsCollected
+                | exchange::ScheduleExchangeAction::ParentAdded => self.run_scheduler(n),
+                exchange::ScheduleExchangeAction::Confirmed(schedule) => {
+                    self.note(n, &format!("has {}", schedule_keys(&schedule)));
                     self.nodes[n].disk = Some(schedule);
                 }
             }
@@ -307,7 +331,7 @@ impl Cluster {
 
     /// Simulates a scheduler run on node `n`. The result has all keys of its parent schedules and one new
     /// key.
-    pub fn decide(&mut self, n: usize) {
+    pub fn run_scheduler(&mut self, n: usize) {
         let parents = self.nodes[n].exchange.parents();
         let mut data = Map::new();
         for parent in &parents {
@@ -321,12 +345,15 @@ impl Cluster {
                 .map(|m| (m, Value::Null)),
         );
         let schedule = Schedule::new(data, 1_900_000_000_000 + self.now, self.nodes[n].id);
-        self.later(RUN, Happening::Computed(n, epoch, Rc::new(schedule)));
+        self.enqueue(
+            SCHEDULER_RUN_MS,
+            ElectionSimulationEvent::Computed(n, epoch, Rc::new(schedule)),
+        );
     }
 
     /// Simulates the daemon on node `n` detecting that its scheduler keeps failing.
     pub fn resign(&mut self, n: usize) {
-        self.elect(n, Event::Resign);
+        self.step_election(n, ElectionEvent::Resign);
     }
 
     fn reschedule(&mut self, n: usize) {
@@ -335,48 +362,48 @@ impl Cluster {
         } else {
             u64::MAX
         };
-        self.timers.remove(&(self.nodes[n].wakes, n));
+        self.timers.remove(&(self.nodes[n].wakes_at, n));
         self.timers.insert((due, n));
-        self.nodes[n].wakes = due;
+        self.nodes[n].wakes_at = due;
     }
 
     fn delay(&mut self) -> u64 {
         self.random.between(self.network.delay.0, self.network.delay.1)
     }
 
-    fn later(&mut self, ms: u64, happening: Happening) {
-        self.order += 1;
-        self.queue.insert((self.now + ms, self.order), happening);
+    fn enqueue(&mut self, ms: u64, event: ElectionSimulationEvent) {
+        self.sequence += 1;
+        self.queue.insert((self.now + ms, self.sequence), event);
     }
 
     /// Sends `message` to the nodes `to`. If two nodes share an ID, the parity of `from` decides which of
     /// them receives it.
-    fn send(&mut self, from: usize, to: &[MachineId], message: Message) {
-        let packet = Rc::new(Packet {
+    fn send(&mut self, from: usize, to: &[MachineId], message: ElectionMessage) {
+        let packet = Rc::new(ElectionPacket {
             id: self.nodes[from].id,
             message,
             schedule: self.nodes[from].exchange.stamp().cloned(),
             applied: false,
             errors: 0,
-            services: 0,
+            services_revision: 0,
             hostname: String::new(),
             facts: Default::default(),
         });
         for to in to {
             self.sent += 1;
             let number = u64::from_be_bytes(to.as_bytes()[..8].try_into().unwrap()) as usize - 1;
-            let twin = (0..self.nodes.len().min(26)).find(|n| *n != number && self.nodes[*n].id == *to);
+            let clone = (0..self.nodes.len().min(26)).find(|n| *n != number && self.nodes[*n].id == *to);
             let to = if from % 2 == 1 {
-                twin.unwrap_or(number)
+                clone.unwrap_or(number)
             } else {
                 number
             };
             if to >= self.nodes.len() || self.random.between(0, 1000) < self.network.loss {
                 continue;
             }
-            for _ in 0..1 + u64::from(self.random.between(0, 1000) < self.network.repeated) {
+            for _ in 0..1 + u64::from(self.random.between(0, 1000) < self.network.duplication) {
                 let after = self.delay();
-                self.later(after, Happening::Packet(from, to, packet.clone()));
+                self.enqueue(after, ElectionSimulationEvent::Packet(from, to, packet.clone()));
             }
         }
     }
@@ -389,18 +416,18 @@ impl Cluster {
 
     /// Restarts node `n` from its persisted state.
     pub fn restart(&mut self, n: usize) {
-        let random = Random::new(self.random.number());
+        let random = SeededRng::new(self.random.next_u64());
         let node = &mut self.nodes[n];
-        (node.up, node.gossip) = (true, self.now);
-        node.exchange = Exchange::new(node.disk.clone(), random.clone());
-        node.election = Election::new(node.settings, node.durable, random, node.clock(self.now));
+        (node.up, node.next_peer_list_at) = (true, self.now);
+        node.exchange = ScheduleExchange::new(node.disk.clone(), random.clone());
+        node.election = LeaderElection::new(node.settings, node.durable, random, node.clock(self.now));
         self.note(n, "starts");
         self.reschedule(n);
     }
 
     /// Moves the clock of node `n` forward by `ms` milliseconds.
-    pub fn jump(&mut self, n: usize, ms: u64) {
-        self.nodes[n].ahead += ms;
+    pub fn jump_clock(&mut self, n: usize, ms: u64) {
+        self.nodes[n].clock_offset += ms;
         self.reschedule(n);
     }
 
@@ -413,29 +440,34 @@ impl Cluster {
 
     /// Returns the nodes that are leaders with a quorum.
     pub fn leaders(&self) -> Vec<usize> {
-        let leads = |n: &Node| n.up && matches!(n.election.role, Role::Leader { minority: false, .. });
-        (0..self.nodes.len()).filter(|n| leads(&self.nodes[*n])).collect()
+        let is_leader = |n: &SimulatedElectionNode| {
+            n.up && matches!(n.election.role, ElectionRole::Leader { minority: false, .. })
+        };
+        (0..self.nodes.len())
+            .filter(|n| is_leader(&self.nodes[*n]))
+            .collect()
     }
 
     /// Returns the leader if all running nodes agree on it.
-    pub fn agreed(&self) -> Option<usize> {
+    pub fn agreed_leader(&self) -> Option<usize> {
         let [leader] = self.leaders()[..] else {
             return None;
         };
         let id = self.nodes[leader].id;
-        let agrees = |n: &Node| !n.up || n.id == id || n.election.status().leader == Some(id);
+        let agrees =
+            |n: &SimulatedElectionNode| !n.up || n.id == id || n.election.status().leader == Some(id);
         self.nodes.iter().all(agrees).then_some(leader)
     }
 
     /// Returns whether all running nodes have the current leader's schedule.
-    pub fn scheduled(&self) -> bool {
-        let Some(leader) = self.agreed() else {
+    pub fn has_replicated_schedule(&self) -> bool {
+        let Some(leader) = self.agreed_leader() else {
             return false;
         };
         let Some(schedule) = self.nodes[leader].exchange.stable() else {
             return false;
         };
-        let has = |n: &Node| {
+        let has = |n: &SimulatedElectionNode| {
             n.exchange
                 .stable()
                 .is_some_and(|s| s.stamp().hash == schedule.stamp().hash)
@@ -443,43 +475,43 @@ impl Cluster {
         self.nodes.iter().all(|n| !n.up || has(n))
     }
 
-    pub fn note(&mut self, n: usize, what: &str) {
+    pub fn note(&mut self, n: usize, text: &str) {
         if self.nodes.len() <= 26 {
-            self.log.push(format!("{:>6} {} {what}", self.now, letter(n)));
+            self.log.push(format!("{:>6} {} {text}", self.now, letter(n)));
         }
     }
 
     fn note_state(&mut self, n: usize) {
         if self.nodes.len() <= 26 {
             let state = describe(&self.nodes[n].election);
-            if state != self.nodes[n].said {
+            if state != self.nodes[n].logged_state {
                 self.note(n, &state);
-                self.nodes[n].said = state;
+                self.nodes[n].logged_state = state;
             }
         }
     }
 }
 
-fn facts(schedule: &Schedule) -> String {
-    let facts: Vec<_> = schedule.data().keys().map(String::as_str).collect();
-    facts.join(" ")
+fn schedule_keys(schedule: &Schedule) -> String {
+    let keys: Vec<_> = schedule.data().keys().map(String::as_str).collect();
+    keys.join(" ")
 }
 
 /// Describes a node's election state for the scenario log.
-pub fn describe(election: &Election) -> String {
+pub fn describe(election: &LeaderElection) -> String {
     let epoch = election.epoch;
     match &election.role {
-        Role::Waiting => match election.status().promoting {
+        ElectionRole::Waiting => match election.status().promoting {
             Some(id) => format!("votes for {} in epoch {epoch}", name(id)),
             None => format!("waits, epoch {epoch}"),
         },
-        Role::Follower { leader, minority } => {
-            let of = if *minority { " (minority)" } else { "" };
-            format!("follows {} in epoch {epoch}{of}", name(*leader))
+        ElectionRole::Follower { leader, minority } => {
+            let suffix = if *minority { " (minority)" } else { "" };
+            format!("follows {} in epoch {epoch}{suffix}", name(*leader))
         }
-        Role::PreCandidate { .. } => format!("asks about epoch {}", epoch + 1),
-        Role::Candidate { .. } => format!("stands for epoch {epoch}"),
-        Role::Leader { minority: false, .. } => format!("leads epoch {epoch}"),
-        Role::Leader { .. } => format!("leads a minority in epoch {epoch}"),
+        ElectionRole::PreCandidate { .. } => format!("asks about epoch {}", epoch + 1),
+        ElectionRole::Candidate { .. } => format!("stands for epoch {epoch}"),
+        ElectionRole::Leader { minority: false, .. } => format!("leads epoch {epoch}"),
+        ElectionRole::Leader { .. } => format!("leads a minority in epoch {epoch}"),
     }
 }

@@ -5,39 +5,41 @@ use std::net::{SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
 use super::super::{
-    Action, Codec, Durable, Election, Event, Gate, Message, Packet, Settings, Status, LONGEST,
+    DurableElectionState, ElectionAction, ElectionEvent, ElectionMessage, ElectionPacket,
+    ElectionPacketCodec, ElectionPacketFilter, ElectionSettings, ElectionStatus, LeaderElection,
+    MAX_PACKET_BYTES,
 };
 use super::cluster::id;
-use crate::cluster::{Key, Keys, MachineId, Random};
-use crate::verwalter::schedule::Stamp;
+use crate::cluster::{ClusterKey, ClusterKeyring, MachineId, SeededRng};
+use crate::verwalter::schedule::ScheduleStamp;
 
 /// Returns the CPU time of the current thread in nanoseconds. See proc_pid_schedstat(5).
-fn processor_time() -> u64 {
+fn thread_cpu_time_ns() -> u64 {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
     text.split(' ').next().unwrap().parse().unwrap()
 }
 
-struct Machine {
+struct LoopbackElectionNode {
     id: MachineId,
     socket: UdpSocket,
     others: BTreeMap<MachineId, SocketAddr>,
-    codec: Codec,
+    codec: ElectionPacketCodec,
 }
 
-impl Machine {
-    fn send(&self, message: Message, to: &[MachineId]) {
-        let stamp = Stamp {
+impl LoopbackElectionNode {
+    fn send(&self, message: ElectionMessage, to: &[MachineId]) {
+        let stamp = ScheduleStamp {
             timestamp: 1,
             hash: "0f".repeat(20),
             origin: self.id,
         };
-        let bytes = self.codec.encode(&Packet {
+        let bytes = self.codec.encode(&ElectionPacket {
             id: self.id,
             message,
             schedule: Some(stamp),
             applied: true,
             errors: 0,
-            services: 0,
+            services_revision: 0,
             hostname: String::new(),
             facts: Default::default(),
         });
@@ -48,66 +50,81 @@ impl Machine {
 
     /// Runs the election for `seconds`. Returns the final status and the CPU usage during the last `measured`
     /// seconds, in nanoseconds per second.
-    fn run(&self, seconds: u64, measured: u64) -> (Status, u64) {
+    fn run(&self, seconds: u64, measured: u64) -> (ElectionStatus, u64) {
         let start = Instant::now();
         let clock = || start.elapsed().as_millis() as u64 + 1;
-        let settings = Settings {
+        let settings = ElectionSettings {
             id: self.id,
             allow_minority: false,
             force_leader: false,
         };
         let seed = u64::from(self.id.as_bytes()[7]);
-        let mut election = Election::new(settings, Durable::default(), Random::new(seed), clock());
-        let mut gate = Gate::new(self.codec.clone());
+        let mut election = LeaderElection::new(
+            settings,
+            DurableElectionState::default(),
+            SeededRng::new(seed),
+            clock(),
+        );
+        let mut filter = ElectionPacketFilter::new(self.codec.clone());
         let ids: Vec<_> = self.others.keys().copied().collect();
-        let mut buffer = [0; LONGEST + 1];
+        let mut buffer = [0; MAX_PACKET_BYTES + 1];
         let (mut actions, mut before) = (Vec::new(), None);
-        election.step(Event::Peers(&ids), clock(), &mut actions);
+        election.step(ElectionEvent::Peers(&ids), clock(), &mut actions);
         while clock() < seconds * 1000 {
             if before.is_none() && clock() >= (seconds - measured) * 1000 {
-                before = Some(processor_time());
+                before = Some(thread_cpu_time_ns());
             }
             let wait = election.deadline().saturating_sub(clock()).max(1);
             self.socket
                 .set_read_timeout(Some(Duration::from_millis(wait)))
                 .unwrap();
             if let Ok((size, from)) = self.socket.recv_from(&mut buffer) {
-                let packet = gate.open(&buffer[..size], from.ip(), clock()).unwrap();
-                election.step(Event::Message(packet.id, packet.message), clock(), &mut actions);
+                let packet = filter.accept(&buffer[..size], from.ip(), clock()).unwrap();
+                election.step(
+                    ElectionEvent::Message(packet.id, packet.message),
+                    clock(),
+                    &mut actions,
+                );
             }
-            election.step(Event::Timer, clock(), &mut actions);
+            election.step(ElectionEvent::Timer, clock(), &mut actions);
             for action in actions.drain(..) {
                 match action {
-                    Action::Persist(_) => {}
-                    Action::Send(to, message) => self.send(message, &[to]),
-                    Action::Broadcast(message) => self.send(message, &ids),
+                    ElectionAction::Persist(_) => {}
+                    ElectionAction::Send(to, message) => self.send(message, &[to]),
+                    ElectionAction::Broadcast(message) => self.send(message, &ids),
                 }
             }
         }
-        (election.status(), (processor_time() - before.unwrap()) / measured)
+        (
+            election.status(),
+            (thread_cpu_time_ns() - before.unwrap()) / measured,
+        )
     }
 }
 
 /// Run with `cargo test --release idle -- --ignored --nocapture`.
 #[test]
 #[ignore = "takes 20 s"]
-fn three_idle_machines_take_less_than_half_a_millisecond_a_second() {
+fn three_idle_nodes_use_less_than_half_a_millisecond_of_cpu_per_second() {
     let sockets: Vec<_> = (0..3).map(|_| UdpSocket::bind("127.0.0.1:0").unwrap()).collect();
     let addresses: Vec<_> = sockets.iter().map(|s| s.local_addr().unwrap()).collect();
-    let machines = sockets.into_iter().enumerate().map(|(n, socket)| Machine {
-        id: id(n),
-        socket,
-        others: (0..3)
-            .filter(|m| *m != n)
-            .map(|m| (id(m), addresses[m]))
-            .collect(),
-        codec: Codec {
-            cluster: "idle".to_string(),
-            keys: Keys::fixed(vec![Key::new(b"0123456789abcdef")]),
-        },
-    });
-    let threads: Vec<_> = machines
-        .map(|machine| std::thread::spawn(move || machine.run(20, 15)))
+    let nodes = sockets
+        .into_iter()
+        .enumerate()
+        .map(|(n, socket)| LoopbackElectionNode {
+            id: id(n),
+            socket,
+            others: (0..3)
+                .filter(|m| *m != n)
+                .map(|m| (id(m), addresses[m]))
+                .collect(),
+            codec: ElectionPacketCodec {
+                cluster: "idle".to_string(),
+                keys: ClusterKeyring::from_keys(vec![ClusterKey::new(b"0123456789abcdef")]),
+            },
+        });
+    let threads: Vec<_> = nodes
+        .map(|node| std::thread::spawn(move || node.run(20, 15)))
         .collect();
     let results: Vec<_> = threads.into_iter().map(|t| t.join().unwrap()).collect();
     let leaders = results.iter().filter(|(status, _)| status.is_leader).count();

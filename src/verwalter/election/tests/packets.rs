@@ -5,49 +5,55 @@ use std::path::Path;
 
 use rustc_serialize::hex::{FromHex, ToHex};
 
-use super::super::packet::Refusal;
-use super::super::{Body, Codec, Gate, Message, Packet, LONGEST, LONGEST_NAME};
-use crate::cluster::{Key, Keys, MachineId};
-use crate::verwalter::facts::{Facts, LONGEST_ZONE};
-use crate::verwalter::schedule::Stamp;
+use super::super::packet::ElectionPacketError;
+use super::super::{
+    ElectionMessage, ElectionMessageBody, ElectionPacket, ElectionPacketCodec, ElectionPacketFilter,
+    MAX_NAME_BYTES, MAX_PACKET_BYTES,
+};
+use crate::cluster::{ClusterKey, ClusterKeyring, MachineId};
+use crate::verwalter::facts::{NodeFacts, MAX_ZONE_BYTES};
+use crate::verwalter::schedule::ScheduleStamp;
 
 fn id(digit: u8) -> MachineId {
     MachineId::from_bytes(&[digit; 16]).unwrap()
 }
 
-fn keyed() -> Codec {
-    Codec {
+fn codec_with_key() -> ElectionPacketCodec {
+    ElectionPacketCodec {
         cluster: "shop".to_string(),
-        keys: Keys::fixed(vec![Key::new(b"0123456789abcdef")]),
+        keys: ClusterKeyring::from_keys(vec![ClusterKey::new(b"0123456789abcdef")]),
     }
 }
 
 /// Returns one packet of every type, with field values up to their maximum sizes.
-fn packets() -> Vec<Packet> {
+fn packets() -> Vec<ElectionPacket> {
     let known = u32::MAX;
     let bodies = [
-        Body::Ping { minority: false },
-        Body::Ping { minority: true },
-        Body::Pong,
-        Body::PreVote { known },
-        Body::PreVoteReply { granted: true, known },
-        Body::PreVoteReply {
-            granted: false,
-            known,
+        ElectionMessageBody::Ping { minority: false },
+        ElectionMessageBody::Ping { minority: true },
+        ElectionMessageBody::Pong,
+        ElectionMessageBody::PreVote { cluster_size: known },
+        ElectionMessageBody::PreVoteReply {
+            granted: true,
+            cluster_size: known,
         },
-        Body::Vote {
+        ElectionMessageBody::PreVoteReply {
+            granted: false,
+            cluster_size: known,
+        },
+        ElectionMessageBody::Vote {
             target: id(0x22),
-            known,
+            cluster_size: known,
         },
     ];
-    let stamp = Stamp {
+    let stamp = ScheduleStamp {
         timestamp: u64::MAX,
         hash: "0f".repeat(20),
         origin: id(0x33),
     };
-    let packet = |(n, body)| Packet {
+    let packet = |(n, body)| ElectionPacket {
         id: id(0x11),
-        message: Message {
+        message: ElectionMessage {
             epoch: (1 << 53) - n as u64,
             sent: 1 << 53,
             body,
@@ -55,10 +61,10 @@ fn packets() -> Vec<Packet> {
         schedule: if n != 3 { Some(stamp.clone()) } else { None },
         applied: n % 2 == 0,
         errors: if n == 6 { u32::MAX } else { 0 },
-        services: if n == 6 { u64::MAX } else { 0 },
-        hostname: "h".repeat([0, LONGEST_NAME][n % 2]),
-        facts: Facts {
-            zone: "z".repeat([0, LONGEST_ZONE][n % 2]),
+        services_revision: if n == 6 { u64::MAX } else { 0 },
+        hostname: "h".repeat([0, MAX_NAME_BYTES][n % 2]),
+        facts: NodeFacts {
+            zone: "z".repeat([0, MAX_ZONE_BYTES][n % 2]),
             memory: [0, u32::MAX][n % 2],
             cpus: [0, u32::MAX][n % 2],
         },
@@ -67,7 +73,7 @@ fn packets() -> Vec<Packet> {
 }
 
 #[test]
-fn recorded_packets_are_read() {
+fn decodes_recorded_packets() {
     let ping = "a46474797065645069 6e6762696450 11111111111111111111111111111111 6565706f636803 687363686564756c65f6";
     let vote = "a56474797065 64566f7465 626964 50 22222222222222222222222222222222 6565706f6368 04 \
         66746172676574 50 11111111111111111111111111111111 687363686564756c65 f6";
@@ -77,120 +83,153 @@ fn recorded_packets_are_read() {
         666f726967696e 50 11111111111111111111111111111111 666572726f7273 00";
     let read = |hex: &str| {
         let bytes = hex.replace(' ', "").from_hex().unwrap();
-        (bytes.len(), Codec::default().decode(&bytes).unwrap())
+        (
+            bytes.len(),
+            ElectionPacketCodec::default().decode(&bytes).unwrap(),
+        )
     };
     let (length, packet) = read(ping);
     assert_eq!((length, packet.id, packet.message.epoch), (48, id(0x11), 3));
-    assert_eq!(packet.message.body, Body::Ping { minority: false });
+    assert_eq!(packet.message.body, ElectionMessageBody::Ping { minority: false });
     let (length, packet) = read(vote);
     assert_eq!((length, packet.id, packet.schedule), (72, id(0x22), None));
     let target = id(0x11);
-    assert_eq!(packet.message.body, Body::Vote { target, known: 0 });
+    assert_eq!(
+        packet.message.body,
+        ElectionMessageBody::Vote {
+            target,
+            cluster_size: 0
+        }
+    );
     let (length, packet) = read(pong);
     let stamp = packet.schedule.unwrap();
-    assert_eq!((length, packet.message.body), (146, Body::Pong));
+    assert_eq!((length, packet.message.body), (146, ElectionMessageBody::Pong));
     assert_eq!(stamp.timestamp, 0x0000_01a2_89d9_5adf);
     assert_eq!(stamp.hash, "683c89e224a081145f32b00dd5296b297eabe599");
 }
 
 #[test]
-fn packets_come_out_as_they_went_in() {
-    let named = Codec {
-        cluster: "n".repeat(LONGEST_NAME),
-        ..keyed()
+fn packets_round_trip() {
+    let named = ElectionPacketCodec {
+        cluster: "n".repeat(MAX_NAME_BYTES),
+        ..codec_with_key()
     };
-    for codec in [Codec::default(), keyed(), named] {
+    for codec in [ElectionPacketCodec::default(), codec_with_key(), named] {
         for packet in packets() {
             let bytes = codec.encode(&packet);
-            assert!(bytes.len() <= LONGEST, "{} bytes", bytes.len());
+            assert!(bytes.len() <= MAX_PACKET_BYTES, "{} bytes", bytes.len());
             assert_eq!(codec.decode(&bytes), Ok(packet));
         }
     }
 }
 
 #[test]
-fn cut_forged_long_and_foreign_packets_are_refused() {
-    let open = Codec::default();
-    let named = Codec {
+fn rejects_truncated_forged_oversized_and_foreign_packets() {
+    let open = ElectionPacketCodec::default();
+    let named = ElectionPacketCodec {
         cluster: "shop".to_string(),
-        keys: Keys::default(),
+        keys: ClusterKeyring::default(),
     };
-    let other = Codec {
+    let other = ElectionPacketCodec {
         cluster: "other".to_string(),
-        ..keyed()
+        ..codec_with_key()
     };
     for packet in packets() {
         let bytes = open.encode(&packet);
         for end in 0..bytes.len() {
             assert_eq!(
                 open.decode(&bytes[..end]),
-                Err(Refusal::Malformed),
+                Err(ElectionPacketError::Malformed),
                 "cut at {end}"
             );
         }
-        assert_eq!(named.decode(&bytes), Err(Refusal::Foreign));
-        assert_eq!(keyed().decode(&bytes), Err(Refusal::Forged));
-        assert_eq!(keyed().decode(&other.encode(&packet)), Err(Refusal::Foreign));
-        let mut sealed = keyed().encode(&packet);
-        assert_eq!(named.decode(&sealed), Err(Refusal::Sealed));
-        sealed[20] ^= 1;
-        assert_eq!(keyed().decode(&sealed), Err(Refusal::Forged));
-        sealed.resize(LONGEST + 1, 0);
-        assert_eq!(keyed().decode(&sealed), Err(Refusal::Long));
+        assert_eq!(named.decode(&bytes), Err(ElectionPacketError::WrongCluster));
+        assert_eq!(
+            codec_with_key().decode(&bytes),
+            Err(ElectionPacketError::InvalidMac)
+        );
+        assert_eq!(
+            codec_with_key().decode(&other.encode(&packet)),
+            Err(ElectionPacketError::WrongCluster)
+        );
+        let mut authenticated = codec_with_key().encode(&packet);
+        assert_eq!(
+            named.decode(&authenticated),
+            Err(ElectionPacketError::UnexpectedMac)
+        );
+        authenticated[20] ^= 1;
+        assert_eq!(
+            codec_with_key().decode(&authenticated),
+            Err(ElectionPacketError::InvalidMac)
+        );
+        authenticated.resize(MAX_PACKET_BYTES + 1, 0);
+        assert_eq!(
+            codec_with_key().decode(&authenticated),
+            Err(ElectionPacketError::TooLong)
+        );
     }
 }
 
 #[test]
-fn complaints_come_once_a_minute() {
-    let mut gate = Gate::new(keyed());
+fn rejection_warnings_are_limited_to_one_per_minute() {
+    let mut filter = ElectionPacketFilter::new(codec_with_key());
     let source: IpAddr = "127.0.0.9".parse().unwrap();
-    let mut complain = |bytes: &[u8], now| gate.open(bytes, source, now).unwrap_err();
+    let mut warning_for = |bytes: &[u8], now| filter.accept(bytes, source, now).unwrap_err();
     let text = "rejected an election packet from 127.0.0.9: not authenticated with this cluster's key; use the same cluster key on all nodes";
-    assert_eq!(complain(b"x", 5).as_deref(), Some(text));
+    assert_eq!(warning_for(b"x", 5).as_deref(), Some(text));
     for now in 6..106 {
-        assert_eq!(complain(b"x", now), None);
+        assert_eq!(warning_for(b"x", now), None);
     }
-    assert!(complain(&[0; LONGEST + 1], 200)
+    assert!(warning_for(&[0; MAX_PACKET_BYTES + 1], 200)
         .unwrap()
         .contains("longer than 512 bytes"));
     assert_eq!(
-        complain(b"x", 60_005),
+        warning_for(b"x", 60_005),
         Some(format!("{text} (and 100 earlier packets)"))
     );
 }
 
 #[test]
-fn a_machine_may_move_but_not_be_two() {
-    let mut gate = Gate::default();
+fn accepts_address_change_but_rejects_duplicate_id() {
+    let mut filter = ElectionPacketFilter::default();
     let [one, two]: [IpAddr; 2] = ["127.0.0.1", "127.0.0.2"].map(|a| a.parse().unwrap());
-    assert_eq!(gate.know(id(1), one, 0), Ok(()));
+    assert_eq!(filter.check_sender(id(1), one, 0), Ok(()));
     // The node changes its address after a reboot, and again at run time, which cantal reports.
-    assert_eq!(gate.know(id(1), two, 6000), Ok(()));
-    gate.set_listed([(id(1), one)].into());
-    assert_eq!(gate.know(id(1), one, 6100), Ok(()));
-    assert_eq!(gate.know(id(1), one, 6500), Ok(()));
-    assert_eq!(gate.twins(6500).count(), 0);
+    assert_eq!(filter.check_sender(id(1), two, 6000), Ok(()));
+    filter.set_listed_addresses([(id(1), one)].into());
+    assert_eq!(filter.check_sender(id(1), one, 6100), Ok(()));
+    assert_eq!(filter.check_sender(id(1), one, 6500), Ok(()));
+    assert_eq!(filter.duplicate_ids(6500).count(), 0);
     // A clone starts. The original node remains the accepted one.
     for now in (7000..70_000).step_by(1000) {
-        assert_eq!(gate.know(id(1), two, now), Err(Refusal::Twins));
-        assert_eq!(gate.know(id(1), one, now + 1), Ok(()));
+        assert_eq!(
+            filter.check_sender(id(1), two, now),
+            Err(ElectionPacketError::DuplicateId)
+        );
+        assert_eq!(filter.check_sender(id(1), one, now + 1), Ok(()));
     }
-    let found: Vec<_> = gate.twins(70_000).map(|t| (t.id, t.resident, t.copy)).collect();
+    let found: Vec<_> = filter
+        .duplicate_ids(70_000)
+        .map(|t| (t.id, t.accepted_address, t.rejected_address))
+        .collect();
     assert_eq!(found, [(id(1), one, two)]);
     // The clone now has its own machine ID.
-    assert_eq!(gate.know(id(2), two, 70_000), Ok(()));
-    assert_eq!(gate.know(id(1), one, 85_000), Ok(()));
-    assert_eq!(gate.twins(85_000).count(), 0);
+    assert_eq!(filter.check_sender(id(2), two, 70_000), Ok(()));
+    assert_eq!(filter.check_sender(id(1), one, 85_000), Ok(()));
+    assert_eq!(filter.duplicate_ids(85_000).count(), 0);
     // A follower may receive the clone's packets first.
-    let mut gate = Gate::default();
-    gate.set_listed([(id(1), one)].into());
-    assert_eq!(gate.know(id(1), two, 0), Ok(()));
-    assert_eq!(gate.know(id(1), one, 1), Ok(()));
-    assert_eq!(gate.know(id(1), two, 2), Err(Refusal::Twins));
+    let mut filter = ElectionPacketFilter::default();
+    filter.set_listed_addresses([(id(1), one)].into());
+    assert_eq!(filter.check_sender(id(1), two, 0), Ok(()));
+    assert_eq!(filter.check_sender(id(1), one, 1), Ok(()));
+    assert_eq!(
+        filter.check_sender(id(1), two, 2),
+        Err(ElectionPacketError::DuplicateId)
+    );
 }
 
 #[test]
-fn corpus_of_the_fuzzer() {
+fn fuzz_corpus_decodes_as_expected() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus/election_packet");
     if std::env::var_os("UPDATE_CORPUS").is_some() {
         write_corpus(&dir);
@@ -201,9 +240,13 @@ fn corpus_of_the_fuzzer() {
         let path = entry.unwrap().path();
         let bytes = std::fs::read(&path).unwrap();
         count += 1;
-        if let Ok(packet) = Codec::default().decode(&bytes) {
-            let again = Codec::default().encode(&packet);
-            assert_eq!(Codec::default().decode(&again), Ok(packet), "{path:?}");
+        if let Ok(packet) = ElectionPacketCodec::default().decode(&bytes) {
+            let encoded = ElectionPacketCodec::default().encode(&packet);
+            assert_eq!(
+                ElectionPacketCodec::default().decode(&encoded),
+                Ok(packet),
+                "{path:?}"
+            );
             read.push(path.file_name().unwrap().to_string_lossy().into_owned());
         }
     }
@@ -217,7 +260,7 @@ fn corpus_of_the_fuzzer() {
 fn write_corpus(dir: &Path) {
     std::fs::create_dir_all(dir).unwrap();
     let write = |name: &str, bytes: &[u8]| std::fs::write(dir.join(name), bytes).unwrap();
-    let codec = Codec::default();
+    let codec = ElectionPacketCodec::default();
     let all: Vec<Vec<u8>> = packets().iter().map(|p| codec.encode(p)).collect();
     for (name, n) in [
         ("ping", 0),
@@ -233,7 +276,7 @@ fn write_corpus(dir: &Path) {
         assert!(hex.contains(from), "{from}");
         hex.replacen(from, to, 1).from_hex().unwrap()
     };
-    write("sealed", &keyed().encode(&packets()[0]));
+    write("sealed", &codec_with_key().encode(&packets()[0]));
     write("cut", &all[0][..60]);
     write("trailing", &[&all[0][..], &[0]].concat());
     // An unknown key "x", whose value is a map that contains a list. The decoder skips it.
@@ -264,12 +307,12 @@ proptest::proptest! {
         kind in 0..7usize,
         at in 0..300usize,
     ) {
-        let _ = Codec::default().decode(&bytes);
+        let _ = ElectionPacketCodec::default().decode(&bytes);
         // Splice some of the random bytes into a valid packet.
-        let mut packet = Codec::default().encode(&packets()[kind]);
+        let mut packet = ElectionPacketCodec::default().encode(&packets()[kind]);
         bytes.truncate(8);
         let at = at % packet.len();
         packet.splice(at..(at + 8).min(packet.len()), bytes);
-        let _ = Codec::default().decode(&packet);
+        let _ = ElectionPacketCodec::default().decode(&packet);
     }
 }

@@ -23,54 +23,59 @@
 use std::fmt::Write;
 use std::path::Path;
 
-use super::cluster::{describe, id, letter, Cluster};
+use super::cluster::{describe, id, letter, SimulatedElectionCluster};
 
 /// Returns the index of the node that `letter` names.
-fn number(letter: char) -> usize {
+fn node_index(letter: char) -> usize {
     (letter as usize).saturating_sub('a' as usize)
 }
 
-fn value(word: &str) -> u64 {
+fn parse_number(word: &str) -> u64 {
     word.parse()
         .unwrap_or_else(|_| panic!("{word:?} is not a number"))
 }
 
-fn execute(cluster: &mut Cluster, line: &str) {
+fn execute(cluster: &mut SimulatedElectionCluster, line: &str) {
     let words: Vec<&str> = line.split_whitespace().collect();
     let n = words
         .get(1)
-        .map_or(0, |word| number(word.chars().next().unwrap()));
+        .map_or(0, |word| node_index(word.chars().next().unwrap()));
     match words[..] {
         ["cluster", count, ref options @ ..] => {
             let has = |option| options.contains(&option);
-            *cluster = Cluster::new(value(count) as usize, 1, has("minority"), has("force"));
+            *cluster =
+                SimulatedElectionCluster::new(parse_number(count) as usize, 1, has("minority"), has("force"));
         }
-        ["run", ms] => cluster.run(value(ms)),
+        ["run", ms] => cluster.run(parse_number(ms)),
         ["crash", _] => cluster.crash(n),
         ["restart", _] => cluster.restart(n),
         ["split", ref parts @ ..] => {
             for (part, members) in parts.iter().enumerate() {
-                members.chars().for_each(|c| cluster.nodes[number(c)].part = part);
+                members
+                    .chars()
+                    .for_each(|c| cluster.nodes[node_index(c)].partition = part);
             }
         }
-        ["heal"] => cluster.nodes.iter_mut().for_each(|node| node.part = 0),
-        ["deaf", _] => cluster.nodes[n].hears = false,
-        ["dumb", _] => cluster.nodes[n].speaks = false,
-        ["well", _] => (cluster.nodes[n].hears, cluster.nodes[n].speaks) = (true, true),
-        ["cantal", _, state] => cluster.nodes[n].gossips = state == "on",
-        ["clock", _, ms] => cluster.jump(n, value(ms)),
-        ["drift", _, parts] => cluster.nodes[n].drift = value(parts),
-        ["know", _, others] => cluster.nodes[n].view = others.chars().map(|c| id(number(c))).collect(),
-        ["twin", _, other] => cluster.impersonate(n, number(other.chars().next().unwrap())),
+        ["heal"] => cluster.nodes.iter_mut().for_each(|node| node.partition = 0),
+        ["deaf", _] => cluster.nodes[n].can_receive = false,
+        ["dumb", _] => cluster.nodes[n].can_send = false,
+        ["well", _] => (cluster.nodes[n].can_receive, cluster.nodes[n].can_send) = (true, true),
+        ["cantal", _, state] => cluster.nodes[n].cantal_up = state == "on",
+        ["clock", _, ms] => cluster.jump_clock(n, parse_number(ms)),
+        ["drift", _, parts] => cluster.nodes[n].drift = parse_number(parts),
+        ["know", _, others] => {
+            cluster.nodes[n].peer_list = others.chars().map(|c| id(node_index(c))).collect()
+        }
+        ["twin", _, other] => cluster.impersonate(n, node_index(other.chars().next().unwrap())),
         ["resign", _] => cluster.resign(n),
-        ["decide", _] => cluster.decide(n),
-        ["loss", parts] => cluster.network.loss = value(parts),
+        ["decide", _] => cluster.run_scheduler(n),
+        ["loss", parts] => cluster.network.loss = parse_number(parts),
         ["show"] => show(cluster),
         _ => panic!("unknown command {line:?}"),
     }
 }
 
-fn show(cluster: &mut Cluster) {
+fn show(cluster: &mut SimulatedElectionCluster) {
     for n in 0..cluster.nodes.len() {
         let node = &cluster.nodes[n];
         let mut line = format!("       {} {}", letter(n), describe(&node.election));
@@ -86,7 +91,7 @@ fn show(cluster: &mut Cluster) {
 
 /// Runs the scenario `text` and returns it with the actual output in place of the expected output.
 fn replay(text: &str) -> String {
-    let mut cluster = Cluster::new(1, 1, false, false);
+    let mut cluster = SimulatedElectionCluster::new(1, 1, false, false);
     let mut result = String::new();
     let mut expected = false;
     for line in text.lines() {
@@ -110,27 +115,27 @@ fn replay(text: &str) -> String {
 }
 
 #[test]
-fn stories_go_as_written() {
+fn scenarios_match_recorded_output() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/verwalter/election/scenarios");
     let update = std::env::var_os("UPDATE_SCENARIOS").is_some();
     let mut count = 0;
     for entry in std::fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         let text = std::fs::read_to_string(&path).unwrap();
-        let happened = replay(&text);
+        let replayed = replay(&text);
         if update {
-            std::fs::write(&path, &happened).unwrap();
+            std::fs::write(&path, &replayed).unwrap();
         }
-        for (n, (is, was)) in happened.lines().zip(text.lines()).enumerate() {
+        for (n, (actual, expected)) in replayed.lines().zip(text.lines()).enumerate() {
             assert!(
-                update || is == was,
-                "{}:{}: {was:?} is now {is:?}",
+                update || actual == expected,
+                "{}:{}: {expected:?} is now {actual:?}",
                 path.display(),
                 n + 1
             );
         }
         assert!(
-            update || happened.len() == text.len(),
+            update || replayed.len() == text.len(),
             "{}: another length",
             path.display()
         );

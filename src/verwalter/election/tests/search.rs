@@ -17,23 +17,26 @@
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 
-use super::super::role::Role;
-use super::super::timing::MINORITY;
-use super::super::{Action, Body, Durable, Election, Event, Message, Settings};
+use super::super::role::ElectionRole;
+use super::super::timing::MINORITY_LEADER_DELAY_MS;
+use super::super::{
+    DurableElectionState, ElectionAction, ElectionEvent, ElectionMessage, ElectionMessageBody,
+    ElectionSettings, LeaderElection,
+};
 use super::cluster::id;
-use crate::cluster::Random;
+use crate::cluster::SeededRng;
 
-const MOST: usize = 4;
-const EPOCHS: usize = 6;
+const MAX_NODES: usize = 4;
+const MAX_EPOCHS: usize = 6;
 /// Size of the bit set of sent messages, in 64-bit words.
-const WORDS: usize = 8;
+const MESSAGE_BITSET_WORDS: usize = 8;
 /// The initial value of every node's clock.
-const START: u64 = 1_000_000;
+const START_TIME_MS: u64 = 1_000_000;
 
 /// The limits of the state space that the model checker explores.
 #[derive(Clone, Copy)]
-struct Bounds {
-    machines: usize,
+struct ModelCheckBounds {
+    nodes: usize,
     /// The last epoch that is explored.
     epochs: u64,
     /// The maximum number of times that each node's timer fires.
@@ -42,30 +45,30 @@ struct Bounds {
     restarts: u8,
     /// Whether minority leaders are allowed. Timers then fire late enough for such leaders to appear.
     minority: bool,
-    fault: Fault,
+    fault: InjectedPersistenceFault,
 }
 
 /// A deliberate bug that the model checker must detect.
 #[derive(Clone, Copy, PartialEq)]
-enum Fault {
+enum InjectedPersistenceFault {
     None,
     /// Votes are never written to disk.
-    Forgets,
+    SkipsWrite,
     /// Votes are written to disk only after the reply has been sent.
     WritesLate,
 }
 
 /// One node of the model, with its persisted state and its clock.
 #[derive(Clone, Debug)]
-struct Machine {
-    election: Election,
-    disk: Durable,
+struct ModelNode {
+    election: LeaderElection,
+    disk: DurableElectionState,
     now: u64,
     timers: u8,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-enum Cause {
+enum ModelEvent {
     Timer,
     Restart,
     Message(u16),
@@ -73,67 +76,70 @@ enum Cause {
 
 /// One possible outcome of an event: the node's new state, the messages it sent, and whether it crashed. An
 /// event has several outcomes if the node can crash while handling it.
-type Effect = (u32, Vec<u16>, bool);
+type ModelTransition = (u32, Vec<u16>, bool);
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-struct State {
-    machines: [u32; MOST],
-    sent: [u64; WORDS],
+struct ModelClusterState {
+    nodes: [u32; MAX_NODES],
+    sent: [u64; MESSAGE_BITSET_WORDS],
     /// The quorum leader of each epoch, as the node index plus 1. 0 means that the epoch has had no such
     /// leader.
-    leaders: [u8; EPOCHS],
+    leaders: [u8; MAX_EPOCHS],
     restarts: u8,
 }
 
-struct Search {
-    bounds: Bounds,
-    machines: Vec<Machine>,
+struct ElectionModelChecker {
+    bounds: ModelCheckBounds,
+    nodes: Vec<ModelNode>,
     numbers: HashMap<String, u32>,
-    messages: Vec<(usize, usize, Message)>,
-    effects: HashMap<(u32, Cause), Vec<Effect>>,
+    messages: Vec<(usize, usize, ElectionMessage)>,
+    effects: HashMap<(u32, ModelEvent), Vec<ModelTransition>>,
 }
 
 /// The number of visited states, or as the error an epoch that has two leaders.
-type Outcome = Result<usize, u64>;
+type ModelCheckResult = Result<usize, u64>;
 
-fn search(bounds: Bounds) -> Outcome {
-    search_after(bounds, [None; MOST])
+fn search(bounds: ModelCheckBounds) -> ModelCheckResult {
+    search_after(bounds, [None; MAX_NODES])
 }
 
 /// Like `search`, but starts after an earlier epoch in which the nodes cast `votes`.
-fn search_after(bounds: Bounds, votes: [Option<usize>; MOST]) -> Outcome {
-    let mut search = Search {
+fn search_after(bounds: ModelCheckBounds, votes: [Option<usize>; MAX_NODES]) -> ModelCheckResult {
+    let mut search = ElectionModelChecker {
         bounds,
-        machines: Vec::new(),
+        nodes: Vec::new(),
         numbers: HashMap::new(),
         messages: Vec::new(),
         effects: HashMap::new(),
     };
-    let mut state = State {
-        machines: [0; MOST],
-        sent: [0; WORDS],
-        leaders: [0; EPOCHS],
+    let mut state = ModelClusterState {
+        nodes: [0; MAX_NODES],
+        sent: [0; MESSAGE_BITSET_WORDS],
+        leaders: [0; MAX_EPOCHS],
         restarts: 0,
     };
-    for (n, vote) in votes.into_iter().enumerate().take(bounds.machines) {
-        let disk = Durable {
+    for (n, vote) in votes.into_iter().enumerate().take(bounds.nodes) {
+        let disk = DurableElectionState {
             epoch: u64::from(vote.is_some()),
             vote: vote.map(id),
-            known: bounds.machines as u32,
+            known: bounds.nodes as u32,
         };
-        let mut machine = search.start(n, disk, START);
-        machine.election.promise = 0;
-        state.machines[n] = search.number(machine);
+        let mut node = search.start(n, disk, START_TIME_MS);
+        node.election.vote_locked_until = 0;
+        state.nodes[n] = search.intern_node(node);
         // Replies from the earlier epoch may still be in flight.
         if let (Some(target), Some(vote)) = (vote.filter(|to| *to != n), disk.vote) {
             let known = disk.known;
-            let body = Body::Vote { target: vote, known };
-            let late = search.message(
+            let body = ElectionMessageBody::Vote {
+                target: vote,
+                cluster_size: known,
+            };
+            let late = search.intern_message(
                 n,
                 target,
-                Message {
+                ElectionMessage {
                     epoch: 1,
-                    sent: START,
+                    sent: START_TIME_MS,
                     body,
                 },
             );
@@ -153,17 +159,17 @@ fn search_after(bounds: Bounds, votes: [Option<usize>; MOST]) -> Outcome {
     Ok(seen.len())
 }
 
-impl Search {
-    fn start(&self, n: usize, disk: Durable, now: u64) -> Machine {
-        let settings = Settings {
+impl ElectionModelChecker {
+    fn start(&self, n: usize, disk: DurableElectionState, now: u64) -> ModelNode {
+        let settings = ElectionSettings {
             id: id(n),
             allow_minority: self.bounds.minority,
             force_leader: false,
         };
-        let mut election = Election::new(settings, disk, Random::new(0), now);
-        let all: Vec<_> = (0..self.bounds.machines).map(id).collect();
-        election.step(Event::Peers(&all), now, &mut Vec::new());
-        Machine {
+        let mut election = LeaderElection::new(settings, disk, SeededRng::new(0), now);
+        let all: Vec<_> = (0..self.bounds.nodes).map(id).collect();
+        election.step(ElectionEvent::Peers(&all), now, &mut Vec::new());
+        ModelNode {
             election,
             disk,
             now,
@@ -172,30 +178,30 @@ impl Search {
     }
 
     /// Returns the index of a node state. Fields that cannot affect votes are normalized first.
-    fn number(&mut self, mut machine: Machine) -> u32 {
-        machine.election.random = Random::new(0);
-        machine.election.attempts = 1;
-        machine.election.lost = None;
-        let next = self.machines.len() as u32;
-        let number = *self.numbers.entry(format!("{machine:?}")).or_insert(next);
+    fn intern_node(&mut self, mut node: ModelNode) -> u32 {
+        node.election.random = SeededRng::new(0);
+        node.election.attempts = 1;
+        node.election.lost_leader = None;
+        let next = self.nodes.len() as u32;
+        let number = *self.numbers.entry(format!("{node:?}")).or_insert(next);
         if number == next {
-            self.machines.push(machine);
+            self.nodes.push(node);
         }
         number
     }
 
-    fn successors(&mut self, state: &State) -> Result<Vec<State>, u64> {
+    fn successors(&mut self, state: &ModelClusterState) -> Result<Vec<ModelClusterState>, u64> {
         let mut next = Vec::new();
-        for n in 0..self.bounds.machines {
-            self.apply(state, n, Cause::Timer, &mut next)?;
+        for n in 0..self.bounds.nodes {
+            self.apply(state, n, ModelEvent::Timer, &mut next)?;
             if state.restarts < self.bounds.restarts {
-                self.apply(state, n, Cause::Restart, &mut next)?;
+                self.apply(state, n, ModelEvent::Restart, &mut next)?;
             }
         }
         for at in 0..self.messages.len() {
             if state.sent[at / 64] >> (at % 64) & 1 == 1 {
                 let to = self.messages[at].1;
-                self.apply(state, to, Cause::Message(at as u16), &mut next)?;
+                self.apply(state, to, ModelEvent::Message(at as u16), &mut next)?;
             }
         }
         Ok(next)
@@ -203,24 +209,30 @@ impl Search {
 
     /// Appends to `next` all states that can result from `cause` on node `n`. Fails with the epoch number if
     /// an epoch gets two leaders.
-    fn apply(&mut self, state: &State, n: usize, cause: Cause, next: &mut Vec<State>) -> Result<(), u64> {
-        let key = (state.machines[n], cause);
+    fn apply(
+        &mut self,
+        state: &ModelClusterState,
+        n: usize,
+        cause: ModelEvent,
+        next: &mut Vec<ModelClusterState>,
+    ) -> Result<(), u64> {
+        let key = (state.nodes[n], cause);
         if !self.effects.contains_key(&key) {
             let effects = self.effects(n, key.0, cause);
             self.effects.insert(key, effects);
         }
-        for (machine, sent, died) in &self.effects[&key] {
+        for (node, sent, died) in &self.effects[&key] {
             let restarts = state.restarts + u8::from(*died);
-            let after = &self.machines[*machine as usize].election;
+            let after = &self.nodes[*node as usize].election;
             if restarts > self.bounds.restarts || after.epoch > self.bounds.epochs {
                 continue;
             }
-            let mut state = State { restarts, ..*state };
-            state.machines[n] = *machine;
+            let mut state = ModelClusterState { restarts, ..*state };
+            state.nodes[n] = *node;
             for at in sent {
                 state.sent[usize::from(*at) / 64] |= 1 << (at % 64);
             }
-            if let Role::Leader { elected: true, .. } = after.role {
+            if let ElectionRole::Leader { elected: true, .. } = after.role {
                 let leader = &mut state.leaders[after.epoch as usize];
                 if *leader != 0 && *leader != n as u8 + 1 {
                     return Err(after.epoch);
@@ -232,111 +244,128 @@ impl Search {
         Ok(())
     }
 
-    fn effects(&mut self, n: usize, number: u32, cause: Cause) -> Vec<Effect> {
-        let mut machine = self.machines[number as usize].clone();
+    fn effects(&mut self, n: usize, number: u32, cause: ModelEvent) -> Vec<ModelTransition> {
+        let mut node = self.nodes[number as usize].clone();
         let mut actions = Vec::new();
         match cause {
-            Cause::Timer if machine.timers == self.bounds.timers => return Vec::new(),
-            Cause::Timer => {
-                machine.timers += 1;
-                let late = if self.bounds.minority { MINORITY } else { 0 };
-                machine.now = machine.election.deadline().max(machine.now + late);
-                let all: Vec<_> = (0..self.bounds.machines).map(id).collect();
-                machine
-                    .election
-                    .step(Event::Peers(&all), machine.now, &mut Vec::new());
-                machine.election.step(Event::Timer, machine.now, &mut actions);
-                if let Role::PreCandidate { asked, .. } = machine.election.role {
-                    let mut effects = self.perform(n, machine.clone(), Vec::new());
-                    let actions = self.promote(&mut machine, asked);
-                    effects.extend(self.perform(n, machine, actions));
+            ModelEvent::Timer if node.timers == self.bounds.timers => return Vec::new(),
+            ModelEvent::Timer => {
+                node.timers += 1;
+                let late = if self.bounds.minority {
+                    MINORITY_LEADER_DELAY_MS
+                } else {
+                    0
+                };
+                node.now = node.election.deadline().max(node.now + late);
+                let all: Vec<_> = (0..self.bounds.nodes).map(id).collect();
+                node.election
+                    .step(ElectionEvent::Peers(&all), node.now, &mut Vec::new());
+                node.election.step(ElectionEvent::Timer, node.now, &mut actions);
+                if let ElectionRole::PreCandidate {
+                    requested_at: asked, ..
+                } = node.election.role
+                {
+                    let mut effects = self.perform(n, node.clone(), Vec::new());
+                    let actions = self.grant_pre_votes(&mut node, asked);
+                    effects.extend(self.perform(n, node, actions));
                     return effects;
                 }
             }
-            Cause::Restart => {
-                let fresh = self.start(n, machine.disk, machine.now + 1);
-                let timers = machine.timers;
-                return vec![(self.number(Machine { timers, ..fresh }), Vec::new(), true)];
+            ModelEvent::Restart => {
+                let fresh = self.start(n, node.disk, node.now + 1);
+                let timers = node.timers;
+                return vec![(self.intern_node(ModelNode { timers, ..fresh }), Vec::new(), true)];
             }
-            Cause::Message(at) => {
+            ModelEvent::Message(at) => {
                 let (from, _, message) = self.messages[usize::from(at)];
-                let event = Event::Message(id(from), message);
-                machine.election.step(event, machine.now, &mut actions);
+                let event = ElectionEvent::Message(id(from), message);
+                node.election.step(event, node.now, &mut actions);
             }
         }
-        self.perform(n, machine, actions)
+        self.perform(n, node, actions)
     }
 
     /// Simulates that all peers grant the node's pre-vote.
-    fn promote(&self, machine: &mut Machine, asked: u64) -> Vec<Action> {
+    fn grant_pre_votes(&self, node: &mut ModelNode, requested_at: u64) -> Vec<ElectionAction> {
         let mut actions = Vec::new();
-        let yes = Message {
-            epoch: machine.election.epoch + 1,
-            sent: asked,
-            body: Body::PreVoteReply {
+        let yes = ElectionMessage {
+            epoch: node.election.epoch + 1,
+            sent: requested_at,
+            body: ElectionMessageBody::PreVoteReply {
                 granted: true,
-                known: 0,
+                cluster_size: 0,
             },
         };
-        for voter in (0..self.bounds.machines).map(id) {
-            machine
-                .election
-                .step(Event::Message(voter, yes), machine.now, &mut actions);
+        for voter in (0..self.bounds.nodes).map(id) {
+            node.election
+                .step(ElectionEvent::Message(voter, yes), node.now, &mut actions);
         }
         actions
     }
 
     /// Performs `actions` in order. The node may crash after each action.
-    fn perform(&mut self, n: usize, mut machine: Machine, mut actions: Vec<Action>) -> Vec<Effect> {
-        if self.bounds.fault == Fault::WritesLate {
-            actions.sort_by_key(|action| matches!(action, Action::Persist(_)));
+    fn perform(
+        &mut self,
+        n: usize,
+        mut node: ModelNode,
+        mut actions: Vec<ElectionAction>,
+    ) -> Vec<ModelTransition> {
+        if self.bounds.fault == InjectedPersistenceFault::WritesLate {
+            actions.sort_by_key(|action| matches!(action, ElectionAction::Persist(_)));
         }
-        let writes = actions.iter().any(|action| matches!(action, Action::Persist(_)));
+        let writes = actions
+            .iter()
+            .any(|action| matches!(action, ElectionAction::Persist(_)));
         let mut effects = Vec::new();
         let mut sent = Vec::new();
-        let leader = machine.election.status().leader;
+        let leader = node.election.status().leader;
         for action in actions {
             match action {
-                Action::Send(to, message) if message.body == Body::Pong && Some(to) == leader => {}
-                Action::Persist(_) if self.bounds.fault == Fault::Forgets => {}
-                Action::Persist(durable) => machine.disk = durable,
-                Action::Send(to, message) => {
-                    let to = (0..self.bounds.machines).find(|n| id(*n) == to);
-                    sent.extend(to.map(|to| self.message(n, to, message)));
+                ElectionAction::Send(to, message)
+                    if message.body == ElectionMessageBody::Pong && Some(to) == leader => {}
+                ElectionAction::Persist(_) if self.bounds.fault == InjectedPersistenceFault::SkipsWrite => {}
+                ElectionAction::Persist(durable) => node.disk = durable,
+                ElectionAction::Send(to, message) => {
+                    let to = (0..self.bounds.nodes).find(|n| id(*n) == to);
+                    sent.extend(to.map(|to| self.intern_message(n, to, message)));
                 }
-                Action::Broadcast(message) => {
-                    let others = (0..self.bounds.machines).filter(|to| *to != n);
-                    sent.extend(others.map(|to| self.message(n, to, message)));
+                ElectionAction::Broadcast(message) => {
+                    let others = (0..self.bounds.nodes).filter(|to| *to != n);
+                    sent.extend(others.map(|to| self.intern_message(n, to, message)));
                 }
             }
             if writes {
-                let fresh = self.start(n, machine.disk, machine.now + 1);
-                let timers = machine.timers;
-                effects.push((self.number(Machine { timers, ..fresh }), sent.clone(), true));
+                let fresh = self.start(n, node.disk, node.now + 1);
+                let timers = node.timers;
+                effects.push((
+                    self.intern_node(ModelNode { timers, ..fresh }),
+                    sent.clone(),
+                    true,
+                ));
             }
         }
-        effects.push((self.number(machine), sent, false));
+        effects.push((self.intern_node(node), sent, false));
         effects
     }
 
-    fn message(&mut self, from: usize, to: usize, message: Message) -> u16 {
-        let new = (from, to, message);
+    fn intern_message(&mut self, from: usize, to: usize, intern_message: ElectionMessage) -> u16 {
+        let new = (from, to, intern_message);
         let at = self.messages.iter().position(|m| *m == new).unwrap_or_else(|| {
             self.messages.push(new);
             self.messages.len() - 1
         });
-        assert!(at < WORDS * 64, "more messages than expected");
+        assert!(at < MESSAGE_BITSET_WORDS * 64, "more messages than expected");
         at as u16
     }
 }
 
-const SMALL: Bounds = Bounds {
-    machines: 3,
+const SMALL: ModelCheckBounds = ModelCheckBounds {
+    nodes: 3,
     epochs: 1,
     timers: 2,
     restarts: 1,
     minority: false,
-    fault: Fault::None,
+    fault: InjectedPersistenceFault::None,
 };
 
 #[test]
@@ -347,48 +376,51 @@ fn no_epoch_has_two_leaders() {
 
 /// The induction step: if the invariant holds for one epoch, it also holds for the next epoch.
 #[test]
-fn no_epoch_has_two_leaders_whatever_the_one_before_has_left() {
+fn no_epoch_has_two_leaders_after_any_previous_epoch() {
     let (a, b, c) = (Some(0), Some(1), Some(2));
-    let second = |timers, fault| Bounds {
+    let second = |timers, fault| ModelCheckBounds {
         epochs: 2,
         timers,
         fault,
         ..SMALL
     };
     for votes in [[a, a, a, None], [a, b, c, None]] {
-        let states = search_after(second(2, Fault::None), votes).unwrap();
+        let states = search_after(second(2, InjectedPersistenceFault::None), votes).unwrap();
         assert!(states > 100_000, "{votes:?}: only {states} states");
-        assert_eq!(search_after(second(2, Fault::Forgets), votes), Err(2));
+        assert_eq!(
+            search_after(second(2, InjectedPersistenceFault::SkipsWrite), votes),
+            Err(2)
+        );
     }
     for votes in [[a, a, None, None], [a, b, None, None]] {
-        let states = search_after(second(1, Fault::None), votes).unwrap();
+        let states = search_after(second(1, InjectedPersistenceFault::None), votes).unwrap();
         assert!(states > 5000, "{votes:?}: only {states} states");
     }
 }
 
 #[test]
-fn the_search_finds_votes_that_are_not_persisted() {
-    let fault = Fault::Forgets;
-    assert_eq!(search(Bounds { fault, ..SMALL }), Err(1));
+fn detects_votes_that_are_not_persisted() {
+    let fault = InjectedPersistenceFault::SkipsWrite;
+    assert_eq!(search(ModelCheckBounds { fault, ..SMALL }), Err(1));
 }
 
 #[test]
-fn the_search_finds_votes_that_are_persisted_too_late() {
-    let fault = Fault::WritesLate;
-    assert_eq!(search(Bounds { fault, ..SMALL }), Err(1));
+fn detects_votes_that_are_persisted_too_late() {
+    let fault = InjectedPersistenceFault::WritesLate;
+    assert_eq!(search(ModelCheckBounds { fault, ..SMALL }), Err(1));
 }
 
 /// Takes about 30 s in a release build. Run it with `cargo test --release larger -- --ignored --nocapture`.
 #[test]
 #[ignore = "takes half a minute in a release build"]
-fn no_epoch_of_larger_bounds_has_two_leaders() {
-    let minority = Bounds {
+fn no_epoch_has_two_leaders_with_larger_bounds() {
+    let minority = ModelCheckBounds {
         minority: true,
         ..SMALL
     };
-    let restarts = Bounds { restarts: 3, ..SMALL };
-    let four = Bounds {
-        machines: 4,
+    let restarts = ModelCheckBounds { restarts: 3, ..SMALL };
+    let four = ModelCheckBounds {
+        nodes: 4,
         timers: 1,
         ..SMALL
     };
@@ -400,7 +432,7 @@ fn no_epoch_of_larger_bounds_has_two_leaders() {
     for (name, bounds) in all {
         println!("{name}: {} states", search(bounds).unwrap());
     }
-    let second = Bounds {
+    let second = ModelCheckBounds {
         epochs: 2,
         timers: 1,
         ..SMALL

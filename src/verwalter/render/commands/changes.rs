@@ -15,69 +15,69 @@ const MAX_DEPTH: usize = 50;
 ///
 /// The digest covers names, file types (including the executable bit) and contents, but not owners or
 /// timestamps. Fails if an entry cannot be read.
-pub fn folder(path: &Path) -> io::Result<Option<String>> {
-    let mut sum = Sha1::new();
-    match add(path, &mut sum, 0) {
-        Ok(()) => Ok(Some(format!("{:x}", sum.finalize()))),
+pub fn dir_digest(path: &Path) -> io::Result<Option<String>> {
+    let mut hasher = Sha1::new();
+    match hash_dir(path, &mut hasher, 0) {
+        Ok(()) => Ok(Some(format!("{:x}", hasher.finalize()))),
         Err(e) if e.kind() == io::ErrorKind::NotFound && !path.exists() => Ok(None),
         Err(e) => Err(e),
     }
 }
 
-fn add(folder: &Path, sum: &mut Sha1, depth: usize) -> io::Result<()> {
+fn hash_dir(dir: &Path, hasher: &mut Sha1, depth: usize) -> io::Result<()> {
     if depth > MAX_DEPTH {
         return Err(io::Error::other(format!(
             "directories are nested deeper than {MAX_DEPTH} levels; choose a directory with fewer \
              levels"
         )));
     }
-    let mut entries = fs::read_dir(folder)?.collect::<io::Result<Vec<_>>>()?;
+    let mut entries = fs::read_dir(dir)?.collect::<io::Result<Vec<_>>>()?;
     entries.sort_by_key(fs::DirEntry::file_name);
     for entry in entries {
         let (name, path, metadata) = (entry.file_name(), entry.path(), entry.metadata()?);
-        let mut head = |kind: &[u8], size: u64| {
-            sum.update((name.len() as u64).to_le_bytes());
-            sum.update(name.as_bytes());
-            sum.update(kind);
-            sum.update(size.to_le_bytes());
+        let mut hash_header = |kind: &[u8], size: u64| {
+            hasher.update((name.len() as u64).to_le_bytes());
+            hasher.update(name.as_bytes());
+            hasher.update(kind);
+            hasher.update(size.to_le_bytes());
         };
         if metadata.is_dir() {
-            head(b"d", 0);
-            add(&path, sum, depth + 1)?;
-            sum.update(b"end");
+            hash_header(b"d", 0);
+            hash_dir(&path, hasher, depth + 1)?;
+            hasher.update(b"end");
         } else if metadata.is_symlink() {
             let target = fs::read_link(&path)?;
-            head(b"l", target.as_os_str().len() as u64);
-            sum.update(target.as_os_str().as_bytes());
+            hash_header(b"l", target.as_os_str().len() as u64);
+            hasher.update(target.as_os_str().as_bytes());
         } else if metadata.is_file() {
             let kind: &[u8] = if metadata.permissions().mode() & 0o111 == 0 {
                 b"f"
             } else {
                 b"x"
             };
-            head(kind, metadata.len());
-            content(&path, sum)?;
+            hash_header(kind, metadata.len());
+            hash_file_contents(&path, hasher)?;
         } else {
-            head(b"o", 0);
+            hash_header(b"o", 0);
         }
     }
     Ok(())
 }
 
 /// Returns a digest of the contents of a file.
-pub fn file(path: &Path) -> io::Result<String> {
-    let mut sum = Sha1::new();
-    content(path, &mut sum)?;
-    Ok(format!("{:x}", sum.finalize()))
+pub fn file_digest(path: &Path) -> io::Result<String> {
+    let mut hasher = Sha1::new();
+    hash_file_contents(path, &mut hasher)?;
+    Ok(format!("{:x}", hasher.finalize()))
 }
 
-fn content(path: &Path, sum: &mut Sha1) -> io::Result<()> {
+fn hash_file_contents(path: &Path, hasher: &mut Sha1) -> io::Result<()> {
     let mut file = File::open(path)?;
     let mut buffer = [0; 16 << 10];
     loop {
         match file.read(&mut buffer) {
             Ok(0) => return Ok(()),
-            Ok(count) => sum.update(buffer.get(..count).unwrap_or_default()),
+            Ok(count) => hasher.update(buffer.get(..count).unwrap_or_default()),
             Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
             Err(e) => return Err(e),
         }
@@ -87,32 +87,32 @@ fn content(path: &Path, sum: &mut Sha1) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
-    fn what_programs_can_see_counts_and_times_do_not() {
-        let t = Temp::new();
+    fn digest_covers_names_types_and_contents_but_not_timestamps() {
+        let t = TestTempDir::new();
         let dir = t.0.join("d");
-        let now = || folder(&dir).unwrap();
-        assert_eq!(now(), None);
+        let current_digest = || dir_digest(&dir).unwrap();
+        assert_eq!(current_digest(), None);
         fs::create_dir_all(dir.join("sub")).unwrap();
-        let mut seen = vec![now()];
-        let mut differs = |what: &str| {
-            assert!(!seen.contains(&now()), "{what}");
-            seen.push(now());
+        let mut seen = vec![current_digest()];
+        let mut assert_changed = |change: &str| {
+            assert!(!seen.contains(&current_digest()), "{change}");
+            seen.push(current_digest());
         };
         fs::write(dir.join("sub/a"), "1").unwrap();
-        differs("a new file");
+        assert_changed("a new file");
         fs::write(dir.join("sub/a"), "2").unwrap();
-        differs("another content");
+        assert_changed("another content");
         fs::set_permissions(dir.join("sub/a"), fs::Permissions::from_mode(0o755)).unwrap();
-        differs("an executable");
+        assert_changed("an executable");
         fs::rename(dir.join("sub/a"), dir.join("a")).unwrap();
-        differs("another folder");
+        assert_changed("another folder");
         std::os::unix::fs::symlink("x", dir.join("l")).unwrap();
-        differs("a link");
-        let before = now();
+        assert_changed("a link");
+        let before = current_digest();
         fs::write(dir.join("a"), "2").unwrap();
-        assert_eq!(now(), before);
+        assert_eq!(current_digest(), before);
     }
 }

@@ -8,30 +8,30 @@ use std::path::{Path, PathBuf};
 
 use regex::Regex;
 
-use super::pattern::Pattern;
+use super::pattern::CapturingGlob;
 use crate::sys::fs::replace_owned;
 
 /// The name and the text of each section of a file that `!SplitText` splits.
-pub type Sections = Vec<(String, String)>;
+pub type SplitTextSections = Vec<(String, String)>;
 
 /// Copies `src` to `dest` atomically. Returns `false` if `dest` already has the same contents and
 /// permissions.
 pub fn copy(src: &Path, dest: &Path, mode: Option<u32>) -> Result<bool, String> {
     let bytes = fs::read(src).map_err(|e| format!("{}: {e}", src.display()))?;
-    let Some(mode) = needed(dest, &bytes, mode) else {
+    let Some(mode) = mode_if_outdated(dest, &bytes, mode) else {
         return Ok(false);
     };
-    write(dest, dest, &bytes, mode)?;
+    write_replacement(dest, dest, &bytes, mode)?;
     Ok(true)
 }
 
 /// Writes a replacement for `dest` to `path`. The new file keeps the owner of `dest`, so that a service can
 /// still read its private files.
-fn write(path: &Path, dest: &Path, bytes: &[u8], mode: u32) -> Result<(), String> {
+fn write_replacement(path: &Path, dest: &Path, bytes: &[u8], mode: u32) -> Result<(), String> {
     let old = fs::symlink_metadata(dest).ok().filter(fs::Metadata::is_file);
     let owner = old.map(|old| (old.uid(), old.gid()));
     replace_owned(path, bytes, mode, owner).map_err(|e| {
-        let remedy = match e.raw_os_error() {
+        let hint = match e.raw_os_error() {
             Some(libc::ENOENT) => {
                 "; the directory does not exist, so create it first with !Cmd [mkdir, -p, …]"
             }
@@ -43,12 +43,12 @@ fn write(path: &Path, dest: &Path, bytes: &[u8], mode: u32) -> Result<(), String
             }
             _ => "",
         };
-        format!("{}: {e}{remedy}", dest.display())
+        format!("{}: {e}{hint}", dest.display())
     })
 }
 
 /// Returns the permissions for the new file, or `None` if `dest` is already up to date.
-fn needed(dest: &Path, bytes: &[u8], mode: Option<u32>) -> Option<u32> {
+fn mode_if_outdated(dest: &Path, bytes: &[u8], mode: Option<u32>) -> Option<u32> {
     let old = fs::symlink_metadata(dest).ok().filter(fs::Metadata::is_file);
     let old_mode = old.map(|m| m.permissions().mode() & 0o7777);
     let mode = mode.or(old_mode).unwrap_or(0o644);
@@ -60,28 +60,28 @@ fn needed(dest: &Path, bytes: &[u8], mode: Option<u32>) -> Option<u32> {
 /// is the section name, which must match `validate`.
 ///
 /// Fails if there is text before the first section, or if a name is invalid or duplicated.
-pub fn split(text: &str, section: &Regex, validate: &Regex) -> Result<Sections, String> {
-    let mut sections = Sections::new();
+pub fn split(text: &str, section: &Regex, validate: &Regex) -> Result<SplitTextSections, String> {
+    let mut sections = SplitTextSections::new();
     for (index, line) in text.lines().enumerate() {
-        let wrong = |why: String| Err(format!("line {}: {why}", index + 1));
-        if let Some(head) = section.captures(line) {
-            let name = head.get(1).map_or("", |name| name.as_str());
+        let line_error = |reason: String| Err(format!("line {}: {reason}", index + 1));
+        if let Some(header) = section.captures(line) {
+            let name = header.get(1).map_or("", |name| name.as_str());
             if !validate.is_match(name) {
-                return wrong(format!(
+                return line_error(format!(
                     "section name {name:?} does not match {}; rename the section in the template, or \
                      change `validate`",
                     validate.as_str()
                 ));
             }
-            if sections.iter().any(|(known, _)| known == name) {
-                return wrong(format!("duplicate section {name:?}"));
+            if sections.iter().any(|(existing, _)| existing == name) {
+                return line_error(format!("duplicate section {name:?}"));
             }
             sections.push((name.to_string(), String::new()));
         } else if let Some((_, text)) = sections.last_mut() {
             text.push_str(line);
             text.push('\n');
         } else if !line.trim().is_empty() {
-            return wrong(format!(
+            return line_error(format!(
                 "unexpected text before the first line that matches {}; remove that text from the \
                  template, or start with a section header",
                 section.as_str()
@@ -98,10 +98,14 @@ pub fn split(text: &str, section: &Regex, validate: &Regex) -> Result<Sections, 
 ///
 /// Fails if a section name does not match the pattern or a file cannot be written. In those cases nothing is
 /// changed. Only a failed rename or removal can leave a partial update.
-pub fn place(sections: &Sections, dest: &Pattern, mode: Option<u32>) -> Result<Vec<PathBuf>, String> {
-    let mut places = Vec::new();
+pub fn write_sections(
+    sections: &SplitTextSections,
+    dest: &CapturingGlob,
+    mode: Option<u32>,
+) -> Result<Vec<PathBuf>, String> {
+    let mut destinations = Vec::new();
     for (name, text) in sections {
-        let path = dest.fill(name);
+        let path = dest.substitute(name);
         let path = path.ok_or_else(|| {
             format!(
                 "section name {name:?} cannot be used as a file name; it must not be empty and must match \
@@ -114,45 +118,45 @@ pub fn place(sections: &Sections, dest: &Pattern, mode: Option<u32>) -> Result<V
                 path.display()
             ));
         }
-        places.push((path, text));
+        destinations.push((path, text));
     }
     let mut staged = Vec::new();
-    let written = places.iter().try_for_each(|(path, text)| {
-        let Some(mode) = needed(path, text.as_bytes(), mode) else {
+    let written = destinations.iter().try_for_each(|(path, text)| {
+        let Some(mode) = mode_if_outdated(path, text.as_bytes(), mode) else {
             return Ok(());
         };
-        let temporary = beside(path);
+        let temporary = temporary_path(path);
         staged.push((temporary.clone(), path));
-        write(&temporary, path, text.as_bytes(), mode)
+        write_replacement(&temporary, path, text.as_bytes(), mode)
     });
-    let done = written.and_then(|()| {
+    let result = written.and_then(|()| {
         let rename = |(from, to): &(PathBuf, &PathBuf)| {
             fs::rename(from, to).map_err(|e| format!("{}: {e}", to.display()))
         };
         staged.iter().try_for_each(rename)
     });
-    if done.is_err() {
+    if result.is_err() {
         for (temporary, _) in &staged {
             // The temporary file may never have been written, or may already be renamed.
             let _ = fs::remove_file(temporary);
         }
     }
-    done?;
+    result?;
     clean(dest, &sections.iter().map(|(name, _)| name.clone()).collect())?;
-    Ok(places.into_iter().map(|(path, _)| path).collect())
+    Ok(destinations.into_iter().map(|(path, _)| path).collect())
 }
 
 /// Returns a temporary path next to `path`. The name is hidden, so that programs that scan the directory
 /// ignore it.
-fn beside(path: &Path) -> PathBuf {
+fn temporary_path(path: &Path) -> PathBuf {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     path.with_file_name(format!(".tmp.{name}"))
 }
 
 /// Removes the files that match `pattern` and whose captured part is not in `keep`. Returns the removed
 /// paths.
-pub fn clean(pattern: &Pattern, keep: &BTreeSet<String>) -> Result<Vec<PathBuf>, String> {
-    let files = pattern.files().map_err(|e| e.to_string())?;
+pub fn clean(pattern: &CapturingGlob, keep: &BTreeSet<String>) -> Result<Vec<PathBuf>, String> {
+    let files = pattern.find_files().map_err(|e| e.to_string())?;
     let mut removed = Vec::new();
     for (path, _) in files.into_iter().filter(|(_, part)| !keep.contains(part)) {
         match fs::remove_file(&path) {
@@ -164,7 +168,7 @@ pub fn clean(pattern: &Pattern, keep: &BTreeSet<String>) -> Result<Vec<PathBuf>,
 }
 
 /// Reads the names to keep from a file, one per line. Whitespace around a name is ignored.
-pub fn keep_list(path: &Path) -> Result<BTreeSet<String>, String> {
+pub fn read_keep_list(path: &Path) -> Result<BTreeSet<String>, String> {
     let text = fs::read_to_string(path).map_err(|e| format!("{}: {e}", path.display()))?;
     Ok(text
         .lines()
@@ -176,9 +180,9 @@ pub fn keep_list(path: &Path) -> Result<BTreeSet<String>, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
 
-    fn cut(text: &str) -> Result<Sections, String> {
+    fn split_sections(text: &str) -> Result<SplitTextSections, String> {
         split(
             text,
             &Regex::new(r"^# FILE (\S+)$").unwrap(),
@@ -187,30 +191,30 @@ mod tests {
     }
 
     #[test]
-    fn sections_have_names_and_lines() {
-        let sections = cut("\n# FILE a\none\r\n\ntwo\n# FILE b").unwrap();
+    fn splits_text_into_named_sections() {
+        let sections = split_sections("\n# FILE a\none\r\n\ntwo\n# FILE b").unwrap();
         assert_eq!(
             sections,
             [("a".into(), "one\n\ntwo\n".into()), ("b".into(), String::new())]
         );
-        assert_eq!(cut(" \n").unwrap(), []);
-        for (text, why) in [
+        assert_eq!(split_sections(" \n").unwrap(), []);
+        for (text, reason) in [
             ("x\n# FILE a", "line 1: unexpected text before"),
             ("# FILE a\n# FILE B", "line 2: section name \"B\" does not match"),
             ("# FILE a\n\n# FILE a", "line 3: duplicate section"),
         ] {
-            let error = cut(text).unwrap_err();
-            assert!(error.starts_with(why), "{error}");
+            let error = split_sections(text).unwrap_err();
+            assert!(error.starts_with(reason), "{error}");
         }
     }
 
     #[test]
-    fn all_files_change_or_none() {
-        let t = Temp::new();
+    fn updates_all_section_files_or_none() {
+        let t = TestTempDir::new();
         for name in ["a.conf", "c.conf", ".h.conf", "d.txt"] {
             fs::write(t.0.join(name), "old").unwrap();
         }
-        let dest = Pattern::parse(&format!("{}/(*).conf", t.0.display())).unwrap();
+        let dest = CapturingGlob::parse(&format!("{}/(*).conf", t.0.display())).unwrap();
         let names = || {
             let names = fs::read_dir(&t.0)
                 .unwrap()
@@ -222,24 +226,32 @@ mod tests {
         };
         fs::create_dir(t.0.join("b.conf")).unwrap();
         for text in ["# FILE a\nx\n# FILE ../e\n", "# FILE a\nx\n# FILE b"] {
-            assert!(place(&cut(text).unwrap(), &dest, None).is_err(), "{text}");
+            assert!(
+                write_sections(&split_sections(text).unwrap(), &dest, None).is_err(),
+                "{text}"
+            );
             assert_eq!(names(), [".h.conf", "a.conf", "b.conf", "c.conf", "d.txt"]);
             assert_eq!(fs::read(t.0.join("a.conf")).unwrap(), b"old");
         }
         fs::remove_dir(t.0.join("b.conf")).unwrap();
-        let written = place(&cut("# FILE a\nnew\n# FILE b\n").unwrap(), &dest, Some(0o600)).unwrap();
+        let written = write_sections(
+            &split_sections("# FILE a\nnew\n# FILE b\n").unwrap(),
+            &dest,
+            Some(0o600),
+        )
+        .unwrap();
         assert_eq!(written, [t.0.join("a.conf"), t.0.join("b.conf")]);
         assert_eq!(names(), [".h.conf", "a.conf", "b.conf", "d.txt"]);
         assert_eq!(fs::read(t.0.join("a.conf")).unwrap(), b"new\n");
     }
 
     #[test]
-    fn a_file_keeps_its_owner_and_a_missing_directory_is_named() {
-        let t = Temp::new();
+    fn copy_keeps_owner_and_reports_missing_directory() {
+        let t = TestTempDir::new();
         let (src, dest) = (t.0.join("src"), t.0.join("a.conf"));
         fs::write(&src, "new").unwrap();
-        let why = copy(&src, &t.0.join("no/a.conf"), None).unwrap_err();
-        assert!(why.contains("the directory does not exist"), "{why}");
+        let reason = copy(&src, &t.0.join("no/a.conf"), None).unwrap_err();
+        assert!(reason.contains("the directory does not exist"), "{reason}");
         fs::write(&dest, "old").unwrap();
         // Only root can change the owner of a file.
         let _ = std::os::unix::fs::chown(&dest, Some(33), Some(34));
@@ -247,19 +259,19 @@ mod tests {
         let before = owner();
         assert_eq!(copy(&src, &dest, Some(0o600)), Ok(true));
         assert_eq!(owner(), before);
-        let all = Pattern::parse(&format!("{}/(*).conf", t.0.display())).unwrap();
-        place(&cut("# FILE a\nnewer").unwrap(), &all, None).unwrap();
+        let pattern = CapturingGlob::parse(&format!("{}/(*).conf", t.0.display())).unwrap();
+        write_sections(&split_sections("# FILE a\nnewer").unwrap(), &pattern, None).unwrap();
         assert_eq!(owner(), before);
     }
 
     #[test]
-    fn only_what_is_kept_stays() {
-        let t = Temp::new();
+    fn clean_removes_files_missing_from_keep_list() {
+        let t = TestTempDir::new();
         for name in ["a.conf", "b.conf", "x.txt", "list"] {
             fs::write(t.0.join(name), "  a\n\n").unwrap();
         }
-        let pattern = Pattern::parse(&format!("{}/(*).conf", t.0.display())).unwrap();
-        let keep = keep_list(&t.0.join("list")).unwrap();
+        let pattern = CapturingGlob::parse(&format!("{}/(*).conf", t.0.display())).unwrap();
+        let keep = read_keep_list(&t.0.join("list")).unwrap();
         assert_eq!(clean(&pattern, &keep).unwrap(), [t.0.join("b.conf")]);
         assert!(t.0.join("a.conf").exists() && t.0.join("x.txt").exists());
     }

@@ -8,11 +8,11 @@ use std::fmt::{self, Display};
 
 use regex::Regex;
 
-use self::pattern::Pattern;
+use self::pattern::CapturingGlob;
 
 /// A command from a render file that is ready to run.
 #[derive(Debug)]
-pub enum Step {
+pub enum RenderStep {
     /// Runs a program. Holds the program name and its arguments.
     Run(Vec<String>),
     /// Runs a program as root. Holds the program name and its arguments.
@@ -35,54 +35,54 @@ pub enum Step {
         /// The regex that every section name must match.
         validate: Regex,
         /// The pattern for the destination paths.
-        dest: Pattern,
+        dest: CapturingGlob,
         /// The permissions of the destination files.
         mode: Option<u32>,
     },
     /// Removes files that match a pattern.
     Clean {
         /// The pattern for the files to remove.
-        pattern: Pattern,
+        pattern: CapturingGlob,
         /// The path of a file that lists the names to keep.
         keep_list: String,
     },
     /// Runs commands only if a directory has changed since before the first command of the render file.
     Condition {
         /// The directories to check. A change in any of them triggers the commands.
-        folders: Vec<String>,
+        dirs: Vec<String>,
         /// The commands to run after a change.
-        steps: Vec<Step>,
+        steps: Vec<RenderStep>,
     },
     /// Records the current size of the external log `NAME/path`.
     PeekLog(String),
 }
 
-impl Display for Step {
+impl Display for RenderStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mode = match self {
-            Step::Copy { mode, .. } | Step::Split { mode, .. } => *mode,
+            RenderStep::Copy { mode, .. } | RenderStep::Split { mode, .. } => *mode,
             _ => None,
         };
         match self {
-            Step::Run(words) => write!(f, "Cmd {words:?}"),
-            Step::RunAsRoot(words) => write!(f, "RootCommand {words:?}"),
-            Step::Copy { src, dest, .. } => write!(f, "Copy {src:?} -> {dest:?}"),
-            Step::Split { src, dest, .. } => write!(f, "SplitText {src:?} -> {:?}", dest.text()),
-            Step::Clean { pattern, keep_list } => {
+            RenderStep::Run(argv) => write!(f, "Cmd {argv:?}"),
+            RenderStep::RunAsRoot(argv) => write!(f, "RootCommand {argv:?}"),
+            RenderStep::Copy { src, dest, .. } => write!(f, "Copy {src:?} -> {dest:?}"),
+            RenderStep::Split { src, dest, .. } => write!(f, "SplitText {src:?} -> {:?}", dest.text()),
+            RenderStep::Clean { pattern, keep_list } => {
                 write!(
                     f,
                     "CleanFiles {:?}, except those in {keep_list:?}",
                     pattern.text()
                 )
             }
-            Step::Condition { folders, steps } => {
+            RenderStep::Condition { dirs: folders, steps } => {
                 write!(
                     f,
                     "Condition: {} commands if something in {folders:?} has changed",
                     steps.len()
                 )
             }
-            Step::PeekLog(name) => write!(f, "PeekLog {name:?}"),
+            RenderStep::PeekLog(name) => write!(f, "PeekLog {name:?}"),
         }?;
         match mode {
             Some(mode) => write!(f, " (mode {mode:04o})"),

@@ -5,13 +5,13 @@ use super::*;
 #[cfg(not(feature = "wasm"))]
 #[test]
 fn a_module_is_refused_with_what_to_do() {
-    let mut daemon = Daemon::new("return { scheduler = function() return { by = 'lua' } end }");
+    let mut daemon = SchedulerTestDaemon::new("return { scheduler = function() return { by = 'lua' } end }");
     assert_eq!(daemon.next(), json!({"by": "lua"}));
     daemon.write("scheduler/v1/scheduler.wasm", "\0asm");
-    let refused = |scheduler: &Scheduler, _: Option<&Event>| {
+    let refused = |scheduler: &SchedulerRunner, _: Option<&SchedulerEvent>| {
         let mut errors = scheduler.errors();
         errors.any(|(name, text)| {
-            name == ErrorSubject::SchedulerLoad
+            name == DaemonErrorSubject::SchedulerLoad
                 && text.contains("built without WebAssembly support; rebuild it with")
         })
     };
@@ -21,52 +21,61 @@ fn a_module_is_refused_with_what_to_do() {
 
 #[cfg(feature = "wasm")]
 mod built_in {
-    use super::super::query::{Queries, Question};
-    use super::super::worker::wasm::tests::{either, module, says, LOOP};
+    use super::super::query::{WasmQueryRequest, WasmQueryRunner};
+    use super::super::worker::wasm::tests::{
+        assemble_module, conditional_scheduler, module_returning, INFINITE_LOOP,
+    };
     use super::*;
 
     #[test]
-    fn a_module_counts_instead_of_lua() {
-        let mut daemon = Daemon::new("return { scheduler = function() return { by = 'lua' } end }");
-        assert_eq!(daemon.next(), json!({"by": "lua"}));
+    fn wasm_module_takes_precedence_over_lua() {
+        let mut daemon =
+            SchedulerTestDaemon::new("return { scheduler = function() return { by = 'lua' } end }");
+        assert_eq!(daemon.next_schedule(), json!({"by": "lua"}));
         let path = daemon.files.0.join("scheduler/v1/scheduler.wasm");
         fs::write(
             &path,
-            says(
+            module_returning(
                 &["scheduler"],
                 r#"{"schedule": {"by": "module"}, "log": "a line"}"#,
             ),
         )
         .unwrap();
-        let by = |wanted: &'static str| move |_: &Scheduler, event: Option<&Event>| matches!(event, Some(Event::Scheduled { schedule, .. }) if schedule.data()["by"] == wanted);
-        daemon.until(by("module"));
+        let scheduled_by = |expected: &'static str| {
+            move |_: &SchedulerRunner, event: Option<&SchedulerEvent>| matches!(event, Some(SchedulerEvent::Scheduled { schedule, .. }) if schedule.data()["by"] == expected)
+        };
+        daemon.run_until(scheduled_by("module"));
         assert_eq!(daemon.scheduler.log(), "a line\n");
-        fs::write(&path, module(&["scheduler"], &[LOOP, &[0x41, 0]].concat(), "")).unwrap();
-        daemon.until(|scheduler, _| {
+        fs::write(
+            &path,
+            assemble_module(&["scheduler"], &[INFINITE_LOOP, &[0x41, 0]].concat(), ""),
+        )
+        .unwrap();
+        daemon.run_until(|scheduler, _| {
             let mut errors = scheduler.errors();
             // On a busy host, the timeout may expire before the instruction limit is reached.
-            let ended =
+            let was_stopped =
                 |text: &str| text.contains("check for an infinite loop") || text.contains("timed out after");
-            errors.any(|(name, text)| name == ErrorSubject::Scheduler && ended(text))
+            errors.any(|(name, text)| name == DaemonErrorSubject::Scheduler && was_stopped(text))
         });
         fs::remove_file(&path).unwrap();
-        daemon.until(by("lua"));
+        daemon.run_until(scheduled_by("lua"));
     }
 
     /// The module schedules size 1 without an action and size 2 with an action.
     #[test]
-    fn what_an_action_would_change_is_told_by_a_module_too() {
+    fn previews_action_with_wasm_module() {
         let schedule =
             |size| json!({"changes": ["sized"], "nodes": {"alpha": {"roles": {"web": {"size": size}}}}});
         let with_action =
             json!({"schedule": schedule(2), "log": "a button", "actions": {"1900000205000": "fine"}});
         let without = json!({"schedule": schedule(1)});
-        let mut daemon = Daemon::new("");
+        let mut daemon = SchedulerTestDaemon::new("");
         let before = schedule(1).as_object().cloned().unwrap();
         daemon.state.parents = vec![Rc::new(Schedule::new(before, 7, daemon.state.current_id))];
         let state = |actions: &[(u64, Value)]| daemon.state.to_json(&actions.iter().cloned().collect(), "");
         let at = state(&[]).find(r#""actions":{}"#).unwrap() + r#""actions":{"#.len();
-        let code = either(at, b'}', &without.to_string(), &with_action.to_string());
+        let code = conditional_scheduler(at, b'}', &without.to_string(), &with_action.to_string());
         fs::write(daemon.files.0.join("scheduler/v1/scheduler.wasm"), code).unwrap();
 
         let result: Value = serde_json::from_str(&daemon.preview(json!({"button": {}})).unwrap()).unwrap();
@@ -80,40 +89,50 @@ mod built_in {
         assert_eq!(result, expected);
 
         // Run the module on a saved input, as `verwalter_plan` does.
-        let mut trial = trial::Trial::start(&daemon.scheduler.command, LIMITS).unwrap();
+        let mut trial = trial::StandaloneScheduler::start(&daemon.scheduler.command, LIMITS).unwrap();
         let mut run = |state: &str| trial.run(state).unwrap().schedule.map(Value::from);
         assert_eq!(run(&state(&[])), Some(schedule(1)));
         assert_eq!(run(&state(&[(7, json!({}))])), Some(schedule(2)));
     }
 
     #[test]
-    fn questions_are_answered_by_processes_of_their_own() {
-        let files = Temp::new();
+    fn queries_run_in_separate_processes() {
+        let files = TestTempDir::new();
         fs::create_dir_all(files.0.join("scheduler/v1")).unwrap();
-        let poller = Poller::new().unwrap();
-        let mut queries = Queries::with_command(command(&files.0, &[]), &files.0, LIMITS, &poller, 1);
-        let mut ask = |text: &str| {
+        let poller = EpollPoller::new().unwrap();
+        let mut queries =
+            WasmQueryRunner::with_command(test_worker_command(&files.0, &[]), &files.0, LIMITS, &poller, 1);
+        let mut run_query = |text: &str| {
             let names = ["init", "render_roles"];
-            fs::write(files.0.join("scheduler/v1/query.wasm"), says(&names, text)).unwrap();
-            let question = Question {
+            fs::write(
+                files.0.join("scheduler/v1/query.wasm"),
+                module_returning(&names, text),
+            )
+            .unwrap();
+            let request = WasmQueryRequest {
                 init: json!({}),
                 function: "render_roles".into(),
                 input: json!({}),
             };
-            queries.ask(7, &question, millis()).unwrap();
+            queries.start_query(7, &request, millis()).unwrap();
             loop {
-                if let Some((7, answer)) = queries.next(millis()) {
-                    return answer;
+                if let Some((7, response)) = queries.next_response(millis()) {
+                    return response;
                 }
-                poller.wait(&mut Events::new(), queries.deadline()).unwrap();
+                poller
+                    .wait(&mut EpollEventBuffer::new(), queries.deadline())
+                    .unwrap();
             }
         };
-        assert_eq!(ask(r#"{"Ok": {"all_roles": []}}"#), Ok(json!({"all_roles": []})));
-        let error = ask(r#"{"Err": {"kind": "Internal", "message": "no such node", "causes": null}}"#);
+        assert_eq!(
+            run_query(r#"{"Ok": {"all_roles": []}}"#),
+            Ok(json!({"all_roles": []}))
+        );
+        let error = run_query(r#"{"Err": {"kind": "Internal", "message": "no such node", "causes": null}}"#);
         assert_eq!(
             error,
             Err("scheduler/v1/query.wasm: Internal: no such node".into())
         );
-        assert!(ask("[]").unwrap_err().contains("expected {\"Ok\""));
+        assert!(run_query("[]").unwrap_err().contains("expected {\"Ok\""));
     }
 }

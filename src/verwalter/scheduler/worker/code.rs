@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::Path;
 
-use crate::sys::path::Root;
+use crate::sys::path::ConfinedRoot;
 use crate::verwalter::runtime::files;
 
 /// The maximum combined size of the scheduler's files.
-pub const MAX_SIZE: usize = 16 << 20;
+pub const MAX_CODE_BYTES: usize = 16 << 20;
 
 /// The Lua modules that are built into verwalter, by `require` name.
-const TOOLBOX: &[(&str, &str)] = &[
+const TOOLBOX_MODULES: &[(&str, &str)] = &[
     ("toolbox/cluster", include_str!("toolbox/cluster.lua")),
     ("toolbox/drivers/api", include_str!("toolbox/api.lua")),
     ("toolbox/func", include_str!("toolbox/func.lua")),
@@ -46,76 +46,78 @@ const TOOLBOX: &[(&str, &str)] = &[
     ),
 ];
 /// The file name of a WebAssembly scheduler.
-const MODULE: &str = "scheduler.wasm";
+const WASM_SCHEDULER_FILE: &str = "scheduler.wasm";
 /// The prefix that older schedulers use in toolbox module names.
-const OLD_FOLDER: &str = "toolbox/modules/";
+const LEGACY_TOOLBOX_PREFIX: &str = "toolbox/modules/";
 
 /// The source code of a Lua module.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Source<'a> {
+pub struct LuaModuleSource<'a> {
     /// The Lua source text.
     pub text: &'a [u8],
     /// The file name to show in error messages.
     pub file: String,
     /// True if the module is built into verwalter.
-    pub shipped: bool,
+    pub is_builtin: bool,
 }
 
 /// The files of a scheduler: its Lua files, keyed by path without the extension, and its WebAssembly module
 /// if there is one.
 #[derive(Debug, Default)]
-pub struct Code {
+pub struct SchedulerCode {
     files: BTreeMap<String, Vec<u8>>,
     module: Option<Vec<u8>>,
 }
 
-impl Code {
+impl SchedulerCode {
     /// Reads the scheduler directory recursively. Symlinks cannot escape the directory.
     ///
     /// Fails with a one-line message if a file or directory is unreadable, or if the files exceed
     /// `MAX_CODE_BYTES` in total.
-    pub fn read(root: &Root) -> Result<Code, String> {
-        let found = files::list(root);
-        if let Some((dir, why)) = found.problems.first() {
-            return Err(format!("{NAME}/{}: {why}", dir.display()));
+    pub fn read(root: &ConfinedRoot) -> Result<SchedulerCode, String> {
+        let listing = files::list(root);
+        if let Some((dir, reason)) = listing.problems.first() {
+            return Err(format!("{SCHEDULER_DIR}/{}: {reason}", dir.display()));
         }
-        let mut code = Code::default();
-        let mut rest = MAX_SIZE;
-        for path in found.files {
-            if path == Path::new(MODULE) {
-                let module = read_file(root, &path, MAX_SIZE).map_err(|e| format!("{NAME}/{MODULE}: {e}"))?;
+        let mut code = SchedulerCode::default();
+        let mut remaining_bytes = MAX_CODE_BYTES;
+        for path in listing.files {
+            if path == Path::new(WASM_SCHEDULER_FILE) {
+                let module = read_file(root, &path, MAX_CODE_BYTES)
+                    .map_err(|e| format!("{SCHEDULER_DIR}/{WASM_SCHEDULER_FILE}: {e}"))?;
                 code.module = Some(module);
                 continue;
             }
             let Some(name) = path.to_str().and_then(|path| path.strip_suffix(".lua")) else {
                 continue;
             };
-            let text = read_file(root, &path, rest).map_err(|e| format!("{NAME}/{}: {e}", path.display()))?;
-            rest = rest.saturating_sub(text.len());
-            code.files.insert(name.to_string(), without_head(text));
+            let text = read_file(root, &path, remaining_bytes)
+                .map_err(|e| format!("{SCHEDULER_DIR}/{}: {e}", path.display()))?;
+            remaining_bytes = remaining_bytes.saturating_sub(text.len());
+            code.files.insert(name.to_string(), strip_bom_and_shebang(text));
         }
         Ok(code)
     }
 
     /// Creates scheduler code from pairs of module name and Lua source.
     #[cfg(test)]
-    pub fn from_texts(texts: &[(&str, &str)]) -> Code {
+    pub fn from_texts(texts: &[(&str, &str)]) -> SchedulerCode {
         let files = texts
             .iter()
             .map(|(name, text)| (name.to_string(), text.as_bytes().to_vec()));
-        Code {
+        SchedulerCode {
             files: files.collect(),
             module: None,
         }
     }
 
     /// Returns the contents of the operator's Lua files.
-    pub fn texts(&self) -> impl Iterator<Item = &[u8]> {
+    pub fn lua_sources(&self) -> impl Iterator<Item = &[u8]> {
         self.files.values().map(Vec::as_slice)
     }
 
     /// Returns the contents of `scheduler.wasm`, which takes precedence over `main.lua`.
-    pub fn module(&self) -> Option<&[u8]> {
+    pub fn wasm_module(&self) -> Option<&[u8]> {
         self.module.as_deref()
     }
 
@@ -123,41 +125,48 @@ impl Code {
     /// take precedence over built-in modules.
     ///
     /// If there is no such module, the error lists the built-in modules.
-    pub fn find(&self, name: &str) -> Result<Source<'_>, String> {
+    pub fn find(&self, name: &str) -> Result<LuaModuleSource<'_>, String> {
         // As in standard Lua, a dot can act as a directory separator.
         let nested = name.strip_suffix(".lua").unwrap_or(name).replace('.', "/");
         let key = if self.files.contains_key(&nested) {
             nested
         } else {
-            key(name)
+            module_key(name)
         };
         if let Some(text) = self.files.get(&key) {
-            let file = format!("{NAME}/{key}.lua");
-            let shipped = false;
-            return Ok(Source { text, file, shipped });
-        }
-        let known = key.replacen(OLD_FOLDER, "toolbox/", 1);
-        if let Some((_, text)) = TOOLBOX.iter().find(|(shipped, _)| *shipped == known) {
-            return Ok(Source {
-                text: text.as_bytes(),
-                file: format!("{known}.lua"),
-                shipped: true,
+            let file = format!("{SCHEDULER_DIR}/{key}.lua");
+            let is_builtin = false;
+            return Ok(LuaModuleSource {
+                text,
+                file,
+                is_builtin,
             });
         }
-        let ours: Vec<&str> = TOOLBOX.iter().map(|(name, _)| *name).collect();
-        let ours = ours.join(", ");
+        let toolbox_name = key.replacen(LEGACY_TOOLBOX_PREFIX, "toolbox/", 1);
+        if let Some((_, text)) = TOOLBOX_MODULES
+            .iter()
+            .find(|(builtin_name, _)| *builtin_name == toolbox_name)
+        {
+            return Ok(LuaModuleSource {
+                text: text.as_bytes(),
+                file: format!("{toolbox_name}.lua"),
+                is_builtin: true,
+            });
+        }
+        let builtin_names: Vec<&str> = TOOLBOX_MODULES.iter().map(|(name, _)| *name).collect();
+        let builtin_names = builtin_names.join(", ");
         Err(format!(
-            "module '{name}' not found: {NAME}/{key}.lua does not exist; the built-in modules are {ours}"
+            "module '{name}' not found: {SCHEDULER_DIR}/{key}.lua does not exist; the built-in modules are {builtin_names}"
         ))
     }
 }
 
 /// The scheduler's directory, relative to the configuration directory.
-pub const NAME: &str = "scheduler/v1";
+pub const SCHEDULER_DIR: &str = "scheduler/v1";
 
 /// Converts a `require` name to a module key by dropping the text after the last dot, as the original
 /// verwalter does. A path that escapes the directory matches no key.
-fn key(name: &str) -> String {
+fn module_key(name: &str) -> String {
     let (dir, file) = name
         .rsplit_once('/')
         .map_or(("", name), |(dir, file)| (dir, file));
@@ -170,7 +179,7 @@ fn key(name: &str) -> String {
 
 /// Strips the parts that Lua skips at the start of a file: a byte order mark and a first line that begins
 /// with `#`.
-fn without_head(mut text: Vec<u8>) -> Vec<u8> {
+fn strip_bom_and_shebang(mut text: Vec<u8>) -> Vec<u8> {
     if text.starts_with(b"\xef\xbb\xbf") {
         text.drain(..3);
     }
@@ -182,7 +191,7 @@ fn without_head(mut text: Vec<u8>) -> Vec<u8> {
 }
 
 /// Reads a file. Fails if it is unreadable or larger than `limit` bytes.
-pub fn read_file(root: &Root, path: &Path, limit: usize) -> Result<Vec<u8>, String> {
+pub fn read_file(root: &ConfinedRoot, path: &Path, limit: usize) -> Result<Vec<u8>, String> {
     let mut text = Vec::new();
     let file = root.open_read(path).map_err(|e| e.to_string())?;
     let read = file.take(limit as u64 + 1).read_to_end(&mut text);
@@ -191,7 +200,7 @@ pub fn read_file(root: &Root, path: &Path, limit: usize) -> Result<Vec<u8>, Stri
         true => Err(format!(
             "the scheduler files exceed the total size limit of {} MiB; remove unused files from \
              scheduler/v1",
-            MAX_SIZE >> 20
+            MAX_CODE_BYTES >> 20
         )),
         false => Ok(text),
     }
@@ -200,18 +209,18 @@ pub fn read_file(root: &Root, path: &Path, limit: usize) -> Result<Vec<u8>, Stri
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::Temp;
+    use crate::sys::fs::tests::TestTempDir;
     use std::fs;
 
     #[test]
-    fn files_are_read_once_and_only_from_here() {
-        let t = Temp::new();
+    fn reads_lua_files_and_rejects_symlink_escape() {
+        let t = TestTempDir::new();
         fs::create_dir_all(t.0.join("v1/lib")).unwrap();
         fs::write(t.0.join("secret.lua"), "return 'secret'").unwrap();
         fs::write(t.0.join("v1/main.lua"), "\u{feff}#!/usr/bin/lua\nreturn 1").unwrap();
         fs::write(t.0.join("v1/lib/a.lua"), "return 2").unwrap();
         fs::write(t.0.join("v1/lib/.a.lua"), "return 3").unwrap();
-        let read = || Code::read(&Root::open(t.0.join("v1")).unwrap());
+        let read = || SchedulerCode::read(&ConfinedRoot::open(t.0.join("v1")).unwrap());
         let code = read().unwrap();
         let keys: Vec<&String> = code.files.keys().collect();
         assert_eq!(keys, ["lib/a", "main"]);

@@ -5,16 +5,16 @@ use std::io;
 
 use nix::sys::resource::{setrlimit, Resource};
 
-use super::outcome::Limits;
-use crate::sys::seccomp::{allow_only, Condition, Exception};
+use super::outcome::SchedulerLimits;
+use crate::sys::seccomp::{allow_only, SeccompRule, SyscallArgCondition};
 
 /// The address space allowed in addition to twice the interpreter's memory limit. It covers the executable
 /// and message buffers.
-const ROOM: u64 = 1 << 30;
+const EXTRA_ADDRESS_SPACE_BYTES: u64 = 1 << 30;
 
 /// The system calls that the worker may use: those for memory, time, the two pipes and forking a child for
 /// each run.
-const CALLS: &[i64] = &[
+const ALLOWED_SYSCALLS: &[i64] = &[
     libc::SYS_brk,
     libc::SYS_clock_gettime,
     libc::SYS_clone,
@@ -47,17 +47,25 @@ const CALLS: &[i64] = &[
 ];
 
 /// Rules that forbid new executable memory mappings.
-const EXCEPTIONS: &[Exception] = &[
-    Exception::when(libc::SYS_mmap, Condition::bits(2, libc::PROT_EXEC as u32)),
-    Exception::when(libc::SYS_mprotect, Condition::bits(2, libc::PROT_EXEC as u32)),
+const NO_EXEC_MAPPING_RULES: &[SeccompRule] = &[
+    SeccompRule::deny_if(
+        libc::SYS_mmap,
+        SyscallArgCondition::any_bits(2, libc::PROT_EXEC as u32),
+    ),
+    SeccompRule::deny_if(
+        libc::SYS_mprotect,
+        SyscallArgCondition::any_bits(2, libc::PROT_EXEC as u32),
+    ),
 ];
 
 /// Limits the address space, disables core dumps and makes the worker the first target of the OOM killer.
 ///
 /// The interpreter enforces its own memory limit, and this one catches other growth. Errors are ignored,
 /// because these limits are only a second line of defence.
-pub fn limit_resources(limits: Limits) {
-    let space = (limits.memory as u64).saturating_mul(2).saturating_add(ROOM);
+pub fn limit_resources(limits: SchedulerLimits) {
+    let space = (limits.memory as u64)
+        .saturating_mul(2)
+        .saturating_add(EXTRA_ADDRESS_SPACE_BYTES);
     let _ = setrlimit(Resource::RLIMIT_AS, space, space);
     let _ = setrlimit(Resource::RLIMIT_CORE, 0, 0);
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
@@ -67,10 +75,10 @@ pub fn limit_resources(limits: Limits) {
 ///
 /// Succeeds without a filter if the kernel does not support seccomp, because the Lua environment exposes none
 /// of these either.
-pub fn refuse_system_calls() -> io::Result<()> {
+pub fn install_seccomp_filter() -> io::Result<()> {
     nix::sys::prctl::set_no_new_privs()?;
-    match allow_only(&[CALLS], EXCEPTIONS) {
+    match allow_only(&[ALLOWED_SYSCALLS], NO_EXEC_MAPPING_RULES) {
         Err(e) if matches!(e.raw_os_error(), Some(libc::EINVAL | libc::ENOSYS | libc::EPERM)) => Ok(()),
-        done => done,
+        result => result,
     }
 }

@@ -15,17 +15,17 @@ const MAX_DEPTH: usize = 100;
 
 /// Metatables that mark a Lua table as a JSON object.
 #[derive(Debug, Clone)]
-pub struct Marks {
+pub struct JsonObjectMetatables {
     /// The marker for a table that is always an object, regardless of its keys.
     pub object: Table,
     /// The marker for a table that is an object as long as it is empty.
     pub empty_object: Table,
 }
 
-impl Marks {
+impl JsonObjectMetatables {
     /// Creates the marker metatables in `lua`.
-    pub fn new(lua: &Lua) -> mlua::Result<Marks> {
-        Ok(Marks {
+    pub fn new(lua: &Lua) -> mlua::Result<JsonObjectMetatables> {
+        Ok(JsonObjectMetatables {
             object: lua.create_table()?,
             empty_object: lua.create_table()?,
         })
@@ -37,7 +37,7 @@ impl Marks {
             Value::Null => LuaValue::Nil,
             Value::Bool(value) => LuaValue::Boolean(*value),
             Value::Number(number) => match number.as_i64() {
-                Some(whole) => LuaValue::Integer(whole),
+                Some(integer) => LuaValue::Integer(integer),
                 None => LuaValue::Number(number.as_f64().unwrap_or_default()),
             },
             Value::String(text) => LuaValue::String(lua.create_string(text)?),
@@ -69,45 +69,45 @@ impl Marks {
     }
 
     fn convert(&self, value: &LuaValue, path: &mut Vec<String>) -> Result<Value, String> {
-        let wrong = |what: &str| {
+        let unsupported = |description: &str| {
             Err(format!(
-                "{} is {what} and cannot be converted to JSON; return only tables, strings, finite \
+                "{} is {description} and cannot be converted to JSON; return only tables, strings, finite \
                  numbers and booleans",
-                show(path)
+                format_path(path)
             ))
         };
         match value {
             LuaValue::Nil => Ok(Value::Null),
             LuaValue::Boolean(value) => Ok(Value::Bool(*value)),
-            LuaValue::Integer(whole) => Ok(Value::from(*whole)),
-            LuaValue::Number(float) if float.is_infinite() => wrong("infinite"),
+            LuaValue::Integer(integer) => Ok(Value::from(*integer)),
+            LuaValue::Number(float) if float.is_infinite() => unsupported("infinite"),
             LuaValue::Number(float) => Ok(Number::from_f64(*float).map_or(Value::Null, Value::Number)),
             LuaValue::String(text) => match text.to_str() {
                 Ok(text) => Ok(Value::String(text.to_string())),
-                Err(_) => wrong("not valid UTF-8"),
+                Err(_) => unsupported("not valid UTF-8"),
             },
             LuaValue::Table(_) if path.len() >= MAX_DEPTH => {
                 let start: Vec<String> = path.iter().take(5).cloned().collect();
                 Err(format!(
                     "{}… is nested deeper than {MAX_DEPTH} levels; check for a table that contains itself",
-                    show(&start)
+                    format_path(&start)
                 ))
             }
-            LuaValue::Table(table) => self.table(table, path),
-            other => wrong(&format!("a {}", other.type_name())),
+            LuaValue::Table(table) => self.convert_table(table, path),
+            other => unsupported(&format!("a {}", other.type_name())),
         }
     }
 
-    fn table(&self, table: &Table, path: &mut Vec<String>) -> Result<Value, String> {
-        let mark = table.metatable();
-        let is_object = mark.as_ref() == Some(&self.object);
-        if let Some(length) = list_length(table).filter(|_| !is_object) {
-            if length == 0 && mark.as_ref() == Some(&self.empty_object) {
+    fn convert_table(&self, convert_table: &Table, path: &mut Vec<String>) -> Result<Value, String> {
+        let metatable = convert_table.metatable();
+        let is_object = metatable.as_ref() == Some(&self.object);
+        if let Some(length) = list_length(convert_table).filter(|_| !is_object) {
+            if length == 0 && metatable.as_ref() == Some(&self.empty_object) {
                 return Ok(Value::Object(Map::new()));
             }
             let mut items = vec![Value::Null; length];
             for (i, item) in items.iter_mut().enumerate() {
-                let value = table.raw_get(i + 1).map_err(|e| e.to_string())?;
+                let value = convert_table.raw_get(i + 1).map_err(|e| e.to_string())?;
                 path.push((i + 1).to_string());
                 *item = self.convert(&value, path)?;
                 path.pop();
@@ -115,12 +115,12 @@ impl Marks {
             return Ok(Value::Array(items));
         }
         let mut items = Map::new();
-        for pair in table.pairs::<LuaValue, LuaValue>() {
+        for pair in convert_table.pairs::<LuaValue, LuaValue>() {
             let (key, value) = pair.map_err(|e| e.to_string())?;
-            path.push(key_text(&key).ok_or_else(|| {
+            path.push(key_to_string(&key).ok_or_else(|| {
                 format!(
                     "{} has a key of type {}, which cannot be converted to JSON; use strings as keys",
-                    show(path),
+                    format_path(path),
                     key.type_name()
                 )
             })?);
@@ -145,17 +145,17 @@ fn list_length(table: &Table) -> Option<usize> {
     (largest <= 2 * count + 8).then_some(largest)
 }
 
-fn key_text(key: &LuaValue) -> Option<String> {
+fn key_to_string(key: &LuaValue) -> Option<String> {
     match key {
         LuaValue::String(text) => Some(text.to_str().ok()?.to_string()),
-        LuaValue::Integer(whole) => Some(whole.to_string()),
-        LuaValue::Number(float) => Some(canonical::float(*float)),
+        LuaValue::Integer(integer) => Some(integer.to_string()),
+        LuaValue::Number(float) => Some(canonical::format_float(*float)),
         LuaValue::Boolean(value) => Some(value.to_string()),
         _ => None,
     }
 }
 
-fn show(path: &[String]) -> String {
+fn format_path(path: &[String]) -> String {
     match path {
         [] => "the value".into(),
         path => path.join("."),

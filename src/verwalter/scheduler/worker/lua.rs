@@ -8,69 +8,74 @@ use mlua::{
 };
 use serde_json::{Map, Value};
 
-use super::code::{self, Code};
-use super::convert::Marks;
-use super::outcome::{answers_of, schedule_of, Answers, Limits, Log, Outcome};
-use super::unhandled::SourceWords;
-use crate::sys::monotonic::processor_millis;
+use super::code::{self, SchedulerCode};
+use super::convert::JsonObjectMetatables;
+use super::outcome::{
+    validate_responses, validate_schedule, ActionResponses, SchedulerLimits, SchedulerOutputBuffer,
+    SchedulerRunOutcome,
+};
+use super::unhandled::LuaSourceWords;
+use crate::sys::monotonic::thread_cpu_millis;
 use crate::verwalter::schedule::canonical;
 
 /// The number of Lua instructions between two checks of the time limit. They take a few milliseconds.
-const INSTRUCTIONS: u32 = 1_000_000;
+const INSTRUCTIONS_PER_TIME_CHECK: u32 = 1_000_000;
 /// The maximum number of stack frames that are searched for a line of the operator's code.
-const MOST_LEVELS: usize = 200;
+const MAX_STACK_FRAMES: usize = 200;
 
 /// A Lua scheduler that is loaded and ready to run.
-pub struct Environment {
+pub struct LuaScheduler {
     lua: Lua,
     scheduler: Function,
-    marks: Marks,
-    log: Rc<RefCell<Log>>,
-    end: Rc<Cell<u64>>,
-    limits: Limits,
-    source_words: SourceWords,
+    metatables: JsonObjectMetatables,
+    log: Rc<RefCell<SchedulerOutputBuffer>>,
+    cpu_deadline: Rc<Cell<u64>>,
+    limits: SchedulerLimits,
+    source_words: LuaSourceWords,
 }
 
-impl Environment {
+impl LuaScheduler {
     /// Loads the scheduler by executing `main.lua`.
     ///
     /// Fails if the file is missing, raises an error, times out, or does not return a table with a
     /// `scheduler` function. If execution fails, the error includes the printed output.
-    pub fn load(code: Code, limits: Limits) -> Result<Environment, String> {
+    pub fn load(code: SchedulerCode, limits: SchedulerLimits) -> Result<LuaScheduler, String> {
         if code.find("main").is_err() {
             return Err(
                 "scheduler/v1/main.lua does not exist; create it and return a table with a function `scheduler`".into(),
             );
         }
-        let source_words = SourceWords::of(&code);
+        let source_words = LuaSourceWords::from_code(&code);
         let libraries = StdLib::TABLE | StdLib::STRING | StdLib::UTF8 | StdLib::MATH;
-        let lua = Lua::new_with(libraries, LuaOptions::new()).map_err(|e| explain(&e, limits))?;
-        let log = Rc::new(RefCell::new(Log::default()));
-        let end = Rc::new(Cell::new(end_of(limits)));
+        let lua = Lua::new_with(libraries, LuaOptions::new()).map_err(|e| describe_lua_error(&e, limits))?;
+        let log = Rc::new(RefCell::new(SchedulerOutputBuffer::default()));
+        let cpu_deadline = Rc::new(Cell::new(cpu_deadline_from_now(limits)));
         let load = || {
             lua.set_memory_limit(limits.memory)?;
-            watch_time(&lua, &end, limits)?;
-            let marks = Marks::new(&lua)?;
-            let host = host(&lua, code, &marks, &log)?;
+            install_timeout_hook(&lua, &cpu_deadline, limits)?;
+            let metatables = JsonObjectMetatables::new(&lua)?;
+            let host = create_host_table(&lua, code, &metatables, &log)?;
             let prelude = lua.load(include_str!("prelude.lua")).set_name("=environment");
             prelude.set_mode(ChunkMode::Text).call::<()>(host)?;
             let require: Function = lua.globals().get("require")?;
-            Ok((require.call::<LuaValue>("main")?, marks))
+            Ok((require.call::<LuaValue>("main")?, metatables))
         };
-        let loaded = load().map_err(|e| explain(&e, limits) + &printed(&log));
-        let (exported, marks) = loaded?;
-        let found = match &exported {
-            LuaValue::Table(table) => table.get("scheduler").map_err(|e| explain(&e, limits))?,
+        let loaded = load().map_err(|e| describe_lua_error(&e, limits) + &format_captured_output(&log));
+        let (exported, metatables) = loaded?;
+        let entry_point = match &exported {
+            LuaValue::Table(table) => table
+                .get("scheduler")
+                .map_err(|e| describe_lua_error(&e, limits))?,
             other => other.clone(),
         };
-        let found = match found {
+        let entry_point = match entry_point {
             LuaValue::Function(scheduler) if exported.is_table() => {
-                return Ok(Environment {
+                return Ok(LuaScheduler {
                     lua,
                     scheduler,
-                    marks,
+                    metatables,
                     log,
-                    end,
+                    cpu_deadline,
                     limits,
                     source_words,
                 })
@@ -80,70 +85,70 @@ impl Environment {
             other => other.type_name(),
         };
         Err(format!(
-            "scheduler/v1/main.lua must return a table with a function `scheduler`, found {found}"
+            "scheduler/v1/main.lua must return a table with a function `scheduler`, found {entry_point}"
         ))
     }
 
     /// Runs the scheduler with the JSON input `state`.
-    pub fn run(&self, state: &str) -> Outcome {
-        self.end.set(end_of(self.limits));
-        let (schedule, answers) = match self.call(state) {
-            Ok((schedule, answers)) => (Ok(schedule), answers),
-            Err(why) => (Err(why), Answers::new()),
+    pub fn run(&self, state: &str) -> SchedulerRunOutcome {
+        self.cpu_deadline.set(cpu_deadline_from_now(self.limits));
+        let (schedule, responses) = match self.call(state) {
+            Ok((schedule, responses)) => (Ok(schedule), responses),
+            Err(reason) => (Err(reason), ActionResponses::new()),
         };
-        Outcome {
+        SchedulerRunOutcome {
             schedule,
-            answers,
+            responses,
             log: self.log.borrow_mut().take(),
         }
     }
 
-    fn call(&self, state: &str) -> Result<(Map<String, Value>, Answers), String> {
+    fn call(&self, state: &str) -> Result<(Map<String, Value>, ActionResponses), String> {
         let state: Value = serde_json::from_str(state).map_err(|e| {
             format!(
                 "the scheduler input is not valid JSON: {e}; if it comes from a file, save it again \
                  from /v1/scheduler_input on the leader"
             )
         })?;
-        let explain = |e: Error| explain(&e, self.limits);
-        let table = self.state(&state).map_err(explain)?;
-        let (schedule, text, said): (LuaValue, LuaValue, LuaValue) =
-            self.scheduler.call(table).map_err(explain)?;
+        let describe = |e: Error| describe_lua_error(&e, self.limits);
+        let table = self.input_to_lua(&state).map_err(describe)?;
+        let (schedule, text, raw_responses): (LuaValue, LuaValue, LuaValue) =
+            self.scheduler.call(table).map_err(describe)?;
         if let LuaValue::String(text) = text {
-            self.log.borrow_mut().line(&text.to_string_lossy());
+            self.log.borrow_mut().push_line(&text.to_string_lossy());
         }
-        let schedule = self.schedule(&schedule)?;
-        let mut answers = answers_of(self.marks.to_json(&said)?)?;
+        let schedule = self.parse_schedule(&schedule)?;
+        let mut responses = validate_responses(self.metatables.to_json(&raw_responses)?)?;
         self.source_words
-            .reject_unhandled(&state, &schedule, &mut answers);
-        Ok((schedule, answers))
+            .reject_unhandled(&state, &schedule, &mut responses);
+        Ok((schedule, responses))
     }
 
     /// Converts the scheduler input to a Lua table. Action IDs become integer keys.
-    fn state(&self, state: &Value) -> mlua::Result<LuaValue> {
-        let table = self.marks.to_lua(&self.lua, state)?;
-        let actions = state.get("actions").and_then(Value::as_object);
+    fn input_to_lua(&self, input_to_lua: &Value) -> mlua::Result<LuaValue> {
+        let table = self.metatables.to_lua(&self.lua, input_to_lua)?;
+        let actions = input_to_lua.get("actions").and_then(Value::as_object);
         if let (Some(state), Some(actions)) = (table.as_table(), actions) {
-            let by_number = self.lua.create_table()?;
+            let actions_by_id = self.lua.create_table()?;
             for (id, action) in actions {
-                let action = self.marks.to_lua(&self.lua, action)?;
+                let action = self.metatables.to_lua(&self.lua, action)?;
                 match id.parse::<i64>() {
-                    Ok(id) => by_number.raw_set(id, action)?,
-                    Err(_) => by_number.raw_set(id.as_str(), action)?,
+                    Ok(id) => actions_by_id.raw_set(id, action)?,
+                    Err(_) => actions_by_id.raw_set(id.as_str(), action)?,
                 }
             }
-            state.raw_set("actions", by_number)?;
+            state.raw_set("actions", actions_by_id)?;
         }
         Ok(table)
     }
 
     /// Converts the scheduler's return value, either a JSON string or a table, to a schedule.
-    fn schedule(&self, returned: &LuaValue) -> Result<Map<String, Value>, String> {
+    fn parse_schedule(&self, returned: &LuaValue) -> Result<Map<String, Value>, String> {
         let value = match returned {
             LuaValue::String(text) => serde_json::from_slice(&text.as_bytes())
                 .map_err(|e| format!("the scheduler returned a string that is not valid JSON: {e}; make `scheduler` \
                      in main.lua return the schedule as a table or a JSON object"))?,
-            LuaValue::Table(_) => self.marks.to_json(returned)?,
+            LuaValue::Table(_) => self.metatables.to_json(returned)?,
             other => {
                 return Err(format!(
                     "the scheduler returned {}, expected a table or a string that contains a JSON object; \
@@ -155,64 +160,77 @@ impl Environment {
         match value {
             // An empty Lua table converts to an array, but means an empty schedule.
             Value::Array(items) if items.is_empty() && returned.is_table() => Ok(Map::new()),
-            value => schedule_of(value),
+            value => validate_schedule(value),
         }
     }
 }
 
 /// Returns the CPU time in milliseconds at which a run that starts now exceeds its limit.
-fn end_of(limits: Limits) -> u64 {
-    processor_millis() + limits.time.as_millis() as u64
+fn cpu_deadline_from_now(limits: SchedulerLimits) -> u64 {
+    thread_cpu_millis() + limits.time.as_millis() as u64
 }
 
 /// Installs a hook that raises an error with the current source line when the CPU time limit is exceeded. A
 /// script that catches the error is interrupted repeatedly until its process is killed.
-fn watch_time(lua: &Lua, end: &Rc<Cell<u64>>, limits: Limits) -> mlua::Result<()> {
-    let end = end.clone();
-    let triggers = HookTriggers::new().every_nth_instruction(INSTRUCTIONS);
+fn install_timeout_hook(
+    lua: &Lua,
+    cpu_deadline: &Rc<Cell<u64>>,
+    limits: SchedulerLimits,
+) -> mlua::Result<()> {
+    let cpu_deadline = cpu_deadline.clone();
+    let triggers = HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_TIME_CHECK);
     lua.set_hook(triggers, move |lua, _| {
-        if processor_millis() < end.get() {
+        if thread_cpu_millis() < cpu_deadline.get() {
             return Ok(VmState::Continue);
         }
         let seconds = limits.time.as_secs_f64();
-        let place = place(lua).map_or(String::new(), |place| format!("{place}: "));
+        let location = current_operator_line(lua).map_or(String::new(), |location| format!("{location}: "));
         Err(Error::runtime(format!(
-            "{place}timed out here after {seconds} s; check for an infinite loop or too much data"
+            "{location}timed out here after {seconds} s; check for an infinite loop or too much data"
         )))
     })
 }
 
 /// Returns the file and line of the operator's code that is executing, even while that code is calling
 /// `pairs`, `table.sort` or the toolbox.
-fn place(lua: &Lua) -> Option<String> {
+fn current_operator_line(lua: &Lua) -> Option<String> {
     let line = |level| {
         lua.inspect_stack(level, |debug| {
             let file = debug.source().source?.trim_start_matches('@').to_string();
             Some((file, debug.current_line()?))
         })
     };
-    let mut lines = (0..MOST_LEVELS).map_while(line).flatten();
-    let (file, line) = lines.find(|(file, _)| file.starts_with(code::NAME))?;
+    let mut lines = (0..MAX_STACK_FRAMES).map_while(line).flatten();
+    let (file, line) = lines.find(|(file, _)| file.starts_with(code::SCHEDULER_DIR))?;
     Some(format!("{file}:{line}"))
 }
 
 /// Creates the table of host functions that the Lua prelude needs.
-fn host(lua: &Lua, code: Code, marks: &Marks, log: &Rc<RefCell<Log>>) -> mlua::Result<Table> {
+fn create_host_table(
+    lua: &Lua,
+    code: SchedulerCode,
+    metatables: &JsonObjectMetatables,
+    log: &Rc<RefCell<SchedulerOutputBuffer>>,
+) -> mlua::Result<Table> {
     let host = lua.create_table()?;
     let log = log.clone();
     let print = lua.create_function(move |_, line: mlua::String| {
-        log.borrow_mut().line(&line.to_string_lossy());
+        log.borrow_mut().push_line(&line.to_string_lossy());
         Ok(())
     })?;
     host.set("log", print)?;
     let source = lua.create_function(move |lua, name: mlua::String| {
         Ok(match code.find(&name.to_string_lossy()) {
-            Ok(found) => (Some(lua.create_string(found.text)?), found.file, found.shipped),
-            Err(why) => (None, why, false),
+            Ok(module) => (
+                Some(lua.create_string(module.text)?),
+                module.file,
+                module.is_builtin,
+            ),
+            Err(reason) => (None, reason, false),
         })
     })?;
     host.set("source", source)?;
-    let place = lua.create_function(|_, function: Function| {
+    let function_location = lua.create_function(|_, function: Function| {
         let info = function.info();
         Ok(format!(
             "{}:{}",
@@ -220,7 +238,7 @@ fn host(lua: &Lua, code: Code, marks: &Marks, log: &Rc<RefCell<Log>>) -> mlua::R
             info.line_defined.unwrap_or_default()
         ))
     })?;
-    host.set("place", place)?;
+    host.set("place", function_location)?;
     let traceback = lua.create_function(
         |lua, (message, level): (LuaValue, Option<usize>)| match &message {
             LuaValue::Nil => lua.traceback(None, level.unwrap_or(1)).map(LuaValue::String),
@@ -233,13 +251,13 @@ fn host(lua: &Lua, code: Code, marks: &Marks, log: &Rc<RefCell<Log>>) -> mlua::R
         },
     )?;
     host.set("traceback", traceback)?;
-    host.set("object", marks.object.clone())?;
-    json(lua, marks, &host)?;
+    host.set("object", metatables.object.clone())?;
+    add_json_functions(lua, metatables, &host)?;
     Ok(host)
 }
 
 /// Converts a result to the Lua convention of returning either a value, or nil and an error message.
-fn or_problem<T>(result: Result<T, String>) -> (Option<T>, Option<String>) {
+fn to_lua_result<T>(result: Result<T, String>) -> (Option<T>, Option<String>) {
     match result {
         Ok(value) => (Some(value), None),
         Err(problem) => (None, Some(problem)),
@@ -248,17 +266,17 @@ fn or_problem<T>(result: Result<T, String>) -> (Option<T>, Option<String>) {
 
 /// Adds `encode(value, pretty)` and `decode(text)` to `host`. Both return the result, or nil and an error
 /// message.
-fn json(lua: &Lua, marks: &Marks, host: &Table) -> mlua::Result<()> {
-    let encoding = marks.clone();
+fn add_json_functions(lua: &Lua, metatables: &JsonObjectMetatables, host: &Table) -> mlua::Result<()> {
+    let encoding = metatables.clone();
     let encode = lua.create_function(move |_, (value, pretty): (LuaValue, bool)| {
         let text = encoding.to_json(&value).and_then(|value| match pretty {
             true => serde_json::to_string_pretty(&value).map_err(|e| e.to_string()),
-            false => Ok(canonical::text(&value)),
+            false => Ok(canonical::to_json(&value)),
         });
-        Ok(or_problem(text))
+        Ok(to_lua_result(text))
     })?;
     host.set("encode", encode)?;
-    let decoding = marks.clone();
+    let decoding = metatables.clone();
     let decode = lua.create_function(move |lua, text: mlua::String| {
         match serde_json::from_slice::<Value>(&text.as_bytes()) {
             Ok(value) => Ok((decoding.to_lua(lua, &value)?, None)),
@@ -269,7 +287,7 @@ fn json(lua: &Lua, marks: &Marks, host: &Table) -> mlua::Result<()> {
 }
 
 /// Takes the scheduler's output and formats it as a suffix for an error message.
-fn printed(log: &Rc<RefCell<Log>>) -> String {
+fn format_captured_output(log: &Rc<RefCell<SchedulerOutputBuffer>>) -> String {
     match log.borrow_mut().take() {
         text if text.is_empty() => text,
         text => format!("\noutput before the error:\n{text}"),
@@ -277,13 +295,13 @@ fn printed(log: &Rc<RefCell<Log>>) -> String {
 }
 
 /// Removes the frames of C functions and of the prelude from the traceback in an error message.
-fn relevant(text: &str) -> String {
+fn filter_traceback(text: &str) -> String {
     let Some((message, trace)) = text.split_once("\nstack traceback:\n") else {
         return text.to_string();
     };
-    let is_ours = |line: &&str| !line.starts_with("\t[C]:") && !line.starts_with("\tenvironment:");
-    let trace: Vec<&str> = trace.lines().filter(is_ours).collect();
-    let message = at_caller(message, &trace).unwrap_or_else(|| message.into());
+    let is_script_frame = |line: &&str| !line.starts_with("\t[C]:") && !line.starts_with("\tenvironment:");
+    let trace: Vec<&str> = trace.lines().filter(is_script_frame).collect();
+    let message = attribute_to_caller(message, &trace).unwrap_or_else(|| message.into());
     match trace.is_empty() {
         true => message,
         false => format!("{message}\nstack traceback:\n{}", trace.join("\n")),
@@ -292,22 +310,26 @@ fn relevant(text: &str) -> String {
 
 /// Attributes an error raised in the prelude to the calling line. Also replaces internal names such as
 /// `rawformat` with their standard Lua names.
-fn at_caller(message: &str, trace: &[&str]) -> Option<String> {
-    let (_, what) = message.strip_prefix("environment:")?.split_once(": ")?;
-    let what = what.replacen(" to 'raw", " to '", 1);
-    let place = trace.iter().find_map(|line| line.trim().split_once(": in "));
-    Some(place.map_or(what.clone(), |(place, _)| format!("{place}: {what}")))
+fn attribute_to_caller(message: &str, trace: &[&str]) -> Option<String> {
+    let (_, description) = message.strip_prefix("environment:")?.split_once(": ")?;
+    let description = description.replacen(" to 'raw", " to '", 1);
+    let caller = trace.iter().find_map(|line| line.trim().split_once(": in "));
+    Some(caller.map_or(description.clone(), |(caller, _)| {
+        format!("{caller}: {description}")
+    }))
 }
 
 /// Formats a Lua error as a message with its source location, followed by the traceback.
-fn explain(error: &Error, limits: Limits) -> String {
+fn describe_lua_error(error: &Error, limits: SchedulerLimits) -> String {
     match error {
-        Error::RuntimeError(text) | Error::SyntaxError { message: text, .. } => relevant(text),
+        Error::RuntimeError(text) | Error::SyntaxError { message: text, .. } => filter_traceback(text),
         Error::MemoryError(_) => {
             let limit = limits.memory >> 20;
             format!("the scheduler exceeded its memory limit of {limit} MiB")
         }
-        Error::CallbackError { traceback, cause } => format!("{}\n{traceback}", explain(cause, limits)),
+        Error::CallbackError { traceback, cause } => {
+            format!("{}\n{traceback}", describe_lua_error(cause, limits))
+        }
         other => other.to_string(),
     }
 }

@@ -26,37 +26,37 @@ use std::time::Duration;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{json, Map, Value};
 
-use self::code::Code;
-use self::outcome::Outcome;
+use self::code::SchedulerCode;
+use self::outcome::SchedulerRunOutcome;
 #[cfg(feature = "wasm")]
-use self::wasm::Module;
-use super::frame::{Frame, Kind};
+use self::wasm::LoadedWasmModule;
+use super::frame::{SchedulerWorkerMessage, WorkerMessageKind};
 use crate::sys::calendar;
-use crate::sys::descriptors::inherited;
-use crate::sys::inotify::Watch;
-use crate::sys::path::Root;
-use crate::sys::process::{self, Fork, Namespaces, Status, WaitOptions};
-use crate::verwalter::runtime::known::Known;
-use crate::verwalter::runtime::{self, files, Runtime};
+use crate::sys::descriptors::take_inherited;
+use crate::sys::inotify::InotifyWatcher;
+use crate::sys::path::ConfinedRoot;
+use crate::sys::process::{self, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::verwalter::runtime::known::RuntimeMetadataCache;
+use crate::verwalter::runtime::{self, files, RuntimeMetadataScan};
 use crate::verwalter::schedule::canonical;
 
-pub use self::outcome::Limits;
+pub use self::outcome::SchedulerLimits;
 
 /// The `argv[0]` that makes the executable run as the scheduler worker.
-pub const NAME: &str = "verwalter-scheduler";
+pub const WORKER_PROCESS_NAME: &str = "verwalter-scheduler";
 /// The file descriptors that the worker inherits: its input pipe, its output pipe and the daemon's inotify
 /// descriptor.
-pub const DESCRIPTORS: [i32; 3] = [3, 4, 5];
+pub const INHERITED_FDS: [i32; 3] = [3, 4, 5];
 
 /// The environment variable that holds the path of the runtime metadata cache.
-pub const KNOWN: &str = "VERWALTER_KNOWN";
+pub const METADATA_CACHE_ENV_VAR: &str = "VERWALTER_KNOWN";
 
 /// The maximum number of unreadable files that are reported individually.
 const MAX_PROBLEMS: usize = 100;
 
 /// The result of a scheduler run, as sent from the worker to the daemon.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Report {
+pub struct SchedulerRunReport {
     /// The new schedule, or `None` if the run failed.
     pub schedule: Option<Map<String, Value>>,
     /// The error message, if the run failed.
@@ -67,54 +67,56 @@ pub struct Report {
     pub log: String,
 }
 
-impl From<Outcome> for Report {
-    fn from(outcome: Outcome) -> Report {
+impl From<SchedulerRunOutcome> for SchedulerRunReport {
+    fn from(outcome: SchedulerRunOutcome) -> SchedulerRunReport {
         let (schedule, error) = match outcome.schedule {
             Ok(schedule) => (Some(schedule), None),
             Err(error) => (None, Some(error)),
         };
-        Report {
+        SchedulerRunReport {
             schedule,
             error,
-            answers: outcome.answers.into_iter().collect(),
+            answers: outcome.responses.into_iter().collect(),
             log: outcome.log,
         }
     }
 }
 
 /// A scheduler that is loaded and ready to run: `scheduler.wasm` if it exists, otherwise `main.lua`.
-pub enum Environment {
+pub enum LoadedScheduler {
     /// A scheduler loaded from `main.lua`.
-    Lua(lua::Environment),
+    Lua(lua::LuaScheduler),
     /// A scheduler loaded from `scheduler.wasm`.
     #[cfg(feature = "wasm")]
-    Wasm(Box<Module>),
+    Wasm(Box<LoadedWasmModule>),
 }
 
-impl Environment {
+impl LoadedScheduler {
     /// Loads the scheduler from `code`. Fails if the code is invalid.
-    pub fn load(code: Code, limits: Limits) -> Result<Environment, String> {
-        match code.module() {
-            Some(module) => wasm(module, limits).map_err(|why| format!("scheduler/v1/scheduler.wasm: {why}")),
-            None => lua::Environment::load(code, limits).map(Environment::Lua),
+    pub fn load(code: SchedulerCode, limits: SchedulerLimits) -> Result<LoadedScheduler, String> {
+        match code.wasm_module() {
+            Some(module) => {
+                load_wasm(module, limits).map_err(|reason| format!("scheduler/v1/scheduler.wasm: {reason}"))
+            }
+            None => lua::LuaScheduler::load(code, limits).map(LoadedScheduler::Lua),
         }
     }
 
     /// Runs the scheduler with the JSON input `state`.
-    pub fn run(&mut self, state: &str) -> Outcome {
+    pub fn run(&mut self, state: &str) -> SchedulerRunOutcome {
         match self {
-            Environment::Lua(environment) => environment.run(state),
+            LoadedScheduler::Lua(loaded_scheduler) => loaded_scheduler.run(state),
             #[cfg(feature = "wasm")]
-            Environment::Wasm(module) => module.run(state),
+            LoadedScheduler::Wasm(module) => module.run(state),
         }
     }
 }
 
 #[cfg(feature = "wasm")]
-fn wasm(module: &[u8], limits: Limits) -> Result<Environment, String> {
-    let module = Module::load(module, limits)?;
-    module.check("scheduler")?;
-    Ok(Environment::Wasm(Box::new(module)))
+fn load_wasm(module: &[u8], limits: SchedulerLimits) -> Result<LoadedScheduler, String> {
+    let module = LoadedWasmModule::load(module, limits)?;
+    module.check_exports("scheduler")?;
+    Ok(LoadedScheduler::Wasm(Box::new(module)))
 }
 
 /// The error message for a WebAssembly module in a build without the `wasm` feature.
@@ -123,7 +125,7 @@ pub const MISSING: &str =
     "this verwalter was built without WebAssembly support; rebuild it with `make WASM=yes`, or remove the file";
 
 #[cfg(not(feature = "wasm"))]
-fn wasm(_: &[u8], _: Limits) -> Result<Environment, String> {
+fn wasm(_: &[u8], _: SchedulerLimits) -> Result<LoadedScheduler, String> {
     Err(MISSING.into())
 }
 
@@ -136,12 +138,12 @@ pub fn main() -> i32 {
     let config = arguments.next().map(PathBuf::from).unwrap_or_default();
     let mut number = || arguments.next()?.to_str()?.parse::<u64>().ok();
     let (Some(memory), Some(time)) = (number(), number()) else {
-        crate::cli::output::complain(
+        crate::cli::output::print_stderr(
             "verwalter-scheduler: this internal process must be started by the verwalter daemon\n",
         );
         return 2;
     };
-    let limits = Limits {
+    let limits = SchedulerLimits {
         memory: usize::try_from(memory).unwrap_or(usize::MAX),
         time: Duration::from_millis(time),
     };
@@ -152,37 +154,37 @@ pub fn main() -> i32 {
     match served {
         Ok(code) => code,
         Err(e) => {
-            crate::cli::output::complain(&format!("verwalter-scheduler: {e}\n"));
+            crate::cli::output::print_stderr(&format!("verwalter-scheduler: {e}\n"));
             1
         }
     }
 }
 
 /// The worker's ends of the pipes to and from the daemon.
-struct Link {
+struct WorkerDaemonChannel {
     input: File,
     output: File,
-    read: Vec<u8>,
+    read_buffer: Vec<u8>,
 }
 
 /// Loads the metadata and the scheduler, then serves run requests until the daemon closes the pipe.
-pub fn serve(config: &Path, limits: Limits) -> io::Result<i32> {
-    let mut link = Link::inherited()?;
-    let watch = inherited(DESCRIPTORS[2]).ok_or_else(missing)?;
+pub fn serve(config: &Path, limits: SchedulerLimits) -> io::Result<i32> {
+    let mut channel = WorkerDaemonChannel::inherited()?;
+    let watch = take_inherited(INHERITED_FDS[2]).ok_or_else(missing_fds_error)?;
     confine::limit_resources(limits);
-    let code = read_files(config, Watch::from(watch), &mut link)?;
-    confine::refuse_system_calls()?;
-    let mut environment = match code.and_then(|code| Environment::load(code, limits)) {
-        Ok(environment) => environment,
-        Err(why) => {
-            link.send(Kind::Refused, &why)?;
+    let code = read_files(config, InotifyWatcher::from(watch), &mut channel)?;
+    confine::install_seccomp_filter()?;
+    let mut loaded_scheduler = match code.and_then(|code| LoadedScheduler::load(code, limits)) {
+        Ok(loaded_scheduler) => loaded_scheduler,
+        Err(reason) => {
+            channel.send(WorkerMessageKind::Failed, &reason)?;
             return Ok(0);
         }
     };
-    link.send(Kind::Loaded, "")?;
-    while let Some(asked) = link.receive()? {
-        match run(&mut environment, &asked, &mut link)? {
-            Status::Exited(0) => {}
+    channel.send(WorkerMessageKind::Loaded, "")?;
+    while let Some(request) = channel.receive()? {
+        match run_in_child(&mut loaded_scheduler, &request, &mut channel)? {
+            ChildWaitStatus::Exited(0) => {}
             status => return Ok(status.exit_code().into()),
         }
     }
@@ -191,59 +193,68 @@ pub fn serve(config: &Path, limits: Limits) -> io::Result<i32> {
 
 /// Reads the runtime metadata and sends it to the daemon. Returns the scheduler's files, or the reason why
 /// they cannot be read.
-fn read_files(config: &Path, mut watch: Watch, link: &mut Link) -> io::Result<Result<Code, String>> {
+fn read_files(
+    config: &Path,
+    mut watch: InotifyWatcher,
+    channel: &mut WorkerDaemonChannel,
+) -> io::Result<Result<SchedulerCode, String>> {
     let runtime = config.join("runtime");
-    let scheduler = config.join(code::NAME);
+    let scheduler = config.join(code::SCHEDULER_DIR);
     let mut problems = Vec::new();
     // Add the watches before reading, so that no change is missed.
     for dir in [config, &config.join("scheduler"), &runtime, &scheduler] {
         problems.extend(watch_tree(&mut watch, dir, dir == runtime || dir == scheduler).err());
     }
-    let mut found = read_metadata(config);
-    problems.append(&mut found.problems);
-    for remark in found.remarks.iter().take(MAX_PROBLEMS) {
-        crate::cli::output::complain(&format!("verwalter-scheduler: {remark}\n"));
+    let mut scan = read_metadata(config);
+    problems.append(&mut scan.problems);
+    for warning in scan.warnings.iter().take(MAX_PROBLEMS) {
+        crate::cli::output::print_stderr(&format!("verwalter-scheduler: {warning}\n"));
     }
     let more = problems.len().saturating_sub(MAX_PROBLEMS);
     problems.truncate(MAX_PROBLEMS);
     if more > 0 {
         problems.push(format!("and {more} more"));
     }
-    link.send(Kind::Problems, &problems.join("\n"))?;
-    link.send(Kind::Runtime, &Value::Object(found.known.tree).to_string())?;
-    if !found.unread.is_empty() {
-        link.send(Kind::Unread, &json!(found.unread).to_string())?;
+    channel.send(WorkerMessageKind::Problems, &problems.join("\n"))?;
+    channel.send(
+        WorkerMessageKind::Runtime,
+        &Value::Object(scan.cache.tree).to_string(),
+    )?;
+    if !scan.unread.is_empty() {
+        channel.send(WorkerMessageKind::Unread, &json!(scan.unread).to_string())?;
     }
-    let root = Root::open(&scheduler).map_err(|e| {
+    let root = ConfinedRoot::open(&scheduler).map_err(|e| {
         format!(
             "{}: {e} (the scheduler must be main.lua in this directory)",
             scheduler.display()
         )
     });
-    Ok(root.and_then(|root| Code::read(&root)))
+    Ok(root.and_then(|root| SchedulerCode::read(&root)))
 }
 
 /// Reads the runtime metadata. Unreadable files keep their cached values, even across restarts.
-fn read_metadata(config: &Path) -> Runtime {
-    let file = std::env::var_os(KNOWN).map(PathBuf::from);
-    let before = file.as_deref().map_or_else(|| Ok(Known::default()), Known::load);
-    let (before, forgotten) = match before {
-        Ok(before) => (before, None),
-        Err(e) => (Known::default(), Some(e)),
+fn read_metadata(config: &Path) -> RuntimeMetadataScan {
+    let file = std::env::var_os(METADATA_CACHE_ENV_VAR).map(PathBuf::from);
+    let loaded = file
+        .as_deref()
+        .map_or_else(|| Ok(RuntimeMetadataCache::default()), RuntimeMetadataCache::load);
+    let (previous, cache_error) = match loaded {
+        Ok(cache) => (cache, None),
+        Err(e) => (RuntimeMetadataCache::default(), Some(e)),
     };
     let now = u64::try_from(calendar::now()).unwrap_or_default() * 1000;
-    let mut found = runtime::read(&runtime::open(config), &before, now);
-    found.problems.extend(forgotten);
-    if let Some(file) = file.filter(|_| found.known != before) {
-        found.problems.extend(found.known.store(&file).err());
+    let mut scan = runtime::read(&runtime::open(config), &previous, now);
+    scan.problems.extend(cache_error);
+    if let Some(file) = file.filter(|_| scan.cache != previous) {
+        scan.problems.extend(scan.cache.store(&file).err());
     }
-    found
+    scan
 }
 
 /// Watches `dir`, and all its subdirectories if `recursive` is true. A missing directory is ignored, because
 /// its parent is watched.
-fn watch_tree(watch: &mut Watch, dir: &Path, deep: bool) -> Result<(), String> {
-    let explain = |dir: &Path, e: io::Error| {
+fn watch_tree(watch: &mut InotifyWatcher, dir: &Path, recursive: bool) -> Result<(), String> {
+    let describe_error = |dir: &Path, e: io::Error| {
         format!(
             "cannot watch {} for changes: {e}; check the sysctl fs.inotify.max_user_watches",
             dir.display()
@@ -251,88 +262,96 @@ fn watch_tree(watch: &mut Watch, dir: &Path, deep: bool) -> Result<(), String> {
     };
     match watch.add(dir) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
-        done => done.map_err(|e| explain(dir, e))?,
+        result => result.map_err(|e| describe_error(dir, e))?,
     }
-    let Some(root) = Root::open(dir).ok().filter(|_| deep) else {
+    let Some(root) = ConfinedRoot::open(dir).ok().filter(|_| recursive) else {
         return Ok(());
     };
     // Repeat until no new directories appear, because directories may be created while watches are being
     // added.
-    let mut known = 0;
+    let mut watched_count = 0;
     loop {
         let dirs = files::list(&root).dirs;
-        for below in dirs.iter().filter(|below| !below.as_os_str().is_empty()) {
-            match watch.add(&dir.join(below)) {
+        for subdir in dirs.iter().filter(|subdir| !subdir.as_os_str().is_empty()) {
+            match watch.add(&dir.join(subdir)) {
                 Err(e) if e.kind() == io::ErrorKind::NotFound => {}
-                done => done.map_err(|e| explain(&dir.join(below), e))?,
+                result => result.map_err(|e| describe_error(&dir.join(subdir), e))?,
             }
         }
-        if dirs.len() <= known {
+        if dirs.len() <= watched_count {
             return Ok(());
         }
-        known = dirs.len();
+        watched_count = dirs.len();
     }
 }
 
 /// Runs the scheduler in a forked child and waits for it. The child sends the result to the daemon.
-fn run(environment: &mut Environment, asked: &Frame, link: &mut Link) -> io::Result<Status> {
-    match process::fork(Namespaces::empty())? {
-        Fork::Parent(child) => {
-            let ended = process::wait(Some(child.pid), WaitOptions::default())?;
-            Ok(ended.map_or(Status::Exited(1), |(_, status)| status))
+fn run_in_child(
+    loaded_scheduler: &mut LoadedScheduler,
+    request: &SchedulerWorkerMessage,
+    channel: &mut WorkerDaemonChannel,
+) -> io::Result<ChildWaitStatus> {
+    match process::fork(NamespaceFlags::empty())? {
+        ForkOutcome::Parent(child) => {
+            let exited = process::wait(Some(child.pid), WaitOptions::default())?;
+            Ok(exited.map_or(ChildWaitStatus::Exited(1), |(_, status)| status))
         }
-        Fork::Child => {
+        ForkOutcome::Child => {
             let _ = process::set_parent_death_signal(libc::SIGKILL);
-            let mut outcome = environment.run(&asked.text);
+            let mut outcome = loaded_scheduler.run(&request.text);
             if let Ok(schedule) = &mut outcome.schedule {
-                unread::keep(schedule, &asked.text);
+                unread::preserve_affected_roles(schedule, &request.text);
             }
-            let sent = match asked.kind {
-                Kind::Preview => match preview::of(&asked.text, outcome) {
-                    Ok(text) => link.send(Kind::Result, &text),
-                    Err(why) => link.send(Kind::Refused, &why),
+            let sent = match request.kind {
+                WorkerMessageKind::Preview => match preview::build_preview(&request.text, outcome) {
+                    Ok(text) => channel.send(WorkerMessageKind::Result, &text),
+                    Err(reason) => channel.send(WorkerMessageKind::Failed, &reason),
                 },
-                _ => link.send(Kind::Result, &canonical::text(&Report::from(outcome))),
+                _ => channel.send(
+                    WorkerMessageKind::Result,
+                    &canonical::to_json(&SchedulerRunReport::from(outcome)),
+                ),
             };
             process::exit_now(if sent.is_ok() { 0 } else { 1 })
         }
     }
 }
 
-fn missing() -> io::Error {
+fn missing_fds_error() -> io::Error {
     io::Error::other(
         "the file descriptors from the verwalter daemon are missing; this internal process cannot be \
          started by hand",
     )
 }
 
-impl Link {
+impl WorkerDaemonChannel {
     /// Opens the pipes inherited from the daemon, and arranges for this process to be killed when the daemon
     /// exits.
-    fn inherited() -> io::Result<Link> {
+    fn inherited() -> io::Result<WorkerDaemonChannel> {
         process::set_parent_death_signal(libc::SIGKILL)?;
-        let [input, output, _] = DESCRIPTORS;
-        Ok(Link {
-            input: inherited(input).ok_or_else(missing)?.into(),
-            output: inherited(output).ok_or_else(missing)?.into(),
-            read: Vec::new(),
+        let [input, output, _] = INHERITED_FDS;
+        Ok(WorkerDaemonChannel {
+            input: take_inherited(input).ok_or_else(missing_fds_error)?.into(),
+            output: take_inherited(output).ok_or_else(missing_fds_error)?.into(),
+            read_buffer: Vec::new(),
         })
     }
 
-    fn send(&mut self, kind: Kind, text: &str) -> io::Result<()> {
-        self.output.write_all(&Frame::encode(kind, text)?)
+    fn send(&mut self, kind: WorkerMessageKind, text: &str) -> io::Result<()> {
+        self.output
+            .write_all(&SchedulerWorkerMessage::encode(kind, text)?)
     }
 
     /// Waits for the next request. Returns `None` if the daemon has closed the pipe.
-    fn receive(&mut self) -> io::Result<Option<Frame>> {
+    fn receive(&mut self) -> io::Result<Option<SchedulerWorkerMessage>> {
         let mut buffer = vec![0; 64 << 10];
         loop {
-            if let Some(frame) = Frame::take(&mut self.read)? {
+            if let Some(frame) = SchedulerWorkerMessage::decode_next(&mut self.read_buffer)? {
                 return Ok(Some(frame));
             }
             match self.input.read(&mut buffer) {
                 Ok(0) => return Ok(None),
-                Ok(n) => self.read.extend(buffer.iter().take(n)),
+                Ok(n) => self.read_buffer.extend(buffer.iter().take(n)),
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
                 Err(e) => return Err(e),
             }

@@ -5,19 +5,19 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 
-use crate::verwalter::schedule::{canonical, values, MAX_SIZE, MAX_VALUES};
+use crate::verwalter::schedule::{canonical, count_json_values, MAX_SCHEDULE_BYTES, MAX_SCHEDULE_VALUES};
 
 /// The number of bytes, and of values, that is reserved for the envelope of a schedule.
-const ENVELOPE: usize = 1024;
+const ENVELOPE_RESERVE: usize = 1024;
 /// The maximum combined size of the responses to all actions of one run.
-const MAX_ANSWERS: usize = 1 << 20;
+const MAX_RESPONSES_BYTES: usize = 1 << 20;
 
 /// The amount of scheduler output that is retained. Older output is dropped.
-const PRINTED: usize = 128 << 10;
+const MAX_OUTPUT_BYTES: usize = 128 << 10;
 
 /// The resource limits of a scheduler.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Limits {
+pub struct SchedulerLimits {
     /// The memory limit of the interpreter, in bytes.
     pub memory: usize,
     /// The CPU time limit for one run, and for loading the code. On a busy node, the wall-clock time may be
@@ -25,9 +25,9 @@ pub struct Limits {
     pub time: Duration,
 }
 
-impl Default for Limits {
-    fn default() -> Limits {
-        Limits {
+impl Default for SchedulerLimits {
+    fn default() -> SchedulerLimits {
+        SchedulerLimits {
             memory: 256 << 20,
             time: Duration::from_secs(5),
         }
@@ -35,21 +35,21 @@ impl Default for Limits {
 }
 
 /// The scheduler's responses to operator actions, by action ID.
-pub type Answers = BTreeMap<String, Value>;
+pub type ActionResponses = BTreeMap<String, Value>;
 
 /// The result of one scheduler run, with its captured output.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Outcome {
+pub struct SchedulerRunOutcome {
     /// The schedule that the scheduler returned, or an error message with source locations.
     pub schedule: Result<Map<String, Value>, String>,
     /// The responses for the senders of actions.
-    pub answers: Answers,
+    pub responses: ActionResponses,
     /// The output that the scheduler printed, including any output before an error.
     pub log: String,
 }
 
 /// Checks that `value` is an object within the schedule size limits, which every other node enforces.
-pub fn schedule_of(value: Value) -> Result<Map<String, Value>, String> {
+pub fn validate_schedule(value: Value) -> Result<Map<String, Value>, String> {
     let Value::Object(schedule) = value else {
         return Err(
             "the scheduler returned JSON that is not an object; return an object with keys such as \
@@ -57,21 +57,21 @@ pub fn schedule_of(value: Value) -> Result<Map<String, Value>, String> {
                 .into(),
         );
     };
-    let text = canonical::text(&schedule);
-    let (size, count) = (text.len(), values(text.as_bytes()));
-    if size > MAX_SIZE - ENVELOPE {
-        let limit = MAX_SIZE >> 20;
+    let text = canonical::to_json(&schedule);
+    let (size, count) = (text.len(), count_json_values(text.as_bytes()));
+    if size > MAX_SCHEDULE_BYTES - ENVELOPE_RESERVE {
+        let limit = MAX_SCHEDULE_BYTES >> 20;
         return Err(format!(
             "the schedule is {size} bytes, which exceeds the limit of {limit} MiB; make the scheduler \
              store less, for example by moving values that all nodes share into the role's variables"
         ));
     }
     // The envelope also counts towards the value limit.
-    if count > MAX_VALUES - ENVELOPE {
+    if count > MAX_SCHEDULE_VALUES - ENVELOPE_RESERVE {
         return Err(format!(
             "the schedule has {count} values, which exceeds the limit of {}; make the scheduler store \
              fewer list items and object fields",
-            MAX_VALUES - ENVELOPE
+            MAX_SCHEDULE_VALUES - ENVELOPE_RESERVE
         ));
     }
     Ok(schedule)
@@ -79,33 +79,33 @@ pub fn schedule_of(value: Value) -> Result<Map<String, Value>, String> {
 
 /// Converts `value` to action responses and checks their size. Any value other than an object means that
 /// there are no responses.
-pub fn answers_of(value: Value) -> Result<Answers, String> {
-    let Value::Object(answers) = value else {
-        return Ok(Answers::new());
+pub fn validate_responses(value: Value) -> Result<ActionResponses, String> {
+    let Value::Object(responses) = value else {
+        return Ok(ActionResponses::new());
     };
-    match canonical::text(&answers).len() > MAX_ANSWERS {
+    match canonical::to_json(&responses).len() > MAX_RESPONSES_BYTES {
         true => Err(format!(
             "the responses to actions exceed the limit of {} KiB; make the scheduler return \
                  shorter responses",
-            MAX_ANSWERS >> 10
+            MAX_RESPONSES_BYTES >> 10
         )),
-        false => Ok(answers.into_iter().collect()),
+        false => Ok(responses.into_iter().collect()),
     }
 }
 
 /// A bounded buffer that retains the end of a scheduler's output.
 #[derive(Debug, Default)]
-pub struct Log {
+pub struct SchedulerOutputBuffer {
     text: String,
-    cut: bool,
+    is_truncated: bool,
 }
 
-impl Log {
+impl SchedulerOutputBuffer {
     /// Appends a line of output.
-    pub fn line(&mut self, line: &str) {
-        self.text.push_str(line);
+    pub fn push_line(&mut self, push_line: &str) {
+        self.text.push_str(push_line);
         self.text.push('\n');
-        if self.text.len() > 2 * PRINTED {
+        if self.text.len() > 2 * MAX_OUTPUT_BYTES {
             self.trim();
         }
     }
@@ -114,21 +114,26 @@ impl Log {
     pub fn take(&mut self) -> String {
         self.trim();
         let text = std::mem::take(self);
-        match text.cut {
+        match text.is_truncated {
             true => format!("(earlier output omitted)\n{}", text.text),
             false => text.text,
         }
     }
 
     fn trim(&mut self) {
-        let Some(mut from) = self.text.len().checked_sub(PRINTED).filter(|from| *from > 0) else {
+        let Some(mut from) = self
+            .text
+            .len()
+            .checked_sub(MAX_OUTPUT_BYTES)
+            .filter(|from| *from > 0)
+        else {
             return;
         };
         while !self.text.is_char_boundary(from) {
             from += 1;
         }
         self.text.drain(..from);
-        self.cut = true;
+        self.is_truncated = true;
     }
 }
 
@@ -137,17 +142,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_is_kept() {
-        let mut log = Log::default();
-        log.line("a");
+    fn retains_end_of_long_output() {
+        let mut log = SchedulerOutputBuffer::default();
+        log.push_line("a");
         assert_eq!(log.take(), "a\n");
         for _ in 0..100_000 {
-            log.line("é€");
+            log.push_line("é€");
         }
-        log.line("end");
+        log.push_line("end");
         let text = log.take();
         assert!(
-            text.len() < PRINTED + 100 && text.starts_with("(earlier output") && text.ends_with("é€\nend\n")
+            text.len() < MAX_OUTPUT_BYTES + 100
+                && text.starts_with("(earlier output")
+                && text.ends_with("é€\nend\n")
         );
         assert_eq!(log.take(), "");
     }

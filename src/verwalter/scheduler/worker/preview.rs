@@ -6,19 +6,19 @@
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::outcome::Outcome;
-use crate::verwalter::schedule::difference::{changes, Change};
+use super::outcome::SchedulerRunOutcome;
+use crate::verwalter::schedule::difference::{diff_schedules, RoleChange};
 
 /// The part of the scheduler input that a preview needs. The first parent is the active schedule.
 #[derive(Deserialize)]
-struct State {
+struct ActionPreviewInput {
     parents: Vec<Map<String, Value>>,
 }
 
 #[derive(Serialize)]
-struct Preview<'a> {
+struct ActionPreviewResult<'a> {
     /// The changes, sorted by node and role.
-    changes: Vec<Change>,
+    changes: Vec<RoleChange>,
     /// The entries that the scheduler wrote to `changes` in the new schedule.
     notes: Vec<&'a Value>,
     /// The scheduler's response to the action, if any.
@@ -29,15 +29,15 @@ struct Preview<'a> {
 
 /// Returns the differences between the active schedule in `state` and the new schedule, as JSON. If the run
 /// failed, returns the scheduler's error.
-pub fn of(state: &str, outcome: Outcome) -> Result<String, String> {
+pub fn build_preview(state: &str, outcome: SchedulerRunOutcome) -> Result<String, String> {
     let after = outcome.schedule?;
-    let state: State = serde_json::from_str(state).map_err(|e| e.to_string())?;
+    let state: ActionPreviewInput = serde_json::from_str(state).map_err(|e| e.to_string())?;
     let before = state.parents.into_iter().next().unwrap_or_default();
     let notes = after.get("changes").and_then(Value::as_array);
-    let preview = Preview {
-        changes: changes(&before, &after),
+    let preview = ActionPreviewResult {
+        changes: diff_schedules(&before, &after),
         notes: notes.into_iter().flatten().collect(),
-        answer: outcome.answers.values().next(),
+        answer: outcome.responses.values().next(),
         log: &outcome.log,
     };
     serde_json::to_string(&preview).map_err(|e| e.to_string())

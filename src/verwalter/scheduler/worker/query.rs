@@ -9,18 +9,18 @@ use std::path::Path;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::code::{read_file, MAX_SIZE, NAME};
-use super::outcome::Limits;
-use super::{confine, Link};
-use crate::sys::path::Root;
-use crate::verwalter::scheduler::frame::Kind;
+use super::code::{read_file, MAX_CODE_BYTES, SCHEDULER_DIR};
+use super::outcome::SchedulerLimits;
+use super::{confine, WorkerDaemonChannel};
+use crate::sys::path::ConfinedRoot;
+use crate::verwalter::scheduler::frame::WorkerMessageKind;
 
 /// The file name of the query module in the scheduler's directory.
-pub const FILE: &str = "query.wasm";
+pub const QUERY_MODULE_FILE: &str = "query.wasm";
 
 /// A request to call a function of `query.wasm`. The module's `init` function is called first.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Question {
+pub struct WasmQueryRequest {
     /// The input for `init`: the schedule with its envelope, and the name of this node.
     pub init: Value,
     /// The function to call, either `render_roles` or `query`.
@@ -30,38 +30,41 @@ pub struct Question {
 }
 
 /// Handles one query and returns the exit code of the worker.
-pub fn serve(config: &Path, limits: Limits) -> io::Result<i32> {
-    let mut link = Link::inherited()?;
+pub fn serve(config: &Path, limits: SchedulerLimits) -> io::Result<i32> {
+    let mut channel = WorkerDaemonChannel::inherited()?;
     confine::limit_resources(limits);
-    let root = Root::open(config.join(NAME)).map_err(|e| e.to_string());
-    let module = root.and_then(|root| read_file(&root, FILE.as_ref(), MAX_SIZE));
-    confine::refuse_system_calls()?;
-    let Some(question) = link.receive()? else {
+    let root = ConfinedRoot::open(config.join(SCHEDULER_DIR)).map_err(|e| e.to_string());
+    let module = root.and_then(|root| read_file(&root, QUERY_MODULE_FILE.as_ref(), MAX_CODE_BYTES));
+    confine::install_seccomp_filter()?;
+    let Some(request) = channel.receive()? else {
         return Ok(0);
     };
-    match module.and_then(|module| answer(&module, &question.text, limits)) {
-        Ok(value) => link.send(Kind::Result, &value.to_string())?,
-        Err(why) => link.send(Kind::Refused, &format!("{NAME}/{FILE}: {why}"))?,
+    match module.and_then(|module| execute_query(&module, &request.text, limits)) {
+        Ok(value) => channel.send(WorkerMessageKind::Result, &value.to_string())?,
+        Err(reason) => channel.send(
+            WorkerMessageKind::Failed,
+            &format!("{SCHEDULER_DIR}/{QUERY_MODULE_FILE}: {reason}"),
+        )?,
     }
     Ok(0)
 }
 
 #[cfg(feature = "wasm")]
-fn answer(module: &[u8], question: &str, limits: Limits) -> Result<Value, String> {
-    let question: Question = serde_json::from_str(question).map_err(|e| e.to_string())?;
-    let mut module = super::wasm::Module::load(module, limits)?;
-    result(module.call("init", &question.init.to_string())?)?;
-    result(module.call(&question.function, &question.input.to_string())?)
+fn execute_query(module: &[u8], request: &str, limits: SchedulerLimits) -> Result<Value, String> {
+    let request: WasmQueryRequest = serde_json::from_str(request).map_err(|e| e.to_string())?;
+    let mut module = super::wasm::LoadedWasmModule::load(module, limits)?;
+    unwrap_module_result(module.call("init", &request.init.to_string())?)?;
+    unwrap_module_result(module.call(&request.function, &request.input.to_string())?)
 }
 
 #[cfg(not(feature = "wasm"))]
-fn answer(_: &[u8], _: &str, _: Limits) -> Result<Value, String> {
+fn answer(_: &[u8], _: &str, _: SchedulerLimits) -> Result<Value, String> {
     Err(super::MISSING.into())
 }
 
 /// Converts a module's `{"Ok": …}` or `{"Err": …}` return value to a `Result`.
 #[cfg(feature = "wasm")]
-fn result(mut value: Value) -> Result<Value, String> {
+fn unwrap_module_result(mut value: Value) -> Result<Value, String> {
     match (value.get_mut("Ok").map(Value::take), value.get("Err")) {
         (Some(value), _) => Ok(value),
         (None, Some(error)) => Err(match error["message"].as_str() {

@@ -1,22 +1,26 @@
 //! Tests of the Lua environment for schedulers, run in-process without a worker.
 
-use super::code::Code;
-use super::lua::Environment;
+use super::code::SchedulerCode;
+use super::lua::LuaScheduler;
 use super::*;
 use serde_json::json;
 
-const LIMITS: Limits = Limits {
+const LIMITS: SchedulerLimits = SchedulerLimits {
     memory: 64 << 20,
     time: Duration::from_millis(300),
 };
 
 /// Loads `files` and runs the scheduler with `state`. Returns the result and the printed output.
 fn run(files: &[(&str, &str)], state: &Value) -> (Result<Value, String>, String) {
-    run_within(LIMITS, files, state)
+    run_with_limits(LIMITS, files, state)
 }
 
-fn run_within(limits: Limits, files: &[(&str, &str)], state: &Value) -> (Result<Value, String>, String) {
-    match Environment::load(Code::from_texts(files), limits) {
+fn run_with_limits(
+    limits: SchedulerLimits,
+    files: &[(&str, &str)],
+    state: &Value,
+) -> (Result<Value, String>, String) {
+    match LuaScheduler::load(SchedulerCode::from_texts(files), limits) {
         Ok(environment) => {
             let outcome = environment.run(&state.to_string());
             (outcome.schedule.map(Value::Object), outcome.log)
@@ -42,7 +46,7 @@ fn error(body: &str) -> String {
 }
 
 #[test]
-fn the_smallest_scheduler_of_the_documentation_runs() {
+fn runs_minimal_scheduler_from_documentation() {
     let main = r#"return { scheduler = function(state)
         return '{"roles":{},"nodes":{}}', "epoch time " .. state.now
     end }"#;
@@ -52,7 +56,7 @@ fn the_smallest_scheduler_of_the_documentation_runs() {
 }
 
 #[test]
-fn results_are_objects_as_text_or_table() {
+fn accepts_schedule_as_json_string_or_table() {
     for (returned, expected) in [
         ("'{}'", "{}"),
         ("'{}', nil", "{}"),
@@ -61,8 +65,12 @@ fn results_are_objects_as_text_or_table() {
         ("{}", "{}"),
         ("{a = {1, 2}}", r#"{"a":[1,2]}"#),
     ] {
-        let is = call(&format!("return {returned}"), &json!({}));
-        assert_eq!(is.map(|v| v.to_string()), Ok(expected.to_string()), "{returned}");
+        let actual = call(&format!("return {returned}"), &json!({}));
+        assert_eq!(
+            actual.map(|v| v.to_string()),
+            Ok(expected.to_string()),
+            "{returned}"
+        );
     }
     for (returned, reason) in [
         ("'[]'", "not an object"),
@@ -85,7 +93,7 @@ fn results_are_objects_as_text_or_table() {
 }
 
 #[test]
-fn input_is_given_as_the_original_does() {
+fn input_conversion_matches_original_verwalter() {
     let state = json!({
         "actions": {"1900000203000": {"button": {"role": "shop"}}},
         "big": u64::MAX, "gone": null, "holes": [1, null, 3], "empty": {}, "none": [],
@@ -101,7 +109,7 @@ fn input_is_given_as_the_original_does() {
 }
 
 #[test]
-fn functions_of_lua_5_3_are_there() {
+fn provides_lua_5_3_functions() {
     assert_eq!(
         eval("{math.pow(2, 3), math.ldexp(1, 4), math.log10(100), math.atan2(0, 1), math.floor(2.5), math.cosh(0)}"),
         json!([8.0, 16.0, 2.0, 0.0, 2, 1.0])
@@ -112,7 +120,7 @@ fn functions_of_lua_5_3_are_there() {
 }
 
 #[test]
-fn there_is_no_way_out() {
+fn scheduler_cannot_escape_lua_sandbox() {
     for name in [
         "io",
         "os",
@@ -149,7 +157,7 @@ fn there_is_no_way_out() {
 }
 
 #[test]
-fn modules_are_paths() {
+fn require_resolves_module_paths() {
     let files = [
         ("main", "local b = require 'a/b' return { scheduler = function() return { v = { b, require 'a/b.lua', require 'c.d' } } end }"),
         ("a/b", "return ..."),
@@ -192,7 +200,7 @@ fn modules_are_paths() {
 }
 
 #[test]
-fn a_dot_in_the_name_of_a_module_is_a_directory() {
+fn dot_in_module_name_is_directory_separator() {
     let main = "local web = require 'roles.web' return { scheduler = function() return { v = web } end }";
     let files = [
         ("main", main),
@@ -204,14 +212,14 @@ fn a_dot_in_the_name_of_a_module_is_a_directory() {
 }
 
 #[test]
-fn a_file_of_the_operators_comes_before_the_toolbox() {
+fn operator_module_overrides_toolbox_module() {
     let main = "return { scheduler = function() return { v = require 'toolbox/repr', w = require 'toolbox/json'.encode {} } end }";
     let files = [("main", main), ("toolbox/repr", "return 'mine'")];
     assert_eq!(run(&files, &json!({})).0, Ok(json!({"v": "mine", "w": "[]"})));
 }
 
 #[test]
-fn errors_have_their_place_and_what_was_printed_stays() {
+fn error_has_source_location_and_output_is_retained() {
     let main = "return { scheduler = function()\n print('before', {}, nil)\n error('boom')\nend }";
     let (schedule, log) = run(&[("main", main)], &json!({}));
     let error = schedule.unwrap_err();
@@ -223,8 +231,8 @@ fn errors_have_their_place_and_what_was_printed_stays() {
 }
 
 #[test]
-fn mistakes_that_the_prelude_finds_are_at_the_line_that_calls() {
-    for (call, what) in [
+fn prelude_errors_point_to_calling_line() {
+    for (call, expected) in [
         ("string.format('%d', 2.5)", "bad argument #2 to 'format'"),
         ("table.sort({1, 'a'})", "attempt to compare"),
         ("setmetatable(1, {})", "bad argument #1 to 'setmetatable'"),
@@ -232,14 +240,14 @@ fn mistakes_that_the_prelude_finds_are_at_the_line_that_calls() {
     ] {
         let error = error(&format!("\n\n{call}\n"));
         assert!(
-            error.starts_with(&format!("scheduler/v1/main.lua:3: {what}")),
+            error.starts_with(&format!("scheduler/v1/main.lua:3: {expected}")),
             "{error}"
         );
     }
 }
 
 #[test]
-fn fields_may_be_cleared_while_next_is_asked_in_between() {
+fn fields_can_be_cleared_during_nested_next_calls() {
     for inner in ["next({x = 1})", "next(t)"] {
         let body = format!(
             "local t, seen = {{7, 8, a = 1, b = 2, [true] = 3}}, {{}}
@@ -254,7 +262,7 @@ fn fields_may_be_cleared_while_next_is_asked_in_between() {
 }
 
 #[test]
-fn loops_without_end_and_floods_of_memory_are_errors() {
+fn infinite_loops_and_memory_exhaustion_are_errors() {
     let error_of = |main: &str| run(&[("main", main)], &json!({})).0.unwrap_err();
     let looping = error_of("return { scheduler = function()\n while true do end\nend }");
     assert!(
@@ -270,11 +278,11 @@ fn loops_without_end_and_floods_of_memory_are_errors() {
     assert!(flood.contains("exceeded its memory limit of 64 MiB"), "{flood}");
     let text = error("return ('x'):rep(1 << 40)");
     assert!(text.contains("resulting string too large"), "{text}");
-    let code = Code::from_texts(&[("main", "local function f() return 1 + f() end f()")]);
+    let code = SchedulerCode::from_texts(&[("main", "local function f() return 1 + f() end f()")]);
     let time = Duration::from_secs(60);
-    let deep = Environment::load(
+    let deep = LuaScheduler::load(
         code,
-        Limits {
+        SchedulerLimits {
             time,
             memory: 1 << 30,
         },
@@ -285,7 +293,7 @@ fn loops_without_end_and_floods_of_memory_are_errors() {
 }
 
 #[test]
-fn keys_have_one_order() {
+fn table_iteration_order_is_deterministic() {
     let order = "(function(t) local s = {} for k in pairs(t) do s[#s + 1] = type(k) == 'table' and k.n or tostring(k) end return s end)";
     assert_eq!(
         eval(&format!("{order}({{b = 1, a = 1, [10] = 1, [2] = 1, [1.5] = 1, [true] = 1, [false] = 1, [{{n = 'y'}}] = 1, [{{n = 'x'}}] = 1}})")),
@@ -319,7 +327,7 @@ fn keys_have_one_order() {
 }
 
 #[test]
-fn sorting_is_stable_and_texts_have_no_addresses() {
+fn sort_is_stable_and_strings_contain_no_addresses() {
     let body = "
         local t = {}
         for i = 1, 500 do t[i] = { i % 7, i } end
@@ -347,7 +355,7 @@ fn sorting_is_stable_and_texts_have_no_addresses() {
 }
 
 #[test]
-fn a_run_leaves_nothing_to_the_next_but_numbers_begin_anew() {
+fn random_numbers_and_garbage_collection_are_deterministic() {
     // In the worker, each run has its own forked process. This test covers only the state that the Lua
     // environment resets itself.
     assert_eq!(eval("math.random(1000000)"), eval("math.random(1000000)"));
@@ -371,7 +379,7 @@ fn the_toolbox_passes_its_tests() {
             return { ran = ran }
         end }";
     // A single scheduler run executes many toolbox tests, so it needs more time.
-    let limits = Limits {
+    let limits = SchedulerLimits {
         time: Duration::from_secs(20),
         ..LIMITS
     };
@@ -380,7 +388,7 @@ fn the_toolbox_passes_its_tests() {
         include_str!("toolbox/placement_tests.lua"),
         include_str!("toolbox/safety_tests.lua"),
     ] {
-        let (schedule, log) = run_within(limits, &[("main", main), ("tests", tests)], &json!({}));
+        let (schedule, log) = run_with_limits(limits, &[("main", main), ("tests", tests)], &json!({}));
         let ran = schedule.unwrap_or_else(|e| panic!("in the last of these tests:\n{log}\n{e}"));
         assert_eq!(ran["ran"], tests.matches("\nfunction tests.").count());
         assert!(ran["ran"].as_u64() > Some(10));
@@ -420,14 +428,14 @@ fn the_rust_type_defines_every_field_of_the_toolbox_rollout_state() {
 /// Runs the Lua blocks of the reference and checks each `EXPRESSION --> RESULT`. The result may be on the next line.
 /// Blocks that follow a `<!-- test: … -->` comment are fragments or belong to another test, so they are skipped.
 #[test]
-fn the_page_about_the_toolbox_is_right() {
+fn lua_api_reference_examples_are_correct() {
     let page = include_str!("../../../../docs/reference/lua-api.md").replace("\n--> ", " --> ");
     let blocks: Vec<&str> = page
         .split("\n\n```lua\n")
         .skip(1)
         .filter_map(|rest| rest.split("```").next())
         .collect();
-    let (mut checks, mut wrong) = (0, Vec::new());
+    let (mut checks, mut failures) = (0, Vec::new());
     for block in &blocks {
         let mut code = String::new();
         for line in block.lines() {
@@ -448,14 +456,14 @@ fn the_page_about_the_toolbox_is_right() {
             end\n";
         let main = format!("return {{ scheduler = function()\n{check}{code}return {{}} end }}");
         let (result, log) = run(&[("main", &main)], &json!({}));
-        wrong.extend(
+        failures.extend(
             log.lines()
                 .filter(|line| line.starts_with("WRONG"))
                 .map(String::from),
         );
-        wrong.extend(result.err());
+        failures.extend(result.err());
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
     assert!(blocks.len() > 9 && checks > 60, "{} {checks}", blocks.len());
 }
 

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 
 use serde_json::{json, Map, Value};
 
-use super::code::Code;
-use super::outcome::Answers;
+use super::code::SchedulerCode;
+use super::outcome::ActionResponses;
 use crate::verwalter::roles;
 use crate::verwalter::schedule::rollout::RolloutState;
 
@@ -21,32 +21,42 @@ const ACTION_READERS: [&str; 3] = ["actions", "from_state", "state_by_role"];
 
 /// The identifiers and other words in the operator's Lua files.
 #[derive(Debug)]
-pub struct SourceWords(BTreeSet<String>);
+pub struct LuaSourceWords(BTreeSet<String>);
 
-impl SourceWords {
+impl LuaSourceWords {
     /// Splits all files of `code` into words.
-    pub fn of(code: &Code) -> SourceWords {
-        SourceWords(code.texts().flat_map(words).collect())
+    pub fn from_code(code: &SchedulerCode) -> LuaSourceWords {
+        LuaSourceWords(code.lua_sources().flat_map(split_words).collect())
     }
 
-    fn mention(&self, name: &str) -> bool {
-        words(name.as_bytes()).all(|word| self.0.contains(&word))
+    fn mentions(&self, name: &str) -> bool {
+        split_words(name.as_bytes()).all(|word| self.0.contains(&word))
     }
 
     /// Adds an error response for each action in `state` that has no response and had no effect on
     /// `schedule`.
-    pub fn reject_unhandled(&self, state: &Value, schedule: &Map<String, Value>, answers: &mut Answers) {
+    pub fn reject_unhandled(
+        &self,
+        state: &Value,
+        schedule: &Map<String, Value>,
+        responses: &mut ActionResponses,
+    ) {
         for (id, action) in state["actions"].as_object().into_iter().flatten() {
-            if answers.contains_key(id) {
+            if responses.contains_key(id) {
                 continue;
             }
-            if let Some(error) = self.check(&action["button"], state, schedule) {
-                answers.insert(id.clone(), json!({ UNHANDLED_KEY: error }));
+            if let Some(error) = self.unhandled_action_error(&action["button"], state, schedule) {
+                responses.insert(id.clone(), json!({ UNHANDLED_KEY: error }));
             }
         }
     }
 
-    fn check(&self, button: &Value, state: &Value, schedule: &Map<String, Value>) -> Option<String> {
+    fn unhandled_action_error(
+        &self,
+        button: &Value,
+        state: &Value,
+        schedule: &Map<String, Value>,
+    ) -> Option<String> {
         let parent = state["parents"][0].as_object();
         let is_known = |role: &str| {
             let mut schedules = parent.into_iter().chain([schedule]);
@@ -54,14 +64,14 @@ impl SourceWords {
         };
         let unknown_role = button["role"].as_str().filter(|role| !is_known(role));
         let role_error = |role: &str| format!("unknown role {role:?}; `verwalter roles` lists the roles");
-        if ACTION_READERS.iter().any(|name| self.mention(name)) {
+        if ACTION_READERS.iter().any(|name| self.mentions(name)) {
             // A custom action may use a name that is not a role of the schedule.
             let is_ignored = |role: &&str| {
-                parent == Some(schedule) && !self.mention(role) && state["runtime"].get(role).is_none()
+                parent == Some(schedule) && !self.mentions(role) && state["runtime"].get(role).is_none()
             };
             return unknown_role.filter(is_ignored).map(role_error);
         }
-        if !self.mention("toolbox") {
+        if !self.mentions("toolbox") {
             return Some(
                 "the scheduler handles no actions; it must read state.actions or use plan:spread of toolbox/cluster".into(),
             );
@@ -77,7 +87,7 @@ fn check_toolbox_action(button: &Value, state: &Value) -> Option<String> {
     let role = button["role"].as_str().unwrap_or_default();
     let parent = state["parents"][0].as_object();
     // An invalid rollout state has no version to retry. `/v1/status` reports the invalid state.
-    let rollout = parent.and_then(|parent| RolloutState::of_role(parent, role).ok()?);
+    let rollout = parent.and_then(|parent| RolloutState::for_role(parent, role).ok()?);
     let failed_version = rollout.and_then(|rollout| rollout.failed);
     // Any action that names the rolled-back version retries it.
     if failed_version.is_some_and(|version| button["version"] == version) {
@@ -127,7 +137,7 @@ fn check_move(role: &str, button: &Value, state: &Value) -> Result<(), String> {
     ))
 }
 
-fn words(text: &[u8]) -> impl Iterator<Item = String> + '_ {
+fn split_words(text: &[u8]) -> impl Iterator<Item = String> + '_ {
     let words = text.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_');
     words.map(|word| String::from_utf8_lossy(word).into_owned())
 }
@@ -148,10 +158,12 @@ mod tests {
     /// if there is none.
     fn error(source: &str, button: &Value, result: &Value) -> String {
         let state = json!({"parents": [schedule()], "actions": {"7": {"button": button}}});
-        let mut answers = Answers::new();
-        let words = SourceWords::of(&Code::from_texts(&[("main", source)]));
-        words.reject_unhandled(&state, result.as_object().unwrap(), &mut answers);
-        let error = answers.get("7").and_then(|answer| answer[UNHANDLED_KEY].as_str());
+        let mut responses = ActionResponses::new();
+        let words = LuaSourceWords::from_code(&SchedulerCode::from_texts(&[("main", source)]));
+        words.reject_unhandled(&state, result.as_object().unwrap(), &mut responses);
+        let error = responses
+            .get("7")
+            .and_then(|response| response[UNHANDLED_KEY].as_str());
         error.unwrap_or_default().into()
     }
 
@@ -185,8 +197,8 @@ mod tests {
                 "unknown action",
             ),
         ] {
-            let found = error(TOOLBOX_ONLY, &button, &schedule());
-            assert!(found.contains(expected), "{button}: {found}");
+            let message = error(TOOLBOX_ONLY, &button, &schedule());
+            assert!(message.contains(expected), "{button}: {message}");
         }
         for button in [
             json!({"action": "balance"}),
@@ -202,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_custom_scheduler_may_handle_any_action_without_answering() {
+    fn custom_scheduler_may_handle_any_action_without_responding() {
         let button = |role: &str| json!({"role": role, "action": "restart"});
         assert_eq!(error(CUSTOM, &button("shop"), &schedule()), "");
         assert_eq!(error(CUSTOM, &button("all-roles"), &schedule()), "");

@@ -10,15 +10,15 @@ use nix::mount::{mount, MsFlags};
 
 use super::*;
 use crate::cantal::history::tests::LIMITS;
-use crate::cantal::history::History;
-use crate::cantal::scan::Scan;
-use crate::sys::process::{exit_now, fork, wait, Fork, Namespaces, WaitOptions};
+use crate::cantal::history::MetricHistory;
+use crate::cantal::scan::MetricScanner;
+use crate::sys::process::{exit_now, fork, wait, ForkOutcome, NamespaceFlags, WaitOptions};
 
 /// The opcode of the FUSE request that closing a file sends.
 const FUSE_FLUSH: u32 = 25;
 
 #[test]
-fn only_a_bare_stack_is_an_exec() {
+fn detects_exec_by_stack_only_address_space() {
     // The cases are: inside execve(2), a normal process, a kernel thread or zombie, gVisor (which reports
     // only two fields), and an empty file.
     let all = [
@@ -34,28 +34,28 @@ fn only_a_bare_stack_is_an_exec() {
 
 /// Opens a file on a FUSE mount whose server then stops responding. Returns the file and the server's
 /// descriptor. Closing the descriptor unblocks all waiters.
-fn file_of_a_dead_disk(place: &Path) -> (File, File) {
+fn open_file_on_hung_fuse_mount(mount_point: &Path) -> (File, File) {
     let mut server = File::options().read(true).write(true).open("/dev/fuse").unwrap();
     let options = format!("fd={},rootmode=100000,user_id=0,group_id=0", server.as_raw_fd());
-    File::create(place).unwrap();
+    File::create(mount_point).unwrap();
     mount(
         Some("dead"),
-        place,
+        mount_point,
         Some("fuse"),
         MsFlags::empty(),
         Some(&*options),
     )
     .unwrap();
     std::thread::scope(|scope| {
-        let file = scope.spawn(|| File::open(place).unwrap());
+        let file = scope.spawn(|| File::open(mount_point).unwrap());
         // Reply to `FUSE_INIT` with protocol version 7.22, and then to `FUSE_OPEN`.
         for (words, length) in [([7_u32, 22], 24), ([0, 0], 16)] {
             let mut request = vec![0; 1 << 16];
             assert!(server.read(&mut request).unwrap() >= 16);
             let head = [16 + length, 0].map(u32::to_ne_bytes).concat();
-            let mut answer = [&head, &request[8..16], &words.map(u32::to_ne_bytes).concat()].concat();
-            answer.resize(16 + length as usize, 0);
-            server.write_all(&answer).unwrap();
+            let mut reply = [&head, &request[8..16], &words.map(u32::to_ne_bytes).concat()].concat();
+            reply.resize(16 + length as usize, 0);
+            server.write_all(&reply).unwrap();
         }
         (file.join().unwrap(), server)
     })
@@ -64,27 +64,27 @@ fn file_of_a_dead_disk(place: &Path) -> (File, File) {
 #[test]
 #[ignore = "for a virtual machine"]
 fn a_process_that_hangs_in_exec_stops_no_pass() {
-    let mut scan = Scan::new(Path::new("/"), 10_000).unwrap();
-    let (mut history, mut time) = (History::new(LIMITS), 0);
-    let mut passes = |scan: &mut Scan| {
+    let mut scan = MetricScanner::new(Path::new("/"), 10_000).unwrap();
+    let (mut history, mut time) = (MetricHistory::new(LIMITS), 0);
+    let mut run_scans = |scan: &mut MetricScanner| {
         for _ in 0..6 {
             std::thread::sleep(Duration::from_millis(200));
             time += 2000;
-            history.begin(time);
-            scan.pass(&mut history).unwrap();
+            history.begin_scan(time);
+            scan.scan(&mut history).unwrap();
         }
         history.latest("processes.count").unwrap() as usize
     };
-    let name = |scan: &Scan, pid| {
+    let name = |scan: &MetricScanner, pid| {
         scan.processes()
-            .find(|one| one.pid == pid)
-            .map(|one| one.name.clone())
+            .find(|process| process.pid == pid)
+            .map(|process| process.name.clone())
     };
     // Start the helper process before the FUSE file is open, because the helper would hang when closing it.
-    passes(&mut scan);
-    let (file, mut server) = file_of_a_dead_disk(Path::new("/tmp/dead"));
+    run_scans(&mut scan);
+    let (file, mut server) = open_file_on_hung_fuse_mount(Path::new("/tmp/dead"));
     // `Command::spawn` waits for execve(2), and would hang with the child on kernels that close files before they replace its memory.
-    let Fork::Parent(child) = fork(Namespaces::empty()).unwrap() else {
+    let ForkOutcome::Parent(child) = fork(NamespaceFlags::empty()).unwrap() else {
         let _ = nix::unistd::execv(c"/bin/sleep", &[c"sleep", c"600"]);
         exit_now(127)
     };
@@ -93,17 +93,17 @@ fn a_process_that_hangs_in_exec_stops_no_pass() {
     assert!(server.read(&mut request).unwrap() >= 16);
     assert_eq!(request[4..8], FUSE_FLUSH.to_ne_bytes());
     let reader = std::thread::spawn(move || std::fs::read(format!("/proc/{pid}/io")).unwrap());
-    let count = passes(&mut scan);
+    let count = run_scans(&mut scan);
     // Older kernels hold the lock that protects `io` while they close files. There the process must be counted but not read.
     let is_locked = !reader.is_finished();
     println!("the kernel locks `io` while execve closes files: {is_locked}");
     assert_eq!(name(&scan, pid).is_none(), is_locked);
     assert_eq!(count, scan.processes().len() + usize::from(is_locked));
-    passes(&mut scan);
+    run_scans(&mut scan);
     assert_eq!(!reader.is_finished(), is_locked);
     drop(server);
     reader.join().unwrap();
-    assert_eq!(passes(&mut scan), scan.processes().len());
+    assert_eq!(run_scans(&mut scan), scan.processes().len());
     assert_eq!(name(&scan, pid).as_deref(), Some("sleep"));
     drop(file);
     child.signal(libc::SIGKILL).unwrap();

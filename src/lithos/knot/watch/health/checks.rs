@@ -9,8 +9,8 @@ use crate::lithos::config::container;
 
 /// A validated liveness check: its probe, interval and failure threshold.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Health {
-    pub vital: Vital,
+pub struct LivenessCheckSpec {
+    pub probe: LivenessProbe,
     /// Interval between probes, or the maximum interval between watchdog messages.
     pub interval: Duration,
     /// Number of consecutive failures after which the process is stopped.
@@ -19,7 +19,7 @@ pub struct Health {
 
 /// The method by which a liveness check tests a process.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Vital {
+pub enum LivenessProbe {
     /// The process must accept TCP connections.
     Tcp {
         /// The address to connect to.
@@ -40,53 +40,57 @@ pub enum Vital {
     Watchdog,
 }
 
-impl Health {
+impl LivenessCheckSpec {
     /// Builds the check from the container file's `health` section. `address` is the resolved `tcp` port and
     /// `ids` are the process's user and group.
     ///
     /// Fails unless exactly one probe is configured.
-    pub fn of(
-        keys: &container::Health,
+    pub fn from_config(
+        keys: &container::LivenessCheckConfig,
         address: Option<SocketAddr>,
         ids: (u32, u32),
-    ) -> Result<Health, String> {
+    ) -> Result<LivenessCheckSpec, String> {
         let seconds = |n: u32| Duration::from_secs(n.into());
-        let vital = match (address, &keys.file, keys.watchdog) {
-            (Some(address), None, false) => Vital::Tcp {
+        let probe = match (address, &keys.file, keys.watchdog) {
+            (Some(address), None, false) => LivenessProbe::Tcp {
                 address,
                 ids,
                 timeout: seconds(keys.timeout),
             },
-            (None, Some(path), false) => Vital::File {
+            (None, Some(path), false) => LivenessProbe::File {
                 path: path.clone(),
                 max_age: seconds(keys.max_age),
             },
-            (None, None, true) => Vital::Watchdog,
+            (None, None, true) => LivenessProbe::Watchdog,
             _ => return Err("health: needs exactly one of tcp, file and watchdog".into()),
         };
-        Ok(Health {
-            vital,
+        Ok(LivenessCheckSpec {
+            probe,
             interval: seconds(keys.interval),
             failures: keys.failures,
         })
     }
 
     /// Returns the message that describes a failed probe.
-    pub fn complaint(&self) -> String {
-        match &self.vital {
-            Vital::Tcp { address, .. } => format!("cannot connect to {address}"),
-            Vital::File { path, max_age } => format!("{} was not modified for {max_age:?}", path.display()),
-            Vital::Watchdog => format!("no WATCHDOG=1 received for {:?}", self.interval),
+    pub fn failure_message(&self) -> String {
+        match &self.probe {
+            LivenessProbe::Tcp { address, .. } => format!("cannot connect to {address}"),
+            LivenessProbe::File { path, max_age } => {
+                format!("{} was not modified for {max_age:?}", path.display())
+            }
+            LivenessProbe::Watchdog => format!("no WATCHDOG=1 received for {:?}", self.interval),
         }
     }
 }
 
-impl fmt::Display for Health {
+impl fmt::Display for LivenessCheckSpec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.vital {
-            Vital::Tcp { address, timeout, .. } => write!(f, "tcp={address} timeout={timeout:?}")?,
-            Vital::File { path, max_age } => write!(f, "file={} max-age={max_age:?}", path.display())?,
-            Vital::Watchdog => f.write_str("watchdog")?,
+        match &self.probe {
+            LivenessProbe::Tcp { address, timeout, .. } => write!(f, "tcp={address} timeout={timeout:?}")?,
+            LivenessProbe::File { path, max_age } => {
+                write!(f, "file={} max-age={max_age:?}", path.display())?
+            }
+            LivenessProbe::Watchdog => f.write_str("watchdog")?,
         }
         write!(f, " interval={:?} failures={}", self.interval, self.failures)
     }

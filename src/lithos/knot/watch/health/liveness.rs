@@ -17,50 +17,50 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use crate::lithos::knot::watch::health::checks::{Health, Vital};
+use crate::lithos::knot::watch::health::checks::{LivenessCheckSpec, LivenessProbe};
 use crate::lithos::knot::watch::health::place;
 use crate::sys::connect;
-use crate::sys::fs::Time;
-use crate::sys::listeners::Holder;
-use crate::sys::path::Root;
+use crate::sys::fs::FileTimestamp;
+use crate::sys::listeners::ListenerOwner;
+use crate::sys::path::ConfinedRoot;
 
 /// A wakeup that is later than this means that `lithos_knot` was stalled. Ordinary load causes delays of only
 /// a few milliseconds.
-const HELD_UP: Duration = Duration::from_secs(1);
+const STALL_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// A problem that a liveness check reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Finding {
+pub enum LivenessProblem {
     /// The probe cannot run for the given reason. Reported only once.
-    Unseen(String),
+    CannotProbe(String),
     /// The process is unhealthy for the given reason and must be stopped.
-    Sick(String),
+    Unhealthy(String),
 }
 
 /// Runs the liveness check of a process and counts consecutive failures.
 #[derive(Debug)]
-pub struct Watch {
-    rules: Health,
+pub struct LivenessChecker {
+    check: LivenessCheckSpec,
     /// Number of consecutive failed probes.
-    failed: u32,
+    consecutive_failures: u32,
     /// Time of the next probe, or the timeout of the pending connection.
     due: Instant,
     connecting: Option<TcpStream>,
     /// The file's last observed mtime, and the time at which that change was observed.
-    modified: (Option<Time>, Instant),
-    unseen: bool,
+    modified: (Option<FileTimestamp>, Instant),
+    has_reported_probe_error: bool,
 }
 
-impl Watch {
+impl LivenessChecker {
     /// Creates a checker whose first probe is due after one interval.
-    pub fn begin(rules: Health, now: Instant) -> Watch {
-        Watch {
-            failed: 0,
-            due: now + rules.interval,
+    pub fn start(check: LivenessCheckSpec, now: Instant) -> LivenessChecker {
+        LivenessChecker {
+            consecutive_failures: 0,
+            due: now + check.interval,
             connecting: None,
             modified: (None, now),
-            unseen: false,
-            rules,
+            has_reported_probe_error: false,
+            check,
         }
     }
 
@@ -76,101 +76,102 @@ impl Watch {
     }
 
     /// Changes the watchdog interval and resets the failure count.
-    pub fn speaks_every(&mut self, interval: Duration, now: Instant) {
-        self.rules.interval = interval;
-        self.forget(now);
+    pub fn set_interval(&mut self, interval: Duration, now: Instant) {
+        self.check.interval = interval;
+        self.reset(now);
     }
 
     /// Records a `WATCHDOG=1` message from the process.
-    pub fn told(&mut self, now: Instant) {
-        self.judge(Ok(true), now);
+    pub fn record_heartbeat(&mut self, now: Instant) {
+        self.record_result(Ok(true), now);
     }
 
     /// Runs a probe if one is due, or collects the result of a pending probe. Never blocks.
-    pub fn look(&mut self, now: Instant) -> Option<Finding> {
-        let seen = match self.answer() {
-            Some(seen) => seen,
+    pub fn poll(&mut self, now: Instant) -> Option<LivenessProblem> {
+        let result = match self.connection_result() {
+            Some(result) => result,
             None if now < self.due => return None,
-            None if now > self.due + HELD_UP => {
-                self.forget(now);
+            None if now > self.due + STALL_THRESHOLD => {
+                self.reset(now);
                 return None;
             }
-            None => self.ask(now)?,
+            None => self.run_probe(now)?,
         };
         self.connecting = None;
-        self.judge(seen, now)
+        self.record_result(result, now)
     }
 
-    fn forget(&mut self, now: Instant) {
-        self.failed = 0;
-        self.due = now + self.rules.interval;
+    fn reset(&mut self, now: Instant) {
+        self.consecutive_failures = 0;
+        self.due = now + self.check.interval;
         self.connecting = None;
         self.modified.1 = now;
     }
 
     /// Returns the result of the pending TCP probe, or `None` if no probe has completed.
-    fn answer(&self) -> Option<io::Result<bool>> {
+    fn connection_result(&self) -> Option<io::Result<bool>> {
         match connect::is_connected(self.connecting.as_ref()?) {
             Ok(false) => None,
-            other => Some(other.or_else(blame)),
+            other => Some(other.or_else(classify_connect_error)),
         }
     }
 
     /// Runs the probe. Returns `None` if its result is still pending.
-    fn ask(&mut self, now: Instant) -> Option<io::Result<bool>> {
-        match &self.rules.vital {
+    fn run_probe(&mut self, now: Instant) -> Option<io::Result<bool>> {
+        match &self.check.probe {
             // No watchdog message arrived within the interval.
-            Vital::Watchdog => Some(Ok(false)),
-            Vital::Tcp { .. } if self.connecting.is_some() => Some(Ok(false)),
-            Vital::Tcp {
+            LivenessProbe::Watchdog => Some(Ok(false)),
+            LivenessProbe::Tcp { .. } if self.connecting.is_some() => Some(Ok(false)),
+            LivenessProbe::Tcp {
                 address,
                 ids,
                 timeout,
-            } => match connect::begin(place::find(*address, |other| may_be_it(other, *ids))) {
+            } => match connect::begin(place::find(*address, |other| may_belong_to_service(other, *ids))) {
                 Ok(stream) => {
                     self.due = now + *timeout;
                     self.connecting = Some(stream);
-                    self.answer()
+                    self.connection_result()
                 }
-                Err(e) => Some(blame(e)),
+                Err(e) => Some(classify_connect_error(e)),
             },
-            Vital::File { path, max_age } => {
+            LivenessProbe::File { path, max_age } => {
                 let max_age = *max_age;
-                Some(modified(path).map(|time| self.is_fresh(time, max_age, now)))
+                Some(read_mtime(path).map(|time| self.is_fresh(time, max_age, now)))
             }
         }
     }
 
     /// Returns `true` if the file's mtime changed within `max_age`. A missing file counts as unmodified.
-    fn is_fresh(&mut self, time: Option<Time>, max_age: Duration, now: Instant) -> bool {
+    fn is_fresh(&mut self, time: Option<FileTimestamp>, max_age: Duration, now: Instant) -> bool {
         if time.is_some() && time != self.modified.0 {
             self.modified = (time, now);
         }
         now.saturating_duration_since(self.modified.1) <= max_age
     }
 
-    fn judge(&mut self, seen: io::Result<bool>, now: Instant) -> Option<Finding> {
-        self.due = now + self.rules.interval;
-        match seen {
+    fn record_result(&mut self, result: io::Result<bool>, now: Instant) -> Option<LivenessProblem> {
+        self.due = now + self.check.interval;
+        match result {
             Ok(false) => {
-                self.failed += 1;
-                let why = || {
+                self.consecutive_failures += 1;
+                let reason = || {
                     format!(
                         "{}, consecutive failures: {}",
-                        self.rules.complaint(),
-                        self.failed
+                        self.check.failure_message(),
+                        self.consecutive_failures
                     )
                 };
-                (self.failed >= self.rules.failures).then(|| Finding::Sick(why()))
+                (self.consecutive_failures >= self.check.failures)
+                    .then(|| LivenessProblem::Unhealthy(reason()))
             }
             Ok(true) => {
-                self.failed = 0;
+                self.consecutive_failures = 0;
                 None
             }
             Err(e) => {
-                self.failed = 0;
-                let first = !std::mem::replace(&mut self.unseen, true);
-                first.then(|| Finding::Unseen(e.to_string()))
+                self.consecutive_failures = 0;
+                let first = !std::mem::replace(&mut self.has_reported_probe_error, true);
+                first.then(|| LivenessProblem::CannotProbe(e.to_string()))
             }
         }
     }
@@ -178,13 +179,16 @@ impl Watch {
 
 /// Returns `true` if the socket at `address` may belong to the service. An unknown owner counts, so that a
 /// process whose descriptors are unreadable is not stopped for that.
-fn may_be_it(place: SocketAddr, ids: (u32, u32)) -> bool {
-    matches!(place::holder(place, ids), Holder::Ours | Holder::Unknown)
+fn may_belong_to_service(address: SocketAddr, ids: (u32, u32)) -> bool {
+    matches!(
+        place::socket_owner(address, ids),
+        ListenerOwner::Candidate | ListenerOwner::Unknown
+    )
 }
 
 /// Classifies a connection error as a live service (`Ok(true)`), a failed probe (`Ok(false)`), or an
 /// unrelated error.
-fn blame(e: io::Error) -> io::Result<bool> {
+fn classify_connect_error(e: io::Error) -> io::Result<bool> {
     match e.kind() {
         io::ErrorKind::ConnectionRefused | io::ErrorKind::TimedOut => Ok(false),
         // A reset means that the service had accepted the connection.
@@ -193,8 +197,8 @@ fn blame(e: io::Error) -> io::Result<bool> {
     }
 }
 
-fn modified(path: &Path) -> io::Result<Option<Time>> {
-    match Root::open("/").and_then(|root| root.stat(path)) {
+fn read_mtime(path: &Path) -> io::Result<Option<FileTimestamp>> {
+    match ConfinedRoot::open("/").and_then(|root| root.stat(path)) {
         Ok(stat) => Ok(Some(stat.mtime)),
         Err(e) if matches!(e.raw_os_error(), Some(libc::ENOENT | libc::ENOTDIR)) => Ok(None),
         Err(e) => Err(io::Error::new(e.kind(), format!("{}: {e}", path.display()))),
@@ -204,71 +208,74 @@ fn modified(path: &Path) -> io::Result<Option<Time>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::poll::{wait_also, Sign};
+    use crate::sys::poll::{wait_with_conditions, PollCondition};
     use std::net::{Ipv4Addr, TcpListener};
 
     fn seconds(n: u64) -> Duration {
         Duration::from_secs(n)
     }
 
-    fn rules(vital: Vital) -> Health {
-        Health {
-            vital,
+    fn check_spec(probe: LivenessProbe) -> LivenessCheckSpec {
+        LivenessCheckSpec {
+            probe,
             interval: seconds(10),
             failures: 3,
         }
     }
 
-    fn sick(found: Option<Finding>) -> bool {
-        matches!(found, Some(Finding::Sick(_)))
+    fn is_unhealthy(finding: Option<LivenessProblem>) -> bool {
+        matches!(finding, Some(LivenessProblem::Unhealthy(_)))
     }
 
     #[test]
-    fn silence_is_counted_and_a_word_makes_up_for_it() {
+    fn heartbeat_resets_missed_watchdog_count() {
         let start = Instant::now();
-        let mut watch = Watch::begin(rules(Vital::Watchdog), start);
-        assert_eq!(watch.look(start + seconds(9)), None);
+        let mut checker = LivenessChecker::start(check_spec(LivenessProbe::Watchdog), start);
+        assert_eq!(checker.poll(start + seconds(9)), None);
         for bad in [10, 20] {
-            assert_eq!(watch.look(start + seconds(bad)), None);
+            assert_eq!(checker.poll(start + seconds(bad)), None);
         }
-        watch.told(start + seconds(29));
-        assert_eq!(watch.deadline(), start + seconds(39));
+        checker.record_heartbeat(start + seconds(29));
+        assert_eq!(checker.deadline(), start + seconds(39));
         for bad in [39, 49] {
-            assert_eq!(watch.look(start + seconds(bad)), None);
+            assert_eq!(checker.poll(start + seconds(bad)), None);
         }
-        let why = "no WATCHDOG=1 received for 10s, consecutive failures: 3";
-        assert_eq!(watch.look(start + seconds(59)), Some(Finding::Sick(why.into())));
+        let reason = "no WATCHDOG=1 received for 10s, consecutive failures: 3";
+        assert_eq!(
+            checker.poll(start + seconds(59)),
+            Some(LivenessProblem::Unhealthy(reason.into()))
+        );
     }
 
     #[test]
-    fn who_was_held_up_begins_to_count_anew() {
+    fn stall_resets_failure_count() {
         let start = Instant::now();
-        let mut watch = Watch::begin(rules(Vital::Watchdog), start);
-        watch.look(start + seconds(10));
-        watch.look(start + seconds(20));
+        let mut checker = LivenessChecker::start(check_spec(LivenessProbe::Watchdog), start);
+        checker.poll(start + seconds(10));
+        checker.poll(start + seconds(20));
         // A third failure would be fatal, but the checker was stalled for a minute, and the service may have
         // been too.
         let back = start + seconds(90);
-        assert_eq!(watch.look(back), None);
-        assert_eq!(watch.deadline(), back + seconds(10));
-        assert_eq!(watch.look(back + seconds(10)), None);
-        assert_eq!(watch.look(back + seconds(20)), None);
+        assert_eq!(checker.poll(back), None);
+        assert_eq!(checker.deadline(), back + seconds(10));
+        assert_eq!(checker.poll(back + seconds(10)), None);
+        assert_eq!(checker.poll(back + seconds(20)), None);
         assert!(
-            sick(watch.look(back + seconds(30))),
+            is_unhealthy(checker.poll(back + seconds(30))),
             "what is dead is still found"
         );
     }
 
     #[test]
-    fn a_file_has_to_change_whatever_its_time_says() {
+    fn file_probe_requires_mtime_change_regardless_of_value() {
         let start = Instant::now();
-        let vital = Vital::File {
+        let probe = LivenessProbe::File {
             path: "/run/alive".into(),
             max_age: seconds(60),
         };
-        let mut watch = Watch::begin(rules(vital), start);
-        let time = |sec| Some(Time { sec, nsec: 0 });
-        let mut fresh = |time, at| watch.is_fresh(time, seconds(60), start + seconds(at));
+        let mut checker = LivenessChecker::start(check_spec(probe), start);
+        let time = |sec| Some(FileTimestamp { sec, nsec: 0 });
+        let mut fresh = |time, at| checker.is_fresh(time, seconds(60), start + seconds(at));
         assert!(fresh(None, 60), "it has its time to make the file");
         assert!(!fresh(None, 61));
         assert!(
@@ -278,16 +285,16 @@ mod tests {
         assert!(fresh(time(5), 130) && !fresh(time(5), 131));
         assert!(fresh(time(4), 140), "a clock that was put back");
         assert!(fresh(None, 200) && !fresh(None, 201));
-        watch.forget(start + seconds(500));
-        assert!(watch.is_fresh(time(4), seconds(60), start + seconds(560)));
+        checker.reset(start + seconds(500));
+        assert!(checker.is_fresh(time(4), seconds(60), start + seconds(560)));
     }
 
     #[test]
-    fn only_what_the_service_does_is_held_against_it() {
-        let blamed = |code| blame(io::Error::from_raw_os_error(code)).ok();
-        assert_eq!(blamed(libc::ECONNREFUSED), Some(false));
-        assert_eq!(blamed(libc::ETIMEDOUT), Some(false));
-        assert_eq!(blamed(libc::ECONNRESET), Some(true));
+    fn unrelated_errors_do_not_count_as_failures() {
+        let classify = |code| classify_connect_error(io::Error::from_raw_os_error(code)).ok();
+        assert_eq!(classify(libc::ECONNREFUSED), Some(false));
+        assert_eq!(classify(libc::ETIMEDOUT), Some(false));
+        assert_eq!(classify(libc::ECONNRESET), Some(true));
         for outside in [
             libc::EADDRNOTAVAIL,
             libc::EMFILE,
@@ -295,61 +302,61 @@ mod tests {
             libc::EPERM,
             libc::ENETUNREACH,
         ] {
-            assert_eq!(blamed(outside), None);
+            assert_eq!(classify(outside), None);
         }
         let start = Instant::now();
-        let mut watch = Watch::begin(rules(Vital::Watchdog), start);
-        watch.judge(Ok(false), start);
-        watch.judge(Ok(false), start);
-        let unseen = || Err(io::Error::other("no port"));
+        let mut checker = LivenessChecker::start(check_spec(LivenessProbe::Watchdog), start);
+        checker.record_result(Ok(false), start);
+        checker.record_result(Ok(false), start);
+        let probe_error = || Err(io::Error::other("no port"));
         assert_eq!(
-            watch.judge(unseen(), start),
-            Some(Finding::Unseen("no port".into()))
+            checker.record_result(probe_error(), start),
+            Some(LivenessProblem::CannotProbe("no port".into()))
         );
-        assert_eq!(watch.judge(unseen(), start), None, "said once");
-        assert_eq!(watch.judge(Ok(false), start), None, "no row any more");
+        assert_eq!(checker.record_result(probe_error(), start), None, "said once");
+        assert_eq!(checker.record_result(Ok(false), start), None, "no row any more");
     }
 
     #[test]
-    fn a_port_that_is_closed_is_found_and_one_that_hangs_too() {
+    fn detects_closed_and_unresponsive_ports() {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-        let vital = Vital::Tcp {
+        let probe = LivenessProbe::Tcp {
             address: listener.local_addr().unwrap(),
             ids: (0, 0),
             timeout: seconds(5),
         };
         let start = Instant::now();
-        let mut watch = Watch::begin(rules(vital), start);
+        let mut checker = LivenessChecker::start(check_spec(probe), start);
         // Even a loopback connection may complete asynchronously, so wait until the socket is writable.
-        let mut look = |at: u64| {
-            let found = watch.look(start + seconds(at));
-            if watch.connecting().is_none() {
-                return found;
+        let mut probe_at = |at: u64| {
+            let finding = checker.poll(start + seconds(at));
+            if checker.connecting().is_none() {
+                return finding;
             }
             let soon = Some(Instant::now() + seconds(5));
-            wait_also(&[], watch.connecting().map(Sign::Connected), soon).unwrap();
-            watch.look(start + seconds(at))
+            wait_with_conditions(&[], checker.connecting().map(PollCondition::Connected), soon).unwrap();
+            checker.poll(start + seconds(at))
         };
-        assert_eq!(look(10), None);
+        assert_eq!(probe_at(10), None);
         drop(listener);
-        assert_eq!((look(20), look(30)), (None, None));
-        assert!(sick(look(40)));
+        assert_eq!((probe_at(20), probe_at(30)), (None, None));
+        assert!(is_unhealthy(probe_at(40)));
         // With a full backlog the connection never completes. The probe fails at its timeout without
         // blocking.
         let full = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         nix::sys::socket::listen(&full, nix::sys::socket::Backlog::new(0).unwrap()).unwrap();
         let address = full.local_addr().unwrap();
         let _first = TcpStream::connect(address).unwrap();
-        let mut rules = rules(Vital::Tcp {
+        let mut check = check_spec(LivenessProbe::Tcp {
             address,
             ids: (0, 0),
             timeout: seconds(5),
         });
-        rules.failures = 1;
-        let mut watch = Watch::begin(rules, start);
-        assert_eq!(watch.look(start + seconds(10)), None);
-        assert_eq!(watch.deadline(), start + seconds(15));
-        assert_eq!(watch.look(start + seconds(14)), None);
-        assert!(sick(watch.look(start + seconds(15))));
+        check.failures = 1;
+        let mut checker = LivenessChecker::start(check, start);
+        assert_eq!(checker.poll(start + seconds(10)), None);
+        assert_eq!(checker.deadline(), start + seconds(15));
+        assert_eq!(checker.poll(start + seconds(14)), None);
+        assert!(is_unhealthy(checker.poll(start + seconds(15))));
     }
 }

@@ -4,95 +4,101 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use crate::daemon::ready;
-use crate::lithos::knot::decide::design::{Condition, Ready};
+use crate::lithos::knot::decide::design::{ReadinessCheckSpec, ReadinessCondition};
 use crate::lithos::knot::watch::health::place;
-use crate::sys::listeners::Holder;
+use crate::sys::listeners::ListenerOwner;
 
 /// Interval between readiness probes.
-const PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Timeout for the connection of a TCP readiness probe.
-const CONNECT: Duration = Duration::from_millis(200);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The result of polling a readiness check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum ReadinessPollResult {
     /// The state has not changed.
     Pending,
     /// The service became ready. Returned only once.
     Ready,
     /// The service did not become ready in time. Returned only once.
-    TooLate,
+    TimedOut,
 }
 
 /// Polls a service until it is ready. Inactive if there is no check or the check has finished.
 #[derive(Debug, Default)]
-pub struct Readiness {
-    wanted: Option<Wanted>,
+pub struct ReadinessChecker {
+    pending: Option<PendingReadinessCheck>,
 }
 
 #[derive(Debug)]
-struct Wanted {
-    condition: Condition,
+struct PendingReadinessCheck {
+    condition: ReadinessCondition,
     ids: (u32, u32),
     /// Sockets that were listening on the port before the service started, and so cannot belong to it.
-    before: Vec<u64>,
-    until: Instant,
-    next: Instant,
+    preexisting_sockets: Vec<u64>,
+    timeout_at: Instant,
+    next_probe_at: Instant,
 }
 
-impl Readiness {
+impl ReadinessChecker {
     /// Starts the check, with the timeout counting from `now`. `preexisting_sockets` were listening on the
     /// port before the service started.
-    pub fn begin(ready: Option<&Ready>, before: &[u64], now: Instant) -> Readiness {
-        let wanted = ready.map(|ready| Wanted {
+    pub fn start(
+        ready: Option<&ReadinessCheckSpec>,
+        preexisting_sockets: &[u64],
+        now: Instant,
+    ) -> ReadinessChecker {
+        let pending = ready.map(|ready| PendingReadinessCheck {
             condition: ready.condition.clone(),
             ids: ready.ids,
-            before: before.to_vec(),
-            until: now + ready.timeout,
-            next: now,
+            preexisting_sockets: preexisting_sockets.to_vec(),
+            timeout_at: now + ready.timeout,
+            next_probe_at: now,
         });
-        Readiness { wanted }
+        ReadinessChecker { pending }
     }
 
     /// Returns the time at which `poll` must be called next.
     pub fn deadline(&self) -> Option<Instant> {
-        let wanted = self.wanted.as_ref()?;
-        Some(match wanted.condition {
-            Condition::Notify => wanted.until,
-            _ => wanted.next.min(wanted.until),
+        let pending = self.pending.as_ref()?;
+        Some(match pending.condition {
+            ReadinessCondition::Notify => pending.timeout_at,
+            _ => pending.next_probe_at.min(pending.timeout_at),
         })
     }
 
     /// Extends the timeout to at least `at`.
     pub fn extend(&mut self, at: Instant) {
-        if let Some(wanted) = &mut self.wanted {
-            wanted.until = wanted.until.max(at);
+        if let Some(pending) = &mut self.pending {
+            pending.timeout_at = pending.timeout_at.max(at);
         }
     }
 
     /// Runs a probe if one is due. `has_notified` is `true` if the service has sent `READY=1`.
-    pub fn look(&mut self, now: Instant, said: bool) -> Verdict {
-        let Some(wanted) = &mut self.wanted else {
-            return Verdict::Pending;
+    pub fn poll(&mut self, now: Instant, has_notified: bool) -> ReadinessPollResult {
+        let Some(pending) = &mut self.pending else {
+            return ReadinessPollResult::Pending;
         };
-        let is_ready = match &wanted.condition {
-            Condition::Notify => said,
-            _ if now < wanted.next => false,
-            Condition::Tcp(address) => serves(*address, wanted.ids, &wanted.before),
-            Condition::File(path) => ready::exists(path),
+        let is_ready = match &pending.condition {
+            ReadinessCondition::Notify => has_notified,
+            _ if now < pending.next_probe_at => false,
+            ReadinessCondition::Tcp(address) => {
+                is_service_listening(*address, pending.ids, &pending.preexisting_sockets)
+            }
+            ReadinessCondition::File(path) => ready::exists(path),
         };
-        if now >= wanted.next {
-            wanted.next = now + PAUSE;
+        if now >= pending.next_probe_at {
+            pending.next_probe_at = now + POLL_INTERVAL;
         }
         if is_ready {
-            self.wanted = None;
-            return Verdict::Ready;
+            self.pending = None;
+            return ReadinessPollResult::Ready;
         }
-        if now >= wanted.until {
-            self.wanted = None;
-            return Verdict::TooLate;
+        if now >= pending.timeout_at {
+            self.pending = None;
+            return ReadinessPollResult::TimedOut;
         }
-        Verdict::Pending
+        ReadinessPollResult::Pending
     }
 }
 
@@ -101,17 +107,20 @@ impl Readiness {
 ///
 /// If the socket's owner cannot be determined, the socket must accept connections and must not be one of
 /// `preexisting_sockets`.
-fn serves(address: SocketAddr, ids: (u32, u32), before: &[u64]) -> bool {
-    let address = place::find(address, |other| place::holder(other, ids) == Holder::Ours);
-    if ready::holder(&address) == Holder::Nobody {
+fn is_service_listening(address: SocketAddr, ids: (u32, u32), preexisting_sockets: &[u64]) -> bool {
+    let address = place::find(address, |other| {
+        place::socket_owner(other, ids) == ListenerOwner::Candidate
+    });
+    if ready::listener_owner(&address) == ListenerOwner::NoListener {
         return false;
     }
-    match place::holder(address, ids) {
-        Holder::Ours => true,
-        Holder::Nobody | Holder::Other => false,
-        Holder::Unknown => {
-            let sockets = ready::sockets(&address);
-            sockets.iter().any(|socket| !before.contains(socket)) && ready::accepts(&[address], CONNECT)
+    match place::socket_owner(address, ids) {
+        ListenerOwner::Candidate => true,
+        ListenerOwner::NoListener | ListenerOwner::Other => false,
+        ListenerOwner::Unknown => {
+            let sockets = ready::listening_sockets(&address);
+            sockets.iter().any(|socket| !preexisting_sockets.contains(socket))
+                && ready::accepts_connection(&[address], CONNECT_TIMEOUT)
         }
     }
 }
@@ -122,21 +131,28 @@ mod tests {
     use nix::unistd::{getegid, geteuid};
 
     #[test]
-    fn port_is_ready_once_it_answers() {
+    fn port_is_ready_once_it_listens() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let ready = Ready {
-            condition: Condition::Tcp(listener.local_addr().unwrap()),
+        let ready = ReadinessCheckSpec {
+            condition: ReadinessCondition::Tcp(listener.local_addr().unwrap()),
             ids: (geteuid().as_raw(), getegid().as_raw()),
             timeout: Duration::from_secs(5),
         };
         let now = Instant::now();
-        let begin = || Readiness::begin(Some(&ready), &[], now);
-        let mut watch = begin();
-        assert_eq!(watch.look(now, false), Verdict::Ready);
-        assert_eq!(watch.look(now, false), Verdict::Pending, "said once");
+        let begin = || ReadinessChecker::start(Some(&ready), &[], now);
+        let mut checker = begin();
+        assert_eq!(checker.poll(now, false), ReadinessPollResult::Ready);
+        assert_eq!(
+            checker.poll(now, false),
+            ReadinessPollResult::Pending,
+            "said once"
+        );
         drop(listener);
-        let mut watch = begin();
-        assert_eq!(watch.look(now, true), Verdict::Pending);
-        assert_eq!(watch.look(now + Duration::from_secs(6), false), Verdict::TooLate);
+        let mut checker = begin();
+        assert_eq!(checker.poll(now, true), ReadinessPollResult::Pending);
+        assert_eq!(
+            checker.poll(now + Duration::from_secs(6), false),
+            ReadinessPollResult::TimedOut
+        );
     }
 }

@@ -4,65 +4,67 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
 
-impl World {
-    fn change(&mut self) {
-        let sandbox = SANDBOXES[self.pick(2) as usize];
-        let process = ENTRIES[self.pick(2) as usize];
-        let said = (self.pick(6) as u32, self.pick(4) as u32);
-        let what = self.pick(10);
-        let place = self
+impl LifecycleSimulation {
+    fn change_config(&mut self) {
+        let sandbox = SANDBOXES[self.random_below(2) as usize];
+        let process = ENTRIES[self.random_below(2) as usize];
+        let spec = (self.random_below(6) as u32, self.random_below(4) as u32);
+        let operation = self.random_below(10);
+        let sandbox_config = self
             .config
             .entry(sandbox)
-            .or_insert(Sandbox::Good(BTreeMap::new()));
-        match (what, &mut *place) {
-            (0, _) => *place = Sandbox::Broken,
+            .or_insert(SimulatedSandboxConfig::Good(BTreeMap::new()));
+        match (operation, &mut *sandbox_config) {
+            (0, _) => *sandbox_config = SimulatedSandboxConfig::Broken,
             (1, _) => drop(self.config.remove(sandbox)),
-            (2, Sandbox::Good(all)) => drop(all.insert(process, None)),
-            (3, Sandbox::Good(all)) => drop(all.remove(process)),
-            (_, Sandbox::Good(all)) => drop(all.insert(process, Some(said))),
-            (_, Sandbox::Broken) => *place = Sandbox::Good([(process, Some(said))].into()),
+            (2, SimulatedSandboxConfig::Good(all)) => drop(all.insert(process, None)),
+            (3, SimulatedSandboxConfig::Good(all)) => drop(all.remove(process)),
+            (_, SimulatedSandboxConfig::Good(all)) => drop(all.insert(process, Some(spec))),
+            (_, SimulatedSandboxConfig::Broken) => {
+                *sandbox_config = SimulatedSandboxConfig::Good([(process, Some(spec))].into())
+            }
         }
     }
 
     fn random_pid(&mut self) -> Option<i32> {
-        let n = self.knots.len() as u64;
+        let n = self.containers.len() as u64;
         if n == 0 {
             return None;
         }
-        let at = self.pick(n);
-        self.knots.keys().nth(at as usize).copied()
+        let at = self.random_below(n);
+        self.containers.keys().nth(at as usize).copied()
     }
 
     fn step(&mut self) {
-        let operation = self.pick(12);
+        let operation = self.random_below(12);
         self.log.push(format!("{} operation {operation}", self.now));
         match operation {
-            0..=3 => self.change(),
+            0..=3 => self.change_config(),
             4 | 5 => self.reload(),
             6 => self.tree = None,
             7 if self.tree.is_none() => self.start_tree(),
             8 | 9 => {
-                let normal = self.pick(2) == 0;
+                let normal = self.random_below(2) == 0;
                 if let Some(pid) = self.random_pid() {
-                    self.end(pid, normal);
+                    self.exit_container(pid, normal);
                 }
             }
             _ => {
-                let by = self.pick(5000);
+                let by = self.random_below(5000);
                 self.advance(by);
             }
         }
-        let names: BTreeSet<_> = self.knots.values().map(|knot| &knot.name).collect();
-        assert_eq!(names.len(), self.knots.len(), "a name runs twice");
+        let names: BTreeSet<_> = self.containers.values().map(|knot| &knot.name).collect();
+        assert_eq!(names.len(), self.containers.len(), "a name runs twice");
     }
 
-    fn runs(&self) -> BTreeMap<String, String> {
-        let up = self.knots.values().filter(|knot| knot.setup.is_none());
+    fn running_containers(&self) -> BTreeMap<String, String> {
+        let up = self.containers.values().filter(|knot| knot.setup.is_none());
         up.map(|knot| (knot.name.clone(), knot.json.clone())).collect()
     }
 
-    fn should_run(&self) -> BTreeMap<String, String> {
-        let all = self.should.iter().flat_map(|(key, (version, instances))| {
+    fn expected_containers(&self) -> BTreeMap<String, String> {
+        let all = self.expected.iter().flat_map(|(key, (version, instances))| {
             (0..*instances).map(move |index| (format!("{key}.{index}"), format!("v{version}")))
         });
         all.collect()
@@ -70,10 +72,10 @@ impl World {
 }
 
 #[test]
-fn a_thousand_interleavings_end_as_the_model_says() {
-    let (mut busy, mut killed, mut waited) = (0, 0, 0);
+fn random_interleavings_converge_to_the_model() {
+    let (mut total_containers, mut killed, mut waited) = (0, 0, 0);
     for seed in 0..1000 {
-        let mut world = World::new(seed);
+        let mut world = LifecycleSimulation::new(seed);
         world.start_tree();
         for _ in 0..60 {
             world.step();
@@ -84,17 +86,24 @@ fn a_thousand_interleavings_end_as_the_model_says() {
         world.reload();
         world.advance(600_000);
         assert_eq!(
-            world.runs(),
-            world.should_run(),
+            world.running_containers(),
+            world.expected_containers(),
             "seed {seed}\n{}",
             world.log.join("\n")
         );
-        assert_eq!(world.runs().len(), world.knots.len(), "seed {seed}");
-        busy += world.knots.len();
+        assert_eq!(
+            world.running_containers().len(),
+            world.containers.len(),
+            "seed {seed}"
+        );
+        total_containers += world.containers.len();
         killed += world.killed;
         waited += world.waited;
     }
-    assert!(busy > 2000, "the worlds were empty: {busy}");
+    assert!(
+        total_containers > 2000,
+        "the worlds were empty: {total_containers}"
+    );
     assert!(killed > 200, "nobody had to be killed: {killed}");
     assert!(waited > 200, "nobody had to wait: {waited}");
 }

@@ -7,8 +7,10 @@ use std::path::PathBuf;
 
 use super::unpack::{hash_source, in_project};
 use crate::config::schema::{ABSOLUTE, MODE};
-use crate::vagga::build::step::files::copy::make_parent;
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, IoContext, VersionError};
+use crate::vagga::build::step::files::copy::create_parent_dirs;
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, IoContext, VaggaError, VersionEncoder, VersionHashError,
+};
 
 keys! {
     /// Downloads a single file into the container.
@@ -25,7 +27,7 @@ keys! {
 }
 
 impl BuildStep for Download {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         hash_source(e, &self.url, &self.sha256);
         e.path("path", &self.path);
         e.field("mode", self.mode);
@@ -33,14 +35,14 @@ impl BuildStep for Download {
     }
 
     /// Symlinks in the destination path are resolved inside the root filesystem.
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         let source = b.fetch(std::slice::from_ref(&self.url), self.sha256.as_deref())?;
-        let mut from = File::open(&source).at("open", &source)?;
-        make_parent(&b.root, &self.path)?;
-        let mut to = b.root.create(&self.path, 0o600).at("create", &self.path)?;
-        io::copy(&mut from, &mut to).at("write", &self.path)?;
+        let mut from = File::open(&source).with_path("open", &source)?;
+        create_parent_dirs(&b.root, &self.path)?;
+        let mut to = b.root.create(&self.path, 0o600).with_path("create", &self.path)?;
+        io::copy(&mut from, &mut to).with_path("write", &self.path)?;
         to.set_permissions(Permissions::from_mode(self.mode))
-            .at("set the mode of", &self.path)
+            .with_path("set the mode of", &self.path)
     }
 
     fn title(&self) -> String {

@@ -4,8 +4,10 @@ use std::path::{Path, PathBuf};
 
 use super::unpack::{self, hash_source, in_project};
 use crate::config::schema::{ABSOLUTE, RELATIVE};
-use crate::vagga::archive::Options;
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
+use crate::vagga::archive::UnpackOptions;
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+};
 
 keys! {
     /// Unpacks a tar archive, either uncompressed or compressed with gzip, xz, bzip2 or zstd. Existing files
@@ -24,7 +26,7 @@ keys! {
 }
 
 impl BuildStep for Tar {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         hash_source(e, &self.url, &self.sha256);
         e.path("path", &self.path);
         e.path("subdir", &self.subdir);
@@ -32,13 +34,13 @@ impl BuildStep for Tar {
     }
 
     /// All unpacked files are owned by root.
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
-        let options = Options {
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
+        let options = UnpackOptions {
             subdir: self.subdir.clone(),
-            ..Options::default()
+            ..UnpackOptions::default()
         };
-        unpack::fetched(b, (&self.url, self.sha256.as_deref()), |b, source| {
-            unpack::tar(b, source, &self.path, &options).map_err(|e| e.about(&self.url))
+        unpack::fetch_and_unpack(b, (&self.url, self.sha256.as_deref()), |b, source| {
+            unpack::tar(b, source, &self.path, &options).map_err(|e| e.with_context(&self.url))
         })?;
         if self.path == Path::new("/") {
             b.refresh_resolver()?;
@@ -54,7 +56,7 @@ impl BuildStep for Tar {
         in_project(&self.url).into_iter().collect()
     }
 
-    fn spares_project(&self) -> bool {
+    fn never_writes_to_project(&self) -> bool {
         !self.path.starts_with("/work")
     }
 }

@@ -4,10 +4,12 @@ use std::path::{Path, PathBuf};
 
 use super::unpack::{self, hash_source, in_project};
 use crate::config::schema::RELATIVE;
-use crate::vagga::archive::{Options, Summary};
+use crate::vagga::archive::{UnpackOptions, UnpackSummary};
 use crate::vagga::build::command::GuestCommand;
 use crate::vagga::build::keeping;
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError, MAKE_INSTALL};
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError, MAKE_INSTALL,
+};
 
 keys! {
     /// Unpacks a tar archive to a temporary directory and runs a script there.
@@ -24,7 +26,7 @@ keys! {
 }
 
 impl BuildStep for TarInstall {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         hash_source(e, &self.url, &self.sha256);
         e.opt_path("subdir", &self.subdir);
         e.field("script", &self.script);
@@ -32,18 +34,18 @@ impl BuildStep for TarInstall {
     }
 
     /// Unpacks the archive under `/tmp`, which is emptied at the end of the build.
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         let source = (&self.url, self.sha256.as_deref());
-        let (dir, summary) = unpack::fetched(b, source, |b, source| {
+        let (dir, summary) = unpack::fetch_and_unpack(b, source, |b, source| {
             let name = source.file_name().ok_or_else(|| {
-                Failure::new(format!(
+                VaggaError::new(format!(
                     "{}: the URL does not end in a file name; use the direct URL of the archive",
                     self.url
                 ))
             })?;
             let dir = Path::new("/tmp").join(name);
-            let summary =
-                unpack::tar(b, source, &dir, &Options::default()).map_err(|e| e.about(&self.url))?;
+            let summary = unpack::tar(b, source, &dir, &UnpackOptions::default())
+                .map_err(|e| e.with_context(&self.url))?;
             Ok((dir, summary))
         })?;
         let work_dir = dir.join(self.directory(&summary)?);
@@ -51,7 +53,7 @@ impl BuildStep for TarInstall {
             work_dir,
             ..GuestCommand::shell(&self.script)
         };
-        keeping::run_in(b, &dir, &command)
+        keeping::run_with_sources(b, &dir, &command)
     }
 
     fn title(&self) -> String {
@@ -70,19 +72,19 @@ impl BuildStep for TarInstall {
 impl TarInstall {
     /// Returns the directory to run the script in: `subdir` if set, otherwise the archive's only top-level
     /// entry that is not hidden.
-    fn directory(&self, summary: &Summary) -> Result<PathBuf, Failure> {
+    fn directory(&self, summary: &UnpackSummary) -> Result<PathBuf, VaggaError> {
         if let Some(subdir) = &self.subdir {
             return Ok(subdir.clone());
         }
         let visible = |name: &&PathBuf| !name.as_os_str().as_encoded_bytes().starts_with(b".");
-        let mut top = summary.top.iter().filter(visible);
+        let mut top = summary.top_level_names.iter().filter(visible);
         match (top.next(), top.next()) {
             (Some(only), None) => Ok(only.clone()),
-            (None, _) => Err(Failure::new(format!(
+            (None, _) => Err(VaggaError::new(format!(
                 "{}: the tar archive is empty or has only hidden files at its top level; check the URL",
                 self.url
             ))),
-            _ => Err(Failure::new(format!(
+            _ => Err(VaggaError::new(format!(
                 "{}: the archive has multiple top-level directories",
                 self.url
             ))

@@ -5,26 +5,28 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use crate::sys::path::Root;
-use crate::vagga::archive::{decompress_ahead, unpack_tar, ArchiveError, Options, Summary, Writer};
-use crate::vagga::build::step::{Builder, Encoder, Failure, IoContext, VersionError};
+use crate::sys::path::ConfinedRoot;
+use crate::vagga::archive::{
+    decompress_ahead, unpack_tar, ArchiveEntryWriter, ArchiveError, UnpackOptions, UnpackSummary,
+};
+use crate::vagga::build::step::{ImageBuilder, IoContext, VaggaError, VersionEncoder, VersionHashError};
 use crate::vagga::fetch::local_path;
 
 /// Fetches an archive and calls `unpack` on it. If a file cached by an earlier build cannot be unpacked, it
 /// is downloaded again, because it may be corrupt or a server's error page.
-pub fn fetched<T>(
-    b: &mut Builder,
+pub fn fetch_and_unpack<T>(
+    b: &mut ImageBuilder,
     (url, sha256): (&String, Option<&str>),
-    unpack: impl Fn(&mut Builder, &Path) -> Result<T, Failure>,
-) -> Result<T, Failure> {
-    let begin = SystemTime::now();
+    unpack: impl Fn(&mut ImageBuilder, &Path) -> Result<T, VaggaError>,
+) -> Result<T, VaggaError> {
+    let started_at = SystemTime::now();
     let source = b.fetch(std::slice::from_ref(url), sha256)?;
     let is_download = sha256.is_none() && source.starts_with(&b.storage.cache);
     let is_old = || {
         source
             .metadata()
             .and_then(|file| file.modified())
-            .is_ok_and(|time| time < begin)
+            .is_ok_and(|time| time < started_at)
     };
     let from_cache = is_download && is_old();
     match unpack(b, &source) {
@@ -32,52 +34,57 @@ pub fn fetched<T>(
             b.progress.warn(&format!(
                 "{first}; the cached file may be corrupt, downloading it again"
             ));
-            fs::remove_file(&source).at("remove", &source)?;
+            fs::remove_file(&source).with_path("remove", &source)?;
             let source = b.fetch(std::slice::from_ref(url), sha256)?;
             unpack(b, &source)
         }
-        done => done,
+        result => result,
     }
 }
 
 /// Unpacks the tar file `source` on the host to `path` in the root filesystem.
-pub fn tar(b: &mut Builder, source: &Path, path: &Path, options: &Options) -> Result<Summary, Failure> {
-    let file = File::open(source).at("open", source)?;
-    let run = || -> Result<Summary, ArchiveError> {
+pub fn tar(
+    b: &mut ImageBuilder,
+    source: &Path,
+    path: &Path,
+    options: &UnpackOptions,
+) -> Result<UnpackSummary, VaggaError> {
+    let file = File::open(source).with_path("open", source)?;
+    let run = || -> Result<UnpackSummary, ArchiveError> {
         let limit = b.project.settings.max_unpacked_size;
-        let options = Options {
-            limit,
+        let options = UnpackOptions {
+            max_bytes: limit,
             ..options.clone()
         };
-        let writer = Writer::new(&b.root, path, &options)?;
+        let writer = ArchiveEntryWriter::new(&b.root, path, &options)?;
         unpack_tar(decompress_ahead(file)?, writer)
     };
-    let summary = run().map_err(|e| failed(&e))?;
+    let summary = run().map_err(|e| to_failure(&e))?;
     report_devices(b, summary.devices);
     Ok(summary)
 }
 
 /// Unpacks the tar file `source` on the host into `dir`, which is outside the root filesystem.
-pub fn tar_beside(dir: &Root, source: &Path, limit: u64) -> Result<(), Failure> {
-    let file = File::open(source).at("open", source)?;
-    let options = Options {
-        limit,
-        ..Options::default()
+pub fn tar_outside_root(dir: &ConfinedRoot, source: &Path, limit: u64) -> Result<(), VaggaError> {
+    let file = File::open(source).with_path("open", source)?;
+    let options = UnpackOptions {
+        max_bytes: limit,
+        ..UnpackOptions::default()
     };
     let run = || {
-        let writer = Writer::new(dir, Path::new("/"), &options)?;
+        let writer = ArchiveEntryWriter::new(dir, Path::new("/"), &options)?;
         unpack_tar(decompress_ahead(file)?, writer)
     };
-    run().map_err(|e| failed(&e)).map(|_| ())
+    run().map_err(|e| to_failure(&e)).map(|_| ())
 }
 
-/// Converts an archive error to a `Failure`, which includes a hint if the disk is full.
-pub fn failed(error: &ArchiveError) -> Failure {
-    Failure::from(io::Error::new(error.1, error.to_string()))
+/// Converts an archive error to a `VaggaError`, which includes a hint if the disk is full.
+pub fn to_failure(error: &ArchiveError) -> VaggaError {
+    VaggaError::from(io::Error::new(error.1, error.to_string()))
 }
 
 /// Warns about the number of device nodes that were skipped, if any.
-pub fn report_devices(b: &mut Builder, devices: u64) {
+pub fn report_devices(b: &mut ImageBuilder, devices: u64) {
     if devices > 0 {
         b.progress.warn(&format!(
             "skipped {devices} device nodes in the archive; a rootless build cannot create them, and \
@@ -93,15 +100,15 @@ pub fn in_project(url: &str) -> Option<PathBuf> {
 
 /// Adds an archive's source to the version hash. If `sha256` is given, the URL is not hashed. The contents of
 /// a local archive are hashed as an extra input, separately from the version.
-pub fn hash_source(e: &mut Encoder, url: &str, sha256: &Option<String>) {
+pub fn hash_source(e: &mut VersionEncoder, url: &str, sha256: &Option<String>) {
     match sha256 {
         Some(digest) => e.field("hash", digest),
         None => {
             e.field("url", url);
             if let Some(Ok(path)) = local_path(url, &e.project.root, &e.project.settings.external_volumes) {
-                e.beside(|e| {
+                e.extra_inputs(|e| {
                     let read = File::open(&path).and_then(|mut file| e.contents(&mut file));
-                    read.map_err(|error| VersionError::failed(format!("cannot read {path:?}: {error}")))
+                    read.map_err(|error| VersionHashError::failed(format!("cannot read {path:?}: {error}")))
                 });
             }
         }

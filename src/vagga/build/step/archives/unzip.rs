@@ -5,8 +5,10 @@ use std::path::{Component, Path, PathBuf};
 
 use super::unpack::{self, hash_source, in_project};
 use crate::config::schema::{ABSOLUTE, RELATIVE};
-use crate::vagga::archive::{unpack_zip, ArchiveError, Options, Summary, Writer};
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, IoContext, VersionError};
+use crate::vagga::archive::{unpack_zip, ArchiveEntryWriter, ArchiveError, UnpackOptions, UnpackSummary};
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, IoContext, VaggaError, VersionEncoder, VersionHashError,
+};
 
 keys! {
     /// Unpacks a zip archive.
@@ -24,7 +26,7 @@ keys! {
 }
 
 impl BuildStep for Unzip {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         hash_source(e, &self.url, &self.sha256);
         e.path("path", &self.path);
         e.path("subdir", &self.subdir);
@@ -32,24 +34,24 @@ impl BuildStep for Unzip {
     }
 
     /// All unpacked files are owned by root.
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
-        let fail = |e: ArchiveError| unpack::failed(&e).about(&self.url);
-        if is_dotted(&self.subdir) {
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
+        let fail = |e: ArchiveError| unpack::to_failure(&e).with_context(&self.url);
+        if has_dot_slash_prefix(&self.subdir) {
             // Zip entry names are compared literally, and they never start with `./`.
             return Err(fail(ArchiveError::new(format!(
                 "directory {:?} not found in the archive; write `subdir` without the leading `./`",
                 self.subdir
             ))));
         }
-        let options = Options {
+        let options = UnpackOptions {
             subdir: self.subdir.clone(),
-            limit: b.project.settings.max_unpacked_size,
-            ..Options::default()
+            max_bytes: b.project.settings.max_unpacked_size,
+            ..UnpackOptions::default()
         };
-        let summary = unpack::fetched(b, (&self.url, self.sha256.as_deref()), |b, source| {
-            let file = File::open(source).at("open", source)?;
-            let run = || -> Result<Summary, ArchiveError> {
-                unpack_zip(file, Writer::new(&b.root, &self.path, &options)?)
+        let summary = unpack::fetch_and_unpack(b, (&self.url, self.sha256.as_deref()), |b, source| {
+            let file = File::open(source).with_path("open", source)?;
+            let run = || -> Result<UnpackSummary, ArchiveError> {
+                unpack_zip(file, ArchiveEntryWriter::new(&b.root, &self.path, &options)?)
             };
             run().map_err(fail)
         })?;
@@ -71,6 +73,6 @@ impl BuildStep for Unzip {
 
 /// Returns whether `subdir` starts with `./`, which does not match zip entry names. A lone `.` is allowed and
 /// selects the whole archive.
-fn is_dotted(subdir: &Path) -> bool {
+fn has_dot_slash_prefix(subdir: &Path) -> bool {
     subdir != Path::new(".") && subdir.components().next() == Some(Component::CurDir)
 }

@@ -4,13 +4,15 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::config::schema::ABSOLUTE;
-use crate::sys::fs::{CopyOptions, Kind};
-use crate::sys::path::Root;
-use crate::vagga::build::mounts::{MountSource, Mounted};
-use crate::vagga::build::step::files::copy::{copy, make_parent, report, FIXED_TIME};
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, IoContext, VersionError};
-use crate::vagga::selection::Selection;
-use crate::vagga::version::tree::{Attributes, Tree};
+use crate::sys::fs::{FileKind, TreeCopyOptions};
+use crate::sys::path::ConfinedRoot;
+use crate::vagga::build::mounts::{BuildMountSource, BuildTimeMount};
+use crate::vagga::build::step::files::copy::{copy, create_parent_dirs, warn_about_skipped, FIXED_TIME};
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, IoContext, VaggaError, VersionEncoder, VersionHashError,
+};
+use crate::vagga::selection::FileSelection;
+use crate::vagga::version::tree::{HashedFileAttributes, HashedFileTree};
 
 keys! {
     /// Copies or mounts files from another container, which is built first (a multi-stage build).
@@ -37,11 +39,11 @@ impl BuildStep for Build {
     /// For compatibility with existing hashes, `source` and `path` are normally not hashed. They are hashed
     /// together with `rules` if there are any, because nothing else distinguishes two selections from the
     /// same container.
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         if self.content_hash {
             return self.hash_files(e);
         }
-        e.steps_of(&self.container)?;
+        e.container_steps(&self.container)?;
         if !self.rules.is_empty() {
             e.path("source", &self.source);
             e.opt_path("path", &self.path);
@@ -50,15 +52,15 @@ impl BuildStep for Build {
         Ok(())
     }
 
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         let image = b.image(&self.container)?;
-        let _held = b.storage.use_image(&image);
+        let _image_guard = b.storage.use_image(&image);
         let path = image.root();
-        let from = Root::open(&path).at("open", &path)?;
+        let from = ConfinedRoot::open(&path).with_path("open", &path)?;
         match (&self.path, &self.temporary_mount) {
             (Some(target), _) => self.copy_from(b, &from, target),
             (None, Some(target)) => self.mount_at(b, target),
-            (None, None) => Err(Failure::new(
+            (None, None) => Err(VaggaError::new(
                 "!Build requires either `path` (to copy the files) or `temporary-mount` (to mount them)",
             )),
         }
@@ -74,25 +76,25 @@ impl BuildStep for Build {
 }
 
 impl Build {
-    fn hash_files(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash_files(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         if self.temporary_mount.is_some() && self.path.is_none() {
-            return Err(VersionError::failed(
+            return Err(VersionHashError::failed(
                 "`content-hash` is not supported with `temporary-mount`; remove it, or copy the files with \
                  `path` instead",
             ));
         }
         let (version, root) = e.image(&self.container)?;
-        let shown = Path::new("/vagga/base/.roots").join(version).join("root");
-        let below = self.source.strip_prefix("/").unwrap_or(&self.source);
-        let selection = Selection::from_rules(&self.rules).map_err(VersionError::failed)?;
-        let tree = Tree {
+        let hashed_path = Path::new("/vagga/base/.roots").join(version).join("root");
+        let relative_source = self.source.strip_prefix("/").unwrap_or(&self.source);
+        let selection = FileSelection::from_rules(&self.rules).map_err(VersionHashError::failed)?;
+        let tree = HashedFileTree {
             root: &root,
             source: &self.source,
-            shown: match below.as_os_str().is_empty() {
-                true => shown,
-                false => shown.join(below),
+            hashed_path: match relative_source.as_os_str().is_empty() {
+                true => hashed_path,
+                false => hashed_path.join(relative_source),
             },
-            attributes: Attributes::Result {
+            attributes: HashedFileAttributes::ModeAndOwner {
                 umask: None,
                 uid: None,
                 gid: None,
@@ -103,52 +105,52 @@ impl Build {
         Ok(())
     }
 
-    fn copy_from(&self, b: &mut Builder, from: &Root, target: &Path) -> Result<(), Failure> {
-        let selection = Selection::from_rules(&self.rules).map_err(Failure::new)?;
+    fn copy_from(&self, b: &mut ImageBuilder, from: &ConfinedRoot, target: &Path) -> Result<(), VaggaError> {
+        let selection = FileSelection::from_rules(&self.rules).map_err(VaggaError::new)?;
         if let Some(warning) = selection.warning() {
             b.progress.warn(warning);
         }
-        let options = CopyOptions {
-            tolerate_owner: true,
+        let options = TreeCopyOptions {
+            ignore_chown_errors: true,
             times: Some(FIXED_TIME),
-            ..CopyOptions::default()
+            ..TreeCopyOptions::default()
         };
         let stats = copy(from, &self.source, &b.root, target, &options, &selection)?;
-        report(b, &stats);
+        warn_about_skipped(b, &stats);
         Ok(())
     }
 
-    fn mount_at(&self, b: &mut Builder, target: &Path) -> Result<(), Failure> {
+    fn mount_at(&self, b: &mut ImageBuilder, target: &Path) -> Result<(), VaggaError> {
         if !self.rules.is_empty() {
-            return Err(Failure::new(
+            return Err(VaggaError::new(
                 "`rules` are not supported with `temporary-mount`; remove them, or copy the files with \
                  `path` instead",
             ));
         }
         if self.content_hash {
-            return Err(Failure::new(
+            return Err(VaggaError::new(
                 "`content-hash` is not supported with `temporary-mount`; remove it, or copy the files with \
                  `path` instead",
             ));
         }
-        make_parent(&b.root, target)?;
+        create_parent_dirs(&b.root, target)?;
         match b.root.mkdir(target, 0o755) {
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {
-                if b.root.stat(target).at("read", target)?.kind() != Kind::Dir {
-                    return Err(Failure::new(format!(
+                if b.root.stat(target).with_path("read", target)?.kind() != FileKind::Dir {
+                    return Err(VaggaError::new(format!(
                         "{target:?} exists but is not a directory; choose another `temporary-mount` \
                          path, or remove the file in an earlier step"
                     )));
                 }
             }
-            done => {
-                done.at("create directory", target)?;
-                b.made.push(target.to_path_buf());
+            result => {
+                result.with_path("create directory", target)?;
+                b.created_mount_points.push(target.to_path_buf());
             }
         }
-        b.mount_again(Mounted {
-            at: target.to_path_buf(),
-            source: MountSource::Image {
+        b.add_mount(BuildTimeMount {
+            mount_point: target.to_path_buf(),
+            source: BuildMountSource::Image {
                 container: self.container.clone(),
                 source: self.source.clone(),
             },

@@ -2,13 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::sys::fs::{copy_selected, CopyOptions, Verdict};
-use crate::sys::path::Root;
-use crate::vagga::build::step::files::copy::report;
+use crate::sys::fs::{copy_selected, CopyFilterDecision, TreeCopyOptions};
+use crate::sys::path::ConfinedRoot;
+use crate::vagga::build::step::files::copy::warn_about_skipped;
 use crate::vagga::build::step::{
-    keys, replay_all, BuildStep, Builder, Encoder, Failure, IoContext, VersionError,
+    keys, replay_all, BuildStep, ImageBuilder, IoContext, VaggaError, VersionEncoder, VersionHashError,
 };
-use crate::vagga::storage::{metadata, Image, Startup};
+use crate::vagga::storage::{metadata, ContainerImage, ImageStartupConfig};
 
 keys! {
     /// Uses another container from the same configuration file as the base.
@@ -16,8 +16,8 @@ keys! {
 }
 
 impl BuildStep for Container {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
-        e.steps_of(&self.0)
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+        e.container_steps(&self.0)
     }
 
     /// Starts from the base image's layers, or copies the image into the root, and then restores the build
@@ -25,27 +25,28 @@ impl BuildStep for Container {
     ///
     /// The files must be in place first. Restoring the settings mounts caches, and their mount points must be
     /// resolved in the base image, where `/var` may be a symlink.
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         let image = b.image(&self.0)?;
-        let _held = b.storage.use_image(&image);
-        if !b.begin_on(&image)? {
-            self.copy(b, &image)?;
+        let _image_guard = b.storage.use_image(&image);
+        if !b.rebase_on_image(&image)? {
+            self.copy_base_image(b, &image)?;
         }
         let environ =
-            metadata::read_environ(&image.dir).at("read the environment variables of", &image.dir)?;
+            metadata::read_environ(&image.dir).with_path("read the environment variables of", &image.dir)?;
         b.environ.extend(environ.clone());
         b.state.image_environ.extend(environ);
-        b.state.startup = Startup::read(&image.dir).at("read the startup configuration of", &image.dir)?;
+        b.state.startup = ImageStartupConfig::read(&image.dir)
+            .with_path("read the startup configuration of", &image.dir)?;
         let newest = &mut b.state.newest_preserved_time;
         *newest = metadata::preserved_time(&image.dir).max(*newest);
         self.replay(b)?;
         b.refresh_resolver()
     }
 
-    fn replay(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn replay(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         match b.project.config.containers.get(&self.0) {
             Some(container) => replay_all(b, &container.setup),
-            None => Err(Failure::new(format!("container {:?} not found", self.0))),
+            None => Err(VaggaError::new(format!("container {:?} not found", self.0))),
         }
     }
 
@@ -57,38 +58,38 @@ impl BuildStep for Container {
         Some(&self.0)
     }
 
-    fn spares_project(&self) -> bool {
+    fn never_writes_to_project(&self) -> bool {
         true
     }
 }
 
 impl Container {
-    fn copy(&self, b: &mut Builder, image: &Image) -> Result<(), Failure> {
+    fn copy_base_image(&self, b: &mut ImageBuilder, image: &ContainerImage) -> Result<(), VaggaError> {
         let path = image.root();
-        let from = Root::open(&path).at("open", &path)?;
+        let from = ConfinedRoot::open(&path).with_path("open", &path)?;
         let skipped = mount_points(b);
-        let options = CopyOptions {
-            tolerate_owner: true,
-            take_over_directories: true,
-            ..CopyOptions::default()
+        let options = TreeCopyOptions {
+            ignore_chown_errors: true,
+            overwrite_dir_attributes: true,
+            ..TreeCopyOptions::default()
         };
         let stats = copy_selected(&from, "/", &b.root, "/", &options, &mut |path, _| {
             Ok(match skipped.iter().any(|mount| mount == path) {
-                true => Verdict::NONE,
-                false => Verdict::ALL,
+                true => CopyFilterDecision::NONE,
+                false => CopyFilterDecision::ALL,
             })
         })
-        .map_err(|e| Failure::io("copy the image of container", &self.0, &e))?;
-        report(b, &stats);
+        .map_err(|e| VaggaError::io("copy the image of container", &self.0, &e))?;
+        warn_about_skipped(b, &stats);
         Ok(())
     }
 }
 
 /// Returns the directories that are mounted into the build root during the build, as paths relative to that
 /// root.
-fn mount_points(b: &Builder) -> Vec<PathBuf> {
+fn mount_points(b: &ImageBuilder) -> Vec<PathBuf> {
     let standard = ["/work", "/run"].map(Path::new);
-    let all = b.mounted.iter().map(|m| m.at.as_path()).chain(standard);
+    let all = b.mounted.iter().map(|m| m.mount_point.as_path()).chain(standard);
     all.map(|path| path.strip_prefix("/").unwrap_or(path).to_path_buf())
         .collect()
 }

@@ -6,11 +6,15 @@ use std::path::PathBuf;
 use serde_derive::{Deserialize, Serialize};
 
 use crate::config::schema::RELATIVE;
-use crate::vagga::build::dockerfile::{self, alone, Context, Op, Program};
-use crate::vagga::build::state::Docker;
+use crate::vagga::build::dockerfile::{
+    self, without_project_mounts, DockerBuildContext, DockerfileCommandForm, DockerfileOperation,
+};
+use crate::vagga::build::state::DockerfileBuildState;
 use crate::vagga::build::step::containers::from_image::FromImage;
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
-use crate::vagga::expansion::Budget;
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+};
+use crate::vagga::expansion::ExpansionBudget;
 
 keys! {
     /// Builds from an unmodified Dockerfile. This must be the first step.
@@ -32,12 +36,12 @@ keys! {
 /// [`dockerfile::expand_all`] replaces every usable `!Dockerfile` step with its instructions. A step that
 /// remains could not be expanded, so hashing and building it always fail.
 impl BuildStep for Dockerfile {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
-        Err(VersionError::failed(self.fault(&e.project.root)))
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+        Err(VersionHashError::failed(self.expansion_error(&e.project.root)))
     }
 
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
-        Err(Failure::new(self.fault(&b.project.root)))
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
+        Err(VaggaError::new(self.expansion_error(&b.project.root)))
     }
 
     fn title(&self) -> String {
@@ -50,8 +54,8 @@ impl BuildStep for Dockerfile {
 }
 
 impl Dockerfile {
-    fn fault(&self, project: &std::path::Path) -> String {
-        dockerfile::fault(self, project).unwrap_or_else(|| {
+    fn expansion_error(&self, project: &std::path::Path) -> String {
+        dockerfile::find_error(self, project).unwrap_or_else(|| {
             "!Dockerfile must be the first step of a container in the project's own configuration".into()
         })
     }
@@ -61,52 +65,58 @@ impl Dockerfile {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Instruction {
     /// The parsed operation and its arguments.
-    pub op: Op,
+    pub op: DockerfileOperation,
     /// The Dockerfile's escape character, which removes the special meaning of the next character.
     pub escape: char,
     /// File name and line number, for error messages. Not serialized, because moving an instruction does not
     /// change it.
     #[serde(skip)]
-    pub place: String,
+    pub location: String,
     /// Source text of the instruction, shown as the title of the step.
     #[serde(skip)]
     pub title: String,
     /// The build context from which the instruction reads files.
     #[serde(skip)]
-    pub context: Context,
+    pub context: DockerBuildContext,
 }
 
 impl BuildStep for Instruction {
     /// Hashes the instruction and the files that it reads.
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
-        let at = |error: VersionError| match error {
-            VersionError::Failed(failure) => VersionError::Failed(failure.about(&self.place)),
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+        let add_location = |error: VersionHashError| match error {
+            VersionHashError::Failed(failure) => {
+                VersionHashError::Failed(failure.with_context(&self.location))
+            }
             other => other,
         };
-        let text = serde_json::to_string(&self.op).map_err(|e| VersionError::failed(e.to_string()))?;
+        let text = serde_json::to_string(&self.op).map_err(|e| VersionHashError::failed(e.to_string()))?;
         e.field("instruction", text);
         match &self.op {
-            Op::From { image, platform, .. } if image != SCRATCH => {
-                from_image(image, platform).hash(e).map_err(at)
+            DockerfileOperation::From { image, platform, .. } if image != SCRATCH => {
+                from_image(image, platform).hash(e).map_err(add_location)
             }
-            Op::Copy(copy) => dockerfile::hash_copy(e, copy, &self.context).map_err(at),
-            Op::Run(run) => dockerfile::hash_mounts(e, run, &self.context).map_err(at),
+            DockerfileOperation::Copy(copy) => {
+                dockerfile::hash_copy(e, copy, &self.context).map_err(add_location)
+            }
+            DockerfileOperation::Run(run) => {
+                dockerfile::hash_mounts(e, run, &self.context).map_err(add_location)
+            }
             _ => Ok(()),
         }
     }
 
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
-        let done = match &self.op {
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
+        let result = match &self.op {
             // `FROM` unmounts `/work` and `/run` itself while it unpacks the image.
-            Op::From { .. } => self.carry_out(b),
-            _ => alone(b, |b| self.carry_out(b)),
+            DockerfileOperation::From { .. } => self.execute(b),
+            _ => without_project_mounts(b, |b| self.execute(b)),
         };
-        done.map_err(|e| e.about(&self.place))
+        result.map_err(|e| e.with_context(&self.location))
     }
 
     /// `FROM` is at revision 1 because earlier vagga versions dropped the volumes of the base image.
     fn revision(&self) -> u32 {
-        u32::from(matches!(self.op, Op::From { .. }))
+        u32::from(matches!(self.op, DockerfileOperation::From { .. }))
     }
 
     fn title(&self) -> String {
@@ -115,14 +125,14 @@ impl BuildStep for Instruction {
 
     fn container(&self) -> Option<&str> {
         match &self.op {
-            Op::Copy(copy) => copy.from.as_deref(),
-            Op::Run(run) => run.mounts.iter().find_map(|mount| mount.container()),
-            Op::Need(container) => Some(container),
+            DockerfileOperation::Copy(copy) => copy.from.as_deref(),
+            DockerfileOperation::Run(run) => run.mounts.iter().find_map(|mount| mount.container()),
+            DockerfileOperation::Need(container) => Some(container),
             _ => None,
         }
     }
 
-    fn spares_project(&self) -> bool {
+    fn never_writes_to_project(&self) -> bool {
         true
     }
 }
@@ -140,82 +150,86 @@ fn from_image(image: &str, platform: &Option<String>) -> FromImage {
 }
 
 impl Instruction {
-    fn carry_out(&self, b: &mut Builder) -> Result<(), Failure> {
-        let word = |b: &Builder, text: &str| self.word(b, text);
+    fn execute(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
+        let expand_word = |b: &ImageBuilder, text: &str| self.expand_word(b, text);
         match &self.op {
-            Op::From { image, platform, .. } => {
+            DockerfileOperation::From { image, platform, .. } => {
                 if image != SCRATCH {
                     from_image(image, platform).build(b)?;
                 }
-                b.state.docker = Some(Docker::default());
+                b.state.docker = Some(DockerfileBuildState::default());
             }
-            Op::Stage => {
+            DockerfileOperation::Stage => {
                 let docker = b.state.docker.get_or_insert_default();
                 docker.arguments.clear();
                 docker.has_command = false;
             }
-            Op::Arg { name, default, given } => {
+            DockerfileOperation::Arg {
+                name,
+                default,
+                supplied: given,
+            } => {
                 let value = match (given, default) {
                     (Some(given), _) => Some(given.clone()),
-                    (None, Some(default)) => Some(self.word(b, default)?),
+                    (None, Some(default)) => Some(self.expand_word(b, default)?),
                     (None, None) => None,
                 };
                 let docker = b.state.docker.get_or_insert_default();
                 docker.arguments.extend(value.map(|value| (name.clone(), value)));
             }
-            Op::Env(pairs) => {
+            DockerfileOperation::Env(pairs) => {
                 let values = pairs
                     .iter()
-                    .map(|(name, value)| Ok((name.clone(), self.word(b, value)?)));
-                let values: Vec<_> = values.collect::<Result<_, Failure>>()?;
+                    .map(|(name, value)| Ok((name.clone(), self.expand_word(b, value)?)));
+                let values: Vec<_> = values.collect::<Result<_, VaggaError>>()?;
                 b.environ.extend(values.clone());
                 b.state.image_environ.extend(values);
             }
-            Op::WorkDir(dir) => {
-                let dir = self.word(b, dir)?;
-                dockerfile::enter(b, &dir)?;
+            DockerfileOperation::WorkDir(dir) => {
+                let dir = self.expand_word(b, dir)?;
+                dockerfile::set_work_dir(b, &dir)?;
             }
-            Op::User(user) => b.state.startup.user = self.word(b, user)?,
-            Op::Volume(paths) => {
+            DockerfileOperation::User(user) => b.state.startup.user = self.expand_word(b, user)?,
+            DockerfileOperation::Volume(paths) => {
                 for path in paths {
-                    let path = self.word(b, path)?;
+                    let path = self.expand_word(b, path)?;
                     b.state.startup.add_volume(&path);
                 }
             }
-            Op::Shell(words) => b.state.docker.get_or_insert_default().shell = words.clone(),
-            Op::Entrypoint(program) => {
+            DockerfileOperation::Shell(words) => b.state.docker.get_or_insert_default().shell = words.clone(),
+            DockerfileOperation::Entrypoint(program) => {
                 b.state.startup.entrypoint = self.argv(b, program);
                 if !b.state.docker.get_or_insert_default().has_command {
                     b.state.startup.command.clear();
                 }
             }
-            Op::Cmd(program) => {
+            DockerfileOperation::Cmd(program) => {
                 b.state.startup.command = self.argv(b, program);
                 b.state.docker.get_or_insert_default().has_command = true;
             }
-            Op::Run(run) => {
+            DockerfileOperation::Run(run) => {
                 let argv = self.argv(b, &run.program);
                 let arguments = b.state.docker.iter().flat_map(|docker| docker.arguments.clone());
-                let weaker = arguments.filter(|(name, _)| !b.state.image_environ.contains_key(name));
-                let weaker = weaker.collect();
-                dockerfile::run(b, run, argv, &self.context, weaker, &word)?;
+                let build_args = arguments.filter(|(name, _)| !b.state.image_environ.contains_key(name));
+                let build_args = build_args.collect();
+                dockerfile::run(b, run, argv, &self.context, build_args, &expand_word)?;
             }
-            Op::Copy(copy) => {
-                let document = |b: &Builder, text: &str| self.document(b, text);
-                dockerfile::copy(b, copy, &self.context, &word, &document)?;
+            DockerfileOperation::Copy(copy) => {
+                let expand_heredoc = |b: &ImageBuilder, text: &str| self.expand_heredoc(b, text);
+                dockerfile::copy(b, copy, &self.context, &expand_word, &expand_heredoc)?;
             }
             // `ONBUILD` runs only in a stage that is based on this one. `Need` only declares a dependency on
             // another container.
-            Op::OnBuild(_) | Op::Need(_) => {}
+            DockerfileOperation::OnBuild(_) | DockerfileOperation::Need(_) => {}
         }
         Ok(())
     }
 
-    fn argv(&self, b: &Builder, program: &Program) -> Vec<String> {
+    fn argv(&self, b: &ImageBuilder, program: &DockerfileCommandForm) -> Vec<String> {
         let text = match program {
-            Program::Words(words) => return words.clone(),
-            Program::Text(text) if text.is_empty() => return Vec::new(),
-            Program::Text(text) => text.clone(),
+            DockerfileCommandForm::Words(words) => return words.clone(),
+            DockerfileCommandForm::Text(text) if text.is_empty() => return Vec::new(),
+            DockerfileCommandForm::Text(text) => text.clone(),
         };
         let shell = b
             .state
@@ -232,27 +246,28 @@ impl Instruction {
     }
 
     /// Expands the variables in `text` with their current values.
-    fn word(&self, b: &Builder, text: &str) -> Result<String, Failure> {
-        dockerfile::expand(text, self.escape, &Budget::default(), &mut |name| {
-            variable(b, name)
+    fn expand_word(&self, b: &ImageBuilder, text: &str) -> Result<String, VaggaError> {
+        dockerfile::expand(text, self.escape, &ExpansionBudget::default(), &mut |name| {
+            lookup_variable(b, name)
         })
-        .map_err(Failure::new)
+        .map_err(VaggaError::new)
     }
 
-    fn document(&self, b: &Builder, text: &str) -> Result<String, Failure> {
-        dockerfile::expand_document(text, self.escape, &Budget::default(), &mut |name| {
-            variable(b, name)
+    fn expand_heredoc(&self, b: &ImageBuilder, text: &str) -> Result<String, VaggaError> {
+        dockerfile::expand_document(text, self.escape, &ExpansionBudget::default(), &mut |name| {
+            lookup_variable(b, name)
         })
-        .map_err(Failure::new)
+        .map_err(VaggaError::new)
     }
 }
 
 /// Returns the value of a Dockerfile variable. The image's environment variables take precedence over `ARG`
 /// values.
-fn variable(b: &Builder, name: &str) -> Option<String> {
+fn lookup_variable(b: &ImageBuilder, name: &str) -> Option<String> {
     let arguments = b.state.docker.as_ref().map(|docker| &docker.arguments);
-    let own = b.state.image_environ.get(name);
-    own.or_else(|| arguments?.get(name))
+    let image_value = b.state.image_environ.get(name);
+    image_value
+        .or_else(|| arguments?.get(name))
         .or_else(|| b.environ.get(name).filter(|_| name == "PATH"))
         .cloned()
 }

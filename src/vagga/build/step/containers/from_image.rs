@@ -4,15 +4,20 @@ use std::fs;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use crate::sys::fs::Scratch;
-use crate::sys::path::Root;
-use crate::vagga::archive::Owners;
-use crate::vagga::build::dockerfile::alone;
+use crate::sys::fs::LockedTempDir;
+use crate::sys::path::ConfinedRoot;
+use crate::vagga::archive::UnpackOwnership;
+use crate::vagga::build::dockerfile::without_project_mounts;
 use crate::vagga::build::step::archives::unpack::{self, in_project};
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, IoContext, VersionError};
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, IoContext, VaggaError, VersionEncoder, VersionHashError,
+};
 use crate::vagga::fetch;
-use crate::vagga::oci::{self, Configuration, Image, Known, Layout, Name, Platform, Registry, MAX_DOCUMENT};
-use crate::vagga::storage::Startup;
+use crate::vagga::oci::{
+    self, HostRegistryConfig, LocalOciImage, OciImageConfig, OciLayoutDir, OciPlatform, OciRegistryClient,
+    RegistryImageRef, MAX_DOCUMENT_BYTES,
+};
+use crate::vagga::storage::ImageStartupConfig;
 
 keys! {
     /// Uses a Docker or OCI image as the base.
@@ -33,7 +38,7 @@ keys! {
 impl BuildStep for FromImage {
     /// Hashes the archive's checksum if one is configured, and otherwise the image name. For an image
     /// directory, also hashes the index file, which identifies all of its contents.
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         match &self.sha256 {
             Some(digest) => e.field("hash", digest),
             None => e.field("image", &self.image),
@@ -43,17 +48,17 @@ impl BuildStep for FromImage {
         self.hash_index(e)
     }
 
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         let platform = self
             .platform
             .as_deref()
-            .map_or(Ok(Platform::host()), Platform::parse)?;
+            .map_or(Ok(OciPlatform::host()), OciPlatform::parse)?;
         let registry = b.project.settings.image_registry.clone();
         match oci::is_file(&self.image) {
             true => self.unpack_file(b, &self.image, &platform)?,
             false => {
-                let places = Known::of_host().places(&self.image, registry.as_deref())?;
-                let image = from_registries(b, &places, &platform)?;
+                let candidates = HostRegistryConfig::load().candidates(&self.image, registry.as_deref())?;
+                let image = pull_from_registries(b, &candidates, &platform)?;
                 unpack_image(b, &image)?;
             }
         }
@@ -73,7 +78,7 @@ impl BuildStep for FromImage {
         in_project(&self.image).into_iter().collect()
     }
 
-    fn spares_project(&self) -> bool {
+    fn never_writes_to_project(&self) -> bool {
         true
     }
 }
@@ -81,74 +86,83 @@ impl BuildStep for FromImage {
 impl FromImage {
     /// Hashes the index of an image that is stored in a host directory. The index contains the digests of all
     /// other files.
-    fn hash_index(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash_index(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         let volumes = &e.project.settings.external_volumes;
         let Some(path) = fetch::local_path(&self.image, &e.project.root, volumes) else {
             return Ok(());
         };
-        let path = path.map_err(|error| VersionError::failed(error.0))?;
+        let path = path.map_err(|error| VersionHashError::failed(error.0))?;
         if !path.is_dir() {
             if let Some(path) = in_project(&self.image).filter(|_| self.sha256.is_none()) {
-                e.beside(|e| e.project_file("image", &path));
+                e.extra_inputs(|e| e.project_file("image", &path));
             }
             return Ok(());
         }
-        let read = |name: &str| Root::open(&path)?.open_read(name);
+        let read = |name: &str| ConfinedRoot::open(&path)?.open_read(name);
         let mut text = Vec::new();
         read("index.json")
             .or_else(|_| read("manifest.json"))
-            .and_then(|index| index.take(MAX_DOCUMENT).read_to_end(&mut text))
+            .and_then(|index| index.take(MAX_DOCUMENT_BYTES).read_to_end(&mut text))
             .map_err(|error| {
-                VersionError::missing_or_failed(format_args!("image {:?}", self.image), &error)
+                VersionHashError::missing_or_failed(format_args!("image {:?}", self.image), &error)
             })?;
-        e.field("index", oci::Digest::of(&text).to_string());
+        e.field("index", oci::OciDigest::from_bytes(&text).to_string());
         Ok(())
     }
 
     /// Unpacks an image from a directory or an archive. A directory is read in place. An archive is first
     /// extracted to a temporary directory in the cache.
-    fn unpack_file(&self, b: &mut Builder, address: &str, platform: &Platform) -> Result<(), Failure> {
+    fn unpack_file(
+        &self,
+        b: &mut ImageBuilder,
+        address: &str,
+        platform: &OciPlatform,
+    ) -> Result<(), VaggaError> {
         let urls = [address.to_owned()];
         let remote = !address.starts_with(['.', '/']);
         if remote && self.sha256.is_none() {
-            return Err(Failure::new(format!(
+            return Err(VaggaError::new(format!(
                 "{address}: an image archive downloaded from a URL requires a checksum"
             ))
             .with_hint("add `sha256:` with the SHA-256 checksum of the archive"));
         }
-        if let Some(dir) = b.directory_at(address)? {
-            let image = Layout::open(&dir)?.image(self.tag.as_deref(), platform);
-            return unpack_image(b, &image.map_err(|e| e.about(address))?);
+        if let Some(dir) = b.local_source_dir(address)? {
+            let image = OciLayoutDir::open(&dir)?.image(self.tag.as_deref(), platform);
+            return unpack_image(b, &image.map_err(|e| e.with_context(address))?);
         }
         let file = b.fetch(&urls, self.sha256.as_deref())?;
-        let scratch = scratch(&b.storage.cache)?;
+        let scratch = create_scratch_dir(&b.storage.cache)?;
         self.unpack_archive(b, &file, scratch.path(), platform)
-            .map_err(|e| e.about(address))
+            .map_err(|e| e.with_context(address))
     }
 
     fn unpack_archive(
         &self,
-        b: &mut Builder,
+        b: &mut ImageBuilder,
         file: &Path,
         scratch: &Path,
-        platform: &Platform,
-    ) -> Result<(), Failure> {
-        let dir = Root::open(scratch).at("open", scratch)?;
-        unpack::tar_beside(&dir, file, b.project.settings.max_unpacked_size)?;
-        let image = Layout::open(scratch)?.image(self.tag.as_deref(), platform)?;
+        platform: &OciPlatform,
+    ) -> Result<(), VaggaError> {
+        let dir = ConfinedRoot::open(scratch).with_path("open", scratch)?;
+        unpack::tar_outside_root(&dir, file, b.project.settings.max_unpacked_size)?;
+        let image = OciLayoutDir::open(scratch)?.image(self.tag.as_deref(), platform)?;
         unpack_image(b, &image)
     }
 }
 
 /// Pulls the image from the first candidate that has it. If all fail, returns the error of the last
 /// candidate, which is the image that the user named.
-fn from_registries(b: &mut Builder, places: &[Name], platform: &Platform) -> Result<Image, Failure> {
-    let mut failure = Failure::new(
+fn pull_from_registries(
+    b: &mut ImageBuilder,
+    candidates: &[RegistryImageRef],
+    platform: &OciPlatform,
+) -> Result<LocalOciImage, VaggaError> {
+    let mut failure = VaggaError::new(
         "no registry is configured for this image; include the registry host in the image name, or \
          set `image-registry` in ~/.vagga.yaml",
     );
-    for name in places {
-        match from_registry(b, name, platform) {
+    for name in candidates {
+        match pull_from_registry(b, name, platform) {
             Ok(image) => return Ok(image),
             Err(e) => failure = e,
         }
@@ -157,69 +171,73 @@ fn from_registries(b: &mut Builder, places: &[Name], platform: &Platform) -> Res
     Err(failure)
 }
 
-fn from_registry(b: &mut Builder, name: &Name, platform: &Platform) -> Result<Image, Failure> {
+fn pull_from_registry(
+    b: &mut ImageBuilder,
+    name: &RegistryImageRef,
+    platform: &OciPlatform,
+) -> Result<LocalOciImage, VaggaError> {
     let cache = b.storage.cache.clone();
     let proxies = b.project.settings.proxy_env_vars;
-    let mut registry = Registry::new(proxies, name);
-    let behind = name.behind();
-    let (manifest, configuration) = match (registry.resolve(platform), &behind) {
-        (Err(e), Some(behind)) if registry.is_none() => {
-            registry = Registry::new(proxies, behind);
+    let mut registry = OciRegistryClient::new(proxies, name);
+    let fallback = name.on_api_host();
+    let (manifest, configuration) = match (registry.resolve(platform), &fallback) {
+        (Err(e), Some(fallback)) if registry.is_plain_web_server() => {
+            registry = OciRegistryClient::new(proxies, fallback);
             // If the fallback is not a registry either, report the original error.
             registry
                 .resolve(platform)
-                .map_err(|other| if registry.is_none() { e } else { other })?
+                .map_err(|other| if registry.is_plain_web_server() { e } else { other })?
         }
-        (found, _) => found?,
+        (resolved, _) => resolved?,
     };
     let progress = &mut b.progress;
-    let mut show = |done, total| progress.bytes("downloaded", done, total);
-    registry.layers(&manifest, configuration, &cache, &mut show)
+    let mut report_progress = |done, total| progress.report_bytes("downloaded", done, total);
+    registry.fetch_layers(&manifest, configuration, &cache, &mut report_progress)
 }
 
 /// Creates a temporary directory in the cache for this process.
-fn scratch(cache: &Path) -> Result<Scratch, Failure> {
+fn create_scratch_dir(cache: &Path) -> Result<LockedTempDir, VaggaError> {
     let dir = cache.join("oci");
-    fs::create_dir_all(&dir).at("create directory", &dir)?;
-    Scratch::new(&dir, "unpack").at("create a temporary directory in", &dir)
+    fs::create_dir_all(&dir).with_path("create directory", &dir)?;
+    LockedTempDir::new(&dir, "unpack").with_path("create a temporary directory in", &dir)
 }
 
-fn unpack_image(b: &mut Builder, image: &Image) -> Result<(), Failure> {
-    let owners = match b.ids.is_single() {
-        true => Owners::KeepWherePossible,
-        false => Owners::Keep,
+fn unpack_image(b: &mut ImageBuilder, image: &LocalOciImage) -> Result<(), VaggaError> {
+    let owners = match b.ids.is_single_id() {
+        true => UnpackOwnership::KeepWherePossible,
+        false => UnpackOwnership::Keep,
     };
     let limit = b.project.settings.max_unpacked_size;
     // Unmount `/run` and `/work` first: the image's files under these paths belong in the image and must not
     // be written to the project.
-    let done = alone(b, |b| oci::unpack(image, &b.root, owners, limit))?;
-    unpack::report_devices(b, done.devices);
-    take_configuration(b, &image.configuration);
+    let stats = without_project_mounts(b, |b| oci::unpack(image, &b.root, owners, limit))?;
+    unpack::report_devices(b, stats.devices);
+    apply_image_config(b, &image.configuration);
     Ok(())
 }
 
 /// Applies the image's configuration. Its environment variables apply to later steps and to commands. Its
 /// startup settings are saved for `run: !Image`.
-fn take_configuration(b: &mut Builder, configuration: &Configuration) {
+fn apply_image_config(b: &mut ImageBuilder, configuration: &OciImageConfig) {
     let environ = configuration.environ();
     b.environ.extend(environ.clone());
     b.state.image_environ.extend(environ);
-    let from = &configuration.config;
-    if !from.on_build.is_empty() {
-        let text = from.on_build.join("; ");
+    let config = &configuration.config;
+    if !config.on_build.is_empty() {
+        let text = config.on_build.join("; ");
         b.progress.warn(&format!(
             "the base image has ONBUILD instructions, which are not run here; add them to your \
              Dockerfile, or add equivalent steps after !FromImage: {text}"
         ));
     }
-    b.state.startup = Startup {
-        entrypoint: from.entrypoint.clone(),
-        command: from.cmd.clone(),
-        work_dir: from.working_dir.clone(),
-        user: from.user.clone(),
-        ..Startup::default()
+    b.state.startup = ImageStartupConfig {
+        entrypoint: config.entrypoint.clone(),
+        command: config.cmd.clone(),
+        work_dir: config.working_dir.clone(),
+        user: config.user.clone(),
+        ..ImageStartupConfig::default()
     };
-    for path in from.volumes.iter().flat_map(|volumes| volumes.keys()) {
+    for path in config.volumes.iter().flat_map(|volumes| volumes.keys()) {
         b.state.startup.add_volume(path);
     }
 }

@@ -3,20 +3,20 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::config::document::{outside, read_inside};
-use crate::config::schema::{Default, ABSOLUTE, RELATIVE};
-use crate::config::Document;
-use crate::sys::path::{leads_out, Root};
+use crate::config::document::{read_inside, symlink_escape_message};
+use crate::config::schema::{KeyDefault, ABSOLUTE, RELATIVE};
+use crate::config::YamlDocument;
+use crate::sys::path::{is_escape_error, ConfinedRoot};
 use crate::vagga::build::step::{
-    keys, replay_all, BuildStep, Builder, Encoder, Failure, IoContext, Step, VersionError,
+    keys, replay_all, BuildStep, ImageBuilder, IoContext, Step, VaggaError, VersionEncoder, VersionHashError,
 };
-use crate::vagga::config::{self, Config};
+use crate::vagga::config::{self, ProjectConfig};
 
 keys! {
     /// Runs the build steps of a container defined in another configuration file.
     pub struct SubConfig {
         /// Location of the configuration file: the project, a container or a Git repository.
-        source: SubConfigSource = Default::Tag("Directory"),
+        source: SubConfigSource = KeyDefault::Tag("Directory"),
         /// Path of the configuration file that defines the container.
         path: PathBuf as RELATIVE = "vagga.yaml",
         /// Name of the container in that file.
@@ -35,14 +35,14 @@ keys! {
         Container(String),
         /// The file is in a Git repository. It is fetched by the first build, and again by `vagga _build
         /// --force`.
-        Git(Repository),
+        Git(SubConfigRepository),
     }
 }
 
 keys! {
     /// The file is in a Git repository. It is fetched by the first build, and again by `vagga _build
     /// --force`.
-    pub struct Repository {
+    pub struct SubConfigRepository {
         /// Repository URL, or a directory in the project (`./NAME`).
         url: String,
         /// Commit or tag to check out.
@@ -55,13 +55,13 @@ keys! {
 }
 
 impl BuildStep for SubConfig {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         let root = match &self.source {
             SubConfigSource::Directory => None,
             SubConfigSource::Container(name) => Some(e.image(name)?.1),
             SubConfigSource::Git(git) => {
-                let opened = Root::open(e.storage.checkout(git));
-                Some(opened.map_err(|error| VersionError::missing_or_failed(&git.url, &error))?)
+                let opened = ConfinedRoot::open(e.storage.checkout(git));
+                Some(opened.map_err(|error| VersionHashError::missing_or_failed(&git.url, &error))?)
             }
         };
         let steps = self.steps(root.as_ref().unwrap_or(&e.work))?;
@@ -69,16 +69,16 @@ impl BuildStep for SubConfig {
     }
 
     /// Runs the included steps as if they were part of this container's setup.
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
-        for step in &self.included(b)? {
-            step.carry_out(b)
-                .map_err(|e| e.about(format!("{} in {:?}", step.describe(), self.path)))?;
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
+        for step in &self.included_steps(b)? {
+            step.execute(b)
+                .map_err(|e| e.with_context(format!("{} in {:?}", step.describe(), self.path)))?;
         }
         b.refresh_resolver()
     }
 
-    fn replay(&self, b: &mut Builder) -> Result<(), Failure> {
-        replay_all(b, &self.included(b)?)
+    fn replay(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
+        replay_all(b, &self.included_steps(b)?)
     }
 
     fn title(&self) -> String {
@@ -101,32 +101,32 @@ impl BuildStep for SubConfig {
 }
 
 impl SubConfig {
-    fn included(&self, b: &Builder) -> Result<Vec<Step>, Failure> {
+    fn included_steps(&self, b: &ImageBuilder) -> Result<Vec<Step>, VaggaError> {
         let root = match &self.source {
             SubConfigSource::Directory => b.project.root.clone(),
             SubConfigSource::Container(name) => b.image_root(name)?,
             SubConfigSource::Git(git) => b.storage.checkout(git),
         };
-        let root = Root::open(&root).at("open", &root)?;
+        let root = ConfinedRoot::open(&root).with_path("open", &root)?;
         self.steps(&root).map_err(|e| match e {
-            VersionError::NotReady(why) => Failure::new(why),
-            VersionError::Failed(failure) => failure,
+            VersionHashError::NotReady(reason) => VaggaError::new(reason),
+            VersionHashError::Failed(failure) => failure,
         })
     }
 
     /// Loads the configuration file from `root` (the project, an image or a Git checkout) and returns the
     /// steps of the named container.
-    pub fn steps(&self, root: &Root) -> Result<Vec<Step>, VersionError> {
+    pub fn steps(&self, root: &ConfinedRoot) -> Result<Vec<Step>, VersionHashError> {
         if let Err(error) = root.stat(&self.path) {
-            return Err(VersionError::missing_or_failed(
+            return Err(VersionHashError::missing_or_failed(
                 format_args!("{:?}", self.path),
                 &error,
             ));
         }
-        let mut config = load(root, &self.path)?;
+        let mut config = load_config(root, &self.path)?;
         match config.containers.remove(&self.container) {
             Some(container) => Ok(container.setup),
-            None => Err(VersionError::failed(format!(
+            None => Err(VersionHashError::failed(format!(
                 "container {:?} not found in {:?}; set `container` of !SubConfig to a container that this \
                  file defines",
                 self.container, self.path
@@ -135,15 +135,18 @@ impl SubConfig {
     }
 }
 
-fn load(root: &Root, path: &Path) -> Result<Config, VersionError> {
-    let unreadable = |error: io::Error| VersionError::failed(format!("cannot read {path:?}: {error}"));
-    let top = root.path().canonicalize().map_err(unreadable)?;
+fn load_config(root: &ConfinedRoot, path: &Path) -> Result<ProjectConfig, VersionHashError> {
+    let read_error = |error: io::Error| VersionHashError::failed(format!("cannot read {path:?}: {error}"));
+    let root_dir = root.path().canonicalize().map_err(read_error)?;
     // Resolve symlinks first, so that includes are relative to the real file and not to a symlink.
-    let file = root.path_inside(path).map_err(|e| match leads_out(&e) {
-        true => VersionError::failed(outside(path, &top)),
-        false => unreadable(e),
-    })?;
-    let bytes = read_inside(&top, &file);
-    let document = Document::read_within(&top, &file, bytes);
-    config::load_file(document).map_err(|problems| VersionError::Failed(config::load::failure(&problems)))
+    let file = root
+        .canonicalize_inside(path)
+        .map_err(|e| match is_escape_error(&e) {
+            true => VersionHashError::failed(symlink_escape_message(path, &root_dir)),
+            false => read_error(e),
+        })?;
+    let bytes = read_inside(&root_dir, &file);
+    let document = YamlDocument::read_within(&root_dir, &file, bytes);
+    config::load_file(document)
+        .map_err(|problems| VersionHashError::Failed(config::load::problems_to_failure(&problems)))
 }

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+};
 
 keys! {
     /// Mounts cache directories that persist between builds. Maps absolute paths in the container to cache
@@ -12,7 +14,7 @@ keys! {
 }
 
 impl BuildStep for CacheDirs {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         for (path, name) in &self.0 {
             e.path("source", path);
             e.path("name", name);
@@ -20,15 +22,17 @@ impl BuildStep for CacheDirs {
         Ok(())
     }
 
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
-        self.0.iter().try_for_each(|(at, name)| b.mount_cache(at, name))
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
+        self.0
+            .iter()
+            .try_for_each(|(mount_point, name)| b.mount_cache(mount_point, name))
     }
 
-    fn replay(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn replay(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         self.build(b)
     }
 
-    fn spares_project(&self) -> bool {
+    fn never_writes_to_project(&self) -> bool {
         true
     }
 }

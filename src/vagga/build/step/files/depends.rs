@@ -2,9 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
-use crate::vagga::selection::{Filter, Selection};
-use crate::vagga::version::tree::{link_target, Attributes, Tree};
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+};
+use crate::vagga::selection::{FileFilter, FileSelection};
+use crate::vagga::version::tree::{link_target, HashedFileAttributes, HashedFileTree};
 
 keys! {
     /// Rebuilds the container when these files change. Nothing is copied.
@@ -12,41 +14,41 @@ keys! {
     pub struct Depends {
         /// File or directory in the project.
         path: PathBuf,
-        ..filter: Filter,
+        ..filter: FileFilter,
     }
 }
 
 impl BuildStep for Depends {
     /// Hashes the names, executable bits and contents of the selected files.
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
-        let selection = Selection::new(&self.filter).map_err(VersionError::failed)?;
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+        let selection = FileSelection::new(&self.filter).map_err(VersionHashError::failed)?;
         let root = e.project_root()?;
-        let tree = Tree {
+        let tree = HashedFileTree {
             root: &root,
             source: &self.path,
-            shown: Path::new("/work").join(&self.path),
-            attributes: Attributes::Executable,
+            hashed_path: Path::new("/work").join(&self.path),
+            attributes: HashedFileAttributes::Executable,
         };
         tree.hash(e, &selection)?;
         // For a symlink, the version hash covers only the target path. Track the target's contents
         // separately.
         if let Some(target) = link_target(&root, &self.path) {
             let source = &target;
-            e.beside(|e| Tree { source, ..tree }.hash(e, &selection));
+            e.extra_inputs(|e| HashedFileTree { source, ..tree }.hash(e, &selection));
         }
         Ok(())
     }
 
     /// Validates the filter. Nothing is copied.
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
-        let selection = Selection::new(&self.filter).map_err(Failure::new)?;
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
+        let selection = FileSelection::new(&self.filter).map_err(VaggaError::new)?;
         if let Some(warning) = selection.warning() {
             b.progress.warn(warning);
         }
         Ok(())
     }
 
-    fn replay(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn replay(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         self.build(b)
     }
 
@@ -58,11 +60,11 @@ impl BuildStep for Depends {
         vec![self.path.clone()]
     }
 
-    fn takes_links(&self) -> bool {
+    fn accepts_symlinks(&self) -> bool {
         true
     }
 
-    fn spares_project(&self) -> bool {
+    fn never_writes_to_project(&self) -> bool {
         true
     }
 }

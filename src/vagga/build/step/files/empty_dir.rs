@@ -2,10 +2,12 @@
 
 use std::path::PathBuf;
 
-use super::remove::{in_image, remove_now};
+use super::remove::{is_in_image, remove_except_mounts};
 use crate::config::schema::ABSOLUTE;
-use crate::sys::fs::Kind;
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, IoContext, VersionError};
+use crate::sys::fs::FileKind;
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, IoContext, VaggaError, VersionEncoder, VersionHashError,
+};
 
 keys! {
     /// Empties a directory, both at this step and at the end of the build.
@@ -13,26 +15,26 @@ keys! {
 }
 
 impl BuildStep for EmptyDir {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         e.path("path", &self.0);
         Ok(())
     }
 
     /// Empties the directory. Does nothing if the path is missing or is not a directory.
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         let path = &self.0;
         b.state.empty.insert(path.clone());
-        let is_dir = b.root.lstat(path).is_ok_and(|stat| stat.kind() == Kind::Dir);
-        if !is_dir || !in_image(&b.root, path)? {
+        let is_dir = b.root.lstat(path).is_ok_and(|stat| stat.kind() == FileKind::Dir);
+        if !is_dir || !is_in_image(&b.root, path)? {
             return Ok(());
         }
-        for entry in b.root.read_dir(path).at("read", path)? {
-            remove_now(&b.root, &path.join(entry.name))?;
+        for entry in b.root.read_dir(path).with_path("read", path)? {
+            remove_except_mounts(&b.root, &path.join(entry.name))?;
         }
         Ok(())
     }
 
-    fn replay(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn replay(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         self.build(b)
     }
 

@@ -4,7 +4,9 @@ use std::path::PathBuf;
 
 use crate::config::schema::ABSOLUTE;
 use crate::vagga::build::finish;
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+};
 
 keys! {
     /// Creates a directory and any missing parent directories.
@@ -12,20 +14,20 @@ keys! {
 }
 
 impl BuildStep for EnsureDir {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         e.path("path", &self.0);
         Ok(())
     }
 
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         let path = &self.0;
         let container = b.project.config.containers.get(&b.name);
         let volumes = container.into_iter().flat_map(|c| c.volumes.keys());
-        let outer: Vec<PathBuf> = volumes
+        let enclosing_volumes: Vec<PathBuf> = volumes
             .filter(|mount| path.starts_with(mount) && path != *mount)
             .cloned()
             .collect();
-        for mount in outer {
+        for mount in enclosing_volumes {
             b.progress.warn(&format!(
                 "directory {path:?} is inside the volume {mount:?}, which will hide it at run time; \
                  create the directory in the volume instead, for example with `subdirs` of !Tmpfs"
@@ -36,7 +38,7 @@ impl BuildStep for EnsureDir {
         Ok(())
     }
 
-    fn replay(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn replay(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         self.build(b)
     }
 

@@ -9,8 +9,10 @@ use std::path::{Path, PathBuf};
 
 use crate::config::schema::ABSOLUTE;
 use crate::sys::mount::same_mount;
-use crate::sys::path::Root;
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, IoContext, VersionError};
+use crate::sys::path::ConfinedRoot;
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, IoContext, VaggaError, VersionEncoder, VersionHashError,
+};
 
 keys! {
     /// Removes a file or directory, both at this step and at the end of the build. This also applies to
@@ -19,23 +21,23 @@ keys! {
 }
 
 impl BuildStep for Remove {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         e.path("path", &self.0);
         Ok(())
     }
 
     /// Removes the path. A missing path is not an error.
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         let path = &self.0;
         b.state.remove.insert(path.clone());
         let parent = path.parent().unwrap_or(path);
-        match in_image(&b.root, parent)? {
-            true => remove_now(&b.root, path),
+        match is_in_image(&b.root, parent)? {
+            true => remove_except_mounts(&b.root, path),
             false => Ok(()),
         }
     }
 
-    fn replay(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn replay(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         self.build(b)
     }
 
@@ -46,17 +48,17 @@ impl BuildStep for Remove {
 
 /// Removes a directory tree, except for mounts inside it. The remainder is removed at the end of the build,
 /// after everything has been unmounted.
-pub fn remove_now(root: &Root, path: &Path) -> Result<(), Failure> {
+pub fn remove_except_mounts(root: &ConfinedRoot, path: &Path) -> Result<(), VaggaError> {
     match root.remove_all(path) {
         Err(e) if e.kind() == io::ErrorKind::ResourceBusy => Ok(()),
-        done => done.at("remove", path),
+        result => result.with_path("remove", path),
     }
 }
 
 /// Returns true if `dir` is on the image's own mount or does not exist.
-pub fn in_image(root: &Root, dir: &Path) -> Result<bool, Failure> {
+pub fn is_in_image(root: &ConfinedRoot, dir: &Path) -> Result<bool, VaggaError> {
     match root.open_dir(dir) {
-        Ok(fd) => same_mount(root.as_fd(), fd.as_fd()).at("read", dir),
+        Ok(fd) => same_mount(root.as_fd(), fd.as_fd()).with_path("read", dir),
         Err(_) => Ok(true),
     }
 }

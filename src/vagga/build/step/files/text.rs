@@ -6,8 +6,10 @@ use std::io::Write;
 use std::os::unix::fs::{fchown, PermissionsExt};
 use std::path::PathBuf;
 
-use super::copy::make_parent;
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, IoContext, VersionError};
+use super::copy::create_parent_dirs;
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, IoContext, VaggaError, VersionEncoder, VersionHashError,
+};
 
 keys! {
     /// Writes text files. Maps absolute paths to file contents. The parent directories must exist.
@@ -15,7 +17,7 @@ keys! {
 }
 
 impl BuildStep for Text {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         for (path, data) in &self.0 {
             e.path("path", path);
             e.field("data", data);
@@ -24,9 +26,9 @@ impl BuildStep for Text {
     }
 
     /// Writes the files with mode 0644, owned by root. Symlinks are resolved inside the build root.
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         for (path, text) in &self.0 {
-            make_parent(&b.root, path)?;
+            create_parent_dirs(&b.root, path)?;
             b.root
                 .create(path, 0o644)
                 .and_then(|mut file| {
@@ -34,12 +36,12 @@ impl BuildStep for Text {
                     fchown(&file, Some(0), Some(0))?;
                     file.set_permissions(Permissions::from_mode(0o644))
                 })
-                .at("write", path)?;
+                .with_path("write", path)?;
         }
         self.replay(b)
     }
 
-    fn replay(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn replay(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         b.state.sources.extend(self.0.keys().cloned());
         Ok(())
     }

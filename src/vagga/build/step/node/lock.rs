@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value};
 
 /// Keys of a lock file entry that list its dependencies.
-const NEEDS: [&str; 4] = [
+const DEPENDENCY_KEYS: [&str; 4] = [
     "dependencies",
     "devDependencies",
     "optionalDependencies",
@@ -41,22 +41,22 @@ pub fn prune(lock: &mut Value) {
 
 /// Returns the paths of the root entry and of all its transitive dependencies.
 fn reachable(packages: &Map<String, Value>) -> BTreeSet<String> {
-    let mut found = BTreeSet::from([String::new()]);
-    let mut open = vec![String::new()];
-    while let Some(path) = open.pop() {
-        for name in packages.get(&path).into_iter().flat_map(needs) {
+    let mut visited = BTreeSet::from([String::new()]);
+    let mut pending = vec![String::new()];
+    while let Some(path) = pending.pop() {
+        for name in packages.get(&path).into_iter().flat_map(dependency_names) {
             if let Some(next) = resolve(packages, &path, name) {
-                if found.insert(next.clone()) {
-                    open.push(next);
+                if visited.insert(next.clone()) {
+                    pending.push(next);
                 }
             }
         }
     }
-    found
+    visited
 }
 
-fn needs(entry: &Value) -> impl Iterator<Item = &String> {
-    NEEDS
+fn dependency_names(entry: &Value) -> impl Iterator<Item = &String> {
+    DEPENDENCY_KEYS
         .iter()
         .filter_map(|key| entry.get(key)?.as_object())
         .flat_map(Map::keys)
@@ -65,19 +65,19 @@ fn needs(entry: &Value) -> impl Iterator<Item = &String> {
 /// Resolves the dependency `name` of the package at `from`. Searches the package's own `node_modules` first,
 /// then the `node_modules` of each enclosing package.
 fn resolve(packages: &Map<String, Value>, from: &str, name: &str) -> Option<String> {
-    let mut at = from;
+    let mut dir = from;
     loop {
-        let path = match at {
+        let path = match dir {
             "" => format!("node_modules/{name}"),
-            _ => format!("{at}/node_modules/{name}"),
+            _ => format!("{dir}/node_modules/{name}"),
         };
         if packages.contains_key(&path) {
             return Some(path);
         }
-        if at.is_empty() {
+        if dir.is_empty() {
             return None;
         }
-        at = at
+        dir = dir
             .rsplit_once("node_modules/")
             .map_or("", |(outer, _)| outer)
             .trim_end_matches('/');
@@ -90,7 +90,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn packages_of_the_project_are_noticed() {
+    fn detects_local_packages() {
         assert!(has_local_packages(
             &json!({"packages": {"node_modules/x": {"link": true}}})
         ));
@@ -107,25 +107,25 @@ mod tests {
     }
 
     #[test]
-    fn what_nothing_needs_goes() {
-        let needs = |names: &[&str]| {
+    fn prune_removes_unreachable_packages() {
+        let depends_on = |names: &[&str]| {
             let map: Map<_, _> = names.iter().map(|n| (n.to_string(), json!("*"))).collect();
             json!({ "dependencies": map })
         };
         let mut lock = json!({"packages": {
-            "": needs(&["a", "@s/b", "missing"]),
-            "node_modules/a": needs(&["c", "d"]),
-            "node_modules/a/node_modules/c": needs(&["d", "a"]),
-            "node_modules/@s/b": needs(&["c"]),
+            "": depends_on(&["a", "@s/b", "missing"]),
+            "node_modules/a": depends_on(&["c", "d"]),
+            "node_modules/a/node_modules/c": depends_on(&["d", "a"]),
+            "node_modules/@s/b": depends_on(&["c"]),
             "node_modules/c": {},
             "node_modules/d": {},
             "node_modules/d/node_modules/c": {},
-            "node_modules/e": needs(&["a"]),
+            "node_modules/e": depends_on(&["a"]),
         }});
         prune(&mut lock);
-        let left: Vec<&String> = lock["packages"].as_object().unwrap().keys().collect();
+        let remaining: Vec<&String> = lock["packages"].as_object().unwrap().keys().collect();
         assert_eq!(
-            left,
+            remaining,
             [
                 "",
                 "node_modules/@s/b",

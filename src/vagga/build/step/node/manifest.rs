@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::lock;
-use crate::vagga::build::step::Failure;
+use crate::vagga::build::step::VaggaError;
 
 /// Dependency groups of a `package.json`, as pairs of an enabled flag and the group's key.
-pub type Groups = [(bool, &'static str)];
+pub type NpmDependencyGroups = [(bool, &'static str)];
 
 /// Returns the names and version specifiers in one dependency group, sorted bytewise.
 ///
@@ -30,10 +30,10 @@ pub fn entries(package: &Value, group: &str) -> Result<Vec<(String, String)>, St
 }
 
 /// Returns `NAME@SPEC` for every package in the enabled groups, without duplicates.
-pub fn specs(package: &Value, groups: &Groups) -> Result<Vec<String>, Failure> {
+pub fn specs(package: &Value, groups: &NpmDependencyGroups) -> Result<Vec<String>, VaggaError> {
     let mut all: Vec<String> = Vec::new();
-    for (_, group) in groups.iter().filter(|(wanted, _)| *wanted) {
-        let entries = entries(package, group).map_err(Failure::new)?;
+    for (_, group) in groups.iter().filter(|(enabled, _)| *enabled) {
+        let entries = entries(package, group).map_err(VaggaError::new)?;
         for (name, spec) in entries {
             let text = format!("{name}@{spec}");
             if !all.contains(&text) {
@@ -56,14 +56,14 @@ pub fn all_specs(package: &Value) -> Vec<String> {
 
 /// Removes the disabled groups from both `package.json` and the lock file. Also removes the project's
 /// scripts, which cannot run without the project's files.
-pub fn select(mut package: Value, mut lock: Value, groups: &Groups) -> (Value, Value) {
+pub fn select_groups(mut package: Value, mut lock: Value, groups: &NpmDependencyGroups) -> (Value, Value) {
     let root = lock
         .get_mut("packages")
         .and_then(|packages| packages.get_mut(""))
         .and_then(Value::as_object_mut);
     for object in package.as_object_mut().into_iter().chain(root) {
         object.remove("scripts");
-        for (_, group) in groups.iter().filter(|(wanted, _)| !wanted) {
+        for (_, group) in groups.iter().filter(|(enabled, _)| !enabled) {
             object.remove(*group);
         }
     }
@@ -73,17 +73,17 @@ pub fn select(mut package: Value, mut lock: Value, groups: &Groups) -> (Value, V
 
 /// Returns true if npm fetches the package with Git: `git+https://…`, `git://…`, `github:user/repo` or
 /// `user/repo`, optionally prefixed with `NAME@`.
-pub fn from_git(spec: &str) -> bool {
+pub fn is_git_spec(spec: &str) -> bool {
     const SCHEMES: [&str; 6] = ["git+", "git://", "git@", "github:", "gitlab:", "bitbucket:"];
-    let is_git = |place: &str| SCHEMES.iter().any(|s| place.starts_with(s));
-    let place = match spec.strip_prefix('@') {
+    let is_git = |source: &str| SCHEMES.iter().any(|s| source.starts_with(s));
+    let source = match spec.strip_prefix('@') {
         _ if is_git(spec) => spec,
-        Some(scoped) => scoped.split_once('@').map_or("", |(_, place)| place),
-        None => spec.split_once('@').map_or(spec, |(_, place)| place),
+        Some(scoped) => scoped.split_once('@').map_or("", |(_, source)| source),
+        None => spec.split_once('@').map_or(spec, |(_, source)| source),
     };
-    let place = place.split_once('#').map_or(place, |(place, _)| place);
-    let local = place.starts_with(['.', '/', '~', '@']) || place.contains(':');
-    is_git(place) || (!local && place.matches('/').count() == 1)
+    let source = source.split_once('#').map_or(source, |(source, _)| source);
+    let local = source.starts_with(['.', '/', '~', '@']) || source.contains(':');
+    is_git(source) || (!local && source.matches('/').count() == 1)
 }
 
 #[cfg(test)]
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn wanted() -> NpmDependencies {
+    fn production_step() -> NpmDependencies {
         NpmDependencies {
             file: "package.json".into(),
             package: true,
@@ -113,36 +113,39 @@ mod tests {
     }
 
     #[test]
-    fn groups_are_selected() {
-        assert_eq!(specs(&package(), &wanted().groups()).unwrap(), ["a@*", "b@^1"]);
+    fn specs_include_only_enabled_groups() {
+        assert_eq!(
+            specs(&package(), &production_step().groups()).unwrap(),
+            ["a@*", "b@^1"]
+        );
         let all = NpmDependencies {
             dev: true,
-            ..wanted()
+            ..production_step()
         };
         assert_eq!(
             specs(&package(), &all.groups()).unwrap(),
             ["a@*", "b@^1", "jest@29"]
         );
-        assert!(specs(&json!({"dependencies": 1}), &wanted().groups()).is_err());
+        assert!(specs(&json!({"dependencies": 1}), &production_step().groups()).is_err());
     }
 
     #[test]
-    fn manifest_and_lock_lose_the_same_groups() {
+    fn removes_disabled_groups_from_manifest_and_lock_file() {
         let lock = json!({"packages": {"": package(), "node_modules/jest": {"dev": true}}});
-        let (package, lock) = select(package(), lock, &wanted().groups());
+        let (package, lock) = select_groups(package(), lock, &production_step().groups());
         assert_eq!(lock["packages"], json!({ "": package }));
         assert_eq!(package.get("devDependencies"), None);
         assert_eq!(package.get("scripts"), None);
         assert!(package.get("dependencies").is_some() && package.get("bundledDependencies").is_some());
         // Values that are not JSON objects are passed through, so that npm reports the error.
         assert_eq!(
-            select(json!([]), json!(1), &wanted().groups()),
+            select_groups(json!([]), json!(1), &production_step().groups()),
             (json!([]), json!(1))
         );
     }
 
     #[test]
-    fn packages_from_repositories() {
+    fn recognizes_git_specs() {
         for git in [
             "git://h/x.git",
             "git+https://h/x",
@@ -152,7 +155,7 @@ mod tests {
             "u/r",
             "x@u/r#semver:^1",
         ] {
-            assert!(from_git(git), "{git}");
+            assert!(is_git_spec(git), "{git}");
         }
         for plain in [
             "x",
@@ -164,7 +167,7 @@ mod tests {
             "x@file:../y",
             "https://h/x.tgz",
         ] {
-            assert!(!from_git(plain), "{plain}");
+            assert!(!is_git_spec(plain), "{plain}");
         }
     }
 }

@@ -13,12 +13,12 @@ use super::npm_config::NpmConfig;
 use super::{host, manifest, modules};
 use crate::vagga::build::alpine::{repository, system};
 use crate::vagga::build::command::GuestCommand;
-use crate::vagga::build::distro::Feature;
-use crate::vagga::build::step::{settings, Builder, Failure, IoContext};
+use crate::vagga::build::distro::BaseSystemFeature;
+use crate::vagga::build::step::{settings, ImageBuilder, IoContext, VaggaError};
 use crate::vagga::version;
 
 /// Path of npm's cache in the container.
-const CACHE: &str = "/tmp/npm-cache";
+const CACHE_DIR: &str = "/tmp/npm-cache";
 
 /// Path of npm's user configuration during a build. It is on a tmpfs, so its contents never end up in the
 /// image.
@@ -26,13 +26,13 @@ const USER_CONFIG: &str = "/run/vagga/npmrc";
 
 /// The npm installation that was detected in the container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Npm {
+pub struct NpmInstallation {
     exe: String,
     /// npm's global prefix: the directory that contains `bin` and `lib/node_modules`.
     pub prefix: PathBuf,
 }
 
-impl Npm {
+impl NpmInstallation {
     pub fn command(&self, arguments: &[&str]) -> GuestCommand {
         let mut command =
             GuestCommand::new(std::iter::once(self.exe.as_str()).chain(arguments.iter().copied()));
@@ -41,17 +41,17 @@ impl Npm {
     }
 
     /// Returns false if [`prepare_for_yarn`] skipped npm because it does not work on this base system.
-    pub fn is_there(&self) -> bool {
+    pub fn is_available(&self) -> bool {
         !self.exe.is_empty()
     }
 
-    pub fn modules(&self) -> PathBuf {
+    pub fn global_modules_dir(&self) -> PathBuf {
         self.prefix.join("lib/node_modules")
     }
 }
 
 /// Installs `packages` globally. If the list is empty, installs only Node.js and npm.
-pub fn install(b: &mut Builder, packages: &[String]) -> Result<(), Failure> {
+pub fn install(b: &mut ImageBuilder, packages: &[String]) -> Result<(), VaggaError> {
     let npm = prepare(b, packages)?;
     if packages.is_empty() {
         return Ok(());
@@ -63,7 +63,7 @@ pub fn install(b: &mut Builder, packages: &[String]) -> Result<(), Failure> {
 
 /// Restores the build state for a derived container. Node.js is already installed, but the first Node.js step
 /// may have set up the default base system.
-pub fn replay(b: &mut Builder) -> Result<(), Failure> {
+pub fn replay(b: &mut ImageBuilder) -> Result<(), VaggaError> {
     match config(b)?.install_node && b.state.distribution.is_none() {
         true => system::replay(b, repository::DEFAULT_VERSION),
         false => Ok(()),
@@ -71,17 +71,17 @@ pub fn replay(b: &mut Builder) -> Result<(), Failure> {
 }
 
 /// Writes the list of installed packages to `npm-list.txt` in the image directory.
-pub fn finish(b: &mut Builder) -> Result<(), Failure> {
+pub fn finish(b: &mut ImageBuilder) -> Result<(), VaggaError> {
     let Some(npm) = b.state.used.npm.clone() else {
         return Ok(());
     };
     // `npm ls` prints the full list but exits with an error if it finds problems, so ignore its exit code.
     let mut command = GuestCommand::new(["/bin/sh", "-c", "\"$0\" ls --global || :", npm.exe.as_str()]);
     command.environ.extend(environ());
-    match b.output_of(&command) {
+    match b.capture_output(&command) {
         Ok(text) => {
             let path = b.image_dir.join("npm-list.txt");
-            fs::write(&path, text).at("write", &path)
+            fs::write(&path, text).with_path("write", &path)
         }
         Err(e) => {
             b.progress.warn(&format!(
@@ -94,12 +94,12 @@ pub fn finish(b: &mut Builder) -> Result<(), Failure> {
 }
 
 /// Returns the active `!NpmConfig` settings.
-pub fn config(b: &Builder) -> Result<NpmConfig, Failure> {
+pub fn config(b: &ImageBuilder) -> Result<NpmConfig, VaggaError> {
     settings(&b.state.npm)
 }
 
 /// Ensures that Node.js, npm, npm's cache and npm's configuration are available in the container.
-pub fn prepare(b: &mut Builder, specs: &[String]) -> Result<Npm, Failure> {
+pub fn prepare(b: &mut ImageBuilder, specs: &[String]) -> Result<NpmInstallation, VaggaError> {
     let config = config(b)?;
     if config.install_node {
         if b.state.distribution.is_none() {
@@ -110,53 +110,59 @@ pub fn prepare(b: &mut Builder, specs: &[String]) -> Result<Npm, Failure> {
         }
         // Install Node.js first, so that a distribution release that is too old is rejected before anything
         // is downloaded.
-        b.provide(&[Feature::Node, Feature::BuildTools, Feature::NodeDev])?;
+        b.install_features(&[
+            BaseSystemFeature::Node,
+            BaseSystemFeature::BuildTools,
+            BaseSystemFeature::NodeDev,
+        ])?;
     }
-    if b.state.distribution.is_some() && specs.iter().any(|spec| manifest::from_git(spec)) {
-        b.provide(&[Feature::Git])?;
+    if b.state.distribution.is_some() && specs.iter().any(|spec| manifest::is_git_spec(spec)) {
+        b.install_features(&[BaseSystemFeature::Git])?;
     }
-    b.mount_cache(Path::new(CACHE), Path::new("npm-cache"))?;
+    b.mount_cache(Path::new(CACHE_DIR), Path::new("npm-cache"))?;
     write_user_config(b)?;
-    let npm = find(b, &config)?;
-    modules::make_known(b, &npm.modules())?;
+    let npm = detect_npm(b, &config)?;
+    modules::ensure_global_dir(b, &npm.global_modules_dir())?;
     b.state.used.npm = Some(npm.clone());
     Ok(npm)
 }
 
 /// Like [`prepare`], but for Yarn. Yarn is normally installed from the npm registry. On base systems where
 /// npm does not work, this function installs the distribution's package instead.
-pub fn prepare_for_yarn(b: &mut Builder, specs: &[String]) -> Result<Npm, Failure> {
+pub fn prepare_for_yarn(b: &mut ImageBuilder, specs: &[String]) -> Result<NpmInstallation, VaggaError> {
     let lacks_npm = b.state.distribution.as_ref().is_some_and(|d| d.lacks_npm());
     if !lacks_npm || !config(b)?.install_node {
         return prepare(b, specs);
     }
-    b.provide(&[Feature::BuildTools])?;
-    if specs.iter().any(|spec| manifest::from_git(spec)) {
-        b.provide(&[Feature::Git])?;
+    b.install_features(&[BaseSystemFeature::BuildTools])?;
+    if specs.iter().any(|spec| manifest::is_git_spec(spec)) {
+        b.install_features(&[BaseSystemFeature::Git])?;
     }
     let packages = ["nodejs", "yarn"].map(String::from);
     b.with_distribution(|d, b| d.install(b, &packages))?;
     write_user_config(b)?;
-    Ok(Npm {
+    Ok(NpmInstallation {
         exe: String::new(),
         prefix: "/usr".into(),
     })
 }
 
-fn find(b: &mut Builder, config: &NpmConfig) -> Result<Npm, Failure> {
-    let mut npm = Npm {
+fn detect_npm(b: &mut ImageBuilder, config: &NpmConfig) -> Result<NpmInstallation, VaggaError> {
+    let mut npm = NpmInstallation {
         exe: config.npm_exe.clone(),
         prefix: PathBuf::new(),
     };
-    let prefix = b.output_of(&npm.command(&["prefix", "--global"])).map_err(|e| {
-        e.or_hint(
-            "check `npm-exe` in !NpmConfig; with `install-node: false`, an earlier step must install npm",
-        )
-    })?;
+    let prefix = b
+        .capture_output(&npm.command(&["prefix", "--global"]))
+        .map_err(|e| {
+            e.or_hint(
+                "check `npm-exe` in !NpmConfig; with `install-node: false`, an earlier step must install npm",
+            )
+        })?;
     npm.prefix = PathBuf::from(String::from_utf8_lossy(&prefix).trim());
     match npm.prefix.is_absolute() {
         true => Ok(npm),
-        false => Err(Failure::new(format!(
+        false => Err(VaggaError::new(format!(
             "`{} prefix --global` printed {:?}, which is not an absolute path; check `npm-exe` and npm's \
              `prefix` setting in the container",
             npm.exe, npm.prefix
@@ -166,7 +172,7 @@ fn find(b: &mut Builder, config: &NpmConfig) -> Result<Npm, Failure> {
 
 pub fn environ() -> impl Iterator<Item = (String, String)> {
     [
-        ("npm_config_cache", CACHE),
+        ("npm_config_cache", CACHE_DIR),
         ("npm_config_userconfig", USER_CONFIG),
         ("npm_config_audit", "false"),
         ("npm_config_fund", "false"),
@@ -177,17 +183,17 @@ pub fn environ() -> impl Iterator<Item = (String, String)> {
     .map(|(name, value)| (name.to_string(), value.to_string()))
 }
 
-fn write_user_config(b: &mut Builder) -> Result<(), Failure> {
+fn write_user_config(b: &mut ImageBuilder) -> Result<(), VaggaError> {
     let text = host::registry_settings();
     b.root
         .mkdir_all("/run/vagga", 0o755)
         .and_then(|()| b.root.create(USER_CONFIG, 0o600))
         .and_then(|mut file| std::io::Write::write_all(&mut file, text.as_bytes()))
-        .at("write", USER_CONFIG)
+        .with_path("write", USER_CONFIG)
 }
 
 /// Reads and parses a JSON file in the project.
-pub fn read_json(path: &Path) -> Result<Value, Failure> {
-    let text = fs::read_to_string(path).at("read", path)?;
-    version::parse_json(path, &text).map_err(Failure::new)
+pub fn read_json(path: &Path) -> Result<Value, VaggaError> {
+    let text = fs::read_to_string(path).with_path("read", path)?;
+    version::parse_json(path, &text).map_err(VaggaError::new)
 }

@@ -1,6 +1,8 @@
 //! The `!NpmConfig` build step, which configures npm and Yarn.
 
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+};
 
 keys! {
     /// Configures npm and Yarn for the following steps.
@@ -13,14 +15,14 @@ keys! {
         /// Installs Yarn and keeps it in the image.
         install_yarn: bool = true,
         /// Name or path of the Yarn executable. A custom executable is used as is.
-        yarn_exe: String = super::yarn::EXE,
+        yarn_exe: String = super::yarn::DEFAULT_YARN_EXE,
         /// Yarn 1 version to install. Defaults to 1.22.22, whose checksum is verified.
         yarn_version: Option<String>,
     }
 }
 
 impl BuildStep for NpmConfig {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         e.field("npm_exe", &self.npm_exe);
         e.field("install_node", self.install_node);
         if !self.install_yarn {
@@ -33,16 +35,16 @@ impl BuildStep for NpmConfig {
         Ok(())
     }
 
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         b.state.npm = Some(self.clone());
         Ok(())
     }
 
-    fn replay(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn replay(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         self.build(b)
     }
 
-    fn spares_project(&self) -> bool {
+    fn never_writes_to_project(&self) -> bool {
         true
     }
 }

@@ -4,10 +4,12 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use super::npm::{install, prepare, read_json, Npm};
-use super::stage::Stage;
+use super::npm::{install, prepare, read_json, NpmInstallation};
+use super::stage::NpmStagingDir;
 use super::{lock, manifest, modules};
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+};
 
 keys! {
     /// Installs the dependencies in `package.json`. If a lock file is next to it, the locked versions are
@@ -32,10 +34,10 @@ keys! {
 impl BuildStep for NpmDependencies {
     /// Hashes the dependencies, followed by the lock file if one exists. The original vagga did not support
     /// lock files.
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         let package = e.read_json(&self.file)?;
         for (_, group) in self.groups().iter().filter(|(enabled, _)| *enabled) {
-            for (name, spec) in manifest::entries(&package, group).map_err(VersionError::failed)? {
+            for (name, spec) in manifest::entries(&package, group).map_err(VersionHashError::failed)? {
                 e.field(&name, spec);
             }
         }
@@ -50,12 +52,12 @@ impl BuildStep for NpmDependencies {
 
     /// Installs the locked versions if there is a lock file next to `package.json`, and otherwise the latest
     /// matching versions.
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
-        let package = read_json(&b.project.file(&self.file)?)?;
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
+        let package = read_json(&b.project.resolve_path(&self.file)?)?;
         let specs = manifest::specs(&package, &self.groups())?;
         let mut locks = lock_files(&self.file)
             .into_iter()
-            .filter_map(|name| b.project.file(&name).ok());
+            .filter_map(|name| b.project.resolve_path(&name).ok());
         match locks.next() {
             Some(path) => self.install_locked(b, &specs, package, &path)?,
             None => install(b, &specs)?,
@@ -63,7 +65,7 @@ impl BuildStep for NpmDependencies {
         modules::make_importable(b)
     }
 
-    fn replay(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn replay(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         super::npm::replay(b)
     }
 
@@ -95,11 +97,11 @@ impl NpmDependencies {
 
     fn install_locked(
         &self,
-        b: &mut Builder,
+        b: &mut ImageBuilder,
         specs: &[String],
         package: Value,
         path: &Path,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), VaggaError> {
         let locked = read_json(path)?;
         if lock::has_local_packages(&locked) {
             b.progress.warn(&format!(
@@ -110,29 +112,29 @@ impl NpmDependencies {
             return install(b, specs);
         }
         let npm = prepare(b, specs)?;
-        self.install_exactly(b, &npm, package, locked)
+        self.install_with_npm_ci(b, &npm, package, locked)
     }
 
     /// Runs `npm ci` in a staging directory and then moves the packages to the global directory, because npm
     /// does not support lock files for global installs.
-    fn install_exactly(
+    fn install_with_npm_ci(
         &self,
-        b: &mut Builder,
-        npm: &Npm,
+        b: &mut ImageBuilder,
+        npm: &NpmInstallation,
         package: Value,
         lock: Value,
-    ) -> Result<(), Failure> {
-        let stage = Stage::new(b)?;
-        let (package, lock) = manifest::select(package, lock, &self.groups());
+    ) -> Result<(), VaggaError> {
+        let stage = NpmStagingDir::new(b)?;
+        let (package, lock) = manifest::select_groups(package, lock, &self.groups());
         let arguments: &[&str] = match self.dev {
             true => &["ci"],
             false => &["ci", "--omit=dev"],
         };
-        let rc = b.project.read(&self.file.with_file_name(".npmrc"));
+        let npmrc = b.project.read(&self.file.with_file_name(".npmrc"));
         let result = stage
             .write(b, "package.json", package.to_string().as_bytes())
             .and_then(|()| stage.write(b, "package-lock.json", lock.to_string().as_bytes()))
-            .and_then(|()| match rc {
+            .and_then(|()| match npmrc {
                 Ok(text) => stage.write(b, ".npmrc", &text),
                 Err(_) => Ok(()),
             })
@@ -143,7 +145,7 @@ impl NpmDependencies {
                      `npm install`",
                 )
             })
-            .and_then(|()| modules::publish(b, &stage.modules(), &npm.prefix));
+            .and_then(|()| modules::move_to_global_dir(b, &stage.modules_dir(), &npm.prefix));
         stage.remove(b, result)
     }
 }

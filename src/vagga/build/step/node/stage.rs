@@ -7,51 +7,51 @@
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use super::npm::Npm;
-use crate::vagga::build::builder::Builder;
+use super::npm::NpmInstallation;
+use crate::vagga::build::builder::ImageBuilder;
 use crate::vagga::build::command::GuestCommand;
-use crate::vagga::failure::{Failure, IoContext};
+use crate::vagga::failure::{IoContext, VaggaError};
 
 /// Path of the staging directory in the container.
-const DIR: &str = "/tmp/vagga-node";
+const STAGING_DIR: &str = "/tmp/vagga-node";
 
 /// A handle to the staging directory for npm and Yarn installs, which starts out empty.
-pub struct Stage(());
+pub struct NpmStagingDir(());
 
-impl Stage {
-    pub fn new(b: &mut Builder) -> Result<Stage, Failure> {
+impl NpmStagingDir {
+    pub fn new(b: &mut ImageBuilder) -> Result<NpmStagingDir, VaggaError> {
         b.root
-            .remove_all(DIR)
-            .and_then(|()| b.root.mkdir_all(DIR, 0o755))
-            .at("create directory", DIR)?;
-        Ok(Stage(()))
+            .remove_all(STAGING_DIR)
+            .and_then(|()| b.root.mkdir_all(STAGING_DIR, 0o755))
+            .with_path("create directory", STAGING_DIR)?;
+        Ok(NpmStagingDir(()))
     }
 
     /// Writes a file in the staging directory.
-    pub fn write(&self, b: &mut Builder, name: &str, data: &[u8]) -> Result<(), Failure> {
-        let path = Path::new(DIR).join(name);
+    pub fn write(&self, b: &mut ImageBuilder, name: &str, data: &[u8]) -> Result<(), VaggaError> {
+        let path = Path::new(STAGING_DIR).join(name);
         b.root
             .create(&path, 0o644)
             .and_then(|mut file| file.write_all(data))
-            .at("write", &path)
+            .with_path("write", &path)
     }
 
     /// Returns an npm command that runs in the staging directory.
-    pub fn command(&self, npm: &Npm, arguments: &[&str]) -> GuestCommand {
+    pub fn command(&self, npm: &NpmInstallation, arguments: &[&str]) -> GuestCommand {
         let mut command = npm.command(arguments);
-        command.work_dir = DIR.into();
+        command.work_dir = STAGING_DIR.into();
         command
     }
 
     /// Returns the path of `node_modules` in the staging directory.
-    pub fn modules(&self) -> PathBuf {
-        Path::new(DIR).join("node_modules")
+    pub fn modules_dir(&self) -> PathBuf {
+        Path::new(STAGING_DIR).join("node_modules")
     }
 
     /// Removes the staging directory. Returns the error in `result` if there is one, and otherwise the result
     /// of the removal.
-    pub fn remove(self, b: &mut Builder, result: Result<(), Failure>) -> Result<(), Failure> {
-        let removed = b.root.remove_all(DIR).at("remove", DIR);
+    pub fn remove(self, b: &mut ImageBuilder, result: Result<(), VaggaError>) -> Result<(), VaggaError> {
+        let removed = b.root.remove_all(STAGING_DIR).with_path("remove", STAGING_DIR);
         result.and(removed)
     }
 }

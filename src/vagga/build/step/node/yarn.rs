@@ -2,19 +2,19 @@
 
 use std::path::{Path, PathBuf};
 
-use super::npm::Npm;
+use super::npm::NpmInstallation;
 use super::npm_config::NpmConfig;
-use super::stage::Stage;
-use crate::vagga::build::step::{Builder, Failure, IoContext};
+use super::stage::NpmStagingDir;
+use crate::vagga::build::step::{ImageBuilder, IoContext, VaggaError};
 
 /// Default path of the Yarn executable.
-pub const EXE: &str = "/usr/bin/yarn";
+pub const DEFAULT_YARN_EXE: &str = "/usr/bin/yarn";
 
 /// Yarn's installation directory. `DEFAULT_YARN_EXE` is a symlink into it.
-const HOME: &str = "/usr/share/yarn";
+const INSTALL_DIR: &str = "/usr/share/yarn";
 
 /// Path of Yarn's cache in the container.
-pub const CACHE: &str = "/tmp/yarn-cache";
+pub const CACHE_DIR: &str = "/tmp/yarn-cache";
 
 /// The last Yarn 1 release. Its package is verified against `DEFAULT_INTEGRITY`, regardless of the registry.
 const DEFAULT_VERSION: &str = "1.22.22";
@@ -23,34 +23,35 @@ const DEFAULT_INTEGRITY: &str =
 
 /// Installs this version of Yarn, unless it is already installed or the container has a Yarn that vagga did
 /// not install.
-pub fn install(b: &mut Builder, npm: &Npm, version: &str) -> Result<(), Failure> {
-    match installed(b) {
-        Some(found) if found == version => return Ok(()),
-        None if b.root.exists(EXE) => return Ok(()),
+pub fn install(b: &mut ImageBuilder, npm: &NpmInstallation, version: &str) -> Result<(), VaggaError> {
+    match installed_version(b) {
+        Some(current) if current == version => return Ok(()),
+        None if b.root.exists(DEFAULT_YARN_EXE) => return Ok(()),
         _ => {}
     }
-    let stage = Stage::new(b)?;
-    let result = fetch(b, npm, &stage, version).and_then(|()| place(b, &stage.modules().join("yarn")));
+    let stage = NpmStagingDir::new(b)?;
+    let result =
+        fetch(b, npm, &stage, version).and_then(|()| move_into_place(b, &stage.modules_dir().join("yarn")));
     stage.remove(b, result)
 }
 
 /// Returns the Yarn version to install, or `None` if the project provides its own Yarn.
-pub fn version_to_install(config: &NpmConfig) -> Result<Option<String>, Failure> {
-    match config.yarn_exe == EXE || config.yarn_exe == "yarn" {
-        true if config.install_yarn => version(config.yarn_version.as_deref()).map(Some),
+pub fn version_to_install(config: &NpmConfig) -> Result<Option<String>, VaggaError> {
+    match config.yarn_exe == DEFAULT_YARN_EXE || config.yarn_exe == "yarn" {
+        true if config.install_yarn => resolve_version(config.yarn_version.as_deref()).map(Some),
         _ => Ok(None),
     }
 }
 
 /// Validates the requested Yarn version, or picks the default, and returns it without a leading `v`.
-fn version(asked: Option<&str>) -> Result<String, Failure> {
-    let text = asked.unwrap_or(DEFAULT_VERSION);
-    let plain = text.strip_prefix('v').unwrap_or(text);
-    let numbers = plain.split('.').all(|part| part.parse::<u32>().is_ok());
-    match numbers && (plain.starts_with("1.") || plain.starts_with("0.")) {
-        true => Ok(plain.to_string()),
+fn resolve_version(requested: Option<&str>) -> Result<String, VaggaError> {
+    let text = requested.unwrap_or(DEFAULT_VERSION);
+    let bare_version = text.strip_prefix('v').unwrap_or(text);
+    let is_numeric = bare_version.split('.').all(|part| part.parse::<u32>().is_ok());
+    match is_numeric && (bare_version.starts_with("1.") || bare_version.starts_with("0.")) {
+        true => Ok(bare_version.to_string()),
         false => Err(
-            Failure::new(format!("yarn-version {text:?} is not a Yarn 1 release")).with_hint(
+            VaggaError::new(format!("yarn-version {text:?} is not a Yarn 1 release")).with_hint(
                 "use a version such as 1.22.22; Yarn 2 and later store packages in the project, so run \
                  them from a vagga command instead",
             ),
@@ -59,40 +60,48 @@ fn version(asked: Option<&str>) -> Result<String, Failure> {
 }
 
 /// Returns the Yarn version that an earlier step installed.
-fn installed(b: &Builder) -> Option<String> {
-    let file = b.root.open_read(Path::new(HOME).join("package.json")).ok()?;
+fn installed_version(b: &ImageBuilder) -> Option<String> {
+    let file = b
+        .root
+        .open_read(Path::new(INSTALL_DIR).join("package.json"))
+        .ok()?;
     let package: serde_json::Value = serde_json::from_reader(file).ok()?;
     package.get("version")?.as_str().map(String::from)
 }
 
-fn fetch(b: &mut Builder, npm: &Npm, stage: &Stage, version: &str) -> Result<(), Failure> {
-    let wanted = serde_json::json!({"private": true, "dependencies": {"yarn": version}});
-    stage.write(b, "package.json", wanted.to_string().as_bytes())?;
-    let verb = match version == DEFAULT_VERSION {
+fn fetch(
+    b: &mut ImageBuilder,
+    npm: &NpmInstallation,
+    stage: &NpmStagingDir,
+    version: &str,
+) -> Result<(), VaggaError> {
+    let package_json = serde_json::json!({"private": true, "dependencies": {"yarn": version}});
+    stage.write(b, "package.json", package_json.to_string().as_bytes())?;
+    let subcommand = match version == DEFAULT_VERSION {
         true => {
             let yarn = serde_json::json!({"version": version, "integrity": DEFAULT_INTEGRITY});
             let lock = serde_json::json!({
                 "lockfileVersion": 3,
-                "packages": {"": wanted, "node_modules/yarn": yarn},
+                "packages": {"": package_json, "node_modules/yarn": yarn},
             });
             stage.write(b, "package-lock.json", lock.to_string().as_bytes())?;
             "ci"
         }
         false => "install",
     };
-    b.run(&stage.command(npm, &[verb, "--ignore-scripts"]))
+    b.run(&stage.command(npm, &[subcommand, "--ignore-scripts"]))
 }
 
-fn place(b: &mut Builder, package: &Path) -> Result<(), Failure> {
+fn move_into_place(b: &mut ImageBuilder, package: &Path) -> Result<(), VaggaError> {
     b.root
-        .remove_all(HOME)
-        .and_then(|()| b.root.rename(package, HOME))
-        .at("install yarn in", HOME)?;
-    let target: PathBuf = Path::new(HOME).join("bin/yarn.js");
+        .remove_all(INSTALL_DIR)
+        .and_then(|()| b.root.rename(package, INSTALL_DIR))
+        .with_path("install yarn in", INSTALL_DIR)?;
+    let target: PathBuf = Path::new(INSTALL_DIR).join("bin/yarn.js");
     b.root
-        .remove_all(EXE)
-        .and_then(|()| b.root.symlink(&target, EXE))
-        .at("create symlink", EXE)
+        .remove_all(DEFAULT_YARN_EXE)
+        .and_then(|()| b.root.symlink(&target, DEFAULT_YARN_EXE))
+        .with_path("create symlink", DEFAULT_YARN_EXE)
 }
 
 #[cfg(test)]
@@ -100,13 +109,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_of_yarn() {
-        assert_eq!(version(None).unwrap(), DEFAULT_VERSION);
-        assert_eq!(version(Some("v1.3.2")).unwrap(), "1.3.2");
-        assert!(version(Some("4.1.0"))
+    fn accepts_only_yarn_1_versions() {
+        assert_eq!(resolve_version(None).unwrap(), DEFAULT_VERSION);
+        assert_eq!(resolve_version(Some("v1.3.2")).unwrap(), "1.3.2");
+        assert!(resolve_version(Some("4.1.0"))
             .unwrap_err()
             .message
             .contains("not a Yarn 1 release"));
-        assert!(version(Some("1.x; rm")).is_err());
+        assert!(resolve_version(Some("1.x; rm")).is_err());
     }
 }

@@ -3,14 +3,16 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use super::npm::{self, Npm};
+use super::npm::{self, NpmInstallation};
 use super::npm_config::NpmConfig;
-use super::stage::Stage;
-use super::yarn::{self, CACHE};
+use super::stage::NpmStagingDir;
+use super::yarn::{self, CACHE_DIR};
 use super::{manifest, modules};
 use crate::config::schema::RELATIVE;
 use crate::vagga::build::command::GuestCommand;
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+};
 
 keys! {
     /// Installs the package versions pinned in `yarn.lock`.
@@ -28,11 +30,13 @@ keys! {
 impl BuildStep for YarnDependencies {
     /// Hashes the `production` flag, the enabled dependency groups and then the raw contents of `yarn.lock`.
     /// The lock file must list every dependency in these groups.
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         e.field("production", self.production);
         let lock_path = self.dir.join("yarn.lock");
         let Some(lock) = e.read_optional(&lock_path)? else {
-            return Err(VersionError::NotReady(format!("{lock_path:?} does not exist")));
+            return Err(VersionHashError::NotReady(format!(
+                "{lock_path:?} does not exist"
+            )));
         };
         let package = e.read_json(&self.dir.join("package.json"))?;
         let patterns = lock_patterns(&lock);
@@ -42,9 +46,9 @@ impl BuildStep for YarnDependencies {
             (self.optional, "optionalDependencies"),
         ];
         for (_, group) in groups.iter().filter(|(enabled, _)| *enabled) {
-            for (name, spec) in manifest::entries(&package, group).map_err(VersionError::failed)? {
+            for (name, spec) in manifest::entries(&package, group).map_err(VersionHashError::failed)? {
                 if !patterns.contains(format!("{name}@{spec}").as_str()) {
-                    return Err(VersionError::NotReady(format!(
+                    return Err(VersionHashError::NotReady(format!(
                         "{lock_path:?} is out of date: it does not list {name}@{spec}; run `yarn install` \
                          to update it"
                     )));
@@ -58,8 +62,8 @@ impl BuildStep for YarnDependencies {
 
     /// Runs Yarn in the project directory, because Yarn updates `yarn.lock` there if entries are missing. The
     /// project's own `node_modules` is hidden while Yarn runs.
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
-        let package = npm::read_json(&b.project.file(&self.dir.join("package.json"))?)?;
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
+        let package = npm::read_json(&b.project.resolve_path(&self.dir.join("package.json"))?)?;
         let specs = manifest::all_specs(&package);
         let config = npm::config(b)?;
         let version = yarn::version_to_install(&config)?;
@@ -67,13 +71,13 @@ impl BuildStep for YarnDependencies {
         if let Some(version) = version {
             yarn::install(b, &npm, &version)?;
         }
-        b.mount_cache(Path::new(CACHE), Path::new("yarn-cache"))?;
-        let stage = Stage::new(b)?;
+        b.mount_cache(Path::new(CACHE_DIR), Path::new("yarn-cache"))?;
+        let stage = NpmStagingDir::new(b)?;
         let command = self.command(b, &npm, &config, &stage)?;
         let hidden = Path::new("/work").join(&self.dir).join("node_modules");
         let result = b
-            .without(&hidden, |b| b.run(&command))
-            .and_then(|()| modules::publish(b, &stage.modules(), &npm.prefix))
+            .with_hidden_dir(&hidden, |b| b.run(&command))
+            .and_then(|()| modules::move_to_global_dir(b, &stage.modules_dir(), &npm.prefix))
             .and_then(|()| modules::make_importable(b));
         stage.remove(b, result)
     }
@@ -94,30 +98,30 @@ impl BuildStep for YarnDependencies {
 impl YarnDependencies {
     fn command(
         &self,
-        b: &mut Builder,
-        npm: &Npm,
+        b: &mut ImageBuilder,
+        npm: &NpmInstallation,
         config: &NpmConfig,
-        stage: &Stage,
-    ) -> Result<GuestCommand, Failure> {
+        stage: &NpmStagingDir,
+    ) -> Result<GuestCommand, VaggaError> {
         let dir = Path::new("/work").join(&self.dir);
         // Yarn defaults to its own registry. Use npm's registry instead, which follows the host's
         // configuration.
-        let registry = match npm.is_there() {
+        let registry = match npm.is_available() {
             true => {
-                let mut asked = npm.command(&["config", "get", "registry"]);
-                asked.work_dir = dir.clone();
-                Some(b.output_of(&asked)?)
+                let mut query = npm.command(&["config", "get", "registry"]);
+                query.work_dir = dir.clone();
+                Some(b.capture_output(&query)?)
             }
             false => None,
         };
-        let mut words = vec![config.yarn_exe.clone()];
-        words.extend(["install", "--no-progress", "--non-interactive"].map(String::from));
-        words.push(format!("--modules-folder={}", stage.modules().display()));
-        words.push(format!("--cache-folder={CACHE}"));
+        let mut argv = vec![config.yarn_exe.clone()];
+        argv.extend(["install", "--no-progress", "--non-interactive"].map(String::from));
+        argv.push(format!("--modules-folder={}", stage.modules_dir().display()));
+        argv.push(format!("--cache-folder={CACHE_DIR}"));
         if self.production {
-            words.push("--production".into());
+            argv.push("--production".into());
         }
-        let mut command = GuestCommand::new(words);
+        let mut command = GuestCommand::new(argv);
         command.work_dir = dir;
         command.environ.extend(npm::environ());
         let registry = registry.map(|text| String::from_utf8_lossy(&text).trim().to_string());
@@ -145,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lock_patterns_are_found() {
+    fn parses_lock_file_patterns() {
         let lock =
             "# yarn lockfile v1\n\n\"@b/x@^7.0.0\", a@1:\n  version \"1\"\n  dependencies:\n    c \"1\"\n";
         assert_eq!(lock_patterns(lock), BTreeSet::from(["@b/x@^7.0.0", "a@1"]));

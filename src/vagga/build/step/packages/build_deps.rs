@@ -1,6 +1,8 @@
 //! The `!BuildDeps` build step, which installs distribution packages for the duration of the build.
 
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+};
 
 keys! {
     /// Installs distribution packages for the build only. They are removed when the build ends.
@@ -8,12 +10,12 @@ keys! {
 }
 
 impl BuildStep for BuildDeps {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         e.list("packages", &self.0);
         Ok(())
     }
 
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         b.with_distribution(|d, b| d.build_deps(b, &self.0))
     }
 
@@ -21,7 +23,7 @@ impl BuildStep for BuildDeps {
         self.0.join(" ")
     }
 
-    fn spares_project(&self) -> bool {
+    fn never_writes_to_project(&self) -> bool {
         true
     }
 }

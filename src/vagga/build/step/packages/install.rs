@@ -1,6 +1,8 @@
 //! The `!Install` build step, which installs distribution packages.
 
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+};
 
 keys! {
     /// Installs distribution packages (with apt or apk) and keeps them in the image.
@@ -8,17 +10,17 @@ keys! {
 }
 
 impl BuildStep for Install {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         e.list("packages", &self.0);
         Ok(())
     }
 
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         b.with_distribution(|d, b| d.install(b, &self.0))
     }
 
     /// Records the packages as explicitly installed, without installing anything.
-    fn replay(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn replay(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         b.with_distribution(|d, _| {
             d.replay_install(&self.0);
             Ok(())
@@ -29,7 +31,7 @@ impl BuildStep for Install {
         self.0.join(" ")
     }
 
-    fn spares_project(&self) -> bool {
+    fn never_writes_to_project(&self) -> bool {
         true
     }
 }

@@ -1,6 +1,8 @@
 //! The `!Repo` build step, which enables a package repository of the distribution.
 
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+};
 
 keys! {
     /// Enables a component or suite of the distribution, such as `contrib`, `trixie-backports/main` or
@@ -9,15 +11,15 @@ keys! {
 }
 
 impl BuildStep for Repo {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         e.field("name", &self.0);
         Ok(())
     }
 
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         let name = &self.0;
         if name.matches('/').count() > 1 {
-            return Err(Failure::new(format!("invalid repository name {name:?}"))
+            return Err(VaggaError::new(format!("invalid repository name {name:?}"))
                 .with_hint("use !Repo component or !Repo suite/component"));
         }
         b.with_distribution(|d, b| d.add_repo(b, name))
@@ -27,7 +29,7 @@ impl BuildStep for Repo {
         self.0.clone()
     }
 
-    fn spares_project(&self) -> bool {
+    fn never_writes_to_project(&self) -> bool {
         true
     }
 }

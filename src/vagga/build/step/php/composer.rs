@@ -9,41 +9,41 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use super::composer_config::ComposerConfig;
-use crate::sys::fs::Kind;
+use crate::sys::fs::FileKind;
 use crate::vagga::build::command::GuestCommand;
-use crate::vagga::build::distro::Feature;
+use crate::vagga::build::distro::BaseSystemFeature;
 use crate::vagga::build::guest;
-use crate::vagga::build::step::{settings, Builder, Failure, IoContext};
+use crate::vagga::build::step::{settings, ImageBuilder, IoContext, VaggaError};
 
 /// Directory of the globally installed Composer packages.
-pub const HOME: &str = "/usr/local/lib/composer";
-const CACHE: &str = "/tmp/composer-cache";
-const BIN: &str = "/usr/local/bin";
-const PHP: &str = "/usr/bin/php";
+pub const COMPOSER_HOME: &str = "/usr/local/lib/composer";
+const CACHE_DIR: &str = "/tmp/composer-cache";
+const BIN_DIR: &str = "/usr/local/bin";
+const DEFAULT_PHP_EXE: &str = "/usr/bin/php";
 
 /// Parent directories of the per-version PHP configuration directories, on Debian and on Alpine.
-const CONFIGURATIONS: [&str; 2] = ["/etc/php", "/etc"];
+const PHP_CONFIG_ROOTS: [&str; 2] = ["/etc/php", "/etc"];
 
 /// Restores Composer's environment variables for a derived container. Everything else is already in the
 /// image.
-pub fn replay(b: &mut Builder) -> Result<(), Failure> {
+pub fn replay(b: &mut ImageBuilder) -> Result<(), VaggaError> {
     let config = config(b)?;
     set_environment(b, &config);
     Ok(())
 }
 
 /// Writes the list of installed packages to `composer-list.txt` in the image directory.
-pub fn finish(b: &mut Builder) -> Result<(), Failure> {
+pub fn finish(b: &mut ImageBuilder) -> Result<(), VaggaError> {
     let dirs = b.state.used.composer.clone();
     if dirs.is_empty() {
         return Ok(());
     }
-    let composer = find(b)?;
+    let composer = find_composer(b)?;
     let mut text = Vec::new();
     for dir in dirs {
         let mut command = composer.command(["--no-interaction", "show"]);
         command.work_dir = dir;
-        match b.output_of(&command) {
+        match b.capture_output(&command) {
             Ok(list) => text.extend(list),
             Err(e) => b.progress.warn(&format!(
                 "cannot list composer packages: {e}; only the package list saved with the image is \
@@ -52,16 +52,16 @@ pub fn finish(b: &mut Builder) -> Result<(), Failure> {
         }
     }
     let path = b.image_dir.join("composer-list.txt");
-    fs::write(&path, text).at("write", &path)
+    fs::write(&path, text).with_path("write", &path)
 }
 
 /// The Composer script and the PHP interpreter that runs it.
-pub struct Composer {
+pub struct ComposerInstallation {
     php: String,
     script: PathBuf,
 }
 
-impl Composer {
+impl ComposerInstallation {
     /// Returns a command that runs Composer with `arguments`.
     pub fn command<'a>(&self, arguments: impl IntoIterator<Item = &'a str>) -> GuestCommand {
         let mut command = GuestCommand::new([self.php.as_str()]);
@@ -72,48 +72,48 @@ impl Composer {
 }
 
 /// Returns the active `!ComposerConfig` settings.
-fn config(b: &Builder) -> Result<ComposerConfig, Failure> {
+fn config(b: &ImageBuilder) -> Result<ComposerConfig, VaggaError> {
     settings(&b.state.composer)
 }
 
 /// Ensures that PHP, Composer, its cache and its environment variables are available in the container.
-pub fn prepare(b: &mut Builder) -> Result<Composer, Failure> {
+pub fn prepare(b: &mut ImageBuilder) -> Result<ComposerInstallation, VaggaError> {
     let config = config(b)?;
-    let need = |b: &mut Builder, feature| b.provide(&[feature]);
+    let provide_feature = |b: &mut ImageBuilder, feature| b.install_features(&[feature]);
     if config.install_runtime {
-        need(b, Feature::Php)?;
+        provide_feature(b, BaseSystemFeature::Php)?;
         write_settings(b, &config)?;
     }
     if config.install_dev {
-        need(b, Feature::BuildTools)?;
-        need(b, Feature::PhpDev)?;
+        provide_feature(b, BaseSystemFeature::BuildTools)?;
+        provide_feature(b, BaseSystemFeature::PhpDev)?;
     }
     if b.state.distribution.is_some() {
-        need(b, Feature::Git)?;
+        provide_feature(b, BaseSystemFeature::Git)?;
     }
     link_runtime(b, &config)?;
     set_environment(b, &config);
-    b.mount_cache(Path::new(CACHE), Path::new("composer-cache"))?;
+    b.mount_cache(Path::new(CACHE_DIR), Path::new("composer-cache"))?;
     provide_composer(b, &config)?;
-    find(b)
+    find_composer(b)
 }
 
-fn provide_composer(b: &mut Builder, config: &ComposerConfig) -> Result<(), Failure> {
-    let found = find(b).map(|composer| composer.script);
-    let feature = match (config.keep_composer, &found) {
+fn provide_composer(b: &mut ImageBuilder, config: &ComposerConfig) -> Result<(), VaggaError> {
+    let existing = find_composer(b).map(|composer| composer.script);
+    let feature = match (config.keep_composer, &existing) {
         // The distribution's package may have been installed as a build dependency only.
-        (true, Ok(script)) if script == Path::new("/usr/bin/composer") => Feature::ComposerToKeep,
+        (true, Ok(script)) if script == Path::new("/usr/bin/composer") => BaseSystemFeature::ComposerToKeep,
         (_, Ok(_)) => return Ok(()),
-        (true, Err(_)) => Feature::ComposerToKeep,
-        (false, Err(_)) => Feature::Composer,
+        (true, Err(_)) => BaseSystemFeature::ComposerToKeep,
+        (false, Err(_)) => BaseSystemFeature::Composer,
     };
-    match (b.state.distribution.is_some(), found) {
+    match (b.state.distribution.is_some(), existing) {
         (true, _) => b.with_distribution(|d, b| d.ensure_feature(b, feature)),
-        (false, found) => found.map(drop),
+        (false, existing) => existing.map(drop),
     }
 }
 
-fn find(b: &Builder) -> Result<Composer, Failure> {
+fn find_composer(b: &ImageBuilder) -> Result<ComposerInstallation, VaggaError> {
     let path = b.environ.get("PATH").cloned().unwrap_or_default();
     let script = guest::find_program(&b.root, Path::new("composer"), &path).map_err(|e| {
         e.with_hint(
@@ -121,23 +121,23 @@ fn find(b: &Builder) -> Result<Composer, Failure> {
              /usr/local/bin/composer",
         )
     })?;
-    Ok(Composer {
-        php: config(b)?.runtime_exe.unwrap_or_else(|| PHP.into()),
+    Ok(ComposerInstallation {
+        php: config(b)?.runtime_exe.unwrap_or_else(|| DEFAULT_PHP_EXE.into()),
         script,
     })
 }
 
 /// Sets Composer's environment variables for this step and all later steps.
-fn set_environment(b: &mut Builder, config: &ComposerConfig) {
+fn set_environment(b: &mut ImageBuilder, config: &ComposerConfig) {
     let vendor = config
         .vendor_dir
         .clone()
-        .unwrap_or_else(|| Path::new(HOME).join("vendor"));
+        .unwrap_or_else(|| Path::new(COMPOSER_HOME).join("vendor"));
     for (name, value) in [
-        ("COMPOSER_HOME", HOME),
+        ("COMPOSER_HOME", COMPOSER_HOME),
         ("COMPOSER_VENDOR_DIR", vendor.to_string_lossy().as_ref()),
-        ("COMPOSER_BIN_DIR", BIN),
-        ("COMPOSER_CACHE_DIR", CACHE),
+        ("COMPOSER_BIN_DIR", BIN_DIR),
+        ("COMPOSER_CACHE_DIR", CACHE_DIR),
         ("COMPOSER_ALLOW_SUPERUSER", "1"),
     ] {
         b.environ.insert(name.to_string(), value.to_string());
@@ -146,18 +146,21 @@ fn set_environment(b: &mut Builder, config: &ComposerConfig) {
 
 /// Creates a `/usr/bin/php` symlink if the interpreter has another name. Scripts expect `#!/usr/bin/env php`
 /// or `#!/usr/bin/php` to work.
-fn link_runtime(b: &mut Builder, config: &ComposerConfig) -> Result<(), Failure> {
-    if b.root.lstat(PHP).is_ok() {
+fn link_runtime(b: &mut ImageBuilder, config: &ComposerConfig) -> Result<(), VaggaError> {
+    if b.root.lstat(DEFAULT_PHP_EXE).is_ok() {
         return Ok(());
     }
     match config.runtime_exe.clone().or_else(|| newest_runtime(b)) {
-        Some(exe) if exe != PHP => b.root.symlink(exe, PHP).at("create symlink", PHP),
+        Some(exe) if exe != DEFAULT_PHP_EXE => b
+            .root
+            .symlink(exe, DEFAULT_PHP_EXE)
+            .with_path("create symlink", DEFAULT_PHP_EXE),
         _ => Ok(()),
     }
 }
 
 /// Returns the newest versioned PHP executable, such as `/usr/bin/php84` on Alpine.
-fn newest_runtime(b: &Builder) -> Option<String> {
+fn newest_runtime(b: &ImageBuilder) -> Option<String> {
     let entries = b.root.read_dir("/usr/bin").ok()?;
     let number = |name: &str| name.strip_prefix("php")?.parse::<u32>().ok();
     let names = entries.iter().filter_map(|e| e.name.to_str());
@@ -166,13 +169,13 @@ fn newest_runtime(b: &Builder) -> Option<String> {
 }
 
 /// Sets `include_path` for every installed PHP version and SAPI.
-fn write_settings(b: &mut Builder, config: &ComposerConfig) -> Result<(), Failure> {
+fn write_settings(b: &mut ImageBuilder, config: &ComposerConfig) -> Result<(), VaggaError> {
     let path = config
         .include_path
         .as_deref()
         .unwrap_or(".:/usr/local/lib/composer");
     if path.contains(['\n', '"']) {
-        return Err(Failure::new(format!(
+        return Err(VaggaError::new(format!(
             "include-path {path:?} must not contain a newline or a double quote"
         )));
     }
@@ -181,27 +184,27 @@ fn write_settings(b: &mut Builder, config: &ComposerConfig) -> Result<(), Failur
         b.root
             .create(&file, 0o644)
             .and_then(|mut f| writeln!(f, "include_path=\"{path}\""))
-            .at("write", &file)?;
+            .with_path("write", &file)?;
     }
     Ok(())
 }
 
 /// Returns PHP's `conf.d` directories, such as `/etc/php/8.4/cli/conf.d` or `/etc/php84/conf.d`.
-fn settings_directories(b: &Builder) -> Vec<PathBuf> {
-    let below = |dir: &Path| -> Vec<PathBuf> {
+fn settings_directories(b: &ImageBuilder) -> Vec<PathBuf> {
+    let subdirs = |dir: &Path| -> Vec<PathBuf> {
         let entries = b.root.read_dir(dir).unwrap_or_default();
-        let dirs = entries.into_iter().filter(|e| e.kind == Kind::Dir);
+        let dirs = entries.into_iter().filter(|e| e.kind == FileKind::Dir);
         dirs.map(|e| dir.join(e.name)).collect()
     };
-    let [debian, alpine] = CONFIGURATIONS.map(Path::new);
-    let versions = below(debian);
-    let kinds = versions.iter().flat_map(|dir| below(dir));
-    let named = below(alpine).into_iter().filter(|dir| {
+    let [debian, alpine] = PHP_CONFIG_ROOTS.map(Path::new);
+    let versions = subdirs(debian);
+    let debian_dirs = versions.iter().flat_map(|dir| subdirs(dir));
+    let alpine_dirs = subdirs(alpine).into_iter().filter(|dir| {
         let name = dir.file_name().unwrap_or_default().to_string_lossy();
         name.starts_with("php")
     });
-    kinds
-        .chain(named)
+    debian_dirs
+        .chain(alpine_dirs)
         .map(|dir| dir.join("conf.d"))
         .filter(|dir| b.root.exists(dir))
         .collect()

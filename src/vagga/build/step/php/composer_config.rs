@@ -2,7 +2,9 @@
 
 use std::path::PathBuf;
 
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+};
 
 keys! {
     /// Configures Composer for the following steps.
@@ -24,7 +26,7 @@ keys! {
 }
 
 impl BuildStep for ComposerConfig {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         e.opt("runtime_exe", &self.runtime_exe);
         e.opt("include_path", &self.include_path);
         e.field("install_runtime", self.install_runtime);
@@ -34,16 +36,16 @@ impl BuildStep for ComposerConfig {
         Ok(())
     }
 
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         b.state.composer = Some(self.clone());
         Ok(())
     }
 
-    fn replay(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn replay(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         self.build(b)
     }
 
-    fn spares_project(&self) -> bool {
+    fn never_writes_to_project(&self) -> bool {
         true
     }
 }

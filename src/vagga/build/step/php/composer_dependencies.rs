@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use super::composer::prepare;
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+};
 
 const PACKAGE_KEYS: [&str; 6] = ["name", "version", "source", "dist", "extra", "autoload"];
 const PROJECT_KEYS: [&str; 8] = [
@@ -47,37 +49,37 @@ keys! {
 impl BuildStep for ComposerDependencies {
     /// Hashes selected keys of `composer.lock` and `composer.json` as compact JSON with sorted keys. Missing
     /// keys are hashed as `null`.
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         let dir = Path::new(self.working_dir.as_deref().unwrap_or(""));
-        if let Some(lock) = self.lock(e)? {
+        if let Some(lock) = self.read_lock_file(e)? {
             let packages = lock.get("packages").and_then(Value::as_array);
             for package in packages.into_iter().flatten() {
                 for key in PACKAGE_KEYS {
-                    member(e, key, package, key);
+                    hash_json_key(e, key, package, key);
                 }
                 for key in ["require", "require-dev"] {
-                    member(e, key, package, key);
+                    hash_json_key(e, key, package, key);
                 }
             }
         }
         let project = e.read_json(&dir.join("composer.json"))?;
         for key in PROJECT_KEYS {
-            member(e, key, &project, key);
+            hash_json_key(e, key, &project, key);
         }
         // The label does not match the key. The original vagga has this mistake, and every existing hash
         // depends on it.
-        member(e, "require-dev", &project, "autoload-dev");
-        self.hash_missed(e)
+        hash_json_key(e, "require-dev", &project, "autoload-dev");
+        self.hash_dev_packages_and_options(e)
     }
 
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         let options = self.options()?;
         let dir = Path::new(self.working_dir.as_deref().unwrap_or(""));
         let composer = prepare(b)?;
         let lock = b.project.root.join(dir).join("composer.lock");
         let locked = lock.exists();
-        let words = ["--no-interaction", "install"].into_iter().chain(options);
-        let mut command = composer.command(words);
+        let args = ["--no-interaction", "install"].into_iter().chain(options);
+        let mut command = composer.command(args);
         command.work_dir = Path::new("/work").join(dir);
         let work_dir = command.work_dir.clone();
         b.run(&command)?;
@@ -91,7 +93,7 @@ impl BuildStep for ComposerDependencies {
         Ok(())
     }
 
-    fn replay(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn replay(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         super::composer::replay(b)
     }
 
@@ -112,8 +114,8 @@ impl ComposerDependencies {
     /// Each input is hashed only if it differs from the default, so that other containers keep their hash.
     /// `require-dev` in `composer.json` is omitted because it matters only until the first build creates the
     /// lock file.
-    fn hash_missed(&self, e: &mut Encoder) -> Result<(), VersionError> {
-        let lock = self.lock(e)?;
+    fn hash_dev_packages_and_options(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+        let lock = self.read_lock_file(e)?;
         let pinned = lock
             .as_ref()
             .and_then(|lock| lock.get("packages-dev")?.as_array());
@@ -130,13 +132,13 @@ impl ComposerDependencies {
             (self.optimize_autoloader, "optimize_autoloader"),
             (self.classmap_authoritative, "classmap_authoritative"),
         ];
-        for (_, name) in flags.iter().filter(|(given, _)| *given) {
+        for (_, name) in flags.iter().filter(|(enabled, _)| *enabled) {
             e.field(name, true);
         }
         Ok(())
     }
 
-    fn lock(&self, e: &Encoder) -> Result<Option<Value>, VersionError> {
+    fn read_lock_file(&self, e: &VersionEncoder) -> Result<Option<Value>, VersionHashError> {
         let path = Path::new(self.working_dir.as_deref().unwrap_or("")).join("composer.lock");
         match e.read_optional(&path)? {
             Some(_) => e.read_json(&path).map(Some),
@@ -145,13 +147,13 @@ impl ComposerDependencies {
     }
 
     /// Returns the command-line flags for `composer install`.
-    fn options(&self) -> Result<Vec<&'static str>, Failure> {
+    fn options(&self) -> Result<Vec<&'static str>, VaggaError> {
         let prefer = match self.prefer.as_deref() {
             None => None,
             Some("source") => Some("--prefer-source"),
             Some("dist") => Some("--prefer-dist"),
             Some(bad) => {
-                return Err(Failure::new(format!(
+                return Err(VaggaError::new(format!(
                     "`prefer` of !ComposerDependencies must be `source` or `dist`, not {bad:?}"
                 )))
             }
@@ -165,23 +167,23 @@ impl ComposerDependencies {
             (self.optimize_autoloader, "--optimize-autoloader"),
             (self.classmap_authoritative, "--classmap-authoritative"),
         ];
-        let given = flags
+        let enabled_flags = flags
             .into_iter()
-            .filter(|(given, _)| *given)
+            .filter(|(enabled, _)| *enabled)
             .map(|(_, flag)| flag);
-        Ok(prefer.into_iter().chain(given).collect())
+        Ok(prefer.into_iter().chain(enabled_flags).collect())
     }
 }
 
-fn member(e: &mut Encoder, title: &str, object: &Value, key: &str) {
-    e.field(title, object.get(key).unwrap_or(&Value::Null));
+fn hash_json_key(e: &mut VersionEncoder, label: &str, object: &Value, key: &str) {
+    e.field(label, object.get(key).unwrap_or(&Value::Null));
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn plain() -> ComposerDependencies {
+    fn default_step() -> ComposerDependencies {
         ComposerDependencies {
             working_dir: None,
             dev: true,
@@ -196,25 +198,25 @@ mod tests {
     }
 
     #[test]
-    fn flags_of_install() {
-        assert!(plain().options().unwrap().is_empty());
+    fn maps_options_to_install_flags() {
+        assert!(default_step().options().unwrap().is_empty());
         let s = ComposerDependencies {
             dev: false,
             prefer: Some("dist".into()),
             no_autoloader: true,
             classmap_authoritative: true,
-            ..plain()
+            ..default_step()
         };
         assert_eq!(
             s.options().unwrap().join(" "),
             "--prefer-dist --no-dev --no-autoloader --classmap-authoritative"
         );
-        let wrong = ComposerDependencies {
+        let invalid = ComposerDependencies {
             prefer: Some("wrong".into()),
-            ..plain()
+            ..default_step()
         };
         assert_eq!(
-            wrong.options().unwrap_err().message,
+            invalid.options().unwrap_err().message,
             "`prefer` of !ComposerDependencies must be `source` or `dist`, not \"wrong\""
         );
     }

@@ -1,7 +1,9 @@
 //! The `!ComposerInstall` build step, which installs Composer packages globally.
 
-use super::composer::{self, prepare, HOME};
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
+use super::composer::{self, prepare, COMPOSER_HOME};
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+};
 
 keys! {
     /// Installs Composer packages globally.
@@ -9,13 +11,13 @@ keys! {
 }
 
 impl BuildStep for ComposerInstall {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         e.list("packages", &self.0);
         Ok(())
     }
 
     /// Installs the packages. If the list is empty, installs only PHP and Composer.
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         let composer = prepare(b)?;
         if self.0.is_empty() {
             return Ok(());
@@ -27,13 +29,13 @@ impl BuildStep for ComposerInstall {
             "--prefer-dist",
             "--update-no-dev",
         ];
-        let words = options.into_iter().chain(self.0.iter().map(String::as_str));
-        b.run(&composer.command(words))?;
-        b.state.used.composer.insert(HOME.into());
+        let args = options.into_iter().chain(self.0.iter().map(String::as_str));
+        b.run(&composer.command(args))?;
+        b.state.used.composer.insert(COMPOSER_HOME.into());
         Ok(())
     }
 
-    fn replay(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn replay(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         composer::replay(b)
     }
 

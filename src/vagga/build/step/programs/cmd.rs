@@ -1,28 +1,30 @@
 //! The `!Cmd` build step, which runs a program without a shell.
 
-use crate::config::schema::Kind;
+use crate::config::schema::ValueSchema;
 use crate::vagga::build::command::GuestCommand;
 use crate::vagga::build::keeping;
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+};
 
 /// Schema of the command line: a non-empty list with the program and its arguments.
-const WORDS: Kind = Kind::FilledList(&Kind::Text);
+const COMMAND_LINE: ValueSchema = ValueSchema::NonEmptyList(&ValueSchema::Text);
 
 keys! {
     /// Runs a program with its arguments, without a shell.
-    pub struct Cmd(Vec<String> as WORDS);
+    pub struct Cmd(Vec<String> as COMMAND_LINE);
 }
 
 impl BuildStep for Cmd {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         e.list("command-line", &self.0);
         Ok(())
     }
 
     /// Runs the command. A program name without a slash is looked up in the build's `PATH`.
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         if self.0.is_empty() {
-            return Err(Failure::new("the command is empty")
+            return Err(VaggaError::new("the command is empty")
                 .with_hint("specify a program, for example !Cmd [/bin/true]"));
         }
         keeping::run(b, &GuestCommand::new(&self.0))

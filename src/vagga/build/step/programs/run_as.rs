@@ -4,7 +4,9 @@ use std::path::{Path, PathBuf};
 
 use crate::vagga::build::command::GuestCommand;
 use crate::vagga::build::keeping;
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+};
 
 keys! {
     /// Runs a shell script as another user.
@@ -27,7 +29,7 @@ keys! {
 }
 
 impl BuildStep for RunAs {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         e.field("user_id", self.user_id);
         e.field("group_id", self.group_id);
         e.opt("external_user_id", &self.external_user_id);
@@ -38,7 +40,7 @@ impl BuildStep for RunAs {
         Ok(())
     }
 
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         let command = GuestCommand {
             work_dir: Path::new("/work").join(&self.work_dir),
             user_id: self.user_id,

@@ -2,7 +2,9 @@
 
 use crate::vagga::build::command::GuestCommand;
 use crate::vagga::build::keeping;
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+};
 
 keys! {
     /// Runs a shell script with `/bin/sh -exc`.
@@ -10,12 +12,12 @@ keys! {
 }
 
 impl BuildStep for Sh {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         e.field("script", &self.0);
         Ok(())
     }
 
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         keeping::run(b, &GuestCommand::shell(&self.0))
     }
 

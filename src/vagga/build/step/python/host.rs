@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// The pip options that are forwarded to the container, each with its environment variable.
-const OPTIONS: [(&str, &str); 4] = [
+const FORWARDED_OPTIONS: [(&str, &str); 4] = [
     ("index-url", "PIP_INDEX_URL"),
     ("extra-index-url", "PIP_EXTRA_INDEX_URL"),
     ("trusted-host", "PIP_TRUSTED_HOST"),
@@ -18,55 +18,55 @@ const SECTIONS: [&str; 2] = ["global", "install"];
 /// Returns pip's environment variables for the container, based on the caller's environment and the host's
 /// configuration files.
 pub fn index_environment() -> Vec<(String, String)> {
-    let variable = |name: &str| std::env::var(name).ok();
-    let texts = files(&variable, &|path| path.exists())
+    let get_env = |name: &str| std::env::var(name).ok();
+    let texts = config_files(&get_env, &|path| path.exists())
         .into_iter()
         .filter_map(|file| std::fs::read_to_string(file).ok());
-    environment(texts, &variable)
+    merge_settings(texts, &get_env)
 }
 
 /// Returns the paths of the host's pip configuration files, lowest precedence first. See "Configuration" in
 /// pip's documentation.
-fn files(variable: &dyn Fn(&str) -> Option<String>, exists: &dyn Fn(&Path) -> bool) -> Vec<PathBuf> {
-    let given = |name: &str| variable(name).filter(|value| !value.trim().is_empty());
-    let own = given("PIP_CONFIG_FILE").map(PathBuf::from);
-    if own.as_deref() == Some(Path::new("/dev/null")) {
+fn config_files(get_env: &dyn Fn(&str) -> Option<String>, exists: &dyn Fn(&Path) -> bool) -> Vec<PathBuf> {
+    let non_empty_env = |name: &str| get_env(name).filter(|value| !value.trim().is_empty());
+    let explicit_file = non_empty_env("PIP_CONFIG_FILE").map(PathBuf::from);
+    if explicit_file.as_deref() == Some(Path::new("/dev/null")) {
         return Vec::new();
     }
-    let shared = given("XDG_CONFIG_DIRS").unwrap_or_else(|| "/etc/xdg".into());
+    let shared = non_empty_env("XDG_CONFIG_DIRS").unwrap_or_else(|| "/etc/xdg".into());
     let mut all: Vec<PathBuf> = shared
         .split(':')
         .map(|dir| Path::new(dir).join("pip/pip.conf"))
         .collect();
     all.push("/etc/pip.conf".into());
     // An existing `PIP_CONFIG_FILE` replaces the per-user configuration files.
-    if !own.as_deref().is_some_and(exists) {
-        let home = given("HOME").map(PathBuf::from);
+    if !explicit_file.as_deref().is_some_and(exists) {
+        let home = non_empty_env("HOME").map(PathBuf::from);
         all.extend(home.iter().map(|home| home.join(".pip/pip.conf")));
-        let config = given("XDG_CONFIG_HOME").map(PathBuf::from);
+        let config = non_empty_env("XDG_CONFIG_HOME").map(PathBuf::from);
         let config = config.or_else(|| home.map(|home| home.join(".config")));
         all.extend(config.map(|dir| dir.join("pip/pip.conf")));
     }
-    all.extend(own);
+    all.extend(explicit_file);
     all
 }
 
-fn environment(
+fn merge_settings(
     texts: impl Iterator<Item = String>,
-    variable: &dyn Fn(&str) -> Option<String>,
+    get_env: &dyn Fn(&str) -> Option<String>,
 ) -> Vec<(String, String)> {
     let mut settings = BTreeMap::new();
     for text in texts {
         settings.extend(parse(&text));
     }
-    let set = |option: &str| {
+    let configured_value = |option: &str| {
         let mut sections = SECTIONS.iter().rev();
         sections.find_map(|section| settings.get(&(section.to_string(), option.to_string())).cloned())
     };
-    OPTIONS
+    FORWARDED_OPTIONS
         .iter()
         .filter_map(|(option, name)| {
-            let value = variable(name).or_else(|| set(option));
+            let value = get_env(name).or_else(|| configured_value(option));
             value.filter(|v| !v.is_empty()).map(|v| (name.to_string(), v))
         })
         .collect()
@@ -77,19 +77,19 @@ fn parse(text: &str) -> BTreeMap<(String, String), String> {
     let mut settings: BTreeMap<(String, String), String> = BTreeMap::new();
     let (mut section, mut last) = (String::new(), None);
     for line in text.trim_start_matches('\u{feff}').lines() {
-        let plain = line.trim();
-        if plain.is_empty() || plain.starts_with(['#', ';']) {
+        let trimmed = line.trim();
+        if trimmed.is_empty() || trimmed.starts_with(['#', ';']) {
             continue;
         }
         let continued = last.as_ref().filter(|_| line.starts_with(char::is_whitespace));
         if let Some(value) = continued.and_then(|key| settings.get_mut(key)) {
             value.push(' ');
-            value.push_str(plain);
+            value.push_str(trimmed);
             *value = value.trim().to_string();
-        } else if let Some(name) = plain.strip_prefix('[').and_then(|s| s.split(']').next()) {
+        } else if let Some(name) = trimmed.strip_prefix('[').and_then(|s| s.split(']').next()) {
             section = name.to_string();
             last = None;
-        } else if let Some((name, value)) = plain.split_once(['=', ':']) {
+        } else if let Some((name, value)) = trimmed.split_once(['=', ':']) {
             let name = name.trim().to_lowercase().replace('_', "-");
             let key = (section.clone(), name.trim_start_matches("--").to_string());
             settings.insert(key.clone(), value.trim().to_string());
@@ -103,52 +103,52 @@ fn parse(text: &str) -> BTreeMap<(String, String), String> {
 mod tests {
     use super::*;
 
-    fn from(texts: &[&str]) -> Vec<(String, String)> {
-        environment(texts.iter().map(ToString::to_string), &|_| None)
+    fn env_from_configs(texts: &[&str]) -> Vec<(String, String)> {
+        merge_settings(texts.iter().map(ToString::to_string), &|_| None)
     }
 
     #[test]
-    fn reads_the_sections_that_matter() {
+    fn reads_global_and_install_sections() {
         let text = "; c\n[global]\ncert = /x\nIndex_URL = https://a/simple\nextra-index-url =\n  https://b\n\n  https://c\n\
                     [freeze]\nindex-url = no\n";
         let pair = |name: &str, value: &str| (name.to_string(), value.to_string());
         let extra = pair("PIP_EXTRA_INDEX_URL", "https://b https://c");
         assert_eq!(
-            from(&[text]),
+            env_from_configs(&[text]),
             [pair("PIP_INDEX_URL", "https://a/simple"), extra.clone()]
         );
         // `[install]` overrides `[global]`, regardless of the order of the files.
         let install = "[install]\nindex-url = https://i\n";
         assert_eq!(
-            from(&[install, text]),
+            env_from_configs(&[install, text]),
             [pair("PIP_INDEX_URL", "https://i"), extra]
         );
     }
 
     #[test]
-    fn files_are_those_of_the_hosts_pip() {
-        let of = |set: &[(&str, &str)]| {
-            let variable = |name: &str| {
-                let found = set.iter().find(|(n, _)| *n == name);
-                found.map(|(_, value)| value.to_string())
+    fn searches_the_same_config_files_as_pip() {
+        let files_for = |env_vars: &[(&str, &str)]| {
+            let get_env = |name: &str| {
+                let entry = env_vars.iter().find(|(n, _)| *n == name);
+                entry.map(|(_, value)| value.to_string())
             };
-            let all = files(&variable, &|path| path == Path::new("/own"));
+            let all = config_files(&get_env, &|path| path == Path::new("/own"));
             let all: Vec<String> = all.iter().map(|path| path.display().to_string()).collect();
             all.join(" ")
         };
         let home = ("HOME", "/h");
         assert_eq!(
-            of(&[home]),
+            files_for(&[home]),
             "/etc/xdg/pip/pip.conf /etc/pip.conf /h/.pip/pip.conf /h/.config/pip/pip.conf"
         );
         assert_eq!(
-            of(&[home, ("XDG_CONFIG_HOME", "/c"), ("XDG_CONFIG_DIRS", "/x:/y")]),
+            files_for(&[home, ("XDG_CONFIG_HOME", "/c"), ("XDG_CONFIG_DIRS", "/x:/y")]),
             "/x/pip/pip.conf /y/pip/pip.conf /etc/pip.conf /h/.pip/pip.conf /c/pip/pip.conf"
         );
         assert_eq!(
-            of(&[home, ("PIP_CONFIG_FILE", "/own")]),
+            files_for(&[home, ("PIP_CONFIG_FILE", "/own")]),
             "/etc/xdg/pip/pip.conf /etc/pip.conf /own"
         );
-        assert_eq!(of(&[home, ("PIP_CONFIG_FILE", "/dev/null")]), "");
+        assert_eq!(files_for(&[home, ("PIP_CONFIG_FILE", "/dev/null")]), "");
     }
 }

@@ -6,23 +6,23 @@
 
 use std::collections::BTreeMap;
 
-use super::pip::{self, Pip};
+use super::pip::{self, PipInstallation};
 use crate::vagga::build::command::GuestCommand;
-use crate::vagga::build::step::Builder;
-use crate::vagga::failure::{Failure, IoContext};
+use crate::vagga::build::step::ImageBuilder;
+use crate::vagga::failure::{IoContext, VaggaError};
 
 /// Maximum number of installation rounds. Each added package may have missing dependencies of its own.
-const ROUNDS: usize = 20;
+const MAX_ROUNDS: usize = 20;
 
 /// Temporary pip constraints file that pins the versions that are already installed.
-const STAYS: &str = "/run/vagga/python-versions";
+const CONSTRAINTS_FILE: &str = "/run/vagga/python-versions";
 
 /// Python script that prints the requirements not satisfied by any package that remains in the image.
 ///
 /// The first argument is the constraints file, to which the script writes the installed versions. The second
 /// lists the distribution packages that are removed after the build. The remaining arguments are the
 /// project's requirement lines.
-const MISSING: &str = "import re, sys\n\
+const FIND_MISSING_SCRIPT: &str = "import re, sys\n\
     from importlib.metadata import distributions\n\
     from pip._vendor.packaging.requirements import Requirement\n\
     plain = lambda name: re.sub('[-_.]+', '-', name).lower()\n\
@@ -56,31 +56,36 @@ const MISSING: &str = "import re, sys\n\
     print('\\n'.join(lacks))\n";
 
 /// Python packages that some distributions install together with pip.
-const WITH_PIP: [&str; 5] = ["distlib", "packaging", "pip", "setuptools", "wheel"];
+const INSTALLED_WITH_PIP: [&str; 5] = ["distlib", "packaging", "pip", "setuptools", "wheel"];
 
 /// Installs the missing dependencies of the installed packages. Dependencies that cannot be installed are
 /// reported at the end of the build.
 ///
 /// Returns false if a package must be built from source but `may_build` is false.
-pub fn add(b: &mut Builder, pip: &Pip, requirements: &[String], may_build: bool) -> Result<bool, Failure> {
+pub fn install_missing(
+    b: &mut ImageBuilder,
+    pip: &PipInstallation,
+    requirements: &[String],
+    may_build: bool,
+) -> Result<bool, VaggaError> {
     b.root
         .mkdir_all("/run/vagga", 0o755)
-        .at("create directory", "/run/vagga")?;
-    let mut before = Vec::new();
-    for _ in 0..ROUNDS {
-        let missing = ask(b, pip, requirements);
-        if missing.is_empty() || missing == before {
+        .with_path("create directory", "/run/vagga")?;
+    let mut previously_missing = Vec::new();
+    for _ in 0..MAX_ROUNDS {
+        let missing = find_missing(b, pip, requirements);
+        if missing.is_empty() || missing == previously_missing {
             break;
         }
-        let with_all = ["--constraint", STAYS].map(String::from);
-        let alone = ["--no-deps"].map(String::from);
-        let mut added = Err(Failure::new("no installation was attempted"));
-        for how in [with_all.as_slice(), &alone] {
-            let own = pip::options_of(b)?;
-            let options: Vec<String> = own
+        let constrained = ["--constraint", CONSTRAINTS_FILE].map(String::from);
+        let without_deps = ["--no-deps"].map(String::from);
+        let mut added = Err(VaggaError::new("no installation was attempted"));
+        for extra_options in [constrained.as_slice(), &without_deps] {
+            let base_options = pip::active_options(b)?;
+            let options: Vec<String> = base_options
                 .iter()
                 .filter(|o| *o != "--no-deps")
-                .chain(how)
+                .chain(extra_options)
                 .cloned()
                 .collect();
             added = pip::run(b, pip, &options, &missing, may_build);
@@ -93,26 +98,36 @@ pub fn add(b: &mut Builder, pip: &Pip, requirements: &[String], may_build: bool)
         if added.is_err() {
             break;
         }
-        before = missing;
+        previously_missing = missing;
     }
     Ok(true)
 }
 
 /// Returns the unsatisfied requirements. The list is empty if Python is too old to run the check.
-fn ask(b: &mut Builder, pip: &Pip, requirements: &[String]) -> Vec<String> {
-    let leaving = b.with_distribution(|d, _| Ok(d.leaving())).unwrap_or_default();
-    let modules = leaving
+fn find_missing(b: &mut ImageBuilder, pip: &PipInstallation, requirements: &[String]) -> Vec<String> {
+    let build_only_packages = b
+        .with_distribution(|d, _| Ok(d.build_only_packages()))
+        .unwrap_or_default();
+    let modules = build_only_packages
         .iter()
         .filter_map(|package| package.strip_prefix("python3-"));
-    let goes: Vec<&str> = WITH_PIP.into_iter().chain(modules).collect();
-    let mut words = vec![pip.interpreter.clone()];
-    words.extend(["-c", MISSING, STAYS, &goes.join(" ")].map(String::from));
-    words.extend_from_slice(requirements);
-    let mut command = GuestCommand::new(words);
+    let removed_after_build: Vec<&str> = INSTALLED_WITH_PIP.into_iter().chain(modules).collect();
+    let mut argv = vec![pip.interpreter.clone()];
+    argv.extend(
+        [
+            "-c",
+            FIND_MISSING_SCRIPT,
+            CONSTRAINTS_FILE,
+            &removed_after_build.join(" "),
+        ]
+        .map(String::from),
+    );
+    argv.extend_from_slice(requirements);
+    let mut command = GuestCommand::new(argv);
     command.environ.extend(pip::environ(b, pip));
-    let answer = b.output_of(&command).unwrap_or_default();
-    let answer = String::from_utf8_lossy(&answer);
-    answer
+    let output = b.capture_output(&command).unwrap_or_default();
+    let output = String::from_utf8_lossy(&output);
+    output
         .lines()
         .filter(|line| !line.is_empty())
         .map(String::from)
@@ -121,12 +136,16 @@ fn ask(b: &mut Builder, pip: &Pip, requirements: &[String]) -> Vec<String> {
 
 /// Warns about missing or conflicting packages, which would otherwise be noticed only when a program imports
 /// them. `dependencies` is the project's `!PipConfig` setting of that name.
-pub fn report(b: &mut Builder, pip: &Pip, dependencies: Option<bool>) {
+pub fn warn_about_broken_requirements(
+    b: &mut ImageBuilder,
+    pip: &PipInstallation,
+    dependencies: Option<bool>,
+) {
     // `pip check` exits with an error if it finds problems, so ignore its exit code.
     let script = "\"$0\" -m pip check || :";
     let mut command = GuestCommand::new(["/bin/sh", "-c", script, pip.interpreter.as_str()]);
     command.environ.extend(pip::environ(b, pip));
-    let text = b.output_of(&command).unwrap_or_default();
+    let text = b.capture_output(&command).unwrap_or_default();
     let text = String::from_utf8_lossy(&text);
     for line in text.lines().filter(|line| line.contains(" has requirement ")) {
         b.progress.warn(&format!(
@@ -135,7 +154,7 @@ pub fn report(b: &mut Builder, pip: &Pip, dependencies: Option<bool>) {
             line.trim_end_matches('.')
         ));
     }
-    let missing = missing(&text);
+    let missing = summarize_missing(&text);
     if !missing.is_empty() {
         b.progress.warn(&format!(
             "dependencies of Python packages are not installed: {missing}"
@@ -151,7 +170,7 @@ pub fn report(b: &mut Builder, pip: &Pip, dependencies: Option<bool>) {
 }
 
 /// Summarizes the output of `pip check` in the form `flask needs click, werkzeug; …`.
-fn missing(report: &str) -> String {
+fn summarize_missing(report: &str) -> String {
     let mut all: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for line in report.lines() {
         let needed = line.strip_suffix(", which is not installed.");
@@ -160,8 +179,8 @@ fn missing(report: &str) -> String {
             all.entry(name).or_default().push(needed);
         }
     }
-    let one = |(name, needed): (&&str, &Vec<&str>)| format!("{name} needs {}", needed.join(", "));
-    all.iter().map(one).collect::<Vec<_>>().join("; ")
+    let format_entry = |(name, needed): (&&str, &Vec<&str>)| format!("{name} needs {}", needed.join(", "));
+    all.iter().map(format_entry).collect::<Vec<_>>().join("; ")
 }
 
 #[cfg(test)]
@@ -169,14 +188,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn missing_packages_are_named_by_who_needs_them() {
+    fn groups_missing_packages_by_dependent() {
         let report = "flask 3.1.3 requires click, which is not installed.\n\
             flask 3.1.3 requires werkzeug, which is not installed.\n\
             a 1 has requirement b>2, but you have b 1.\nrequests 2 requires idna, which is not installed.\n";
         assert_eq!(
-            missing(report),
+            summarize_missing(report),
             "flask needs click, werkzeug; requests needs idna"
         );
-        assert_eq!(missing("No broken requirements found.\n"), "");
+        assert_eq!(summarize_missing("No broken requirements found.\n"), "");
     }
 }

@@ -12,49 +12,49 @@ use serde_derive::{Deserialize, Serialize};
 use super::host;
 use super::missing;
 use super::pip_config::PipConfig;
-use super::requirements::Requirements;
-use crate::sys::path::Root;
+use super::requirements::PipRequirements;
+use crate::sys::path::ConfinedRoot;
 use crate::vagga::build::command::GuestCommand;
-use crate::vagga::build::distro::Feature;
-use crate::vagga::build::step::{settings, Builder, Failure, IoContext};
+use crate::vagga::build::distro::BaseSystemFeature;
+use crate::vagga::build::step::{settings, ImageBuilder, IoContext, VaggaError};
 
 /// The major version of Python.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Family {
+pub enum PythonVersion {
     Python2,
     Python3,
 }
 
-impl Family {
+impl PythonVersion {
     fn interpreter(self) -> &'static str {
         match self {
-            Family::Python2 => "python2",
-            Family::Python3 => "python3",
+            PythonVersion::Python2 => "python2",
+            PythonVersion::Python3 => "python3",
         }
     }
 
     fn freeze_file(self) -> &'static str {
         match self {
-            Family::Python2 => "pip2-freeze.txt",
-            Family::Python3 => "pip3-freeze.txt",
+            PythonVersion::Python2 => "pip2-freeze.txt",
+            PythonVersion::Python3 => "pip3-freeze.txt",
         }
     }
 }
 
 /// The pip installation that this build uses for one Python interpreter.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Pip {
-    family: Family,
+pub struct PipInstallation {
+    family: PythonVersion,
     pub(super) interpreter: String,
     /// Path of a pip wheel to run pip from, if pip is not installed.
     wheel: Option<String>,
 }
 
 /// Path of pip's cache directory in the container.
-const CACHE: &str = "/tmp/pip-cache";
+const CACHE_DIR: &str = "/tmp/pip-cache";
 
 /// Installs `packages`. If the list is empty, installs only the interpreter and pip.
-pub fn install(b: &mut Builder, family: Family, packages: &[String]) -> Result<(), Failure> {
+pub fn install(b: &mut ImageBuilder, family: PythonVersion, packages: &[String]) -> Result<(), VaggaError> {
     if packages.is_empty() {
         return prepare(b, family, packages).map(drop);
     }
@@ -62,14 +62,18 @@ pub fn install(b: &mut Builder, family: Family, packages: &[String]) -> Result<(
 }
 
 /// Installs the packages listed in a requirements file.
-pub fn install_requirements(b: &mut Builder, family: Family, file: &Path) -> Result<(), Failure> {
-    let project = Root::open(&b.project.root).at("open project", &b.project.root)?;
-    let all = Requirements::read(&project, file).map_err(Failure::new)?;
-    for file in &all.ignored {
+pub fn install_requirements(
+    b: &mut ImageBuilder,
+    family: PythonVersion,
+    file: &Path,
+) -> Result<(), VaggaError> {
+    let project = ConfinedRoot::open(&b.project.root).with_path("open project", &b.project.root)?;
+    let requirements = PipRequirements::read(&project, file).map_err(VaggaError::new)?;
+    for file in &requirements.warnings {
         b.progress.warn(file);
     }
-    let what = ["--requirement".to_string(), file.display().to_string()];
-    install_all(b, family, &what, &all.lines)
+    let install_args = ["--requirement".to_string(), file.display().to_string()];
+    install_all(b, family, &install_args, &requirements.lines)
 }
 
 /// Runs `pip install` with `install_args`. `requirements` lists the same packages, one per line.
@@ -77,55 +81,57 @@ pub fn install_requirements(b: &mut Builder, family: Family, file: &Path) -> Res
 /// Most packages are available as wheels, so the first attempt runs without a compiler. If pip must build a
 /// package, this function undoes that attempt, installs a compiler and starts over.
 fn install_all(
-    b: &mut Builder,
-    family: Family,
-    what: &[String],
+    b: &mut ImageBuilder,
+    family: PythonVersion,
+    install_args: &[String],
     requirements: &[String],
-) -> Result<(), Failure> {
+) -> Result<(), VaggaError> {
     let pip = prepare(b, family, requirements)?;
-    if b.state.features.values().all(|there| *there) {
-        return try_all(b, &pip, what, requirements, true).map(drop);
+    if b.state.features.values().all(|installed| *installed) {
+        return try_install(b, &pip, install_args, requirements, true).map(drop);
     }
-    if try_all(b, &pip, what, requirements, false)? {
+    if try_install(b, &pip, install_args, requirements, false)? {
         return Ok(());
     }
     b.undo()?;
-    b.provide_announced()?;
+    b.install_deferred_features()?;
     mount_caches(b, &config(b)?)?;
-    try_all(b, &pip, what, requirements, true).map(drop)
+    try_install(b, &pip, install_args, requirements, true).map(drop)
 }
 
 /// Makes one installation attempt. Returns false if a package must be built from source but `may_build` is
 /// false.
-fn try_all(
-    b: &mut Builder,
-    pip: &Pip,
-    what: &[String],
+fn try_install(
+    b: &mut ImageBuilder,
+    pip: &PipInstallation,
+    install_args: &[String],
     requirements: &[String],
     may_build: bool,
-) -> Result<bool, Failure> {
+) -> Result<bool, VaggaError> {
     let config = config(b)?;
-    if !run(b, pip, &options(&config), what, may_build)? {
+    if !run(b, pip, &options(&config), install_args, may_build)? {
         return Ok(false);
     }
     match config.dependencies {
-        None if pip.family == Family::Python3 => missing::add(b, pip, requirements, may_build),
+        None if pip.family == PythonVersion::Python3 => {
+            missing::install_missing(b, pip, requirements, may_build)
+        }
         _ => Ok(true),
     }
 }
 
 /// Writes the output of `pip freeze` to the image directory for every interpreter that was used. Must be
 /// called before the build dependencies, including pip, are removed.
-pub fn finish(b: &mut Builder) -> Result<(), Failure> {
+pub fn finish(b: &mut ImageBuilder) -> Result<(), VaggaError> {
     for pip in b.state.pips.clone() {
-        let mut words = vec![pip.interpreter.clone()];
-        words.extend(["-m", "pip", "freeze"].map(String::from));
-        let mut command = GuestCommand::new(words);
+        let mut argv = vec![pip.interpreter.clone()];
+        argv.extend(["-m", "pip", "freeze"].map(String::from));
+        let mut command = GuestCommand::new(argv);
         command.environ.extend(environ(b, &pip));
-        match b.output_of(&command) {
+        match b.capture_output(&command) {
             Ok(text) => {
                 let path: PathBuf = b.image_dir.join(pip.family.freeze_file());
-                fs::write(&path, text).at("write", &path)?;
+                fs::write(&path, text).with_path("write", &path)?;
             }
             Err(e) => b.progress.warn(&format!(
                 "cannot list Python packages: {e}; only the package list saved with the image is \
@@ -134,75 +140,82 @@ pub fn finish(b: &mut Builder) -> Result<(), Failure> {
         }
         let dependencies = config(b)?.dependencies;
         if dependencies != Some(true) {
-            missing::report(b, &pip, dependencies);
+            missing::warn_about_broken_requirements(b, &pip, dependencies);
         }
     }
     Ok(())
 }
 
 /// Ensures that the interpreter, pip and pip's caches are available in the container.
-fn prepare(b: &mut Builder, family: Family, requirements: &[String]) -> Result<Pip, Failure> {
+fn prepare(
+    b: &mut ImageBuilder,
+    family: PythonVersion,
+    requirements: &[String],
+) -> Result<PipInstallation, VaggaError> {
     let config = config(b)?;
-    b.provide(needed(&config, family))?;
-    for (scheme, feature) in [("git+", Feature::Git), ("hg+", Feature::Mercurial)] {
+    b.install_features(required_features(&config, family))?;
+    for (scheme, feature) in [
+        ("git+", BaseSystemFeature::Git),
+        ("hg+", BaseSystemFeature::Mercurial),
+    ] {
         // Matches `git+https://…`, `-e git+…` and `name@git+…`.
         if requirements.iter().any(|r| r.contains(scheme)) {
-            b.provide(&[feature])?;
+            b.install_features(&[feature])?;
         }
     }
-    match compiler(&config, family) {
+    match source_build_features(&config, family) {
         // No compiler is installed for this step, so pip uses the tools that the container already has.
-        [] => b.provide_announced()?,
-        compiler => b.announce(compiler)?,
+        [] => b.install_deferred_features()?,
+        compiler => b.defer_features(compiler)?,
     }
-    b.allow_undo();
+    b.set_checkpoint();
     mount_caches(b, &config)?;
     let interpreter = config
         .python_exe
         .clone()
         .unwrap_or_else(|| family.interpreter().to_string());
-    let known = b
+    let existing = b
         .state
         .pips
         .iter()
         .find(|p| p.family == family && p.interpreter == interpreter)
         .cloned();
-    match known {
+    match existing {
         Some(pip) => Ok(pip),
         None => find_pip(b, family, interpreter),
     }
 }
 
 /// Returns the distribution features that pip always needs.
-fn needed(config: &PipConfig, family: Family) -> &'static [Feature] {
+fn required_features(config: &PipConfig, family: PythonVersion) -> &'static [BaseSystemFeature] {
     match (config.install_python, &config.python_exe, family) {
         (false, ..) | (_, Some(_), _) => &[],
         // Few wheels are still available for Python 2, so the development files are always needed.
-        (.., Family::Python2) => &[Feature::Python2, Feature::Python2Dev],
-        (.., Family::Python3) => &[Feature::Python3, Feature::Pip3],
+        (.., PythonVersion::Python2) => &[BaseSystemFeature::Python2, BaseSystemFeature::Python2Dev],
+        (.., PythonVersion::Python3) => &[BaseSystemFeature::Python3, BaseSystemFeature::Pip3],
     }
 }
 
 /// Returns the additional distribution features that pip needs to build packages from source.
-fn compiler(config: &PipConfig, family: Family) -> &'static [Feature] {
+fn source_build_features(config: &PipConfig, family: PythonVersion) -> &'static [BaseSystemFeature] {
     match (config.install_python, &config.python_exe, family) {
-        (false, ..) | (_, None, Family::Python2) => &[],
-        (_, Some(_), _) => &[Feature::BuildTools],
-        (_, None, Family::Python3) => &[Feature::BuildTools, Feature::Python3Dev],
+        (false, ..) | (_, None, PythonVersion::Python2) => &[],
+        (_, Some(_), _) => &[BaseSystemFeature::BuildTools],
+        (_, None, PythonVersion::Python3) => &[BaseSystemFeature::BuildTools, BaseSystemFeature::Python3Dev],
     }
 }
 
 /// Returns the active `!PipConfig` settings.
-fn config(b: &Builder) -> Result<PipConfig, Failure> {
+fn config(b: &ImageBuilder) -> Result<PipConfig, VaggaError> {
     settings(&b.state.pip)
 }
 
 /// Mounts pip's caches. All builds share the download cache. The wheel cache is separate for each base
 /// system.
-fn mount_caches(b: &mut Builder, config: &PipConfig) -> Result<(), Failure> {
+fn mount_caches(b: &mut ImageBuilder, config: &PipConfig) -> Result<(), VaggaError> {
     for name in ["http", "http-v2"] {
-        let at = format!("{CACHE}/{name}");
-        b.mount_cache(Path::new(&at), Path::new(&format!("pip-cache-{name}")))?;
+        let mount_point = format!("{CACHE_DIR}/{name}");
+        b.mount_cache(Path::new(&mount_point), Path::new(&format!("pip-cache-{name}")))?;
     }
     if config.cache_wheels {
         let system = b
@@ -214,9 +227,9 @@ fn mount_caches(b: &mut Builder, config: &PipConfig) -> Result<(), Failure> {
             .map(|c| if c.is_alphanumeric() || c == '.' { c } else { '-' })
             .collect();
         let arch = crate::vagga::build::debian::mirror::native_arch();
-        let at = format!("{CACHE}/wheels");
+        let mount_point = format!("{CACHE_DIR}/wheels");
         b.mount_cache(
-            Path::new(&at),
+            Path::new(&mount_point),
             Path::new(&format!("pip-cache-wheels-{arch}-{system}")),
         )?;
     }
@@ -224,26 +237,30 @@ fn mount_caches(b: &mut Builder, config: &PipConfig) -> Result<(), Failure> {
 }
 
 /// Python script that prints the path of the pip wheel bundled with `ensurepip`, if there is one.
-const BUNDLED: &str = "import ensurepip, glob, os, sysconfig\n\
+const FIND_BUNDLED_PIP_SCRIPT: &str = "import ensurepip, glob, os, sysconfig\n\
     dirs = [os.path.join(os.path.dirname(ensurepip.__file__), '_bundled'), \
     sysconfig.get_config_var('WHEEL_PKG_DIR') or '', '/usr/share/python-wheels']\n\
     print(next(w for d in dirs for w in sorted(glob.glob(os.path.join(d, 'pip-*.whl')))))\n";
 
-fn find_pip(b: &mut Builder, family: Family, interpreter: String) -> Result<Pip, Failure> {
-    let mut pip = Pip {
+fn find_pip(
+    b: &mut ImageBuilder,
+    family: PythonVersion,
+    interpreter: String,
+) -> Result<PipInstallation, VaggaError> {
+    let mut pip = PipInstallation {
         family,
         interpreter,
         wheel: None,
     };
     let script = format!(
         "{} -m pip --version >/dev/null 2>&1 || echo missing",
-        quote(&pip.interpreter)
+        shell_quote(&pip.interpreter)
     );
-    let answer = b.output_of(&GuestCommand::new(["/bin/sh", "-c", script.as_str()]))?;
-    if !answer.is_empty() {
-        let words = [pip.interpreter.as_str(), "-c", BUNDLED];
-        let wheel = b.output_of(&GuestCommand::new(words)).map_err(|e| {
-            Failure::new(format!(
+    let probe_output = b.capture_output(&GuestCommand::new(["/bin/sh", "-c", script.as_str()]))?;
+    if !probe_output.is_empty() {
+        let argv = [pip.interpreter.as_str(), "-c", FIND_BUNDLED_PIP_SCRIPT];
+        let wheel = b.capture_output(&GuestCommand::new(argv)).map_err(|e| {
+            VaggaError::new(format!(
                 "pip is not available for {}, and the search for a bundled copy failed: {e}",
                 pip.interpreter
             ))
@@ -257,7 +274,7 @@ fn find_pip(b: &mut Builder, family: Family, interpreter: String) -> Result<Pip,
     Ok(pip)
 }
 
-fn quote(word: &str) -> String {
+fn shell_quote(word: &str) -> String {
     format!("'{}'", word.replace('\'', "'\\''"))
 }
 
@@ -265,7 +282,7 @@ fn quote(word: &str) -> String {
 /// spawning another interpreter process.
 ///
 /// No pip option has this effect: with `--only-binary`, pip falls back to older versions.
-const ONLY_READY: &str = "import os, runpy, subprocess, sys\n\
+const PIP_WITHOUT_BUILDS_SCRIPT: &str = "import os, runpy, subprocess, sys\n\
     start = subprocess.Popen.__init__\n\
     def guarded(self, args, *more, **named):\n\
     \x20   if isinstance(args, (list, tuple)) and args[0] == sys.executable:\n\
@@ -277,34 +294,34 @@ const ONLY_READY: &str = "import os, runpy, subprocess, sys\n\
     runpy.run_module('pip', run_name='__main__', alter_sys=True)\n";
 
 /// Exit code of `PIP_WITHOUT_BUILDS_SCRIPT` when a package must be built from source.
-const HAS_TO_BUILD: u8 = 87;
+const BUILD_REQUIRED_EXIT_CODE: u8 = 87;
 
 /// Runs `pip install`. Returns false if a package must be built from source but `may_build` is false.
 pub(super) fn run(
-    b: &mut Builder,
-    pip: &Pip,
+    b: &mut ImageBuilder,
+    pip: &PipInstallation,
     options: &[String],
-    what: &[String],
+    install_args: &[String],
     may_build: bool,
-) -> Result<bool, Failure> {
-    let mut words = vec![pip.interpreter.clone()];
+) -> Result<bool, VaggaError> {
+    let mut argv = vec![pip.interpreter.clone()];
     match may_build {
-        true => words.extend(["-m", "pip"].map(String::from)),
-        false => words.extend(["-c", ONLY_READY].map(String::from)),
+        true => argv.extend(["-m", "pip"].map(String::from)),
+        false => argv.extend(["-c", PIP_WITHOUT_BUILDS_SCRIPT].map(String::from)),
     }
-    words.extend(["install", "--ignore-installed"].map(String::from));
-    words.extend_from_slice(options);
-    words.extend_from_slice(what);
-    let mut command = GuestCommand::new(words);
+    argv.extend(["install", "--ignore-installed"].map(String::from));
+    argv.extend_from_slice(options);
+    argv.extend_from_slice(install_args);
+    let mut command = GuestCommand::new(argv);
     command.environ.extend(environ(b, pip));
     match may_build {
         true => b.run(&command).map(|()| true),
-        false => b.run_unless(&command, HAS_TO_BUILD),
+        false => b.run_allowing_exit_code(&command, BUILD_REQUIRED_EXIT_CODE),
     }
 }
 
 /// Returns pip's command-line options for the active `!PipConfig` settings.
-pub(super) fn options_of(b: &Builder) -> Result<Vec<String>, Failure> {
+pub(super) fn active_options(b: &ImageBuilder) -> Result<Vec<String>, VaggaError> {
     config(b).map(|config| options(&config))
 }
 
@@ -337,9 +354,9 @@ fn options(config: &PipConfig) -> Vec<String> {
     all
 }
 
-pub(super) fn environ(b: &Builder, pip: &Pip) -> Vec<(String, String)> {
+pub(super) fn environ(b: &ImageBuilder, pip: &PipInstallation) -> Vec<(String, String)> {
     let fixed = [
-        ("PIP_CACHE_DIR", CACHE),
+        ("PIP_CACHE_DIR", CACHE_DIR),
         ("PIP_BREAK_SYSTEM_PACKAGES", "1"),
         ("PIP_DISABLE_PIP_VERSION_CHECK", "1"),
         ("PIP_ROOT_USER_ACTION", "ignore"),
@@ -351,8 +368,8 @@ pub(super) fn environ(b: &Builder, pip: &Pip) -> Vec<(String, String)> {
             .iter()
             .map(|wheel| ("PYTHONPATH".to_string(), wheel.clone())),
     );
-    let own_index = b.state.pip.as_ref().is_some_and(|c| !c.index_urls.is_empty());
-    if !own_index {
+    let has_custom_index = b.state.pip.as_ref().is_some_and(|c| !c.index_urls.is_empty());
+    if !has_custom_index {
         all.extend(host::index_environment());
     }
     all
@@ -363,7 +380,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn options_of_pip() {
+    fn maps_config_to_pip_options() {
         let config = PipConfig {
             find_links: vec!["http://l".into()],
             index_urls: vec!["http://a".into(), "http://b".into()],

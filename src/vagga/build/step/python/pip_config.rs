@@ -1,6 +1,8 @@
 //! The `!PipConfig` build step, which configures pip.
 
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+};
 
 keys! {
     /// Configures pip for the following steps.
@@ -28,7 +30,7 @@ keys! {
 }
 
 impl BuildStep for PipConfig {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         e.list("find_links", &self.find_links);
         e.list("index_urls", &self.index_urls);
         e.list("trusted_hosts", &self.trusted_hosts);
@@ -50,16 +52,16 @@ impl BuildStep for PipConfig {
         1 // Revision 1 installs missing dependencies.
     }
 
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         b.state.pip = Some(self.clone());
         Ok(())
     }
 
-    fn replay(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn replay(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         self.build(b)
     }
 
-    fn spares_project(&self) -> bool {
+    fn never_writes_to_project(&self) -> bool {
         true
     }
 }

@@ -2,9 +2,11 @@
 
 use std::path::PathBuf;
 
-use super::pip::{self, Family};
+use super::pip::{self, PythonVersion};
 use super::requirements::{self, REQUIREMENTS};
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+};
 
 keys! {
     /// Installs the Python 2 packages listed in a requirements file.
@@ -12,12 +14,12 @@ keys! {
 }
 
 impl BuildStep for Py2Requirements {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         requirements::hash(e, &self.0)
     }
 
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
-        pip::install_requirements(b, Family::Python2, &self.0)
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
+        pip::install_requirements(b, PythonVersion::Python2, &self.0)
     }
 
     fn title(&self) -> String {

@@ -1,7 +1,9 @@
 //! The `!Py3Install` build step, which installs Python 3 packages.
 
-use super::pip::{self, Family};
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
+use super::pip::{self, PythonVersion};
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+};
 
 keys! {
     /// Installs Python 3 packages with pip.
@@ -9,7 +11,7 @@ keys! {
 }
 
 impl BuildStep for Py3Install {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         e.list("packages", &self.0);
         Ok(())
     }
@@ -18,8 +20,8 @@ impl BuildStep for Py3Install {
         1 // Revision 1 installs missing dependencies.
     }
 
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
-        pip::install(b, Family::Python3, &self.0)
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
+        pip::install(b, PythonVersion::Python3, &self.0)
     }
 
     fn title(&self) -> String {

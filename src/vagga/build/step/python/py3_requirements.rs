@@ -2,9 +2,11 @@
 
 use std::path::PathBuf;
 
-use super::pip::{self, Family};
+use super::pip::{self, PythonVersion};
 use super::requirements::{self, REQUIREMENTS};
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+};
 
 keys! {
     /// Installs the Python 3 packages listed in a requirements file.
@@ -12,7 +14,7 @@ keys! {
 }
 
 impl BuildStep for Py3Requirements {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         requirements::hash(e, &self.0)
     }
 
@@ -20,8 +22,8 @@ impl BuildStep for Py3Requirements {
         1 // Revision 1 installs missing dependencies.
     }
 
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
-        pip::install_requirements(b, Family::Python3, &self.0)
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
+        pip::install_requirements(b, PythonVersion::Python3, &self.0)
     }
 
     fn title(&self) -> String {

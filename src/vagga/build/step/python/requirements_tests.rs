@@ -3,10 +3,10 @@
 use std::fs;
 
 use super::*;
-use crate::vagga::storage::tests::Temp;
+use crate::vagga::storage::tests::StorageTestDir;
 
-fn project(files: &[(&str, &[u8])]) -> Temp {
-    let dir = Temp::new("requirements");
+fn project(files: &[(&str, &[u8])]) -> StorageTestDir {
+    let dir = StorageTestDir::new("requirements");
     for (name, bytes) in files {
         let path = dir.0.join(name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -17,13 +17,13 @@ fn project(files: &[(&str, &[u8])]) -> Temp {
 
 /// Parses `text` as `r.txt` in a project that also has `base.txt` (containing `six`) and `sub/more.txt`
 /// (which includes `base.txt`).
-fn read(text: impl AsRef<[u8]>) -> Result<Requirements, String> {
+fn read(text: impl AsRef<[u8]>) -> Result<PipRequirements, String> {
     let dir = project(&[
         ("r.txt", text.as_ref()),
         ("base.txt", b"six\n"),
         ("sub/more.txt", b"-r ../base.txt\n"),
     ]);
-    Requirements::read(&Root::open(&dir.0).unwrap(), Path::new("r.txt"))
+    PipRequirements::read(&ConfinedRoot::open(&dir.0).unwrap(), Path::new("r.txt"))
 }
 
 fn lines_of(text: impl AsRef<[u8]>) -> Vec<String> {
@@ -31,7 +31,7 @@ fn lines_of(text: impl AsRef<[u8]>) -> Vec<String> {
 }
 
 #[test]
-fn files_are_included_however_they_are_named() {
+fn expands_includes_in_every_syntax() {
     for line in [
         "-r base.txt",
         "-rbase.txt",
@@ -59,7 +59,7 @@ fn files_are_included_however_they_are_named() {
 }
 
 #[test]
-fn what_is_not_in_the_project_counts_as_it_is_written() {
+fn keeps_includes_outside_the_project_verbatim() {
     for line in [
         "-c https://example.org/constraints-3.12.txt",
         "--requirement=HTTP://example.org/r.txt",
@@ -72,7 +72,7 @@ fn what_is_not_in_the_project_counts_as_it_is_written() {
 }
 
 #[test]
-fn files_that_pip_passes_over_count_and_are_named() {
+fn hashes_and_warns_about_includes_that_pip_ignores() {
     for line in [
         "-e . -c base.txt",
         "flask -r base.txt",
@@ -81,7 +81,7 @@ fn files_that_pip_passes_over_count_and_are_named() {
         let all = read(line).unwrap();
         assert_eq!(all.lines.last().map(String::as_str), Some("six"), "{line}");
         assert!(
-            all.ignored[0].starts_with("r.txt, line 1: pip ignores \"base.txt\""),
+            all.warnings[0].starts_with("r.txt, line 1: pip ignores \"base.txt\""),
             "{line}"
         );
     }
@@ -89,7 +89,7 @@ fn files_that_pip_passes_over_count_and_are_named() {
 }
 
 #[test]
-fn comments_and_continued_lines() {
+fn strips_comments_and_joins_continuation_lines() {
     let text = "flask==3 \\\n  --hash=sha256:1 \\\n  --hash=sha256:2\n# comment \\\njinja2 # why\nx @ https://h/x#egg=x\n";
     assert_eq!(
         lines_of(text),
@@ -106,24 +106,24 @@ fn comments_and_continued_lines() {
         "--hash=sha256:2",
         "jinja2 # why",
     ];
-    assert_eq!(read(text).unwrap().written[..4], written);
+    assert_eq!(read(text).unwrap().raw_lines[..4], written);
 }
 
 #[test]
-fn encodings_are_those_that_pip_knows() {
+fn decodes_the_encodings_that_pip_supports() {
     let text = "flask==3.0.0\r\n-r base.txt\r\n";
-    let wide = |to: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(to).collect::<Vec<u8>>();
-    let wider: Vec<u8> = text.chars().flat_map(|c| u32::from(c).to_le_bytes()).collect();
+    let to_utf16 = |to: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(to).collect::<Vec<u8>>();
+    let utf32_bytes: Vec<u8> = text.chars().flat_map(|c| u32::from(c).to_le_bytes()).collect();
     for bytes in [
         text.as_bytes().to_vec(),
         text.replace("\r\n", "\r").into_bytes(),
-        [&[0xff, 0xfe][..], &wide(u16::to_le_bytes)].concat(),
-        [&[0xfe, 0xff][..], &wide(u16::to_be_bytes)].concat(),
-        [&[0xff, 0xfe, 0, 0][..], &wider].concat(),
+        [&[0xff, 0xfe][..], &to_utf16(u16::to_le_bytes)].concat(),
+        [&[0xfe, 0xff][..], &to_utf16(u16::to_be_bytes)].concat(),
+        [&[0xff, 0xfe, 0, 0][..], &utf32_bytes].concat(),
         [b"# -*- coding: latin-1 -*-\n# caf\xe9\n", text.as_bytes()].concat(),
     ] {
         let all = read(&bytes).unwrap();
-        assert_eq!(all.written, ["flask==3.0.0", "six"], "{bytes:?}");
+        assert_eq!(all.raw_lines, ["flask==3.0.0", "six"], "{bytes:?}");
     }
     assert!(read(b"# caf\xe9\n")
         .unwrap_err()

@@ -6,21 +6,21 @@ use std::path::{Component, Path, PathBuf};
 use rustc_serialize::hex::ToHex;
 use sha2::{Digest, Sha256};
 
-use crate::vagga::failure::Failure;
+use crate::vagga::failure::VaggaError;
 use crate::vagga::fetch;
 
 /// Maximum length of a repository's name in the cache. Leaves space for suffixes within the file name limit.
-const NAME_MAX: usize = 200;
+const MAX_CACHE_NAME_BYTES: usize = 200;
 
 /// The location of a Git repository.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Source {
+pub struct GitSource {
     /// The URL as written in the configuration. It determines the repository's name in the cache.
     pub url: String,
     /// The resolved URL or path that is passed to Git.
     pub address: String,
     /// True if the repository is on the host's file system.
-    pub local: bool,
+    pub is_local: bool,
 }
 
 /// Returns the project-relative path if `url` refers to a project directory (`./x` or `/work/x`).
@@ -30,29 +30,29 @@ pub fn in_project(url: &str) -> Option<PathBuf> {
     below.or_else(|| url.starts_with("./").then(|| url.into()))
 }
 
-impl Source {
+impl GitSource {
     /// Resolves the repository URL of a build step: `./x` or `/work/x` in the project, `/volumes/NAME/x`, or
     /// any URL that Git accepts.
-    pub fn of_step(
+    pub fn from_step_url(
         url: &str,
         project: &Path,
         volumes: &BTreeMap<PathBuf, PathBuf>,
-    ) -> Result<Source, Failure> {
-        check_word(url)?;
-        let below = match Path::new(url).strip_prefix("/work") {
+    ) -> Result<GitSource, VaggaError> {
+        check_git_argument(url)?;
+        let normalized = match Path::new(url).strip_prefix("/work") {
             Ok(path) => format!("./{}", path.display()),
             Err(_) => url.to_owned(),
         };
-        let address = match fetch::local_path(&below, project, volumes) {
+        let address = match fetch::local_path(&normalized, project, volumes) {
             Some(path) => path
-                .map_err(|e| Failure::new(e.to_string()))?
+                .map_err(|e| VaggaError::new(e.to_string()))?
                 .to_string_lossy()
                 .into_owned(),
-            None => below,
+            None => normalized,
         };
-        Ok(Source {
+        Ok(GitSource {
             url: url.to_owned(),
-            local: is_local(&address),
+            is_local: is_local(&address),
             address,
         })
     }
@@ -61,16 +61,17 @@ impl Source {
     ///
     /// Only a local repository may have local submodules, and the local submodules of a repository in the
     /// project must also be in the project.
-    pub fn submodule(&self, url: &str, project: &Path) -> Result<Source, Failure> {
-        check_word(url)?;
+    pub fn submodule(&self, url: &str, project: &Path) -> Result<GitSource, VaggaError> {
+        check_git_argument(url)?;
         let relative = url.starts_with("./") || url.starts_with("../");
         let address = match relative {
-            true => joined(&self.address, url),
+            true => join_relative_url(&self.address, url),
             false => Some(url.to_owned()),
         };
-        let bad = |why: &str| Failure::new(format!("{}: submodule {url:?} {why}", self.url));
-        let address = address
-            .ok_or_else(|| bad("is not a valid relative URL; correct it in the repository's .gitmodules"))?;
+        let invalid = |reason: &str| VaggaError::new(format!("{}: submodule {url:?} {reason}", self.url));
+        let address = address.ok_or_else(|| {
+            invalid("is not a valid relative URL; correct it in the repository's .gitmodules")
+        })?;
         let local = is_local(&address);
         let allowed = match local {
             false => true,
@@ -80,12 +81,12 @@ impl Source {
             }
         };
         match allowed {
-            true => Ok(Source {
+            true => Ok(GitSource {
                 url: address.clone(),
                 address,
-                local,
+                is_local: local,
             }),
-            false => Err(bad(
+            false => Err(invalid(
                 "is outside the directories that this build may read; use a remote URL for it in \
                  .gitmodules",
             )),
@@ -94,9 +95,9 @@ impl Source {
 }
 
 /// Rejects a URL or revision that is empty, contains a newline or NUL, or that Git would parse as an option.
-pub fn check_word(word: &str) -> Result<(), Failure> {
+pub fn check_git_argument(word: &str) -> Result<(), VaggaError> {
     match word.is_empty() || word.starts_with('-') || word.contains(['\0', '\n']) {
-        true => Err(Failure::new(format!(
+        true => Err(VaggaError::new(format!(
             "{word:?} is not a valid repository URL or revision: it must not be empty, start with `-`, or \
              contain a newline or NUL"
         ))),
@@ -112,7 +113,7 @@ fn is_local(address: &str) -> bool {
 
 /// Resolves the relative submodule `url` against `base`, as Git does. Each leading `../` removes the last
 /// path component, or the part after a colon.
-fn joined(base: &str, url: &str) -> Option<String> {
+fn join_relative_url(base: &str, url: &str) -> Option<String> {
     let (mut base, mut rest) = (base.trim_end_matches('/'), url);
     let mut separator = '/';
     loop {
@@ -134,25 +135,25 @@ fn joined(base: &str, url: &str) -> Option<String> {
             break;
         }
     }
-    let plain = Path::new(rest)
+    let is_normalized = Path::new(rest)
         .components()
         .all(|c| matches!(c, Component::Normal(_)));
-    (plain && !rest.is_empty()).then(|| format!("{base}{separator}{rest}"))
+    (is_normalized && !rest.is_empty()).then(|| format!("{base}{separator}{rest}"))
 }
 
 /// Returns the name of a repository's directory in the cache.
-pub fn escaped(url: &str) -> String {
+pub fn cache_name(url: &str) -> String {
     // Keep credentials out of the directory name.
     let url = match url.starts_with("http") {
-        true => &fetch::split_user(url).0,
+        true => &fetch::split_userinfo(url).0,
         false => url,
     };
     let name = url.replace('%', "%25").replace('/', "%2F");
-    if name.len() <= NAME_MAX {
+    if name.len() <= MAX_CACHE_NAME_BYTES {
         return name;
     }
     let digest = Sha256::digest(url.as_bytes()).to_hex();
-    let start: String = name.chars().take(NAME_MAX / 4).collect();
+    let start: String = name.chars().take(MAX_CACHE_NAME_BYTES / 4).collect();
     format!("{start}-{digest}")
 }
 
@@ -161,24 +162,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_in_the_cache() {
-        assert_eq!(escaped("https://h/a%b.git"), "https:%2F%2Fh%2Fa%25b.git");
-        assert_eq!(escaped("https://ci:secret@h/a"), "https:%2F%2Fh%2Fa");
-        assert_eq!(escaped("ssh://git@h/a"), "ssh:%2F%2Fgit@h%2Fa");
-        assert!(escaped(&"x/".repeat(500)).len() < NAME_MAX);
+    fn cache_names_are_escaped_and_length_limited() {
+        assert_eq!(cache_name("https://h/a%b.git"), "https:%2F%2Fh%2Fa%25b.git");
+        assert_eq!(cache_name("https://ci:secret@h/a"), "https:%2F%2Fh%2Fa");
+        assert_eq!(cache_name("ssh://git@h/a"), "ssh:%2F%2Fgit@h%2Fa");
+        assert!(cache_name(&"x/".repeat(500)).len() < MAX_CACHE_NAME_BYTES);
     }
 
     #[test]
-    fn steps_name_repositories() {
-        let none = BTreeMap::new();
-        let of = |url: &str| Source::of_step(url, Path::new("/nonexistent"), &none);
+    fn resolves_and_validates_step_urls() {
+        let no_volumes = BTreeMap::new();
+        let resolve = |url: &str| GitSource::from_step_url(url, Path::new("/nonexistent"), &no_volumes);
         for url in ["https://h/r.git", "git@h:r.git", "ssh://h/r"] {
-            let source = of(url).unwrap();
-            assert!(!source.local && source.address == url, "{url}");
+            let source = resolve(url).unwrap();
+            assert!(!source.is_local && source.address == url, "{url}");
         }
-        assert!(of("file:///srv/r").unwrap().local);
+        assert!(resolve("file:///srv/r").unwrap().is_local);
         for url in ["", "--upload-pack=x", "../r", "./r", "/volumes/v/r", "a\nb"] {
-            assert!(of(url).is_err(), "{url}");
+            assert!(resolve(url).is_err(), "{url}");
         }
     }
 
@@ -203,10 +204,10 @@ mod tests {
             ("/srv/a", "../b", Some("/srv/b")),
             ("file:///srv/a", "../b", Some("file:///srv/b")),
         ] {
-            let source = Source {
+            let source = GitSource {
                 url: base.into(),
                 address: base.into(),
-                local: is_local(base),
+                is_local: is_local(base),
             };
             let result = source.submodule(url, project).map(|s| s.address).ok();
             assert_eq!(result.as_deref(), expected, "{base} {url}");

@@ -4,51 +4,55 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use super::address::escaped;
-use super::checkout::{Commit, Wanted};
-use super::program::Program;
-use crate::sys::fs::{lock_waiting, replace, Lock};
-use crate::vagga::failure::{Failure, IoContext};
+use super::address::cache_name;
+use super::checkout::{CachedCommit, CheckoutRequest};
+use super::program::GitRunner;
+use crate::sys::fs::{lock_waiting, replace, FileLock};
+use crate::vagga::failure::{IoContext, VaggaError};
 
-/// Ref that tracks the remote's `HEAD`. The clone's own `HEAD` is not updated by a fetch.
-const HEAD: &str = "refs/vagga/HEAD";
+/// Ref that tracks the remote's `REMOTE_HEAD_REF`. The clone's own `REMOTE_HEAD_REF` is not updated by a fetch.
+const REMOTE_HEAD_REF: &str = "refs/vagga/HEAD";
 /// Git attributes that make `git archive` produce the same files as a checkout.
-const ATTRIBUTES: &str = "* -export-ignore -export-subst\n";
+const EXPORT_ATTRIBUTES: &str = "* -export-ignore -export-subst\n";
 /// Configuration keys that describe a clone's storage format. They are the only keys that are preserved.
-const FORMATS: [&str; 2] = ["objectformat", "refstorage"];
+const FORMAT_KEYS: [&str; 2] = ["objectformat", "refstorage"];
 
 /// Creates or updates the clone in `dir` and resolves the requested commit. A full commit ID that is already
 /// in the clone needs no network access.
-pub fn updated(program: &Program, dir: &Path, wanted: &Wanted) -> Result<Commit, Failure> {
+pub fn fetch_commit(
+    program: &GitRunner,
+    dir: &Path,
+    request: &CheckoutRequest,
+) -> Result<CachedCommit, VaggaError> {
     let url = program.url();
-    let clone = dir.join(escaped(url));
-    let _lock = locked(&dir.join(format!("{}.lock", escaped(url))), url)?;
-    let full = wanted.revision.filter(|r| is_full(r));
-    let is_there = clear(&clone).at("examine", &clone)?;
-    if !is_there {
-        make(program, dir, &clone)?;
-    } else if full.is_none_or(|id| find(program, &clone, id).is_err()) {
-        update(program, &clone, wanted)?;
+    let clone = dir.join(cache_name(url));
+    let _lock = lock_clone(&dir.join(format!("{}.lock", cache_name(url))), url)?;
+    let full_id = request.revision.filter(|r| is_full_commit_id(r));
+    let clone_exists = sanitize_clone(&clone).with_path("examine", &clone)?;
+    if !clone_exists {
+        create_clone(program, dir, &clone)?;
+    } else if full_id.is_none_or(|id| resolve_commit(program, &clone, id).is_err()) {
+        update(program, &clone, request)?;
     }
-    let name = name_of(wanted);
-    if let (Some(id), Err(_)) = (full, find(program, &clone, &name)) {
+    let name = revision_name(request);
+    if let (Some(id), Err(_)) = (full_id, resolve_commit(program, &clone, &name)) {
         // The commit is not on any branch or tag, but the server may allow fetching it by ID.
-        program.answer(&clone, &["fetch", "--quiet", "--", program.address(), id])?;
+        program.try_output(&clone, &["fetch", "--quiet", "--", program.address(), id])?;
     }
-    let id = find(program, &clone, &name)?;
-    Ok(Commit { clone, id })
+    let id = resolve_commit(program, &clone, &name)?;
+    Ok(CachedCommit { clone, id })
 }
 
-fn locked(path: &Path, url: &str) -> Result<Lock, Failure> {
-    let say = || crate::tell!("Another process is updating the clone of {url}. Waiting...");
-    lock_waiting(path, say).at("lock", path)
+fn lock_clone(path: &Path, url: &str) -> Result<FileLock, VaggaError> {
+    let on_wait = || crate::tell!("Another process is updating the clone of {url}. Waiting...");
+    lock_waiting(path, on_wait).with_path("lock", path)
 }
 
 /// Resets a clone's configuration to its initial state. Git configuration can name programs to run, and a
 /// container may have modified the cache.
 ///
 /// Returns false if the clone does not exist.
-fn clear(clone: &Path) -> io::Result<bool> {
+fn sanitize_clone(clone: &Path) -> io::Result<bool> {
     let ignore_missing = |result: io::Result<()>| match result {
         Err(e) if e.kind() == ErrorKind::NotFound => Ok(()),
         result => result,
@@ -63,25 +67,25 @@ fn clear(clone: &Path) -> io::Result<bool> {
     ignore_missing(fs::remove_file(clone.join("commondir")))?;
     let file = clone.join("config");
     let is_file = fs::symlink_metadata(&file).is_ok_and(|m| m.is_file());
-    let found = match is_file {
+    let current = match is_file {
         true => fs::read(&file)?,
         false => Vec::new(),
     };
-    let wanted = configuration(&String::from_utf8_lossy(&found));
-    if found != wanted.as_bytes() {
-        replace(&file, wanted.as_bytes(), 0o644)?;
+    let sanitized = sanitized_config(&String::from_utf8_lossy(&current));
+    if current != sanitized.as_bytes() {
+        replace(&file, sanitized.as_bytes(), 0o644)?;
     }
     Ok(true)
 }
 
 /// Returns a minimal Git configuration that keeps only the storage format settings of `current`.
-fn configuration(found: &str) -> String {
+fn sanitized_config(current: &str) -> String {
     let is_word = |value: &str| value.bytes().all(|c| c.is_ascii_alphanumeric());
-    let formats = found.lines().filter_map(|line| {
+    let formats = current.lines().filter_map(|line| {
         let (name, value) = line.split_once('=')?;
         let (name, value) = (name.trim().to_ascii_lowercase(), value.trim());
-        let is_known = FORMATS.contains(&name.as_str()) && is_word(value);
-        is_known.then(|| format!("\t{name} = {value}\n"))
+        let is_allowed = FORMAT_KEYS.contains(&name.as_str()) && is_word(value);
+        is_allowed.then(|| format!("\t{name} = {value}\n"))
     });
     let formats: String = formats.collect();
     match formats.is_empty() {
@@ -92,13 +96,13 @@ fn configuration(found: &str) -> String {
     }
 }
 
-fn make(program: &Program, dir: &Path, clone: &Path) -> Result<(), Failure> {
-    let fresh: PathBuf = dir.join(format!(".tmp.{}", escaped(program.url())));
-    match fs::remove_dir_all(&fresh) {
-        Err(e) if e.kind() != ErrorKind::NotFound => return Err(Failure::io("remove", &fresh, &e)),
+fn create_clone(program: &GitRunner, dir: &Path, clone: &Path) -> Result<(), VaggaError> {
+    let temp_dir: PathBuf = dir.join(format!(".tmp.{}", cache_name(program.url())));
+    match fs::remove_dir_all(&temp_dir) {
+        Err(e) if e.kind() != ErrorKind::NotFound => return Err(VaggaError::io("remove", &temp_dir, &e)),
         _ => {}
     }
-    let target = fresh.to_string_lossy();
+    let target = temp_dir.to_string_lossy();
     program.run(
         dir,
         &[
@@ -111,20 +115,20 @@ fn make(program: &Program, dir: &Path, clone: &Path) -> Result<(), Failure> {
             &target,
         ],
     )?;
-    // Ignore a failure, because an empty repository has no `HEAD`.
-    program.answer(&fresh, &["update-ref", HEAD, "HEAD"])?;
-    let info = fresh.join("info");
-    fs::create_dir_all(&info).at("create", &info)?;
+    // Ignore a failure, because an empty repository has no `REMOTE_HEAD_REF`.
+    program.try_output(&temp_dir, &["update-ref", REMOTE_HEAD_REF, "HEAD"])?;
+    let info = temp_dir.join("info");
+    fs::create_dir_all(&info).with_path("create", &info)?;
     let attributes = info.join("attributes");
-    fs::write(&attributes, ATTRIBUTES).at("write", &attributes)?;
-    clear(&fresh).at("examine", &fresh)?;
-    fs::rename(&fresh, clone).at("rename", &fresh)
+    fs::write(&attributes, EXPORT_ATTRIBUTES).with_path("write", &attributes)?;
+    sanitize_clone(&temp_dir).with_path("examine", &temp_dir)?;
+    fs::rename(&temp_dir, clone).with_path("rename", &temp_dir)
 }
 
 /// Fetches all branches and tags. Explicit refspecs are required because a plain fetch does not update the
 /// branches of a bare clone.
-fn update(program: &Program, clone: &Path, wanted: &Wanted) -> Result<(), Failure> {
-    let head = format!("+HEAD:{HEAD}");
+fn update(program: &GitRunner, clone: &Path, request: &CheckoutRequest) -> Result<(), VaggaError> {
+    let head = format!("+HEAD:{REMOTE_HEAD_REF}");
     let mut arguments = vec![
         "fetch",
         "--quiet",
@@ -136,37 +140,37 @@ fn update(program: &Program, clone: &Path, wanted: &Wanted) -> Result<(), Failur
         "+refs/heads/*:refs/heads/*",
         "+refs/tags/*:refs/tags/*",
     ];
-    if wanted.revision.is_none() && wanted.branch.is_none() {
+    if request.revision.is_none() && request.branch.is_none() {
         arguments.push(&head);
     }
     program.run(clone, &arguments)
 }
 
 /// Returns the revision or ref name that identifies the requested commit in the clone.
-fn name_of(wanted: &Wanted) -> String {
-    match (wanted.revision, wanted.branch) {
+fn revision_name(request: &CheckoutRequest) -> String {
+    match (request.revision, request.branch) {
         (Some(revision), _) => revision.to_owned(),
         (None, Some(branch)) => format!("refs/heads/{branch}"),
-        (None, None) => HEAD.to_owned(),
+        (None, None) => REMOTE_HEAD_REF.to_owned(),
     }
 }
 
 /// Resolves `name` to a commit ID. Fails if the clone has no such commit.
-fn find(program: &Program, clone: &Path, name: &str) -> Result<String, Failure> {
+fn resolve_commit(program: &GitRunner, clone: &Path, name: &str) -> Result<String, VaggaError> {
     let object = format!("{name}^{{commit}}");
     let arguments = ["rev-parse", "--verify", "--quiet", "--end-of-options", &object];
-    match program.answer(clone, &arguments)? {
+    match program.try_output(clone, &arguments)? {
         Some(id) => Ok(String::from_utf8_lossy(&id).trim().to_owned()),
         None => {
-            let what = match name.strip_prefix("refs/heads/") {
+            let description = match name.strip_prefix("refs/heads/") {
                 Some(branch) => format!("branch {branch}"),
                 // The repository is empty.
-                None if name == HEAD => "commit".into(),
+                None if name == REMOTE_HEAD_REF => "commit".into(),
                 None => format!("commit or tag {name}"),
             };
             let url = program.url();
-            Err(Failure::new(format!(
-                "{url}: there is no {what} in the repository; check the revision or branch in \
+            Err(VaggaError::new(format!(
+                "{url}: there is no {description} in the repository; check the revision or branch in \
                      this step"
             )))
         }
@@ -174,7 +178,7 @@ fn find(program: &Program, clone: &Path, name: &str) -> Result<String, Failure> 
 }
 
 /// Returns true if `revision` is an unabbreviated SHA-1 or SHA-256 commit ID.
-fn is_full(revision: &str) -> bool {
+fn is_full_commit_id(revision: &str) -> bool {
     matches!(revision.len(), 40 | 64) && revision.bytes().all(|c| c.is_ascii_hexdigit())
 }
 
@@ -183,16 +187,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn configurations_name_no_programs() {
-        let made = "[core]\n\trepositoryformatversion = 0\n\tbare = true\n";
-        let hostile = format!("{made}\tsshCommand = x\n[include]\n\tpath = y\n[a \"objectformat = b c\"]\n");
-        assert_eq!(configuration(&hostile), made);
+    fn sanitized_config_keeps_only_format_settings() {
+        let initial = "[core]\n\trepositoryformatversion = 0\n\tbare = true\n";
+        let hostile =
+            format!("{initial}\tsshCommand = x\n[include]\n\tpath = y\n[a \"objectformat = b c\"]\n");
+        assert_eq!(sanitized_config(&hostile), initial);
         let other = "[core]\n\trepositoryformatversion = 1\n[extensions]\n\tobjectFormat = sha256\n";
-        let kept = configuration(other);
+        let sanitized = sanitized_config(other);
         assert!(
-            kept.ends_with("[extensions]\n\tobjectformat = sha256\n"),
-            "{kept}"
+            sanitized.ends_with("[extensions]\n\tobjectformat = sha256\n"),
+            "{sanitized}"
         );
-        assert_eq!(configuration(&kept), kept);
+        assert_eq!(sanitized_config(&sanitized), sanitized);
     }
 }

@@ -3,9 +3,11 @@
 use std::path::PathBuf;
 
 use super::address::in_project;
-use super::checkout::{check_out, wanted};
+use super::checkout::{check_out, checkout_request};
 use crate::config::schema::ABSOLUTE;
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+};
 
 keys! {
     /// Checks out a Git repository, including its submodules.
@@ -22,7 +24,7 @@ keys! {
 }
 
 impl BuildStep for Git {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         e.field("url", &self.url);
         e.opt("revision", &self.revision);
         e.opt("branch", &self.branch);
@@ -31,18 +33,18 @@ impl BuildStep for Git {
     }
 
     /// Writes the files of one revision, without a `.git` directory.
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
-        let wanted = wanted(
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
+        let request = checkout_request(
             b.project,
             &self.url,
             self.revision.as_deref(),
             self.branch.as_deref(),
         )?;
-        check_out(b, &wanted, &self.path)?;
+        check_out(b, &request, &self.path)?;
         self.replay(b)
     }
 
-    fn replay(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn replay(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         b.state.sources.insert(self.path.clone());
         Ok(())
     }

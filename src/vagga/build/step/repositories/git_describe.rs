@@ -6,8 +6,10 @@ use std::process::Command;
 
 use super::program;
 use crate::config::schema::ABSOLUTE;
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, IoContext, VersionError};
-use crate::vagga::config::Project;
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, IoContext, VaggaError, VersionEncoder, VersionHashError,
+};
+use crate::vagga::config::VaggaProject;
 
 keys! {
     /// Includes the output of `git describe` in the container's version hash.
@@ -23,8 +25,8 @@ keys! {
 }
 
 impl BuildStep for GitDescribe {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
-        let text = self.describe(e.project).map_err(VersionError::failed)?;
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+        let text = self.describe(e.project).map_err(VersionHashError::failed)?;
         e.path("repo", &self.repo);
         e.opt_path("output_file", &self.output_file);
         e.field("describe", text);
@@ -32,15 +34,15 @@ impl BuildStep for GitDescribe {
     }
 
     /// Writes the output of `git describe` to `output-file`, without a trailing newline.
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         let Some(path) = &self.output_file else {
             return Ok(());
         };
-        let text = self.describe(b.project).map_err(Failure::new)?;
+        let text = self.describe(b.project).map_err(VaggaError::new)?;
         b.root
             .create(path, 0o644)
             .and_then(|mut file| file.write_all(text.as_bytes()))
-            .at("write", path)
+            .with_path("write", path)
     }
 
     fn project_files(&self) -> Vec<PathBuf> {
@@ -57,9 +59,9 @@ impl GitDescribe {
     ///
     /// The repository's configuration must not be able to run programs, so the file system monitor, hooks and
     /// fetching of missing objects are disabled. The error message names the repository.
-    pub fn describe(&self, project: &Project) -> Result<String, String> {
-        let dir = repository(project, &self.repo)?;
-        let output = git(project, &dir, self.pattern.as_deref())
+    pub fn describe(&self, project: &VaggaProject) -> Result<String, String> {
+        let dir = repository_host_dir(project, &self.repo)?;
+        let output = describe_command(project, &dir, self.pattern.as_deref())
             .output()
             .map_err(|e| match e.kind() {
                 std::io::ErrorKind::NotFound => "git is not installed on the host; install it".to_string(),
@@ -69,18 +71,18 @@ impl GitDescribe {
         if output.status.success() && !text.is_empty() {
             return Ok(text);
         }
-        let why = String::from_utf8_lossy(&output.stderr);
+        let stderr = String::from_utf8_lossy(&output.stderr);
         Err(format!(
             "git describe failed in repository {:?} (!GitDescribe needs a git repository with an annotated \
              tag, which must match `pattern` if that is set): {}",
             self.repo,
-            why.lines().next().unwrap_or("git failed").trim()
+            stderr.lines().next().unwrap_or("git failed").trim()
         ))
     }
 }
 
 /// Returns the host directory of a repository under `/work`. Symlinks within the project are followed.
-fn repository(project: &Project, repo: &Path) -> Result<PathBuf, String> {
+fn repository_host_dir(project: &VaggaProject, repo: &Path) -> Result<PathBuf, String> {
     let below = below_work(repo)
         .ok_or_else(|| format!("repository {repo:?} must be inside /work (the project directory)"))?;
     if below.components().any(|c| c == Component::ParentDir) {
@@ -89,7 +91,7 @@ fn repository(project: &Project, repo: &Path) -> Result<PathBuf, String> {
              directory"
         ));
     }
-    project.file(below).map_err(|e| e.message)
+    project.resolve_path(below).map_err(|e| e.message)
 }
 
 /// Returns `repo` relative to `/work`, or `None` if it is outside. A relative path is taken to be under
@@ -99,8 +101,8 @@ fn below_work(repo: &Path) -> Option<&Path> {
     below.or_else(|| repo.is_relative().then_some(repo))
 }
 
-fn git(project: &Project, dir: &Path, pattern: Option<&str>) -> Command {
-    let mut git = program::reader(dir);
+fn describe_command(project: &VaggaProject, dir: &Path, pattern: Option<&str>) -> Command {
+    let mut git = program::read_only_git(dir);
     git.args(["describe", "--abbrev=7"]);
     if let Some(pattern) = pattern {
         git.arg(format!("--match={pattern}"));

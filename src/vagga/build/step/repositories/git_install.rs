@@ -2,12 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
-use super::address::{escaped, in_project};
-use super::checkout::{check_out, wanted};
+use super::address::{cache_name, in_project};
+use super::checkout::{check_out, checkout_request};
 use crate::config::schema::RELATIVE;
 use crate::vagga::build::command::GuestCommand;
 use crate::vagga::build::keeping;
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError, MAKE_INSTALL};
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError, MAKE_INSTALL,
+};
 
 keys! {
     /// Checks out a Git repository to a temporary directory and runs a script there.
@@ -26,7 +28,7 @@ keys! {
 }
 
 impl BuildStep for GitInstall {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         e.field("url", &self.url);
         e.opt("revision", &self.revision);
         e.opt("branch", &self.branch);
@@ -36,20 +38,20 @@ impl BuildStep for GitInstall {
     }
 
     /// Checks out the repository under `/tmp`, which is emptied at the end of the build, and runs the script.
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
-        let wanted = wanted(
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
+        let request = checkout_request(
             b.project,
             &self.url,
             self.revision.as_deref(),
             self.branch.as_deref(),
         )?;
-        let dir = Path::new("/tmp").join(escaped(&self.url));
-        check_out(b, &wanted, &dir)?;
+        let dir = Path::new("/tmp").join(cache_name(&self.url));
+        check_out(b, &request, &dir)?;
         let command = GuestCommand {
             work_dir: dir.join(&self.subdir),
             ..GuestCommand::shell(&self.script)
         };
-        keeping::run_in(b, &dir, &command)
+        keeping::run_with_sources(b, &dir, &command)
     }
 
     fn title(&self) -> String {

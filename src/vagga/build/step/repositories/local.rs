@@ -11,13 +11,13 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use crate::config::document::read_limited;
-use crate::sys::path::{leads_out, Root};
-use crate::vagga::config::Project;
-use crate::vagga::failure::Failure;
-use crate::vagga::repository::Repository;
+use crate::sys::path::{is_escape_error, ConfinedRoot};
+use crate::vagga::config::VaggaProject;
+use crate::vagga::failure::VaggaError;
+use crate::vagga::repository::GitRepositoryMounts;
 
 /// The entries of a Git directory that `git clone` reads.
-const PARTS: [&str; 5] = ["HEAD", "objects", "packed-refs", "refs", "reftable"];
+const CLONED_ENTRIES: [&str; 5] = ["HEAD", "objects", "packed-refs", "refs", "reftable"];
 
 /// Returns the directory that a path or a `file://` URL refers to.
 pub fn directory(address: &str) -> &Path {
@@ -26,41 +26,41 @@ pub fn directory(address: &str) -> &Path {
 
 /// Rejects a repository that is outside the project and the external volumes, or that is in the project but
 /// refers to files outside it.
-pub fn check(url: &str, address: &str, project: &Project) -> Result<(), Failure> {
+pub fn check(url: &str, address: &str, project: &VaggaProject) -> Result<(), VaggaError> {
     let dir = directory(address);
-    let within = |top: &Path| Root::open(top).and_then(|top| top.path_inside(dir));
+    let within = |root: &Path| ConfinedRoot::open(root).and_then(|root| root.canonicalize_inside(dir));
     if project
         .settings
         .external_volumes
         .values()
-        .any(|top| within(top).is_ok())
+        .any(|root| within(root).is_ok())
     {
         return Ok(());
     }
-    let failed = |e: io::Error| match leads_out(&e) || dir.is_relative() {
-        true => Failure::new(format!("{url}: the repository is outside the project")).with_hint(
+    let to_failure = |e: io::Error| match is_escape_error(&e) || dir.is_relative() {
+        true => VaggaError::new(format!("{url}: the repository is outside the project")).with_hint(
             "use ./NAME for a directory in the project, or add the directory to `external-volumes` in your \
              settings and use /volumes/NAME",
         ),
-        false => Failure::new(format!(
+        false => VaggaError::new(format!(
             "{url}: cannot read the repository: {e}; check that this path is a readable git repository"
         )),
     };
     if dir.is_relative() {
-        return Err(failed(io::ErrorKind::NotFound.into()));
+        return Err(to_failure(io::ErrorKind::NotFound.into()));
     }
-    let dir = within(&project.root).map_err(failed)?;
-    let top = Root::open(&project.root).map_err(failed)?;
+    let dir = within(&project.root).map_err(to_failure)?;
+    let root = ConfinedRoot::open(&project.root).map_err(to_failure)?;
     // Accept a linked worktree or a submodule that is registered in its main repository.
-    if Repository::of(&dir).is_some() {
+    if GitRepositoryMounts::detect(&dir).is_some() {
         return Ok(());
     }
-    parts(&top, &dir).map_err(|e| match leads_out(&e) {
-        true => Failure::new(format!(
+    check_git_dir_candidates(&root, &dir).map_err(|e| match is_escape_error(&e) {
+        true => VaggaError::new(format!(
             "{url}: parts of the repository are stored outside the project"
         ))
         .with_hint("clone the repository into the project with `git clone --no-local`"),
-        false => Failure::new(format!(
+        false => VaggaError::new(format!(
             "{url}: cannot read the repository: {e}; check that this path is a readable git repository"
         )),
     })
@@ -70,56 +70,56 @@ pub fn check(url: &str, address: &str, project: &Project) -> Result<(), Failure>
 /// if one is invalid.
 ///
 /// Fails with `EXDEV` if any of them refers to a path outside `root`.
-fn parts(top: &Root, dir: &Path) -> io::Result<()> {
-    for end in ["/.git", "", ".git/.git", ".git"] {
-        let mut place = dir.as_os_str().to_owned();
-        place.push(end);
-        let place = Path::new(&place);
-        if place.symlink_metadata().is_err() {
+fn check_git_dir_candidates(root: &ConfinedRoot, dir: &Path) -> io::Result<()> {
+    for suffix in ["/.git", "", ".git/.git", ".git"] {
+        let mut candidate = dir.as_os_str().to_owned();
+        candidate.push(suffix);
+        let candidate = Path::new(&candidate);
+        if candidate.symlink_metadata().is_err() {
             continue;
         }
-        top.path_inside(place)?;
-        match named(place, b"gitdir:")? {
-            Some(path) => repository(top, &place.with_file_name("").join(path))?,
-            None if place.join("HEAD").symlink_metadata().is_ok() => repository(top, place)?,
+        root.canonicalize_inside(candidate)?;
+        match read_path_after(candidate, b"gitdir:")? {
+            Some(path) => check_git_dir(root, &candidate.with_file_name("").join(path))?,
+            None if candidate.join("HEAD").symlink_metadata().is_ok() => check_git_dir(root, candidate)?,
             None => {}
         }
     }
     Ok(())
 }
 
-fn repository(top: &Root, own: &Path) -> io::Result<()> {
-    let own = top.path_inside(own)?;
-    let common = match named(&own.join("commondir"), b"")? {
-        Some(path) => top.path_inside(own.join(path))?,
-        None => own,
+fn check_git_dir(root: &ConfinedRoot, git_dir: &Path) -> io::Result<()> {
+    let git_dir = root.canonicalize_inside(git_dir)?;
+    let common = match read_path_after(&git_dir.join("commondir"), b"")? {
+        Some(path) => root.canonicalize_inside(git_dir.join(path))?,
+        None => git_dir,
     };
-    for part in PARTS {
-        links(top, &common.join(part))?;
+    for part in CLONED_ENTRIES {
+        check_symlinks(root, &common.join(part))?;
     }
     let objects = common.join("objects");
-    let more = read(&objects.join("info/alternates"))?.unwrap_or_default();
-    for line in more.split(|&c| c == b'\n').filter(|line| !line.is_empty()) {
-        top.path_inside(objects.join(OsStr::from_bytes(line)))?;
+    let alternates = read_if_exists(&objects.join("info/alternates"))?.unwrap_or_default();
+    for line in alternates.split(|&c| c == b'\n').filter(|line| !line.is_empty()) {
+        root.canonicalize_inside(objects.join(OsStr::from_bytes(line)))?;
     }
     Ok(())
 }
 
 /// Checks that every symlink at or under `path` stays inside `root`. A missing path is not an error.
-fn links(top: &Root, path: &Path) -> io::Result<()> {
-    let mut next = vec![path.to_path_buf()];
-    while let Some(path) = next.pop() {
+fn check_symlinks(root: &ConfinedRoot, path: &Path) -> io::Result<()> {
+    let mut pending = vec![path.to_path_buf()];
+    while let Some(path) = pending.pop() {
         let kind = match path.symlink_metadata() {
             Err(e) if e.kind() == io::ErrorKind::NotFound => continue,
-            found => found?.file_type(),
+            metadata => metadata?.file_type(),
         };
         if kind.is_symlink() {
-            top.path_inside(&path)?;
+            root.canonicalize_inside(&path)?;
         } else if kind.is_dir() {
             for entry in fs::read_dir(&path)? {
                 let entry = entry?;
                 if !entry.file_type()?.is_file() {
-                    next.push(entry.path());
+                    pending.push(entry.path());
                 }
             }
         }
@@ -129,14 +129,14 @@ fn links(top: &Root, path: &Path) -> io::Result<()> {
 
 /// Reads the path that follows `prefix` in `file`. Returns `None` if the file is missing or does not start
 /// with `prefix`.
-fn named(file: &Path, start: &[u8]) -> io::Result<Option<PathBuf>> {
-    let text = read(file)?;
-    let path = text.as_deref().and_then(|text| text.strip_prefix(start));
+fn read_path_after(file: &Path, prefix: &[u8]) -> io::Result<Option<PathBuf>> {
+    let text = read_if_exists(file)?;
+    let path = text.as_deref().and_then(|text| text.strip_prefix(prefix));
     Ok(path.map(|path| PathBuf::from(OsStr::from_bytes(path.trim_ascii()))))
 }
 
 /// Reads `file`, or returns `None` if it is not a regular file.
-fn read(file: &Path) -> io::Result<Option<Vec<u8>>> {
+fn read_if_exists(file: &Path) -> io::Result<Option<Vec<u8>>> {
     match file.is_file() {
         true => read_limited(file).map(Some),
         false => Ok(None),

@@ -6,17 +6,17 @@
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
-use super::address::Source;
-use crate::vagga::failure::Failure;
+use super::address::GitSource;
+use crate::vagga::failure::VaggaError;
 use crate::vagga::proxies;
 
 /// Protocols allowed for remote repositories. `ext` is excluded because it runs commands.
-const NETWORK: &str = "git:http:https:ssh";
+const REMOTE_PROTOCOLS: &str = "git:http:https:ssh";
 /// Protocols allowed for repositories on the host.
-const ALL: &str = "file:git:http:https:ssh";
+const LOCAL_PROTOCOLS: &str = "file:git:http:https:ssh";
 
 /// Configuration passed to every Git command, so that the repository cannot run programs.
-const GUARDS: [&str; 3] = [
+const HARDENING_CONFIG: [&str; 3] = [
     "core.hooksPath=/dev/null",
     "core.fsmonitor=false",
     "safe.directory=*",
@@ -24,7 +24,7 @@ const GUARDS: [&str; 3] = [
 
 /// Configuration for commands on cached clones. The umask makes file modes independent of the user's
 /// settings.
-const OPTIONS: [&str; 5] = [
+const CLONE_CONFIG: [&str; 5] = [
     "core.autocrlf=false",
     "core.attributesFile=/dev/null",
     "gc.auto=0",
@@ -34,7 +34,7 @@ const OPTIONS: [&str; 5] = [
 
 /// Environment variables that would redirect Git to another repository or make it run programs. They may be
 /// inherited, for example when vagga runs from a Git hook.
-const FOREIGN: [&str; 10] = [
+const REMOVED_ENV_VARS: [&str; 10] = [
     "GIT_DIR",
     "GIT_WORK_TREE",
     "GIT_INDEX_FILE",
@@ -48,15 +48,15 @@ const FOREIGN: [&str; 10] = [
 ];
 
 /// Runs Git commands for one source repository.
-pub struct Program<'a> {
-    source: &'a Source,
+pub struct GitRunner<'a> {
+    source: &'a GitSource,
     proxies: bool,
 }
 
-impl<'a> Program<'a> {
+impl<'a> GitRunner<'a> {
     /// Creates a runner for `source`. `proxies` is the value of the `proxy-env-vars` setting.
-    pub fn new(source: &'a Source, proxies: bool) -> Program<'a> {
-        Program { source, proxies }
+    pub fn new(source: &'a GitSource, proxies: bool) -> GitRunner<'a> {
+        GitRunner { source, proxies }
     }
 
     /// Returns the repository URL for use in messages.
@@ -70,49 +70,58 @@ impl<'a> Program<'a> {
     }
 
     /// Runs Git in `dir`. Git's error messages go to stderr.
-    pub fn run(&self, dir: &Path, arguments: &[&str]) -> Result<(), Failure> {
+    pub fn run(&self, dir: &Path, arguments: &[&str]) -> Result<(), VaggaError> {
         self.output(dir, arguments).map(|_| ())
     }
 
     /// Runs Git and returns its standard output.
-    pub fn output(&self, dir: &Path, arguments: &[&str]) -> Result<Vec<u8>, Failure> {
-        let output = self.command(dir, arguments).output().map_err(|e| missing(&e))?;
+    pub fn output(&self, dir: &Path, arguments: &[&str]) -> Result<Vec<u8>, VaggaError> {
+        let output = self
+            .command(dir, arguments)
+            .output()
+            .map_err(|e| spawn_failure(&e))?;
         match output.status.success() {
             true => Ok(output.stdout),
-            false => Err(self.failed(arguments.first().copied().unwrap_or_default(), output.status)),
+            false => Err(self.exit_failure(arguments.first().copied().unwrap_or_default(), output.status)),
         }
     }
 
     /// Runs Git and returns its standard output, or `None` if Git fails. Git's error messages are discarded.
-    pub fn answer(&self, dir: &Path, arguments: &[&str]) -> Result<Option<Vec<u8>>, Failure> {
+    pub fn try_output(&self, dir: &Path, arguments: &[&str]) -> Result<Option<Vec<u8>>, VaggaError> {
         let mut command = self.command(dir, arguments);
-        let output = command.stderr(Stdio::null()).output().map_err(|e| missing(&e))?;
+        let output = command
+            .stderr(Stdio::null())
+            .output()
+            .map_err(|e| spawn_failure(&e))?;
         Ok(output.status.success().then_some(output.stdout))
     }
 
     /// Spawns Git with its standard output connected to a pipe.
-    pub fn start(&self, dir: &Path, arguments: &[&str]) -> Result<Child, Failure> {
+    pub fn spawn(&self, dir: &Path, arguments: &[&str]) -> Result<Child, VaggaError> {
         let mut command = self.command(dir, arguments);
-        command.stdout(Stdio::piped()).spawn().map_err(|e| missing(&e))
+        command
+            .stdout(Stdio::piped())
+            .spawn()
+            .map_err(|e| spawn_failure(&e))
     }
 
     /// Returns the error for a failed Git command that has already printed the details to stderr.
-    pub fn failed(&self, command: &str, status: ExitStatus) -> Failure {
-        Failure::new(format!(
+    pub fn exit_failure(&self, command: &str, status: ExitStatus) -> VaggaError {
+        VaggaError::new(format!(
             "{}: git {command} failed ({status}); see git's output above",
             self.url()
         ))
     }
 
     fn command(&self, dir: &Path, arguments: &[&str]) -> Command {
-        let mut command = guarded();
-        for option in OPTIONS {
+        let mut command = hardened_git();
+        for option in CLONE_CONFIG {
             command.args(["-c", option]);
         }
         match self.proxies {
             // Git reads some proxy variables only in lower case.
             true => drop(command.envs(proxies::all(&|name| std::env::var(name).ok()))),
-            false => proxies::NAMES.iter().for_each(|name| {
+            false => proxies::PROXY_VARIABLES.iter().for_each(|name| {
                 command.env_remove(name).env_remove(name.to_ascii_uppercase());
             }),
         }
@@ -125,7 +134,11 @@ impl<'a> Program<'a> {
             .current_dir(dir)
             .env(
                 "GIT_ALLOW_PROTOCOL",
-                if self.source.local { ALL } else { NETWORK },
+                if self.source.is_local {
+                    LOCAL_PROTOCOLS
+                } else {
+                    REMOTE_PROTOCOLS
+                },
             )
             .env("GIT_TERMINAL_PROMPT", "0")
             .stderr(Stdio::inherit());
@@ -135,8 +148,8 @@ impl<'a> Program<'a> {
 
 /// Returns a Git command for reading the repository that contains `dir`. The repository's configuration
 /// cannot make it run programs.
-pub fn reader(dir: &Path) -> Command {
-    let mut git = guarded();
+pub fn read_only_git(dir: &Path) -> Command {
+    let mut git = hardened_git();
     git.arg("-C")
         .arg(dir)
         .env("GIT_ALLOW_PROTOCOL", "none")
@@ -146,18 +159,18 @@ pub fn reader(dir: &Path) -> Command {
 }
 
 /// Returns a Git command with the hardening that every invocation uses.
-fn guarded() -> Command {
+fn hardened_git() -> Command {
     let mut git = Command::new("git");
-    for option in GUARDS {
+    for option in HARDENING_CONFIG {
         git.args(["-c", option]);
     }
-    for name in FOREIGN {
+    for name in REMOVED_ENV_VARS {
         git.env_remove(name);
     }
     git.env("GIT_NO_LAZY_FETCH", "1").stdin(Stdio::null());
     git
 }
 
-fn missing(error: &std::io::Error) -> Failure {
-    Failure::new(format!("cannot run git: {error}")).with_hint("install git on the host")
+fn spawn_failure(error: &std::io::Error) -> VaggaError {
+    VaggaError::new(format!("cannot run git: {error}")).with_hint("install git on the host")
 }

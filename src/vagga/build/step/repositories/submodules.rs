@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use super::checkout::Commit;
-use super::program::Program;
-use crate::vagga::failure::Failure;
+use super::checkout::CachedCommit;
+use super::program::GitRunner;
+use crate::vagga::failure::VaggaError;
 
 /// A submodule entry in a commit's tree.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Module {
+pub struct GitSubmodule {
     /// Path of the submodule, relative to the repository root.
     pub path: PathBuf,
     /// ID of the commit that the submodule is pinned to.
@@ -19,20 +19,20 @@ pub struct Module {
 }
 
 /// Returns the submodules of a commit, sorted by path.
-pub fn list(program: &Program, commit: &Commit) -> Result<Vec<Module>, Failure> {
+pub fn list(program: &GitRunner, commit: &CachedCommit) -> Result<Vec<GitSubmodule>, VaggaError> {
     let blob = format!("{}:.gitmodules", commit.id);
     let pattern = r"^submodule\..*\.(path|url)$";
     let arguments = ["config", "--blob", &blob, "-z", "--get-regexp", pattern];
-    let Some(settings) = program.answer(&commit.clone, &arguments)? else {
+    let Some(settings) = program.try_output(&commit.clone, &arguments)? else {
         // `.gitmodules` is missing or has no entries.
         return Ok(Vec::new());
     };
     let tree = program.output(&commit.clone, &["ls-tree", "-r", "-z", &commit.id])?;
-    let urls = urls(&settings);
+    let urls = urls_by_path(&settings);
     let links = String::from_utf8_lossy(&tree);
-    let links = links.split('\0').filter_map(link);
+    let links = links.split('\0').filter_map(parse_gitlink);
     Ok(links
-        .map(|(commit, path)| Module {
+        .map(|(commit, path)| GitSubmodule {
             path: path.into(),
             commit: commit.into(),
             url: urls.get(path).cloned(),
@@ -41,14 +41,14 @@ pub fn list(program: &Program, commit: &Commit) -> Result<Vec<Module>, Failure> 
 }
 
 /// Parses a `160000 commit ID\tPATH` entry from `git ls-tree` into the commit ID and the path.
-fn link(line: &str) -> Option<(&str, &str)> {
+fn parse_gitlink(line: &str) -> Option<(&str, &str)> {
     let (head, path) = line.split_once('\t')?;
     let id = head.strip_prefix("160000 commit ")?;
     Some((id, path))
 }
 
 /// Maps submodule paths to URLs. The input consists of `submodule.NAME.KEY\nVALUE\0` records.
-fn urls(settings: &[u8]) -> BTreeMap<String, String> {
+fn urls_by_path(settings: &[u8]) -> BTreeMap<String, String> {
     let text = String::from_utf8_lossy(settings);
     let mut modules: BTreeMap<&str, (Option<&str>, Option<&str>)> = BTreeMap::new();
     for record in text.split('\0') {
@@ -63,10 +63,10 @@ fn urls(settings: &[u8]) -> BTreeMap<String, String> {
             }
         }
     }
-    let known = modules
+    let complete = modules
         .into_values()
         .filter_map(|(path, url)| Some((path?, url?)));
-    known
+    complete
         .map(|(path, url)| (path.to_owned(), url.to_owned()))
         .collect()
 }
@@ -76,12 +76,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_of_modules() {
+    fn parses_submodule_config_and_gitlinks() {
         let text = b"submodule.a.b.path\nlib/x/\0submodule.a.b.url\n../x.git\0submodule.c.path\ny\0";
-        let urls = urls(text);
+        let urls = urls_by_path(text);
         assert_eq!(urls.get("lib/x").map(String::as_str), Some("../x.git"));
         assert_eq!(urls.len(), 1);
-        assert_eq!(link("160000 commit abc\tlib/a b"), Some(("abc", "lib/a b")));
-        assert_eq!(link("100644 blob abc\tfile"), None);
+        assert_eq!(
+            parse_gitlink("160000 commit abc\tlib/a b"),
+            Some(("abc", "lib/a b"))
+        );
+        assert_eq!(parse_gitlink("100644 blob abc\tfile"), None);
     }
 }

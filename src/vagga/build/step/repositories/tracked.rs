@@ -5,12 +5,12 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use super::program::reader;
-use crate::vagga::failure::Failure;
-use crate::vagga::storage::Storage;
+use super::program::read_only_git;
+use crate::vagga::failure::VaggaError;
+use crate::vagga::storage::ProjectStorage;
 
 /// Name of the cache directory that is used when the regular cache is tracked by Git.
-const OWN_CACHE: &str = ".cache.own";
+const FALLBACK_CACHE_DIR: &str = ".cache.own";
 
 /// Returns true if an image is tracked by Git.
 ///
@@ -29,17 +29,17 @@ pub fn is_tracked(dir: &Path) -> bool {
     };
     // Pass the repository explicitly. Otherwise Git could mistake the contents of a directory for a bare
     // repository and query that instead.
-    let Some(top) = dir.ancestors().find(|above| above.join(".git").exists()) else {
+    let Some(work_tree) = dir.ancestors().find(|ancestor| ancestor.join(".git").exists()) else {
         return false;
     };
-    let mut git = reader(top);
-    git.arg("--git-dir").arg(top.join(".git"));
-    git.arg("--work-tree").arg(top);
-    let below = dir.strip_prefix(top).unwrap_or(&dir);
-    let path = if below.as_os_str().is_empty() {
+    let mut git = read_only_git(work_tree);
+    git.arg("--git-dir").arg(work_tree.join(".git"));
+    git.arg("--work-tree").arg(work_tree);
+    let relative = dir.strip_prefix(work_tree).unwrap_or(&dir);
+    let path = if relative.as_os_str().is_empty() {
         Path::new(".")
     } else {
-        below
+        relative
     };
     git.args(["--literal-pathspecs", "ls-files", "-z", "--"])
         .arg(path);
@@ -48,20 +48,20 @@ pub fn is_tracked(dir: &Path) -> bool {
 
 /// Returns a copy of `storage` whose cache is not tracked by Git. Files in a tracked cache would be trusted
 /// in place of downloads that have no checksum.
-pub fn with_own_cache(storage: &Storage) -> Result<Storage, Failure> {
-    let mut own = storage.clone();
-    own.make_shared();
+pub fn with_untracked_cache(storage: &ProjectStorage) -> Result<ProjectStorage, VaggaError> {
+    let mut checked = storage.clone();
+    checked.create_shared_cache();
     if storage.cache.starts_with(&storage.vagga_dir) && is_tracked(&storage.cache) {
-        own.cache = storage.base.join(OWN_CACHE);
-        if is_tracked(&own.cache) {
-            return Err(Failure::new(format!(
+        checked.cache = storage.base.join(FALLBACK_CACHE_DIR);
+        if is_tracked(&checked.cache) {
+            return Err(VaggaError::new(format!(
                 "cannot use the cache {:?}: it is tracked by git",
-                own.cache
+                checked.cache
             ))
             .with_hint("remove it from the repository: git rm -r .vagga"));
         }
-        if own.shared == storage.cache {
-            own.shared = own.cache.clone();
+        if checked.shared == storage.cache {
+            checked.shared = checked.cache.clone();
         }
         log::warn!(
             "ignoring the cache {:?} because it is tracked by git and was not created by vagga; remove it \
@@ -69,6 +69,6 @@ pub fn with_own_cache(storage: &Storage) -> Result<Storage, Failure> {
             storage.cache
         );
     }
-    own.check_cache()?;
-    Ok(own)
+    checked.check_cache()?;
+    Ok(checked)
 }

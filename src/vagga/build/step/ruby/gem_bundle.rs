@@ -3,14 +3,16 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::gemfile::{gemfiles, lock_file, significant};
-use super::gems::{need, prepare, provide_bundler, BIN};
-use crate::sys::path::Root;
+use super::gemfile::{lock_file, read_gemfiles, significant_lines};
+use super::gems::{prepare, provide_bundler, provide_feature, BIN_DIR};
+use crate::sys::path::ConfinedRoot;
 use crate::vagga::build::command::GuestCommand;
-use crate::vagga::build::distro::Feature;
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, IoContext, VersionError};
+use crate::vagga::build::distro::BaseSystemFeature;
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, IoContext, VaggaError, VersionEncoder, VersionHashError,
+};
 
-const POLICIES: [&str; 3] = ["LowSecurity", "MediumSecurity", "HighSecurity"];
+const TRUST_POLICIES: [&str; 3] = ["LowSecurity", "MediumSecurity", "HighSecurity"];
 
 keys! {
     /// Installs the gem versions pinned in `Gemfile.lock`.
@@ -35,10 +37,10 @@ impl BuildStep for GemBundle {
     /// 4. The step's options.
     /// 5. The lock file, and the path and lines of each file that the Gemfile references. The original vagga
     ///    ignored these.
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         e.path("gemfile", &self.gemfile);
-        let mut files = gemfiles(&e.work, &self.gemfile)
-            .map_err(VersionError::failed)?
+        let mut files = read_gemfiles(&e.work, &self.gemfile)
+            .map_err(VersionHashError::failed)?
             .into_iter();
         let text = files.next().map(|(_, text)| text).unwrap_or_default();
         let lock = self
@@ -49,9 +51,9 @@ impl BuildStep for GemBundle {
         match e.work.stat(&lock) {
             Ok(_) => e.raw(text.as_bytes()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(VersionError::failed(format!("cannot read {lock:?}: {error}"))),
+            Err(error) => return Err(VersionHashError::failed(format!("cannot read {lock:?}: {error}"))),
         }
-        significant(&text).for_each(|line| e.field("line", line));
+        significant_lines(&text).for_each(|line| e.field("line", line));
         if !self.without.is_empty() {
             e.list("without", &self.without);
         }
@@ -61,20 +63,20 @@ impl BuildStep for GemBundle {
         }
         for (path, text) in files {
             e.path("file", &path);
-            significant(&text).for_each(|line| e.field("line", line));
+            significant_lines(&text).for_each(|line| e.field("line", line));
         }
         Ok(())
     }
 
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         check_policy(self.trust_policy.as_deref())?;
-        let project = Root::open(&b.project.root).at("open project", &b.project.root)?;
-        let files = gemfiles(&project, &self.gemfile).map_err(Failure::new)?;
+        let project = ConfinedRoot::open(&b.project.root).with_path("open project", &b.project.root)?;
+        let files = read_gemfiles(&project, &self.gemfile).map_err(VaggaError::new)?;
         let gem = prepare(b)?;
         if b.state.distribution.is_some() {
-            need(b, Feature::Https)?;
+            provide_feature(b, BaseSystemFeature::Https)?;
             if files.iter().any(|(_, text)| uses_git(text)) {
-                need(b, Feature::Git)?;
+                provide_feature(b, BaseSystemFeature::Git)?;
             }
         }
         provide_bundler(b, &gem)?;
@@ -118,7 +120,7 @@ impl GemBundle {
         let mut all: Vec<(String, String)> = [
             ("BUNDLE_GEMFILE", gemfile.to_string_lossy().as_ref()),
             ("BUNDLE_PATH__SYSTEM", "true"),
-            ("BUNDLE_SYSTEM_BINDIR", BIN),
+            ("BUNDLE_SYSTEM_BINDIR", BIN_DIR),
             ("BUNDLE_SILENCE_ROOT_WARNING", "true"),
             // Keep Bundler's own files out of the project.
             ("BUNDLE_APP_CONFIG", "/tmp/bundle-config"),
@@ -129,16 +131,16 @@ impl GemBundle {
         // Up to Bundler 3, `BUNDLE_BIN` creates binstubs that load the whole Gemfile. Gems from Git need
         // these binstubs, but they fail if groups are excluded.
         all.push(match self.without.is_empty() {
-            true => ("BUNDLE_BIN".into(), BIN.into()),
+            true => ("BUNDLE_BIN".into(), BIN_DIR.into()),
             false => ("BUNDLE_WITHOUT".into(), self.without.join(":")),
         });
         all
     }
 }
 
-fn check_policy(policy: Option<&str>) -> Result<(), Failure> {
+fn check_policy(policy: Option<&str>) -> Result<(), VaggaError> {
     match policy {
-        Some(bad) if !POLICIES.contains(&bad) => Err(Failure::new(format!(
+        Some(bad) if !TRUST_POLICIES.contains(&bad) => Err(VaggaError::new(format!(
             "`trust-policy` of !GemBundle must be `LowSecurity`, `MediumSecurity` or `HighSecurity`, not \
              {bad:?}"
         ))),
@@ -171,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn policies_are_checked() {
+    fn rejects_unknown_trust_policy() {
         assert!(check_policy(None).is_ok());
         assert!(check_policy(Some("HighSecurity")).is_ok());
         assert_eq!(
@@ -182,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn repositories_are_recognised() {
+    fn detects_git_sources() {
         assert!(uses_git("gem 'x', git: 'https://h/x'"));
         assert!(uses_git("gem 'x', :git => 'https://h/x'"));
         assert!(uses_git("git 'https://h/x' do"));
@@ -191,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_of_bundler() {
+    fn passes_bundler_settings_in_the_environment() {
         let s = GemBundle {
             gemfile: "site/Gemfile".into(),
             without: vec!["development".into(), "test".into()],

@@ -1,6 +1,8 @@
 //! The `!GemConfig` build step, which configures RubyGems.
 
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+};
 
 keys! {
     /// Configures RubyGems for the following steps.
@@ -15,23 +17,23 @@ keys! {
 }
 
 impl BuildStep for GemConfig {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         e.field("install_ruby", self.install_ruby);
         e.opt("gem_exe", &self.gem_exe);
         e.field("update_gem", self.update_gem);
         Ok(())
     }
 
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         b.state.gem = Some(self.clone());
         Ok(())
     }
 
-    fn replay(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn replay(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         self.build(b)
     }
 
-    fn spares_project(&self) -> bool {
+    fn never_writes_to_project(&self) -> bool {
         true
     }
 }

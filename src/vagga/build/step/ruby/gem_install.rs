@@ -1,8 +1,10 @@
 //! The `!GemInstall` build step, which installs Ruby gems.
 
-use super::gems::{prepare, version_of, BIN};
+use super::gems::{prepare, rubygems_version, BIN_DIR};
 use crate::vagga::build::command::GuestCommand;
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+};
 
 keys! {
     /// Installs Ruby gems, given as `name` or `name:version`.
@@ -10,26 +12,26 @@ keys! {
 }
 
 impl BuildStep for GemInstall {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         e.list("packages", &self.0);
         Ok(())
     }
 
     /// Installs the gems. If the list is empty, installs only Ruby.
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         let gem = prepare(b)?;
         if self.0.is_empty() {
             return Ok(());
         }
-        let old = version_of(b, &gem)?.starts_with(['0', '1']);
-        let documents: &[&str] = match old {
+        let is_legacy = rubygems_version(b, &gem)?.starts_with(['0', '1']);
+        let no_doc_flags: &[&str] = match is_legacy {
             true => &["--no-rdoc", "--no-ri"],
             false => &["--no-document"],
         };
-        let mut words = vec![gem.as_str(), "install", "--bindir", BIN];
-        words.extend_from_slice(documents);
-        words.extend(self.0.iter().map(String::as_str));
-        b.run(&GuestCommand::new(words))
+        let mut argv = vec![gem.as_str(), "install", "--bindir", BIN_DIR];
+        argv.extend_from_slice(no_doc_flags);
+        argv.extend(self.0.iter().map(String::as_str));
+        b.run(&GuestCommand::new(argv))
     }
 
     fn title(&self) -> String {

@@ -3,10 +3,10 @@
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use crate::sys::path::Root;
+use crate::sys::path::ConfinedRoot;
 
 /// Returns the trimmed lines of `text` that are neither blank nor comments.
-pub fn significant(text: &str) -> impl Iterator<Item = &str> {
+pub fn significant_lines(text: &str) -> impl Iterator<Item = &str> {
     let lines = text.lines().map(str::trim);
     lines.filter(|line| !line.is_empty() && !line.starts_with('#'))
 }
@@ -15,16 +15,16 @@ pub fn significant(text: &str) -> impl Iterator<Item = &str> {
 ///
 /// References are `eval_gemfile "…"` and the `*.gemspec` files of `gemspec` and of gems with a `path`, which
 /// declare the dependencies of those gems.
-pub fn gemfiles(project: &Root, gemfile: &Path) -> Result<Vec<(PathBuf, String)>, String> {
+pub fn read_gemfiles(project: &ConfinedRoot, gemfile: &Path) -> Result<Vec<(PathBuf, String)>, String> {
     let mut all = vec![(gemfile.to_path_buf(), read(project, gemfile)?)];
     let mut nth = 0;
     while let Some((path, text)) = all.get(nth) {
-        let named = match path.extension().is_some_and(|e| e == "gemspec") {
+        let referenced = match path.extension().is_some_and(|e| e == "gemspec") {
             true => Vec::new(),
-            false => named(project, path.parent().unwrap_or(Path::new("")), text),
+            false => referenced_files(project, path.parent().unwrap_or(Path::new("")), text),
         };
-        for path in named {
-            if !all.iter().any(|(known, _)| *known == path) {
+        for path in referenced {
+            if !all.iter().any(|(seen, _)| *seen == path) {
                 let text = read(project, &path)?;
                 all.push((path, text));
             }
@@ -34,7 +34,7 @@ pub fn gemfiles(project: &Root, gemfile: &Path) -> Result<Vec<(PathBuf, String)>
     Ok(all)
 }
 
-fn read(project: &Root, path: &Path) -> Result<String, String> {
+fn read(project: &ConfinedRoot, path: &Path) -> Result<String, String> {
     let mut text = String::new();
     let read = project
         .open_read(path)
@@ -44,33 +44,33 @@ fn read(project: &Root, path: &Path) -> Result<String, String> {
 }
 
 /// Returns the files that a Gemfile in `dir` references with string literals.
-fn named(project: &Root, dir: &Path, text: &str) -> Vec<PathBuf> {
-    let mut found = Vec::new();
-    for line in significant(text) {
+fn referenced_files(project: &ConfinedRoot, dir: &Path, text: &str) -> Vec<PathBuf> {
+    let mut paths = Vec::new();
+    for line in significant_lines(text) {
         if let Some(rest) = line.strip_prefix("eval_gemfile") {
-            let path = string(rest).map(|name| dir.join(name));
-            found.extend(path.filter(|path| project.open_read(path).is_ok()));
+            let path = leading_string_literal(rest).map(|name| dir.join(name));
+            paths.extend(path.filter(|path| project.open_read(path).is_ok()));
             continue;
         }
         let options = ["path:", ":path =>", ":path=>"];
-        let place = options
+        let gem_dir = options
             .iter()
-            .find_map(|option| string(line.split_once(option)?.1));
+            .find_map(|option| leading_string_literal(line.split_once(option)?.1));
         let is_spec = line.split(|c: char| !c.is_alphanumeric()).next() == Some("gemspec");
-        if let Some(place) = place.or_else(|| is_spec.then_some("")) {
-            let place = dir.join(place);
-            let entries = project.read_dir(&place).unwrap_or_default();
-            let mut specs: Vec<PathBuf> = entries.iter().map(|entry| place.join(&entry.name)).collect();
+        if let Some(gem_dir) = gem_dir.or_else(|| is_spec.then_some("")) {
+            let gem_dir = dir.join(gem_dir);
+            let entries = project.read_dir(&gem_dir).unwrap_or_default();
+            let mut specs: Vec<PathBuf> = entries.iter().map(|entry| gem_dir.join(&entry.name)).collect();
             specs.retain(|path| path.extension().is_some_and(|e| e == "gemspec"));
             specs.sort();
-            found.extend(specs);
+            paths.extend(specs);
         }
     }
-    found
+    paths
 }
 
 /// Returns the string literal at the start of `text`, which may be in parentheses.
-fn string(text: &str) -> Option<&str> {
+fn leading_string_literal(text: &str) -> Option<&str> {
     let text = text.trim_start_matches([' ', '(']);
     let quote = text.chars().next().filter(|c| ['"', '\''].contains(c))?;
     text.get(1..)?.split_once(quote).map(|(string, _)| string)
@@ -91,8 +91,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_that_a_gemfile_names() {
-        let dir = crate::vagga::storage::tests::Temp::new("gemfile");
+    fn finds_files_referenced_by_gemfile() {
+        let dir = crate::vagga::storage::tests::StorageTestDir::new("gemfile");
         for (name, text) in [
             (
                 "Gemfile",
@@ -107,13 +107,13 @@ mod tests {
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, text).unwrap();
         }
-        let all = gemfiles(&Root::open(&dir.0).unwrap(), Path::new("Gemfile")).unwrap();
+        let all = read_gemfiles(&ConfinedRoot::open(&dir.0).unwrap(), Path::new("Gemfile")).unwrap();
         let names: Vec<&str> = all.iter().filter_map(|(path, _)| path.to_str()).collect();
         assert_eq!(names, ["Gemfile", "a.gemspec", "more.rb", "b/b.gemspec"]);
     }
 
     #[test]
-    fn lock_files() {
+    fn derives_lock_file_name_from_gemfile() {
         assert_eq!(lock_file(Path::new("a/Gemfile")), Path::new("a/Gemfile.lock"));
         assert_eq!(lock_file(Path::new("gems.rb")), Path::new("gems.locked"));
     }

@@ -5,22 +5,22 @@ use std::path::{Path, PathBuf};
 
 use super::gem_config::GemConfig;
 use crate::vagga::build::command::GuestCommand;
-use crate::vagga::build::distro::Feature;
+use crate::vagga::build::distro::BaseSystemFeature;
 use crate::vagga::build::guest;
-use crate::vagga::build::step::{settings, Builder, Failure, IoContext};
+use crate::vagga::build::step::{settings, ImageBuilder, IoContext, VaggaError};
 
 /// Directory in which the executables of gems are installed.
-pub const BIN: &str = "/usr/local/bin";
+pub const BIN_DIR: &str = "/usr/local/bin";
 
 /// Writes the list of installed gems to `gems-list.txt` in the image directory.
-pub fn finish(b: &mut Builder) -> Result<(), Failure> {
+pub fn finish(b: &mut ImageBuilder) -> Result<(), VaggaError> {
     let Some(gem) = b.state.used.gem.clone() else {
         return Ok(());
     };
-    match b.output_of(&GuestCommand::new([gem.as_str(), "list", "--local"])) {
+    match b.capture_output(&GuestCommand::new([gem.as_str(), "list", "--local"])) {
         Ok(text) => {
             let path = b.image_dir.join("gems-list.txt");
-            fs::write(&path, text).at("write", &path)
+            fs::write(&path, text).with_path("write", &path)
         }
         Err(e) => {
             b.progress.warn(&format!(
@@ -32,28 +32,32 @@ pub fn finish(b: &mut Builder) -> Result<(), Failure> {
     }
 }
 
-pub fn need(b: &mut Builder, feature: Feature) -> Result<(), Failure> {
-    b.provide(&[feature])
+pub fn provide_feature(b: &mut ImageBuilder, feature: BaseSystemFeature) -> Result<(), VaggaError> {
+    b.install_features(&[feature])
 }
 
 /// Returns the active `!GemConfig` settings.
-fn config(b: &Builder) -> Result<GemConfig, Failure> {
+fn config(b: &ImageBuilder) -> Result<GemConfig, VaggaError> {
     settings(&b.state.gem)
 }
 
 /// Ensures that Ruby, RubyGems and the gem cache are available in the container. Returns the `gem`
 /// executable.
-pub fn prepare(b: &mut Builder) -> Result<String, Failure> {
+pub fn prepare(b: &mut ImageBuilder) -> Result<String, VaggaError> {
     let config = config(b)?;
     if config.install_ruby {
-        b.provide(&[Feature::BuildTools, Feature::Ruby, Feature::RubyDev])?;
+        b.install_features(&[
+            BaseSystemFeature::BuildTools,
+            BaseSystemFeature::Ruby,
+            BaseSystemFeature::RubyDev,
+        ])?;
     }
     let gem = config.gem_exe.clone().unwrap_or_else(|| "/usr/bin/gem".into());
     if b.state.used.gem.as_ref() == Some(&gem) {
         return Ok(gem);
     }
     let dir = b
-        .output_of(&GuestCommand::new([gem.as_str(), "env", "gemdir"]))
+        .capture_output(&GuestCommand::new([gem.as_str(), "env", "gemdir"]))
         .map_err(|e| {
             e.or_hint(
                 "check `gem-exe` in !GemConfig; with `install-ruby: false`, an earlier step must install \
@@ -62,7 +66,7 @@ pub fn prepare(b: &mut Builder) -> Result<String, Failure> {
         })?;
     let dir = PathBuf::from(String::from_utf8_lossy(&dir).trim());
     if !dir.is_absolute() {
-        return Err(Failure::new(format!(
+        return Err(VaggaError::new(format!(
             "`{gem} env gemdir` printed {dir:?}, which is not an absolute path; check `gem-exe` and \
              GEM_HOME in the container"
         )));
@@ -77,13 +81,13 @@ pub fn prepare(b: &mut Builder) -> Result<String, Failure> {
 
 /// Returns true if the base system uses apt. On Debian and Ubuntu, RubyGems can be updated only through its
 /// package.
-fn is_apt(b: &mut Builder) -> bool {
+fn is_apt(b: &mut ImageBuilder) -> bool {
     let distribution = b.state.distribution.as_mut();
     distribution.is_some_and(|d| d.as_apt().is_some())
 }
 
 /// Updates RubyGems itself.
-fn update(b: &mut Builder, gem: &str) -> Result<(), Failure> {
+fn update(b: &mut ImageBuilder, gem: &str) -> Result<(), VaggaError> {
     b.run(&GuestCommand::new([gem, "update", "--system", "--no-document"]))
         .map_err(|e| {
             e.or_hint(
@@ -92,25 +96,25 @@ fn update(b: &mut Builder, gem: &str) -> Result<(), Failure> {
         })
 }
 
-pub fn version_of(b: &mut Builder, gem: &str) -> Result<String, Failure> {
-    let text = b.output_of(&GuestCommand::new([gem, "--version"]))?;
+pub fn rubygems_version(b: &mut ImageBuilder, gem: &str) -> Result<String, VaggaError> {
+    let text = b.capture_output(&GuestCommand::new([gem, "--version"]))?;
     Ok(String::from_utf8_lossy(&text).trim().to_string())
 }
 
 /// Installs Bundler if it is missing: from the distribution, or as a gem if the container provides its own
 /// Ruby. Bundler stays in the image because the binstubs that it generates load it.
-pub fn provide_bundler(b: &mut Builder, gem: &str) -> Result<(), Failure> {
+pub fn provide_bundler(b: &mut ImageBuilder, gem: &str) -> Result<(), VaggaError> {
     let path = b.environ.get("PATH").cloned().unwrap_or_default();
     if guest::find_program(&b.root, Path::new("bundle"), &path).is_ok() {
         return Ok(());
     }
     match config(b)?.install_ruby {
-        true => need(b, Feature::Bundler),
+        true => provide_feature(b, BaseSystemFeature::Bundler),
         false => b.run(&GuestCommand::new([
             gem,
             "install",
             "--bindir",
-            BIN,
+            BIN_DIR,
             "--no-document",
             "bundler",
         ])),

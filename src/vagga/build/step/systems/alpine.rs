@@ -1,7 +1,9 @@
 //! The `!Alpine` build step, which installs an Alpine base system.
 
 use crate::vagga::build::alpine::system;
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+};
 
 keys! {
     /// Installs a minimal Alpine base system. The value is a release, such as `v3.22`, `edge` or
@@ -10,16 +12,16 @@ keys! {
 }
 
 impl BuildStep for Alpine {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         e.field("version", &self.0);
         Ok(())
     }
 
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         system::bootstrap(b, &self.0)
     }
 
-    fn replay(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn replay(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         system::replay(b, &self.0)
     }
 
@@ -27,7 +29,7 @@ impl BuildStep for Alpine {
         self.0.clone()
     }
 
-    fn spares_project(&self) -> bool {
+    fn never_writes_to_project(&self) -> bool {
         true
     }
 }

@@ -3,7 +3,9 @@
 use std::path::PathBuf;
 
 use crate::vagga::build::alpine::system::AlpineSystem;
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+};
 
 keys! {
     /// Adds an Alpine package repository.
@@ -26,7 +28,7 @@ keys! {
 impl BuildStep for AlpineRepo {
     /// Hashes the repository location. The trust settings (`keys` and `trusted`) are hashed only if they are
     /// set.
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         e.opt("url", &self.url);
         e.opt("branch", &self.branch);
         e.field("repo", &self.repo);
@@ -41,16 +43,16 @@ impl BuildStep for AlpineRepo {
         Ok(())
     }
 
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         with_alpine(b, |system, b| system.add_repository(b, self))
     }
 
     /// Restores the repository's trust settings. The repository entry itself is already in the image.
-    fn replay(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn replay(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         with_alpine(b, |system, b| system.trust(b, self))
     }
 
-    fn spares_project(&self) -> bool {
+    fn never_writes_to_project(&self) -> bool {
         true
     }
 
@@ -60,14 +62,14 @@ impl BuildStep for AlpineRepo {
 }
 
 fn with_alpine(
-    b: &mut Builder,
-    call: impl FnOnce(&mut AlpineSystem, &mut Builder) -> Result<(), Failure>,
-) -> Result<(), Failure> {
+    b: &mut ImageBuilder,
+    call: impl FnOnce(&mut AlpineSystem, &mut ImageBuilder) -> Result<(), VaggaError>,
+) -> Result<(), VaggaError> {
     b.with_distribution(|distribution, b| {
         let name = distribution.name();
         match distribution.as_alpine() {
             Some(system) => call(system, b),
-            None => Err(Failure::new(format!(
+            None => Err(VaggaError::new(format!(
                 "this step only works on Alpine, but the container is based on {name}"
             ))),
         }

@@ -2,22 +2,22 @@
 
 use std::path::Path;
 
-use crate::vagga::build::debian::mirror::Family;
+use crate::vagga::build::debian::mirror::AptDistroFamily;
 use crate::vagga::build::debian::system::AptSystem;
-use crate::vagga::build::step::{Builder, Encoder, Failure, VersionError};
+use crate::vagga::build::step::{ImageBuilder, VaggaError, VersionEncoder, VersionHashError};
 
 /// Runs `call` with the base system if it uses apt. Otherwise, returns an error that names the step and the
 /// distribution.
 pub fn with_apt(
-    b: &mut Builder,
+    b: &mut ImageBuilder,
     step: &str,
-    call: impl FnOnce(&mut AptSystem, &mut Builder) -> Result<(), Failure>,
-) -> Result<(), Failure> {
+    call: impl FnOnce(&mut AptSystem, &mut ImageBuilder) -> Result<(), VaggaError>,
+) -> Result<(), VaggaError> {
     b.with_distribution(|distribution, b| {
         let name = distribution.name();
         match distribution.as_apt() {
             Some(system) => call(system, b),
-            None => Err(Failure::new(format!(
+            None => Err(VaggaError::new(format!(
                 "step !{step} requires Ubuntu or Debian, but the container is based on {name}"
             ))),
         }
@@ -26,13 +26,13 @@ pub fn with_apt(
 
 /// Like [`with_apt`], but accepts only Ubuntu.
 pub fn with_ubuntu(
-    b: &mut Builder,
+    b: &mut ImageBuilder,
     step: &str,
-    call: impl FnOnce(&mut AptSystem, &mut Builder) -> Result<(), Failure>,
-) -> Result<(), Failure> {
+    call: impl FnOnce(&mut AptSystem, &mut ImageBuilder) -> Result<(), VaggaError>,
+) -> Result<(), VaggaError> {
     with_apt(b, step, |system, b| match system.family() {
-        Family::Ubuntu => call(system, b),
-        Family::Debian => Err(Failure::new(format!(
+        AptDistroFamily::Ubuntu => call(system, b),
+        AptDistroFamily::Debian => Err(VaggaError::new(format!(
             "step !{step} requires Ubuntu, but the container is based on Debian {}",
             system.codename()
         ))),
@@ -41,7 +41,11 @@ pub fn with_ubuntu(
 
 /// Hashes a repository's trust settings: the keyring's path and contents, and the `trusted` flag. Each is
 /// hashed only if it is set.
-pub fn hash_trust(e: &mut Encoder, keyring: Option<&Path>, trusted: bool) -> Result<(), VersionError> {
+pub fn hash_trust(
+    e: &mut VersionEncoder,
+    keyring: Option<&Path>,
+    trusted: bool,
+) -> Result<(), VersionHashError> {
     if let Some(keyring) = keyring {
         e.path("keyring", keyring);
         e.project_file("keyring", keyring)?;

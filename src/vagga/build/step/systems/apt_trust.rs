@@ -4,7 +4,9 @@ use std::path::PathBuf;
 
 use super::apt::with_apt;
 use crate::vagga::build::debian::keys::trust;
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+};
 
 keys! {
     /// Adds trusted signing keys for apt. Each key is stored in its own file.
@@ -17,19 +19,19 @@ keys! {
 }
 
 impl BuildStep for AptTrust {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         e.opt("server", &self.server);
         e.list("keys", &self.keys);
         Ok(())
     }
 
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         with_apt(b, "AptTrust", |system, b| {
             trust(b, system, self.server.as_deref(), &self.keys)
         })
     }
 
-    fn spares_project(&self) -> bool {
+    fn never_writes_to_project(&self) -> bool {
         true
     }
 

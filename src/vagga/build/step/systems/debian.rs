@@ -1,9 +1,11 @@
 //! The `!Debian` build step, which installs a Debian base system.
 
-use crate::vagga::build::debian::bootstrap::{self, Release};
-use crate::vagga::build::debian::mirror::Family;
+use crate::vagga::build::debian::bootstrap::{self, DebianBootstrapSpec};
+use crate::vagga::build::debian::mirror::AptDistroFamily;
 use crate::vagga::build::debian::system::AptSystem;
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+};
 
 keys! {
     /// Installs a minimal Debian base system of the given release.
@@ -11,17 +13,17 @@ keys! {
 }
 
 impl BuildStep for Debian {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         e.field("codename", &self.0);
         Ok(())
     }
 
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
-        bootstrap::bootstrap(b, &Release::new(Family::Debian, &self.0))
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
+        bootstrap::bootstrap(b, &DebianBootstrapSpec::new(AptDistroFamily::Debian, &self.0))
     }
 
-    fn replay(&self, b: &mut Builder) -> Result<(), Failure> {
-        let system = AptSystem::new(Release::new(Family::Debian, &self.0));
+    fn replay(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
+        let system = AptSystem::new(DebianBootstrapSpec::new(AptDistroFamily::Debian, &self.0));
         b.state.set_distribution(Box::new(system))
     }
 
@@ -29,7 +31,7 @@ impl BuildStep for Debian {
         self.0.clone()
     }
 
-    fn spares_project(&self) -> bool {
+    fn never_writes_to_project(&self) -> bool {
         true
     }
 }

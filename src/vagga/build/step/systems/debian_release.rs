@@ -3,12 +3,14 @@
 use std::path::PathBuf;
 
 use super::apt::hash_trust;
-use crate::config::schema::Default;
-use crate::vagga::build::debian::bootstrap::{self, Release};
-use crate::vagga::build::debian::mirror::Family;
+use crate::config::schema::KeyDefault;
+use crate::vagga::build::debian::bootstrap::{self, DebianBootstrapSpec};
+use crate::vagga::build::debian::mirror::AptDistroFamily;
 use crate::vagga::build::debian::system::AptSystem;
-use crate::vagga::build::debian::variant::Variant;
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
+use crate::vagga::build::debian::variant::DebianBootstrapVariant;
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+};
 
 keys! {
     /// Installs a minimal Debian base system, with additional options.
@@ -23,7 +25,7 @@ keys! {
         /// Initial package set: `essential`, `apt`, `minbase`, `buildd` or `standard`. Defaults to `minbase`.
         variant: Option<String>,
         /// Repository components to enable.
-        components: Vec<String> = Default::Words(&["main"]),
+        components: Vec<String> = KeyDefault::Words(&["main"]),
         /// File in the project that contains the trusted signing keys.
         keyring: Option<PathBuf>,
         /// Trusts the repository without a valid signature.
@@ -33,7 +35,7 @@ keys! {
 
 impl BuildStep for DebianRelease {
     /// Hashes all options except the mirror, which depends only on where the build runs.
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         e.field("codename", &self.codename);
         e.opt("arch", &self.arch);
         e.opt("variant", &self.variant);
@@ -43,11 +45,11 @@ impl BuildStep for DebianRelease {
         hash_trust(e, self.keyring.as_deref(), self.trusted)
     }
 
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         bootstrap::bootstrap(b, &self.release()?)
     }
 
-    fn replay(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn replay(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         let system = AptSystem::new(self.release()?);
         b.state.set_distribution(Box::new(system))
     }
@@ -56,7 +58,7 @@ impl BuildStep for DebianRelease {
         self.codename.clone()
     }
 
-    fn spares_project(&self) -> bool {
+    fn never_writes_to_project(&self) -> bool {
         true
     }
 
@@ -66,11 +68,11 @@ impl BuildStep for DebianRelease {
 }
 
 impl DebianRelease {
-    fn release(&self) -> Result<Release, Failure> {
-        let mut release = Release::new(Family::Debian, &self.codename);
+    fn release(&self) -> Result<DebianBootstrapSpec, VaggaError> {
+        let mut release = DebianBootstrapSpec::new(AptDistroFamily::Debian, &self.codename);
         if let Some(name) = &self.variant {
-            release.variant = Variant::parse(name).ok_or_else(|| {
-                Failure::new(format!("unknown variant {name:?}"))
+            release.variant = DebianBootstrapVariant::parse(name).ok_or_else(|| {
+                VaggaError::new(format!("unknown variant {name:?}"))
                     .with_hint("use essential, apt, minbase, buildd or standard")
             })?;
         }

@@ -2,7 +2,9 @@
 
 use super::apt::with_ubuntu;
 use crate::vagga::build::debian::keys::add_ppa;
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+};
 
 keys! {
     /// Adds an Ubuntu PPA, given as `OWNER/NAME`, and its signing key.
@@ -10,12 +12,12 @@ keys! {
 }
 
 impl BuildStep for UbuntuPPA {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         e.field("ppa_name", &self.0);
         Ok(())
     }
 
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         with_ubuntu(b, "UbuntuPPA", |system, b| add_ppa(b, system, &self.0))
     }
 
@@ -23,7 +25,7 @@ impl BuildStep for UbuntuPPA {
         self.0.clone()
     }
 
-    fn spares_project(&self) -> bool {
+    fn never_writes_to_project(&self) -> bool {
         true
     }
 }

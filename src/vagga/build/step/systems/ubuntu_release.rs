@@ -4,13 +4,15 @@ use std::path::{Path, PathBuf};
 
 use super::apt::hash_trust;
 use super::ubuntu::{finish, with_locales};
-use crate::vagga::archive::Options;
-use crate::vagga::build::debian::bootstrap::{self, Release};
-use crate::vagga::build::debian::mirror::Family;
+use crate::vagga::archive::UnpackOptions;
+use crate::vagga::build::debian::bootstrap::{self, DebianBootstrapSpec};
+use crate::vagga::build::debian::mirror::AptDistroFamily;
 use crate::vagga::build::debian::releases;
 use crate::vagga::build::debian::system::AptSystem;
 use crate::vagga::build::step::archives::unpack;
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, IoContext, VersionError};
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, IoContext, VaggaError, VersionEncoder, VersionHashError,
+};
 
 keys! {
     /// Installs a minimal Ubuntu base system, with additional options.
@@ -37,7 +39,7 @@ keys! {
 }
 
 impl BuildStep for UbuntuRelease {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         e.opt("codename", &self.codename);
         e.opt("version", &self.version);
         e.opt("url", &self.url);
@@ -46,7 +48,7 @@ impl BuildStep for UbuntuRelease {
         hash_trust(e, self.keyring.as_deref(), self.trusted)
     }
 
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         if let Some(url) = &self.url {
             return self.unpack_root(b, url);
         }
@@ -58,7 +60,7 @@ impl BuildStep for UbuntuRelease {
         finish(b, self.keep_chfn_command)
     }
 
-    fn replay(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn replay(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         let mut release = self.release()?;
         if let Some(codename) = self.url.as_ref().and_then(|_| codename_in_root(b).ok()) {
             release.codename = codename;
@@ -67,7 +69,7 @@ impl BuildStep for UbuntuRelease {
         b.state.set_distribution(Box::new(system))
     }
 
-    fn spares_project(&self) -> bool {
+    fn never_writes_to_project(&self) -> bool {
         true
     }
 
@@ -78,18 +80,18 @@ impl BuildStep for UbuntuRelease {
 }
 
 impl UbuntuRelease {
-    fn release(&self) -> Result<Release, Failure> {
+    fn release(&self) -> Result<DebianBootstrapSpec, VaggaError> {
         let codename = match (&self.codename, &self.version) {
             (Some(codename), _) => codename.clone(),
             (None, Some(version)) => codename_of(version)?.to_string(),
             (None, None) if self.url.is_some() => "unknown".to_string(),
             (None, None) => {
-                return Err(Failure::new(
+                return Err(VaggaError::new(
                     "!UbuntuRelease requires one of `codename`, `version` or `url`",
                 ));
             }
         };
-        let mut release = Release::new(Family::Ubuntu, &codename);
+        let mut release = DebianBootstrapSpec::new(AptDistroFamily::Ubuntu, &codename);
         release.arch = self.arch.clone();
         release.eatmydata = self.eatmydata;
         release.keyring = self.keyring.clone();
@@ -99,15 +101,15 @@ impl UbuntuRelease {
 
     /// Unpacks the base system from a tarball, skipping device nodes and resolver files, and prepares it for
     /// apt.
-    fn unpack_root(&self, b: &mut Builder, url: &str) -> Result<(), Failure> {
+    fn unpack_root(&self, b: &mut ImageBuilder, url: &str) -> Result<(), VaggaError> {
         let skip = ["dev", "sys", "proc", "run", "etc/resolv.conf", "etc/hosts"];
-        let options = Options {
+        let options = UnpackOptions {
             skip: skip.map(PathBuf::from).into(),
-            ..Options::default()
+            ..UnpackOptions::default()
         };
         let source = b.fetch(&[url.to_string()], None)?;
         unpack::tar(b, &source, Path::new("/"), &options)
-            .map_err(|e| Failure::new(format!("{url}: {}", e.message)))?;
+            .map_err(|e| VaggaError::new(format!("{url}: {}", e.message)))?;
         b.refresh_resolver()?;
         let mut release = self.release()?;
         release.codename = codename_in_root(b)?;
@@ -119,25 +121,25 @@ impl UbuntuRelease {
     }
 }
 
-fn codename_of(version: &str) -> Result<&'static str, Failure> {
+fn codename_of(version: &str) -> Result<&'static str, VaggaError> {
     releases::ubuntu_codename(version).ok_or_else(|| {
-        Failure::new(format!("unknown Ubuntu version {version:?}"))
+        VaggaError::new(format!("unknown Ubuntu version {version:?}"))
             .with_hint("use `codename` instead, for example `codename: noble`")
     })
 }
 
 /// Reads the release codename from `/etc/lsb-release` in the build root.
-fn codename_in_root(b: &Builder) -> Result<String, Failure> {
+fn codename_in_root(b: &ImageBuilder) -> Result<String, VaggaError> {
     let text = b
         .root
         .open_read("/etc/lsb-release")
         .and_then(std::io::read_to_string)
-        .at("read", "/etc/lsb-release")?;
+        .with_path("read", "/etc/lsb-release")?;
     text.lines()
         .find_map(|line| line.strip_prefix("DISTRIB_CODENAME="))
         .map(|name| name.trim_matches('"').to_string())
         .ok_or_else(|| {
-            Failure::new(
+            VaggaError::new(
                 "/etc/lsb-release in the image has no DISTRIB_CODENAME; check that `url` of !UbuntuRelease \
                  points to an Ubuntu root file system",
             )

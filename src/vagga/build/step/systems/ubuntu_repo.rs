@@ -1,7 +1,9 @@
 //! The `!UbuntuRepo` build step, which adds an apt repository.
 
 use super::apt::with_apt;
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+};
 
 keys! {
     /// Adds an apt package repository.
@@ -18,7 +20,7 @@ keys! {
 }
 
 impl BuildStep for UbuntuRepo {
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         e.opt("url", &self.url);
         e.opt("suite", &self.suite);
         e.list("components", &self.components);
@@ -26,13 +28,13 @@ impl BuildStep for UbuntuRepo {
         Ok(())
     }
 
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         // Some configurations append the suite to `url` and put a component in `suite`. The result is still a
         // valid `sources.list` line.
-        let more_in_url = self.url.as_deref().is_some_and(|url| url.trim().contains(' '));
+        let url_includes_suite = self.url.as_deref().is_some_and(|url| url.trim().contains(' '));
         let is_flat = self.suite.as_deref().is_some_and(|suite| suite.ends_with('/'));
-        if self.components.is_empty() && !more_in_url && !is_flat {
-            return Err(Failure::new("!UbuntuRepo requires `components`")
+        if self.components.is_empty() && !url_includes_suite && !is_flat {
+            return Err(VaggaError::new("!UbuntuRepo requires `components`")
                 .with_hint("for example, add `components: [main]`"));
         }
         let (url, suite) = (self.url.as_deref(), self.suite.as_deref());
@@ -41,7 +43,7 @@ impl BuildStep for UbuntuRepo {
         })
     }
 
-    fn spares_project(&self) -> bool {
+    fn never_writes_to_project(&self) -> bool {
         true
     }
 }

@@ -4,10 +4,10 @@
 use super::*;
 use crate::config::load_text;
 use crate::vagga::config::schema::CONFIG;
-use crate::vagga::config::Config;
+use crate::vagga::config::ProjectConfig;
 
 #[test]
-fn long_scripts_are_cut_to_one_line() {
+fn long_scripts_are_truncated_to_one_line() {
     assert_eq!(Step::Sh(Sh("a\n  b\n".into())).describe(), "!Sh a b");
     let long = Step::Sh(Sh("ж".repeat(100))).describe();
     assert!(long.chars().count() == 61 && long.ends_with('…'), "{long}");
@@ -16,8 +16,8 @@ fn long_scripts_are_cut_to_one_line() {
 
 /// The fixture lists every step, first with only its required keys and then with all keys.
 #[test]
-fn options_are_written_as_ever() {
-    let config: Config = load_text("steps.yaml", include_str!("steps.yaml"), &CONFIG).unwrap();
+fn step_json_serialization_is_stable() {
+    let config: ProjectConfig = load_text("steps.yaml", include_str!("steps.yaml"), &CONFIG).unwrap();
     let steps = &config.containers["c"].setup;
     for (step, expected) in steps.iter().zip(include_str!("steps.json").lines()) {
         assert_eq!(serde_json::to_string(step).unwrap(), expected);

@@ -2,10 +2,10 @@
 
 use super::*;
 use crate::vagga::config::range::default_ranges;
-use crate::vagga::config::volume::{Snapshot, Subdir};
+use crate::vagga::config::volume::{SnapshotVolume, TmpfsSubdir};
 
-fn container() -> Container {
-    Container {
+fn container() -> ContainerConfig {
+    ContainerConfig {
         uids: default_ranges(),
         gids: default_ranges(),
         resolv_conf_path: Some("/etc/resolv.conf".into()),
@@ -16,36 +16,42 @@ fn container() -> Container {
 
 /// Returns the mount plan for a command with the given volumes, one line per operation. Operations under
 /// `/dev` are omitted.
-fn plan(container: &Container, own: &[(&str, Volume)]) -> Result<Vec<String>, Failure> {
+fn plan(
+    container: &ContainerConfig,
+    command_volumes: &[(&str, VolumeConfig)],
+) -> Result<Vec<String>, VaggaError> {
     let external = BTreeMap::from([
         ("data".into(), "/srv/data".into()),
         ("a/b".into(), "/srv/ab".into()),
     ]);
-    let own = own.iter().map(|(p, v)| (PathBuf::from(p), v.clone())).collect();
-    let ops = operations(
+    let command_volumes = command_volumes
+        .iter()
+        .map(|(p, v)| (PathBuf::from(p), v.clone()))
+        .collect();
+    let ops = mount_operations(
         container,
-        &own,
-        &Sources {
-            home_cache: Some(Source::Host("/cache-of-home".into())),
+        &command_volumes,
+        &MountSources {
+            home_cache: Some(MountOpSource::Host("/cache-of-home".into())),
             project: "/p".as_ref(),
             cache: "/c".as_ref(),
             external: &external,
             binary_dir: "/b".as_ref(),
-            resolv_conf: Some(HostFile::Host("/etc/resolv.conf".as_ref())),
-            hosts: Some(HostFile::Host("/etc/hosts".as_ref())),
-            image: &|name| Ok(Source::Host(PathBuf::from("/i").join(name))),
-            persistent: &|_, p| Ok(Source::Host(PathBuf::from("/v").join(&p.name))),
+            resolv_conf: Some(NetworkFileSource::Host("/etc/resolv.conf".as_ref())),
+            hosts: Some(NetworkFileSource::Host("/etc/hosts".as_ref())),
+            image: &|name| Ok(MountOpSource::Host(PathBuf::from("/i").join(name))),
+            persistent: &|_, p| Ok(MountOpSource::Host(PathBuf::from("/v").join(&p.name))),
             image_volumes: &BTreeMap::new(),
-            cover: &Cover::default(),
+            cover: &MaskedDirs::default(),
             reads_storage: false,
-            guard: false,
-            manner: Manner::Usual,
+            is_host_root: false,
+            convention: MountConvention::Vagga,
         },
     )?;
     Ok(ops
         .iter()
         .filter(|op| !op.target().starts_with("/dev"))
-        .map(Op::to_string)
+        .map(MountOp::to_string)
         .collect())
 }
 
@@ -70,17 +76,17 @@ fn plain_container_gets_the_standard_mounts() {
 }
 
 #[test]
-fn own_volumes_win_and_parents_come_first() {
+fn command_volumes_take_precedence_and_parents_mount_first() {
     let mut c = container();
     c.resolv_conf_path = None;
-    c.volumes.insert("/etc".into(), Volume::Empty);
+    c.volumes.insert("/etc".into(), VolumeConfig::Empty);
     let lines = plan(
         &c,
         &[
-            ("/etc", Volume::BindRW("/work/etc".into())),
-            ("/etc/hosts", Volume::BindRO("/volumes/data/hosts".into())),
-            ("/etc-other", Volume::Container("x".into())),
-            ("/run", Volume::BindRW("/volumes/a/b".into())),
+            ("/etc", VolumeConfig::BindRW("/work/etc".into())),
+            ("/etc/hosts", VolumeConfig::BindRO("/volumes/data/hosts".into())),
+            ("/etc-other", VolumeConfig::Container("x".into())),
+            ("/run", VolumeConfig::BindRW("/volumes/a/b".into())),
         ],
     )
     .unwrap();
@@ -99,40 +105,46 @@ fn own_volumes_win_and_parents_come_first() {
 }
 
 #[test]
-fn downloads_of_programs_stay_unless_something_is_mounted_there() {
-    let memory = |name: &str| {
-        Volume::Tmpfs(Tmpfs {
+fn home_cache_is_mounted_unless_path_is_occupied() {
+    let tmpfs_with_subdir = |name: &str| {
+        VolumeConfig::Tmpfs(TmpfsVolume {
             size: None,
             mode: 0o755,
-            subdirs: BTreeMap::from([(name.into(), Subdir { mode: 0o755 })]),
+            subdirs: BTreeMap::from([(name.into(), TmpfsSubdir { mode: 0o755 })]),
             files: BTreeMap::new(),
         })
     };
-    let stays = |own: &[(&str, Volume)]| {
-        let lines = plan(&container(), own).unwrap();
+    let mounts_home_cache = |command_volumes: &[(&str, VolumeConfig)]| {
+        let lines = plan(&container(), command_volumes).unwrap();
         lines.iter().any(|line| line.contains("/cache-of-home"))
     };
-    assert!(stays(&[]) && stays(&[("/tmp", memory("x"))]));
-    assert!(!stays(&[("/tmp", memory(".cache/pip"))]));
-    assert!(!stays(&[("/tmp/.cache/pip", Volume::CacheDir("pip".into()))]));
-    assert!(!stays(&[("/tmp", Volume::BindRW("/work/tmp".into()))]));
+    assert!(mounts_home_cache(&[]) && mounts_home_cache(&[("/tmp", tmpfs_with_subdir("x"))]));
+    assert!(!mounts_home_cache(&[("/tmp", tmpfs_with_subdir(".cache/pip"))]));
+    assert!(!mounts_home_cache(&[(
+        "/tmp/.cache/pip",
+        VolumeConfig::CacheDir("pip".into())
+    )]));
+    assert!(!mounts_home_cache(&[(
+        "/tmp",
+        VolumeConfig::BindRW("/work/tmp".into())
+    )]));
 }
 
 #[test]
-fn every_kind_has_its_operation() {
-    let tmpfs = Volume::Tmpfs(Tmpfs {
+fn each_volume_kind_produces_its_operation() {
+    let tmpfs = VolumeConfig::Tmpfs(TmpfsVolume {
         size: Some(5),
         mode: 0o700,
-        subdirs: BTreeMap::from([("x".into(), Subdir { mode: 0o755 })]),
+        subdirs: BTreeMap::from([("x".into(), TmpfsSubdir { mode: 0o755 })]),
         files: BTreeMap::from([("x/f".into(), Some("text".into())), ("g".into(), None)]),
     });
-    let snapshot = Volume::Snapshot(Snapshot {
+    let snapshot = VolumeConfig::Snapshot(SnapshotVolume {
         size: 7,
         owner_uid: Some(1),
         owner_gid: None,
         container: Some("o".into()),
     });
-    let persistent = Volume::Persistent(Persistent {
+    let persistent = VolumeConfig::Persistent(PersistentVolume {
         name: "db".into(),
         owner_uid: 0,
         owner_gid: 0,
@@ -144,9 +156,9 @@ fn every_kind_has_its_operation() {
             ("/a", tmpfs),
             ("/b", snapshot),
             ("/c", persistent),
-            ("/d", Volume::CacheDir("n".into())),
-            ("/e", Volume::VaggaBin),
-            ("/f", Volume::BindRO("/vagga/root/etc".into())),
+            ("/d", VolumeConfig::CacheDir("n".into())),
+            ("/e", VolumeConfig::VaggaBin),
+            ("/f", VolumeConfig::BindRO("/vagga/root/etc".into())),
         ],
     )
     .unwrap();
@@ -169,17 +181,17 @@ fn every_kind_has_its_operation() {
 #[test]
 fn bad_sources_and_targets_are_refused() {
     let message = |path: &str, v| plan(&container(), &[(path, v)]).unwrap_err();
-    let e = message("/x", Volume::CacheDir("".into()));
+    let e = message("/x", VolumeConfig::CacheDir("".into()));
     assert_eq!(e.message, "cannot mount !CacheDir: the path must not be empty");
     assert_eq!(e.exit, exit::SETUP);
-    let e = message("/x", Volume::CacheDir("/cache".into()));
+    let e = message("/x", VolumeConfig::CacheDir("/cache".into()));
     assert_eq!(
         e.message,
         "cannot mount !CacheDir \"/cache\": the path must be relative"
     );
-    message("/x", Volume::CacheDir("../x".into()));
-    message("/x", Volume::BindRW("/etc".into()));
-    message("/x", Volume::BindRW("/volumes/nosuch".into()));
-    message("/work", Volume::Empty);
-    message("/", Volume::Empty);
+    message("/x", VolumeConfig::CacheDir("../x".into()));
+    message("/x", VolumeConfig::BindRW("/etc".into()));
+    message("/x", VolumeConfig::BindRW("/volumes/nosuch".into()));
+    message("/work", VolumeConfig::Empty);
+    message("/", VolumeConfig::Empty);
 }

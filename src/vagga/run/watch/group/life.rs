@@ -15,69 +15,73 @@
 
 use std::time::Instant;
 
-use super::member::{Life, Member, Rules};
-use super::stop::{Stop, MARGIN};
-use super::{signal_name, Action, Group, Policy};
+use super::member::{ServiceGroupMember, ServiceLifecycleState, ServiceSupervisionRules};
+use super::stop::{ShutdownTimer, KILL_MARGIN};
+use super::{signal_name, GroupStateMachine, ServiceGroupAction, SupervisionPolicy};
 use crate::cli::units::duration;
-use crate::sys::process::Status;
-use crate::vagga::config::command::{Restart, SuperviseMode};
+use crate::sys::process::ChildWaitStatus;
+use crate::vagga::config::command::{ServiceRestartPolicy, SuperviseMode};
 use crate::vagga::failure::exit;
 
-impl Group {
+impl GroupStateMachine {
     /// Adds a service and returns its index. The `Begin` event starts the services that have no dependencies.
-    pub fn add(&mut self, name: &str, rules: Rules) -> usize {
-        self.members.push(Member::new(name, rules));
+    pub fn add(&mut self, name: &str, rules: ServiceSupervisionRules) -> usize {
+        self.members.push(ServiceGroupMember::new(name, rules));
         self.members.len() - 1
     }
 
     /// Returns the index of the running service with this PID.
-    pub fn find(&self, pid: i32) -> Option<usize> {
+    pub fn find_by_pid(&self, pid: i32) -> Option<usize> {
         self.members.iter().position(|m| m.pid == pid && m.is_running())
     }
 
     /// Returns whether the launcher should still start the service. A shutdown cancels pending starts.
     pub fn may_start(&self, child: usize) -> bool {
-        self.members.get(child).is_some_and(|m| m.life == Life::Starting)
+        self.members
+            .get(child)
+            .is_some_and(|m| m.state == ServiceLifecycleState::Starting)
     }
 
     /// Returns whether the shutdown has begun.
     pub fn is_stopping(&self) -> bool {
-        self.result.is_some()
+        self.exit_code.is_some()
     }
 
     /// Returns whether every service is ready or has finished successfully.
     pub fn is_ready(&self) -> bool {
-        !self.is_stopping() && self.members.iter().all(Member::satisfies)
+        !self.is_stopping() && self.members.iter().all(ServiceGroupMember::satisfies_dependents)
     }
 
     /// Returns the group's exit code once all services have exited.
-    pub fn result(&self) -> Option<u8> {
-        let all = self.members.iter().all(Member::has_ended);
-        all.then(|| self.result.unwrap_or(0))
+    pub fn exit_code(&self) -> Option<u8> {
+        let all_exited = self.members.iter().all(ServiceGroupMember::has_exited);
+        all_exited.then(|| self.exit_code.unwrap_or(0))
     }
 
     /// Returns the time at which the next `Deadline` event is due.
     pub fn deadline(&self) -> Option<Instant> {
-        let members = self.members.iter().filter_map(Member::deadline);
-        members.chain(self.stop.map(Stop::at)).min()
+        let members = self.members.iter().filter_map(ServiceGroupMember::deadline);
+        members
+            .chain(self.shutdown_timer.map(ShutdownTimer::deadline))
+            .min()
     }
 
     /// Starts all waiting services whose dependencies are ready. If `announce` is true, also reports which
     /// dependencies the other services are waiting for.
-    pub(super) fn start_due(&mut self, announce: bool) -> Vec<Action> {
+    pub(super) fn start_unblocked(&mut self, announce: bool) -> Vec<ServiceGroupAction> {
         let mut actions = Vec::new();
         for index in 0..self.members.len() {
-            let waits = self.missing(index);
+            let blocked_by = self.pending_dependencies(index);
             let Some(member) = self.members.get_mut(index) else {
                 continue;
             };
-            match (member.life, waits) {
-                (Life::Waiting, None) => {
-                    member.life = Life::Starting;
-                    actions.push(Action::Start(index));
+            match (member.state, blocked_by) {
+                (ServiceLifecycleState::Waiting, None) => {
+                    member.state = ServiceLifecycleState::Starting;
+                    actions.push(ServiceGroupAction::Start(index));
                 }
-                (Life::Waiting, Some(names)) if announce => {
-                    actions.push(detail(index, format!("waiting for {names}")));
+                (ServiceLifecycleState::Waiting, Some(names)) if announce => {
+                    actions.push(interactive_note(index, format!("waiting for {names}")));
                 }
                 _ => {}
             }
@@ -86,51 +90,53 @@ impl Group {
     }
 
     /// Returns the comma-separated names of the dependencies that `child` is still waiting for, if any.
-    pub(super) fn missing(&self, child: usize) -> Option<String> {
+    pub(super) fn pending_dependencies(&self, child: usize) -> Option<String> {
         let after = self.members.get(child).map_or(&[][..], |m| &m.rules.after);
-        let others = after.iter().filter_map(|index| self.members.get(*index));
-        let names: Vec<&str> = others
-            .filter(|m| !m.satisfies())
+        let dependencies = after.iter().filter_map(|index| self.members.get(*index));
+        let names: Vec<&str> = dependencies
+            .filter(|m| !m.satisfies_dependents())
             .map(|m| m.name.as_str())
             .collect();
         (!names.is_empty()).then(|| names.join(", "))
     }
 
-    pub(super) fn started(&mut self, child: usize, pid: i32, now: Instant) -> Vec<Action> {
+    pub(super) fn on_started(&mut self, child: usize, pid: i32, now: Instant) -> Vec<ServiceGroupAction> {
         let Some(member) = self.members.get_mut(child) else {
             return Vec::new();
         };
-        member.started(pid, now);
-        if self.policy == Policy::Single {
+        member.mark_started(pid, now);
+        if self.policy == SupervisionPolicy::Single {
             return Vec::new();
         }
-        let mut actions = vec![detail(child, "started".into())];
-        actions.extend(self.start_due(false));
+        let mut actions = vec![interactive_note(child, "started".into())];
+        actions.extend(self.start_unblocked(false));
         actions
     }
 
-    pub(super) fn ready(&mut self, child: usize, now: Instant) -> Vec<Action> {
+    pub(super) fn on_ready(&mut self, child: usize, now: Instant) -> Vec<ServiceGroupAction> {
         let stopping = self.is_stopping();
         let Some(member) = self.members.get_mut(child) else {
             return Vec::new();
         };
-        let Life::Running { since, ready: false } = member.life else {
+        let ServiceLifecycleState::Running { since, ready: false } = member.state else {
             return Vec::new();
         };
-        member.due = None;
-        member.life = Life::Running { since, ready: true };
+        member.timeout_at = None;
+        member.state = ServiceLifecycleState::Running { since, ready: true };
         if stopping {
             return Vec::new();
         }
         let text = format!("ready after {}", duration(now.duration_since(since)));
         let mut actions = vec![note(child, text)];
-        actions.extend(self.start_due(false));
+        actions.extend(self.start_unblocked(false));
         actions
     }
 
-    pub(super) fn taken(&self, child: usize) -> Vec<Action> {
-        let waits = |m: &&Member| matches!(m.life, Life::Running { ready: false, .. }) && !self.is_stopping();
-        let member = self.members.get(child).filter(waits);
+    pub(super) fn on_port_in_use(&self, child: usize) -> Vec<ServiceGroupAction> {
+        let awaits_readiness = |m: &&ServiceGroupMember| {
+            matches!(m.state, ServiceLifecycleState::Running { ready: false, .. }) && !self.is_stopping()
+        };
+        let member = self.members.get(child).filter(awaits_readiness);
         let port = member.and_then(|m| m.rules.port.as_deref());
         let text = |port| {
             format!(
@@ -141,42 +147,52 @@ impl Group {
         port.map(|port| note(child, text(port))).into_iter().collect()
     }
 
-    pub(super) fn ended(&mut self, child: usize, status: Status, now: Instant) -> Vec<Action> {
+    pub(super) fn on_exited(
+        &mut self,
+        child: usize,
+        status: ChildWaitStatus,
+        now: Instant,
+    ) -> Vec<ServiceGroupAction> {
         let Some(member) = self.members.get(child).filter(|m| m.is_running()) else {
             return Vec::new();
         };
-        let again = member.starts_again(status, member.life == Life::Dismissed);
+        let should_restart =
+            member.should_restart(status, member.state == ServiceLifecycleState::Terminating);
         if let Some(member) = self.members.get_mut(child) {
-            member.last_end = Some(describe(status));
+            member.last_exit = Some(describe_exit(status));
         }
         let mut actions = self.free_terminal(child);
         let code = status.exit_code();
-        let Policy::Supervise { mode, .. } = self.policy else {
-            self.end(child, true);
-            self.result = Some(code);
+        let SupervisionPolicy::Supervise { mode, .. } = self.policy else {
+            self.mark_exited(child, true);
+            self.exit_code = Some(code);
             return actions;
         };
         if self.is_stopping() {
-            self.end(child, false);
-        } else if let Some(wished) = self.fulfil(child) {
-            actions.extend(wished);
-        } else if again {
-            actions.extend(self.rest(child, &describe(status), now));
+            self.mark_exited(child, false);
+        } else if let Some(request_actions) = self.complete_request(child) {
+            actions.extend(request_actions);
+        } else if should_restart {
+            actions.extend(self.schedule_restart(child, &describe_exit(status), now));
         } else if code == 0 && (mode == SuperviseMode::wait_all_successful || self.is_job(child)) {
-            self.end(child, true);
-            actions.push(detail(child, "finished".into()));
-            actions.extend(self.start_due(false));
-            self.dismiss_hopeless();
+            self.mark_exited(child, true);
+            actions.push(interactive_note(child, "finished".into()));
+            actions.extend(self.start_unblocked(false));
+            self.cancel_blocked_services();
         } else {
-            self.end(child, false);
-            let missed = if code == 0 {
-                self.missed_by(child)
+            self.mark_exited(child, false);
+            let unfinished = if code == 0 {
+                self.report_unfinished_services(child)
             } else {
                 Vec::new()
             };
-            let result = if missed.is_empty() { code } else { exit::LAUNCHER };
-            actions.extend(self.shut_down(child, &describe(status), result, now));
-            actions.extend(missed);
+            let result = if unfinished.is_empty() {
+                code
+            } else {
+                exit::LAUNCHER
+            };
+            actions.extend(self.shut_down(child, &describe_exit(status), result, now));
+            actions.extend(unfinished);
         }
         actions
     }
@@ -188,28 +204,28 @@ impl Group {
     /// Returns a message for each service that keeps the successful exit of `child` from counting as success
     /// for the group. These are services that never started, and dependents of `child` that were still
     /// running.
-    fn missed_by(&self, child: usize) -> Vec<Action> {
-        let ended = self.name(child);
-        let mut missed = Vec::new();
+    fn report_unfinished_services(&self, child: usize) -> Vec<ServiceGroupAction> {
+        let exited_name = self.name(child);
+        let mut unfinished = Vec::new();
         for (index, member) in self.members.iter().enumerate() {
-            if let (0, Some(names)) = (member.starts, self.missing(index)) {
-                missed.push(note(
+            if let (0, Some(names)) = (member.start_count, self.pending_dependencies(index)) {
+                unfinished.push(note(
                     index,
                     format!("never started, because it was waiting for {names}"),
                 ));
-            } else if !member.has_ended() && self.needs(index, child) {
-                let text = format!("was still running when its dependency {ended} exited");
-                missed.push(note(
+            } else if !member.has_exited() && self.depends_on(index, child) {
+                let text = format!("was still running when its dependency {exited_name} exited");
+                unfinished.push(note(
                     index,
-                    format!("{text}; if {ended} is meant to run once and exit, set `job: true` on it"),
+                    format!("{text}; if {exited_name} is meant to run once and exit, set `job: true` on it"),
                 ));
             }
         }
-        missed
+        unfinished
     }
 
     /// Returns whether `child` depends on `other`, directly or transitively.
-    fn needs(&self, child: usize, other: usize) -> bool {
+    fn depends_on(&self, child: usize, other: usize) -> bool {
         let mut needed = vec![child];
         let mut next = 0;
         while let Some(member) = needed.get(next).and_then(|index| self.members.get(*index)) {
@@ -226,103 +242,109 @@ impl Group {
         child != other && needed.contains(&other)
     }
 
-    pub(super) fn not_started(&mut self, child: usize, now: Instant) -> Vec<Action> {
+    pub(super) fn on_start_failed(&mut self, child: usize, now: Instant) -> Vec<ServiceGroupAction> {
         let mut actions = self.free_terminal(child);
-        self.end(child, false);
+        self.mark_exited(child, false);
         if !self.is_stopping() {
             actions.extend(self.shut_down(child, "failed to start", exit::NO_COMMAND, now));
         }
         actions
     }
 
-    fn end(&mut self, child: usize, fine: bool) {
+    fn mark_exited(&mut self, child: usize, success: bool) {
         if let Some(member) = self.members.get_mut(child) {
-            member.end(fine);
+            member.mark_exited(success);
         }
     }
 
-    fn rest(&mut self, child: usize, what: &str, now: Instant) -> Option<Action> {
-        let pause = self.members.get_mut(child)?.rest(now);
-        Some(note(child, format!("{what}, restarting in {}", duration(pause))))
+    fn schedule_restart(&mut self, child: usize, reason: &str, now: Instant) -> Option<ServiceGroupAction> {
+        let delay = self.members.get_mut(child)?.schedule_restart(now);
+        Some(note(
+            child,
+            format!("{reason}, restarting in {}", duration(delay)),
+        ))
     }
 
-    fn shut_down(&mut self, child: usize, what: &str, code: u8, now: Instant) -> Vec<Action> {
-        self.begin_stop(code, libc::SIGTERM, now);
+    fn shut_down(&mut self, child: usize, reason: &str, code: u8, now: Instant) -> Vec<ServiceGroupAction> {
+        self.begin_shutdown(code, libc::SIGTERM, now);
         let line = self.members.get(child).map(|m| {
-            let Member { name, pid, .. } = m;
-            Action::Out(format!(
-                "---------- Process {name}:{pid} {what}. Shutting down -----------"
+            let ServiceGroupMember { name, pid, .. } = m;
+            ServiceGroupAction::PrintStdout(format!(
+                "---------- Process {name}:{pid} {reason}. Shutting down -----------"
             ))
         });
-        line.into_iter().chain(self.to_all(libc::SIGTERM)).collect()
+        line.into_iter().chain(self.signal_all(libc::SIGTERM)).collect()
     }
 
     /// Handles all timers that have expired.
-    pub(super) fn deadline_passed(&mut self, now: Instant) -> Vec<Action> {
-        let mut actions = self.urge(now);
+    pub(super) fn on_deadline(&mut self, now: Instant) -> Vec<ServiceGroupAction> {
+        let mut actions = self.escalate_shutdown(now);
         for index in 0..self.members.len() {
-            let due = self.members.get(index).and_then(Member::deadline);
+            let due = self.members.get(index).and_then(ServiceGroupMember::deadline);
             if due.is_some_and(|at| at <= now) {
-                actions.extend(self.member_due(index, now));
+                actions.extend(self.on_member_deadline(index, now));
             }
         }
         actions
     }
 
-    fn member_due(&mut self, child: usize, now: Instant) -> Vec<Action> {
-        let Policy::Supervise { grace, .. } = self.policy else {
+    fn on_member_deadline(&mut self, child: usize, now: Instant) -> Vec<ServiceGroupAction> {
+        let SupervisionPolicy::Supervise { grace, .. } = self.policy else {
             return Vec::new();
         };
         let Some(member) = self.members.get_mut(child) else {
             return Vec::new();
         };
-        member.due = None;
-        match member.life {
-            Life::Resting { .. } => {
-                member.life = Life::Starting;
-                vec![Action::Start(child)]
+        member.timeout_at = None;
+        match member.state {
+            ServiceLifecycleState::Backoff { .. } => {
+                member.state = ServiceLifecycleState::Starting;
+                vec![ServiceGroupAction::Start(child)]
             }
-            Life::Dismissed => {
+            ServiceLifecycleState::Terminating => {
                 // Keep sending SIGKILL, because the first one only targets the command and not its whole
                 // container.
-                member.due = Some(now + grace + MARGIN);
-                vec![Action::Signal(child, libc::SIGKILL)]
+                member.timeout_at = Some(now + grace + KILL_MARGIN);
+                vec![ServiceGroupAction::Signal(child, libc::SIGKILL)]
             }
-            Life::Running { .. } => {
-                let time = duration(member.rules.ready_within.unwrap_or_default());
-                let what = format!("is not ready after {time}");
-                if member.rules.restart == Restart::never {
-                    return self.shut_down(child, &what, exit::LAUNCHER, now);
+            ServiceLifecycleState::Running { .. } => {
+                let timeout = duration(member.rules.readiness_timeout.unwrap_or_default());
+                let reason = format!("is not ready after {timeout}");
+                if member.rules.restart == ServiceRestartPolicy::never {
+                    return self.shut_down(child, &reason, exit::LAUNCHER, now);
                 }
-                member.life = Life::Dismissed;
-                member.due = Some(now + grace);
-                vec![note(child, what), Action::Signal(child, libc::SIGTERM)]
+                member.state = ServiceLifecycleState::Terminating;
+                member.timeout_at = Some(now + grace);
+                vec![
+                    note(child, reason),
+                    ServiceGroupAction::Signal(child, libc::SIGTERM),
+                ]
             }
             _ => Vec::new(),
         }
     }
 }
 
-fn note(child: usize, text: String) -> Action {
-    Action::Note {
+fn note(child: usize, text: String) -> ServiceGroupAction {
+    ServiceGroupAction::Note {
         child,
         text,
-        detail: false,
+        interactive_only: false,
     }
 }
 
-pub(super) fn detail(child: usize, text: String) -> Action {
-    Action::Note {
+pub(super) fn interactive_note(child: usize, text: String) -> ServiceGroupAction {
+    ServiceGroupAction::Note {
         child,
         text,
-        detail: true,
+        interactive_only: true,
     }
 }
 
 /// Describes an exit status for the shutdown message.
-fn describe(status: Status) -> String {
+fn describe_exit(status: ChildWaitStatus) -> String {
     match status {
-        Status::Signaled(signal) => format!("killed by signal {}[{signal}]", signal_name(signal)),
+        ChildWaitStatus::Signaled(signal) => format!("killed by signal {}[{signal}]", signal_name(signal)),
         other => format!("exited with code {}", other.exit_code()),
     }
 }

@@ -3,35 +3,35 @@
 
 use std::time::{Duration, Instant};
 
-use super::Wish;
-use crate::sys::process::Status;
-use crate::vagga::config::command::Restart;
+use super::ServiceControlRequest;
+use crate::sys::process::ChildWaitStatus;
+use crate::vagga::config::command::ServiceRestartPolicy;
 
 /// Delay before the first restart.
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+const INITIAL_RESTART_DELAY: Duration = Duration::from_millis(100);
+const MAX_RESTART_DELAY: Duration = Duration::from_secs(10);
 /// Uptime after which a service counts as recovered and its restart delay is reset.
-const STABLE: Duration = Duration::from_secs(10);
+const STABLE_UPTIME: Duration = Duration::from_secs(10);
 
 /// The supervision settings of one service. Other services are identified by index.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Rules {
+pub struct ServiceSupervisionRules {
     /// Services that must be ready before this service starts.
     pub after: Vec<usize>,
     /// Timeout of the readiness check. If `None`, the service is ready as soon as it has started.
-    pub ready_within: Option<Duration>,
+    pub readiness_timeout: Option<Duration>,
     /// The TCP port or address of the readiness check, as written in the configuration.
     pub port: Option<String>,
     /// Whether the service is a one-off job. Its dependents start after it exits with code 0, and its exit
     /// does not stop the group.
     pub job: bool,
     /// The restart policy.
-    pub restart: Restart,
+    pub restart: ServiceRestartPolicy,
 }
 
 /// The lifecycle state of a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Life {
+pub enum ServiceLifecycleState {
     /// The service is waiting for its dependencies to become ready.
     Waiting,
     /// The launcher has been asked to start the service.
@@ -44,139 +44,147 @@ pub enum Life {
         ready: bool,
     },
     /// The service has received SIGTERM after a readiness timeout or a stop or restart request.
-    Dismissed,
+    Terminating,
     /// The service has exited and is waiting to be restarted.
-    Resting {
+    Backoff {
         /// Time of the restart.
         until: Instant,
     },
     /// The service has exited and will not be restarted automatically, or it was never started.
-    Ended {
+    Exited {
         /// Whether the service finished successfully.
-        fine: bool,
+        success: bool,
     },
 }
 
 /// One service of a group, with its supervision state.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Member {
+pub struct ServiceGroupMember {
     pub name: String,
     /// PID of the most recent process, or 0 before the first start.
     pub pid: i32,
-    pub life: Life,
-    pub rules: Rules,
+    pub state: ServiceLifecycleState,
+    pub rules: ServiceSupervisionRules,
     /// Whether the service is suspended until another service releases the terminal.
     pub waits_for_terminal: bool,
     /// Deadline for becoming ready or, while the service is terminating, for exiting.
-    pub due: Option<Instant>,
+    pub timeout_at: Option<Instant>,
     /// Description of the last exit status.
-    pub last_end: Option<String>,
+    pub last_exit: Option<String>,
     /// A stop or restart request to complete when the process has exited.
-    pub wish: Option<Wish>,
+    pub pending_request: Option<ServiceControlRequest>,
     /// Number of times the service has been started.
-    pub starts: u32,
+    pub start_count: u32,
     /// Number of restarts since the last stable run.
-    restarts: u32,
-    since: Option<Instant>,
+    consecutive_restarts: u32,
+    started_at: Option<Instant>,
 }
 
-impl Member {
+impl ServiceGroupMember {
     /// Creates a service in the `Waiting` state.
-    pub fn new(name: &str, rules: Rules) -> Member {
-        Member {
+    pub fn new(name: &str, rules: ServiceSupervisionRules) -> ServiceGroupMember {
+        ServiceGroupMember {
             name: name.to_string(),
             pid: 0,
-            life: Life::Waiting,
+            state: ServiceLifecycleState::Waiting,
             rules,
             waits_for_terminal: false,
-            due: None,
-            last_end: None,
-            wish: None,
-            starts: 0,
-            restarts: 0,
-            since: None,
+            timeout_at: None,
+            last_exit: None,
+            pending_request: None,
+            start_count: 0,
+            consecutive_restarts: 0,
+            started_at: None,
         }
     }
 
     /// Returns whether the service has a process.
     pub fn is_running(&self) -> bool {
-        matches!(self.life, Life::Running { .. } | Life::Dismissed)
+        matches!(
+            self.state,
+            ServiceLifecycleState::Running { .. } | ServiceLifecycleState::Terminating
+        )
     }
 
     /// Returns whether the service has exited and no restart is scheduled.
-    pub fn has_ended(&self) -> bool {
-        matches!(self.life, Life::Ended { .. })
+    pub fn has_exited(&self) -> bool {
+        matches!(self.state, ServiceLifecycleState::Exited { .. })
     }
 
     /// Returns whether the services that depend on this service can start.
-    pub fn satisfies(&self) -> bool {
+    pub fn satisfies_dependents(&self) -> bool {
         matches!(
-            self.life,
-            Life::Running { ready: true, .. } | Life::Ended { fine: true }
+            self.state,
+            ServiceLifecycleState::Running { ready: true, .. }
+                | ServiceLifecycleState::Exited { success: true }
         )
     }
 
     /// Records that the service was started as process `pid`.
-    pub fn started(&mut self, pid: i32, now: Instant) {
+    pub fn mark_started(&mut self, pid: i32, now: Instant) {
         self.pid = pid;
-        self.starts = self.starts.saturating_add(1);
-        self.since = Some(now);
+        self.start_count = self.start_count.saturating_add(1);
+        self.started_at = Some(now);
         self.waits_for_terminal = false;
-        self.due = self.rules.ready_within.and_then(|time| now.checked_add(time));
-        self.life = Life::Running {
+        self.timeout_at = self
+            .rules
+            .readiness_timeout
+            .and_then(|time| now.checked_add(time));
+        self.state = ServiceLifecycleState::Running {
             since: now,
-            ready: self.rules.ready_within.is_none() && !self.rules.job,
+            ready: self.rules.readiness_timeout.is_none() && !self.rules.job,
         };
     }
 
     /// Returns whether the restart policy restarts the service after it exited with `status`. If `timed_out`
     /// is true, the exit counts as a failure regardless of the status.
-    pub fn starts_again(&self, status: Status, late: bool) -> bool {
+    pub fn should_restart(&self, status: ChildWaitStatus, timed_out: bool) -> bool {
         match self.rules.restart {
-            Restart::never => false,
-            Restart::on_failure => late || status.exit_code() != 0,
-            Restart::always => true,
+            ServiceRestartPolicy::never => false,
+            ServiceRestartPolicy::on_failure => timed_out || status.exit_code() != 0,
+            ServiceRestartPolicy::always => true,
         }
     }
 
     /// Schedules a restart and returns its delay. The delay starts at 100 ms and doubles up to a maximum of
     /// 10 s.
-    pub fn rest(&mut self, now: Instant) -> Duration {
-        let ran = self
-            .since
+    pub fn schedule_restart(&mut self, now: Instant) -> Duration {
+        let uptime = self
+            .started_at
             .map_or(Duration::ZERO, |since| now.duration_since(since));
-        if ran >= STABLE {
-            self.restarts = 0;
+        if uptime >= STABLE_UPTIME {
+            self.consecutive_restarts = 0;
         }
-        let pause = FIRST_PAUSE
-            .saturating_mul(1u32.checked_shl(self.restarts).unwrap_or(u32::MAX))
-            .min(LONGEST_PAUSE);
-        self.restarts = (self.restarts + 1).min(16);
-        self.due = None;
-        self.life = Life::Resting { until: now + pause };
-        pause
+        let delay = INITIAL_RESTART_DELAY
+            .saturating_mul(1u32.checked_shl(self.consecutive_restarts).unwrap_or(u32::MAX))
+            .min(MAX_RESTART_DELAY);
+        self.consecutive_restarts = (self.consecutive_restarts + 1).min(16);
+        self.timeout_at = None;
+        self.state = ServiceLifecycleState::Backoff { until: now + delay };
+        delay
     }
 
     /// Marks the service as exited and cancels its timer.
-    pub fn end(&mut self, fine: bool) {
-        self.due = None;
-        self.life = Life::Ended { fine };
+    pub fn mark_exited(&mut self, success: bool) {
+        self.timeout_at = None;
+        self.state = ServiceLifecycleState::Exited { success };
     }
 
     /// Returns the time of the service's next restart or timeout.
     pub fn deadline(&self) -> Option<Instant> {
-        match self.life {
-            Life::Resting { until } => Some(until),
-            _ => self.due,
+        match self.state {
+            ServiceLifecycleState::Backoff { until } => Some(until),
+            _ => self.timeout_at,
         }
     }
 
     /// Shifts all timestamps by `duration`, so that the time during which vagga was suspended does not count.
-    pub fn skip(&mut self, time: Duration) {
-        self.due = self.due.map(|at| at + time);
-        self.since = self.since.map(|at| at + time);
-        match &mut self.life {
-            Life::Resting { until: at } | Life::Running { since: at, .. } => *at += time,
+    pub fn postpone(&mut self, duration: Duration) {
+        self.timeout_at = self.timeout_at.map(|at| at + duration);
+        self.started_at = self.started_at.map(|at| at + duration);
+        match &mut self.state {
+            ServiceLifecycleState::Backoff { until: at }
+            | ServiceLifecycleState::Running { since: at, .. } => *at += duration,
             _ => {}
         }
     }

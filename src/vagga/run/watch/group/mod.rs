@@ -3,8 +3,8 @@
 //!
 //! | Event | Single command | Service group |
 //! |---|---|---|
-//! | `INT`, `QUIT`, `TERM` | forwarded | forwarded to all services; starts the shutdown with exit code 128 + signal |
-//! | `HUP`, `USR1`, `USR2` | sends `TERM`, then `KILL`; `HUP` is forwarded to the terminal's owner | same |
+//! | `INT`, `QUIT`, `TERM_VARIABLE` | forwarded | forwarded to all services; starts the shutdown with exit code 128 + signal |
+//! | `HUP`, `USR1`, `USR2` | sends `TERM_VARIABLE`, then `KILL`; `HUP` is forwarded to the terminal's owner | same |
 //! | `TSTP`, `TTIN`, `TTOU` | sends `TSTP` to the children, then suspends vagga | same |
 //! | `CONT` | resumes the children and returns the terminal to its previous owner | same |
 //! | child suspended by `TTIN` or `TTOU` | the child gets the terminal if vagga is in the foreground; otherwise vagga is suspended | same, but the child waits while another service owns the terminal |
@@ -21,19 +21,19 @@ mod wish;
 
 use std::time::{Duration, Instant};
 
-use crate::sys::process::Status;
+use crate::sys::process::ChildWaitStatus;
 use crate::vagga::config::command::SuperviseMode;
-pub use crate::vagga::sandbox::GRACE;
+pub use crate::vagga::sandbox::DEFAULT_GRACE_PERIOD;
 
-use member::Member;
-pub use member::Rules;
-pub use standing::Standing;
-use stop::Stop;
-pub use wish::Wish;
+use member::ServiceGroupMember;
+pub use member::ServiceSupervisionRules;
+pub use standing::ServiceStatusSnapshot;
+use stop::ShutdownTimer;
+pub use wish::ServiceControlRequest;
 
 /// Selects whether the launcher supervises a single command or a service group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Policy {
+pub enum SupervisionPolicy {
     /// A single command. No status messages are printed, and the command is only killed if vagga itself has
     /// to exit.
     Single,
@@ -48,7 +48,7 @@ pub enum Policy {
 
 /// An input to the service group state machine. Services are identified by index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Event {
+pub enum ServiceGroupEvent {
     /// All services have been added and can be started.
     Begin,
     /// vagga received this signal.
@@ -56,20 +56,20 @@ pub enum Event {
     /// A service was suspended by this signal, which vagga did not send.
     Stopped(usize, i32),
     /// A service exited with this status.
-    Ended(usize, Status),
+    Exited(usize, ChildWaitStatus),
     /// A service failed to start.
-    NotStarted(usize),
+    StartFailed(usize),
     /// A service was started with this PID.
     Started(usize, i32),
     /// A service passed its readiness check.
     Ready(usize),
     /// Another program is listening on the port of a service's readiness check.
-    Taken(usize),
+    PortInUse(usize),
     /// A control client requested that a service be stopped or restarted.
-    Asked(usize, Wish),
+    Requested(usize, ServiceControlRequest),
     /// vagga has to exit because of this signal. SIGTERM is also used when no command needs the group any
     /// more.
-    Abandoned(i32),
+    Terminate(i32),
     /// A timer may have expired.
     Deadline,
 }
@@ -77,7 +77,7 @@ pub enum Event {
 /// An action that the service group state machine asks the launcher to perform. Actions are performed in
 /// order.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Action {
+pub enum ServiceGroupAction {
     /// Start a service if `may_start` still allows it, and report the result as an event.
     Start(usize),
     /// Send a signal to a service. The first SIGKILL targets its command, and the second targets its whole
@@ -92,7 +92,7 @@ pub enum Action {
     ///
     /// If the signal has no effect because nothing could resume vagga, the caller must report a `SIGCONT`
     /// event.
-    StopSelf(i32, bool),
+    SuspendSelf(i32, bool),
     /// Print a status message about a service.
     Note {
         /// Index of the service.
@@ -100,46 +100,46 @@ pub enum Action {
         /// The message, which is printed after the service's name.
         text: String,
         /// Whether the message is only shown on an interactive terminal.
-        detail: bool,
+        interactive_only: bool,
     },
     /// Print a line on stdout.
-    Out(String),
+    PrintStdout(String),
     /// Print a line on stderr.
-    Err(String),
+    PrintStderr(String),
 }
 
 /// The supervision state of a service group or a single command.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Group {
-    policy: Policy,
-    members: Vec<Member>,
+pub struct GroupStateMachine {
+    policy: SupervisionPolicy,
+    members: Vec<ServiceGroupMember>,
     /// Index of the service whose process group is in the terminal's foreground.
-    holder: Option<usize>,
+    terminal_owner: Option<usize>,
     /// Index of the service that owned the terminal when vagga was suspended.
-    former_holder: Option<usize>,
-    result: Option<u8>,
-    stop: Option<Stop>,
+    previous_terminal_owner: Option<usize>,
+    exit_code: Option<u8>,
+    shutdown_timer: Option<ShutdownTimer>,
     /// The time at which vagga was suspended. Time spent suspended does not count towards timeouts.
-    paused_at: Option<Instant>,
+    suspended_at: Option<Instant>,
 }
 
-impl Group {
+impl GroupStateMachine {
     /// Creates a group without any services.
-    pub fn new(policy: Policy) -> Group {
-        Group {
+    pub fn new(policy: SupervisionPolicy) -> GroupStateMachine {
+        GroupStateMachine {
             policy,
             members: Vec::new(),
-            holder: None,
-            former_holder: None,
-            result: None,
-            stop: None,
-            paused_at: None,
+            terminal_owner: None,
+            previous_terminal_owner: None,
+            exit_code: None,
+            shutdown_timer: None,
+            suspended_at: None,
         }
     }
 
     /// Records that the service `child` starts as the terminal's foreground process group.
     pub fn lend_terminal(&mut self, child: usize) {
-        self.holder = Some(child);
+        self.terminal_owner = Some(child);
     }
 
     /// Returns the name of the service with the index `child`.
@@ -149,41 +149,48 @@ impl Group {
 
     /// Handles `event` and returns the actions to perform. `foreground` is true if vagga's process group owns
     /// the terminal, or if the terminal's foreground group has no processes left.
-    pub fn step(&mut self, event: Event, now: Instant, foreground: bool) -> Vec<Action> {
+    pub fn step(
+        &mut self,
+        event: ServiceGroupEvent,
+        now: Instant,
+        foreground: bool,
+    ) -> Vec<ServiceGroupAction> {
         match event {
-            Event::Begin => self.start_due(true),
-            Event::Signal(signal) => self.signal(signal, now, foreground),
-            Event::Stopped(child, signal) => self.stopped(child, signal, now, foreground),
-            Event::Started(child, pid) => self.started(child, pid, now),
-            Event::Ready(child) => self.ready(child, now),
-            Event::Taken(child) => self.taken(child),
-            Event::Asked(child, wish) => self.asked(child, wish, now),
-            Event::Ended(child, status) => self.ended(child, status, now),
-            Event::NotStarted(child) => self.not_started(child, now),
-            Event::Abandoned(signal) => self.abandoned(signal, now),
-            Event::Deadline => self.deadline_passed(now),
+            ServiceGroupEvent::Begin => self.start_unblocked(true),
+            ServiceGroupEvent::Signal(signal) => self.on_signal(signal, now, foreground),
+            ServiceGroupEvent::Stopped(child, signal) => {
+                self.on_child_suspended(child, signal, now, foreground)
+            }
+            ServiceGroupEvent::Started(child, pid) => self.on_started(child, pid, now),
+            ServiceGroupEvent::Ready(child) => self.on_ready(child, now),
+            ServiceGroupEvent::PortInUse(child) => self.on_port_in_use(child),
+            ServiceGroupEvent::Requested(child, wish) => self.on_request(child, wish, now),
+            ServiceGroupEvent::Exited(child, status) => self.on_exited(child, status, now),
+            ServiceGroupEvent::StartFailed(child) => self.on_start_failed(child, now),
+            ServiceGroupEvent::Terminate(signal) => self.on_terminate(signal, now),
+            ServiceGroupEvent::Deadline => self.on_deadline(now),
         }
     }
 
-    fn signal(&mut self, signal: i32, now: Instant, foreground: bool) -> Vec<Action> {
-        match signal {
+    fn on_signal(&mut self, on_signal: i32, now: Instant, foreground: bool) -> Vec<ServiceGroupAction> {
+        match on_signal {
             libc::SIGINT | libc::SIGQUIT | libc::SIGTERM => {
                 let mut actions = Vec::new();
-                if let Policy::Supervise { .. } = self.policy {
-                    let name = signal_name(signal);
-                    actions.push(Action::Err(format!(
+                if let SupervisionPolicy::Supervise { .. } = self.policy {
+                    let name = signal_name(on_signal);
+                    actions.push(ServiceGroupAction::PrintStderr(format!(
                         "vagga: received {name}, waiting for processes to stop"
                     )));
-                    self.begin_stop(128 + signal as u8, signal, now);
+                    self.begin_shutdown(128 + on_signal as u8, on_signal, now);
                 }
-                actions.extend(self.to_all(signal));
+                actions.extend(self.signal_all(on_signal));
                 actions
             }
             libc::SIGTSTP | libc::SIGTTIN | libc::SIGTTOU => {
-                self.paused_at = Some(now);
-                let mut actions = self.to_all(libc::SIGTSTP);
+                self.suspended_at = Some(now);
+                let mut actions = self.signal_all(libc::SIGTSTP);
                 actions.extend(self.release_terminal());
-                actions.push(Action::StopSelf(signal, false));
+                actions.push(ServiceGroupAction::SuspendSelf(on_signal, false));
                 actions
             }
             libc::SIGCONT => self.resume(now, foreground),
@@ -193,89 +200,97 @@ impl Group {
 
     /// Starts the shutdown because vagga has to exit. On SIGHUP, the terminal's owner receives SIGHUP as it
     /// would from the kernel, because shells ignore SIGTERM.
-    fn abandoned(&mut self, signal: i32, now: Instant) -> Vec<Action> {
-        let user = self.holder.filter(|_| signal == libc::SIGHUP);
-        let first = user.map_or(libc::SIGTERM, |_| signal);
-        self.begin_stop(128 + signal as u8, first, now);
-        let own = |index| {
-            if user == Some(index) {
+    fn on_terminate(&mut self, signal: i32, now: Instant) -> Vec<ServiceGroupAction> {
+        let hangup_target = self.terminal_owner.filter(|_| signal == libc::SIGHUP);
+        let initial_signal = hangup_target.map_or(libc::SIGTERM, |_| signal);
+        self.begin_shutdown(128 + signal as u8, initial_signal, now);
+        let signal_for = |index| {
+            if hangup_target == Some(index) {
                 signal
             } else {
                 libc::SIGTERM
             }
         };
-        let all = self.living().map(|index| Action::Signal(index, own(index)));
+        let all = self
+            .running_indices()
+            .map(|index| ServiceGroupAction::Signal(index, signal_for(index)));
         all.collect()
     }
 
-    fn resume(&mut self, now: Instant, foreground: bool) -> Vec<Action> {
-        if let Some(at) = self.paused_at.take() {
-            let time = now.saturating_duration_since(at);
-            self.members.iter_mut().for_each(|m| m.skip(time));
-            self.stop = self.stop.map(|stop| stop.later(time));
+    fn resume(&mut self, now: Instant, foreground: bool) -> Vec<ServiceGroupAction> {
+        if let Some(at) = self.suspended_at.take() {
+            let suspended_for = now.saturating_duration_since(at);
+            self.members.iter_mut().for_each(|m| m.postpone(suspended_for));
+            self.shutdown_timer = self.shutdown_timer.map(|stop| stop.postponed(suspended_for));
         }
-        let former = self.former_holder.take().filter(|_| foreground);
+        let previous_owner = self.previous_terminal_owner.take().filter(|_| foreground);
         let mut actions = Vec::new();
-        for index in self.living().collect::<Vec<_>>() {
-            if former == Some(index) {
-                self.holder = Some(index);
-                actions.push(Action::GiveTerminal(index));
+        for index in self.running_indices().collect::<Vec<_>>() {
+            if previous_owner == Some(index) {
+                self.terminal_owner = Some(index);
+                actions.push(ServiceGroupAction::GiveTerminal(index));
             } else {
-                actions.push(Action::Signal(index, libc::SIGCONT));
+                actions.push(ServiceGroupAction::Signal(index, libc::SIGCONT));
             }
         }
         actions
     }
 
-    fn stopped(&mut self, child: usize, signal: i32, now: Instant, foreground: bool) -> Vec<Action> {
+    fn on_child_suspended(
+        &mut self,
+        child: usize,
+        signal: i32,
+        now: Instant,
+        foreground: bool,
+    ) -> Vec<ServiceGroupAction> {
         let wants_terminal = matches!(signal, libc::SIGTTIN | libc::SIGTTOU);
         if wants_terminal && foreground {
-            self.holder = Some(child);
-            return vec![Action::GiveTerminal(child)];
+            self.terminal_owner = Some(child);
+            return vec![ServiceGroupAction::GiveTerminal(child)];
         }
-        if wants_terminal && self.holder.is_some_and(|holder| holder != child) {
+        if wants_terminal && self.terminal_owner.is_some_and(|owner| owner != child) {
             if let Some(member) = self.members.get_mut(child) {
                 member.waits_for_terminal = true;
             }
             return Vec::new();
         }
-        let single = self.policy == Policy::Single;
-        if !single && !wants_terminal && self.holder != Some(child) {
+        let single = self.policy == SupervisionPolicy::Single;
+        if !single && !wants_terminal && self.terminal_owner != Some(child) {
             // A single service was suspended deliberately, so the rest of the group keeps running.
             return Vec::new();
         }
-        self.paused_at = Some(now);
-        let mut actions: Vec<Action> = self
-            .living()
+        self.suspended_at = Some(now);
+        let mut actions: Vec<ServiceGroupAction> = self
+            .running_indices()
             .filter(|&index| index != child)
-            .map(|index| Action::Signal(index, libc::SIGTSTP))
+            .map(|index| ServiceGroupAction::Signal(index, libc::SIGTSTP))
             .collect();
         actions.extend(self.release_terminal());
-        if self.former_holder.is_none() && wants_terminal {
-            self.former_holder = Some(child);
+        if self.previous_terminal_owner.is_none() && wants_terminal {
+            self.previous_terminal_owner = Some(child);
         }
-        let stop = if wants_terminal { signal } else { libc::SIGTSTP };
-        actions.push(Action::StopSelf(stop, true));
+        let stop_signal = if wants_terminal { signal } else { libc::SIGTSTP };
+        actions.push(ServiceGroupAction::SuspendSelf(stop_signal, true));
         actions
     }
 
     /// Releases the terminal after `child` has exited. The terminal returns to vagga or goes to a service
     /// that is waiting for it.
-    fn free_terminal(&mut self, child: usize) -> Vec<Action> {
-        if self.former_holder == Some(child) {
-            self.former_holder = None;
+    fn free_terminal(&mut self, child: usize) -> Vec<ServiceGroupAction> {
+        if self.previous_terminal_owner == Some(child) {
+            self.previous_terminal_owner = None;
         }
-        if self.holder != Some(child) {
+        if self.terminal_owner != Some(child) {
             return Vec::new();
         }
-        self.holder = None;
-        let mut actions = vec![Action::TakeTerminal];
+        self.terminal_owner = None;
+        let mut actions = vec![ServiceGroupAction::TakeTerminal];
         let next = self
-            .living()
+            .running_indices()
             .find(|&index| index != child && self.members.get(index).is_some_and(|m| m.waits_for_terminal));
         if let Some(index) = next {
-            self.holder = Some(index);
-            actions.push(Action::GiveTerminal(index));
+            self.terminal_owner = Some(index);
+            actions.push(ServiceGroupAction::GiveTerminal(index));
         }
         if let Some(member) = next.and_then(|index| self.members.get_mut(index)) {
             member.waits_for_terminal = false;
@@ -283,20 +298,23 @@ impl Group {
         actions
     }
 
-    fn release_terminal(&mut self) -> Option<Action> {
-        self.former_holder = self.holder.take().or(self.former_holder);
-        self.former_holder.map(|_| Action::TakeTerminal)
+    fn release_terminal(&mut self) -> Option<ServiceGroupAction> {
+        self.previous_terminal_owner = self.terminal_owner.take().or(self.previous_terminal_owner);
+        self.previous_terminal_owner
+            .map(|_| ServiceGroupAction::TakeTerminal)
     }
 
-    fn living(&self) -> impl Iterator<Item = usize> + '_ {
+    fn running_indices(&self) -> impl Iterator<Item = usize> + '_ {
         self.members
             .iter()
             .enumerate()
             .filter_map(|(index, m)| m.is_running().then_some(index))
     }
 
-    fn to_all(&self, signal: i32) -> Vec<Action> {
-        self.living().map(|index| Action::Signal(index, signal)).collect()
+    fn signal_all(&self, signal: i32) -> Vec<ServiceGroupAction> {
+        self.running_indices()
+            .map(|index| ServiceGroupAction::Signal(index, signal))
+            .collect()
     }
 }
 

@@ -2,12 +2,12 @@
 
 use std::time::Instant;
 
-use super::member::{Life, Member};
-use super::Group;
+use super::member::{ServiceGroupMember, ServiceLifecycleState};
+use super::GroupStateMachine;
 
 /// A snapshot of one service's status, for display.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Standing<'a> {
+pub struct ServiceStatusSnapshot<'a> {
     pub name: &'a str,
     /// Human-readable description of the service's state.
     pub state: String,
@@ -21,51 +21,58 @@ pub struct Standing<'a> {
     pub restarts: u32,
 }
 
-impl Group {
+impl GroupStateMachine {
     /// Returns the index of the service that owns the terminal or is about to take it.
-    pub fn user_of_terminal(&self) -> Option<usize> {
-        self.holder
+    pub fn terminal_owner(&self) -> Option<usize> {
+        self.terminal_owner
     }
 
     /// Returns the status of all services, in index order.
-    pub fn standings(&self) -> Vec<Standing<'_>> {
+    pub fn statuses(&self) -> Vec<ServiceStatusSnapshot<'_>> {
         let members = self.members.iter().enumerate();
         members
-            .map(|(index, member)| Standing {
+            .map(|(index, member)| ServiceStatusSnapshot {
                 name: &member.name,
-                state: self.state(index, member),
-                since: since(member),
-                is_down: matches!(member.life, Life::Ended { fine: false } | Life::Resting { .. }),
+                state: self.describe_state(index, member),
+                since: running_since(member),
+                is_down: matches!(
+                    member.state,
+                    ServiceLifecycleState::Exited { success: false } | ServiceLifecycleState::Backoff { .. }
+                ),
                 pid: member.is_running().then_some(member.pid),
-                restarts: member.starts.saturating_sub(1),
+                restarts: member.start_count.saturating_sub(1),
             })
             .collect()
     }
 
-    fn state(&self, index: usize, member: &Member) -> String {
-        let last = || member.last_end.as_deref();
-        match member.life {
-            Life::Waiting => match self.missing(index) {
+    fn describe_state(&self, index: usize, member: &ServiceGroupMember) -> String {
+        let last_exit = || member.last_exit.as_deref();
+        match member.state {
+            ServiceLifecycleState::Waiting => match self.pending_dependencies(index) {
                 Some(names) => format!("waiting for {names}"),
                 None => "waiting".into(),
             },
-            Life::Starting => "starting".into(),
-            Life::Running { .. } if self.is_stopping() => "stopping".into(),
-            Life::Running { ready: false, .. } if !member.rules.job => "not ready".into(),
-            Life::Running { .. } if member.rules.ready_within.is_some() => "ready".into(),
-            Life::Running { .. } => "running".into(),
-            Life::Dismissed if member.wish.is_some() => "stopping".into(),
-            Life::Dismissed => "readiness timeout, stopping".into(),
-            Life::Resting { .. } => format!("{}, restarting", last().unwrap_or("exited")),
-            Life::Ended { fine: true } => "finished".into(),
-            Life::Ended { fine: false } => last().unwrap_or("not started").into(),
+            ServiceLifecycleState::Starting => "starting".into(),
+            ServiceLifecycleState::Running { .. } if self.is_stopping() => "stopping".into(),
+            ServiceLifecycleState::Running { ready: false, .. } if !member.rules.job => "not ready".into(),
+            ServiceLifecycleState::Running { .. } if member.rules.readiness_timeout.is_some() => {
+                "ready".into()
+            }
+            ServiceLifecycleState::Running { .. } => "running".into(),
+            ServiceLifecycleState::Terminating if member.pending_request.is_some() => "stopping".into(),
+            ServiceLifecycleState::Terminating => "readiness timeout, stopping".into(),
+            ServiceLifecycleState::Backoff { .. } => {
+                format!("{}, restarting", last_exit().unwrap_or("exited"))
+            }
+            ServiceLifecycleState::Exited { success: true } => "finished".into(),
+            ServiceLifecycleState::Exited { success: false } => last_exit().unwrap_or("not started").into(),
         }
     }
 }
 
-fn since(member: &Member) -> Option<Instant> {
-    match member.life {
-        Life::Running { since, .. } => Some(since),
+fn running_since(member: &ServiceGroupMember) -> Option<Instant> {
+    match member.state {
+        ServiceLifecycleState::Running { since, .. } => Some(since),
         _ => None,
     }
 }

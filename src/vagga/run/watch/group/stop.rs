@@ -3,73 +3,76 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Action, Group, Policy, GRACE};
+use super::{GroupStateMachine, ServiceGroupAction, SupervisionPolicy, DEFAULT_GRACE_PERIOD};
 
 /// Time added to the grace period before a whole container is killed. It lets the container's init process
 /// kill the command and then give the remaining processes their own grace period.
-pub(super) const MARGIN: Duration = Duration::from_secs(1);
+pub(super) const KILL_MARGIN: Duration = Duration::from_secs(1);
 
 /// The next escalation step of a shutdown, and the time at which it is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Stop {
-    next: Next,
+pub struct ShutdownTimer {
+    next: ShutdownEscalationStep,
     at: Instant,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Next {
+enum ShutdownEscalationStep {
     /// Send SIGTERM. The previous signal was one that many programs treat as a key press rather than a
     /// request to exit.
-    Ask,
+    Terminate,
     Kill,
     /// Also kill all remaining processes in the containers.
     KillAll,
 }
 
-impl Stop {
+impl ShutdownTimer {
     /// Returns the timer to start after sending `signal` to the services.
-    fn after(signal: i32, now: Instant, grace: Duration) -> Stop {
+    fn after(signal: i32, now: Instant, grace: Duration) -> ShutdownTimer {
         let next = match signal {
-            libc::SIGINT | libc::SIGQUIT | libc::SIGHUP => Next::Ask,
-            _ => Next::Kill,
+            libc::SIGINT | libc::SIGQUIT | libc::SIGHUP => ShutdownEscalationStep::Terminate,
+            _ => ShutdownEscalationStep::Kill,
         };
-        Stop {
+        ShutdownTimer {
             next,
             at: now + grace,
         }
     }
 
     /// Returns the time at which the next step is due.
-    pub fn at(self) -> Instant {
+    pub fn deadline(self) -> Instant {
         self.at
     }
 
     /// Returns this timer delayed by `duration`, the time during which vagga was suspended.
-    pub fn later(self, time: Duration) -> Stop {
-        Stop {
-            at: self.at + time,
+    pub fn postponed(self, duration: Duration) -> ShutdownTimer {
+        ShutdownTimer {
+            at: self.at + duration,
             ..self
         }
     }
 }
 
-impl Group {
+impl GroupStateMachine {
     /// Starts the shutdown after `signal` was sent to the services. The first call determines the group's
     /// exit code. Services that are not running will no longer be started.
-    pub(super) fn begin_stop(&mut self, result: u8, signal: i32, now: Instant) {
-        let stop = Stop::after(signal, now, self.grace());
-        match self.stop {
+    pub(super) fn begin_shutdown(&mut self, exit_code: u8, signal: i32, now: Instant) {
+        let timer = ShutdownTimer::after(signal, now, self.grace());
+        match self.shutdown_timer {
             // SIGTERM arrived before the timer would have sent it, so the next step is SIGKILL.
-            Some(Stop { next: Next::Ask, .. }) if stop.next == Next::Kill => self.stop = Some(stop),
-            None if self.result.is_none() => self.stop = Some(stop),
+            Some(ShutdownTimer {
+                next: ShutdownEscalationStep::Terminate,
+                ..
+            }) if timer.next == ShutdownEscalationStep::Kill => self.shutdown_timer = Some(timer),
+            None if self.exit_code.is_none() => self.shutdown_timer = Some(timer),
             _ => {}
         }
-        if self.result.is_none() {
-            self.result = Some(result);
+        if self.exit_code.is_none() {
+            self.exit_code = Some(exit_code);
             for member in &mut self.members {
-                member.due = None;
+                member.timeout_at = None;
                 if !member.is_running() {
-                    member.end(false);
+                    member.mark_exited(false);
                 }
             }
         }
@@ -77,41 +80,47 @@ impl Group {
 
     pub(super) fn grace(&self) -> Duration {
         match self.policy {
-            Policy::Supervise { grace, .. } => grace,
-            Policy::Single => GRACE,
+            SupervisionPolicy::Supervise { grace, .. } => grace,
+            SupervisionPolicy::Single => DEFAULT_GRACE_PERIOD,
         }
     }
 
     /// Sends the next signal to the remaining services if the shutdown timer has expired.
-    pub(super) fn urge(&mut self, now: Instant) -> Vec<Action> {
-        let Some(stop) = self.stop.filter(|stop| stop.at <= now) else {
+    pub(super) fn escalate_shutdown(&mut self, now: Instant) -> Vec<ServiceGroupAction> {
+        let Some(stop) = self.shutdown_timer.filter(|stop| stop.at <= now) else {
             return Vec::new();
         };
-        let (next, time) = match stop.next {
-            Next::Ask => (Next::Kill, self.grace()),
-            Next::Kill | Next::KillAll => (Next::KillAll, self.grace() + MARGIN),
+        let (next, delay) = match stop.next {
+            ShutdownEscalationStep::Terminate => (ShutdownEscalationStep::Kill, self.grace()),
+            ShutdownEscalationStep::Kill | ShutdownEscalationStep::KillAll => {
+                (ShutdownEscalationStep::KillAll, self.grace() + KILL_MARGIN)
+            }
         };
         let running = self.members.iter().filter(|m| m.is_running());
         let names: Vec<&str> = running.map(|m| m.name.as_str()).collect();
         if names.is_empty() {
-            self.stop = None;
+            self.shutdown_timer = None;
             return Vec::new();
         }
-        self.stop = Some(Stop { next, at: now + time });
+        self.shutdown_timer = Some(ShutdownTimer {
+            next,
+            at: now + delay,
+        });
         let line = format!(
             "---------- Processes {} did not stop in time (see kill-unresponsive-after). Killing them -----------",
             names.join(", ")
         );
-        let told = stop.next == Next::Kill && self.policy != Policy::Single;
+        let should_print =
+            stop.next == ShutdownEscalationStep::Kill && self.policy != SupervisionPolicy::Single;
         let signal = match stop.next {
-            Next::Ask => libc::SIGTERM,
-            Next::Kill | Next::KillAll => libc::SIGKILL,
+            ShutdownEscalationStep::Terminate => libc::SIGTERM,
+            ShutdownEscalationStep::Kill | ShutdownEscalationStep::KillAll => libc::SIGKILL,
         };
-        let mut actions: Vec<Action> = Vec::new();
-        if told {
-            actions.push(Action::Out(line));
+        let mut actions: Vec<ServiceGroupAction> = Vec::new();
+        if should_print {
+            actions.push(ServiceGroupAction::PrintStdout(line));
         }
-        actions.extend(self.to_all(signal));
+        actions.extend(self.signal_all(signal));
         actions
     }
 }

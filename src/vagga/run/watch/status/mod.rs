@@ -17,34 +17,34 @@ use std::time::{Instant, SystemTime};
 
 use crate::sys::{clock, tty};
 
-use super::group::Group;
-use super::terminal::Terminal;
-use screen::Screen;
+use super::group::GroupStateMachine;
+use super::terminal::ControllingTerminal;
+use screen::StatusBlockLayout;
 
 /// The status display of a service group at the bottom of the terminal.
 #[derive(Debug)]
-pub struct Status {
+pub struct TerminalStatusBlock {
     title: String,
-    screen: Option<Screen>,
+    screen: Option<StatusBlockLayout>,
     /// The lines that are currently displayed.
     shown: Vec<String>,
-    dates: Dates,
+    start_times: WallClockTimeCache,
 }
 
-impl Status {
+impl TerminalStatusBlock {
     /// Creates the status block of the group `name`. Returns `None` if stderr is not a terminal or the
     /// terminal lacks cursor control.
-    pub fn new(name: &str) -> Option<Status> {
-        let simple = |term: std::ffi::OsString| term.is_empty() || term == "dumb";
-        let terminal = std::env::var_os("TERM").is_some_and(|term| !simple(term));
+    pub fn new(name: &str) -> Option<TerminalStatusBlock> {
+        let is_dumb = |term: std::ffi::OsString| term.is_empty() || term == "dumb";
+        let terminal = std::env::var_os("TERM").is_some_and(|term| !is_dumb(term));
         if !terminal || !tty::is_terminal(io::stderr().as_fd()) {
             return None;
         }
-        Some(Status {
+        Some(TerminalStatusBlock {
             title: name.to_string(),
             screen: None,
             shown: Vec::new(),
-            dates: Dates::default(),
+            start_times: WallClockTimeCache::default(),
         })
     }
 
@@ -54,16 +54,16 @@ impl Status {
     }
 
     /// Redraws the block if its contents have changed and vagga owns the terminal.
-    pub fn refresh(&mut self, group: &Group, terminal: &Terminal) {
+    pub fn refresh(&mut self, group: &GroupStateMachine, terminal: &ControllingTerminal) {
         let lines = self.lines(group);
-        if lines == self.shown || group.user_of_terminal().is_some() || !terminal.is_ours() {
+        if lines == self.shown || group.terminal_owner().is_some() || !terminal.is_foreground() {
             return;
         }
         let mut bytes = String::new();
         if self.screen.is_none() {
             let size = tty::size(io::stderr().as_fd());
-            self.screen = size.and_then(|size| Screen::new(size, lines.len()));
-            bytes.extend(self.screen.as_ref().map(Screen::begin));
+            self.screen = size.and_then(|size| StatusBlockLayout::new(size, lines.len()));
+            bytes.extend(self.screen.as_ref().map(StatusBlockLayout::reserve));
         }
         bytes.extend(self.screen.as_ref().map(|screen| screen.draw(&lines)));
         write(&bytes);
@@ -75,15 +75,16 @@ impl Status {
     pub fn hide(&mut self) {
         self.shown.clear();
         if self.screen.take().is_some() {
-            write(screen::END);
+            write(screen::REMOVE_BLOCK);
         }
     }
 
-    fn lines(&mut self, group: &Group) -> Vec<String> {
-        let children = group.standings();
-        let moments = children.iter().filter_map(|child| child.since);
-        self.dates.keep(moments, (Instant::now(), SystemTime::now()));
-        let time = |at| self.dates.0.get(&at).map(|date| clock::time_of_day(*date));
+    fn lines(&mut self, group: &GroupStateMachine) -> Vec<String> {
+        let children = group.statuses();
+        let instants = children.iter().filter_map(|child| child.since);
+        self.start_times
+            .update(instants, (Instant::now(), SystemTime::now()));
+        let time = |at| self.start_times.0.get(&at).map(|date| clock::time_of_day(*date));
         rows::lines(&self.title, &children, &|at| time(at).unwrap_or_default())
     }
 }
@@ -91,23 +92,23 @@ impl Status {
 /// Maps monotonic instants to wall-clock times. Each instant is converted only once, because the monotonic
 /// clock stops while a laptop is asleep.
 #[derive(Debug, Default)]
-struct Dates(BTreeMap<Instant, SystemTime>);
+struct WallClockTimeCache(BTreeMap<Instant, SystemTime>);
 
-impl Dates {
+impl WallClockTimeCache {
     /// Adds the new entries of `instants` to the cache and removes all entries that are not among them.
-    fn keep(&mut self, moments: impl Iterator<Item = Instant>, (now, wall): (Instant, SystemTime)) {
+    fn update(&mut self, instants: impl Iterator<Item = Instant>, (now, wall): (Instant, SystemTime)) {
         let date = |at| {
             self.0
                 .get(&at)
                 .copied()
                 .unwrap_or(wall - now.saturating_duration_since(at))
         };
-        self.0 = moments.map(|at| (at, date(at))).collect();
+        self.0 = instants.map(|at| (at, date(at))).collect();
     }
 }
 
 /// Restores the terminal regardless of how the group exits.
-impl Drop for Status {
+impl Drop for TerminalStatusBlock {
     fn drop(&mut self) {
         self.hide();
     }
@@ -125,14 +126,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_night_asleep_moves_no_time_of_the_day() {
-        let (start, evening, mut dates) = (Instant::now(), SystemTime::now(), Dates::default());
-        dates.keep([start].into_iter(), (start, evening));
+    fn system_sleep_does_not_shift_start_times() {
+        let (start, evening, mut dates) = (Instant::now(), SystemTime::now(), WallClockTimeCache::default());
+        dates.update([start].into_iter(), (start, evening));
         let (next, morning) = (
             start + Duration::from_secs(5),
             evening + Duration::from_secs(36_000),
         );
-        dates.keep([start, next].into_iter(), (next, morning));
+        dates.update([start, next].into_iter(), (next, morning));
         assert_eq!(dates.0, BTreeMap::from([(start, evening), (next, morning)]));
     }
 }

@@ -3,28 +3,36 @@
 use std::time::Instant;
 
 use crate::cli::columns::table;
-use crate::vagga::run::watch::group::Standing;
+use crate::vagga::run::watch::group::ServiceStatusSnapshot;
 
 /// Returns a heading with the group's name, followed by one line per service with its name, state, start time
 /// and restart count.
 ///
 /// `format_time` formats an instant as a time of day. The names come from the configuration, so control
 /// characters are replaced with `?`.
-pub fn lines(title: &str, children: &[Standing<'_>], time: &dyn Fn(Instant) -> String) -> Vec<String> {
-    let row = |c: &Standing<'_>| {
-        let since = c.since.map(|since| format!("since {}", time(since)));
+pub fn lines(
+    title: &str,
+    children: &[ServiceStatusSnapshot<'_>],
+    format_time: &dyn Fn(Instant) -> String,
+) -> Vec<String> {
+    let row = |c: &ServiceStatusSnapshot<'_>| {
+        let since = c.since.map(|since| format!("since {}", format_time(since)));
         let restarts = (c.restarts > 0).then(|| format!("restarts {}", c.restarts));
         let details: Vec<String> = since.into_iter().chain(restarts).collect();
-        [format!(" {}", plain(c.name)), plain(&c.state), details.join("  ")]
+        [
+            format!(" {}", sanitize(c.name)),
+            sanitize(&c.state),
+            details.join("  "),
+        ]
     };
     let rows: Vec<_> = children.iter().map(row).collect();
-    let heading = plain(&format!("-- {title} (Ctrl-C stops all services) --"));
+    let heading = sanitize(&format!("-- {title} (Ctrl-C stops all services) --"));
     std::iter::once(heading)
         .chain(table(&rows).lines().map(String::from))
         .collect()
 }
 
-fn plain(text: &str) -> String {
+fn sanitize(text: &str) -> String {
     text.chars()
         .map(|c| if c.is_control() { '?' } else { c })
         .collect()
@@ -34,8 +42,13 @@ fn plain(text: &str) -> String {
 mod tests {
     use super::*;
 
-    fn child<'a>(name: &'a str, state: &str, since: Option<Instant>, restarts: u32) -> Standing<'a> {
-        Standing {
+    fn child<'a>(
+        name: &'a str,
+        state: &str,
+        since: Option<Instant>,
+        restarts: u32,
+    ) -> ServiceStatusSnapshot<'a> {
+        ServiceStatusSnapshot {
             name,
             state: state.into(),
             since,
@@ -46,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_are_aligned_and_empty_ones_left_out() {
+    fn aligns_columns_and_omits_empty_ones() {
         let now = Instant::now();
         let children = [
             child("web", "ready", Some(now), 12),
@@ -66,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn names_cannot_steer_the_terminal() {
+    fn replaces_control_characters_in_names() {
         let shown = lines("a\x1b[2J", &[child("b\nc\x07", "running", None, 0)], &|_| {
             String::new()
         });

@@ -7,58 +7,69 @@
 use std::fmt::Write as _;
 
 /// Minimum number of terminal lines left for service output.
-const LEAST_ABOVE: u16 = 4;
+const MIN_OUTPUT_LINES: u16 = 4;
 /// DECSC and DECRC, which save and restore the cursor position and attributes.
-const SAVE: &str = "\x1b7";
-const RESTORE: &str = "\x1b8";
+const SAVE_CURSOR: &str = "\x1b7";
+const RESTORE_CURSOR: &str = "\x1b8";
 /// Resets the scrolling region and erases everything below the cursor. This removes the status block even if
 /// a resize has moved it.
-pub const END: &str = "\x1b7\x1b[r\x1b8\x1b[J";
+pub const REMOVE_BLOCK: &str = "\x1b7\x1b[r\x1b8\x1b[J";
 
 /// The division of the terminal into an output area and the status block.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Screen {
+pub struct StatusBlockLayout {
     height: u16,
     width: u16,
     /// Height of the status block, in lines.
-    block: u16,
+    block_height: u16,
 }
 
-impl Screen {
+impl StatusBlockLayout {
     /// Computes the layout for a block of `lines` lines, which may use at most half of the terminal. Returns
     /// `None` if the terminal is too small.
-    pub fn new((width, height): (u16, u16), lines: usize) -> Option<Screen> {
-        let most = (height / 2).min(height.saturating_sub(LEAST_ABOVE));
-        let block = most.min(u16::try_from(lines).unwrap_or(u16::MAX));
-        (block >= 2 && width > 0).then_some(Screen { height, width, block })
+    pub fn new((width, height): (u16, u16), lines: usize) -> Option<StatusBlockLayout> {
+        let max_height = (height / 2).min(height.saturating_sub(MIN_OUTPUT_LINES));
+        let block_height = max_height.min(u16::try_from(lines).unwrap_or(u16::MAX));
+        (block_height >= 2 && width > 0).then_some(StatusBlockLayout {
+            height,
+            width,
+            block_height,
+        })
     }
 
     /// Returns the escape sequence that reserves the block's lines. Existing output scrolls up as needed, and
     /// the cursor moves with it.
-    pub fn begin(&self) -> String {
-        let above = self.height - self.block;
+    pub fn reserve(&self) -> String {
+        let above = self.height - self.block_height;
         // IND scrolls only on the bottom line, and preserves the column.
-        let down = "\x1bD".repeat(self.block.into());
-        format!("{down}\x1b[{}A{SAVE}\x1b[1;{above}r{RESTORE}", self.block)
+        let down = "\x1bD".repeat(self.block_height.into());
+        format!(
+            "{down}\x1b[{}A{SAVE_CURSOR}\x1b[1;{above}r{RESTORE_CURSOR}",
+            self.block_height
+        )
     }
 
     /// Returns the escape sequence that draws `lines` in the block. Lines that do not fit are replaced by a
     /// count.
     pub fn draw(&self, lines: &[String]) -> String {
-        let mut out = format!("{SAVE}\x1b[?7l");
-        for (line, row) in self.fitting(lines).iter().zip(self.height - self.block + 1..) {
+        let mut out = format!("{SAVE_CURSOR}\x1b[?7l");
+        for (line, row) in self
+            .truncate_lines(lines)
+            .iter()
+            .zip(self.height - self.block_height + 1..)
+        {
             let _ = write!(out, "\x1b[{row};1H\x1b[2m{line}\x1b[0m\x1b[K");
         }
-        out + "\x1b[?7h" + RESTORE
+        out + "\x1b[?7h" + RESTORE_CURSOR
     }
 
-    fn fitting(&self, lines: &[String]) -> Vec<String> {
-        let room = usize::from(self.block);
+    fn truncate_lines(&self, lines: &[String]) -> Vec<String> {
+        let max_lines = usize::from(self.block_height);
         let cut = |line: &String| line.chars().take(self.width.into()).collect::<String>();
-        if lines.len() <= room {
+        if lines.len() <= max_lines {
             return lines.iter().map(cut).collect();
         }
-        let mut out: Vec<String> = lines.iter().take(room - 1).map(cut).collect();
+        let mut out: Vec<String> = lines.iter().take(max_lines - 1).map(cut).collect();
         let rest = lines.len() - out.len();
         out.push(cut(&format!(" and {rest} more")));
         out
@@ -70,7 +81,7 @@ mod tests {
     use super::*;
 
     /// A minimal terminal emulator that supports text, CR, LF and the escape sequences used by this module.
-    struct Emulator {
+    struct TerminalEmulator {
         cells: Vec<Vec<char>>,
         cursor: (usize, usize),
         saved: (usize, usize),
@@ -79,9 +90,9 @@ mod tests {
         wraps: bool,
     }
 
-    impl Emulator {
-        fn new(width: usize, height: usize) -> Emulator {
-            Emulator {
+    impl TerminalEmulator {
+        fn new(width: usize, height: usize) -> TerminalEmulator {
+            TerminalEmulator {
                 cells: vec![vec![' '; width]; height],
                 cursor: (0, 0),
                 saved: (0, 0),
@@ -176,10 +187,10 @@ mod tests {
 
     #[test]
     fn output_scrolls_above_the_block() {
-        let mut terminal = Emulator::new(10, 8);
+        let mut terminal = TerminalEmulator::new(10, 8);
         terminal.feed("one\r\ntwo\r\nhalf");
-        let screen = Screen::new((10, 8), 3).unwrap();
-        terminal.feed(&screen.begin());
+        let screen = StatusBlockLayout::new((10, 8), 3).unwrap();
+        terminal.feed(&screen.reserve());
         terminal.feed(&screen.draw(&block(&["--", "a up", "b up"])));
         assert_eq!(
             terminal.lines(),
@@ -192,40 +203,43 @@ mod tests {
             terminal.lines(),
             ["halfmore", "4", "5", "6", "7!", "--", "a down", "b up"]
         );
-        terminal.feed(END);
+        terminal.feed(REMOVE_BLOCK);
         assert_eq!(terminal.lines(), ["halfmore", "4", "5", "6", "7!", "", "", ""]);
         terminal.feed("\r\n8\r\n9");
         assert_eq!(terminal.lines()[5..], ["8", "9", ""]);
     }
 
     #[test]
-    fn a_cursor_on_the_lowest_line_moves_up_with_its_text() {
-        let mut terminal = Emulator::new(10, 8);
+    fn cursor_on_bottom_line_scrolls_up_with_its_text() {
+        let mut terminal = TerminalEmulator::new(10, 8);
         terminal.feed("1\r\n2\r\n3\r\n4\r\n5\r\n6\r\n7\r\n8 x");
-        let screen = Screen::new((10, 8), 2).unwrap();
-        terminal.feed(&screen.begin());
+        let screen = StatusBlockLayout::new((10, 8), 2).unwrap();
+        terminal.feed(&screen.reserve());
         terminal.feed(&screen.draw(&block(&["--", "a"])));
         terminal.feed("y");
         assert_eq!(terminal.lines(), ["3", "4", "5", "6", "7", "8 xy", "--", "a"]);
     }
 
     #[test]
-    fn long_lines_are_cut_and_many_counted() {
-        let mut terminal = Emulator::new(6, 8);
-        let screen = Screen::new((6, 8), 6).unwrap();
-        terminal.feed(&screen.begin());
+    fn truncates_long_lines_and_counts_excess_lines() {
+        let mut terminal = TerminalEmulator::new(6, 8);
+        let screen = StatusBlockLayout::new((6, 8), 6).unwrap();
+        terminal.feed(&screen.reserve());
         terminal.feed(&screen.draw(&block(&["--", "long line", "b", "c", "d", "e"])));
         assert_eq!(terminal.lines()[4..], ["--", "long l", "b", " and 3"]);
-        terminal.feed(END);
+        terminal.feed(REMOVE_BLOCK);
         assert_eq!(terminal.lines(), [""; 8]);
     }
 
     #[test]
     fn small_screens_have_no_block() {
         for size in [(0, 24), (80, 0), (80, 1), (80, 3), (80, 5)] {
-            assert_eq!(Screen::new(size, 3), None, "{size:?}");
+            assert_eq!(StatusBlockLayout::new(size, 3), None, "{size:?}");
         }
-        assert_eq!(Screen::new((80, 6), 3).unwrap().block, 2);
-        assert_eq!(Screen::new((80, 24), 100_000).unwrap().block, 12);
+        assert_eq!(StatusBlockLayout::new((80, 6), 3).unwrap().block_height, 2);
+        assert_eq!(
+            StatusBlockLayout::new((80, 24), 100_000).unwrap().block_height,
+            12
+        );
     }
 }

@@ -11,47 +11,50 @@ use wasmi::{
     TypedFunc,
 };
 
-use super::outcome::{answers_of, schedule_of, Answers, Limits, Log, Outcome};
+use super::outcome::{
+    validate_responses, validate_schedule, ActionResponses, SchedulerLimits, SchedulerOutputBuffer,
+    SchedulerRunOutcome,
+};
 
 /// The number of instructions allowed per millisecond of the time limit. A typical host is faster, so this
 /// deterministic limit is reached before the timeout.
-const SPEED: u64 = 200_000;
+const FUEL_PER_MS: u64 = 200_000;
 /// The maximum number of elements in a module's tables, which hold the targets of indirect calls.
-const TABLE: usize = 1 << 20;
+const MAX_TABLE_ELEMENTS: usize = 1 << 20;
 
 /// The per-module state that host functions can access.
-struct Host {
+struct WasmHostState {
     limits: StoreLimits,
     /// The message that the module passed to `log_panic` before it aborted.
-    panic: Option<String>,
+    panic_message: Option<String>,
 }
 
 /// An instantiated WebAssembly module that is ready to be called.
-pub struct Module {
-    store: Store<Host>,
+pub struct LoadedWasmModule {
+    store: Store<WasmHostState>,
     instance: Instance,
     memory: Memory,
-    limits: Limits,
+    limits: SchedulerLimits,
 }
 
-impl Module {
+impl LoadedWasmModule {
     /// Compiles a module and runs its start function.
     ///
     /// Fails if the bytes are not a valid module, if the module imports unknown functions, or if it does not
     /// export its memory.
-    pub fn load(module: &[u8], limits: Limits) -> Result<Module, String> {
+    pub fn load(module: &[u8], limits: SchedulerLimits) -> Result<LoadedWasmModule, String> {
         if !module.starts_with(b"\0asm") {
             return Err("not a WebAssembly module; compile it for the target wasm32-unknown-unknown".into());
         }
         let engine = Engine::new(Config::default().consume_fuel(true));
         let module = wasmi::Module::new(&engine, module).map_err(|e| e.to_string())?;
-        let host = Host {
+        let host = WasmHostState {
             limits: StoreLimitsBuilder::new()
                 .memory_size(limits.memory)
-                .table_elements(TABLE)
+                .table_elements(MAX_TABLE_ELEMENTS)
                 .trap_on_grow_failure(true)
                 .build(),
-            panic: None,
+            panic_message: None,
         };
         let mut store = Store::new(&engine, host);
         store.limiter(|host| &mut host.limits);
@@ -59,10 +62,10 @@ impl Module {
         let linker = linker(&engine).map_err(|e| e.to_string())?;
         let instance = linker.instantiate(&mut store, &module);
         let instance = instance.and_then(|instance| instance.start(&mut store));
-        let instance = instance.map_err(|e| explain(&e, &mut store, limits))?;
+        let instance = instance.map_err(|e| describe_wasm_error(&e, &mut store, limits))?;
         let memory = instance.get_memory(&store, "memory");
         let memory = memory.ok_or("the module must export its memory as `memory`")?;
-        Ok(Module {
+        Ok(LoadedWasmModule {
             store,
             instance,
             memory,
@@ -71,15 +74,15 @@ impl Module {
     }
 
     /// Checks that the module exports `function`, `alloc` and `dealloc` with the expected types.
-    pub fn check(&self, function: &str) -> Result<(), String> {
-        self.function::<i32, i32>("alloc")?;
-        self.function::<i32, ()>("dealloc")?;
-        self.function::<(i32, i32), i32>(function).map(drop)
+    pub fn check_exports(&self, function: &str) -> Result<(), String> {
+        self.typed_export::<i32, i32>("alloc")?;
+        self.typed_export::<i32, ()>("dealloc")?;
+        self.typed_export::<(i32, i32), i32>(function).map(drop)
     }
 
     /// Runs the module's `scheduler` function with the JSON input `state`.
-    pub fn run(&mut self, state: &str) -> Outcome {
-        let (mut log, mut answers) = (Log::default(), Answers::new());
+    pub fn run(&mut self, state: &str) -> SchedulerRunOutcome {
+        let (mut log, mut responses) = (SchedulerOutputBuffer::default(), ActionResponses::new());
         let schedule = self.call("scheduler", state).and_then(|result| {
             let Value::Object(mut result) = result else {
                 return Err(
@@ -89,28 +92,28 @@ impl Module {
                 );
             };
             if let Some(text) = result.get("log").and_then(Value::as_str) {
-                text.lines().for_each(|line| log.line(line));
+                text.lines().for_each(|line| log.push_line(line));
             }
-            answers = answers_of(result.remove("actions").unwrap_or_default())?;
+            responses = validate_responses(result.remove("actions").unwrap_or_default())?;
             let schedule = result.remove("schedule");
-            schedule_of(schedule.ok_or(
+            validate_schedule(schedule.ok_or(
                 "the result of the scheduler has no `schedule` field; return an object such as \
                  {\"schedule\": {…}}",
             )?)
         });
-        Outcome {
+        SchedulerRunOutcome {
             schedule,
-            answers,
+            responses,
             log: log.take(),
         }
     }
 
-    fn function<P: wasmi::WasmParams, R: wasmi::WasmResults>(
+    fn typed_export<P: wasmi::WasmParams, R: wasmi::WasmResults>(
         &self,
         name: &str,
     ) -> Result<TypedFunc<P, R>, String> {
-        let found = self.instance.get_typed_func(&self.store, name);
-        found.map_err(|e| {
+        let export = self.instance.get_typed_func(&self.store, name);
+        export.map_err(|e| {
             format!(
                 "the module does not export a function `{name}` of the expected type: {e}; check the \
              exports of the WebAssembly module"
@@ -120,28 +123,31 @@ impl Module {
 
     /// Calls the exported function `name` with the JSON `input`, and parses the JSON that it returns.
     pub fn call(&mut self, name: &str, input: &str) -> Result<Value, String> {
-        let alloc = self.function::<i32, i32>("alloc")?;
-        let dealloc = self.function::<i32, ()>("dealloc")?;
-        let function = self.function::<(i32, i32), i32>(name)?;
+        let alloc = self.typed_export::<i32, i32>("alloc")?;
+        let dealloc = self.typed_export::<i32, ()>("dealloc")?;
+        let function = self.typed_export::<(i32, i32), i32>(name)?;
         let store = &mut self.store;
         refuel(store, self.limits)?;
         let length = i32::try_from(input.len()).map_err(|_| {
             "the input of scheduler.wasm exceeds 2 GiB; remove unneeded files from runtime/ in the \
                  configuration directory"
         })?;
-        let explain = |e: Error, store: &mut Store<Host>| explain(&e, store, self.limits);
-        let at = alloc.call(&mut *store, length).map_err(|e| explain(e, store))?;
+        let describe =
+            |e: Error, store: &mut Store<WasmHostState>| describe_wasm_error(&e, store, self.limits);
+        let input_ptr = alloc.call(&mut *store, length).map_err(|e| describe(e, store))?;
         let written = self
             .memory
-            .write(&mut *store, at as u32 as usize, input.as_bytes());
+            .write(&mut *store, input_ptr as u32 as usize, input.as_bytes());
         written.map_err(|_| {
             "`alloc` returned an address outside the memory of the module; fix that function in the \
              WebAssembly module"
         })?;
         let result = function
-            .call(&mut *store, (at, length))
-            .map_err(|e| explain(e, store))?;
-        dealloc.call(&mut *store, at).map_err(|e| explain(e, store))?;
+            .call(&mut *store, (input_ptr, length))
+            .map_err(|e| describe(e, store))?;
+        dealloc
+            .call(&mut *store, input_ptr)
+            .map_err(|e| describe(e, store))?;
         let text = self
             .memory
             .data(&*store)
@@ -152,22 +158,24 @@ impl Module {
         let value = value.map_err(|e| {
             format!("`{name}` returned invalid JSON: {e}; fix that function in the WebAssembly module")
         })?;
-        dealloc.call(&mut *store, result).map_err(|e| explain(e, store))?;
+        dealloc
+            .call(&mut *store, result)
+            .map_err(|e| describe(e, store))?;
         Ok(value)
     }
 }
 
-fn refuel(store: &mut Store<Host>, limits: Limits) -> Result<(), String> {
-    let fuel = (limits.time.as_millis() as u64).saturating_mul(SPEED);
+fn refuel(store: &mut Store<WasmHostState>, limits: SchedulerLimits) -> Result<(), String> {
+    let fuel = (limits.time.as_millis() as u64).saturating_mul(FUEL_PER_MS);
     store.set_fuel(fuel).map_err(|e| e.to_string())
 }
 
-fn explain(error: &Error, store: &mut Store<Host>, limits: Limits) -> String {
-    let said = store.data_mut().panic.take();
+fn describe_wasm_error(error: &Error, store: &mut Store<WasmHostState>, limits: SchedulerLimits) -> String {
+    let panic_message = store.data_mut().panic_message.take();
     match error.as_trap_code() {
-        _ if said.is_some() => said.unwrap_or_default(),
+        _ if panic_message.is_some() => panic_message.unwrap_or_default(),
         Some(TrapCode::OutOfFuel) => {
-            let millions = limits.time.as_millis() as u64 * SPEED / 1_000_000;
+            let millions = limits.time.as_millis() as u64 * FUEL_PER_MS / 1_000_000;
             format!(
                 "the module was stopped after {millions} million instructions; check for an infinite loop"
             )
@@ -185,7 +193,7 @@ fn explain(error: &Error, store: &mut Store<Host>, limits: Limits) -> String {
 
 /// Creates a linker with the functions that a module may import from `env`: `log_panic`, and the math
 /// functions that compilers expect the host to provide.
-fn linker(engine: &Engine) -> Result<Linker<Host>, Error> {
+fn linker(engine: &Engine) -> Result<Linker<WasmHostState>, Error> {
     let mut linker = Linker::new(engine);
     linker.func_wrap("env", "log_panic", log_panic)?;
     linker.func_wrap("env", "pow", f64::powf)?;
@@ -202,7 +210,7 @@ fn linker(engine: &Engine) -> Result<Linker<Host>, Error> {
 }
 
 fn log_panic(
-    mut caller: Caller<'_, Host>,
+    mut caller: Caller<'_, WasmHostState>,
     message: i32,
     length: i32,
     file: i32,
@@ -218,8 +226,8 @@ fn log_panic(
             .and_then(|bytes| bytes.get(..length.min(64 << 10)));
         String::from_utf8_lossy(bytes.unwrap_or_default()).into_owned()
     };
-    let said = format!("{}:{line}: {}", text(file, file_length), text(message, length));
-    caller.data_mut().panic = Some(said);
+    let panic_message = format!("{}:{line}: {}", text(file, file_length), text(message, length));
+    caller.data_mut().panic_message = Some(panic_message);
 }
 
 /// Returns `x` multiplied by 2 to the given power. Scales in steps, so that intermediate results neither

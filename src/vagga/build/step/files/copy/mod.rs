@@ -3,17 +3,22 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::config::schema::{Kind as Form, ABSOLUTE};
-use crate::sys::fs::{copy_selected, CopyOptions, CopyStats, Kind, Mode, Stat, Time, Verdict};
-use crate::sys::path::Root;
-use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, IoContext, VersionError};
-use crate::vagga::selection::{is_passing, walk, Filter, Selection, WalkError};
-use crate::vagga::version::below_work;
-use crate::vagga::version::tree::{link_target, Attributes, Tree};
+use crate::config::schema::{ValueSchema as Form, ABSOLUTE};
+use crate::sys::fs::{
+    copy_selected, CopyFilterDecision, FileKind, FileStatus, FileTimestamp, PermissionPolicy,
+    TreeCopyOptions, TreeCopyStats,
+};
+use crate::sys::path::ConfinedRoot;
+use crate::vagga::build::step::{
+    keys, BuildStep, ImageBuilder, IoContext, VaggaError, VersionEncoder, VersionHashError,
+};
+use crate::vagga::selection::{is_transient, walk, FileFilter, FileSelection, SelectionWalkError};
+use crate::vagga::version::strip_work_prefix;
+use crate::vagga::version::tree::{link_target, HashedFileAttributes, HashedFileTree};
 
 /// Access and modification time given to copied files, so that images do not depend on when the project was
 /// checked out.
-pub const FIXED_TIME: Time = Time { sec: 1, nsec: 0 };
+pub const FIXED_TIME: FileTimestamp = FileTimestamp { sec: 1, nsec: 0 };
 
 /// Schema of the `umask` key, limited to the permission bits that a umask can clear.
 const UMASK: Form = Form::Mode { max: 0o777 };
@@ -36,14 +41,14 @@ keys! {
         preserve_permissions: bool,
         /// Preserves timestamps. Otherwise, all copied files get the same fixed timestamp.
         preserve_times: bool,
-        ..filter: Filter,
+        ..filter: FileFilter,
     }
 }
 
 impl BuildStep for Copy {
     /// Hashes the file contents if the source is under `/work`, and otherwise only the options.
-    fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
-        match below_work(&self.source) {
+    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+        match strip_work_prefix(&self.source) {
             Some(relative) => self.hash_files(e, relative)?,
             None => self.hash_options(e),
         }
@@ -53,33 +58,34 @@ impl BuildStep for Copy {
         Ok(())
     }
 
-    fn build(&self, b: &mut Builder) -> Result<(), Failure> {
-        let selection = Selection::new(&self.filter).map_err(Failure::new)?;
+    fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
+        let selection = FileSelection::new(&self.filter).map_err(VaggaError::new)?;
         if let Some(warning) = selection.warning() {
             b.progress.warn(warning);
         }
-        let from = b.root.try_clone().at("open", "/")?;
+        let from = b.root.try_clone().with_path("open", "/")?;
         let source = self.resolved_source(b)?;
         let stats = copy(&from, &source, &b.root, &self.path, &self.options(), &selection);
         let stats = stats.map_err(|e| {
             let in_project = self.source.is_relative() && b.project.root.join(&self.source).exists();
-            let place = Path::new("/work").join(&self.source);
+            let suggested_source = Path::new("/work").join(&self.source);
             match in_project {
                 true => e.with_hint(format!(
                     "the project is mounted at /work; use `source: {}`",
-                    place.display()
+                    suggested_source.display()
                 )),
                 false => e,
             }
         })?;
-        report(b, &stats);
+        warn_about_skipped(b, &stats);
         if self.preserve_times {
             let newest = &mut b.state.newest_preserved_time;
-            let mut note = |_: &Path, stat: &Stat| -> Result<(), WalkError> {
+            let mut track_newest_mtime = |_: &Path, stat: &FileStatus| -> Result<(), SelectionWalkError> {
                 *newest = stat.mtime.sec.max(*newest);
                 Ok(())
             };
-            walk(&from, &source, &selection, &mut note).map_err(|e| Failure::new(e.to_string()))?;
+            walk(&from, &source, &selection, &mut track_newest_mtime)
+                .map_err(|e| VaggaError::new(e.to_string()))?;
         }
         Ok(())
     }
@@ -94,36 +100,36 @@ impl BuildStep for Copy {
     }
 
     fn project_files(&self) -> Vec<PathBuf> {
-        below_work(&self.source)
+        strip_work_prefix(&self.source)
             .map(Path::to_path_buf)
             .into_iter()
             .collect()
     }
 
-    fn takes_links(&self) -> bool {
+    fn accepts_symlinks(&self) -> bool {
         true
     }
 
-    fn spares_project(&self) -> bool {
+    fn never_writes_to_project(&self) -> bool {
         !self.path.starts_with("/work")
     }
 }
 
 /// Returns the target of `source` if it is a symlink to a file or directory in the project. Symlinks into
 /// `.vagga` (images) are not followed.
-fn followed(project: &Root, source: &Path) -> Option<PathBuf> {
+fn project_symlink_target(project: &ConfinedRoot, source: &Path) -> Option<PathBuf> {
     link_target(project, source).filter(|target| !target.starts_with(".vagga"))
 }
 
 impl Copy {
     /// Returns the path in the container to copy from. Like `cp`, follows a source that is a symlink within
     /// the project.
-    fn resolved_source(&self, b: &mut Builder) -> Result<PathBuf, Failure> {
-        let Some(relative) = below_work(&self.source) else {
+    fn resolved_source(&self, b: &mut ImageBuilder) -> Result<PathBuf, VaggaError> {
+        let Some(relative) = strip_work_prefix(&self.source) else {
             return Ok(self.source.clone());
         };
-        let project = Root::open(&b.project.root).at("open", &b.project.root)?;
-        if let Some(target) = followed(&project, relative) {
+        let project = ConfinedRoot::open(&b.project.root).with_path("open", &b.project.root)?;
+        if let Some(target) = project_symlink_target(&project, relative) {
             return Ok(Path::new("/work").join(target));
         }
         if let Ok(target) = project.read_link(relative) {
@@ -136,15 +142,15 @@ impl Copy {
         Ok(self.source.clone())
     }
 
-    fn hash_files(&self, e: &mut Encoder, relative: &Path) -> Result<(), VersionError> {
-        let selection = Selection::new(&self.filter).map_err(VersionError::failed)?;
+    fn hash_files(&self, e: &mut VersionEncoder, relative: &Path) -> Result<(), VersionHashError> {
+        let selection = FileSelection::new(&self.filter).map_err(VersionHashError::failed)?;
         let project = e.project_root()?;
-        let target = followed(&project, relative);
-        let tree = Tree {
+        let target = project_symlink_target(&project, relative);
+        let tree = HashedFileTree {
             root: &project,
             source: target.as_deref().unwrap_or(relative),
-            shown: self.source.clone(),
-            attributes: Attributes::Result {
+            hashed_path: self.source.clone(),
+            attributes: HashedFileAttributes::ModeAndOwner {
                 umask: (!self.preserve_permissions).then_some(self.umask),
                 uid: self.owner_uid,
                 gid: self.owner_gid,
@@ -155,7 +161,7 @@ impl Copy {
         Ok(())
     }
 
-    fn hash_options(&self, e: &mut Encoder) {
+    fn hash_options(&self, e: &mut VersionEncoder) {
         e.path("source", &self.source);
         e.path("path", &self.path);
         e.field("preserve_permissions", self.preserve_permissions);
@@ -166,79 +172,81 @@ impl Copy {
         }
     }
 
-    fn options(&self) -> CopyOptions {
-        CopyOptions {
+    fn options(&self) -> TreeCopyOptions {
+        TreeCopyOptions {
             mode: match self.preserve_permissions {
-                true => Mode::Keep,
-                false => Mode::Umask(self.umask),
+                true => PermissionPolicy::Keep,
+                false => PermissionPolicy::Umask(self.umask),
             },
             uid: self.owner_uid,
             gid: self.owner_gid,
-            tolerate_owner: true,
+            ignore_chown_errors: true,
             times: (!self.preserve_times).then_some(FIXED_TIME),
-            without_xattrs: !self.preserve_permissions,
-            refuse_special: true,
-            ..CopyOptions::default()
+            skip_xattrs: !self.preserve_permissions,
+            reject_special_files: true,
+            ..TreeCopyOptions::default()
         }
     }
 }
 
 /// Copies the files under `source` that match `selection` to `target`.
 pub fn copy(
-    from: &Root,
+    from: &ConfinedRoot,
     source: &Path,
-    to: &Root,
+    to: &ConfinedRoot,
     target: &Path,
-    options: &CopyOptions,
-    selection: &Selection,
-) -> Result<CopyStats, Failure> {
-    from.lstat(source).at("read", source)?;
-    make_parent(to, target)?;
-    let mut select = |path: &Path, stat: &Stat| decide(selection, path, stat);
+    options: &TreeCopyOptions,
+    selection: &FileSelection,
+) -> Result<TreeCopyStats, VaggaError> {
+    from.lstat(source).with_path("read", source)?;
+    create_parent_dirs(to, target)?;
+    let mut select = |path: &Path, stat: &FileStatus| filter_entry(selection, path, stat);
     copy_selected(from, source, to, target, options, &mut select)
-        .map_err(|e| Failure::io(&format!("copy {source:?} to"), target, &e))
+        .map_err(|e| VaggaError::io(&format!("copy {source:?} to"), target, &e))
 }
 
 /// Creates the missing parent directories of `target`.
-pub fn make_parent(root: &Root, target: &Path) -> Result<(), Failure> {
+pub fn create_parent_dirs(root: &ConfinedRoot, target: &Path) -> Result<(), VaggaError> {
     let Some(parent) = target.parent() else {
         return Ok(());
     };
     match root.stat(parent) {
-        Ok(stat) if stat.kind() == Kind::Dir => Ok(()),
-        Ok(_) => Err(Failure::new(format!(
+        Ok(stat) if stat.kind() == FileKind::Dir => Ok(()),
+        Ok(_) => Err(VaggaError::new(format!(
             "cannot create {target:?}: {parent:?} is not a directory; choose another destination, or remove \
              that file in an earlier step"
         ))),
-        Err(_) => root.mkdir_all(parent, 0o755).at("create directory", parent),
+        Err(_) => root
+            .mkdir_all(parent, 0o755)
+            .with_path("create directory", parent),
     }
 }
 
-fn decide(selection: &Selection, path: &Path, stat: &Stat) -> io::Result<Verdict> {
+fn filter_entry(selection: &FileSelection, path: &Path, stat: &FileStatus) -> io::Result<CopyFilterDecision> {
     let Some(text) = path.to_str() else {
-        let why = format!("the file name {path:?} is not valid UTF-8");
-        return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+        let message = format!("the file name {path:?} is not valid UTF-8");
+        return Err(io::Error::new(io::ErrorKind::InvalidData, message));
     };
-    if is_passing(path, stat) {
-        return Ok(Verdict::NONE);
+    if is_transient(path, stat) {
+        return Ok(CopyFilterDecision::NONE);
     }
-    let decision = selection.decide(text, stat.kind() == Kind::Dir);
-    Ok(Verdict {
+    let decision = selection.decide(text, stat.kind() == FileKind::Dir);
+    Ok(CopyFilterDecision {
         select: decision.select,
         descend: decision.descend,
     })
 }
 
 /// Warns about file owners, device nodes and extended attributes that could not be copied.
-pub fn report(b: &mut Builder, stats: &CopyStats) {
+pub fn warn_about_skipped(b: &mut ImageBuilder, stats: &TreeCopyStats) {
     let losses = [
         (stats.skipped_owners, "file owners could not be set"),
         (stats.skipped_devices, "device nodes could not be created"),
         (stats.skipped_xattrs, "extended attributes could not be set"),
     ];
-    for (count, what) in losses {
+    for (count, description) in losses {
         if count > 0 {
-            b.progress.warn(&format!("{count} {what} while copying"));
+            b.progress.warn(&format!("{count} {description} while copying"));
         }
     }
 }

@@ -5,11 +5,11 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{symlink, PermissionsExt};
 
 use super::*;
-use crate::vagga::storage::tests::Temp;
+use crate::vagga::storage::tests::StorageTestDir;
 
 /// Creates the source tree `dir/{exe.sh,hello,second,subdir/file}`.
-fn tree() -> (Temp, Root) {
-    let t = Temp::new("copy");
+fn create_source_tree() -> (StorageTestDir, ConfinedRoot) {
+    let t = StorageTestDir::new("copy");
     fs::create_dir_all(t.0.join("dir/subdir")).unwrap();
     for (name, mode) in [
         ("exe.sh", 0o755),
@@ -21,55 +21,59 @@ fn tree() -> (Temp, Root) {
         fs::write(&path, name).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(mode)).unwrap();
     }
-    let root = Root::open(&t.0).unwrap();
+    let root = ConfinedRoot::open(&t.0).unwrap();
     (t, root)
 }
 
-fn umask(umask: u32) -> CopyOptions {
-    CopyOptions {
-        mode: Mode::Umask(umask),
+fn options_with_umask(options_with_umask: u32) -> TreeCopyOptions {
+    TreeCopyOptions {
+        mode: PermissionPolicy::Umask(options_with_umask),
         times: Some(FIXED_TIME),
-        refuse_special: true,
-        ..CopyOptions::default()
+        reject_special_files: true,
+        ..TreeCopyOptions::default()
     }
 }
 
-fn rules(list: &[&str]) -> Filter {
-    Filter {
+fn filter_with_rules(list: &[&str]) -> FileFilter {
+    FileFilter {
         rules: list.iter().map(|rule| rule.to_string()).collect(),
-        ..Filter::default()
+        ..FileFilter::default()
     }
 }
 
-fn run(root: &Root, target: &str, filter: &Filter) -> Result<CopyStats, Failure> {
-    let selection = Selection::new(filter).unwrap();
+fn copy_source_tree(
+    root: &ConfinedRoot,
+    target: &str,
+    filter: &FileFilter,
+) -> Result<TreeCopyStats, VaggaError> {
+    let selection = FileSelection::new(filter).unwrap();
     copy(
         root,
         Path::new("/dir"),
         root,
         Path::new(target),
-        &umask(0o002),
+        &options_with_umask(0o002),
         &selection,
     )
 }
 
-fn names(root: &Root, dir: &str) -> Vec<String> {
-    let mut found = Vec::new();
+fn list_recursively(root: &ConfinedRoot, dir: &str) -> Vec<String> {
+    let mut paths = Vec::new();
     for entry in root.read_dir(dir).unwrap() {
         let path = format!("{dir}/{}", entry.name.to_str().unwrap());
-        if entry.kind == Kind::Dir {
-            found.extend(names(root, &path));
+        if entry.kind == FileKind::Dir {
+            paths.extend(list_recursively(root, &path));
         }
-        found.push(path);
+        paths.push(path);
     }
-    found.sort();
-    found
+    paths.sort();
+    paths
 }
 
 #[test]
 fn modes_and_times_do_not_depend_on_the_checkout() {
-    let (_t, root) = tree();
-    run(&root, "/copy", &Filter::default()).unwrap();
+    let (_t, root) = create_source_tree();
+    copy_source_tree(&root, "/copy", &FileFilter::default()).unwrap();
     let mode = |path: &str| root.lstat(path).unwrap().permissions();
     assert_eq!(
         (mode("copy"), mode("copy/subdir"), mode("copy/exe.sh")),
@@ -78,13 +82,13 @@ fn modes_and_times_do_not_depend_on_the_checkout() {
     assert_eq!((mode("copy/hello"), mode("copy/subdir/file")), (0o664, 0o664));
     let hello = root.lstat("copy/hello").unwrap();
     assert_eq!((hello.atime, hello.mtime), (FIXED_TIME, FIXED_TIME));
-    let all = Selection::new(&Filter::default()).unwrap();
+    let all = FileSelection::new(&FileFilter::default()).unwrap();
     copy(
         &root,
         Path::new("dir"),
         &root,
         Path::new("/two"),
-        &umask(0o077),
+        &options_with_umask(0o077),
         &all,
     )
     .unwrap();
@@ -95,33 +99,39 @@ fn modes_and_times_do_not_depend_on_the_checkout() {
 }
 
 #[test]
-fn regexes_and_rules_select_the_same() {
-    let (_t, root) = tree();
-    let include = Filter {
+fn regexes_and_rules_select_the_same_files() {
+    let (_t, root) = create_source_tree();
+    let include = FileFilter {
         include_regex: Some("(^hello|(^|.*/)file)$".into()),
-        ..Filter::default()
+        ..FileFilter::default()
     };
-    run(&root, "/a", &include).unwrap();
-    assert_eq!(names(&root, "a"), ["a/hello", "a/subdir", "a/subdir/file"]);
-    run(&root, "/b", &rules(&["/hello", "/**/file"])).unwrap();
-    assert_eq!(names(&root, "b"), ["b/hello", "b/subdir", "b/subdir/file"]);
-    run(&root, "/c", &rules(&["/hello", "/**/file", "!file"])).unwrap();
-    assert_eq!(names(&root, "c"), ["c/hello"]);
-    run(&root, "/d", &rules(&["!file"])).unwrap();
-    assert!(names(&root, "d").is_empty());
-    run(&root, "/e", &rules(&["/"])).unwrap();
-    assert_eq!(names(&root, "e").len(), 5);
+    copy_source_tree(&root, "/a", &include).unwrap();
+    assert_eq!(
+        list_recursively(&root, "a"),
+        ["a/hello", "a/subdir", "a/subdir/file"]
+    );
+    copy_source_tree(&root, "/b", &filter_with_rules(&["/hello", "/**/file"])).unwrap();
+    assert_eq!(
+        list_recursively(&root, "b"),
+        ["b/hello", "b/subdir", "b/subdir/file"]
+    );
+    copy_source_tree(&root, "/c", &filter_with_rules(&["/hello", "/**/file", "!file"])).unwrap();
+    assert_eq!(list_recursively(&root, "c"), ["c/hello"]);
+    copy_source_tree(&root, "/d", &filter_with_rules(&["!file"])).unwrap();
+    assert!(list_recursively(&root, "d").is_empty());
+    copy_source_tree(&root, "/e", &filter_with_rules(&["/"])).unwrap();
+    assert_eq!(list_recursively(&root, "e").len(), 5);
 }
 
 #[test]
-fn default_filter_leaves_history_and_backups_behind() {
-    let (t, root) = tree();
+fn default_filter_skips_vcs_directories_and_backup_files() {
+    let (t, root) = create_source_tree();
     fs::create_dir(t.0.join("dir/.git")).unwrap();
     for name in [".git/config", "a~", "a.bak", "a.orig", "#x#", ".gitignore"] {
         fs::write(t.0.join("dir").join(name), "").unwrap();
     }
     symlink("nowhere", t.0.join("dir/dangling")).unwrap();
-    run(&root, "/copy", &Filter::default()).unwrap();
+    copy_source_tree(&root, "/copy", &FileFilter::default()).unwrap();
     let expected = [
         "copy/.gitignore",
         "copy/dangling",
@@ -129,45 +139,45 @@ fn default_filter_leaves_history_and_backups_behind() {
         "copy/hello",
         "copy/second",
     ];
-    assert_eq!(names(&root, "copy")[..5], expected);
+    assert_eq!(list_recursively(&root, "copy")[..5], expected);
     assert_eq!(root.read_link("copy/dangling").unwrap(), Path::new("nowhere"));
 }
 
 #[test]
-fn mistakes_are_told() {
-    let (t, root) = tree();
-    let all = Selection::new(&Filter::default()).unwrap();
-    let failed = |source: &str, target: &str| {
+fn reports_invalid_sources_and_targets() {
+    let (t, root) = create_source_tree();
+    let all = FileSelection::new(&FileFilter::default()).unwrap();
+    let copy_error = |source: &str, target: &str| {
         let result = copy(
             &root,
             Path::new(source),
             &root,
             Path::new(target),
-            &umask(0),
+            &options_with_umask(0),
             &all,
         );
         result.unwrap_err()
     };
-    let e = failed("/missing", "/x");
+    let e = copy_error("/missing", "/x");
     assert!(e.message.starts_with("cannot read \"/missing\""), "{e}");
     fs::write(t.0.join("file"), "").unwrap();
-    let e = failed("/dir", "/file/x");
+    let e = copy_error("/dir", "/file/x");
     assert!(e.message.contains("\"/file\" is not a directory"), "{e}");
     let bad = std::ffi::OsStr::from_bytes(b"dir/bad\xff");
     fs::write(t.0.join(bad), "").unwrap();
-    let e = failed("/dir", "/x");
+    let e = copy_error("/dir", "/x");
     assert!(
         e.message.contains("bad\\xFF") && e.message.contains("UTF-8"),
         "{e}"
     );
     fs::remove_file(t.0.join(bad)).unwrap();
     root.mknod("fifo", libc::S_IFIFO | 0o644, 0).unwrap();
-    assert!(failed("/fifo", "/y").message.contains("fifo"));
+    assert!(copy_error("/fifo", "/y").message.contains("fifo"));
 }
 
 #[test]
-fn what_programs_leave_while_they_run_is_not_copied() {
-    let (t, root) = tree();
+fn skips_sockets_fifos_and_editor_temp_files() {
+    let (t, root) = create_source_tree();
     root.mknod("dir/fifo", libc::S_IFIFO | 0o644, 0).unwrap();
     let _socket = std::os::unix::net::UnixListener::bind(t.0.join("dir/socket")).unwrap();
     for (name, text) in [("4913", ""), (".hello.swp", "x"), (".#hello", "x")] {
@@ -175,13 +185,13 @@ fn what_programs_leave_while_they_run_is_not_copied() {
     }
     fs::create_dir(t.0.join("dir/numbers")).unwrap();
     fs::write(t.0.join("dir/numbers/4913"), "data").unwrap();
-    let all = Selection::new(&Filter::default()).unwrap();
+    let all = FileSelection::new(&FileFilter::default()).unwrap();
     copy(
         &root,
         "/dir".as_ref(),
         &root,
         "/made/for/it".as_ref(),
-        &umask(0),
+        &options_with_umask(0),
         &all,
     )
     .unwrap();

@@ -2,40 +2,40 @@
 
 use std::path::{Path, PathBuf};
 
-use super::address::{self, Source};
-use super::program::Program;
+use super::address::{self, GitSource};
+use super::program::GitRunner;
 use super::{clone, local, submodules};
-use crate::sys::path::Root;
-use crate::vagga::archive::{unpack_tar, ArchiveError, Options, Writer};
+use crate::sys::path::ConfinedRoot;
+use crate::vagga::archive::{unpack_tar, ArchiveEntryWriter, ArchiveError, UnpackOptions};
 use crate::vagga::build::step::archives::unpack;
-use crate::vagga::build::step::{Builder, Failure, IoContext};
-use crate::vagga::config::Project;
+use crate::vagga::build::step::{ImageBuilder, IoContext, VaggaError};
+use crate::vagga::config::VaggaProject;
 
 /// Maximum nesting depth of submodules.
-const DEPTH: u32 = 10;
+const MAX_SUBMODULE_DEPTH: u32 = 10;
 
 /// A repository and the revision or branch to check out.
-pub struct Wanted<'a> {
-    pub source: Source,
+pub struct CheckoutRequest<'a> {
+    pub source: GitSource,
     pub revision: Option<&'a str>,
     pub branch: Option<&'a str>,
 }
 
 /// Validates the URL, revision and branch of a build step and returns them as a checkout request.
-pub fn wanted<'a>(
-    project: &Project,
+pub fn checkout_request<'a>(
+    project: &VaggaProject,
     url: &str,
     revision: Option<&'a str>,
     branch: Option<&'a str>,
-) -> Result<Wanted<'a>, Failure> {
+) -> Result<CheckoutRequest<'a>, VaggaError> {
     for word in [revision, branch].into_iter().flatten() {
-        address::check_word(word)?;
+        address::check_git_argument(word)?;
     }
-    let source = Source::of_step(url, &project.root, &project.settings.external_volumes)?;
-    if source.local {
+    let source = GitSource::from_step_url(url, &project.root, &project.settings.external_volumes)?;
+    if source.is_local {
         local::check(url, &source.address, project)?;
     }
-    Ok(Wanted {
+    Ok(CheckoutRequest {
         source,
         revision,
         branch,
@@ -43,66 +43,73 @@ pub fn wanted<'a>(
 }
 
 /// Writes the files of a revision, including its submodules, to `path` in the build root.
-pub fn check_out(b: &mut Builder, wanted: &Wanted, path: &Path) -> Result<(), Failure> {
-    check_out_modules(b, wanted, path, DEPTH)
+pub fn check_out(b: &mut ImageBuilder, request: &CheckoutRequest, path: &Path) -> Result<(), VaggaError> {
+    check_out_recursively(b, request, path, MAX_SUBMODULE_DEPTH)
 }
 
-fn check_out_modules(b: &mut Builder, wanted: &Wanted, path: &Path, depth: u32) -> Result<(), Failure> {
+fn check_out_recursively(
+    b: &mut ImageBuilder,
+    request: &CheckoutRequest,
+    path: &Path,
+    depth: u32,
+) -> Result<(), VaggaError> {
     let dir = b.cache_dir(Path::new("git"))?;
-    let program = Program::new(&wanted.source, b.project.settings.proxy_env_vars);
-    let clone = clone::updated(&program, &dir, wanted)?;
-    b.root.mkdir_all(path, 0o755).at("create", path)?;
-    let root = b.root.sub(path).at("open", path)?;
+    let program = GitRunner::new(&request.source, b.project.settings.proxy_env_vars);
+    let clone = clone::fetch_commit(&program, &dir, request)?;
+    b.root.mkdir_all(path, 0o755).with_path("create", path)?;
+    let root = b.root.subroot(path).with_path("open", path)?;
     export(&program, &clone, &root)?;
     for module in submodules::list(&program, &clone)? {
-        let place = path.join(&module.path);
+        let submodule_path = path.join(&module.path);
         let Some(url) = &module.url else {
             b.progress.warn(&format!(
                 "submodule {:?} of {} has no URL in .gitmodules; leaving it empty",
-                module.path, wanted.source.url
+                module.path, request.source.url
             ));
             continue;
         };
         if depth == 0 {
-            return Err(Failure::new(format!(
+            return Err(VaggaError::new(format!(
                 "{url}: submodules are nested too deeply; check .gitmodules for a submodule that \
                  includes its own parent"
             )));
         }
-        let source = wanted.source.submodule(url, &b.project.root)?;
-        if source.local && local::directory(&source.address).starts_with(&b.project.root) {
+        let source = request.source.submodule(url, &b.project.root)?;
+        if source.is_local && local::directory(&source.address).starts_with(&b.project.root) {
             local::check(url, &source.address, b.project)?;
         }
-        let wanted = Wanted {
+        let request = CheckoutRequest {
             source,
             revision: Some(&module.commit),
             branch: None,
         };
-        check_out_modules(b, &wanted, &place, depth - 1)?;
+        check_out_recursively(b, &request, &submodule_path, depth - 1)?;
     }
     Ok(())
 }
 
 /// A commit in a cached clone.
-pub struct Commit {
+pub struct CachedCommit {
     pub clone: PathBuf,
     pub id: String,
 }
 
 /// Unpacks the output of `git archive` for a commit. Writes are confined to `dir`. The files get the commit's
 /// timestamp.
-pub fn export(program: &Program, commit: &Commit, dir: &Root) -> Result<(), Failure> {
-    let mut running = program.start(&commit.clone, &["archive", "--format=tar", &commit.id])?;
-    let options = Options::default();
+pub fn export(program: &GitRunner, commit: &CachedCommit, dir: &ConfinedRoot) -> Result<(), VaggaError> {
+    let mut running = program.spawn(&commit.clone, &["archive", "--format=tar", &commit.id])?;
+    let options = UnpackOptions::default();
     let unpacked = match running.stdout.take() {
-        Some(stream) => Writer::new(dir, Path::new("/"), &options).and_then(|w| unpack_tar(stream, w)),
+        Some(stream) => {
+            ArchiveEntryWriter::new(dir, Path::new("/"), &options).and_then(|w| unpack_tar(stream, w))
+        }
         None => Err(ArchiveError::new("git produced no output")),
     };
     let status = running.wait()?;
-    unpacked.map_err(|e| unpack::failed(&e).about(program.url()))?;
+    unpacked.map_err(|e| unpack::to_failure(&e).with_context(program.url()))?;
     match status.success() {
         true => Ok(()),
-        false => Err(program.failed("archive", status)),
+        false => Err(program.exit_failure("archive", status)),
     }
 }
 

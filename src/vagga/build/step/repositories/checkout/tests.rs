@@ -6,22 +6,22 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::*;
 
-static DIRS: AtomicUsize = AtomicUsize::new(0);
+static NEXT_DIR_ID: AtomicUsize = AtomicUsize::new(0);
 
-struct Temp(PathBuf);
+struct GitFixture(PathBuf);
 
-impl Drop for Temp {
+impl Drop for GitFixture {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.0);
     }
 }
 
-impl Temp {
+impl GitFixture {
     /// Creates a temporary directory with a cache, an output directory and the repository `r`, which has one
     /// commit.
-    fn new() -> Temp {
-        let n = DIRS.fetch_add(1, Ordering::Relaxed);
-        let temp = Temp(std::env::temp_dir().join(format!("vagga-git-{}-{n}", std::process::id())));
+    fn new() -> GitFixture {
+        let n = NEXT_DIR_ID.fetch_add(1, Ordering::Relaxed);
+        let temp = GitFixture(std::env::temp_dir().join(format!("vagga-git-{}-{n}", std::process::id())));
         for dir in ["r/tests", "cache", "out"] {
             fs::create_dir_all(temp.0.join(dir)).unwrap();
         }
@@ -61,32 +61,32 @@ impl Temp {
         self.git(dir, &["rev-parse", "HEAD"])
     }
 
-    fn source(&self) -> Source {
+    fn source(&self) -> GitSource {
         let url = format!("file://{}", self.0.join("r").display());
-        Source::of_step(&url, Path::new("/nonexistent"), &Default::default()).unwrap()
+        GitSource::from_step_url(&url, Path::new("/nonexistent"), &Default::default()).unwrap()
     }
 
     /// Exports a revision or branch to a new directory and returns its path.
-    fn export(&self, revision: Option<&str>, branch: Option<&str>) -> Result<PathBuf, Failure> {
-        let wanted = Wanted {
+    fn export(&self, revision: Option<&str>, branch: Option<&str>) -> Result<PathBuf, VaggaError> {
+        let request = CheckoutRequest {
             source: self.source(),
             revision,
             branch,
         };
-        let program = Program::new(&wanted.source, true);
-        let commit = clone::updated(&program, &self.0.join("cache"), &wanted)?;
+        let program = GitRunner::new(&request.source, true);
+        let commit = clone::fetch_commit(&program, &self.0.join("cache"), &request)?;
         let out = self
             .0
-            .join(format!("out/{}", DIRS.fetch_add(1, Ordering::Relaxed)));
+            .join(format!("out/{}", NEXT_DIR_ID.fetch_add(1, Ordering::Relaxed)));
         fs::create_dir(&out).unwrap();
-        export(&program, &commit, &Root::open(&out).unwrap())?;
+        export(&program, &commit, &ConfinedRoot::open(&out).unwrap())?;
         Ok(out)
     }
 }
 
 #[test]
-fn an_export_is_a_checkout_without_git() {
-    let temp = Temp::new();
+fn export_matches_checkout_without_git_directory() {
+    let temp = GitFixture::new();
     let out = temp.export(None, None).unwrap();
     assert_eq!(fs::read(out.join("tests/a")).unwrap(), b"1");
     assert_eq!(fs::read(out.join("ver")).unwrap(), b"$Format:%H$");
@@ -94,8 +94,8 @@ fn an_export_is_a_checkout_without_git() {
 }
 
 #[test]
-fn branches_advance_and_the_head_is_followed() {
-    let temp = Temp::new();
+fn follows_updated_branches_and_remote_head() {
+    let temp = GitFixture::new();
     let first = temp.git("r", &["rev-parse", "HEAD"]);
     temp.export(None, Some("main")).unwrap();
     fs::write(temp.0.join("r/tests/a"), "2").unwrap();
@@ -113,8 +113,8 @@ fn branches_advance_and_the_head_is_followed() {
 }
 
 #[test]
-fn a_known_commit_needs_no_repository() {
-    let temp = Temp::new();
+fn cached_commit_is_exported_without_the_remote() {
+    let temp = GitFixture::new();
     let first = temp.git("r", &["rev-parse", "HEAD"]);
     temp.export(None, None).unwrap();
     fs::rename(temp.0.join("r"), temp.0.join("gone")).unwrap();
@@ -124,8 +124,8 @@ fn a_known_commit_needs_no_repository() {
 }
 
 #[test]
-fn a_commit_off_all_branches_is_asked_for() {
-    let temp = Temp::new();
+fn fetches_commit_that_is_on_no_branch() {
+    let temp = GitFixture::new();
     temp.export(None, None).unwrap();
     temp.git("r", &["checkout", "-q", "--detach"]);
     fs::write(temp.0.join("r/tests/a"), "loose").unwrap();
@@ -142,23 +142,23 @@ fn a_commit_off_all_branches_is_asked_for() {
 }
 
 #[test]
-fn submodules_are_found() {
-    let temp = Temp::new();
+fn lists_submodules() {
+    let temp = GitFixture::new();
     let id = temp.git("r", &["rev-parse", "HEAD"]);
     temp.git("", &["init", "-q", "-b", "main", "outer"]);
     temp.git("outer", &["submodule", "--quiet", "add", "../r", "lib/inner"]);
     temp.commit("outer");
     let url = format!("file://{}", temp.0.join("outer").display());
-    let source = Source::of_step(&url, Path::new("/nonexistent"), &Default::default()).unwrap();
-    let wanted = Wanted {
+    let source = GitSource::from_step_url(&url, Path::new("/nonexistent"), &Default::default()).unwrap();
+    let request = CheckoutRequest {
         source: source.clone(),
         revision: None,
         branch: None,
     };
-    let program = Program::new(&source, true);
-    let commit = clone::updated(&program, &temp.0.join("cache"), &wanted).unwrap();
+    let program = GitRunner::new(&source, true);
+    let commit = clone::fetch_commit(&program, &temp.0.join("cache"), &request).unwrap();
     let modules = submodules::list(&program, &commit).unwrap();
-    let expected = submodules::Module {
+    let expected = submodules::GitSubmodule {
         path: "lib/inner".into(),
         commit: id,
         url: Some("../r".into()),

@@ -7,11 +7,17 @@ use libc::{SIGCONT, SIGINT, SIGKILL, SIGQUIT, SIGTERM, SIGTSTP, SIGTTIN};
 
 const GRACE: Duration = Duration::from_secs(2);
 
-fn group(mode: SuperviseMode, names: &[&str]) -> (Group, Instant) {
-    let rules: Vec<(&str, Rules)> = names.iter().map(|n| (*n, Rules::default())).collect();
-    let (g, t, actions) = begun(mode, &rules);
+fn group(mode: SuperviseMode, names: &[&str]) -> (GroupStateMachine, Instant) {
+    let rules: Vec<(&str, ServiceSupervisionRules)> = names
+        .iter()
+        .map(|n| (*n, ServiceSupervisionRules::default()))
+        .collect();
+    let (g, t, actions) = started_group(mode, &rules);
     assert_eq!(
-        actions.iter().filter(|a| matches!(a, Action::Start(_))).count(),
+        actions
+            .iter()
+            .filter(|a| matches!(a, ServiceGroupAction::Start(_)))
+            .count(),
         names.len()
     );
     (g, t)
@@ -19,257 +25,321 @@ fn group(mode: SuperviseMode, names: &[&str]) -> (Group, Instant) {
 
 /// Creates a group and starts its unblocked services with the PIDs 100, 101 and so on. Also returns the start
 /// time and the actions so far.
-fn begun(mode: SuperviseMode, rules: &[(&str, Rules)]) -> (Group, Instant, Vec<Action>) {
-    let mut g = Group::new(Policy::Supervise { mode, grace: GRACE });
+fn started_group(
+    mode: SuperviseMode,
+    rules: &[(&str, ServiceSupervisionRules)],
+) -> (GroupStateMachine, Instant, Vec<ServiceGroupAction>) {
+    let mut g = GroupStateMachine::new(SupervisionPolicy::Supervise { mode, grace: GRACE });
     for (name, rules) in rules {
         g.add(name, rules.clone());
     }
     let now = Instant::now();
-    let actions = run(&mut g, Event::Begin, now);
+    let actions = run(&mut g, ServiceGroupEvent::Begin, now);
     (g, now, actions)
 }
 
 /// Handles `event`, simulates every service start that results from it, and returns all actions.
-fn run(g: &mut Group, event: Event, now: Instant) -> Vec<Action> {
+fn run(g: &mut GroupStateMachine, event: ServiceGroupEvent, now: Instant) -> Vec<ServiceGroupAction> {
     let mut all = g.step(event, now, true);
     let mut next = 0;
     while let Some(action) = all.get(next).cloned() {
         next += 1;
-        if let Action::Start(child) = action {
+        if let ServiceGroupAction::Start(child) = action {
             if g.may_start(child) {
-                all.extend(g.step(Event::Started(child, 100 + child as i32), now, true));
+                all.extend(g.step(ServiceGroupEvent::Started(child, 100 + child as i32), now, true));
             }
         }
     }
     all
 }
 
-fn single() -> (Group, Instant) {
-    let mut g = Group::new(Policy::Single);
-    g.add("x", Rules::default());
+fn single() -> (GroupStateMachine, Instant) {
+    let mut g = GroupStateMachine::new(SupervisionPolicy::Single);
+    g.add("x", ServiceSupervisionRules::default());
     let now = Instant::now();
-    assert_eq!(run(&mut g, Event::Begin, now), [Action::Start(0)]);
+    assert_eq!(
+        run(&mut g, ServiceGroupEvent::Begin, now),
+        [ServiceGroupAction::Start(0)]
+    );
     (g, now)
 }
 
 #[test]
-fn a_terminal_that_was_lent_is_given_again_after_a_stop_and_taken_back_at_the_end() {
+fn lent_terminal_is_returned_after_suspend_and_reclaimed_on_exit() {
     let (mut g, t) = single();
     g.lend_terminal(0);
     assert_eq!(
-        g.step(Event::Stopped(0, SIGTSTP), t, false),
-        [Action::TakeTerminal, Action::StopSelf(SIGTSTP, true)]
+        g.step(ServiceGroupEvent::Stopped(0, SIGTSTP), t, false),
+        [
+            ServiceGroupAction::TakeTerminal,
+            ServiceGroupAction::SuspendSelf(SIGTSTP, true)
+        ]
     );
-    assert_eq!(g.step(Event::Signal(SIGCONT), t, true), [Action::GiveTerminal(0)]);
     assert_eq!(
-        g.step(Event::Ended(0, Status::Exited(0)), t, false),
-        [Action::TakeTerminal]
+        g.step(ServiceGroupEvent::Signal(SIGCONT), t, true),
+        [ServiceGroupAction::GiveTerminal(0)]
+    );
+    assert_eq!(
+        g.step(ServiceGroupEvent::Exited(0, ChildWaitStatus::Exited(0)), t, false),
+        [ServiceGroupAction::TakeTerminal]
     );
 }
 
 #[test]
-fn first_end_stops_the_group_even_with_success() {
+fn first_exit_stops_group_even_if_successful() {
     let (mut g, t) = group(SuperviseMode::stop_on_failure, &["a", "b"]);
-    let actions = g.step(Event::Ended(0, Status::Exited(0)), t, true);
+    let actions = g.step(ServiceGroupEvent::Exited(0, ChildWaitStatus::Exited(0)), t, true);
     assert_eq!(
         actions,
         [
-            Action::Out("---------- Process a:100 exited with code 0. Shutting down -----------".into()),
-            Action::Signal(1, SIGTERM)
+            ServiceGroupAction::PrintStdout(
+                "---------- Process a:100 exited with code 0. Shutting down -----------".into()
+            ),
+            ServiceGroupAction::Signal(1, SIGTERM)
         ]
     );
-    assert_eq!(g.result(), None);
+    assert_eq!(g.exit_code(), None);
     assert!(g
-        .step(Event::Ended(1, Status::Signaled(SIGTERM)), t, true)
+        .step(
+            ServiceGroupEvent::Exited(1, ChildWaitStatus::Signaled(SIGTERM)),
+            t,
+            true
+        )
         .is_empty());
-    assert_eq!(g.result(), Some(0), "later statuses do not change the result");
+    assert_eq!(g.exit_code(), Some(0), "later statuses do not change the result");
 }
 
 #[test]
-fn success_only_leaves_a_group_that_waits_for_all() {
+fn successful_exit_keeps_wait_all_group_running() {
     let (mut g, t) = group(SuperviseMode::wait_all_successful, &["a", "b", "c"]);
-    let actions = g.step(Event::Ended(0, Status::Exited(0)), t, true);
+    let actions = g.step(ServiceGroupEvent::Exited(0, ChildWaitStatus::Exited(0)), t, true);
     assert!(matches!(
         &actions[..],
-        [Action::Note {
+        [ServiceGroupAction::Note {
             child: 0,
-            detail: true,
+            interactive_only: true,
             ..
         }]
     ));
-    let actions = g.step(Event::Ended(1, Status::Exited(200)), t, true);
+    let actions = g.step(
+        ServiceGroupEvent::Exited(1, ChildWaitStatus::Exited(200)),
+        t,
+        true,
+    );
     assert_eq!(
         actions[0],
-        Action::Out("---------- Process b:101 exited with code 200. Shutting down -----------".into())
+        ServiceGroupAction::PrintStdout(
+            "---------- Process b:101 exited with code 200. Shutting down -----------".into()
+        )
     );
-    g.step(Event::Ended(2, Status::Exited(0)), t, true);
-    assert_eq!(g.result(), Some(200));
+    g.step(ServiceGroupEvent::Exited(2, ChildWaitStatus::Exited(0)), t, true);
+    assert_eq!(g.exit_code(), Some(200));
 }
 
 #[test]
-fn death_by_signal_is_named() {
+fn shutdown_message_names_fatal_signal() {
     let (mut g, t) = group(SuperviseMode::stop_on_failure, &["a"]);
-    let actions = g.step(Event::Ended(0, Status::Signaled(SIGKILL)), t, true);
+    let actions = g.step(
+        ServiceGroupEvent::Exited(0, ChildWaitStatus::Signaled(SIGKILL)),
+        t,
+        true,
+    );
     assert_eq!(
         actions,
-        [Action::Out(
+        [ServiceGroupAction::PrintStdout(
             "---------- Process a:100 killed by signal SIGKILL[9]. Shutting down -----------".into()
         )]
     );
-    assert_eq!(g.result(), Some(137));
+    assert_eq!(g.exit_code(), Some(137));
 }
 
 #[test]
-fn stuck_children_are_killed_after_the_grace_time() {
+fn stuck_services_are_killed_after_grace_period() {
     let (mut g, t) = group(SuperviseMode::stop_on_failure, &["a", "stuck"]);
-    g.step(Event::Signal(SIGINT), t, true);
+    g.step(ServiceGroupEvent::Signal(SIGINT), t, true);
     assert_eq!(g.deadline(), Some(t + GRACE));
     assert_eq!(
-        g.step(Event::Signal(SIGQUIT), t, true).len(),
+        g.step(ServiceGroupEvent::Signal(SIGQUIT), t, true).len(),
         3,
         "later signals are passed on too"
     );
-    g.step(Event::Ended(0, Status::Exited(0)), t, true);
-    assert!(g.step(Event::Deadline, t, true).is_empty(), "too early");
-    let asked = g.step(Event::Deadline, t + GRACE, true);
+    g.step(ServiceGroupEvent::Exited(0, ChildWaitStatus::Exited(0)), t, true);
+    assert!(
+        g.step(ServiceGroupEvent::Deadline, t, true).is_empty(),
+        "too early"
+    );
+    let terminate_actions = g.step(ServiceGroupEvent::Deadline, t + GRACE, true);
     assert_eq!(
-        asked,
-        [Action::Signal(1, SIGTERM)],
+        terminate_actions,
+        [ServiceGroupAction::Signal(1, SIGTERM)],
         "a key is not the end for everybody"
     );
     assert_eq!(g.deadline(), Some(t + 2 * GRACE));
-    let actions = g.step(Event::Deadline, t + 2 * GRACE, true);
-    assert!(matches!(&actions[0], Action::Out(line) if line.contains("stuck") && !line.contains("a,")));
-    assert_eq!(actions[1..], [Action::Signal(1, SIGKILL)]);
+    let actions = g.step(ServiceGroupEvent::Deadline, t + 2 * GRACE, true);
+    assert!(
+        matches!(&actions[0], ServiceGroupAction::PrintStdout(line) if line.contains("stuck") && !line.contains("a,"))
+    );
+    assert_eq!(actions[1..], [ServiceGroupAction::Signal(1, SIGKILL)]);
     let last = g.deadline().unwrap();
     assert!(last > t + 3 * GRACE, "whom it has started has as much time");
-    assert_eq!(g.step(Event::Deadline, last, true), [Action::Signal(1, SIGKILL)]);
-    g.step(Event::Ended(1, Status::Signaled(SIGKILL)), last, true);
-    assert_eq!(g.result(), Some(130));
+    assert_eq!(
+        g.step(ServiceGroupEvent::Deadline, last, true),
+        [ServiceGroupAction::Signal(1, SIGKILL)]
+    );
+    g.step(
+        ServiceGroupEvent::Exited(1, ChildWaitStatus::Signaled(SIGKILL)),
+        last,
+        true,
+    );
+    assert_eq!(g.exit_code(), Some(130));
 }
 
 #[test]
-fn who_is_asked_by_hand_need_not_be_asked_again() {
+fn manual_sigterm_skips_sigterm_escalation_step() {
     let (mut g, t) = group(SuperviseMode::stop_on_failure, &["a"]);
-    g.step(Event::Signal(SIGINT), t, true);
+    g.step(ServiceGroupEvent::Signal(SIGINT), t, true);
     let later = t + GRACE / 2;
-    g.step(Event::Signal(SIGTERM), later, true);
-    g.step(Event::Signal(SIGTERM), later + GRACE / 2, true);
+    g.step(ServiceGroupEvent::Signal(SIGTERM), later, true);
+    g.step(ServiceGroupEvent::Signal(SIGTERM), later + GRACE / 2, true);
     assert_eq!(g.deadline(), Some(later + GRACE));
     assert_eq!(
-        g.step(Event::Deadline, later + GRACE, true)[1..],
-        [Action::Signal(0, SIGKILL)]
+        g.step(ServiceGroupEvent::Deadline, later + GRACE, true)[1..],
+        [ServiceGroupAction::Signal(0, SIGKILL)]
     );
 }
 
 #[test]
-fn one_command_is_killed_only_when_vagga_has_to_end() {
+fn single_command_is_killed_only_when_vagga_must_exit() {
     let (mut g, t) = single();
     for signal in [SIGINT, SIGTERM] {
         assert_eq!(
-            g.step(Event::Signal(signal), t, true),
-            [Action::Signal(0, signal)]
+            g.step(ServiceGroupEvent::Signal(signal), t, true),
+            [ServiceGroupAction::Signal(0, signal)]
         );
         assert_eq!(g.deadline(), None);
     }
-    let ends = |lent: bool, first: &[i32]| {
+    let assert_escalation = |lent: bool, expected_signals: &[i32]| {
         let (mut g, mut now) = single();
         if lent {
             g.lend_terminal(0);
         }
-        let mut actions = g.step(Event::Abandoned(libc::SIGHUP), now, true);
-        for signal in first {
-            assert_eq!(actions, [Action::Signal(0, *signal)]);
+        let mut actions = g.step(ServiceGroupEvent::Terminate(libc::SIGHUP), now, true);
+        for signal in expected_signals {
+            assert_eq!(actions, [ServiceGroupAction::Signal(0, *signal)]);
             now = g.deadline().unwrap();
-            actions = g.step(Event::Deadline, now, true);
+            actions = g.step(ServiceGroupEvent::Deadline, now, true);
         }
     };
-    ends(false, &[SIGTERM, SIGKILL, SIGKILL]);
+    assert_escalation(false, &[SIGTERM, SIGKILL, SIGKILL]);
     // A shell exits on SIGHUP, so the terminal's owner receives that signal first.
-    ends(true, &[libc::SIGHUP, SIGTERM, SIGKILL]);
+    assert_escalation(true, &[libc::SIGHUP, SIGTERM, SIGKILL]);
 }
 
 #[test]
-fn child_that_does_not_start_ends_the_group_with_127() {
+fn start_failure_stops_group_with_exit_code_127() {
     let (mut g, t) = group(SuperviseMode::wait_all_successful, &["a", "b"]);
-    let actions = g.step(Event::NotStarted(1), t, true);
-    assert!(matches!(&actions[0], Action::Out(line) if line.contains("b:101 failed to start")));
-    g.step(Event::Ended(0, Status::Exited(0)), t, true);
-    assert_eq!(g.result(), Some(127));
+    let actions = g.step(ServiceGroupEvent::StartFailed(1), t, true);
+    assert!(
+        matches!(&actions[0], ServiceGroupAction::PrintStdout(line) if line.contains("b:101 failed to start"))
+    );
+    g.step(ServiceGroupEvent::Exited(0, ChildWaitStatus::Exited(0)), t, true);
+    assert_eq!(g.exit_code(), Some(127));
 }
 
 #[test]
-fn reader_gets_the_terminal_and_it_comes_back() {
+fn child_reading_terminal_owns_it_until_exit() {
     let (mut g, t) = single();
     assert_eq!(
-        g.step(Event::Stopped(0, SIGTTIN), t, true),
-        [Action::GiveTerminal(0)]
+        g.step(ServiceGroupEvent::Stopped(0, SIGTTIN), t, true),
+        [ServiceGroupAction::GiveTerminal(0)]
     );
     assert_eq!(
-        g.step(Event::Ended(0, Status::Exited(3)), t, false),
-        [Action::TakeTerminal]
+        g.step(ServiceGroupEvent::Exited(0, ChildWaitStatus::Exited(3)), t, false),
+        [ServiceGroupAction::TakeTerminal]
     );
-    assert_eq!(g.result(), Some(3));
+    assert_eq!(g.exit_code(), Some(3));
 }
 
 #[test]
 fn interactive_program_is_suspended_with_vagga_and_resumed() {
     let (mut g, t) = single();
-    g.step(Event::Stopped(0, SIGTTIN), t, true);
+    g.step(ServiceGroupEvent::Stopped(0, SIGTTIN), t, true);
     for _ in 0..2 {
         assert_eq!(
-            g.step(Event::Stopped(0, SIGTSTP), t, false),
-            [Action::TakeTerminal, Action::StopSelf(SIGTSTP, true)]
+            g.step(ServiceGroupEvent::Stopped(0, SIGTSTP), t, false),
+            [
+                ServiceGroupAction::TakeTerminal,
+                ServiceGroupAction::SuspendSelf(SIGTSTP, true)
+            ]
         );
-        assert_eq!(g.step(Event::Signal(SIGCONT), t, true), [Action::GiveTerminal(0)]);
+        assert_eq!(
+            g.step(ServiceGroupEvent::Signal(SIGCONT), t, true),
+            [ServiceGroupAction::GiveTerminal(0)]
+        );
     }
 }
 
 #[test]
-fn in_the_background_a_reader_stops_the_job() {
+fn terminal_read_in_background_suspends_vagga() {
     let (mut g, t) = single();
     assert_eq!(
-        g.step(Event::Stopped(0, SIGTTIN), t, false),
-        [Action::TakeTerminal, Action::StopSelf(SIGTTIN, true)][1..]
+        g.step(ServiceGroupEvent::Stopped(0, SIGTTIN), t, false),
+        [
+            ServiceGroupAction::TakeTerminal,
+            ServiceGroupAction::SuspendSelf(SIGTTIN, true)
+        ][1..]
     );
-    assert_eq!(g.step(Event::Signal(SIGCONT), t, true), [Action::GiveTerminal(0)]);
-    let (mut g, t) = single();
-    g.step(Event::Stopped(0, SIGTTIN), t, false);
     assert_eq!(
-        g.step(Event::Signal(SIGCONT), t, false),
-        [Action::Signal(0, SIGCONT)],
+        g.step(ServiceGroupEvent::Signal(SIGCONT), t, true),
+        [ServiceGroupAction::GiveTerminal(0)]
+    );
+    let (mut g, t) = single();
+    g.step(ServiceGroupEvent::Stopped(0, SIGTTIN), t, false);
+    assert_eq!(
+        g.step(ServiceGroupEvent::Signal(SIGCONT), t, false),
+        [ServiceGroupAction::Signal(0, SIGCONT)],
         "bg does not take the terminal"
     );
 }
 
 #[test]
-fn program_that_does_not_read_is_stopped_and_continued() {
+fn non_interactive_program_is_suspended_and_resumed() {
     let (mut g, t) = single();
     assert_eq!(
-        g.step(Event::Signal(SIGTSTP), t, true),
-        [Action::Signal(0, SIGTSTP), Action::StopSelf(SIGTSTP, false)]
+        g.step(ServiceGroupEvent::Signal(SIGTSTP), t, true),
+        [
+            ServiceGroupAction::Signal(0, SIGTSTP),
+            ServiceGroupAction::SuspendSelf(SIGTSTP, false)
+        ]
     );
     assert_eq!(
-        g.step(Event::Signal(SIGCONT), t, true),
-        [Action::Signal(0, SIGCONT)]
+        g.step(ServiceGroupEvent::Signal(SIGCONT), t, true),
+        [ServiceGroupAction::Signal(0, SIGCONT)]
     );
 }
 
 #[test]
-fn second_reader_waits_for_the_first() {
+fn second_terminal_reader_waits_for_the_first() {
     let (mut g, t) = group(SuperviseMode::wait_all_successful, &["a", "b"]);
-    g.step(Event::Stopped(0, SIGTTIN), t, true);
-    assert!(g.step(Event::Stopped(1, SIGTTIN), t, false).is_empty());
+    g.step(ServiceGroupEvent::Stopped(0, SIGTTIN), t, true);
+    assert!(g
+        .step(ServiceGroupEvent::Stopped(1, SIGTTIN), t, false)
+        .is_empty());
     assert_eq!(
-        g.step(Event::Ended(0, Status::Exited(0)), t, false)[..2],
-        [Action::TakeTerminal, Action::GiveTerminal(1)]
+        g.step(ServiceGroupEvent::Exited(0, ChildWaitStatus::Exited(0)), t, false)[..2],
+        [
+            ServiceGroupAction::TakeTerminal,
+            ServiceGroupAction::GiveTerminal(1)
+        ]
     );
 }
 
 #[test]
-fn stopping_one_service_by_hand_does_not_stop_the_group() {
+fn suspending_one_service_does_not_suspend_group() {
     let (mut g, t) = group(SuperviseMode::stop_on_failure, &["a", "b"]);
-    assert!(g.step(Event::Stopped(1, libc::SIGSTOP), t, true).is_empty());
+    assert!(g
+        .step(ServiceGroupEvent::Stopped(1, libc::SIGSTOP), t, true)
+        .is_empty());
 }
 
 mod histories;
