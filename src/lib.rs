@@ -35,16 +35,14 @@
 )]
 
 #[cfg(feature = "internals")]
-pub use rooms::*;
+pub use layers::*;
 #[cfg(not(feature = "internals"))]
-use rooms::*;
+use layers::*;
 
 #[path = ""]
-mod rooms {
+mod layers {
     #[cfg(feature = "cantal")]
     pub mod cantal;
-    #[cfg(feature = "verwalter")]
-    pub mod carrier;
     #[cfg(any(feature = "vagga", feature = "lithos", feature = "cluster"))]
     pub mod cli;
     #[cfg(feature = "cluster")]

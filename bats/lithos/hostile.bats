@@ -148,7 +148,7 @@ failed() { grep -q "ERROR.*app/$1" "$L/log/master.log"; }
 @test "nothing that waits relies on the clock of the day, which steps" {
     [ -n "$VAGGA_SOURCE" ] || skip 'no source here'
     # Log lines, histories, records of tools may have it; what supervises may not.
-    for file in "$VAGGA_SOURCE"/src/lithos/tree/lifecycle/*.rs "$VAGGA_SOURCE"/src/lithos/knot/watch/supervise.rs \
+    for file in "$VAGGA_SOURCE"/src/lithos/tree/lifecycle/*.rs "$VAGGA_SOURCE"/src/lithos/knot/supervision/supervise.rs \
         "$VAGGA_SOURCE"/src/sys/poll.rs "$VAGGA_SOURCE"/src/sys/monotonic.rs; do
         [ -e "$file" ]
         ! grep -nE 'SystemTime|CLOCK_REALTIME|UNIX_EPOCH' "$file" || false

@@ -3,8 +3,8 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use orchestration::carrier::exchange::{Exchange, Here};
-use orchestration::carrier::{numbers, record::Record, told::News};
+use orchestration::verwalter::distribution::exchange::{Exchange, Here};
+use orchestration::verwalter::distribution::{numbers, record::Record, told::News};
 use orchestration::image::index::Index;
 use orchestration::image::layout::Layout;
 

@@ -2,9 +2,9 @@
 
 use std::borrow::Cow;
 
-use super::known::AgentState;
 use super::scan::ProcessSnapshot;
-use crate::cluster::{pass, ClockReading};
+use super::state::AgentState;
+use crate::cluster::{auth, ClockReading};
 use crate::http::HttpRequest;
 
 /// The view of the process list that a client gets.
@@ -24,7 +24,7 @@ impl ProcessListAccess {
         is_local: impl Fn() -> bool,
         now: ClockReading,
     ) -> ProcessListAccess {
-        match pass::authenticate(state.keys.all(), request, now).is_ok() || is_local() {
+        match auth::authenticate(state.keys.all(), request, now).is_ok() || is_local() {
             true => ProcessListAccess::Full,
             false => ProcessListAccess::Restricted,
         }

@@ -17,9 +17,9 @@ use super::gossip::{GossipIdentity, GossipProtocol, MAX_PACKET_BYTES};
 use super::graphql::{CantalGraphqlResolver, SCHEMA};
 use super::history::{self, MetricHistory};
 use super::host::{advertised_addresses, host_name, raise_fd_limit};
-use super::known::AgentState;
 use super::rate_limited_log::RateLimitedLog;
 use super::scan::MetricScanner;
+use super::state::AgentState;
 use super::storage::AgentStorage;
 use crate::cli::units;
 use crate::cluster::{
@@ -30,7 +30,7 @@ use crate::daemon::signals::SignalPipe;
 use crate::graphql::{GraphqlSubscriptions, SubscriptionUpdatePolicy};
 use crate::http::{self, HttpLimits, HttpServer};
 use crate::sys::poller::{EpollEventBuffer, EpollPoller, PollInterest};
-use crate::sys::{memory, monotonic, names, random};
+use crate::sys::{hostnames, memory, monotonic, random};
 
 /// Poller token of the gossip UDP socket.
 const GOSSIP_TOKEN: u64 = 1;
@@ -107,7 +107,7 @@ impl MonitoringAgent {
         let now = clock.read();
         let host = host_name();
         let name = options.names.last().unwrap_or(&host).clone();
-        let mut all_names = names::host_aliases(&host);
+        let mut all_names = hostnames::host_aliases(&host);
         all_names.extend(options.names.iter().cloned());
         let carbon = CarbonExporter::new(options.cluster.as_deref(), &host, &poller, FIRST_CARBON_TOKEN);
         let mut agent = MonitoringAgent {

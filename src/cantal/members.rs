@@ -3,8 +3,8 @@
 use serde_derive::Deserialize;
 use serde_json::json;
 
-use super::known::AgentState;
-use crate::cluster::{pass, ClockReading};
+use super::state::AgentState;
+use crate::cluster::{auth, ClockReading};
 use crate::http::{HttpRequest, HttpResponse};
 
 const NOT_IN_CLUSTER_MESSAGE: &str = "this agent is not in a cluster; start it with --cluster-name";
@@ -23,7 +23,7 @@ impl AgentState {
     /// Handles a request to add a peer address to the cluster. Without a cluster key any client may do this,
     /// for compatibility with earlier versions, and requests from remote clients are logged.
     pub fn add_host(&mut self, request: &HttpRequest, is_local: bool, now: ClockReading) -> HttpResponse {
-        if let Err(rejection) = pass::authenticate_write(self.keys.all(), &mut self.challenges, request, now)
+        if let Err(rejection) = auth::authenticate_write(self.keys.all(), &mut self.challenges, request, now)
         {
             return rejection;
         }
@@ -49,7 +49,7 @@ impl AgentState {
     /// Handles a request to remove a node from the cluster. Without a cluster key, only local clients may do
     /// this.
     pub fn remove_host(&mut self, request: &HttpRequest, is_local: bool, now: ClockReading) -> HttpResponse {
-        if let Err(rejection) = pass::authenticate_write(self.keys.all(), &mut self.challenges, request, now)
+        if let Err(rejection) = auth::authenticate_write(self.keys.all(), &mut self.challenges, request, now)
         {
             return rejection;
         }

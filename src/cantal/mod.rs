@@ -37,7 +37,6 @@ pub mod gossip;
 mod graphql;
 mod history;
 mod host;
-mod known;
 mod members;
 mod page;
 mod prometheus;
@@ -45,6 +44,7 @@ mod query;
 mod rate_limited_log;
 mod routes;
 mod scan;
+mod state;
 mod storage;
 pub mod terminal;
 

@@ -12,7 +12,7 @@ use serde_derive::Serialize;
 use super::gossip::SavedGossipPeers;
 use super::history::MetricHistory;
 use crate::cluster::ClockReading;
-use crate::daemon::isolated::{write_json_line, ForkedWorker};
+use crate::daemon::worker::{write_json_line, ForkedWorker};
 use crate::sys::fs::replace;
 use crate::sys::poller::{EpollEventBuffer, EpollPoller, PollInterest};
 

@@ -1,13 +1,13 @@
 //! Safe output to stdout and stderr. These functions never panic and ignore a closed pipe.
 //!
 //! **All text output must go through this module**, which escapes control characters so that data from a
-//! project, a file or a network packet cannot control the terminal. `tests/doors.rs` lists the exceptions and
+//! project, a file or a network packet cannot control the terminal. `tests/invariants.rs` lists the exceptions and
 //! their reasons. Credentials in URLs are redacted on stderr, because it often ends up in logs.
 
 use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
 
-use crate::config::logins::redact_url_credentials;
+use crate::config::redact::redact_url_credentials;
 
 /// ECMA-48 escape sequence that moves the cursor to the top left corner.
 const CURSOR_HOME: &str = "\x1b[H";

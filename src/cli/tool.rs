@@ -13,7 +13,7 @@ use super::{
     ParsedArgs, PositionalArg, PositionalArity,
 };
 use crate::config::suggest;
-use crate::sys::start;
+use crate::sys::startup;
 
 /// The declaration of a subcommand, such as `lithos_crypt encrypt`.
 #[derive(Debug, Clone, Copy)]
@@ -131,7 +131,7 @@ impl<K: Copy + PartialEq + 'static> CliDefinition<K> {
     ///
     /// Returns the exit code from `work`. If `work` fails, prints the error and returns 1.
     pub fn run<E: Display>(&self, work: impl FnOnce(ParsedArgs<K>) -> Result<i32, E>) -> i32 {
-        if let Err(e) = start::init_process() {
+        if let Err(e) = startup::init_process() {
             return self.fatal(&format!("cannot open /dev/null: {e}"));
         }
         match self.parse_process_args().map(work) {

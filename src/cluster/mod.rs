@@ -2,19 +2,19 @@
 //! and requests ([`ClusterKeyring`], [`auth`]), and the API client of the command-line tools
 //! ([`api_client`]).
 
+pub mod api_client;
+pub mod auth;
 mod challenge;
 mod clock;
 mod key;
-mod keys;
+mod keyring;
 mod machine_id;
-pub mod pass;
 mod random;
-pub mod remote;
 pub mod subnet;
 
 pub use challenge::AuthChallenges;
 pub use clock::{ClockReading, DualClock};
 pub use key::{ClusterKey, DEFAULT_KEY_PATH as KEY_FILE, MAC_LEN};
-pub use keys::{generate_next_key, ClusterKeyring};
+pub use keyring::{generate_next_key, ClusterKeyring};
 pub use machine_id::{MachineId, MACHINE_ID_PATH as MACHINE_ID};
 pub use random::SeededRng;

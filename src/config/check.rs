@@ -8,10 +8,10 @@ use quire::Pos;
 
 use super::compose_hints;
 use super::duration;
-use super::forms::{duration_millis, file_name_error, has_tag, id_range, is_network, path_error};
 use super::hints::{example_keys, kind_name, missing_tag_hint, suggest_list};
 use super::number;
 use super::problem::{ConfigDiagnostic, ConfigErrorStage};
+use super::scalar_formats::{duration_millis, file_name_error, has_tag, id_range, is_network, path_error};
 use super::schema::{KeyDefault, KeySchema, MapKeyConstraint, StructSchema, ValueSchema, YamlTagSchema};
 use super::source::{ConfigSourceLocation, ConfigSourceMap};
 use super::suggest::closest;

@@ -11,10 +11,10 @@ use quire::{ErrorCollector, Include, Options, Pos};
 use serde::de::DeserializeOwned;
 
 use super::check::SchemaValidator;
+use super::fingerprint::fingerprint;
 use super::guard::{self, YamlPlaceholderTable};
 #[cfg(any(test, feature = "internals"))]
 use super::json_view::json_view;
-use super::mark::fingerprint;
 use super::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErrorStage};
 use super::schema::ValueSchema;
 use super::source::{ConfigSourceLocation, ConfigSourceMap, ConfigSourceText};

@@ -15,20 +15,20 @@ pub mod check;
 mod compose_hints;
 pub mod document;
 pub mod duration;
-mod forms;
+pub mod fingerprint;
 pub mod guard;
 mod hints;
 pub mod json_schema;
 #[cfg(any(test, feature = "internals"))]
 pub mod json_view;
 pub mod keys;
-pub mod logins;
-pub mod mark;
 #[cfg(feature = "vagga")]
 pub mod node;
 pub mod number;
 pub mod problem;
+pub mod redact;
 pub mod reference;
+mod scalar_formats;
 pub mod schema;
 pub mod source;
 pub mod suggest;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::logins::redact_url_credentials;
+use super::redact::redact_url_credentials;
 use super::source::{ConfigSourceLocation, ConfigSourceMap};
 
 /// The processing stage that detected a configuration error. The stage is named in the error message.

@@ -12,19 +12,19 @@
 //! | Reporting the daemon's resource usage | [`usage`] |
 //! | Checking whether a service is ready | [`readiness`] |
 
+pub mod executable;
 pub mod handover;
-pub mod isolated;
 pub mod journal;
 pub mod last_good;
 pub mod metric_files;
 pub mod pid_file;
-pub mod program;
-pub mod ready;
+pub mod ready_notification;
 #[cfg(feature = "cluster")]
 pub mod signals;
 pub mod syslog;
 #[cfg(feature = "cluster")]
 pub mod usage;
+pub mod worker;
 
 /// The environment variable in which verwalter passes a role's `once` daemons to `lithos_switch`,
 /// separated by commas.

@@ -28,7 +28,7 @@
 //! | `execution` | Execution of a query and serialization of the response |
 //! | `subscriptions` | Subscriptions over a WebSocket |
 
-mod answer;
+mod execution;
 mod input;
 mod plan;
 mod schema;
@@ -87,7 +87,8 @@ impl GraphqlSchema {
     /// Executes the request `{"query": TEXT, "variables": …, "operationName": …}`. Returns `{"data": …}` on
     /// success and `{"errors": […]}` on failure.
     pub fn execute(&self, query_request: &Json, source: &dyn FieldResolver) -> Result<String, String> {
-        let data = plan::plan(self, query_request).and_then(|plan| answer::execute_plan(self, &plan, source));
+        let data =
+            plan::plan(self, query_request).and_then(|plan| execution::execute_plan(self, &plan, source));
         match data {
             Ok(data) => Ok(format!("{{\"data\":{data}}}")),
             Err(error) => Err(error.to_response_body()),

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{json, Value as Json};
 
-use super::answer::execute_plan;
+use super::execution::execute_plan;
 use super::plan::{plan, QueryPlan};
 use super::{FieldResolver, GraphqlError, GraphqlSchema};
 use crate::http::{HttpConnectionId, HttpRequest, HttpServer, WebSocketMessage};

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
-use super::exchange::{HttpResponseParser, ReceivedHttpResponse};
+use super::response_parser::{HttpResponseParser, ReceivedHttpResponse};
 use super::server::is_retryable;
 use super::HttpMethod;
 use crate::sys::poller::{self, EpollPoller, PollInterest};

@@ -41,7 +41,6 @@
 mod body;
 mod client;
 mod connection;
-mod exchange;
 mod format;
 mod headers;
 mod input;
@@ -51,6 +50,7 @@ pub mod page;
 mod protect;
 mod request;
 mod response;
+mod response_parser;
 mod routes;
 mod server;
 #[cfg(test)]
@@ -59,7 +59,6 @@ mod websocket;
 
 pub use client::{HttpClient, HttpRequestId, OutgoingHttpRequest};
 pub use connection::HttpServerEvent;
-pub use exchange::ReceivedHttpResponse;
 #[cfg(test)]
 pub use headers::tests::headers;
 pub use headers::HttpHeaders;
@@ -67,11 +66,14 @@ pub use limits::HttpLimits;
 pub use protect::{is_forwarded, protect};
 pub use request::{HttpMethod, HttpRequest};
 pub use response::{CachedHttpBody, HttpResponse};
+pub use response_parser::ReceivedHttpResponse;
 pub use routes::{HttpRoute, RouteMatch, RouteTable};
 pub use server::{HttpConnectionId, HttpServer};
 pub use websocket::WebSocketMessage;
 #[cfg(feature = "internals")]
-pub use {connection::ConnectionInterest, connection::HttpServerConnection, exchange::HttpResponseParser};
+pub use {
+    connection::ConnectionInterest, connection::HttpServerConnection, response_parser::HttpResponseParser,
+};
 
 /// The status code and error message with which an invalid HTTP message is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

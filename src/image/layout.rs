@@ -332,7 +332,7 @@ impl ImageLayout {
     }
 
     /// Returns the content digest that image signatures cover. The result equals the digest that
-    /// [`super::seal::of_tree`] computes from the files on disk.
+    /// [`super::content_digest::of_tree`] computes from the files on disk.
     pub fn content_digest(&self) -> String {
         if let (true, Some(ImageEntryKind::File { content, .. })) =
             (self.is_single_file(), self.entries.last().map(|last| &last.kind))

@@ -5,14 +5,14 @@
 //! formats.
 
 mod blake3;
+#[cfg(any(feature = "lithos", feature = "verwalter"))]
+pub mod content_digest;
 pub mod description;
 pub mod digest;
 pub mod index;
 #[cfg(feature = "verwalter")]
 pub mod layout;
 pub mod scan;
-#[cfg(any(feature = "lithos", feature = "verwalter"))]
-pub mod seal;
 #[cfg(any(feature = "lithos", feature = "verwalter"))]
 pub mod signature;
 

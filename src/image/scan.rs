@@ -59,7 +59,7 @@ pub fn describe_file(file: &File) -> io::Result<ImageDescription> {
             "the image file is larger than 500 GB, which is the limit; move data out of the image",
         )
     })?;
-    let mut content_hasher = Sha256::new_with_prefix(super::seal::FILE_DIGEST_PREFIX);
+    let mut content_hasher = Sha256::new_with_prefix(super::content_digest::FILE_DIGEST_PREFIX);
     let (mut file, mut block) = (file.try_clone()?, vec![0; block_size as usize]);
     let blocks = digest::hash_file_blocks(
         &mut file,

@@ -9,7 +9,7 @@ use std::path::Path;
 use crate::cli::output::print;
 use crate::cli::subcommand::MulticallSubcommand;
 use crate::cli::{CliDefinition, CliOption, ManPageContent};
-use crate::daemon::program;
+use crate::daemon::executable;
 
 /// The subcommand `NAME` is the program `lithos_NAME`.
 const SUBCOMMANDS: &[MulticallSubcommand] = &[
@@ -124,7 +124,7 @@ fn link_all() -> Result<(), String> {
         .map(|subcommand| (subcommand.tool)().name)
         .collect();
     names.sort_unstable();
-    link(&program::current_path()?, &names)?;
+    link(&executable::current_path()?, &names)?;
     print(&format!("{}\n", names.join("\n"))).map_err(|e| e.to_string())
 }
 

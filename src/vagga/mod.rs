@@ -14,17 +14,18 @@ pub mod check;
 pub mod clean;
 pub mod cli;
 pub mod config;
-pub mod cover;
 pub mod docopt;
 pub mod doctor;
 pub mod expansion;
 pub mod failure;
 pub mod fetch;
+pub mod host_integration;
 pub mod ids;
 pub mod image;
 pub mod import;
 pub mod layers;
 pub mod log;
+pub mod masking;
 pub mod network;
 pub mod oci;
 pub mod options;
@@ -34,7 +35,6 @@ pub mod repository;
 pub mod run;
 pub mod sandbox;
 pub mod selection;
-pub mod session;
 pub mod signature;
 pub mod storage;
 pub mod symlinks;
@@ -43,7 +43,7 @@ pub mod version;
 
 /// Entry point of the `vagga` executable; returns the process exit code.
 pub fn main() -> i32 {
-    if let Err(e) = crate::sys::start::init_process() {
+    if let Err(e) = crate::sys::startup::init_process() {
         crate::tell!("vagga: cannot open /dev/null: {e}");
         return failure::exit::LAUNCHER.into();
     }

@@ -4,6 +4,7 @@
 pub mod apply;
 mod ctl;
 mod daemon;
+pub mod distribution;
 pub mod election;
 pub mod error_subject;
 pub mod events;

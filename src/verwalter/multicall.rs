@@ -38,7 +38,7 @@ pub fn main() -> i32 {
     if program_name == scheduler::worker::WORKER_PROCESS_NAME {
         return scheduler::worker::main();
     }
-    if program_name == crate::carrier::process::PROCESS_NAME {
+    if program_name == crate::verwalter::distribution::process::PROCESS_NAME {
         return daemon::distribution_main();
     }
     match Path::new(&program_name)

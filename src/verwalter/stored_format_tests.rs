@@ -9,9 +9,9 @@ use super::election::DurableElectionState;
 use super::events::ClusterEventLog;
 use super::schedule::disk;
 use super::schedule::rollout::RolloutState;
-use crate::carrier::record::SignedRelease;
 use crate::image::layout::ImageLayout;
 use crate::secrets::openssh;
+use crate::verwalter::distribution::manifest::SignedRelease;
 
 /// The storage directory of a 0.10.0 node.
 pub fn storage_0_10() -> PathBuf {

@@ -12,15 +12,15 @@
 //! until another process reports a healthy value for the same metric.
 
 pub mod built_in;
-mod commands;
 pub mod config;
-mod machines;
-#[cfg(test)]
-mod ordinary_day;
+mod notifier;
+mod persistence;
 mod rules;
-mod saved;
+#[cfg(test)]
+mod simulated_day;
 #[cfg(test)]
 mod tests;
+mod unreachable_nodes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -32,10 +32,10 @@ use super::gossip::PeerStatusChange;
 use super::history::{MetricHistory, SeriesKey};
 use crate::cluster::ClockReading;
 use built_in::{AlertInputs, BuiltInAlertChecks};
-use commands::AlertNotifier;
 use config::{AlertSeverity, AlertsConfig};
-use machines::UnreachableNodeAlerts;
+use notifier::AlertNotifier;
 pub use rules::UnmatchedAlertRule;
+use unreachable_nodes::UnreachableNodeAlerts;
 
 /// Interval between evaluations of the rules in `alerts.yaml`. Each evaluation iterates over all series.
 const RULE_EVALUATION_INTERVAL_MS: u64 = 10_000;

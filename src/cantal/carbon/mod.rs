@@ -5,8 +5,8 @@
 //! them.
 
 mod config;
-mod lines;
-mod link;
+mod connection;
+mod points;
 mod wire;
 
 use std::collections::VecDeque;
@@ -15,8 +15,8 @@ use std::path::{Path, PathBuf};
 use serde_json::{json, Value as Json};
 
 use config::CarbonConfig;
-use lines::{sanitize_component, CarbonExportWindow};
-use link::CarbonConnection;
+use connection::CarbonConnection;
+use points::{sanitize_component, CarbonExportWindow};
 
 use super::history::MetricHistory;
 use crate::cluster::ClockReading;
@@ -190,7 +190,7 @@ impl CarbonDestination {
                     .retain(|(at, _)| now.monotonic < at + RESEND_WINDOW_MS);
                 self.recent_writes.push_back((now.monotonic, self.last_written));
                 self.last_written = interval;
-                let points = lines::collect_points(history, window, &self.config);
+                let points = points::collect_points(history, window, &self.config);
                 let bytes = wire::encode(&points, prefix, timestamp, self.config.protocol);
                 self.connection.write(bytes, now.monotonic);
             }

@@ -18,13 +18,13 @@
 mod address_policy;
 mod decode;
 mod departure;
-mod hosts;
 mod packet;
 mod peers;
+mod pending_addresses;
+mod probing;
 #[cfg(test)]
 mod simulation;
 mod view;
-mod whom_to_ask;
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -32,9 +32,9 @@ use std::net::{IpAddr, SocketAddr};
 use serde_derive::{Deserialize, Serialize};
 
 use address_policy::PeerAddressPolicy;
-use hosts::PendingPeerAddresses;
 use packet::{GossipPacketKind, GossipSender, GossipStatusReport, RelayedPeerInfo};
 use peers::{GossipPeerTable, RoundTripSample};
+use pending_addresses::PendingPeerAddresses;
 
 pub use packet::{GossipPacket, MAX_NAME_BYTES, MAX_PACKET_BYTES};
 pub use peers::{PeerStatusChange, LIVENESS_TIMEOUT_MS};

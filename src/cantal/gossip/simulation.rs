@@ -3,7 +3,7 @@
 mod addresses;
 mod datagrams;
 mod departure;
-mod verdicts;
+mod failure_detection;
 
 use super::*;
 

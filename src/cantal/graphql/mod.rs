@@ -8,8 +8,8 @@ use serde_json::{json, Value as Json};
 
 use super::access::ProcessListAccess;
 use super::gossip::{GossipPeerView, GossipProtocol};
-use super::known::AgentState;
 use super::scan::ProcessSnapshot;
+use super::state::AgentState;
 use crate::cluster::ClockReading;
 use crate::graphql::{FieldResolver, GraphqlSchema, SelectedField};
 

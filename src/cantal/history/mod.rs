@@ -7,11 +7,11 @@
 //!
 //! The store limits the number and size of series, because any application can publish arbitrary metrics.
 
-mod bytes;
+mod byte_queue;
 mod day;
 mod key;
+mod persistence;
 mod samples;
-mod saved;
 #[cfg(test)]
 pub mod tests;
 

@@ -18,7 +18,7 @@ use std::convert::Infallible;
 use minicbor::encode::Error;
 use minicbor::{Decoder, Encoder};
 
-use super::bytes::BlockByteQueue;
+use super::byte_queue::BlockByteQueue;
 
 /// The numeric type that the 64 bits of a sample represent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

@@ -4,11 +4,11 @@
 //! Other metrics are named `cantal_cgroup_…` for cgroups and `cantal_app_GROUP_METRIC` for applications.
 //! Application metrics have the process as a label.
 
-mod about;
 #[cfg(test)]
 pub mod dashboard;
 mod families;
 mod histograms;
+mod info;
 mod names;
 #[cfg(test)]
 mod openmetrics;
@@ -158,7 +158,7 @@ pub fn render_metrics(
     let (mut families, mut histograms) = (MetricFamilies::default(), HistogramFamilies::default());
     context.add_info_metrics(&mut families);
     add_series(history, context, &mut families, &mut histograms);
-    about::add_hung_tasks(history, &mut families);
+    info::add_hung_tasks(history, &mut families);
     let mut text = families.render(format);
     histograms.render(&mut text, format, |name| families.has(name));
     if format == ExpositionFormat::OpenMetrics {

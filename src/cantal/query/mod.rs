@@ -3,8 +3,8 @@
 //! All series share the same scan timestamps, so they can always be summed. A series that lacks a sample is
 //! skipped for that timestamp. Samples and timestamps are always ordered newest first.
 
-mod about;
 mod budget;
+mod descriptions;
 mod names;
 mod rule;
 #[cfg(test)]
@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 
 use serde_derive::Serialize;
 
-pub use about::{describe, described_metrics, is_byte_metric};
 pub use budget::QueryBudget;
+pub use descriptions::{describe, described_metrics, is_byte_metric};
 pub use names::list_metrics;
 pub use rule::QueryRule;
 use rule::{QueryFunction, QuerySource, SampleSelection};

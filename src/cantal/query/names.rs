@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_derive::Serialize;
 
-use super::about::describe;
+use super::descriptions::describe;
 use crate::cantal::history::{MetricHistory, SampleKind};
 
 /// Summary of all series that have the same metric name.

@@ -25,9 +25,9 @@ use std::path::{Path, PathBuf};
 use files::ApplicationMetricFiles;
 use opener::{OpenMetricFilesRequest, OpenedMetricFiles};
 
+use super::command_line::ProcessLaunchInfo;
 use super::helper::{next_backoff, ScanHelperClient, ScanHelperRequest, ScanHelperResponse};
 use super::processes::{ProcessSnapshot, TrackedProcess};
-use super::program::ProcessLaunchInfo;
 use crate::cantal::history::MetricHistory;
 use crate::sys::proc::{find_field, parse_numbers, ProcReader};
 

@@ -6,8 +6,8 @@
 //! the files, one device at a time. Once a minute the set of files is rediscovered, together with the
 //! descriptive attributes that the kernel has cached.
 
-mod about;
 mod chips;
+mod device_info;
 #[cfg(test)]
 pub mod tests;
 

@@ -8,8 +8,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use serde_derive::Serialize;
 
-use super::machine::words;
 use super::sockets::{each_line, parse_hex, tcp_state_name};
+use super::system::words;
 use crate::sys::proc::{parse_number, ProcReader};
 
 /// Longer socket lists are serialized as `null`. Their statistics remain correct.

@@ -7,9 +7,8 @@ use std::path::{Path, PathBuf};
 
 use super::attributes::tests::SysfsTestHarness;
 use super::{
-    connections, groups,
-    machine::{ProcFileParser, PROC_FILE_PARSERS},
-    sockets,
+    cgroups, connections, sockets,
+    system::{ProcFileParser, PROC_FILE_PARSERS},
 };
 use crate::metrics::values::MetricValue;
 use crate::sys::fs::tests::TestTempDir;
@@ -54,7 +53,7 @@ const CGROUP_FIELDS: [(&str, &str, &str); 20] = [
 
 /// Returns the sum and the number of all per-CPU or per-interrupt values of `metric`, as the table of
 /// expected values lists them.
-fn sum(parse: fn(&[u8], &mut super::machine::EmitMetric<'_>), metric: &str, text: &[u8]) -> (u64, usize) {
+fn sum(parse: fn(&[u8], &mut super::system::EmitMetric<'_>), metric: &str, text: &[u8]) -> (u64, usize) {
     let (mut sum, mut count) = (0, 0);
     parse(text, &mut |pairs, value| {
         if let (true, MetricValue::Counter(n)) = (pairs.contains(&("metric", metric)), value) {
@@ -81,7 +80,7 @@ fn parse_process_field(file: &str, field: &str, text: &[u8]) -> Option<String> {
         "read_bytes" | "write_bytes" => parse_numbers(line(text, field)?).next()?.to_string(),
         // Where the table expects `none`, cantal may still find the cgroup of a container manager that does
         // not use systemd.
-        name if name.starts_with("group name") => groups::cgroup_name(text).unwrap_or("none".into()),
+        name if name.starts_with("group name") => cgroups::cgroup_name(text).unwrap_or("none".into()),
         _ => return None,
     })
 }
@@ -163,7 +162,7 @@ fn parse_field(file: &str, field: &str, text: &[u8]) -> Option<String> {
         .iter()
         .find(|(key, part, _)| (*key, *part) == (name, field))
     {
-        let found = groups::extract_metric(&format!("cgroup.{metric}"), name, field, text);
+        let found = cgroups::extract_metric(&format!("cgroup.{metric}"), name, field, text);
         return Some(match (name, found) {
             // The table lists nanoseconds, but cantal records microseconds.
             ("cpuacct.usage", _) => return None,

@@ -18,9 +18,9 @@ use std::time::{Duration, Instant};
 
 use super::applications::opener::OpenMetricFilesRequest;
 use super::attributes::ReadAttributesRequest;
-use super::program::CommandLineRequest;
+use super::command_line::CommandLineRequest;
 use super::{remote, sources};
-use crate::sys::passing::{FdPassingSocket, MAX_PAYLOAD_BYTES};
+use crate::sys::fd_passing::{FdPassingSocket, MAX_PAYLOAD_BYTES};
 use crate::sys::proc::ProcReader;
 use crate::sys::process::{wait, ChildProcess, WaitOptions};
 use crate::sys::{descriptors, handover, memory, poll};

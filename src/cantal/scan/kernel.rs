@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use super::machine::{gauge, lines, text, words, EmitMetric};
 use super::processes::system_units;
+use super::system::{gauge, lines, text, words, EmitMetric};
 use crate::metrics::values::MetricValue;
 use crate::sys::proc::{parse_number, parse_numbers};
 

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use super::machine::{gauge, lines, words, EmitMetric};
+use super::system::{gauge, lines, words, EmitMetric};
 use crate::cantal::history::MetricHistory;
 use crate::metrics::values::MetricValue;
 use crate::sys::proc::{find_field, parse_number, OpenProcFile};
@@ -106,7 +106,7 @@ fn available(get: impl Fn(&str) -> Option<u64>, extra_reclaimable: u64) -> Optio
 mod tests {
     use super::*;
     use crate::cantal::history::tests::LIMITS;
-    use crate::cantal::scan::machine::PROC_FILE_PARSERS;
+    use crate::cantal::scan::system::PROC_FILE_PARSERS;
 
     /// Returns the available memory in KiB for the given file contents.
     fn available_kib(meminfo: &str, arcstats: &str) -> Option<u64> {

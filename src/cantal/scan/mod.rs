@@ -23,25 +23,25 @@
 
 mod applications;
 mod attributes;
+mod cgroups;
 mod clock;
+mod command_line;
 mod connections;
 #[cfg(test)]
 mod corpus;
-mod estimates;
+mod counter_correction;
 mod filesystems;
-mod groups;
 mod helper;
 mod kernel;
-mod machine;
 mod memory;
 #[cfg(test)]
 mod other_machines;
 mod processes;
-mod program;
 mod raid;
 mod remote;
 mod sockets;
 mod sources;
+mod system;
 
 use std::collections::HashMap;
 use std::io;
@@ -50,17 +50,17 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use applications::ApplicationCollector;
 use attributes::SysfsCollector;
+use cgroups::CgroupCollector;
+use command_line::ProcessLaunchInfo;
 use connections::TcpConnectionReport;
-use estimates::CounterCorrector;
+use counter_correction::CounterCorrector;
 use filesystems::FilesystemCollector;
 pub use filesystems::FilesystemUsage;
-use groups::CgroupCollector;
 pub use helper::{main as help, HELPER_PROCESS_NAME as HELPER};
 use helper::{ScanHelperClient, ScanHelperRequest};
 use memory::MeminfoScope;
 pub use processes::{ExitedProcessUsage, ProcessSnapshot};
 use processes::{ProcessCollector, SystemUnits};
-use program::ProcessLaunchInfo;
 use scan_fmt::scan_fmt;
 use sockets::SocketStatsCollector;
 use sources::ProcFileReader;
@@ -181,7 +181,7 @@ impl MetricScanner {
     fn record_system_metrics(&mut self, history: &mut MetricHistory) -> bool {
         let (mut swap_in_use, mut boot_time, mut degraded) = (false, None, Vec::new());
         let estimates = &mut self.estimates;
-        let record_file = |(name, parse): &machine::ProcFileParser, text: &[u8]| {
+        let record_file = |(name, parse): &system::ProcFileParser, text: &[u8]| {
             match *name {
                 "meminfo" => {
                     swap_in_use = size_field_bytes(text, "SwapTotal") != size_field_bytes(text, "SwapFree")

@@ -9,8 +9,8 @@
 //! Nothing read here needs the memory map lock of a process. See `command_line` for the reads that do, and
 //! `exec` for a second lock.
 
-mod ended;
 mod exec;
+mod exited;
 #[cfg(test)]
 mod tests;
 mod tracked;
@@ -18,14 +18,14 @@ mod tracked;
 use std::collections::BTreeMap;
 use std::io;
 
-use ended::ExitedCpuTracker;
-pub use ended::ExitedProcessUsage;
+use exited::ExitedCpuTracker;
+pub use exited::ExitedProcessUsage;
 use serde_derive::Serialize;
 pub use tracked::TrackedProcess;
 
-use super::groups::CgroupCollector;
+use super::cgroups::CgroupCollector;
+use super::command_line::CommandLineRequest;
 use super::helper::{next_backoff, ScanHelperClient, ScanHelperRequest};
-use super::program::CommandLineRequest;
 use crate::cantal::history::MetricHistory;
 use crate::metrics::values::MetricValue;
 use crate::sys::monotonic;
@@ -194,7 +194,7 @@ impl ProcessCollector {
             tracked.has_run |= !has_slept;
             tracked.update_exec_state(proc, has_slept, has_spare_fds, buffer);
             tracked.is_unchanged = tracked.is_in_exec || (has_slept && !is_due);
-            let before = ended::children_cpu_ticks(&tracked.process);
+            let before = exited::children_cpu_ticks(&tracked.process);
             let is_alive = tracked.is_unchanged || tracked.read(buffer, units).is_some();
             if is_alive {
                 missed.process_updated(&tracked.process, before);

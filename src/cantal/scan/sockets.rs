@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufRead, BufReader};
 
-use super::machine::words;
+use super::system::words;
 use crate::cantal::history::MetricHistory;
 use crate::metrics::values::MetricValue;
 use crate::sys::monotonic;

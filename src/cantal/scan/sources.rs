@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use super::helper::{ScanHelperClient, ScanHelperRequest, ScanHelperResponse};
-use super::machine::{ProcFileParser, PROC_FILE_PARSERS};
+use super::system::{ProcFileParser, PROC_FILE_PARSERS};
 use crate::sys::proc::{OpenProcFile, ProcFuseMounts, ProcReader};
 
 /// Number of scans between searches for files that did not exist before.

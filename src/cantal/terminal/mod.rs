@@ -1,7 +1,7 @@
 //! The `cantal` command-line client. It queries an agent over HTTP and keeps no state of its own.
 
-mod ask;
 mod chart;
+mod client;
 mod select;
 mod show;
 mod top;
@@ -22,8 +22,8 @@ use crate::cli::{
     PositionalArity,
 };
 use crate::sys::tty;
-use ask::CantalAgentClient;
 use chart::{chart, format_bytes, format_number, sanitize_text, sparkline};
+use client::CantalAgentClient;
 use select::CliMetricQuery;
 
 /// Time between two screen updates.
@@ -168,7 +168,7 @@ pub fn main() -> i32 {
     {
         args.insert(0, "show".into());
     }
-    let parsed = match crate::sys::start::init_process().map(|()| TOOL.parse_args(args)) {
+    let parsed = match crate::sys::startup::init_process().map(|()| TOOL.parse_args(args)) {
         Ok(Ok(parsed)) => parsed,
         Ok(Err(exit)) => return exit,
         Err(e) => return TOOL.fatal(&format!("cannot open /dev/null: {e}")),

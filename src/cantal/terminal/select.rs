@@ -2,7 +2,7 @@
 
 use serde_json::{json, Value as Json};
 
-use super::ask::CantalAgentClient;
+use super::client::CantalAgentClient;
 use super::CantalCliOption;
 use crate::cli::ParsedArgs;
 use crate::config::duration;

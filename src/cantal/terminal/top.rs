@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::{json, Value as Json};
 
-use super::ask::CantalAgentClient;
 use super::chart::{format_bytes, sanitize_text, sparkline};
+use super::client::CantalAgentClient;
 use super::{json_array, series_values, terminal_size};
 use crate::cli::columns::aligned_table;
 use crate::cli::columns::ColumnAlignment::{Left, Right};

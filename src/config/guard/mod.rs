@@ -14,16 +14,16 @@
 mod block;
 mod count;
 mod cursor;
+mod placeholders;
 mod quoted;
 mod rewrite;
-mod scalars;
 mod scan;
 mod token;
 
 use super::problem::ConfigErrorStage;
 use super::source::YamlColumnShift;
 
-pub use scalars::YamlPlaceholderTable;
+pub use placeholders::YamlPlaceholderTable;
 
 /// Maximum size of a YAML file.
 pub const MAX_FILE_BYTES: usize = 1 << 20;
@@ -140,7 +140,7 @@ fn find_forbidden_char(text: &str) -> Option<YamlPrecheckError> {
     }
     let allowed = |c: char| match c {
         '\t' | '\n' | '\u{85}' => true,
-        scalars::PLACEHOLDER_PREFIX | '\u{fffe}' | '\u{ffff}' => false,
+        placeholders::PLACEHOLDER_PREFIX | '\u{fffe}' | '\u{ffff}' => false,
         c => !c.is_control(),
     };
     let (offset, bad) = text.char_indices().find(|(_, c)| !allowed(*c))?;

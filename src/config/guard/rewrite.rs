@@ -1,7 +1,7 @@
 //! Produces the text that is passed to quire: the original YAML with unsupported scalars replaced.
 
 use super::cursor::YamlScanPosition;
-use super::scalars::{YamlPlaceholderTable, YamlPlaceholderValue};
+use super::placeholders::{YamlPlaceholderTable, YamlPlaceholderValue};
 use super::token::YamlToken;
 use crate::config::source::YamlColumnShift;
 

@@ -1,5 +1,5 @@
 use super::super::index::ImageIndex;
-use super::super::{scan, seal};
+use super::super::{content_digest, scan};
 use super::*;
 use crate::sys::fs::tests::TestTempDir;
 use crate::sys::path::ConfinedRoot;
@@ -43,7 +43,10 @@ fn description_round_trips() {
         (layout.block_count(), layout.file_count(), layout.entries.len()),
         (5, 4, 9)
     );
-    assert_eq!(layout.content_digest(), seal::digest_tree(&root).unwrap());
+    assert_eq!(
+        layout.content_digest(),
+        content_digest::digest_tree(&root).unwrap()
+    );
     let last = layout.block_location(4).unwrap();
     assert_eq!(
         (last.path, last.offset, last.length),
@@ -147,7 +150,10 @@ fn single_file_image_has_small_blocks_and_matching_digest() {
         (18, 368)
     );
     let file = fs::File::open(t.0.join("a/big")).unwrap();
-    assert_eq!(layout.content_digest(), seal::digest_file(&file).unwrap());
+    assert_eq!(
+        layout.content_digest(),
+        content_digest::digest_file(&file).unwrap()
+    );
     fs::remove_file(t.0.join("a/big")).unwrap();
     let error =
         ImageLayout::parse(&with_replacement(&description_text(&root), "=32768", "=4096")).unwrap_err();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::lithos::config::{self, MasterConfig, ProcessEntry, ProcessKind, ProcessesConfig, SandboxConfig};
 use crate::lithos::instance::{InstanceConfig, InstanceName};
-use crate::lithos::knot::decide::load;
+use crate::lithos::knot::planning::load;
 use crate::lithos::policy;
 
 /// Placeholder for the PID that is part of a command container's name.

@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use super::ConfigCheckReport;
-use crate::daemon::program;
+use crate::daemon::executable;
 use crate::lithos::config::MasterConfig;
-use crate::lithos::knot::decide::load::public_hostname_entry;
+use crate::lithos::knot::planning::load::public_hostname_entry;
 use crate::sys::mount;
 
 /// Executables that must be installed in the same directory as `lithos_check`.
@@ -15,7 +15,7 @@ const REQUIRED_PROGRAMS: [&str; 2] = ["lithos_tree", "lithos_knot"];
 pub fn check_required_programs(report: &mut ConfigCheckReport) {
     for missing in REQUIRED_PROGRAMS
         .iter()
-        .filter_map(|name| program::sibling(name).err())
+        .filter_map(|name| executable::sibling(name).err())
     {
         report.error(missing);
     }

@@ -4,14 +4,14 @@
 mod explain;
 pub(super) mod flags;
 mod host;
-mod places;
-mod view;
+mod preflight;
+mod simulated_root;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use self::flags::{LithosCheckFlag, TOOL};
-use self::view::ContainerSetupProblem;
+use self::simulated_root::ContainerSetupProblem;
 use super::config::master::DEFAULT_PATH;
 use super::config::{
     self, sandboxes, LithosContainerConfig, MasterConfig, ProcessEntry, ProcessKind, ProcessesConfig,
@@ -21,8 +21,8 @@ use super::image::trust::{self, ImageVerificationMode};
 use super::image::OpenedImage;
 use super::instance::origin::ContainerConfigFingerprints;
 use super::instance::{InstanceConfig, InstanceName};
-use super::knot::decide::load::LoadedContainerConfig;
-use super::knot::make::decrypted;
+use super::knot::planning::load::LoadedContainerConfig;
+use super::knot::setup::decryption;
 use super::policy::{BridgeAddress, BridgeAddressRegistry, OutputLogOwners};
 use super::tree::{self, BlockingContainer};
 use super::{image, policy};
@@ -477,12 +477,12 @@ impl SandboxChecker<'_> {
         let has_files = !loaded.container.secret_files.is_empty();
         // Only root has access to the key that decrypts secrets.
         let secrets = if nix::unistd::geteuid().is_root() {
-            decrypted::decrypt_all(&loaded).err()
+            decryption::decrypt_all(&loaded).err()
         } else {
             None
         };
         let root = loaded.image.root;
-        let mut faults = places::check_container(&spec, root, &entry.image, has_files);
+        let mut faults = preflight::check_container(&spec, root, &entry.image, has_files);
         faults.extend(secrets.map(ContainerSetupProblem::Error));
         faults
     }

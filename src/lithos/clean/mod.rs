@@ -3,20 +3,20 @@
 //! If the images in use cannot be determined for an image directory, the tool reports the reason and skips
 //! the whole directory. Images of running containers always count as in use.
 
-mod area;
 mod candidates;
 pub(super) mod flags;
-mod gather;
-mod held;
+mod image_dir;
+mod protected;
 mod retention;
+mod usage;
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use self::area::ImageDirUsage;
 use self::flags::{LithosCleanFlag, TOOL};
-use self::held::CleanupProtectedPaths;
+use self::image_dir::ImageDirUsage;
+use self::protected::CleanupProtectedPaths;
 use self::retention::ImageRetentionPolicy;
 use crate::cli::output::{print, print_stderr};
 use crate::cli::ParsedArgs;
@@ -90,7 +90,7 @@ fn parse_options(parsed: &ParsedArgs<LithosCleanFlag>) -> Result<ImageCleanupOpt
         only: parsed
             .values(LithosCleanFlag::Only)
             .iter()
-            .map(|name| area::normalize_name(name.as_ref()))
+            .map(|name| image_dir::normalize_name(name.as_ref()))
             .collect(),
         clean_logs: parsed.has(LithosCleanFlag::Logs),
         verbose: parsed.has(LithosCleanFlag::Verbose),
@@ -112,7 +112,7 @@ fn parse_number(
 /// Processes every image directory and returns the exit code: 0 on success, 1 if a directory was skipped
 /// because of an error, and 2 if a directory could not be listed or cleaned.
 fn run(options: &ImageCleanupOptions) -> Result<i32, String> {
-    let (image_dirs, protected) = gather::scan_image_dirs(Path::new(&options.master), Some(&options.rules))?;
+    let (image_dirs, protected) = usage::scan_image_dirs(Path::new(&options.master), Some(&options.rules))?;
     let mut exit = 0;
     let is_selected = |image_dir: &&ImageDirUsage| {
         options.only.is_empty() || options.only.iter().any(|name| image_dir.dir.join(name).exists())
@@ -186,7 +186,7 @@ fn is_still_unused(
     image_dir: &ImageDirUsage,
     image: &Path,
 ) -> Result<bool, String> {
-    let (image_dirs, protected) = gather::scan_image_dirs(Path::new(&options.master), None)?;
+    let (image_dirs, protected) = usage::scan_image_dirs(Path::new(&options.master), None)?;
     let current = image_dirs.iter().find(|current| current.dir == image_dir.dir);
     let is_unused = |current: &ImageDirUsage| {
         current.should_clean(!options.only.is_empty()) == Ok(true) && !current.uses(image)

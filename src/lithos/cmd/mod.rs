@@ -15,16 +15,16 @@ use std::time::{Duration, Instant};
 use self::flags::{LithosCmdFlag, TOOL};
 use super::config::{self, MasterConfig, ProcessKind, ProcessesConfig, SandboxConfig};
 use super::instance::{InstanceConfig, InstanceName};
-use super::knot::make::{inherited, own_cgroup, state};
 use super::knot::message::{
     self, ContainerExitStatus, StartChannelMessage, DIE_WITH_TREE, INSTANCE, START_FD,
 };
+use super::knot::setup::{cgroup, inherited, state};
 use super::log::umask;
-use super::tree::containers::leftovers::ContainerCleaner;
+use super::tree::containers::cleanup::ContainerCleaner;
 use crate::cli::output::print_stderr;
 use crate::cli::ParsedArgs;
-use crate::daemon::program;
-use crate::sys::passing::FdPassingSocket;
+use crate::daemon::executable;
+use crate::sys::fd_passing::FdPassingSocket;
 use crate::sys::poll::{self, SignalReceiver};
 use crate::sys::process::{self, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
 
@@ -41,7 +41,7 @@ const CURRENT_IMAGE: &str = "current";
 
 /// Runs `lithos_cmd` and returns its exit code.
 pub fn main() -> i32 {
-    if let Err(e) = crate::sys::start::init_process() {
+    if let Err(e) = crate::sys::startup::init_process() {
         print_stderr(&format!("Fatal error: {e}\n"));
         return EXIT_FAILURE;
     }
@@ -139,7 +139,7 @@ impl OneOffCommand {
             name,
             argv,
             instance_json: json,
-            knot_path: program::sibling("lithos_knot")?,
+            knot_path: executable::sibling("lithos_knot")?,
         })
     }
 
@@ -199,7 +199,7 @@ impl OneOffCommand {
     fn leftovers(&self) -> ContainerCleaner {
         ContainerCleaner {
             state: self.master.state_dir(),
-            cgroups: own_cgroup::find_tree_cgroups(&self.master).unwrap_or_default(),
+            cgroups: cgroup::find_tree_cgroups(&self.master).unwrap_or_default(),
             removal_time_limit: None,
             removers: Vec::new(),
         }
@@ -234,7 +234,7 @@ impl OneOffCommand {
     }
 
     fn remove_cgroup(&self, name: &str) -> io::Result<()> {
-        let Some(cgroups) = own_cgroup::find_tree_cgroups(&self.master)? else {
+        let Some(cgroups) = cgroup::find_tree_cgroups(&self.master)? else {
             return Ok(());
         };
         let Some(scope) = cgroups.open(name)? else {

@@ -3,8 +3,8 @@
 //! Images are untrusted. Every path is resolved beneath the image's directory descriptor, and every read has
 //! a size limit.
 
+mod digest_cache;
 pub mod disk;
-mod known;
 pub mod trust;
 
 use std::fs::File;
@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 use self::trust::ImageVerificationMode;
 use super::config::{self, LithosConfigFile, LithosContainerConfig, MasterConfig, SandboxConfig};
-use crate::image::seal;
+use crate::image::content_digest;
 use crate::sys::at;
 use crate::sys::fs::{identity, FileIdentity, FileStatus};
 use crate::sys::mount::{self, MountFlags};
@@ -54,8 +54,8 @@ impl ImageDirOrFile {
     /// Computes the digest of the image's entire contents.
     pub fn digest(&self) -> io::Result<String> {
         match self {
-            ImageDirOrFile::Directory(root) => seal::digest_tree(root),
-            ImageDirOrFile::File(file, _) => seal::digest_file(file),
+            ImageDirOrFile::Directory(root) => content_digest::digest_tree(root),
+            ImageDirOrFile::File(file, _) => content_digest::digest_file(file),
         }
     }
 

@@ -4,7 +4,7 @@
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use super::{known, ImageDirOrFile};
+use super::{digest_cache, ImageDirOrFile};
 use crate::config::document::read_limited;
 use crate::image::signature::{ImageSignature, MAX_SIGNATURE_FILE_BYTES};
 use crate::secrets::{openssh, Ed25519PublicKey};
@@ -57,8 +57,8 @@ pub fn verify(
     let signature = read_signature(dir, name)?;
     let signed = signed_by_one_of(keys, &signature)?;
     let actual_digest = match verification {
-        ImageVerificationMode::SignatureOnly => known::cached_digest(runtime, image),
-        ImageVerificationMode::Full => Some(known::digest(runtime, image).map_err(|e| e.to_string())?),
+        ImageVerificationMode::SignatureOnly => digest_cache::cached_digest(runtime, image),
+        ImageVerificationMode::Full => Some(digest_cache::digest(runtime, image).map_err(|e| e.to_string())?),
     };
     match actual_digest {
         Some(digest) if digest != signed => Err(DIGEST_MISMATCH.into()),

@@ -4,15 +4,15 @@
 //! This is not a full init system. It does not manage terminals, disks, other services, or any network
 //! interface except `lo`. PID 1 must not exit, so failures are only logged.
 
-mod end;
 mod mounts;
+mod shutdown;
 
 use std::path::Path;
 
-pub use end::{shut_down, HostShutdownAction};
+pub use shutdown::{shut_down, HostShutdownAction};
 
 use crate::sys::process::ChildWaitStatus;
-use crate::sys::{loopback, machine};
+use crate::sys::{loopback, power};
 
 /// Link target of `/proc/self/ns/pid` in the initial PID namespace (`PROC_PID_INIT_INO`).
 const INITIAL_PID_NAMESPACE: &str = "pid:[4026531836]";
@@ -47,7 +47,7 @@ pub fn set_up() -> Vec<String> {
     mounts::mount_missing(&mounts::ESSENTIAL_MOUNTS, &mut log_lines);
     if detect_environment() == InitEnvironment::Host {
         mounts::mount_missing(&mounts::HOST_MOUNTS, &mut log_lines);
-        if let Err(e) = machine::send_sigint_on_ctrl_alt_del() {
+        if let Err(e) = power::send_sigint_on_ctrl_alt_del() {
             log_lines.push(format!("cannot intercept Ctrl-Alt-Delete, so it will reboot the host without stopping the containers: {e}"));
         }
         if let Err(e) = loopback::up() {

@@ -18,40 +18,40 @@ use crate::daemon::journal::DaemonLogger;
 use crate::daemon::syslog::SyslogClient;
 use crate::lithos;
 use crate::lithos::config::ProcessKind;
-use crate::lithos::knot::decide::design::{ContainerNetworkMode, ContainerSpec, ListenSocketSpec};
-use crate::lithos::knot::decide::load::{load, LoadedContainerConfig};
-use crate::lithos::knot::make::bridged;
-use crate::lithos::knot::make::decrypted::NamedPlaintextSecret;
-use crate::lithos::knot::make::first::{fork, wait_for_release};
-use crate::lithos::knot::make::inherited;
-use crate::lithos::knot::make::inner::ContainerInitSetup;
-use crate::lithos::knot::make::own_cgroup;
-use crate::lithos::knot::make::rlimits;
-use crate::lithos::knot::make::secret_files;
-use crate::lithos::knot::make::state;
 use crate::lithos::knot::message::{self, exit, StartChannelMessage, START_FD};
 use crate::lithos::knot::options::{LithosKnotFlag, TOOL};
-use crate::lithos::knot::watch::callers;
-use crate::lithos::knot::watch::init::ContainerInitProcess;
-use crate::lithos::knot::watch::record::ExitRecordWriter;
-use crate::lithos::knot::watch::report::ContainerLogger;
-use crate::lithos::knot::watch::shortage::OomKillMonitor;
-use crate::lithos::knot::watch::standalone::wait_for;
+use crate::lithos::knot::planning::load::{load, LoadedContainerConfig};
+use crate::lithos::knot::planning::spec::{ContainerNetworkMode, ContainerSpec, ListenSocketSpec};
+use crate::lithos::knot::setup::bridged;
+use crate::lithos::knot::setup::cgroup;
+use crate::lithos::knot::setup::decryption::NamedPlaintextSecret;
+use crate::lithos::knot::setup::inherited;
+use crate::lithos::knot::setup::init_fork::{fork, wait_for_release};
+use crate::lithos::knot::setup::init_setup::ContainerInitSetup;
+use crate::lithos::knot::setup::rlimits;
+use crate::lithos::knot::setup::secret_files;
+use crate::lithos::knot::setup::state;
+use crate::lithos::knot::supervision::command_output;
+use crate::lithos::knot::supervision::init::ContainerInitProcess;
+use crate::lithos::knot::supervision::logger::ContainerLogger;
+use crate::lithos::knot::supervision::oom::OomKillMonitor;
+use crate::lithos::knot::supervision::record::ExitRecordWriter;
+use crate::lithos::knot::supervision::standalone::wait_for;
 use crate::lithos::log::lines::OutputLineFormatter;
-use crate::lithos::log::renewal::LogFileReceiver;
+use crate::lithos::log::reopen::LogFileReceiver;
 use crate::lithos::log::umask;
 use crate::lithos::network::PendingIpAnnouncement;
 use crate::sys::cgroup::ContainerCgroup;
 use crate::sys::descriptors::{close_all_but, take_inherited};
+use crate::sys::fd_passing::FdPassingSocket;
 use crate::sys::listen;
 use crate::sys::mount::MountFlags;
 use crate::sys::namespace::{write_maps, IdMapMethod};
-use crate::sys::passing::FdPassingSocket;
 use crate::sys::process::{self, ChildProcess, ForkOutcome, NamespaceFlags, WaitOptions};
 
 /// Runs `lithos_knot` and returns its exit code.
 pub fn main() -> i32 {
-    if let Err(e) = crate::sys::start::init_process() {
+    if let Err(e) = crate::sys::startup::init_process() {
         print_stderr(&format!("Fatal error: {e}\n"));
         return exit::SETUP.into();
     }
@@ -172,10 +172,10 @@ impl ContainerLauncher {
         spec.process.interactive &= !loaded.is_supervised_by_tree(channel);
         // Secrets override the container file's environment variables, but not the reserved ones that lithos
         // sets.
-        let secrets = crate::lithos::knot::make::decrypted::decrypt_all(&loaded).map_err(log_error)?;
+        let secrets = crate::lithos::knot::setup::decryption::decrypt_all(&loaded).map_err(log_error)?;
         spec.process.set_environment(secrets.environ);
         let inherits_output = match channel.is_some() && !loaded.is_supervised_by_tree(channel) {
-            true => callers::inherited_streams(&spec.process, &loaded.output_log()),
+            true => command_output::inherited_streams(&spec.process, &loaded.output_log()),
             false => [spec.process.interactive; 2],
         };
         // Containers that `lithos_tree` does not supervise are too short-lived to need log reopening.
@@ -390,10 +390,10 @@ impl ContainerLauncher {
         }
         inherited::drop_oom_protection().map_err(|e| e.to_string())?;
         rlimits::raise_hard_limits(&self.spec.process).map_err(|e| e.to_string())?;
-        let scope = own_cgroup::create(&self.loaded, &self.spec, &self.report, has_tree)?;
+        let scope = cgroup::create(&self.loaded, &self.spec, &self.report, has_tree)?;
         if let Some(scope) = &scope {
             // Failure is not fatal, because programs can run without seeing their cgroup.
-            match own_cgroup::prepare_mounts(scope) {
+            match cgroup::prepare_mounts(scope) {
                 Ok((trees, ops)) => {
                     self.spec.root.ops.extend(ops);
                     files.extend(trees);

@@ -13,8 +13,8 @@ use std::{fmt, io};
 use serde_derive::{Deserialize, Serialize};
 
 use crate::lithos::instance::origin::ContainerConfigFingerprints;
-use crate::lithos::log::renewal::ContainerLogPaths;
-use crate::sys::passing::FdPassingSocket;
+use crate::lithos::log::reopen::ContainerLogPaths;
+use crate::sys::fd_passing::FdPassingSocket;
 use crate::sys::process::ChildWaitStatus;
 
 /// Environment variable that makes the container exit together with the process that started it.

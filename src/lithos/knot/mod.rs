@@ -3,11 +3,11 @@
 //! `launch` drives three stages: `planning` computes the container spec, `setup` creates the container, and
 //! `supervision` monitors its process.
 
-pub mod decide;
 mod launch;
-pub mod make;
 pub mod message;
 pub(super) mod options;
-mod watch;
+pub mod planning;
+pub mod setup;
+mod supervision;
 
 pub use launch::main;

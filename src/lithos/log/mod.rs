@@ -1,11 +1,11 @@
 //! Logging for lithos: supervisor logs, the line format of container output, and log rotation.
 
-pub mod growth;
 pub mod limit;
 pub mod lines;
-pub mod renewal;
+pub mod reopen;
 pub mod rotation;
 pub mod umask;
+pub mod write_watcher;
 
 use super::config::MasterConfig;
 use crate::daemon::syslog::SyslogClient;

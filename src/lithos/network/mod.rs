@@ -5,7 +5,7 @@
 //! external programs. The operator manages the bridge. This module does not create bridges, NAT rules or
 //! packet filters.
 
-mod claim;
+mod announcement;
 mod connect;
 mod frames;
 mod hook;
@@ -17,7 +17,7 @@ use blake2::{Blake2b512, Digest};
 
 use crate::sys::netlink::CidrAddress;
 
-pub use claim::PendingIpAnnouncement;
+pub use announcement::PendingIpAnnouncement;
 pub use hook::{expand_arguments, run as run_hook};
 
 /// The settings that attach one container to a host bridge.

@@ -8,7 +8,7 @@ use serde_derive::Serialize;
 use super::super::running::{
     ProcessSubtreeUsage, RunningContainer, RunningSupervisor, CLOCK_TICKS_PER_SECOND,
 };
-use super::known::{ConfigDrift, SupervisorStatus};
+use super::status::{ConfigDrift, SupervisorStatus};
 
 #[derive(Serialize)]
 struct PsJsonOutput {

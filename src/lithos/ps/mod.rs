@@ -3,8 +3,8 @@
 
 pub(super) mod flags;
 mod json;
-mod known;
 mod monitor;
+mod status;
 mod text;
 
 use std::io;
@@ -48,7 +48,7 @@ fn run(parsed: ParsedArgs<PsOption>) -> Result<i32, String> {
     }
     let snapshot = scan_processes()?;
     let trees = running::group_by_supervisor(&snapshot);
-    let statuses: Vec<known::SupervisorStatus> = trees.iter().map(known::SupervisorStatus::load).collect();
+    let statuses: Vec<status::SupervisorStatus> = trees.iter().map(status::SupervisorStatus::load).collect();
     let trees: Vec<_> = trees.iter().zip(&statuses).collect();
     let text = match parsed.has(PsOption::Json) {
         true => json::render(&trees, snapshot.boot_time),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::super::running::{
     self, ProcessSubtreeUsage, ProcessTableSnapshot, RunningContainer, RunningSupervisor,
 };
-use super::known::SupervisorStatus;
+use super::status::SupervisorStatus;
 use crate::cli::columns::aligned_table;
 use crate::cli::columns::ColumnAlignment::{Left, Right};
 use crate::cli::output::redraw;

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use super::super::running::{
     ProcessSubtreeUsage, RunningContainer, RunningSupervisor, CLOCK_TICKS_PER_SECOND,
 };
-use super::known::SupervisorStatus;
+use super::status::SupervisorStatus;
 use crate::cli::units;
 
 /// An uptime below this value is shown in red, because the process may be in a crash loop.

@@ -4,12 +4,12 @@
 //! This module is read-only and needs no configuration. A process that exits during a scan never causes an
 //! error.
 
-mod forest;
+mod hierarchy;
 mod scan;
 
 #[cfg(test)]
-pub(crate) use forest::samples;
-pub use forest::{
+pub(crate) use hierarchy::samples;
+pub use hierarchy::{
     group_by_supervisor, instances, knot_pids, sort_containers, ProcessSubtreeUsage, RunningContainer,
     RunningSupervisor,
 };

@@ -1,8 +1,8 @@
 //! `lithos_switch` validates a new processes file for a sandbox, installs it, and makes `lithos_tree` reload.
 
-mod arrival;
 pub(super) mod flags;
 mod removal;
+mod wait_ready;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -14,8 +14,8 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use self::arrival::SwitchWaiter;
 use self::flags::{SwitchOption, TOOL};
+use self::wait_ready::SwitchWaiter;
 use super::config::master::DEFAULT_PATH;
 use super::config::{self, MasterConfig, ProcessesConfig, SandboxConfig};
 use super::instance::origin::ContainerConfigFingerprints;
@@ -25,7 +25,7 @@ use super::tree;
 use super::tree::configuration::report::{self, ReloadReport};
 use crate::cli::output::print_stderr;
 use crate::cli::ParsedArgs;
-use crate::daemon::{program, ONCE_VARIABLE};
+use crate::daemon::{executable, ONCE_VARIABLE};
 use crate::sys::fs::{lock, replace, FileLock};
 use crate::sys::monotonic;
 use crate::sys::pidfd;
@@ -221,7 +221,7 @@ fn load_sandbox(name: &str, master: &MasterConfig, master_path: &Path) -> Result
 /// Errors in other sandboxes do not block the switch, because their operators may not be available to fix
 /// them.
 fn run_lithos_check(master: &Path, sandbox: &str, file: &Path) -> Result<(), String> {
-    let program = program::sibling("lithos_check")?;
+    let program = executable::sibling("lithos_check")?;
     let status = Command::new(&program)
         .arg("--config")
         .arg(master)

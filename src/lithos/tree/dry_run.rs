@@ -10,7 +10,7 @@ use super::lifecycle::{BlockingContainer, LifecycleStateMachine, ReloadAction};
 use super::options::LoadedMasterFile;
 use super::takeover::adoption;
 use crate::config::YamlDocument;
-use crate::daemon::program;
+use crate::daemon::executable;
 use crate::lithos::config::{LithosConfigFile, MasterConfig};
 use crate::sys::monotonic;
 
@@ -45,7 +45,7 @@ pub fn compute_preview(
              preview may be wrong for sandboxes with invalid files, so run lithos check to find them"
         )),
     }
-    let knot = program::sibling("lithos_knot").unwrap_or_default();
+    let knot = executable::sibling("lithos_knot").unwrap_or_default();
     let records = ContainerRecordStore::new(&loaded.master.runtime_dir);
     let findings = adoption::scan_containers(&records, &loaded.path, &knot, None);
     if let Some(reason) = findings.incomplete_reason {

@@ -7,7 +7,7 @@
 use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use super::lifecycle::figures::{ContainerCounters, SupervisorCounters};
+use super::lifecycle::counters::{ContainerCounters, SupervisorCounters};
 use crate::metrics::instance::InstanceStateMetric;
 use crate::metrics::meta::MAX_FIELDS;
 use crate::metrics::{MetricDefinition, MetricFieldKind, MetricsWriter};

@@ -26,16 +26,16 @@ use std::path::Path;
 
 use crate::cli::output::print_stderr;
 use crate::cli::ParsedArgs;
-use crate::daemon::program;
+use crate::daemon::executable;
 use crate::lithos::init;
-use crate::lithos::knot::make::inherited;
+use crate::lithos::knot::setup::inherited;
 
 /// The process name of forked helper processes, which distinguishes them from a real `lithos_tree`.
 const HELPER_PROCESS_NAME: &CStr = c"lithos_helper";
 
 /// Runs `lithos_tree` and returns its exit code.
 pub fn main() -> i32 {
-    if let Err(e) = crate::sys::start::init_process() {
+    if let Err(e) = crate::sys::startup::init_process() {
         print_stderr(&format!(
             "Fatal error: cannot set up stdin, stdout and stderr: {e}; check that /dev/null exists\n"
         ));
@@ -98,7 +98,7 @@ pub fn preview_reload(master: &Path, alternates: &ProcessesFileOverrides) -> Res
 }
 
 fn print_dry_run(parsed: &ParsedArgs<TreeOption>) -> i32 {
-    let loaded = match program::current_path().and_then(|_| options::load(parsed, None)) {
+    let loaded = match executable::current_path().and_then(|_| options::load(parsed, None)) {
         Ok(loaded) => loaded,
         Err(error) => return TOOL.fatal(&error),
     };

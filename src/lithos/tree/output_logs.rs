@@ -12,16 +12,16 @@ use serde_derive::{Deserialize, Serialize};
 
 use super::containers::ContainerManager;
 use super::HELPER_PROCESS_NAME;
-use crate::daemon::isolated::{self, ForkedWorker};
 use crate::daemon::journal::DaemonLogger;
+use crate::daemon::worker::{self, ForkedWorker};
 use crate::lithos::config::MasterConfig;
 use crate::lithos::knot::message::RunningContainerState;
-use crate::lithos::log::growth::LogWriteWatcher;
 use crate::lithos::log::limit::{self, LogSizeLimiter, OversizedLog, RenamedOversizedLog};
-use crate::lithos::log::renewal;
+use crate::lithos::log::reopen;
 use crate::lithos::log::rotation::{
     self, LogRotationRule, LogRotationTracker, PendingLogRotation, RotationRulesBySandbox,
 };
+use crate::lithos::log::write_watcher::LogWriteWatcher;
 
 /// The interval between rotation checks. It applies only if some log has a rotation rule, so an idle
 /// supervisor otherwise never wakes up.
@@ -138,7 +138,7 @@ impl LogMaintenance {
                 has_unwatched_logs,
                 ..maintain_logs(&due, &large, needs_reopen, &reopen_all, &master.log_file())
             };
-            isolated::write_json_line(output, &report)
+            worker::write_json_line(output, &report)
         };
         match ForkedWorker::start_with_fd(growth.watch(), HELPER_PROCESS_NAME, work) {
             Ok(helper) => (self.helper, self.helper_output_complete) = (Some(helper), false),
@@ -159,7 +159,7 @@ impl LogMaintenance {
         helper.read_output();
         let report = serde_json::from_slice::<LogMaintenanceReport>(&helper.received);
         let own_log_missing = report.as_ref().map_or(true, |report| report.own_log_missing);
-        if let Some(Ok(file)) = own_log_missing.then(|| renewal::open_for_append(&master.log_file())) {
+        if let Some(Ok(file)) = own_log_missing.then(|| reopen::open_for_append(&master.log_file())) {
             journal.set_file(file);
         }
         let Ok(report) = report else {
@@ -230,12 +230,12 @@ fn reopen_container_logs(
     let lost = format!("{name}: output is lost until the container's next restart");
     match knot_status.and_then(|knot_status| knot_status.logs) {
         Some(logs) => {
-            let error = renewal::reopen_logs(pid, &logs).err()?;
+            let error = reopen::reopen_logs(pid, &logs).err()?;
             Some(format!("{lost} or the next reload: {error}"))
         }
         // Older versions of `lithos_knot` do not report their log files.
         None => {
-            let log = renewal::find_deleted_log(pid, dir)?;
+            let log = reopen::find_deleted_log(pid, dir)?;
             Some(format!("{lost}: {} was deleted", log.display()))
         }
     }

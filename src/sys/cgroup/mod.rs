@@ -13,8 +13,8 @@
 //! slice is the base's `cgroup.subtree_control`. A limit that cannot be set does not stop the container. It
 //! is reported through `ContainerCgroup::unset` instead.
 
-mod branch;
 mod control;
+mod hierarchy;
 pub mod layout;
 mod limits;
 mod name;
@@ -24,7 +24,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read};
 
-use branch::CgroupHierarchy;
+use hierarchy::CgroupHierarchy;
 use layout::CgroupMembership;
 pub use layout::SUPERVISOR_CGROUP;
 pub use limits::{CgroupLimits, DeviceIoLimit, CPU_PERIOD_US};
@@ -92,7 +92,7 @@ impl CgroupManager {
                 options.name
             )));
         }
-        let (hierarchies, missing_controllers) = branch::select(options, sources)?;
+        let (hierarchies, missing_controllers) = hierarchy::select(options, sources)?;
         Ok(CgroupManager {
             hierarchies,
             missing_controllers,

@@ -3,9 +3,9 @@
 //! Tree operations use directory descriptors, one level at a time. Symlinks therefore cannot escape the tree,
 //! and deep or long paths cannot overflow the stack or exceed `PATH_MAX`.
 
-pub mod access;
+pub mod acl;
 mod copy;
-pub(crate) mod descent;
+pub(crate) mod dir_stack;
 mod identity;
 mod lock;
 mod remove;
@@ -24,7 +24,7 @@ pub use copy::{
     copy_selected, copy_tree, next_data_range, supports_reflink, CopyFilterDecision, FileCopyMethod,
     PermissionPolicy, TreeCopyOptions, TreeCopyStats,
 };
-pub use descent::DirStack;
+pub use dir_stack::DirStack;
 pub use identity::{identity, FileIdentity};
 pub use lock::{lock, lock_waiting, try_lock_file, FileLock};
 pub use remove::{force_remove_at, remove_at, remove_contents, remove_tree};

@@ -10,7 +10,7 @@ use std::time::Instant;
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
 
-use super::descent::DirStack;
+use super::dir_stack::DirStack;
 use super::FileKind;
 use crate::sys::at;
 use crate::sys::mount::{mount_id, same_mount};

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::OFlag;
 
-use super::descent::DirStack;
+use super::dir_stack::DirStack;
 use super::{with_path_context, FileKind, FileStatus};
 use crate::sys::at;
 use crate::sys::path::ConfinedRoot;

@@ -9,7 +9,7 @@ use std::os::unix::ffi::OsStringExt;
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
 
-use super::{call, is_syscall_unavailable, MountFlags};
+use super::{is_syscall_unavailable, syscalls, MountFlags};
 use crate::sys::at;
 use crate::sys::path::ConfinedRoot;
 
@@ -20,7 +20,7 @@ const STATX_MNT_ID: u32 = 0x1000;
 /// flags are kept, including the flags that are locked because the mount comes from outside the user
 /// namespace.
 pub fn set_flags(fd: BorrowedFd<'_>, recursive: bool, flags: MountFlags) -> io::Result<()> {
-    match call::mount_setattr(fd, recursive, flags) {
+    match syscalls::mount_setattr(fd, recursive, flags) {
         Err(e) if is_syscall_unavailable(&e) => {}
         result => return result,
     }
@@ -38,7 +38,7 @@ pub fn set_flags(fd: BorrowedFd<'_>, recursive: bool, flags: MountFlags) -> io::
 pub fn has_mount_setattr() -> bool {
     // With no flags the call changes nothing, so every process may make it.
     let probe = ConfinedRoot::open("/")
-        .and_then(|root| call::mount_setattr(root.as_fd(), false, MountFlags::empty()));
+        .and_then(|root| syscalls::mount_setattr(root.as_fd(), false, MountFlags::empty()));
     !matches!(probe, Err(e) if e.raw_os_error() == Some(libc::ENOSYS))
 }
 
@@ -80,7 +80,7 @@ pub fn mount_id(fd: BorrowedFd<'_>) -> io::Result<u64> {
 /// first.
 fn remount(top: BorrowedFd<'_>, flags: MountFlags) -> io::Result<()> {
     let all = libc::MS_REMOUNT | libc::MS_BIND | current_flags(top)? | flags.bits();
-    call::mount(None, &at::proc_fd_path(top), None, all, None)
+    syscalls::mount(None, &at::proc_fd_path(top), None, all, None)
 }
 
 /// Returns the `MS_*` flags of the mount that contains `fd`.

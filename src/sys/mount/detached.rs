@@ -9,9 +9,9 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 
-use super::{call, is_syscall_unavailable, make_private, MountFlags};
+use super::{is_syscall_unavailable, make_private, syscalls, MountFlags};
+use crate::sys::fd_passing::FdPassingSocket;
 use crate::sys::namespace::unshare;
-use crate::sys::passing::FdPassingSocket;
 use crate::sys::path::ConfinedRoot;
 use crate::sys::process::{self, ForkOutcome, NamespaceFlags, WaitOptions};
 
@@ -25,7 +25,7 @@ const TEMP_MOUNT_POINT: &str = "/proc";
 /// Fails with `EINVAL` if a submount was inherited from outside the current user namespace, because the
 /// kernel does not allow revealing the files under it.
 pub fn clone_tree(source: BorrowedFd<'_>) -> io::Result<Option<OwnedFd>> {
-    match call::open_tree(source, false) {
+    match syscalls::open_tree(source, false) {
         Err(e) if is_syscall_unavailable(&e) => clone_tree_in_child(source),
         tree => tree.map(Some),
     }
@@ -41,21 +41,21 @@ pub fn clone_tree(source: BorrowedFd<'_>) -> io::Result<Option<OwnedFd>> {
 /// Fails with `EPERM` without `CAP_SYS_ADMIN`, and with `ENOSYS` before Linux 5.12.
 pub fn detached_private_bind(source: BorrowedFd<'_>, flags: MountFlags) -> io::Result<OwnedFd> {
     let tree = detached_bind(source)?;
-    call::make_private(tree.as_fd(), flags)?;
+    syscalls::make_private(tree.as_fd(), flags)?;
     Ok(tree)
 }
 
 /// Creates a detached, recursive bind mount of `source` and keeps its flags. `source` must already have
 /// private propagation.
 pub fn detached_bind(source: BorrowedFd<'_>) -> io::Result<OwnedFd> {
-    call::open_tree(source, true)
+    syscalls::open_tree(source, true)
 }
 
 /// Creates a detached mount of a new file system of type `fs_type`. `options` uses the syntax of `mount -o`.
 ///
 /// Fails with `EPERM` without `CAP_SYS_ADMIN`, and with `ENOSYS` before Linux 5.2.
 pub fn detached_filesystem(fs_type: &str, flags: MountFlags, options: &OsStr) -> io::Result<OwnedFd> {
-    call::new_filesystem(fs_type, fs_type.as_ref(), flags, options)
+    syscalls::new_filesystem(fs_type, fs_type.as_ref(), flags, options)
 }
 
 /// Creates a detached mount of the `fs_type` file system on a block device. The file system is read-only
@@ -64,17 +64,17 @@ pub fn detached_filesystem(fs_type: &str, flags: MountFlags, options: &OsStr) ->
 /// Fails like [`detached_filesystem`], with `ENODEV` if the kernel does not support the type, and with
 /// `EINVAL` if the device holds a different or corrupt file system.
 pub fn detached_disk(fs_type: &str, device: &Path, flags: MountFlags) -> io::Result<OwnedFd> {
-    call::new_filesystem(fs_type, device.as_os_str(), flags, "ro".as_ref())
+    syscalls::new_filesystem(fs_type, device.as_os_str(), flags, "ro".as_ref())
 }
 
 /// Attaches the detached mount `tree` over the open file or directory `target`.
 pub fn attach(tree: BorrowedFd<'_>, target: BorrowedFd<'_>) -> io::Result<()> {
-    call::move_mount(tree, target)
+    syscalls::move_mount(tree, target)
 }
 
 /// Attaches the detached mount `tree` over the absolute path `target`, following symlinks.
 pub fn attach_to_path(tree: BorrowedFd<'_>, target: &str) -> io::Result<()> {
-    call::move_mount_to_path(tree, OsStr::new(target))
+    syscalls::move_mount_to_path(tree, OsStr::new(target))
 }
 
 /// Forks a child that bind-mounts `source` in a new mount namespace and sends back a descriptor for the
@@ -123,6 +123,6 @@ fn bind_in_new_namespace(source: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     unshare(NamespaceFlags::MOUNT)?;
     make_private()?;
     let mount_point = OsStr::new(TEMP_MOUNT_POINT);
-    call::mount(Some(OsStr::new(".")), mount_point, None, libc::MS_BIND, None)?;
+    syscalls::mount(Some(OsStr::new(".")), mount_point, None, libc::MS_BIND, None)?;
     ConfinedRoot::open(Path::new(mount_point))?.open_dir(".")
 }

@@ -9,9 +9,9 @@
 //! paths instead.
 
 mod attributes;
-mod call;
 mod detached;
 mod lock;
+mod syscalls;
 
 use std::ffi::{CString, OsStr, OsString};
 use std::fmt;
@@ -107,26 +107,26 @@ pub fn bind(
 ) -> io::Result<()> {
     let path = path.as_ref();
     let target = root.open_with(path, OFlag::O_PATH, 0)?;
-    let tree = match call::open_tree(source, recursive) {
+    let tree = match syscalls::open_tree(source, recursive) {
         Err(e) if is_syscall_unavailable(&e) => {
             let mode = libc::MS_BIND | if recursive { libc::MS_REC } else { 0 };
             let from = at::proc_fd_path(source);
-            call::mount(Some(&from), &at::proc_fd_path(target.as_fd()), None, mode, None)?;
+            syscalls::mount(Some(&from), &at::proc_fd_path(target.as_fd()), None, mode, None)?;
             return restrict(root, path, recursive, flags);
         }
         tree => tree?,
     };
     let restricted = match flags.is_empty() {
         true => Ok(()),
-        false => call::mount_setattr(tree.as_fd(), recursive, flags),
+        false => syscalls::mount_setattr(tree.as_fd(), recursive, flags),
     };
     match restricted {
         Err(e) if is_syscall_unavailable(&e) => {
-            call::move_mount(tree.as_fd(), target.as_fd())?;
+            syscalls::move_mount(tree.as_fd(), target.as_fd())?;
             set_flags(tree.as_fd(), recursive, flags)
         }
         Err(e) => Err(e),
-        Ok(()) => call::move_mount(tree.as_fd(), target.as_fd()),
+        Ok(()) => syscalls::move_mount(tree.as_fd(), target.as_fd()),
     }
 }
 
@@ -136,8 +136,8 @@ pub fn bind(
 /// The device itself remains writable, because open(2) ignores the mount's read-only flag for devices. The
 /// flag prevents the container from changing the host device's mode and owner.
 pub fn detached_device(path: &Path) -> io::Result<Option<OwnedFd>> {
-    let tree = call::open_tree_by_path(path.as_os_str())
-        .and_then(|tree| call::mount_setattr(tree.as_fd(), false, MountFlags::READ_ONLY).map(|()| tree));
+    let tree = syscalls::open_tree_by_path(path.as_os_str())
+        .and_then(|tree| syscalls::mount_setattr(tree.as_fd(), false, MountFlags::READ_ONLY).map(|()| tree));
     match tree {
         Err(e) if is_syscall_unavailable(&e) => Ok(None),
         tree => tree.map(Some),
@@ -146,7 +146,7 @@ pub fn detached_device(path: &Path) -> io::Result<Option<OwnedFd>> {
 
 /// Attaches the detached mount `tree` over the entry `name` of `dir`, which must not be a symlink.
 pub fn attach_at(tree: BorrowedFd<'_>, dir: &ConfinedRoot, name: &Path) -> io::Result<()> {
-    call::move_mount_at(tree, dir.as_fd(), name.as_os_str())
+    syscalls::move_mount_at(tree, dir.as_fd(), name.as_os_str())
 }
 
 /// Bind-mounts the device `source` read-only onto the file `target`, like `detached_device`. `target` must be
@@ -157,34 +157,34 @@ pub fn bind_device(
     name: &Path,
     target: BorrowedFd<'_>,
 ) -> io::Result<()> {
-    let tree = match call::open_tree(source, false) {
+    let tree = match syscalls::open_tree(source, false) {
         Err(e) if is_syscall_unavailable(&e) => {
             let from = at::proc_fd_path(source);
-            call::mount(Some(&from), &at::proc_fd_path(target), None, libc::MS_BIND, None)?;
+            syscalls::mount(Some(&from), &at::proc_fd_path(target), None, libc::MS_BIND, None)?;
             return restrict(dir, name, false, MountFlags::READ_ONLY);
         }
         tree => tree?,
     };
-    match call::mount_setattr(tree.as_fd(), false, MountFlags::READ_ONLY) {
+    match syscalls::mount_setattr(tree.as_fd(), false, MountFlags::READ_ONLY) {
         Err(e) if is_syscall_unavailable(&e) => {
-            call::move_mount(tree.as_fd(), target)?;
+            syscalls::move_mount(tree.as_fd(), target)?;
             set_flags(tree.as_fd(), false, MountFlags::READ_ONLY)
         }
         Err(e) => Err(e),
-        Ok(()) => call::move_mount(tree.as_fd(), target),
+        Ok(()) => syscalls::move_mount(tree.as_fd(), target),
     }
 }
 
 /// Recursively bind-mounts the entry `name` of `dir` onto itself with the additional restrictions `flags`.
 pub fn restrict_subtree(dir: &ConfinedRoot, name: &str, flags: MountFlags) -> io::Result<()> {
-    let restricted = call::open_subtree(dir.as_fd(), name.as_ref())
-        .and_then(|tree| call::mount_setattr(tree.as_fd(), true, flags).map(|()| tree));
+    let restricted = syscalls::open_subtree(dir.as_fd(), name.as_ref())
+        .and_then(|tree| syscalls::mount_setattr(tree.as_fd(), true, flags).map(|()| tree));
     match restricted {
         Err(e) if is_syscall_unavailable(&e) => {
             let subtree = dir.open_with(name, OFlag::O_PATH, 0)?;
             bind(subtree.as_fd(), dir, name, true, flags)
         }
-        tree => call::move_mount_at(tree?.as_fd(), dir.as_fd(), name.as_ref()),
+        tree => syscalls::move_mount_at(tree?.as_fd(), dir.as_fd(), name.as_ref()),
     }
 }
 
@@ -207,7 +207,7 @@ pub fn filesystem(
         }
     };
     let source = OsStr::new(fs_type);
-    let result = call::mount(
+    let result = syscalls::mount(
         Some(source),
         &at::proc_fd_path(target),
         Some(fs_type),
@@ -217,13 +217,13 @@ pub fn filesystem(
     match result {
         // `/proc` is not mounted, so use the descriptor-based mount calls.
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
-            let tree = call::new_filesystem(fs_type, source, flags, options).map_err(|new| {
+            let tree = syscalls::new_filesystem(fs_type, source, flags, options).map_err(|new| {
                 match is_syscall_unavailable(&new) {
                     true => e,
                     false => new,
                 }
             })?;
-            call::move_mount(tree.as_fd(), target)
+            syscalls::move_mount(tree.as_fd(), target)
         }
         result => result,
     }
@@ -328,13 +328,13 @@ fn overlay_with(
 /// namespaces.
 pub fn make_private() -> io::Result<()> {
     let root = OsStr::new("/");
-    call::mount(None, root, None, libc::MS_REC | libc::MS_PRIVATE, None)
+    syscalls::mount(None, root, None, libc::MS_REC | libc::MS_PRIVATE, None)
 }
 
 /// Lazily unmounts `path` inside `root`. The mount is released once it is no longer in use.
 pub fn umount(root: &ConfinedRoot, path: impl AsRef<Path>) -> io::Result<()> {
     let target = root.open_with(path, OFlag::O_PATH, 0)?;
-    call::umount(&at::proc_fd_path(target.as_fd()))
+    syscalls::umount(&at::proc_fd_path(target.as_fd()))
 }
 
 /// Remounts the file system at `path` inside `root` read-only for all its mounts, so that its on-disk state
@@ -342,7 +342,7 @@ pub fn umount(root: &ConfinedRoot, path: impl AsRef<Path>) -> io::Result<()> {
 pub fn remount_read_only(root: &ConfinedRoot, path: impl AsRef<Path>) -> io::Result<()> {
     let target = root.open_with(path, OFlag::O_PATH, 0)?;
     let flags = libc::MS_REMOUNT | libc::MS_RDONLY;
-    call::mount(None, &at::proc_fd_path(target.as_fd()), None, flags, None)
+    syscalls::mount(None, &at::proc_fd_path(target.as_fd()), None, flags, None)
 }
 
 /// Makes `new_root` the root directory, unmounts the old root with all its submounts, and changes the working
@@ -351,8 +351,8 @@ pub fn pivot_root(new_root: BorrowedFd<'_>) -> io::Result<()> {
     nix::unistd::fchdir(new_root)?;
     // The old root ends up mounted on top of the new one and is unmounted through `.`, so it needs no
     // separate directory.
-    call::pivot_root()?;
-    call::umount(OsStr::new("."))?;
+    syscalls::pivot_root()?;
+    syscalls::umount(OsStr::new("."))?;
     Ok(nix::unistd::chdir("/")?)
 }
 

@@ -241,7 +241,7 @@ fn mounts_file_system_without_proc() {
         let Some((t, root)) = setup_mount_namespace() else {
             return;
         };
-        call::mount(Some("none".as_ref()), "/proc".as_ref(), Some("tmpfs"), 0, None).unwrap();
+        syscalls::mount(Some("none".as_ref()), "/proc".as_ref(), Some("tmpfs"), 0, None).unwrap();
         tmpfs(&root, "target", Some(4096), 0o711, None, None).unwrap();
         assert_eq!(fs::metadata(t.0.join("target")).unwrap().mode() & 0o7777, 0o711);
         let full = fs::write(t.0.join("target/f"), vec![0; 100_000]);

@@ -6,7 +6,7 @@
 //! one component at a time instead. No check relies on the path string, so a concurrently swapped symlink
 //! cannot cause an escape.
 
-mod inside;
+mod containment;
 mod walk;
 
 use std::ffi::OsStr;
@@ -24,7 +24,7 @@ use nix::sys::stat::Mode;
 use super::at;
 pub use super::at::TypedDirEntry;
 use super::fs::{FileKind, FileStatus, FileTimestamp};
-pub use inside::is_escape_error;
+pub use containment::is_escape_error;
 
 /// Maximum path length in bytes that the kernel accepts, including the NUL terminator.
 const PATH_MAX: usize = 4096;

@@ -14,7 +14,7 @@ use nix::errno::Errno;
 use nix::fcntl::OFlag;
 
 use crate::sys::at;
-use crate::sys::fs::descent::DirStack;
+use crate::sys::fs::dir_stack::DirStack;
 use crate::sys::fs::FileKind;
 
 /// Maximum number of symlinks followed in one resolution. Matches the kernel's `MAXSYMLINKS`.

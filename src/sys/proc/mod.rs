@@ -4,8 +4,8 @@
 //! that re-reading a file costs one system call. `ProcessStat`, `field` and `number` parse the resulting bytes.
 //! Functions such as `start_time` and `socket_fds` query a single process. This module contains no policy.
 
+mod fuse_mounts;
 mod process;
-mod served;
 mod stat;
 mod text;
 
@@ -18,11 +18,11 @@ use std::path::Path;
 use nix::fcntl::OFlag;
 use nix::sys::stat::Mode;
 
+pub use fuse_mounts::ProcFuseMounts;
 pub use process::{
     boot_id, children, command_line, env_var, executable_path, is_alive, is_exiting, is_in_cgroup,
     namespace_pids, open_fd_count, running_name, socket_fds, start_time,
 };
-pub use served::ProcFuseMounts;
 pub use stat::ProcessStat;
 pub use text::{find_env_var, find_field, parse_number, parse_numbers, size_field_bytes};
 

@@ -7,7 +7,7 @@ use flate2::bufread::GzDecoder;
 use liblzma::read::XzDecoder;
 use liblzma::stream::{Stream, CONCATENATED};
 
-use super::ahead::ReadAheadReader;
+use super::read_ahead::ReadAheadReader;
 
 /// Size of the read buffer for compressed input.
 const READ_BUFFER_BYTES: usize = 128 * 1024;

@@ -4,12 +4,12 @@
 //! and links are treated as relative to the destination, and symlinks created by earlier entries are resolved
 //! inside it.
 
-mod ahead;
-mod clerk;
 mod compression;
 mod content;
+mod entry_hook;
 mod guard;
 mod options;
+mod read_ahead;
 mod sparse;
 mod tar;
 #[cfg(test)]

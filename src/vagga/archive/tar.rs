@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use ::tar::{Archive, Entry, EntryType, Header};
 
-use super::clerk::{ArchiveEntryHook, ArchiveEntryKind, DefaultEntryHook, HookedContentReader};
+use super::entry_hook::{ArchiveEntryHook, ArchiveEntryKind, DefaultEntryHook, HookedContentReader};
 use super::guard::TarHeaderSizeGuard;
 use super::sparse::{SparseFileInfo, SparseFileReader, SparseRecords};
 use super::writer::{normalize, ArchiveEntryMetadata, ArchiveEntryWriter};

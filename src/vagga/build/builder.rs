@@ -13,15 +13,15 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-use super::basis::BuildInputState;
 use super::distro::BaseDistribution;
+use super::host_environment;
+use super::input_tracking::BuildInputState;
 use super::job::ContainerBuildJob;
 use super::mounts::{self, BuildMountSource, BuildTimeMount};
 use super::progress::BuildProgressReporter;
 use super::snapshot::{self, BuildStateSnapshot};
 use super::stack::{self, BuildLayerStack};
 use super::state::SharedBuildState;
-use super::surroundings;
 use crate::sys::path::ConfinedRoot;
 use crate::sys::seccomp;
 use crate::vagga::config::VaggaProject;
@@ -118,7 +118,7 @@ impl<'a> ImageBuilder<'a> {
             client: None,
         };
         let certificates = mounts::add_certificates(&b.root)?;
-        b.environ = surroundings::environ(job.project, certificates, &|name| std::env::var(name).ok());
+        b.environ = host_environment::environ(job.project, certificates, &|name| std::env::var(name).ok());
         b.initial_environ = b.environ.clone();
         b.refresh_resolver()?;
         if let Some(state) = state {

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use super::builder::{ImageBuilder, NO_BASE_SYSTEM_HINT};
 use super::guest::{self, GuestCommandLauncher, GuestCommandOutput};
 use super::network;
-use crate::config::logins::redact_url_credentials;
+use crate::config::redact::redact_url_credentials;
 use crate::vagga::failure::VaggaError;
-use crate::vagga::session;
+use crate::vagga::host_integration;
 
 /// If this environment variable is set and not empty, error messages for failed commands include the
 /// command's environment.
@@ -161,7 +161,7 @@ impl ImageBuilder<'_> {
         }
         let mut environ = environ.into_iter().map(|(k, v)| (k.into(), v.into())).collect();
         let mut plan = guest::plan(self.root.path());
-        plan.ops.extend(session::forward_ssh_agent_to_build(
+        plan.ops.extend(host_integration::forward_ssh_agent_to_build(
             &self.project.settings,
             &mut environ,
         ));

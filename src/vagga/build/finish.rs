@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::builder::ImageBuilder;
-use super::{settle, step};
+use super::{reproducibility, step};
 use crate::sys::fs::FileKind;
 use crate::sys::path::ConfinedRoot;
 use crate::vagga::config::ContainerConfig;
@@ -58,7 +58,7 @@ pub fn finish(b: &mut ImageBuilder, config: &ContainerConfig) -> Result<(), Vagg
         warn_nested(b, &config.data_dirs);
         keep_only(&b.root, &config.data_dirs)?;
     }
-    settle::remove_volatile_data(&b.root, &b.name)
+    reproducibility::remove_volatile_data(&b.root, &b.name)
 }
 
 /// Deletes the contents of `dir`. Does nothing if `dir` is missing or is not a directory.

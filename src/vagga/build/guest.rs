@@ -26,12 +26,12 @@ use crate::sys::poll;
 use crate::sys::process::{self, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
 use crate::sys::seccomp;
 use crate::vagga::config::VaggaProject;
-use crate::vagga::cover::{self, MaskedDirs};
 use crate::vagga::failure::VaggaError;
-use crate::vagga::ids::{command, lock_mounts, CommandCredentials, ContainerIdMaps};
+use crate::vagga::host_integration;
+use crate::vagga::ids::{lock_mounts, privileges, CommandCredentials, ContainerIdMaps};
+use crate::vagga::masking::{self, MaskedDirs};
 use crate::vagga::repository::GitRepositoryMounts;
 use crate::vagga::sandbox;
-use crate::vagga::session;
 
 /// Exit code of init if the command could not be started. The error message is sent through a pipe.
 const EXIT_NOT_STARTED: i32 = 127;
@@ -144,7 +144,7 @@ impl GuestCommandLauncher<'_> {
         // `repository` must stay alive until its file descriptors have been mounted.
         let (ops, repository) = match self.command.without_project {
             true => {
-                session::add_certificates(&mut plan.ops);
+                host_integration::add_certificates(&mut plan.ops);
                 (Vec::new(), None)
             }
             false => (
@@ -160,7 +160,7 @@ impl GuestCommandLauncher<'_> {
             "cannot lock the mounts for the command (`vagga _doctor` checks whether this host can \
              run containers)",
         ))?;
-        match command::fork().map_err(what("cannot fork"))? {
+        match privileges::fork().map_err(what("cannot fork"))? {
             ForkOutcome::Child => {
                 let reason = self.exec(streams);
                 let _ = errors
@@ -175,7 +175,7 @@ impl GuestCommandLauncher<'_> {
     /// Returns the mount operations that hide protected parts of the project from the command.
     fn masking_ops(&self) -> Vec<MountOp> {
         let (command, work) = (self.command, Path::new("/work"));
-        let allow_reading = command.argv.iter().any(|word| cover::mentions_vagga_dir(word))
+        let allow_reading = command.argv.iter().any(|word| masking::mentions_vagga_dir(word))
             || command.work_dir.starts_with("/work/.vagga");
         MaskedDirs::for_project(self.project).mount_ops(&self.project.root, work, allow_reading)
     }

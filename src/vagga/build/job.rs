@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 
 use nix::sys::stat::{umask, Mode};
 
-use super::basis::BuildInputState;
 use super::builder::ImageBuilder;
 use super::finish;
+use super::input_tracking::BuildInputState;
 use super::timings::BuildTimingLog;
 use crate::sys::path::ConfinedRoot;
 use crate::sys::process::{self, ChildWaitStatus};

@@ -7,12 +7,12 @@ use super::builder::ImageBuilder;
 use super::distro::BaseSystemFeature;
 use super::mounts::{self, BuildMountSource, BuildTimeMount};
 use super::stack::{BuildLayerStack, OpenLowerLayers};
-use super::{settle, snapshot, tools};
+use super::{reproducibility, snapshot, tools};
 use crate::sys::path::ConfinedRoot;
 use crate::vagga::config::Step;
-use crate::vagga::cover;
 use crate::vagga::failure::{IoContext, VaggaError};
-use crate::vagga::layers::{of_image, LayerKey};
+use crate::vagga::layers::{image_layers, LayerKey};
+use crate::vagga::masking;
 use crate::vagga::storage::ContainerImage;
 
 impl ImageBuilder<'_> {
@@ -218,7 +218,7 @@ impl ImageBuilder<'_> {
     fn mount_one(&self, mounted: &BuildTimeMount) -> Result<(), VaggaError> {
         match &mounted.source {
             BuildMountSource::Cache(name) => {
-                let read_only = cover::is_trusted_cache(name);
+                let read_only = masking::is_trusted_cache(name);
                 mounts::bind(
                     &self.root,
                     &self.cache_dir(name)?,
@@ -243,7 +243,7 @@ impl ImageBuilder<'_> {
         let epoch = self.project.settings.source_date_epoch;
         let preserved = self.state.newest_preserved_time;
         let Some(mut stack) = self.stack.take() else {
-            return Ok(settle::clamp_after(&self.root, epoch, preserved)?);
+            return Ok(reproducibility::clamp_after(&self.root, epoch, preserved)?);
         };
         stack.newest_preserved_time = preserved;
         self.unmount_root(&stack)?;
@@ -260,12 +260,12 @@ impl ImageBuilder<'_> {
                 // The timestamps of committed layers are already clamped.
                 match stack.cacheable {
                     true => Ok(()),
-                    false => settle::clamp_after(&root, epoch, preserved),
+                    false => reproducibility::clamp_after(&root, epoch, preserved),
                 }
             })
             .map_err(|e| VaggaError::io("create the image", &root, &e))?;
         if stack.cacheable {
-            of_image::write(dir, &stack.ids(), &stack.used_keys())
+            image_layers::write(dir, &stack.ids(), &stack.used_keys())
                 .with_path("write the list of layers in", dir)?;
         }
         stack.cleanup();

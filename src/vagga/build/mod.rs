@@ -1,7 +1,6 @@
 //! Builds container images and keeps them up to date. Contains the build lifecycle and the build steps.
 
 pub mod alpine;
-mod basis;
 pub mod builder;
 pub mod command;
 pub mod debian;
@@ -9,21 +8,22 @@ pub mod distro;
 pub mod dockerfile;
 pub mod finish;
 mod guest;
+mod host_environment;
+mod input_tracking;
 mod job;
-pub mod keeping;
 mod layering;
 mod lifecycle;
 mod mounts;
 mod network;
+mod output_tail;
 pub mod progress;
 mod pull;
-pub mod settle;
+pub mod reproducibility;
 mod snapshot;
-mod speech;
+pub mod source_mtimes;
 mod stack;
 pub mod state;
 pub mod step;
-mod surroundings;
 mod timings;
 mod tools;
 

@@ -14,7 +14,7 @@ use crate::sys::mount::{self, MountFlags};
 use crate::sys::path::ConfinedRoot;
 use crate::vagga::failure::{IoContext, VaggaError};
 use crate::vagga::fetch;
-use crate::vagga::session;
+use crate::vagga::host_integration;
 
 /// A mount that lasts for the rest of a build. It is recorded so that it can be repeated when the root
 /// filesystem is remounted.
@@ -105,7 +105,7 @@ pub(super) fn certificate_environ_without_run(
 ) -> BTreeMap<String, String> {
     let certificate_vars = environ.iter().filter(|(_, value)| *value == CA_BUNDLE_PATH);
     certificate_vars
-        .map(|(name, _)| (name.clone(), session::CA_BUNDLE_PATH.to_string()))
+        .map(|(name, _)| (name.clone(), host_integration::CA_BUNDLE_PATH.to_string()))
         .collect()
 }
 

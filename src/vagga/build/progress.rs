@@ -10,7 +10,7 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use super::speech::StepOutputTail;
+use super::output_tail::StepOutputTail;
 use crate::cli::output::{print_stderr_colored, replace_line};
 use crate::cli::units::{duration, seconds, size};
 use crate::config::problem::sanitize_for_terminal;
@@ -127,7 +127,7 @@ impl BuildProgressReporter {
         let Ok(mut reader) = opened else { return };
         let mut line = Vec::new();
         while reader.read_until(b'\n', &mut line).is_ok_and(|read| read > 0) {
-            print_stderr_colored(&(super::speech::visible_text(&line) + "\n"));
+            print_stderr_colored(&(super::output_tail::visible_text(&line) + "\n"));
             line.clear();
         }
     }

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use super::job::ContainerBuildJob;
 use super::progress::BuildProgressReporter;
-use super::settle;
+use super::reproducibility;
 use crate::config::document::symlink_escape_message;
 use crate::sys::path::{is_escape_error, ConfinedRoot};
 use crate::sys::process::ChildWaitStatus;
@@ -200,7 +200,8 @@ impl ContainerBuildJob<'_> {
         if steps.any(|step| matches!(step, Step::Copy(copy) if copy.preserve_times)) {
             return Ok(());
         }
-        settle::clamp(&root, self.project.settings.source_date_epoch).with_path("set timestamps in", &path)
+        reproducibility::clamp(&root, self.project.settings.source_date_epoch)
+            .with_path("set timestamps in", &path)
     }
 }
 

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use super::finish::STANDARD_DIRS;
 use super::job::ContainerBuildJob;
-use super::settle;
+use super::reproducibility;
 use super::snapshot::{self, BuildStateSnapshot};
 use super::step::repositories::tracked::is_tracked;
 use crate::sys::fs::FileStatus;
@@ -23,7 +23,7 @@ use crate::vagga::config::{ContainerConfig, Step, VaggaSettings};
 use crate::vagga::failure::{IoContext, VaggaError};
 use crate::vagga::ids::ContainerIdMaps;
 use crate::vagga::layers::{
-    self, of_image, LayerFingerprint, LayerId, LayerKey, LayerKeyChain, LayerKeyContext, LayerMarker,
+    self, image_layers, LayerFingerprint, LayerId, LayerKey, LayerKeyChain, LayerKeyContext, LayerMarker,
     LayerStagingDir, LayerStore, DIFF_DIR,
 };
 use crate::vagga::storage::{metadata, ContainerImage};
@@ -162,7 +162,7 @@ impl BuildLayerStack {
         let part = self.create_upper_dir()?;
         let root = part.subroot(DIFF_DIR)?;
         create_standard_directories(&root)?;
-        super::surroundings::write_resolver(&root, &mut |_| ())?;
+        super::host_environment::write_resolver(&root, &mut |_| ())?;
         let key = self.chain.steps.first().cloned();
         match key {
             Some(key) => self.store_layer(&key, SKELETON_LAYER_TITLE, None, false),
@@ -277,7 +277,7 @@ impl BuildLayerStack {
         if !metadata::same_maps(&image.dir, job_ids).unwrap_or(false) {
             return false;
         }
-        let Some(lower_layers) = of_image::stack(&image.dir).and_then(|ids| self.open(&ids)) else {
+        let Some(lower_layers) = image_layers::stack(&image.dir).and_then(|ids| self.open(&ids)) else {
             return false;
         };
         self.lower_layers = lower_layers;
@@ -345,7 +345,7 @@ impl BuildLayerStack {
     ) -> io::Result<()> {
         let part = self.draft.root.subroot(self.upper_dir_name())?;
         part.remove_all("work")?;
-        settle::clamp_after(&part.subroot(DIFF_DIR)?, self.epoch, self.newest_preserved_time)?;
+        reproducibility::clamp_after(&part.subroot(DIFF_DIR)?, self.epoch, self.newest_preserved_time)?;
         let content = LayerFingerprint::compute(&part.subroot(DIFF_DIR)?)?;
         let marker = self.marker(key, title, Some(content), state);
         let stored = self.store.commit(
@@ -503,7 +503,7 @@ fn steps_to_skip(job: &ContainerBuildJob) -> usize {
 
 /// Returns the name and build identifier of each image that the steps refer to.
 fn dependency_build_ids(job: &ContainerBuildJob) -> Vec<(String, String)> {
-    let build_id = |image: &ContainerImage| of_image::build_identity(&image.dir);
+    let build_id = |image: &ContainerImage| image_layers::build_identity(&image.dir);
     let all = job.images.iter();
     all.map(|(name, image)| (name.clone(), build_id(image))).collect()
 }

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use super::{networks, places};
+use super::{networks, paths};
 use crate::vagga::build::dockerfile;
-use crate::vagga::config::cross::{
+use crate::vagga::config::references::{
     build_references, processes, source_container, volumes, ConfigFinding, ConfigKeyPath, FindingSeverity,
 };
 use crate::vagga::config::{CommandInfo, ContainerConfig, MainCommand, ProjectConfig, RunSpec, Step};
@@ -29,7 +29,7 @@ pub fn run_lints(config: &ProjectConfig, root: &Path, is_complete: bool) -> Vec<
     }
     networks::lint_networks(config, &mut findings);
     lint_default_shell(config, &mut findings);
-    places::lint_paths(config, root, &mut findings);
+    paths::lint_paths(config, root, &mut findings);
     lint_dockerfiles(config, root, &mut findings);
     if is_complete {
         lint_unused_containers(config, &mut findings);

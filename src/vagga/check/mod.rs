@@ -1,20 +1,20 @@
 //! Implements `vagga _check`, which reports all problems in a configuration at once. Nothing is built, run or
 //! changed.
 //!
-//! The loader reports problems within a single file. This module and [`cross`] check the references between
+//! The loader reports problems within a single file. This module and [`references`] check the references between
 //! containers and commands, and locate each finding in the file that defines the item.
 
 mod lints;
 mod networks;
-mod places;
+mod paths;
 
 use std::collections::btree_map::Entry;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::config::cross::{self, ConfigFinding, FindingSeverity};
 use super::config::load::{self, InvalidConfigFile, LoadedConfig};
 use super::config::lookup::{self, ProjectConfigFiles};
+use super::config::references::{self, ConfigFinding, FindingSeverity};
 use super::config::{settings_files, DefinitionOrigins};
 use super::failure::VaggaError;
 use crate::config::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErrorStage};
@@ -86,7 +86,7 @@ pub fn check_file(path: &Path) -> ProjectCheckReport {
 /// unreferenced containers can be reported as unused.
 fn check_files(project_files: &ProjectConfigFiles, is_complete: bool) -> ProjectCheckReport {
     let loaded = load::read_files(project_files, true);
-    let mut findings = cross::findings(&loaded.config);
+    let mut findings = references::findings(&loaded.config);
     let all_files_loaded = loaded.invalid_files.is_empty();
     findings.extend(lints::run_lints(
         &loaded.config,

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::vagga::config::cross::{ConfigFinding, ConfigKeyPath, FindingSeverity};
+use crate::vagga::config::references::{ConfigFinding, ConfigKeyPath, FindingSeverity};
 use crate::vagga::config::{MainCommand, ProjectConfig};
-use crate::vagga::run::watch::background::can_run_in_background;
+use crate::vagga::run::supervision::background::can_run_in_background;
 
 /// Adds one finding for each command whose prerequisites are not all in the same network.
 pub fn lint_networks(config: &ProjectConfig, findings: &mut Vec<ConfigFinding>) {

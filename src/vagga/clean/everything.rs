@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use super::remove::{remove_while_locked, try_lock_candidate, StorageCleaner};
 use super::select::{self, entries, RemovalCandidate};
-use super::{current, io_failure, list_entries, other_project_storage, VaggaError, EXIT_REMOVAL_FAILED};
+use super::{io_failure, list_entries, other_project_storage, usage, VaggaError, EXIT_REMOVAL_FAILED};
 use crate::sys::fs::FileLock;
 use crate::vagga::storage::{is_project_dir, ProjectStorage};
 
@@ -104,7 +104,7 @@ fn try_lock_all(storage: &ProjectStorage) -> Result<Result<Vec<FileLock>, PathBu
         }
     }
     let copies = list_entries(&storage.base.join(".transient"))?;
-    let stale = select::transient(&copies, &current::is_running);
+    let stale = select::transient(&copies, &usage::is_running);
     let running = copies
         .into_iter()
         .find(|e| e.is_dir && stale.iter().all(|c| c.path != e.path));

@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use super::current::linked_images;
 use super::remove::StorageCleaner;
 use super::select::RemovalCandidate;
+use super::usage::linked_images;
 use super::{io_failure, list_entries, VaggaError};
 use crate::cli::units::size;
 use crate::sys::fs::lock;

@@ -12,13 +12,13 @@
 //! | 122 | Invalid command line |
 
 mod cache;
-mod current;
 mod everything;
 mod layers;
 mod remove;
 mod select;
 #[cfg(test)]
 mod tests;
+mod usage;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -27,7 +27,7 @@ use std::time::{Duration, SystemTime};
 use super::config::VaggaProject;
 use super::failure::{exit, VaggaError};
 use super::layers::LayerPrunePolicy;
-use super::storage::{foreign_owner, shared, ProjectStorage};
+use super::storage::{foreign_owner, shared_cache, ProjectStorage};
 
 pub use crate::config::duration::parse as parse_age;
 pub use layers::remove_idle as remove_idle_layers;
@@ -143,7 +143,8 @@ pub fn clean(project: &VaggaProject, options: &CleanOptions) -> Result<(), Vagga
             (CleanAction::Cache, _) => {
                 let project_cache = project.settings.cache_dir.clone();
                 let project_cache = project_cache.or_else(|| storage.as_ref().map(|s| s.cache.clone()));
-                let shared = shared::user_cache_dir(&project.settings, &|name| std::env::var(name).ok());
+                let shared =
+                    shared_cache::user_cache_dir(&project.settings, &|name| std::env::var(name).ok());
                 for dir in project_cache.into_iter().chain(shared) {
                     cache::remove(
                         &dir,
@@ -210,24 +211,24 @@ fn clean_project(
             select::temporary(&list_entries(&roots)?)
         }
         CleanAction::Old => {
-            let linked = current::linked_images(storage).map_err(|e| io_failure(&storage.vagga_dir, &e))?;
+            let linked = usage::linked_images(storage).map_err(|e| io_failure(&storage.vagga_dir, &e))?;
             select::old(&list_entries(&roots)?, &linked)
         }
         CleanAction::Unused => match at_least {
             Some(age) => idle_images(&roots, age)?,
             None => match list_entries(&roots)? {
                 images if images.is_empty() => Vec::new(),
-                images => select::unused(&images, &current::current_versions(project, storage)),
+                images => select::unused(&images, &usage::current_versions(project, storage)),
             },
         },
         CleanAction::Transient => select::transient(
             &list_entries(&storage.base.join(".transient"))?,
-            &current::is_running,
+            &usage::is_running,
         ),
         CleanAction::Volumes => select::volumes(&list_entries(&volumes)?, &|_| false),
         CleanAction::UnusedVolumes => {
-            let mentioned = current::referenced_volumes(&project.config);
-            let owners = current::image_volume_owners(&project.config);
+            let mentioned = usage::referenced_volumes(&project.config);
+            let owners = usage::image_volume_owners(&project.config);
             let is_used =
                 |name: &str| mentioned.contains(name) || owners.iter().any(|owner| owner.owns(name));
             select::volumes(&list_entries(&volumes)?, &is_used)
@@ -284,7 +285,7 @@ fn remove_unused(
 /// Returns the images in `roots` that have not been used for at least `age`.
 fn idle_images(roots: &Path, age: Duration) -> Result<Vec<RemovalCandidate>, VaggaError> {
     let now = SystemTime::now();
-    let idle_time = |dir: &Path| current::time_since_last_use(dir, now);
+    let idle_time = |dir: &Path| usage::time_since_last_use(dir, now);
     Ok(select::idle(&list_entries(roots)?, age, &idle_time))
 }
 

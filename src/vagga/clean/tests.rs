@@ -292,8 +292,7 @@ fn removes_images_with_outdated_version_hash() {
     let (mut p, s) = built_project(&t, VaggaSettings::default());
     let container = crate::vagga::config::samples::container();
     p.config.containers.insert("a".to_string(), container);
-    let Some(CurrentContainerVersion::Version(current)) = current::current_versions(&p, &s).remove("a")
-    else {
+    let Some(CurrentContainerVersion::Version(current)) = usage::current_versions(&p, &s).remove("a") else {
         panic!("the version of an empty container can always be computed");
     };
     let dir = s.image_dir("a", &current);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use super::names;
-use crate::vagga::config::cross;
+use crate::vagga::config::references;
 use crate::vagga::config::{CommandInfo, MainCommand, ProjectConfig, SuperviseInfo, VolumeConfig};
 use crate::vagga::failure::VaggaError;
 use crate::vagga::run::UserCommandArguments;
@@ -204,7 +204,7 @@ fn init_commands<'a>(
         for volume in volumes(config, info).into_values() {
             if let VolumeConfig::Persistent(p) = volume {
                 let declared = p.init_command.as_deref();
-                let init = declared.or_else(|| cross::init_commands(config, &p.name).next());
+                let init = declared.or_else(|| references::init_commands(config, &p.name).next());
                 if let Some(init) = init.filter(|_| is_missing(&p.name)) {
                     missing.push((&p.name, init));
                 }

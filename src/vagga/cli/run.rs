@@ -10,13 +10,13 @@ use super::output;
 use super::prerequisites::{self, CommandTask};
 use crate::config::problem::sanitize_for_terminal;
 use crate::vagga::build;
-use crate::vagga::config::{cross, MainCommand, VaggaProject};
+use crate::vagga::config::{references, MainCommand, VaggaProject};
 use crate::vagga::failure::{exit, VaggaError};
 use crate::vagga::options::{BuildMode, VaggaGlobalOptions};
 use crate::vagga::run;
-use crate::vagga::run::make::persistent;
-use crate::vagga::run::make::place::TargetNetwork;
-use crate::vagga::run::watch::background::{
+use crate::vagga::run::setup::persistent;
+use crate::vagga::run::setup::spawner::TargetNetwork;
+use crate::vagga::run::supervision::background::{
     can_run_in_background, BackgroundServices, PrerequisiteServices, ServiceStartOutcome,
 };
 use crate::vagga::storage::ProjectStorage;
@@ -171,8 +171,9 @@ impl CommandSequence<'_> {
         if self.requested_names.contains(&task.name) {
             return Ok(false);
         }
-        let initializes =
-            |volume: &&String| cross::init_commands(&self.project.config, volume).any(|c| c == task.name);
+        let initializes = |volume: &&String| {
+            references::init_commands(&self.project.config, volume).any(|c| c == task.name)
+        };
         let mut volumes = self.missing_volumes.iter().filter(initializes).peekable();
         let any = volumes.peek().is_some();
         let is_initialized = |volume: &String| persistent::is_initialized(self.storage, volume);

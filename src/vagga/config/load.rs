@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::lookup::{self, ProjectConfigFiles};
 use super::schema::CONFIG;
-use super::{cross, salvage, settings_files, version, ProjectConfig};
+use super::{references, salvage, settings_files, version, ProjectConfig};
 use crate::config::document::{normalize_relative, read_inside, read_limited, symlink_escape_message};
 use crate::config::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErrorStage};
 use crate::config::source::FILE_START;
@@ -35,7 +35,7 @@ pub struct DefinitionOrigins {
 pub fn load_project(cwd: &Path, env: &dyn Fn(&str) -> Option<String>) -> Result<VaggaProject, VaggaError> {
     let files = lookup::find(cwd)?;
     let (mut config, origins) = read_all(&files)?;
-    cross::check(&config)?;
+    references::check(&config)?;
     dockerfile::expand_all(&mut config, &files.root);
     let settings = settings_files::read(&files.root, env)?;
     let work_dir = cwd

@@ -6,15 +6,15 @@
 pub mod children;
 pub mod command;
 pub mod container;
-pub mod cross;
 pub mod load;
 pub mod lookup;
 pub mod owner;
 #[cfg(test)]
 mod paths_tests;
 pub mod project;
-mod propagated;
+mod propagate_environ;
 pub mod range;
+pub mod references;
 pub mod salvage;
 #[cfg(test)]
 pub mod samples;

@@ -107,7 +107,7 @@ fn sample_steps() -> Vec<(String, String)> {
         let valid = steps.filter(|step| {
             let text = format!("containers: {{ text: {{ setup: [] }}, c: {{ setup: [ {step} ] }} }}");
             load_text::<ProjectConfig>("sample", &text, &schema::CONFIG)
-                .is_ok_and(|c| cross::check(&c).is_ok())
+                .is_ok_and(|c| references::check(&c).is_ok())
         });
         let before = all.len();
         all.extend(valid.map(|step| (name.clone(), step)));

@@ -7,7 +7,7 @@
 //! This module does no I/O. No input may cause a panic, deep recursion or a long run time.
 
 mod command;
-mod describe;
+mod descriptions;
 mod element;
 mod lexer;
 mod matcher;
@@ -93,9 +93,9 @@ impl DocoptSpec {
         }
         let parts = split_text(text)?;
         let mut elements = UsageElements::default();
-        describe::parse_descriptions(&mut elements, parts.before)?;
-        describe::parse_descriptions(&mut elements, parts.after)?;
-        describe::add_builtin(&mut elements, section.text())?;
+        descriptions::parse_descriptions(&mut elements, parts.before)?;
+        descriptions::parse_descriptions(&mut elements, parts.after)?;
+        descriptions::add_builtin(&mut elements, section.text())?;
         let patterns = pattern::usage_lines(parts.usage)?
             .iter()
             .map(|line| pattern::parse(line, &mut elements))

@@ -1,6 +1,6 @@
 //! Parses docopt usage lines into syntax trees.
 
-use super::describe;
+use super::descriptions;
 use super::element::{UsageElement, UsageElementKind, UsageElements};
 use super::lexer::{self, UsageToken};
 
@@ -205,7 +205,7 @@ impl<'a> UsageLineParser<'a> {
 
     /// Parses a long option: `--name`, `--name=<x>`, or `--name <x>` if its description declares a value.
     fn long_option(&mut self, rest: &str) -> Result<UsagePattern, String> {
-        let (name, value) = describe::split_value(rest);
+        let (name, value) = descriptions::split_value(rest);
         if name.is_empty() {
             return Err(format!(
                 "\"--{rest}\" is not an option; expected --name or --name=<value> in the usage line"
@@ -235,7 +235,7 @@ impl<'a> UsageLineParser<'a> {
     fn short_options(&mut self, letters: &str) -> Result<UsagePattern, String> {
         let mut list = Vec::new();
         for (at, letter) in letters.char_indices() {
-            describe::check_letter(letter)?;
+            descriptions::check_letter(letter)?;
             let rest = letters.get(at + letter.len_utf8()..).unwrap_or_default();
             let inline = rest.strip_prefix('=').unwrap_or(rest);
             let has_inline_value =

@@ -12,7 +12,7 @@ use crate::vagga::config::range::default_ranges;
 use crate::vagga::failure::VaggaError;
 use crate::vagga::fetch::ca_bundle;
 use crate::vagga::ids::{self, CallingUser, ContainerIdMaps, IdMapHelpers};
-use crate::vagga::sandbox::surroundings::{read_proc_number, read_proc_text, HostRestrictions};
+use crate::vagga::sandbox::restrictions::{read_proc_number, read_proc_text, HostRestrictions};
 
 /// All information about the host that `_doctor` evaluates.
 #[derive(Debug, Clone, PartialEq)]

@@ -6,7 +6,7 @@ use super::probe::NamespaceProbeResult;
 use super::{DoctorCheckStatus, DoctorFinding};
 use crate::cli::units;
 use crate::vagga::ids;
-use crate::vagga::sandbox::remedy::{self, ContainerSetupStage};
+use crate::vagga::sandbox::hints::{self, ContainerSetupStage};
 
 /// First kernel version that allows unprivileged overlay mounts. On older kernels, vagga copies files
 /// instead.
@@ -127,7 +127,7 @@ fn stage_failure(
     errno: i32,
 ) -> DoctorFinding {
     let e = std::io::Error::from_raw_os_error(errno);
-    let hint = remedy::suggest_fix(stage, errno, &facts.surroundings);
+    let hint = hints::suggest_fix(stage, errno, &facts.surroundings);
     finding(level, check, format!("{} failed: {e}", stage.description()), hint)
 }
 
@@ -211,7 +211,7 @@ fn check_id_maps(facts: &DoctorHostFacts, probe: &NamespaceProbeResult) -> Optio
                 Ok((maps, _)) if maps.is_single_id() && maps.maps_host_root() => {
                     Some(ids::MISSING_SETFCAP_HINT.to_string())
                 }
-                _ => remedy::suggest_fix(ContainerSetupStage::Maps, libc::EPERM, &facts.surroundings),
+                _ => hints::suggest_fix(ContainerSetupStage::Maps, libc::EPERM, &facts.surroundings),
             },
         ),
         Ok(()) => match probe.stages.first() {
@@ -261,7 +261,7 @@ fn check_inotify(facts: &DoctorHostFacts) -> Option<DoctorFinding> {
     let instances = facts.inotify_instances.unwrap_or_default();
     let message = format!("{watches} watches, {instances} instances");
     Some(if watches < MIN_INOTIFY_WATCHES {
-        let hint = remedy::sysctl_command("fs.inotify.max_user_watches", RECOMMENDED_INOTIFY_WATCHES);
+        let hint = hints::sysctl_command("fs.inotify.max_user_watches", RECOMMENDED_INOTIFY_WATCHES);
         finding(
             DoctorCheckStatus::Warn,
             "inotify",
@@ -356,7 +356,7 @@ mod tests {
     use crate::sys::namespace::{IdMap, IdMapMethod, IdMapping};
     use crate::vagga::failure::VaggaError;
     use crate::vagga::ids::{ContainerIdMaps, IdMapHelpers};
-    use crate::vagga::sandbox::surroundings::HostRestrictions;
+    use crate::vagga::sandbox::restrictions::HostRestrictions;
 
     fn healthy() -> DoctorHostFacts {
         let map = IdMap(vec![IdMapping {

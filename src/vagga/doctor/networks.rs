@@ -13,8 +13,8 @@ use crate::sys::netlink::{LinkKind, NetlinkSocket};
 use crate::vagga::ids::ContainerIdMaps;
 use crate::vagga::network::gateway::NetworkGateway;
 use crate::vagga::network::legacy;
-use crate::vagga::sandbox::remedy::{self, ContainerSetupStage};
-use crate::vagga::sandbox::surroundings::{read_proc_number, HostRestrictions};
+use crate::vagga::sandbox::hints::{self, ContainerSetupStage};
+use crate::vagga::sandbox::restrictions::{read_proc_number, HostRestrictions};
 
 use super::facts::find_program;
 use super::findings::finding;
@@ -142,7 +142,7 @@ fn stage_failure(
         DoctorCheckStatus::Warn,
         check,
         message,
-        remedy::suggest_fix(stage, errno, host),
+        hints::suggest_fix(stage, errno, host),
     )
 }
 
@@ -178,7 +178,7 @@ fn check_gateway(facts: &HostNetworkSupport, host: &HostRestrictions) -> DoctorF
             DoctorCheckStatus::Warn,
             CHECK,
             "set up, but net.ipv4.ip_forward is 0, so services with `network` cannot reach external hosts",
-            Some(remedy::sysctl_command("net.ipv4.ip_forward", 1)),
+            Some(hints::sysctl_command("net.ipv4.ip_forward", 1)),
         ),
         (true, _) => finding(DoctorCheckStatus::Ok, CHECK, "set up", None),
         (false, _) if !host.root && facts.sudo.is_none() => finding(

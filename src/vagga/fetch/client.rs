@@ -12,13 +12,13 @@ use ureq::http::{HeaderMap, Response, StatusCode};
 use ureq::tls::RootCerts;
 use ureq::Body;
 
-use super::address::{escape, join, split_userinfo};
+use super::buffered::{self, BufferedHttpResponse};
+use super::credentials::{HttpAuthenticator, OriginCredentials};
 use super::digest::hex;
-use super::document::{self, BufferedHttpResponse};
-use super::identity::{HttpAuthenticator, OriginCredentials};
-use super::patience::{DownloadAttemptError, DownloadRetryBudget};
+use super::retry::{DownloadAttemptError, DownloadRetryBudget};
 use super::route::{HttpAgentPools, ProxyMode};
-use super::{trust, DownloadProgressCallback, FetchError};
+use super::urls::{escape, join, split_userinfo};
+use super::{trust_store, DownloadProgressCallback, FetchError};
 
 /// Amount of progress that resets the retry count. A long download may be interrupted any number of times as
 /// long as it keeps advancing.
@@ -66,8 +66,12 @@ impl DownloadClient {
 
     /// Creates a client that also trusts the certificates in any `*.crt` files in `directories`.
     pub fn with_extra_certificates(proxies: &ProxyMode, directories: &[PathBuf]) -> DownloadClient {
-        let mut certificates = trust::certificates();
-        certificates.extend(directories.iter().flat_map(|dir| trust::load_crt_files(dir)));
+        let mut certificates = trust_store::certificates();
+        certificates.extend(
+            directories
+                .iter()
+                .flat_map(|dir| trust_store::load_crt_files(dir)),
+        );
         DownloadClient {
             has_ca_certificates: !certificates.is_empty(),
             credentials: None,
@@ -105,7 +109,7 @@ impl DownloadClient {
         limit: u64,
     ) -> Result<BufferedHttpResponse, FetchError> {
         let headers = [("Accept", accept.to_owned())];
-        document::read(url, limit, || self.get_following_redirects(url, &headers))
+        buffered::read(url, limit, || self.get_following_redirects(url, &headers))
     }
 
     /// Posts `form` to `url` without following redirects, and buffers the response like `get_buffered`.
@@ -115,7 +119,7 @@ impl DownloadClient {
             let request = request.header("Content-Type", "application/x-www-form-urlencoded");
             request.send(form).map_err(|e| self.classify_error(&e))
         };
-        document::read(url, limit, send)
+        buffered::read(url, limit, send)
     }
 
     /// Makes the client reject redirects to unencrypted URLs.

@@ -3,28 +3,28 @@
 //! Each file is downloaded once and stored in `CACHE/downloads`. If a digest is given, it is verified on
 //! every use. All code here is blocking and single-threaded, so that the caller can fork afterwards.
 
-mod address;
 mod batch;
+mod buffered;
 mod client;
+mod credentials;
 pub mod digest;
-mod document;
-mod forward;
-mod identity;
-mod patience;
+mod forward_proxy;
 mod resolver;
+mod retry;
 mod route;
 mod source;
 #[cfg(test)]
 mod tests;
-mod trust;
+mod trust_store;
+mod urls;
 
-pub use address::split_userinfo;
 pub use batch::{fetch_all, BatchDownload};
 pub use client::DownloadClient;
-pub use identity::HttpAuthenticator;
+pub use credentials::HttpAuthenticator;
 pub use route::{FallbackProxies, ProxyMode};
 pub use source::{fetch, is_cached, local_path, refresh, FetchRequest};
-pub use trust::{ca_bundle, ca_bundle_with_metadata};
+pub use trust_store::{ca_bundle, ca_bundle_with_metadata};
+pub use urls::split_userinfo;
 
 use std::fmt;
 

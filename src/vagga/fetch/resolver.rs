@@ -11,7 +11,7 @@ use ureq::unversioned::resolver::{DefaultResolver, ResolvedSocketAddrs, Resolver
 use ureq::unversioned::transport::{DefaultConnector, NextTimeout};
 use ureq::{Agent, Error};
 
-use crate::sys::names;
+use crate::sys::hostnames;
 
 /// Maximum number of addresses tried per host. This is the capacity of ureq's address list.
 const MAX_ADDRESSES: usize = 16;
@@ -53,5 +53,5 @@ impl Resolver for CachingResolver {
 fn resolve_host(server: &str) -> Result<Vec<SocketAddr>, Error> {
     let (host, port) = server.rsplit_once(':').ok_or(Error::HostNotFound)?;
     let port = port.parse().map_err(|_| Error::HostNotFound)?;
-    Ok(names::resolve(host.trim_matches(['[', ']']), port)?)
+    Ok(hostnames::resolve(host.trim_matches(['[', ']']), port)?)
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ureq::tls::{RootCerts, TlsConfig};
 use ureq::{config::Config, Agent, Proxy, ProxyProtocol};
 
-use super::forward;
+use super::forward_proxy;
 use super::resolver;
 use crate::vagga::proxies;
 
@@ -107,7 +107,7 @@ impl HttpAgentPools {
 /// because most refuse to tunnel to port 80.
 fn http_agent(roots: &RootCerts, proxy: Proxy) -> Agent {
     match proxy.protocol() {
-        ProxyProtocol::Http => forward::agent(config(roots, None), &proxy),
+        ProxyProtocol::Http => forward_proxy::agent(config(roots, None), &proxy),
         _ => resolver::agent(config(roots, Some(proxy))),
     }
 }

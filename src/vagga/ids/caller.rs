@@ -9,7 +9,7 @@ use std::process::Command;
 
 use crate::sys::capability;
 use crate::sys::fs::read_small;
-use crate::sys::names;
+use crate::sys::hostnames;
 use crate::sys::namespace::IdMap;
 use crate::sys::user::{parse_getsubids, parse_passwd, parse_subids};
 
@@ -106,7 +106,7 @@ fn read_subordinate_ids(file: &str, options: &[&str], (uid, name): (u32, &str)) 
     };
     if uid == 0
         || has_entries
-        || names::nss_services("subid")
+        || hostnames::nss_services("subid")
             .first()
             .is_none_or(|source| source == "files")
     {

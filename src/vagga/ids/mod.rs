@@ -9,9 +9,9 @@
 //! because most programs never switch users. A container that requests IDs above 65535 fails.
 
 mod caller;
-pub mod command;
 mod mounts;
 mod nested;
+pub mod privileges;
 mod ranges;
 
 use std::cell::RefCell;
@@ -21,9 +21,9 @@ use super::failure::VaggaError;
 use crate::sys::namespace::{self, IdMap, IdMapMethod, IdMapping};
 
 pub use caller::{CallingUser, IdMapHelpers, SubordinateIdFile};
-pub use command::CommandCredentials;
 pub use mounts::{lock_mounts, vfork_with_locked_mounts};
 pub use nested::{method_inside, translate_to_namespace};
+pub use privileges::CommandCredentials;
 
 /// Maximum number of lines in an ID map (`user_namespaces(7)`, since Linux 4.15).
 const MAX_MAP_LINES: usize = 340;

@@ -3,13 +3,13 @@
 //! This module does not build images. Image contents are accessed through file descriptors beneath the
 //! image's root. External input, such as an index, archive or manifest, is validated before use.
 
+pub mod dedup;
 mod ids;
 mod linker;
 pub mod manifest;
 pub mod pack;
 pub mod push;
 pub mod scan;
-pub mod share;
 pub mod verify;
 
 use std::path::Path;

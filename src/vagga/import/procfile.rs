@@ -5,7 +5,7 @@ use crate::sys::path::ConfinedRoot;
 use crate::vagga::import::interpolate::VariableMap;
 use crate::vagga::import::yaml::{YamlEntry, YamlValue};
 use crate::vagga::import::{dotenv, language, read_project_file, GeneratedVaggaConfig, ImportWarning};
-use crate::vagga::run::decide::environ_file;
+use crate::vagga::run::planning::environ_file;
 
 /// The `PORT_BASE_AND_STEP` of the first process and the increment for each further process. Foreman uses the same values.
 const PORT_BASE_AND_STEP: (u32, u32) = (5000, 100);

@@ -8,9 +8,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_derive::Serialize;
 
+use super::image_layers;
 use super::key::LayerKey;
 use super::marker::LayerMarker;
-use super::of_image;
 use super::store::{self, MARKER_FILE};
 use crate::sys::path::ConfinedRoot;
 
@@ -103,7 +103,7 @@ fn images_by_layer(
         .collect();
     names.sort_unstable();
     for name in names {
-        let layers = of_image::read(&roots.join(&name));
+        let layers = image_layers::read(&roots.join(&name));
         let keys: BTreeSet<String> = layers.into_iter().flat_map(|layers| layers.keys()).collect();
         for key in keys {
             by_layer.entry(key).or_default().push(name.clone());

@@ -15,11 +15,11 @@
 
 mod apply;
 mod content;
+pub mod image_layers;
 mod inventory;
 mod key;
 mod listing;
 mod marker;
-pub mod of_image;
 mod store;
 
 pub use apply::{apply, copy_method};

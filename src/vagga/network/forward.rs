@@ -14,7 +14,7 @@ use crate::sys::poller::{EpollEventBuffer, EpollPoller, PollInterest};
 use crate::sys::process::{self, ChildProcess, ForkOutcome, NamespaceFlags, WaitOptions};
 use crate::sys::{connect, descriptors, listen, namespace, stream};
 
-use super::place::NetworkNamespaces;
+use super::namespaces::NetworkNamespaces;
 use super::topology::NetworkTopology;
 
 /// Maximum number of concurrent connections. Further connections wait in the kernel's backlog.

@@ -17,11 +17,11 @@ use std::process::Command;
 use nix::sys::statfs::{fstatfs, FsType};
 
 use crate::cli::output::print;
+use crate::sys::fd_passing::FdPassingSocket;
 use crate::sys::netlink::nftables::{
     NetfilterHook, NftablesChain, NftablesFamily, NftablesRule, NftablesTable, PacketMatch, PacketVerdict,
 };
 use crate::sys::netlink::{CidrAddress, Ipv4Option, NetlinkSocket, NetworkRoute};
-use crate::sys::passing::FdPassingSocket;
 use crate::sys::process::{self, ForkOutcome, NamespaceFlags, WaitOptions};
 use crate::vagga::failure::{exit, VaggaError};
 use crate::vagga::ids;
@@ -31,7 +31,7 @@ use super::steps::{
     GatewayStep, FILTER_TABLE, GATEWAY_SUBNET, GUEST_ADDRESS, GUEST_DEVICE, HOST_ADDRESS, HOST_DEVICE,
     IP_FORWARD,
 };
-use super::{format_rules, install_rules, lookup};
+use super::{dns, format_rules, install_rules};
 
 /// Magic number of the namespace file system (`linux/magic.h`).
 const NSFS_MAGIC: FsType = FsType(0x6e73_6673);
@@ -119,7 +119,7 @@ impl NetworkGateway {
         ]);
         steps.extend(["net", "user"].map(|kind| GatewayStep::MountNamespace(pid, kind, self.file(kind))));
         if !no_iptables {
-            steps.push(GatewayStep::InstallRules(host_rules(lookup::local_resolver())));
+            steps.push(GatewayStep::InstallRules(host_rules(dns::local_resolver())));
         }
         steps
     }

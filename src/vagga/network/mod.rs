@@ -4,13 +4,13 @@
 //! inside the caller's user namespace, without any privileges on the host. Only the launcher's file
 //! descriptors keep the network alive, so the kernel removes it when vagga exits for any reason.
 
+pub mod dns;
 pub mod forward;
 pub mod gateway;
 pub mod hosts;
 pub mod legacy;
-pub mod lookup;
+pub mod namespaces;
 pub mod partition;
-pub mod place;
 pub mod setup;
 pub mod steps;
 pub mod topology;

@@ -16,19 +16,19 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
+use crate::sys::fd_passing::FdPassingSocket;
 use crate::sys::namespace::{self, IdMap};
 use crate::sys::netlink::nftables::{
     NetfilterHook, NftablesChain, NftablesFamily, NftablesRule, NftablesTable, PacketMatch, PacketVerdict,
 };
 use crate::sys::netlink::{CidrAddress, Ipv4Option, LinkKind, NetlinkSocket, NetworkRoute};
-use crate::sys::passing::FdPassingSocket;
 use crate::sys::process::{self, ForkOutcome, NamespaceFlags, WaitOptions};
 use crate::vagga::failure::{exit, VaggaError};
 use crate::vagga::ids::{self, method_inside, translate_to_namespace, ContainerIdMaps};
 use crate::vagga::sandbox::namespaces_refused;
 
 use super::gateway::GatewayNamespaces;
-use super::place::NetworkNamespaces;
+use super::namespaces::NetworkNamespaces;
 use super::steps::GUEST_ADDRESS;
 use super::topology::{
     GatewayUplink, NetworkTopology, BRIDGE_ADDRESS, BRIDGE_DEVICE, SERVICE_DEVICE, SUBNET_PREFIX_LEN,

@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use rustc_serialize::base64::{ToBase64, STANDARD};
 use serde_derive::Deserialize;
 
-use super::helper;
-use super::name::{RegistryImageRef, LOGIN_HOST_PREFIX};
+use super::credential_helper;
+use super::reference::{RegistryImageRef, LOGIN_HOST_PREFIX};
 use crate::vagga::failure::VaggaError;
 
 /// Maximum size of a credentials file.
@@ -90,7 +90,7 @@ pub fn find(
         let Some(file) = read(path)? else { continue };
         let found = lookup(&file, name).or_else(|| {
             let (program, server) = helper_for(&file, name)?;
-            helper::query(program, &server)
+            credential_helper::query(program, &server)
         });
         if found.is_some() {
             return Ok(found);

@@ -19,7 +19,7 @@ use crate::sys::path::ConfinedRoot;
 use crate::sys::process::ChildWaitStatus;
 use crate::vagga::failure::VaggaError;
 use crate::vagga::image::{pack, ImageUserNamespace};
-use crate::vagga::layers::{of_image, LayerStore};
+use crate::vagga::layers::{image_layers, LayerStore};
 use crate::vagga::storage::ContainerImage;
 
 const MANIFEST_MEDIA_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
@@ -145,7 +145,7 @@ impl OciExport<'_> {
     /// Returns the directories of the image's layers if all of them pass verification. Otherwise returns the
     /// image's root as a single layer.
     fn layer_roots(&self) -> io::Result<Vec<ConfinedRoot>> {
-        let cached = of_image::read(&self.image.dir).and_then(|layers| {
+        let cached = image_layers::read(&self.image.dir).and_then(|layers| {
             let store = LayerStore::open(self.layers).ok()?;
             layers
                 .stack

@@ -11,7 +11,7 @@ use super::image::{
     self, LocalOciImage, ManifestOrIndex, OciImageConfig, OciImageIndex, OciPlatform, FULL_NAME_ANNOTATION,
     REF_NAME_ANNOTATION,
 };
-use super::name::matches_archive_name;
+use super::reference::matches_archive_name;
 use super::{OciDescriptor, OciDigest, MAX_DOCUMENT_BYTES};
 use crate::sys::path::ConfinedRoot;
 use crate::vagga::failure::VaggaError;

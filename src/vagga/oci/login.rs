@@ -7,7 +7,7 @@ use serde_derive::Deserialize;
 
 use super::challenge::AuthChallenge;
 use super::credentials::{self, RegistryCredentials};
-use super::name::{is_loopback, RegistryImageRef};
+use super::reference::{is_loopback, RegistryImageRef};
 use super::MAX_DOCUMENT_BYTES;
 use crate::sys::fs::read_small;
 use crate::sys::namespace::IdMap;

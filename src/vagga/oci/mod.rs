@@ -7,24 +7,24 @@
 //! by the archive writer, which is confined to the target directory.
 
 mod challenge;
+mod credential_helper;
 mod credentials;
 mod digest;
 pub mod export;
-mod helper;
+mod host_config;
 mod image;
-mod known;
 mod layout;
 mod login;
-mod name;
+mod reference;
 mod registry;
 mod rootfs;
 mod toml;
 
 pub use digest::OciDigest;
+pub use host_config::HostRegistryConfig;
 pub use image::{LocalOciImage, OciDescriptor, OciImageConfig, OciImageIndex, OciLayerFile, OciPlatform};
-pub use known::HostRegistryConfig;
 pub use layout::OciLayoutDir;
-pub use name::{has_registry_host, is_file, RegistryImageRef};
+pub use reference::{has_registry_host, is_file, RegistryImageRef};
 pub use registry::OciRegistryClient;
 pub use rootfs::unpack;
 

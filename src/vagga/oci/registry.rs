@@ -7,7 +7,7 @@ use super::image::{
     LocalOciImage, ManifestOrIndex, OciImageConfig, OciManifest, OciPlatform, MANIFEST_ACCEPT_HEADER,
 };
 use super::login::RegistryLogin;
-use super::name::{is_loopback, RegistryImageRef};
+use super::reference::{is_loopback, RegistryImageRef};
 use super::{OciDescriptor, OciDigest, MAX_DOCUMENT_BYTES};
 use crate::sys::fs::LockedTempDir;
 use crate::vagga::failure::VaggaError;

@@ -6,7 +6,7 @@
 //! mount. Containers can write to the project, so its `.git` file cannot be trusted. A repository is mounted
 //! only if it records this project as its worktree.
 
-mod borrowed;
+mod alternates;
 
 use std::ffi::OsStr;
 use std::fs;
@@ -21,7 +21,7 @@ use crate::container::dev::GENERATED_FILES_DIR;
 use crate::container::plan::OwnerOverride;
 use crate::container::{MountOp, MountOpSource};
 use crate::sys::path::ConfinedRoot;
-use borrowed::GitAlternates;
+use alternates::GitAlternates;
 
 /// The project's mount point inside a container.
 const WORK_DIR: &str = "/work";

@@ -7,11 +7,11 @@
 //! * [`supervision`] monitors the processes until all have exited. It handles signals, the terminal, service
 //!   groups and readiness checks.
 
-pub mod decide;
-pub mod make;
+pub mod planning;
 pub mod running_groups;
-mod shared;
-pub mod watch;
+pub mod setup;
+mod sharing;
+pub mod supervision;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -26,13 +26,13 @@ use super::failure::VaggaError;
 use super::options::VaggaGlobalOptions;
 use super::storage::ProjectStorage;
 
-use decide::inotify;
-use decide::spec::{check_external_volumes, CommandRunContext};
-use make::place::TargetNetwork;
-use shared::ServiceGroupClaim;
-use watch::background::{self, PrerequisiteServices, ServiceStartOutcome};
-use watch::door::GroupControlSocket;
-use watch::{single, supervise};
+use planning::inotify;
+use planning::spec::{check_external_volumes, CommandRunContext};
+use setup::spawner::TargetNetwork;
+use sharing::ServiceGroupClaim;
+use supervision::background::{self, PrerequisiteServices, ServiceStartOutcome};
+use supervision::control_socket::GroupControlSocket;
+use supervision::{single, supervise};
 
 /// The parsed and validated command-line arguments of a user command.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -71,7 +71,7 @@ pub fn start_or_join_services(
     args: &UserCommandArguments,
     prerequisites: &PrerequisiteServices<'_>,
 ) -> Result<ServiceStartOutcome, VaggaError> {
-    let requested = shared::group_record(
+    let requested = sharing::group_record(
         project,
         &ProjectStorage::open(project)?,
         globals,
@@ -79,7 +79,7 @@ pub fn start_or_join_services(
         args,
         prerequisites,
     )?;
-    let claim = match shared::join_or_claim(project, requested)? {
+    let claim = match sharing::join_or_claim(project, requested)? {
         ServiceGroupClaim::Joined(outcome) => return Ok(outcome),
         ServiceGroupClaim::MayStart(claim) => claim,
     };
@@ -122,7 +122,7 @@ fn run_with_control_socket(
         name_resolution: None,
     };
     check_external_volumes(project)?;
-    let register = || shared::register_command(&storage, project, name);
+    let register = || sharing::register_command(&storage, project, name);
     let code = match command {
         MainCommand::Command(info) => {
             let process = context.plan_process(info, &args.positional, &args.variables)?;
@@ -131,9 +131,9 @@ fn run_with_control_socket(
         MainCommand::Supervise(info) => {
             let control_socket = match control_socket {
                 Some(control_socket) => Some(control_socket),
-                None => shared::register_group(
+                None => sharing::register_group(
                     project,
-                    shared::group_record(project, &storage, globals, (name, info), args, prerequisites)?,
+                    sharing::group_record(project, &storage, globals, (name, info), args, prerequisites)?,
                 )?,
             };
             supervise::run(&context, name, info, args, prerequisites, control_socket)?

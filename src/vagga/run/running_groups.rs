@@ -6,8 +6,8 @@ use std::os::unix::net::UnixStream;
 use std::thread;
 use std::time::Duration;
 
-use super::make::registry::{RegisteredGroup, RunningGroupRegistry};
-use super::watch::control::{self, GroupControlRequest, GroupControlResponse, ServiceStatusResponse};
+use super::setup::registry::{RegisteredGroup, RunningGroupRegistry};
+use super::supervision::control::{self, GroupControlRequest, GroupControlResponse, ServiceStatusResponse};
 use crate::config::suggest;
 use crate::vagga::config::VaggaProject;
 use crate::vagga::failure::VaggaError;

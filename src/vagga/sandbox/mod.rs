@@ -1,15 +1,15 @@
 //! Runs processes in new user namespaces, and provides hints for hosts that refuse to create them.
 
 mod child;
-pub mod remedy;
-pub mod surroundings;
+pub mod hints;
+pub mod restrictions;
 
 use std::io;
 
 use super::failure::VaggaError;
 
 pub use child::{is_interrupted, run, DEFAULT_GRACE_PERIOD};
-pub use remedy::ContainerSetupStage;
+pub use hints::ContainerSetupStage;
 
 /// Converts a failed clone(2) into a `CONTEXT: ERROR` failure with exit code 121. The hint suggests a fix, or
 /// else running `vagga _doctor`.
@@ -25,5 +25,5 @@ pub fn namespaces_refused(context: &str, error: &io::Error) -> VaggaError {
 /// Returns a hint for an `error` at `stage` of container setup, or `None` if no fix is known.
 pub fn hint_for(stage: ContainerSetupStage, error: &io::Error) -> Option<String> {
     let errno = error.raw_os_error()?;
-    remedy::suggest_fix(stage, errno, &surroundings::HostRestrictions::read())
+    hints::suggest_fix(stage, errno, &restrictions::HostRestrictions::read())
 }

@@ -4,9 +4,9 @@
 //! A selection only decides about relative paths and performs no I/O. Version hashes depend on its decisions,
 //! so they must never change for a given configuration.
 
+mod dockerignore;
 mod filter;
 mod glob;
-mod ignored;
 mod walk;
 
 use std::path::Path;
@@ -15,11 +15,11 @@ use regex::Regex;
 
 use crate::sys::fs::{FileKind, FileStatus};
 
+pub use dockerignore::DockerignoreFile;
+use dockerignore::DockerignoreMatcher;
 pub use filter::FileFilter;
 pub use glob::compile_path_glob;
 use glob::GlobRules;
-pub use ignored::DockerignoreFile;
-use ignored::DockerignoreMatcher;
 pub use walk::{walk, SelectionWalkError};
 
 /// The default value of `ignore-regex`.

@@ -6,19 +6,19 @@
 mod anonymous;
 mod cache;
 mod checkout;
-mod closed;
 pub mod image;
 mod link;
 pub mod lock;
+mod marker_files;
 pub mod metadata;
-pub mod shared;
-mod signs;
+mod permissions;
+pub mod shared_cache;
 mod startup;
 mod subdir;
 
 pub use anonymous::AnonymousVolumeOwner;
 pub use image::ContainerImage;
-pub use signs::IGNORE_FILES;
+pub use marker_files::IGNORE_FILES;
 pub use startup::ImageStartupConfig;
 pub use subdir::{foreign_owner, init as init_storage_dir};
 
@@ -72,9 +72,9 @@ impl ProjectStorage {
             None => (vagga_dir.clone(), PathBuf::new()),
         };
         for dir in BTreeSet::from([&vagga_dir, &base]) {
-            closed::restrict_access(dir, &project.root);
+            permissions::restrict_access(dir, &project.root);
         }
-        signs::write_if_missing(&vagga_dir, &base);
+        marker_files::write_if_missing(&vagga_dir, &base);
         let cache = match &project.settings.cache_dir {
             Some(dir) if dir.is_dir() => dir.clone(),
             Some(dir) => return Err(missing_cache(dir)),
@@ -84,7 +84,7 @@ impl ProjectStorage {
             vagga_dir,
             base,
             link_prefix,
-            shared: shared::user_cache_dir(&project.settings, env).unwrap_or_else(|| cache.clone()),
+            shared: shared_cache::user_cache_dir(&project.settings, env).unwrap_or_else(|| cache.clone()),
             cache,
         })
     }
@@ -159,7 +159,7 @@ fn ensure_internal_dir(path: &Path) -> Result<(), VaggaError> {
     }
     match fs::DirBuilder::new().mode(0o755).create(path) {
         Ok(()) => {
-            signs::tag_if_rebuildable(path);
+            marker_files::tag_if_rebuildable(path);
             Ok(())
         }
         Err(e) if e.kind() == io::ErrorKind::AlreadyExists => check_real_dir(path).map(|_| ()),

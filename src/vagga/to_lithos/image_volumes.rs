@@ -7,14 +7,14 @@
 use std::io;
 use std::path::Path;
 
-use super::filling;
 use super::processes::ExportCandidate;
+use super::volume_init;
 use crate::sys::path::ConfinedRoot;
 use crate::vagga::config::volume::PersistentVolume;
 use crate::vagga::config::{CommandInfo, ContainerConfig, RunSpec, VolumeConfig};
 use crate::vagga::failure::{IoContext, VaggaError};
 use crate::vagga::ids::ContainerIdMaps;
-use crate::vagga::run::decide::image_volumes;
+use crate::vagga::run::planning::image_volumes;
 use crate::vagga::storage::ContainerImage;
 
 /// Paths at which every exported process has a tmpfs.
@@ -36,7 +36,7 @@ pub fn add_volumes(
     let owner = process.volume_owner();
     let mut warnings = Vec::from_iter(image_volumes::unrecorded_warning(process.info, image));
     let mut volumes = image_volumes::find(owner, container, process.info, image)?;
-    let configured = filling::persistent_volumes(container, process.info);
+    let configured = volume_init::persistent_volumes(container, process.info);
     let seeded = configured.filter(|(_, volume)| volume.init_command.is_none());
     volumes.extend(seeded.map(|(path, volume)| (path.clone(), volume.clone())));
     for (path, mut volume) in volumes {

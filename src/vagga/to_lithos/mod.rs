@@ -16,7 +16,6 @@
 //!
 //! An export never overwrites existing files and leaves nothing behind if it fails.
 
-mod filling;
 mod image_volumes;
 mod processes;
 #[cfg(test)]
@@ -24,6 +23,7 @@ mod schema_tests;
 mod times;
 mod tmpfs;
 mod translate;
+mod volume_init;
 mod yaml;
 
 use std::collections::BTreeMap;
@@ -37,16 +37,16 @@ use translate::{
     LithosTranslationInput, CONFIG_DIR,
 };
 
-use super::build::{self, settle};
+use super::build::{self, reproducibility};
 use super::config::command::CommandInfo;
 use super::config::{ContainerConfig, VaggaProject};
 use super::failure::VaggaError;
 use super::ids::{self, ContainerIdMaps};
 use super::options::BuildMode;
 use super::program::ProgramInvocation;
-use super::run::decide::environ::DEFAULT_PATH;
-use super::run::decide::environ_file;
-use super::run::decide::of_image;
+use super::run::planning::environ::DEFAULT_PATH;
+use super::run::planning::environ_file;
+use super::run::planning::image_command;
 use super::sandbox;
 use super::storage::{metadata, ContainerImage, ProjectStorage};
 use crate::image::scan::describe;
@@ -106,8 +106,8 @@ pub fn export(
     let root = ConfinedRoot::open(image.root()).map_err(|e| fail(format!("{:?}: {e}", image.root())))?;
     let environ = base_environ(&image, &root, container)?;
     let resolved = commands.iter().map(|command| {
-        let (mut info, _) =
-            of_image::resolve(command.info, &image, &ids, &[]).map_err(|e| e.with_context(&command.name))?;
+        let (mut info, _) = image_command::resolve(command.info, &image, &ids, &[])
+            .map_err(|e| e.with_context(&command.name))?;
         let warnings = image_volumes::add_volumes(command, &mut info, container, &image, &ids)?;
         notes.extend(warnings.iter().map(|text| format!("{}: {text}", command.name)));
         Ok(info)
@@ -164,7 +164,7 @@ fn processes_with_init_commands<'a>(
     for (command, info) in commands.iter().zip(resolved) {
         let argv_for = |info: &CommandInfo| build_argv(&command.name, info);
         let mut init_commands = Vec::new();
-        for init in filling::init_commands(&project.config, container, info, root) {
+        for init in volume_init::init_commands(&project.config, container, info, root) {
             match (command.kind, init.info) {
                 (ExportedProcessKind::Daemon, Some(init_info)) => {
                     init_commands.push((init.mount_point, argv_for(init_info)?))
@@ -184,7 +184,7 @@ fn processes_with_init_commands<'a>(
             kind: command.kind,
             info,
             group: command.group,
-            argv: filling::wrap_with_init_commands(&init_commands, argv_for(info)?),
+            argv: volume_init::wrap_with_init_commands(&init_commands, argv_for(info)?),
         });
     }
     Ok(processes)
@@ -416,7 +416,7 @@ impl ExportWriter<'_> {
         for path in &self.output.mount_points {
             to.mkdir_all(path, 0o755)?;
         }
-        settle::clamp(&to, self.epoch)?;
+        reproducibility::clamp(&to, self.epoch)?;
         times::set_content_based_times(&to, self.epoch)?;
         let outside = |map: &IdMap, id| map.to_outside(id).unwrap_or(id);
         let owner = |uid, gid| (outside(&self.ids.uid, uid), outside(&self.ids.gid, gid));

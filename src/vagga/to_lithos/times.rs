@@ -13,14 +13,14 @@ use crate::image::digest::{self, IndexHashAlgorithm};
 use crate::image::index::BLOCK_SIZE_BYTES;
 use crate::sys::fs::{FileKind, FileTimestamp, WalkEntry, WalkEvent};
 use crate::sys::path::ConfinedRoot;
-use crate::vagga::build::settle;
+use crate::vagga::build::reproducibility;
 use crate::vagga::build::step::files::copy::FIXED_TIME;
 
 /// Replaces each fixed file time with a time that is derived from the file's content, at most about six
 /// months before `epoch`.
 pub fn set_content_based_times(root: &ConfinedRoot, epoch: i64) -> io::Result<()> {
     let build_time = FileTimestamp { sec: epoch, nsec: 0 };
-    settle::change_times(root, &|visit, time| {
+    reproducibility::change_times(root, &|visit, time| {
         let is_file = visit.event == WalkEvent::NonDir && visit.stat.kind() == FileKind::File;
         match is_file && (time == FIXED_TIME || time == build_time) {
             true => content_based_time(visit, epoch).map(Some),

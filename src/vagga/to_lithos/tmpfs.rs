@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::filling::{shell_quote, SHELL};
+use super::volume_init::{shell_quote, SHELL};
 use crate::sys::path::ConfinedRoot;
 use crate::vagga::config::command::CommandInfo;
 use crate::vagga::config::volume::TmpfsVolume;

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use super::yaml::{document, YamlOutputValue};
-use super::{filling, tmpfs};
+use super::{tmpfs, volume_init};
 use crate::sys::namespace::{IdMap, IdMapping};
 use crate::vagga::config::command::{
     CommandInfo, CommonCommandOptions, Pid1Mode, ServiceRestartPolicy, SuperviseInfo, SuperviseMode,
@@ -432,7 +432,7 @@ fn data_dir(container: &str) -> String {
 /// mapping, so the process's own UID is used.
 fn volume_owner_uid(input: &LithosTranslationInput, volume: &PersistentVolume) -> u32 {
     let is_external_owner = |process: &&ExportedProcess| {
-        let mut volumes = filling::persistent_volumes(input.container, process.info);
+        let mut volumes = volume_init::persistent_volumes(input.container, process.info);
         process.info.external_user_id == Some(volume.owner_uid)
             && volumes.any(|(_, other)| other.name == volume.name)
     };

@@ -11,7 +11,7 @@ use std::rc::Rc;
 
 use serde_json::Value;
 
-use super::memory::{EncodedSteps, VersionCache};
+use super::cache::{EncodedSteps, VersionCache};
 use super::stamp::MetadataStampCollector;
 use super::{VersionHashError, VersionHasher, VersionSink};
 use crate::config::document::symlink_escape_message;

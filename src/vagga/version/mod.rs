@@ -8,8 +8,8 @@
 //! Hashing runs in the launcher, outside any namespace. File owners are translated to container IDs through
 //! the ID map.
 
+mod cache;
 mod encode;
-mod memory;
 mod record;
 mod sink;
 mod stamp;
@@ -33,8 +33,8 @@ use super::ids::ContainerIdMaps;
 use super::storage::ProjectStorage;
 use crate::cli::output::print_raw;
 
+pub use cache::VersionCache;
 pub use encode::{parse_json, strip_work_prefix, VersionEncoder};
-pub use memory::VersionCache;
 pub use record::RecordedVersion;
 pub use sink::{StepwiseVersionHasher, VersionDataDump, VersionDebugListing, VersionHasher, VersionSink};
 

@@ -8,7 +8,7 @@ use sha1::{Digest, Sha1};
 
 use super::RoleVariables;
 use crate::config::document::{normalize_relative, read_limited};
-use crate::verwalter::template::folder;
+use crate::verwalter::template::directory;
 
 /// Variables that can differ on every render and are therefore excluded from the fingerprint.
 const VOLATILE_VARIABLES: [&str; 3] = ["timestamp", "deployment_id", "verwalter_version"];
@@ -96,7 +96,7 @@ fn digest(root: &Path, template: &str) -> io::Result<TemplateDirDigest> {
     let folder = root.join(folder);
     let mut hasher = Sha1::new();
     let mut uses_schedule = false;
-    for name in folder::list_files(&folder)? {
+    for name in directory::list_files(&folder)? {
         let bytes = read_limited(&folder.join(&name))?;
         uses_schedule |= bytes
             .windows(FULL_SCHEDULE_VARIABLE.len())

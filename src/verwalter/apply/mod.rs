@@ -56,13 +56,13 @@ mod journal;
 mod once;
 mod queue;
 mod records;
+mod renderer;
 mod settings;
 mod sources;
 mod status;
 #[cfg(test)]
 mod tests;
 mod watch;
-mod work;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -77,9 +77,9 @@ use self::images::PendingImages;
 use self::journal::DeploymentJournal;
 use self::queue::{RenderFailure, RenderQueue, RoleGoal, RoleRenderState};
 use self::records::{AppliedRoleStore, RoleStateSnapshot};
+use self::renderer::{failure_with_side_effects, RenderRunOptions, RendererProcess};
 use self::sources::RoleInputSelector;
 use self::watch::TemplateWatch;
-use self::work::{failure_with_side_effects, RenderRunOptions, RendererProcess};
 use super::logs::is_role_name;
 use super::render::VERSION;
 use super::roles::roles_for_node;
@@ -89,9 +89,9 @@ use crate::sys::poller::{EpollPoller, PollInterest};
 
 pub use journal::deployment_id;
 pub use queue::RoleRenderState as RenderState;
+pub use renderer::RendererProgram;
 pub use settings::ApplySettings;
 pub use status::RoleStatus;
-pub use work::RendererProgram;
 
 /// The template variables of a role, by name.
 pub type RoleVariables = serde_json::Map<String, Value>;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::queue::RenderQueueLimits;
-use super::work::RendererProgram;
+use super::renderer::RendererProgram;
 use crate::verwalter::logs::LogRetentionLimits;
 
 /// The directories, node name and limits that are used to apply schedules.

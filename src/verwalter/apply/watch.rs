@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use crate::config::document::normalize_relative;
 use crate::sys::inotify::InotifyWatcher;
 use crate::sys::poller::{EpollPoller, PollInterest};
-use crate::verwalter::template::folder;
+use crate::verwalter::template::directory;
 
 /// Files are written one after another, so a rescan waits until nothing has changed for this long.
 const DEBOUNCE_MS: u64 = 1_000;
@@ -62,7 +62,7 @@ impl TemplateWatch {
             let ancestors: Vec<PathBuf> = template.ancestors().map(|part| root.join(part)).collect();
             dirs.extend(ancestors);
             let dir = root.join(template);
-            match folder::list_directories(&dir) {
+            match directory::list_directories(&dir) {
                 Ok(inner) => dirs.extend(inner.iter().map(|inner| dir.join(inner))),
                 Err(e) if is_absent(&e) => {}
                 Err(e) => return Err(e),

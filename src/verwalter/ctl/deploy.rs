@@ -8,16 +8,16 @@ use serde_json::{Map, Value};
 
 use super::flags::{VerwalterCtlOption, TOOL};
 use super::VerwalterClient;
-use crate::carrier::lines::ImageRetentionReason;
-use crate::carrier::record::{application_of, is_application_name, CONFIGURATION};
-use crate::carrier::send::DeployOptions;
-use crate::carrier::DISTRIBUTION_PORT_OFFSET;
 use crate::cli::columns::table;
 use crate::cli::ParsedArgs;
 use crate::config::{duration, number};
-use crate::sys::names;
+use crate::sys::hostnames;
+use crate::verwalter::distribution::client::DeployOptions;
+use crate::verwalter::distribution::ipc::ImageRetentionReason;
+use crate::verwalter::distribution::manifest::{application_of, is_application_name, CONFIGURATION};
+use crate::verwalter::distribution::DISTRIBUTION_PORT_OFFSET;
 use crate::verwalter::remote::DEFAULT_PORT;
-use crate::verwalter::schedule::difference::sanitize_for_terminal;
+use crate::verwalter::schedule::diff::sanitize_for_terminal;
 
 /// Default time to wait for the rollout.
 const DEFAULT_ROLLOUT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
@@ -145,7 +145,7 @@ pub fn resolve_addresses(text: &str) -> Result<Vec<SocketAddr>, String> {
         text.trim_matches(['[', ']']),
         DEFAULT_PORT + DISTRIBUTION_PORT_OFFSET,
     ));
-    names::resolve(host, port).map_err(|e| format!("cannot resolve the node address {text}: {e}"))
+    hostnames::resolve(host, port).map_err(|e| format!("cannot resolve the node address {text}: {e}"))
 }
 
 /// Fetches the deployed images and each node's transfer progress, optionally for one application only.

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::{print_value, VerwalterClient};
 use crate::sys::calendar::UtcDateTime;
-use crate::verwalter::schedule::difference::sanitize_for_terminal;
+use crate::verwalter::schedule::diff::sanitize_for_terminal;
 
 /// Number of recent events that are shown with a role.
 const RECENT_EVENT_COUNT: usize = 5;

@@ -7,7 +7,7 @@ use serde_json::{json, Value};
 
 use super::flags::EXIT_PROBLEMS_FOUND;
 use super::{print_value, VerwalterClient};
-use crate::verwalter::schedule::difference::sanitize_for_terminal;
+use crate::verwalter::schedule::diff::sanitize_for_terminal;
 
 /// Prints the differences and returns the exit code.
 pub fn compare(client: &mut VerwalterClient, is_json: bool) -> Result<i32, String> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::VerwalterClient;
 use crate::cli::output;
-use crate::cluster::remote;
+use crate::cluster::api_client;
 
 /// Amount of existing log output that is printed first.
 const TAIL_BYTES: u64 = 16 << 10;
@@ -67,7 +67,7 @@ fn fetch_range(
         200 => Ok(Some((response.body.clone(), response.body.len() as u64))),
         206 => Ok(size.map(|size| (response.body, size))),
         416 => Ok(size.map(|size| (Vec::new(), size))),
-        _ => remote::parse_json_response(response).map(|_| None),
+        _ => api_client::parse_json_response(response).map(|_| None),
     }
 }
 

@@ -2,11 +2,11 @@
 
 mod deploy;
 mod events;
-mod fares;
 mod files;
 pub mod flags;
+mod instance_health;
 mod logs;
-mod placing;
+mod placement;
 mod rotate;
 mod setup;
 mod show;
@@ -19,11 +19,11 @@ use serde_json::{json, Map, Value};
 use self::flags::{VerwalterCtlOption, EXIT_PROBLEMS_FOUND, TOOL};
 use self::show::NodeStatusResponses;
 use super::remote;
-use super::schedule::difference::{diff_schedules, format_changes, sanitize_for_terminal, RoleChange};
+use super::schedule::diff::{diff_schedules, format_changes, sanitize_for_terminal, RoleChange};
 use crate::cli::output::{print, print_stderr};
 use crate::cli::ParsedArgs;
-use crate::cluster::remote::{parse_json_response, DaemonApiClient};
-use crate::cluster::{pass, ClusterKey, KEY_FILE};
+use crate::cluster::api_client::{parse_json_response, DaemonApiClient};
+use crate::cluster::{auth, ClusterKey, KEY_FILE};
 
 /// Error message for commands that cannot run without the cluster key.
 const MISSING_KEY_MESSAGE: &str = "this command needs the cluster key, but none was found in /etc/orchestration.key; pass --cluster-key FILE";
@@ -58,7 +58,7 @@ fn run(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
                     "the schedule has no role {role:?}; `verwalter roles` lists the roles\n"
                 ));
             }
-            fares::add_logs(&mut client, &mut roles);
+            instance_health::add_logs(&mut client, &mut roles);
             let recent_events = match role {
                 [role] if !is_json => events::recent_for_role(&mut client, role),
                 _ => String::new(),
@@ -91,7 +91,7 @@ fn run(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
             Ok(0)
         }
         ["drain", host] => {
-            let drain = placing::DrainCommand {
+            let drain = placement::DrainCommand {
                 host,
                 undo: parsed.has(VerwalterCtlOption::Undo),
                 dry_run: parsed.has(VerwalterCtlOption::DryRun),
@@ -99,12 +99,12 @@ fn run(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
             };
             drain.run(&mut client)
         }
-        ["balance", ref role @ ..] => placing::balance(
+        ["balance", ref role @ ..] => placement::balance(
             &mut client,
             role.first().copied(),
             parsed.has(VerwalterCtlOption::DryRun),
         ),
-        ["retry", role] => placing::retry(&mut client, role),
+        ["retry", role] => placement::retry(&mut client, role),
         ["files"] => files::compare(&mut client, is_json),
         ["login"] => login(&client, parsed),
         ["rotate-key", ref lost @ ..] => rotate::run(&mut client, parsed, lost),
@@ -406,7 +406,7 @@ fn run_role_command(
 fn login(client: &VerwalterClient, parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
     let key = load_cluster_key(parsed)?.ok_or(MISSING_KEY_MESSAGE)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let page = pass::login_url(&key, client.address, now.as_secs());
+    let page = auth::login_url(&key, client.address, now.as_secs());
     print(&format!("{page}\n")).map_err(|e| e.to_string())?;
     Ok(0)
 }

@@ -15,15 +15,15 @@ use serde_json::Value;
 
 use super::deploy::resolve_addresses;
 use super::flags::{VerwalterCtlOption, TOOL};
-use crate::carrier::told::ClusterJoinInfo;
-use crate::carrier::{accept, pass, DISTRIBUTION_PORT_OFFSET};
 use crate::cli::output::print;
 use crate::cli::ParsedArgs;
-use crate::cluster::remote::{error_message, DaemonApiClient};
+use crate::cluster::api_client::{error_message, DaemonApiClient};
 use crate::cluster::subnet::{is_public, IpSubnet};
 use crate::cluster::{ClusterKey, KEY_FILE};
 use crate::sys::fs::replace;
 use crate::sys::random;
+use crate::verwalter::distribution::messages::ClusterJoinInfo;
+use crate::verwalter::distribution::{accept, auth, DISTRIBUTION_PORT_OFFSET};
 use crate::verwalter::facts::MAX_ZONE_BYTES;
 use crate::verwalter::remote::{DEFAULT_PORT, REQUEST_TIMEOUT_MS};
 
@@ -266,7 +266,7 @@ fn fetch_welcome(
     if response.status != 200 {
         return Err(format!("{distribution_address}: {}", error_message(&response)));
     }
-    let body = pass::verify_response_mac(std::slice::from_ref(key), path, &response.body);
+    let body = auth::verify_response_mac(std::slice::from_ref(key), path, &response.body);
     let body = body.ok_or_else(|| {
         format!("{distribution_address} uses a different cluster key; copy {KEY_FILE} from that node")
     })?;

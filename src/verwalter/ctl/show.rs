@@ -5,11 +5,11 @@ use std::fmt::Write;
 
 use serde_json::{json, Map, Value};
 
-use super::fares;
+use super::instance_health;
 use crate::cli::columns::table;
 use crate::verwalter::apply::RenderState;
 use crate::verwalter::roles;
-use crate::verwalter::schedule::difference::sanitize_for_terminal;
+use crate::verwalter::schedule::diff::sanitize_for_terminal;
 use crate::verwalter::schedule::rollout::RolloutState;
 
 /// Each node's hostname, with its `/v1/status` response or the request error.
@@ -193,7 +193,7 @@ fn role_on_node(statuses: &NodeStatusResponses, node: &str, role: &str) -> Value
 /// Formats one row per role, followed by one row for each of the role's problems.
 pub fn roles_text(roles: &Value) -> String {
     let counts: Vec<[String; 2]> = array_items(roles)
-        .map(|role| [applied_count_text(role), fares::ready_count_text(role)])
+        .map(|role| [applied_count_text(role), instance_health::ready_count_text(role)])
         .collect();
     let width = counts
         .iter()
@@ -226,7 +226,7 @@ pub fn roles_text(roles: &Value) -> String {
             let state_text = (!is_cleanly_applied(on_node)).then(|| role_state_text(on_node));
             let all = state_text
                 .into_iter()
-                .chain(fares::problem_lines(&name, node, on_node));
+                .chain(instance_health::problem_lines(&name, node, on_node));
             all.map(|text| below(node, text)).collect::<Vec<_>>()
         });
         let node_problems: Vec<_> = node_problems.collect();

@@ -14,7 +14,7 @@ use serde_json::{json, Map, Value};
 
 use super::routes::VerwalterEndpoint;
 use super::VerwalterDaemon;
-use crate::cluster::{pass, ClockReading};
+use crate::cluster::{auth, ClockReading};
 use crate::http::{is_forwarded, HttpConnectionId, HttpRequest, HttpResponse};
 use crate::verwalter::error_subject::DaemonErrorSubject;
 use crate::verwalter::schedule::Schedule;
@@ -105,7 +105,7 @@ pub fn authorize(
     now: ClockReading,
 ) -> Result<(), HttpResponse> {
     match request.method.is_safe() {
-        false => pass::authenticate_write(daemon.options.keys.all(), &mut daemon.challenges, request, now),
+        false => auth::authenticate_write(daemon.options.keys.all(), &mut daemon.challenges, request, now),
         true if has_secrets(route) => check_secret_access(daemon, client, request, now),
         true => Ok(()),
     }
@@ -118,7 +118,7 @@ pub fn check_secret_access(
     request: &HttpRequest,
     now: ClockReading,
 ) -> Result<(), HttpResponse> {
-    let authenticated = pass::authenticate(daemon.options.keys.all(), request, now);
+    let authenticated = auth::authenticate(daemon.options.keys.all(), request, now);
     let is_trusted_user = |user| user == 0 || user == nix::unistd::geteuid().as_raw();
     let user = daemon.server.peer_uid(client).filter(|_| !is_forwarded(request));
     authenticated.or_else(|rejection| match user.is_some_and(is_trusted_user) {
@@ -139,13 +139,13 @@ pub fn may_read_full_schedule(
 ) -> Result<bool, HttpResponse> {
     let keys = daemon.options.keys.all();
     let may_be_old_peer = || daemon.network.has_legacy_peer() && !daemon.server.is_local(client);
-    if pass::is_authorized_schedule_fetch(keys, request, &schedule.stamp().hash)
+    if auth::is_authorized_schedule_fetch(keys, request, &schedule.stamp().hash)
         || check_secret_access(daemon, client, request, now).is_ok()
         || may_be_old_peer()
     {
         return Ok(true);
     }
-    match request.headers.get(pass::SCHEDULE_HEADER) {
+    match request.headers.get(auth::SCHEDULE_HEADER) {
         Some(_) => Err(HttpResponse::error(
             409,
             "the requested schedule has been replaced, or the nodes have different cluster keys (compare \

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use super::in_force::ActiveScheduleManager;
+use super::active_schedule::ActiveScheduleManager;
 use super::network::ClusterNetwork;
 use super::scheduling::SchedulerDriver;
-use crate::carrier::lines::ConfigActivationReport;
 use crate::verwalter::apply::{RenderState, RoleStatus};
+use crate::verwalter::distribution::ipc::ConfigActivationReport;
 
 /// Delay before the first report, so that the event loop has read the inotify events caused by the
 /// installation.

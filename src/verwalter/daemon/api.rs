@@ -10,8 +10,8 @@ use std::rc::Rc;
 use serde_json::{json, Value};
 
 use super::routes::{VerwalterEndpoint, ROUTES};
-use super::{access, charts, files, frontend, graphql, history, page, status, VerwalterDaemon};
-use crate::cluster::{remote, ClockReading};
+use super::{access, charts, files, frontend, graphql, history, status, web_ui, VerwalterDaemon};
+use crate::cluster::{api_client, ClockReading};
 use crate::http::{
     self, protect, CachedHttpBody, HttpConnectionId, HttpMethod, HttpRequest, HttpResponse, RouteMatch,
 };
@@ -56,7 +56,7 @@ fn respond(
     request: &HttpRequest,
     now: ClockReading,
 ) -> Result<Option<HttpResponse>, HttpResponse> {
-    if let Some(asset) = page::asset(request) {
+    if let Some(asset) = web_ui::asset(request) {
         return Ok(Some(asset));
     }
     protect(request, &daemon.options.all_names)?;
@@ -181,7 +181,7 @@ fn dispatch(
             run_action(daemon, |daemon| roll_back(daemon, matched.param("name"), now))?
         }
         // The remaining routes are web UI pages. Routes that return plain values were handled earlier.
-        _ => page::page_for_path(&request.path),
+        _ => web_ui::page_for_path(&request.path),
     };
     Ok(Some(response))
 }
@@ -379,7 +379,7 @@ fn peer_status_request(
 ) -> Result<http::OutgoingHttpRequest, HttpResponse> {
     let call = http::OutgoingHttpRequest::new(HttpMethod::Get, peer_address(daemon, hostname)?, "/v1/status");
     let key = daemon.options.keys.all().first().filter(|_| may_read_secrets);
-    Ok(remote::sign_get(call, key, "/v1/status"))
+    Ok(api_client::sign_get(call, key, "/v1/status"))
 }
 
 /// Returns the address of the verwalter daemon on the node `hostname`.

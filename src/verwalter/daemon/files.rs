@@ -10,7 +10,7 @@ use rustc_serialize::hex::ToHex;
 use sha1::{Digest, Sha1};
 
 use crate::config::document::read_limited;
-use crate::verwalter::template::folder;
+use crate::verwalter::template::directory;
 
 /// The subdirectories of the configuration directory that are listed.
 const LISTED_DIRECTORIES: [&str; 3] = ["runtime", "scheduler", "templates"];
@@ -24,7 +24,7 @@ const MAX_TOTAL_BYTES: usize = 32 << 20;
 pub fn digests(config: &Path) -> Result<BTreeMap<String, String>, String> {
     let (mut all, mut bytes) = (BTreeMap::new(), 0);
     for name in LISTED_DIRECTORIES {
-        let files = match folder::list_files(&config.join(name)) {
+        let files = match directory::list_files(&config.join(name)) {
             Err(e) if e.kind() == ErrorKind::NotFound => continue,
             files => files.map_err(|e| format!("{name}/: {e}"))?,
         };

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use crate::cli::{CliDefinition, CliOption, ManPageContent, ParsedArgs};
 use crate::cluster::{ClusterKeyring, MachineId, MACHINE_ID};
 use crate::http::page::parse_path_prefix;
-use crate::sys::names;
+use crate::sys::hostnames;
 use crate::verwalter::election::MAX_NAME_BYTES;
 use crate::verwalter::facts::MAX_ZONE_BYTES;
 
@@ -214,7 +214,7 @@ impl VerwalterDaemonOptions {
         }
         let zone = validate_zone(last(VerwalterDaemonFlag::Zone).unwrap_or_default()).map_err(usage)?;
         let hostname = last(VerwalterDaemonFlag::Hostname).unwrap_or_else(system_hostname);
-        let mut all_names = names::host_aliases(&system_hostname());
+        let mut all_names = hostnames::host_aliases(&system_hostname());
         let configured_names = parsed
             .values(VerwalterDaemonFlag::Name)
             .into_iter()

@@ -22,51 +22,51 @@
 
 mod access;
 mod activation;
+mod active_schedule;
 mod api;
-mod carrier;
 mod charts;
+mod daemon_metrics;
+mod distribution_supervisor;
 mod files;
 pub mod flags;
 mod frontend;
 mod graphql;
 mod history;
-mod in_force;
 mod instances;
+mod isolation;
 mod last_vote;
-mod left_out;
 mod metrics;
 mod missing_instances;
 mod network;
-mod own_metrics;
-mod page;
+mod outgoing_requests;
 mod peers;
 mod previews;
 mod query_module;
-mod questions;
 mod routes;
 mod scheduling;
 mod status;
 mod stderr_log;
+mod web_ui;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use self::carrier::DistributionSupervisor;
+use self::active_schedule::ActiveScheduleManager;
+use self::daemon_metrics::VerwalterDaemonMetrics;
+use self::distribution_supervisor::DistributionSupervisor;
 use self::flags::{VerwalterDaemonFlag, VerwalterDaemonOptions, TOOL};
 use self::history::ClusterHistory;
-use self::in_force::ActiveScheduleManager;
 use self::instances::InstanceHealthTracker;
-use self::left_out::NodeIsolationProbe;
+use self::isolation::NodeIsolationProbe;
 use self::metrics::SchedulerMetrics;
 use self::network::{ClusterNetwork, NodeStatusReport};
-use self::own_metrics::VerwalterDaemonMetrics;
-use self::questions::OutgoingRequestKind;
+use self::outgoing_requests::OutgoingRequestKind;
 use self::scheduling::SchedulerDriver;
 use super::error_subject::DaemonErrorSubject;
 use super::exchange::ScheduleExchangeAction;
 use super::instances::lithos::LithosStateReader;
 use super::schedule::{disk, rollback, Schedule};
-use super::scheduler::trial;
+use super::scheduler::standalone;
 use crate::cli::output::print_stderr;
 use crate::cluster::{AuthChallenges, ClockReading, DualClock, MachineId};
 use crate::daemon::signals::SignalPipe;
@@ -127,7 +127,7 @@ struct VerwalterDaemon {
 /// Entry point of the image distribution process. Returns the exit code.
 pub fn distribution_main() -> i32 {
     stderr_log::init();
-    crate::carrier::process::main()
+    crate::verwalter::distribution::process::main()
 }
 
 /// Entry point of the `verwalter` daemon. Returns the exit code.
@@ -135,7 +135,7 @@ pub fn main() -> i32 {
     TOOL.run(|parsed| {
         stderr_log::init();
         if let Some(file) = parsed.values(VerwalterDaemonFlag::TryScheduler).last() {
-            return Ok(trial::main(&flags::config(&parsed), file.as_ref()));
+            return Ok(standalone::main(&flags::config(&parsed), file.as_ref()));
         }
         let started = VerwalterDaemonOptions::new(&parsed).and_then(VerwalterDaemon::start);
         match started {
@@ -427,7 +427,7 @@ impl VerwalterDaemon {
         let is_comparable =
             self.active_schedule.is_settled() && self.instances.old_lithos_warning().is_none();
         let has_sandbox = |role: &str| {
-            std::path::Path::new(crate::carrier::sandbox::SANDBOX_DIR)
+            std::path::Path::new(crate::verwalter::distribution::sandbox::SANDBOX_DIR)
                 .join(format!("{role}.yaml"))
                 .exists()
         };

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use serde_json::Value;
 
-use super::carrier::DistributionSupervisor;
+use super::distribution_supervisor::DistributionSupervisor;
 use super::flags::VerwalterDaemonOptions;
 use super::instances::InstanceHealthTracker;
 use super::metrics::SchedulerMetrics;
@@ -19,7 +19,7 @@ use crate::sys::poller::EpollPoller;
 use crate::verwalter::election::ElectionMember;
 use crate::verwalter::error_subject::DaemonErrorSubject;
 use crate::verwalter::schedule::Schedule;
-use crate::verwalter::scheduler::worker::unhandled::UNHANDLED_KEY;
+use crate::verwalter::scheduler::worker::unhandled_actions::UNHANDLED_KEY;
 use crate::verwalter::scheduler::{
     SchedulerEvent, SchedulerInput, SchedulerInputPeer, SchedulerLimits, SchedulerRunner,
 };

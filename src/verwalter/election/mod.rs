@@ -73,20 +73,22 @@
 //! The peer list does not have to be fresh, because the pings show which nodes are up. A leader only steps
 //! down after 30 s without any peer list.
 
-mod gate;
 mod members;
 mod message;
 mod packet;
+mod packet_filter;
 mod role;
-mod rules;
+mod state_machine;
 mod status;
 pub mod timing;
 
-pub use gate::ElectionPacketFilter;
 pub use members::{majority, ElectionMember};
 pub use message::{ElectionMessage, ElectionMessageBody};
 pub use packet::{ElectionPacket, ElectionPacketCodec, MAX_NAME_BYTES, MAX_PACKET_BYTES};
-pub use rules::{DurableElectionState, ElectionAction, ElectionEvent, ElectionSettings, LeaderElection};
+pub use packet_filter::ElectionPacketFilter;
+pub use state_machine::{
+    DurableElectionState, ElectionAction, ElectionEvent, ElectionSettings, LeaderElection,
+};
 pub use status::{ElectionStatus, LeaderReachability};
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use serde_derive::Serialize;
 use super::members::{majority, ElectionMember};
 use super::message::{ElectionMessage, ElectionMessageBody};
 use super::role::ElectionRole;
-use super::rules::LeaderElection;
+use super::state_machine::LeaderElection;
 use crate::cluster::MachineId;
 
 /// The share of the cluster that the leader can reach. The scheduler receives it as `partition`.

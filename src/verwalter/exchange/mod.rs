@@ -61,11 +61,13 @@
 //! `ScheduleExchangeEvent::Computed`.
 
 mod parents;
-mod rules;
 mod sources;
+mod state_machine;
 
 pub use parents::ParentSchedules;
-pub use rules::{ScheduleExchange, ScheduleExchangeAction, ScheduleExchangeEvent, ScheduleFetchState};
+pub use state_machine::{
+    ScheduleExchange, ScheduleExchangeAction, ScheduleExchangeEvent, ScheduleFetchState,
+};
 
 /// Time for which a new leader waits for reports from its peers. This covers a ping, its reply and one retry
 /// of both. A schedule that is announced later becomes a parent of a later run.

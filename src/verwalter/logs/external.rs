@@ -12,7 +12,7 @@ use crate::config::schema::{
     with_default, KeyDefault, MapKeyConstraint, PathConstraint, StructSchema, ValueSchema,
 };
 use crate::sys::path::ConfinedRoot;
-use crate::verwalter::template::folder;
+use crate::verwalter::template::directory;
 
 const SANDBOX_FILE_SCHEMA: ValueSchema = ValueSchema::Structure(&StructSchema {
     keys: &[&[with_default(
@@ -48,7 +48,7 @@ impl ExternalLogDirs {
         if !sandbox.exists() {
             return Ok(ExternalLogDirs::default());
         }
-        for name in folder::list_files(&sandbox).map_err(fail)? {
+        for name in directory::list_files(&sandbox).map_err(fail)? {
             if name.ends_with(".yaml") || name.ends_with(".yml") {
                 let path = sandbox.join(name);
                 let file_config: ExternalLogConfig =

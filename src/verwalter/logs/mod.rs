@@ -17,9 +17,9 @@
 //! The HTTP API reads logs through [`reader`] and [`external`].
 
 pub mod external;
-mod limits;
 pub mod marker;
 pub mod reader;
+mod retention;
 mod segment;
 #[cfg(test)]
 mod tests;
@@ -37,7 +37,7 @@ use crate::sys::calendar::{self, UtcDateTime};
 use crate::sys::fs::{try_lock_file, FileLock};
 use crate::sys::path::ConfinedRoot;
 
-pub use limits::LogRetentionLimits;
+pub use retention::LogRetentionLimits;
 
 /// The placeholder segment name that is used when there is no log directory.
 const DRY_RUN_SEGMENT: &str = "dry-run";
@@ -264,7 +264,7 @@ impl DeploymentLogs {
     /// limit. The size limit never removes a current segment. Returns the number of removed files.
     pub fn expire(&self, limits: &LogRetentionLimits) -> io::Result<usize> {
         match &self.root {
-            Some(root) => limits::expire(root, limits, calendar::now()),
+            Some(root) => retention::expire(root, limits, calendar::now()),
             None => Ok(0),
         }
     }

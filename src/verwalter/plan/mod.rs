@@ -7,14 +7,14 @@ use std::path::Path;
 use serde_json::{json, Map, Value};
 
 use self::flags::{PlanOption, EXIT_CHANGES, TOOL};
-use super::runtime::{self, known::RuntimeMetadataCache};
-use super::schedule::difference::{diff_schedules, format_changes, sanitize_for_terminal, RoleChange};
-use super::scheduler::trial::{self, StandaloneScheduler};
+use super::runtime::{self, cache::RuntimeMetadataCache};
+use super::schedule::diff::{diff_schedules, format_changes, sanitize_for_terminal, RoleChange};
+use super::scheduler::standalone::{self, StandaloneScheduler};
 use super::scheduler::worker::unread::UNREAD_FIELD;
 use super::scheduler::SchedulerLimits;
 use super::{remote, roles};
 use crate::cli::output::{print, print_stderr};
-use crate::cluster::remote::DaemonApiClient;
+use crate::cluster::api_client::DaemonApiClient;
 use crate::cluster::ClusterKey;
 
 /// Runs `verwalter_plan` and returns its exit code.
@@ -143,5 +143,5 @@ fn load_scheduler_input(source: &str) -> Result<Value, String> {
             "{source}: no such file; to query a leader, pass its IP or IP:PORT"
         ));
     }
-    trial::read_input(source.as_ref()).map_err(|e| format!("{source}: {e}"))
+    standalone::read_input(source.as_ref()).map_err(|e| format!("{source}: {e}"))
 }

@@ -12,7 +12,7 @@ pub mod flags;
 mod input;
 mod prepare;
 mod process;
-mod recipe;
+mod render_file;
 pub mod report;
 mod run;
 

@@ -8,8 +8,8 @@ use std::path::Path;
 use serde_json::{Map, Value};
 
 use super::commands::{files, RenderStep};
-use super::recipe::{CommandPlaceholders, RenderFile};
-use crate::verwalter::template::{folder, TemplateSet};
+use super::render_file::{CommandPlaceholders, RenderFile};
+use crate::verwalter::template::{directory, TemplateSet};
 
 /// The rendered templates and the commands of one render file.
 #[derive(Debug)]
@@ -48,7 +48,8 @@ pub fn prepare(
     is_removal: bool,
     scratch: &Path,
 ) -> Result<Vec<RenderFileJob>, String> {
-    let names = folder::list_files(template_dir).map_err(|e| format!("{}: {e}", template_dir.display()))?;
+    let names =
+        directory::list_files(template_dir).map_err(|e| format!("{}: {e}", template_dir.display()))?;
     let mut errors = String::new();
     let mut add_error = |error: &dyn Display| {
         // Writing to a `String` cannot fail.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::commands::changes;
+use super::commands::digest;
 
 /// The state of a target file at the end of a render.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,7 +41,7 @@ impl WrittenFile {
     pub fn read_current_state(&self) -> io::Result<WrittenFile> {
         let mode = std::fs::metadata(&self.path)?.permissions().mode() & 0o7777;
         Ok(WrittenFile {
-            digest: changes::file_digest(&self.path)?,
+            digest: digest::file_digest(&self.path)?,
             mode,
             ..self.clone()
         })

@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::Path;
 
-use super::commands::{changes, files, RenderStep};
+use super::commands::{digest, files, RenderStep};
 use super::input::RoleRenderInput;
 use super::prepare::RenderFileJob;
 use super::process::RenderCommandRunner;
@@ -295,5 +295,5 @@ fn write_text(path: &Path, text: &str) -> io::Result<()> {
 
 /// Returns the digest of a directory, or `None` if the directory does not exist.
 fn digest(dir: &str) -> Result<Option<String>, String> {
-    changes::dir_digest(Path::new(dir)).map_err(|e| format!("{dir}: {e}"))
+    digest::dir_digest(Path::new(dir)).map_err(|e| format!("{dir}: {e}"))
 }

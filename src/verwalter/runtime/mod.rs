@@ -5,10 +5,10 @@
 //! its cached value. The metadata is read in the scheduler's worker process, which has time and memory
 //! limits.
 
+pub mod cache;
 pub mod files;
 mod json;
-pub mod known;
-mod room;
+mod size_limit;
 pub mod yaml;
 
 use std::io::{self, Read};
@@ -16,8 +16,8 @@ use std::path::Path;
 
 use serde_json::Value;
 
+use self::cache::RuntimeMetadataCache;
 use self::files::MetadataTreeListing;
-use self::known::RuntimeMetadataCache;
 use crate::config::guard::MAX_FILE_BYTES;
 use crate::sys::path::ConfinedRoot;
 
@@ -90,7 +90,7 @@ pub fn read(
     let mut paths: Vec<&Path> = listing.files.iter().map(|path| path.as_path()).collect();
     paths.retain(|path| parser_for(path).is_some());
     let over_limit = root
-        .map(|root| room::find_over_limit_files(root, &paths, previous))
+        .map(|root| size_limit::find_over_limit_files(root, &paths, previous))
         .unwrap_or_default();
     runtime.problems.extend(over_limit.problems);
     for (root, path) in root
@@ -119,7 +119,7 @@ pub fn read(
                     " the file is empty (write {} if that is intended)",
                 );
             }
-            Ok(value) => known::insert(&mut runtime.cache.tree, &keys, value),
+            Ok(value) => cache::insert(&mut runtime.cache.tree, &keys, value),
             // The path is a symlink to a directory, or the file was removed after it was listed.
             Err(e) if e.is_empty() => {}
             Err(e) => runtime.report_unreadable(previous, path, &e),
@@ -150,7 +150,7 @@ impl RuntimeMetadataScan {
         }
         let value = previous.get(keys);
         match value {
-            Some(value) => known::insert(&mut self.cache.tree, keys, value.clone()),
+            Some(value) => cache::insert(&mut self.cache.tree, keys, value.clone()),
             // A new file in a known directory does not affect any role yet. Files of a version are an
             // exception, because the version may have been added while this node was down.
             None if previous.has_parent_dir(keys) && !keys.iter().any(|key| is_version(key)) => {}

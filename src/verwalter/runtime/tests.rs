@@ -299,7 +299,7 @@ fn size_limit_skips_newest_files_of_largest_application() {
 #[test]
 fn cache_survives_restart() {
     let t = create_tree(&[("shop/v1.yaml", "1")]);
-    let file = known::path(&t.0);
+    let file = cache::path(&t.0);
     assert_eq!(
         RuntimeMetadataCache::load(&file),
         Ok(RuntimeMetadataCache::default())

@@ -4,7 +4,7 @@
 
 pub mod backup;
 pub mod canonical;
-pub mod difference;
+pub mod diff;
 pub mod disk;
 pub mod rollback;
 pub mod rollout;

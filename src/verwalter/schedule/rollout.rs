@@ -9,7 +9,7 @@ use serde::de::{Deserialize as _, DeserializeOwned, Deserializer, Error as _};
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Number, Value};
 
-use crate::carrier::lines::RolloutSummary;
+use crate::verwalter::distribution::ipc::RolloutSummary;
 
 /// The schedule key of the rollout states, by role.
 pub const KEY: &str = "upgrades";

@@ -47,14 +47,14 @@
 
 pub mod actions;
 mod frame;
+mod input;
 mod one_shot;
 mod preview;
 mod process;
 pub mod query;
-mod shown;
-mod state;
+pub mod standalone;
+mod status;
 mod timing;
-pub mod trial;
 pub mod worker;
 
 use std::collections::BTreeMap;
@@ -67,7 +67,7 @@ use serde_json::Value;
 use self::actions::{RejectedAction, SchedulerActionQueue};
 use self::frame::{SchedulerWorkerMessage, WorkerMessageKind};
 use self::process::{SchedulerWorkerCommand, SchedulerWorkerProcess};
-use self::shown::SchedulerStatusInfo;
+use self::status::SchedulerStatusInfo;
 use self::timing::SchedulerTimers;
 use self::worker::SchedulerRunReport;
 use super::error_subject::DaemonErrorSubject;
@@ -76,8 +76,8 @@ use crate::cluster::MachineId;
 use crate::sys::inotify::InotifyWatcher;
 use crate::sys::poller::{EpollPoller, PollInterest};
 
+pub use self::input::{SchedulerInput, SchedulerInputPeer};
 pub use self::one_shot::OneShotWorker;
-pub use self::state::{SchedulerInput, SchedulerInputPeer};
 pub use self::worker::SchedulerLimits;
 
 /// Extra time before the worker process is killed, in addition to `BUSY_NODE_SLOWDOWN` times its time limit.

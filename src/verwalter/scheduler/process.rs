@@ -12,7 +12,7 @@ use super::frame::{SchedulerWorkerMessage, WorkerMessageKind};
 use super::worker::{SchedulerLimits, INHERITED_FDS, METADATA_CACHE_ENV_VAR, WORKER_PROCESS_NAME};
 use crate::sys::poller::{EpollPoller, PollInterest};
 use crate::sys::process::{pipe, spawn, wait, ChildProcess, SpawnOptions, WaitOptions};
-use crate::verwalter::runtime::known;
+use crate::verwalter::runtime::cache;
 
 /// The number of bytes requested per read from the worker.
 const READ_CHUNK_BYTES: usize = 64 << 10;
@@ -52,7 +52,7 @@ impl SchedulerWorkerCommand {
     /// Makes the worker cache the runtime metadata in the directory `storage`.
     pub fn with_metadata_cache(mut self, storage: &Path) -> SchedulerWorkerCommand {
         self.env
-            .push((METADATA_CACHE_ENV_VAR.into(), known::path(storage).into()));
+            .push((METADATA_CACHE_ENV_VAR.into(), cache::path(storage).into()));
         self
     }
 }

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::state::tests::{peer, state};
+use super::input::tests::{peer, state};
 use super::*;
 use crate::sys::fs::tests::TestTempDir;
 use crate::sys::monotonic::millis;
@@ -250,7 +250,7 @@ fn runs_saved_input_standalone() {
     let daemon = SchedulerTestDaemon::new(
         "return { scheduler = function(state) print('hi') return { v = state.v } end }",
     );
-    let run = |state| trial::StandaloneScheduler::start(&daemon.scheduler.command, LIMITS)?.run(state);
+    let run = |state| standalone::StandaloneScheduler::start(&daemon.scheduler.command, LIMITS)?.run(state);
     let report = run("{\"v\":[]}").unwrap();
     assert_eq!(json!(report.schedule), json!({"v": []}));
     assert_eq!(report.log, "hi\n");

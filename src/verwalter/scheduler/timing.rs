@@ -6,7 +6,7 @@
 //! for a point in time, such as the next step of a rollout, is therefore late by at most the time that it has
 //! already waited.
 
-use crate::verwalter::runtime::known::REMOVAL_DELAY_MS;
+use crate::verwalter::runtime::cache::REMOVAL_DELAY_MS;
 
 /// The interval after a run that changed the schedule.
 pub const MIN_IDLE_INTERVAL_MS: u64 = 5_000;

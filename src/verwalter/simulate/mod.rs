@@ -5,8 +5,8 @@
 //! generates random event sequences.
 
 pub mod flags;
-mod histories;
-mod machines;
+mod nodes;
+mod scenarios;
 mod script;
 mod world;
 
@@ -17,12 +17,12 @@ use std::path::Path;
 use serde_json::{json, Map, Value};
 
 use self::flags::{SimulateOption, EXIT_FAILED, TOOL};
-use self::histories::{check_condition, RandomScenarioRules};
+use self::scenarios::{check_condition, RandomScenarioRules};
 use self::script::{InstanceCountCondition, RandomScenarioParams, SimulatorStatement};
 use self::world::SimulatedCluster;
 use super::roles;
-use super::schedule::difference::{diff_schedules, format_changes};
-use super::scheduler::trial::StandaloneScheduler;
+use super::schedule::diff::{diff_schedules, format_changes};
+use super::scheduler::standalone::StandaloneScheduler;
 use super::scheduler::worker::SchedulerRunReport;
 use super::scheduler::SchedulerLimits;
 use crate::cli::output::{print, print_stderr, replace_line};

@@ -3,7 +3,7 @@
 
 use serde_json::{json, Map, Value};
 
-use super::histories::RandomScenarioRules;
+use super::scenarios::RandomScenarioRules;
 use super::script::{parse, RandomScenarioParams, SimulatorStatement};
 use super::world::SimulatedCluster;
 use crate::verwalter::scheduler::worker::SchedulerRunReport;

@@ -3,20 +3,20 @@
 //! Schedules propagate as in a real cluster. Each partition that may schedule has its own leader and its own
 //! schedule. After the partition heals, the leader receives the schedules of all former partitions.
 
-mod running;
+mod instances;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use serde_json::{json, Value};
 
-use super::machines;
+use super::nodes;
 use super::script::{expand_range, InstanceCountCondition, SimulatorStatement};
 use crate::cluster::MachineId;
 use crate::verwalter::election::majority;
 use crate::verwalter::exchange::ParentSchedules;
 use crate::verwalter::facts::NodeFacts;
-use crate::verwalter::schedule::difference::{first_difference, VariableChange};
+use crate::verwalter::schedule::diff::{first_difference, VariableChange};
 use crate::verwalter::schedule::Schedule;
 use crate::verwalter::scheduler::worker::SchedulerRunReport;
 use crate::verwalter::scheduler::{SchedulerInput, SchedulerInputPeer};
@@ -97,7 +97,7 @@ impl SimulatedCluster {
     /// runtime metadata as JSON.
     pub fn new(names: &[String], runtime: &str) -> Result<SimulatedCluster, String> {
         let mut nodes = Vec::new();
-        for (number, (name, facts)) in (1u128..).zip(machines::parse_nodes(names)?) {
+        for (number, (name, facts)) in (1u128..).zip(nodes::parse_nodes(names)?) {
             nodes.push(SimulatedNode {
                 name,
                 facts,

@@ -4,7 +4,7 @@ use minijinja::value::{from_args, Rest, Value, ValueKind};
 use minijinja::{filters, Environment, Error, ErrorKind, State};
 use serde::Serialize;
 
-use super::methods::MAX_PAD_WIDTH;
+use super::string_methods::MAX_PAD_WIDTH;
 
 /// The keyword names of a filter's arguments. Each entry lists the Jinja and Tera names of one argument,
 /// separated by a space.

@@ -12,7 +12,7 @@ use minijinja::{
 use regex::Regex;
 use serde_json::{Map, Value};
 
-use super::{filters, methods};
+use super::{filters, string_methods};
 
 /// Maximum number of instructions per render, which stops a template from running forever or exhausting
 /// memory.
@@ -170,7 +170,7 @@ fn call_python_method(
         _ => {
             let result = value
                 .as_str()
-                .and_then(|text| methods::call_string_method(text, name, arguments));
+                .and_then(|text| string_methods::call_string_method(text, name, arguments));
             let message = || format!("unknown method {name}, or wrong arguments for it");
             result.ok_or_else(|| Error::new(ErrorKind::UnknownMethod, message()))
         }

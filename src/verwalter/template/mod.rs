@@ -17,16 +17,16 @@
 //! 16 MiB and one million fragments.
 
 mod cursor;
+pub mod directory;
 mod engines;
 mod expression;
 mod filters;
-pub mod folder;
 mod header;
 mod indent;
 mod jinja;
-mod methods;
 mod parser;
 mod renderer;
+mod string_methods;
 #[cfg(test)]
 mod tests;
 mod value;

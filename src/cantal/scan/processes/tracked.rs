@@ -3,7 +3,7 @@
 use super::exec::ExecDetector;
 use super::{ProcessSnapshot, SystemUnits};
 use crate::cantal::history::{CachedSeriesIndex, MetricHistory, SeriesKey};
-use crate::cantal::scan::groups::{self, CgroupCollector};
+use crate::cantal::scan::cgroups::{self, CgroupCollector};
 use crate::metrics::values::MetricValue;
 use crate::sys::proc::{
     find_field, parse_number, parse_numbers, size_field_bytes, OpenProcFile, ProcReader, ProcessStat,
@@ -200,7 +200,7 @@ impl TrackedProcess {
             return;
         }
         if let Ok(text) = proc.read(process.pid, "cgroup") {
-            let name = groups::cgroup_name(text);
+            let name = cgroups::cgroup_name(text);
             name.iter()
                 .for_each(|name| groups.mark_seen(name, Some(text), scan_number));
             if name != process.cgroup {

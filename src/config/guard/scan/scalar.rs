@@ -5,10 +5,10 @@ use super::{
 };
 use crate::config::guard::block;
 use crate::config::guard::cursor::YamlScanPosition;
+use crate::config::guard::placeholders::YamlPlaceholderValue;
 use crate::config::guard::precheck_error;
 use crate::config::guard::quoted;
 use crate::config::guard::rewrite::YamlTextEdit;
-use crate::config::guard::scalars::YamlPlaceholderValue;
 use crate::config::guard::token::YamlTokenKind;
 use crate::config::problem::ConfigErrorStage;
 

@@ -6,9 +6,9 @@
 mod addresses;
 mod describe;
 pub mod last_good;
-mod places;
 pub mod read;
 pub mod report;
+mod volume_paths;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::BorrowedFd;
@@ -17,7 +17,7 @@ use std::path::Path;
 use self::read::{LoadedNodeConfig, ProcessesFileOverrides, READ_STALLED_MESSAGE};
 use super::lifecycle::DesiredProcessEntry;
 use super::HELPER_PROCESS_NAME;
-use crate::daemon::isolated::{self, ForkedWorker};
+use crate::daemon::worker::{self, ForkedWorker};
 use crate::lithos::config::MasterConfig;
 use crate::sys::monotonic;
 
@@ -100,8 +100,8 @@ impl BackgroundConfigLoader {
             )
         };
         let process = ForkedWorker::start(HELPER_PROCESS_NAME, |output| {
-            let read = read(&mut |name| drop(isolated::write_json_line(output, &name)));
-            isolated::write_json_line(output, &read)
+            let read = read(&mut |name| drop(worker::write_json_line(output, &name)));
+            worker::write_json_line(output, &read)
         });
         match process {
             Ok(process) => {

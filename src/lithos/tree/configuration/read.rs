@@ -11,7 +11,7 @@ use serde_derive::{Deserialize, Serialize};
 
 use super::addresses;
 use super::describe::describe_instance;
-use super::places::VolumePathResolver;
+use super::volume_paths::VolumePathResolver;
 use crate::lithos::config::sandbox::output_log_name;
 use crate::lithos::config::{
     self, sandboxes, LithosContainerConfig, MasterConfig, ProcessEntry, ProcessKind, ProcessesConfig,

@@ -10,7 +10,7 @@ use crate::lithos::instance;
 use crate::lithos::knot::message::{DIE_WITH_TREE, INSTANCE, START_FD};
 use crate::lithos::log::umask::LOG_UMASK_VAR;
 use crate::lithos::tree::lifecycle::DesiredInstance;
-use crate::sys::passing::FdPassingSocket;
+use crate::sys::fd_passing::FdPassingSocket;
 use crate::sys::process::{self, ChildProcess};
 
 /// The environment variables that `lithos_knot` inherits from the supervisor.

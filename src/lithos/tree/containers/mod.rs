@@ -3,9 +3,9 @@
 //! This module reports each state change as an event for a named container. The lifecycle state machine
 //! decides how to react.
 
+pub mod cleanup;
+pub mod container_handle;
 pub mod launcher;
-pub mod leftovers;
-pub mod live;
 pub mod records;
 pub mod sockets;
 
@@ -13,9 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 
+use self::cleanup::ContainerCleaner;
+use self::container_handle::{container_exit, ContainerHandle};
 use self::launcher::KnotLauncher;
-use self::leftovers::ContainerCleaner;
-use self::live::{container_exit, ContainerHandle};
 use self::records::ContainerRecordStore;
 use self::sockets::{ListenSocketKey, ListenSocketPool};
 use super::lifecycle::{BlockingContainer, ContainerEvent, DesiredInstance, LiveContainerInfo};
@@ -336,7 +336,10 @@ impl ContainerManager {
         for (name, live) in self.handles.iter_mut().filter(|(_, live)| live.readiness_pending) {
             if let Some(is_ready) = self.records.knot_status(name).and_then(|living| living.ready) {
                 live.readiness_pending = false;
-                events.push((name.clone(), live::readiness_event(name, is_ready, journal)));
+                events.push((
+                    name.clone(),
+                    container_handle::readiness_event(name, is_ready, journal),
+                ));
             }
         }
         self.schedule_readiness_poll(now + READINESS_POLL_INTERVAL_MS);

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use super::claims::ResourceClaims;
 use super::desired::{split_name, DesiredProcessEntry};
+use super::exit_history::ExitHistory;
 use super::group::{DesiredEntryState, InstanceGroup};
-use super::past::ExitHistory;
 use super::slot::{InstanceSlot, InstanceSlotState};
 use super::LifecycleStateMachine;
 use crate::sys::fs::FileIdentity;

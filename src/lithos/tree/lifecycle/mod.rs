@@ -16,13 +16,13 @@
 mod adopted;
 mod backoff;
 mod claims;
+pub mod counters;
 mod desired;
-pub mod figures;
+mod exit_history;
 mod group;
 #[cfg(test)]
 mod model;
 mod overdue;
-mod past;
 mod preview;
 mod rollout;
 mod slot;
@@ -37,11 +37,11 @@ use crate::metrics::instance::{InstanceExitCause, InstanceStateMetric as Fares};
 use crate::sys::fs::FileIdentity;
 pub use adopted::DiscoveredContainer;
 pub use claims::{BlockingContainer, PersistentDirectory, ResourceClaims};
+use counters::{ContainerCounters, SupervisorCounters};
 pub use desired::{
     look_up_entry, split_name, ConfigEntryLookup, ConfigReadResult, DesiredInstance, DesiredProcessEntry,
     EntryReadResults, HostListenSocketSpec, OutputLogFile, RestartBackoffPolicy, SandboxReadResults,
 };
-use figures::{ContainerCounters, SupervisorCounters};
 use group::{DesiredEntryState, InstanceGroup};
 pub use preview::ReloadAction;
 use slot::{InstanceSlot, InstanceSlotState};

@@ -4,7 +4,7 @@
 //! be running. A name must never run twice, and no container may start in a directory that an outgoing
 //! container still uses.
 
-mod chance;
+mod random_steps;
 
 use std::collections::BTreeMap;
 use std::path::Path;

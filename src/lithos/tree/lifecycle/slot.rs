@@ -5,7 +5,7 @@ use serde_derive::{Deserialize, Serialize};
 use super::backoff;
 use super::claims::{BlockingContainer, ResourceClaims};
 use super::desired::DesiredInstance;
-use super::past::ExitHistory;
+use super::exit_history::ExitHistory;
 use crate::sys::fs::FileIdentity;
 
 /// The supervisor's state for one instance index of an entry, whether or not its container is running.

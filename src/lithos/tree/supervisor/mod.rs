@@ -27,7 +27,7 @@ use crate::daemon::handover::{self, set_inheritable};
 use crate::daemon::journal::DaemonLogger;
 use crate::daemon::pid_file::PidFile;
 use crate::lithos::log::lines::OutputLineFormatter;
-use crate::lithos::log::renewal;
+use crate::lithos::log::reopen;
 use crate::lithos::{history, init};
 use crate::sys::poll::{self, SignalReceiver};
 use crate::sys::process::{self, WaitOptions};
@@ -144,7 +144,7 @@ impl NodeSupervisor {
             let marker = form.marker(&form.timestamp(), &text);
             let path = self.master_file.master.stdio_log_dir.join(&log.name);
             // Ignore write errors, because the supervisor's own log already contains the reason.
-            let _ = renewal::open_for_append(&path).and_then(|mut file| file.write_all(&marker));
+            let _ = reopen::open_for_append(&path).and_then(|mut file| file.write_all(&marker));
         }
     }
 

@@ -9,14 +9,14 @@ use crate::cli::ParsedArgs;
 use crate::daemon::handover::claim;
 use crate::daemon::journal::DaemonLogger;
 use crate::daemon::pid_file::PidFile;
-use crate::daemon::{metric_files, program};
+use crate::daemon::{executable, metric_files};
 use crate::lithos::config::MasterConfig;
 use crate::lithos::policy;
 use crate::lithos::running::{KNOT_PROCESS_NAME, TREE_PROCESS_NAME};
 use crate::lithos::tree::configuration::read::LoadedNodeConfig;
 use crate::lithos::tree::configuration::BackgroundConfigLoader;
+use crate::lithos::tree::containers::cleanup::ContainerCleaner;
 use crate::lithos::tree::containers::launcher::KnotLauncher;
-use crate::lithos::tree::containers::leftovers::ContainerCleaner;
 use crate::lithos::tree::containers::records::ContainerRecordStore;
 use crate::lithos::tree::containers::ContainerManager;
 use crate::lithos::tree::lifecycle::LifecycleStateMachine;
@@ -82,7 +82,7 @@ pub fn start(parsed: &ParsedArgs<TreeOption>) -> Result<NodeSupervisor, FatalSta
     } else {
         Vec::new()
     };
-    let program = program::current_path().map_err(fatal)?;
+    let program = executable::current_path().map_err(fatal)?;
     recover_from_faults(&program).map_err(|e| {
         fatal(format!(
             "cannot set up signal handling: {e}; check the limits on open files and memory"
@@ -156,7 +156,7 @@ fn ensure_prerequisites(master: &MasterConfig, reloaded: bool) -> Result<Vec<Str
     let mut missing = Vec::new();
     for (code, result) in [
         (1, options::make_directories(master)),
-        (127, program::sibling(KNOT_PROCESS_NAME).map(|_| Vec::new())),
+        (127, executable::sibling(KNOT_PROCESS_NAME).map(|_| Vec::new())),
     ] {
         match result {
             Ok(warnings) => missing.extend(warnings),
@@ -288,7 +288,7 @@ impl NodeSupervisor {
                 self.lifecycle = lifecycle;
                 standbys
                     .into_values()
-                    .for_each(takeover::former::LegacyStandby::kill);
+                    .for_each(takeover::legacy::LegacyStandby::kill);
                 for (name, pid) in self.containers.inherit(lives, sockets, &self.journal) {
                     self.write_record(&name, pid);
                 }

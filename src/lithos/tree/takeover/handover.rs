@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::former::LegacyStandby;
+use super::legacy::LegacyStandby;
 use crate::daemon::handover;
 use crate::lithos::tree::containers::sockets::ListenSocketKey;
 use crate::lithos::tree::lifecycle::LifecycleStateMachine;

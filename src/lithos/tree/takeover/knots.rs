@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::former;
+use super::legacy;
 use crate::sys::proc;
 
 /// A process with a `lithos_knot` command line.
@@ -34,7 +34,7 @@ pub fn identify_knot(pid: i32, master: &Path, program: &Path) -> Option<KnotProc
     let line = proc::command_line(pid)?;
     // During execve(2), a process briefly has the new executable but no command line. A later scan shows
     // which master config it belongs to.
-    let is_new = line.is_empty() || former::is_fork_server(&line, master);
+    let is_new = line.is_empty() || legacy::is_fork_server(&line, master);
     let (name, json) = match is_new {
         true => (String::new(), String::new()),
         false => parse_command_line(&line, master)?,
@@ -44,7 +44,7 @@ pub fn identify_knot(pid: i32, master: &Path, program: &Path) -> Option<KnotProc
     }
     let role = match proc::namespace_pids(pid)?.as_slice() {
         [_] => KnotProcessRole::Setup,
-        [_, 1] if former::is_standby(pid) => KnotProcessRole::Setup,
+        [_, 1] if legacy::is_standby(pid) => KnotProcessRole::Setup,
         [_, 1] => KnotProcessRole::Init,
         // An ordinary process in a container, or a nested `lithos_knot`.
         _ => return None,

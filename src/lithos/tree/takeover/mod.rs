@@ -2,15 +2,15 @@
 //! by the previous program during a reload or left behind by a supervisor that died.
 
 pub mod adoption;
-pub mod former;
 pub mod handover;
 pub mod knots;
+pub mod legacy;
 
 use std::path::Path;
 
 use self::adoption::AdoptedContainer;
 use super::configuration::last_good;
-use super::containers::live::ContainerHandle;
+use super::containers::container_handle::ContainerHandle;
 use super::containers::ContainerManager;
 use super::lifecycle::LifecycleStateMachine;
 use crate::daemon::journal::DaemonLogger;
@@ -89,7 +89,7 @@ fn adopt_one(
     if container.has_record {
         return None;
     }
-    if let Err(e) = former::rename_standby_files(containers.state_dir(), containers.records().dir(), &name) {
+    if let Err(e) = legacy::rename_standby_files(containers.state_dir(), containers.records().dir(), &name) {
         journal.warn(&format!(
             "container {name} was taken over from the previous supervisor and stays supervised, \
                  but its files {name}~* in state-dir and runtime-dir cannot be renamed: {e}; restart \

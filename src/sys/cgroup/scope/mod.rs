@@ -1,12 +1,12 @@
 //! A container's cgroup across all hierarchies: setting limits, adding processes and removing the cgroup.
 
-mod end;
 mod oom;
+mod teardown;
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 
-use super::branch::CgroupHierarchy;
+use super::hierarchy::CgroupHierarchy;
 use super::limits::{CgroupLimits, ControlFileSetting};
 use super::{control, scope_name, CgroupVersion};
 use crate::sys::path::ConfinedRoot;

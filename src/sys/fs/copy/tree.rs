@@ -12,7 +12,7 @@ use nix::fcntl::OFlag;
 use super::entry::EntryCopier;
 use super::{attributes, CopyFilter, CopyFilterDecision, TreeCopyOptions, TreeCopyStats};
 use crate::sys::at;
-use crate::sys::fs::descent::DirStack;
+use crate::sys::fs::dir_stack::DirStack;
 use crate::sys::fs::{with_path_context, FileKind, FileStatus};
 use crate::sys::path::{ConfinedRoot, ParentDirAndName};
 

@@ -10,7 +10,7 @@ use std::path::Path;
 use ring::signature::{self, RsaParameters, UnparsedPublicKey};
 use rustc_serialize::base64::FromBase64;
 
-use super::shipped_keys;
+use super::bundled_keys;
 
 /// Maximum number of bytes read from a key file.
 pub const MAX_KEY_FILE_BYTES: u64 = 64 << 10;
@@ -53,7 +53,7 @@ impl ApkKeyring {
     /// Returns the official Alpine keys for `arch` that are bundled with vagga.
     pub fn bundled(arch: &str) -> ApkKeyring {
         let mut keys = ApkKeyring::default();
-        for (name, arches, pem) in shipped_keys::KEYS {
+        for (name, arches, pem) in bundled_keys::KEYS {
             if arches.contains(&arch) {
                 // This cannot fail, because a test checks that every bundled key parses.
                 let _ = keys.add(name, pem);
@@ -255,7 +255,7 @@ mod tests {
 
     #[test]
     fn all_bundled_keys_parse() {
-        for (name, arches, pem) in shipped_keys::KEYS {
+        for (name, arches, pem) in bundled_keys::KEYS {
             assert!(!arches.is_empty() && from_pem(pem).is_some(), "{name}");
         }
         assert_eq!(ApkKeyring::bundled("x86_64").0.len(), 3);

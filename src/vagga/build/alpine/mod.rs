@@ -6,6 +6,7 @@
 //! Build steps use the interface in `system`.
 
 pub mod apk;
+mod bundled_keys;
 pub mod cache;
 pub mod digest;
 pub mod features;
@@ -17,6 +18,5 @@ pub mod program;
 pub mod repository;
 pub mod request;
 pub mod segment;
-mod shipped_keys;
 pub mod sources;
 pub mod system;

@@ -8,12 +8,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use sha2::Sha256;
 
-use super::choice::{self, SelectedDebianPackage};
 use super::keyrings;
 use super::mirror::{AptDistroFamily, AptSuiteLocation};
 use super::packages::{self, DebianPackageIndex};
 use super::release::{self, DebianReleaseFile};
 use super::resolve;
+use super::selection::{self, SelectedDebianPackage};
 use super::store::{self, DebianDownloadCache, ExpectedFileDigest, MirrorFetchError};
 use super::variant::DebianBootstrapVariant;
 use crate::vagga::failure::{IoContext, VaggaError};
@@ -247,7 +247,7 @@ pub fn select_packages(
     let cached_path = store.plan_path(&selection_cache_key(&indexes, request));
     if let Some(choices) = fs::read_to_string(&cached_path)
         .ok()
-        .and_then(|t| choice::from_text(&t))
+        .and_then(|t| selection::from_text(&t))
     {
         return Ok(choices);
     }
@@ -273,7 +273,7 @@ pub fn select_packages(
     }
     let choices = resolve::resolve(&index, request.arch, request.variant, request.extra_packages)
         .map_err(VaggaError::new)?;
-    write_atomically(store.tmp(), &cached_path, choice::to_text(&choices).as_bytes())
+    write_atomically(store.tmp(), &cached_path, selection::to_text(&choices).as_bytes())
         .with_path("save the package list to", &cached_path)?;
     Ok(choices)
 }

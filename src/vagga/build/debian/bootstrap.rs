@@ -9,15 +9,15 @@ use serde_derive::{Deserialize, Serialize};
 use super::acquire::{self, PackageSelectionRequest, ReleaseSignaturePolicy, VerifiedDebianSuite};
 use super::apt_conf;
 use super::apt_files;
-use super::choice::SelectedDebianPackage;
 use super::host::{self, HostAptConfig};
 use super::install;
 use super::mirror::{self, AptDistroFamily, AptMirror, AptSuiteLocation};
-use super::releases::{self, DebianReleaseQuirks};
+use super::release_quirks::{self, DebianReleaseQuirks};
+use super::selection::SelectedDebianPackage;
 use super::sources::{self, AptSourceEntry};
 use super::store::{DebianDownloadCache, HttpMirrorTransport};
 use super::system::AptSystem;
-use super::systems;
+use super::system_cache;
 use super::variant::DebianBootstrapVariant;
 use crate::vagga::build::builder::ImageBuilder;
 use crate::vagga::build::command::GuestCommand;
@@ -82,7 +82,7 @@ impl DebianBootstrapSpec {
 
     /// Returns the properties in which this release differs from current releases.
     pub fn quirks(&self) -> &'static DebianReleaseQuirks {
-        releases::quirks(self.family, &self.codename)
+        release_quirks::quirks(self.family, &self.codename)
     }
 
     /// Returns the path in the image of the sources file that lists the distribution's own archives.
@@ -222,15 +222,15 @@ fn install_base_system(
         extra_packages: &extra_packages,
     };
     let choices = acquire::select_packages(&mut store, &suites, &request)?;
-    let cache_key = systems::cache_key(b, release, &choices);
+    let cache_key = system_cache::cache_key(b, release, &choices);
     let cached_system = cache_key.map(|key| store.system_path(&key));
     if !cached_system
         .as_ref()
-        .is_some_and(|path| systems::restore(b, path))
+        .is_some_and(|path| system_cache::restore(b, path))
     {
         install(b, release, &mut store, &suites, &choices)?;
         if let Some(path) = &cached_system {
-            systems::save(b, path, store.tmp());
+            system_cache::save(b, path, store.tmp());
         }
     }
     Ok(suites)

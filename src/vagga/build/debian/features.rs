@@ -1,7 +1,7 @@
 //! Maps the features that language build steps require to Debian and Ubuntu package names.
 
 use super::mirror::AptDistroFamily;
-use super::releases;
+use super::release_quirks;
 use crate::vagga::build::distro::BaseSystemFeature;
 use crate::vagga::failure::VaggaError;
 
@@ -43,7 +43,7 @@ pub fn packages(
         BaseSystemFeature::Python3 => (&["python3"], &[]),
         BaseSystemFeature::Python3Dev => (&[], &["python3-dev"]),
         BaseSystemFeature::Python2 | BaseSystemFeature::Python2Dev
-            if !releases::is_at_most(family, codename, LAST_PYTHON2_RELEASES) =>
+            if !release_quirks::is_at_most(family, codename, LAST_PYTHON2_RELEASES) =>
         {
             return Err(
                 VaggaError::new("Python 2 is not available in current Debian and Ubuntu releases").with_hint(
@@ -72,7 +72,7 @@ pub fn packages(
     let in_release = |names: &[&str]| -> Vec<String> {
         let named = names.iter().flat_map(|name| {
             let older = RENAMED_PACKAGES.iter().find(|(current_name, _, last)| {
-                current_name == name && releases::is_at_most(family, codename, *last)
+                current_name == name && release_quirks::is_at_most(family, codename, *last)
             });
             older.map_or_else(|| vec![*name], |(_, old_names, _)| old_names.to_vec())
         });

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::choice::SelectedDebianPackage;
+use super::selection::SelectedDebianPackage;
 use super::unpack::{DebPackageUnpacker, UnpackedDebPackage, DPKG_ADMIN_DIR};
 use crate::sys::path::ConfinedRoot;
 use crate::sys::process::{self, ForkOutcome, NamespaceFlags, WaitOptions};

@@ -5,7 +5,7 @@ use std::path::Path;
 use serde_derive::{Deserialize, Serialize};
 
 use super::host::{is_security, HostAptConfig};
-use super::releases::{quirks, DebianReleaseQuirks};
+use super::release_quirks::{quirks, DebianReleaseQuirks};
 use super::sources::AptSourceEntry;
 
 /// The documented default Debian mirror, used if neither the settings nor the host specify one.

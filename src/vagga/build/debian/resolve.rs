@@ -7,9 +7,9 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
-use super::choice::SelectedDebianPackage;
 use super::packages::{DebianPackageIndex, DebianPackageRef};
 use super::relation::{self, DebianPackageRelation};
+use super::selection::SelectedDebianPackage;
 use super::variant::DebianBootstrapVariant;
 use super::version;
 
@@ -350,8 +350,8 @@ fn to_selected_package(package: DebianPackageRef<'_>, automatic: bool) -> Select
 
 #[cfg(test)]
 mod tests {
-    use super::super::choice::{from_text, to_text};
     use super::super::packages::tests::index;
+    use super::super::selection::{from_text, to_text};
     use super::*;
     use proptest::prelude::*;
 

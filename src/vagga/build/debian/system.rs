@@ -17,7 +17,7 @@ use super::bootstrap::{self, DebianBootstrapSpec};
 use super::features;
 use super::host;
 use super::lists::{self, APT_LISTS_DIR};
-use super::local;
+use super::local_archives;
 use super::mirror::AptDistroFamily;
 use super::sources::{self, AptSourceEntry};
 use crate::sys::fs::{lock_waiting, FileLock};
@@ -98,7 +98,7 @@ impl AptSystem {
         self.updated = false;
         if self.prepared {
             self.write_build_conf(b)?;
-            local::mount_all(b)?;
+            local_archives::mount_all(b)?;
         }
         Ok(self)
     }
@@ -155,7 +155,7 @@ impl AptSystem {
         // `mount_cache` would delete the empty subdirectories that the image must keep.
         b.mount_dir(Path::new(APT_CACHE_DIR), &cache, false)?;
         lists::load(b, self.codename())?;
-        local::mount_all(b)
+        local_archives::mount_all(b)
     }
 
     fn write_build_conf(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
@@ -169,7 +169,7 @@ impl AptSystem {
         if !self.stale {
             return Ok(());
         }
-        local::mount_all(b)?;
+        local_archives::mount_all(b)?;
         let mut command = self.apt_command(&["apt-get", "update", "-q"]);
         command.skip_sync = true;
         b.run(&command).map_err(|e| {

@@ -3,7 +3,7 @@
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::text::{parse_heredoc_marker, DockerfileHeredoc, DockerfileLogicalLine, DockerfileSyntaxError};
+use super::lexer::{parse_heredoc_marker, DockerfileHeredoc, DockerfileLogicalLine, DockerfileSyntaxError};
 use super::words;
 use crate::vagga::expansion::ExpansionBudget;
 

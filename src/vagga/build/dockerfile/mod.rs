@@ -8,13 +8,13 @@
 //! A Dockerfile is treated as untrusted code. Its commands cannot see the project directory, and it can copy
 //! only files inside the project.
 
-mod alone;
 mod context;
 mod copy;
 mod instruction;
+mod lexer;
 mod run;
 mod stage;
-mod text;
+mod unmounted;
 mod words;
 
 use std::collections::BTreeMap;
@@ -27,13 +27,13 @@ use crate::vagga::build::step::Step;
 use crate::vagga::config::{ContainerConfig, ProjectConfig};
 use crate::vagga::oci::OciPlatform;
 
-pub use alone::without_project_mounts;
 pub use context::DockerBuildContext;
 pub use copy::{copy, hash as hash_copy, set_work_dir};
 use instruction::DockerfileMountKind;
 pub use instruction::{DockerfileCommandForm, DockerfileOperation};
 pub use run::{hash as hash_mounts, run};
 use stage::{DockerfileBuildPlan, DockerfileBuildRequest, LocatedDockerInstruction};
+pub use unmounted::without_project_mounts;
 pub use words::{expand, expand_document};
 
 /// Separates the file name from the stage name in the name of a generated container.

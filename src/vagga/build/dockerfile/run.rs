@@ -14,7 +14,7 @@ use crate::sys::path::ConfinedRoot;
 use crate::vagga::account::ImageUserAccount;
 use crate::vagga::build::builder::ImageBuilder;
 use crate::vagga::build::command::GuestCommand;
-use crate::vagga::build::{keeping, mounts};
+use crate::vagga::build::{mounts, source_mtimes};
 use crate::vagga::failure::{IoContext, VaggaError};
 use crate::vagga::version::{VersionEncoder, VersionHashError};
 
@@ -84,7 +84,7 @@ pub fn run(
     });
     let is_cache = |mount: &DockerfileRunMount| matches!(mount.kind, DockerfileMountKind::Cache(_));
     let run_result = mount_result.and_then(|()| match run.mounts.iter().any(is_cache) {
-        true => keeping::with_fresh_source_mtimes(b, |b| b.run(&command)),
+        true => source_mtimes::with_fresh_source_mtimes(b, |b| b.run(&command)),
         false => b.run(&command),
     });
     run_result.and(mounted.remove(b))

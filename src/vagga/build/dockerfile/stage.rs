@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::instruction::{parse, DockerfileMountKind, DockerfileOperation};
-use super::text::{self, DockerfileSyntaxError};
+use super::lexer::{self, DockerfileSyntaxError};
 use super::words;
 use crate::vagga::expansion::ExpansionBudget;
 
@@ -58,7 +58,7 @@ pub fn plan(
     text: &str,
     request: DockerfileBuildRequest<'_>,
 ) -> Result<DockerfileBuildPlan, DockerfileSyntaxError> {
-    let text = text::read(text)?;
+    let text = lexer::read(text)?;
     let mut file = DockerfileStagePlanner {
         stages: Vec::new(),
         global_args: BTreeMap::new(),

@@ -25,7 +25,7 @@ impl ContainerBuildCoordinator<'_> {
         dir: &Path,
     ) -> Result<CommittedImage, VaggaError> {
         let target = self.storage.image_dir(name, &version.short());
-        image::share::after_build(self.project, self.storage, name, dir, &target);
+        image::dedup::after_build(self.project, self.storage, name, dir, &target);
         commit(self.storage, name, version, dir)
     }
 

@@ -14,7 +14,7 @@ use self::versions::write_extra_inputs_digest;
 use super::job::ContainerBuildJob;
 use super::pull;
 use super::step::containers::sub_config::{SubConfig, SubConfigSource};
-use super::step::repositories::kept::ensure_checkout;
+use super::step::repositories::config_checkout::ensure_checkout;
 use super::step::repositories::tracked::{is_tracked_image, with_untracked_cache};
 use super::step::Step;
 use crate::cli::units;

@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 use super::{fail, ContainerBuildCoordinator};
-use crate::vagga::build::basis::BuildInputState;
+use crate::vagga::build::input_tracking::BuildInputState;
 use crate::vagga::build::step::repositories::tracked::is_tracked_image;
 use crate::vagga::failure::{exit, IoContext, VaggaError};
 use crate::vagga::ids::ContainerIdMaps;

@@ -32,7 +32,7 @@ pub mod files {
 }
 pub mod node {
     //! Steps that install JavaScript packages.
-    pub mod host;
+    pub mod host_config;
     pub mod lock;
     pub mod manifest;
     pub mod modules;
@@ -40,7 +40,7 @@ pub mod node {
     pub mod npm_config;
     pub mod npm_dependencies;
     pub mod npm_install;
-    pub mod stage;
+    pub mod staging;
     pub mod yarn;
     pub mod yarn_dependencies;
 }
@@ -66,8 +66,8 @@ pub mod programs {
 }
 pub mod python {
     //! Steps that install Python packages.
-    pub mod host;
-    pub mod missing;
+    pub mod host_config;
+    pub mod missing_dependencies;
     pub mod pip;
     pub mod pip_config;
     pub mod py2_install;
@@ -81,12 +81,12 @@ pub mod repositories {
     pub mod address;
     pub mod checkout;
     pub mod clone;
+    pub mod config_checkout;
     pub mod git;
+    pub mod git_command;
     pub mod git_describe;
     pub mod git_install;
-    pub mod kept;
     mod local;
-    pub mod program;
     pub mod submodules;
     pub mod tracked;
 }
@@ -119,7 +119,7 @@ use serde::de::DeserializeOwned;
 use serde_derive::{Deserialize, Serialize};
 
 use crate::config::keys::{self as declared, HasConfigSchema};
-use crate::config::logins::redact_url_credentials;
+use crate::config::redact::redact_url_credentials;
 use crate::config::schema::{variant, ValueSchema, YamlTagSchema};
 
 // Re-exports that most step modules need.

@@ -14,7 +14,7 @@ use super::{
     flag, names, to_lithos::PROCESSES, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, ProjectStorage,
     VaggaError, VaggaFlag, VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
-use crate::daemon::program;
+use crate::daemon::executable;
 use crate::sys::process::{spawn, wait, ChildWaitStatus, SpawnOptions, WaitOptions};
 use crate::vagga::clean::remove_trees;
 use crate::vagga::sandbox;
@@ -92,7 +92,7 @@ fn run(
 ) -> Result<u8, VaggaError> {
     let name = parsed.positional(0);
     names::check_container(&project.config, name)?;
-    let program = program::sibling("verwalter_ctl").map_err(VaggaError::new)?;
+    let program = executable::sibling("verwalter_ctl").map_err(VaggaError::new)?;
     let mut argv: Vec<OsString> = vec!["verwalter_ctl".into(), "deploy".into()];
     argv.extend(default_arguments(project, parsed)?);
     // Add the commit before the user's flags, because later values override earlier ones.

@@ -4,7 +4,7 @@ use super::{BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, VaggaError, VaggaGl
 use crate::cli::{CompletionSource, PositionalArg, PositionalArity};
 use crate::vagga::cli::table::RUNNING;
 use crate::vagga::run::running_groups::RunningGroups;
-use crate::vagga::run::watch::neighbour;
+use crate::vagga::run::supervision::container_exec;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_exec",
@@ -49,7 +49,7 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
     };
     match target.state()? {
         Some(child) => match child.pid {
-            Some(pid) => neighbour::run(pid, parsed.positionals_from(1)),
+            Some(pid) => container_exec::run(pid, parsed.positionals_from(1)),
             None => Err(VaggaError::new(format!(
                 "{:?} is not running (state: {}); `vagga _logs` shows its output",
                 parsed.positional(0),

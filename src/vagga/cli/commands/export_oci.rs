@@ -8,7 +8,7 @@ use super::{
 };
 use crate::vagga::build;
 use crate::vagga::oci::export::{LayerCompression, OciExport};
-use crate::vagga::run::decide::environ::DEFAULT_PATH;
+use crate::vagga::run::planning::environ::DEFAULT_PATH;
 use crate::vagga::storage::metadata;
 
 const OUTPUT: VaggaFlag = flag(

@@ -1,7 +1,7 @@
 //! The `vagga _hardlink` command, which deduplicates files across images.
 
 use super::{flag, BuiltinCommand, BuiltinHandler, ProjectStorage, VaggaFlag};
-use crate::vagga::image::share;
+use crate::vagga::image::dedup;
 
 const GLOBAL: VaggaFlag = flag(&["--global"], "Include all projects in storage-dir");
 
@@ -9,7 +9,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_hardlink",
     "Save disk space by hard-linking identical files across images",
     BuiltinHandler::Project(|project, _, parsed| {
-        share::hardlink(project, &ProjectStorage::open(project)?, parsed.has(GLOBAL.key))
+        dedup::hardlink(project, &ProjectStorage::open(project)?, parsed.has(GLOBAL.key))
     }),
 )
 .examples(&["vagga _hardlink", "vagga _hardlink --global"])

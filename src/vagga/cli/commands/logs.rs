@@ -12,11 +12,11 @@ use crate::cli::output::print_colored;
 use crate::cli::{PositionalArg, PositionalArity};
 use crate::sys::poll;
 use crate::vagga::cli::table::RUNNING;
-use crate::vagga::run::make::registry::RegisteredGroup;
 use crate::vagga::run::running_groups::{ControlTarget, RunningGroups};
-use crate::vagga::run::watch::control::{self, GroupControlRequest};
-use crate::vagga::run::watch::log::{ServiceLogLine, ServiceLogQuery};
-use crate::vagga::run::watch::names::ServiceLinePrefixer;
+use crate::vagga::run::setup::registry::RegisteredGroup;
+use crate::vagga::run::supervision::control::{self, GroupControlRequest};
+use crate::vagga::run::supervision::line_prefix::ServiceLinePrefixer;
+use crate::vagga::run::supervision::log::{ServiceLogLine, ServiceLogQuery};
 
 const FOLLOW: VaggaFlag = flag(
     &["-f", "--follow"],

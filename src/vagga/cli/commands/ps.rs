@@ -11,7 +11,7 @@ use crate::config::problem::sanitize_for_terminal;
 use crate::sys::proc::{ProcReader, ProcessStat};
 use crate::sys::{clock, listeners};
 use crate::vagga::run::running_groups::RunningGroups;
-use crate::vagga::run::watch::control::ServiceStatusResponse;
+use crate::vagga::run::supervision::control::ServiceStatusResponse;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_ps",

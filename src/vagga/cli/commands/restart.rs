@@ -4,7 +4,7 @@ use super::{BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, VaggaError, VaggaGl
 use crate::cli::{PositionalArg, PositionalArity};
 use crate::vagga::cli::table::RUNNING;
 use crate::vagga::run::running_groups::RunningGroups;
-use crate::vagga::run::watch::control::GroupControlRequest;
+use crate::vagga::run::supervision::control::GroupControlRequest;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_restart",

@@ -14,11 +14,11 @@ use crate::sys::namespace::{self, IdMap, IdMapping};
 use crate::vagga::cli::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK};
 use crate::vagga::cli::{globals, run};
 use crate::vagga::ids;
+use crate::vagga::network::dns;
 use crate::vagga::network::gateway::NetworkGateway;
-use crate::vagga::network::lookup;
-use crate::vagga::network::place::NetworkNamespaces;
-use crate::vagga::run::decide::spec::NameResolutionFiles;
-use crate::vagga::run::make::place::TargetNetwork;
+use crate::vagga::network::namespaces::NetworkNamespaces;
+use crate::vagga::run::planning::spec::NameResolutionFiles;
+use crate::vagga::run::setup::spawner::TargetNetwork;
 
 const PID: VaggaFlag = flag(
     &["--pid"],
@@ -78,7 +78,7 @@ fn gateway_namespaces() -> Result<TargetNetwork, VaggaError> {
             uts: None,
             outer_id_maps: Some((maps.uid, maps.gid)),
         },
-        name_resolution: lookup::resolv_conf().map(|text| NameResolutionFiles {
+        name_resolution: dns::resolv_conf().map(|text| NameResolutionFiles {
             hosts: hosts(),
             resolv_conf: Some(text),
         }),

@@ -6,7 +6,7 @@ use super::{
 use crate::cli::{PositionalArg, PositionalArity};
 use crate::vagga::cli::table::RUNNING;
 use crate::vagga::run::running_groups::RunningGroups;
-use crate::vagga::run::watch::control::GroupControlRequest;
+use crate::vagga::run::supervision::control::GroupControlRequest;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_stop",

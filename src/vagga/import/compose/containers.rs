@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use super::item::{ComposeNode, ComposeValue};
+use super::tree::{ComposeNode, ComposeValue};
 use super::volumes::project_relative;
 use crate::sys::path::ConfinedRoot;
 use crate::vagga::import::interpolate::VariableSource;

@@ -1,12 +1,12 @@
 //! Converts the `environment` and `env_file` keys of a Compose service.
 
-use super::item::ComposeNode;
+use super::tree::ComposeNode;
 use super::volumes::project_relative;
 use crate::sys::path::ConfinedRoot;
 use crate::vagga::import::dotenv::{self, DotenvAssignment};
 use crate::vagga::import::interpolate::VariableSource;
 use crate::vagga::import::{read_project_file, ImportWarning};
-use crate::vagga::run::decide::environ_file;
+use crate::vagga::run::planning::environ_file;
 
 /// Additional names of template files that users copy to `.env`.
 const ENV_TEMPLATE_NAMES: [&str; 4] = ["env.example", "example.env", "sample.env", "env.sample"];

@@ -2,8 +2,8 @@
 
 use std::rc::Rc;
 
-use super::item::ComposeNode;
 use super::paths::join;
+use super::tree::ComposeNode;
 use crate::vagga::expansion::ExpansionBudget;
 
 /// Maximum length of a chain of services that extend one another.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::item::{ComposeNode, ComposeValue};
+use super::tree::{ComposeNode, ComposeValue};
 use crate::vagga::import::yaml::{YamlEntry, YamlValue};
 use crate::vagga::import::ImportWarning;
 

@@ -1,6 +1,6 @@
 //! Classifies the keys of a Compose service and warns about unsupported or unknown ones.
 
-use super::item::ComposeNode;
+use super::tree::ComposeNode;
 use crate::config::suggest;
 use crate::vagga::import::ImportWarning;
 

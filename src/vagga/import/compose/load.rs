@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::extends::{self, ComposeServiceFile};
-use super::item::{ComposeInterpolator, ComposeNode};
 pub use super::paths::join;
 use super::paths::rebase;
+use super::tree::{ComposeInterpolator, ComposeNode};
 use crate::config::YamlDocument;
 use crate::sys::path::ConfinedRoot;
 use crate::vagga::expansion::ExpansionBudget;

@@ -3,14 +3,14 @@
 mod containers;
 mod environment;
 mod extends;
-mod files;
 mod healthcheck;
-mod item;
 mod keys;
 mod load;
 mod paths;
 mod ports;
+mod secrets;
 mod service;
+mod tree;
 mod volumes;
 
 use std::cell::RefCell;
@@ -25,9 +25,9 @@ use crate::vagga::import::{GeneratedVaggaConfig, ImportWarning};
 
 use containers::ComposeContainerSet;
 use extends::ComposeServiceFile;
-use item::{ComposeInterpolator, ComposeNode};
 use load::{DotenvVariables, RecordingVariables};
 use service::{ServiceTranslator, TranslatedService};
+use tree::{ComposeInterpolator, ComposeNode};
 
 /// File names that Compose looks for, in order of preference.
 pub const COMPOSE_FILE_NAMES: [&str; 4] = [

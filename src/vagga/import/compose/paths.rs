@@ -1,7 +1,7 @@
 //! Converts paths in a Compose file, which are relative to the file's directory, to the project-relative
 //! paths of `vagga.yaml`.
 
-use super::item::{ComposeNode, ComposeValue};
+use super::tree::{ComposeNode, ComposeValue};
 use super::volumes::project_relative;
 
 /// Resolves `path` against `dir` and returns the project-relative result, or `None` if it is outside the

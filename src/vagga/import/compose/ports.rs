@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::item::ComposeNode;
+use super::tree::ComposeNode;
 use crate::vagga::import::ImportWarning;
 
 /// Maximum number of ports in a range that is expanded into individual mappings.

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use super::containers::ComposeContainerSet;
 use super::healthcheck::{self, parse_duration};
-use super::item::{ComposeNode, ComposeValue};
+use super::tree::{ComposeNode, ComposeValue};
 use super::volumes;
-use super::{environment, files, keys, ports};
+use super::{environment, keys, ports, secrets};
 use crate::sys::path::ConfinedRoot;
 use crate::vagga::import::interpolate::VariableSource;
 use crate::vagga::import::yaml::{YamlEntry, YamlValue};
@@ -127,7 +127,7 @@ impl ServiceTranslator<'_> {
             return None;
         }
         let (file, environ) = environment::translate(self.project, self.variables, item, notes);
-        let files = files::translate(self.document, self.variables, item, notes);
+        let files = secrets::translate(self.document, self.variables, item, notes);
         let container = self.containers.add(name, item, (file, files.steps), notes)?;
         let mut entries = vec![
             YamlEntry::new("container", YamlValue::text(&container)),

@@ -2,7 +2,7 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use super::item::ComposeNode;
+use super::tree::ComposeNode;
 use super::UP_COMMAND;
 use crate::vagga::import::yaml::{YamlEntry, YamlValue};
 use crate::vagga::import::ImportWarning;

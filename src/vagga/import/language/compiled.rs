@@ -1,8 +1,8 @@
 //! Starter configuration for Rust and Go. Both use Debian's compilers. Downloads and build output persist in
 //! `~/.cache` and in the project.
 
+use super::component::ProjectComponent;
 use super::database::PostgresUsage;
-use super::place::ProjectComponent;
 use super::{install, StarterConfig};
 
 /// Crates that link against a system library, each with the Debian packages that it needs.

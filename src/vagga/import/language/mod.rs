@@ -5,16 +5,16 @@
 //! and editors expect them. Cargo and Go keep theirs in `~/.cache`, which persists between commands.
 
 mod compiled;
+mod component;
 mod database;
 mod node;
-mod place;
 mod python;
 mod web;
 
 use crate::sys::path::ConfinedRoot;
 use crate::vagga::import::yaml::{render_document, YamlEntry, YamlValue};
 use crate::vagga::import::GeneratedVaggaConfig;
-use place::ProjectComponent;
+use component::ProjectComponent;
 
 /// Files that identify a project's language, in order of precedence. `Dockerfile` is the fallback and needs
 /// no language.
@@ -53,7 +53,7 @@ pub struct StarterConfig {
 ///
 /// Fails if no language is detected or a manifest cannot be read.
 pub fn translate(project: &ConfinedRoot) -> Result<GeneratedVaggaConfig, String> {
-    let components = place::find_all(project)?;
+    let components = component::find_all(project)?;
     let mut draft = StarterConfig {
         has_multiple_components: components.len() > 1,
         ..StarterConfig::default()
@@ -86,7 +86,7 @@ pub fn translate(project: &ConfinedRoot) -> Result<GeneratedVaggaConfig, String>
 /// defined elsewhere, as in a Procfile.
 pub fn detect(project: &ConfinedRoot) -> Result<Option<StarterConfig>, String> {
     let mut draft = StarterConfig::default();
-    let components = place::find_all(project)?;
+    let components = component::find_all(project)?;
     match components.iter().find(|component| component.dir.is_empty()) {
         Some(component) => draft.add(component).map(|()| Some(draft)),
         None => Ok(None),
@@ -113,7 +113,7 @@ impl StarterConfig {
     }
 
     fn add(&mut self, component: &ProjectComponent<'_>) -> Result<(), String> {
-        let family = place::language_name(component.marker_file);
+        let family = component::language_name(component.marker_file);
         let name = unique_name(&self.containers, component.container_name(), family);
         match component.marker_file {
             "pyproject.toml" | "requirements.txt" | "Pipfile" => python::add(self, component, &name),

@@ -5,8 +5,8 @@ use serde_json::Value;
 
 use crate::vagga::import::yaml::YamlValue;
 
+use super::component::ProjectComponent;
 use super::database::PostgresUsage;
-use super::place::ProjectComponent;
 use super::{install, pairs, step, StarterConfig};
 
 /// Common `package.json` scripts that become vagga commands, in the order in which they are generated.

@@ -3,8 +3,8 @@
 
 use crate::vagga::import::yaml::YamlValue;
 
+use super::component::ProjectComponent;
 use super::database::PostgresUsage;
-use super::place::ProjectComponent;
 use super::{install, pairs, step, StarterConfig};
 
 pub fn add_ruby(

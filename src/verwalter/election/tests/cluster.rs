@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use serde_json::{Map, Value};
 
-use super::super::gate::ElectionPacketFilter;
+use super::super::packet_filter::ElectionPacketFilter;
 use super::super::role::ElectionRole;
 use super::super::{
     DurableElectionState, ElectionAction, ElectionEvent, ElectionMessage, ElectionPacket, ElectionSettings,

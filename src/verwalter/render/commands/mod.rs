@@ -1,6 +1,6 @@
 //! The commands of render files in executable form, with placeholders expanded and patterns parsed.
 
-pub mod changes;
+pub mod digest;
 pub mod files;
 pub mod pattern;
 

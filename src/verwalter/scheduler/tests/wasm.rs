@@ -89,7 +89,7 @@ mod built_in {
         assert_eq!(result, expected);
 
         // Run the module on a saved input, as `verwalter_plan` does.
-        let mut trial = trial::StandaloneScheduler::start(&daemon.scheduler.command, LIMITS).unwrap();
+        let mut trial = standalone::StandaloneScheduler::start(&daemon.scheduler.command, LIMITS).unwrap();
         let mut run = |state: &str| trial.run(state).unwrap().schedule.map(Value::from);
         assert_eq!(run(&state(&[])), Some(schedule(1)));
         assert_eq!(run(&state(&[(7, json!({}))])), Some(schedule(2)));

@@ -9,12 +9,12 @@ use mlua::{
 use serde_json::{Map, Value};
 
 use super::code::{self, SchedulerCode};
-use super::convert::JsonObjectMetatables;
+use super::lua_json::JsonObjectMetatables;
 use super::outcome::{
     validate_responses, validate_schedule, ActionResponses, SchedulerLimits, SchedulerOutputBuffer,
     SchedulerRunOutcome,
 };
-use super::unhandled::LuaSourceWords;
+use super::unhandled_actions::LuaSourceWords;
 use crate::sys::monotonic::thread_cpu_millis;
 use crate::verwalter::schedule::canonical;
 

@@ -7,13 +7,13 @@
 //! for memory, forking and the two pipes.
 
 mod code;
-mod confine;
-mod convert;
+mod confinement;
 mod lua;
+mod lua_json;
 mod outcome;
 mod preview;
 pub mod query;
-pub mod unhandled;
+pub mod unhandled_actions;
 pub mod unread;
 #[cfg(feature = "wasm")]
 pub mod wasm;
@@ -36,7 +36,7 @@ use crate::sys::descriptors::take_inherited;
 use crate::sys::inotify::InotifyWatcher;
 use crate::sys::path::ConfinedRoot;
 use crate::sys::process::{self, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
-use crate::verwalter::runtime::known::RuntimeMetadataCache;
+use crate::verwalter::runtime::cache::RuntimeMetadataCache;
 use crate::verwalter::runtime::{self, files, RuntimeMetadataScan};
 use crate::verwalter::schedule::canonical;
 
@@ -171,9 +171,9 @@ struct WorkerDaemonChannel {
 pub fn serve(config: &Path, limits: SchedulerLimits) -> io::Result<i32> {
     let mut channel = WorkerDaemonChannel::inherited()?;
     let watch = take_inherited(INHERITED_FDS[2]).ok_or_else(missing_fds_error)?;
-    confine::limit_resources(limits);
+    confinement::limit_resources(limits);
     let code = read_files(config, InotifyWatcher::from(watch), &mut channel)?;
-    confine::install_seccomp_filter()?;
+    confinement::install_seccomp_filter()?;
     let mut loaded_scheduler = match code.and_then(|code| LoadedScheduler::load(code, limits)) {
         Ok(loaded_scheduler) => loaded_scheduler,
         Err(reason) => {

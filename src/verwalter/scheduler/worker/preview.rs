@@ -7,7 +7,7 @@ use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::outcome::SchedulerRunOutcome;
-use crate::verwalter::schedule::difference::{diff_schedules, RoleChange};
+use crate::verwalter::schedule::diff::{diff_schedules, RoleChange};
 
 /// The part of the scheduler input that a preview needs. The first parent is the active schedule.
 #[derive(Deserialize)]

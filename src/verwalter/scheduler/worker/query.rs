@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::code::{read_file, MAX_CODE_BYTES, SCHEDULER_DIR};
 use super::outcome::SchedulerLimits;
-use super::{confine, WorkerDaemonChannel};
+use super::{confinement, WorkerDaemonChannel};
 use crate::sys::path::ConfinedRoot;
 use crate::verwalter::scheduler::frame::WorkerMessageKind;
 
@@ -32,10 +32,10 @@ pub struct WasmQueryRequest {
 /// Handles one query and returns the exit code of the worker.
 pub fn serve(config: &Path, limits: SchedulerLimits) -> io::Result<i32> {
     let mut channel = WorkerDaemonChannel::inherited()?;
-    confine::limit_resources(limits);
+    confinement::limit_resources(limits);
     let root = ConfinedRoot::open(config.join(SCHEDULER_DIR)).map_err(|e| e.to_string());
     let module = root.and_then(|root| read_file(&root, QUERY_MODULE_FILE.as_ref(), MAX_CODE_BYTES));
-    confine::install_seccomp_filter()?;
+    confinement::install_seccomp_filter()?;
     let Some(request) = channel.receive()? else {
         return Ok(0);
     };

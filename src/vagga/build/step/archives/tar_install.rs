@@ -6,7 +6,7 @@ use super::unpack::{self, hash_source, in_project};
 use crate::config::schema::RELATIVE;
 use crate::vagga::archive::{UnpackOptions, UnpackSummary};
 use crate::vagga::build::command::GuestCommand;
-use crate::vagga::build::keeping;
+use crate::vagga::build::source_mtimes;
 use crate::vagga::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError, MAKE_INSTALL,
 };
@@ -53,7 +53,7 @@ impl BuildStep for TarInstall {
             work_dir,
             ..GuestCommand::shell(&self.script)
         };
-        keeping::run_with_sources(b, &dir, &command)
+        source_mtimes::run_with_sources(b, &dir, &command)
     }
 
     fn title(&self) -> String {

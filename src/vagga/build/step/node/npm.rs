@@ -10,7 +10,7 @@ use serde_derive::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::npm_config::NpmConfig;
-use super::{host, manifest, modules};
+use super::{host_config, manifest, modules};
 use crate::vagga::build::alpine::{repository, system};
 use crate::vagga::build::command::GuestCommand;
 use crate::vagga::build::distro::BaseSystemFeature;
@@ -184,7 +184,7 @@ pub fn environ() -> impl Iterator<Item = (String, String)> {
 }
 
 fn write_user_config(b: &mut ImageBuilder) -> Result<(), VaggaError> {
-    let text = host::registry_settings();
+    let text = host_config::registry_settings();
     b.root
         .mkdir_all("/run/vagga", 0o755)
         .and_then(|()| b.root.create(USER_CONFIG, 0o600))

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use super::npm::{install, prepare, read_json, NpmInstallation};
-use super::stage::NpmStagingDir;
+use super::staging::NpmStagingDir;
 use super::{lock, manifest, modules};
 use crate::vagga::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::npm::NpmInstallation;
 use super::npm_config::NpmConfig;
-use super::stage::NpmStagingDir;
+use super::staging::NpmStagingDir;
 use crate::vagga::build::step::{ImageBuilder, IoContext, VaggaError};
 
 /// Default path of the Yarn executable.

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::npm::{self, NpmInstallation};
 use super::npm_config::NpmConfig;
-use super::stage::NpmStagingDir;
+use super::staging::NpmStagingDir;
 use super::yarn::{self, CACHE_DIR};
 use super::{manifest, modules};
 use crate::config::schema::RELATIVE;

@@ -2,7 +2,7 @@
 
 use crate::config::schema::ValueSchema;
 use crate::vagga::build::command::GuestCommand;
-use crate::vagga::build::keeping;
+use crate::vagga::build::source_mtimes;
 use crate::vagga::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
 };
@@ -27,7 +27,7 @@ impl BuildStep for Cmd {
             return Err(VaggaError::new("the command is empty")
                 .with_hint("specify a program, for example !Cmd [/bin/true]"));
         }
-        keeping::run(b, &GuestCommand::new(&self.0))
+        source_mtimes::run(b, &GuestCommand::new(&self.0))
     }
 
     fn title(&self) -> String {

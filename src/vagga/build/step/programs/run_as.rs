@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::vagga::build::command::GuestCommand;
-use crate::vagga::build::keeping;
+use crate::vagga::build::source_mtimes;
 use crate::vagga::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
 };
@@ -50,7 +50,7 @@ impl BuildStep for RunAs {
             isolate_network: self.isolate_network,
             ..GuestCommand::shell(&self.script)
         };
-        keeping::run(b, &command)
+        source_mtimes::run(b, &command)
     }
 
     fn title(&self) -> String {

@@ -1,7 +1,7 @@
 //! The `!Sh` build step, which runs a shell script.
 
 use crate::vagga::build::command::GuestCommand;
-use crate::vagga::build::keeping;
+use crate::vagga::build::source_mtimes;
 use crate::vagga::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
 };
@@ -18,7 +18,7 @@ impl BuildStep for Sh {
     }
 
     fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
-        keeping::run(b, &GuestCommand::shell(&self.0))
+        source_mtimes::run(b, &GuestCommand::shell(&self.0))
     }
 
     fn title(&self) -> String {

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::host;
-use super::missing;
+use super::host_config;
+use super::missing_dependencies;
 use super::pip_config::PipConfig;
 use super::requirements::PipRequirements;
 use crate::sys::path::ConfinedRoot;
@@ -114,7 +114,7 @@ fn try_install(
     }
     match config.dependencies {
         None if pip.family == PythonVersion::Python3 => {
-            missing::install_missing(b, pip, requirements, may_build)
+            missing_dependencies::install_missing(b, pip, requirements, may_build)
         }
         _ => Ok(true),
     }
@@ -140,7 +140,7 @@ pub fn finish(b: &mut ImageBuilder) -> Result<(), VaggaError> {
         }
         let dependencies = config(b)?.dependencies;
         if dependencies != Some(true) {
-            missing::warn_about_broken_requirements(b, &pip, dependencies);
+            missing_dependencies::warn_about_broken_requirements(b, &pip, dependencies);
         }
     }
     Ok(())
@@ -370,7 +370,7 @@ pub(super) fn environ(b: &ImageBuilder, pip: &PipInstallation) -> Vec<(String, S
     );
     let has_custom_index = b.state.pip.as_ref().is_some_and(|c| !c.index_urls.is_empty());
     if !has_custom_index {
-        all.extend(host::index_environment());
+        all.extend(host_config::index_environment());
     }
     all
 }

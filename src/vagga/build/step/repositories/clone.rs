@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::address::cache_name;
 use super::checkout::{CachedCommit, CheckoutRequest};
-use super::program::GitRunner;
+use super::git_command::GitRunner;
 use crate::sys::fs::{lock_waiting, replace, FileLock};
 use crate::vagga::failure::{IoContext, VaggaError};
 

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::{Component, Path, PathBuf};
 use std::process::Command;
 
-use super::program;
+use super::git_command;
 use crate::config::schema::ABSOLUTE;
 use crate::vagga::build::step::{
     keys, BuildStep, ImageBuilder, IoContext, VaggaError, VersionEncoder, VersionHashError,
@@ -102,7 +102,7 @@ fn below_work(repo: &Path) -> Option<&Path> {
 }
 
 fn describe_command(project: &VaggaProject, dir: &Path, pattern: Option<&str>) -> Command {
-    let mut git = program::read_only_git(dir);
+    let mut git = git_command::read_only_git(dir);
     git.args(["describe", "--abbrev=7"]);
     if let Some(pattern) = pattern {
         git.arg(format!("--match={pattern}"));

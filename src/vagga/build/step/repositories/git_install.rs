@@ -6,7 +6,7 @@ use super::address::{cache_name, in_project};
 use super::checkout::{check_out, checkout_request};
 use crate::config::schema::RELATIVE;
 use crate::vagga::build::command::GuestCommand;
-use crate::vagga::build::keeping;
+use crate::vagga::build::source_mtimes;
 use crate::vagga::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError, MAKE_INSTALL,
 };
@@ -51,7 +51,7 @@ impl BuildStep for GitInstall {
             work_dir: dir.join(&self.subdir),
             ..GuestCommand::shell(&self.script)
         };
-        keeping::run_with_sources(b, &dir, &command)
+        source_mtimes::run_with_sources(b, &dir, &command)
     }
 
     fn title(&self) -> String {

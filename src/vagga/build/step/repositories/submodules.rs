@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use super::checkout::CachedCommit;
-use super::program::GitRunner;
+use super::git_command::GitRunner;
 use crate::vagga::failure::VaggaError;
 
 /// A submodule entry in a commit's tree.

@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use super::program::read_only_git;
+use super::git_command::read_only_git;
 use crate::vagga::failure::VaggaError;
 use crate::vagga::storage::ProjectStorage;
 

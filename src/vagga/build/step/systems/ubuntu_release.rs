@@ -7,7 +7,7 @@ use super::ubuntu::{finish, with_locales};
 use crate::vagga::archive::UnpackOptions;
 use crate::vagga::build::debian::bootstrap::{self, DebianBootstrapSpec};
 use crate::vagga::build::debian::mirror::AptDistroFamily;
-use crate::vagga::build::debian::releases;
+use crate::vagga::build::debian::release_quirks;
 use crate::vagga::build::debian::system::AptSystem;
 use crate::vagga::build::step::archives::unpack;
 use crate::vagga::build::step::{
@@ -122,7 +122,7 @@ impl UbuntuRelease {
 }
 
 fn codename_of(version: &str) -> Result<&'static str, VaggaError> {
-    releases::ubuntu_codename(version).ok_or_else(|| {
+    release_quirks::ubuntu_codename(version).ok_or_else(|| {
         VaggaError::new(format!("unknown Ubuntu version {version:?}"))
             .with_hint("use `codename` instead, for example `codename: noble`")
     })

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::address::{self, GitSource};
-use super::program::GitRunner;
+use super::git_command::GitRunner;
 use super::{clone, local, submodules};
 use crate::sys::path::ConfinedRoot;
 use crate::vagga::archive::{unpack_tar, ArchiveEntryWriter, ArchiveError, UnpackOptions};

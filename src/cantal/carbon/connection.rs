@@ -1,0 +1,328 @@
+//! A non-blocking connection to one carbon server, with name resolution and automatic reconnection.
+
+use std::io::{self, Read, Write};
+use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::process::{Child, Stdio};
+
+use nix::sys::socket::{setsockopt, sockopt::TcpUserTimeout};
+
+use crate::sys::poller::{EpollEventBuffer, EpollPoller, PollInterest};
+use crate::sys::{connect, hostnames};
+
+/// Initial and maximum delay before a reconnection attempt.
+const BACKOFF_RANGE_MS: (u64, u64) = (100, 30_000);
+/// Timeout for resolving the host name, for connecting, and for a write that makes no progress.
+const IO_TIMEOUT_MS: u64 = 30_000;
+
+/// Interval at which the host name of an open connection is resolved again to detect an address change.
+const DNS_RECHECK_INTERVAL_MS: u64 = 60_000;
+
+/// A non-blocking TCP connection to a carbon server that reconnects with exponential backoff.
+pub struct CarbonConnection {
+    host: String,
+    port: u16,
+    poller: EpollPoller,
+    token: u64,
+    state: CarbonConnectionState,
+    /// Resolved addresses that have not been tried yet. The last element is tried next.
+    untried_addresses: Vec<IpAddr>,
+    /// Data that has not been written to the socket yet.
+    send_buffer: Vec<u8>,
+    /// Delay before the next connection attempt.
+    backoff_ms: u64,
+    /// The `getent` process, if any, that is resolving the host name again for an open connection.
+    recheck: Option<Child>,
+    next_recheck: u64,
+}
+
+/// The state of a connection to a carbon server. Each variant holds a monotonic time in milliseconds.
+enum CarbonConnectionState {
+    /// Waiting until the given time before the next connection attempt.
+    Backoff(u64),
+    /// Resolving the host name, until the given deadline. The `getent` child process follows the system's
+    /// resolver configuration and may be slow.
+    Resolving(Child, u64),
+    Connecting(TcpStream, u64),
+    /// Connected. Holds the time at which a write last made progress.
+    Open(TcpStream, u64),
+}
+
+impl CarbonConnection {
+    /// Creates a connection that starts to connect on the first call to `tick`.
+    pub fn new(host: &str, port: u16, poller: &EpollPoller, token: u64, now: u64) -> CarbonConnection {
+        CarbonConnection {
+            host: host.to_string(),
+            port,
+            poller: poller.clone(),
+            token,
+            state: CarbonConnectionState::Backoff(now),
+            untried_addresses: Vec::new(),
+            send_buffer: Vec::new(),
+            backoff_ms: BACKOFF_RANGE_MS.0,
+            recheck: None,
+            next_recheck: now + DNS_RECHECK_INTERVAL_MS,
+        }
+    }
+
+    /// Returns true if the connection is established.
+    pub fn is_open(&self) -> bool {
+        matches!(self.state, CarbonConnectionState::Open(..))
+    }
+
+    /// Returns true if the connection is open and all buffered data has been written.
+    pub fn is_ready_to_write(&self) -> bool {
+        self.is_open() && self.send_buffer.is_empty()
+    }
+
+    /// Returns the monotonic time at which `tick` must be called even if there are no I/O events.
+    pub fn deadline(&self) -> Option<u64> {
+        match self.state {
+            CarbonConnectionState::Backoff(until)
+            | CarbonConnectionState::Resolving(_, until)
+            | CarbonConnectionState::Connecting(_, until) => Some(until),
+            CarbonConnectionState::Open(_, last_progress) => {
+                (!self.send_buffer.is_empty()).then_some(last_progress + IO_TIMEOUT_MS)
+            }
+        }
+    }
+
+    /// Starts sending `data`. Call this only if `is_ready_to_write` returns true.
+    pub fn write(&mut self, data: Vec<u8>, now: u64) {
+        self.send_buffer = data;
+        if let CarbonConnectionState::Open(_, last_progress) = &mut self.state {
+            *last_progress = now;
+        }
+        // A write error recurs in the next tick and is handled there.
+        let _ = self.flush(now);
+    }
+
+    /// Advances the connection state machine. If the connection failed and must be reopened, returns the
+    /// reason.
+    pub fn tick(&mut self, events: &EpollEventBuffer, now: u64) -> Option<String> {
+        let event = events.iter().find(|event| event.token == self.token);
+        let result = match &self.state {
+            CarbonConnectionState::Backoff(until) if now >= *until => self.resolve(now),
+            CarbonConnectionState::Resolving(..) | CarbonConnectionState::Connecting(..)
+                if event.is_some() =>
+            {
+                self.continue_connecting(now)
+            }
+            CarbonConnectionState::Resolving(_, until) | CarbonConnectionState::Connecting(_, until)
+                if now >= *until =>
+            {
+                Err(
+                    "the connection attempt timed out; check `host`, `port` and any firewall between \
+                     this node and the server"
+                        .into(),
+                )
+            }
+            CarbonConnectionState::Open(..) if event.is_some_and(|event| event.readable) => {
+                self.handle_readable()
+            }
+            CarbonConnectionState::Open(_, last_progress)
+                if !self.send_buffer.is_empty() && now >= last_progress + IO_TIMEOUT_MS =>
+            {
+                Err(
+                    "timed out while sending: the server is not reading data; check its load and its log"
+                        .into(),
+                )
+            }
+            CarbonConnectionState::Open(..) => self.flush(now).map_err(|e| e.to_string()),
+            _ => Ok(()),
+        };
+        let address_changed = || "the host name now resolves to a different address".to_string();
+        let mut reason = result
+            .err()
+            .or_else(|| self.has_address_changed(now).then(address_changed))?;
+        while let Some(address) = self.untried_addresses.pop() {
+            reason = self.connect(address, now).err()?;
+        }
+        self.send_buffer.clear();
+        self.kill_resolvers();
+        self.state = CarbonConnectionState::Backoff(now + self.backoff_ms);
+        self.backoff_ms = (self.backoff_ms * 2).min(BACKOFF_RANGE_MS.1);
+        Some(reason)
+    }
+
+    /// Returns true if the host name no longer resolves to the connected address.
+    ///
+    /// This check is needed because the old server may keep accepting data. A failed lookup does not count as
+    /// a change.
+    fn has_address_changed(&mut self, now: u64) -> bool {
+        let CarbonConnectionState::Open(stream, _) = &self.state else {
+            return false;
+        };
+        let done = self
+            .recheck
+            .take_if(|child| !matches!(child.try_wait(), Ok(None)));
+        if let Some(output) = done.and_then(|child| child.wait_with_output().ok()) {
+            let addresses = hostnames::parse_getent_output(&String::from_utf8_lossy(&output.stdout));
+            return !addresses.is_empty()
+                && stream
+                    .peer_addr()
+                    .is_ok_and(|peer| !addresses.contains(&peer.ip()));
+        }
+        if now >= self.next_recheck && self.host.parse::<IpAddr>().is_err() {
+            self.kill_resolvers();
+            self.next_recheck = now + DNS_RECHECK_INTERVAL_MS;
+            self.recheck = hostnames::getent_command(&self.host)
+                .stdout(Stdio::piped())
+                .spawn()
+                .ok();
+        }
+        false
+    }
+
+    fn kill_resolvers(&mut self) {
+        let mut recheck = self.recheck.take();
+        let resolver = match &mut self.state {
+            CarbonConnectionState::Resolving(child, _) => Some(child),
+            _ => None,
+        };
+        for child in resolver.into_iter().chain(&mut recheck) {
+            // The process may already have exited.
+            let _ = child.kill();
+            let _ = child.wait();
+        }
+    }
+
+    fn resolve(&mut self, now: u64) -> Result<(), String> {
+        if let Ok(address) = self.host.parse() {
+            return self.connect(address, now);
+        }
+        let child = hostnames::getent_command(&self.host)
+            .stdout(Stdio::piped())
+            .spawn();
+        let child = child.map_err(|e| {
+            format!("cannot run getent to resolve the host name: {e}; use an IP address instead")
+        })?;
+        let added = child
+            .stdout
+            .as_ref()
+            .map(|output| self.poller.add(output, self.token, PollInterest::Read));
+        self.state = CarbonConnectionState::Resolving(child, now + IO_TIMEOUT_MS);
+        added.transpose().map(drop).map_err(|e| e.to_string())
+    }
+
+    fn connect(&mut self, address: IpAddr, now: u64) -> Result<(), String> {
+        let stream = connect::begin(SocketAddr::new(address, self.port)).map_err(|e| e.to_string())?;
+        // Without this timeout, the kernel retransmits to a dead server for about 15 minutes.
+        let _ = setsockopt(&stream, TcpUserTimeout, &(IO_TIMEOUT_MS as u32));
+        let added = self.poller.add(&stream, self.token, PollInterest::Write);
+        self.state = CarbonConnectionState::Connecting(stream, now + IO_TIMEOUT_MS);
+        added.map_err(|e| e.to_string())
+    }
+
+    /// Handles an I/O event while the host name is being resolved or the connection is being established.
+    fn continue_connecting(&mut self, now: u64) -> Result<(), String> {
+        match std::mem::replace(&mut self.state, CarbonConnectionState::Backoff(now)) {
+            CarbonConnectionState::Resolving(child, _) => {
+                // `getent` writes all of its output just before it exits, so this wait is short.
+                let output = child.wait_with_output().map_err(|e| e.to_string())?;
+                let text = String::from_utf8_lossy(&output.stdout);
+                self.untried_addresses = hostnames::parse_getent_output(&text).into_iter().rev().collect();
+                let address = self.untried_addresses.pop().ok_or(
+                    "cannot resolve the host name; check `host` in the carbon configuration and the DNS \
+                     settings of this node",
+                )?;
+                self.connect(address, now)
+            }
+            CarbonConnectionState::Connecting(stream, until) => match connect::is_connected(&stream) {
+                Ok(true) => {
+                    self.poller
+                        .modify(&stream, self.token, PollInterest::Read)
+                        .map_err(|e| e.to_string())?;
+                    self.state = CarbonConnectionState::Open(stream, now);
+                    self.untried_addresses.clear();
+                    Ok(())
+                }
+                Ok(false) => {
+                    self.state = CarbonConnectionState::Connecting(stream, until);
+                    Ok(())
+                }
+                Err(e) => Err(e.to_string()),
+            },
+            state => {
+                self.state = state;
+                Ok(())
+            }
+        }
+    }
+
+    /// Handles a readable socket. carbon never sends data, so both data and end of file are errors.
+    fn handle_readable(&mut self) -> Result<(), String> {
+        let CarbonConnectionState::Open(stream, _) = &mut self.state else {
+            return Ok(());
+        };
+        match stream.read(&mut [0; 512]) {
+            Ok(0) => Err(
+                "the server closed the connection; the agent will reconnect, but check the server's log \
+                 if this repeats"
+                    .into(),
+            ),
+            Ok(_) => {
+                Err("the server sent data, so it is not a carbon server; check `host` and `port`".into())
+            }
+            Err(e) if e.kind() == io::ErrorKind::WouldBlock => Ok(()),
+            Err(e) => Err(e.to_string()),
+        }
+    }
+
+    fn flush(&mut self, now: u64) -> io::Result<()> {
+        let CarbonConnectionState::Open(stream, last_progress) = &mut self.state else {
+            return Ok(());
+        };
+        let had_data = !self.send_buffer.is_empty();
+        while !self.send_buffer.is_empty() {
+            match stream.write(&self.send_buffer) {
+                Ok(count) => {
+                    self.send_buffer.drain(..count);
+                    (*last_progress, self.backoff_ms) = (now, BACKOFF_RANGE_MS.0);
+                }
+                Err(e) if e.kind() == io::ErrorKind::WouldBlock => break,
+                Err(e) => return Err(e),
+            }
+        }
+        if had_data {
+            let interest = PollInterest::from_flags(true, !self.send_buffer.is_empty());
+            self.poller.modify(&*stream, self.token, interest)?;
+        }
+        Ok(())
+    }
+}
+
+impl Drop for CarbonConnection {
+    fn drop(&mut self) {
+        self.kill_resolvers();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::net::TcpListener;
+
+    #[test]
+    fn disconnects_when_host_name_resolves_to_another_address() {
+        let poller = EpollPoller::new().unwrap();
+        for (address, moved) in [("127.0.0.1:0", false), ("127.0.0.2:0", true)] {
+            let server = TcpListener::bind(address).unwrap();
+            let address = server.local_addr().unwrap();
+            let mut link = CarbonConnection::new("localhost", address.port(), &poller, 1, 0);
+            link.state = CarbonConnectionState::Open(TcpStream::connect(address).unwrap(), 0);
+            assert!(
+                link.tick(&EpollEventBuffer::new(), DNS_RECHECK_INTERVAL_MS - 1)
+                    .is_none()
+                    && link.recheck.is_none()
+            );
+            assert_eq!(link.tick(&EpollEventBuffer::new(), DNS_RECHECK_INTERVAL_MS), None);
+            link.recheck.as_mut().unwrap().wait().unwrap();
+            assert_eq!(
+                link.tick(&EpollEventBuffer::new(), DNS_RECHECK_INTERVAL_MS)
+                    .is_some(),
+                moved
+            );
+            assert_eq!(link.is_open(), !moved);
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! A blocking HTTP client for the API of a cantal agent.
+
+use std::net::SocketAddr;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use serde_json::Value as Json;
+
+use crate::cluster::api_client::DaemonApiClient;
+use crate::cluster::{auth, ClusterKey};
+
+/// Timeout for a request to the agent, long enough for history queries.
+const REQUEST_TIMEOUT_MS: u64 = 5000;
+
+/// A blocking HTTP client for one cantal agent.
+pub struct CantalAgentClient {
+    address: SocketAddr,
+    key: Option<ClusterKey>,
+}
+
+impl CantalAgentClient {
+    /// Creates a client for `address`, or for the local agent by default. `key` is the path of the cluster
+    /// key file. Errors are user-facing messages.
+    pub fn new(address: Option<&str>, key: Option<&str>) -> Result<CantalAgentClient, String> {
+        let text = address.unwrap_or("127.0.0.1:22682");
+        let invalid_address =
+            |_| format!("--agent {text}: expected an IP address and port, such as 10.1.0.2:22682");
+        let address = text.parse().map_err(invalid_address)?;
+        let key = ClusterKey::load(key)?;
+        Ok(CantalAgentClient { address, key })
+    }
+
+    /// Sends a GET request and returns the JSON response.
+    pub fn get(&self, path: &str) -> Result<Json, String> {
+        self.remote()?
+            .get(self.address, path)
+            .map_err(|message| self.explain_error(message))
+    }
+
+    /// Sends a POST request with a JSON body and returns the JSON response.
+    pub fn post(&self, path: &str, body: &Json) -> Result<Json, String> {
+        self.remote()?
+            .post(self.address, path, body)
+            .map_err(|message| self.explain_error(message))
+    }
+
+    /// Returns a login URL that authorizes a browser to make changes. Fails if no cluster key is available.
+    pub fn login_url(&self) -> Result<String, String> {
+        let message =
+            "no cluster key is available in /etc/orchestration.key; specify one with --cluster-key FILE";
+        let key = self.key.as_ref().ok_or(message)?;
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        Ok(auth::login_url(key, self.address, now.as_secs()))
+    }
+
+    fn remote(&self) -> Result<DaemonApiClient, String> {
+        DaemonApiClient::new(self.key.clone(), REQUEST_TIMEOUT_MS)
+    }
+
+    /// Adds a hint to connection errors, which start with the agent's address. Errors returned by the agent
+    /// itself are left unchanged.
+    fn explain_error(&self, message: String) -> String {
+        match message.strip_prefix(&format!("{}: ", self.address)) {
+            Some(reason) => format!("cannot reach the cantal agent at {}: {reason}; check that it is running, or select another with --agent", self.address),
+            None => message,
+        }
+    }
+}

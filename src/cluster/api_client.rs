@@ -1,0 +1,245 @@
+//! A blocking HTTP client with which the command-line tools call the daemons. It can run many requests
+//! concurrently.
+
+use std::collections::BTreeMap;
+use std::io::Read;
+use std::net::SocketAddr;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use flate2::read::GzDecoder;
+use serde_json::Value;
+
+use super::auth::{self, SignedRequestParts};
+use super::ClusterKey;
+use crate::http::{HttpClient, HttpMethod, HttpRequestId, OutgoingHttpRequest, ReceivedHttpResponse};
+use crate::sys::poller::{EpollEventBuffer, EpollPoller};
+
+/// Lifetime of a signature that has no challenge. It allows for clock skew.
+const SIGNATURE_LIFETIME_SECS: u64 = 60;
+/// Idle timeout for GET requests, which a daemon can serve without lengthy work.
+const GET_IDLE_TIMEOUT_MS: u64 = 5000;
+const MAX_RESPONSE_BYTES: usize = 256 << 20;
+
+/// Adds an `Authorization` header to a GET request for `path`, if there is a key.
+pub fn sign_get(call: OutgoingHttpRequest, key: Option<&ClusterKey>, path: &str) -> OutgoingHttpRequest {
+    let Some(key) = key else {
+        return call;
+    };
+    let parts = SignedRequestParts {
+        method: "GET",
+        path,
+        body: &[],
+    };
+    call.header(
+        "Authorization",
+        &auth::sign_request(key, parts, &signature_expiry()),
+    )
+}
+
+/// A blocking client for the HTTP APIs of cantal and verwalter.
+pub struct DaemonApiClient {
+    poller: EpollPoller,
+    client: HttpClient,
+    key: Option<ClusterKey>,
+    post_timeout_ms: u64,
+}
+
+impl DaemonApiClient {
+    /// Creates a client. `key` signs requests that change state or read secrets. `post_timeout_ms` is the
+    /// idle timeout of POST requests.
+    ///
+    /// Fails if no file descriptor is available.
+    pub fn new(key: Option<ClusterKey>, post_timeout_ms: u64) -> Result<DaemonApiClient, String> {
+        let poller = EpollPoller::new().map_err(|e| e.to_string())?;
+        Ok(DaemonApiClient {
+            client: HttpClient::new(&poller, 1),
+            poller,
+            key,
+            post_timeout_ms,
+        })
+    }
+
+    /// Sends all requests concurrently and returns the responses in request order.
+    pub fn send_all(&mut self, calls: Vec<OutgoingHttpRequest>) -> Vec<Result<ReceivedHttpResponse, String>> {
+        let ids: Vec<_> = calls.into_iter().map(|call| self.send(call)).collect();
+        let mut responses = BTreeMap::new();
+        while responses.len() < ids.len() {
+            match self.receive() {
+                Ok((id, response)) => drop(responses.insert(id, response)),
+                Err(reason) => responses.extend(ids.iter().map(|id| (*id, Err(reason.clone())))),
+            }
+        }
+        let response = |id| responses.remove(id).unwrap_or_else(|| Err("no response".into()));
+        ids.iter().map(response).collect()
+    }
+
+    /// Starts a request without waiting for the response.
+    pub fn send(&mut self, call: OutgoingHttpRequest) -> HttpRequestId {
+        self.client.send(call)
+    }
+
+    /// Waits for the next response. At least one request must be in flight. Fails if polling fails.
+    pub fn receive(&mut self) -> Result<(HttpRequestId, Result<ReceivedHttpResponse, String>), String> {
+        let mut events = EpollEventBuffer::new();
+        loop {
+            if let Some((id, response)) = self.client.next_result() {
+                return Ok((id, response.map_err(|e| e.to_string())));
+            }
+            self.poller
+                .wait(&mut events, self.client.deadline())
+                .map_err(|e| e.to_string())?;
+            self.client.process_events(&events);
+        }
+    }
+
+    /// Builds a signed GET request for `path`, which must not be percent-encoded.
+    ///
+    /// The request is signed because the response may contain secrets. Replay is harmless, because an
+    /// eavesdropper has already seen the response.
+    pub fn signed_get_request(&self, address: SocketAddr, path: &str) -> OutgoingHttpRequest {
+        sign_get(get_request(address, path), self.key.as_ref(), path)
+    }
+
+    /// Fetches `path` and returns the JSON response. The error is the daemon's error message or the
+    /// connection error.
+    pub fn get(&mut self, address: SocketAddr, path: &str) -> Result<Value, String> {
+        parse_json_response(self.send_and_wait(self.signed_get_request(address, path))?)
+    }
+
+    /// Posts `body` to `path`, which must not be percent-encoded, and returns the JSON response. Fails like
+    /// [`DaemonApiClient::get`].
+    pub fn post(&mut self, address: SocketAddr, path: &str, body: &Value) -> Result<Value, String> {
+        let body = body.to_string().into_bytes();
+        let call = OutgoingHttpRequest::new(HttpMethod::Post, address, &percent_encode_path(path))
+            .idle_timeout_ms(self.post_timeout_ms)
+            .max_response_bytes(MAX_RESPONSE_BYTES);
+        let mut response = self.send_and_wait(call.clone().body("application/json", body.clone()))?;
+        if let (401, Some(key)) = (response.status, &self.key) {
+            let challenge = response
+                .headers
+                .get("www-authenticate")
+                .and_then(auth::parse_challenge);
+            // A release 0.9 daemon sends no challenge, so sign an expiry time instead.
+            let validity = challenge.map_or_else(signature_expiry, String::from);
+            let method = "POST";
+            let parts = SignedRequestParts {
+                method,
+                path,
+                body: &body,
+            };
+            let call = call.header("Authorization", &auth::sign_request(key, parts, &validity));
+            response = self.send_and_wait(call.body("application/json", body))?;
+        }
+        parse_json_response(response)
+    }
+
+    fn send_and_wait(&mut self, call: OutgoingHttpRequest) -> Result<ReceivedHttpResponse, String> {
+        let response = self.send_all(vec![call]).pop();
+        response.unwrap_or_else(|| Err("no response".into()))
+    }
+}
+
+/// Returns the expiry of a request that is signed now, as Unix time in seconds.
+fn signature_expiry() -> String {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    (now.as_secs() + SIGNATURE_LIFETIME_SECS).to_string()
+}
+
+/// Builds an unsigned GET request for `path`, which must not be percent-encoded.
+pub fn get_request(address: SocketAddr, path: &str) -> OutgoingHttpRequest {
+    OutgoingHttpRequest::new(HttpMethod::Get, address, &percent_encode_path(path))
+        .idle_timeout_ms(GET_IDLE_TIMEOUT_MS)
+        .max_response_bytes(MAX_RESPONSE_BYTES)
+}
+
+/// Parses the JSON body of a response, or returns null for status 204. Fails on an error status or invalid
+/// JSON.
+pub fn parse_json_response(mut response: ReceivedHttpResponse) -> Result<Value, String> {
+    if response.headers.get("content-encoding") == Some("gzip") {
+        let mut text = Vec::new();
+        let mut decoder = GzDecoder::new(response.body.as_slice()).take(MAX_RESPONSE_BYTES as u64);
+        decoder.read_to_end(&mut text).map_err(|e| {
+            format!(
+                "cannot decompress the response: {e}; try again, and check any proxy between this \
+                 host and the node"
+            )
+        })?;
+        response.body = text;
+    }
+    match response.status {
+        204 => Ok(Value::Null),
+        200 => serde_json::from_slice(&response.body).map_err(|e| {
+            format!(
+                "the response is not valid JSON: {e}; check that the address and port belong to the \
+                 right daemon"
+            )
+        }),
+        _ => Err(error_message(&response)),
+    }
+}
+
+/// Returns the daemon's error message from a failed response, or a generic message with the HTTP status.
+pub fn error_message(response: &ReceivedHttpResponse) -> String {
+    let value: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+    match value.get("error").and_then(Value::as_str) {
+        Some(message) => message.to_string(),
+        None => format!(
+            "the server responded with HTTP status {}; check the address and port, and see the log of \
+             the daemon on that node",
+            response.status
+        ),
+    }
+}
+
+/// Percent-encodes every byte of `path` except `/` and unreserved characters.
+fn percent_encode_path(path: &str) -> String {
+    let escape = |byte: u8| match byte {
+        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'/' | b'-' | b'_' | b'.' | b'~' => {
+            char::from(byte).to_string()
+        }
+        byte => format!("%{byte:02X}"),
+    };
+    path.bytes().map(escape).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_are_escaped() {
+        assert_eq!(
+            percent_encode_path("/v1/log/role/a b?#é/latest"),
+            "/v1/log/role/a%20b%3F%23%C3%A9/latest"
+        );
+    }
+
+    #[test]
+    fn signs_with_expiry_when_daemon_sends_no_challenge() {
+        use std::io::Write;
+        let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = server.local_addr().unwrap();
+        let daemon = std::thread::spawn(move || {
+            let (mut client, _) = server.accept().unwrap();
+            let mut heads = Vec::new();
+            for response in ["401 Unauthorized", "200 OK"] {
+                let mut head = Vec::new();
+                while !head.ends_with(b"\r\n\r\n5") {
+                    let mut byte = [0];
+                    client.read_exact(&mut byte).unwrap();
+                    head.extend(byte);
+                }
+                heads.push(String::from_utf8(head).unwrap());
+                write!(client, "HTTP/1.1 {response}\r\nContent-Length: 1\r\n\r\n7").unwrap();
+            }
+            heads
+        });
+        let mut remote = DaemonApiClient::new(Some(ClusterKey::new(b"correct horse battery")), 5000).unwrap();
+        assert_eq!(remote.post(address, "/v1/action", &5.into()), Ok(7.into()));
+        let heads = daemon.join().unwrap();
+        assert!(!heads[0].contains("Authorization"));
+        let token = heads[1].split_once("Authorization: Cluster ").unwrap().1;
+        let (expiry, mac) = token.split_once("\r\n").unwrap().0.split_once('.').unwrap();
+        assert!(expiry.parse::<u64>().is_ok() && mac.len() == 2 * super::super::MAC_LEN);
+    }
+}

@@ -1,0 +1,321 @@
+//! Checks that the host and the image provide the paths that a container needs. The checks use the same
+//! container spec that `lithos_knot` would apply.
+
+use std::io::{self, Read};
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
+
+use nix::fcntl::OFlag;
+
+use super::simulated_root::{ContainerSetupProblem, MountContents, ResolvedContainerPath, SimulatedRootfs};
+use crate::container::{MountOp, MountOpSource};
+use crate::lithos::knot::planning::spec::{ContainerSpec, VolumeDirectorySpec};
+use crate::lithos::policy;
+use crate::sys::at;
+use crate::sys::fs::{FileKind, FileStatus};
+use crate::sys::interpreter;
+use crate::sys::mount::MountFlags;
+use crate::sys::path::ConfinedRoot;
+
+/// Maximum depth of nested `#!` interpreters. Matches the kernel's limit.
+const MAX_INTERPRETER_DEPTH: usize = 4;
+/// Directory that must exist in every container, regardless of its volumes.
+const TMP: &str = "/tmp";
+
+/// Returns the problems that would affect a container started from `spec` and `image`. `name` is the image
+/// name for messages.
+pub fn check_container(
+    spec: &ContainerSpec,
+    image: ConfinedRoot,
+    name: &str,
+    has_secrets: bool,
+) -> Vec<ContainerSetupProblem> {
+    let mut view = SimulatedRootfs::new(image, name, &spec.ids);
+    let mut problems: Vec<ContainerSetupProblem> = Vec::new();
+    for op in &spec.root.ops {
+        problems.extend(simulate_mount(&mut view, op, &spec.directories).err());
+    }
+    let secrets = has_secrets.then_some(policy::SECRETS_DIR);
+    for dir in [TMP].into_iter().chain(secrets) {
+        problems.extend(view.resolve_as_root(Path::new(dir)).err());
+    }
+    let process = &spec.process;
+    problems.extend(
+        check_program(&view, Path::new(&process.program))
+            .map_err(prefix_with("executable"))
+            .err(),
+    );
+    problems.extend(
+        check_directory(&view, &process.workdir)
+            .map_err(prefix_with("workdir"))
+            .err(),
+    );
+    if !process.interactive {
+        if let Some(file) = &process.output {
+            problems.extend(
+                check_output_file(&view, file)
+                    .map_err(prefix_with("stdout-stderr-file"))
+                    .err(),
+            );
+        }
+    }
+    problems.extend(check_fileno_limit(process.open_files));
+    problems.extend(
+        spec.root
+            .ops
+            .iter()
+            .filter_map(|op| check_volume_writable(&view, op, spec)),
+    );
+    // A missing directory yields the same problem for every path below it.
+    problems.dedup();
+    problems
+}
+
+fn prefix_with(key: &str) -> impl FnOnce(ContainerSetupProblem) -> ContainerSetupProblem + '_ {
+    move |problem| match problem {
+        ContainerSetupProblem::Error(reason) => ContainerSetupProblem::Error(format!("{key}: {reason}")),
+        ContainerSetupProblem::Inaccessible(reason) => {
+            ContainerSetupProblem::Inaccessible(format!("{key}: {reason}"))
+        }
+        ContainerSetupProblem::Warning(reason) => ContainerSetupProblem::Warning(format!("{key}: {reason}")),
+    }
+}
+
+fn simulate_mount(
+    view: &mut SimulatedRootfs<'_>,
+    op: &MountOp,
+    planned_dirs: &[VolumeDirectorySpec],
+) -> Result<(), ContainerSetupProblem> {
+    let target = op.target();
+    let is_kernel_fs =
+        matches!(op, MountOp::Proc { .. } | MountOp::Sysfs { .. }) || target == Path::new("/dev");
+    if !matches!(op, MountOp::Mask { .. }) {
+        let resolved = view.resolve_as_root(target).map_err(prefix_with("mount point"))?;
+        // The mount points of procfs, sysfs and `/dev` must not be symlinks, because these mounts confine the
+        // container.
+        if is_kernel_fs && (resolved.path != target || !resolved.is_directory()) {
+            let text = format!(
+                "{} must be a directory, not a symbolic link or a file, in {}",
+                target.display(),
+                resolved.mount_name()
+            );
+            return Err(ContainerSetupProblem::Error(text));
+        }
+    }
+    match op {
+        MountOp::Mask { .. } => Ok(()),
+        MountOp::Volume { source, flags, .. } => {
+            let contents = inspect_volume_source(source, planned_dirs).map_err(|problem| match problem {
+                ContainerSetupProblem::Error(reason) => {
+                    ContainerSetupProblem::Error(format!("volume {}: {reason}", target.display()))
+                }
+                other => other,
+            });
+            let (contents, problem) = match contents {
+                Ok(contents) => (contents, Ok(())),
+                Err(problem) => (MountContents::Unknown, Err(problem)),
+            };
+            view.mount(target, contents, *flags).and(problem)
+        }
+        MountOp::Tmpfs { .. } => view.mount(target, MountContents::EmptyDirectory, MountFlags::empty()),
+        _ => view.mount(target, MountContents::Unknown, MountFlags::empty()),
+    }
+}
+
+/// Inspects the source of a volume on the host. `planned_dirs` lists the directories that `lithos_knot` would
+/// create.
+fn inspect_volume_source(
+    source: &MountOpSource,
+    planned_dirs: &[VolumeDirectorySpec],
+) -> Result<MountContents, ContainerSetupProblem> {
+    let (dir, path) = match source {
+        MountOpSource::Beneath { dir, path } => (dir, path),
+        MountOpSource::Host(dir) => match ConfinedRoot::open(dir) {
+            Ok(root) => return Ok(MountContents::Directory(root)),
+            // This source is the device directory. The host check already reports if it is missing.
+            Err(_) => return Ok(MountContents::Unknown),
+        },
+        _ => return Ok(MountContents::Unknown),
+    };
+    let planned = planned_dirs
+        .iter()
+        .find(|directory| directory.beneath == *dir && directory.path == *path);
+    if planned.is_some_and(|directory| directory.reset_if_exists) {
+        return Ok(MountContents::EmptyDirectory);
+    }
+    let to_problem = |path: &Path, hint: &str, e: &io::Error| match e.kind() {
+        io::ErrorKind::PermissionDenied => {
+            ContainerSetupProblem::Inaccessible(format!("{}: {e}", path.display()))
+        }
+        io::ErrorKind::NotFound => {
+            ContainerSetupProblem::Error(format!("{} does not exist: {hint}", path.display()))
+        }
+        _ => ContainerSetupProblem::Error(format!("{}: {e}", path.display())),
+    };
+    let root = ConfinedRoot::open(dir).map_err(|e| {
+        to_problem(
+            dir,
+            "create this directory, or correct the path in the sandbox file",
+            &e,
+        )
+    })?;
+    let display_path: PathBuf = dir.join(path.strip_prefix("/").unwrap_or(path));
+    match root.open_with(path, OFlag::O_PATH, 0) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound && planned.is_some() => {
+            Ok(MountContents::EmptyDirectory)
+        }
+        Err(e) => Err(to_problem(
+            &display_path,
+            "create it, or set `mkdir: true` for a !Persistent volume",
+            &e,
+        )),
+        Ok(fd) => match at::fstat(fd.as_fd()) {
+            Ok(stat) if stat.kind() != FileKind::Dir => Ok(MountContents::File(stat)),
+            _ => Ok(MountContents::Directory(ConfinedRoot::from_fd(fd, display_path))),
+        },
+    }
+}
+
+/// Checks that the container's user can execute `path` and every interpreter that it needs.
+fn check_program(view: &SimulatedRootfs<'_>, path: &Path) -> Result<(), ContainerSetupProblem> {
+    let mut resolved = view.resolve_as_user(path)?;
+    for _ in 0..=MAX_INTERPRETER_DEPTH {
+        check_executable(view, &resolved)?;
+        let mut head = Vec::new();
+        // A file can be executable without being readable, so a read failure is not an error.
+        let read = resolved
+            .open()
+            .map(|file| file.take(interpreter::HEAD_BYTES).read_to_end(&mut head));
+        if !matches!(read, Some(Ok(_))) {
+            return Ok(());
+        }
+        if let Some(reason) = interpreter::script_problem(&head) {
+            return Err(ContainerSetupProblem::Error(format!(
+                "{} {reason}",
+                resolved.path.display()
+            )));
+        }
+        let Some(next) = interpreter::interpreter_path(&head) else {
+            return Ok(());
+        };
+        resolved = view.resolve_as_user(&next).map_err(prefix_with(&format!(
+            "{} needs {}",
+            path.display(),
+            next.display()
+        )))?;
+    }
+    Err(ContainerSetupProblem::Error(format!(
+        "{}: too many nested interpreters; check its #! line",
+        path.display()
+    )))
+}
+
+fn check_executable(
+    view: &SimulatedRootfs<'_>,
+    resolved: &ResolvedContainerPath<'_>,
+) -> Result<(), ContainerSetupProblem> {
+    let path = resolved.path.display();
+    let reason = match &resolved.stat {
+        None => return Ok(()),
+        Some(stat) if stat.kind() != FileKind::File => {
+            format!("{path} in {} is not a regular file", resolved.mount_name())
+        }
+        Some(_) if resolved.has_mount_flag(MountFlags::NOEXEC) => format!(
+            "cannot execute {path}: {} is mounted noexec; move the program into the image, or set \
+             `allow-exec-volumes: true` in the sandbox",
+            resolved.mount_name()
+        ),
+        Some(_) if view.may_execute(resolved) => return Ok(()),
+        Some(_) => view.permission_denied_message(resolved),
+    };
+    Err(ContainerSetupProblem::Error(reason))
+}
+
+/// Returns a warning if the container's user cannot write to a writable volume.
+///
+/// A non-empty directory may have a subdirectory that belongs to that user. It is therefore reported only if
+/// the user cannot enter it or its owner is unexpected.
+fn check_volume_writable(
+    view: &SimulatedRootfs<'_>,
+    op: &MountOp,
+    spec: &ContainerSpec,
+) -> Option<ContainerSetupProblem> {
+    let ids = &spec.ids;
+    let MountOp::Volume {
+        source: MountOpSource::Beneath { dir, path },
+        target,
+        flags,
+    } = op
+    else {
+        return None;
+    };
+    let resolved = view.resolve_as_root(target).ok()?;
+    let should_be_writable = flags.bits() & MountFlags::READ_ONLY.bits() == 0 && resolved.is_directory();
+    let (uid, owner) = (ids.outside_uid(ids.uid)?, resolved.stat.as_ref()?.uid);
+    let is_declared_owner = |planned: &VolumeDirectorySpec| {
+        planned.beneath == *dir && planned.path == *path && planned.uid == uid
+    };
+    let is_owner_unmapped = owner != 0 && ids.is_mapped() && ids.uid_map.to_inside(owner).is_none();
+    let is_owner_unexpected = is_owner_unmapped || spec.directories.iter().any(is_declared_owner);
+    let is_unusable = || is_owner_unexpected || !view.may_execute(&resolved) || resolved.is_empty();
+    if !should_be_writable || view.may_write(&resolved) || !is_unusable() {
+        return None;
+    }
+    let host = dir.join(path.strip_prefix("/").unwrap_or(path));
+    Some(ContainerSetupProblem::Warning(format!(
+        "volume {}: container user {} (host user {uid}) cannot write to {}, which is owned by {owner}; \
+        run chown -R {uid} on it",
+        target.display(),
+        ids.uid,
+        host.display()
+    )))
+}
+
+/// Checks that `path` is a directory that the container's user can enter.
+fn check_directory(view: &SimulatedRootfs<'_>, path: &Path) -> Result<(), ContainerSetupProblem> {
+    let resolved = view.resolve_as_user(path)?;
+    match (resolved.is_directory(), view.may_execute(&resolved)) {
+        (true, true) => Ok(()),
+        (true, false) => Err(ContainerSetupProblem::Error(
+            view.permission_denied_message(&resolved),
+        )),
+        (false, _) => Err(ContainerSetupProblem::Error(format!(
+            "{} is not a directory",
+            path.display()
+        ))),
+    }
+}
+
+/// Checks that the container's user can create or write the output file `path`.
+fn check_output_file(view: &SimulatedRootfs<'_>, path: &Path) -> Result<(), ContainerSetupProblem> {
+    let parent = path.parent().unwrap_or(path);
+    check_directory(view, parent)?;
+    let resolved = view
+        .resolve_as_user(path)
+        .or_else(|_| view.resolve_as_user(parent))?;
+    let is_file_or_dir = |stat: &FileStatus| matches!(stat.kind(), FileKind::File | FileKind::Dir);
+    let display_path = path.display();
+    match resolved.stat.as_ref().is_some_and(is_file_or_dir) {
+        true if resolved.has_mount_flag(MountFlags::READ_ONLY) => Err(ContainerSetupProblem::Error(format!(
+            "cannot write to {display_path}: {} is read-only; use a path on a !Persistent or !Statedir volume",
+            resolved.mount_name()
+        ))),
+        true if !view.may_write(&resolved) => Err(ContainerSetupProblem::Error(format!(
+            "the container's user has no permission to write to {display_path}; change the owner or mode of the \
+             file or its directory, or use another path"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// Checks `fileno-limit` against the sysctl `fs.nr_open`, which not even root can exceed.
+fn check_fileno_limit(requested: u64) -> Option<ContainerSetupProblem> {
+    let text = std::fs::read_to_string("/proc/sys/fs/nr_open").ok()?;
+    let host_limit: u64 = text.trim().parse().ok()?;
+    if requested <= host_limit {
+        return None;
+    }
+    let text =
+        format!("fileno-limit: {requested} exceeds the host's limit of {host_limit}; lower it, or raise the sysctl fs.nr_open");
+    Some(ContainerSetupProblem::Error(text))
+}

@@ -1,0 +1,312 @@
+//! Determines which images are in use from the configuration, deployment histories, `used-images-list` files,
+//! the container records of `lithos_tree`, and running processes.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use serde_derive::Deserialize;
+
+use super::image_dir::{normalize_name, ImageDirUsage};
+use super::protected::CleanupProtectedPaths;
+use super::retention::{self, ImageRetentionPolicy};
+use crate::cli::output::print_stderr;
+use crate::lithos::config::sandboxes::{self, SandboxFile};
+use crate::lithos::config::{self, MasterConfig, ProcessesConfig, SandboxConfig};
+use crate::lithos::tree::configuration::last_good;
+use crate::lithos::{history, running};
+use crate::sys::calendar;
+
+/// The `image` field of an instance's JSON configuration.
+#[derive(Deserialize)]
+struct InstanceImageField {
+    image: String,
+}
+
+/// The `instance` field of a container record written by `lithos_tree`. It holds the instance configuration
+/// as a JSON string.
+#[derive(Deserialize)]
+struct RecordInstanceField {
+    instance: String,
+}
+
+/// Host-wide inputs for determining which images are in use.
+struct ImageUsageScanner<'a> {
+    master: MasterConfig,
+    path: &'a Path,
+    rules: Option<&'a ImageRetentionPolicy>,
+    containers: Vec<ContainerImageRef>,
+}
+
+/// The image of a container that is running or that `lithos_tree` is going to start.
+struct ContainerImageRef {
+    sandbox: String,
+    /// The image name, or the reason why it cannot be determined.
+    image: Result<String, String>,
+}
+
+/// Scans all image directories and returns their usage, together with the paths that are protected across
+/// sandboxes.
+///
+/// `path` is the master configuration file. If `rules` is `None`, only current use counts and the deployment
+/// history is ignored.
+///
+/// Fails if a configuration file is unusable. In that case no image may be deleted in any directory.
+pub fn scan_image_dirs(
+    path: &Path,
+    rules: Option<&ImageRetentionPolicy>,
+) -> Result<(Vec<ImageDirUsage>, CleanupProtectedPaths), String> {
+    let path = std::path::absolute(path).map_err(|e| format!("{path:?}: {e}"))?;
+    let master: MasterConfig = config::read(&path).map_err(|e| e.to_string())?;
+    let dir = master.sandboxes_dir(&path);
+    let files = sandboxes::list(&dir).map_err(|e| format!("cannot list {dir:?}: {e}"))?;
+    let mut protected = CleanupProtectedPaths::default();
+    let containers = find_containers(&master.runtime_dir, &mut protected)?;
+    let host = ImageUsageScanner {
+        master,
+        path: &path,
+        rules,
+        containers,
+    };
+    let mut image_dirs: Vec<ImageDirUsage> = Vec::new();
+    for file in &files {
+        let sandbox: SandboxConfig = config::read(&file.path).map_err(|e| e.to_string())?;
+        host.add_sandbox(
+            find_or_insert_image_dir(&mut image_dirs, &sandbox),
+            file,
+            &sandbox,
+        )?;
+        let volumes = sandbox
+            .readonly_paths
+            .values()
+            .chain(sandbox.writable_paths.values());
+        volumes.for_each(|volume| protected.add_path(volume));
+    }
+    for image_dir in &mut image_dirs {
+        let needed = image_dir.dir.join(crate::image::NEEDED_IMAGES_FILE);
+        if needed.try_exists().unwrap_or(true) {
+            add_list(image_dir, &needed);
+        }
+        protected.add_path(&image_dir.dir);
+        image_dir
+            .used
+            .iter()
+            .for_each(|image| protected.add_path(&image_dir.dir.join(image)));
+    }
+    Ok((image_dirs, protected))
+}
+
+/// Finds containers from three sources: running processes, the records of `lithos_tree`, and its last good
+/// configuration, which can differ from the files on disk.
+fn find_containers(
+    runtime: &Path,
+    protected: &mut CleanupProtectedPaths,
+) -> Result<Vec<ContainerImageRef>, String> {
+    let snapshot = running::scan(Path::new("/proc")).map_err(|e| format!("cannot read /proc: {e}"))?;
+    running::knot_pids(&snapshot).for_each(|pid| protected.add_root(pid));
+    let from_process = |(sandbox, json): (String, String)| ContainerImageRef {
+        image: parse_image_name(&json).map_err(|e| {
+            format!(
+                "cannot determine the image of a running container in sandbox {sandbox}: {e}; its \
+                 images are kept, so stop or restart that container and run lithos clean again"
+            )
+        }),
+        sandbox,
+    };
+    let mut all: Vec<ContainerImageRef> = running::instances(&snapshot)
+        .into_iter()
+        .map(from_process)
+        .collect();
+    all.extend(read_records(&runtime.join("knots"))?);
+    let last_good_entries = last_good::read(runtime).map_err(|e| {
+        format!(
+            "cannot read the last good configuration in {runtime:?}: {e}; images in use cannot be \
+             identified without it. If permission is denied, run lithos clean as the supervisor's user; \
+             otherwise reload the supervisor to rewrite it"
+        )
+    })?;
+    all.extend(last_good_entries.iter().filter_map(|(key, entry)| {
+        Some(ContainerImageRef {
+            sandbox: key.split('/').next()?.to_string(),
+            image: parse_image_name(&entry.instances.first()?.json),
+        })
+    }));
+    let names = all.iter().filter_map(|container| container.image.as_ref().ok());
+    // An empty name would match every image.
+    let names = names
+        .map(|name| normalize_name(Path::new(name)))
+        .filter(|name| *name != PathBuf::new());
+    protected.names.extend(names);
+    Ok(all)
+}
+
+/// Reads the records of running containers from `dir`, which is in the runtime directory of `lithos_tree`.
+fn read_records(dir: &Path) -> Result<Vec<ContainerImageRef>, String> {
+    let mut found = Vec::new();
+    for sandbox in list_dir(dir)? {
+        let is_record = |path: &PathBuf| path.extension().is_some_and(|end| end == "json");
+        for path in list_dir(&sandbox)?.into_iter().filter(is_record) {
+            let text = match std::fs::read_to_string(&path) {
+                Err(e) if e.kind() == io::ErrorKind::NotFound => continue,
+                text => text.map_err(|e| e.to_string()),
+            };
+            let record =
+                text.and_then(|t| serde_json::from_str::<RecordInstanceField>(&t).map_err(|e| e.to_string()));
+            found.push(ContainerImageRef {
+                sandbox: sandbox
+                    .file_name()
+                    .unwrap_or_default()
+                    .to_string_lossy()
+                    .into_owned(),
+                image: record
+                    .and_then(|record| parse_image_name(&record.instance))
+                    .map_err(|e| format!("{path:?}: {e}")),
+            });
+        }
+    }
+    Ok(found)
+}
+
+fn parse_image_name(json: &str) -> Result<String, String> {
+    let instance: InstanceImageField =
+        serde_json::from_str(json).map_err(|e| format!("invalid instance configuration: {e}"))?;
+    Ok(instance.image)
+}
+
+/// Lists the entries of `dir`. A missing directory counts as empty. Error messages include the path.
+fn list_dir(dir: &Path) -> Result<Vec<PathBuf>, String> {
+    let listed = match std::fs::read_dir(dir) {
+        Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+            return Ok(Vec::new())
+        }
+        listed => listed.and_then(|all| all.map(|e| e.map(|e| e.path())).collect()),
+    };
+    listed.map_err(|e| format!("cannot list {dir:?}: {e}"))
+}
+
+/// Returns the entry for the sandbox's image directory, adding it if necessary. Different paths to the same
+/// directory share one entry.
+fn find_or_insert_image_dir<'a>(
+    image_dirs: &'a mut Vec<ImageDirUsage>,
+    sandbox: &SandboxConfig,
+) -> &'a mut ImageDirUsage {
+    let dir = sandbox
+        .image_dir
+        .canonicalize()
+        .unwrap_or(sandbox.image_dir.clone());
+    let index = image_dirs.iter().position(|a| a.dir == dir).unwrap_or_else(|| {
+        image_dirs.push(ImageDirUsage {
+            dir,
+            levels: sandbox.image_dir_levels,
+            ..ImageDirUsage::default()
+        });
+        image_dirs.len() - 1
+    });
+    &mut image_dirs[index]
+}
+
+impl ImageUsageScanner<'_> {
+    /// Marks the images that `sandbox` uses in `image_dir`.
+    fn add_sandbox(
+        &self,
+        image_dir: &mut ImageDirUsage,
+        file: &SandboxFile,
+        sandbox: &SandboxConfig,
+    ) -> Result<(), String> {
+        image_dir.auto_clean.insert(sandbox.auto_clean);
+        image_dir.all_levels.insert(sandbox.image_dir_levels);
+        image_dir.image_files |= sandbox.image_files;
+        let processes = sandbox.processes_file(&file.name, &self.master, self.path);
+        match processes.try_exists() {
+            Ok(false) => image_dir.missing.push(format!("{processes:?} does not exist")),
+            _ => {
+                let processes: ProcessesConfig = config::read(&processes).map_err(|e| e.to_string())?;
+                processes
+                    .values()
+                    .for_each(|entry| image_dir.mark_used(&entry.image));
+            }
+        }
+        match (self.rules, &sandbox.used_images_list) {
+            (None, _) => {}
+            (Some(_), Some(list)) => add_list(image_dir, list),
+            (Some(rules), None) => self.add_history(image_dir, &file.name, rules),
+        }
+        for container in self
+            .containers
+            .iter()
+            .filter(|candidate| candidate.sandbox == file.name)
+        {
+            match &container.image {
+                Ok(image) => image_dir.mark_used(image),
+                Err(reason) => image_dir.errors.push(reason.clone()),
+            }
+        }
+        Ok(())
+    }
+
+    fn add_history(&self, image_dir: &mut ImageDirUsage, name: &str, rules: &ImageRetentionPolicy) {
+        let Some(dir) = &self.master.config_log_dir else {
+            let reason = format!("cannot determine which images sandbox {name} uses; set config-log-dir in the master file, or \
+             used-images-list in the sandbox");
+            return image_dir.missing.push(reason);
+        };
+        let history = match history::read(dir, name) {
+            Ok(history) if history.files.is_empty() => {
+                let reason = format!("cannot determine which images sandbox {name} uses: it has no deployment history in {dir:?} \
+                 and no used-images-list");
+                return image_dir.missing.push(reason);
+            }
+            Ok(history) => history,
+            Err(e) => {
+                return image_dir.errors.push(format!(
+                    "cannot read the deployment history in {dir:?}: {e}; no images are deleted \
+                         without it, so check the files in that directory"
+                ))
+            }
+        };
+        match retention::select(&history, rules, calendar::now()) {
+            Ok(retained) => {
+                retained
+                    .images
+                    .iter()
+                    .for_each(|image| image_dir.mark_used(image));
+                let unneeded = history.files.iter().filter(|n| **n > retained.oldest_file);
+                image_dir
+                    .unneeded_logs
+                    .extend(unneeded.map(|n| dir.join(format!("{name}.log.{n}"))));
+            }
+            Err((0, line)) => image_dir.errors.push(format!(
+                "{:?}: line {line} is corrupt; fix or delete that line",
+                dir.join(format!("{name}.log"))
+            )),
+            Err((n, line)) => {
+                let file = dir.join(format!("{name}.log.{n}"));
+                image_dir.errors.push(format!(
+                    "{file:?}: line {line} is corrupt; fix or delete that line"
+                ));
+            }
+        }
+    }
+}
+
+/// Marks the images in the file `list`, one name per line, as used. Names with the wrong number of path
+/// components are reported on stderr and ignored.
+fn add_list(image_dir: &mut ImageDirUsage, list: &Path) {
+    let text = match std::fs::read_to_string(list) {
+        Ok(text) => text,
+        Err(e) => {
+            return image_dir
+                .errors
+                .push(format!("cannot read used-images-list {list:?}: {e}"))
+        }
+    };
+    for name in text.lines().map(str::trim).filter(|l| !l.is_empty()) {
+        match normalize_name(Path::new(name)).components().count() == image_dir.levels {
+            true => image_dir.mark_used(name),
+            false => print_stderr(&format!(
+                "{list:?}: ignoring {name:?}: image-dir-levels is {}, so an image name must have that many \
+                 path components; correct the name in this file\n",
+                image_dir.levels
+            )),
+        }
+    }
+}

@@ -1,0 +1,334 @@
+//! Builds the `ContainerSpec` from the master, sandbox, processes and container files.
+//!
+//! This module performs no I/O. Information from the host and the image is passed in as `HostAndImageFacts`.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
+
+use crate::container::{MountOp, MountOpSource, MountPlan, RootfsBase};
+use crate::lithos::config::{self, LithosContainerConfig, MasterConfig, SandboxConfig};
+use crate::lithos::instance::TcpListenerSpec;
+use crate::lithos::knot::planning::hosts;
+use crate::lithos::knot::planning::inputs::ContainerSpecInputs;
+use crate::lithos::knot::planning::spec::*;
+use crate::lithos::knot::planning::timezone::TimeZoneMechanism;
+use crate::lithos::knot::planning::volumes::{disk_io_limits, has_private_shm, plan_volume, shared_memory};
+use crate::lithos::knot::setup::sysctl::{default_host_name, ContainerKernelSettings};
+use crate::lithos::knot::supervision::health::checks::LivenessCheckSpec;
+use crate::lithos::network::BridgeAttachment;
+use crate::lithos::policy;
+use crate::sys::capability::CapabilitySet;
+use crate::sys::cgroup::{CgroupLimits, CPU_PERIOD_US};
+use crate::sys::listen;
+use crate::sys::mount::MountFlags;
+use crate::sys::netlink::CidrAddress;
+use crate::sys::process::signal_by_name;
+
+/// The capabilities of root in a container.
+///
+/// The set matches other container engines, except that it omits the capabilities for devices and raw
+/// sockets, and `CAP_SETFCAP`, which could store capabilities in files for later use.
+const ROOT_CAPABILITIES: CapabilitySet = CapabilitySet::CHOWN
+    .union(CapabilitySet::DAC_OVERRIDE)
+    .union(CapabilitySet::FOWNER)
+    .union(CapabilitySet::FSETID)
+    .union(CapabilitySet::KILL)
+    .union(CapabilitySet::SETGID)
+    .union(CapabilitySet::SETUID)
+    .union(CapabilitySet::SETPCAP)
+    .union(CapabilitySet::NET_BIND_SERVICE)
+    .union(CapabilitySet::SYS_CHROOT);
+
+/// Paths in procfs and sysfs that are masked because they expose information about the host or its memory.
+const MASKED_PATHS: [&str; 14] = [
+    "/proc/acpi",
+    "/proc/asound",
+    "/proc/interrupts",
+    "/proc/kcore",
+    "/proc/keys",
+    "/proc/key-users",
+    "/proc/kpageflags",
+    "/proc/latency_stats",
+    "/proc/sched_debug",
+    "/proc/scsi",
+    "/proc/timer_list",
+    "/proc/timer_stats",
+    "/sys/devices/virtual/powercap",
+    "/sys/firmware",
+];
+
+/// The environment variable and path through which a process publishes metrics for cantal. All containers can
+/// use the same path, because each has a private `/dev/shm`.
+const CANTAL_PATH: (&str, &str) = ("CANTAL_PATH", "/dev/shm/cantal");
+
+/// The default `DEFAULT_SEARCH_PATH`, which matches other container engines.
+const DEFAULT_SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+
+/// The conventional ID of the `tty` group.
+const TTY_GID: u32 = 5;
+
+/// Builds the spec for a configuration that has passed `policy::check`. An error is a single line that names
+/// the key and the problem.
+pub fn compose(s: &ContainerSpecInputs<'_>) -> Result<ContainerSpec, String> {
+    let ids = ids(s.sandbox, s.container)?;
+    let bridged = s.sandbox.bridged_network.is_some();
+    let network = network(s);
+    let settings = kernel_settings(s, &network);
+    let self_entry = hosts::container_hosts_entry(settings.host_name.as_ref(), &network);
+    let mut files = hosts::generate_files(s.sandbox, s.container, s.facts, self_entry)?;
+    files.extend(s.facts.account.passwd.clone());
+    let mut ops = kernel_mounts(s.master, &ids, bridged);
+    ops.extend(shared_memory(s, &ids));
+    let mut directories = Vec::new();
+    let mut points: Vec<_> = s.container.volumes.iter().collect();
+    // Mount parent directories before their subdirectories.
+    points.sort_by_key(|(point, _)| point.as_os_str().len());
+    for (point, volume) in points {
+        ops.push(plan_volume(s, &ids, point, volume, &mut directories)?);
+    }
+    let mut process = process(s, &ids, bridged);
+    if let Some(zone) = &s.facts.zone {
+        match zone.choose_mechanism(s.facts.has_localtime)? {
+            TimeZoneMechanism::File(file) => files.push(file),
+            TimeZoneMechanism::Variable(value) => process.set_environment(vec![("TZ".into(), value)]),
+        }
+    }
+    Ok(ContainerSpec {
+        name: s.name.to_string(),
+        root: MountPlan {
+            base: RootfsBase::Bind {
+                source: MountOpSource::Beneath {
+                    dir: s.sandbox.image_dir.clone(),
+                    path: s.image.into(),
+                },
+                write: false,
+            },
+            ops,
+        },
+        files,
+        directories,
+        sockets: sockets(s, bridged),
+        limits: cgroup_limits(s.sandbox, s.container),
+        disks: disk_io_limits(s)?,
+        network,
+        settings,
+        supervision: supervision(s)?,
+        ids,
+        process,
+    })
+}
+
+/// Returns the hostname and sysctls. A container with its own IP address gets its own hostname by default.
+fn kernel_settings(s: &ContainerSpecInputs<'_>, network: &ContainerNetworkMode) -> ContainerKernelSettings {
+    let default_name =
+        || matches!(network, ContainerNetworkMode::Bridged(..)).then(|| default_host_name(s.name));
+    ContainerKernelSettings {
+        host_name: s.values.host_name.clone().or_else(default_name),
+        sysctls: s.sandbox.sysctls.clone(),
+    }
+}
+
+fn ids(sandbox: &SandboxConfig, container: &LithosContainerConfig) -> Result<ContainerCredentials, String> {
+    let (uid_map, gid_map) = policy::id_maps(sandbox, container);
+    let ids = policy::effective_ids(sandbox, container)
+        .ok_or("user-id: is not set; set it in the container file, or set `default-user` in the sandbox")?;
+    Ok(ContainerCredentials {
+        uid: ids.uid,
+        gid: ids.gid,
+        uid_map: policy::to_kernel_id_map(uid_map),
+        gid_map: policy::to_kernel_id_map(gid_map),
+    })
+}
+
+fn kernel_mounts(master: &MasterConfig, ids: &ContainerCredentials, own_network: bool) -> Vec<MountOp> {
+    let mut ops = vec![
+        MountOp::Volume {
+            source: MountOpSource::Host(master.devfs_dir.clone()),
+            target: "/dev".into(),
+            flags: MountFlags::READ_ONLY | MountFlags::NOSUID | MountFlags::NOEXEC,
+        },
+        MountOp::Devpts {
+            target: "/dev/pts".into(),
+            tty: ids.outside_gid(TTY_GID).is_some(),
+        },
+        MountOp::Sysfs {
+            target: "/sys".into(),
+            own_network,
+        },
+        MountOp::Proc {
+            target: "/proc".into(),
+            guard: true,
+        },
+    ];
+    // Mask these paths before mounting any volume, so that an image cannot redirect them first.
+    ops.extend(MASKED_PATHS.map(|path| MountOp::Mask { target: path.into() }));
+    ops
+}
+
+fn process(s: &ContainerSpecInputs<'_>, ids: &ContainerCredentials, bridged: bool) -> ContainerProcessSpec {
+    let root = ids.uid == 0;
+    let capabilities = match (root, bridged) {
+        (true, _) => ROOT_CAPABILITIES,
+        (false, true) => CapabilitySet::NET_BIND_SERVICE,
+        (false, false) => CapabilitySet::empty(),
+    };
+    let (environment, pid_variables) = environment(s);
+    let limits = policy::effective_limits(s.sandbox, s.container);
+    ContainerProcessSpec {
+        program: s.container.executable.clone(),
+        arguments: s.values.arguments.clone(),
+        environment,
+        pid_variables,
+        workdir: s.container.workdir.clone(),
+        open_files: limits.soft_fileno,
+        open_files_hard_limit: limits.hard_fileno,
+        core: limits.core,
+        capabilities,
+        ambient: !root && bridged,
+        seccomp: s.sandbox.seccomp == config::sandbox::SeccompMode::Default,
+        interactive: s.container.interactive,
+        output: s.container.stdout_stderr_file.clone(),
+    }
+}
+
+/// Returns the environment variables and the names of the variables that receive the PID. Later sources
+/// override earlier ones.
+fn environment(s: &ContainerSpecInputs<'_>) -> (Vec<(String, String)>, Vec<String>) {
+    let term = s.facts.term.clone().unwrap_or_else(|| "dumb".into());
+    let home = s.facts.account.home.clone().unwrap_or_else(|| "/".into());
+    let defaults = [
+        ("TERM", term),
+        ("HOME", home),
+        ("PATH", DEFAULT_SEARCH_PATH.into()),
+    ];
+    let mut all: BTreeMap<String, String> = defaults.map(|(name, value)| (name.into(), value)).into();
+    if has_private_shm(s) {
+        let (name, path) = CANTAL_PATH;
+        all.insert(name.into(), path.into());
+    }
+    all.extend(s.values.environ.clone());
+    all.insert("LITHOS_NAME".into(), s.name.into());
+    all.insert("LITHOS_CONFIG".into(), s.config.into());
+    let pids = s.values.pid_variables.clone();
+    all.retain(|name, _| !pids.contains(name));
+    (all.into_iter().collect(), pids)
+}
+
+fn sockets(s: &ContainerSpecInputs<'_>, bridged: bool) -> Vec<ListenSocketSpec> {
+    let socket = |TcpListenerSpec { port, socket }: &TcpListenerSpec| {
+        let inside = bridged && !socket.external;
+        // A container with an IPv6 address is unreachable on 0.0.0.0, so listen on `::` instead.
+        let host = match s.address {
+            Some(IpAddr::V6(_)) if inside && socket.host == Ipv4Addr::UNSPECIFIED => {
+                Ipv6Addr::UNSPECIFIED.into()
+            }
+            _ => socket.host,
+        };
+        ListenSocketSpec {
+            fd: i32::from(socket.fd),
+            address: SocketAddr::new(host, *port),
+            options: listen::TcpListenOptions {
+                reuse_addr: socket.reuse_addr,
+                reuse_port: socket.reuse_port,
+                non_block: socket.set_non_block,
+                dual_stack: !socket.ipv6_only,
+                backlog: i32::try_from(socket.listen_backlog).unwrap_or(i32::MAX),
+            },
+            inside,
+        }
+    };
+    s.values.listeners.iter().map(socket).collect()
+}
+
+/// Returns the cgroup limits that the container file requests, capped by the sandbox.
+fn cgroup_limits(sandbox: &SandboxConfig, container: &LithosContainerConfig) -> CgroupLimits {
+    let capped = policy::effective_limits(sandbox, container);
+    CgroupLimits {
+        memory: capped.memory,
+        memory_high: container.memory_high,
+        // As in the original lithos, the memory limit covers memory and swap combined.
+        memory_swap: container.memory_swap.or(capped.memory.map(|_| 0)),
+        cpu_shares: Some(container.cpu_shares),
+        cpu_quota: capped
+            .cpu
+            .map(|percent| percent.saturating_mul(CPU_PERIOD_US / 100)),
+        pids: capped.pids,
+        io_weight: container.io_weight,
+        io_max: Vec::new(),
+        oom_group: false,
+    }
+}
+
+fn network(s: &ContainerSpecInputs<'_>) -> ContainerNetworkMode {
+    let Some(bridged) = &s.sandbox.bridged_network else {
+        return ContainerNetworkMode::Host;
+    };
+    let Some(ip) = s.address else {
+        return ContainerNetworkMode::Loopback;
+    };
+    let attachment = BridgeAttachment {
+        bridge: bridged.bridge.clone(),
+        address: CidrAddress {
+            ip,
+            prefix: bridged.network.prefix,
+        },
+        gateway: bridged.default_gateway,
+    };
+    ContainerNetworkMode::Bridged(attachment, bridged.after_setup_command.clone())
+}
+
+fn supervision(s: &ContainerSpecInputs<'_>) -> Result<ProcessSupervisionSpec, String> {
+    let container = s.container;
+    let port = s.values.health_port.map(|port| probe_address(s, port));
+    let ids = policy::effective_ids(s.sandbox, container)
+        .ok_or("user-id: is not set; set it in the container file, or set `default-user` in the sandbox")?;
+    let health = container
+        .health
+        .as_ref()
+        .map(|keys| LivenessCheckSpec::from_config(keys, port, (ids.uid, ids.gid)));
+    Ok(ProcessSupervisionSpec {
+        stop_signal: signal_by_name(&container.stop_signal).ok_or_else(|| {
+            format!(
+                "stop-signal: {:?} is not a signal name or number; use a name such as SIGTERM",
+                container.stop_signal
+            )
+        })?,
+        kill_timeout: Duration::from_millis(container.kill_timeout),
+        restart_in_place: container.restart_process_only,
+        restart_timeout: Duration::from_millis(container.restart_timeout),
+        normal_exit_codes: container.normal_exit_codes.iter().copied().collect(),
+        ready: readiness_check(s)?,
+        health: health.transpose()?,
+    })
+}
+
+/// Returns the address at which the process listens on `port`: the container's IP address, or else localhost.
+fn probe_address(s: &ContainerSpecInputs<'_>, port: u16) -> SocketAddr {
+    SocketAddr::new(s.address.unwrap_or(Ipv4Addr::LOCALHOST.into()), port)
+}
+
+fn readiness_check(s: &ContainerSpecInputs<'_>) -> Result<Option<ReadinessCheckSpec>, String> {
+    let Some(ready) = &s.container.ready else {
+        return Ok(None);
+    };
+    let condition = match (s.values.ready_port, &ready.file, ready.notify) {
+        (Some(port), None, false) => ReadinessCondition::Tcp(probe_address(s, port)),
+        (None, Some(file), false) => ReadinessCondition::File(file.clone()),
+        (None, None, true) => ReadinessCondition::Notify,
+        _ => return Err("ready: needs exactly one of tcp, file and notify".into()),
+    };
+    if s.values
+        .ready_port
+        .is_some_and(|port| policy::is_lithos_owned_port(s.values, port))
+    {
+        return Ok(None);
+    }
+    let ids = policy::effective_ids(s.sandbox, s.container)
+        .ok_or("user-id: is not set; set it in the container file, or set `default-user` in the sandbox")?;
+    Ok(Some(ReadinessCheckSpec {
+        condition,
+        ids: (ids.uid, ids.gid),
+        timeout: Duration::from_millis(ready.timeout),
+    }))
+}

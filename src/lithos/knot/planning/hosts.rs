@@ -1,0 +1,184 @@
+//! Generates the contents of a container's `/etc/hosts` and `/etc/resolv.conf`. This module performs no I/O.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use crate::lithos::config::{LithosContainerConfig, SandboxConfig};
+use crate::lithos::knot::planning::inputs::HostAndImageFacts;
+use crate::lithos::knot::planning::spec::{ContainerNetworkMode, GeneratedContainerFile};
+
+/// The host data from which a container's `/etc/hosts` and `/etc/resolv.conf` are generated.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct HostResolverFiles {
+    /// Contents of the sandbox's `hosts-file`, if the container copies it.
+    pub hosts: Option<Vec<u8>>,
+    /// Contents and mode of the sandbox's `resolv-conf`, if the container copies it.
+    pub resolv_conf: Option<(Vec<u8>, u32)>,
+    /// The host's `IP HOSTNAME` line, if `public-hostname` is enabled.
+    pub public_hostname_entry: Option<String>,
+}
+
+/// Returns `true` if the container's `/etc/hosts` should include the host's name.
+pub fn includes_public_hostname(container: &LithosContainerConfig) -> bool {
+    let file = &container.hosts_file;
+    file.public_hostname.unwrap_or(!file.copy_from_host)
+}
+
+/// Returns the first IPv4 address, or else the first IPv6 address. IPv6 link-local addresses are skipped,
+/// because a hosts file cannot name their interface.
+pub fn public_address(addresses: impl Iterator<Item = IpAddr>) -> Option<IpAddr> {
+    let is_link_local = |ip: &IpAddr| matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
+    // `min_by_key` returns the first of equal elements, which preserves the resolver's order.
+    addresses
+        .filter(|ip| !is_link_local(ip))
+        .min_by_key(IpAddr::is_ipv6)
+}
+
+/// Returns `true` if the `resolv.conf` in `text` lists only the systemd-resolved stub, which is reachable
+/// only from the host's network namespace.
+pub fn uses_only_systemd_stub(text: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(text);
+    let mut servers = text.lines().filter_map(|line| {
+        let mut words = line.split_whitespace();
+        if words.next() == Some("nameserver") {
+            words.next()
+        } else {
+            None
+        }
+    });
+    let mut any = false;
+    servers.all(|server| {
+        any = true;
+        ["127.0.0.53", "127.0.0.54"].contains(&server)
+    }) && any
+}
+
+/// Returns the `IP NAME` hosts entry that lets a container resolve its own hostname, if it has one.
+///
+/// A container without its own address uses 127.0.1.1, as Debian does, because 127.0.0.1 is `localhost`.
+pub fn container_hosts_entry(name: Option<&String>, network: &ContainerNetworkMode) -> Option<String> {
+    let ip = match network {
+        ContainerNetworkMode::Bridged(attachment, _) => attachment.address.ip,
+        ContainerNetworkMode::Host | ContainerNetworkMode::Loopback => Ipv4Addr::new(127, 0, 1, 1).into(),
+    };
+    name.map(|name| format!("{ip} {name}"))
+}
+
+/// Generates `resolv.conf` and `hosts` as the container file requests. `self_entry` is the hosts entry for
+/// the container itself.
+///
+/// Fails if a file has `mount: true` but cannot be mounted.
+pub fn generate_files(
+    sandbox: &SandboxConfig,
+    container: &LithosContainerConfig,
+    facts: &HostAndImageFacts,
+    self_entry: Option<String>,
+) -> Result<Vec<GeneratedContainerFile>, String> {
+    let mut files = Vec::new();
+    if let Some((content, mode)) = &facts.resolver_files.resolv_conf {
+        files.push(GeneratedContainerFile {
+            name: "resolv.conf",
+            target: None,
+            mode: *mode,
+            content: content.clone(),
+        });
+    }
+    files.extend(generate_hosts(sandbox, container, facts, self_entry));
+    let (resolv_conf, hosts_file) = (container.resolv_conf.mount, container.hosts_file.mount);
+    for (key, name, should_mount, can_mount) in [
+        ("resolv-conf", "resolv.conf", resolv_conf, facts.has_resolv_conf),
+        ("hosts-file", "hosts", hosts_file, facts.has_hosts),
+    ] {
+        let generated = files.iter_mut().find(|file| file.name == name);
+        match (should_mount, generated) {
+            (Some(false), _) | (None, None) => {}
+            (None, Some(file)) => file.target = can_mount.then(|| format!("/etc/{name}").into()),
+            (Some(true), Some(file)) if can_mount => file.target = Some(format!("/etc/{name}").into()),
+            (Some(true), Some(_)) => {
+                return Err(format!(
+                    "{key}: `mount: true` needs a regular file /etc/{name} in the image; add an empty one"
+                ))
+            }
+            (Some(true), None) => {
+                return Err(format!(
+                    "{key}: `mount: true` has nothing to mount because the generated file is empty; remove \
+                     `mount`, or set `copy-from-host: true`"
+                ))
+            }
+        }
+    }
+    Ok(files)
+}
+
+fn generate_hosts(
+    sandbox: &SandboxConfig,
+    container: &LithosContainerConfig,
+    facts: &HostAndImageFacts,
+    self_entry: Option<String>,
+) -> Option<GeneratedContainerFile> {
+    let file = &container.hosts_file;
+    let mut content = Vec::new();
+    if let Some(text) = &facts.resolver_files.hosts {
+        content.extend_from_slice(text);
+        content.push(b'\n');
+    }
+    let localhost = file.localhost.unwrap_or(!file.copy_from_host);
+    let mut lines = Vec::new();
+    if localhost {
+        lines.push("127.0.0.1 localhost.localdomain localhost".to_string());
+    }
+    lines.extend(facts.resolver_files.public_hostname_entry.clone());
+    let additional = &sandbox.additional_hosts;
+    lines.extend(additional.iter().map(|(name, ip)| format!("{ip} {name}")));
+    // The container's own entry alone does not justify replacing the image's file.
+    if !content.is_empty() || !lines.is_empty() {
+        lines.extend(self_entry);
+    }
+    for line in lines {
+        content.extend_from_slice(line.as_bytes());
+        content.push(b'\n');
+    }
+    if content.is_empty() {
+        return None;
+    }
+    Some(GeneratedContainerFile {
+        name: "hosts",
+        target: None,
+        mode: 0o644,
+        content,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn detects_systemd_stub_by_address() {
+        for (text, expected) in [
+            ("# by systemd\nnameserver 127.0.0.53\noptions edns0\n", true),
+            ("nameserver\t127.0.0.54", true),
+            ("nameserver 127.0.0.53\nnameserver 10.0.0.1", false),
+            ("nameserver 127.0.0.1", false),
+            ("search example.org\n#nameserver 127.0.0.53", false),
+        ] {
+            assert_eq!(uses_only_systemd_stub(text.as_bytes()), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn public_address_prefers_ipv4() {
+        let chosen = |texts: &[&str]| {
+            public_address(texts.iter().map(|text| text.parse().unwrap())).map(|ip| ip.to_string())
+        };
+        assert_eq!(
+            chosen(&["2001:db8::7", "10.1.1.1", "10.1.1.2"]).unwrap(),
+            "10.1.1.1"
+        );
+        assert_eq!(
+            chosen(&["fe80::1", "2001:db8::7", "2001:db8::8"]).unwrap(),
+            "2001:db8::7"
+        );
+        assert_eq!(chosen(&["::1"]).unwrap(), "::1");
+        assert_eq!((chosen(&["fe80::1"]), chosen(&[])), (None, None));
+    }
+}

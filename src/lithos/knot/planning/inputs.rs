@@ -1,0 +1,53 @@
+//! The inputs from which a container spec is built.
+
+use std::net::IpAddr;
+
+use crate::lithos::config::{LithosContainerConfig, MasterConfig, SandboxConfig};
+use crate::lithos::instance::SubstitutedContainerConfig;
+use crate::lithos::knot::planning::account::ContainerUserAccount;
+use crate::lithos::knot::planning::hosts;
+use crate::lithos::knot::planning::timezone::ContainerTimeZone;
+
+/// Information about the host and the image that is needed to build a container spec.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct HostAndImageFacts {
+    /// Whether the image's `/etc/hosts` is a regular file, with no symlink in its path.
+    pub has_hosts: bool,
+    /// Whether the image's `/etc/resolv.conf` is a regular file, with no symlink in its path.
+    pub has_resolv_conf: bool,
+    /// The host data for generating `/etc/hosts` and `/etc/resolv.conf`.
+    pub resolver_files: hosts::HostResolverFiles,
+    /// The time zone that the container file selects.
+    pub zone: Option<ContainerTimeZone>,
+    /// Whether the image's `/etc/localtime` is a regular file. Checked only if `zone` is set.
+    pub has_localtime: bool,
+    /// `TERM_VARIABLE` of the process that starts the container.
+    pub term: Option<String>,
+    /// The container user's entry in the image's `/etc/passwd`.
+    pub account: ContainerUserAccount,
+    /// Whether the device directory has a `shm` subdirectory, which `lithos_mkdev` creates.
+    pub has_shm: bool,
+}
+
+/// The configuration and host information from which a container spec is built.
+#[derive(Debug, Clone, Copy)]
+pub struct ContainerSpecInputs<'a> {
+    /// The container name, such as `SANDBOX/PROCESS.NUMBER`.
+    pub name: &'a str,
+    /// The host-wide settings.
+    pub master: &'a MasterConfig,
+    /// The sandbox file.
+    pub sandbox: &'a SandboxConfig,
+    /// The container file from the image.
+    pub container: &'a LithosContainerConfig,
+    /// Path of the container file in the image.
+    pub config: &'a str,
+    /// Image name, relative to `image-dir`.
+    pub image: &'a str,
+    /// The container's IP address if the sandbox uses `bridged-network`.
+    pub address: Option<IpAddr>,
+    /// The container file's settings after template variable substitution.
+    pub values: &'a SubstitutedContainerConfig,
+    /// Information gathered from the host and the image.
+    pub facts: &'a HostAndImageFacts,
+}

@@ -1,0 +1,217 @@
+//! Loads the configuration of one container from the host and from its image. Image paths are resolved
+//! beneath the image's root.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::net::SocketAddr;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use nix::fcntl::OFlag;
+
+use crate::lithos::config::sandbox::output_log_name;
+use crate::lithos::config::{self, LithosContainerConfig, MasterConfig, ProcessKind, SandboxConfig};
+use crate::lithos::image::{trust::ImageVerificationMode, OpenedImage};
+use crate::lithos::instance::origin::ContainerConfigFingerprints;
+use crate::lithos::instance::{InstanceConfig, InstanceName};
+use crate::lithos::knot::planning::account::ContainerUserAccount;
+use crate::lithos::knot::planning::compose::compose;
+use crate::lithos::knot::planning::hosts;
+use crate::lithos::knot::planning::inputs::{ContainerSpecInputs, HostAndImageFacts};
+use crate::lithos::knot::planning::spec::ContainerSpec;
+use crate::lithos::knot::planning::timezone::ContainerTimeZone;
+use crate::lithos::{image, policy};
+use crate::sys::fd_passing::FdPassingSocket;
+use crate::sys::fs::FileKind;
+use crate::sys::hostnames;
+use crate::sys::path::ConfinedRoot;
+
+/// Maximum size of the initial buffer for reading a file.
+const MAX_PREALLOCATED_BYTES: usize = 1 << 20;
+
+/// The parsed configuration files and the open image of one container.
+#[derive(Debug)]
+pub struct LoadedContainerConfig {
+    /// The container name.
+    pub name: InstanceName,
+    /// The host-wide settings.
+    pub master: MasterConfig,
+    /// The sandbox file.
+    pub sandbox: SandboxConfig,
+    /// The container file from the image.
+    pub container: LithosContainerConfig,
+    /// The instance configuration from the processes file.
+    pub instance: InstanceConfig,
+    pub image: OpenedImage,
+    /// Fingerprints of the loaded files and image.
+    pub fingerprints: ContainerConfigFingerprints,
+}
+
+/// Loads the configuration of the container `name`, whose instance configuration is `json`. Each error line
+/// names a file and a problem.
+pub fn load(master_path: &Path, name: &str, json: &str) -> Result<LoadedContainerConfig, String> {
+    let name = InstanceName::parse(name)
+        .ok_or_else(|| format!("--name: invalid container name {name:?}; expected SANDBOX/PROCESS.NUMBER"))?;
+    let instance = InstanceConfig::parse(json).map_err(|e| format!("--config: {e}"))?;
+    let (master, master_fingerprint): (MasterConfig, _) =
+        config::read_with_fingerprint(master_path).map_err(|e| e.to_string())?;
+    let file = master
+        .sandboxes_dir(master_path)
+        .join(format!("{}.yaml", name.sandbox));
+    let (sandbox, sandbox_fingerprint): (SandboxConfig, _) =
+        config::read_with_fingerprint(&file).map_err(|e| e.to_string())?;
+    // Validate the image name before opening it, so that it cannot point outside `image-dir`.
+    policy::ensure_no_violations(policy::check_image(&sandbox, &instance))?;
+    let image = image::open(&master, &sandbox, &instance.image, ImageVerificationMode::Full)?;
+    let (container, container_fingerprint) =
+        image::read_container_with_fingerprint(&image.root, &instance.config)?;
+    Ok(LoadedContainerConfig {
+        name,
+        master,
+        sandbox,
+        container,
+        instance,
+        fingerprints: ContainerConfigFingerprints {
+            container: container_fingerprint,
+            sandbox: sandbox_fingerprint,
+            master: master_fingerprint,
+            image: image.identity,
+        },
+        image,
+    })
+}
+
+impl LoadedContainerConfig {
+    /// Validates the configuration and builds the container spec. `arguments` are appended to those in the
+    /// container file.
+    pub fn build_spec(&self, arguments: &[String], term: Option<String>) -> Result<ContainerSpec, String> {
+        let name = self.name.to_string();
+        let mut values = policy::check(&self.sandbox, &self.container, &self.instance, &self.name)
+            .map_err(|violations| policy::join_violations(&violations))?;
+        values.arguments.extend_from_slice(arguments);
+        let facts = self.gather_facts(term)?;
+        let mut spec = compose(&ContainerSpecInputs {
+            name: &name,
+            master: &self.master,
+            sandbox: &self.sandbox,
+            container: &self.container,
+            config: &self.instance.config,
+            image: &self.instance.image,
+            address: self.instance.ip_address,
+            values: &values,
+            facts: &facts,
+        })?;
+        if self.instance.kind == ProcessKind::Command {
+            // Commands have no liveness check, because their caller monitors them. In a container file for
+            // both kinds, `health` applies only to the daemon.
+            spec.supervision.health = None;
+        }
+        Ok(spec)
+    }
+
+    /// Returns `true` for a daemon started by `lithos_tree`, and `false` for commands and manually started
+    /// containers, for which a user is waiting.
+    pub fn is_supervised_by_tree(&self, channel: Option<&FdPassingSocket>) -> bool {
+        channel.is_some() && self.instance.kind == ProcessKind::Daemon
+    }
+
+    fn gather_facts(&self, term: Option<String>) -> Result<HostAndImageFacts, String> {
+        let image = &self.image.root;
+        let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW;
+        let etc = image.open_with("/etc", flags, 0);
+        let etc = etc.ok().map(|fd| ConfinedRoot::from_fd(fd, "/etc".into()));
+        let is_regular_file = |name: &str| {
+            let found = etc.as_ref().map(|etc| etc.lstat(name));
+            matches!(found, Some(Ok(metadata)) if metadata.kind() == FileKind::File)
+        };
+        let zone = self.container.timezone.as_ref();
+        let zone = zone
+            .map(|name| ContainerTimeZone::load(name, image))
+            .transpose()?;
+        let ids = policy::effective_ids(&self.sandbox, &self.container);
+        let account = ids.map(|ids| ContainerUserAccount::look_up(image, etc.as_ref(), &self.container, ids));
+        Ok(HostAndImageFacts {
+            account: account.unwrap_or_default(),
+            has_hosts: is_regular_file("hosts"),
+            has_resolv_conf: is_regular_file("resolv.conf"),
+            has_localtime: zone.is_some() && is_regular_file("localtime"),
+            zone,
+            resolver_files: self.read_resolver_files()?,
+            has_shm: self.master.devfs_dir.join("shm").is_dir(),
+            term,
+        })
+    }
+
+    fn read_resolver_files(&self) -> Result<hosts::HostResolverFiles, String> {
+        let read = |path: &PathBuf| read_with_mode(path).map_err(|e| format!("{}: {e}", path.display()));
+        let mut texts = hosts::HostResolverFiles::default();
+        if self.container.hosts_file.copy_from_host {
+            texts.hosts = Some(read(&self.sandbox.hosts_file)?.0);
+        }
+        if self.container.resolv_conf.copy_from_host {
+            let mut file = read(&self.sandbox.resolv_conf)?;
+            if self.sandbox.bridged_network.is_some() && hosts::uses_only_systemd_stub(&file.0) {
+                // Use the upstream servers of systemd-resolved. If that file is unreadable, keep the
+                // sandbox's `resolv-conf`.
+                file.0 =
+                    read_with_mode(Path::new(SYSTEMD_UPSTREAM_RESOLV_CONF)).map_or(file.0, |(text, _)| text);
+            }
+            texts.resolv_conf = Some(file);
+        }
+        if hosts::includes_public_hostname(&self.container) {
+            texts.public_hostname_entry = Some(public_hostname_entry()?);
+        }
+        Ok(texts)
+    }
+
+    /// Returns the path of the container's output log in `stdio-log-dir`. The log is per sandbox or per
+    /// process entry.
+    pub fn output_log(&self) -> PathBuf {
+        let name = output_log_name(self.sandbox.output_log, &self.name.sandbox, &self.name.process);
+        self.master.stdio_log_dir.join(name)
+    }
+}
+
+/// The file that lists the upstream DNS servers of systemd-resolved. See systemd-resolved.service(8).
+const SYSTEMD_UPSTREAM_RESOLV_CONF: &str = "/run/systemd/resolve/resolv.conf";
+
+/// Returns the contents and permission bits of a host file.
+fn read_with_mode(path: &Path) -> io::Result<(Vec<u8>, u32)> {
+    let mut file = File::open(path)?;
+    let metadata = file.metadata()?;
+    let size = usize::try_from(metadata.len())
+        .unwrap_or(0)
+        .min(MAX_PREALLOCATED_BYTES);
+    let mut content = vec![0; size + 1];
+    let read = file.read(&mut content)?;
+    content.truncate(read);
+    // If the read returned exactly the size in the metadata, the file is at EOF and needs no second read.
+    if read != size || size == 0 {
+        file.take(u64::MAX).read_to_end(&mut content)?;
+    }
+    Ok((content, metadata.mode() & 0o777))
+}
+
+/// Resolves the host's name and returns an `IP HOSTNAME` line for `/etc/hosts`.
+pub fn public_hostname_entry() -> Result<String, String> {
+    let name = nix::unistd::gethostname().map_err(|e| {
+        format!(
+            "cannot get the hostname: {e}; public-hostname needs it, so check that uname(2) is allowed or \
+         turn that setting off"
+        )
+    })?;
+    let name = name.to_string_lossy().into_owned();
+    let addresses = hostnames::resolve(&name, 0).map_err(|e| {
+        format!(
+            "public-hostname: cannot resolve the hostname {name}: {e}; add the name to /etc/hosts on \
+             the host"
+        )
+    })?;
+    match hosts::public_address(addresses.iter().map(SocketAddr::ip)) {
+        Some(ip) => Ok(format!("{ip} {name}")),
+        None => Err(format!(
+            "public-hostname: the hostname {name} does not resolve to an address that can be used in \
+             /etc/hosts; give it an address that is not IPv6 link-local, or turn public-hostname off"
+        )),
+    }
+}

@@ -1,0 +1,11 @@
+//! Computes a container's spec from its configuration files, without creating anything.
+
+pub mod account;
+pub mod compose;
+pub mod hosts;
+pub mod inputs;
+pub mod load;
+pub mod seccomp_profile;
+pub mod spec;
+pub mod timezone;
+pub mod volumes;

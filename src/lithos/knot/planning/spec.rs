@@ -1,0 +1,469 @@
+//! Defines `ContainerSpec`, the complete description from which a container is set up.
+//!
+//! This module makes no system calls. `lithos_check --explain` prints the spec's `Display` output.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use crate::container::MountPlan;
+use crate::lithos::config::IoRateLimits;
+use crate::lithos::knot::message::RunningContainerState;
+use crate::lithos::knot::setup::sysctl::ContainerKernelSettings;
+use crate::lithos::knot::supervision::health::checks::{LivenessCheckSpec, LivenessProbe};
+use crate::lithos::network::BridgeAttachment;
+use crate::sys::capability::CapabilitySet;
+use crate::sys::cgroup::CgroupLimits;
+use crate::sys::listen;
+use crate::sys::namespace::IdMap;
+use crate::sys::process::name_of_signal;
+
+/// The complete specification of a lithos container.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ContainerSpec {
+    /// The container name: `SANDBOX/PROCESS.NUMBER` or `SANDBOX/cmd.COMMAND.PID`.
+    pub name: String,
+    /// The mount plan for the root file system.
+    pub root: MountPlan,
+    /// Files that are generated for this container and mounted over files in the image.
+    pub files: Vec<GeneratedContainerFile>,
+    /// Host directories that must exist before the root file system is assembled.
+    pub directories: Vec<VolumeDirectorySpec>,
+    /// The hostname and namespaced sysctls.
+    pub settings: ContainerKernelSettings,
+    /// The user and group IDs, and their mappings to host IDs.
+    pub ids: ContainerCredentials,
+    /// The container's main process.
+    pub process: ContainerProcessSpec,
+    /// Listening sockets to pass to the process.
+    pub sockets: Vec<ListenSocketSpec>,
+    /// The cgroup resource limits.
+    pub limits: CgroupLimits,
+    /// Disk I/O limits.
+    pub disks: Vec<DiskIoLimit>,
+    /// The network mode.
+    pub network: ContainerNetworkMode,
+    /// Stop, restart and health check settings.
+    pub supervision: ProcessSupervisionSpec,
+}
+
+/// A file that lithos generates for a container, such as `/etc/hosts`. It is owned by root and read-only.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GeneratedContainerFile {
+    /// File name of a copy in the state directory, for images that symlink to it.
+    pub name: &'static str,
+    /// The path in the image to mount the file on. If `None`, only the copy in the state directory is
+    /// written.
+    pub target: Option<PathBuf>,
+    /// Permission bits.
+    pub mode: u32,
+    pub content: Vec<u8>,
+}
+
+/// A host directory that is created for a volume if it is missing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VolumeDirectorySpec {
+    /// Trusted base directory on the host. Symlinks in `path` cannot escape it.
+    pub beneath: PathBuf,
+    /// Path relative to `beneath`.
+    pub path: PathBuf,
+    /// Permission bits.
+    pub mode: u32,
+    /// Owner, as a host user ID.
+    pub uid: u32,
+    /// Group, as a host group ID.
+    pub gid: u32,
+    /// Whether to apply the owner and mode even if the directory already exists.
+    pub reset_if_exists: bool,
+    /// Host IDs of additional users who get write access.
+    pub writers: Vec<u32>,
+}
+
+/// An I/O rate limit for the block device that holds a host path.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DiskIoLimit {
+    /// Trusted base path on the host.
+    pub beneath: PathBuf,
+    /// Path relative to `beneath`, which symlinks cannot escape. `None` means `beneath` itself, which may be
+    /// a block device.
+    pub path: Option<PathBuf>,
+    /// Maximum bytes and operations per second.
+    pub rates: IoRateLimits,
+}
+
+/// The user and group of a container's process, and the ID mappings of its user namespace.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ContainerCredentials {
+    /// User ID inside the container.
+    pub uid: u32,
+    /// Group ID inside the container.
+    pub gid: u32,
+    /// User ID mappings. Empty if the container has no user namespace.
+    pub uid_map: IdMap,
+    /// Group ID mappings of the user namespace.
+    pub gid_map: IdMap,
+}
+
+impl ContainerCredentials {
+    /// Returns `true` if the container has its own user namespace.
+    pub fn is_mapped(&self) -> bool {
+        !self.uid_map.0.is_empty() || !self.gid_map.0.is_empty()
+    }
+
+    /// Maps a container user ID to its host user ID.
+    pub fn outside_uid(&self, uid: u32) -> Option<u32> {
+        to_host_id(self.is_mapped(), &self.uid_map, uid)
+    }
+
+    /// Maps a container group ID to its host group ID.
+    pub fn outside_gid(&self, gid: u32) -> Option<u32> {
+        to_host_id(self.is_mapped(), &self.gid_map, gid)
+    }
+}
+
+fn to_host_id(mapped: bool, map: &IdMap, id: u32) -> Option<u32> {
+    match mapped {
+        true => map.to_outside(id),
+        false => Some(id),
+    }
+}
+
+/// The program, environment and privileges of a container's main process.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ContainerProcessSpec {
+    /// Path of the program, which is also passed as `argv[0]`.
+    pub program: String,
+    /// Command-line arguments, excluding `argv[0]`.
+    pub arguments: Vec<String>,
+    /// Environment variables, in the order in which they are passed.
+    pub environment: Vec<(String, String)>,
+    /// Names of the environment variables that are set to the process's PID inside the container.
+    pub pid_variables: Vec<String>,
+    /// Working directory.
+    pub workdir: PathBuf,
+    /// Soft limit for `RLIMIT_NOFILE`.
+    pub open_files: u64,
+    /// Hard limit for `RLIMIT_NOFILE`. The part above the soft limit is best effort.
+    pub open_files_hard_limit: u64,
+    /// Soft and hard `RLIMIT_CORE` in bytes. 0 disables core dumps, and `None` keeps the inherited limit.
+    pub core: Option<u64>,
+    /// The capabilities that the process has as root, or as ambient capabilities.
+    pub capabilities: CapabilitySet,
+    /// Whether a non-root process receives `capabilities` as ambient capabilities.
+    pub ambient: bool,
+    /// Whether to install the seccomp filter.
+    pub seccomp: bool,
+    /// Whether the process inherits the caller's stdout and stderr.
+    pub interactive: bool,
+    /// File inside the container that receives stdout and stderr.
+    pub output: Option<PathBuf>,
+}
+
+impl ContainerProcessSpec {
+    /// Sets environment variables, except for the reserved ones that lithos sets itself.
+    pub fn set_environment(&mut self, variables: Vec<(String, String)>) {
+        for (name, value) in variables {
+            if name == "LITHOS_NAME" || name == "LITHOS_CONFIG" || self.pid_variables.contains(&name) {
+                continue;
+            }
+            self.environment.retain(|(other, _)| *other != name);
+            self.environment.push((name, value));
+        }
+    }
+}
+
+/// A listening socket to open for a container's process.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ListenSocketSpec {
+    /// File descriptor number in the process.
+    pub fd: i32,
+    /// The address to listen on.
+    pub address: SocketAddr,
+    /// Socket options.
+    pub options: listen::TcpListenOptions,
+    /// Whether the socket is in the container's network namespace rather than the host's.
+    pub inside: bool,
+}
+
+/// The network mode of a lithos container.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ContainerNetworkMode {
+    /// The container shares the host's network namespace.
+    Host,
+    /// A separate network namespace with only a loopback interface.
+    Loopback,
+    /// A separate network namespace attached to a bridge. The second field is the `after-setup-command`, or
+    /// empty if there is none.
+    Bridged(BridgeAttachment, Vec<String>),
+}
+
+/// The stop, restart and health check settings of a container's process.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ProcessSupervisionSpec {
+    /// The signal that requests a graceful stop.
+    pub stop_signal: i32,
+    /// Grace period between the stop signal and SIGKILL.
+    pub kill_timeout: Duration,
+    /// Whether a failed process is restarted in the same container.
+    pub restart_in_place: bool,
+    /// Minimum interval between two in-place starts.
+    pub restart_timeout: Duration,
+    /// Exit codes that do not count as failures.
+    pub normal_exit_codes: BTreeSet<u8>,
+    /// The readiness check.
+    pub ready: Option<ReadinessCheckSpec>,
+    /// The liveness check, which runs once the process is ready.
+    pub health: Option<LivenessCheckSpec>,
+}
+
+impl ProcessSupervisionSpec {
+    /// Returns the maximum interval between `WATCHDOG=1` messages, if the liveness check is a watchdog.
+    pub fn watchdog(&self) -> Option<Duration> {
+        let health = self.health.as_ref()?;
+        (health.probe == LivenessProbe::Watchdog).then_some(health.interval)
+    }
+
+    /// Returns the initial runtime state of the container, which `lithos_tree` needs while the container
+    /// runs.
+    pub fn initial_runtime_state(&self) -> RunningContainerState {
+        RunningContainerState {
+            kill_timeout: u64::try_from(self.kill_timeout.as_millis()).unwrap_or(u64::MAX),
+            ready: None,
+            stops_until: None,
+            logs: None,
+            earlier_oom_kills: None,
+        }
+    }
+}
+
+/// The readiness check of a container's process.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ReadinessCheckSpec {
+    /// The condition that marks the process as ready.
+    pub condition: ReadinessCondition,
+    /// User and group ID of the process inside the container.
+    pub ids: (u32, u32),
+    /// Time after which a process that is not ready counts as failed.
+    pub timeout: Duration,
+}
+
+/// The condition under which a process counts as ready.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ReadinessCondition {
+    /// The process accepts TCP connections on this address, which is either loopback or the container's own.
+    Tcp(SocketAddr),
+    /// The process has created this file.
+    File(PathBuf),
+    /// The process has sent `READY=1`. See sd_notify(3).
+    Notify,
+}
+
+impl fmt::Display for ContainerSpec {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "container {}", self.name)?;
+        for directory in &self.directories {
+            writeln!(f, "{directory}")?;
+        }
+        write!(f, "{}", self.root)?;
+        for file in &self.files {
+            writeln!(f, "{file}")?;
+        }
+        write!(f, "{}{}{}", self.settings, self.ids, self.process)?;
+        for socket in &self.sockets {
+            writeln!(f, "{socket}")?;
+        }
+        writeln!(f, "limits {}", format_limits(&self.limits))?;
+        for disk in &self.disks {
+            writeln!(f, "{disk}")?;
+        }
+        writeln!(f, "network {}", self.network)?;
+        write!(f, "{}", self.supervision)
+    }
+}
+
+impl fmt::Display for VolumeDirectorySpec {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let VolumeDirectorySpec {
+            beneath,
+            path,
+            mode,
+            uid,
+            gid,
+            reset_if_exists: always,
+            writers,
+        } = self;
+        let path = path.strip_prefix("/").unwrap_or(path).display();
+        let when = if *always { "" } else { " if missing" };
+        let others = match writers.as_slice() {
+            [] => String::new(),
+            [only] => format!(", {only} may write"),
+            [first, .., last] => format!(", {first} to {last} may write"),
+        };
+        write!(
+            f,
+            "directory {}//{path} mode={mode:o} uid={uid} gid={gid}{when}{others}",
+            beneath.display()
+        )
+    }
+}
+
+impl fmt::Display for DiskIoLimit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "I/O limits for the disk that holds {}", self.beneath.display())?;
+        if let Some(path) = self.path.as_ref().filter(|path| !path.as_os_str().is_empty()) {
+            write!(f, "//{}", path.strip_prefix("/").unwrap_or(path).display())?;
+        }
+        let rates = [
+            ("read-bytes", self.rates.read_bytes),
+            ("write-bytes", self.rates.write_bytes),
+            ("read-operations", self.rates.read_operations),
+            ("write-operations", self.rates.write_operations),
+        ];
+        for (name, rate) in rates {
+            if let Some(rate) = rate {
+                write!(f, " {name}={rate}")?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for GeneratedContainerFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let bytes = self.content.len();
+        match &self.target {
+            Some(target) => write!(f, "file {} generated ro bytes={bytes}", target.display()),
+            None => write!(f, "file {} in the state directory, bytes={bytes}", self.name),
+        }
+    }
+}
+
+impl fmt::Display for ContainerCredentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let format_id = |id: Option<u32>| id.map_or("not mapped".into(), |id| id.to_string());
+        let (uid, gid) = (self.outside_uid(self.uid), self.outside_gid(self.gid));
+        writeln!(f, "user {} (outside {})", self.uid, format_id(uid))?;
+        writeln!(
+            f,
+            "group {} (outside {}) no supplementary groups",
+            self.gid,
+            format_id(gid)
+        )?;
+        for (name, map) in [("uid-map", &self.uid_map), ("gid-map", &self.gid_map)] {
+            for line in map.to_string().lines() {
+                writeln!(f, "{name} {line}")?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Prints environment variables unredacted. The spec contains no secrets, because they are decrypted only at
+/// startup.
+impl fmt::Display for ContainerProcessSpec {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "run {:?}", self.program)?;
+        for argument in &self.arguments {
+            write!(f, " {argument:?}")?;
+        }
+        writeln!(f, "\nworkdir {}", self.workdir.display())?;
+        for (name, value) in &self.environment {
+            writeln!(f, "environ {name}={value:?}")?;
+        }
+        for name in &self.pid_variables {
+            writeln!(f, "environ {name}=(process id)")?;
+        }
+        let suffix = if self.ambient { " ambient" } else { "" };
+        writeln!(f, "capabilities {}{suffix}", self.capabilities)?;
+        writeln!(f, "no-new-privileges yes")?;
+        writeln!(f, "seccomp {}", if self.seccomp { "default" } else { "off" })?;
+        write!(f, "open-files {}", self.open_files)?;
+        match self.open_files_hard_limit > self.open_files {
+            true => writeln!(f, " hard={}", self.open_files_hard_limit)?,
+            false => writeln!(f)?,
+        }
+        if let Some(bytes) = self.core {
+            writeln!(f, "core-dump bytes={bytes}")?;
+        }
+        match (&self.output, self.interactive) {
+            (_, true) => writeln!(f, "output to the caller"),
+            (Some(file), _) => writeln!(f, "output {}", file.display()),
+            (None, _) => writeln!(f, "output to the sandbox's log"),
+        }
+    }
+}
+
+impl fmt::Display for ListenSocketSpec {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let network = if self.inside { "container" } else { "host" };
+        let backlog = self.options.backlog;
+        write!(
+            f,
+            "listen {} fd={} backlog={backlog} network={network}",
+            self.address, self.fd
+        )
+    }
+}
+
+impl fmt::Display for ContainerNetworkMode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ContainerNetworkMode::Host => f.write_str("host"),
+            ContainerNetworkMode::Loopback => f.write_str("loopback only"),
+            ContainerNetworkMode::Bridged(a, _) => {
+                write!(
+                    f,
+                    "bridge={} address={}/{}",
+                    a.bridge, a.address.ip, a.address.prefix
+                )?;
+                match a.gateway {
+                    Some(gateway) => write!(f, " gateway={gateway}"),
+                    None => Ok(()),
+                }
+            }
+        }
+    }
+}
+
+impl fmt::Display for ProcessSupervisionSpec {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(
+            f,
+            "stop signal={} kill-timeout={:?}",
+            name_of_signal(self.stop_signal),
+            self.kill_timeout
+        )?;
+        if self.restart_in_place {
+            writeln!(f, "restart in place, at most every {:?}", self.restart_timeout)?;
+        }
+        if let Some(ready) = &self.ready {
+            writeln!(f, "ready {:?} timeout={:?}", ready.condition, ready.timeout)?;
+        }
+        if let Some(health) = &self.health {
+            writeln!(f, "health {health}")?;
+        }
+        Ok(())
+    }
+}
+
+fn format_limits(format_limits: &CgroupLimits) -> String {
+    let all = [
+        ("memory", format_limits.memory),
+        ("memory-high", format_limits.memory_high),
+        ("memory-swap", format_limits.memory_swap),
+        ("cpu-shares", format_limits.cpu_shares),
+        ("cpu-quota-us", format_limits.cpu_quota),
+        ("pids", format_limits.pids),
+        ("io-weight", format_limits.io_weight),
+    ];
+    let set: Vec<String> = all
+        .iter()
+        .filter_map(|(name, value)| Some(format!("{name}={}", (*value)?)))
+        .collect();
+    match set.is_empty() {
+        true => "none".into(),
+        false => set.join(" "),
+    }
+}

@@ -1,0 +1,78 @@
+//! Connects a container to its bridged network. The host process does this before the container's init
+//! resumes, and announces the IP address afterwards.
+
+use std::fs::File;
+use std::io::ErrorKind;
+use std::os::fd::{AsFd, BorrowedFd};
+
+use log::Level;
+
+use crate::lithos::knot::planning::spec::ContainerNetworkMode;
+use crate::lithos::knot::supervision::logger::ContainerLogger;
+use crate::lithos::network::{self, PendingIpAnnouncement};
+
+/// Attaches the network namespace of the process `init` to the bridge and runs `after-setup-command`. Does
+/// nothing for other network modes.
+///
+/// An error is a message for the log.
+pub fn connect(
+    network: &ContainerNetworkMode,
+    init: i32,
+    report: &ContainerLogger,
+) -> Result<Option<PendingIpAnnouncement>, String> {
+    let ContainerNetworkMode::Bridged(attachment, hook) = network else {
+        return Ok(None);
+    };
+    let netns = File::open(format!("/proc/{init}/ns/net")).map_err(|e| {
+        format!(
+            "cannot open the container's network namespace: {e}; its init process was probably killed, \
+             so check the kernel log for the OOM killer"
+        )
+    })?;
+    let claim = attachment.connect(netns.as_fd()).map_err(|e| {
+        format!("cannot set up the container's network: {e}; check bridged-network in the sandbox file")
+    })?;
+    let (words, unknown) = network::expand_arguments(hook, attachment.address.ip);
+    for name in unknown {
+        let text = format!(
+            "after-setup-command: unknown variable @{{{name}}}; correct the command in the sandbox file"
+        );
+        report.log(Level::Warn, &text);
+    }
+    let stderr = std::io::stderr();
+    let output = report.output().unwrap_or(stderr.as_fd());
+    network::run_hook(&words, netns.as_fd(), output).map_err(|e| e.to_string())?;
+    Ok(Some(claim))
+}
+
+/// Announces a running container's IP address to its neighbors, and logs an error if another host uses the
+/// address. Returns early when `cancel` becomes readable.
+pub fn announce_address(
+    announce_address: Option<PendingIpAnnouncement>,
+    cancel: Option<BorrowedFd<'_>>,
+    name: &str,
+    report: &ContainerLogger,
+) {
+    let Some(claim) = announce_address else { return };
+    let ip = claim.ip();
+    match claim.announce(cancel) {
+        Ok(None) => {}
+        Ok(Some(other)) => {
+            let other = other.map(|byte| format!("{byte:02x}")).join(":");
+            let text = format!(
+                "{name}: IP address conflict: {ip} is also used by the host with MAC address \
+                     {other}; change one of the two addresses"
+            );
+            report.log(Level::Error, &text);
+        }
+        // The container has already exited.
+        Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NetworkDown) => {}
+        Err(e) => report.log(
+            Level::Warn,
+            &format!(
+                "{name}: cannot announce its IP address {ip} on the network: {e}; the container keeps \
+                 running, but other hosts may not reach it until their ARP caches expire"
+            ),
+        ),
+    }
+}

@@ -1,0 +1,126 @@
+//! Creates a container's cgroup with its resource limits, and mounts it inside the container.
+
+use std::ffi::OsStr;
+use std::io;
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::path::Path;
+
+use log::Level;
+
+use crate::container::enter::CGROUP_MOUNT_POINT;
+use crate::container::{MountOp, MountOpSource};
+use crate::daemon::pid_file;
+use crate::lithos::config::{MasterConfig, ProcessKind};
+use crate::lithos::knot::planning::load::LoadedContainerConfig;
+use crate::lithos::knot::planning::spec::ContainerSpec;
+use crate::lithos::knot::setup::disks;
+use crate::lithos::knot::supervision::logger::ContainerLogger;
+use crate::lithos::running::TREE_PROCESS_NAME;
+use crate::sys::cgroup::{CgroupLimits, CgroupManager, CgroupOptions, CgroupVersion, ContainerCgroup};
+use crate::sys::mount::{self, MountFlags};
+use crate::sys::path::ConfinedRoot;
+
+/// Mount flags for the cgroup directories inside the container.
+const FLAGS: MountFlags = MountFlags::READ_ONLY
+    .union(MountFlags::NOSUID)
+    .union(MountFlags::NODEV)
+    .union(MountFlags::NOEXEC);
+
+/// Creates the container's cgroup and applies its limits. Returns `None` if cgroups are disabled.
+///
+/// With `has_tree`, this short-lived process joins the cgroup v1 hierarchies, so that the container inherits
+/// them.
+pub fn create(
+    loaded: &LoadedContainerConfig,
+    spec: &ContainerSpec,
+    report: &ContainerLogger,
+    has_tree: bool,
+) -> Result<Option<ContainerCgroup>, String> {
+    let fail = |e: io::Error| format!("cannot set up the cgroup: {e}");
+    let by_tree = has_tree && loaded.instance.kind == ProcessKind::Daemon;
+    // A `lithos_knot` started by `lithos_tree` is already in that process's cgroup.
+    let detected = match by_tree {
+        true => detect(&loaded.master, None),
+        false => find_tree_cgroups(&loaded.master),
+    };
+    let Some(cgroups) = detected.map_err(fail)? else {
+        return Ok(None);
+    };
+    if !by_tree {
+        cgroups.prepare().map_err(fail)?;
+    }
+    let (io_max, mut unset) = disks::resolve(&spec.disks);
+    let limits = CgroupLimits {
+        io_max,
+        ..spec.limits.clone()
+    };
+    let scope = cgroups.create(&spec.name, &limits).map_err(fail)?;
+    unset.extend_from_slice(scope.limit_warnings());
+    for unset in unset {
+        report.log(Level::Warn, &format!("{}: {unset}", spec.name));
+    }
+    if has_tree {
+        scope.join_v1().map_err(fail)?;
+    }
+    Ok(Some(scope))
+}
+
+/// Locates the cgroups of this host's `lithos_tree`, whether or not it is running, for a process that it did
+/// not start. Returns `None` if cgroups are disabled.
+///
+/// This function modifies nothing. See `CgroupManager::detect` for the possible errors.
+pub fn find_tree_cgroups(master: &MasterConfig) -> io::Result<Option<CgroupManager>> {
+    let tree = running_tree(&master.runtime_dir);
+    detect(master, tree)
+}
+
+fn detect(master: &MasterConfig, tree: Option<i32>) -> io::Result<Option<CgroupManager>> {
+    let options = |name| CgroupOptions {
+        name,
+        controllers: &master.cgroup_controllers,
+        tree_pid: tree,
+    };
+    let name = master.cgroup_name.as_deref();
+    name.map(|name| CgroupManager::detect(&options(name))).transpose()
+}
+
+/// Returns the PID from `master.pid` if that `lithos_tree` is running.
+fn running_tree(runtime: &Path) -> Option<i32> {
+    pid_file::running_pid(&runtime.join("master.pid"), TREE_PROCESS_NAME)
+}
+
+/// Prepares read-only mounts of the container's cgroup, from which programs read their limits. Returns
+/// descriptors that must stay open until the mounts are attached, and the mount operations.
+///
+/// With cgroup v1, each hierarchy that enforces a limit gets its own directory, as on a host.
+pub fn prepare_mounts(scope: &ContainerCgroup) -> io::Result<(Vec<OwnedFd>, Vec<MountOp>)> {
+    let mount_op = |tree: &OwnedFd, target: &Path| MountOp::Volume {
+        source: MountOpSource::Detached(tree.as_raw_fd()),
+        target: target.into(),
+        flags: FLAGS,
+    };
+    let top = Path::new(CGROUP_MOUNT_POINT);
+    let hierarchies: Vec<_> = scope.hierarchies().collect();
+    if let [(CgroupVersion::V2, _, dir)] = hierarchies[..] {
+        let tree = mount::detached_private_bind(dir, FLAGS)?;
+        let op = mount_op(&tree, top);
+        return Ok((vec![tree], vec![op]));
+    }
+    let tree = mount::detached_filesystem("tmpfs", MountFlags::NOSUID, OsStr::new("mode=755,size=4096"))?;
+    let mount_root = ConfinedRoot::from_fd(tree.try_clone()?, top.into());
+    let mut ops = vec![mount_op(&tree, top)];
+    let mut trees = Vec::new();
+    for (_, name, dir) in hierarchies {
+        mount_root.mkdir(name, 0o755)?;
+        // Create symlinks such as `cpu` to `cpu,cpuacct`.
+        for part in name.split(',').filter(|part| *part != name) {
+            mount_root.symlink(Path::new(name), part)?;
+        }
+        let group = mount::detached_private_bind(dir, FLAGS)?;
+        ops.push(mount_op(&group, &top.join(name)));
+        trees.push(group);
+    }
+    mount::set_flags(tree.as_fd(), false, FLAGS)?;
+    trees.push(tree);
+    Ok((trees, ops))
+}

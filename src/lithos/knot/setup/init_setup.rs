@@ -1,0 +1,164 @@
+//! Sets up a container from the inside. Its init process assembles the root file system and drops privileges
+//! before it starts the service.
+//!
+//! The init process is a clone of the host process and never calls exec, so it needs no host files inside the
+//! container. Its exit code is the exit code of `lithos_knot`.
+
+use std::io;
+use std::os::fd::AsFd;
+
+use crate::container::PreparedMountPlan;
+use crate::lithos::knot::message::{self, exit};
+use crate::lithos::knot::planning::spec::{ContainerNetworkMode, ListenSocketSpec};
+use crate::lithos::knot::setup::sysctl::{randomize_next_pid, ContainerKernelSettings};
+use crate::lithos::knot::supervision::init::ContainerInitProcess;
+use crate::lithos::knot::supervision::oom::OomKillMonitor;
+use crate::lithos::knot::supervision::relay::ServiceOutputRelay;
+use crate::lithos::log::reopen::LogFileReceiver;
+use crate::sys::capability::{self, CapabilitySet};
+use crate::sys::descriptors::{close_all_but, set_non_dumpable};
+use crate::sys::namespace::unshare;
+use crate::sys::poll::{self, SignalReceiver};
+use crate::sys::process::{self, NamespaceFlags};
+use crate::sys::{keyring, listen};
+
+/// The settings that a container's init process applies before it starts the service.
+#[derive(Debug)]
+pub struct ContainerInitSetup {
+    /// The hostname and sysctls.
+    pub settings: ContainerKernelSettings,
+    /// Sockets to open in the container's network namespace.
+    pub container_sockets: Vec<ListenSocketSpec>,
+    /// The container's network mode.
+    pub network: ContainerNetworkMode,
+    /// The supervisor that runs the service after setup.
+    pub init: ContainerInitProcess,
+}
+
+impl ContainerInitSetup {
+    /// Sets up and supervises the container, then exits with the exit code of `lithos_knot`. The ID mappings
+    /// must already be written.
+    pub fn run(mut self, root: PreparedMountPlan<'_>) -> ! {
+        let result = self
+            .set_up(root)
+            .and_then(|signals| self.init.supervise(&signals));
+        let code = result.unwrap_or_else(|e| {
+            self.init.report_failure(&e.to_string());
+            exit::SETUP
+        });
+        // Exit without running destructors. Another process is waiting, and the kernel closes all descriptors
+        // at once.
+        process::exit_now(code.into())
+    }
+
+    fn set_up(&mut self, root: PreparedMountPlan<'_>) -> io::Result<SignalReceiver> {
+        // Leave the session keyring. Possessing a key is enough to read it, and a sandbox may disable the
+        // seccomp filter. Errors are ignored, because some kernels have no keyrings.
+        let _ = keyring::join_new_session_keyring();
+        // This process is already in its cgroup, which becomes the root of the new cgroup namespace.
+        unshare(NamespaceFlags::CGROUP)?;
+        if self.network == ContainerNetworkMode::Loopback {
+            crate::sys::loopback::up()?;
+        }
+        self.settings.apply()?;
+        if self.init.daemon {
+            randomize_next_pid();
+        }
+        self.init.report.leave_root();
+        root.enter().map_err(|e| {
+            let hint = e
+                .hint
+                .as_ref()
+                .map(|hint| format!(" ({hint})"))
+                .unwrap_or_default();
+            io::Error::other(format!("{e}{hint}"))
+        })?;
+        for socket in std::mem::take(&mut self.container_sockets) {
+            let fd = listen::tcp(socket.address, &socket.options)
+                .map_err(|e| io::Error::new(e.kind(), format!("cannot listen on {}: {e}", socket.address)))?;
+            self.init.sockets.push((fd, socket.fd));
+        }
+        self.close_unused_fds()?;
+        self.drop_privileges()?;
+        // This must follow the ID change, which can make the process dumpable. See `fs.suid_dumpable` in
+        // proc(5).
+        set_non_dumpable()?;
+        if std::env::var_os(message::DIE_WITH_TREE).is_some() {
+            // This must follow the ID change, which clears the parent-death signal. See
+            // PR_SET_PDEATHSIG(2const).
+            nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL)?;
+            // No signal is sent if the parent has already exited.
+            let tree = self.init.channel.as_ref().map(AsFd::as_fd);
+            if tree.is_some_and(poll::has_hung_up) {
+                return Err(io::Error::other(
+                    "the supervisor or lithos cmd exited while the container was starting, so the start \
+                     was cancelled; check the log of the supervisor",
+                ));
+            }
+        }
+        SignalReceiver::new(&[libc::SIGTERM, libc::SIGINT, libc::SIGCHLD])
+    }
+
+    /// Closes all descriptors that the init process no longer needs, including detached mounts and host
+    /// files.
+    fn close_unused_fds(&self) -> io::Result<()> {
+        let mut keep = self.init.report.fds();
+        keep.extend(self.init.sockets.iter().map(|(fd, _)| fd.as_fd()));
+        keep.extend(self.init.record.fd());
+        keep.extend(self.init.channel.as_ref().map(AsFd::as_fd));
+        keep.extend(self.init.oom_monitor.iter().flat_map(OomKillMonitor::fds));
+        keep.extend(self.init.log_receiver.iter().flat_map(LogFileReceiver::fds));
+        close_all_but(3, &keep)
+    }
+
+    /// Drops privileges. Init keeps only the service's capabilities, plus the capabilities needed to signal
+    /// the service and to switch to its user on restart.
+    fn drop_privileges(&mut self) -> io::Result<()> {
+        let with_context = |context: &str, e: io::Error| io::Error::new(e.kind(), format!("{context}: {e}"));
+        capability::limit_bounding_set(self.init.process.capabilities).map_err(|e| {
+            with_context(
+                "cannot limit the capability bounding set (lithos needs CAP_SETPCAP)",
+                e,
+            )
+        })?;
+        let uid = if self.init.ids.outside_uid(0).is_some() {
+            0
+        } else {
+            self.init.ids.uid
+        };
+        let gid = if self.init.ids.outside_gid(0).is_some() {
+            0
+        } else {
+            self.init.ids.gid
+        };
+        capability::keep_across_setuid()?;
+        process::set_ids(uid, gid, Some(&[])).map_err(|e| {
+            with_context(
+                "cannot set the user and group of the init process (check uid-map and gid-map)",
+                e,
+            )
+        })?;
+        if self.init.process.output.is_none() && self.init.inherits_output != [true; 2] {
+            let relay = ServiceOutputRelay::new(self.init.report.formats_lines());
+            self.init.relay = Some(relay.map_err(|e| {
+                with_context(
+                    "cannot create the output pipes (check the limit on open files)",
+                    e,
+                )
+            })?);
+        }
+        let init_capabilities = CapabilitySet::KILL
+            .union(CapabilitySet::SETUID)
+            .union(CapabilitySet::SETGID);
+        capability::restrict_to(init_capabilities.union(self.init.process.capabilities), false).map_err(
+            |e| {
+                with_context(
+                    "cannot drop the capabilities of the init process (check that lithos runs as root with \
+                 all capabilities)",
+                    e,
+                )
+            },
+        )?;
+        capability::no_new_privileges()
+    }
+}

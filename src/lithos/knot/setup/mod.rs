@@ -1,0 +1,14 @@
+//! Creates a container's resources, first on the host and then inside its namespaces.
+
+pub mod bridged;
+pub mod cgroup;
+pub mod decryption;
+pub mod disks;
+pub mod inherited;
+pub mod init_fork;
+pub mod init_setup;
+pub mod rlimits;
+pub mod secret_files;
+pub mod service;
+pub mod state;
+pub mod sysctl;

@@ -1,0 +1,60 @@
+//! Applies the configurable resource limits, which cover open files and core dump size. See getrlimit(2). The
+//! `inherited` module resets all other limits.
+
+use std::io;
+
+use nix::sys::resource::{getrlimit, setrlimit, Resource};
+
+use crate::lithos::knot::planning::spec::ContainerProcessSpec;
+
+/// A resource, its configuration key, and its soft and hard limits.
+type ConfiguredRlimit = (Resource, &'static str, u64, u64);
+
+fn limits(process: &ContainerProcessSpec) -> impl Iterator<Item = ConfiguredRlimit> {
+    // Use 1 instead of 0. With 0, the kernel writes no core file but still runs a `core_pattern` handler.
+    // With 1 it does neither, because it uses that value to mark the handlers themselves (fs/coredump.c). A
+    // process that wants the handler can still lower its limit to 0.
+    let core = process.core.map(|bytes| bytes.max(1));
+    let core = core.map(|bytes| (Resource::RLIMIT_CORE, "core-limit", bytes, bytes));
+    let (soft, hard) = (
+        process.open_files,
+        process.open_files_hard_limit.max(process.open_files),
+    );
+    [(Resource::RLIMIT_NOFILE, "fileno-limit", soft, hard)]
+        .into_iter()
+        .chain(core)
+}
+
+fn for_each_limit(
+    process: &ContainerProcessSpec,
+    set: impl Fn(Resource, u64, u64) -> nix::Result<()>,
+) -> io::Result<()> {
+    limits(process).try_for_each(|(resource, key, soft, hard)| {
+        set(resource, soft, hard)
+            .map_err(|e| io::Error::other(format!("{key} {soft}: {}", io::Error::from(e))))
+    })
+}
+
+/// Raises the hard limits as needed. This runs on the host, because only the host's root may raise them.
+///
+/// It fails only if the requested soft limit cannot be reached.
+pub fn raise_hard_limits(process: &ContainerProcessSpec) -> io::Result<()> {
+    for_each_limit(process, |resource, requested_soft, requested_hard| {
+        let (soft, hard) = getrlimit(resource)?;
+        if requested_hard <= hard
+            || setrlimit(resource, soft, requested_hard).is_ok()
+            || requested_soft <= hard
+        {
+            return Ok(());
+        }
+        setrlimit(resource, soft, requested_soft)
+    })
+}
+
+/// Applies the limits in the container's process.
+pub fn apply(process: &ContainerProcessSpec) -> io::Result<()> {
+    for_each_limit(process, |resource, soft, requested_hard| {
+        let (_, hard) = getrlimit(resource)?;
+        setrlimit(resource, soft, requested_hard.min(hard).max(soft))
+    })
+}

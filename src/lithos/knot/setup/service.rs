@@ -1,0 +1,270 @@
+//! Starts a container's service process: a child of the init process that drops its remaining privileges and
+//! executes the program.
+//!
+//! All code in this module runs inside the container and has no access to the host.
+
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::time::Duration;
+
+use nix::fcntl::{fcntl, FcntlArg, OFlag};
+
+use crate::lithos::knot::planning::seccomp_profile;
+use crate::lithos::knot::planning::spec::{ContainerCredentials, ContainerProcessSpec};
+use crate::lithos::knot::setup::rlimits;
+use crate::sys::capability;
+use crate::sys::descriptors::{dup_at_least, remap_for_exec, set_non_dumpable};
+use crate::sys::handover::inheritable;
+use crate::sys::path::ConfinedRoot;
+use crate::sys::process::{self, ChildProcess, ForkOutcome, NamespaceFlags, PreparedExec};
+
+/// Maximum length of the error message that a failed child sends.
+const MAX_ERROR_BYTES: u64 = 4096;
+/// Maximum time for a restarted process to reach `execve`.
+const EXEC_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The file descriptors to pass to a container's service process.
+#[derive(Debug)]
+pub struct ServiceDescriptors<'a> {
+    /// The descriptors for stdout and stderr. `None` keeps the stream inherited from `lithos_knot`.
+    pub output: [Option<BorrowedFd<'a>>; 2],
+    /// Sockets and their descriptor numbers in the process. Number 0 is stdin.
+    pub sockets: &'a [(OwnedFd, i32)],
+    /// Whether the process stays in the caller's session, so that it keeps the controlling terminal.
+    pub terminal: bool,
+}
+
+/// Starts the service and returns once its program has been executed.
+///
+/// An error names the step that failed and the cause.
+pub fn start(
+    process: &ContainerProcessSpec,
+    ids: &ContainerCredentials,
+    descriptors: &ServiceDescriptors<'_>,
+) -> io::Result<ChildProcess> {
+    // The child shares our memory, so it stores its `execve` arguments here for the parent to free.
+    let mut program = None;
+    let (child, failed) = process::vfork(|| exec_service(process, ids, descriptors, None, &mut program))?;
+    match failed {
+        None => Ok(child),
+        Some((step, error)) => Err(reap_failed_child(&child, describe_failure(&step, &error))),
+    }
+}
+
+fn describe_failure(step: &str, error: &io::Error) -> String {
+    let hint = match error.raw_os_error() {
+        Some(libc::ENOEXEC) => format!("; check that the image is built for {}", std::env::consts::ARCH),
+        _ => String::new(),
+    };
+    format!("{step}: {error}{hint}")
+}
+
+fn reap_failed_child(child: &ChildProcess, reason: String) -> io::Error {
+    let _ = process::wait(Some(child.pid), process::WaitOptions::default());
+    io::Error::other(reason)
+}
+
+/// Like [`start`], but safe while other processes of the same user are running. Those could suspend the child
+/// before `execve`, so the child is killed after `EXEC_TIMEOUT`.
+pub fn start_with_timeout(
+    process: &ContainerProcessSpec,
+    ids: &ContainerCredentials,
+    descriptors: &ServiceDescriptors<'_>,
+) -> io::Result<ChildProcess> {
+    let (parent_end, child_end) = UnixStream::pair()?;
+    match process::fork(NamespaceFlags::empty())? {
+        ForkOutcome::Child => {
+            drop(parent_end);
+            // Move the error socket above all descriptor numbers that the process gets, so that none of them
+            // overwrites it.
+            let above = descriptors.sockets.iter().map(|(_, fd)| fd + 1).fold(3, i32::max);
+            if let Ok(error_fd) = dup_at_least(child_end.as_fd(), above) {
+                drop(child_end);
+                let (step, error) =
+                    exec_service(process, ids, descriptors, Some(error_fd.as_fd()), &mut None);
+                let _ = write!(File::from(error_fd), "{}", describe_failure(&step, &error));
+            }
+            process::exit_now(1)
+        }
+        ForkOutcome::Parent(child) => {
+            drop(child_end);
+            wait_for_exec(child, parent_end, EXEC_TIMEOUT)
+        }
+    }
+}
+
+/// Waits until execve(2) closes the child's end of `channel`, or returns the error that the child sent.
+fn wait_for_exec(child: ChildProcess, channel: UnixStream, timeout: Duration) -> io::Result<ChildProcess> {
+    channel.set_read_timeout(Some(timeout))?;
+    let mut message = Vec::new();
+    let read = channel.take(MAX_ERROR_BYTES).read_to_end(&mut message);
+    match (message.as_slice(), read) {
+        (b"", Ok(_)) => Ok(child),
+        (b"", Err(e)) => {
+            let _ = child.signal(libc::SIGKILL);
+            Err(reap_failed_child(
+                &child,
+                format!(
+                    "timed out waiting for the program to start ({e}); check for an unresponsive \
+                     file system or an overloaded host"
+                ),
+            ))
+        }
+        (text, _) => Err(reap_failed_child(&child, String::from_utf8_lossy(text).into())),
+    }
+}
+
+type ServiceStartFailure = (String, io::Error);
+
+fn step(description: impl Into<String>) -> impl FnOnce(io::Error) -> ServiceStartFailure {
+    |e| (description.into(), e)
+}
+
+/// Prepares the child process and executes the program. Returns only on failure. `error_fd` stays open until
+/// `execve`.
+fn exec_service(
+    process: &ContainerProcessSpec,
+    ids: &ContainerCredentials,
+    descriptors: &ServiceDescriptors<'_>,
+    error_fd: Option<BorrowedFd<'_>>,
+    program: &mut Option<PreparedExec>,
+) -> ServiceStartFailure {
+    match prepare(process, ids, descriptors, error_fd).and_then(|()| build_program(process)) {
+        Err(failed) => failed,
+        Ok(prepared) => {
+            let program = program.insert(prepared);
+            if process.seccomp {
+                if let Err(e) = seccomp_profile::install() {
+                    return (
+                        "cannot install the seccomp filter (the kernel needs CONFIG_SECCOMP_FILTER)".into(),
+                        e,
+                    );
+                }
+            }
+            (format!("cannot execute {:?}", process.program), program.exec())
+        }
+    }
+}
+
+fn enter_workdir(process: &ContainerProcessSpec) -> Result<(), ServiceStartFailure> {
+    let workdir = &process.workdir;
+    nix::unistd::chdir(workdir)
+        .map_err(|e| step(format!("cannot change to workdir {}", workdir.display()))(e.into()))
+}
+
+/// Opens `stdout-stderr-file`, if it is configured as a replacement for the output log.
+fn open_configured_output(process: &ContainerProcessSpec) -> Result<Option<OwnedFd>, ServiceStartFailure> {
+    if process.interactive {
+        return Ok(None);
+    }
+    let path = process.output.as_ref();
+    path.map(|path| open_output(path).map_err(step(format!("cannot open {}", path.display()))))
+        .transpose()
+}
+
+fn build_program(process: &ContainerProcessSpec) -> Result<PreparedExec, ServiceStartFailure> {
+    let words = std::iter::once(&process.program).chain(&process.arguments);
+    let argv: Vec<_> = words.map(Into::into).collect();
+    PreparedExec::new(Path::new(&process.program), &argv, &environment(process))
+        .map_err(step(format!("cannot execute {:?}", process.program)))
+}
+
+fn prepare(
+    process: &ContainerProcessSpec,
+    ids: &ContainerCredentials,
+    descriptors: &ServiceDescriptors<'_>,
+    error_fd: Option<BorrowedFd<'_>>,
+) -> Result<(), ServiceStartFailure> {
+    if !descriptors.terminal {
+        // Start a new session. kill(2) on the own process group ignores namespaces, and would otherwise reach
+        // `lithos_tree` and all its containers.
+        nix::unistd::setsid().map_err(|e| {
+            step(
+                "cannot create a session for the container's process (setsid; check for a seccomp filter or \
+             security module that blocks it)",
+            )(e.into())
+        })?;
+    }
+    let (uid, gid) = (ids.uid, ids.gid);
+    if process.ambient {
+        capability::keep_across_setuid().map_err(step("cannot keep capabilities"))?;
+    }
+    rlimits::apply(process).map_err(step("cannot set resource limits"))?;
+    process::set_ids(uid, gid, Some(&[])).map_err(step(format!(
+        "cannot switch to user {uid} and group {gid} (check user-id and group-id against uid-map \
+             and gid-map)"
+    )))?;
+    capability::restrict_to(process.capabilities, process.ambient)
+        .map_err(step("cannot drop capabilities"))?;
+    // The ID change may have made this process dumpable, which would expose the memory that it shares with
+    // init.
+    set_non_dumpable().map_err(step(
+        "cannot hide the memory of the process from other processes (check that prctl(2) is allowed)",
+    ))?;
+    enter_workdir(process)?;
+    let file = open_configured_output(process)?;
+    let file_fd = file.as_ref().map(AsFd::as_fd);
+    let output = descriptors.output.map(|inherited| file_fd.or(inherited));
+    let mut fd_map: Vec<_> = descriptors
+        .sockets
+        .iter()
+        .map(|(fd, n)| (fd.as_fd(), *n))
+        .collect();
+    fd_map.extend(
+        output
+            .into_iter()
+            .zip([1, 2])
+            .filter_map(|(fd, n)| Some((fd?, n))),
+    );
+    process::reset_signals().map_err(step("cannot reset signal handlers"))?;
+    fd_map.extend(error_fd.map(|fd| (fd, fd.as_raw_fd())));
+    let arranged =
+        remap_for_exec(&fd_map).and_then(|()| error_fd.map_or(Ok(()), |fd| inheritable(fd, false)));
+    let arranged = arranged.map_err(step(
+        "cannot set up file descriptors (check fileno-limit and the `fd` numbers in tcp-ports)",
+    ));
+    // Do not close the file, because its descriptor number may have been reassigned to a socket.
+    std::mem::forget(file);
+    arranged
+}
+
+/// Opens the output file as the container's user, beneath the container's root. Dangling symlinks and devices
+/// are rejected.
+fn open_output(path: &Path) -> io::Result<OwnedFd> {
+    let flags = OFlag::O_WRONLY | OFlag::O_APPEND | OFlag::O_CREAT | OFlag::O_NONBLOCK | OFlag::O_NOCTTY;
+    let fd = ConfinedRoot::open("/")?.open_with(path, flags, 0o644)?;
+    fcntl(&fd, FcntlArg::F_SETFL(OFlag::O_APPEND))?;
+    Ok(fd)
+}
+
+fn environment(process: &ContainerProcessSpec) -> Vec<(std::ffi::OsString, std::ffi::OsString)> {
+    let pid = std::process::id().to_string();
+    let fixed = process.environment.iter().map(|(name, value)| (name, value));
+    let pid_entries = process.pid_variables.iter().map(|name| (name, &pid));
+    fixed
+        .chain(pid_entries)
+        .map(|(name, value)| (name.into(), value.into()))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn kills_process_that_is_suspended_before_exec() {
+        let (parent_end, child_end) = UnixStream::pair().unwrap();
+        let ForkOutcome::Parent(child) = process::fork(NamespaceFlags::empty()).unwrap() else {
+            drop(parent_end);
+            let _ = nix::sys::signal::raise(nix::sys::signal::Signal::SIGSTOP);
+            process::exit_now(0)
+        };
+        drop(child_end);
+        let pid = child.pid;
+        assert!(wait_for_exec(child, parent_end, Duration::from_millis(50)).is_err());
+        assert!(process::kill(pid, 0).is_err(), "it is still there");
+    }
+}

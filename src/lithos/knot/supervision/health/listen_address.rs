@@ -1,0 +1,56 @@
+//! Finds the address on which a service listens on its port. In the host network, the service may bind to one
+//! specific host address, or to `::1`, which Node.js uses for `localhost`.
+
+use std::net::SocketAddr;
+
+use crate::daemon::ready_notification;
+use crate::sys::capability;
+use crate::sys::listeners::ListenerOwner;
+use crate::sys::process::{self, WaitOptions};
+
+/// Determines who owns the socket at `address`. The check runs as the container's user, because only that
+/// user may inspect the service's descriptors.
+pub fn socket_owner(address: SocketAddr, (uid, gid): (u32, u32)) -> ListenerOwner {
+    let inspect = || {
+        // Reading a process's descriptors requires all of its capabilities, such as `CAP_NET_BIND_SERVICE`.
+        let switched = process::set_ids(uid, gid, None).and_then(|()| capability::raise_permitted());
+        switched.map_or(ListenerOwner::Unknown, |()| {
+            ready_notification::listener_owner(&address)
+        })
+    };
+    let holder = process::vfork(inspect).and_then(|(child, holder)| {
+        process::wait(Some(child.pid), WaitOptions::default())?;
+        Ok(holder)
+    });
+    holder.ok().flatten().unwrap_or(ListenerOwner::Unknown)
+}
+
+/// Returns the address to probe. This is `default_address`, unless nothing listens there and `is_service`
+/// accepts another address with the same port.
+pub fn find(default_address: SocketAddr, is_service: impl Fn(SocketAddr) -> bool) -> SocketAddr {
+    // A container with its own IP address must be reachable at that address.
+    if !default_address.ip().is_loopback()
+        || !ready_notification::listening_sockets(&default_address).is_empty()
+    {
+        return default_address;
+    }
+    let mut others = ready_notification::listening_addresses(default_address.port()).into_iter();
+    others.find(|other| is_service(*other)).unwrap_or(default_address)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::net::TcpListener;
+
+    #[test]
+    fn finds_service_on_specific_host_address() {
+        let listener = TcpListener::bind("127.0.0.7:0").unwrap();
+        let bound = listener.local_addr().unwrap();
+        let default_address = SocketAddr::new([127, 0, 0, 1].into(), bound.port());
+        assert_eq!(find(default_address, |address| address == bound), bound);
+        assert_eq!(find(default_address, |_| false), default_address, "a stranger");
+        let outside = SocketAddr::new([192, 0, 2, 1].into(), bound.port());
+        assert_eq!(find(outside, |_| true), outside);
+    }
+}

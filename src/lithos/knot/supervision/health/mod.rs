@@ -1,0 +1,321 @@
+//! Health checks of a service: the readiness check, followed by the liveness check.
+
+pub mod checks;
+pub mod listen_address;
+pub mod liveness;
+pub mod readiness;
+pub mod sd_notify;
+
+use std::borrow::Cow;
+use std::io;
+use std::os::fd::BorrowedFd;
+use std::time::{Duration, Instant};
+
+use crate::daemon::ready_notification;
+use crate::lithos::knot::planning::spec::{ContainerProcessSpec, ProcessSupervisionSpec, ReadinessCondition};
+use crate::lithos::knot::supervision::health::checks::LivenessProbe;
+use crate::lithos::knot::supervision::health::liveness::{LivenessChecker, LivenessProblem};
+use crate::lithos::knot::supervision::health::readiness::{ReadinessChecker, ReadinessPollResult};
+use crate::lithos::knot::supervision::health::sd_notify::{SdNotifyBatch, SdNotifySocket};
+
+/// An event from a service's health checks. Each event is reported once.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum HealthCheckEvent {
+    /// The readiness check passed (`true`) or timed out (`false`).
+    Ready(bool),
+    /// A result of the liveness check.
+    Liveness(LivenessProblem),
+    /// The stopping process requested this much additional time to exit.
+    ExtendStopTimeout(Duration),
+}
+
+/// Runs the readiness and liveness checks of one process. Does nothing if neither is configured.
+#[derive(Debug)]
+pub struct ServiceHealthMonitor {
+    config: ProcessSupervisionSpec,
+    notify_socket: Option<SdNotifySocket>,
+    /// Sockets that were already listening on the readiness port before the process started.
+    preexisting_sockets: Vec<u64>,
+    readiness: ReadinessChecker,
+    liveness: Option<LivenessChecker>,
+    /// Whether the process is stopping. Liveness checks are suspended during shutdown.
+    is_stopping: bool,
+}
+
+impl ServiceHealthMonitor {
+    /// Creates a monitor for a process that is about to start. The container `name` becomes part of the
+    /// notification socket's address.
+    ///
+    /// Fails if that socket cannot be created.
+    pub fn new(config: &ProcessSupervisionSpec, name: &str) -> io::Result<ServiceHealthMonitor> {
+        let notifies = matches!(&config.ready, Some(ready) if ready.condition == ReadinessCondition::Notify);
+        let needs_socket = notifies || config.watchdog().is_some();
+        Ok(ServiceHealthMonitor {
+            config: config.clone(),
+            notify_socket: if needs_socket {
+                Some(SdNotifySocket::listen(name)?)
+            } else {
+                None
+            },
+            preexisting_sockets: match config.ready.as_ref().map(|ready| &ready.condition) {
+                Some(ReadinessCondition::Tcp(address)) => ready_notification::foreign_sockets(address),
+                _ => Vec::new(),
+            },
+            readiness: ReadinessChecker::default(),
+            liveness: None,
+            is_stopping: false,
+        })
+    }
+
+    /// Returns `process` with the environment variables for sd_notify(3) and sd_watchdog_enabled(3) added, if
+    /// they are needed.
+    pub fn with_notify_environment<'a>(
+        &self,
+        process: &'a ContainerProcessSpec,
+    ) -> Cow<'a, ContainerProcessSpec> {
+        let mut process = Cow::Borrowed(process);
+        if let Some(notify_socket) = &self.notify_socket {
+            let socket = ("NOTIFY_SOCKET".to_string(), notify_socket.address().to_string());
+            process.to_mut().set_environment(vec![socket]);
+        }
+        if let Some(interval) = self.config.watchdog() {
+            let process = process.to_mut();
+            process.set_environment(vec![("WATCHDOG_USEC".into(), interval.as_micros().to_string())]);
+            process.pid_variables.push("WATCHDOG_PID".into());
+        }
+        process
+    }
+
+    /// Starts the checks once the process is running. Returns `true` if there is no readiness check, so that
+    /// the process is ready immediately.
+    pub fn start(&mut self, now: Instant) -> bool {
+        self.readiness = ReadinessChecker::start(self.config.ready.as_ref(), &self.preexisting_sockets, now);
+        let has_no_readiness_check = self.config.ready.is_none();
+        if has_no_readiness_check {
+            self.start_liveness_check(now);
+        }
+        has_no_readiness_check
+    }
+
+    /// Returns the notification socket, to be polled for readability.
+    pub fn fd(&self) -> Option<BorrowedFd<'_>> {
+        self.notify_socket.as_ref().map(SdNotifySocket::fd)
+    }
+
+    /// Returns the socket of a pending TCP liveness probe, to be polled for writability.
+    pub fn connecting(&self) -> Option<BorrowedFd<'_>> {
+        self.liveness.as_ref().and_then(LivenessChecker::connecting)
+    }
+
+    /// Returns the time at which `poll` must be called next.
+    pub fn deadline(&self) -> Option<Instant> {
+        let health = self.liveness.as_ref().map(LivenessChecker::deadline);
+        self.readiness.deadline().into_iter().chain(health).min()
+    }
+
+    /// Stops the liveness check, because the process has received its stop signal.
+    pub fn mark_stopping(&mut self) {
+        self.is_stopping = true;
+        self.liveness = None;
+    }
+
+    /// Stops all checks, because the process has exited.
+    pub fn cancel(&mut self) {
+        self.mark_stopping();
+        self.readiness = ReadinessChecker::default();
+        self.notify_socket = None;
+    }
+
+    /// Reads pending notifications, runs the checks that are due, and returns the resulting events.
+    pub fn poll(&mut self, now: Instant) -> Vec<HealthCheckEvent> {
+        let notifications = self
+            .notify_socket
+            .as_ref()
+            .map(SdNotifySocket::receive)
+            .unwrap_or_default();
+        let mut events = Vec::new();
+        if let Some(extension) = notifications.timeout_extension {
+            self.readiness.extend(now + extension);
+            events.extend(
+                self.is_stopping
+                    .then_some(HealthCheckEvent::ExtendStopTimeout(extension)),
+            );
+        }
+        let status = self.readiness.poll(now, notifications.ready);
+        if status != ReadinessPollResult::Pending {
+            events.push(HealthCheckEvent::Ready(status == ReadinessPollResult::Ready));
+            // Start the liveness check even after a readiness timeout, because the process may have hung
+            // during startup.
+            self.start_liveness_check(now);
+        }
+        events.extend(
+            self.poll_liveness(notifications, now)
+                .map(HealthCheckEvent::Liveness),
+        );
+        events
+    }
+
+    fn start_liveness_check(&mut self, now: Instant) {
+        self.liveness = match &self.config.health {
+            Some(health) if !self.is_stopping => Some(LivenessChecker::start(health.clone(), now)),
+            _ => None,
+        };
+    }
+
+    fn set_watchdog_interval(&mut self, interval: Duration, now: Instant) {
+        let health = self.config.health.as_mut();
+        let Some(health) = health.filter(|health| health.probe == LivenessProbe::Watchdog) else {
+            return;
+        };
+        health.interval = interval;
+        match interval.is_zero() {
+            // An interval of 0 disables the watchdog.
+            true => (self.config.health, self.liveness) = (None, None),
+            false => self
+                .liveness
+                .iter_mut()
+                .for_each(|watch| watch.set_interval(interval, now)),
+        }
+    }
+
+    fn poll_liveness(&mut self, notifications: SdNotifyBatch, now: Instant) -> Option<LivenessProblem> {
+        if let Some(interval) = notifications.interval {
+            self.set_watchdog_interval(interval, now);
+        }
+        if self.config.watchdog().is_some() && !self.is_stopping {
+            if notifications.watchdog_triggered {
+                return Some(LivenessProblem::Unhealthy(
+                    "the process sent WATCHDOG=trigger".into(),
+                ));
+            }
+            if let (true, Some(watch)) = (notifications.heartbeat, &mut self.liveness) {
+                watch.record_heartbeat(now);
+            }
+        }
+        self.liveness.as_mut()?.poll(now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::lithos::knot::planning::spec::ReadinessCheckSpec;
+    use crate::lithos::knot::supervision::health::checks::LivenessCheckSpec;
+    use crate::lithos::knot::supervision::health::sd_notify::tests::send_notification;
+
+    fn supervision_spec(ready: Option<ReadinessCondition>, watchdog: bool) -> ProcessSupervisionSpec {
+        let timeout = Duration::from_secs(60);
+        ProcessSupervisionSpec {
+            ready: ready.map(|condition| ReadinessCheckSpec {
+                condition,
+                ids: (0, 0),
+                timeout,
+            }),
+            health: watchdog.then_some(LivenessCheckSpec {
+                probe: LivenessProbe::Watchdog,
+                interval: Duration::from_secs(10),
+                failures: 1,
+            }),
+            ..ProcessSupervisionSpec::default()
+        }
+    }
+
+    fn is_unhealthy(events: &[HealthCheckEvent]) -> bool {
+        matches!(
+            events,
+            [HealthCheckEvent::Liveness(LivenessProblem::Unhealthy(_))]
+        )
+    }
+
+    #[test]
+    fn no_checks_means_no_deadline() {
+        let mut monitor = ServiceHealthMonitor::new(&supervision_spec(None, false), "a/b.0").unwrap();
+        let now = Instant::now();
+        assert!(monitor.start(now));
+        assert!(monitor.deadline().is_none() && monitor.fd().is_none() && monitor.connecting().is_none());
+        assert_eq!(monitor.poll(now), []);
+    }
+
+    #[test]
+    fn watchdog_starts_after_ready_notification() {
+        let mut monitor =
+            ServiceHealthMonitor::new(&supervision_spec(Some(ReadinessCondition::Notify), true), "a/b.0")
+                .unwrap();
+        let start = Instant::now();
+        let at = |n| start + Duration::from_secs(n);
+        assert!(!monitor.start(start));
+        assert_eq!(monitor.poll(at(30)), [], "not ready, so not dead");
+        let address = monitor.notify_socket.as_ref().unwrap().address().to_string();
+        send_notification(&address, "READY=1");
+        assert_eq!(monitor.poll(at(30)), [HealthCheckEvent::Ready(true)]);
+        assert_eq!(monitor.deadline(), Some(at(40)));
+        send_notification(&address, "WATCHDOG=1");
+        assert_eq!(monitor.poll(at(40)), [], "what was said in time is heard in time");
+        assert!(is_unhealthy(&monitor.poll(at(50))));
+        send_notification(&address, "WATCHDOG=trigger");
+        assert!(is_unhealthy(&monitor.poll(at(51))));
+        monitor.mark_stopping();
+        send_notification(&address, "WATCHDOG=trigger");
+        assert_eq!((monitor.poll(at(70)), monitor.deadline()), (vec![], None));
+        for _ in 0..1000 {
+            send_notification(&address, "STATUS=still fine");
+            assert_eq!(monitor.poll(at(70)), []);
+        }
+    }
+
+    #[test]
+    fn service_can_extend_timeouts_and_change_watchdog_interval() {
+        let mut monitor =
+            ServiceHealthMonitor::new(&supervision_spec(Some(ReadinessCondition::Notify), true), "a/b.0")
+                .unwrap();
+        let start = Instant::now();
+        let at = |n| start + Duration::from_secs(n);
+        monitor.start(start);
+        let address = monitor.notify_socket.as_ref().unwrap().address().to_string();
+        send_notification(&address, "EXTEND_TIMEOUT_USEC=30000000");
+        assert_eq!(monitor.poll(at(50)), []);
+        assert_eq!(monitor.poll(at(79)), [], "it had 60 s");
+        send_notification(&address, "READY=1\nWATCHDOG_USEC=40000000");
+        assert_eq!(monitor.poll(at(79)), [HealthCheckEvent::Ready(true)]);
+        assert_eq!(monitor.deadline(), Some(at(119)));
+        send_notification(&address, "WATCHDOG_USEC=0");
+        assert_eq!((monitor.poll(at(80)), monitor.deadline()), (vec![], None));
+        monitor.mark_stopping();
+        send_notification(&address, "EXTEND_TIMEOUT_USEC=7000000");
+        assert_eq!(
+            monitor.poll(at(90)),
+            [HealthCheckEvent::ExtendStopTimeout(Duration::from_secs(7))]
+        );
+    }
+
+    #[test]
+    fn liveness_check_starts_after_readiness_timeout() {
+        let never = ReadinessCondition::File("/nowhere/at/all".into());
+        let mut monitor = ServiceHealthMonitor::new(&supervision_spec(Some(never), true), "a/b.0").unwrap();
+        let start = Instant::now();
+        monitor.start(start);
+        let late = start + Duration::from_secs(60);
+        assert_eq!(monitor.poll(late), [HealthCheckEvent::Ready(false)]);
+        assert!(is_unhealthy(&monitor.poll(late + Duration::from_secs(10))));
+    }
+
+    #[test]
+    fn sets_notify_and_watchdog_environment() {
+        let process = ContainerProcessSpec::default();
+        let without_checks = ServiceHealthMonitor::new(&supervision_spec(None, false), "a/b.0").unwrap();
+        assert!(matches!(
+            without_checks.with_notify_environment(&process),
+            Cow::Borrowed(_)
+        ));
+        let monitor = ServiceHealthMonitor::new(&supervision_spec(None, true), "a/b.0").unwrap();
+        let updated = monitor.with_notify_environment(&process);
+        let names: Vec<_> = updated
+            .environment
+            .iter()
+            .map(|(name, _)| name.as_str())
+            .collect();
+        assert_eq!(names, ["NOTIFY_SOCKET", "WATCHDOG_USEC"]);
+        assert_eq!(updated.environment[1].1, "10000000");
+        assert_eq!(updated.pid_variables, ["WATCHDOG_PID"]);
+    }
+}

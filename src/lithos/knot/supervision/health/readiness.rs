@@ -1,0 +1,158 @@
+//! Runs the readiness check of a service. Polling stops once the service is ready or the check times out.
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use crate::daemon::ready_notification;
+use crate::lithos::knot::planning::spec::{ReadinessCheckSpec, ReadinessCondition};
+use crate::lithos::knot::supervision::health::listen_address;
+use crate::sys::listeners::ListenerOwner;
+
+/// Interval between readiness probes.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Timeout for the connection of a TCP readiness probe.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// The result of polling a readiness check.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReadinessPollResult {
+    /// The state has not changed.
+    Pending,
+    /// The service became ready. Returned only once.
+    Ready,
+    /// The service did not become ready in time. Returned only once.
+    TimedOut,
+}
+
+/// Polls a service until it is ready. Inactive if there is no check or the check has finished.
+#[derive(Debug, Default)]
+pub struct ReadinessChecker {
+    pending: Option<PendingReadinessCheck>,
+}
+
+#[derive(Debug)]
+struct PendingReadinessCheck {
+    condition: ReadinessCondition,
+    ids: (u32, u32),
+    /// Sockets that were listening on the port before the service started, and so cannot belong to it.
+    preexisting_sockets: Vec<u64>,
+    timeout_at: Instant,
+    next_probe_at: Instant,
+}
+
+impl ReadinessChecker {
+    /// Starts the check, with the timeout counting from `now`. `preexisting_sockets` were listening on the
+    /// port before the service started.
+    pub fn start(
+        ready: Option<&ReadinessCheckSpec>,
+        preexisting_sockets: &[u64],
+        now: Instant,
+    ) -> ReadinessChecker {
+        let pending = ready.map(|ready| PendingReadinessCheck {
+            condition: ready.condition.clone(),
+            ids: ready.ids,
+            preexisting_sockets: preexisting_sockets.to_vec(),
+            timeout_at: now + ready.timeout,
+            next_probe_at: now,
+        });
+        ReadinessChecker { pending }
+    }
+
+    /// Returns the time at which `poll` must be called next.
+    pub fn deadline(&self) -> Option<Instant> {
+        let pending = self.pending.as_ref()?;
+        Some(match pending.condition {
+            ReadinessCondition::Notify => pending.timeout_at,
+            _ => pending.next_probe_at.min(pending.timeout_at),
+        })
+    }
+
+    /// Extends the timeout to at least `at`.
+    pub fn extend(&mut self, at: Instant) {
+        if let Some(pending) = &mut self.pending {
+            pending.timeout_at = pending.timeout_at.max(at);
+        }
+    }
+
+    /// Runs a probe if one is due. `has_notified` is `true` if the service has sent `READY=1`.
+    pub fn poll(&mut self, now: Instant, has_notified: bool) -> ReadinessPollResult {
+        let Some(pending) = &mut self.pending else {
+            return ReadinessPollResult::Pending;
+        };
+        let is_ready = match &pending.condition {
+            ReadinessCondition::Notify => has_notified,
+            _ if now < pending.next_probe_at => false,
+            ReadinessCondition::Tcp(address) => {
+                is_service_listening(*address, pending.ids, &pending.preexisting_sockets)
+            }
+            ReadinessCondition::File(path) => ready_notification::exists(path),
+        };
+        if now >= pending.next_probe_at {
+            pending.next_probe_at = now + POLL_INTERVAL;
+        }
+        if is_ready {
+            self.pending = None;
+            return ReadinessPollResult::Ready;
+        }
+        if now >= pending.timeout_at {
+            self.pending = None;
+            return ReadinessPollResult::TimedOut;
+        }
+        ReadinessPollResult::Pending
+    }
+}
+
+/// Returns `true` if a process in the container, rather than another program on the host, listens on
+/// `address`.
+///
+/// If the socket's owner cannot be determined, the socket must accept connections and must not be one of
+/// `preexisting_sockets`.
+fn is_service_listening(address: SocketAddr, ids: (u32, u32), preexisting_sockets: &[u64]) -> bool {
+    let address = listen_address::find(address, |other| {
+        listen_address::socket_owner(other, ids) == ListenerOwner::Candidate
+    });
+    if ready_notification::listener_owner(&address) == ListenerOwner::NoListener {
+        return false;
+    }
+    match listen_address::socket_owner(address, ids) {
+        ListenerOwner::Candidate => true,
+        ListenerOwner::NoListener | ListenerOwner::Other => false,
+        ListenerOwner::Unknown => {
+            let sockets = ready_notification::listening_sockets(&address);
+            sockets.iter().any(|socket| !preexisting_sockets.contains(socket))
+                && ready_notification::accepts_connection(&[address], CONNECT_TIMEOUT)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use nix::unistd::{getegid, geteuid};
+
+    #[test]
+    fn port_is_ready_once_it_listens() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let ready = ReadinessCheckSpec {
+            condition: ReadinessCondition::Tcp(listener.local_addr().unwrap()),
+            ids: (geteuid().as_raw(), getegid().as_raw()),
+            timeout: Duration::from_secs(5),
+        };
+        let now = Instant::now();
+        let begin = || ReadinessChecker::start(Some(&ready), &[], now);
+        let mut checker = begin();
+        assert_eq!(checker.poll(now, false), ReadinessPollResult::Ready);
+        assert_eq!(
+            checker.poll(now, false),
+            ReadinessPollResult::Pending,
+            "said once"
+        );
+        drop(listener);
+        let mut checker = begin();
+        assert_eq!(checker.poll(now, true), ReadinessPollResult::Pending);
+        assert_eq!(
+            checker.poll(now + Duration::from_secs(6), false),
+            ReadinessPollResult::TimedOut
+        );
+    }
+}

@@ -1,0 +1,417 @@
+//! The event loop of a container's init process. It starts and monitors the service, relays its output, and
+//! reaps orphaned processes.
+
+use std::io;
+use std::os::fd::OwnedFd;
+use std::time::{Duration, Instant};
+
+use log::Level;
+
+use super::health::liveness::LivenessProblem;
+use super::health::{HealthCheckEvent, ServiceHealthMonitor};
+use super::logger::ContainerLogger;
+use super::oom::OomKillMonitor;
+use super::record::ExitRecordWriter;
+use super::relay::ServiceOutputRelay;
+use super::supervise::{MainProcessLifecycle, ProcessLifecycleAction};
+use crate::lithos::knot::message::{self, StartChannelMessage};
+use crate::lithos::knot::planning::spec::{
+    ContainerCredentials, ContainerProcessSpec, ProcessSupervisionSpec,
+};
+use crate::lithos::knot::setup::service::{self, ServiceDescriptors};
+use crate::lithos::log::reopen::LogFileReceiver;
+use crate::sys::fd_passing::FdPassingSocket;
+use crate::sys::poll::{self, PollCondition, SignalReceiver};
+use crate::sys::process::{self, ChildProcess, ChildWaitStatus, WaitOptions};
+use crate::sys::{memory, proc, tty};
+
+/// Maximum number of processes to reap per event loop iteration.
+const MAX_REAPS_PER_POLL: usize = 64;
+
+/// The init process (PID 1) of a container, which supervises the service.
+#[derive(Debug)]
+pub struct ContainerInitProcess {
+    /// The container name, such as `SANDBOX/PROCESS.NUMBER`.
+    pub name: String,
+    /// The user and group that the service runs as.
+    pub ids: ContainerCredentials,
+    /// The program to run.
+    pub process: ContainerProcessSpec,
+    /// Stop, restart and health check settings.
+    pub supervision: ProcessSupervisionSpec,
+    /// Whether the service is a daemon rather than a one-off command.
+    pub daemon: bool,
+    /// The sandbox log and the output log.
+    pub report: ContainerLogger,
+    /// The pipes that carry the service's output to the output log.
+    pub relay: Option<ServiceOutputRelay>,
+    /// Whether the service inherits the caller's stdout and stderr, respectively.
+    pub inherits_output: [bool; 2],
+    /// Listening sockets and their descriptor numbers in the service.
+    pub sockets: Vec<(OwnedFd, i32)>,
+    /// The container's exit record.
+    pub record: ExitRecordWriter,
+    /// The start channel to `lithos_tree` or `lithos_cmd`, while it is open.
+    pub channel: Option<FdPassingSocket>,
+    /// Receives reopened log files from `lithos_tree`.
+    pub log_receiver: Option<LogFileReceiver>,
+    /// Tracks OOM kills in the container's cgroup.
+    pub oom_monitor: Option<OomKillMonitor>,
+    /// Whether other child processes remained after the most recent reaping.
+    pub has_other_processes: bool,
+}
+
+/// Delay before unused memory is released after a start or after output. Other containers may be starting at
+/// the same time, or this one may exit soon anyway.
+const MEMORY_TRIM_DELAY: Duration = Duration::from_secs(1);
+
+/// A function that starts the service process.
+type SpawnServiceFn =
+    fn(&ContainerProcessSpec, &ContainerCredentials, &ServiceDescriptors<'_>) -> io::Result<ChildProcess>;
+
+impl ContainerInitProcess {
+    /// Logs that container setup failed, and reports `reason` on the start channel.
+    pub fn report_failure(&self, reason: &str) {
+        self.report.log(Level::Error, &format!("{}: {reason}", self.name));
+        self.send_message(&StartChannelMessage::Failed(reason.to_string()));
+    }
+
+    fn send_message(&self, message: &StartChannelMessage) {
+        if let Some(channel) = &self.channel {
+            // The container keeps running even if `lithos_tree` has exited or is not reading.
+            let _ = message::send(channel, message, None);
+        }
+    }
+
+    /// Records and reports the result of the readiness check.
+    ///
+    /// A daemon without in-place restarts then closes the start channel, so that `lithos_tree` holds no
+    /// descriptor per running container. Its exit status goes to the exit record. A command keeps the
+    /// channel, because its caller waits for the exit status.
+    fn report_readiness(&mut self, is_ready: bool) {
+        self.record.set_ready(is_ready);
+        self.send_message(&StartChannelMessage::Ready(is_ready));
+        if self.daemon && !self.supervision.restart_in_place {
+            self.channel = None;
+        }
+    }
+
+    fn start(&self, health: &ServiceHealthMonitor) -> io::Result<ChildProcess> {
+        self.log_start();
+        self.spawn_with(health, service::start)
+    }
+
+    /// Restarts the service in the same container.
+    ///
+    /// Leftover processes could suspend the child before `execve`. This method therefore avoids `vfork`,
+    /// which would block init and keep it from handling stop requests.
+    fn restart(&self, health: &ServiceHealthMonitor) -> io::Result<ChildProcess> {
+        self.log_start();
+        self.relay
+            .as_ref()
+            .map_or(Ok(()), ServiceOutputRelay::reset_blocking)?;
+        self.spawn_with(health, service::start_with_timeout)
+    }
+
+    fn log_start(&self) {
+        self.report
+            .log_start(&self.process.program, &self.process.arguments);
+    }
+
+    fn spawn_with(&self, health: &ServiceHealthMonitor, spawn: SpawnServiceFn) -> io::Result<ChildProcess> {
+        let process = health.with_notify_environment(&self.process);
+        let relayed = self.relay.as_ref().map(ServiceOutputRelay::outputs);
+        let output_fd = |n: usize| {
+            relayed
+                .filter(|_| !self.inherits_output[n])
+                .map(|outputs| outputs[n])
+        };
+        let descriptors = ServiceDescriptors {
+            output: [output_fd(0), output_fd(1)],
+            sockets: &self.sockets,
+            terminal: self.has_terminal(),
+        };
+        spawn(&process, &self.ids, &descriptors)
+    }
+
+    /// Returns `true` if the container runs in a terminal, whose Ctrl-C must reach the service.
+    fn has_terminal(&self) -> bool {
+        let is_supervised_by_tree = self.daemon && self.channel.is_some();
+        !is_supervised_by_tree && tty::any_stdio_is_terminal()
+    }
+
+    /// Starts the service and supervises it until its final exit. Returns the exit code of `lithos_knot`.
+    pub fn supervise(&mut self, signals: &SignalReceiver) -> io::Result<u8> {
+        if let Some(oom_monitor) = &self.oom_monitor {
+            self.record.set_earlier_oom_kills(oom_monitor.earlier_kills());
+        }
+        let health = ServiceHealthMonitor::new(&self.supervision, &self.name)?;
+        let child = self.start(&health)?;
+        self.run_event_loop(signals, child, health)
+    }
+
+    fn run_event_loop(
+        &mut self,
+        signals: &SignalReceiver,
+        mut child: ChildProcess,
+        mut health: ServiceHealthMonitor,
+    ) -> io::Result<u8> {
+        let mut main = MainProcessLifecycle::new(self.supervision.clone(), self.daemon, Instant::now());
+        self.start_health_checks(&mut health);
+        let mut trim_at = Some(Instant::now() + MEMORY_TRIM_DELAY);
+        let mut has_unreaped = false;
+        loop {
+            let immediately = has_unreaped.then(Instant::now);
+            let oom_deadline = self.oom_monitor.as_ref().and_then(OomKillMonitor::deadline);
+            let deadlines = [
+                main.deadline(),
+                health.deadline(),
+                immediately,
+                trim_at,
+                oom_deadline,
+            ];
+            let deadline = deadlines.into_iter().flatten().min();
+            let mut fds = vec![signals.fd()];
+            fds.extend(self.log_receiver.as_ref().map(LogFileReceiver::fd));
+            fds.extend(health.fd());
+            fds.extend(self.relay.iter().flat_map(ServiceOutputRelay::fds));
+            let oom_event = self.oom_monitor.as_ref().and_then(OomKillMonitor::poll_event);
+            let polls_oom = oom_event.is_some();
+            let extra_events = health
+                .connecting()
+                .map(PollCondition::Connected)
+                .into_iter()
+                .chain(oom_event);
+            let ready = poll::wait_with_conditions(&fds, extra_events, deadline)?;
+            if polls_oom && ready.last() == Some(&true) {
+                self.oom_monitor
+                    .iter_mut()
+                    .for_each(|oom_monitor| oom_monitor.schedule_check(Instant::now()));
+            }
+            if self.log_receiver.is_some() && ready.get(1) == Some(&true) {
+                self.receive_log_files();
+            }
+            if self.relay_output() {
+                trim_at.get_or_insert_with(|| Instant::now() + MEMORY_TRIM_DELAY);
+            }
+            let mut received = signals.drain()?;
+            received.extend(has_unreaped.then_some(libc::SIGCHLD));
+            for signal in received {
+                let actions = match signal {
+                    libc::SIGTERM => main.stop(Instant::now()),
+                    libc::SIGINT => main.disable_restart(),
+                    _ => self.reap(&mut main, &child, &mut has_unreaped)?,
+                };
+                if let Some(code) = self.perform(actions, &mut main, &mut child, &mut health)? {
+                    return Ok(code);
+                }
+            }
+            let now = Instant::now();
+            if trim_at.take_if(|at| *at <= now).is_some() {
+                // Release the memory that the child used in our address space before `execve`.
+                let _ = memory::release_unused();
+                memory::trim_stack();
+            }
+            self.log_oom_kills(now);
+            let mut actions = Vec::new();
+            for event in health.poll(now) {
+                if let HealthCheckEvent::ExtendStopTimeout(extension) = event {
+                    if let Some(at) = main.extend_stop_deadline(extension, now) {
+                        self.record.set_stop_deadline(at.saturating_duration_since(now));
+                    }
+                } else if event == HealthCheckEvent::Ready(true) && proc::is_exiting(child.pid) {
+                    // The process has crashed since it became ready. Its exit is handled next.
+                } else if self.handle_health_event(event) {
+                    actions.extend(main.on_unhealthy(now));
+                }
+            }
+            actions.extend(main.deadline_passed(now));
+            if let Some(code) = self.perform(actions, &mut main, &mut child, &mut health)? {
+                return Ok(code);
+            }
+        }
+    }
+
+    /// Starts the health checks for a service that has just started.
+    fn start_health_checks(&mut self, health: &mut ServiceHealthMonitor) {
+        if health.start(Instant::now()) {
+            self.report_readiness(true);
+        }
+    }
+
+    /// Logs and reports a health check event. Returns `true` if the service is unhealthy and must be stopped.
+    fn handle_health_event(&mut self, event: HealthCheckEvent) -> bool {
+        let name = &self.name;
+        match event {
+            HealthCheckEvent::Ready(is_ready) => {
+                if !is_ready {
+                    self.report.log(
+                        Level::Warn,
+                        &format!("{name} did not become ready within its readiness timeout"),
+                    );
+                }
+                self.report_readiness(is_ready);
+            }
+            HealthCheckEvent::Liveness(LivenessProblem::CannotProbe(reason)) => {
+                let text = format!("{name}: cannot run the liveness check: {reason}");
+                self.report.log(Level::Warn, &text);
+            }
+            HealthCheckEvent::Liveness(LivenessProblem::Unhealthy(reason)) => {
+                let text = format!("{name} is unhealthy and is being stopped: {reason}");
+                self.report.log(Level::Error, &text);
+                return true;
+            }
+            HealthCheckEvent::ExtendStopTimeout(_) => {}
+        }
+        false
+    }
+
+    /// Switches to reopened log files. Not inlined, to keep its buffer out of the event loop's stack frame.
+    #[cold]
+    #[inline(never)]
+    fn receive_log_files(&mut self) {
+        for (kind, file) in self.log_receiver.iter().flat_map(LogFileReceiver::receive) {
+            self.report.replace(kind, file);
+        }
+    }
+
+    fn log_oom_kills(&mut self, now: Instant) {
+        if let Some(warning) = self
+            .oom_monitor
+            .as_mut()
+            .and_then(|oom_monitor| oom_monitor.poll(now))
+        {
+            self.report.log(Level::Warn, &format!("{}: {warning}", self.name));
+        }
+    }
+
+    fn relay_output(&mut self) -> bool {
+        let relay = self.relay.as_mut();
+        relay.is_some_and(|relay| relay.drain(&mut self.report))
+    }
+
+    /// Reaps exited processes and passes the main process's exit to the state machine `main`.
+    ///
+    /// Processes can exit faster than they are reaped, so the batch is limited to keep stop requests
+    /// responsive. `has_unreaped` is set if more may be waiting.
+    fn reap(
+        &mut self,
+        main: &mut MainProcessLifecycle,
+        child: &ChildProcess,
+        has_unreaped: &mut bool,
+    ) -> io::Result<Vec<ProcessLifecycleAction>> {
+        let nonblocking = WaitOptions {
+            nohang: true,
+            ..WaitOptions::default()
+        };
+        let mut main_status = None;
+        (*has_unreaped, self.has_other_processes) = (true, true);
+        for _ in 0..MAX_REAPS_PER_POLL {
+            match process::wait(None, nonblocking) {
+                Ok(Some((pid, status))) => {
+                    if pid == child.pid && main.is_running() && !matches!(status, ChildWaitStatus::Stopped(_))
+                    {
+                        main_status = Some(status);
+                    }
+                    continue;
+                }
+                Ok(None) => {}
+                Err(e) if e.raw_os_error() == Some(libc::ECHILD) => self.has_other_processes = false,
+                Err(e) => return Err(e),
+            }
+            *has_unreaped = false;
+            break;
+        }
+        let now = Instant::now();
+        Ok(match (main_status, self.has_other_processes) {
+            (Some(status), true) => main.on_exit_with_remaining(status, self.take_oom_flag(), now),
+            (Some(status), false) => main.on_exit(status, self.take_oom_flag(), now),
+            (None, true) => Vec::new(),
+            (None, false) => main.on_remaining_exited(now),
+        })
+    }
+
+    fn take_oom_flag(&mut self) -> bool {
+        self.oom_monitor.as_mut().is_some_and(OomKillMonitor::finish_run)
+    }
+
+    /// Performs `actions` in order. Returns the exit code if `lithos_knot` must exit.
+    fn perform(
+        &mut self,
+        actions: Vec<ProcessLifecycleAction>,
+        main: &mut MainProcessLifecycle,
+        child: &mut ChildProcess,
+        health: &mut ServiceHealthMonitor,
+    ) -> io::Result<Option<u8>> {
+        for action in actions {
+            match action {
+                ProcessLifecycleAction::Signal(signal) => {
+                    // This fails only if the process has just exited, which the next SIGCHLD reports.
+                    let _ = child.signal(signal);
+                    health.mark_stopping();
+                }
+                ProcessLifecycleAction::SignalRemaining(signal) => {
+                    // This fails only if the last process has just exited, which the next SIGCHLD reports.
+                    let _ = process::kill_namespace(signal);
+                }
+                ProcessLifecycleAction::Record(outcome) => {
+                    self.flush_output();
+                    self.report.log_exit(&outcome);
+                    self.warn_if_daemonized(&outcome);
+                    self.record.record_exit(&outcome);
+                    health.cancel();
+                    self.send_message(&StartChannelMessage::Exit(outcome));
+                }
+                ProcessLifecycleAction::ReportStopTimeout { after, uptime } => {
+                    self.report_stop_timeout(after, uptime)
+                }
+                ProcessLifecycleAction::Start => {
+                    *health = ServiceHealthMonitor::new(&self.supervision, &self.name)?;
+                    *child = self.restart(health)?;
+                    main.on_restart(Instant::now());
+                    self.start_health_checks(health);
+                }
+                ProcessLifecycleAction::Exit(code) => return Ok(Some(code)),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Logs a hint if the service daemonized, because that otherwise looks like an exit without a cause.
+    fn warn_if_daemonized(&self, outcome: &message::ContainerExitStatus) {
+        let is_daemon = self.daemon && !self.supervision.restart_in_place && !outcome.stop;
+        if is_daemon && self.has_other_processes && outcome.code == Some(0) {
+            let text = format!(
+                "{}: the main process exited, so its background processes are stopped too; configure the \
+                 program to run in the foreground",
+                self.name
+            );
+            self.report.log(Level::Warn, &text);
+        }
+    }
+
+    fn flush_output(&mut self) {
+        if let Some(relay) = &mut self.relay {
+            relay.flush(&mut self.report);
+        }
+    }
+
+    fn report_stop_timeout(&mut self, after: Duration, uptime: Duration) {
+        self.flush_output();
+        let signal = self.supervision.stop_signal;
+        self.report.log_stop_timeout(signal, after, uptime);
+        let outcome = message::ContainerExitStatus {
+            code: None,
+            signal: Some(libc::SIGKILL),
+            oom: false,
+            normal: false,
+            uptime: uptime.as_secs_f64(),
+            stop: true,
+            timeout: true,
+            restarts: false,
+            unhealthy: false,
+        };
+        self.record.record_exit(&outcome);
+        self.send_message(&StartChannelMessage::Exit(outcome));
+    }
+}

@@ -1,0 +1,203 @@
+//! Writes the logs of `lithos_knot`: its own messages to the sandbox log, and the service's output with start
+//! and exit markers to the output log.
+//!
+//! The files are opened before the root is switched and stay open. Logging failures never stop a container or
+//! prevent it from starting.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::fd::{AsFd, BorrowedFd};
+use std::path::Path;
+use std::time::Duration;
+
+use log::Level;
+
+use crate::daemon::journal::DaemonLogger;
+use crate::lithos::config::sandbox::OutputLogFormat;
+use crate::lithos::knot::message::{signal_name, ContainerExitStatus};
+use crate::lithos::log::lines::{OutputLineFormatter, OutputLineSplitter};
+use crate::lithos::log::reopen::{self, ContainerLogKind};
+
+/// Writes to the sandbox log and the output log of one container.
+#[derive(Debug)]
+pub struct ContainerLogger {
+    formatter: OutputLineFormatter,
+    journal: DaemonLogger,
+    /// The output log, or `None` if it could not be opened.
+    output: Option<File>,
+    /// Number of output lines dropped since the last successful write.
+    dropped_lines: u64,
+}
+
+impl ContainerLogger {
+    /// Opens the log file `output` for appending, creating it if necessary. If that fails, logs an error and
+    /// discards the output.
+    pub fn open(formatter: OutputLineFormatter, journal: DaemonLogger, output: &Path) -> ContainerLogger {
+        let opened = reopen::open_for_append(output);
+        if let Err(e) = &opened {
+            let name = &formatter.name;
+            journal.error(&format!(
+                "{name}: {e}; output is lost until you fix this and run lithos tree --reload"
+            ));
+        }
+        ContainerLogger {
+            formatter,
+            dropped_lines: 0,
+            journal,
+            output: opened.ok(),
+        }
+    }
+
+    /// Returns the descriptor of the output log.
+    pub fn output(&self) -> Option<BorrowedFd<'_>> {
+        self.output.as_ref().map(AsFd::as_fd)
+    }
+
+    /// Returns the descriptors that must stay open.
+    pub fn fds(&self) -> Vec<BorrowedFd<'_>> {
+        self.journal.fds().chain(self.output()).collect()
+    }
+
+    /// Writes a message to the sandbox log.
+    pub fn log(&self, level: Level, text: &str) {
+        self.journal.log(level, text);
+    }
+
+    /// Replaces one of the two log files with a reopened `file`.
+    pub fn replace(&mut self, kind: ContainerLogKind, file: File) {
+        match kind {
+            ContainerLogKind::Output => self.output = Some(file),
+            ContainerLogKind::Own => self.journal.set_file(file),
+        }
+    }
+
+    /// Stops connection attempts to syslog before the root is switched, because the socket path would then
+    /// resolve inside the container.
+    pub fn leave_root(&mut self) {
+        self.journal.leave_host_root();
+    }
+
+    /// Logs that the process is about to start.
+    pub fn log_start(&self, program: &str, arguments: &[String]) {
+        let name = &self.formatter.name;
+        let mut text = format!("Starting {name:?}: {program:?}");
+        for argument in arguments {
+            text.push_str(&format!(" {argument:?}"));
+        }
+        self.marker(&text);
+        self.log(Level::Info, &format!("Starting {name:?}"));
+    }
+
+    /// Logs the exit of the process.
+    pub fn log_exit(&self, outcome: &ContainerExitStatus) {
+        let (name, uptime) = (&self.formatter.name, outcome.uptime as u64);
+        let oom = if outcome.oom { ", out of memory" } else { "" };
+        let health = if outcome.unhealthy { ", unhealthy" } else { "" };
+        let text = format!("Process {name:?} {outcome}{oom}{health}, uptime {uptime}s");
+        self.marker(&text);
+        let level = if outcome.normal { Level::Info } else { Level::Error };
+        self.log(level, &text);
+    }
+
+    /// Logs that the process did not exit within `after` of receiving `signal`.
+    pub fn log_stop_timeout(&self, signal: i32, after: Duration, uptime: Duration) {
+        let (name, uptime) = (&self.formatter.name, uptime.as_secs());
+        let signal = signal_name(signal);
+        let text =
+            format!("Process {name:?} did not respond to {signal} in {after:?}, uptime {uptime}s. Killing..");
+        self.marker(&text);
+        self.log(Level::Error, &text);
+    }
+
+    fn marker(&self, text: &str) {
+        let line = self.formatter.marker(&self.formatter.timestamp(), text);
+        let _ = self.append(&line);
+    }
+
+    fn append(&self, bytes: &[u8]) -> io::Result<()> {
+        let mut output = self.output.as_ref().ok_or(io::ErrorKind::NotFound)?;
+        output.write_all(bytes)
+    }
+
+    /// Returns `true` if output lines are reformatted rather than written unchanged.
+    pub fn formats_lines(&self) -> bool {
+        self.formatter.format != OutputLogFormat::Plain
+    }
+
+    /// Formats and writes the lines that `bytes` completes. With the plain format, writes `bytes` unchanged.
+    pub fn relay(&mut self, lines: &mut OutputLineSplitter, bytes: &[u8]) {
+        if !self.formats_lines() {
+            return self.write(bytes);
+        }
+        let text = lines.push(bytes, &self.formatter, &self.formatter.timestamp());
+        self.write(&text);
+    }
+
+    /// Writes a final line that has no trailing newline.
+    pub fn flush_partial_line(&mut self, lines: &mut OutputLineSplitter) {
+        let text = lines.flush(&self.formatter, &self.formatter.timestamp());
+        self.write(&text);
+    }
+
+    fn write(&mut self, text: &[u8]) {
+        if text.is_empty() {
+            return;
+        }
+        if self.dropped_lines > 0 {
+            let note = format!(
+                "{} lines of output were lost: the log could not be written",
+                self.dropped_lines
+            );
+            // The leading newline terminates a partially written line.
+            let note = [
+                b"\n".as_slice(),
+                &self.formatter.marker(&self.formatter.timestamp(), &note),
+            ]
+            .concat();
+            if self.append(&note).is_ok() {
+                self.log(
+                    Level::Warn,
+                    &format!(
+                        "{}: {} lines of output were lost",
+                        self.formatter.name, self.dropped_lines
+                    ),
+                );
+                self.dropped_lines = 0;
+            }
+        }
+        if self.dropped_lines > 0 || self.append(text).is_err() {
+            self.dropped_lines += text.iter().filter(|b| **b == b'\n').count() as u64;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sys::fs::tests::TestTempDir;
+
+    #[test]
+    fn formats_markers_and_log_lines() {
+        let t = TestTempDir::new();
+        let (log, output) = (t.0.join("log"), t.0.join("out"));
+        let formatter = OutputLineFormatter {
+            format: OutputLogFormat::Plain,
+            name: "app/web.0".into(),
+        };
+        let journal = DaemonLogger::open(&log, "warn", false).unwrap();
+        let report = ContainerLogger::open(formatter, journal, &output);
+        report.log_start("/bin/x", &["a b".into(), "\n".into()]);
+        let text = std::fs::read_to_string(&output).unwrap();
+        assert!(
+            text.ends_with("Z: ----- Starting \"app/web.0\": \"/bin/x\" \"a b\" \"\\n\" -----\n"),
+            "{text}"
+        );
+        report.log(Level::Info, "not shown");
+        report.log(Level::Error, "two\nlines");
+        let text = std::fs::read_to_string(&log).unwrap();
+        assert!(
+            text.ends_with("Z][ERROR] two; lines\n") && text.lines().count() == 1,
+            "{text}"
+        );
+    }
+}

@@ -1,0 +1,135 @@
+//! Relays a service's output from pipes to the output log.
+//!
+//! The service does not get the log file itself. Root owns that file, so other users could not open
+//! `/dev/stderr`, and a shell's `> /dev/stderr` would truncate it.
+//!
+//! The init process always drains the pipes, so the service never blocks on logging. Output that cannot be
+//! written, for example on a full disk, is counted and dropped.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+
+use nix::fcntl::{fcntl, FcntlArg, OFlag};
+use nix::sys::stat::{fchmod, Mode};
+
+use crate::lithos::knot::supervision::logger::ContainerLogger;
+use crate::lithos::log::lines::OutputLineSplitter;
+use crate::sys::process::pipe;
+
+/// Size of a single read from a pipe.
+const CHUNK_BYTES: usize = 16_384;
+/// Number of chunks that a full pipe holds. See pipe(7).
+const CHUNKS_PER_PIPE: usize = 4;
+/// Permissions of the output pipes. Every user in the container may open them, because servers often switch
+/// users after starting.
+pub const OUTPUT_PIPE_MODE: Mode = Mode::from_bits_truncate(0o666);
+
+/// The pipes that carry a service's stdout and stderr to the output log.
+#[derive(Debug)]
+pub struct ServiceOutputRelay {
+    output: ServiceOutputPipe,
+    /// A separate pipe for stderr, if the log format distinguishes the streams.
+    error: Option<ServiceOutputPipe>,
+}
+
+#[derive(Debug)]
+struct ServiceOutputPipe {
+    /// The non-blocking read end.
+    read: File,
+    /// The write end, which is reused when the service restarts in the same container.
+    write: OwnedFd,
+    lines: OutputLineSplitter,
+}
+
+impl ServiceOutputPipe {
+    fn new(name: &'static str) -> io::Result<ServiceOutputPipe> {
+        let (read, write) = pipe()?;
+        // Allow programs to open `/dev/stdout`.
+        fchmod(&write, OUTPUT_PIPE_MODE)?;
+        fcntl(&read, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
+        Ok(ServiceOutputPipe {
+            read: read.into(),
+            write,
+            lines: OutputLineSplitter::new(name),
+        })
+    }
+
+    /// Copies pending output to the log and returns `true` if there was any. Reads at most one pipe's
+    /// capacity, because the service may write faster than the relay reads.
+    ///
+    /// Not inlined, so that `trim_stack` can release the buffer's stack pages.
+    #[inline(never)]
+    fn drain(&mut self, report: &mut ContainerLogger) -> bool {
+        let mut chunk = [0; CHUNK_BYTES];
+        for round in 0..CHUNKS_PER_PIPE {
+            // Treat `EAGAIN` and read errors as no data.
+            let count = self.read.read(&mut chunk).unwrap_or(0);
+            if let Some(bytes) = chunk.get(..count).filter(|bytes| !bytes.is_empty()) {
+                report.relay(&mut self.lines, bytes);
+            }
+            if count < CHUNK_BYTES {
+                return round > 0 || count > 0;
+            }
+        }
+        true
+    }
+}
+
+impl ServiceOutputRelay {
+    /// Creates one pipe per stream if `separate_streams` is set. Otherwise both streams share a pipe, which
+    /// preserves their order.
+    pub fn new(separate_streams: bool) -> io::Result<ServiceOutputRelay> {
+        Ok(ServiceOutputRelay {
+            output: ServiceOutputPipe::new("stdout")?,
+            error: if separate_streams {
+                Some(ServiceOutputPipe::new("stderr")?)
+            } else {
+                None
+            },
+        })
+    }
+
+    /// Returns the write ends for the service's stdout and stderr.
+    pub fn outputs(&self) -> [BorrowedFd<'_>; 2] {
+        let error = self.error.as_ref().unwrap_or(&self.output);
+        [self.output.write.as_fd(), error.write.as_fd()]
+    }
+
+    /// Resets the write ends to blocking mode for a restarted service. The previous process may have set
+    /// `O_NONBLOCK`, which all writers share.
+    pub fn reset_blocking(&self) -> io::Result<()> {
+        for output in self.outputs() {
+            fcntl(output, FcntlArg::F_SETFL(OFlag::empty()))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the read ends, which become readable when there is output to drain.
+    pub fn fds(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+        let streams = [&self.output].into_iter().chain(&self.error);
+        streams.map(|stream| stream.read.as_fd())
+    }
+
+    fn streams(&mut self) -> impl Iterator<Item = &mut ServiceOutputPipe> {
+        [&mut self.output].into_iter().chain(&mut self.error)
+    }
+
+    /// Copies pending output to the log. Returns `true` if there was any.
+    pub fn drain(&mut self, report: &mut ContainerLogger) -> bool {
+        let mut moved = false;
+        for stream in self.streams() {
+            moved |= stream.drain(report);
+        }
+        moved
+    }
+
+    /// Writes the output that remains after the service exits, including an unterminated last line. Reads at
+    /// most the pipes' capacity, because other processes may still be writing.
+    pub fn flush(&mut self, report: &mut ContainerLogger) {
+        for stream in self.streams() {
+            stream.drain(report);
+            report.flush_partial_line(&mut stream.lines);
+        }
+    }
+}

@@ -1,0 +1,502 @@
+//! A state machine for the lifecycle of a container's main process. It turns events into actions, without I/O
+//! and without reading the clock.
+//!
+//! | State | Stop request | Liveness failure | Process exit | Deadline |
+//! |---|---|---|---|---|
+//! | `Running` | send stop signal, start timer | send stop signal, start timer | exit, or wait for an in-place restart | – |
+//! | `Stopping` | ignored | – | exit with code 0 | kill, exit with code 3 |
+//! | `Unhealthy` | enter `Stopping` with the remaining time | – | like `Running`, but always a failure | kill |
+//! | `AwaitingRestart` | exit with code 0 | – | – | restart |
+//!
+//! The stop signal goes to the main process first, so that a server can stop its workers in its own order. A
+//! wrapper such as `sh -c` or `npm start` exits without waiting for the server. The remaining processes then
+//! get the stop signal and the rest of `kill-timeout`. The exit of the main process takes effect when the
+//! last of them has exited.
+
+use std::time::{Duration, Instant};
+
+use crate::lithos::knot::message::ContainerExitStatus;
+use crate::lithos::knot::planning::spec::ProcessSupervisionSpec;
+use crate::lithos::knot::supervision::health::sd_notify::MAX_REQUESTED_TIMEOUT;
+use crate::sys::process::ChildWaitStatus;
+
+/// An action that the lifecycle state machine requests from the init process. Actions are performed in order.
+#[derive(Debug, Clone, PartialEq)]
+pub enum ProcessLifecycleAction {
+    /// Send the signal to the main process.
+    Signal(i32),
+    /// Send the signal to all processes that remain in the container.
+    SignalRemaining(i32),
+    /// Record the exit of the main process. `lithos_knot` keeps running if `restarts` is set.
+    Record(ContainerExitStatus),
+    /// Report that the process ignored the stop signal. Init exits next, and the kernel then kills every
+    /// process in the container.
+    ReportStopTimeout {
+        /// The grace period that expired.
+        after: Duration,
+        /// The total run time of the process.
+        uptime: Duration,
+    },
+    /// Restart the process in the same container.
+    Start,
+    /// Exit `lithos_knot` with this code.
+    Exit(u8),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ProcessLifecycleState {
+    Running,
+    /// A stop was requested. The process is killed at this deadline.
+    Stopping(Instant),
+    /// The process is being stopped after a liveness failure. Holds the kill deadline, or `None` once SIGKILL
+    /// has been sent.
+    Unhealthy(Option<Instant>),
+    /// Ctrl-C terminated the main process. The remaining processes received it too, and may clean up until
+    /// this deadline.
+    Interrupted(Instant),
+    /// The process has exited and is restarted in place at this time.
+    AwaitingRestart(Instant),
+}
+
+/// The lifecycle state machine of a container's main process. It starts in the `Running` state.
+#[derive(Debug, Clone)]
+pub struct MainProcessLifecycle {
+    config: ProcessSupervisionSpec,
+    daemon: bool,
+    state: ProcessLifecycleState,
+    started: Instant,
+    /// The time at which the stop signal was sent.
+    stop_requested_at: Instant,
+    /// Whether the process must not be restarted after it exits.
+    is_last_run: bool,
+    /// Exit status and OOM flag of the main process while the remaining processes are stopping.
+    deferred_exit: Option<(ChildWaitStatus, bool)>,
+}
+
+impl MainProcessLifecycle {
+    /// Creates the state machine for a process that started at `now`. `daemon` is `false` for a one-off
+    /// command.
+    pub fn new(config: ProcessSupervisionSpec, daemon: bool, now: Instant) -> MainProcessLifecycle {
+        MainProcessLifecycle {
+            config,
+            daemon,
+            state: ProcessLifecycleState::Running,
+            started: now,
+            stop_requested_at: now,
+            is_last_run: false,
+            deferred_exit: None,
+        }
+    }
+
+    /// Returns the time at which `deadline_passed` must be called, unless another event occurs first.
+    pub fn deadline(&self) -> Option<Instant> {
+        match self.state {
+            ProcessLifecycleState::Running => None,
+            ProcessLifecycleState::Stopping(at)
+            | ProcessLifecycleState::Interrupted(at)
+            | ProcessLifecycleState::AwaitingRestart(at) => Some(at),
+            ProcessLifecycleState::Unhealthy(at) => at,
+        }
+    }
+
+    /// Returns `true` while the main process exists.
+    pub fn is_running(&self) -> bool {
+        !matches!(self.state, ProcessLifecycleState::AwaitingRestart(_)) && self.deferred_exit.is_none()
+    }
+
+    /// Extends the stop deadline to at least `extension` from `now`, up to `MAX_REQUESTED_TIMEOUT` after the
+    /// stop signal.
+    ///
+    /// Returns the new deadline, or `None` if the process is not stopping.
+    pub fn extend_stop_deadline(&mut self, extension: Duration, now: Instant) -> Option<Instant> {
+        match &mut self.state {
+            ProcessLifecycleState::Stopping(at) | ProcessLifecycleState::Unhealthy(Some(at)) => {
+                *at = (*at).max((now + extension).min(self.stop_requested_at + MAX_REQUESTED_TIMEOUT));
+                Some(*at)
+            }
+            _ => None,
+        }
+    }
+
+    /// Handles a request to stop the container.
+    pub fn stop(&mut self, now: Instant) -> Vec<ProcessLifecycleAction> {
+        self.is_last_run = true;
+        match self.state {
+            ProcessLifecycleState::Running => {
+                self.stop_requested_at = now;
+                self.state = ProcessLifecycleState::Stopping(now + self.config.kill_timeout);
+                vec![ProcessLifecycleAction::Signal(self.config.stop_signal)]
+            }
+            ProcessLifecycleState::Stopping(_) | ProcessLifecycleState::Interrupted(_) => Vec::new(),
+            ProcessLifecycleState::Unhealthy(at) => {
+                self.state = ProcessLifecycleState::Stopping(at.unwrap_or(now + self.config.kill_timeout));
+                Vec::new()
+            }
+            ProcessLifecycleState::AwaitingRestart(_) => vec![ProcessLifecycleAction::Exit(0)],
+        }
+    }
+
+    /// Handles a failed liveness check.
+    pub fn on_unhealthy(&mut self, now: Instant) -> Vec<ProcessLifecycleAction> {
+        if self.state != ProcessLifecycleState::Running {
+            return Vec::new();
+        }
+        self.stop_requested_at = now;
+        self.state = ProcessLifecycleState::Unhealthy(Some(now + self.config.kill_timeout));
+        vec![ProcessLifecycleAction::Signal(self.config.stop_signal)]
+    }
+
+    /// Prevents any further restart of the process.
+    pub fn disable_restart(&mut self) -> Vec<ProcessLifecycleAction> {
+        self.is_last_run = true;
+        match self.state {
+            ProcessLifecycleState::AwaitingRestart(_) => vec![ProcessLifecycleAction::Exit(0)],
+            _ => Vec::new(),
+        }
+    }
+
+    /// Records that the process was restarted.
+    pub fn on_restart(&mut self, now: Instant) {
+        self.state = ProcessLifecycleState::Running;
+        self.started = now;
+    }
+
+    /// Like `on_exit`, but for when other processes are still running in the container.
+    pub fn on_exit_with_remaining(
+        &mut self,
+        status: ChildWaitStatus,
+        oom: bool,
+        now: Instant,
+    ) -> Vec<ProcessLifecycleAction> {
+        let signals = match self.state {
+            ProcessLifecycleState::Unhealthy(None) => vec![libc::SIGKILL],
+            // A suspended process handles the stop signal only after SIGCONT.
+            ProcessLifecycleState::Stopping(_) | ProcessLifecycleState::Unhealthy(_) => {
+                vec![self.config.stop_signal, libc::SIGCONT]
+            }
+            ProcessLifecycleState::Running
+                if self.is_last_run && status == ChildWaitStatus::Signaled(libc::SIGINT) =>
+            {
+                self.state = ProcessLifecycleState::Interrupted(now + self.config.kill_timeout);
+                Vec::new()
+            }
+            _ => return self.on_exit(status, oom, now),
+        };
+        self.deferred_exit = Some((status, oom));
+        signals
+            .into_iter()
+            .map(ProcessLifecycleAction::SignalRemaining)
+            .collect()
+    }
+
+    /// Completes a deferred exit, if there is one, once no other process needs to be waited for.
+    pub fn on_remaining_exited(&mut self, now: Instant) -> Vec<ProcessLifecycleAction> {
+        match self.deferred_exit.take() {
+            Some((status, oom)) => self.on_exit(status, oom, now),
+            None => Vec::new(),
+        }
+    }
+
+    /// Handles the exit of the main process. `oom` is `true` if the OOM killer killed any process in the
+    /// container.
+    pub fn on_exit(
+        &mut self,
+        status: ChildWaitStatus,
+        oom: bool,
+        now: Instant,
+    ) -> Vec<ProcessLifecycleAction> {
+        let stop = matches!(self.state, ProcessLifecycleState::Stopping(_));
+        let unhealthy = matches!(self.state, ProcessLifecycleState::Unhealthy(_));
+        let mut outcome = ContainerExitStatus {
+            code: None,
+            signal: None,
+            oom,
+            normal: stop || !unhealthy && self.is_normal(status),
+            uptime: now.saturating_duration_since(self.started).as_secs_f64(),
+            stop,
+            timeout: false,
+            restarts: self.config.restart_in_place && self.daemon && !self.is_last_run,
+            unhealthy,
+        };
+        match status {
+            ChildWaitStatus::Exited(code) => outcome.code = Some(code),
+            ChildWaitStatus::Signaled(signal) | ChildWaitStatus::Stopped(signal) => {
+                outcome.signal = Some(signal)
+            }
+            ChildWaitStatus::Continued => {}
+        }
+        let code = outcome.knot_exit_code();
+        if outcome.restarts {
+            self.state =
+                ProcessLifecycleState::AwaitingRestart((self.started + self.config.restart_timeout).max(now));
+            return vec![ProcessLifecycleAction::Record(outcome)];
+        }
+        vec![
+            ProcessLifecycleAction::Record(outcome),
+            ProcessLifecycleAction::Exit(code),
+        ]
+    }
+
+    /// Returns the actions that are due if the current deadline has passed.
+    pub fn deadline_passed(&mut self, now: Instant) -> Vec<ProcessLifecycleAction> {
+        match self.state {
+            ProcessLifecycleState::Stopping(at) if now >= at => {
+                let uptime = now.saturating_duration_since(self.started);
+                let after = self.config.kill_timeout;
+                vec![
+                    ProcessLifecycleAction::ReportStopTimeout { after, uptime },
+                    ProcessLifecycleAction::Exit(3),
+                ]
+            }
+            ProcessLifecycleState::Unhealthy(Some(at)) if now >= at => {
+                self.state = ProcessLifecycleState::Unhealthy(None);
+                match self.deferred_exit {
+                    Some(_) => vec![ProcessLifecycleAction::SignalRemaining(libc::SIGKILL)],
+                    None => vec![ProcessLifecycleAction::Signal(libc::SIGKILL)],
+                }
+            }
+            ProcessLifecycleState::Interrupted(at) if now >= at => self.on_remaining_exited(now),
+            ProcessLifecycleState::AwaitingRestart(at) if now >= at => vec![ProcessLifecycleAction::Start],
+            _ => Vec::new(),
+        }
+    }
+
+    /// Returns `true` if an exit that lithos did not request counts as a success. Death by SIGTERM does,
+    /// because it implies a deliberate action by an operator.
+    fn is_normal(&self, status: ChildWaitStatus) -> bool {
+        match status {
+            ChildWaitStatus::Signaled(signal) => signal == libc::SIGTERM,
+            ChildWaitStatus::Exited(0) if self.config.normal_exit_codes.is_empty() => !self.daemon,
+            ChildWaitStatus::Exited(code) => self.config.normal_exit_codes.contains(&code),
+            _ => false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn default_spec() -> ProcessSupervisionSpec {
+        ProcessSupervisionSpec {
+            stop_signal: libc::SIGTERM,
+            kill_timeout: Duration::from_secs(2),
+            restart_timeout: Duration::from_secs(1),
+            ..ProcessSupervisionSpec::default()
+        }
+    }
+
+    fn exit_code(actions: &[ProcessLifecycleAction]) -> Option<u8> {
+        actions.iter().find_map(|action| match action {
+            ProcessLifecycleAction::Exit(code) => Some(*code),
+            _ => None,
+        })
+    }
+
+    #[test]
+    fn maps_process_exit_to_knot_exit_code() {
+        let now = Instant::now();
+        let end = |daemon: bool, normal: &[u8], status| {
+            let rules = ProcessSupervisionSpec {
+                normal_exit_codes: normal.iter().copied().collect(),
+                ..default_spec()
+            };
+            exit_code(&MainProcessLifecycle::new(rules, daemon, now).on_exit(status, false, now)).unwrap()
+        };
+        assert_eq!(
+            end(true, &[], ChildWaitStatus::Exited(0)),
+            2,
+            "a daemon should not end"
+        );
+        assert_eq!(end(true, &[0], ChildWaitStatus::Exited(0)), 0);
+        assert_eq!(end(false, &[], ChildWaitStatus::Exited(0)), 0);
+        assert_eq!(
+            end(false, &[1], ChildWaitStatus::Exited(0)),
+            2,
+            "a set replaces the implicit 0"
+        );
+        assert_eq!(end(true, &[200], ChildWaitStatus::Exited(200)), 0);
+        assert_eq!(end(true, &[200], ChildWaitStatus::Exited(5)), 2);
+        assert_eq!(end(true, &[], ChildWaitStatus::Signaled(libc::SIGTERM)), 0);
+        assert_eq!(end(true, &[], ChildWaitStatus::Signaled(libc::SIGKILL)), 2);
+    }
+
+    #[test]
+    fn stop_is_forwarded_once_and_then_enforced() {
+        let now = Instant::now();
+        let mut main = MainProcessLifecycle::new(default_spec(), true, now);
+        assert_eq!(main.deadline(), None);
+        assert_eq!(main.stop(now), [ProcessLifecycleAction::Signal(libc::SIGTERM)]);
+        let at = main.deadline().unwrap();
+        assert_eq!(main.stop(now + Duration::from_secs(1)), []);
+        assert_eq!(main.deadline(), Some(at), "later requests give no more time");
+        assert_eq!(main.deadline_passed(now), []);
+        assert_eq!(exit_code(&main.deadline_passed(at)), Some(3));
+        let mut main = MainProcessLifecycle::new(default_spec(), true, now);
+        main.stop(now);
+        let actions = main.on_exit(ChildWaitStatus::Exited(9), false, now);
+        assert_eq!(exit_code(&actions), Some(0), "whatever the code");
+        assert!(matches!(&actions[0], ProcessLifecycleAction::Record(o) if o.stop && o.normal));
+    }
+
+    #[test]
+    fn stop_deadline_can_be_extended_up_to_limit() {
+        let now = Instant::now();
+        let mut main = MainProcessLifecycle::new(default_spec(), true, now);
+        let seconds = Duration::from_secs;
+        assert_eq!(
+            main.extend_stop_deadline(seconds(9), now),
+            None,
+            "it has all the time"
+        );
+        main.stop(now);
+        assert_eq!(
+            main.extend_stop_deadline(seconds(1), now),
+            Some(now + seconds(2)),
+            "never less"
+        );
+        assert_eq!(main.extend_stop_deadline(seconds(9), now), Some(now + seconds(9)));
+        assert_eq!(main.deadline_passed(now + seconds(8)), []);
+        let late = now + seconds(86_399);
+        assert_eq!(
+            main.extend_stop_deadline(seconds(100), late),
+            Some(now + seconds(86_400))
+        );
+    }
+
+    #[test]
+    fn restart_in_place_waits_only_for_restart_timeout() {
+        let now = Instant::now();
+        let rules = ProcessSupervisionSpec {
+            restart_in_place: true,
+            ..default_spec()
+        };
+        let mut main = MainProcessLifecycle::new(rules.clone(), true, now);
+        let actions = main.on_exit(ChildWaitStatus::Exited(5), false, now);
+        assert!(matches!(&actions[..], [ProcessLifecycleAction::Record(o)] if o.restarts));
+        assert_eq!(main.deadline(), Some(now + Duration::from_secs(1)));
+        let later = now + Duration::from_secs(1);
+        assert_eq!(main.deadline_passed(later), [ProcessLifecycleAction::Start]);
+        main.on_restart(later);
+        let long = later + Duration::from_secs(3);
+        main.on_exit(ChildWaitStatus::Exited(5), false, long);
+        assert_eq!(
+            main.deadline_passed(long),
+            [ProcessLifecycleAction::Start],
+            "at once"
+        );
+        assert_eq!(main.stop(long), [ProcessLifecycleAction::Exit(0)]);
+        let mut command = MainProcessLifecycle::new(rules, false, now);
+        assert_eq!(
+            exit_code(&command.on_exit(ChildWaitStatus::Exited(5), false, now)),
+            Some(2)
+        );
+    }
+
+    #[test]
+    fn unhealthy_process_is_signaled_then_killed_and_counts_as_failed() {
+        let now = Instant::now();
+        let mut main = MainProcessLifecycle::new(default_spec(), true, now);
+        assert_eq!(
+            main.on_unhealthy(now),
+            [ProcessLifecycleAction::Signal(libc::SIGTERM)]
+        );
+        assert_eq!(main.on_unhealthy(now), [], "once");
+        let failed = |actions: &[ProcessLifecycleAction]| matches!(&actions[0], ProcessLifecycleAction::Record(o) if o.unhealthy && !o.normal && !o.stop);
+        let mut signaled = main.clone();
+        let end = signaled.on_exit(ChildWaitStatus::Signaled(libc::SIGTERM), false, now);
+        assert!(failed(&end) && exit_code(&end) == Some(2), "SIGTERM was ours");
+        let at = main.deadline().unwrap();
+        assert_eq!(
+            main.deadline_passed(at),
+            [ProcessLifecycleAction::Signal(libc::SIGKILL)]
+        );
+        assert_eq!((main.deadline(), main.deadline_passed(at)), (None, vec![]));
+        let end = main.on_exit(ChildWaitStatus::Signaled(libc::SIGKILL), false, at);
+        assert!(failed(&end) && exit_code(&end) == Some(2));
+    }
+
+    #[test]
+    fn unhealthy_process_restarts_in_place_unless_stopped() {
+        let now = Instant::now();
+        let rules = ProcessSupervisionSpec {
+            restart_in_place: true,
+            ..default_spec()
+        };
+        let mut main = MainProcessLifecycle::new(rules, true, now);
+        main.on_unhealthy(now);
+        let mut stopped = main.clone();
+        let end = main.on_exit(ChildWaitStatus::Exited(0), false, now);
+        assert!(
+            matches!(&end[..], [ProcessLifecycleAction::Record(o)] if o.unhealthy && o.restarts && !o.normal)
+        );
+        assert_eq!(main.on_unhealthy(now), [], "there is no process");
+        let at = stopped.deadline();
+        assert_eq!(stopped.stop(now + Duration::from_secs(1)), [], "it was asked");
+        assert_eq!(stopped.deadline(), at);
+        assert_eq!(
+            exit_code(&stopped.on_exit(ChildWaitStatus::Exited(1), false, now)),
+            Some(0)
+        );
+    }
+
+    #[test]
+    fn interrupt_only_prevents_the_restart() {
+        let now = Instant::now();
+        let rules = ProcessSupervisionSpec {
+            restart_in_place: true,
+            ..default_spec()
+        };
+        let mut main = MainProcessLifecycle::new(rules, true, now);
+        assert_eq!(main.disable_restart(), []);
+        assert_eq!(
+            exit_code(&main.on_exit(ChildWaitStatus::Exited(1), false, now)),
+            Some(2)
+        );
+    }
+
+    #[test]
+    fn remaining_processes_get_the_stop_signal_and_the_rest_of_the_timeout() {
+        let now = Instant::now();
+        let terminated = ChildWaitStatus::Signaled(libc::SIGTERM);
+        let signals = [libc::SIGTERM, libc::SIGCONT].map(ProcessLifecycleAction::SignalRemaining);
+        let (later, deadline) = (now + Duration::from_secs(1), now + Duration::from_secs(2));
+
+        let mut main = MainProcessLifecycle::new(default_spec(), true, now);
+        assert_eq!(main.on_remaining_exited(now), []);
+        let unrequested = main.clone().on_exit_with_remaining(terminated, false, now);
+        assert_eq!(exit_code(&unrequested), Some(0), "only a stop waits");
+        main.stop(now);
+        assert_eq!(main.on_exit_with_remaining(terminated, false, later), signals);
+        assert_eq!((main.is_running(), main.deadline()), (false, Some(deadline)));
+        assert_eq!(exit_code(&main.clone().deadline_passed(deadline)), Some(3));
+        assert_eq!(exit_code(&main.on_remaining_exited(later)), Some(0));
+
+        let mut main = MainProcessLifecycle::new(default_spec(), true, now);
+        main.on_unhealthy(now);
+        assert_eq!(main.on_exit_with_remaining(terminated, false, later), signals);
+        assert_eq!(
+            main.deadline_passed(deadline),
+            [ProcessLifecycleAction::SignalRemaining(libc::SIGKILL)]
+        );
+        assert!(
+            matches!(&main.on_remaining_exited(deadline)[0], ProcessLifecycleAction::Record(outcome) if outcome.unhealthy)
+        );
+    }
+
+    #[test]
+    fn remaining_processes_may_clean_up_after_ctrl_c() {
+        let now = Instant::now();
+        let mut main = MainProcessLifecycle::new(default_spec(), false, now);
+        main.disable_restart();
+        assert_eq!(
+            main.on_exit_with_remaining(ChildWaitStatus::Signaled(libc::SIGINT), false, now),
+            []
+        );
+        let actions = main.deadline_passed(now + Duration::from_secs(2));
+        assert!(
+            matches!(&actions[0], ProcessLifecycleAction::Record(outcome) if outcome.signal == Some(libc::SIGINT))
+        );
+        assert_eq!(exit_code(&actions), Some(2));
+    }
+}

@@ -1,0 +1,197 @@
+//! Reopens logs that were deleted or renamed while containers write to them, for example by logrotate(8) or
+//! by an operator freeing disk space.
+//!
+//! `lithos_knot` cannot access the host's file system, so `lithos_tree` opens the new file and passes the
+//! descriptor.
+//!
+//! The only state needed is a socket pair with both ends in `lithos_knot`. `lithos_tree` duplicates one end
+//! with pidfd_getfd(2), which only the host's root can do.
+
+use std::fs::{self, File, OpenOptions};
+use std::io;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use serde_derive::{Deserialize, Serialize};
+
+use super::umask;
+use crate::sys::fd_passing::FdPassingSocket;
+use crate::sys::pidfd;
+
+/// The log files that a `lithos_knot` process writes to, as listed in its exit record.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ContainerLogPaths {
+    /// Descriptor number, in `lithos_knot`, of the socket that accepts reopened log files.
+    #[serde(rename = "by")]
+    pub sender_fd: i32,
+    /// The output log, which holds the process's stdout and stderr.
+    pub output: PathBuf,
+    /// The sandbox log, which holds the messages of `lithos_knot`.
+    #[serde(rename = "own")]
+    pub sandbox_log: PathBuf,
+}
+
+/// Identifies one of a container's two log files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ContainerLogKind {
+    /// The output log, which holds the process's stdout and stderr.
+    Output,
+    /// The sandbox log, which holds the messages of `lithos_knot` itself.
+    Own,
+}
+
+/// Receives reopened log files from `lithos_tree` inside `lithos_knot`.
+#[derive(Debug)]
+pub struct LogFileReceiver {
+    receiver: FdPassingSocket,
+    /// The socket end that `lithos_tree` duplicates to send files.
+    sender: FdPassingSocket,
+    output: PathBuf,
+    sandbox_log: PathBuf,
+}
+
+impl LogFileReceiver {
+    /// Creates a receiver for the logs at the given paths. Fails if no file descriptors are available.
+    pub fn new(output: PathBuf, sandbox_log: PathBuf) -> io::Result<LogFileReceiver> {
+        let (receiver, sender) = FdPassingSocket::pair()?;
+        Ok(LogFileReceiver {
+            receiver,
+            sender,
+            output,
+            sandbox_log,
+        })
+    }
+
+    /// Returns the log paths and descriptor number to publish in the exit record.
+    pub fn logs(&self) -> ContainerLogPaths {
+        ContainerLogPaths {
+            sender_fd: self.sender.as_fd().as_raw_fd(),
+            output: self.output.clone(),
+            sandbox_log: self.sandbox_log.clone(),
+        }
+    }
+
+    /// Returns the descriptor that becomes readable when log files have arrived.
+    pub fn fd(&self) -> BorrowedFd<'_> {
+        self.receiver.as_fd()
+    }
+
+    /// Returns the descriptors that must stay open.
+    pub fn fds(&self) -> [BorrowedFd<'_>; 2] {
+        [self.receiver.as_fd(), self.sender.as_fd()]
+    }
+
+    /// Returns the reopened log files that have arrived.
+    pub fn receive(&self) -> Vec<(ContainerLogKind, File)> {
+        let Ok(Some((text, fds))) = self.receiver.receive() else {
+            return Vec::new();
+        };
+        let kinds: Vec<ContainerLogKind> = serde_json::from_slice(&text).unwrap_or_default();
+        kinds.into_iter().zip(fds.into_iter().map(File::from)).collect()
+    }
+}
+
+/// Reopens the logs of the `lithos_knot` process `pid` whose paths no longer refer to the files it has open,
+/// and sends it the new files. Missing files are created.
+///
+/// Fails if a log cannot be opened, the process has exited, or pidfd_getfd(2) is denied, as in some outer
+/// sandboxes.
+pub fn reopen_logs(pid: i32, logs: &ContainerLogPaths) -> io::Result<()> {
+    let open_files = open_inodes(pid);
+    let (mut kinds, mut files) = (Vec::new(), Vec::new());
+    for (log, path) in [
+        (ContainerLogKind::Output, &logs.output),
+        (ContainerLogKind::Own, &logs.sandbox_log),
+    ] {
+        if !fs::metadata(path).is_ok_and(|metadata| open_files.contains(&(metadata.dev(), metadata.ino()))) {
+            files.push(open_for_append(path)?);
+            kinds.push(log);
+        }
+    }
+    if files.is_empty() {
+        return Ok(());
+    }
+    let knot = pidfd::open(pid)?;
+    let sender = FdPassingSocket::inherited(pidfd::get_fd(knot.as_fd(), logs.sender_fd)?)?;
+    let files: Vec<_> = files.iter().map(AsFd::as_fd).collect();
+    sender.send(&serde_json::to_vec(&kinds)?, &files)
+}
+
+/// Opens a log for appending, creating it if necessary. Error messages include the path.
+pub fn open_for_append(path: &Path) -> io::Result<File> {
+    let opened = umask::with_log_umask(|| OpenOptions::new().append(true).create(true).open(path));
+    opened.map_err(|e| io::Error::new(e.kind(), format!("cannot open log {}: {e}", path.display())))
+}
+
+/// Returns the device and inode numbers of all files that process `pid` has open.
+fn open_inodes(pid: i32) -> Vec<(u64, u64)> {
+    let open = fs::read_dir(format!("/proc/{pid}/fd"))
+        .into_iter()
+        .flatten()
+        .flatten();
+    let metadata = open.filter_map(|entry| fs::metadata(entry.path()).ok());
+    metadata
+        .map(|metadata| (metadata.dev(), metadata.ino()))
+        .collect()
+}
+
+/// Returns a deleted log in `dir` that process `pid` still has open. Used for older `lithos_knot` releases,
+/// which cannot receive reopened logs.
+pub fn find_deleted_log(pid: i32, dir: &Path) -> Option<PathBuf> {
+    let open = fs::read_dir(format!("/proc/{pid}/fd"))
+        .into_iter()
+        .flatten()
+        .flatten();
+    let mut names = open.filter_map(|entry| fs::read_link(entry.path()).ok());
+    names.find_map(|name| {
+        let path = Path::new(name.to_str()?.strip_suffix(" (deleted)")?);
+        path.starts_with(dir).then(|| path.to_path_buf())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sys::fs::tests::TestTempDir;
+    use std::io::Write;
+
+    #[test]
+    fn renamed_log_is_recreated_and_sent_once() {
+        let t = TestTempDir::new();
+        let (output, sandbox_log) = (t.0.join("out"), t.0.join("own"));
+        let _open_logs = [
+            open_for_append(&output).unwrap(),
+            open_for_append(&sandbox_log).unwrap(),
+        ];
+        let receiver = LogFileReceiver::new(output.clone(), sandbox_log).unwrap();
+        let pid = std::process::id() as i32;
+        reopen_logs(pid, &receiver.logs()).unwrap();
+        fs::rename(&output, t.0.join("out.1")).unwrap();
+        match reopen_logs(pid, &receiver.logs()) {
+            Ok(()) => {}
+            // Some outer sandboxes deny access to another process's descriptors.
+            Err(e) => return assert_eq!(e.raw_os_error(), Some(libc::EPERM), "{e}"),
+        }
+        let mut new = receiver.receive();
+        assert_eq!(new.len(), 1, "what it has already does not come");
+        let (kind, mut file) = new.remove(0);
+        file.write_all(b"again").unwrap();
+        assert_eq!(
+            (kind, fs::read(&output).unwrap()),
+            (ContainerLogKind::Output, b"again".to_vec())
+        );
+    }
+
+    #[test]
+    fn finds_deleted_log_that_is_still_open() {
+        let t = TestTempDir::new();
+        let path = t.0.join("log");
+        let _open_log = open_for_append(&path).unwrap();
+        let pid = std::process::id() as i32;
+        assert_eq!(find_deleted_log(pid, &t.0), None);
+        fs::remove_file(&path).unwrap();
+        assert_eq!(find_deleted_log(pid, &t.0), Some(path));
+    }
+}

@@ -1,0 +1,361 @@
+//! Implements `lithos_switch --wait`, which waits until a sandbox's containers match its new processes file.
+//!
+//! Progress is determined from the container records and running processes, not from the supervisor's reload
+//! report.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use crate::cli::output::print_stderr;
+use crate::daemon::executable;
+use crate::lithos::config::{ProcessKind, ProcessesConfig};
+use crate::lithos::instance;
+use crate::lithos::running::KNOT_PROCESS_NAME;
+use crate::lithos::tree::configuration::last_good;
+use crate::lithos::tree::containers::records::ContainerRecordStore;
+use crate::lithos::tree::lifecycle::{DesiredProcessEntry, DiscoveredContainer};
+use crate::lithos::tree::takeover::adoption::{scan_containers, ContainerScanResult};
+use crate::metrics::values::MetricValue;
+use crate::metrics::{self, reader};
+use crate::sys::monotonic;
+use crate::sys::poll::wait;
+
+/// The exit code if the file was replaced but the containers did not reach the configured state.
+const EXIT_NOT_READY: i32 = 4;
+/// The interval between progress checks. A process exit triggers an earlier check.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Waits until the running containers of a sandbox match a new processes file.
+#[derive(Debug)]
+pub struct SwitchWaiter {
+    /// The sandbox name.
+    pub sandbox: String,
+    /// The JSON description of each configured daemon instance, keyed by `SANDBOX/PROCESS.N`.
+    desired: BTreeMap<String, String>,
+    runtime: PathBuf,
+    master: PathBuf,
+    timeout: Duration,
+}
+
+/// The progress of a sandbox's containers towards the new processes file.
+#[derive(Debug, PartialEq, Eq)]
+enum SwitchProgress {
+    /// All containers match the processes file.
+    Done,
+    /// The switch is still in progress. Each message describes one unmet condition.
+    Pending(Vec<String>),
+    /// The switch cannot succeed, for the given reason.
+    Failed(String),
+}
+
+impl SwitchWaiter {
+    /// Creates a waiter for the daemons in `processes`. `master` is the path of the master file.
+    pub fn new(
+        sandbox: &str,
+        processes: &ProcessesConfig,
+        runtime: &Path,
+        master: &Path,
+        timeout: Duration,
+    ) -> SwitchWaiter {
+        let daemons = processes
+            .iter()
+            .filter(|(_, entry)| entry.kind == ProcessKind::Daemon);
+        let desired = daemons.flat_map(|(process, entry)| {
+            (0..entry.instances).map(move |index| {
+                let json = instance::InstanceConfig::from_entry(entry, index).to_json();
+                (format!("{sandbox}/{process}.{index}"), json)
+            })
+        });
+        SwitchWaiter {
+            sandbox: sandbox.to_string(),
+            desired: desired.collect(),
+            runtime: runtime.to_path_buf(),
+            master: std::path::absolute(master).unwrap_or_else(|_| master.to_path_buf()),
+            timeout,
+        }
+    }
+
+    /// Waits until the containers match the processes file, the timeout expires or `lithos_tree` exits.
+    /// Returns the exit code for `lithos_switch`.
+    ///
+    /// `since` is the monotonic time in milliseconds at which `lithos_tree` started reading the file.
+    pub fn wait(&self, tree: &OwnedFd, since: u64) -> i32 {
+        let deadline = Instant::now().checked_add(self.timeout);
+        loop {
+            let findings = self.find_containers();
+            let active_config = match last_good::read(&self.runtime) {
+                Ok(active_config) if self.is_active(&active_config) => active_config,
+                Ok(_) => {
+                    return report_not_ready("the supervisor has since loaded a different configuration")
+                }
+                Err(e) => {
+                    return report_not_ready(&format!(
+                        "the supervisor's active configuration cannot be read: {e}; check the \
+                         containers with lithos ps"
+                    ))
+                }
+            };
+            let missing = match self.progress(&findings, &active_config, since) {
+                SwitchProgress::Done => return 0,
+                SwitchProgress::Failed(reason) => return report_not_ready(&reason),
+                SwitchProgress::Pending(missing) => missing,
+            };
+            if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+                let (timeout, missing) = (self.timeout, missing.join(", "));
+                return report_not_ready(&format!("the wait timed out after {timeout:?}: {missing}"));
+            }
+            let outdated = findings
+                .adopted
+                .iter()
+                .filter(|container| self.should_exit(&container.container));
+            let pidfds: Vec<_> = std::iter::once(tree.as_fd())
+                .chain(outdated.map(|container| container.pidfd.as_fd()))
+                .collect();
+            let next_poll = Instant::now() + POLL_INTERVAL;
+            match wait(
+                &pidfds,
+                Some(deadline.map_or(next_poll, |deadline| next_poll.min(deadline))),
+            ) {
+                Ok(ended) if ended.first() == Some(&true) => {
+                    return report_not_ready(&format!("the supervisor exited while {}", missing.join(", ")))
+                }
+                Ok(_) => {}
+                Err(e) => {
+                    return report_not_ready(&format!(
+                        "the state of the containers cannot be determined: {e}; check them with lithos \
+                         ps"
+                    ))
+                }
+            }
+        }
+    }
+
+    /// Returns the exit code when `lithos_tree` is not running. The wait succeeds only if the sandbox has no
+    /// configured daemons and no running containers.
+    pub fn exit_code_without_supervisor(&self) -> i32 {
+        match self.progress(&self.find_containers(), &BTreeMap::new(), 0) {
+            SwitchProgress::Done if self.desired.is_empty() => 0,
+            SwitchProgress::Pending(missing) => report_not_ready(&format!(
+                "the supervisor is not running, and {}",
+                missing.join(", ")
+            )),
+            _ => report_not_ready("the supervisor is not running"),
+        }
+    }
+
+    fn find_containers(&self) -> ContainerScanResult {
+        let knot = executable::sibling(KNOT_PROCESS_NAME).unwrap_or_default();
+        scan_containers(
+            &ContainerRecordStore::new(&self.runtime),
+            &self.master,
+            &knot,
+            None,
+        )
+    }
+
+    /// Returns whether the supervisor's active configuration is still this processes file, which a later
+    /// switch may have replaced.
+    fn is_active(&self, active_config: &BTreeMap<String, DesiredProcessEntry>) -> bool {
+        let instances = active_config.values().flat_map(|entry| &entry.instances);
+        let sandbox_instances = instances.filter(|instance| self.is_in_sandbox(&instance.name));
+        let sandbox_instances: BTreeMap<&str, &str> = sandbox_instances
+            .map(|container| (container.name.as_str(), container.json.as_str()))
+            .collect();
+        let desired = self.desired.iter();
+        sandbox_instances
+            == desired
+                .map(|(name, json)| (name.as_str(), json.as_str()))
+                .collect()
+    }
+
+    fn progress(
+        &self,
+        findings: &ContainerScanResult,
+        active_config: &BTreeMap<String, DesiredProcessEntry>,
+        since: u64,
+    ) -> SwitchProgress {
+        if let Some(reason) = &findings.incomplete_reason {
+            return SwitchProgress::Failed(format!("the running containers cannot be listed: {reason}"));
+        }
+        let found: Vec<&DiscoveredContainer> = findings
+            .adopted
+            .iter()
+            .map(|container| &container.container)
+            .collect();
+        let mut missing = match self.evaluate(
+            &found,
+            active_config,
+            &self.completed_workers(),
+            since,
+            monotonic::millis(),
+        ) {
+            SwitchProgress::Pending(missing) => missing,
+            SwitchProgress::Done => Vec::new(),
+            failed @ SwitchProgress::Failed(_) => return failed,
+        };
+        let in_setup = findings.in_setup.iter().filter(|(name, json)| {
+            // Early in the setup, a container's name is briefly unknown.
+            name.is_empty() || self.is_in_sandbox(name) && self.desired.get(name) != Some(json)
+        });
+        missing.extend(in_setup.map(|(name, _)| format!("{name} is still being set up")));
+        let strays = findings
+            .strays
+            .iter()
+            .filter(|(_, name)| self.is_in_sandbox(name));
+        missing
+            .extend(strays.map(|(pid, name)| format!("{name} (pid {pid}) is running without a supervisor")));
+        match missing.is_empty() {
+            true => SwitchProgress::Done,
+            false => SwitchProgress::Pending(missing),
+        }
+    }
+
+    /// Returns the names of the instances that have completed a run. A worker with short runs may never be
+    /// observed running.
+    fn completed_workers(&self) -> BTreeSet<String> {
+        let published = reader::read(&self.runtime.join("metrics")).unwrap_or_default();
+        let completed = |(description, value): (String, MetricValue)| {
+            let MetricValue::State(_, text) = value else {
+                return None;
+            };
+            metrics::instance::parse(&text).filter(|state| state.has_completed_run())?;
+            let mut description: BTreeMap<String, String> = serde_json::from_str(&description).ok()?;
+            description.remove("state")
+        };
+        published.into_iter().filter_map(completed).collect()
+    }
+
+    fn is_in_sandbox(&self, name: &str) -> bool {
+        name.split_once('/')
+            .is_some_and(|(sandbox, _)| sandbox == self.sandbox)
+    }
+
+    fn should_exit(&self, found: &DiscoveredContainer) -> bool {
+        self.is_in_sandbox(&found.name) && self.desired.get(&found.name) != Some(&found.json)
+    }
+
+    /// Compares the running containers with the desired instances and the supervisor's active configuration.
+    fn evaluate(
+        &self,
+        found: &[&DiscoveredContainer],
+        active_config: &BTreeMap<String, DesiredProcessEntry>,
+        completed: &BTreeSet<String>,
+        since: u64,
+        now: u64,
+    ) -> SwitchProgress {
+        let mut missing = Vec::new();
+        for container in found
+            .iter()
+            .filter(|container| self.is_in_sandbox(&container.name))
+        {
+            let name = &container.name;
+            let entry = name.rsplit_once('.').and_then(|(key, index)| {
+                let entry = active_config.get(key)?;
+                entry.instance(index.parse().ok()?)
+            });
+            let is_new = container.started.is_none_or(|started| started >= since);
+            // A container started after the reload already uses the image that the image name currently
+            // resolves to.
+            let is_outdated =
+                !is_new && entry.is_some_and(|entry| !entry.matches(&container.json, container.image));
+            if self.should_exit(container) || is_outdated {
+                missing.push(format!("{name} has not exited"));
+                continue;
+            }
+            if !is_new || completed.contains(name) {
+                continue;
+            }
+            let uptime = now.saturating_sub(container.started.unwrap_or(now));
+            match container.ready {
+                Some(false) => {
+                    return SwitchProgress::Failed(format!(
+                        "{name} did not become ready within its readiness timeout"
+                    ))
+                }
+                Some(true) if uptime >= entry.map_or(0, |entry| entry.probation(container.rapid_exits)) => {}
+                _ => missing.push(format!("{name} is not ready")),
+            }
+        }
+        let is_running = |name: &String| found.iter().any(|container| container.name == *name);
+        let absent = self
+            .desired
+            .keys()
+            .filter(|name| !is_running(name) && !completed.contains(*name));
+        missing.extend(absent.map(|name| format!("{name} is not running")));
+        match missing.is_empty() {
+            true => SwitchProgress::Done,
+            false => SwitchProgress::Pending(missing),
+        }
+    }
+}
+
+fn report_not_ready(reason: &str) -> i32 {
+    print_stderr(&format!(
+        "lithos_switch: the processes file was replaced, but {reason}\n"
+    ));
+    EXIT_NOT_READY
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::lithos::config::parse;
+
+    const SINCE: u64 = 10_000;
+
+    fn waiter(text: &str) -> SwitchWaiter {
+        let processes: ProcessesConfig = parse("p", text.as_bytes()).unwrap();
+        SwitchWaiter::new("app", &processes, Path::new("/"), Path::new("/m"), POLL_INTERVAL)
+    }
+
+    fn found(name: &str, image: &str, started: u64, ready: Option<bool>) -> DiscoveredContainer {
+        let json = waiter(&format!("x: {{image: {image}, config: /c}}")).desired["app/x.0"].clone();
+        DiscoveredContainer {
+            name: name.into(),
+            pid: 5,
+            json,
+            image: None,
+            started: Some(started),
+            rapid_exits: 0,
+            ready,
+            claims: None,
+        }
+    }
+
+    #[test]
+    fn completes_when_old_containers_exit_and_new_ones_are_ready() {
+        let waiter_for_app =
+            waiter("web: {image: new, config: /c}\njob: {image: new, config: /c, kind: Command}");
+        let evaluate = |found: &[DiscoveredContainer]| {
+            let found: Vec<&DiscoveredContainer> = found.iter().collect();
+            waiter_for_app.evaluate(&found, &BTreeMap::new(), &BTreeSet::new(), SINCE, 20_000)
+        };
+        let missing =
+            |messages: &[&str]| SwitchProgress::Pending(messages.iter().map(ToString::to_string).collect());
+        let ready = found("app/web.0", "new", SINCE, Some(true));
+        assert_eq!(evaluate(&[]), missing(&["app/web.0 is not running"]));
+        let old = found("app/web.0", "old", 1, Some(true));
+        assert_eq!(evaluate(&[old]), missing(&["app/web.0 has not exited"]));
+        let starting = found("app/web.0", "new", SINCE, None);
+        assert_eq!(evaluate(&[starting]), missing(&["app/web.0 is not ready"]));
+        assert_eq!(evaluate(std::slice::from_ref(&ready)), SwitchProgress::Done);
+        let gone = found("app/gone.0", "new", 1, Some(true));
+        assert_eq!(
+            evaluate(&[ready.clone(), gone]),
+            missing(&["app/gone.0 has not exited"])
+        );
+        let spare = found("app/web.1", "new", SINCE, Some(true));
+        assert_eq!(
+            evaluate(&[ready.clone(), spare]),
+            missing(&["app/web.1 has not exited"])
+        );
+        let other = found("app.eu/gone.0", "new", 1, None);
+        assert_eq!(evaluate(&[ready, other]), SwitchProgress::Done);
+        let never = found("app/web.0", "new", SINCE, Some(false));
+        assert!(matches!(evaluate(&[never]), SwitchProgress::Failed(_)));
+        let stays = found("app/web.0", "new", 1, Some(false));
+        assert_eq!(evaluate(&[stays]), SwitchProgress::Done, "it ran before");
+    }
+}

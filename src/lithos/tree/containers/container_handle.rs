@@ -1,0 +1,221 @@
+//! Tracks one starting or running container: its processes and the messages received from its `lithos_knot`.
+
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+
+use crate::daemon::handover::{claim, set_inheritable};
+use crate::daemon::journal::DaemonLogger;
+use crate::lithos::instance::origin::ContainerConfigFingerprints;
+use crate::lithos::knot::message::{self, ContainerExitStatus, StartChannelMessage};
+use crate::lithos::tree::lifecycle::{ContainerEvent, ContainerExit};
+use crate::lithos::tree::takeover::handover::HandoverContainer;
+use crate::metrics::instance::InstanceExitCause;
+use crate::sys::fd_passing::FdPassingSocket;
+use crate::sys::pidfd;
+use crate::sys::process::{self, ChildProcess, ChildWaitStatus};
+
+/// The supervisor's handle to one starting or running container.
+#[derive(Debug, Default)]
+pub struct ContainerHandle {
+    /// The `lithos_knot` process that sets up the container. `None` once that process has exited.
+    pub(super) setup_process: Option<ChildProcess>,
+    /// The PID of the container's init process.
+    pub(super) init_pid: Option<i32>,
+    /// Whether the init process is a child of this supervisor, which then receives its exit status.
+    is_child: bool,
+    /// A pidfd for the init process. A child needs none, because its PID cannot be reused until the
+    /// supervisor reaps it.
+    pidfd: Option<OwnedFd>,
+    /// The channel for messages from `lithos_knot`. `None` once the other end is closed.
+    channel: Option<FdPassingSocket>,
+    /// The fingerprints of the files and the image from which the container was started.
+    pub(super) origin: Option<ContainerConfigFingerprints>,
+    /// The reason why the container's setup failed.
+    pub(super) failure: Option<String>,
+    /// The exit outcome of the container's main process.
+    pub(super) outcome: Option<Box<ContainerExitStatus>>,
+    /// Whether the container was adopted before it reported readiness. The supervisor then polls its status
+    /// file.
+    pub(super) readiness_pending: bool,
+}
+
+impl ContainerHandle {
+    /// Creates a handle for a container that `knot` is setting up.
+    pub fn started(knot: ChildProcess, channel: FdPassingSocket) -> ContainerHandle {
+        ContainerHandle {
+            setup_process: Some(knot),
+            channel: Some(channel),
+            ..ContainerHandle::default()
+        }
+    }
+
+    /// Creates a handle for an already running container whose init process has the PID `init`.
+    pub fn adopted(init: i32, is_child: bool, pidfd: OwnedFd, readiness_pending: bool) -> ContainerHandle {
+        ContainerHandle {
+            init_pid: Some(init),
+            is_child,
+            pidfd: Some(pidfd),
+            readiness_pending,
+            ..ContainerHandle::default()
+        }
+    }
+
+    /// Restores a handle that the previous program passed across `exec`.
+    pub fn inherited(handover: HandoverContainer) -> ContainerHandle {
+        ContainerHandle {
+            setup_process: handover.outer.map(|pid| ChildProcess {
+                pid,
+                pidfd: pidfd::open(pid).ok(),
+            }),
+            init_pid: handover.inner,
+            is_child: handover.is_child,
+            pidfd: claim(handover.pidfd),
+            channel: claim(handover.channel).and_then(|fd| FdPassingSocket::inherited(fd).ok()),
+            readiness_pending: handover.awaiting_readiness,
+            ..ContainerHandle::default()
+        }
+    }
+
+    /// Sets whether the handle's descriptors survive `exec`, and returns the handle's description for the new
+    /// program.
+    pub fn prepare_handover(&self, inheritable: bool) -> HandoverContainer {
+        let channel = self.channel.as_ref();
+        HandoverContainer {
+            outer: self.setup_process.as_ref().map(|child| child.pid),
+            inner: self.init_pid,
+            is_child: self.is_child,
+            pidfd: self
+                .pidfd
+                .as_ref()
+                .and_then(|fd| set_inheritable(fd.as_fd(), inheritable)),
+            channel: channel.and_then(|channel| set_inheritable(channel.as_fd(), inheritable)),
+            awaiting_readiness: self.readiness_pending,
+        }
+    }
+
+    /// Returns a descriptor that becomes readable when `lithos_knot` sends a message.
+    pub fn message_fd(&self) -> Option<BorrowedFd<'_>> {
+        self.channel.as_ref().map(AsFd::as_fd)
+    }
+
+    /// Returns a pidfd that becomes readable when the container exits. Returns `None` for a child process,
+    /// whose exit is reported by SIGCHLD.
+    pub fn exit_fd(&self) -> Option<BorrowedFd<'_>> {
+        if self.is_child {
+            None
+        } else {
+            self.pidfd.as_ref().map(AsFd::as_fd)
+        }
+    }
+
+    /// Returns whether no process remains that could finish the container's setup. This state arises only in
+    /// a handover from an older `lithos_tree`.
+    pub fn is_lost(&self) -> bool {
+        self.channel.is_none() && self.setup_process.is_none() && self.init_pid.is_none()
+    }
+
+    /// Reads all pending messages from `lithos_knot` and returns the resulting events.
+    pub fn read_messages(&mut self, name: &str, journal: &DaemonLogger) -> Vec<ContainerEvent> {
+        let mut events = Vec::new();
+        while let Some(channel) = &self.channel {
+            match channel.receive() {
+                Ok(Some((packet, _))) => match message::parse(&packet) {
+                    Some(message) => events.extend(self.handle_message(name, message, journal)),
+                    None => journal.warn(&format!(
+                        "{name}: ignoring an unknown message from the container's init process \
+                         (lithos_knot); the container is not affected, but check that all lithos \
+                         programs are of the same version"
+                    )),
+                },
+                Err(e) if e.kind() == io::ErrorKind::WouldBlock => break,
+                Ok(None) | Err(_) => self.channel = None,
+            }
+        }
+        events
+    }
+
+    fn handle_message(
+        &mut self,
+        name: &str,
+        message: StartChannelMessage,
+        journal: &DaemonLogger,
+    ) -> Option<ContainerEvent> {
+        match message {
+            StartChannelMessage::Started(pid) if pid > 1 && self.init_pid.is_none() => {
+                (self.init_pid, self.is_child) = (Some(pid), true);
+                return Some(ContainerEvent::Started(pid));
+            }
+            StartChannelMessage::Started(_) => {}
+            StartChannelMessage::Origin(origin) => self.origin = Some(origin),
+            StartChannelMessage::Failed(reason) => self.failure = Some(reason),
+            StartChannelMessage::Ready(is_ready) => return Some(readiness_event(name, is_ready, journal)),
+            StartChannelMessage::Exit(outcome) if outcome.restarts => {
+                journal.info(&format!("{name}: process {outcome}, restarting"));
+                return Some(ContainerEvent::Restarted(container_exit(
+                    outcome.normal,
+                    Some(&outcome),
+                    None,
+                )));
+            }
+            StartChannelMessage::Exit(outcome) => self.outcome = Some(Box::new(outcome)),
+        }
+        None
+    }
+
+    /// Sends `signal` to the container's init process or, during setup, to the `lithos_knot` that sets up the
+    /// container.
+    pub fn signal(&self, signal: i32) -> io::Result<()> {
+        match (&self.pidfd, self.init_pid, &self.setup_process) {
+            (Some(fd), _, _) => pidfd::send_signal(fd.as_fd(), signal),
+            // The process is our child and has not been reaped, so its PID cannot have been reused.
+            (None, Some(pid), _) => process::kill(pid, signal),
+            (None, None, Some(child)) => child.signal(signal),
+            (None, None, None) => Ok(()),
+        }
+    }
+}
+
+/// Converts a readiness report into an event, and logs a warning if the readiness check timed out.
+pub fn readiness_event(name: &str, is_ready: bool, journal: &DaemonLogger) -> ContainerEvent {
+    if !is_ready {
+        journal.warn(&format!(
+            "{name} did not become ready within its readiness timeout; check the container's log and \
+             its `ready` settings"
+        ));
+    }
+    ContainerEvent::Ready(is_ready)
+}
+
+/// Converts a container's outcome and wait status into the exit description that the lifecycle state machine
+/// uses.
+pub fn container_exit(
+    normal: bool,
+    outcome: Option<&ContainerExitStatus>,
+    status: Option<ChildWaitStatus>,
+) -> ContainerExit {
+    ContainerExit {
+        cause: exit_cause(outcome, status),
+        normal,
+        oom: outcome.is_some_and(|outcome| outcome.oom),
+        unhealthy: outcome.is_some_and(|outcome| outcome.unhealthy),
+        stop_requested: outcome.is_some_and(|outcome| outcome.stop),
+        uptime: outcome.map_or(0, |outcome| (outcome.uptime * 1000.0) as u64),
+    }
+}
+
+/// Determines the exit cause from the main process's outcome or, if there is none, from the wait status of
+/// `lithos_knot`.
+fn exit_cause(outcome: Option<&ContainerExitStatus>, status: Option<ChildWaitStatus>) -> InstanceExitCause {
+    let signal =
+        |number: i32| u8::try_from(number).map_or(InstanceExitCause::Unknown, InstanceExitCause::Signal);
+    match (outcome, status) {
+        (Some(outcome), _) if outcome.oom => InstanceExitCause::Memory,
+        (Some(outcome), _) if outcome.unhealthy => InstanceExitCause::Unhealthy,
+        (Some(outcome), _) => match (outcome.signal, outcome.code) {
+            (Some(number), _) => signal(number),
+            (None, code) => code.map_or(InstanceExitCause::Unknown, InstanceExitCause::Code),
+        },
+        (None, Some(ChildWaitStatus::Signaled(number))) => signal(number),
+        (None, _) => InstanceExitCause::Unknown,
+    }
+}

@@ -1,0 +1,112 @@
+//! Converts the `secrets` and `configs` keys of a Compose service, which place individual files in its
+//! container.
+
+use std::path::Path;
+
+use super::tree::ComposeNode;
+use super::volumes::{container_path, project_relative};
+use crate::vagga::import::interpolate::VariableSource;
+use crate::vagga::import::yaml::{YamlEntry, YamlValue};
+use crate::vagga::import::ImportWarning;
+
+/// Default directory for secrets in a container.
+const SECRETS_DIR: &str = "/run/secrets";
+
+/// The volumes and build steps that provide a service's secrets and configs.
+#[derive(Debug, Default)]
+pub struct SecretAndConfigFiles {
+    /// Volumes that are mounted while the service runs.
+    pub volumes: Vec<YamlEntry>,
+    /// Build steps that write files into the service's container.
+    pub steps: Vec<YamlValue>,
+}
+
+/// The source of the content of a Compose secret or config.
+enum SecretOrConfigSource {
+    /// The path of a file in the project.
+    File(String),
+    Text(String),
+}
+
+/// Converts the `secrets` and `configs` of the service `item`. `config` is the whole Compose file, which has
+/// their top-level definitions.
+pub fn translate(
+    config: &ComposeNode,
+    variables: &dyn VariableSource,
+    item: &ComposeNode,
+    notes: &mut Vec<ImportWarning>,
+) -> SecretAndConfigFiles {
+    let mut files = SecretAndConfigFiles::default();
+    // Secrets with inline values go in a tmpfs, so that they are not stored in an image.
+    let mut in_memory: Vec<(String, String)> = Vec::new();
+    for (kind, dir) in [("secrets", SECRETS_DIR), ("configs", "/")] {
+        for reference in item.get(kind).map(ComposeNode::list).unwrap_or_default() {
+            let name = reference.text().or_else(|| reference.get_text("source"));
+            let name = name.unwrap_or_default();
+            let definition = config.get(kind).and_then(|all| all.get(name));
+            let content = match content_source(definition, variables) {
+                Ok(content) => content,
+                Err(reason) => {
+                    notes.push(ImportWarning::new(
+                        &reference.location,
+                        format!("{kind}: {name} {reason}"),
+                    ));
+                    continue;
+                }
+            };
+            let target = Path::new(dir).join(reference.get_text("target").unwrap_or(name));
+            let secret_name = target
+                .strip_prefix(SECRETS_DIR)
+                .map(|rest| rest.to_string_lossy().into_owned());
+            let target = target.to_string_lossy().into_owned();
+            match (content, secret_name) {
+                (SecretOrConfigSource::File(source), secret_name) => {
+                    in_memory.extend(secret_name.ok().map(|name| (name, String::new())));
+                    let value = YamlValue::tagged("BindRO", YamlValue::text(source));
+                    files.volumes.push(YamlEntry::new(target, value));
+                }
+                (SecretOrConfigSource::Text(text), Ok(name)) => in_memory.push((name, text)),
+                (SecretOrConfigSource::Text(text), Err(_)) => {
+                    files
+                        .steps
+                        .push(YamlValue::tagged("Text", YamlValue::pairs([(target, text)])));
+                }
+            }
+        }
+    }
+    if in_memory.iter().any(|(_, text)| !text.is_empty()) {
+        let content = YamlValue::Map(vec![YamlEntry::new("files", YamlValue::pairs(in_memory))]);
+        files.volumes.insert(
+            0,
+            YamlEntry::new(SECRETS_DIR, YamlValue::tagged("Tmpfs", content)),
+        );
+    }
+    files
+}
+
+/// Returns the content source of a top-level secret or config. The error describes the problem and its fix.
+fn content_source(
+    definition: Option<&ComposeNode>,
+    variables: &dyn VariableSource,
+) -> Result<SecretOrConfigSource, String> {
+    let Some(definition) = definition else {
+        return Err(
+            "is not defined at the top level of the Compose file; define it there, or remove it from the \
+             service"
+                .into(),
+        );
+    };
+    if let Some(name) = definition.get_text("environment") {
+        let value = variables
+            .get(name)
+            .map(|value| SecretOrConfigSource::Text(value.into()));
+        return value
+            .ok_or_else(|| format!("comes from the environment variable {name}, which is not set in .env"));
+    }
+    if let Some(text) = definition.get_text("content") {
+        return Ok(SecretOrConfigSource::Text(text.into()));
+    }
+    let file = definition.get_text("file").and_then(project_relative);
+    let file = file.map(|file| SecretOrConfigSource::File(container_path(&file)));
+    file.ok_or_else(|| "is not a file in the project; create one and mount it in `volumes`".into())
+}

@@ -1,0 +1,374 @@
+//! Reads the host's registry configuration: the registries.conf(5) of Podman, Skopeo and Buildah, and the
+//! files of the Docker client and daemon. As a result, image names without a host resolve as they do in those
+//! tools, and mirrors are tried first.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use serde_derive::Deserialize;
+
+use super::credentials;
+use super::login::{path_from_env, user_auth_files};
+use super::reference::{has_registry_host, RegistryImageRef, OFFICIAL_IMAGE_PREFIX};
+use super::toml::{self, TomlTable};
+use crate::sys::fs::read_small;
+use crate::vagga::failure::VaggaError;
+
+/// The system-wide registries.conf(5).
+const SYSTEM_REGISTRIES_CONF: &str = "/etc/containers/registries.conf";
+const DOCKER_DAEMON_CONF: &str = "/etc/docker/daemon.json";
+
+/// The host's combined configuration of search registries, aliases and mirrors.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct HostRegistryConfig {
+    /// Registries that are searched for image names without a host.
+    search: Vec<String>,
+    /// Full image names, keyed by short name.
+    aliases: BTreeMap<String, String>,
+    /// Rules keyed by image name prefix. A later rule for the same prefix replaces the earlier one.
+    rules: BTreeMap<String, RegistryPrefixRule>,
+    /// The Docker daemon's mirrors, which apply to image names without a host.
+    mirrors: Vec<String>,
+}
+
+/// A `[[registry]]` entry of `registries.conf`, which redirects or blocks all images with a given name
+/// prefix.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct RegistryPrefixRule {
+    /// The replacement for the matched prefix.
+    location: Option<String>,
+    /// Replacements for the matched prefix that are tried before `location`.
+    mirrors: Vec<String>,
+    blocked: bool,
+}
+
+impl HostRegistryConfig {
+    /// Loads the configuration from the host's files.
+    pub fn load() -> HostRegistryConfig {
+        HostRegistryConfig::read(&path_from_env, &user_auth_files())
+    }
+
+    /// Reads the configuration files that exist. `variable` looks up the environment variables that locate
+    /// them.
+    fn read(variable: &dyn Fn(&str) -> Option<PathBuf>, auth_files: &[PathBuf]) -> HostRegistryConfig {
+        let in_home = |path: &str| variable("HOME").map(|home| home.join(path));
+        let user_file = in_home(".config/containers/registries.conf");
+        let system = PathBuf::from(SYSTEM_REGISTRIES_CONF);
+        // A user's `registries.conf` replaces the system-wide file and its drop-in directory.
+        let (main, parts) = match user_file.clone().filter(|user_file| user_file.exists()) {
+            Some(user_file) => (user_file.clone(), vec![user_file]),
+            None => (system.clone(), std::iter::once(system).chain(user_file).collect()),
+        };
+        let mut files = vec![variable("CONTAINERS_REGISTRIES_CONF").unwrap_or(main)];
+        for file in parts {
+            files.extend(drop_in_files(&file.with_extension("conf.d")));
+        }
+        // The aliases that Podman recorded after prompting the user.
+        files.extend(in_home(".cache/containers/short-name-aliases.conf"));
+        let daemons = [
+            Some(DOCKER_DAEMON_CONF.into()),
+            in_home(".config/docker/daemon.json"),
+        ];
+        let mut config = HostRegistryConfig::default();
+        config.read_files(&files, &daemons.into_iter().flatten().collect::<Vec<_>>());
+        config.infer_search_registry(auth_files);
+        config
+    }
+
+    /// Reads `registries.conf` files and Docker daemon files. An unreadable file is only a warning, because
+    /// most images can be pulled without it.
+    fn read_files(&mut self, files: &[PathBuf], daemons: &[PathBuf]) {
+        for file in files {
+            let Some(text) = read_optional(file) else { continue };
+            match toml::read(&text) {
+                Ok(tables) => self.add(&tables),
+                Err(line) => log::warn!(
+                    "{}:{line}: cannot parse this line; ignoring the file, so its registry mirrors and \
+                     aliases are not used until the line is corrected",
+                    file.display()
+                ),
+            }
+        }
+        let texts = daemons.iter().filter_map(|file| read_optional(file));
+        self.mirrors
+            .extend(texts.flat_map(|text| parse_daemon_mirrors(&text)));
+    }
+
+    /// If no search registry is configured, infers one from Docker's login, or else from an alias for an
+    /// official image.
+    fn infer_search_registry(&mut self, auth_files: &[PathBuf]) {
+        if self.search.is_empty() {
+            let official = || self.aliases.values().find_map(|name| official_image_host(name));
+            self.search = credentials::default_registry(auth_files)
+                .or_else(official)
+                .into_iter()
+                .collect();
+        }
+    }
+
+    fn add(&mut self, tables: &[TomlTable]) {
+        let mut last_prefix = None;
+        for table in tables {
+            let location = table.text("location").map(str::to_string);
+            match table.name.as_str() {
+                "" | "registries.search" => {
+                    let hosts = table.list("unqualified-search-registries");
+                    let hosts = hosts.or_else(|| table.list("registries"));
+                    self.search = hosts.map_or_else(|| self.search.clone(), <[String]>::to_vec);
+                }
+                "registry" => {
+                    last_prefix = table
+                        .text("prefix")
+                        .or(table.text("location"))
+                        .map(str::to_string);
+                    let rule = RegistryPrefixRule {
+                        location,
+                        mirrors: Vec::new(),
+                        blocked: table.is_set("blocked"),
+                    };
+                    self.rules
+                        .extend(last_prefix.clone().map(|prefix| (prefix, rule)));
+                }
+                "registry.mirror" => {
+                    let rule = last_prefix.as_ref().and_then(|prefix| self.rules.get_mut(prefix));
+                    if let Some(rule) = rule {
+                        rule.mirrors.extend(location);
+                    }
+                }
+                "aliases" => self.aliases.extend(
+                    table
+                        .entries
+                        .iter()
+                        .filter_map(|(name, _)| Some((name.clone(), table.text(name)?.to_string()))),
+                ),
+                _ => {}
+            }
+        }
+    }
+
+    /// Returns the locations at which to look for the image `text`, in order. `setting` is the user's
+    /// configured registry for names without a host.
+    ///
+    /// Fails if the name is invalid or cannot be resolved to a registry.
+    pub fn candidates(&self, text: &str, setting: Option<&str>) -> Result<Vec<RegistryImageRef>, VaggaError> {
+        if has_registry_host(text) || setting.is_some() {
+            return self.with_mirrors(RegistryImageRef::parse(text, setting)?);
+        }
+        let end = text.find([':', '@']).unwrap_or(text.len());
+        let (short, tag) = text.split_at(end);
+        if let Some(full_name) = self.aliases.get(short) {
+            return self.with_mirrors(RegistryImageRef::parse(&format!("{full_name}{tag}"), None)?);
+        }
+        let mut candidates = Vec::new();
+        for mirror in &self.mirrors {
+            let name = RegistryImageRef::parse(text, Some(mirror))?;
+            candidates.extend(relocate(&name, mirror, &name.repository));
+        }
+        for host in &self.search {
+            candidates.extend(self.with_mirrors(RegistryImageRef::parse(text, Some(host))?)?);
+        }
+        match candidates.is_empty() {
+            false => Ok(candidates),
+            // Parsing without a registry produces the error with a hint for the user.
+            true => RegistryImageRef::parse(text, None).map(|name| vec![name]),
+        }
+    }
+
+    /// Returns the mirrors for `name`, followed by its primary location.
+    fn with_mirrors(&self, name: RegistryImageRef) -> Result<Vec<RegistryImageRef>, VaggaError> {
+        let full_name = format!("{}/{}", name.registry, name.repository);
+        // Returns the length of the part of the name that `prefix` matches.
+        let matched_len = |prefix: &str| match prefix.strip_prefix('*') {
+            Some(domain) => name.registry.ends_with(domain).then_some(name.registry.len()),
+            None => {
+                let rest = full_name.strip_prefix(prefix)?;
+                (rest.is_empty() || rest.starts_with('/')).then_some(prefix.len())
+            }
+        };
+        let matching = self.rules.iter();
+        let matching = matching.filter_map(|(prefix, rule)| Some((matched_len(prefix)?, prefix, rule)));
+        let Some((length, prefix, rule)) = matching.max_by_key(|(_, prefix, _)| prefix.len()) else {
+            return Ok(vec![name]);
+        };
+        if rule.blocked {
+            let text = format!("{name}: {prefix:?} is blocked by the host's registries.conf");
+            return Err(VaggaError::new(text));
+        }
+        let rest = full_name
+            .get(length..)
+            .unwrap_or_default()
+            .trim_start_matches('/');
+        let mirrors = rule
+            .mirrors
+            .iter()
+            .flat_map(|mirror| relocate(&name, mirror, rest));
+        let mut candidates: Vec<RegistryImageRef> = mirrors.collect();
+        match &rule.location {
+            Some(location) if location != prefix => candidates.extend(relocate(&name, location, rest)),
+            _ => candidates.push(name),
+        }
+        Ok(candidates)
+    }
+}
+
+/// Returns the image's names under `location`, a `HOST[/PATH]`. Mirrors keep official images in `library/`,
+/// which users omit, so both forms are tried.
+fn relocate(name: &RegistryImageRef, location: &str, rest: &str) -> Vec<RegistryImageRef> {
+    let folders = match rest.is_empty() || rest.contains('/') {
+        true => &[""][..],
+        false => &["", OFFICIAL_IMAGE_PREFIX],
+    };
+    let in_folder = |folder: &&str| {
+        let full_name = format!("{location}/{folder}{rest}");
+        let (registry, repository) = full_name.trim_end_matches('/').split_once('/')?;
+        Some(RegistryImageRef {
+            registry: registry.into(),
+            repository: repository.into(),
+            ..name.clone()
+        })
+    };
+    folders.iter().filter_map(in_folder).collect()
+}
+
+/// Returns the host part of `name` if it refers to an official image (in `library/`).
+fn official_image_host(name: &str) -> Option<String> {
+    let (host, rest) = name.split_once('/')?;
+    rest.starts_with(OFFICIAL_IMAGE_PREFIX).then(|| host.to_string())
+}
+
+/// Reads a configuration file. Returns `None` if the file is missing or unreadable.
+fn read_optional(path: &Path) -> Option<String> {
+    match read_small(path) {
+        Ok(bytes) => Some(String::from_utf8_lossy(&bytes).into_owned()),
+        Err(e) if e.kind() == ErrorKind::NotFound => None,
+        Err(e) => {
+            log::warn!(
+                "ignoring the registry configuration {}: {e}; its registries and mirrors are not used until \
+                 the file can be read",
+                path.display()
+            );
+            None
+        }
+    }
+}
+
+/// Returns the `.conf` files in a drop-in directory, sorted by name.
+fn drop_in_files(dir: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    let mut files: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
+    files.retain(|path| path.extension().is_some_and(|end| end == "conf"));
+    files.sort();
+    files
+}
+
+fn parse_daemon_mirrors(text: &str) -> Vec<String> {
+    #[derive(Deserialize)]
+    struct DockerDaemonConfig {
+        #[serde(rename = "registry-mirrors", default)]
+        mirrors: Vec<String>,
+    }
+    let mirrors = serde_json::from_str::<DockerDaemonConfig>(text).map(|daemon| daemon.mirrors);
+    let strip_scheme = |address: String| {
+        let location = address
+            .split_once("://")
+            .map_or(address.as_str(), |(_, location)| location);
+        location.trim_end_matches('/').to_string()
+    };
+    mirrors
+        .unwrap_or_default()
+        .into_iter()
+        .map(strip_scheme)
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sys::fs::LockedTempDir;
+
+    /// Loads a configuration from `files` in a temporary directory, ignoring the system-wide files.
+    fn load_config(files: &[(&str, &str)]) -> HostRegistryConfig {
+        let dir = LockedTempDir::new(&std::env::temp_dir(), "registries").unwrap();
+        for (name, text) in files {
+            let path = dir.path().join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        }
+        let home = dir.path().to_path_buf();
+        let mut config = HostRegistryConfig::default();
+        config.read_files(&[home.join("main.conf")], &[home.join("daemon.json")]);
+        config.infer_search_registry(&[home.join("config.json")]);
+        config
+    }
+
+    fn candidate_names(config: &HostRegistryConfig, text: &str) -> Vec<String> {
+        let names = config.candidates(text, None).unwrap().into_iter();
+        names.map(|name| name.to_string()).collect()
+    }
+
+    #[test]
+    fn short_names_resolve_as_in_docker_and_podman() {
+        let searched = load_config(&[(
+            "main.conf",
+            "unqualified-search-registries = ['one.example', 'two.example']\n[aliases]\nbase = 'three.example/team/base'\n",
+        )]);
+        assert_eq!(
+            candidate_names(&searched, "db:16"),
+            ["one.example/db:16", "two.example/db:16"]
+        );
+        assert_eq!(
+            candidate_names(&searched, "base:1"),
+            ["three.example/team/base:1"]
+        );
+        assert_eq!(
+            candidate_names(&searched, "four.example/x"),
+            ["four.example/x:latest"]
+        );
+        let login = r#"{"auths":{"other.example":{},"https://index.hub.example/v1/":{}}}"#;
+        assert_eq!(
+            candidate_names(&load_config(&[("config.json", login)]), "a/b"),
+            ["hub.example/a/b:latest"]
+        );
+        let list = load_config(&[(
+            "main.conf",
+            "[aliases]\nx='a.example/x'\ndebian='hub.example/library/debian'\n",
+        )]);
+        assert_eq!(candidate_names(&list, "db"), ["hub.example/db:latest"]);
+        let setting = list.candidates("db", Some("mine.example")).unwrap();
+        assert_eq!(setting[0].registry, "mine.example");
+        let error = load_config(&[]).candidates("db", None).unwrap_err();
+        assert!(error.hint.unwrap().contains("image-registry"));
+    }
+
+    #[test]
+    fn mirrors_are_tried_first() {
+        let rules = "unqualified-search-registries = ['hub.example']\n\
+                     [[registry]]\nprefix='hub.example'\n[[registry.mirror]]\nlocation='m.example:5000/hub'\n\
+                     [[registry]]\nprefix='hub.example/team'\nlocation='team.example'\n\
+                     [[registry]]\nprefix='*.bad.example'\nblocked=true\n";
+        let config = load_config(&[
+            ("main.conf", rules),
+            ("daemon.json", r#"{"registry-mirrors":["https://d.example/"]}"#),
+        ]);
+        assert_eq!(
+            candidate_names(&config, "hub.example/db"),
+            [
+                "m.example:5000/hub/db:latest",
+                "m.example:5000/hub/library/db:latest",
+                "hub.example/db:latest"
+            ]
+        );
+        assert_eq!(
+            candidate_names(&config, "hub.example/team/x:1"),
+            ["team.example/x:1", "team.example/library/x:1"]
+        );
+        assert_eq!(
+            candidate_names(&config, "db")[..2],
+            ["d.example/db:latest", "d.example/library/db:latest"]
+        );
+        let error = config.candidates("a.bad.example/x", None).unwrap_err();
+        assert!(error.message.contains("is blocked"), "{error}");
+    }
+}

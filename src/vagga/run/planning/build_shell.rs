@@ -1,0 +1,235 @@
+//! Implements `vagga _build_shell`, which runs a shell outside of any container. Its root file system
+//! contains only the project, vagga's directories and the host's static busybox.
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::Read;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use crate::container::plan::OwnerOverride;
+use crate::container::{dev, MountOp, MountOpSource, MountPlan, RootfsBase};
+use crate::sys::interpreter;
+use crate::vagga::config::command::{CommonCommandOptions, Pid1Mode};
+use crate::vagga::config::VaggaProject;
+use crate::vagga::failure::VaggaError;
+use crate::vagga::host_integration;
+use crate::vagga::ids::{self, CommandCredentials};
+use crate::vagga::options::VaggaGlobalOptions;
+use crate::vagga::run::supervision::background::PrerequisiteServices;
+use crate::vagga::run::supervision::group::DEFAULT_GRACE_PERIOD;
+use crate::vagga::run::supervision::single;
+use crate::vagga::storage::ProjectStorage;
+
+use super::environ::{self, ConfiguredEnvironment};
+use super::spec::{check_external_volumes, ProcessSpec};
+use super::volumes::PROJECT_MOUNT_POINT;
+use crate::vagga::program::ProgramInvocation;
+
+/// The value of `SHELL_PATH` in the build shell.
+const SHELL_PATH: &str = "/vagga/bin:/bin";
+/// Path of the busybox binary inside the build shell.
+const BUSYBOX_PATH: &str = "/bin/busybox";
+/// Directories to create in the root file system. Parents are listed before their children.
+const ROOT_DIRECTORIES: [&str; 14] = [
+    "/bin",
+    "/dev",
+    "/etc",
+    "/proc",
+    "/root",
+    "/run",
+    "/sys",
+    "/volumes",
+    "/work",
+    "/vagga",
+    "/vagga/bin",
+    "/vagga/base",
+    "/vagga/storage",
+    "/vagga/cache",
+];
+
+/// Runs the build shell and returns its exit code.
+///
+/// Fails with exit code 121 if the host has no static busybox.
+pub fn run(project: &VaggaProject, globals: &VaggaGlobalOptions) -> Result<u8, VaggaError> {
+    let storage = ProjectStorage::open(project)?;
+    check_external_volumes(project)?;
+    for dir in [&storage.base, &storage.cache] {
+        storage.create_dir(dir)?;
+    }
+    let busybox = host_busybox()?;
+    single::run(
+        shell_process_spec(project, globals, &storage, &busybox)?,
+        &CommonCommandOptions::default(),
+        &PrerequisiteServices::default(),
+        || None,
+    )
+}
+
+fn shell_process_spec(
+    project: &VaggaProject,
+    globals: &VaggaGlobalOptions,
+    storage: &ProjectStorage,
+    busybox: &Path,
+) -> Result<ProcessSpec, VaggaError> {
+    let caller_env: Vec<(OsString, OsString)> = std::env::vars_os().collect();
+    let empty = Default::default();
+    let mut environ = environ::combine_layers(
+        &caller_env,
+        &project.settings,
+        globals,
+        ConfiguredEnvironment {
+            image: &empty,
+            file: None,
+            container: &empty,
+            command: &empty,
+            fixed: &[],
+        },
+    );
+    environ.defaults.insert("PATH".into(), SHELL_PATH.into());
+    let is_host_root = nix::unistd::geteuid().is_root();
+    let storage_mount = project.settings.storage_dir.as_ref();
+    let storage_mount = storage_mount.map(|all| MountOp::writable(all, "/vagga/storage"));
+    let install = format!("{BUSYBOX_PATH} --install -s /bin; exec /bin/sh");
+    Ok(ProcessSpec {
+        program: ProgramInvocation {
+            script_index: None,
+            argv: [BUSYBOX_PATH, "sh", "-c", &install].map(OsString::from).to_vec(),
+            search: false,
+        },
+        work_dir: Path::new(PROJECT_MOUNT_POINT).join(&project.work_dir),
+        environ,
+        plan: MountPlan {
+            base: RootfsBase::Tmpfs,
+            ops: root_operations(project, storage, busybox, is_host_root)
+                .into_iter()
+                .chain(storage_mount)
+                .collect(),
+        },
+        project: None,
+        setup_tasks: Vec::new(),
+        ids: CommandCredentials {
+            uid: 0,
+            external: None,
+            gid: 0,
+            groups: Vec::new(),
+        },
+        maps: ids::maximal_maps()?,
+        socket: None,
+        isolate_network: globals.isolate_network,
+        probe: None,
+        pid1: Pid1Mode::wait,
+        grace: DEFAULT_GRACE_PERIOD,
+        forbid_mounts: is_host_root,
+        user_namespace: None,
+        mount_fds: Vec::new(),
+        transient: None,
+        pending_volumes: Vec::new(),
+        _image_lock: None,
+    })
+}
+
+/// Returns the operations that build the root file system of the build shell. Capsule commands use the same
+/// root.
+pub(super) fn root_operations(
+    project: &VaggaProject,
+    storage: &ProjectStorage,
+    busybox: &Path,
+    is_host_root: bool,
+) -> Vec<MountOp> {
+    let dir = |path: &Path| MountOp::Dir {
+        path: path.into(),
+        mode: 0o755,
+        owner: OwnerOverride::default(),
+    };
+    let mut ops: Vec<MountOp> = ROOT_DIRECTORIES.iter().map(|path| dir(Path::new(path))).collect();
+    ops.extend(dev::minimal());
+    ops.extend([
+        MountOp::Tmpfs {
+            target: "/run".into(),
+            size: None,
+            mode: 0o755,
+            owner: OwnerOverride::default(),
+        },
+        MountOp::Proc {
+            target: "/proc".into(),
+            guard: is_host_root,
+        },
+        MountOp::read_only("/sys", "/sys"),
+        MountOp::writable(&project.root, PROJECT_MOUNT_POINT),
+        MountOp::writable(&storage.base, "/vagga/base"),
+        MountOp::writable(&storage.cache, "/vagga/cache"),
+    ]);
+    let file = |from: &Path, to: &str| MountOp::Bind {
+        source: MountOpSource::Host(from.into()),
+        target: to.into(),
+        write: false,
+    };
+    ops.push(file(busybox, BUSYBOX_PATH));
+    for path in ["/etc/hosts", "/etc/resolv.conf"] {
+        if Path::new(path).exists() {
+            ops.push(file(Path::new(path), path));
+        }
+    }
+    host_integration::add_certificates(&mut ops);
+    let binary = std::env::current_exe().unwrap_or_default();
+    if let Some(parent) = binary.parent() {
+        ops.push(MountOp::read_only(parent, "/vagga/bin"));
+    }
+    for (name, path) in &project.settings.external_volumes {
+        let target = Path::new("/volumes").join(name);
+        let ancestors = name.ancestors().filter(|a| !a.as_os_str().is_empty());
+        let mut parents: Vec<PathBuf> = ancestors.map(|a| Path::new("/volumes").join(a)).collect();
+        parents.reverse();
+        ops.extend(parents.iter().map(|p| dir(p)));
+        ops.push(MountOp::writable(path, target));
+    }
+    ops
+}
+
+/// Returns the path of the host's static busybox. Fails with exit code 121 if there is none.
+pub(super) fn host_busybox() -> Result<PathBuf, VaggaError> {
+    find_busybox(&std::env::var_os("PATH").unwrap_or_default()).ok_or_else(|| {
+        VaggaError::new("cannot find a statically linked busybox on this host")
+            .with_hint("install the Debian package busybox-static, or put a static busybox in your PATH")
+    })
+}
+
+/// Returns the first statically linked busybox in the search path `path`.
+fn find_busybox(path: &std::ffi::OsStr) -> Option<PathBuf> {
+    let dirs = std::env::split_paths(path).filter(|dir| dir.is_absolute());
+    dirs.map(|dir| dir.join("busybox")).find(|file| is_static(file))
+}
+
+/// Returns whether `path` is an executable 64-bit ELF file in native byte order that needs no dynamic loader.
+fn is_static(path: &Path) -> bool {
+    let executable = path
+        .metadata()
+        .is_ok_and(|m| m.is_file() && m.mode() & 0o111 != 0);
+    let mut head = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(interpreter::HEAD_BYTES).read_to_end(&mut head));
+    let order = if cfg!(target_endian = "little") { 1 } else { 2 };
+    let is_native = head.get(4..6) == Some(&[2, order][..]);
+    executable && read.is_ok() && is_native && interpreter::elf_loader(&head) == Some(None)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rejects_files_that_are_not_static_executables() {
+        assert!(!is_static(Path::new("/nonexistent")));
+        assert!(!is_static(Path::new("/etc/passwd")));
+        assert!(!is_static(Path::new("/bin/sh")), "of a usual system");
+    }
+
+    #[test]
+    fn root_directories_list_parents_first() {
+        let mut seen: Vec<&Path> = vec![Path::new("/")];
+        for dir in ROOT_DIRECTORIES {
+            assert!(seen.contains(&Path::new(dir).parent().unwrap()), "{dir}");
+            seen.push(Path::new(dir));
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! Plans a `!CapsuleCommand`, which runs outside of any container. Its root file system contains only vagga,
+//! busybox and the project. The command can modify the project and then build and run containers with `vagga
+//! _capsule`.
+
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::fs;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::container::plan::OwnerOverride;
+use crate::container::{MountOp, MountOpSource, MountPlan, RootfsBase};
+use crate::sys::interpreter;
+use crate::vagga::config::command::{CapsuleInfo, Pid1Mode};
+use crate::vagga::failure::VaggaError;
+use crate::vagga::fetch;
+use crate::vagga::ids::{self, CommandCredentials};
+use crate::vagga::storage::ProjectStorage;
+
+use super::build_shell;
+use super::environ::{self, ConfiguredEnvironment};
+use super::spec::{CommandRunContext, ProcessSpec};
+use crate::vagga::program::ProgramInvocation;
+use crate::vagga::run::supervision::group::DEFAULT_GRACE_PERIOD;
+
+/// The value of `CAPSULE_PATH` in the capsule.
+const CAPSULE_PATH: &str = "/vagga/bin:/bin";
+/// Path of the cache directory inside the capsule.
+pub const CAPSULE_CACHE_DIR: &str = "/vagga/cache";
+/// Path of the host's CA bundle inside the capsule.
+const CA_BUNDLE_PATH: &str = "/etc/ssl/certs/ca-certificates.crt";
+
+impl CommandRunContext<'_> {
+    /// Builds the process spec of a capsule command. Fails with exit code 121 if the host has no static
+    /// busybox.
+    pub fn plan_capsule(
+        &self,
+        info: &CapsuleInfo,
+        arguments: &[String],
+        fixed: &[(String, String)],
+    ) -> Result<ProcessSpec, VaggaError> {
+        let mut fixed = fixed.to_vec();
+        fixed.push(("VAGGA_SETTINGS".into(), self.nested_settings()));
+        let path = BTreeMap::from([("PATH".to_string(), CAPSULE_PATH.to_string())]);
+        let empty = BTreeMap::new();
+        let listen = info
+            .common
+            .pass_tcp_socket
+            .as_deref()
+            .map(crate::vagga::run::setup::socket::listen);
+        Ok(ProcessSpec {
+            program: ProgramInvocation::new(&info.run, &[], arguments),
+            work_dir: self.work_dir(info.work_dir.as_deref()),
+            environ: environ::combine_layers(
+                self.caller_env,
+                &self.project.settings,
+                self.globals,
+                ConfiguredEnvironment {
+                    image: &path,
+                    file: None,
+                    container: &empty,
+                    command: &info.environ,
+                    fixed: &fixed,
+                },
+            ),
+            plan: MountPlan {
+                base: RootfsBase::Tmpfs,
+                ops: self.capsule_root()?,
+            },
+            project: None,
+            setup_tasks: Vec::new(),
+            ids: CommandCredentials {
+                uid: 0,
+                external: None,
+                gid: 0,
+                groups: Vec::new(),
+            },
+            maps: ids::maps_for(&info.uids, &info.gids)?,
+            socket: listen.transpose()?,
+            isolate_network: self.globals.isolate_network || info.common.isolate_network,
+            probe: None,
+            pid1: Pid1Mode::wait,
+            grace: DEFAULT_GRACE_PERIOD,
+            forbid_mounts: true,
+            user_namespace: None,
+            mount_fds: Vec::new(),
+            transient: None,
+            pending_volumes: Vec::new(),
+            _image_lock: None,
+        })
+    }
+
+    /// Returns the settings for the nested vagga in the capsule, as JSON.
+    fn nested_settings(&self) -> String {
+        let s = &self.project.settings;
+        let mut settings = serde_json::json!({
+            "version_check": s.version_check,
+            "proxy_env_vars": s.proxy_env_vars,
+            "build_lock_wait": s.build_lock_wait,
+            "environ": s.environ,
+            "index_all_images": s.index_all_images,
+            "run_symlinks_as_commands": s.run_symlinks_as_commands,
+            "cache_dir": CAPSULE_CACHE_DIR,
+        });
+        let optional = [
+            ("ubuntu_mirror", s.ubuntu_mirror.clone()),
+            ("alpine_mirror", s.alpine_mirror.clone()),
+            ("debian_mirror", s.debian_mirror.clone()),
+            (
+                "storage_dir",
+                s.storage_dir.as_ref().map(|d| d.to_string_lossy().into_owned()),
+            ),
+        ];
+        for (name, value) in optional {
+            if let (Some(map), Some(value)) = (settings.as_object_mut(), value) {
+                map.insert(name.into(), value.into());
+            }
+        }
+        settings.to_string()
+    }
+
+    /// Returns the operations that build the capsule's root: the root of `_build_shell` plus the files that
+    /// vagga needs to run.
+    fn capsule_root(&self) -> Result<Vec<MountOp>, VaggaError> {
+        let busybox = build_shell::host_busybox()?;
+        let settings = &self.project.settings;
+        // Use a private cache, because other projects trust the contents of a shared cache.
+        let storage = ProjectStorage {
+            cache: self.storage.base.join(".cache"),
+            ..self.storage.clone()
+        };
+        storage.create_dir(&storage.cache)?;
+        let is_host_root = nix::unistd::geteuid().is_root();
+        let mut ops = build_shell::root_operations(self.project, &storage, &busybox, is_host_root);
+        ops.push(create_dir_op("/tmp".as_ref(), 0o1777));
+        ops.extend(applet_symlinks(&busybox)?);
+        // The project's symlinks point to its storage directory by host path, so mount it at the same path.
+        if settings.storage_dir.is_some() {
+            let project_storage = &storage.base;
+            let parents: Vec<&Path> = project_storage
+                .ancestors()
+                .filter(|p| p.parent().is_some())
+                .collect();
+            ops.extend(parents.into_iter().rev().map(|path| create_dir_op(path, 0o755)));
+            ops.push(MountOp::writable(project_storage, project_storage));
+        }
+        ops.extend(fetch::ca_bundle().map(|bundle| bind_file_op(bundle, CA_BUNDLE_PATH.into())));
+        let vagga = std::env::current_exe().unwrap_or_default();
+        ops.extend(
+            shared_libraries(&vagga)
+                .into_iter()
+                .map(|path| bind_file_op(path.clone(), path)),
+        );
+        Ok(ops)
+    }
+}
+
+fn create_dir_op(path: &Path, mode: u32) -> MountOp {
+    MountOp::Dir {
+        path: path.into(),
+        mode,
+        owner: OwnerOverride::default(),
+    }
+}
+
+/// Returns an operation that bind-mounts a host file read-only.
+fn bind_file_op(from: PathBuf, target: PathBuf) -> MountOp {
+    MountOp::Bind {
+        source: MountOpSource::Host(from),
+        target,
+        write: false,
+    }
+}
+
+/// Returns operations that create a symlink in `/bin` for each busybox applet.
+fn applet_symlinks(busybox: &Path) -> Result<Vec<MountOp>, VaggaError> {
+    let list = Command::new(busybox).arg("--list").output().map_err(|e| {
+        VaggaError::new(format!(
+            "cannot run {busybox:?} --list: {e}; reinstall the static busybox on the host"
+        ))
+    })?;
+    let is_applet_name = |name: &&str| !["busybox", "", ".", ".."].contains(name) && !name.contains('/');
+    let names = String::from_utf8_lossy(&list.stdout).into_owned();
+    let link = |name| MountOp::Symlink {
+        path: Path::new("/bin").join(name),
+        to: "busybox".into(),
+    };
+    Ok(names.lines().filter(is_applet_name).map(link).collect())
+}
+
+/// Returns the loader and shared libraries of `program`, as listed by the loader. This matters for a
+/// dynamically linked vagga, such as one from `cargo build`.
+fn shared_libraries(program: &Path) -> Vec<PathBuf> {
+    let Some(loader) = dynamic_loader(program) else {
+        return Vec::new();
+    };
+    let listed = Command::new(&loader).arg("--list").arg(program).output();
+    let text = listed
+        .map(|o| String::from_utf8_lossy(&o.stdout).into_owned())
+        .unwrap_or_default();
+    let mut paths = vec![loader];
+    for path in text
+        .split_whitespace()
+        .filter(|word| word.starts_with('/'))
+        .map(PathBuf::from)
+    {
+        if !paths.contains(&path) {
+            paths.push(path);
+        }
+    }
+    paths
+}
+
+/// Returns the dynamic loader of `program`, or `None` if it is not a dynamically linked executable.
+fn dynamic_loader(program: &Path) -> Option<PathBuf> {
+    let bytes = fs::read(program).ok()?;
+    let name = interpreter::elf_loader(&bytes)??;
+    Some(PathBuf::from(OsStr::from_bytes(name))).filter(|path| path.is_absolute())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_loader_only_from_executables() {
+        let current_exe = Path::new("/proc/self/exe");
+        if let Some(loader) = dynamic_loader(current_exe) {
+            assert!(loader.is_file(), "{loader:?}");
+            assert!(shared_libraries(current_exe).contains(&loader));
+        }
+        assert_eq!(dynamic_loader(Path::new("/etc/passwd")), None);
+    }
+}

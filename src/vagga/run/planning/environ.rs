@@ -1,0 +1,318 @@
+//! Builds the environment of a command from the documented layers. The caller's environment variables are
+//! only inherited if a layer passes them on.
+
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::path::PathBuf;
+
+use crate::vagga::config::VaggaSettings;
+use crate::vagga::fetch;
+use crate::vagga::host_integration;
+use crate::vagga::options::VaggaGlobalOptions;
+use crate::vagga::program::OsEnvironment;
+use crate::vagga::proxies;
+
+/// The value of `PATH` if the container does not set one.
+pub const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+/// Loopback host names and addresses, which must bypass any proxy.
+pub const LOOPBACK_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+/// Prefix that forwards an environment variable of the caller: `VAGGAENV_X` becomes `X`.
+const FORWARD_PREFIX: &[u8] = b"VAGGAENV_";
+
+/// The environment of a command, except for the contents of `environ-file`, which can only be read inside the
+/// container.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct LayeredEnvironment {
+    /// Variables that `environ-file` can override.
+    pub defaults: OsEnvironment,
+    /// Path of `environ-file` inside the container.
+    pub file: Option<PathBuf>,
+    /// Variables that take precedence over `environ-file`.
+    pub overrides: OsEnvironment,
+}
+
+impl LayeredEnvironment {
+    /// Returns the final environment, given the variables from `environ-file`. Must be called after entering
+    /// the container's root.
+    pub fn merge(&self, file: OsEnvironment) -> OsEnvironment {
+        let mut all = self.defaults.clone();
+        all.extend(file);
+        all.extend(self.overrides.clone());
+        host_integration::yield_to_custom_certificates(&mut all);
+        all
+    }
+
+    /// Adds `hosts` to `no_proxy` if the caller's proxy variables are passed to the command.
+    pub fn bypass_proxy_for(&mut self, hosts: &[&str]) {
+        let no_proxy = OsStr::new("no_proxy");
+        let is_proxy = |name: &&str| no_proxy != *name && self.defaults.contains_key(OsStr::new(name));
+        if !proxies::PROXY_VARIABLES.iter().any(is_proxy) {
+            return;
+        }
+        let old = self
+            .defaults
+            .get(no_proxy)
+            .and_then(|list| list.to_str())
+            .unwrap_or_default();
+        let existing: Vec<&str> = old.split(',').map(str::trim).collect();
+        let new = hosts.iter().copied().filter(|host| !existing.contains(host));
+        if !existing.contains(&"*") {
+            let all: Vec<&str> = existing
+                .iter()
+                .copied()
+                .filter(|host| !host.is_empty())
+                .chain(new)
+                .collect();
+            let all = all.join(",");
+            self.defaults.insert(no_proxy.into(), all.into());
+        }
+    }
+}
+
+/// The environment variables that the configuration defines for one process, by source.
+#[derive(Debug, Clone, Copy)]
+pub struct ConfiguredEnvironment<'a> {
+    /// Variables from the container's base image.
+    pub image: &'a BTreeMap<String, String>,
+    /// The container's `environ-file`.
+    pub file: Option<&'a PathBuf>,
+    /// The container's `environ`.
+    pub container: &'a BTreeMap<String, String>,
+    /// The command's `environ`.
+    pub command: &'a BTreeMap<String, String>,
+    /// Variables with the highest precedence: parsed options, and the names of the service and its group.
+    pub fixed: &'a [(String, String)],
+}
+
+/// Combines the environment layers. From lowest to highest precedence, they are: automatic variables, the OCI
+/// image, `environ-file`, the container, the command, `propagate-environ`, settings, `VAGGAENV_*`, `-e`, `-E`
+/// and parsed options.
+pub fn combine_layers(
+    caller_env: &[(OsString, OsString)],
+    settings: &VaggaSettings,
+    globals: &VaggaGlobalOptions,
+    configured: ConfiguredEnvironment<'_>,
+) -> LayeredEnvironment {
+    let mut high_precedence = OsEnvironment::new();
+    high_precedence.extend(to_os_strings(configured.container));
+    high_precedence.extend(to_os_strings(configured.command));
+    high_precedence.extend(
+        caller_env
+            .iter()
+            .filter(|(name, _)| settings.propagates(name))
+            .cloned(),
+    );
+    high_precedence.extend(to_os_strings(&settings.environ));
+    high_precedence.extend(command_line_overrides(caller_env, globals));
+    high_precedence.extend(configured.fixed.iter().map(|(n, v)| (n.into(), v.into())));
+    let mut low_precedence = automatic_variables(caller_env, settings);
+    low_precedence.extend(to_os_strings(configured.image));
+    LayeredEnvironment {
+        defaults: low_precedence,
+        file: configured.file.cloned(),
+        overrides: high_precedence,
+    }
+}
+
+/// Returns the variables that every process gets: `TERM_VARIABLE`, `PATH` and the host's session variables, such as
+/// proxies and certificates.
+fn automatic_variables(caller_env: &[(OsString, OsString)], settings: &VaggaSettings) -> OsEnvironment {
+    let mut out = OsEnvironment::new();
+    let term = find_variable(caller_env, "TERM".as_ref()).unwrap_or("dumb".as_ref());
+    out.insert("TERM".into(), term.into());
+    out.insert("PATH".into(), DEFAULT_PATH.into());
+    let get = |name: &str| {
+        find_variable(caller_env, name.as_ref())?
+            .to_str()
+            .map(String::from)
+    };
+    let certificates = fetch::ca_bundle().map(|_| host_integration::CA_BUNDLE_PATH);
+    let session = host_integration::variables(settings.proxy_env_vars, certificates, &get).into_iter();
+    out.extend(session.map(|(name, value)| (name.into(), value.into())));
+    out
+}
+
+/// Returns the variables set by `VAGGAENV_*`, `-e` and `-E`. `-E X` without a value removes `X` from the
+/// result.
+fn command_line_overrides(
+    caller_env: &[(OsString, OsString)],
+    globals: &VaggaGlobalOptions,
+) -> OsEnvironment {
+    let mut out = OsEnvironment::new();
+    for (name, value) in caller_env {
+        match name.as_bytes().strip_prefix(FORWARD_PREFIX) {
+            Some(name) if !name.is_empty() => {
+                out.insert(OsString::from_vec(name.to_vec()), value.clone());
+            }
+            _ => {}
+        }
+    }
+    for name in &globals.use_env {
+        let value = find_variable(caller_env, name.as_ref()).unwrap_or_default();
+        out.insert(name.into(), value.into());
+    }
+    for (name, value) in &globals.environ {
+        match value {
+            Some(value) => out.insert(name.into(), value.into()),
+            None => out.remove(OsStr::new(name)),
+        };
+    }
+    out
+}
+
+fn find_variable<'a>(variables: &'a [(OsString, OsString)], name: &OsStr) -> Option<&'a OsStr> {
+    variables
+        .iter()
+        .find_map(|(n, value)| (n == name).then_some(value.as_os_str()))
+}
+
+fn to_os_strings(map: &BTreeMap<String, String>) -> impl Iterator<Item = (OsString, OsString)> + '_ {
+    map.iter().map(|(name, value)| (name.into(), value.into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn caller_env(vars: &[(&str, &str)]) -> Vec<(OsString, OsString)> {
+        vars.iter().map(|(n, v)| (n.into(), v.into())).collect()
+    }
+
+    fn map(vars: &[(&str, &str)]) -> BTreeMap<String, String> {
+        vars.iter().map(|(n, v)| (n.to_string(), v.to_string())).collect()
+    }
+
+    /// Returns the variables of the layer with the given precedence. Each layer also sets the variables of
+    /// all lower layers, so `L3` is set by layers 3 and above.
+    fn layer_variables(precedence: usize) -> BTreeMap<String, String> {
+        (1..=precedence)
+            .map(|n| (format!("L{n}"), precedence.to_string()))
+            .collect()
+    }
+
+    #[test]
+    fn layers_have_documented_precedence() {
+        let mut from_caller: Vec<_> = (1..=4)
+            .map(|n| (OsString::from(format!("L{n}")), "4".into()))
+            .collect();
+        from_caller.extend((1..=6).map(|n| (format!("VAGGAENV_L{n}").into(), "6".into())));
+        from_caller.push(("E7".into(), "7".into()));
+        let settings = VaggaSettings {
+            propagate_environ: vec!["L*".into()],
+            environ: layer_variables(5),
+            ..VaggaSettings::default()
+        };
+        let globals = VaggaGlobalOptions {
+            use_env: vec!["E7".into()],
+            environ: vec![("E7".into(), Some("8".into())), ("L6".into(), None)],
+            ..VaggaGlobalOptions::default()
+        };
+        let (container, command) = (layer_variables(2), layer_variables(3));
+        let fixed = [("VAGGAOPT_X".to_string(), "9".to_string())];
+        let environ = combine_layers(
+            &from_caller,
+            &settings,
+            &globals,
+            ConfiguredEnvironment {
+                image: &map(&[("L1", "image"), ("I", "image")]),
+                file: None,
+                container: &container,
+                command: &command,
+                fixed: &fixed,
+            },
+        );
+        let all = environ.merge(OsEnvironment::from([
+            ("L1".into(), "1".into()),
+            ("F".into(), "1".into()),
+        ]));
+        let get = |name: &str| all.get(OsStr::new(name)).map(|v| v.to_str().unwrap());
+        assert_eq!(get("L1"), Some("6"));
+        assert_eq!(get("L5"), Some("6"));
+        assert_eq!(get("I"), Some("image"));
+        assert_eq!(get("L6"), None, "-E L6 cancels VAGGAENV_L6");
+        assert_eq!(get("E7"), Some("8"));
+        assert_eq!(get("F"), Some("1"));
+        assert_eq!(get("VAGGAOPT_X"), Some("9"));
+        assert_eq!(get("PATH"), Some(DEFAULT_PATH));
+        assert_eq!(get("TERM"), Some("dumb"));
+    }
+
+    #[test]
+    fn settings_override_propagated_variables() {
+        let settings = VaggaSettings {
+            propagate_environ: vec!["A".into()],
+            environ: map(&[("A", "settings")]),
+            ..VaggaSettings::default()
+        };
+        let none = BTreeMap::new();
+        let c = ConfiguredEnvironment {
+            image: &none,
+            file: None,
+            container: &none,
+            command: &none,
+            fixed: &[],
+        };
+        let environ = combine_layers(
+            &caller_env(&[("A", "caller")]),
+            &settings,
+            &VaggaGlobalOptions::default(),
+            c,
+        );
+        assert_eq!(environ.overrides[OsStr::new("A")], "settings");
+    }
+
+    #[test]
+    fn proxy_variables_are_lowercased_and_can_be_disabled() {
+        let vars = caller_env(&[
+            ("http_proxy", "p"),
+            ("HTTP_PROXY", "P"),
+            ("HTTPS_PROXY", "S"),
+            ("HOME", "/h"),
+            ("TERM", "x"),
+        ]);
+        let mut settings = VaggaSettings::default();
+        // The certificate variables depend on the host, so ignore them.
+        let automatic = |settings: &VaggaSettings| {
+            let mut all = automatic_variables(&vars, settings);
+            all.retain(|_, value| value != host_integration::CA_BUNDLE_PATH);
+            all
+        };
+        let with = automatic(&settings);
+        assert_eq!(with[OsStr::new("http_proxy")], "p");
+        assert_eq!(with[OsStr::new("https_proxy")], "S");
+        assert_eq!(with[OsStr::new("TERM")], "x");
+        assert_eq!(with.len(), 4);
+        settings.proxy_env_vars = false;
+        assert_eq!(automatic(&settings).len(), 2);
+    }
+
+    #[test]
+    fn other_services_bypass_the_proxy() {
+        let list = |variables: &[(&str, &str)]| {
+            let below = variables.iter().map(|(n, v)| (n.into(), v.into())).collect();
+            let mut environ = LayeredEnvironment {
+                defaults: below,
+                ..LayeredEnvironment::default()
+            };
+            environ.bypass_proxy_for(&["localhost", "db"]);
+            let found = environ.defaults.get(OsStr::new("no_proxy"));
+            found.map(|list| list.to_str().unwrap().to_string())
+        };
+        let proxy = ("http_proxy", "http://proxy");
+        assert_eq!(list(&[proxy]).unwrap(), "localhost,db");
+        assert_eq!(list(&[proxy, ("no_proxy", "x, db")]).unwrap(), "x,db,localhost");
+        assert_eq!(list(&[proxy, ("no_proxy", "*")]).unwrap(), "*");
+        assert_eq!(list(&[("no_proxy", "x")]).unwrap(), "x");
+        assert_eq!(list(&[]), None);
+    }
+
+    #[test]
+    fn unset_variable_passed_with_e_flag_is_empty() {
+        let globals = VaggaGlobalOptions {
+            use_env: vec!["UNSET".into()],
+            ..VaggaGlobalOptions::default()
+        };
+        assert_eq!(command_line_overrides(&[], &globals)[OsStr::new("UNSET")], "");
+    }
+}

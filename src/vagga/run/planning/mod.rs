@@ -1,0 +1,14 @@
+//! Plans a process before anything is started. The [`spec`] module combines the results of the other modules.
+
+pub mod build_shell;
+pub mod capsule;
+pub mod conflicts;
+pub mod environ;
+pub mod environ_file;
+pub mod home;
+pub mod image_command;
+pub mod image_volumes;
+pub mod inotify;
+pub mod spec;
+pub mod terminal_name;
+pub mod volumes;

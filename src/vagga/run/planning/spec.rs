@@ -1,0 +1,525 @@
+//! Builds the `ProcessSpec`, which fully describes a container process before anything is started.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::fs;
+use std::os::fd::OwnedFd;
+use std::path::{Component, Path, PathBuf};
+use std::time::Duration;
+
+use crate::container::{MountOpSource, MountPlan, RootfsBase};
+use crate::sys::fs::FileLock;
+use crate::sys::path::ConfinedRoot;
+use crate::vagga::config::command::{CommandInfo, Pid1Mode, WriteMode};
+use crate::vagga::config::volume::PersistentVolume;
+use crate::vagga::config::{ContainerConfig, RunSpec, VaggaProject, VolumeConfig};
+use crate::vagga::failure::{exit, IoContext, VaggaError};
+use crate::vagga::host_integration;
+use crate::vagga::ids::{self, CommandCredentials, ContainerIdMaps};
+use crate::vagga::masking::{self, MaskedDirs};
+use crate::vagga::network::hosts;
+use crate::vagga::options::VaggaGlobalOptions;
+use crate::vagga::storage::{metadata, AnonymousVolumeOwner, ContainerImage, ProjectStorage};
+
+use super::environ::{self, ConfiguredEnvironment, LayeredEnvironment};
+use super::volumes::{self, MountConvention, MountSources, NetworkFileSource, PROJECT_MOUNT_POINT};
+use super::{image_command, image_volumes};
+use crate::vagga::program::ProgramInvocation;
+use crate::vagga::run::setup::home_cache;
+use crate::vagga::run::setup::persistent::{self, PendingVolumeInit};
+use crate::vagga::run::setup::socket;
+use crate::vagga::run::setup::storage_path::ConfinedStoragePath;
+use crate::vagga::run::setup::storage_task::StorageSetupTask;
+use crate::vagga::run::setup::transient::TransientRoot;
+use crate::vagga::run::supervision::group::DEFAULT_GRACE_PERIOD;
+use crate::vagga::run::supervision::prober::ReadinessProbe;
+
+/// Environment variable and path for the metrics that a command publishes to cantal. All containers can use
+/// the same path, because each has a private `/dev/shm` that is discarded on exit.
+const CANTAL_PATH_VARIABLE: (&str, &str) = ("CANTAL_PATH", "/dev/shm/cantal");
+
+/// The inputs shared by all processes of one vagga invocation.
+pub struct CommandRunContext<'a> {
+    pub project: &'a VaggaProject,
+    /// The project's storage directories.
+    pub storage: &'a ProjectStorage,
+    /// Global command-line options.
+    pub globals: &'a VaggaGlobalOptions,
+    /// The caller's environment variables.
+    pub caller_env: &'a [(OsString, OsString)],
+    /// Name of the top-level command. It may be the init command of a volume.
+    pub command: Option<&'a str>,
+    /// Name of the service being planned, if the command is a service group.
+    pub service: Option<&'a str>,
+    /// Name resolution files for a private network. If `None`, the host's files are used.
+    pub name_resolution: Option<&'a NameResolutionFiles>,
+}
+
+/// The contents of `/etc/hosts` and `/etc/resolv.conf` for a private network.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct NameResolutionFiles {
+    /// Contents of `/etc/hosts`.
+    pub hosts: Vec<u8>,
+    /// Contents of `/etc/resolv.conf`. If `None`, the host's file is used.
+    pub resolv_conf: Option<Vec<u8>>,
+}
+
+/// Everything needed to start a process in a container.
+#[derive(Debug)]
+pub struct ProcessSpec {
+    /// The program and its arguments.
+    pub program: ProgramInvocation,
+    /// Absolute path of the working directory inside the container.
+    pub work_dir: PathBuf,
+    pub environ: LayeredEnvironment,
+    /// The operations that build the root file system.
+    pub plan: MountPlan,
+    /// Host path of the project mounted at `/work`. Its repository may be stored outside of this directory.
+    pub project: Option<PathBuf>,
+    /// Tasks to run before the root file system is built.
+    pub setup_tasks: Vec<StorageSetupTask>,
+    /// The user and group IDs that the process runs as.
+    pub ids: CommandCredentials,
+    /// The UID and GID maps of the container.
+    pub maps: ContainerIdMaps,
+    /// A listening socket that is passed as file descriptor 3.
+    pub socket: Option<OwnedFd>,
+    /// Whether the process gets a network namespace with only a loopback interface.
+    pub isolate_network: bool,
+    /// The readiness check of the command.
+    pub probe: Option<ReadinessProbe>,
+    /// Behavior of the container's init process.
+    pub pid1: Pid1Mode,
+    /// Grace period for the processes that remain after the command exits.
+    pub grace: Duration,
+    /// Whether to prevent the command from mounting, so that it cannot undo the restrictions of the mount
+    /// plan.
+    pub forbid_mounts: bool,
+    /// An existing user namespace for the command to enter. The command cannot change its mounts there.
+    pub user_namespace: Option<OwnedFd>,
+    /// File descriptors that the mount plan refers to and that must stay open.
+    pub mount_fds: Vec<OwnedFd>,
+    /// The private writable root, if the command has one.
+    pub transient: Option<TransientRoot>,
+    /// Volumes that this command initializes. They are committed if the command succeeds.
+    pub pending_volumes: Vec<PendingVolumeInit>,
+    /// Prevents `vagga _clean` from removing the image.
+    pub _image_lock: Option<FileLock>,
+}
+
+impl CommandRunContext<'_> {
+    /// Builds the process spec of a command. The environment variables in `fixed` override all others.
+    pub fn plan_process(
+        &self,
+        info: &CommandInfo,
+        arguments: &[String],
+        fixed: &[(String, String)],
+    ) -> Result<ProcessSpec, VaggaError> {
+        let container = self.runnable_container(&info.container)?;
+        let image = self.image(&info.container)?;
+        let maps = ids::maps_for(&container.uids, &container.gids)?;
+        let convention = match info.run {
+            RunSpec::Image(_) => MountConvention::Docker {
+                writable: info.write_mode != WriteMode::read_only,
+            },
+            _ => MountConvention::Vagga,
+        };
+        let image_volumes = self.image_volumes(container, info, &image)?;
+        let (info, arguments) = image_command::resolve(info, &image, &maps, arguments)?;
+        let (info, arguments) = (&info, &arguments[..]);
+        let ids = command_ids(info, &maps)?;
+        // If vagga runs as root, root in the container may be the host's root, which can modify the host
+        // through procfs without any capability.
+        let is_host_root = nix::unistd::geteuid().is_root();
+        let setup_tasks = RefCell::new(Vec::new());
+        let pending_volumes = RefCell::new(Vec::new());
+        let (has_nested_vagga, reads_storage) = (
+            has_vagga_binary(container, info),
+            self.reads_storage(info, arguments),
+        );
+        let cover = if has_nested_vagga {
+            // A nested vagga builds images in the storage, so the storage must stay accessible.
+            MaskedDirs::default()
+        } else {
+            MaskedDirs::for_project(self.project)
+        };
+        let mount_settings = (is_host_root, &cover, reads_storage, convention);
+        let mut ops = self.mount_operations(
+            container,
+            info,
+            &image_volumes,
+            mount_settings,
+            &setup_tasks,
+            &pending_volumes,
+        )?;
+        let mut environ = self.environ(&image, container, info, fixed)?;
+        host_integration::add_certificates(&mut ops);
+        ops.extend(host_integration::forward_ssh_agent(
+            &mut environ.overrides,
+            host_integration::ssh_agent_socket(self.caller_env),
+        ));
+        let transient = match info.write_mode {
+            WriteMode::read_only => None,
+            WriteMode::transient_hard_link_copy => {
+                Some(TransientRoot::create(&self.project.root, self.storage, &image)?)
+            }
+        };
+        setup_tasks
+            .borrow_mut()
+            .extend(transient.as_ref().map(TransientRoot::setup_task));
+        let read_only_base = || RootfsBase::Bind {
+            source: self.storage_path(&image.root()).source(),
+            write: false,
+        };
+        let base = transient
+            .as_ref()
+            .map_or_else(read_only_base, TransientRoot::base);
+        Ok(ProcessSpec {
+            program: ProgramInvocation::new(&info.run, &container.default_shell, arguments),
+            work_dir: self.work_dir(info.work_dir.as_deref()),
+            environ,
+            plan: MountPlan { base, ops },
+            project: Some(self.project.root.clone()),
+            setup_tasks: setup_tasks.into_inner(),
+            ids,
+            maps,
+            socket: info
+                .common
+                .pass_tcp_socket
+                .as_deref()
+                .map(socket::listen)
+                .transpose()?,
+            isolate_network: self.globals.isolate_network || info.common.isolate_network,
+            probe: info
+                .ready
+                .as_ref()
+                .map(|ready| ReadinessProbe::new(ready, info, &container.default_shell))
+                .transpose()?,
+            pid1: info.pid1mode,
+            grace: DEFAULT_GRACE_PERIOD,
+            forbid_mounts: is_host_root || has_nested_vagga,
+            user_namespace: None,
+            mount_fds: Vec::new(),
+            transient,
+            pending_volumes: pending_volumes.into_inner(),
+            _image_lock: self.storage.use_image(&image),
+        })
+    }
+
+    fn image_volumes(
+        &self,
+        container: &ContainerConfig,
+        info: &CommandInfo,
+        image: &ContainerImage,
+    ) -> Result<BTreeMap<PathBuf, PersistentVolume>, VaggaError> {
+        if let Some(warning) = image_volumes::unrecorded_warning(info, image) {
+            log::warn!("{warning}");
+        }
+        let owner = match (self.command, self.service) {
+            (Some(group), Some(service)) => AnonymousVolumeOwner::service(group, service),
+            (Some(command), None) => AnonymousVolumeOwner::command(command),
+            (None, _) => return Ok(BTreeMap::new()),
+        };
+        image_volumes::find(owner, container, info, image)
+    }
+
+    fn environ(
+        &self,
+        image: &ContainerImage,
+        container: &ContainerConfig,
+        info: &CommandInfo,
+        fixed: &[(String, String)],
+    ) -> Result<LayeredEnvironment, VaggaError> {
+        let image_variables =
+            metadata::read_environ(&image.dir).with_path("read the environment variables of", &image.dir)?;
+        let configured = ConfiguredEnvironment {
+            image: &image_variables,
+            file: container.environ_file.as_ref(),
+            container: &container.environ,
+            command: &info.environ,
+            fixed,
+        };
+        let settings = &self.project.settings;
+        let mut environ = environ::combine_layers(self.caller_env, settings, self.globals, configured);
+        if volumes::has_private_shm(container, &info.volumes) {
+            let (name, path) = CANTAL_PATH_VARIABLE;
+            environ.defaults.entry(name.into()).or_insert(path.into());
+        }
+        Ok(environ)
+    }
+
+    /// Returns the container `name`. Fails if it is a data container, which cannot run commands.
+    fn runnable_container(&self, name: &str) -> Result<&ContainerConfig, VaggaError> {
+        let container = self.find_container(name)?;
+        if container.is_data_container() {
+            return Err(VaggaError::new(format!(
+                "container {name:?} is a data container (it sets data-dirs) and cannot run commands"
+            ))
+            .with_hint(format!(
+                "mount it as a volume in another container: `/some/dir: !Container {name}`"
+            )));
+        }
+        Ok(container)
+    }
+
+    fn find_container(&self, name: &str) -> Result<&ContainerConfig, VaggaError> {
+        self.project
+            .config
+            .containers
+            .get(name)
+            .ok_or_else(|| VaggaError::new(format!("container {name:?} not found")))
+    }
+
+    /// Returns the current image of the container `name`. Fails if the container is not built.
+    fn image(&self, name: &str) -> Result<ContainerImage, VaggaError> {
+        self.find_container(name)?;
+        self.storage.current_image(name).ok_or_else(|| {
+            VaggaError::new(format!("container {name:?} is not built"))
+                .with_hint(format!("run `vagga _build {name}`"))
+        })
+    }
+
+    /// Returns all mount operations of the container. Any preparation that they need is added to
+    /// `setup_tasks` and `pending_volumes`.
+    fn mount_operations(
+        &self,
+        container: &ContainerConfig,
+        info: &CommandInfo,
+        image_volumes: &BTreeMap<PathBuf, PersistentVolume>,
+        (is_host_root, cover, reads_storage, convention): (bool, &MaskedDirs, bool, MountConvention),
+        setup_tasks: &RefCell<Vec<StorageSetupTask>>,
+        pending_volumes: &RefCell<Vec<PendingVolumeInit>>,
+    ) -> Result<Vec<crate::container::MountOp>, VaggaError> {
+        let binary = std::env::current_exe().unwrap_or_default();
+        let cache = &self.storage.cache;
+        self.create_cache_dirs(container, info)?;
+        self.create_node_modules(container);
+        let host_file_if_exists = |path: &'static str| {
+            let path = Path::new(path);
+            fs::metadata(path)
+                .is_ok()
+                .then_some(NetworkFileSource::Host(path))
+        };
+        self.create_bind_sources(container, info)?;
+        let image_root = match convention {
+            MountConvention::Vagga => None,
+            MountConvention::Docker { .. } => Some(self.storage_path(&self.image(&info.container)?.root())),
+        };
+        let persistent = |target: &Path, volume: &_| {
+            let seed = image_root.clone().map(|root| (root, target.to_path_buf()));
+            let prepared = persistent::prepare(self.project, self.storage, volume, self.command, seed)?;
+            setup_tasks.borrow_mut().extend(prepared.setup_task);
+            pending_volumes.borrow_mut().extend(prepared.pending_init);
+            Ok(prepared.dir.source())
+        };
+        let hosts = hosts::with_hostname();
+        let image = |name: &str| Ok(self.storage_path(&self.image(name)?.root()).source());
+        let sources = MountSources {
+            project: &self.project.root,
+            cache,
+            external: &self.project.settings.external_volumes,
+            binary_dir: binary.parent().unwrap_or(Path::new("/")),
+            resolv_conf: match self.name_resolution.and_then(|l| l.resolv_conf.as_deref()) {
+                Some(text) => Some(NetworkFileSource::Generated(text)),
+                None => host_file_if_exists("/etc/resolv.conf"),
+            },
+            hosts: match self.name_resolution {
+                Some(lookup) => Some(NetworkFileSource::Generated(&lookup.hosts)),
+                None => match &hosts {
+                    Some(text) => Some(NetworkFileSource::Generated(text.as_bytes())),
+                    None => host_file_if_exists("/etc/hosts"),
+                },
+            },
+            image: &image,
+            persistent: &persistent,
+            image_volumes,
+            home_cache: match convention {
+                MountConvention::Vagga => self.home_cache(info, setup_tasks),
+                MountConvention::Docker { .. } => None,
+            },
+            cover,
+            reads_storage,
+            is_host_root,
+            convention,
+        };
+        volumes::mount_operations(container, &info.volumes, &sources)
+    }
+
+    /// Returns whether a command needs to read `.vagga`, because its command line mentions that directory or
+    /// its working directory is inside it.
+    fn reads_storage(&self, info: &CommandInfo, arguments: &[String]) -> bool {
+        let mentions_storage = |text: &str| masking::mentions_vagga_dir(text.as_ref());
+        let work_dir = self.work_dir(info.work_dir.as_deref());
+        mentions_storage(&format!("{:?}", info.run))
+            || arguments.iter().any(|argument| mentions_storage(argument))
+            || work_dir.starts_with("/work/.vagga")
+    }
+
+    /// Creates the missing project directories that `!BindRW` volumes refer to, because git does not track
+    /// empty directories. A missing `!BindRO` source is an error.
+    fn create_bind_sources(&self, container: &ContainerConfig, info: &CommandInfo) -> Result<(), VaggaError> {
+        let project = ConfinedRoot::open(&self.project.root).with_path("open", &self.project.root)?;
+        let mut volumes = container.volumes.clone();
+        volumes.extend(info.volumes.clone());
+        for (target, volume) in &volumes {
+            let (VolumeConfig::BindRW(path) | VolumeConfig::BindRO(path)) = volume else {
+                continue;
+            };
+            let Some(missing_path) = path
+                .strip_prefix(PROJECT_MOUNT_POINT)
+                .ok()
+                .filter(|p| project.lstat(p).is_err())
+            else {
+                continue;
+            };
+            if let VolumeConfig::BindRO(_) = volume {
+                return Err(
+                    VaggaError::new(format!("cannot mount {target:?}: {path:?} does not exist"))
+                        .with_exit(exit::SETUP)
+                        .with_hint(
+                            "/work is the project directory; create the file or directory there, or correct \
+                         the path",
+                        ),
+                );
+            }
+            project
+                .mkdir_all(missing_path, 0o755)
+                .with_path("create directory", missing_path)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the mount source for the command's `~/.cache`.
+    fn home_cache(
+        &self,
+        info: &CommandInfo,
+        setup_tasks: &RefCell<Vec<StorageSetupTask>>,
+    ) -> Option<MountOpSource> {
+        let owner = (info.external_user_id.unwrap_or(info.user_id), info.group_id);
+        let caches = self.storage_path(&self.storage.home_caches());
+        let (dir, setup_task) = home_cache::prepare(caches, self.storage, &info.container, owner)?;
+        setup_tasks.borrow_mut().extend(setup_task);
+        Some(dir.source())
+    }
+
+    /// Creates an empty `node_modules` next to each `package.json` that the container's build uses.
+    ///
+    /// Vite and other tools write to the nearest `node_modules`, which would otherwise be in the read-only
+    /// image. Package lookup still continues in the parent directories. If the project is read-only, the
+    /// error is only logged.
+    fn create_node_modules(&self, container: &ContainerConfig) {
+        let manifests = container.setup.iter().flat_map(|step| step.project_files());
+        for file in manifests.filter(|file| file.ends_with("package.json")) {
+            let dir = file.with_file_name("node_modules");
+            let result =
+                ConfinedRoot::open(&self.project.root).and_then(|project| match project.lstat(&dir) {
+                    Ok(_) => Ok(()),
+                    Err(_) => project.mkdir(&dir, 0o755),
+                });
+            if let Err(e) = result {
+                log::info!("cannot create {dir:?}: {e}");
+            }
+        }
+    }
+
+    /// Creates the directories of `!CacheDir` volumes on first use.
+    fn create_cache_dirs(&self, container: &ContainerConfig, info: &CommandInfo) -> Result<(), VaggaError> {
+        let volumes = container.volumes.values().chain(info.volumes.values());
+        for volume in volumes {
+            let VolumeConfig::CacheDir(path) = volume else {
+                continue;
+            };
+            let is_plain = path.components().all(|c| matches!(c, Component::Normal(_)));
+            if path.as_os_str().is_empty() || !is_plain {
+                // The invalid path is rejected later with the documented error message.
+                continue;
+            }
+            let cache = &self.storage.cache;
+            if self.project.settings.cache_dir.is_none() {
+                self.storage.create_dir(cache)?;
+            }
+            let result = self.storage.make_cache_dir(path);
+            result.map_err(|e| {
+                e.with_context(format_args!("cannot mount !CacheDir {path:?}"))
+                    .with_exit(exit::SETUP)
+            })?;
+        }
+        Ok(())
+    }
+
+    fn storage_path(&self, path: &Path) -> ConfinedStoragePath {
+        ConfinedStoragePath::new(&self.project.root, self.storage, path)
+    }
+
+    pub(super) fn work_dir(&self, configured: Option<&Path>) -> PathBuf {
+        let relative = configured.unwrap_or(&self.project.work_dir);
+        match relative.as_os_str().is_empty() {
+            true => PROJECT_MOUNT_POINT.into(),
+            false => Path::new(PROJECT_MOUNT_POINT).join(relative),
+        }
+    }
+}
+
+/// Checks that all external volumes exist, even if no container mounts them.
+pub fn check_external_volumes(project: &VaggaProject) -> Result<(), VaggaError> {
+    for (name, path) in &project.settings.external_volumes {
+        if let Err(e) = fs::metadata(path) {
+            return Err(
+                VaggaError::new(format!("cannot access external volume {name:?} at {path:?}: {e}"))
+                    .with_exit(exit::SETUP)
+                    .with_hint(format!(
+                        "create {path:?}, or remove {name:?} from external-volumes in your settings"
+                    )),
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Returns the user and group IDs of a command. Fails if one of them is not mapped in the container.
+fn command_ids(info: &CommandInfo, maps: &ContainerIdMaps) -> Result<CommandCredentials, VaggaError> {
+    let mapped_uid = info.external_user_id.unwrap_or(info.user_id);
+    let check = |map: &crate::sys::namespace::IdMap, id: u32, key: &str| {
+        map.to_outside(id).map(drop).ok_or_else(|| {
+            let failure = VaggaError::new(format!(
+                "{key} {id} does not exist in container {:?}",
+                info.container
+            ))
+            .with_exit(exit::SETUP);
+            match maps.is_single_id() {
+                true => failure.with_hint(
+                    "without subordinate IDs, only ID 0 exists; run `vagga _doctor` for setup instructions",
+                ),
+                false => {
+                    failure.with_hint("add user IDs to the container's `uids`, and group IDs to its `gids`")
+                }
+            }
+        })
+    };
+    let key = match info.external_user_id {
+        Some(_) => "external-user-id",
+        None => "user-id",
+    };
+    check(&maps.uid, mapped_uid, key)?;
+    check(&maps.gid, info.group_id, "group-id")?;
+    for gid in &info.supplementary_gids {
+        check(&maps.gid, *gid, "supplementary-gids: group")?;
+    }
+    Ok(CommandCredentials {
+        uid: info.user_id,
+        external: info.external_user_id,
+        gid: info.group_id,
+        groups: info.supplementary_gids.clone(),
+    })
+}
+
+/// Returns whether the command mounts `!VaggaBin`. The directory of the vagga binary may belong to the user,
+/// so the command must not be able to remount it writable.
+fn has_vagga_binary(container: &ContainerConfig, info: &CommandInfo) -> bool {
+    container
+        .volumes
+        .values()
+        .chain(info.volumes.values())
+        .any(|volume| *volume == VolumeConfig::VaggaBin)
+}

@@ -1,0 +1,446 @@
+//! Translates the configuration into mount operations: standard mounts, default volumes, the `volumes`
+//! setting and files shared with the host.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::{Component, Path, PathBuf};
+
+use crate::container::dev::GENERATED_FILES_DIR;
+use crate::container::plan::OwnerOverride;
+use crate::container::{dev, MountOp, MountOpSource};
+use crate::sys::mount::MountFlags;
+use crate::sys::path::ConfinedRoot;
+use crate::vagga::config::volume::{PersistentVolume, SnapshotVolume, TmpfsVolume};
+use crate::vagga::config::{CommandInfo, ContainerConfig, ProjectConfig, VolumeConfig};
+use crate::vagga::failure::{exit, VaggaError};
+use crate::vagga::masking::{self, MaskedDirs};
+
+use super::home;
+
+/// Mount point of the project inside the container.
+pub const PROJECT_MOUNT_POINT: &str = "/work";
+
+/// The source of a container's `/etc/hosts` or `/etc/resolv.conf`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NetworkFileSource<'a> {
+    /// The host's file at this path.
+    Host(&'a Path),
+    /// A generated file with these contents.
+    Generated(&'a [u8]),
+}
+
+/// The host paths and settings needed to build a container's mount operations.
+pub struct MountSources<'a> {
+    /// The project directory, which is mounted at `/work`.
+    pub project: &'a Path,
+    /// The cache directory, for `!CacheDir`.
+    pub cache: &'a Path,
+    /// External volumes from the settings. Maps each name under `/volumes` to a host path.
+    pub external: &'a BTreeMap<PathBuf, PathBuf>,
+    /// Directory of the vagga binary.
+    pub binary_dir: &'a Path,
+    /// The source of `/etc/resolv.conf`, or `None` if the host has no such file.
+    pub resolv_conf: Option<NetworkFileSource<'a>>,
+    /// The source of `/etc/hosts`, or `None` if the host has no such file.
+    pub hosts: Option<NetworkFileSource<'a>>,
+    /// Returns the root of the current image of the named container.
+    pub image: &'a dyn Fn(&str) -> Result<MountOpSource, VaggaError>,
+    /// Returns the directory to mount for a persistent volume, given its mount point.
+    pub persistent: &'a dyn Fn(&Path, &PersistentVolume) -> Result<MountOpSource, VaggaError>,
+    /// The image's `VOLUME`s by mount point, see [`super::image_volumes`].
+    pub image_volumes: &'a BTreeMap<PathBuf, PersistentVolume>,
+    /// The directory to mount at `~/.cache` when the command uses the fallback home directory.
+    pub home_cache: Option<MountOpSource>,
+    /// The storage directories that are hidden or protected inside the project mount.
+    pub cover: &'a MaskedDirs,
+    /// Whether the command gets read access to the hidden storage directories.
+    pub reads_storage: bool,
+    /// Whether root in the container is the host's root. If so, the parts of `/proc` that could modify the
+    /// host are protected.
+    pub is_host_root: bool,
+    /// Selects the default mounts that the command expects.
+    pub convention: MountConvention,
+}
+
+/// Selects whether the default mounts follow vagga's or Docker's conventions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MountConvention {
+    /// vagga's defaults: `/tmp` and `/run` are fresh tmpfs mounts.
+    Vagga,
+    /// Docker's defaults, used for `run: !Image`. `/run` has the image's contents, and the image's own `/tmp`
+    /// is used if the root is writable.
+    Docker {
+        /// Whether the root file system is writable.
+        writable: bool,
+    },
+}
+
+/// Returns all mount operations for a process in `container` whose command defines `command_volumes`.
+///
+/// Fails with exit code 124 for an invalid volume, or 121 if a volume refers to a container that is not
+/// built.
+pub fn mount_operations(
+    container: &ContainerConfig,
+    command_volumes: &BTreeMap<PathBuf, VolumeConfig>,
+    sources: &MountSources<'_>,
+) -> Result<Vec<MountOp>, VaggaError> {
+    let mut volumes = match sources.convention {
+        MountConvention::Vagga => default_volumes(),
+        MountConvention::Docker { writable } => docker_default_volumes(writable),
+    };
+    for (path, volume) in sources.image_volumes {
+        volumes.insert(path.clone(), VolumeConfig::Persistent(volume.clone()));
+    }
+    for (path, volume) in container.volumes.iter().chain(command_volumes) {
+        volumes.insert(path.clone(), volume.clone());
+    }
+    let mut ops = standard_mounts(sources);
+    let in_storage = |path: &PathBuf| path.starts_with("/work/.vagga");
+    let allow_storage_read = sources.reads_storage || volumes.keys().any(in_storage);
+    ops.extend(sources.cover.mount_ops(
+        sources.project,
+        Path::new(PROJECT_MOUNT_POINT),
+        allow_storage_read,
+    ));
+    let mut ordered: Vec<_> = volumes.iter().collect();
+    if !sources.image_volumes.is_empty() {
+        // Configured volumes go on top, because a `VOLUME` may name the same directory through a symbolic link.
+        ordered.sort_by_key(|(path, _)| {
+            command_volumes.contains_key(*path) || container.volumes.contains_key(*path)
+        });
+    }
+    for (path, volume) in ordered {
+        check_target(path)?;
+        let mounts = mount(path, volume, sources)?;
+        match sources.convention {
+            MountConvention::Vagga => ops.extend(mounts),
+            MountConvention::Docker { .. } => ops.extend(mounts.into_iter().map(tmpfs_if_source_missing)),
+        }
+        ops.extend(home_cache(path, &volumes, sources));
+    }
+    let files = [
+        (&container.resolv_conf_path, sources.resolv_conf),
+        (&container.hosts_file_path, sources.hosts),
+    ];
+    if files
+        .iter()
+        .any(|(_, file)| matches!(file, Some(NetworkFileSource::Generated(_))))
+    {
+        ops.push(MountOp::Dir {
+            path: GENERATED_FILES_DIR.into(),
+            mode: 0o755,
+            owner: OwnerOverride::default(),
+        });
+    }
+    for (target, file) in files {
+        if let (Some(target), Some(file)) = (target, file) {
+            if !volumes.contains_key(target) {
+                ops.extend(host_file(target, file));
+            }
+        }
+    }
+    Ok(ops)
+}
+
+/// Returns the operations that mount `~/.cache` if `path` is the tmpfs of the fallback home directory.
+/// Returns none if the configuration already puts something at that location.
+fn home_cache(
+    path: &Path,
+    volumes: &BTreeMap<PathBuf, VolumeConfig>,
+    sources: &MountSources<'_>,
+) -> Vec<MountOp> {
+    let cache = Path::new(home::HOME_CACHE_DIR);
+    let (Some(source), Some(VolumeConfig::Tmpfs(home_tmpfs))) = (&sources.home_cache, volumes.get(path))
+    else {
+        return Vec::new();
+    };
+    let mut tmpfs_entries = home_tmpfs.subdirs.keys().chain(home_tmpfs.files.keys());
+    let is_occupied = tmpfs_entries.any(|own| path.join(own).starts_with(cache));
+    if path != Path::new(home::FALLBACK_HOME)
+        || is_occupied
+        || volumes.keys().any(|own| own.starts_with(cache))
+    {
+        return Vec::new();
+    }
+    let mount_point = MountOp::Dir {
+        path: cache.into(),
+        mode: 0o755,
+        owner: OwnerOverride::default(),
+    };
+    let mounted = MountOp::Volume {
+        source: source.clone(),
+        target: cache.into(),
+        flags: MountFlags::empty(),
+    };
+    vec![mount_point, mounted]
+}
+
+/// Returns the names of the `!Persistent` volumes that a command mounts.
+pub fn persistent_volume_names(config: &ProjectConfig, info: &CommandInfo) -> BTreeSet<String> {
+    let container = config.containers.get(&info.container);
+    let mut all: BTreeMap<&PathBuf, &VolumeConfig> = container.iter().flat_map(|c| &c.volumes).collect();
+    all.extend(&info.volumes);
+    let name = |volume: &VolumeConfig| match volume {
+        VolumeConfig::Persistent(persistent) => Some(persistent.name.clone()),
+        _ => None,
+    };
+    all.into_values().filter_map(name).collect()
+}
+
+/// Returns whether `/dev/shm` is private to the container. That is the default, but a volume can replace it.
+pub fn has_private_shm(
+    container: &ContainerConfig,
+    command_volumes: &BTreeMap<PathBuf, VolumeConfig>,
+) -> bool {
+    let shm = Path::new("/dev/shm");
+    let volume = command_volumes.get(shm).or_else(|| container.volumes.get(shm));
+    volume.is_none_or(|volume| matches!(volume, VolumeConfig::Tmpfs(_)))
+}
+
+/// Returns the operations that bind-mount a host file or a generated file read-only.
+fn host_file(target: &Path, file: NetworkFileSource<'_>) -> Vec<MountOp> {
+    let mut ops = Vec::new();
+    let source = match file {
+        NetworkFileSource::Host(path) => MountOpSource::Host(path.into()),
+        NetworkFileSource::Generated(content) => {
+            let path = Path::new(GENERATED_FILES_DIR).join(target.file_name().unwrap_or_default());
+            ops.push(MountOp::File {
+                path: path.clone(),
+                mode: 0o644,
+                content: content.into(),
+            });
+            MountOpSource::Root(path)
+        }
+    };
+    ops.push(MountOp::Bind {
+        source,
+        target: target.into(),
+        write: false,
+    });
+    ops
+}
+
+/// Returns the operations that mount `/dev`, `/proc`, `/sys` and `/work`.
+fn standard_mounts(sources: &MountSources<'_>) -> Vec<MountOp> {
+    let mut ops = dev::minimal();
+    ops.extend([
+        MountOp::Proc {
+            target: "/proc".into(),
+            guard: sources.is_host_root,
+        },
+        MountOp::read_only("/sys", "/sys"),
+        MountOp::writable(sources.project, PROJECT_MOUNT_POINT),
+    ]);
+    ops
+}
+
+/// Replaces a snapshot with an empty tmpfs if its directory does not exist in the image.
+fn tmpfs_if_source_missing(op: MountOp) -> MountOp {
+    match op {
+        MountOp::Snapshot {
+            from: Some(image),
+            size,
+            target,
+            ..
+        } if is_missing(&image, &target) => MountOp::Tmpfs {
+            target,
+            size: Some(size),
+            mode: 0o755,
+            owner: OwnerOverride::default(),
+        },
+        op => op,
+    }
+}
+
+/// Returns whether `path` is missing from `image`.
+fn is_missing(image: &MountOpSource, path: &Path) -> bool {
+    let root = match image {
+        MountOpSource::Host(root) => root.clone(),
+        MountOpSource::Beneath { dir, path } => dir.join(path.strip_prefix("/").unwrap_or(path)),
+        MountOpSource::Root(_) | MountOpSource::Detached(_) => return false,
+    };
+    let missing = ConfinedRoot::open(root).and_then(|root| root.stat(path));
+    missing.is_err_and(|e| e.kind() == io::ErrorKind::NotFound)
+}
+
+/// Returns the default volumes for [`MountConvention::Docker`].
+fn docker_default_volumes(writable: bool) -> BTreeMap<PathBuf, VolumeConfig> {
+    let mut all = default_volumes();
+    let run = SnapshotVolume {
+        container: None,
+        size: 100 << 20,
+        owner_uid: None,
+        owner_gid: None,
+    };
+    all.insert("/run".into(), VolumeConfig::Snapshot(run));
+    if writable {
+        all.remove(Path::new("/tmp"));
+    }
+    all
+}
+
+/// Returns the default volumes for `/tmp` and `/run`, which the configuration can override.
+fn default_volumes() -> BTreeMap<PathBuf, VolumeConfig> {
+    let tmpfs = |mode| TmpfsVolume {
+        size: None,
+        mode,
+        subdirs: BTreeMap::new(),
+        files: BTreeMap::new(),
+    };
+    let mut run = tmpfs(0o755);
+    let shm = crate::vagga::config::volume::TmpfsSubdir { mode: 0o1777 };
+    run.subdirs.insert("shm".into(), shm);
+    BTreeMap::from([
+        ("/tmp".into(), VolumeConfig::Tmpfs(tmpfs(0o1777))),
+        ("/run".into(), VolumeConfig::Tmpfs(run)),
+    ])
+}
+
+/// Rejects mount points that would hide the root or the project.
+fn check_target(path: &Path) -> Result<(), VaggaError> {
+    if path == Path::new("/") || path == Path::new(PROJECT_MOUNT_POINT) {
+        return Err(setup_error(format!(
+            "cannot mount a volume at {path:?}; use a directory below {path:?} instead"
+        )));
+    }
+    Ok(())
+}
+
+/// Returns the operations that mount one volume.
+fn mount(
+    target: &Path,
+    volume: &VolumeConfig,
+    sources: &MountSources<'_>,
+) -> Result<Vec<MountOp>, VaggaError> {
+    let bind = |source, write| {
+        vec![MountOp::Bind {
+            source,
+            target: target.into(),
+            write,
+        }]
+    };
+    Ok(match volume {
+        VolumeConfig::Tmpfs(options) => tmpfs(target, options),
+        VolumeConfig::BindRW(path) => writable_bind(target, bind_source(path, sources)?, sources),
+        VolumeConfig::BindRO(path) => bind(bind_source(path, sources)?, false),
+        VolumeConfig::CacheDir(path) => bind(cache_dir(path, sources)?, !masking::is_trusted_cache(path)),
+        VolumeConfig::VaggaBin => bind(MountOpSource::Host(sources.binary_dir.into()), false),
+        VolumeConfig::Empty => vec![MountOp::Empty {
+            target: target.into(),
+            mode: 0,
+        }],
+        VolumeConfig::Snapshot(options) => vec![MountOp::Snapshot {
+            target: target.into(),
+            from: options.container.as_deref().map(sources.image).transpose()?,
+            size: options.size,
+            owner: OwnerOverride {
+                uid: options.owner_uid,
+                gid: options.owner_gid,
+            },
+        }],
+        VolumeConfig::Container(name) => bind((sources.image)(name)?, false),
+        VolumeConfig::Persistent(options) => bind((sources.persistent)(target, options)?, true),
+    })
+}
+
+/// Returns the operations that bind-mount a host directory writable, except for any protected storage
+/// directories in it.
+fn writable_bind(target: &Path, source: MountOpSource, sources: &MountSources<'_>) -> Vec<MountOp> {
+    let host = match &source {
+        MountOpSource::Beneath { dir, path } => Some(dir.join(path)),
+        MountOpSource::Host(path) => Some(path.clone()),
+        MountOpSource::Root(_) | MountOpSource::Detached(_) => None,
+    };
+    // Resolve symlinks, because they can also lead into a protected directory.
+    let host = host.map(|path| std::fs::canonicalize(&path).unwrap_or(path));
+    let bind = MountOp::Bind {
+        source,
+        target: target.into(),
+        write: host.as_ref().is_none_or(|host| sources.cover.allows_writes(host)),
+    };
+    let cover = host.map(|host| sources.cover.mount_ops(&host, target, true));
+    std::iter::once(bind).chain(cover.into_iter().flatten()).collect()
+}
+
+fn tmpfs(target: &Path, options: &TmpfsVolume) -> Vec<MountOp> {
+    let mut ops = vec![MountOp::Tmpfs {
+        target: target.into(),
+        size: options.size,
+        mode: options.mode,
+        owner: OwnerOverride::default(),
+    }];
+    ops.extend(options.subdirs.iter().map(|(path, dir)| MountOp::Dir {
+        path: target.join(path),
+        mode: dir.mode,
+        owner: OwnerOverride::default(),
+    }));
+    ops.extend(options.files.iter().map(|(path, text)| MountOp::File {
+        path: target.join(path),
+        mode: 0o644,
+        content: text.clone().unwrap_or_default().into_bytes(),
+    }));
+    ops
+}
+
+/// Resolves a bind mount source under `/work`, `/volumes/NAME` or `/vagga/root`. Symlinks cannot escape from
+/// these directories.
+fn bind_source(path: &Path, sources: &MountSources<'_>) -> Result<MountOpSource, VaggaError> {
+    let beneath = |dir: &Path, path: &Path| MountOpSource::Beneath {
+        dir: dir.into(),
+        path: path.into(),
+    };
+    // Resolve `/vagga/root/work` to the project too. Binding it through the root would leave out the mounts
+    // inside it.
+    let in_project = [PROJECT_MOUNT_POINT, "/vagga/root/work"].map(|dir| path.strip_prefix(dir));
+    if let Some(rest) = in_project.into_iter().find_map(Result::ok) {
+        return Ok(beneath(sources.project, rest));
+    }
+    if let Ok(rest) = path.strip_prefix("/vagga/root") {
+        return Ok(MountOpSource::Root(Path::new("/").join(rest)));
+    }
+    let Ok(name) = path.strip_prefix("/volumes") else {
+        return Err(setup_error(format!(
+            "mount source {path:?} must start with /work, /volumes/NAME or /vagga/root"
+        )));
+    };
+    for (volume, host) in sources.external {
+        match name.strip_prefix(volume) {
+            Ok(rest) if rest.as_os_str().is_empty() => return Ok(MountOpSource::Host(host.clone())),
+            Ok(rest) => return Ok(beneath(host, rest)),
+            Err(_) => {}
+        }
+    }
+    Err(
+        setup_error(format!("mount source {path:?}: no such external volume")).with_hint(format!(
+            "set `external-volumes: {{ {}: /some/directory }}` in ~/.vagga.yaml",
+            name.display()
+        )),
+    )
+}
+
+fn cache_dir(path: &Path, sources: &MountSources<'_>) -> Result<MountOpSource, VaggaError> {
+    if path.as_os_str().is_empty() {
+        return Err(setup_error("cannot mount !CacheDir: the path must not be empty"));
+    }
+    if path.is_absolute() {
+        return Err(setup_error(format!(
+            "cannot mount !CacheDir {path:?}: the path must be relative"
+        )));
+    }
+    if !path.components().all(|c| matches!(c, Component::Normal(_))) {
+        return Err(setup_error(format!(
+            "cannot mount !CacheDir {path:?}: the path must not contain `..` or start with `./`"
+        )));
+    }
+    Ok(MountOpSource::Beneath {
+        dir: sources.cache.into(),
+        path: path.into(),
+    })
+}
+
+fn setup_error(message: impl Into<String>) -> VaggaError {
+    VaggaError::new(message).with_exit(exit::SETUP)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,209 @@
+//! Networking for service groups in which services have their own network namespaces or run as a
+//! `!BridgeCommand`. This module determines the namespaces and the name resolution files of each service.
+
+use std::borrow::Cow;
+use std::io;
+use std::os::fd::{AsRawFd, OwnedFd};
+
+use crate::container::plan::OwnerOverride;
+use crate::container::{MountOp, MountOpSource};
+use crate::vagga::config::{ChildCommand, CommandInfo};
+use crate::vagga::failure::VaggaError;
+use crate::vagga::network::forward::PublishedPorts;
+use crate::vagga::network::gateway::{GatewayNamespaces, NetworkGateway};
+use crate::vagga::network::namespaces::NetworkNamespaces;
+use crate::vagga::network::setup::GroupNetworkNamespaces;
+use crate::vagga::network::topology::NetworkTopology;
+use crate::vagga::network::{dns, hosts, BRIDGE_INFO_DIR, NAMESPACES_DIR, NETWORK_TABLE_FILE};
+
+use crate::vagga::run::planning::spec::{NameResolutionFiles, ProcessSpec};
+
+/// Size of the tmpfs that holds the namespace files of a bridge command.
+const BRIDGE_TMPFS_BYTES: u64 = 1 << 20;
+
+/// The way a service is attached to its group's network.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ServiceNetworkRole {
+    /// The service uses the host's network.
+    Host,
+    /// The service has its own network namespace. The value is its index in the topology.
+    Node(usize),
+    /// The service runs in the network namespace of the bridge.
+    Bridge,
+}
+
+/// Returns the effective configuration of a service. A bridge command always runs as root of the network, so
+/// its configured IDs are ignored.
+pub fn effective_config(command: &ChildCommand) -> Cow<'_, CommandInfo> {
+    match command {
+        ChildCommand::Command(info) => Cow::Borrowed(info),
+        ChildCommand::BridgeCommand(info) => Cow::Owned(CommandInfo {
+            user_id: 0,
+            external_user_id: None,
+            group_id: 0,
+            supplementary_gids: Vec::new(),
+            ..info.clone()
+        }),
+    }
+}
+
+/// The virtual network of a service group.
+#[derive(Debug)]
+pub struct ServiceGroupNetwork {
+    topology: NetworkTopology,
+    /// The network role of each service, by service index.
+    roles: Vec<ServiceNetworkRole>,
+    name_resolution: NameResolutionFiles,
+    /// The gateway to external hosts, if one has been set up.
+    gateway: Option<GatewayNamespaces>,
+}
+
+impl ServiceGroupNetwork {
+    /// Plans the network of a group. Returns `None` if all services use the host's network.
+    ///
+    /// Fails with exit code 121 if the topology is invalid or `isolate` is set.
+    pub fn new(
+        children: &[(&str, &ChildCommand)],
+        isolate: bool,
+    ) -> Result<Option<ServiceGroupNetwork>, VaggaError> {
+        let mut nodes = 0..;
+        let roles: Vec<ServiceNetworkRole> = children
+            .iter()
+            .map(|(_, command)| match command {
+                ChildCommand::BridgeCommand(_) => ServiceNetworkRole::Bridge,
+                c if c.info().network.is_some() => ServiceNetworkRole::Node(nodes.next().unwrap_or_default()),
+                _ => ServiceNetworkRole::Host,
+            })
+            .collect();
+        if roles.iter().all(|role| *role == ServiceNetworkRole::Host) {
+            return Ok(None);
+        }
+        if isolate {
+            return Err(VaggaError::new(
+                "isolate-network cannot be combined with services that set `network`, or with a \
+                 !BridgeCommand; run this group without isolate-network",
+            ));
+        }
+        let topology = NetworkTopology::new(
+            children
+                .iter()
+                .filter_map(|(name, c)| Some((*name, c.info().network.as_ref()?))),
+        )?;
+        let gateway = NetworkGateway::for_current_user().open();
+        if gateway.is_none() {
+            log::info!("services cannot reach external hosts; run `vagga _create_netns` once to allow this");
+        }
+        let hosts = hosts::contents();
+        Ok(Some(ServiceGroupNetwork {
+            name_resolution: NameResolutionFiles {
+                hosts: topology.hosts(&hosts).into_bytes(),
+                resolv_conf: gateway.as_ref().and_then(|_| dns::resolv_conf()),
+            },
+            gateway,
+            topology,
+            roles,
+        }))
+    }
+
+    /// Returns the name resolution files for the service at `index`, or `None` if it uses the host's files.
+    pub fn name_resolution(&self, index: usize) -> Option<&NameResolutionFiles> {
+        match self.roles.get(index)? {
+            ServiceNetworkRole::Host => None,
+            ServiceNetworkRole::Node(_) | ServiceNetworkRole::Bridge => Some(&self.name_resolution),
+        }
+    }
+
+    /// Opens listening sockets on the host ports that are forwarded to services.
+    pub fn open_ports(&self) -> PublishedPorts {
+        PublishedPorts::open(&self.topology)
+    }
+
+    /// Creates the network and gives bridge commands the access that they need to manage it.
+    ///
+    /// Returns the namespaces of each service (`None` for the host's network) and a handle that keeps the
+    /// network alive. Fails with exit code 121.
+    pub fn create_namespaces(
+        &self,
+        processes: &mut [ProcessSpec],
+    ) -> Result<(Vec<Option<NetworkNamespaces>>, GroupNetworkNamespaces), VaggaError> {
+        let maps: Vec<_> = self
+            .roles
+            .iter()
+            .zip(processes.iter())
+            .filter(|(role, _)| matches!(role, ServiceNetworkRole::Node(_)))
+            .map(|(_, process)| &process.maps)
+            .collect();
+        let namespaces = GroupNetworkNamespaces::create(&self.topology, &maps, self.gateway.as_ref())?;
+        let mut service_namespaces = Vec::new();
+        for (role, process) in self.roles.iter().zip(processes) {
+            service_namespaces.push(self.namespaces_for(*role, process, &namespaces).map_err(|e| {
+                VaggaError::new(format!(
+                    "cannot join the network of the services: {e}; check the open file limit \
+                     (`ulimit -n`)"
+                ))
+            })?);
+        }
+        Ok((service_namespaces, namespaces))
+    }
+
+    fn namespaces_for(
+        &self,
+        role: ServiceNetworkRole,
+        process: &mut ProcessSpec,
+        namespaces: &GroupNetworkNamespaces,
+    ) -> io::Result<Option<NetworkNamespaces>> {
+        match role {
+            ServiceNetworkRole::Host => Ok(None),
+            ServiceNetworkRole::Node(index) => namespaces.service_namespaces(index),
+            ServiceNetworkRole::Bridge => {
+                self.set_up_bridge_command(process, namespaces)?;
+                namespaces.bridge_namespaces().map(Some)
+            }
+        }
+    }
+
+    /// Assigns the bridge's user namespace to a bridge command, and mounts the namespaces of all services as
+    /// files in its container.
+    fn set_up_bridge_command(
+        &self,
+        process: &mut ProcessSpec,
+        namespaces: &GroupNetworkNamespaces,
+    ) -> io::Result<()> {
+        process.user_namespace = Some(namespaces.bridge_user.try_clone()?);
+        let mut files: Vec<(String, OwnedFd)> = vec![("bridge".into(), namespaces.bridge.try_clone()?)];
+        for (node, node_namespaces) in self.topology.nodes.iter().zip(&namespaces.nodes) {
+            files.push((format!("net.{}", node.ip), node_namespaces.net.try_clone()?));
+            files.push((format!("uts.{}", node.ip), node_namespaces.uts.try_clone()?));
+        }
+        let dir = |path: &str| MountOp::Dir {
+            path: path.into(),
+            mode: 0o755,
+            owner: OwnerOverride::default(),
+        };
+        let ops = &mut process.plan.ops;
+        ops.extend([
+            dir(BRIDGE_INFO_DIR),
+            MountOp::Tmpfs {
+                target: BRIDGE_INFO_DIR.into(),
+                size: Some(BRIDGE_TMPFS_BYTES),
+                mode: 0o755,
+                owner: OwnerOverride::default(),
+            },
+            dir(NAMESPACES_DIR),
+            MountOp::File {
+                path: NETWORK_TABLE_FILE.into(),
+                mode: 0o644,
+                content: self.topology.table().into_bytes(),
+            },
+        ]);
+        for (name, fd) in files {
+            ops.push(MountOp::Bind {
+                source: MountOpSource::Host(format!("/proc/self/fd/{}", fd.as_raw_fd()).into()),
+                target: format!("{NAMESPACES_DIR}/{name}").into(),
+                write: true,
+            });
+            process.mount_fds.push(fd);
+        }
+        Ok(())
+    }
+}

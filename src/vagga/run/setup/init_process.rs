@@ -1,0 +1,474 @@
+//! The init process (PID 1) of a container. It builds the root file system, starts the command and executes
+//! the actions of the `pid1` state machine.
+//!
+//! The launcher forks this process into new namespaces without an exec. When the first program from the image
+//! starts, the only host file descriptors still open here are the standard streams, the channel to the
+//! launcher and the terminal. Programs in the container cannot inspect this process.
+
+use std::borrow::Cow;
+use std::ffi::OsStr;
+use std::io::{self, Read};
+use std::os::fd::{AsFd, BorrowedFd};
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use crate::container::enter::overlay_in_memory;
+use crate::container::{MountOp, MountOpError, MountPlan};
+use crate::sys::namespace;
+use crate::sys::path::ConfinedRoot;
+use crate::sys::poll::{self, SignalReceiver};
+use crate::sys::process::{self, ChildProcess, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::sys::{descriptors, loopback, mount};
+use crate::vagga::config::command::Pid1Mode;
+use crate::vagga::failure::{exit, VaggaError};
+use crate::vagga::ids::{lock_mounts, privileges, vfork_with_locked_mounts};
+use crate::vagga::repository::GitRepositoryMounts;
+use crate::vagga::sandbox::{hint_for, ContainerSetupStage};
+
+use super::console;
+use super::oversized_variables;
+use crate::vagga::program::{OsEnvironment, ProgramInvocation};
+use crate::vagga::run::planning::environ_file;
+use crate::vagga::run::planning::home;
+use crate::vagga::run::planning::spec::ProcessSpec;
+use crate::vagga::run::planning::terminal_name;
+use crate::vagga::run::supervision::init_channel::{
+    InitProcessChannel, InitToLauncherMessage, LauncherToInitMessage,
+};
+use crate::vagga::run::supervision::pid1::{InitProcessAction, InitProcessEvent, InitStateMachine};
+use crate::vagga::run::supervision::prober;
+use crate::vagga::run::supervision::terminal::{ControllingTerminal, HANDLED_SIGNALS};
+
+/// Maximum number of bytes read from `environ-file`.
+const MAX_ENVIRON_FILE_BYTES: u64 = 1 << 20;
+/// The environment variable that names the terminal type.
+const TERM_VARIABLE: &str = "TERM";
+/// The file descriptor number on which the command receives `pass-tcp-socket`.
+const PASSED_SOCKET_FD: i32 = 3;
+
+/// Runs the init process and returns its exit code. Errors are printed to stderr.
+pub fn run(process: &ProcessSpec, channel: InitProcessChannel, terminal: &ControllingTerminal) -> u8 {
+    match try_run(process, channel, terminal) {
+        Ok(code) => code,
+        Err(failure) => {
+            crate::tell!("vagga: {}", failure.report());
+            failure.exit
+        }
+    }
+}
+
+fn try_run(
+    process: &ProcessSpec,
+    channel: InitProcessChannel,
+    terminal: &ControllingTerminal,
+) -> Result<u8, VaggaError> {
+    detach_from_launcher(process, &channel, terminal).map_err(|e| {
+        setup_failure(format!(
+            "cannot start the container: {e}; check the process and open file limits (`ulimit -a`), or \
+         run `vagga _doctor`"
+        ))
+    })?;
+    match channel.receive_from_launcher() {
+        Ok(Some(LauncherToInitMessage::Begin)) => {}
+        // The launcher has exited or aborted the start, and has already printed the error.
+        _ => return Ok(exit::SETUP),
+    }
+    for task in &process.setup_tasks {
+        task.run()?;
+    }
+    build_root(process, terminal)?;
+    close_unneeded_fds(process, &channel, terminal).map_err(start_error)?;
+    let mut environ = environment(process, terminal)?;
+    // If no other process has to share the command's namespaces, the command can enter them by itself.
+    let needs_no_shared_namespaces =
+        process.probe.is_none() && !process.isolate_network && process.pid1 != Pid1Mode::exec;
+    if process.user_namespace.is_none() && !needs_no_shared_namespaces {
+        lock_mounts(&process.maps, !process.forbid_mounts).map_err(start_error)?;
+    }
+    if process.isolate_network {
+        // Create the network namespace only now, so that it is owned by the command's user namespace.
+        namespace::unshare(NamespaceFlags::NET)
+            .and_then(|()| loopback::up())
+            .map_err(|e| {
+                setup_failure(format!(
+                    "cannot create an isolated network with a loopback interface: {e}; run \
+                         `vagga _doctor` to check this host's network support"
+                ))
+            })?;
+    }
+    let wrapped_program = oversized_variables::move_to_file(&process.program, &mut environ)?;
+    let program = wrapped_program.as_ref().unwrap_or(&process.program);
+    let prober = start_prober(process, &environ, &channel, terminal)?;
+    let signals = if process.pid1 == Pid1Mode::exec {
+        None
+    } else {
+        Some(SignalReceiver::new(&HANDLED_SIGNALS).map_err(|e| {
+            setup_failure(format!(
+                "cannot set up signal handling, so the command was not started: {e}; check the open \
+                 file limit (`ulimit -n`)"
+            ))
+        })?)
+    };
+    terminal.cancel_lend_if_suspended();
+    match signals {
+        Some(signals) => ContainerInit {
+            command: match process.user_namespace.is_none() && needs_no_shared_namespaces {
+                true => vfork_program(process, program, &environ, terminal)?,
+                false => fork_program(process, program, &environ, terminal)?,
+            },
+            prober,
+            channel,
+            terminal,
+        }
+        .supervise(&signals, process),
+        None => Err(exec_command(process, program, &environ, terminal)),
+    }
+}
+
+/// Makes this process die with the launcher, moves it to its own process group and closes the file
+/// descriptors inherited from the launcher.
+fn detach_from_launcher(
+    process: &ProcessSpec,
+    channel: &InitProcessChannel,
+    terminal: &ControllingTerminal,
+) -> io::Result<()> {
+    process::set_parent_death_signal(libc::SIGKILL)?;
+    process::set_process_group(0, 0)?;
+    close_unneeded_fds(process, channel, terminal)
+}
+
+/// Closes all file descriptors that neither this process nor the command needs.
+fn close_unneeded_fds(
+    process: &ProcessSpec,
+    channel: &InitProcessChannel,
+    terminal: &ControllingTerminal,
+) -> io::Result<()> {
+    let mut keep: Vec<BorrowedFd<'_>> = vec![channel.fd()];
+    keep.extend(terminal.fd());
+    keep.extend(process.socket.as_ref().map(|s| s.as_fd()));
+    keep.extend(process.user_namespace.as_ref().map(|s| s.as_fd()));
+    keep.extend(process.mount_fds.iter().map(|s| s.as_fd()));
+    descriptors::close_all_but(3, &keep)
+}
+
+/// Builds and enters the root file system. If a transient root cannot be mounted as an overlay, falls back to
+/// a copy of the image.
+fn build_root(process: &ProcessSpec, terminal: &ControllingTerminal) -> Result<(), VaggaError> {
+    let overlay = process.transient.as_ref().filter(|t| t.is_overlay());
+    // These mount sources must be resolved here, because mounts of another mount namespace cannot be
+    // bind-mounted.
+    let repository = process.project.as_deref().and_then(GitRepositoryMounts::detect);
+    let console = if terminal.exists() { console::mount() } else { None };
+    let mut plan = Cow::Borrowed(&process.plan);
+    if repository.is_some() || console.is_some() {
+        let ops = repository.iter().flat_map(GitRepositoryMounts::ops);
+        plan.to_mut().ops.extend(ops.chain(console));
+    }
+    match (plan.enter(), overlay) {
+        (Err(e), Some(transient)) if e.is_base_failure => {
+            log::info!("cannot mount an overlay ({e}); copying the image instead");
+            build_root_from_copy(plan.into_owned(), transient)
+        }
+        (result, _) => result.map_err(mount_error),
+    }
+}
+
+fn build_root_from_copy(
+    mut plan: MountPlan,
+    transient: &super::transient::TransientRoot,
+) -> Result<(), VaggaError> {
+    transient.copy_image()?;
+    plan.base = transient.copied_base();
+    plan.enter().map_err(mount_error)
+}
+
+fn mount_error(e: MountOpError) -> VaggaError {
+    let failure = setup_failure(e.to_string());
+    // If mounting is forbidden altogether, the first mount is the one that fails.
+    let permission_hint = if e.is_base_failure {
+        hint_for(ContainerSetupStage::Mount, &e.error)
+    } else {
+        None
+    };
+    match e.hint.or(permission_hint) {
+        Some(hint) => failure.with_hint(hint),
+        None => failure,
+    }
+}
+
+/// Returns the command's final environment. It includes the variables from `environ-file`, a `HOME`, and a
+/// `TERM_VARIABLE` that the image supports.
+fn environment(process: &ProcessSpec, terminal: &ControllingTerminal) -> Result<OsEnvironment, VaggaError> {
+    let mut all = configured_environment(process)?;
+    let inherited_term = process.environ.defaults.get(OsStr::new(TERM_VARIABLE));
+    if let Some(name) =
+        inherited_term.filter(|name| terminal.exists() && all.get(OsStr::new(TERM_VARIABLE)) == Some(name))
+    {
+        if let Some(fallback) = terminal_name::fallback_for(name) {
+            all.insert(TERM_VARIABLE.into(), fallback.into());
+        }
+    }
+    let mounts_home_cache = |op: &MountOp| op.target() == Path::new(home::HOME_CACHE_DIR);
+    let home = all
+        .entry("HOME".into())
+        .or_insert_with(|| prepare_home(process).into());
+    if home == home::FALLBACK_HOME && process.plan.ops.iter().any(mounts_home_cache) {
+        for (name, dir) in home::TOOL_CACHE_VARIABLES {
+            all.entry(name.into()).or_insert_with(|| dir.into());
+        }
+    }
+    Ok(all)
+}
+
+/// Returns the command's home directory. A read-only home is made writable in memory, so changes to it are
+/// lost on exit.
+fn prepare_home(process: &ProcessSpec) -> PathBuf {
+    let home = home::for_user(process.ids.uid);
+    if home.is_read_only {
+        let mut submounts: Vec<&Path> = Vec::new();
+        for target in process.plan.ops.iter().map(MountOp::target) {
+            let is_covered = target == home.path || submounts.iter().any(|known| target.starts_with(known));
+            if target.starts_with(&home.path) && !is_covered {
+                submounts.push(target);
+            }
+        }
+        let result =
+            ConfinedRoot::open("/").and_then(|root| overlay_in_memory(&root, &home.path, &submounts));
+        if let Err(e) = result {
+            log::info!("cannot make {} writable: {e}", home.path.display());
+        }
+    }
+    home.path
+}
+
+fn configured_environment(process: &ProcessSpec) -> Result<OsEnvironment, VaggaError> {
+    let Some(path) = &process.environ.file else {
+        return Ok(process.environ.merge(OsEnvironment::new()));
+    };
+    let error =
+        |reason: String| setup_failure(format!("cannot read the environment file {path:?}: {reason}"));
+    let mut text = Vec::new();
+    ConfinedRoot::open("/")
+        .and_then(|root| root.open_read(path))
+        .and_then(|file| file.take(MAX_ENVIRON_FILE_BYTES).read_to_end(&mut text))
+        .map_err(|e| error(e.to_string()))?;
+    let variables =
+        environ_file::parse(&text).map_err(|(line, reason)| error(format!("line {line}: {reason}")))?;
+    Ok(process.environ.merge(variables))
+}
+
+/// Forks the process that runs the readiness check, if the command has one.
+fn start_prober(
+    process: &ProcessSpec,
+    environ: &OsEnvironment,
+    channel: &InitProcessChannel,
+    terminal: &ControllingTerminal,
+) -> Result<Option<ChildProcess>, VaggaError> {
+    let Some(probe) = &process.probe else {
+        return Ok(None);
+    };
+    let start = |program: &ProgramInvocation| fork_program(process, program, environ, terminal);
+    prober::start(probe, channel, &start)
+        .map(Some)
+        .map_err(start_error)
+}
+
+/// Forks and executes `program` with the command's settings. Used for the command and for readiness check
+/// programs.
+fn fork_program(
+    process: &ProcessSpec,
+    program: &ProgramInvocation,
+    environ: &OsEnvironment,
+    terminal: &ControllingTerminal,
+) -> Result<i32, VaggaError> {
+    match privileges::fork().map_err(start_error)? {
+        ForkOutcome::Child => exit_with_failure(&exec_command(process, program, environ, terminal)),
+        ForkOutcome::Parent(child) => Ok(make_group_leader(child.pid)),
+    }
+}
+
+/// Starts the command with vfork, and lets the child lock its own mounts. This avoids copying our address
+/// space, which would take a tenth of the total startup time.
+fn vfork_program(
+    process: &ProcessSpec,
+    program: &ProgramInvocation,
+    environ: &OsEnvironment,
+    terminal: &ControllingTerminal,
+) -> Result<i32, VaggaError> {
+    let work = || exec_command(process, program, environ, terminal);
+    match vfork_with_locked_mounts(&process.maps, !process.forbid_mounts, &work).map_err(start_error)? {
+        (_, Some(failure)) => Err(failure),
+        (child, None) => Ok(child.pid),
+    }
+}
+
+/// Makes `pid` a process group leader. Both parent and child do this, because either may run first.
+fn make_group_leader(pid: i32) -> i32 {
+    let _ = process::set_process_group(pid, pid);
+    pid
+}
+
+/// Prints `failure` and exits a forked child that could not execute the command.
+fn exit_with_failure(failure: &VaggaError) -> ! {
+    crate::tell!("vagga: {}", failure.report());
+    process::exit_now(failure.exit.into())
+}
+
+fn start_error(e: io::Error) -> VaggaError {
+    setup_failure(format!(
+        "cannot start the command: {e}; check the process and open file limits (`ulimit -a`), or \
+         run `vagga _doctor`"
+    ))
+}
+
+/// Executes the command in this process. Returns only on failure.
+fn exec_command(
+    process: &ProcessSpec,
+    program: &ProgramInvocation,
+    environ: &OsEnvironment,
+    terminal: &ControllingTerminal,
+) -> VaggaError {
+    match prepare_command(process, terminal) {
+        Ok(()) => program.exec(environ),
+        Err(failure) => failure,
+    }
+}
+
+fn prepare_command(process: &ProcessSpec, terminal: &ControllingTerminal) -> Result<(), VaggaError> {
+    // This may fail if the command is PID 1, which already leads its process group.
+    let _ = process::set_process_group(0, 0);
+    terminal.take_lent();
+    if terminal.exists() {
+        if let Err(e) = console::reopen_streams() {
+            log::info!("cannot create a terminal device in the container: {e}");
+        }
+    }
+    let first_closed = match &process.socket {
+        Some(socket) => {
+            process::dup_to(socket.as_fd(), PASSED_SOCKET_FD).map_err(start_error)?;
+            PASSED_SOCKET_FD + 1
+        }
+        None => PASSED_SOCKET_FD,
+    };
+    if let Some(user) = &process.user_namespace {
+        mount::lock_in(user.as_fd()).map_err(start_error)?;
+    }
+    let (ids, maps) = (&process.ids, &process.maps);
+    ids.apply(maps, &process.work_dir, terminal.exists(), first_closed)
+}
+
+/// The state of a container's init process while the command runs.
+struct ContainerInit<'a> {
+    command: i32,
+    prober: Option<ChildProcess>,
+    channel: InitProcessChannel,
+    terminal: &'a ControllingTerminal,
+}
+
+impl ContainerInit<'_> {
+    fn supervise(&self, signals: &SignalReceiver, process: &ProcessSpec) -> Result<u8, VaggaError> {
+        let mut state = InitStateMachine::new(process.pid1 == Pid1Mode::wait_all_children);
+        let mut deadline = None;
+        loop {
+            let mut events = Vec::new();
+            let ready = poll::wait(&[signals.fd(), self.channel.fd()], deadline).map_err(|e| {
+                setup_failure(format!(
+                    "cannot wait for the command, so the container is stopping: {e}; check free memory, \
+                     then run the command again"
+                ))
+            })?;
+            if ready.get(1) == Some(&true) {
+                match self.channel.receive_from_launcher() {
+                    Ok(Some(LauncherToInitMessage::GrantTerminal)) => {
+                        events.push(InitProcessEvent::TerminalGranted)
+                    }
+                    Ok(Some(LauncherToInitMessage::Kill)) => events.push(InitProcessEvent::KillRequested),
+                    Ok(Some(LauncherToInitMessage::Begin)) => {}
+                    // The launcher has exited, so the kernel is about to kill this process.
+                    _ => return Ok(exit::SETUP),
+                }
+            }
+            let received = signals.drain().unwrap_or_default();
+            let child_changed = received.contains(&libc::SIGCHLD);
+            events.extend(received.into_iter().map(InitProcessEvent::Signal));
+            if child_changed {
+                self.reap(&mut events);
+            }
+            if deadline.is_some_and(|at| at <= Instant::now()) {
+                events.push(InitProcessEvent::Deadline);
+            }
+            for event in events {
+                for action in state.step(event) {
+                    if action == InitProcessAction::TerminateRemaining {
+                        deadline = Some(Instant::now() + process.grace);
+                    }
+                    if let Some(code) = self.execute(action) {
+                        return Ok(code);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Reaps all exited processes, including orphans, which are reparented to PID 1.
+    fn reap(&self, events: &mut Vec<InitProcessEvent>) {
+        let options = WaitOptions {
+            nohang: true,
+            stopped: true,
+            continued: false,
+        };
+        loop {
+            match process::wait(None, options) {
+                Ok(Some((pid, ChildWaitStatus::Stopped(signal)))) if pid == self.command => {
+                    events.push(InitProcessEvent::Stopped(signal));
+                }
+                Ok(Some((pid, status @ (ChildWaitStatus::Exited(_) | ChildWaitStatus::Signaled(_)))))
+                    if pid == self.command =>
+                {
+                    events.push(InitProcessEvent::Exited(status));
+                }
+                Ok(Some(_)) => {}
+                Ok(None) => return,
+                Err(_) => {
+                    events.push(InitProcessEvent::NoProcessesLeft);
+                    return;
+                }
+            }
+        }
+    }
+
+    fn execute(&self, action: InitProcessAction) -> Option<u8> {
+        // Errors are ignored: a failed kill means that the target has just exited, and a failed report means
+        // that the launcher has exited.
+        match action {
+            InitProcessAction::SignalGroup(signal) => drop(process::kill_group(self.command, signal)),
+            InitProcessAction::SignalCommand(signal) => drop(process::kill(self.command, signal)),
+            InitProcessAction::SignalAll(signal) => drop(process::kill_namespace(signal)),
+            // Also send SIGCONT, because a stopped process cannot handle SIGTERM.
+            InitProcessAction::TerminateRemaining => drop(
+                process::kill_namespace(libc::SIGTERM).and_then(|()| process::kill_namespace(libc::SIGCONT)),
+            ),
+            InitProcessAction::TakeTerminal => self.terminal.give(self.command),
+            InitProcessAction::ReportStop(signal) => drop(
+                self.channel
+                    .send_to_launcher(InitToLauncherMessage::Stopped(signal)),
+            ),
+            InitProcessAction::ReportExit(status) => {
+                if let Some(prober) = &self.prober {
+                    // Kill the readiness checker so that it does not delay the container's exit. It may have
+                    // exited already.
+                    let _ = prober.signal(libc::SIGKILL);
+                }
+                let _ = self
+                    .channel
+                    .send_to_launcher(InitToLauncherMessage::Exited(status));
+            }
+            InitProcessAction::Exit(code) => return Some(code),
+        }
+        None
+    }
+}
+
+fn setup_failure(message: String) -> VaggaError {
+    VaggaError::new(message).with_exit(exit::SETUP)
+}

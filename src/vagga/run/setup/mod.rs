@@ -1,0 +1,16 @@
+//! Starts a process from its `ProcessSpec`: prepares the storage and the network, builds the root file system
+//! and executes the command.
+
+mod console;
+pub mod group_network;
+pub mod home_cache;
+pub mod init_process;
+pub mod isolated_network;
+mod oversized_variables;
+pub mod persistent;
+pub mod registry;
+pub mod socket;
+pub mod spawner;
+pub mod storage_path;
+pub mod storage_task;
+pub mod transient;

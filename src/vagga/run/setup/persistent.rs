@@ -1,0 +1,241 @@
+//! Locates, locks and initializes `!Persistent` volumes.
+
+use std::io;
+use std::path::{Component, Path, PathBuf};
+
+use crate::sys::fs::{lock, lock_waiting, FileKind, FileLock};
+use crate::vagga::config::volume::PersistentVolume;
+use crate::vagga::config::{references, VaggaProject};
+use crate::vagga::failure::{exit, VaggaError};
+use crate::vagga::storage::{is_real_dir, ProjectStorage};
+
+use super::storage_path::ConfinedStoragePath;
+use super::storage_task::StorageSetupTask;
+
+/// A persistent volume that has been resolved for one run of a command.
+#[derive(Debug)]
+pub struct PreparedVolume {
+    /// The directory to mount.
+    pub dir: ConfinedStoragePath,
+    /// A task to run with the container's IDs before mounting.
+    pub setup_task: Option<StorageSetupTask>,
+    /// Set if this run initializes the volume.
+    pub pending_init: Option<PendingVolumeInit>,
+}
+
+/// A volume that its init command is currently initializing. Dropping this value without committing it leaves
+/// the volume uninitialized.
+#[derive(Debug)]
+pub struct PendingVolumeInit {
+    volumes: ConfinedStoragePath,
+    temporary: PathBuf,
+    name: PathBuf,
+    _lock: FileLock,
+}
+
+impl PendingVolumeInit {
+    /// Moves the volume to its final name. Call this after the init command has succeeded.
+    pub fn commit(self) -> Result<(), VaggaError> {
+        self.volumes
+            .open()
+            .and_then(|root| root.rename(&self.temporary, &self.name))
+            .map_err(|e| {
+                setup_error(format!(
+                    "cannot rename volume {:?} to {:?}: {e}; if the target already exists, move it away and \
+                     run the command again",
+                    self.volumes.join(&self.temporary).full_path(),
+                    self.name
+                ))
+            })
+    }
+}
+
+/// Resolves a persistent volume for the top-level command `command`, which may be the volume's init command.
+/// If `seed` is given, a new volume starts with a copy of that path in that image.
+///
+/// Fails with exit code 124 if the name is invalid, the volume is uninitialized, or another process is
+/// initializing it.
+pub fn prepare(
+    project: &VaggaProject,
+    storage: &ProjectStorage,
+    volume: &PersistentVolume,
+    command: Option<&str>,
+    seed: Option<(ConfinedStoragePath, PathBuf)>,
+) -> Result<PreparedVolume, VaggaError> {
+    let name = checked_name(&volume.name)?;
+    let path = storage.base.join(".volumes");
+    storage.create_dir(&path)?;
+    let volumes = ConfinedStoragePath::new(&project.root, storage, &path);
+    let dir = volumes.join(name);
+    match volumes.open().and_then(|root| root.lstat(name)) {
+        Ok(m) if m.kind() == FileKind::Dir => Ok(PreparedVolume {
+            dir,
+            setup_task: None,
+            pending_init: None,
+        }),
+        Ok(_) => Err(setup_error(format!(
+            "volume {:?} must be a directory; move the file away so that vagga can create the volume",
+            dir.full_path()
+        ))),
+        Err(e) if e.kind() == io::ErrorKind::NotFound => {
+            // The init command may mount the volume by name, without repeating `init-command`.
+            let mut init_commands = references::init_commands(&project.config, &volume.name);
+            let is_init_command = command
+                .is_some_and(|c| volume.init_command.as_deref() == Some(c) || init_commands.any(|f| f == c));
+            create(volumes, volume, is_init_command, seed)
+        }
+        Err(e) => Err(setup_error(format!("cannot read {:?}: {e}", dir.full_path()))),
+    }
+}
+
+fn checked_name(name: &str) -> Result<&Path, VaggaError> {
+    let mut parts = Path::new(name).components();
+    let (first, more) = (parts.next(), parts.next());
+    if !matches!(first, Some(Component::Normal(_))) || more.is_some() || name.starts_with(".tmp.") {
+        return Err(setup_error(format!(
+            "cannot mount !Persistent {name:?}: the volume name must be a plain file name, such as `db`, \
+             without `/`"
+        )));
+    }
+    Ok(Path::new(name))
+}
+
+/// Prepares a volume that does not exist yet. `is_init_command` is true if the current command initializes
+/// it.
+fn create(
+    volumes: ConfinedStoragePath,
+    volume: &PersistentVolume,
+    is_init_command: bool,
+    seed: Option<(ConfinedStoragePath, PathBuf)>,
+) -> Result<PreparedVolume, VaggaError> {
+    let PersistentVolume {
+        name,
+        owner_uid: uid,
+        owner_gid: gid,
+        init_command,
+    } = volume;
+    let (uid, gid) = (*uid, *gid);
+    match init_command {
+        _ if is_init_command => {}
+        Some(init) => {
+            return Err(setup_error(format!("volume {name:?} is not initialized"))
+                .with_hint(format!("run `vagga {init}` to initialize it")));
+        }
+        None => {
+            return Ok(PreparedVolume {
+                dir: volumes.join(name),
+                setup_task: Some(StorageSetupTask::CreateVolume {
+                    volumes,
+                    name: name.into(),
+                    uid,
+                    gid,
+                    seed,
+                }),
+                pending_init: None,
+            });
+        }
+    }
+    let temporary = PathBuf::from(format!(".tmp.{name}"));
+    let path = volumes.join(lock_name(name)).full_path();
+    let lock = lock(&path, true, false)
+        .map_err(|e| setup_error(format!("cannot lock volume {path:?}: {e}")))?
+        .ok_or_else(|| {
+            setup_error(format!(
+                "volume {name:?} is being initialized by another process; try again when its init-command \
+                 has finished"
+            ))
+        })?;
+    Ok(PreparedVolume {
+        dir: volumes.join(&temporary),
+        setup_task: Some(StorageSetupTask::ResetVolume {
+            volumes: volumes.clone(),
+            name: temporary.clone(),
+            uid,
+            gid,
+        }),
+        pending_init: Some(PendingVolumeInit {
+            volumes,
+            temporary,
+            name: name.into(),
+            _lock: lock,
+        }),
+    })
+}
+
+/// Returns whether the volume `name` is initialized. Blocks while another process is initializing it.
+pub fn is_initialized(storage: &ProjectStorage, name: &str) -> Result<bool, VaggaError> {
+    checked_name(name)?;
+    let volumes = storage.base.join(".volumes");
+    let exists = || volumes.join(name).symlink_metadata().is_ok();
+    if exists() || !is_real_dir(&volumes) {
+        return Ok(exists());
+    }
+    let path = volumes.join(lock_name(name));
+    let print_waiting =
+        || crate::tell!("vagga: waiting for another process to initialize the volume {name:?} ({path:?})");
+    let _lock = lock_waiting(&path, print_waiting)
+        .map_err(|e| setup_error(format!("cannot lock volume {path:?}: {e}")))?;
+    Ok(exists())
+}
+
+fn lock_name(volume: &str) -> String {
+    format!(".tmp.{volume}.lock")
+}
+
+fn setup_error(message: String) -> VaggaError {
+    VaggaError::new(message).with_exit(exit::SETUP)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::vagga::config::VaggaSettings;
+    use crate::vagga::storage::tests::{project, StorageTestDir};
+    use std::fs;
+
+    fn volume(name: &str, init: Option<&str>) -> PersistentVolume {
+        PersistentVolume {
+            name: name.into(),
+            owner_uid: 1,
+            owner_gid: 2,
+            init_command: init.map(String::from),
+        }
+    }
+
+    #[test]
+    fn rejects_names_that_escape_volumes_directory() {
+        let t = StorageTestDir::new("persistent");
+        let p = project(&t, VaggaSettings::default());
+        let s = ProjectStorage::open(&p).unwrap();
+        for name in ["../x", "/etc", "a/b", "", "..", ".tmp.x"] {
+            let e = prepare(&p, &s, &volume(name, None), None, None).unwrap_err();
+            assert!(e.message.contains("plain file name"), "{name}: {e}");
+            assert_eq!(is_initialized(&s, name), Err(e));
+        }
+        fs::create_dir(s.base.join(".volumes")).unwrap();
+        std::os::unix::fs::symlink("/etc", s.base.join(".volumes/l")).unwrap();
+        prepare(&p, &s, &volume("l", None), None, None).unwrap_err();
+    }
+
+    #[test]
+    fn only_init_command_can_mount_uninitialized_volume() {
+        let t = StorageTestDir::new("persistent");
+        let p = project(&t, VaggaSettings::default());
+        let s = ProjectStorage::open(&p).unwrap();
+        let v = volume("db", Some("_init"));
+        let e = prepare(&p, &s, &v, Some("serve"), None).unwrap_err();
+        assert!(e.message.contains("volume \"db\" is not initialized"), "{e}");
+        assert_eq!(e.exit, exit::SETUP);
+        let first = prepare(&p, &s, &v, Some("_init"), None).unwrap();
+        assert!(first.dir.full_path().ends_with(".volumes/.tmp.db"));
+        assert!(prepare(&p, &s, &v, Some("_init"), None).is_err(), "locked");
+        fs::create_dir(first.dir.full_path()).unwrap();
+        first.pending_init.unwrap().commit().unwrap();
+        let second = prepare(&p, &s, &v, Some("_init"), None).unwrap();
+        assert!(
+            second.dir.full_path().ends_with(".volumes/db")
+                && second.pending_init.is_none()
+                && second.setup_task.is_none()
+        );
+    }
+}

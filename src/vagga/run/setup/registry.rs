@@ -1,0 +1,335 @@
+//! The registry of a project's running commands and service groups. It is stored in the `.running` directory,
+//! next to the volumes.
+//!
+//! | File | Purpose |
+//! |---|---|
+//! | `lock` | Held while a process reads the registry, checks for conflicts and registers itself. |
+//! | `PID.json` | The record of one group. The group's process keeps it locked, so an unlocked file is stale and any reader removes it. |
+//!
+//! The control socket of a group is in a directory that containers cannot see, and is named after the device
+//! and inode of the registry file. The path is not stored in the file, because containers can write to the
+//! file and must not be able to redirect vagga into their namespaces.
+
+use std::collections::BTreeSet;
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, Read, Write};
+use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::{Path, PathBuf};
+
+use crate::sys::fs::{lock, lock_waiting, try_lock_file, FileLock};
+use crate::vagga::failure::VaggaError;
+use crate::vagga::network::gateway::check_owner;
+use crate::vagga::run::planning::conflicts::ServiceGroupRecord;
+use crate::vagga::storage::ProjectStorage;
+
+/// Maximum number of bytes read from a registry file.
+const MAX_RECORD_BYTES: u64 = 1 << 20;
+
+/// The registry of running service groups, locked for exclusive access while this value exists.
+#[derive(Debug)]
+pub struct RunningGroupRegistry {
+    dir: PathBuf,
+    lock: FileLock,
+}
+
+/// A running service group or command that was found in the registry.
+#[derive(Debug)]
+pub struct RegisteredGroup {
+    /// The contents of the group's registry file.
+    pub record: ServiceGroupRecord,
+    file: PathBuf,
+    socket: PathBuf,
+}
+
+/// The registry file of a group that this process runs. Dropping this value unregisters the group.
+#[derive(Debug)]
+pub struct GroupRegistration {
+    file: PathBuf,
+    socket: PathBuf,
+    /// The control socket for other vagga commands, or `None` if it could not be created.
+    pub listener: Option<UnixListener>,
+    _lock: FileLock,
+    /// Locks that prevent `vagga _clean` from removing the group's volumes.
+    _volume_locks: Vec<FileLock>,
+}
+
+impl RunningGroupRegistry {
+    /// Opens and locks the registry of a project.
+    pub fn open(storage: &ProjectStorage) -> Result<RunningGroupRegistry, VaggaError> {
+        RunningGroupRegistry::open_with_wait_callback(storage, &|path| {
+            crate::tell!(
+                "vagga: waiting for another vagga process to start or stop a service group ({path:?})"
+            );
+        })
+    }
+
+    /// Opens and locks the registry of a project, calling `on_wait` if it has to wait for the lock.
+    pub fn open_with_wait_callback(
+        storage: &ProjectStorage,
+        on_wait: &dyn Fn(&Path),
+    ) -> Result<RunningGroupRegistry, VaggaError> {
+        let dir = storage.base.join(".running");
+        for dir in [&dir, &storage.base.join(".volumes")] {
+            storage.create_dir(dir)?;
+        }
+        let path = dir.join("lock");
+        let lock = lock_waiting(&path, || on_wait(&path)).map_err(|e| {
+            VaggaError::new(format!("cannot lock the list of running commands {path:?}: {e}"))
+        })?;
+        Ok(RunningGroupRegistry { dir, lock })
+    }
+
+    /// Returns all running groups and commands.
+    pub fn list(&self) -> io::Result<Vec<RegisteredGroup>> {
+        let mut all = Vec::new();
+        for entry in fs::read_dir(&self.dir)? {
+            let path = entry?.path();
+            if path.extension().is_some_and(|e| e == "json") {
+                let found = read_or_remove_stale(&path).inspect_err(|e| {
+                    log::warn!(
+                        "cannot read the record of a running command from {path:?}: {e}; that \
+                         command is not affected, but `vagga _ps` and `vagga _stop` will not find \
+                         it"
+                    )
+                });
+                all.extend(found.ok().flatten());
+            }
+        }
+        Ok(all)
+    }
+
+    /// Registers a group or command that this process runs. On failure, logs the error and returns `None`, so
+    /// other commands will not find the group.
+    pub fn register(self, record: &ServiceGroupRecord) -> Option<GroupRegistration> {
+        let entry = self.write(record);
+        let name = &record.command;
+        entry
+            .inspect_err(|e| {
+                let text = format!(
+                    "cannot register {name:?} as running, so other vagga commands will not find it: \
+                     {:?}: {e}",
+                    self.dir
+                );
+                log::log!(failure_log_level(record), "{text}")
+            })
+            .ok()
+    }
+
+    fn write(&self, record: &ServiceGroupRecord) -> io::Result<GroupRegistration> {
+        let (file, mut handle) = self.create_file(record.process)?;
+        let socket = socket_path(&handle)?;
+        serde_json::to_writer(&mut handle, record)?;
+        handle.write_all(b"\n")?;
+        let lock = try_lock_file(handle, true)?.ok_or(io::ErrorKind::WouldBlock)?;
+        let listener = listen(&socket)
+            .inspect_err(|e| {
+                let handle = format!(
+                    "other vagga commands will not be able to connect to {:?}: cannot listen on \
+                     {socket:?}: {e}",
+                    record.command
+                );
+                log::log!(failure_log_level(record), "{handle}")
+            })
+            .ok();
+        Ok(GroupRegistration {
+            file,
+            socket,
+            listener,
+            _lock: lock,
+            _volume_locks: self.lock_volumes(record),
+        })
+    }
+
+    /// Locks the volumes of a group, so that `vagga _clean` treats them as in use.
+    fn lock_volumes(&self, record: &ServiceGroupRecord) -> Vec<FileLock> {
+        let names = record.children.values().flat_map(|child| &child.volumes);
+        let names: BTreeSet<&String> = names.filter(|name| !name.contains('/')).collect();
+        let volumes = self.dir.with_file_name(".volumes");
+        let locks = names.into_iter().map(|name| {
+            let path = volumes.join(format!("{name}.lock"));
+            lock(&path, false, false).ok().flatten()
+        });
+        locks.flatten().collect()
+    }
+
+    /// Creates a new registry file. Adds a counter to the name if a process in another PID namespace has the
+    /// same PID.
+    fn create_file(&self, pid: u32) -> io::Result<(PathBuf, File)> {
+        let mut n = 0;
+        loop {
+            let path = self.dir.join(match n {
+                0 => format!("{pid}.json"),
+                n => format!("{pid}.{n}.json"),
+            });
+            let file = OpenOptions::new()
+                .read(true)
+                .write(true)
+                .create_new(true)
+                .mode(0o644)
+                .open(&path);
+            match file {
+                Err(e) if e.kind() == io::ErrorKind::AlreadyExists => n += 1,
+                result => return result.map(|file| (path, file)),
+            }
+        }
+    }
+}
+
+/// Exposes the lock's file descriptor, which a forked process must keep open until it has registered its
+/// group.
+impl AsFd for RunningGroupRegistry {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.lock.as_fd()
+    }
+}
+
+/// Returns the log level for a registration failure, which matters more for a group than for a single
+/// command.
+fn failure_log_level(record: &ServiceGroupRecord) -> log::Level {
+    match record.single {
+        true => log::Level::Info,
+        false => log::Level::Warn,
+    }
+}
+
+/// Opens a registry file. Returns `None` if it has been removed.
+fn open_entry(path: &Path) -> io::Result<Option<File>> {
+    let options = libc::O_NOFOLLOW | libc::O_NONBLOCK;
+    match OpenOptions::new().read(true).custom_flags(options).open(path) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Reads a registry file. If the file is not locked, removes it as stale and returns `None`.
+fn read_or_remove_stale(path: &Path) -> io::Result<Option<RegisteredGroup>> {
+    let Some(file) = open_entry(path)? else {
+        return Ok(None);
+    };
+    let socket = socket_path(&file)?;
+    if try_lock_file(file.try_clone()?, false)?.is_some() {
+        remove(path, &socket);
+        return Ok(None);
+    }
+    let mut text = Vec::new();
+    (&file).take(MAX_RECORD_BYTES).read_to_end(&mut text)?;
+    let record = serde_json::from_slice(&text)?;
+    Ok(Some(RegisteredGroup {
+        record,
+        file: path.into(),
+        socket,
+    }))
+}
+
+impl RegisteredGroup {
+    /// Returns whether the group's process still holds the lock on its registry file.
+    pub fn is_running(&self) -> io::Result<bool> {
+        match open_entry(&self.file)? {
+            Some(file) if socket_path(&file)? == self.socket => Ok(try_lock_file(file, false)?.is_none()),
+            _ => Ok(false),
+        }
+    }
+
+    /// Connects to the group's control socket.
+    pub fn connect(&self) -> io::Result<UnixStream> {
+        check_owner(self.socket.parent().unwrap_or(Path::new("/")))?;
+        UnixStream::connect(&self.socket)
+    }
+}
+
+impl Drop for GroupRegistration {
+    fn drop(&mut self) {
+        remove(&self.file, &self.socket);
+    }
+}
+
+/// Removes a registry file and its socket. The file is removed first, so that no process looks for the socket
+/// afterwards.
+fn remove(file: &Path, socket: &Path) {
+    let _ = fs::remove_file(file);
+    let _ = fs::remove_file(socket);
+    // This fails, as intended, while the directory contains sockets of other groups.
+    let _ = socket.parent().map(fs::remove_dir);
+}
+
+/// Returns the control socket path for a registry file. The path does not depend on environment variables, so
+/// it is the same in all terminals of a user.
+fn socket_path(file: &File) -> io::Result<PathBuf> {
+    let meta = file.metadata()?;
+    let user = nix::unistd::geteuid();
+    Ok(format!("/tmp/vagga-{user}/run.{:x}.{:x}", meta.dev(), meta.ino()).into())
+}
+
+/// Listens on `socket`, replacing any stale socket left by a killed process.
+fn listen(socket: &Path) -> io::Result<UnixListener> {
+    let dir = socket.parent().unwrap_or(Path::new("/"));
+    let mut tries = 0;
+    loop {
+        match DirBuilder::new().mode(0o700).create(dir) {
+            Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
+            result => result?,
+        }
+        let _ = fs::remove_file(socket);
+        let listener = check_owner(dir).and_then(|()| UnixListener::bind(socket));
+        tries += 1;
+        match listener {
+            // Another group has just exited and removed the empty directory, so retry.
+            Err(e) if e.kind() == io::ErrorKind::NotFound && tries < 10 => {}
+            Err(e) => return Err(e),
+            Ok(listener) => {
+                listener.set_nonblocking(true)?;
+                return Ok(listener);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::vagga::config::VaggaSettings;
+    use crate::vagga::storage::tests::{project, StorageTestDir};
+
+    fn group(process: u32) -> ServiceGroupRecord {
+        ServiceGroupRecord {
+            command: "run".into(),
+            process,
+            ..ServiceGroupRecord::default()
+        }
+    }
+
+    #[test]
+    fn lists_running_groups_and_removes_stale_files() {
+        let t = StorageTestDir::new("registry");
+        let storage = ProjectStorage::open(&project(&t, VaggaSettings::default())).unwrap();
+        let open = || RunningGroupRegistry::open(&storage).unwrap();
+        let first = open().register(&group(1)).unwrap();
+        let second = open().register(&group(1)).unwrap();
+        let found = open().list().unwrap();
+        assert_eq!(found.len(), 2);
+        assert!(found.iter().all(|f| f.record.command == "run"));
+        found[0].connect().unwrap();
+        drop(first);
+        assert_eq!(open().list().unwrap().len(), 1);
+        // Simulate `kill -9`, which releases the lock but leaves the file.
+        let path = second.file.clone();
+        let text = fs::read(&path).unwrap();
+        drop(second);
+        fs::write(&path, text).unwrap();
+        assert!(open().list().unwrap().is_empty() && !path.exists());
+    }
+
+    #[test]
+    fn skips_locked_file_with_invalid_contents() {
+        let t = StorageTestDir::new("registry");
+        let storage = ProjectStorage::open(&project(&t, VaggaSettings::default())).unwrap();
+        let registry = RunningGroupRegistry::open(&storage).unwrap();
+        let path = registry.dir.join("5.json");
+        fs::write(&path, "[").unwrap();
+        let _held = try_lock_file(File::open(&path).unwrap(), true).unwrap().unwrap();
+        std::os::unix::fs::symlink("/etc/passwd", registry.dir.join("6.json")).unwrap();
+        assert!(registry.list().unwrap().is_empty() && path.exists());
+    }
+}

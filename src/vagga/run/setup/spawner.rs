@@ -1,0 +1,126 @@
+//! Starts containers in existing namespaces, such as a shared network namespace and the user namespace that
+//! owns it.
+//!
+//! Only file descriptors keep these namespaces alive. For each container, a short-lived *spawner* process
+//! enters them, forks the init process as a child of the launcher, and exits. Containers can therefore start
+//! and restart at any time without a long-running helper process.
+
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::os::fd::AsFd;
+
+use crate::sys::process::{self, ChildProcess, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::sys::{namespace, pidfd};
+use crate::vagga::failure::{exit, VaggaError};
+use crate::vagga::ids::{method_inside, translate_to_namespace};
+use crate::vagga::network::namespaces::NetworkNamespaces;
+
+use crate::vagga::run::planning::spec::{NameResolutionFiles, ProcessSpec};
+use crate::vagga::run::supervision::init_channel::{InitProcessChannel, LauncherToInitMessage};
+use crate::vagga::run::supervision::launcher::{CommandLauncher, ContainerProcessHandle};
+use crate::vagga::run::supervision::terminal::HANDLED_SIGNALS;
+
+/// An existing network that a single command joins instead of the host's network.
+#[derive(Debug)]
+pub struct TargetNetwork {
+    pub namespaces: NetworkNamespaces,
+    /// The name resolution files of the network. If `None`, the host's files are used.
+    pub name_resolution: Option<NameResolutionFiles>,
+}
+
+/// Starts `process` in the namespaces of `network`. Fails with exit code 121.
+pub fn start(
+    network: &NetworkNamespaces,
+    launcher: &CommandLauncher,
+    process: &ProcessSpec,
+) -> Result<ContainerProcessHandle, VaggaError> {
+    let (ours, theirs) = InitProcessChannel::pair().map_err(spawn_error)?;
+    let (pid_reader, pid_writer) = process::pipe().map_err(spawn_error)?;
+    match process::fork(NamespaceFlags::empty()).map_err(spawn_error)? {
+        ForkOutcome::Child => {
+            drop(pid_reader);
+            let result = spawn(
+                network,
+                launcher,
+                process,
+                (&ours, theirs),
+                File::from(pid_writer),
+            );
+            if let Err(e) = &result {
+                crate::tell!(
+                    "vagga: cannot start the container in the isolated or service group network: {e}"
+                );
+            }
+            process::exit_now(if result.is_ok() { 0 } else { exit::LAUNCHER.into() })
+        }
+        ForkOutcome::Parent(spawner) => {
+            drop((theirs, pid_writer));
+            let mut pid_bytes = [0; 4];
+            let read_result = File::from(pid_reader).read_exact(&mut pid_bytes);
+            let spawner_status =
+                process::wait(Some(spawner.pid), WaitOptions::default()).map_err(spawn_error)?;
+            match spawner_status {
+                // On failure, an init process that was already forked exits when its channel is closed.
+                Some((_, ChildWaitStatus::Exited(0))) => read_result.map_err(spawn_error)?,
+                _ => {
+                    return Err(VaggaError::new(
+                        "cannot start the container in the isolated or service group network; see the \
+                     error above, and run `vagga _doctor`",
+                    ))
+                }
+            }
+            let pid = i32::from_ne_bytes(pid_bytes);
+            let pidfd = pidfd::open(pid).ok();
+            Ok(ContainerProcessHandle::new(
+                process,
+                ChildProcess { pid, pidfd },
+                ours,
+            ))
+        }
+    }
+}
+
+/// Runs in the spawner process. Forks the init process, reports its PID, writes its ID maps and sends it the
+/// start message.
+fn spawn(
+    network: &NetworkNamespaces,
+    launcher: &CommandLauncher,
+    process: &ProcessSpec,
+    (ours, theirs): (&InitProcessChannel, InitProcessChannel),
+    mut pid_writer: File,
+) -> io::Result<()> {
+    if let Some(user) = &network.user {
+        namespace::setns(user.as_fd(), NamespaceFlags::USER)?;
+    }
+    namespace::setns(network.net.as_fd(), NamespaceFlags::NET)?;
+    if let Some(uts) = &network.uts {
+        namespace::setns(uts.as_fd(), NamespaceFlags::UTS)?;
+    }
+    process::set_parent_death_signal(libc::SIGKILL)?;
+    let mut namespaces = NamespaceFlags::MOUNT | NamespaceFlags::PID | NamespaceFlags::IPC;
+    if network.outer_id_maps.is_some() {
+        namespaces = namespaces | NamespaceFlags::USER;
+    }
+    let options = process::ForkOptions {
+        blocked_signals: &HANDLED_SIGNALS,
+        clone_parent: true,
+        ..namespaces.into()
+    };
+    let ForkOutcome::Parent(ChildProcess { pid, .. }) = process::fork(options)? else {
+        launcher.run_init_process(process, theirs);
+    };
+    pid_writer.write_all(&pid.to_ne_bytes())?;
+    if let Some((uids, gids)) = &network.outer_id_maps {
+        let uid = translate_to_namespace(&process.maps.uid, uids)?;
+        let gid = translate_to_namespace(&process.maps.gid, gids)?;
+        namespace::write_maps(pid, &uid, &gid, &method_inside(&process.maps.method))?;
+    }
+    ours.message(LauncherToInitMessage::Begin)
+}
+
+fn spawn_error(e: io::Error) -> VaggaError {
+    VaggaError::new(format!(
+        "cannot start the container in the isolated or service group network: {e}; check the \
+         process and open file limits (`ulimit -a`)"
+    ))
+}

@@ -1,0 +1,166 @@
+//! Storage setup tasks that need the container's user and group IDs. The container's init process runs them
+//! before anything is mounted.
+
+use std::io;
+use std::path::PathBuf;
+
+use nix::errno::Errno;
+use nix::fcntl::{renameat2, RenameFlags};
+
+use crate::sys::fs::{copy_tree, FileKind, TreeCopyOptions};
+use crate::sys::path::ConfinedRoot;
+use crate::sys::random;
+use crate::vagga::failure::{exit, VaggaError};
+
+use super::storage_path::ConfinedStoragePath;
+
+/// A storage operation to run before a container's root is built. All IDs are relative to the container's
+/// user namespace.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum StorageSetupTask {
+    /// Creates a volume unless it already exists.
+    CreateVolume {
+        /// The directory that contains the volumes.
+        volumes: ConfinedStoragePath,
+        /// Directory name of the volume. The volume is created under a temporary name and then renamed.
+        name: PathBuf,
+        /// UID of the volume's owner.
+        uid: u32,
+        /// GID of the volume's group.
+        gid: u32,
+        /// An image root and a path in it. The new volume starts with a copy of that directory.
+        seed: Option<(ConfinedStoragePath, PathBuf)>,
+    },
+    /// Creates an empty directory, replacing any existing one.
+    ResetVolume {
+        /// The directory that contains the volumes.
+        volumes: ConfinedStoragePath,
+        /// Directory name of the volume.
+        name: PathBuf,
+        /// UID of the volume's owner.
+        uid: u32,
+        /// GID of the volume's group.
+        gid: u32,
+    },
+    /// Copies the mode and owner of one directory to another.
+    CopyPermissions {
+        /// The directory to change.
+        dir: ConfinedStoragePath,
+        /// The directory whose mode and owner are copied.
+        reference: ConfinedStoragePath,
+    },
+}
+
+impl StorageSetupTask {
+    /// Runs the task. Fails with exit code 124 and a message that names the path.
+    pub fn run(&self) -> Result<(), VaggaError> {
+        let (path, result) = match self {
+            StorageSetupTask::CreateVolume {
+                volumes,
+                name,
+                uid,
+                gid,
+                seed: like,
+            } => (
+                volumes.join(name),
+                create_volume(volumes, name, (*uid, *gid), like.as_ref()),
+            ),
+            StorageSetupTask::ResetVolume {
+                volumes,
+                name,
+                uid,
+                gid,
+            } => (
+                volumes.join(name),
+                volumes
+                    .open()
+                    .and_then(|root| recreate_empty(&root, name, *uid, *gid)),
+            ),
+            StorageSetupTask::CopyPermissions { dir, reference: like } => {
+                (dir.clone(), copy_permissions(dir, like))
+            }
+        };
+        result.map_err(|e| {
+            VaggaError::new(format!("cannot prepare {:?}: {e}", path.full_path())).with_exit(exit::SETUP)
+        })
+    }
+}
+
+fn create_volume(
+    volumes: &ConfinedStoragePath,
+    name: &PathBuf,
+    (uid, gid): (u32, u32),
+    seed: Option<&(ConfinedStoragePath, PathBuf)>,
+) -> io::Result<()> {
+    let root = volumes.open()?;
+    // Use a random name, because several services of a group may create the same volume concurrently.
+    let number = u64::from_ne_bytes(random::bytes()?);
+    let temporary = PathBuf::from(format!(".tmp.{}.{number:x}.new", name.display()));
+    recreate_empty(&root, &temporary, uid, gid)?;
+    if let Some((image, path)) = seed {
+        seed_from_image(&root, &temporary, &image.open()?, path)?;
+    }
+    match renameat2(&root, &temporary, &root, name, RenameFlags::RENAME_NOREPLACE) {
+        // Another process created the volume first.
+        Err(Errno::EEXIST) => root.remove_all(&temporary),
+        // The file system does not support `RENAME_NOREPLACE`.
+        Err(Errno::EINVAL) => root.rename(&temporary, name),
+        result => Ok(result?),
+    }
+}
+
+/// Copies the contents, owner and permissions of a directory in `image` to a new volume.
+fn seed_from_image(
+    root: &ConfinedRoot,
+    name: &PathBuf,
+    image: &ConfinedRoot,
+    path: &PathBuf,
+) -> io::Result<()> {
+    if !image.stat(path).is_ok_and(|stat| stat.kind() == FileKind::Dir) {
+        return Ok(());
+    }
+    let options = TreeCopyOptions {
+        overwrite_dir_attributes: true,
+        ignore_chown_errors: true,
+        ..TreeCopyOptions::default()
+    };
+    // `path` may be a symbolic link to the directory.
+    copy_tree(&image.subroot(path)?, "/", root, name, &options).map(drop)
+}
+
+fn recreate_empty(root: &ConfinedRoot, name: &PathBuf, uid: u32, gid: u32) -> io::Result<()> {
+    root.remove_all(name)?;
+    root.mkdir(name, 0o755)?;
+    set_owner(root, name, uid, gid)
+}
+
+fn copy_permissions(dir: &ConfinedStoragePath, reference: &ConfinedStoragePath) -> io::Result<()> {
+    let expected = reference.open()?.stat("/")?;
+    let root = dir.open()?;
+    let actual = root.stat("/")?;
+    if (actual.uid, actual.gid) != (expected.uid, expected.gid) {
+        set_owner(&root, &PathBuf::from("/"), expected.uid, expected.gid)?;
+    }
+    if actual.mode != expected.mode {
+        root.chmod("/", expected.mode & 0o7777)?;
+    }
+    Ok(())
+}
+
+/// Changes the owner of `name`. If the IDs are not mapped, as in single-ID mode, logs a warning and keeps the
+/// current owner.
+fn set_owner(root: &ConfinedRoot, name: &PathBuf, uid: u32, gid: u32) -> io::Result<()> {
+    if (uid, gid) == (0, 0) {
+        return Ok(());
+    }
+    match root.chown(name, uid, gid) {
+        Err(e) if e.raw_os_error() == Some(libc::EINVAL) => {
+            log::warn!(
+                "the owner {uid}:{gid} of {name:?} does not exist in this container, so the owner \
+                 was not changed; add these IDs to the container's `uids` and `gids`"
+            );
+            Ok(())
+        }
+        result => result,
+    }
+}

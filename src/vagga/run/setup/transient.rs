@@ -1,0 +1,250 @@
+//! Private writable views of images, for `write-mode: transient-hard-link-copy` and `_run -W`.
+//!
+//! Despite the name of the mode, hard links are not used, because an in-place write would corrupt the image.
+//! Changes go to the upper layer of an overlay if the kernel allows it. Otherwise the image is copied, using
+//! reflinks where possible.
+
+use std::ffi::OsStr;
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::container::RootfsBase;
+use crate::sys::fs::{copy_tree, lock, FileKind, FileLock, TreeCopyOptions};
+use crate::sys::process::{self, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::vagga::failure::{exit, VaggaError};
+use crate::vagga::ids;
+use crate::vagga::storage::{ContainerImage, ProjectStorage};
+
+use super::storage_path::ConfinedStoragePath;
+use super::storage_task::StorageSetupTask;
+
+/// A temporary writable root file system for one command. Its directory is removed on drop.
+#[derive(Debug)]
+pub struct TransientRoot {
+    parent_dir: ConfinedStoragePath,
+    name: PathBuf,
+    image: ConfinedStoragePath,
+    overlay: bool,
+    /// PID of the process that created the directory. Forked children must not remove it on drop.
+    creator_pid: u32,
+    _lock: Option<FileLock>,
+}
+
+impl TransientRoot {
+    /// Creates the directory `.transient/NAME.HASH8.PID`, or `NAME.HASH8.N.PID` if that name is taken. Also
+    /// removes the directories of processes that have exited.
+    pub fn create(
+        project: &Path,
+        storage: &ProjectStorage,
+        image: &ContainerImage,
+    ) -> Result<TransientRoot, VaggaError> {
+        let path = storage.base.join(".transient");
+        storage.create_dir(&path)?;
+        let parent_dir = ConfinedStoragePath::new(project, storage, &path);
+        remove_stale_dirs(&parent_dir);
+        let version = image.dir.file_name().unwrap_or_default().to_string_lossy();
+        let name = create_unique_dir(&parent_dir, &version).map_err(|e| copy_error(&path, &e))?;
+        let dir = parent_dir.join(&name).full_path();
+        let dir_lock = lock(&dir, true, false).map_err(|e| copy_error(&dir, &e))?;
+        let mut transient = TransientRoot {
+            image: ConfinedStoragePath::new(project, storage, &image.root()),
+            overlay: true,
+            creator_pid: std::process::id(),
+            _lock: dir_lock,
+            parent_dir,
+            name,
+        };
+        transient.overlay = transient.create_layer_dirs().map_err(|e| copy_error(&dir, &e))?;
+        Ok(transient)
+    }
+
+    /// Returns the base mount for the container's root.
+    pub fn base(&self) -> RootfsBase {
+        match self.overlay {
+            true => RootfsBase::Overlay {
+                lower: self.image.source(),
+                upper: self.upper().source(),
+                work: self.dir().join("work").source(),
+            },
+            false => self.copied_base(),
+        }
+    }
+
+    /// Returns the task that must run before the root is mounted.
+    pub fn setup_task(&self) -> StorageSetupTask {
+        StorageSetupTask::CopyPermissions {
+            dir: if self.overlay {
+                self.upper()
+            } else {
+                self.copy_dir()
+            },
+            reference: self.image.clone(),
+        }
+    }
+
+    /// Returns the base mount to use without an overlay. [`TransientRoot::copy_image`] must be called first.
+    pub fn copied_base(&self) -> RootfsBase {
+        RootfsBase::Bind {
+            source: self.copy_dir().source(),
+            write: true,
+        }
+    }
+
+    /// Returns whether the root is expected to be an overlay. Mounting the overlay can still fail.
+    pub fn is_overlay(&self) -> bool {
+        self.overlay
+    }
+
+    /// Copies the image into the transient directory. Must be called in the container's init process, which
+    /// has the container's IDs.
+    pub fn copy_image(&self) -> Result<(), VaggaError> {
+        let copy = || {
+            let (from, to) = (self.image.open()?, self.copy_dir().open()?);
+            copy_tree(
+                &from,
+                Path::new("/"),
+                &to,
+                Path::new("/"),
+                &TreeCopyOptions::default(),
+            )
+        };
+        copy()
+            .map(drop)
+            .map_err(|e| copy_error(&self.copy_dir().full_path(), &e))
+            .and_then(|()| {
+                StorageSetupTask::CopyPermissions {
+                    dir: self.copy_dir(),
+                    reference: self.image.clone(),
+                }
+                .run()
+            })
+    }
+
+    fn dir(&self) -> ConfinedStoragePath {
+        self.parent_dir.join(&self.name)
+    }
+
+    fn upper(&self) -> ConfinedStoragePath {
+        self.dir().join("upper")
+    }
+
+    fn copy_dir(&self) -> ConfinedStoragePath {
+        self.dir().join("root")
+    }
+
+    /// Creates the directories for both the overlay and the fallback copy. Returns whether the file system
+    /// supports the `user.*` extended attributes that an overlay needs.
+    fn create_layer_dirs(&self) -> io::Result<bool> {
+        let dir = self.dir().open()?;
+        for name in ["upper", "work", "root"] {
+            dir.mkdir(name, 0o755)?;
+        }
+        let probe = OsStr::new("user.overlay.vagga");
+        Ok(dir.set_xattr("work", probe, b"y").is_ok())
+    }
+}
+
+impl Drop for TransientRoot {
+    fn drop(&mut self) {
+        if self.creator_pid == std::process::id() {
+            remove(&self.parent_dir, &self.name);
+        }
+    }
+}
+
+/// Creates a uniquely named directory in `parent_dir` and returns its name.
+fn create_unique_dir(parent_dir: &ConfinedStoragePath, version: &str) -> io::Result<PathBuf> {
+    let root = parent_dir.open()?;
+    let pid = std::process::id();
+    let mut n = 0;
+    loop {
+        let name = PathBuf::from(match n {
+            0 => format!("{version}.{pid}"),
+            n => format!("{version}.{n}.{pid}"),
+        });
+        match root.mkdir(&name, 0o755) {
+            Err(e) if e.kind() == io::ErrorKind::AlreadyExists => n += 1,
+            result => return result.map(|()| name),
+        }
+    }
+}
+
+/// Removes the transient directories left behind by killed processes.
+fn remove_stale_dirs(parent_dir: &ConfinedStoragePath) {
+    let Ok(entries) = parent_dir.open().and_then(|root| root.read_dir("/")) else {
+        return;
+    };
+    for entry in entries {
+        let name = PathBuf::from(entry.name);
+        let pid = name.to_str().and_then(|name| {
+            let (_, pid) = name.rsplit_once('.')?;
+            pid.parse::<i32>().ok()
+        });
+        let alive = pid.is_none_or(|pid| process::kill(pid, 0).is_ok());
+        // Also check the lock, because the PID may belong to another PID namespace or may have been reused.
+        if !alive && entry.kind == FileKind::Dir {
+            if let Ok(Some(_held)) = lock(&parent_dir.join(&name).full_path(), true, false) {
+                remove(parent_dir, &name);
+            }
+        }
+    }
+}
+
+/// Removes a directory whose files may belong to any container ID. A failure is only logged, because `vagga
+/// _clean` can retry later.
+fn remove(parent_dir: &ConfinedStoragePath, name: &Path) {
+    let removed = parent_dir.open().and_then(|root| root.remove_all(name));
+    if removed.is_err() {
+        if let Err(e) = remove_in_user_namespace(parent_dir, name) {
+            log::warn!(
+                "cannot remove {:?}: {e}; remove it later with `vagga _clean --transient`",
+                parent_dir.join(name).full_path()
+            );
+        }
+    }
+}
+
+/// Removes a directory from a child process that is root in a user namespace with all of the user's
+/// subordinate IDs.
+fn remove_in_user_namespace(parent_dir: &ConfinedStoragePath, name: &Path) -> Result<(), String> {
+    let maps = ids::maximal_maps().map_err(|e| e.report())?;
+    let (read, write) = process::pipe().map_err(|e| e.to_string())?;
+    match process::fork(NamespaceFlags::USER).map_err(|e| e.to_string())? {
+        ForkOutcome::Child => {
+            drop(write);
+            let mut byte = [0];
+            let started = matches!(io::Read::read(&mut fs::File::from(read), &mut byte), Ok(1));
+            let result = match started {
+                true => parent_dir.open().and_then(|root| root.remove_all(name)),
+                false => Ok(()),
+            };
+            process::exit_now(result.err().and_then(|e| e.raw_os_error()).unwrap_or(0))
+        }
+        ForkOutcome::Parent(child) => {
+            drop(read);
+            let mapped = maps.write(child.pid).map_err(|e| e.to_string());
+            let started = match &mapped {
+                Ok(()) => io::Write::write(&mut fs::File::from(write), b"x").map_err(|e| e.to_string()),
+                Err(_) => {
+                    drop(write);
+                    Ok(0)
+                }
+            };
+            let waited = process::wait(Some(child.pid), WaitOptions::default());
+            mapped?;
+            started?;
+            match waited {
+                Ok(Some((_, ChildWaitStatus::Exited(0)))) => Ok(()),
+                Ok(Some((_, ChildWaitStatus::Exited(errno)))) => {
+                    Err(io::Error::from_raw_os_error(errno.into()).to_string())
+                }
+                other => Err(format!("{other:?}")),
+            }
+        }
+    }
+}
+
+fn copy_error(path: &Path, e: &io::Error) -> VaggaError {
+    VaggaError::new(format!("cannot create the writable copy {path:?}: {e}")).with_exit(exit::SETUP)
+}

@@ -1,0 +1,193 @@
+//! Shares service groups between commands. Before a group starts, this module checks the registry for a
+//! running instance. New groups are registered so that other commands can find them.
+
+use std::io;
+use std::thread;
+use std::time::Duration;
+
+use super::planning::conflicts::{self, GroupStartDecision, ServiceGroupRecord};
+use super::planning::image_volumes;
+use super::setup::registry::{RegisteredGroup, RunningGroupRegistry};
+use super::supervision::background::{self, PrerequisiteServices, ServiceStartOutcome};
+use super::supervision::control_socket::GroupControlSocket;
+use super::supervision::supervise::select_services;
+use super::UserCommandArguments;
+use crate::vagga::config::{RunSpec, SuperviseInfo, VaggaProject};
+use crate::vagga::failure::VaggaError;
+use crate::vagga::options::VaggaGlobalOptions;
+use crate::vagga::storage::{AnonymousVolumeOwner, ProjectStorage};
+
+/// Number of times to retry connecting to a registered group, which may have just exited.
+const MAX_CONNECT_RETRIES: u32 = 25;
+const CONNECT_RETRY_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The result of requesting a prerequisite group: a running instance was joined, or the caller may start one.
+pub enum ServiceGroupClaim {
+    /// The group was already running and has been joined.
+    Joined(ServiceStartOutcome),
+    /// The caller may start the group. No other group can start while the caller holds the registry.
+    MayStart(Option<(RunningGroupRegistry, ServiceGroupRecord)>),
+}
+
+/// The result of checking a requested group against the registry of running groups.
+enum GroupRegistryLookup {
+    /// The registry is unavailable, so other commands will not be able to find the group.
+    Unavailable,
+    /// No running group conflicts with the requested group.
+    MayStart(RunningGroupRegistry, ServiceGroupRecord),
+    /// This running group already provides the requested services.
+    AlreadyRunning(RegisteredGroup),
+}
+
+/// Builds the registry record of a group, including the volumes that its images declare.
+pub fn group_record(
+    project: &VaggaProject,
+    storage: &ProjectStorage,
+    globals: &VaggaGlobalOptions,
+    (name, info): (&str, &SuperviseInfo),
+    args: &UserCommandArguments,
+    prerequisites: &PrerequisiteServices<'_>,
+) -> Result<ServiceGroupRecord, VaggaError> {
+    let isolated = globals.isolate_network || info.common.isolate_network || prerequisites.network.is_some();
+    let children = select_services(&info.children, &args.only, &args.exclude).into_iter();
+    let children: Vec<_> = children.map(|(child, c)| (child, c.info())).collect();
+    let mut record = ServiceGroupRecord {
+        prerequisite_pids: prerequisites
+            .services
+            .iter()
+            .map(|group| group.launcher_pid())
+            .collect(),
+        ..ServiceGroupRecord::new(project, name, isolated, &children)
+    };
+    for (child, info) in children
+        .iter()
+        .filter(|(_, info)| matches!(info.run, RunSpec::Image(_)))
+    {
+        let container = project.config.containers.get(&info.container);
+        let image = storage.current_image(&info.container);
+        if let (Some(container), Some(image), Some(resources)) =
+            (container, image, record.children.get_mut(*child))
+        {
+            let volumes = image_volumes::find(
+                AnonymousVolumeOwner::service(name, child),
+                container,
+                info,
+                &image,
+            )?;
+            resources
+                .volumes
+                .extend(volumes.into_values().map(|volume| volume.name));
+        }
+    }
+    Ok(record)
+}
+
+/// Joins the requested group and waits until it is ready if it is already running. Otherwise claims the right
+/// to start it.
+///
+/// Fails with exit code 121 if a running group conflicts with it and cannot be reused.
+pub fn join_or_claim(
+    project: &VaggaProject,
+    requested: ServiceGroupRecord,
+) -> Result<ServiceGroupClaim, VaggaError> {
+    let mut tries = 0;
+    loop {
+        let found = match check_registry(project, requested.clone(), true)? {
+            GroupRegistryLookup::Unavailable => return Ok(ServiceGroupClaim::MayStart(None)),
+            GroupRegistryLookup::MayStart(registry, running) => {
+                return Ok(ServiceGroupClaim::MayStart(Some((registry, running))))
+            }
+            GroupRegistryLookup::AlreadyRunning(found) => found,
+        };
+        match background::join(&requested.command, &found) {
+            Ok(Some(outcome)) => return Ok(ServiceGroupClaim::Joined(outcome)),
+            Ok(None) => {}
+            Err(_) if tries < MAX_CONNECT_RETRIES => {
+                tries += 1;
+                thread::sleep(CONNECT_RETRY_INTERVAL);
+            }
+            Err(e) => return Err(unreachable_error(&found.record, &e)),
+        }
+    }
+}
+
+/// Registers a group that the user started directly. Fails with exit code 121 if one of its services is
+/// already running.
+pub fn register_group(
+    project: &VaggaProject,
+    requested: ServiceGroupRecord,
+) -> Result<Option<GroupControlSocket>, VaggaError> {
+    let GroupRegistryLookup::MayStart(registry, running) = check_registry(project, requested, false)? else {
+        return Ok(None);
+    };
+    let process = std::process::id();
+    let entry = registry.register(&ServiceGroupRecord { process, ..running });
+    Ok(entry.map(GroupControlSocket::for_standalone))
+}
+
+/// Registers a single command so that other terminals can find it. Errors are ignored, because the command is
+/// already running.
+pub fn register_command(
+    storage: &ProjectStorage,
+    project: &VaggaProject,
+    name: &str,
+) -> Option<GroupControlSocket> {
+    let running = ServiceGroupRecord {
+        command: name.into(),
+        project: project.root.clone(),
+        process: std::process::id(),
+        single: true,
+        ..ServiceGroupRecord::default()
+    };
+    let registry = RunningGroupRegistry::open_with_wait_callback(storage, &|_| {}).ok()?;
+    registry
+        .register(&running)
+        .map(GroupControlSocket::for_standalone)
+}
+
+fn check_registry(
+    project: &VaggaProject,
+    requested: ServiceGroupRecord,
+    prerequisite: bool,
+) -> Result<GroupRegistryLookup, VaggaError> {
+    let listed = RunningGroupRegistry::open(&ProjectStorage::open(project)?).and_then(|registry| {
+        let mut found = registry.list()?;
+        found.retain(|group| !group.record.single);
+        Ok((registry, found))
+    });
+    let (registry, mut found) = match listed {
+        Ok(listed) => listed,
+        // This happens on a read-only file system, for example.
+        Err(failure) => {
+            match requested.uses_exclusive_resources() {
+                true => log::warn!("{failure}"),
+                false => log::info!("{failure}"),
+            }
+            return Ok(GroupRegistryLookup::Unavailable);
+        }
+    };
+    let running: Vec<ServiceGroupRecord> = found.iter().map(|f| f.record.clone()).collect();
+    match conflicts::decide(&requested, prerequisite, &running) {
+        GroupStartDecision::Refuse(failure) => Err(failure),
+        GroupStartDecision::Reuse(index) => Ok(GroupRegistryLookup::AlreadyRunning(found.swap_remove(index))),
+        GroupStartDecision::Start(warnings) => {
+            warnings.iter().for_each(|text| log::warn!("{text}"));
+            let is_prerequisite = prerequisite;
+            Ok(GroupRegistryLookup::MayStart(
+                registry,
+                ServiceGroupRecord {
+                    is_prerequisite,
+                    ..requested
+                },
+            ))
+        }
+    }
+}
+
+fn unreachable_error(running: &ServiceGroupRecord, e: &io::Error) -> VaggaError {
+    let ServiceGroupRecord { command, process, .. } = running;
+    VaggaError::new(format!(
+        "{command:?} is already running as process {process}, but cannot be reached: {e}"
+    ))
+    .with_hint("stop that process first; it may have been started by another user or in another container")
+}

@@ -1,0 +1,262 @@
+//! Implements `vagga _exec`, which starts a program in a running container. The program has the same
+//! namespaces, user, environment and working directory as the container's command, but uses the caller's
+//! terminal.
+//!
+//! The program must not be more privileged than that command. It cannot mount unless the command can. It gets
+//! no host file descriptors, no access to the user's keyring and no way to inject terminal input.
+
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use nix::fcntl::OFlag;
+
+use crate::sys::namespace::{owner, setns};
+use crate::sys::proc::{find_field, parse_numbers, ProcReader, ProcessStat};
+use crate::sys::process::{self, ChildProcess, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::sys::{at, capability, descriptors, pidfd};
+use crate::vagga::config::RunSpec;
+use crate::vagga::failure::{exit, VaggaError};
+use crate::vagga::ids::privileges;
+use crate::vagga::program::{OsEnvironment, ProgramInvocation};
+use crate::vagga::run::planning::terminal_name;
+
+use super::group::{GroupStateMachine, ServiceSupervisionRules, SupervisionPolicy};
+use super::launcher::{CommandLauncher, ContainerProcessHandle, ServiceProcessTable};
+use super::terminal::HANDLED_SIGNALS;
+
+/// The number of the capability that allows mounting.
+const CAP_SYS_ADMIN: u32 = 21;
+/// The ID shown for users and groups that are not mapped in a user namespace
+/// (`/proc/sys/kernel/overflowuid`).
+const OVERFLOW_ID: u64 = 65534;
+/// The namespaces to enter, with their file names in `/proc/PID/ns`.
+const NAMESPACE_KINDS: [(&str, NamespaceFlags); 5] = [
+    ("net", NamespaceFlags::NET),
+    ("uts", NamespaceFlags::UTS),
+    ("ipc", NamespaceFlags::IPC),
+    ("pid", NamespaceFlags::PID),
+    ("mnt", NamespaceFlags::MOUNT),
+];
+
+/// The namespaces and attributes of the process that `vagga _exec` joins. They are opened before any
+/// namespace is entered.
+struct ExecTargetProcess {
+    /// The namespaces to enter, in order.
+    namespaces: Vec<(OwnedFd, NamespaceFlags)>,
+    /// The directory `/proc/PID` of the process.
+    proc_dir: OwnedFd,
+    work_dir: OwnedFd,
+    environ: OsEnvironment,
+    /// Whether the process is not allowed to mount.
+    forbid_mounts: bool,
+}
+
+/// Runs `argv` in the container whose init process is `init_pid`, and returns its exit code.
+pub fn run(init_pid: i32, argv: &[String]) -> Result<u8, VaggaError> {
+    let fail = |e: io::Error| {
+        VaggaError::new(format!(
+            "cannot enter the container of process {init_pid}: {e}; check with `vagga _ps` that it is \
+         still running"
+        ))
+    };
+    let target = find_command_pid(init_pid)
+        .and_then(ExecTargetProcess::open)
+        .map_err(fail)?;
+    let program = ProgramInvocation::new(&RunSpec::Command(argv.to_vec()), &[], &[]);
+    let mut launcher = CommandLauncher::new(None, None)?;
+    let mut group = GroupStateMachine::new(SupervisionPolicy::Single);
+    group.add("command", ServiceSupervisionRules::default());
+    let mut starter = |_: &CommandLauncher, _: usize| start(&target, &program).map_err(fail);
+    launcher.supervise(&mut group, &mut ServiceProcessTable::new(1, &mut starter))
+}
+
+/// Returns the PID of the container's command: the oldest child of the init process that leads a process
+/// group.
+fn find_command_pid(init_pid: i32) -> io::Result<u32> {
+    let init_pid = init_pid.unsigned_abs();
+    let mut proc = ProcReader::open(Path::new("/proc"))?;
+    let mut oldest: Option<(u64, u32)> = None;
+    for pid in proc.pids()? {
+        let Some(stat) = proc.read(pid, "stat").ok().and_then(ProcessStat::parse) else {
+            continue;
+        };
+        let is_group_leader = stat.parent_pid == init_pid && stat.process_group == pid && stat.is_alive();
+        if is_group_leader && oldest.is_none_or(|(start, other)| (stat.start_ticks, pid) < (start, other)) {
+            oldest = Some((stat.start_ticks, pid));
+        }
+    }
+    // With `pid1mode: exec`, the init process is the command.
+    Ok(oldest.map_or(init_pid, |(_, pid)| pid))
+}
+
+impl ExecTargetProcess {
+    fn open(pid: u32) -> io::Result<ExecTargetProcess> {
+        let open = |name: &str| File::open(format!("/proc/{pid}/{name}"));
+        let read = |name: &str| -> io::Result<Vec<u8>> {
+            let mut text = Vec::new();
+            open(name)?.read_to_end(&mut text)?;
+            Ok(text)
+        };
+        let mut by_depth = Vec::new();
+        for (name, kind) in NAMESPACE_KINDS {
+            let namespace = open(&format!("ns/{name}"))?;
+            if namespace_id(&namespace)? != namespace_id(&File::open(format!("/proc/self/ns/{name}"))?)? {
+                let user = File::from(owner(namespace.as_fd())?);
+                by_depth.push((nesting_depth(&user)?, user, Some((namespace, kind))));
+            }
+        }
+        let user = open("ns/user")?;
+        by_depth.push((nesting_depth(&user)?, user, None));
+        // Enter the outermost namespaces first. Entering a namespace requires capabilities in the user
+        // namespace that owns it, and those are lost on entering a nested user namespace.
+        by_depth.sort_by_key(|(depth, ..)| *depth);
+        let mut namespaces: Vec<(OwnedFd, NamespaceFlags)> = Vec::new();
+        let mut current_depth = 0;
+        for (depth, user, namespace) in by_depth {
+            if depth > current_depth {
+                current_depth = depth;
+                namespaces.push((user.into(), NamespaceFlags::USER));
+            }
+            namespaces.extend(namespace.map(|(file, kind)| (file.into(), kind)));
+        }
+        let status = read("status")?;
+        let bounding_set =
+            find_field(&status, "CapBnd").and_then(|text| std::str::from_utf8(text.trim_ascii()).ok());
+        let bounding_set = bounding_set
+            .and_then(|text| u64::from_str_radix(text, 16).ok())
+            .unwrap_or(0);
+        Ok(ExecTargetProcess {
+            namespaces,
+            proc_dir: File::open(format!("/proc/{pid}"))?.into(),
+            work_dir: open("cwd")?.into(),
+            environ: parse_environ(&read("environ")?),
+            forbid_mounts: bounding_set & (1 << CAP_SYS_ADMIN) == 0,
+        })
+    }
+}
+
+/// Returns the nesting depth of the user namespace `user`, relative to our own.
+fn nesting_depth(user: &File) -> io::Result<usize> {
+    let own = namespace_id(&File::open("/proc/self/ns/user")?)?;
+    let mut ancestor = user.try_clone()?;
+    let mut depth = 0;
+    while namespace_id(&ancestor)? != own {
+        ancestor = owner(ancestor.as_fd())?.into();
+        depth += 1;
+    }
+    Ok(depth)
+}
+
+/// Returns the inode number that identifies `namespace`.
+fn namespace_id(namespace: &File) -> io::Result<u64> {
+    Ok(namespace.metadata()?.ino())
+}
+
+fn parse_environ(text: &[u8]) -> OsEnvironment {
+    let pair = |line: &[u8]| {
+        let at = line.iter().position(|b| *b == b'=')?;
+        let (name, value) = (line.get(..at)?, line.get(at + 1..)?);
+        Some((OsStr::from_bytes(name).into(), OsStr::from_bytes(value).into()))
+    };
+    let all: BTreeMap<OsString, OsString> = text.split(|b| *b == 0).filter_map(pair).collect();
+    all
+}
+
+/// Forks a short-lived spawner process that enters the namespaces and starts `program` as a child of this
+/// process.
+fn start(target: &ExecTargetProcess, program: &ProgramInvocation) -> io::Result<ContainerProcessHandle> {
+    let (pid_reader, pid_writer) = process::pipe()?;
+    match process::fork(NamespaceFlags::empty())? {
+        ForkOutcome::Child => {
+            drop(pid_reader);
+            let result = spawn(target, program, File::from(pid_writer));
+            if let Err(e) = &result {
+                crate::tell!(
+                    "vagga: cannot enter the container: {e}; check with `vagga _ps` that it is still \
+                     running"
+                );
+            }
+            process::exit_now(if result.is_ok() { 0 } else { exit::LAUNCHER.into() })
+        }
+        ForkOutcome::Parent(spawner) => {
+            drop(pid_writer);
+            let mut pid_bytes = [0; 4];
+            let read_result = File::from(pid_reader).read_exact(&mut pid_bytes);
+            match process::wait(Some(spawner.pid), WaitOptions::default())? {
+                Some((_, ChildWaitStatus::Exited(0))) => read_result?,
+                _ => return Err(io::Error::other("see the error above")),
+            }
+            let pid = i32::from_ne_bytes(pid_bytes);
+            let pidfd = pidfd::open(pid).ok();
+            Ok(ContainerProcessHandle::without_init(ChildProcess { pid, pidfd }))
+        }
+    }
+}
+
+fn spawn(target: &ExecTargetProcess, program: &ProgramInvocation, mut pid_writer: File) -> io::Result<()> {
+    // From here on, processes in the container can see this process, so block their access to it through
+    // `/proc` and ptrace.
+    descriptors::set_non_dumpable()?;
+    for (namespace, kind) in &target.namespaces {
+        setns(namespace.as_fd(), *kind)?;
+    }
+    let options = process::ForkOptions {
+        blocked_signals: &HANDLED_SIGNALS,
+        clone_parent: true,
+        in_joined_pid_namespace: true,
+        ..NamespaceFlags::empty().into()
+    };
+    match process::fork(options)? {
+        ForkOutcome::Parent(ChildProcess { pid, .. }) => pid_writer.write_all(&pid.to_ne_bytes()),
+        ForkOutcome::Child => {
+            drop(pid_writer);
+            let failure = match prepare_exec(target) {
+                Ok(()) => program.exec(&environment(target)),
+                Err(e) => e.with_context("cannot start the program").with_exit(exit::SETUP),
+            };
+            crate::tell!("vagga: {}", failure.report());
+            process::exit_now(failure.exit.into())
+        }
+    }
+}
+
+/// Adopts the working directory, IDs and restrictions of the target process before the exec.
+fn prepare_exec(target: &ExecTargetProcess) -> Result<(), VaggaError> {
+    process::set_process_group(0, 0)?;
+    nix::unistd::fchdir(target.work_dir.as_fd()).map_err(io::Error::from)?;
+    // Read the status inside the user namespace, so that it shows the container's IDs.
+    let status = at::open(target.proc_dir.as_fd(), "status".as_ref(), OFlag::O_RDONLY, 0)?;
+    let mut text = Vec::new();
+    File::from(status).read_to_end(&mut text)?;
+    let ids = |name| find_field(&text, name).into_iter().flat_map(parse_numbers);
+    let id = |name| ids(name).next().and_then(|id| u32::try_from(id).ok());
+    let missing = || io::Error::from(io::ErrorKind::NotFound);
+    let (uid, gid) = (id("Uid").ok_or_else(missing)?, id("Gid").ok_or_else(missing)?);
+    let groups = ids("Groups").filter(|id| *id != OVERFLOW_ID);
+    let groups: Vec<u32> = groups.filter_map(|id| u32::try_from(id).ok()).collect();
+    // Unmapped groups are host groups that this process already has, so root keeps its current groups.
+    let keep_groups = uid == 0 && groups.is_empty();
+    if target.forbid_mounts {
+        capability::forbid_mounting()?;
+    }
+    if uid != 0 {
+        privileges::share_streams();
+    }
+    privileges::drop_privileges((uid, gid, (!keep_groups).then_some(groups.as_slice())), true, 3)
+}
+
+/// Returns the environment of the target process, with `TERM_VARIABLE` set for the caller's terminal.
+fn environment(target: &ExecTargetProcess) -> OsEnvironment {
+    let mut environ = target.environ.clone();
+    if let Some(name) = std::env::var_os("TERM") {
+        let term = terminal_name::fallback_for(&name).map_or(name, OsString::from);
+        environ.insert("TERM".into(), term);
+    }
+    environ
+}

@@ -1,0 +1,217 @@
+//! The control protocol that `_ps`, `_logs`, `_restart` and `_stop` use to talk to a running service group.
+//!
+//! Clients connect to the same control socket as dependent commands, but send a JSON request. The group sends
+//! one JSON response and closes the connection. Newer releases may add fields and requests, so unknown fields
+//! are ignored.
+
+use std::io::{self, Read, Write};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use serde_derive::{Deserialize, Serialize};
+
+use crate::sys::fd_passing::FdPassingSocket;
+
+use super::group::{GroupStateMachine, ServiceControlRequest};
+use super::log::{ServiceGroupLog, ServiceLogLine, ServiceLogQuery};
+
+/// Maximum time to wait for a client that does not read its response.
+const RESPONSE_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A request to a running service group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum GroupControlRequest {
+    /// Returns the status of all services.
+    Children,
+    /// Returns buffered output of the services.
+    Log(ServiceLogQuery),
+    /// Stops the named service and leaves the others running.
+    Stop(String),
+    /// Restarts the named service. The response is sent once the service is ready or has exited.
+    Restart(String),
+    /// Stops the whole group. There is no response: the connection closes when the group exits.
+    End,
+}
+
+/// The response of a running service group to a control request. Only the fields relevant to the request are
+/// set.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct GroupControlResponse {
+    /// The reason why the request was rejected.
+    pub error: Option<String>,
+    /// The status of all services.
+    pub children: Vec<ServiceStatusResponse>,
+    /// Output lines of the services.
+    pub lines: Vec<ServiceLogLine>,
+}
+
+/// The status of one service in a control response.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ServiceStatusResponse {
+    pub name: String,
+    /// Human-readable description of the service's state.
+    pub state: String,
+    /// PID of the container's init process, if the service is running.
+    pub pid: Option<i32>,
+    /// Whether the service's last process failed or was stopped.
+    pub is_down: bool,
+    /// Start time of the running process, in seconds since the Unix epoch.
+    pub since: Option<u64>,
+    /// Number of times the service has been restarted.
+    pub restarts: u32,
+}
+
+/// A client connection with a control request that has not been answered yet.
+#[derive(Debug)]
+pub struct PendingControlRequest {
+    stream: UnixStream,
+    request: Option<GroupControlRequest>,
+    /// Whether the requested action has already been triggered.
+    triggered: bool,
+}
+
+/// The next step in handling a control request.
+#[derive(Debug)]
+pub enum ControlRequestAction {
+    /// The response is not available yet.
+    Wait,
+    /// Send this response.
+    Respond(GroupControlResponse),
+    /// Stop or restart the service with this index.
+    ControlService(usize, ServiceControlRequest),
+    /// Stop the whole group.
+    StopGroup,
+}
+
+impl PendingControlRequest {
+    /// Parses the request `text` that a client sent on `connection`.
+    pub fn new(connection: FdPassingSocket, text: &[u8]) -> PendingControlRequest {
+        PendingControlRequest {
+            stream: OwnedFd::from(connection).into(),
+            request: serde_json::from_slice(text).ok(),
+            triggered: false,
+        }
+    }
+
+    /// Returns the connection, which becomes readable when the client disconnects.
+    pub fn fd(&self) -> BorrowedFd<'_> {
+        self.stream.as_fd()
+    }
+
+    /// Returns whether the client has disconnected.
+    pub fn is_disconnected(&self) -> bool {
+        !matches!((&self.stream).read(&mut [0]), Err(e) if e.kind() == io::ErrorKind::WouldBlock)
+    }
+
+    /// Returns the next step for this request, given the current state of `group`. A stop or restart action
+    /// is returned only once. `log` is `None` for a single command.
+    pub fn next_action(
+        &mut self,
+        group: &GroupStateMachine,
+        log: Option<&ServiceGroupLog>,
+    ) -> ControlRequestAction {
+        let triggered = std::mem::replace(&mut self.triggered, true);
+        let find_service = |name: &str| {
+            group.find_by_name(name).ok_or_else(|| {
+                error_response(format!(
+                    "this service group has no service named {name:?}; `vagga _ps` lists its services"
+                ))
+            })
+        };
+        let control_service = |name: &str, control_service| match find_service(name) {
+            Err(response) => ControlRequestAction::Respond(response),
+            Ok(child) if !triggered => ControlRequestAction::ControlService(child, control_service),
+            Ok(child) if group.is_settled(child) => ControlRequestAction::Respond(status_response(group)),
+            Ok(_) => ControlRequestAction::Wait,
+        };
+        match &self.request {
+            None => ControlRequestAction::Respond(error_response(
+                "the group was started by a different version of vagga; stop it in its terminal and \
+                 start it again"
+                    .into(),
+            )),
+            Some(GroupControlRequest::Children) => ControlRequestAction::Respond(status_response(group)),
+            Some(GroupControlRequest::Log(query)) => match log.map(|log| log.lines(query)) {
+                None => ControlRequestAction::Respond(error_response(
+                    "logs are kept only for service groups; this command prints to its own terminal".into(),
+                )),
+                Some(lines) if lines.is_empty() && query.wait => ControlRequestAction::Wait,
+                Some(lines) => ControlRequestAction::Respond(GroupControlResponse {
+                    lines,
+                    ..GroupControlResponse::default()
+                }),
+            },
+            Some(GroupControlRequest::Restart(_)) if log.is_none() => {
+                let text =
+                    "only services can be restarted; stop this command with `vagga _stop` and run it again";
+                ControlRequestAction::Respond(error_response(text.into()))
+            }
+            Some(GroupControlRequest::Stop(name)) => control_service(name, ServiceControlRequest::Stop),
+            Some(GroupControlRequest::Restart(name)) => control_service(name, ServiceControlRequest::Restart),
+            Some(GroupControlRequest::End) if triggered => ControlRequestAction::Wait,
+            Some(GroupControlRequest::End) => ControlRequestAction::StopGroup,
+        }
+    }
+
+    /// Sends the response. Errors are ignored, because the client may have disconnected.
+    pub fn response(self, response: &GroupControlResponse) {
+        let send = || -> io::Result<()> {
+            self.stream.set_nonblocking(false)?;
+            self.stream.set_write_timeout(Some(RESPONSE_WRITE_TIMEOUT))?;
+            (&self.stream).write_all(&serde_json::to_vec(response)?)
+        };
+        let _ = send();
+    }
+}
+
+fn error_response(error: String) -> GroupControlResponse {
+    GroupControlResponse {
+        error: Some(error),
+        ..GroupControlResponse::default()
+    }
+}
+
+fn status_response(group: &GroupStateMachine) -> GroupControlResponse {
+    let (instant, wall) = (Instant::now(), SystemTime::now());
+    let seconds = |at: Instant| {
+        let wall = wall - instant.saturating_duration_since(at);
+        wall.duration_since(UNIX_EPOCH).map_or(0, |time| time.as_secs())
+    };
+    let children = group.statuses().into_iter().map(|status| ServiceStatusResponse {
+        name: status.name.to_string(),
+        state: status.state,
+        pid: status.pid,
+        is_down: status.is_down,
+        since: status.since.map(seconds),
+        restarts: status.restarts,
+    });
+    GroupControlResponse {
+        children: children.collect(),
+        ..GroupControlResponse::default()
+    }
+}
+
+/// Sends `request` to a running group.
+pub fn send(mut stream: &UnixStream, request: &GroupControlRequest) -> io::Result<()> {
+    stream.write_all(&serde_json::to_vec(request)?)
+}
+
+/// Waits for the response to a request. Returns `None` if the group exited without responding.
+pub fn receive(mut stream: UnixStream) -> io::Result<Option<GroupControlResponse>> {
+    let mut text = Vec::new();
+    match stream.read_to_end(&mut text) {
+        Err(e) if e.kind() != io::ErrorKind::ConnectionReset => return Err(e),
+        _ => {}
+    }
+    // Skip any readiness byte. The group may have treated this client as a dependent command before reading
+    // its request.
+    let json_start = text.iter().position(|b| *b == b'{').unwrap_or(text.len());
+    match text.get(json_start..) {
+        None | Some([]) => Ok(None),
+        Some(json) => Ok(Some(serde_json::from_slice(json)?)),
+    }
+}

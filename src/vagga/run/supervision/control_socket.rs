@@ -1,0 +1,220 @@
+//! The launcher's side of a service group's control socket, through which other commands use the group.
+//!
+//! Each dependent command keeps a connection open while it needs the services, so the kernel reports its exit
+//! even if it is killed. The protocol is:
+//!
+//! | Sender | Message | Meaning |
+//! |---|---|---|
+//! | group | [`READY_MESSAGE`], with the namespace descriptors if the network is isolated | All services are ready. |
+//! | client | write shutdown | The client no longer needs the services. |
+//! | group | [`STILL_IN_USE_MESSAGE`] | Other clients need the services, so do not wait for them to exit. |
+//! | group | connection closed | The group has exited. |
+//!
+//! A client that sends data is making a [control request](super::control) and does not count as a dependent
+//! command.
+
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+
+use crate::sys::fd_passing::FdPassingSocket;
+use crate::vagga::network::namespaces::NetworkNamespaces;
+use crate::vagga::run::setup::registry::GroupRegistration;
+
+use super::control::PendingControlRequest;
+
+/// Sent to a dependent command when all services are ready.
+pub const READY_MESSAGE: u8 = b'r';
+/// Sent to a disconnecting command when the group keeps running without it.
+pub const STILL_IN_USE_MESSAGE: u8 = b's';
+
+/// The control socket of a service group, with its client connections.
+#[derive(Debug)]
+pub struct GroupControlSocket {
+    /// The group's registration. This field is dropped first, so that a client whose connection closes no
+    /// longer finds the group in the registry.
+    registration: Option<GroupRegistration>,
+    clients: Vec<DependentCommandConnection>,
+    /// Control requests that have not been answered yet.
+    pub pending_requests: Vec<PendingControlRequest>,
+    /// The last clients to disconnect. Their connections stay open until the group exits, so that they can
+    /// wait for it.
+    waiting_for_exit: Vec<DependentCommandConnection>,
+    /// Whether the group keeps running when it has no clients.
+    standalone: bool,
+    /// The user and network namespaces of the services.
+    network: Option<(OwnedFd, OwnedFd)>,
+}
+
+#[derive(Debug)]
+struct DependentCommandConnection {
+    connection: FdPassingSocket,
+    notified_ready: bool,
+}
+
+impl GroupControlSocket {
+    /// Creates the control socket of a group or command that the user started directly.
+    pub fn for_standalone(registration: GroupRegistration) -> GroupControlSocket {
+        GroupControlSocket {
+            registration: Some(registration),
+            clients: Vec::new(),
+            pending_requests: Vec::new(),
+            waiting_for_exit: Vec::new(),
+            standalone: true,
+            network: None,
+        }
+    }
+
+    /// Creates the control socket of a prerequisite group, which stops when its last client disconnects.
+    /// Without a `registration`, no other clients can connect.
+    pub fn for_prerequisite(
+        first_client: FdPassingSocket,
+        registration: Option<GroupRegistration>,
+    ) -> GroupControlSocket {
+        GroupControlSocket {
+            registration,
+            clients: vec![DependentCommandConnection {
+                connection: first_client,
+                notified_ready: false,
+            }],
+            pending_requests: Vec::new(),
+            waiting_for_exit: Vec::new(),
+            standalone: false,
+            network: None,
+        }
+    }
+
+    /// Returns whether the group runs only as a prerequisite of other commands.
+    pub fn is_prerequisite(&self) -> bool {
+        !self.standalone
+    }
+
+    /// Sets the network that dependent commands must join.
+    pub fn set_network(&mut self, namespaces: &NetworkNamespaces) -> io::Result<()> {
+        if let Some(user) = &namespaces.user {
+            self.network = Some((user.try_clone()?, namespaces.net.try_clone()?));
+        }
+        Ok(())
+    }
+
+    /// Returns the file descriptors to poll for new connections and client messages.
+    pub fn fds(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+        let listener = self.registration.as_ref().and_then(|e| e.listener.as_ref());
+        let clients = self.clients.iter().map(|u| u.connection.as_fd());
+        let pending_requests = self.pending_requests.iter().map(PendingControlRequest::fd);
+        listener
+            .map(AsFd::as_fd)
+            .into_iter()
+            .chain(clients)
+            .chain(pending_requests)
+    }
+
+    /// Accepts new connections and processes client messages. `ready` indicates whether all services are
+    /// ready.
+    ///
+    /// Returns `true` once a prerequisite group has no clients left.
+    pub fn process_clients(&mut self, ready: bool) -> bool {
+        while let Some(stream) = self.accept() {
+            // Ignore errors, because a client that has already disconnected needs no response.
+            let connection = FdPassingSocket::inherited(stream.into());
+            self.clients
+                .extend(connection.ok().map(|connection| DependentCommandConnection {
+                    connection,
+                    notified_ready: false,
+                }));
+        }
+        if ready {
+            self.notify_ready();
+        }
+        self.pending_requests.retain(|request| !request.is_disconnected());
+        let mut disconnected = Vec::new();
+        for client in std::mem::take(&mut self.clients) {
+            match client.connection.receive() {
+                Err(e) if e.kind() == io::ErrorKind::WouldBlock => self.clients.push(client),
+                Ok(Some((text, _))) => self
+                    .pending_requests
+                    .push(PendingControlRequest::new(client.connection, &text)),
+                _ => disconnected.push(client),
+            }
+        }
+        let is_unused = !self.standalone && self.clients.is_empty();
+        if is_unused {
+            self.waiting_for_exit.extend(disconnected);
+        } else {
+            disconnected
+                .iter()
+                .for_each(|user| drop(user.connection.send(&[STILL_IN_USE_MESSAGE], &[])));
+        }
+        is_unused
+    }
+
+    fn accept(&self) -> Option<UnixStream> {
+        let listener = self.registration.as_ref()?.listener.as_ref()?;
+        listener.accept().ok().map(|(stream, _)| stream)
+    }
+
+    fn notify_ready(&mut self) {
+        let network = self.network.as_ref();
+        let fds: Vec<BorrowedFd<'_>> = network
+            .into_iter()
+            .flat_map(|(user, net)| [user.as_fd(), net.as_fd()])
+            .collect();
+        for user in self.clients.iter_mut().filter(|user| !user.notified_ready) {
+            // An error means that the client has disconnected.
+            let _ = user.connection.send(&[READY_MESSAGE], &fds);
+            user.notified_ready = true;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn client_connection() -> (FdPassingSocket, FdPassingSocket) {
+        let (ours, theirs) = FdPassingSocket::pair().unwrap();
+        (ours, theirs.into_nonblocking().unwrap())
+    }
+
+    fn disconnect(connection: &FdPassingSocket) {
+        use nix::sys::socket::{shutdown, Shutdown};
+        shutdown(
+            std::os::fd::AsRawFd::as_raw_fd(&connection.as_fd()),
+            Shutdown::Write,
+        )
+        .unwrap();
+    }
+
+    #[test]
+    fn group_stops_only_after_last_client_disconnects() {
+        let (first, theirs) = client_connection();
+        let mut socket = GroupControlSocket::for_prerequisite(theirs, None);
+        assert!(!socket.process_clients(false));
+        assert!(!socket.process_clients(true) && !socket.process_clients(true));
+        assert_eq!(first.receive().unwrap().unwrap().0, [READY_MESSAGE]);
+        let (second, theirs) = client_connection();
+        socket.clients.push(DependentCommandConnection {
+            connection: theirs,
+            notified_ready: true,
+        });
+        disconnect(&first);
+        assert!(!socket.process_clients(true));
+        assert_eq!(first.receive().unwrap().unwrap().0, [STILL_IN_USE_MESSAGE]);
+        assert!(first.receive().unwrap().is_none());
+        // Simulate `kill -9`.
+        drop(second);
+        assert!(socket.process_clients(true));
+    }
+
+    #[test]
+    fn last_client_receives_nothing_until_group_exits() {
+        let (first, theirs) = client_connection();
+        let mut socket = GroupControlSocket::for_prerequisite(theirs, None);
+        disconnect(&first);
+        assert!(socket.process_clients(false) && socket.process_clients(false));
+        let first = first.into_nonblocking().unwrap();
+        assert_eq!(first.receive().unwrap_err().kind(), io::ErrorKind::WouldBlock);
+        drop(socket);
+        assert!(first.receive().unwrap().is_none());
+    }
+}

@@ -1,0 +1,350 @@
+//! The lifecycle of the services in a group. Services start when their dependencies are ready, restart
+//! according to their restart policy, and are stopped together.
+//!
+//! | Event | Waiting or starting | Running | Terminating | Backoff |
+//! |---|---|---|---|---|
+//! | dependencies are ready | start | | | |
+//! | readiness check passes | | dependents may start | | |
+//! | readiness timeout | | TERM; without a restart policy, the group stops | KILL | |
+//! | process exits | | backoff if it restarts, finished if its exit is allowed, otherwise the group stops | treated as a failure | |
+//! | job exits with code 0 | | finished; dependents may start | treated as a failure | |
+//! | backoff expires | | | | start |
+//! | stop request | exited | TERM, then KILL; exited | as for running | exited |
+//! | restart request | start | TERM, then KILL; start | as for running | start |
+//! | group stops | exited | TERM, then KILL | TERM, then KILL | exited |
+
+use std::time::Instant;
+
+use super::member::{ServiceGroupMember, ServiceLifecycleState, ServiceSupervisionRules};
+use super::shutdown::{ShutdownTimer, KILL_MARGIN};
+use super::{signal_name, GroupStateMachine, ServiceGroupAction, SupervisionPolicy};
+use crate::cli::units::duration;
+use crate::sys::process::ChildWaitStatus;
+use crate::vagga::config::command::{ServiceRestartPolicy, SuperviseMode};
+use crate::vagga::failure::exit;
+
+impl GroupStateMachine {
+    /// Adds a service and returns its index. The `Begin` event starts the services that have no dependencies.
+    pub fn add(&mut self, name: &str, rules: ServiceSupervisionRules) -> usize {
+        self.members.push(ServiceGroupMember::new(name, rules));
+        self.members.len() - 1
+    }
+
+    /// Returns the index of the running service with this PID.
+    pub fn find_by_pid(&self, pid: i32) -> Option<usize> {
+        self.members.iter().position(|m| m.pid == pid && m.is_running())
+    }
+
+    /// Returns whether the launcher should still start the service. A shutdown cancels pending starts.
+    pub fn may_start(&self, child: usize) -> bool {
+        self.members
+            .get(child)
+            .is_some_and(|m| m.state == ServiceLifecycleState::Starting)
+    }
+
+    /// Returns whether the shutdown has begun.
+    pub fn is_stopping(&self) -> bool {
+        self.exit_code.is_some()
+    }
+
+    /// Returns whether every service is ready or has finished successfully.
+    pub fn is_ready(&self) -> bool {
+        !self.is_stopping() && self.members.iter().all(ServiceGroupMember::satisfies_dependents)
+    }
+
+    /// Returns the group's exit code once all services have exited.
+    pub fn exit_code(&self) -> Option<u8> {
+        let all_exited = self.members.iter().all(ServiceGroupMember::has_exited);
+        all_exited.then(|| self.exit_code.unwrap_or(0))
+    }
+
+    /// Returns the time at which the next `Deadline` event is due.
+    pub fn deadline(&self) -> Option<Instant> {
+        let members = self.members.iter().filter_map(ServiceGroupMember::deadline);
+        members
+            .chain(self.shutdown_timer.map(ShutdownTimer::deadline))
+            .min()
+    }
+
+    /// Starts all waiting services whose dependencies are ready. If `announce` is true, also reports which
+    /// dependencies the other services are waiting for.
+    pub(super) fn start_unblocked(&mut self, announce: bool) -> Vec<ServiceGroupAction> {
+        let mut actions = Vec::new();
+        for index in 0..self.members.len() {
+            let blocked_by = self.pending_dependencies(index);
+            let Some(member) = self.members.get_mut(index) else {
+                continue;
+            };
+            match (member.state, blocked_by) {
+                (ServiceLifecycleState::Waiting, None) => {
+                    member.state = ServiceLifecycleState::Starting;
+                    actions.push(ServiceGroupAction::Start(index));
+                }
+                (ServiceLifecycleState::Waiting, Some(names)) if announce => {
+                    actions.push(interactive_note(index, format!("waiting for {names}")));
+                }
+                _ => {}
+            }
+        }
+        actions
+    }
+
+    /// Returns the comma-separated names of the dependencies that `child` is still waiting for, if any.
+    pub(super) fn pending_dependencies(&self, child: usize) -> Option<String> {
+        let after = self.members.get(child).map_or(&[][..], |m| &m.rules.after);
+        let dependencies = after.iter().filter_map(|index| self.members.get(*index));
+        let names: Vec<&str> = dependencies
+            .filter(|m| !m.satisfies_dependents())
+            .map(|m| m.name.as_str())
+            .collect();
+        (!names.is_empty()).then(|| names.join(", "))
+    }
+
+    pub(super) fn on_started(&mut self, child: usize, pid: i32, now: Instant) -> Vec<ServiceGroupAction> {
+        let Some(member) = self.members.get_mut(child) else {
+            return Vec::new();
+        };
+        member.mark_started(pid, now);
+        if self.policy == SupervisionPolicy::Single {
+            return Vec::new();
+        }
+        let mut actions = vec![interactive_note(child, "started".into())];
+        actions.extend(self.start_unblocked(false));
+        actions
+    }
+
+    pub(super) fn on_ready(&mut self, child: usize, now: Instant) -> Vec<ServiceGroupAction> {
+        let stopping = self.is_stopping();
+        let Some(member) = self.members.get_mut(child) else {
+            return Vec::new();
+        };
+        let ServiceLifecycleState::Running { since, ready: false } = member.state else {
+            return Vec::new();
+        };
+        member.timeout_at = None;
+        member.state = ServiceLifecycleState::Running { since, ready: true };
+        if stopping {
+            return Vec::new();
+        }
+        let text = format!("ready after {}", duration(now.duration_since(since)));
+        let mut actions = vec![note(child, text)];
+        actions.extend(self.start_unblocked(false));
+        actions
+    }
+
+    pub(super) fn on_port_in_use(&self, child: usize) -> Vec<ServiceGroupAction> {
+        let awaits_readiness = |m: &&ServiceGroupMember| {
+            matches!(m.state, ServiceLifecycleState::Running { ready: false, .. }) && !self.is_stopping()
+        };
+        let member = self.members.get(child).filter(awaits_readiness);
+        let port = member.and_then(|m| m.rules.port.as_deref());
+        let text = |port| {
+            format!(
+                "another program on this host is already listening on {port}; stop it, or choose another \
+                 port"
+            )
+        };
+        port.map(|port| note(child, text(port))).into_iter().collect()
+    }
+
+    pub(super) fn on_exited(
+        &mut self,
+        child: usize,
+        status: ChildWaitStatus,
+        now: Instant,
+    ) -> Vec<ServiceGroupAction> {
+        let Some(member) = self.members.get(child).filter(|m| m.is_running()) else {
+            return Vec::new();
+        };
+        let should_restart =
+            member.should_restart(status, member.state == ServiceLifecycleState::Terminating);
+        if let Some(member) = self.members.get_mut(child) {
+            member.last_exit = Some(describe_exit(status));
+        }
+        let mut actions = self.free_terminal(child);
+        let code = status.exit_code();
+        let SupervisionPolicy::Supervise { mode, .. } = self.policy else {
+            self.mark_exited(child, true);
+            self.exit_code = Some(code);
+            return actions;
+        };
+        if self.is_stopping() {
+            self.mark_exited(child, false);
+        } else if let Some(request_actions) = self.complete_request(child) {
+            actions.extend(request_actions);
+        } else if should_restart {
+            actions.extend(self.schedule_restart(child, &describe_exit(status), now));
+        } else if code == 0 && (mode == SuperviseMode::wait_all_successful || self.is_job(child)) {
+            self.mark_exited(child, true);
+            actions.push(interactive_note(child, "finished".into()));
+            actions.extend(self.start_unblocked(false));
+            self.cancel_blocked_services();
+        } else {
+            self.mark_exited(child, false);
+            let unfinished = if code == 0 {
+                self.report_unfinished_services(child)
+            } else {
+                Vec::new()
+            };
+            let result = if unfinished.is_empty() {
+                code
+            } else {
+                exit::LAUNCHER
+            };
+            actions.extend(self.shut_down(child, &describe_exit(status), result, now));
+            actions.extend(unfinished);
+        }
+        actions
+    }
+
+    fn is_job(&self, child: usize) -> bool {
+        self.members.get(child).is_some_and(|m| m.rules.job)
+    }
+
+    /// Returns a message for each service that keeps the successful exit of `child` from counting as success
+    /// for the group. These are services that never started, and dependents of `child` that were still
+    /// running.
+    fn report_unfinished_services(&self, child: usize) -> Vec<ServiceGroupAction> {
+        let exited_name = self.name(child);
+        let mut unfinished = Vec::new();
+        for (index, member) in self.members.iter().enumerate() {
+            if let (0, Some(names)) = (member.start_count, self.pending_dependencies(index)) {
+                unfinished.push(note(
+                    index,
+                    format!("never started, because it was waiting for {names}"),
+                ));
+            } else if !member.has_exited() && self.depends_on(index, child) {
+                let text = format!("was still running when its dependency {exited_name} exited");
+                unfinished.push(note(
+                    index,
+                    format!("{text}; if {exited_name} is meant to run once and exit, set `job: true` on it"),
+                ));
+            }
+        }
+        unfinished
+    }
+
+    /// Returns whether `child` depends on `other`, directly or transitively.
+    fn depends_on(&self, child: usize, other: usize) -> bool {
+        let mut needed = vec![child];
+        let mut next = 0;
+        while let Some(member) = needed.get(next).and_then(|index| self.members.get(*index)) {
+            next += 1;
+            let new: Vec<usize> = member
+                .rules
+                .after
+                .iter()
+                .copied()
+                .filter(|index| !needed.contains(index))
+                .collect();
+            needed.extend(new);
+        }
+        child != other && needed.contains(&other)
+    }
+
+    pub(super) fn on_start_failed(&mut self, child: usize, now: Instant) -> Vec<ServiceGroupAction> {
+        let mut actions = self.free_terminal(child);
+        self.mark_exited(child, false);
+        if !self.is_stopping() {
+            actions.extend(self.shut_down(child, "failed to start", exit::NO_COMMAND, now));
+        }
+        actions
+    }
+
+    fn mark_exited(&mut self, child: usize, success: bool) {
+        if let Some(member) = self.members.get_mut(child) {
+            member.mark_exited(success);
+        }
+    }
+
+    fn schedule_restart(&mut self, child: usize, reason: &str, now: Instant) -> Option<ServiceGroupAction> {
+        let delay = self.members.get_mut(child)?.schedule_restart(now);
+        Some(note(
+            child,
+            format!("{reason}, restarting in {}", duration(delay)),
+        ))
+    }
+
+    fn shut_down(&mut self, child: usize, reason: &str, code: u8, now: Instant) -> Vec<ServiceGroupAction> {
+        self.begin_shutdown(code, libc::SIGTERM, now);
+        let line = self.members.get(child).map(|m| {
+            let ServiceGroupMember { name, pid, .. } = m;
+            ServiceGroupAction::PrintStdout(format!(
+                "---------- Process {name}:{pid} {reason}. Shutting down -----------"
+            ))
+        });
+        line.into_iter().chain(self.signal_all(libc::SIGTERM)).collect()
+    }
+
+    /// Handles all timers that have expired.
+    pub(super) fn on_deadline(&mut self, now: Instant) -> Vec<ServiceGroupAction> {
+        let mut actions = self.escalate_shutdown(now);
+        for index in 0..self.members.len() {
+            let due = self.members.get(index).and_then(ServiceGroupMember::deadline);
+            if due.is_some_and(|at| at <= now) {
+                actions.extend(self.on_member_deadline(index, now));
+            }
+        }
+        actions
+    }
+
+    fn on_member_deadline(&mut self, child: usize, now: Instant) -> Vec<ServiceGroupAction> {
+        let SupervisionPolicy::Supervise { grace, .. } = self.policy else {
+            return Vec::new();
+        };
+        let Some(member) = self.members.get_mut(child) else {
+            return Vec::new();
+        };
+        member.timeout_at = None;
+        match member.state {
+            ServiceLifecycleState::Backoff { .. } => {
+                member.state = ServiceLifecycleState::Starting;
+                vec![ServiceGroupAction::Start(child)]
+            }
+            ServiceLifecycleState::Terminating => {
+                // Keep sending SIGKILL, because the first one only targets the command and not its whole
+                // container.
+                member.timeout_at = Some(now + grace + KILL_MARGIN);
+                vec![ServiceGroupAction::Signal(child, libc::SIGKILL)]
+            }
+            ServiceLifecycleState::Running { .. } => {
+                let timeout = duration(member.rules.readiness_timeout.unwrap_or_default());
+                let reason = format!("is not ready after {timeout}");
+                if member.rules.restart == ServiceRestartPolicy::never {
+                    return self.shut_down(child, &reason, exit::LAUNCHER, now);
+                }
+                member.state = ServiceLifecycleState::Terminating;
+                member.timeout_at = Some(now + grace);
+                vec![
+                    note(child, reason),
+                    ServiceGroupAction::Signal(child, libc::SIGTERM),
+                ]
+            }
+            _ => Vec::new(),
+        }
+    }
+}
+
+fn note(child: usize, text: String) -> ServiceGroupAction {
+    ServiceGroupAction::Note {
+        child,
+        text,
+        interactive_only: false,
+    }
+}
+
+pub(super) fn interactive_note(child: usize, text: String) -> ServiceGroupAction {
+    ServiceGroupAction::Note {
+        child,
+        text,
+        interactive_only: true,
+    }
+}
+
+/// Describes an exit status for the shutdown message.
+fn describe_exit(status: ChildWaitStatus) -> String {
+    match status {
+        ChildWaitStatus::Signaled(signal) => format!("killed by signal {}[{signal}]", signal_name(signal)),
+        other => format!("exited with code {}", other.exit_code()),
+    }
+}

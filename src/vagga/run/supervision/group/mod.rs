@@ -1,0 +1,330 @@
+//! The state machine that decides how the launcher handles child processes, signals and the terminal. It does
+//! no I/O, and is used for both single commands and service groups.
+//!
+//! | Event | Single command | Service group |
+//! |---|---|---|
+//! | `INT`, `QUIT`, `TERM_VARIABLE` | forwarded | forwarded to all services; starts the shutdown with exit code 128 + signal |
+//! | `HUP`, `USR1`, `USR2` | sends `TERM_VARIABLE`, then `KILL`; `HUP` is forwarded to the terminal's owner | same |
+//! | `TSTP`, `TTIN`, `TTOU` | sends `TSTP` to the children, then suspends vagga | same |
+//! | `CONT` | resumes the children and returns the terminal to its previous owner | same |
+//! | child suspended by `TTIN` or `TTOU` | the child gets the terminal if vagga is in the foreground; otherwise vagga is suspended | same, but the child waits while another service owns the terminal |
+//! | child suspended by another signal | vagga takes the terminal and is suspended | if the child owned the terminal: same, and the other services are suspended too |
+//! | any other child event | the child's exit code becomes vagga's exit code | see the `lifecycle` module |
+//!
+//! Signal handling inside a container is implemented in [`super::pid1`].
+
+mod lifecycle;
+mod member;
+mod request;
+mod shutdown;
+mod status;
+
+use std::time::{Duration, Instant};
+
+use crate::sys::process::ChildWaitStatus;
+use crate::vagga::config::command::SuperviseMode;
+pub use crate::vagga::sandbox::DEFAULT_GRACE_PERIOD;
+
+use member::ServiceGroupMember;
+pub use member::ServiceSupervisionRules;
+pub use request::ServiceControlRequest;
+use shutdown::ShutdownTimer;
+pub use status::ServiceStatusSnapshot;
+
+/// Selects whether the launcher supervises a single command or a service group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SupervisionPolicy {
+    /// A single command. No status messages are printed, and the command is only killed if vagga itself has
+    /// to exit.
+    Single,
+    /// A `!Supervise` command.
+    Supervise {
+        /// Determines which service exits stop the group.
+        mode: SuperviseMode,
+        /// Grace period between SIGTERM and SIGKILL.
+        grace: Duration,
+    },
+}
+
+/// An input to the service group state machine. Services are identified by index.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ServiceGroupEvent {
+    /// All services have been added and can be started.
+    Begin,
+    /// vagga received this signal.
+    Signal(i32),
+    /// A service was suspended by this signal, which vagga did not send.
+    Stopped(usize, i32),
+    /// A service exited with this status.
+    Exited(usize, ChildWaitStatus),
+    /// A service failed to start.
+    StartFailed(usize),
+    /// A service was started with this PID.
+    Started(usize, i32),
+    /// A service passed its readiness check.
+    Ready(usize),
+    /// Another program is listening on the port of a service's readiness check.
+    PortInUse(usize),
+    /// A control client requested that a service be stopped or restarted.
+    Requested(usize, ServiceControlRequest),
+    /// vagga has to exit because of this signal. SIGTERM is also used when no command needs the group any
+    /// more.
+    Terminate(i32),
+    /// A timer may have expired.
+    Deadline,
+}
+
+/// An action that the service group state machine asks the launcher to perform. Actions are performed in
+/// order.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ServiceGroupAction {
+    /// Start a service if `may_start` still allows it, and report the result as an event.
+    Start(usize),
+    /// Send a signal to a service. The first SIGKILL targets its command, and the second targets its whole
+    /// container.
+    Signal(usize, i32),
+    /// Make the service's process group the terminal's foreground group, and resume it.
+    GiveTerminal(usize),
+    /// Make vagga's process group the terminal's foreground group again.
+    TakeTerminal,
+    /// Suspend vagga with this signal. The flag selects vagga's whole process group (`true`) or only this
+    /// process.
+    ///
+    /// If the signal has no effect because nothing could resume vagga, the caller must report a `SIGCONT`
+    /// event.
+    SuspendSelf(i32, bool),
+    /// Print a status message about a service.
+    Note {
+        /// Index of the service.
+        child: usize,
+        /// The message, which is printed after the service's name.
+        text: String,
+        /// Whether the message is only shown on an interactive terminal.
+        interactive_only: bool,
+    },
+    /// Print a line on stdout.
+    PrintStdout(String),
+    /// Print a line on stderr.
+    PrintStderr(String),
+}
+
+/// The supervision state of a service group or a single command.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GroupStateMachine {
+    policy: SupervisionPolicy,
+    members: Vec<ServiceGroupMember>,
+    /// Index of the service whose process group is in the terminal's foreground.
+    terminal_owner: Option<usize>,
+    /// Index of the service that owned the terminal when vagga was suspended.
+    previous_terminal_owner: Option<usize>,
+    exit_code: Option<u8>,
+    shutdown_timer: Option<ShutdownTimer>,
+    /// The time at which vagga was suspended. Time spent suspended does not count towards timeouts.
+    suspended_at: Option<Instant>,
+}
+
+impl GroupStateMachine {
+    /// Creates a group without any services.
+    pub fn new(policy: SupervisionPolicy) -> GroupStateMachine {
+        GroupStateMachine {
+            policy,
+            members: Vec::new(),
+            terminal_owner: None,
+            previous_terminal_owner: None,
+            exit_code: None,
+            shutdown_timer: None,
+            suspended_at: None,
+        }
+    }
+
+    /// Records that the service `child` starts as the terminal's foreground process group.
+    pub fn lend_terminal(&mut self, child: usize) {
+        self.terminal_owner = Some(child);
+    }
+
+    /// Returns the name of the service with the index `child`.
+    pub fn name(&self, child: usize) -> &str {
+        self.members.get(child).map_or("?", |m| &m.name)
+    }
+
+    /// Handles `event` and returns the actions to perform. `foreground` is true if vagga's process group owns
+    /// the terminal, or if the terminal's foreground group has no processes left.
+    pub fn step(
+        &mut self,
+        event: ServiceGroupEvent,
+        now: Instant,
+        foreground: bool,
+    ) -> Vec<ServiceGroupAction> {
+        match event {
+            ServiceGroupEvent::Begin => self.start_unblocked(true),
+            ServiceGroupEvent::Signal(signal) => self.on_signal(signal, now, foreground),
+            ServiceGroupEvent::Stopped(child, signal) => {
+                self.on_child_suspended(child, signal, now, foreground)
+            }
+            ServiceGroupEvent::Started(child, pid) => self.on_started(child, pid, now),
+            ServiceGroupEvent::Ready(child) => self.on_ready(child, now),
+            ServiceGroupEvent::PortInUse(child) => self.on_port_in_use(child),
+            ServiceGroupEvent::Requested(child, wish) => self.on_request(child, wish, now),
+            ServiceGroupEvent::Exited(child, status) => self.on_exited(child, status, now),
+            ServiceGroupEvent::StartFailed(child) => self.on_start_failed(child, now),
+            ServiceGroupEvent::Terminate(signal) => self.on_terminate(signal, now),
+            ServiceGroupEvent::Deadline => self.on_deadline(now),
+        }
+    }
+
+    fn on_signal(&mut self, on_signal: i32, now: Instant, foreground: bool) -> Vec<ServiceGroupAction> {
+        match on_signal {
+            libc::SIGINT | libc::SIGQUIT | libc::SIGTERM => {
+                let mut actions = Vec::new();
+                if let SupervisionPolicy::Supervise { .. } = self.policy {
+                    let name = signal_name(on_signal);
+                    actions.push(ServiceGroupAction::PrintStderr(format!(
+                        "vagga: received {name}, waiting for processes to stop"
+                    )));
+                    self.begin_shutdown(128 + on_signal as u8, on_signal, now);
+                }
+                actions.extend(self.signal_all(on_signal));
+                actions
+            }
+            libc::SIGTSTP | libc::SIGTTIN | libc::SIGTTOU => {
+                self.suspended_at = Some(now);
+                let mut actions = self.signal_all(libc::SIGTSTP);
+                actions.extend(self.release_terminal());
+                actions.push(ServiceGroupAction::SuspendSelf(on_signal, false));
+                actions
+            }
+            libc::SIGCONT => self.resume(now, foreground),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Starts the shutdown because vagga has to exit. On SIGHUP, the terminal's owner receives SIGHUP as it
+    /// would from the kernel, because shells ignore SIGTERM.
+    fn on_terminate(&mut self, signal: i32, now: Instant) -> Vec<ServiceGroupAction> {
+        let hangup_target = self.terminal_owner.filter(|_| signal == libc::SIGHUP);
+        let initial_signal = hangup_target.map_or(libc::SIGTERM, |_| signal);
+        self.begin_shutdown(128 + signal as u8, initial_signal, now);
+        let signal_for = |index| {
+            if hangup_target == Some(index) {
+                signal
+            } else {
+                libc::SIGTERM
+            }
+        };
+        let all = self
+            .running_indices()
+            .map(|index| ServiceGroupAction::Signal(index, signal_for(index)));
+        all.collect()
+    }
+
+    fn resume(&mut self, now: Instant, foreground: bool) -> Vec<ServiceGroupAction> {
+        if let Some(at) = self.suspended_at.take() {
+            let suspended_for = now.saturating_duration_since(at);
+            self.members.iter_mut().for_each(|m| m.postpone(suspended_for));
+            self.shutdown_timer = self.shutdown_timer.map(|stop| stop.postponed(suspended_for));
+        }
+        let previous_owner = self.previous_terminal_owner.take().filter(|_| foreground);
+        let mut actions = Vec::new();
+        for index in self.running_indices().collect::<Vec<_>>() {
+            if previous_owner == Some(index) {
+                self.terminal_owner = Some(index);
+                actions.push(ServiceGroupAction::GiveTerminal(index));
+            } else {
+                actions.push(ServiceGroupAction::Signal(index, libc::SIGCONT));
+            }
+        }
+        actions
+    }
+
+    fn on_child_suspended(
+        &mut self,
+        child: usize,
+        signal: i32,
+        now: Instant,
+        foreground: bool,
+    ) -> Vec<ServiceGroupAction> {
+        let wants_terminal = matches!(signal, libc::SIGTTIN | libc::SIGTTOU);
+        if wants_terminal && foreground {
+            self.terminal_owner = Some(child);
+            return vec![ServiceGroupAction::GiveTerminal(child)];
+        }
+        if wants_terminal && self.terminal_owner.is_some_and(|owner| owner != child) {
+            if let Some(member) = self.members.get_mut(child) {
+                member.waits_for_terminal = true;
+            }
+            return Vec::new();
+        }
+        let single = self.policy == SupervisionPolicy::Single;
+        if !single && !wants_terminal && self.terminal_owner != Some(child) {
+            // A single service was suspended deliberately, so the rest of the group keeps running.
+            return Vec::new();
+        }
+        self.suspended_at = Some(now);
+        let mut actions: Vec<ServiceGroupAction> = self
+            .running_indices()
+            .filter(|&index| index != child)
+            .map(|index| ServiceGroupAction::Signal(index, libc::SIGTSTP))
+            .collect();
+        actions.extend(self.release_terminal());
+        if self.previous_terminal_owner.is_none() && wants_terminal {
+            self.previous_terminal_owner = Some(child);
+        }
+        let stop_signal = if wants_terminal { signal } else { libc::SIGTSTP };
+        actions.push(ServiceGroupAction::SuspendSelf(stop_signal, true));
+        actions
+    }
+
+    /// Releases the terminal after `child` has exited. The terminal returns to vagga or goes to a service
+    /// that is waiting for it.
+    fn free_terminal(&mut self, child: usize) -> Vec<ServiceGroupAction> {
+        if self.previous_terminal_owner == Some(child) {
+            self.previous_terminal_owner = None;
+        }
+        if self.terminal_owner != Some(child) {
+            return Vec::new();
+        }
+        self.terminal_owner = None;
+        let mut actions = vec![ServiceGroupAction::TakeTerminal];
+        let next = self
+            .running_indices()
+            .find(|&index| index != child && self.members.get(index).is_some_and(|m| m.waits_for_terminal));
+        if let Some(index) = next {
+            self.terminal_owner = Some(index);
+            actions.push(ServiceGroupAction::GiveTerminal(index));
+        }
+        if let Some(member) = next.and_then(|index| self.members.get_mut(index)) {
+            member.waits_for_terminal = false;
+        }
+        actions
+    }
+
+    fn release_terminal(&mut self) -> Option<ServiceGroupAction> {
+        self.previous_terminal_owner = self.terminal_owner.take().or(self.previous_terminal_owner);
+        self.previous_terminal_owner
+            .map(|_| ServiceGroupAction::TakeTerminal)
+    }
+
+    fn running_indices(&self) -> impl Iterator<Item = usize> + '_ {
+        self.members
+            .iter()
+            .enumerate()
+            .filter_map(|(index, m)| m.is_running().then_some(index))
+    }
+
+    fn signal_all(&self, signal: i32) -> Vec<ServiceGroupAction> {
+        self.running_indices()
+            .map(|index| ServiceGroupAction::Signal(index, signal))
+            .collect()
+    }
+}
+
+/// Returns the name of a signal, such as `SIGTERM` for 15, or `signal N` if it has no name.
+fn signal_name(signal: i32) -> String {
+    match nix::sys::signal::Signal::try_from(signal) {
+        Ok(name) => name.as_str().to_string(),
+        Err(_) => format!("signal {signal}"),
+    }
+}
+
+#[cfg(test)]
+mod tests;

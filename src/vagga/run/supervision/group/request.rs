@@ -1,0 +1,101 @@
+//! Handles `vagga _stop SERVICE` and `vagga _restart SERVICE` for a running group. Neither request shuts down
+//! the other services, regardless of the group's `mode`.
+
+use std::time::Instant;
+
+use super::lifecycle::interactive_note;
+use super::member::{ServiceGroupMember, ServiceLifecycleState};
+use super::{GroupStateMachine, ServiceGroupAction};
+
+/// A request to stop or restart one service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ServiceControlRequest {
+    /// Stop the service and do not restart it.
+    Stop,
+    /// Stop the service if it is running, then start it again.
+    Restart,
+}
+
+impl GroupStateMachine {
+    /// Returns the index of the service called `name`.
+    pub fn find_by_name(&self, name: &str) -> Option<usize> {
+        self.members.iter().position(|m| m.name == name)
+    }
+
+    /// Returns whether the outcome of a stop or restart request can be reported: the service is ready, has
+    /// exited, or is waiting for a dependency or a restart delay.
+    pub fn is_settled(&self, child: usize) -> bool {
+        let is_waiting = |m: &ServiceGroupMember| {
+            matches!(
+                m.state,
+                ServiceLifecycleState::Waiting | ServiceLifecycleState::Backoff { .. }
+            )
+        };
+        let settled = |m: &ServiceGroupMember| m.satisfies_dependents() || m.has_exited() || is_waiting(m);
+        self.members.get(child).is_none_or(settled)
+    }
+
+    pub(super) fn on_request(
+        &mut self,
+        child: usize,
+        request: ServiceControlRequest,
+        now: Instant,
+    ) -> Vec<ServiceGroupAction> {
+        let grace = self.grace();
+        let is_shutting_down = self.is_stopping() || self.exit_code().is_some();
+        if is_shutting_down {
+            return Vec::new();
+        }
+        let Some(member) = self.members.get_mut(child) else {
+            return Vec::new();
+        };
+        if (member.state, request) == (ServiceLifecycleState::Waiting, ServiceControlRequest::Restart) {
+            // The service has not started yet. It will start when its dependencies are ready.
+            return Vec::new();
+        }
+        member.pending_request = Some(request);
+        if member.is_running() {
+            member.state = ServiceLifecycleState::Terminating;
+            member.timeout_at = Some(now + grace);
+            return vec![ServiceGroupAction::Signal(child, libc::SIGTERM)];
+        }
+        self.complete_request(child).unwrap_or_default()
+    }
+
+    /// Completes the pending stop or restart request of a service that has no process. Returns `None` if
+    /// there is no such request.
+    pub(super) fn complete_request(&mut self, child: usize) -> Option<Vec<ServiceGroupAction>> {
+        let is_blocked = self.pending_dependencies(child).is_some();
+        let member = self.members.get_mut(child)?;
+        Some(match member.pending_request.take()? {
+            ServiceControlRequest::Stop => {
+                member.last_exit = Some("stopped".into());
+                member.mark_exited(false);
+                self.cancel_blocked_services();
+                vec![interactive_note(child, "stopped".into())]
+            }
+            ServiceControlRequest::Restart if member.start_count == 0 && is_blocked => {
+                member.state = ServiceLifecycleState::Waiting;
+                Vec::new()
+            }
+            ServiceControlRequest::Restart => {
+                member.timeout_at = None;
+                member.state = ServiceLifecycleState::Starting;
+                vec![ServiceGroupAction::Start(child)]
+            }
+        })
+    }
+
+    /// Marks all waiting services as exited if no other service is left, because their dependencies can never
+    /// become ready.
+    pub(super) fn cancel_blocked_services(&mut self) {
+        let is_waiting = |m: &ServiceGroupMember| m.state == ServiceLifecycleState::Waiting;
+        if self.members.iter().all(|m| m.has_exited() || is_waiting(m)) {
+            self.members.iter_mut().for_each(|m| {
+                if is_waiting(m) {
+                    m.mark_exited(false);
+                }
+            });
+        }
+    }
+}

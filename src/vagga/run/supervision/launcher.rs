@@ -1,0 +1,580 @@
+//! The launcher starts the init process of each container and performs the actions of the group state machine
+//! until all containers have exited. It uses a single poll loop that only wakes up for events and deadlines.
+
+use std::cell::RefCell;
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::panic::{catch_unwind, AssertUnwindSafe};
+use std::time::Instant;
+
+use crate::cli::output::{print, print_stderr_colored};
+use crate::sys::poll::{self, PollCondition, SignalReceiver};
+use crate::sys::process::{self, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::sys::tty;
+use crate::vagga::config::command::Pid1Mode;
+use crate::vagga::failure::{exit, VaggaError};
+use crate::vagga::sandbox::namespaces_refused;
+
+use super::background::BackgroundServices;
+use super::control::ControlRequestAction;
+use super::control_socket::GroupControlSocket;
+use super::group::{GroupStateMachine, ServiceGroupAction, ServiceGroupEvent};
+use super::init_channel::{InitProcessChannel, InitToLauncherMessage, LauncherToInitMessage};
+use super::output::ServiceOutputForwarder;
+use super::process_handle::next_report;
+pub use super::process_handle::ContainerProcessHandle;
+use super::relay::ReplacementOutputStreams;
+use super::status::TerminalStatusBlock as Block;
+use super::terminal::{ControllingTerminal, HANDLED_SIGNALS};
+use crate::vagga::run::planning::spec::ProcessSpec;
+use crate::vagga::run::setup::init_process;
+
+/// Signals that make vagga exit after its children have exited.
+const FATAL_SIGNALS: [i32; 3] = [libc::SIGHUP, libc::SIGUSR1, libc::SIGUSR2];
+
+/// A callback that starts the service with the given index.
+pub type ServiceStartCallback<'a> =
+    dyn FnMut(&CommandLauncher, usize) -> Result<ContainerProcessHandle, VaggaError> + 'a;
+
+/// The processes of a group's services, by service index, and the callback that starts them.
+pub struct ServiceProcessTable<'a> {
+    starter: &'a mut ServiceStartCallback<'a>,
+    running: Vec<ContainerProcessHandle>,
+}
+
+impl<'a> ServiceProcessTable<'a> {
+    /// Creates a table for `count` services that have not been started yet.
+    pub fn new(count: usize, starter: &'a mut ServiceStartCallback<'a>) -> ServiceProcessTable<'a> {
+        ServiceProcessTable {
+            starter,
+            running: (0..count)
+                .map(|_| ContainerProcessHandle::not_started())
+                .collect(),
+        }
+    }
+}
+
+/// The event loop state of one running command: signal handling, the terminal and output.
+#[derive(Debug)]
+pub struct CommandLauncher {
+    signals: SignalReceiver,
+    terminal: ControllingTerminal,
+    /// Banners that have not been printed yet, with their due times.
+    banners: Vec<(Instant, String)>,
+    fatal_signal: Option<i32>,
+    /// The socket through which other commands use or control the services.
+    control_socket: Option<GroupControlSocket>,
+    /// The connection to each prerequisite group, and the message to print if that group exits.
+    prerequisites: Vec<(OwnedFd, String)>,
+    /// The status display at the bottom of the terminal.
+    status_block: RefCell<Option<Block>>,
+    /// The captured output of the services. If `None`, they write directly to vagga's streams.
+    output: RefCell<Option<ServiceOutputForwarder>>,
+    /// The stdout and stderr of the service that is about to start.
+    streams: RefCell<ReplacementOutputStreams>,
+}
+
+impl CommandLauncher {
+    /// Creates a launcher and starts collecting signals. If given, `status_block` displays the state of the
+    /// services and `output` captures their output.
+    pub fn new(
+        status_block: Option<Block>,
+        output: Option<ServiceOutputForwarder>,
+    ) -> Result<CommandLauncher, VaggaError> {
+        let mut signals = HANDLED_SIGNALS.to_vec();
+        // Under nohup(1), SIGHUP is ignored and is therefore not collected.
+        signals.extend([libc::SIGUSR1, libc::SIGUSR2]);
+        signals.extend(output.is_some().then_some(libc::SIGWINCH));
+        let signals = SignalReceiver::new(&signals).map_err(|e| {
+            VaggaError::new(format!(
+                "cannot set up signal handling, so the command was not started: {e}; check the open \
+                 file limit (`ulimit -n`)"
+            ))
+        })?;
+        Ok(CommandLauncher {
+            signals,
+            terminal: ControllingTerminal::open(),
+            banners: Vec::new(),
+            fatal_signal: None,
+            control_socket: None,
+            prerequisites: Vec::new(),
+            status_block: RefCell::new(status_block),
+            output: RefCell::new(output),
+            streams: RefCell::new(ReplacementOutputStreams::new()),
+        })
+    }
+
+    /// Schedules `text` to be printed to stderr at the time `at`, unless the shutdown begins first.
+    pub fn add_banner(&mut self, at: Instant, text: String) {
+        self.banners.push((at, text));
+    }
+
+    /// Sets the socket through which other commands can use or control the services.
+    pub fn set_control_socket(&mut self, control_socket: Option<GroupControlSocket>) {
+        self.control_socket = control_socket;
+    }
+
+    /// Monitors the prerequisite groups `services`, and prints a message if one of them exits.
+    pub fn set_prerequisites(&mut self, services: &[&BackgroundServices]) {
+        let to_entry = |group: &&BackgroundServices| {
+            Some((
+                group.connection_fd().try_clone_to_owned().ok()?,
+                group.unexpected_exit_message(),
+            ))
+        };
+        self.prerequisites = services.iter().filter_map(to_entry).collect();
+    }
+
+    /// Lets a single command start as the terminal's foreground process group, if possible.
+    pub fn lend_terminal(&self, process: &ProcessSpec, group: &mut GroupStateMachine) {
+        // With `wait-all-children`, terminal signals must reach all processes of the container, so vagga
+        // keeps the terminal.
+        if process.pid1 == Pid1Mode::wait && self.terminal.lend() {
+            group.lend_terminal(0);
+        }
+    }
+
+    /// Starts `process` in new namespaces. Fails with exit code 121.
+    pub fn start(&self, process: &ProcessSpec) -> Result<ContainerProcessHandle, VaggaError> {
+        let fail = |what: &str, e: &io::Error| VaggaError::new(format!("{what}: {e}"));
+        let (ours, theirs) = InitProcessChannel::pair().map_err(|e| {
+            fail(
+                "cannot start the container: cannot create a socket pair (check `ulimit -n`)",
+                &e,
+            )
+        })?;
+        let namespaces =
+            NamespaceFlags::USER | NamespaceFlags::MOUNT | NamespaceFlags::PID | NamespaceFlags::IPC;
+        let fork = process::fork(process::ForkOptions {
+            blocked_signals: &HANDLED_SIGNALS,
+            ..namespaces.into()
+        })
+        .map_err(|e| namespaces_refused("cannot create a user namespace", &e))?;
+        let ForkOutcome::Parent(child) = fork else {
+            drop(ours);
+            self.run_init_process(process, theirs);
+        };
+        drop(theirs);
+        let started = process.maps.write(child.pid).and_then(|()| {
+            ours.message(LauncherToInitMessage::Begin).map_err(|e| {
+                fail(
+                    "cannot start the container: its first process exited early (run `vagga _doctor`)",
+                    &e,
+                )
+            })
+        });
+        if let Err(e) = started {
+            // The init process exits when its channel is closed.
+            drop(ours);
+            let _ = process::wait(Some(child.pid), WaitOptions::default());
+            return Err(e);
+        }
+        Ok(ContainerProcessHandle::new(process, child, ours))
+    }
+
+    /// Runs the container's init process in a forked child. Never returns to the launcher's code, even on a
+    /// panic.
+    pub fn run_init_process(&self, process: &ProcessSpec, channel: InitProcessChannel) -> ! {
+        for (stream, numbers) in self.streams.borrow().iter() {
+            for number in numbers {
+                // If this fails, the container keeps vagga's stream.
+                let _ = process::dup_to(stream.as_fd(), *number);
+            }
+        }
+        let code = catch_unwind(AssertUnwindSafe(|| {
+            init_process::run(process, channel, &self.terminal)
+        }));
+        process::exit_now(code.unwrap_or(exit::SETUP).into())
+    }
+
+    /// Starts and supervises the services of `group` until all have exited. Returns the exit code for vagga.
+    pub fn supervise(
+        &mut self,
+        group: &mut GroupStateMachine,
+        processes: &mut ServiceProcessTable<'_>,
+    ) -> Result<u8, VaggaError> {
+        let fail = |e: io::Error| {
+            VaggaError::new(format!(
+                "cannot monitor the running containers: {e}; check free memory and the open file limit \
+             (`ulimit -n`), then run the command again"
+            ))
+        };
+        self.refresh_status_block(group);
+        self.dispatch(group, processes, ServiceGroupEvent::Begin);
+        if processes.running.iter().any(|r| r.is_command)
+            && processes.running.len() == 1
+            && self.terminal.is_foreground()
+        {
+            // The kernel does not suspend a PID 1 that reads from the terminal in the background, so the
+            // process must own the terminal from the start.
+            self.execute(group, processes, vec![ServiceGroupAction::GiveTerminal(0)]);
+        }
+        loop {
+            self.refresh_status_block(group);
+            if let Some(result) = group.exit_code() {
+                self.hide_status_block();
+                self.terminal.reclaim();
+                return Ok(result);
+            }
+            self.serve_control_socket(group, processes);
+            self.wait(group, &processes.running).map_err(fail)?;
+            self.forward_output(group);
+            self.report_exited_prerequisites();
+            self.show_banners(group);
+            self.handle_reports(group, processes);
+            for signal in self.signals.drain().map_err(fail)? {
+                match signal {
+                    libc::SIGCHLD => {}
+                    libc::SIGWINCH => {
+                        self.hide_status_block();
+                        self.output
+                            .borrow()
+                            .iter()
+                            .for_each(ServiceOutputForwarder::resize);
+                    }
+                    signal if FATAL_SIGNALS.contains(&signal) => {
+                        self.fatal_signal = Some(signal);
+                        self.dispatch(group, processes, ServiceGroupEvent::Terminate(signal));
+                    }
+                    signal => self.dispatch(group, processes, ServiceGroupEvent::Signal(signal)),
+                }
+            }
+            self.reap(group, processes).map_err(fail)?;
+            self.dispatch(group, processes, ServiceGroupEvent::Deadline);
+        }
+    }
+
+    fn wait(&self, group: &GroupStateMachine, running: &[ContainerProcessHandle]) -> io::Result<()> {
+        let mut fds: Vec<BorrowedFd<'_>> = vec![self.signals.fd()];
+        fds.extend(running.iter().filter_map(|r| Some(r.channel.as_ref()?.fd())));
+        fds.extend(self.control_socket.iter().flat_map(GroupControlSocket::fds));
+        fds.extend(
+            self.prerequisites
+                .iter()
+                .map(|(connection, _)| connection.as_fd()),
+        );
+        let output = self.output.borrow();
+        let blocked = output
+            .as_ref()
+            .map(ServiceOutputForwarder::blocked)
+            .unwrap_or_default();
+        fds.extend(output.iter().flat_map(ServiceOutputForwarder::readable));
+        let banner = self.banners.iter().map(|(at, _)| *at).min();
+        let deadline = [group.deadline(), banner].into_iter().flatten().min();
+        let writable = blocked.into_iter().map(PollCondition::Connected);
+        poll::wait_with_conditions(&fds, writable, deadline).map(drop)
+    }
+
+    fn forward_output(&self, group: &GroupStateMachine) {
+        if let Some(output) = self.output.borrow_mut().as_mut() {
+            output.forward(group.terminal_owner());
+        }
+    }
+
+    fn refresh_status_block(&self, group: &GroupStateMachine) {
+        if let Some(status_block) = self.status_block.borrow_mut().as_mut() {
+            status_block.refresh(group, &self.terminal);
+        }
+    }
+
+    fn hide_status_block(&self) {
+        if let Some(status_block) = self.status_block.borrow_mut().as_mut() {
+            status_block.hide();
+        }
+    }
+
+    /// Serves the control socket. A prerequisite group without clients is shut down, without the message
+    /// about a received signal.
+    fn serve_control_socket(
+        &mut self,
+        group: &mut GroupStateMachine,
+        processes: &mut ServiceProcessTable<'_>,
+    ) {
+        let ready = group.is_ready();
+        let is_unused = self
+            .control_socket
+            .as_mut()
+            .is_some_and(|control_socket| control_socket.process_clients(ready));
+        if is_unused && !group.is_stopping() {
+            self.dispatch(group, processes, ServiceGroupEvent::Terminate(libc::SIGTERM));
+        }
+        self.handle_control_requests(group, processes);
+    }
+
+    /// Handles the pending control requests from other terminals.
+    fn handle_control_requests(
+        &mut self,
+        group: &mut GroupStateMachine,
+        processes: &mut ServiceProcessTable<'_>,
+    ) {
+        let pending_requests = self
+            .control_socket
+            .as_mut()
+            .map(|control_socket| std::mem::take(&mut control_socket.pending_requests));
+        for mut request in pending_requests.into_iter().flatten() {
+            let response = loop {
+                let log = self.output.borrow();
+                let action = request.next_action(group, log.as_ref().map(|output| &output.log));
+                drop(log);
+                match action {
+                    ControlRequestAction::ControlService(child, service_request) => self.dispatch(
+                        group,
+                        processes,
+                        ServiceGroupEvent::Requested(child, service_request),
+                    ),
+                    ControlRequestAction::StopGroup => {
+                        self.dispatch(group, processes, ServiceGroupEvent::Signal(libc::SIGTERM))
+                    }
+                    ControlRequestAction::Wait => break None,
+                    ControlRequestAction::Respond(response) => break Some(response),
+                }
+            };
+            match (response, self.control_socket.as_mut()) {
+                (None, Some(control_socket)) => control_socket.pending_requests.push(request),
+                (response, _) => request.response(&response.unwrap_or_default()),
+            }
+        }
+    }
+
+    fn report_exited_prerequisites(&mut self) {
+        self.prerequisites.retain(|(connection, exit_message)| {
+            let has_exited =
+                poll::wait(&[connection.as_fd()], Some(Instant::now())).is_ok_and(|r| r == [true]);
+            if has_exited {
+                crate::tell!("vagga: {exit_message}");
+            }
+            !has_exited
+        });
+    }
+
+    fn show_banners(&mut self, group: &GroupStateMachine) {
+        if group.is_stopping() {
+            self.banners.clear();
+        }
+        let now = Instant::now();
+        let banners = std::mem::take(&mut self.banners);
+        let (due, later): (Vec<_>, Vec<_>) = banners.into_iter().partition(|(at, _)| *at <= now);
+        self.banners = later;
+        for (_, text) in due {
+            print_stderr_colored(&self.on_fresh_line(io::stderr().as_fd(), &text));
+        }
+    }
+
+    /// Handles the pending reports from the containers' init processes.
+    fn handle_reports(&self, group: &mut GroupStateMachine, processes: &mut ServiceProcessTable<'_>) {
+        for index in 0..processes.running.len() {
+            while let Some(report) = next_report(processes.running.get_mut(index)) {
+                match report {
+                    InitToLauncherMessage::Exited(status) => {
+                        if let Some(r) = processes.running.get_mut(index) {
+                            r.status = Some(status);
+                        }
+                    }
+                    InitToLauncherMessage::Ready => {
+                        self.dispatch(group, processes, ServiceGroupEvent::Ready(index))
+                    }
+                    InitToLauncherMessage::PortInUse => {
+                        self.dispatch(group, processes, ServiceGroupEvent::PortInUse(index))
+                    }
+                    InitToLauncherMessage::Stopped(signal) => {
+                        self.dispatch(group, processes, ServiceGroupEvent::Stopped(index, signal))
+                    }
+                }
+            }
+        }
+    }
+
+    /// Reaps exited init processes. If an init process is the command itself, its suspension is also reported
+    /// to the group.
+    fn reap(&self, group: &mut GroupStateMachine, processes: &mut ServiceProcessTable<'_>) -> io::Result<()> {
+        let options = WaitOptions {
+            nohang: true,
+            stopped: true,
+            continued: false,
+        };
+        loop {
+            let (pid, status) = match process::wait(None, options) {
+                Ok(Some(found)) => found,
+                Ok(None) => return Ok(()),
+                Err(e) if e.raw_os_error() == Some(libc::ECHILD) => return Ok(()),
+                Err(e) => return Err(e),
+            };
+            let Some(index) = group.find_by_pid(pid) else {
+                continue;
+            };
+            match status {
+                ChildWaitStatus::Stopped(signal) => {
+                    if processes.running.get(index).is_some_and(|r| r.is_command) {
+                        self.dispatch(group, processes, ServiceGroupEvent::Stopped(index, signal));
+                    }
+                }
+                ChildWaitStatus::Continued => {}
+                init_status => {
+                    // Forward the remaining output and reports before handling the exit.
+                    if let Some(output) = self.output.borrow_mut().as_mut() {
+                        output.finish(index, group.terminal_owner());
+                    }
+                    self.handle_reports(group, processes);
+                    let command_status = processes.running.get_mut(index).and_then(|r| {
+                        r.channel = None;
+                        r.status
+                    });
+                    self.dispatch(
+                        group,
+                        processes,
+                        ServiceGroupEvent::Exited(index, command_status.unwrap_or(init_status)),
+                    );
+                }
+            }
+        }
+    }
+
+    /// Passes `event` to the group and performs the resulting actions.
+    fn dispatch(
+        &self,
+        group: &mut GroupStateMachine,
+        processes: &mut ServiceProcessTable<'_>,
+        dispatch: ServiceGroupEvent,
+    ) {
+        let asks_for_terminal = matches!(
+            dispatch,
+            ServiceGroupEvent::Stopped(..) | ServiceGroupEvent::Signal(libc::SIGCONT)
+        );
+        let foreground = asks_for_terminal && self.terminal.is_foreground();
+        let actions = group.step(dispatch, Instant::now(), foreground);
+        self.execute(group, processes, actions);
+    }
+
+    fn execute(
+        &self,
+        group: &mut GroupStateMachine,
+        processes: &mut ServiceProcessTable<'_>,
+        actions: Vec<ServiceGroupAction>,
+    ) {
+        for action in actions {
+            match action {
+                ServiceGroupAction::Start(index) => self.start_child(group, processes, index),
+                ServiceGroupAction::Signal(index, signal) => {
+                    if let Some(r) = processes.running.get(index) {
+                        r.signal(signal);
+                    }
+                }
+                ServiceGroupAction::GiveTerminal(index) => {
+                    self.hide_status_block();
+                    self.output
+                        .borrow_mut()
+                        .iter_mut()
+                        .for_each(|o| o.lend_terminal(index));
+                    if let Some(r) = processes.running.get(index) {
+                        r.give_terminal(&self.terminal);
+                    }
+                }
+                ServiceGroupAction::TakeTerminal => self.terminal.take(),
+                ServiceGroupAction::Note {
+                    child,
+                    text,
+                    interactive_only: detail,
+                } => {
+                    let is_terminal = tty::is_terminal(io::stderr().as_fd());
+                    let in_block = self.status_block.borrow().as_ref().is_some_and(Block::is_shown);
+                    if !detail || (is_terminal && !in_block) {
+                        let note = format_note(group.name(child), &text, is_terminal);
+                        print_stderr_colored(&self.on_fresh_line(io::stderr().as_fd(), &note));
+                    }
+                }
+                // A closed pipe is not an error.
+                ServiceGroupAction::PrintStdout(line) => drop(print(
+                    &self.on_fresh_line(io::stdout().as_fd(), &format!("{line}\n")),
+                )),
+                ServiceGroupAction::PrintStderr(line) => {
+                    crate::tell!("{}", self.on_fresh_line(io::stderr().as_fd(), &line))
+                }
+                ServiceGroupAction::SuspendSelf(signal, whole_group) => {
+                    self.suspend(group, processes, signal, whole_group)
+                }
+            }
+        }
+    }
+
+    /// Prepends a newline to vagga's own message `text` if a service has left an unfinished line on the
+    /// stream `to`.
+    fn on_fresh_line(&self, to: BorrowedFd<'_>, text: &str) -> String {
+        let mut output = self.output.borrow_mut();
+        let end = output.as_mut().map_or("", |output| output.pending_newline(to));
+        end.to_string() + text
+    }
+
+    fn start_child(
+        &self,
+        group: &mut GroupStateMachine,
+        processes: &mut ServiceProcessTable<'_>,
+        index: usize,
+    ) {
+        if !group.may_start(index) {
+            return;
+        }
+        if let Some(output) = self.output.borrow_mut().as_mut() {
+            let streams = output.open(index);
+            *self.streams.borrow_mut() = streams
+                .inspect_err(|e| {
+                    log::warn!(
+                        "cannot capture the output of {}; it goes directly to the terminal: {e}",
+                        group.name(index)
+                    )
+                })
+                .unwrap_or_default();
+        }
+        let started = (processes.starter)(self, index);
+        // Close our copies of the write ends, so that we see EOF when the service exits.
+        self.streams.borrow_mut().clear();
+        let event = match started {
+            Ok(running) => {
+                let pid = running.pid();
+                if let Some(slot) = processes.running.get_mut(index) {
+                    *slot = running;
+                }
+                ServiceGroupEvent::Started(index, pid)
+            }
+            Err(e) => {
+                crate::tell!("vagga: {}", e.report());
+                ServiceGroupEvent::StartFailed(index)
+            }
+        };
+        self.dispatch(group, processes, event);
+    }
+
+    fn suspend(
+        &self,
+        group: &mut GroupStateMachine,
+        processes: &mut ServiceProcessTable<'_>,
+        signal: i32,
+        whole_group: bool,
+    ) {
+        self.hide_status_block();
+        let _ = tty::suspend(signal, whole_group);
+        // A resumed process receives SIGCONT. Without that signal, the kernel did not suspend us.
+        let signals = self.signals.drain().unwrap_or_default();
+        let continued = signals.contains(&libc::SIGCONT);
+        if !continued {
+            self.dispatch(group, processes, ServiceGroupEvent::Signal(libc::SIGCONT));
+        }
+        let is_group_signal = |s: &i32| ![libc::SIGCHLD, libc::SIGWINCH].contains(s);
+        for signal in signals.into_iter().filter(is_group_signal) {
+            self.dispatch(group, processes, ServiceGroupEvent::Signal(signal));
+        }
+    }
+
+    /// Returns the fatal signal that vagga received, if any. The caller must clean up and then exit.
+    pub fn fatal_signal(&self) -> Option<i32> {
+        self.fatal_signal
+    }
+}
+
+/// Formats a status message about a service. The line is built as one string so that it is not interleaved
+/// with service output.
+fn format_note(name: &str, text: &str, is_terminal: bool) -> String {
+    match is_terminal {
+        true => format!("vagga: \x1b[1m{name}\x1b[0m: {text}\n"),
+        false => format!("vagga: {name}: {text}\n"),
+    }
+}

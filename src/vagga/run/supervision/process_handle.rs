@@ -1,0 +1,127 @@
+//! The launcher's handle to a started container, used to send signals and receive reports.
+
+use std::cell::Cell;
+use std::io;
+use std::time::Instant;
+
+use crate::sys::poll;
+use crate::sys::process::{self, ChildProcess, ChildWaitStatus};
+use crate::vagga::config::command::Pid1Mode;
+use crate::vagga::run::planning::spec::ProcessSpec;
+
+use super::init_channel::{InitProcessChannel, InitToLauncherMessage, LauncherToInitMessage};
+use super::terminal::ControllingTerminal;
+
+/// The launcher's handle to the init process of a started container.
+#[derive(Debug)]
+pub struct ContainerProcessHandle {
+    child: ChildProcess,
+    /// The channel to the init process, or `None` after that process has exited.
+    pub(super) channel: Option<InitProcessChannel>,
+    /// Exit status of the command, which may differ from that of the init process.
+    pub(super) status: Option<ChildWaitStatus>,
+    /// Whether this process is the command itself, without a separate init process.
+    pub(super) is_command: bool,
+    /// Whether the command's descendants have also been sent SIGTERM, so that the next SIGKILL targets the
+    /// whole container.
+    escalated: Cell<bool>,
+}
+
+impl ContainerProcessHandle {
+    /// Creates a handle for the init process `child`, which is connected through `channel`.
+    pub fn new(
+        process: &ProcessSpec,
+        child: ChildProcess,
+        channel: InitProcessChannel,
+    ) -> ContainerProcessHandle {
+        ContainerProcessHandle {
+            child,
+            channel: Some(channel),
+            status: None,
+            is_command: process.pid1 == Pid1Mode::exec,
+            // With `wait-all-children`, the first SIGTERM already reaches all processes.
+            escalated: Cell::new(process.pid1 == Pid1Mode::wait_all_children),
+        }
+    }
+
+    /// Creates a handle for a process that is the command itself.
+    pub fn without_init(child: ChildProcess) -> ContainerProcessHandle {
+        ContainerProcessHandle {
+            child,
+            is_command: true,
+            ..ContainerProcessHandle::not_started()
+        }
+    }
+
+    /// Creates a placeholder for a process that has not been started.
+    pub fn not_started() -> ContainerProcessHandle {
+        ContainerProcessHandle {
+            child: ChildProcess { pid: 0, pidfd: None },
+            channel: None,
+            status: None,
+            is_command: false,
+            escalated: Cell::new(true),
+        }
+    }
+
+    /// Returns the host PID of the container's init process.
+    pub fn pid(&self) -> i32 {
+        self.child.pid
+    }
+
+    /// Sends a signal to the container. The first SIGKILL targets the command, and the second targets the
+    /// whole container.
+    pub fn signal(&self, signal: i32) {
+        if self.child.pid == 0 {
+            return;
+        }
+        if signal == libc::SIGKILL && !self.escalated.replace(true) {
+            let result = match &self.channel {
+                // A shell running as PID 1 does not receive signals that it has no handler for, so signal the
+                // other processes directly.
+                _ if self.is_command => process::kill_all_except_init(self.child.pid, libc::SIGTERM),
+                Some(channel) => channel.message(LauncherToInitMessage::Kill),
+                None => Err(io::ErrorKind::NotConnected.into()),
+            };
+            if result.is_ok() {
+                return;
+            }
+        }
+        // An error means that the process has just exited.
+        let to_group = self.is_command && signal != libc::SIGTERM && signal != libc::SIGKILL;
+        let _ = match to_group {
+            true => process::kill_group(self.child.pid, signal),
+            false => self.child.signal(signal),
+        };
+    }
+
+    /// Makes the command's process group the terminal's foreground group, and resumes it.
+    pub fn give_terminal(&self, terminal: &ControllingTerminal) {
+        match &self.channel {
+            Some(channel) if !self.is_command => {
+                let _ = channel.message(LauncherToInitMessage::GrantTerminal);
+            }
+            _ => {
+                terminal.give(self.child.pid);
+                self.signal(libc::SIGCONT);
+            }
+        }
+    }
+}
+
+/// Returns the next report from the init process without blocking. Drops the channel if it has been closed.
+pub fn next_report(running: Option<&mut ContainerProcessHandle>) -> Option<InitToLauncherMessage> {
+    let running = running?;
+    let channel = running.channel.as_ref()?;
+    match poll::wait(&[channel.fd()], Some(Instant::now())) {
+        Ok(ready) if ready == [true] => {}
+        _ => return None,
+    }
+    match channel.receive_from_init() {
+        Ok(Some(report)) => Some(report),
+        _ => {
+            running.channel = None;
+            None
+        }
+    }
+}

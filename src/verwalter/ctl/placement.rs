@@ -1,0 +1,277 @@
+//! The `drain`, `balance` and `retry` commands, which send actions that the scheduler toolbox handles.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use serde_json::{json, Map, Value};
+
+use super::flags::EXIT_PROBLEMS_FOUND;
+use super::{submit_action, VerwalterClient};
+use crate::cli::output::print;
+use crate::verwalter::apply::RenderState;
+use crate::verwalter::schedule::diff::sanitize_for_terminal;
+use crate::verwalter::schedule::rollout::RolloutState;
+
+/// Interval between two checks of a drain's progress.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Number of consecutive failed polls that are tolerated. A leader election takes less time than this.
+const MAX_FAILED_POLLS: u32 = 30;
+/// A node with errors may never apply its whole schedule. The drain stops waiting for it after this many polls.
+const MAX_POLLS_WITH_ERRORS: u32 = 30;
+
+/// The arguments of the `drain` command.
+pub struct DrainCommand<'a> {
+    pub host: &'a str,
+    /// Whether to make the node available for scheduling again (`--undo`).
+    pub undo: bool,
+    /// Whether to only print what would change (`--dry-run`).
+    pub dry_run: bool,
+    /// Whether to return without waiting until the node is empty (`--no-wait`).
+    pub no_wait: bool,
+}
+
+impl DrainCommand<'_> {
+    /// Sends the drain action and waits until all movable instances have left the node. Returns the exit
+    /// code.
+    pub fn run(&self, client: &mut VerwalterClient) -> Result<i32, String> {
+        let host = self.host;
+        if !client.nodes()?.iter().any(|member| member["hostname"] == host) {
+            return Err(format!("unknown node {host}; `verwalter nodes` lists the nodes"));
+        }
+        let mut button = json!({ "action": "drain", "host": host });
+        if self.undo {
+            button["undo"] = true.into();
+        }
+        let code = submit_action(client, &json!({ "button": button }), self.dry_run)?;
+        if self.dry_run {
+            return Ok(code);
+        }
+        let is_drained = DrainProgress::fetch(client, host)?.is_some();
+        match (self.undo, is_drained) {
+            (true, true) | (false, false) => Err(
+                "the scheduler does not support this command; it must use plan:spread of \
+                 toolbox/cluster in scheduler/v1/main.lua"
+                    .into(),
+            ),
+            (true, false) => {
+                print_line(&format!(
+                    "{host} is available for scheduling again; to move instances to it, run `verwalter balance`"
+                ))?;
+                Ok(0)
+            }
+            (false, true) if self.no_wait => Ok(0),
+            (false, true) => self.wait_until_drained(client),
+        }
+    }
+
+    /// Prints the drain's progress until the node is empty or the remaining instances cannot be moved.
+    fn wait_until_drained(&self, client: &mut VerwalterClient) -> Result<i32, String> {
+        let (mut last_printed, mut failures) = (String::new(), 0);
+        let mut polls_with_errors = 0;
+        loop {
+            match DrainProgress::fetch(client, self.host) {
+                Ok(None) => {
+                    return Err(format!(
+                        "the drain of {} was cancelled; the node is no longer marked as drained, so run \
+                     `verwalter drain` again if you still need it",
+                        self.host
+                    ))
+                }
+                Ok(Some(progress)) => {
+                    let text = progress.text(self.host);
+                    if text != last_printed {
+                        print_line(&text)?;
+                        last_printed = text;
+                    }
+                    if let Some(code) = progress.exit_code() {
+                        return Ok(code);
+                    }
+                    failures = 0;
+                    polls_with_errors = if progress.has_errors && progress.remaining.is_empty() {
+                        polls_with_errors + 1
+                    } else {
+                        0
+                    };
+                    if polls_with_errors == MAX_POLLS_WITH_ERRORS {
+                        print_line(&format!(
+                            "cannot verify that {0} is empty, because a role fails there; see verwalter status --node {0}",
+                            self.host
+                        ))?;
+                        return Ok(EXIT_PROBLEMS_FOUND);
+                    }
+                }
+                Err(e) if failures == MAX_FAILED_POLLS => return Err(e),
+                Err(_) => failures += 1,
+            }
+            sleep(POLL_INTERVAL);
+        }
+    }
+}
+
+/// The daemons and roles that remain on a node during a drain.
+#[derive(Debug, PartialEq)]
+struct DrainProgress {
+    /// The daemons that still have to move, as `ROLE/DAEMON`, each with the reason why it is waiting.
+    remaining: Map<String, Value>,
+    /// Whether daemons remain and none of them can be placed on another node.
+    is_stuck: bool,
+    /// The roles that the scheduler assigns to the node despite the drain.
+    roles: Vec<String>,
+    /// Whether the node has applied the schedule, so that the removed instances have exited.
+    is_settled: bool,
+    has_errors: bool,
+}
+
+impl DrainProgress {
+    /// Fetches the progress of draining `host`. Returns `None` if the node is not marked as drained.
+    fn fetch(client: &mut VerwalterClient, host: &str) -> Result<Option<DrainProgress>, String> {
+        let leader = client.leader()?;
+        let schedule = client.remote.get(leader, "/v1/schedule")?;
+        let nodes = client.nodes()?;
+        let member = nodes.iter().find(|member| member["hostname"] == host);
+        let member = member.cloned().unwrap_or_default();
+        let mut has_errors = member["errors"].as_u64() > Some(0);
+        let is_settled = match member["leads"] == true {
+            true => {
+                let status = client.remote.get(leader, "/v1/status")?;
+                let roles = status["own_roles"].as_array().cloned().unwrap_or_default();
+                has_errors = roles.iter().any(|role| !role["error"].is_null());
+                roles.iter().all(|role| {
+                    RenderState::from_status(role) == Some(RenderState::Applied) && role["is_leaving"] != true
+                })
+            }
+            false => member["applied"] == true && member["schedule"]["hash"] == schedule["hash"],
+        };
+        // There are no instances to wait for on a node that is down.
+        let progress =
+            DrainProgress::from_schedule(&schedule["data"], host, is_settled || member["alive"] == false);
+        Ok(progress.map(|progress| DrainProgress {
+            has_errors,
+            ..progress
+        }))
+    }
+
+    fn from_schedule(schedule: &Value, host: &str, is_settled: bool) -> Option<DrainProgress> {
+        let drained = schedule["drained"].get(host)?;
+        let remaining = drained["left"].as_object().cloned().unwrap_or_default();
+        let problems = &schedule["problems"];
+        let roles = schedule["nodes"][host]["roles"].as_object();
+        let is_pinned = |role: &&String| {
+            remaining
+                .keys()
+                .all(|name| name.split('/').next() != Some(role.as_str()))
+        };
+        Some(DrainProgress {
+            is_stuck: !remaining.is_empty() && remaining.keys().all(|name| !problems[name].is_null()),
+            roles: roles
+                .into_iter()
+                .flat_map(Map::keys)
+                .filter(is_pinned)
+                .cloned()
+                .collect(),
+            remaining,
+            is_settled,
+            has_errors: false,
+        })
+    }
+
+    /// Returns the exit code once the drain has finished or is stuck.
+    fn exit_code(&self) -> Option<i32> {
+        match self.remaining.is_empty() {
+            true => self.is_settled.then_some(0),
+            false => self.is_stuck.then_some(EXIT_PROBLEMS_FOUND),
+        }
+    }
+
+    fn text(&self, host: &str) -> String {
+        if !self.remaining.is_empty() {
+            let all = self.remaining.iter();
+            let lines = all.map(|(name, reason)| {
+                format!(
+                    "{host} still runs {}: {}",
+                    sanitize_for_terminal(name),
+                    sanitize_for_terminal(reason.as_str().unwrap_or_default())
+                )
+            });
+            return lines.collect::<Vec<_>>().join("\n");
+        }
+        match (self.is_settled, self.roles.is_empty()) {
+            (false, _) => format!("{host}: waiting for its instances to exit"),
+            (true, true) => format!("{host} is empty"),
+            (true, false) => format!(
+                "{host} is drained, except for roles that the scheduler assigns to it explicitly: {}",
+                sanitize_for_terminal(&self.roles.join(", "))
+            ),
+        }
+    }
+}
+
+/// Asks the scheduler to spread the instances of `role`, or of all roles, evenly across the nodes.
+pub fn balance(client: &mut VerwalterClient, role: Option<&str>, dry_run: bool) -> Result<i32, String> {
+    let mut button = json!({ "action": "balance" });
+    if let Some(role) = role {
+        let leader = client.leader()?;
+        let schedule = client.remote.get(leader, "/v1/schedule")?;
+        let names = schedule["data"].as_object().map(crate::verwalter::roles::names);
+        if !names.is_some_and(|names| names.iter().any(|name| name == role)) {
+            return Err(format!("unknown role {role}; `verwalter roles` lists the roles"));
+        }
+        button["role"] = role.into();
+    }
+    submit_action(client, &json!({ "button": button }), dry_run)
+}
+
+/// Asks the scheduler to retry the version of `role` that was rolled back.
+pub fn retry(client: &mut VerwalterClient, role: &str) -> Result<i32, String> {
+    let leader = client.leader()?;
+    let schedule = client.remote.get(leader, "/v1/schedule")?;
+    let rollout = match schedule["data"].as_object() {
+        Some(data) => RolloutState::for_role(data, role)?,
+        None => None,
+    };
+    let Some(failed) = rollout.and_then(|rollout| rollout.failed) else {
+        return Err(format!(
+            "nothing to retry: {role} has no version that was rolled back"
+        ));
+    };
+    let button = json!({ "role": role, "action": "retry", "version": failed });
+    submit_action(client, &json!({ "button": button }), false)
+}
+
+fn print_line(text: &str) -> Result<(), String> {
+    print(&format!("{text}\n")).map_err(|e| e.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn drain_finishes_when_all_instances_have_exited() {
+        let schedule = |remaining: Value, problems: Value| {
+            json!({
+                "drained": {"beta": {"since": 5, "left": remaining}},
+                "problems": problems,
+                "nodes": {"beta": {"roles": {"shop": {}, "proxy": {}}}},
+            })
+        };
+        let summary = |schedule: &Value, is_settled| {
+            let progress = DrainProgress::from_schedule(schedule, "beta", is_settled).unwrap();
+            (progress.text("beta"), progress.exit_code())
+        };
+        let moving = schedule(json!({"shop/web": "moving to another node"}), Value::Null);
+        assert_eq!(
+            summary(&moving, true),
+            ("beta still runs shop/web: moving to another node".into(), None)
+        );
+        let stuck = schedule(json!({"shop/web": "no place"}), json!({"shop/web": "no place"}));
+        assert_eq!(summary(&stuck, true).1, Some(EXIT_PROBLEMS_FOUND));
+        let mut empty = schedule(json!({}), json!({}));
+        assert_eq!(summary(&empty, false).1, None);
+        let (text, end) = summary(&empty, true);
+        assert!(text.ends_with("explicitly: proxy, shop") && end == Some(0));
+        empty["nodes"] = json!({});
+        assert_eq!(summary(&empty, true), ("beta is empty".into(), Some(0)));
+        assert_eq!(DrainProgress::from_schedule(&empty, "gamma", true), None);
+    }
+}

@@ -1,0 +1,483 @@
+//! Supervises the image distribution process and exchanges state with it.
+//!
+//! The process runs while `accept.yaml` exists, and exits with the daemon. The daemon sends it the list of
+//! peers and the state of this node's roles.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+
+use serde_json::{json, Map, Value};
+
+use super::activation::InstalledConfiguration;
+use super::active_schedule::ActiveScheduleManager;
+use super::flags::VerwalterDaemonOptions;
+use super::instances::InstanceHealthTracker;
+use super::network::ClusterNetwork;
+use super::scheduling::SchedulerDriver;
+use crate::sys::calendar;
+use crate::sys::monotonic::millis;
+use crate::sys::poller::{EpollPoller, PollInterest};
+use crate::sys::process::{spawn, wait, ChildProcess, SpawnOptions, WaitOptions};
+use crate::verwalter::apply::RenderState;
+use crate::verwalter::distribution::accept::{AcceptRules, ACCEPT_FILE};
+use crate::verwalter::distribution::ipc::{
+    ConfigActivationReport, DeploymentMetadata, DistributionInputs, DistributionReport, DistributionSettings,
+    JsonLineChannel, RoleImageUsage, RoleRunState,
+};
+use crate::verwalter::distribution::process::{DAEMON_SOCKET_FD, PROCESS_NAME};
+use crate::verwalter::distribution::{image_dir, sandbox, DISTRIBUTION_PORT_OFFSET};
+use crate::verwalter::instances::{self, instance_problems, InstancesByRole, ServiceInstanceStatus};
+use crate::verwalter::schedule::disk;
+use crate::verwalter::schedule::rollout::RolloutState;
+
+/// Initial and maximum exponential backoff before the distribution process is restarted.
+const RESTART_BACKOFF_MS: (u64, u64) = (1000, 60_000);
+
+/// Maximum time to wait for the first report of a newly started distribution process.
+const FIRST_REPORT_TIMEOUT_MS: u64 = 10_000;
+/// Minimum interval between updates to the distribution process. The leader of a large cluster runs its event
+/// loop thousands of times per second.
+const UPDATE_INTERVAL_MS: u64 = 100;
+/// A deployment succeeds only after each new instance has run this long. Applications often crash
+/// at the end of their startup, long after a process without a readiness check counts as ready.
+const OBSERVATION_MILLIS: u64 = 20_000;
+/// Maximum number of lines of a role's error message that are reported.
+const MAX_ERROR_LINES: usize = 4;
+
+/// The daemon's handle to the image distribution process. It starts the process, sends it updates and keeps
+/// its latest report.
+pub struct DistributionSupervisor {
+    poller: EpollPoller,
+    token: u64,
+    process: Option<DistributionChild>,
+    /// A fingerprint of the change times of `accept.yaml`, the deploy keys and the sandboxes.
+    files_revision: u64,
+    last_inputs: DistributionInputs,
+    next_update_at: u64,
+    /// Whether the distribution process may not have received the latest state yet.
+    update_pending: bool,
+    report: DistributionReport,
+    configuration: Option<InstalledConfiguration>,
+    /// The reason why the distribution process is not running although `accept.yaml` exists.
+    error: Option<String>,
+    start_at: u64,
+    failures: u32,
+}
+
+struct DistributionChild {
+    /// Whether the process has sent its first report.
+    has_reported: bool,
+    started_at: u64,
+    child: ChildProcess,
+    channel: JsonLineChannel,
+}
+
+impl Drop for DistributionChild {
+    fn drop(&mut self) {
+        // SIGKILL is safe, because the next process verifies all partially written data before using it.
+        let _ = self.child.signal(libc::SIGKILL);
+        let _ = wait(Some(self.child.pid), WaitOptions::default());
+    }
+}
+
+impl DistributionSupervisor {
+    /// Creates the supervisor without starting the process.
+    pub fn new(poller: &EpollPoller, token: u64) -> DistributionSupervisor {
+        DistributionSupervisor {
+            poller: poller.clone(),
+            token,
+            process: None,
+            files_revision: 0,
+            last_inputs: DistributionInputs::default(),
+            next_update_at: 0,
+            update_pending: false,
+            report: DistributionReport::default(),
+            configuration: None,
+            error: None,
+            start_at: 0,
+            failures: 0,
+        }
+    }
+
+    /// Starts or stops the process depending on `accept.yaml`, and detects changes to its rules. Must be
+    /// called periodically.
+    pub fn check_config(&mut self, options: &VerwalterDaemonOptions, now: u64) {
+        if options.dry_run || !options.config.join(ACCEPT_FILE).exists() {
+            (self.process, self.error, self.files_revision) = (None, None, 0);
+            self.report = DistributionReport::default();
+            return;
+        }
+        let files = config_fingerprint(&options.config);
+        if self.process.is_some() {
+            self.files_revision = files;
+            return;
+        }
+        if files == self.files_revision && self.error.is_some() && self.start_at > now {
+            return;
+        }
+        self.files_revision = files;
+        let rules = AcceptRules::read(&settings(options));
+        self.error = match rules {
+            Err(reason) => Some(reason),
+            Ok(_) if options.keys.all().is_empty() => Some(
+                "accept.yaml: accepting images requires a cluster key; create /etc/orchestration.key or \
+                 pass --cluster-key"
+                    .into(),
+            ),
+            Ok(_) if now >= self.start_at => self.start(options).err().map(|e| {
+                format!(
+                    "cannot start the image distribution process: {e}; this node cannot receive \
+                     deployments until it starts"
+                )
+            }),
+            Ok(_) => self.error.take(),
+        };
+    }
+
+    fn start(&mut self, options: &VerwalterDaemonOptions) -> io::Result<()> {
+        let settings = serde_json::to_string(&settings(options))?;
+        let (daemon_socket, child_socket) = UnixStream::pair()?;
+        let log = std::env::var_os("RUST_LOG").map(|value| ("RUST_LOG".into(), value));
+        let child = spawn(&SpawnOptions {
+            program: Path::new("/proc/self/exe"),
+            argv: &[PROCESS_NAME.into(), settings.into()],
+            env: &log.into_iter().collect::<Vec<_>>(),
+            descriptors: &[(child_socket.as_fd(), DAEMON_SOCKET_FD)],
+            signals_to_reset: 0,
+        })?;
+        let running = DistributionChild {
+            has_reported: false,
+            started_at: millis(),
+            child,
+            channel: JsonLineChannel::new(daemon_socket)?,
+        };
+        self.poller
+            .add(&running.channel, self.token, PollInterest::Read)?;
+        self.process = Some(running);
+        self.last_inputs = DistributionInputs::default();
+        Ok(())
+    }
+
+    /// Reads the process's latest report and sends it the current state.
+    ///
+    /// Returns `true` if the releases or the set of complete images on any node have changed.
+    pub fn turn(
+        &mut self,
+        (network, active_schedule, instances, scheduling): (
+            &ClusterNetwork,
+            &ActiveScheduleManager,
+            &InstanceHealthTracker,
+            &SchedulerDriver,
+        ),
+        is_readable: bool,
+        now: u64,
+    ) -> bool {
+        let Some(running) = &mut self.process else {
+            return false;
+        };
+        let mut has_changed = false;
+        if is_readable {
+            match running.channel.receive_latest::<DistributionReport>() {
+                Ok(Some(report)) => {
+                    has_changed = complete_images(&report) != complete_images(&self.report)
+                        || report.versions != self.report.versions
+                        || report.deployments != self.report.deployments;
+                    running.has_reported = true;
+                    (self.report, self.failures, self.error) = (report, 0, None);
+                }
+                Ok(None) => {}
+                Err(_) => {
+                    self.process = None;
+                    self.start_at =
+                        now + (RESTART_BACKOFF_MS.0 << self.failures.min(6)).min(RESTART_BACKOFF_MS.1);
+                    self.failures += 1;
+                    self.error = Some(
+                        "the image distribution process exited; see the verwalter log for the reason".into(),
+                    );
+                    return false;
+                }
+            }
+        }
+        let watched = self.configuration.as_ref().map(|installed| &installed.version);
+        if let Some(version) = self
+            .report
+            .configuration
+            .as_ref()
+            .filter(|version| Some(*version) != watched)
+        {
+            let previous = self.configuration.take();
+            self.configuration = Some(InstalledConfiguration::new(
+                version.clone(),
+                previous,
+                active_schedule,
+                now,
+            ));
+        }
+        self.update_pending = now < self.next_update_at;
+        if !self.update_pending {
+            self.next_update_at = now + UPDATE_INTERVAL_MS;
+            let inputs = DistributionInputs {
+                files_revision: self.files_revision,
+                activation: self
+                    .configuration
+                    .as_mut()
+                    .and_then(|installed| installed.report(network, scheduling, active_schedule, now))
+                    .unwrap_or_default(),
+                ..collect_inputs(network, active_schedule, instances, now)
+            };
+            if inputs != self.last_inputs {
+                running.channel.send(&inputs);
+                self.last_inputs = inputs;
+            }
+        }
+        self.update_pending |= !running.channel.flush();
+        self.update_pending |= self
+            .configuration
+            .as_ref()
+            .is_some_and(|installed| installed.is_new(now));
+        has_changed
+    }
+
+    /// Returns the time at which `turn` must be called even if no event occurs.
+    pub fn deadline(&self) -> Option<u64> {
+        (self.update_pending && self.process.is_some()).then_some(self.next_update_at)
+    }
+
+    /// Returns the fraction of each image that each node has, indexed by image name and node name.
+    pub fn images(&self) -> &BTreeMap<String, BTreeMap<String, f64>> {
+        &self.report.images
+    }
+
+    /// Returns the response for `/v1/images`: the nodes that have each image, its origin and the reason why
+    /// this node retains it.
+    pub fn images_json(&self) -> Value {
+        let entries = self.report.notes.iter().map(|(name, details)| {
+            let nodes = self.report.images.get(name);
+            (
+                name.clone(),
+                json!({ "machines": nodes, "version": details.version, "by": details.by, "kept": details.retention }),
+            )
+        });
+        entries.collect()
+    }
+
+    /// Like `images`, but returns `None` while a newly started process has yet to send its first report.
+    pub fn images_if_reported(&self, now: u64) -> Option<&BTreeMap<String, BTreeMap<String, f64>>> {
+        let awaits_report = |running: &DistributionChild| {
+            !running.has_reported && now < running.started_at + FIRST_REPORT_TIMEOUT_MS
+        };
+        (!self.process.as_ref().is_some_and(awaits_report)).then_some(&self.report.images)
+    }
+
+    /// Returns the variables of the releases that some node can run, indexed by application and version.
+    pub fn versions(&self) -> &BTreeMap<String, Map<String, Value>> {
+        &self.report.versions
+    }
+
+    /// Returns the deployment order, signer type and persistent volumes of the deployed releases.
+    pub fn deployments(&self) -> &DeploymentMetadata {
+        &self.report.deployments
+    }
+
+    /// Returns the zone of `node`, if that node has announced one.
+    pub fn zone(&self, node: &str) -> Option<String> {
+        self.report.zones.get(node).cloned()
+    }
+
+    /// Returns a warning if other users can enter an image directory.
+    pub fn image_dir_warning(&self) -> Option<String> {
+        let exposed = self
+            .report
+            .image_dirs
+            .iter()
+            .filter(|dir| image_dir::is_accessible_to_others(dir));
+        let exposed: Vec<String> = exposed.map(|dir| dir.display().to_string()).collect();
+        if exposed.is_empty() {
+            return None;
+        }
+        Some(format!(
+            "run `chmod 700 {}` on this node; other users can enter an image-dir, so images with setuid files or \
+            file capabilities are refused, and existing ones are exposed",
+            exposed.join(" ")
+            ))
+    }
+
+    /// Returns a warning if release variables are withheld from the scheduler.
+    pub fn release_warning(&self) -> Option<String> {
+        let releases = &self.report.restricted_releases;
+        (!releases.is_empty()).then(|| releases.join("; "))
+    }
+
+    /// Returns all image distribution errors, joined into one message.
+    pub fn error(&self) -> Option<String> {
+        let reported = self.report.errors.iter().cloned();
+        let all: Vec<String> = self.error.clone().into_iter().chain(reported).collect();
+        (!all.is_empty()).then(|| all.join("; "))
+    }
+}
+
+fn settings(options: &VerwalterDaemonOptions) -> DistributionSettings {
+    let mut address = options.address;
+    address.set_port(address.port().saturating_add(DISTRIBUTION_PORT_OFFSET));
+    DistributionSettings {
+        config: options.config.clone(),
+        storage: options.storage.clone(),
+        schedule: disk::path(&options.storage),
+        address,
+        hostname: options.hostname.clone(),
+        zone: options.zone.clone(),
+        cluster: options.cluster.clone(),
+        key: options.key_file.clone(),
+    }
+}
+
+fn collect_inputs(
+    network: &ClusterNetwork,
+    active_schedule: &ActiveScheduleManager,
+    instances: &InstanceHealthTracker,
+    now: u64,
+) -> DistributionInputs {
+    let wall_millis = calendar::now().unsigned_abs() * 1000;
+    let peer_entry = |id| {
+        let mut address = network.address(id)?;
+        address.set_port(address.port().saturating_add(DISTRIBUTION_PORT_OFFSET));
+        Some((network.peers().get(&id)?.hostname.clone(), address))
+    };
+    let empty = BTreeMap::new();
+    let [scheduled, applied] = active_schedule.variables().unwrap_or([&empty; 2]);
+    let mut roles: BTreeMap<String, RoleImageUsage> = applied
+        .iter()
+        .map(|(name, variables)| (name.clone(), RoleImageUsage::from_variables([variables])))
+        .collect();
+    roles.retain(|_, role| !role.images.is_empty());
+    let statuses = if roles.is_empty() {
+        Vec::new()
+    } else {
+        active_schedule.status(now)
+    };
+    for status in statuses {
+        if let Some(role) = roles.get_mut(&status.role) {
+            role.state = role_state(
+                &status.role,
+                status.state,
+                status.error,
+                instances.local_instances(),
+            );
+            observe(role, instances.local_instances().get(&status.role), wall_millis);
+        }
+    }
+    let mut needed: BTreeSet<String> = RoleImageUsage::from_variables(scheduled.values()).images;
+    needed.extend(roles.values().flat_map(|role| role.images.iter().cloned()));
+    let schedule = network.exchange().last();
+    let rollouts = schedule
+        .into_iter()
+        .flat_map(|schedule| RolloutState::all(schedule.data()));
+    DistributionInputs {
+        peers: network.peers().keys().filter_map(|id| peer_entry(*id)).collect(),
+        unreachable_nodes: instances
+            .unreachable_nodes(network, now)
+            .into_iter()
+            .map(String::from)
+            .collect(),
+        needed_images: needed,
+        roles,
+        // `/v1/status` has a warning for each state that cannot be decoded.
+        rollouts: rollouts
+            .filter_map(|(role, state)| Some((role.clone(), state.ok()?.into_summary())))
+            .collect(),
+        schedule: schedule
+            .map(|schedule| schedule.stamp().hash.clone())
+            .unwrap_or_default(),
+        no_leader_reason: network.no_leader_error(now),
+        files_revision: 0,
+        activation: ConfigActivationReport::default(),
+    }
+}
+
+/// Derives the health of a role from its render state and its instances.
+fn role_state(
+    role: &str,
+    rendering: RenderState,
+    error: Option<String>,
+    instances: &InstancesByRole,
+) -> RoleRunState {
+    let problem = instance_problems("", instances).find(|problem| problem.role == role);
+    let mut role_instances = instances
+        .get(role)
+        .into_iter()
+        .flat_map(BTreeMap::values)
+        .flatten();
+    match (rendering, problem, error) {
+        (RenderState::Applied, Some(problem), _) | (_, Some(problem), Some(_)) => {
+            let reason = format!("{role}/{} {}", problem.daemon, problem.text);
+            RoleRunState::Failing(
+                [
+                    vec![reason],
+                    instances::log::read_failure_lines(role, instances).unwrap_or_default(),
+                ]
+                .concat(),
+            )
+        }
+        (_, None, Some(error)) => {
+            RoleRunState::Failing(error.lines().take(MAX_ERROR_LINES).map(String::from).collect())
+        }
+        (RenderState::Applied, ..) if role_instances.all(|instance| instance.is_ready()) => {
+            RoleRunState::Running
+        }
+        _ => RoleRunState::Starting,
+    }
+}
+
+/// Marks a running role whose instances have not yet run for [`OBSERVATION_MILLIS`]. An instance that
+/// has failed within that time makes the role count as starting again.
+fn observe(
+    role: &mut RoleImageUsage,
+    daemons: Option<&BTreeMap<String, Vec<ServiceInstanceStatus>>>,
+    wall_millis: u64,
+) {
+    let instances = daemons.into_iter().flat_map(BTreeMap::values).flatten();
+    for instance in instances.filter(|instance| wall_millis.abs_diff(instance.since) < OBSERVATION_MILLIS) {
+        role.is_observed = true;
+        if instance.restarts > 0 && role.state == RoleRunState::Running {
+            role.state = RoleRunState::Starting;
+        }
+    }
+}
+
+fn complete_images(report: &DistributionReport) -> BTreeSet<(&String, &String)> {
+    let fractions = report
+        .images
+        .iter()
+        .flat_map(|(image, by_node)| by_node.iter().map(move |entry| (image, entry)));
+    let complete = fractions.filter(|(_, (_, fraction))| **fraction >= 1.0);
+    complete.map(|(image, (node, _))| (image, node)).collect()
+}
+
+/// Returns a value that changes whenever `accept.yaml`, a deploy key or a sandbox file is modified.
+fn config_fingerprint(config: &Path) -> u64 {
+    let paths = [
+        config.join(ACCEPT_FILE),
+        config.join("keys"),
+        sandbox::SANDBOX_DIR.into(),
+    ];
+    let files = paths
+        .iter()
+        .skip(1)
+        .flat_map(std::fs::read_dir)
+        .flatten()
+        .flatten();
+    let all = files.map(|file| file.path()).chain(paths.iter().cloned());
+    let time = |path: std::path::PathBuf| {
+        let stat = path.metadata().ok()?;
+        Some(
+            (stat.ctime() as u64)
+                .wrapping_mul(1_000_003)
+                .wrapping_add(stat.ctime_nsec() as u64 ^ stat.ino()),
+        )
+    };
+    all.filter_map(time).fold(1, u64::wrapping_add)
+}

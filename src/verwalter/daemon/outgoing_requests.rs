@@ -1,0 +1,188 @@
+//! Sends the daemon's HTTP requests to cantal agents and peers, and dispatches the responses.
+
+use std::io::{self, Read};
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+use flate2::read::GzDecoder;
+
+use super::{peers, VerwalterDaemon, FAST_PEER_POLL_INTERVAL_MS, PEER_POLL_INTERVAL_MS, TIMER_SLACK_MS};
+use crate::cluster::{api_client, auth, ClockReading, MachineId};
+use crate::http::{
+    self, HttpConnectionId, HttpMethod, HttpRequestId, OutgoingHttpRequest, ReceivedHttpResponse,
+};
+use crate::verwalter::schedule::{Schedule, MAX_SCHEDULE_BYTES};
+
+/// Maximum number of client requests that are being relayed to other servers at one time.
+const MAX_RELAYED_REQUESTS: usize = 40;
+
+/// The purpose of an outgoing HTTP request, which determines how its response is handled.
+pub(super) enum OutgoingRequestKind {
+    Peers,
+    Schedule(MachineId),
+    Metrics(MachineId),
+    Instances(MachineId),
+    /// Fetches the status of a peer from which no election packets arrive.
+    UnreachablePeerStatus(SocketAddr),
+    /// A request that is relayed for a waiting client.
+    Relay(HttpConnectionId),
+}
+
+impl VerwalterDaemon {
+    /// Requests the peer list from cantal and runs the other periodic checks, if they are due.
+    pub(super) fn poll_peers(&mut self, now: ClockReading) {
+        if now.monotonic + TIMER_SLACK_MS < self.next_peer_poll_at {
+            return;
+        }
+        let interval = match self.cantal.is_ok() && self.network.status().is_stable {
+            true => PEER_POLL_INTERVAL_MS,
+            false => FAST_PEER_POLL_INTERVAL_MS,
+        };
+        self.next_peer_poll_at = now.monotonic + interval;
+        self.reload_keys();
+        self.distribution.check_config(&self.options, now.monotonic);
+        if let Some((other, call)) = self.isolation_probe.next_request(&self.network, now.monotonic) {
+            self.pending_requests.insert(
+                self.client.send(call),
+                OutgoingRequestKind::UnreachablePeerStatus(other),
+            );
+        }
+        if !self
+            .pending_requests
+            .values()
+            .any(|q| matches!(q, OutgoingRequestKind::Peers))
+        {
+            let call = OutgoingHttpRequest::new(HttpMethod::Get, self.options.cantal, "/all_peers.json")
+                .max_response_bytes(MAX_SCHEDULE_BYTES);
+            self.pending_requests
+                .insert(self.client.send(call), OutgoingRequestKind::Peers);
+        }
+    }
+
+    /// Requests the scheduler's metrics from the cantal agents of all nodes that are up.
+    pub(super) fn poll_metrics(&mut self, now: ClockReading) {
+        let network = &self.network;
+        let is_leader = network.status().is_leader;
+        let schedule = network.exchange().last().filter(|_| is_leader);
+        self.metrics
+            .update_rules(schedule.map(|schedule| schedule.data()));
+        let alive = network.election().members().iter().filter(|member| member.is_up);
+        let others = alive.filter_map(|member| Some((member.id, network.peers().get(&member.id)?.agent?)));
+        let all = others.chain([(self.options.id, self.options.cantal)]);
+        for (id, call) in self.metrics.due_requests(all, now) {
+            self.pending_requests
+                .insert(self.client.send(call), OutgoingRequestKind::Metrics(id));
+        }
+    }
+
+    /// Dispatches the response to the outgoing request `id`.
+    pub(super) fn handle_response(
+        &mut self,
+        id: HttpRequestId,
+        response: io::Result<ReceivedHttpResponse>,
+        now: ClockReading,
+    ) {
+        let response = response
+            .map_err(|e| e.to_string())
+            .and_then(|response| match response.status {
+                200 => decompressed_body(response),
+                _ => Err(api_client::error_message(&response)),
+            });
+        match self.pending_requests.remove(&id) {
+            Some(OutgoingRequestKind::Peers) => {
+                let peers = response.and_then(|body| {
+                    peers::parse_peer_list(&body, self.options.id, self.options.address.port())
+                });
+                self.cantal = peers.map(|peers| {
+                    self.network.update_peers(peers, now.monotonic);
+                    now.wall
+                });
+            }
+            Some(OutgoingRequestKind::Instances(node)) => {
+                self.instances.handle_response(node, response, &self.network, now)
+            }
+            Some(OutgoingRequestKind::Metrics(node)) => self.metrics.handle_response(node, response, now),
+            Some(OutgoingRequestKind::UnreachablePeerStatus(other)) => {
+                if let Ok(status) = response {
+                    self.isolation_probe.handle_response(
+                        &status,
+                        other,
+                        self.options.address.ip(),
+                        now.monotonic,
+                    );
+                }
+            }
+            Some(OutgoingRequestKind::Relay(client)) => {
+                let response = match response {
+                    Ok(body) => http::HttpResponse::bytes(200, "application/json", body),
+                    Err(reason) => http::HttpResponse::error(502, &reason),
+                };
+                self.server.respond(client, response);
+            }
+            Some(OutgoingRequestKind::Schedule(from)) => {
+                let schedule = response.and_then(|body| Schedule::read(&body));
+                if let Err(e) = &schedule {
+                    log::warn!(
+                        "cannot fetch the schedule from {}: {e}; this node keeps its current schedule \
+                         and will try again",
+                        self.hostname_of(from)
+                    );
+                }
+                self.network
+                    .on_schedule_fetched(from, schedule.ok().map(Rc::new), now.monotonic);
+            }
+            None => {}
+        }
+    }
+
+    /// Relays a request on behalf of `client`. Returns `false` if too many requests are already being
+    /// relayed.
+    pub(super) fn relay(&mut self, call: OutgoingHttpRequest, client: HttpConnectionId) -> bool {
+        let relayed = self
+            .pending_requests
+            .values()
+            .filter(|q| matches!(q, OutgoingRequestKind::Relay(_)));
+        let has_capacity = relayed.count() < MAX_RELAYED_REQUESTS;
+        if has_capacity {
+            self.pending_requests
+                .insert(self.client.send(call), OutgoingRequestKind::Relay(client));
+        }
+        has_capacity
+    }
+
+    /// Requests the schedule of the peer `from`.
+    pub(super) fn fetch_schedule(&mut self, from: MachineId, address: SocketAddr) {
+        let call = OutgoingHttpRequest::new(HttpMethod::Get, address, "/v1/schedule")
+            .max_response_bytes(MAX_SCHEDULE_BYTES);
+        // All followers fetch at the same time, and a schedule is several megabytes of repetitive JSON.
+        let mut call = call.header("Accept-Encoding", "gzip");
+        let report = self
+            .network
+            .exchange()
+            .report(from)
+            .and_then(|r| r.schedule.as_ref());
+        if let (Some(key), Some(stamp)) = (self.options.keys.all().first(), report) {
+            call = call.header(auth::SCHEDULE_HEADER, &auth::schedule_token(key, &stamp.hash));
+        }
+        self.pending_requests
+            .insert(self.client.send(call), OutgoingRequestKind::Schedule(from));
+    }
+}
+
+/// Returns the body of `response`, decompressed if necessary. Fails if the compressed data is corrupt or
+/// expands beyond the size limit for schedules.
+fn decompressed_body(response: ReceivedHttpResponse) -> Result<Vec<u8>, String> {
+    if !response.headers.has_token("content-encoding", "gzip") {
+        return Ok(response.body);
+    }
+    let mut body = Vec::new();
+    let mut decoder = GzDecoder::new(&*response.body).take(MAX_SCHEDULE_BYTES as u64 + 1);
+    let size = decoder.read_to_end(&mut body).map_err(|e| e.to_string())?;
+    match size > MAX_SCHEDULE_BYTES {
+        true => Err(format!(
+            "the decompressed response exceeds the limit of {} MiB",
+            MAX_SCHEDULE_BYTES >> 20
+        )),
+        false => Ok(body),
+    }
+}

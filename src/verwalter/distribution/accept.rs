@@ -1,0 +1,446 @@
+//! Parses the rules that authorize deployments on this node.
+//!
+//! `accept.yaml` lists the owners and the accepted applications. Each deploy key has a file `keys/NAME.yaml`
+//! next to it. **Without `accept.yaml`, the node accepts no deployments** and does not open the distribution
+//! port.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Component, Path, PathBuf};
+
+use crate::config::document::read_limited;
+use crate::config::keys::{keys, HasConfigSchema};
+use crate::config::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErrorStage};
+use crate::config::source::FILE_START;
+use crate::config::{number, ValueSchema, YamlDocument};
+use crate::secrets::{openssh, Ed25519PublicKey};
+
+use crate::sys::calendar::UtcDateTime;
+
+use super::ipc::DistributionSettings;
+use super::manifest::{is_application_name, SignedRelease, CONFIGURATION};
+
+/// Name of the rules file in verwalter's configuration directory.
+pub const ACCEPT_FILE: &str = "accept.yaml";
+/// Wildcard that matches every application that has a sandbox.
+const ALL_APPLICATIONS: &str = "*";
+/// Largest percentage of a disk that the `free` setting may reserve.
+const MAX_RESERVE_PERCENT: u64 = 90;
+
+/// Number of recent release manifests that a node retains per application.
+pub const MAX_RETAINED_RELEASES: usize = 20;
+
+const OWNERS_KIND: ValueSchema = ValueSchema::NonEmptyList(&ValueSchema::Text);
+const KEEP_KIND: ValueSchema = ValueSchema::Number {
+    min: 1,
+    max: MAX_RETAINED_RELEASES as i64,
+};
+/// Schema of the `rate` setting. At a lower rate, peers would time out before one block has been transferred.
+const RATE_KIND: ValueSchema = ValueSchema::Number {
+    min: 10_000,
+    max: i64::MAX,
+};
+
+keys! {
+    /// The deployments that this node accepts, and from which keys.
+    pub struct AcceptConfig {
+        /// Public keys of the owners, as in a `.pub` file. An owner may deploy every application and the configuration.
+        owners: Vec<String> as OWNERS_KIND = crate::config::KeyDefault::Required,
+        /// Applications whose images this node accepts. `*` matches every application that has a sandbox.
+        applications: BTreeMap<String, AcceptedApplication>,
+        /// Directories that owners may replace. Each key is the name of the directory in the deployed configuration.
+        configuration: BTreeMap<String, PathBuf>,
+        /// Disk space to keep free on every file system that stores images, as a percentage or a size.
+        free: String = "10%",
+        /// Transfer limit in bytes per second. It applies separately to sending and receiving.
+        rate: Option<u64> as RATE_KIND,
+    }
+}
+
+keys! {
+    /// Deployment settings of one application.
+    pub struct AcceptedApplication {
+        /// Names of the deploy keys that may deploy this application. Owners always may.
+        keys: Option<Vec<String>>,
+        /// Number of recent versions whose images are kept, in addition to the images in use.
+        keep: u32 as KEEP_KIND = 3,
+    }
+}
+
+keys! {
+    /// A deploy key, which may deploy only the listed applications.
+    pub struct DeployKeyConfig {
+        /// The public key, as in a `.pub` file.
+        key: String,
+        /// Applications that this key may deploy.
+        applications: Vec<String>,
+        /// Date or time at which the key expires.
+        until: Option<String>,
+    }
+}
+
+/// The amount of disk space that image downloads must leave free.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DiskSpaceReserve {
+    /// A percentage of the disk's total size.
+    Percent(u64),
+    /// A fixed number of bytes.
+    Size(u64),
+}
+
+impl DiskSpaceReserve {
+    fn parse(text: &str) -> Option<DiskSpaceReserve> {
+        let parse_unsigned = |text: &str| u64::try_from(number::parse(text.trim()).ok()?).ok();
+        match text.strip_suffix('%') {
+            Some(percent) => parse_unsigned(percent)
+                .filter(|n| *n <= MAX_RESERVE_PERCENT)
+                .map(DiskSpaceReserve::Percent),
+            // Reject sizes from 1 to 100 bytes: the author of `free: 10` means a percentage.
+            None => parse_unsigned(text)
+                .filter(|size| *size == 0 || *size > 100)
+                .map(DiskSpaceReserve::Size),
+        }
+    }
+
+    /// Returns the number of bytes to reserve on a disk of `disk_size` bytes.
+    pub fn bytes_for(self, disk_size: u64) -> u64 {
+        match self {
+            DiskSpaceReserve::Percent(percent) => disk_size / 100 * percent,
+            DiskSpaceReserve::Size(size) => size,
+        }
+    }
+}
+
+/// An owner key or deploy key that this node accepts, with its permissions.
+#[derive(Debug, Clone, PartialEq)]
+pub struct AuthorizedSigner {
+    /// Display name: the comment of an owner key, or the name of a deploy key's file in `keys/`.
+    pub name: String,
+    /// The public key that verifies this signer's requests and manifests.
+    pub key: Ed25519PublicKey,
+    /// Applications that the key may deploy. `None` for an owner, who may deploy everything.
+    applications: Option<Vec<String>>,
+    /// Expiry time of the key, which may be in the past.
+    pub expires_at: Option<UtcDateTime>,
+}
+
+impl AuthorizedSigner {
+    /// Returns whether this is an owner key, which may deploy everything and set any variable.
+    pub fn is_owner(&self) -> bool {
+        self.applications.is_none()
+    }
+}
+
+/// Maps each permission to the name of the deploy key that holds it.
+///
+/// A permission has the form `FINGERPRINT APPLICATION EXPIRY`, with `-` for no expiry.
+pub type DeployKeyGrants = BTreeMap<String, String>;
+
+/// This node's deployment rules, loaded from `accept.yaml` and `keys/`.
+#[derive(Debug, Clone, PartialEq)]
+pub struct AcceptRules {
+    accept: AcceptConfig,
+    /// Owner keys and deploy keys, indexed by fingerprint.
+    keys: BTreeMap<String, AuthorizedSigner>,
+    /// Space to leave free on each disk that stores images.
+    pub disk_reserve: DiskSpaceReserve,
+    /// The original text of `accept.yaml`, which is sent to nodes that join the cluster.
+    pub text: String,
+    /// One error message per invalid file in `keys/`. The keys in those files are ignored.
+    pub problems: Vec<String>,
+}
+
+impl AcceptRules {
+    /// Loads this node's rules. Returns `None` if `accept.yaml` does not exist.
+    ///
+    /// A validation error is one line that includes the file name, line and column.
+    pub fn read(settings: &DistributionSettings) -> Result<Option<AcceptRules>, String> {
+        let path = settings.config.join(ACCEPT_FILE);
+        let bytes = match read_limited(&path) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(e) => return Err(format!("{}: {e}", path.display())),
+            Ok(bytes) => bytes,
+        };
+        check_file_permissions(&path)?;
+        let accept: AcceptConfig = decode(&path, &bytes)?;
+        let invalid = |keys: &[&str], reason: &str| format_error_at(&path, &bytes, keys, reason);
+        let mut keys = BTreeMap::new();
+        for (number, line) in accept.owners.iter().enumerate() {
+            let signer =
+                parse_owner_key(line).map_err(|reason| invalid(&["owners", &number.to_string()], &reason))?;
+            keys.insert(openssh::fingerprint(&signer.key), signer);
+        }
+        let mut names = accept.applications.keys();
+        if let Some(bad) = names.find(|name| *name != ALL_APPLICATIONS && !is_application_name(name)) {
+            return Err(invalid(
+                &["applications", bad],
+                "expected an application name, or \"*\" for all applications",
+            ));
+        }
+        let key = settings.key.as_deref().unwrap_or(crate::cluster::KEY_FILE);
+        let daemon_paths = [&path, Path::new(key), &settings.storage];
+        for (name, dir) in &accept.configuration {
+            let others = accept.configuration.iter().filter(|(other, _)| *other != name);
+            let protected = daemon_paths
+                .into_iter()
+                .chain(others.map(|(_, dir)| dir.as_path()));
+            check_replaceable(name, dir, protected)
+                .map_err(|reason| invalid(&["configuration", name], &reason))?;
+        }
+        let expected = "expected a percentage from 0% to 90%, or a size such as 5G";
+        let mut rules = AcceptRules {
+            disk_reserve: DiskSpaceReserve::parse(&accept.free)
+                .ok_or_else(|| invalid(&["free"], expected))?,
+            text: String::from_utf8_lossy(&bytes).into(),
+            accept,
+            keys,
+            problems: Vec::new(),
+        };
+        rules.add_deploy_keys(&settings.config.join("keys"));
+        Ok(Some(rules))
+    }
+
+    /// Returns a copy of the rules with the deploy keys reloaded from `keys/`.
+    ///
+    /// Revoking a key must work even while `accept.yaml` is invalid.
+    pub fn with_current_keys(&self, settings: &DistributionSettings) -> AcceptRules {
+        let mut rules = self.clone();
+        rules.keys.retain(|_, signer| signer.is_owner());
+        rules.problems.clear();
+        rules.add_deploy_keys(&settings.config.join("keys"));
+        rules
+    }
+
+    /// Returns the permissions of all deploy keys.
+    pub fn grants(&self) -> DeployKeyGrants {
+        let mut grants = DeployKeyGrants::new();
+        for (fingerprint, signer) in &self.keys {
+            let until = signer
+                .expires_at
+                .as_ref()
+                .map_or("-".into(), UtcDateTime::to_string);
+            for application in signer.applications.iter().flatten() {
+                grants.insert(
+                    format!("{fingerprint} {application} {until}"),
+                    signer.name.clone(),
+                );
+            }
+        }
+        grants
+    }
+
+    fn add_deploy_keys(&mut self, dir: &Path) {
+        let files = match fs::read_dir(dir) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => return,
+            Err(e) => return self.problems.push(format!("{}: {e}", dir.display())),
+            Ok(files) => files,
+        };
+        let mut paths: Vec<PathBuf> = files.flatten().map(|file| file.path()).collect();
+        paths.sort();
+        for path in paths {
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            let Some(name) = name.strip_suffix(".yaml").filter(|name| !name.starts_with('.')) else {
+                continue;
+            };
+            match read_deploy_key(&path, name) {
+                Ok(signer) => {
+                    // A file in `keys/` must not downgrade an owner key to a deploy key.
+                    self.keys
+                        .entry(openssh::fingerprint(&signer.key))
+                        .or_insert(signer);
+                }
+                Err(reason) => self.problems.push(reason),
+            }
+        }
+    }
+
+    /// Looks up an authorized key by its fingerprint.
+    pub fn find_signer(&self, fingerprint: &str) -> Option<&AuthorizedSigner> {
+        self.keys.get(fingerprint)
+    }
+
+    /// Returns whether the rules accept `application`. Does not check that its sandbox exists.
+    pub fn accepts(&self, application: &str) -> bool {
+        match application {
+            CONFIGURATION => !self.accept.configuration.is_empty(),
+            _ => self.application_settings(application).is_some(),
+        }
+    }
+
+    /// Returns the number of recent versions of `application` whose images are retained.
+    pub fn retained_versions(&self, application: &str) -> usize {
+        self.application_settings(application)
+            .map_or(0, |accepted| accepted.keep as usize)
+    }
+
+    /// Returns the paths of the configuration directories that owners may replace, indexed by name.
+    pub fn directories(&self) -> &BTreeMap<String, PathBuf> {
+        &self.accept.configuration
+    }
+
+    /// Returns the transfer limit in bytes per second, which applies to each direction separately.
+    pub fn rate(&self) -> Option<u64> {
+        self.accept.rate
+    }
+
+    /// Returns whether the manifest has a valid signature from one of this node's owners.
+    pub fn is_signed_by_owner(&self, release: &SignedRelease) -> bool {
+        let signer = self.find_signer(&release.manifest.key);
+        signer.is_some_and(|signer| signer.is_owner() && release.is_signed_by(&signer.key))
+    }
+
+    fn application_settings(&self, application: &str) -> Option<&AcceptedApplication> {
+        let all = &self.accept.applications;
+        all.get(application).or_else(|| all.get(ALL_APPLICATIONS))
+    }
+
+    /// Checks that `signer` may deploy `application`.
+    pub fn authorize(&self, signer: &AuthorizedSigner, application: &str) -> Result<(), String> {
+        let Some(allowed) = &signer.applications else {
+            return Ok(());
+        };
+        if application == CONFIGURATION {
+            return Err(format!(
+                "{} is a deploy key; only an owner key may deploy the configuration",
+                signer.name
+            ));
+        }
+        let listed = self
+            .application_settings(application)
+            .and_then(|accepted| accepted.keys.as_ref());
+        if !allowed.iter().any(|name| name == application) {
+            return Err(format!(
+                "key {} may deploy {}, but not {application}; use another key",
+                signer.name,
+                allowed.join(", ")
+            ));
+        }
+        match listed.is_none_or(|keys| keys.contains(&signer.name)) {
+            true => Ok(()),
+            false => Err(format!(
+                "key {} is not listed under `keys` of {application} in {ACCEPT_FILE}; add it there or use another key",
+                signer.name
+            )),
+        }
+    }
+}
+
+/// Parses an owner key from a line in the format of a `.pub` file.
+pub fn parse_owner_key(line: &str) -> Result<AuthorizedSigner, String> {
+    let comment: Vec<&str> = line.split_ascii_whitespace().skip(2).collect();
+    Ok(AuthorizedSigner {
+        name: if comment.is_empty() {
+            "an owner".into()
+        } else {
+            comment.join(" ")
+        },
+        key: openssh::parse_public_key(line).map_err(|e| e.to_string())?,
+        applications: None,
+        expires_at: None,
+    })
+}
+
+/// Checks that `dir` can be replaced as a whole without affecting any of the `protected` paths.
+pub fn check_replaceable<'a>(
+    name: &str,
+    dir: &Path,
+    mut protected: impl Iterator<Item = &'a Path>,
+) -> Result<(), String> {
+    if !is_application_name(name) {
+        return Err("the name may contain only lowercase letters, digits and _.-".into());
+    }
+    if !dir.is_absolute() || dir.components().any(|part| part == Component::ParentDir) {
+        return Err("expected an absolute path without ..".into());
+    }
+    // Resolve symlinks in the parent directories, so that two paths to the same directory compare equal.
+    let resolve = |path: &Path| {
+        let real_parent = path.parent().and_then(|parent| parent.canonicalize().ok());
+        real_parent
+            .zip(path.file_name())
+            .map_or(path.into(), |(real_parent, name)| real_parent.join(name))
+    };
+    match protected
+        .find(|path| resolve(path).starts_with(resolve(dir)) || resolve(dir).starts_with(resolve(path)))
+    {
+        Some(path) => Err(format!(
+            "cannot replace {} because that would also replace {}; list only directories that contain \
+             nothing but deployed files",
+            dir.display(),
+            path.display()
+        )),
+        None => Ok(()),
+    }
+}
+
+fn read_deploy_key(path: &Path, name: &str) -> Result<AuthorizedSigner, String> {
+    let bytes = read_limited(path).map_err(|e| format!("{}: {e}", path.display()))?;
+    check_file_permissions(path)?;
+    let file: DeployKeyConfig = decode(path, &bytes)?;
+    let key = openssh::parse_public_key(&file.key)
+        .map_err(|e| format_error_at(path, &bytes, &["key"], &e.to_string()))?;
+    if let Some(bad) = file
+        .applications
+        .iter()
+        .position(|name| !is_application_name(name))
+    {
+        let reason = "expected an application name; only owners may deploy all applications";
+        return Err(format_error_at(
+            path,
+            &bytes,
+            &["applications", &bad.to_string()],
+            reason,
+        ));
+    }
+    let until = file.until.map(|text| {
+        let date = UtcDateTime::parse(&text).or_else(|| UtcDateTime::parse(&format!("{text}T00:00:00Z")));
+        let reason = "expected a date such as 2031-04-05, or a time such as 2031-04-05T06:00:00Z";
+        date.ok_or_else(|| format_error_at(path, &bytes, &["until"], reason))
+    });
+    Ok(AuthorizedSigner {
+        name: name.into(),
+        key,
+        expires_at: until.transpose()?,
+        applications: Some(file.applications),
+    })
+}
+
+/// Rejects a rules file that other users can modify, because these files determine which programs root runs.
+fn check_file_permissions(path: &Path) -> Result<(), String> {
+    let stat = fs::metadata(path).map_err(|e| format!("{}: {e}", path.display()))?;
+    let has_trusted_owner = [0, nix::unistd::geteuid().as_raw()].contains(&stat.uid());
+    match has_trusted_owner && stat.mode() & 0o022 == 0 {
+        true => Ok(()),
+        false => Err(format!(
+            "{0} is writable by users other than root; run: chown root {0}; chmod go-w {0}",
+            path.display()
+        )),
+    }
+}
+
+fn decode<T: HasConfigSchema + serde::de::DeserializeOwned>(path: &Path, bytes: &[u8]) -> Result<T, String> {
+    let document = YamlDocument::parse_bytes(&path.display().to_string(), bytes);
+    document
+        .decode(&T::KIND)
+        .map_err(|problems| problems.first_line())
+}
+
+/// Formats a validation error with the source position of the value at the key path `keys`.
+fn format_error_at(path: &Path, bytes: &[u8], keys: &[&str], reason: &str) -> String {
+    let document = YamlDocument::parse_bytes(&path.display().to_string(), bytes);
+    let keys: Vec<String> = keys.iter().map(|key| key.to_string()).collect();
+    let position = document.location_of(&keys).unwrap_or(FILE_START);
+    let problems = ConfigDiagnosticList {
+        sources: document.sources().clone(),
+        list: vec![ConfigDiagnostic::new(
+            ConfigErrorStage::Validation,
+            position,
+            reason,
+        )],
+    };
+    problems.first_line()
+}
+
+#[cfg(test)]
+pub(super) mod tests;

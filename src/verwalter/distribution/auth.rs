@@ -1,0 +1,189 @@
+//! Authenticates deployment requests and responses between nodes.
+//!
+//! A client sends the header `Authorization: Deploy FINGERPRINT UNTIL SIGNATURE`. The signature covers the
+//! method, the path, the expiry time `UNTIL` in seconds, and the digest of the body. An eavesdropper can
+//! therefore only replay the same request for one minute, which does not change the deployed releases.
+//!
+//! Responses to other nodes carry a MAC computed with the cluster key. See `add_response_mac`.
+
+use rustc_serialize::hex::ToHex;
+
+use super::accept::{AcceptRules, AuthorizedSigner};
+use crate::cli::units;
+use crate::cluster::ClusterKey;
+use crate::http::HttpRequest;
+use crate::image::layout::block_digest;
+use crate::secrets::{base64, openssh, Ed25519PrivateKey};
+
+pub(super) const AUTH_SCHEME: &str = "Deploy ";
+/// Lifetime of a request signature.
+const SIGNATURE_LIFETIME_SECS: u64 = 60;
+
+fn signing_input(method: &str, path: &str, until: u64, body: &[u8]) -> Vec<u8> {
+    format!(
+        "verwalter-deploy-v1\n{method} {path}\n{until}\n{}",
+        block_digest(body).to_hex()
+    )
+    .into_bytes()
+}
+
+/// Returns the value of the `Authorization` header for a request, or `None` if the key is invalid.
+///
+/// `now` is in seconds since the Unix epoch.
+pub fn sign_request(
+    key: &Ed25519PrivateKey,
+    method: &str,
+    path: &str,
+    body: &[u8],
+    now: u64,
+) -> Option<String> {
+    let until = now + SIGNATURE_LIFETIME_SECS;
+    let signature = key.sign(&signing_input(method, path, until, body))?;
+    let fingerprint = openssh::fingerprint(key.public());
+    Some(format!(
+        "{AUTH_SCHEME}{fingerprint} {until} {}",
+        base64::encode(&signature)
+    ))
+}
+
+/// Verifies the signature of `request` and returns its signer. Error messages include a hint for the user.
+pub fn authenticate<'a>(
+    rules: &'a AcceptRules,
+    request: &HttpRequest,
+    now: u64,
+) -> Result<&'a AuthorizedSigner, String> {
+    let header = request
+        .headers
+        .get("authorization")
+        .and_then(|value| value.strip_prefix(AUTH_SCHEME));
+    let words: Vec<&str> = header.unwrap_or_default().split(' ').collect();
+    let [fingerprint, until, signature] = words[..] else {
+        return Err("the request is not signed; pass a deploy key with `verwalter deploy --key FILE`".into());
+    };
+    let signer = rules.find_signer(fingerprint).ok_or_else(|| {
+        format!(
+            "key {fingerprint} is not authorized on this node; an owner must add it to keys/ and deploy the \
+            configuration"
+        )
+    })?;
+    let until: u64 = until.parse().map_err(|_| {
+        "the Authorization header of the request is malformed; send the request with `verwalter deploy`"
+    })?;
+    let signature = base64::decode(signature).and_then(|bytes| bytes.as_slice().try_into().ok());
+    let signed = signing_input(&request.method.to_string(), &request.path, until, &request.body);
+    if !signature.is_some_and(|signature| signer.key.verify_signature(&signed, &signature)) {
+        return Err(
+            "invalid signature: the request was modified in transit or signed with another key; if a \
+             proxy is in between, pass the address of the node itself with --to"
+                .into(),
+        );
+    }
+    if let Some(end) = signer.expires_at.filter(|end| end.to_seconds() <= now as i64) {
+        return Err(format!(
+            "key {} expired at {end}; use another key, or ask an owner to change `until` in keys/",
+            signer.name
+        ));
+    }
+    match (until >= now, until <= now + 2 * SIGNATURE_LIFETIME_SECS) {
+        (true, true) => Ok(signer),
+        _ => Err(format!(
+            "the clocks of the client and the node differ by {}; synchronize them",
+            units::seconds((until - SIGNATURE_LIFETIME_SECS.min(until)).abs_diff(now))
+        )),
+    }
+}
+
+/// Domain separator that distinguishes response MACs from other MACs made with the cluster key.
+const RESPONSE_MAC_DOMAIN: &str = "carrier-answer";
+
+/// Adds the request path and a MAC to a response body, to prove that a cluster node sent it for this path.
+///
+/// Without the MAC, a man in the middle could inject releases, because only the node that receives an upload
+/// checks the deploy key.
+pub fn add_response_mac(key: &ClusterKey, path: &str, body: &[u8]) -> Vec<u8> {
+    let mut authenticated = [path.as_bytes(), b"\n", body].concat();
+    key.append_mac(RESPONSE_MAC_DOMAIN, &mut authenticated);
+    authenticated
+}
+
+/// Verifies the MAC and the path of a response, and returns the body without them.
+pub fn verify_response_mac<'a>(keys: &[ClusterKey], path: &str, authenticated: &'a [u8]) -> Option<&'a [u8]> {
+    let verified = keys
+        .iter()
+        .find_map(|key| key.verify(RESPONSE_MAC_DOMAIN, authenticated))?;
+    verified.strip_prefix(path.as_bytes())?.strip_prefix(b"\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::http::{headers, HttpMethod};
+    use crate::sys::fs::tests::TestTempDir;
+    use crate::verwalter::distribution::accept::tests::load_rules;
+    use crate::verwalter::distribution::manifest::tests::keys;
+
+    #[test]
+    fn response_mac_is_bound_to_key_and_path() {
+        let keys = [ClusterKey::new(b"the key of the cluster")];
+        let authenticated = add_response_mac(&keys[0], "/v1/news", b"{}");
+        assert_eq!(
+            verify_response_mac(&keys, "/v1/news", &authenticated),
+            Some(&b"{}"[..])
+        );
+        assert_eq!(verify_response_mac(&keys, "/v1/new", &authenticated), None);
+        assert_eq!(verify_response_mac(&keys, "/v1/news", b"/v1/news\n{}"), None);
+        assert_eq!(
+            verify_response_mac(
+                &[ClusterKey::new(b"that of another one")],
+                "/v1/news",
+                &authenticated
+            ),
+            None
+        );
+    }
+
+    #[test]
+    fn signature_is_valid_for_one_request_and_one_minute() {
+        let t = TestTempDir::new();
+        let rules = load_rules(&t.0, "").unwrap().unwrap();
+        let keys = keys();
+        let verify = |header: &str, path: &str, body: &[u8], now| {
+            let request = HttpRequest {
+                method: HttpMethod::Put,
+                path: path.into(),
+                query: String::new(),
+                headers: headers(&[("Authorization", header)]),
+                body: body.into(),
+            };
+            authenticate(&rules, &request, now).map(|signer| signer.name.clone())
+        };
+        let header = sign_request(&keys[0], "PUT", "/v1/x", b"5", 1000).unwrap();
+        assert_eq!(verify(&header, "/v1/x", b"5", 1000), Ok("test-key".into()));
+        assert_eq!(verify(&header, "/v1/x", b"5", 1060), Ok("test-key".into()));
+        assert!(verify(&header, "/v1/x", b"6", 1000)
+            .unwrap_err()
+            .contains("modified in transit"));
+        assert!(verify(&header, "/v1/y", b"5", 1000)
+            .unwrap_err()
+            .contains("modified in transit"));
+        assert!(verify(&header.replace("1060", "2060"), "/v1/x", b"5", 1000).is_err());
+        assert!(verify(&header, "/v1/x", b"5", 1120)
+            .unwrap_err()
+            .contains("differ by 2m"));
+        assert!(verify(&header, "/v1/x", b"5", 800)
+            .unwrap_err()
+            .contains("differ by 3m20s"));
+        let other = sign_request(&keys[1], "PUT", "/v1/x", b"5", 1000).unwrap();
+        assert!(verify(&other, "/v1/x", b"5", 1000)
+            .unwrap_err()
+            .contains("an owner must add it"));
+        for malformed in ["", "Deploy", "Deploy a b c d", "Cluster 1.2"] {
+            assert!(
+                verify(malformed, "/v1/x", b"5", 1000)
+                    .unwrap_err()
+                    .contains("--key FILE"),
+                "{malformed}"
+            );
+        }
+    }
+}

@@ -1,0 +1,304 @@
+//! The client of `verwalter_ctl deploy`. It uploads an image or a configuration to one node and follows the
+//! rollout on all nodes.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `payload` | builds the image index and the manifest for the receiving node |
+//! | `upload`, `progress` | the upload requests and their progress bar |
+//! | `outcome` | turns the rollout status into output lines and an exit code |
+//! | `omitted`, `verification` | for configuration: handles omitted directories and verifies the result |
+
+mod omitted;
+mod outcome;
+mod payload;
+mod progress;
+mod upload;
+mod verification;
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use serde_json::{Map, Value};
+
+use self::outcome::{RolloutMonitor, EXIT_UNFINISHED};
+use self::payload::DeployPayload;
+use self::upload::{ReleaseUploader, UploadError};
+use self::verification::ConfigVerifier;
+use super::listing;
+use super::manifest::{SignedRelease, CONFIGURATION};
+use super::messages::{DeployPreflight, ReleaseRolloutStatus};
+use crate::cli::output::{print, print_stderr};
+use crate::image::layout::ImageLayout;
+use crate::secrets::{file, Ed25519PrivateKey};
+use crate::sys::monotonic;
+use crate::sys::poll::{self, SignalReceiver};
+
+/// Interval between two requests for the rollout status.
+const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Time since the last response from any node during which unreachable nodes are retried.
+const RECONNECT_TIMEOUT_MS: u64 = 60_000;
+
+/// The options of one `deploy` command.
+#[derive(Debug)]
+pub struct DeployOptions {
+    /// The image, or the directory that contains the configuration directories.
+    pub path: PathBuf,
+    /// The application to deploy, or `CONFIGURATION` for a configuration deployment.
+    pub application: String,
+    /// Addresses of the nodes to try, in order. The first node that responds receives the upload.
+    pub addresses: Vec<SocketAddr>,
+    /// The private key file that signs the requests and the manifest.
+    pub key: PathBuf,
+    /// A separate private key file for signing the image.
+    pub sign_key: Option<PathBuf>,
+    /// The version name. If `None`, a name is generated.
+    pub version: Option<String>,
+    /// Variables that are passed to the scheduler.
+    pub variables: Map<String, Value>,
+    /// Maximum time to follow the rollout. Zero means waiting only until a second node has the image.
+    pub wait: Duration,
+    /// Upload limit in bytes per second.
+    pub rate: Option<u64>,
+    /// Whether to print the changes without uploading anything.
+    pub is_dry_run: bool,
+    /// Whether configuration directories are omitted on purpose. If so, a missing `keys/` revokes no keys.
+    pub is_partial: bool,
+}
+
+/// The client's state during one deployment.
+struct DeploySession<'a> {
+    deployment: &'a DeployOptions,
+    key: &'a Ed25519PrivateKey,
+    payload: DeployPayload,
+    /// Nodes that have yet to be tried.
+    candidates: VecDeque<SocketAddr>,
+    /// All nodes that have ever been added to `candidates`.
+    seen_addresses: Vec<SocketAddr>,
+    /// Time of the last response from any node.
+    last_response_at: Option<u64>,
+    monitor: Option<RolloutMonitor>,
+    /// Checks on the result of a configuration deployment. `None` for images.
+    verification: Option<ConfigVerifier>,
+    /// Whether the deployment removes or changes a key file on the first node.
+    changes_keys: bool,
+}
+
+impl DeployOptions {
+    /// Runs the deployment and returns the exit code. Fails if the release is rejected or cannot be uploaded.
+    pub fn run(&self) -> Result<i32, String> {
+        let key = read_key(&self.key)?;
+        let mut session = DeploySession {
+            deployment: self,
+            payload: DeployPayload::new(self)?,
+            key: &key,
+            candidates: self.addresses.iter().copied().collect(),
+            seen_addresses: self.addresses.clone(),
+            last_response_at: None,
+            monitor: None,
+            verification: None,
+            changes_keys: false,
+        };
+        let mut refusal = None;
+        while let Some(address) = session.candidates.pop_front() {
+            let reason = match session.deploy_via(address) {
+                Ok(code) => return Ok(code),
+                Err(UploadError::Fatal(reason)) => return Err(reason),
+                Err(UploadError::RejectedByNode(reason)) => refusal.insert(reason).clone(),
+                Err(UploadError::Unreachable(reason)) => {
+                    let should_retry = session
+                        .last_response_at
+                        .is_some_and(|at| monotonic::millis() < at + RECONNECT_TIMEOUT_MS);
+                    if should_retry {
+                        session.candidates.push_back(address);
+                        std::thread::sleep(STATUS_POLL_INTERVAL * 2);
+                    }
+                    reason
+                }
+            };
+            match (session.candidates.front(), &session.monitor) {
+                (Some(next), _) if *next == address => {}
+                (Some(next), _) => print_stderr(&format!("{reason}; trying {next}\n")),
+                (None, Some(monitor)) => {
+                    print_stderr(&format!(
+                        "{reason}\n{} was uploaded, but its rollout status is unknown; run `verwalter roles` to see it\n",
+                        monitor.name()
+                    ));
+                    return Ok(EXIT_UNFINISHED);
+                }
+                (None, None) if session.last_response_at.is_none() || refusal.is_some() => {
+                    return Err(refusal.unwrap_or(reason))
+                }
+                (None, None) => return Err(format!("{reason} (run the same command again to resume)")),
+            }
+        }
+        Err("no node to deploy to; pass --to ADDRESS".into())
+    }
+}
+
+fn read_key(path: &std::path::Path) -> Result<Ed25519PrivateKey, String> {
+    if path.extension().is_some_and(|end| end == "pub") {
+        return Err(format!(
+            "{} is a public key; pass the private key, which is the file without .pub",
+            path.display()
+        ));
+    }
+    file::load_user_key(path).map_err(|e| format!("{}: {e}", path.display()))
+}
+
+fn print_line(line: &str) {
+    // Ignore write errors: a closed stdout must not abort a deployment.
+    let _ = print(&format!("{line}\n"));
+}
+
+impl DeploySession<'_> {
+    /// Uploads the release to the node at `address` and follows the rollout there.
+    ///
+    /// After a failure, a call for the next node uploads only the data that this node lacks and resumes
+    /// following.
+    fn deploy_via(&mut self, address: SocketAddr) -> Result<i32, UploadError> {
+        let application = &self.deployment.application;
+        let mut uploader =
+            ReleaseUploader::new(address, self.key, self.deployment.rate).map_err(UploadError::Fatal)?;
+        let preflight: DeployPreflight = uploader.get(&format!("/v1/terms/{application}"))?;
+        self.last_response_at = Some(monotonic::millis());
+        for other in preflight.other_nodes.values() {
+            if !self.seen_addresses.contains(other) {
+                self.seen_addresses.push(*other);
+                self.candidates.push_back(*other);
+            }
+        }
+        let subject = if application == CONFIGURATION {
+            "configuration"
+        } else {
+            application
+        };
+        if let Some(reason) = &preflight.refusal {
+            return Err(UploadError::RejectedByNode(format!(
+                "{} does not accept {subject}: {reason}",
+                preflight.node
+            )));
+        }
+        if application == CONFIGURATION
+            && !self.deployment.is_partial
+            && omitted::revokes_all_keys(self.payload.directories(), &preflight)
+                .map_err(UploadError::Fatal)?
+        {
+            self.payload
+                .add_empty_directory(omitted::KEYS_DIR)
+                .map_err(UploadError::Fatal)?;
+        }
+        let (release, layout) = self
+            .payload
+            .prepare_for_node(self.deployment, self.key, &preflight)
+            .map_err(UploadError::Fatal)?;
+        if release.is_configuration() && self.monitor.is_none() {
+            self.compare_directories(&release, &layout, &preflight);
+        }
+        if self.deployment.is_dry_run {
+            return Ok(0);
+        }
+        let prints_summary = self.monitor.is_none() && !release.is_configuration();
+        let sent = uploader.send(
+            &release,
+            &layout,
+            &self.deployment.path,
+            prints_summary.then_some(&preflight.node),
+        );
+        let was_newest = preflight
+            .newest
+            .is_some_and(|newest| newest.version == release.manifest.version);
+        let result = sent.and_then(|has_sent| {
+            if prints_summary && was_newest && !has_sent {
+                print_line(&format!(
+                    "{application} {} is already uploaded",
+                    release.manifest.version
+                ));
+            }
+            self.follow_rollout(&mut uploader, &release)
+        });
+        self.last_response_at = Some(uploader.last_response_at);
+        result
+    }
+
+    /// Prints how the configuration differs from the node's current one, and records whether it changes
+    /// existing keys.
+    fn compare_directories(
+        &mut self,
+        release: &SignedRelease,
+        layout: &ImageLayout,
+        preflight: &DeployPreflight,
+    ) {
+        let sent = &release.manifest.directories;
+        for (name, before) in preflight
+            .directories
+            .iter()
+            .filter(|(name, _)| sent.contains(name))
+        {
+            let after = listing::from_layout(layout, name.as_ref());
+            print_line(&format!(
+                "{name}: {}",
+                listing::describe_changes(before.as_ref(), &after)
+            ));
+            let is_changed = |(path, summary): (&String, &String)| {
+                path.ends_with(".yaml") && after.get(path) != Some(summary)
+            };
+            self.changes_keys |= name == omitted::KEYS_DIR && before.iter().flatten().any(is_changed);
+        }
+        omitted::notices(sent, preflight)
+            .iter()
+            .for_each(|line| print_line(line));
+    }
+
+    fn follow_rollout(
+        &mut self,
+        uploader: &mut ReleaseUploader,
+        release: &SignedRelease,
+    ) -> Result<i32, UploadError> {
+        let wait = self.deployment.wait.as_millis() as u64;
+        let monitor = self
+            .monitor
+            .get_or_insert_with(|| RolloutMonitor::new(&release.manifest, wait, monotonic::millis()));
+        if release.is_configuration() && self.verification.is_none() {
+            let deadline = (wait > 0).then(|| monotonic::millis() + wait);
+            self.verification = Some(ConfigVerifier::new(
+                &release.manifest,
+                self.changes_keys,
+                deadline,
+            ));
+        }
+        let fail = |e: std::io::Error| UploadError::Fatal(format!("signals: {e}"));
+        let signals = SignalReceiver::new(&[libc::SIGINT, libc::SIGTERM]).map_err(fail)?;
+        let result = loop {
+            let status: Result<ReleaseRolloutStatus, UploadError> =
+                uploader.get(&format!("/v1/follow/{}", release.name()));
+            if let Some(signal) = signals.drain().map_err(fail)?.first() {
+                print_stderr(&format!(
+                    "\nthe rollout of {} continues in the background; follow it with `verwalter roles`\n",
+                    monitor.name()
+                ));
+                break Ok(128 + signal);
+            }
+            let status = match status {
+                Ok(status) => status,
+                Err(failure) => break Err(failure),
+            };
+            let now = monotonic::millis();
+            let (lines, code) = match (monitor.step(&status, now), &mut self.verification) {
+                ((success, Some(0)), Some(verification)) => {
+                    let (lines, code) = verification.step(&status, success, now).unzip();
+                    (lines.unwrap_or_default(), code)
+                }
+                (progress, _) => progress,
+            };
+            lines.iter().for_each(|line| print_line(line));
+            if let Some(code) = code {
+                break Ok(code);
+            }
+            poll::wait(&[signals.fd()], Some(Instant::now() + STATUS_POLL_INTERVAL)).map_err(fail)?;
+        };
+        signals.release().map_err(fail)?;
+        result
+    }
+}

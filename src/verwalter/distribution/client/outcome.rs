@@ -1,0 +1,453 @@
+//! Turns the rollout status into progress messages and an exit code for `deploy`. This module performs no
+//! I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::cli::units;
+use crate::verwalter::distribution::ipc::RoleRunState;
+use crate::verwalter::distribution::manifest::{ReleaseManifest, CONFIGURATION};
+use crate::verwalter::distribution::messages::{NodeRolloutStatus, ReleaseRolloutStatus};
+
+/// Exit code for a release that failed and was rolled back.
+const EXIT_ROLLED_BACK: i32 = 10;
+/// Exit code for a rollout that timed out or was superseded by a newer release.
+pub const EXIT_UNFINISHED: i32 = 11;
+
+/// Time for which all instances must stay ready before the rollout counts as successful.
+const MIN_READY_TIME_MS: u64 = 5000;
+/// Time without progress after which the client stops waiting for a rollout that has a problem.
+const STALL_TIMEOUT_MS: u64 = 60_000;
+/// Minimum interval between two messages about the progress of the image transfer.
+const PROGRESS_INTERVAL_MS: u64 = 2000;
+/// Time that the scheduler gets to select a version whose name sorts before the running version.
+const SELECTION_TIMEOUT_MS: u64 = 10_000;
+/// Maximum number of nodes listed in a progress message. Larger clusters get a summary.
+const MAX_LISTED_NODES: usize = 5;
+
+/// Follows the rollout of one release and decides when `deploy` exits.
+#[derive(Debug, Default)]
+pub struct RolloutMonitor {
+    application: String,
+    version: String,
+    /// Digest of the image and variables that this client deployed.
+    content_digest: String,
+    started_at: u64,
+    wait_ms: u64,
+    /// Messages that have been printed and must not be repeated.
+    printed: BTreeSet<String>,
+    /// The last message about the image transfer, and the time at which it was printed.
+    last_transfer_message: (String, u64),
+    /// The most recent failure of the release on each node.
+    failures: BTreeMap<String, Vec<String>>,
+    /// Whether the release has been scheduled on any node.
+    was_scheduled: bool,
+    /// Time since which the release has been running on all of its nodes.
+    all_running_since: Option<u64>,
+    /// A summary of the last status and the time at which it changed. Used to detect a stalled rollout.
+    last_change: (String, u64),
+}
+
+impl RolloutMonitor {
+    /// Starts monitoring a release whose upload finished at `now`.
+    ///
+    /// `wait_ms` is the timeout. Zero means waiting only until a second node has the image.
+    pub fn new(manifest: &ReleaseManifest, wait_ms: u64, now: u64) -> RolloutMonitor {
+        RolloutMonitor {
+            application: manifest.application.clone(),
+            version: manifest.version.clone(),
+            content_digest: manifest.content_digest(),
+            started_at: now,
+            wait_ms,
+            ..RolloutMonitor::default()
+        }
+    }
+
+    /// Returns the release's display name, such as `shop v7`.
+    pub fn name(&self) -> String {
+        match &*self.application {
+            CONFIGURATION => "the configuration".into(),
+            application => format!("{application} {}", self.version),
+        }
+    }
+
+    /// Processes a status update. Returns the new lines to print and, if monitoring has finished, the exit
+    /// code.
+    pub fn step(&mut self, status: &ReleaseRolloutStatus, now: u64) -> (Vec<String>, Option<i32>) {
+        if status
+            .content
+            .as_ref()
+            .is_some_and(|content| *content != self.content_digest)
+        {
+            let line = format!(
+                "{} will not run: another deployment used the same version name first; deploy again with another name",
+                self.name()
+            );
+            return (vec![line], Some(EXIT_UNFINISHED));
+        }
+        let mut lines = self.progress_messages(status, now);
+        let summarize = |node: &NodeRolloutStatus| {
+            let runs = node.active_version.as_ref().map(|runs| runs.version.clone());
+            format!("{} {:?} {runs:?};", node.image_fraction, node.scheduled)
+        };
+        let summary: String = status.nodes.values().map(summarize).collect();
+        if summary != self.last_change.0 {
+            self.last_change = (summary, now);
+        }
+        let is_stuck = now >= self.last_change.1 + STALL_TIMEOUT_MS;
+        let is_timed_out = self.wait_ms > 0 && now >= self.started_at + self.wait_ms;
+        let end = match &*self.application {
+            CONFIGURATION => self.check_configuration_installed(status),
+            _ if self.wait_ms == 0 => self.check_replicated(status),
+            _ => self
+                .check_running(status, now, is_timed_out)
+                .or_else(|| self.check_replaced(status, is_stuck || is_timed_out))
+                .or_else(|| self.check_outranked(status, now)),
+        };
+        let end = end.or_else(|| {
+            let (pending_lines, has_problem) = self.describe_pending(status);
+            (is_timed_out || is_stuck && (has_problem || self.wait_ms == 0))
+                .then_some((EXIT_UNFINISHED, pending_lines))
+        });
+        let code = end.map(|(code, last)| {
+            lines.extend(last);
+            code
+        });
+        (lines, code)
+    }
+
+    fn progress_messages(&mut self, status: &ReleaseRolloutStatus, now: u64) -> Vec<String> {
+        let (mut lines, version) = (Vec::new(), &self.version);
+        if self.application == CONFIGURATION {
+            return lines;
+        }
+        let transfer_message = format!("{}: {}", self.name(), describe_transfer(status));
+        let is_everywhere = status.nodes.values().all(|node| node.image_fraction >= 1.0);
+        if transfer_message != self.last_transfer_message.0
+            && (is_everywhere || now >= self.last_transfer_message.1 + PROGRESS_INTERVAL_MS)
+        {
+            lines.push(transfer_message.clone());
+            self.last_transfer_message = (transfer_message, now);
+        }
+        let mut one_time_messages: Vec<String> = status
+            .no_leader_reason
+            .iter()
+            .map(|reason| format!("{version} is waiting: {reason}"))
+            .collect();
+        for (name, node) in &status.nodes {
+            self.was_scheduled |= node.scheduled.as_ref() == Some(version);
+            one_time_messages.extend(
+                node.error
+                    .as_ref()
+                    .map(|reason| format!("{name}: {}", reason.split(':').next().unwrap_or(reason))),
+            );
+            match node
+                .active_version
+                .as_ref()
+                .filter(|runs| runs.version == *version)
+                .map(|runs| &runs.state)
+            {
+                Some(RoleRunState::Running) => {
+                    one_time_messages.push(format!("{version} is running on {name}"))
+                }
+                Some(RoleRunState::Failing(reason)) => {
+                    self.failures.insert(name.clone(), reason.clone());
+                    one_time_messages.push(format!("{version} failed on {name}"));
+                }
+                _ => {}
+            }
+        }
+        let (healthy, all) = count_running(status, version);
+        if self.wait_ms > 0 && healthy == all && has_unproven_instances(status, version) {
+            one_time_messages.push(format!(
+                "{version} has started: checking that its instances stay up"
+            ));
+        }
+        lines.extend(
+            one_time_messages
+                .into_iter()
+                .filter(|line| self.printed.insert(line.clone())),
+        );
+        lines
+    }
+
+    /// Returns the final result of a configuration deployment once all reachable nodes have installed it.
+    fn check_configuration_installed(&self, status: &ReleaseRolloutStatus) -> Option<(i32, Vec<String>)> {
+        let is_installed = |node: &&NodeRolloutStatus| {
+            let runs = node
+                .active_version
+                .as_ref()
+                .filter(|runs| runs.state == RoleRunState::Running);
+            runs.is_some_and(|runs| {
+                runs.version == self.version || status.newer_versions.contains(&runs.version)
+            })
+        };
+        let (done, all) = (
+            status.nodes.values().filter(is_installed).count(),
+            status.nodes.len(),
+        );
+        let skipped = status
+            .unreachable_nodes
+            .iter()
+            .map(|name| format!("skipping {name} for now: it is unreachable or has no accept.yaml"));
+        let last = format!(
+            "applied on {done} of {} nodes",
+            all + status.unreachable_nodes.len()
+        );
+        (done == all).then(|| (0, skipped.chain([last]).collect()))
+    }
+
+    /// Returns the final result once the image no longer depends on the single node that received the upload.
+    fn check_replicated(&self, status: &ReleaseRolloutStatus) -> Option<(i32, Vec<String>)> {
+        let (done, all) = (
+            status
+                .nodes
+                .values()
+                .filter(|node| node.image_fraction >= 1.0)
+                .count(),
+            status.nodes.len(),
+        );
+        (done >= all.min(2)).then(|| (0, vec![format!("{} is on {done} of {all} nodes", self.name())]))
+    }
+
+    /// Returns the final result once the release is running and stable on all of its nodes.
+    ///
+    /// If `--wait` expires first, the remaining observation period of new instances is skipped.
+    fn check_running(
+        &mut self,
+        status: &ReleaseRolloutStatus,
+        now: u64,
+        is_timed_out: bool,
+    ) -> Option<(i32, Vec<String>)> {
+        let (healthy, all) = count_running(status, &self.version);
+        self.all_running_since = (all > 0 && healthy == all).then(|| self.all_running_since.unwrap_or(now));
+        let is_over = status
+            .rollout
+            .as_ref()
+            .is_none_or(|upgrade| upgrade.from == upgrade.to);
+        let line = format!(
+            "{} is running on {healthy} of {all} nodes after {}",
+            self.name(),
+            units::seconds((now - self.started_at) / 1000)
+        );
+        let has_proved_stable = is_timed_out || !has_unproven_instances(status, &self.version);
+        (is_over && has_proved_stable && now >= self.all_running_since? + MIN_READY_TIME_MS)
+            .then_some((0, vec![line]))
+    }
+
+    /// Detects a scheduler that orders versions by name and keeps a version that sorts after the deployed
+    /// one.
+    ///
+    /// This applies to version files in `runtime/`, to custom schedulers and to a leader that runs release
+    /// 0.10.
+    fn check_outranked(&self, status: &ReleaseRolloutStatus, now: u64) -> Option<(i32, Vec<String>)> {
+        let upgrade = status.rollout.as_ref();
+        let is_idle = upgrade.is_none_or(|upgrade| {
+            upgrade.from == upgrade.to && upgrade.failed.as_ref() != Some(&self.version)
+        });
+        let has_arrived = status.nodes.values().all(|node| node.image_fraction >= 1.0);
+        let could_be_selected = is_idle && has_arrived && status.no_leader_reason.is_none();
+        if self.was_scheduled || !could_be_selected || now < self.last_change.1 + SELECTION_TIMEOUT_MS {
+            return None;
+        }
+        let scheduled = || status.nodes.values().find_map(|node| node.scheduled.as_ref());
+        let active = upgrade.map(|upgrade| &upgrade.to).or_else(scheduled)?;
+        if numbers_in(active) <= numbers_in(&self.version) {
+            return None;
+        }
+        let line = format!(
+            "{} will not run: the scheduler keeps {active}, whose name sorts after it; deploy again with a greater --version",
+            self.name()
+        );
+        Some((EXIT_UNFINISHED, vec![line]))
+    }
+
+    /// Returns the final result if the release was rolled back or superseded by a newer one.
+    fn check_replaced(
+        &self,
+        status: &ReleaseRolloutStatus,
+        is_timed_out: bool,
+    ) -> Option<(i32, Vec<String>)> {
+        let scheduled: BTreeSet<&String> = status
+            .nodes
+            .values()
+            .filter_map(|node| node.scheduled.as_ref())
+            .collect();
+        let upgrade = status.rollout.as_ref();
+        if scheduled.contains(&self.version) || upgrade.is_some_and(|upgrade| upgrade.to == self.version) {
+            return None;
+        }
+        let rolled_back = upgrade.filter(|upgrade| upgrade.failed.as_ref() == Some(&self.version));
+        if let Some(newer) = scheduled
+            .iter()
+            .find(|version| rolled_back.is_none() && status.newer_versions.contains(**version))
+        {
+            return Some((
+                EXIT_UNFINISHED,
+                vec![format!(
+                    "{} was superseded by {newer}; to return to it, deploy it under a new version name",
+                    self.name()
+                )],
+            ));
+        }
+        let previous = match rolled_back {
+            Some(upgrade) => &upgrade.to,
+            None if self.was_scheduled => scheduled.first()?,
+            None => return None,
+        };
+        let (healthy, all) = count_running(status, previous);
+        if healthy < all && !is_timed_out {
+            return None;
+        }
+        let mut lines: Vec<String> = self
+            .failures
+            .iter()
+            .flat_map(|(name, reason)| format_failure(name, reason))
+            .collect();
+        if let Some(reason) = rolled_back
+            .filter(|_| lines.is_empty())
+            .and_then(|upgrade| upgrade.failure_reason.as_ref())
+        {
+            lines.push(format!(
+                "{} was rolled back: {reason}; to try it again, run `verwalter retry {}`",
+                self.version, self.application
+            ));
+        }
+        // Nodes report no status for a version that was copied manually.
+        let target = if all == 0 {
+            format!("to {previous}")
+        } else {
+            format!("to {previous}, which is running on {healthy} of {all} nodes")
+        };
+        lines.push(format!("{} was rolled back {target}", self.name()));
+        Some((EXIT_ROLLED_BACK, lines))
+    }
+
+    /// Describes the unfinished parts of the rollout. The flag is true if there is a problem, and false if
+    /// the rollout is merely slow.
+    fn describe_pending(&self, status: &ReleaseRolloutStatus) -> (Vec<String>, bool) {
+        let (name, mut lines) = (self.name(), Vec::new());
+        let mut has_problem = status.no_leader_reason.is_some();
+        for (host, node) in &status.nodes {
+            let state = node
+                .active_version
+                .as_ref()
+                .filter(|runs| runs.version == self.version)
+                .map(|runs| &runs.state);
+            if let Some(RoleRunState::Failing(reason)) = state {
+                lines.extend(format_failure(host, reason));
+                has_problem = true;
+            } else if node.image_fraction < 1.0 {
+                let reason = node.error.as_deref().unwrap_or("the transfer is in progress");
+                lines.push(format!("{host} has received {}: {reason}", percent(node)));
+                has_problem |= node.error.is_some();
+            }
+        }
+        let (healthy, all) = count_running(status, &self.version);
+        let is_unused = all == 0 && status.rollout.is_none();
+        lines.push(match &status.no_leader_reason {
+            _ if self.application == CONFIGURATION => format!("{name} is not yet applied on all nodes"),
+            Some(reason) => format!("{name} is waiting: {reason}"),
+            None if is_unused => format!(
+                "{name} is not scheduled on any node: no role uses the image from state.runtime.{}; check \
+                 the scheduler",
+                self.application
+            ),
+            None => format!(
+                "{name} is running on {healthy} of {all} nodes and the rollout is not finished; follow it \
+                 with `verwalter roles`"
+            ),
+        });
+        (lines, has_problem || is_unused)
+    }
+}
+
+/// Returns whether an instance of `version` started too recently to count as stable.
+fn has_unproven_instances(status: &ReleaseRolloutStatus, version: &str) -> bool {
+    let mut running = status
+        .nodes
+        .values()
+        .filter_map(|node| node.active_version.as_ref());
+    running.any(|runs| runs.version == version && runs.is_observed)
+}
+
+fn numbers_in(version: &str) -> Vec<u64> {
+    let numbers = version.split(|c: char| !c.is_ascii_digit());
+    numbers.filter_map(|digits| digits.parse().ok()).collect()
+}
+
+/// Returns the number of nodes that run `version` as scheduled, and the number of nodes that should run the
+/// application.
+fn count_running(status: &ReleaseRolloutStatus, version: &str) -> (usize, usize) {
+    let mut all: Vec<&NodeRolloutStatus> = status
+        .nodes
+        .values()
+        .filter(|node| node.scheduled.is_some())
+        .collect();
+    if all.is_empty() {
+        // With a query module, the schedule has a custom format and `scheduled` is not set. Count the nodes
+        // that report the application instead.
+        all = status
+            .nodes
+            .values()
+            .filter(|node| node.active_version.is_some())
+            .collect();
+    }
+    let is_healthy = |node: &&&NodeRolloutStatus| {
+        let runs = node
+            .active_version
+            .as_ref()
+            .is_some_and(|runs| runs.version == version && runs.state == RoleRunState::Running);
+        runs && node
+            .scheduled
+            .as_ref()
+            .is_none_or(|scheduled| scheduled == version)
+    };
+    (all.iter().filter(is_healthy).count(), all.len())
+}
+
+fn format_failure<'a>(node: &'a str, reason: &'a [String]) -> impl Iterator<Item = String> + 'a {
+    let lines = reason.iter().enumerate();
+    lines.map(move |(number, line)| {
+        if number == 0 {
+            format!("{node}: {line}")
+        } else {
+            format!("  | {line}")
+        }
+    })
+}
+
+fn percent(node: &NodeRolloutStatus) -> String {
+    format!("{} %", (node.image_fraction * 100.0) as u64)
+}
+
+fn describe_transfer(status: &ReleaseRolloutStatus) -> String {
+    let (done, rest): (Vec<_>, Vec<_>) = status
+        .nodes
+        .iter()
+        .partition(|(_, node)| node.image_fraction >= 1.0);
+    let slowest = rest
+        .iter()
+        .min_by(|a, b| a.1.image_fraction.total_cmp(&b.1.image_fraction));
+    match slowest {
+        None => format!("the image is on {} of {0} nodes", done.len()),
+        Some((_, slowest)) if status.nodes.len() > MAX_LISTED_NODES => {
+            format!(
+                "the image is on {} of {} nodes; the slowest node has received {}",
+                done.len(),
+                status.nodes.len(),
+                percent(slowest)
+            )
+        }
+        Some(_) => {
+            let parts: Vec<String> = status
+                .nodes
+                .iter()
+                .map(|(name, node)| format!("{name} {}", percent(node)))
+                .collect();
+            parts.join(", ")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,261 @@
+//! Prepares the data of a deployment. Files are scanned once. File owners, the image name and the signatures
+//! are then computed for the receiving node.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use super::{read_key, DeployOptions};
+use crate::cli::output::print_stderr;
+use crate::image::description::{ImageDescription, ImageEntryAttributes};
+use crate::image::layout::ImageLayout;
+use crate::image::scan::{describe, describe_file, describe_filtered};
+use crate::image::signature::{self, ImageSignature};
+use crate::secrets::{openssh, Ed25519PrivateKey};
+use crate::sys::calendar::{self, UtcDateTime};
+use crate::sys::fs::{for_each_entry, FileKind};
+use crate::sys::path::ConfinedRoot;
+use crate::verwalter::distribution::manifest::{
+    image_name, ManifestImage, ReleaseManifest, SignedRelease, CONFIGURATION,
+};
+use crate::verwalter::distribution::messages::DeployPreflight;
+
+/// Maximum total size of a configuration deployment.
+const MAX_CONFIGURATION_BYTES: u64 = 32 << 20;
+
+/// A scanned image or configuration that is ready to be signed and uploaded.
+pub struct DeployPayload {
+    /// The image layout with the local file owners, before ID mapping.
+    layout: ImageLayout,
+    /// The top-level directories of a configuration. Empty for an image.
+    directories: Vec<String>,
+    /// The content of an existing `.sig` file next to the image. It covers the unmapped file owners.
+    signature: Option<String>,
+    sign_key: Option<Ed25519PrivateKey>,
+    /// The version name. Once chosen, it stays the same if the upload moves to another node.
+    version: Option<String>,
+}
+
+impl DeployPayload {
+    /// Scans the files to deploy. Error messages include the path.
+    pub fn new(options: &DeployOptions) -> Result<DeployPayload, String> {
+        let sign_key = options.sign_key.as_deref().map(read_key).transpose()?;
+        let fail = |reason: &dyn std::fmt::Display| format!("{}: {reason}", options.path.display());
+        let mut directories = Vec::new();
+        let is_configuration = options.application == CONFIGURATION;
+        let described = match is_configuration {
+            true => scan_configuration(&options.path, &mut directories),
+            false => scan_image(&options.path),
+        };
+        let described = described.map_err(|e| fail(&e))?;
+        if let Some(reason) = described.exceeded_limit {
+            return Err(fail(&reason));
+        }
+        let mut layout = ImageLayout::parse(&(described.index + &described.attributes)).map_err(|e| {
+            fail(&format!(
+                "these files cannot be deployed because the file list generated from them is invalid ({e}); \
+                 remove or change the files that break this rule"
+            ))
+        })?;
+        if is_configuration && layout.size() > MAX_CONFIGURATION_BYTES {
+            return Err(fail(
+                &"the configuration is larger than the limit of 32 MiB; move large files into an image",
+            ));
+        } else if is_configuration {
+            // Configuration belongs to root and must not depend on the user, time or umask of the checkout.
+            layout = layout.with_attributes(|file| {
+                *file = ImageEntryAttributes {
+                    mode: file.mode & 0o755,
+                    ..ImageEntryAttributes::default()
+                }
+            });
+        }
+        Ok(DeployPayload {
+            layout,
+            directories,
+            signature: if is_configuration || sign_key.is_some() {
+                None
+            } else {
+                read_signature_file(&options.path)?
+            },
+            sign_key,
+            version: options.version.clone(),
+        })
+    }
+
+    /// Returns the configuration directories that will be sent.
+    pub fn directories(&self) -> &[String] {
+        &self.directories
+    }
+
+    /// Adds an empty configuration directory, which replaces the directory of that name on all nodes.
+    pub fn add_empty_directory(&mut self, name: &str) -> Result<(), String> {
+        let attributes = ImageEntryAttributes {
+            mode: 0o755,
+            ..ImageEntryAttributes::default()
+        };
+        self.layout = self.layout.with_empty_directory(name.as_ref(), attributes)?;
+        self.directories.push(name.into());
+        self.directories.sort();
+        Ok(())
+    }
+
+    /// Builds the signed manifest and the image layout for the node that sent `preflight`.
+    ///
+    /// Fails if that node would reject them.
+    pub fn prepare_for_node(
+        &mut self,
+        options: &DeployOptions,
+        key: &Ed25519PrivateKey,
+        preflight: &DeployPreflight,
+    ) -> Result<(SignedRelease, ImageLayout), String> {
+        if let Some(other) = self
+            .directories
+            .iter()
+            .find(|name| !preflight.directories.contains_key(*name))
+        {
+            let names: Vec<&str> = preflight.directories.keys().map(String::as_str).collect();
+            let dir = options.path.join(other);
+            return Err(format!(
+                "{}: {} accepts only {}; see `configuration` in its accept.yaml",
+                dir.display(),
+                preflight.node,
+                names.join(", ")
+            ));
+        }
+        let is_image = options.application != CONFIGURATION;
+        let ids = (is_image && self.signature.is_none() && !self.layout.is_single_file())
+            .then(|| preflight.ids.clone());
+        let layout = match &ids {
+            Some(ids) => self.layout.clone().with_attributes(|file| ids.apply(file)),
+            None => self.layout.clone(),
+        };
+        let sign = || ImageSignature::sign(self.sign_key.as_ref().unwrap_or(key), &layout.content_digest());
+        let image = ManifestImage {
+            name: image_name(&options.application, &layout.id),
+            id: layout.id.clone(),
+            signature: self
+                .signature
+                .clone()
+                .or_else(|| Some(sign().filter(|_| is_image)?.to_string().trim_end().into())),
+        };
+        let mut variables = options.variables.clone();
+        variables.extend(is_image.then(|| ("image".into(), image.name.clone().into())));
+        let images = vec![image];
+        let newest = preflight.newest.as_ref();
+        // Keep signing times strictly increasing, so that two deployments within one second are ordered.
+        let signed_at = calendar::now()
+            .unsigned_abs()
+            .max(newest.map_or(0, |newest| newest.signed_at + 1));
+        // Only an unchanged image reuses the newest version name. Configuration may have been edited on the
+        // nodes since it was deployed.
+        let same =
+            newest.filter(|newest| is_image && newest.images == images && newest.variables == variables);
+        let version = self.version.get_or_insert_with(|| {
+            same.map_or_else(|| generate_version_name(signed_at), |same| same.version.clone())
+        });
+        let manifest = ReleaseManifest {
+            format: 1,
+            application: options.application.clone(),
+            version: version.clone(),
+            images,
+            variables,
+            directories: self.directories.clone(),
+            ids,
+            key: openssh::fingerprint(key.public()),
+            signed_at,
+            supersedes: is_image,
+        };
+        let release = SignedRelease::new(manifest, key).ok_or_else(|| {
+            format!(
+                "cannot sign the release with key {}; the key file may be damaged, so restore it or pass \
+                 another authorized key with --key",
+                options.key.display()
+            )
+        })?;
+        Ok((SignedRelease::parse(&release.text)?, layout))
+    }
+}
+
+fn scan_image(path: &Path) -> io::Result<ImageDescription> {
+    if path.is_file() {
+        return describe_file(&File::open(path)?);
+    }
+    let root = ConfinedRoot::open(path)?;
+    for_each_entry(&root, &mut |path, stat| {
+        let file_type = match stat.kind() {
+            FileKind::Dir | FileKind::File | FileKind::Symlink => return Ok(()),
+            FileKind::CharDevice | FileKind::BlockDevice => "a device",
+            FileKind::Fifo => "a named pipe",
+            _ => "a socket",
+        };
+        print_stderr(&format!(
+            "skipping {}: it is {file_type}; only regular files, directories and symbolic links are \
+             deployed\n",
+            path.display()
+        ));
+        Ok(())
+    })?;
+    describe(&root, &|uid, gid| (uid, gid))
+}
+
+/// Scans the subdirectories of `path` and adds their names to `names`. Other entries, such as a README or
+/// `.git`, are not deployed.
+fn scan_configuration(path: &Path, names: &mut Vec<String>) -> io::Result<ImageDescription> {
+    let root = ConfinedRoot::open(path)?;
+    for entry in root.read_dir(".")? {
+        let name = entry.name.to_string_lossy();
+        match entry.kind {
+            _ if name.starts_with('.') => {}
+            FileKind::Dir => names.push(name.into()),
+            FileKind::Symlink => {
+                return Err(io::Error::other(format!(
+                    "{name} is a symbolic link; replace it with a directory"
+                )))
+            }
+            _ => {}
+        }
+    }
+    if names.is_empty() {
+        return Err(io::Error::other(
+            "expected subdirectories such as sandboxes, templates and scheduler",
+        ));
+    }
+    names.sort();
+    let is_chosen = |path: &Path| {
+        path.iter()
+            .next()
+            .is_none_or(|top| names.iter().any(|name| **name == *top))
+    };
+    describe_filtered(&root, &|_, _| (0, 0), &is_chosen)
+}
+
+/// Returns a name such as `v20261224.103105.042`, which sorts by time. The milliseconds distinguish
+/// two deployments that reach different nodes within one second.
+fn generate_version_name(now: u64) -> String {
+    let date = UtcDateTime::from_seconds(now as i64).to_string();
+    let digits: String = date.chars().filter(char::is_ascii_digit).take(14).collect();
+    let (day, time) = digits.split_at(digits.len().min(8));
+    let millis = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default()
+        .subsec_millis();
+    format!("v{day}.{time}.{millis:03}")
+}
+
+/// Reads the `.sig` file that `lithos_crypt sign` writes next to an image, if it exists.
+fn read_signature_file(image: &Path) -> Result<Option<String>, String> {
+    let path = std::path::absolute(image).unwrap_or(image.into());
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let path = path.with_file_name(format!("{name}.sig"));
+    let mut text = String::new();
+    match File::open(&path).and_then(|file| {
+        file.take(signature::MAX_SIGNATURE_FILE_BYTES)
+            .read_to_string(&mut text)
+    }) {
+        Ok(_) => Ok(Some(text.trim_end().into())),
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(e) => Err(format!("{}: {e}", path.display())),
+    }
+}

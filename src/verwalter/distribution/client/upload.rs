@@ -1,0 +1,298 @@
+//! Uploads a release to one node.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+
+use super::print_line;
+use super::progress::UploadProgressBar;
+use crate::cli::units::size;
+use crate::cluster::api_client::{parse_json_response, DaemonApiClient};
+use crate::http::{HttpMethod, HttpRequestId, OutgoingHttpRequest, ReceivedHttpResponse};
+use crate::image::layout::{block_digest, ImageLayout};
+use crate::secrets::Ed25519PrivateKey;
+use crate::sys::{calendar, monotonic};
+use crate::verwalter::distribution::manifest::SignedRelease;
+use crate::verwalter::distribution::messages::MissingImageData;
+use crate::verwalter::distribution::rate_limit::TransferRateLimiter;
+use crate::verwalter::distribution::reader::{self, ImageBlockReader};
+use crate::verwalter::distribution::{auth, block_ranges};
+
+/// Time without data from the node after which a request fails.
+const IDLE_TIMEOUT_MS: u64 = 10_000;
+/// Maximum number of concurrent block uploads.
+const MAX_CONCURRENT_UPLOADS: usize = 3;
+/// Size of the first batches. Later batches are sized to take half a second, so that a slow link does not
+/// cause timeouts.
+const INITIAL_BATCH_BYTES: u64 = 64 << 10;
+/// Maximum number of times that the node may report missing data before the upload fails.
+const MAX_UPLOAD_ROUNDS: usize = 5;
+/// Polling interval while the node searches its existing images for reusable blocks.
+const SEARCH_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The reason why a deployment through one node failed.
+pub enum UploadError {
+    /// The node did not respond. A retry or another node may succeed.
+    Unreachable(String),
+    /// This node cannot accept the release, but another node may.
+    RejectedByNode(String),
+    /// The deployment would fail on every node.
+    Fatal(String),
+}
+
+/// A client that sends signed, rate-limited deployment requests to one node.
+pub struct ReleaseUploader<'a> {
+    address: SocketAddr,
+    key: &'a Ed25519PrivateKey,
+    remote: DaemonApiClient,
+    rate: Option<u64>,
+    limiter: TransferRateLimiter,
+    /// Time until which the node has asked the client to wait.
+    paused_until: u64,
+    /// Start time and body size of each upload request in flight.
+    in_flight: BTreeMap<HttpRequestId, (u64, u64)>,
+    /// Size of the next batch in bytes.
+    batch_size: usize,
+    /// Time of the node's last response.
+    pub last_response_at: u64,
+}
+
+impl<'a> ReleaseUploader<'a> {
+    /// Creates a client for the node at `address`. `rate` is the upload limit in bytes per second.
+    pub fn new(
+        address: SocketAddr,
+        key: &'a Ed25519PrivateKey,
+        rate: Option<u64>,
+    ) -> Result<ReleaseUploader<'a>, String> {
+        Ok(ReleaseUploader {
+            address,
+            key,
+            remote: DaemonApiClient::new(None, IDLE_TIMEOUT_MS)?,
+            rate,
+            limiter: TransferRateLimiter::default(),
+            batch_size: TransferRateLimiter::batch_size(rate).min(INITIAL_BATCH_BYTES as usize),
+            paused_until: 0,
+            in_flight: BTreeMap::new(),
+            last_response_at: 0,
+        })
+    }
+
+    /// Sends a GET request for `path` and decodes the JSON response.
+    pub fn get<T: DeserializeOwned>(&mut self, path: &str) -> Result<T, UploadError> {
+        self.request(HttpMethod::Get, path, Vec::new())
+    }
+
+    fn request<T: DeserializeOwned>(
+        &mut self,
+        method: HttpMethod,
+        path: &str,
+        body: Vec<u8>,
+    ) -> Result<T, UploadError> {
+        let response = self
+            .remote
+            .send_all(vec![self.signed_call(method, path, body)])
+            .pop();
+        self.decode_response(response.unwrap_or(Err("no response".into())))
+    }
+
+    fn signed_call(&self, method: HttpMethod, path: &str, body: Vec<u8>) -> OutgoingHttpRequest {
+        let authorization = auth::sign_request(
+            self.key,
+            &method.to_string(),
+            path,
+            &body,
+            calendar::now().unsigned_abs(),
+        );
+        let call = OutgoingHttpRequest::new(method, self.address, path)
+            .header("Authorization", &authorization.unwrap_or_default());
+        call.body("application/octet-stream", body)
+            .idle_timeout_ms(IDLE_TIMEOUT_MS)
+    }
+
+    fn decode_response<T: DeserializeOwned>(
+        &mut self,
+        response: Result<ReceivedHttpResponse, String>,
+    ) -> Result<T, UploadError> {
+        let response = response.map_err(|reason| match reason.contains("refused") {
+            true => UploadError::Unreachable(format!(
+                "{}: the deployment port is closed; check that verwalter is running on that node and has \
+                 an accept.yaml",
+                self.address
+            )),
+            false => UploadError::Unreachable(reason),
+        })?;
+        self.last_response_at = monotonic::millis();
+        let failure = if response.status == 507 {
+            UploadError::RejectedByNode
+        } else {
+            UploadError::Fatal
+        };
+        let decoded = serde_json::from_value(parse_json_response(response).map_err(failure)?);
+        decoded.map_err(|e| {
+            UploadError::Fatal(format!(
+                "{}: unexpected response: {e}; check that this is the address of a verwalter node",
+                self.address
+            ))
+        })
+    }
+
+    /// Waits until the client's and the node's rate limits allow it, then starts a PUT request.
+    fn put(&mut self, path: &str, body: Vec<u8>) {
+        let now = monotonic::millis();
+        let at = self.paused_until.max(now + self.limiter.delay_ms(now));
+        std::thread::sleep(Duration::from_millis(at - now));
+        let bytes = body.len();
+        self.limiter.record_transfer(bytes, self.rate, at);
+        self.in_flight.insert(
+            self.remote.send(self.signed_call(HttpMethod::Put, path, body)),
+            (at, bytes as u64),
+        );
+    }
+
+    /// Waits until at most `max_in_flight` uploads are pending. Returns the number of bytes acknowledged in
+    /// the meantime.
+    fn drain(&mut self, max_in_flight: usize) -> Result<u64, UploadError> {
+        let mut acknowledged = 0;
+        while self.in_flight.len() > max_in_flight {
+            let (id, response) = self.remote.receive().map_err(UploadError::Fatal)?;
+            let (started_at, bytes) = self.in_flight.remove(&id).unwrap_or_default();
+            let delay_ms = self.decode_response::<u64>(response)?.min(60_000);
+            self.paused_until = self.last_response_at + delay_ms;
+            let measured = bytes * 1000 / (self.last_response_at - started_at).max(1);
+            let rate = self.rate.map_or(measured, |rate| rate.min(measured));
+            self.batch_size = TransferRateLimiter::batch_size(Some(rate.max(INITIAL_BATCH_BYTES / 4)))
+                .min(2 * self.batch_size);
+            acknowledged += bytes;
+        }
+        Ok(acknowledged)
+    }
+
+    /// Returns the number of uploads that may stay in flight to keep the link busy.
+    ///
+    /// Under a rate limit it is zero, because no data is sent while the client sleeps.
+    fn window(&self) -> usize {
+        match self.rate.is_some() || self.paused_until > self.last_response_at {
+            true => 0,
+            false => MAX_CONCURRENT_UPLOADS - 1,
+        }
+    }
+
+    /// Uploads the parts of `release` that the node lacks, reading the image from `path`. Returns `false` if
+    /// nothing was missing.
+    ///
+    /// If `node_name` is given, a summary of the upload is printed.
+    pub fn send(
+        &mut self,
+        release: &SignedRelease,
+        layout: &ImageLayout,
+        path: &Path,
+        mut node_name: Option<&String>,
+    ) -> Result<bool, UploadError> {
+        let name = &release.image().name;
+        let mut rounds = 0;
+        while rounds < MAX_UPLOAD_ROUNDS {
+            match self.request(HttpMethod::Post, "/v1/version", release.text.clone().into_bytes())? {
+                MissingImageData::Unknown => {
+                    std::thread::sleep(SEARCH_POLL_INTERVAL);
+                    continue;
+                }
+                MissingImageData::Description => self.upload_index(name, layout)?,
+                MissingImageData::Blocks(text) => {
+                    let missing = block_ranges::decode(&text, layout.block_count());
+                    let missing = missing
+                        .ok_or_else(|| UploadError::Fatal(format!("{}: invalid response to the upload; check that the node runs a compatible verwalter", self.address)))?;
+                    let missing: Vec<usize> = missing.into_iter().flatten().collect();
+                    if let Some(node_name) = node_name.take() {
+                        let (all, files, missing_size) = (
+                            size(layout.size()),
+                            layout.file_count(),
+                            size(total_block_bytes(layout, &missing)),
+                        );
+                        print_line(&format!(
+                            "{name}: {all} in {files} files, uploading {missing_size} to {node_name}"
+                        ));
+                    }
+                    if missing.is_empty() {
+                        return Ok(rounds > 0);
+                    }
+                    self.upload_blocks(name, layout, path, &missing)?;
+                }
+            }
+            rounds += 1;
+        }
+        Err(UploadError::RejectedByNode(format!(
+            "{} still reports missing image data after several uploads; check `verwalter status` and \
+             `journalctl -u verwalter` on that node",
+            self.address
+        )))
+    }
+
+    fn upload_index(&mut self, name: &str, layout: &ImageLayout) -> Result<(), UploadError> {
+        let index = layout.description();
+        let index = (index.index + &index.attributes).into_bytes();
+        let mut offset = 0;
+        while let Some(part) = index
+            .get(offset..)
+            .and_then(|rest| rest.chunks(self.batch_size).next())
+        {
+            self.put(&format!("/v1/index/{name}/{offset}/{}", index.len()), part.into());
+            self.drain(0)?;
+            offset += part.len();
+        }
+        Ok(())
+    }
+
+    fn upload_blocks(
+        &mut self,
+        name: &str,
+        layout: &ImageLayout,
+        path: &Path,
+        mut rest: &[usize],
+    ) -> Result<(), UploadError> {
+        let mut reader = ImageBlockReader::new(path, layout)
+            .map_err(|e| UploadError::Fatal(format!("{}: {e}", path.display())))?;
+        let mut progress = UploadProgressBar::new(total_block_bytes(layout, rest));
+        while !rest.is_empty() {
+            let batch;
+            (batch, rest) = rest.split_at(reader::batch_len(layout, rest, self.batch_size));
+            let body = read_batch(&mut reader, layout, batch);
+            self.put(
+                &format!("/v1/blocks/{name}"),
+                body.map_err(|reason| UploadError::Fatal(format!("{}: {reason}", path.display())))?,
+            );
+            progress.add(self.drain(if rest.is_empty() { 0 } else { self.window() })?);
+        }
+        Ok(())
+    }
+}
+
+fn total_block_bytes(layout: &ImageLayout, numbers: &[usize]) -> u64 {
+    let locations = numbers.iter().filter_map(|number| layout.block_location(*number));
+    locations.map(|location| location.length as u64).sum()
+}
+
+fn read_batch(
+    reader: &mut ImageBlockReader,
+    layout: &ImageLayout,
+    block_numbers: &[usize],
+) -> Result<Vec<u8>, String> {
+    let mut body = (block_ranges::encode(block_numbers.iter().copied()) + "\n").into_bytes();
+    for (number, location) in block_numbers
+        .iter()
+        .filter_map(|number| Some((*number, layout.block_location(*number)?)))
+    {
+        let begin = body.len();
+        if reader.read(number, &mut body).is_err()
+            || body.get(begin..).map(block_digest) != Some(location.digest)
+        {
+            return Err(format!(
+                "{} changed during the upload; deploy again",
+                location.path.display()
+            ));
+        }
+    }
+    Ok(body)
+}

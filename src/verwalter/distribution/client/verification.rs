@@ -1,0 +1,284 @@
+//! Verifies the effects of a configuration once its files are installed: revoked keys, the scheduler and the roles.
+
+use super::outcome::EXIT_UNFINISHED;
+use crate::verwalter::distribution::ipc::ConfigActivationReport;
+use crate::verwalter::distribution::manifest::ReleaseManifest;
+use crate::verwalter::distribution::messages::ReleaseRolloutStatus;
+
+/// Time allowed for a leader to be elected and to send its report.
+const LEADER_TIMEOUT_MS: u64 = 20_000;
+/// Time allowed for all roles to be applied. Rendering one role may take up to 180 seconds.
+const APPLY_TIMEOUT_MS: u64 = 200_000;
+
+/// The lines to print and the exit code of a finished verification.
+type VerificationResult = (Vec<String>, i32);
+
+/// Verifies that a deployed configuration has taken effect on all nodes.
+#[derive(Debug)]
+pub struct ConfigVerifier {
+    version: String,
+    directories: Vec<String>,
+    /// Whether this deployment removes or changes a key file on the node that receives the upload.
+    changes_keys: bool,
+    /// Time at which `--wait` expires. `None` for `--wait 0`.
+    deadline: Option<u64>,
+    installed_at: Option<u64>,
+}
+
+impl ConfigVerifier {
+    pub fn new(manifest: &ReleaseManifest, changes_keys: bool, deadline: Option<u64>) -> ConfigVerifier {
+        ConfigVerifier {
+            version: manifest.version.clone(),
+            directories: manifest.directories.clone(),
+            changes_keys,
+            deadline,
+            installed_at: None,
+        }
+    }
+
+    /// Evaluates a status in which all reachable nodes have installed the files. The `success` lines are
+    /// returned only if all checks pass.
+    ///
+    /// Returns `None` while the result is undecided.
+    pub fn step(
+        &mut self,
+        status: &ReleaseRolloutStatus,
+        success: Vec<String>,
+        now: u64,
+    ) -> Option<VerificationResult> {
+        let waited = now - *self.installed_at.get_or_insert(now);
+        let mut unrevoked = self.unrevoked_keys(status);
+        if !unrevoked.is_empty() {
+            unrevoked.push("the configuration is installed, but the revocation is incomplete".into());
+            return Some((unrevoked, EXIT_UNFINISHED));
+        }
+        match self.deadline.filter(|_| self.directories != ["keys"]) {
+            Some(deadline) => self.check_nodes(status, success, waited, now >= deadline),
+            None => Some((success, 0)),
+        }
+    }
+
+    fn unrevoked_keys(&self, status: &ReleaseRolloutStatus) -> Vec<String> {
+        let unreachable = |node: &String, keys: &str| {
+            format!("{node} is unreachable and may still accept {keys}; it will install this configuration when it reconnects")
+        };
+        let Some(nodes) = &status.unrevoked_keys else {
+            // Release 0.10.0 does not track the keys of other nodes.
+            let nodes = status.unreachable_nodes.iter().filter(|_| self.changes_keys);
+            return nodes
+                .map(|node| unreachable(node, "the old deploy keys"))
+                .collect();
+        };
+        let lines = nodes.iter().map(|(node, keys)| {
+            let keys = format!(
+                "the revoked key {}",
+                Vec::from_iter(keys.iter().cloned()).join(", ")
+            );
+            match status.unreachable_nodes.contains(node) {
+                true => unreachable(node, &keys),
+                false => format!(
+                    "{node} may still accept {keys}; list keys under `configuration` in its accept.yaml"
+                ),
+            }
+        });
+        lines.collect()
+    }
+
+    fn check_nodes(
+        &self,
+        status: &ReleaseRolloutStatus,
+        success: Vec<String>,
+        waited: u64,
+        is_timed_out: bool,
+    ) -> Option<VerificationResult> {
+        let nodes = status.nodes.iter();
+        let reports: Vec<(&String, &ConfigActivationReport)> = nodes
+            .filter_map(|(node, node_status)| Some((node, node_status.activation.as_ref()?)))
+            .collect();
+        let is_current = |report: &ConfigActivationReport| {
+            report.version == self.version || status.newer_versions.contains(&report.version)
+        };
+        let current = || reports.iter().filter(|(_, report)| is_current(report));
+        let unverified = |reason: &str| {
+            let installed = status.nodes.len();
+            let all = installed + status.unreachable_nodes.len();
+            Some((
+                vec![format!(
+                    "installed on {installed} of {all} nodes, but not verified: {reason}"
+                )],
+                0,
+            ))
+        };
+        if let Some((node, error)) =
+            current().find_map(|(node, report)| Some((node, report.scheduler_error.as_ref()?)))
+        {
+            let error = format!("the scheduler fails on {node}: {error}");
+            return match self.directories.iter().any(|name| name == "scheduler") {
+                true => Some((
+                    vec![format!("the configuration is installed, but {error}")],
+                    EXIT_UNFINISHED,
+                )),
+                false => unverified(&error),
+            };
+        }
+        let Some((_, leader)) = current().find(|(_, report)| report.is_leader) else {
+            let has_old_node = reports.len() < status.nodes.len();
+            let is_leader_old =
+                has_old_node && status.no_leader_reason.is_none() && current().count() == reports.len();
+            if !is_leader_old && waited < LEADER_TIMEOUT_MS && !is_timed_out {
+                return None;
+            }
+            let old_leader =
+                "this needs release 0.11.0 on the leader and on the node that receives the upload";
+            return unverified(status.no_leader_reason.as_deref().unwrap_or(old_leader));
+        };
+        let is_done = |report: &ConfigActivationReport| {
+            is_current(report) && !report.is_pending && report.schedule == leader.schedule
+        };
+        let (mut lines, mut code) = (Vec::new(), 0);
+        for (node, report) in &reports {
+            if is_done(report) {
+                lines.extend(
+                    report
+                        .warnings
+                        .iter()
+                        .map(|warning| format!("warning: {node}: {warning}")),
+                );
+                lines.extend(report.failures.iter().map(|failure| format!("{node}: {failure}")));
+            } else if waited < APPLY_TIMEOUT_MS && !is_timed_out {
+                return None;
+            } else {
+                lines.push(format!("{node} has not finished applying its roles"));
+            }
+            if !is_done(report) || !report.failures.is_empty() {
+                code = EXIT_UNFINISHED;
+            }
+        }
+        let old_nodes = status
+            .nodes
+            .iter()
+            .filter(|(_, node_status)| node_status.activation.is_none());
+        lines.extend(
+            old_nodes.map(|(node, _)| {
+                format!("warning: {node} runs release 0.10.0, so its roles are not verified")
+            }),
+        );
+        match code {
+            0 => lines.extend(success),
+            _ => lines.push(
+                "the configuration is installed, but not all roles are applied; see `verwalter roles`".into(),
+            ),
+        }
+        Some((lines, code))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::verwalter::distribution::manifest::tests::sample_manifest;
+    use crate::verwalter::distribution::messages::NodeRolloutStatus;
+
+    /// Returns a status in which the leader alpha and the follower beta have applied the configuration.
+    /// `change` modifies beta's report.
+    fn status_with(change: impl Fn(&mut ConfigActivationReport)) -> ReleaseRolloutStatus {
+        let mut beta = ConfigActivationReport {
+            version: "v2".into(),
+            schedule: "new".into(),
+            ..ConfigActivationReport::default()
+        };
+        let alpha = ConfigActivationReport {
+            is_leader: true,
+            ..beta.clone()
+        };
+        change(&mut beta);
+        let node_status = |(name, report): (&str, _)| {
+            (
+                name.into(),
+                NodeRolloutStatus {
+                    activation: Some(report),
+                    ..NodeRolloutStatus::default()
+                },
+            )
+        };
+        ReleaseRolloutStatus {
+            nodes: [("alpha", alpha), ("beta", beta)].map(node_status).into(),
+            ..ReleaseRolloutStatus::default()
+        }
+    }
+
+    /// Returns the output and the exit code after `status` has lasted for `waited` milliseconds.
+    fn verdict(status: &ReleaseRolloutStatus, waited: u64) -> Option<(String, i32)> {
+        let mut manifest = sample_manifest("v2");
+        manifest.directories = vec!["keys".into(), "scheduler".into()];
+        let mut verification = ConfigVerifier::new(&manifest, true, Some(900_000));
+        verification.installed_at = Some(0);
+        let (lines, code) = verification.step(status, vec!["in force".into()], waited)?;
+        Some((lines.join("\n"), code))
+    }
+
+    #[track_caller]
+    fn assert_verdict(status: &ReleaseRolloutStatus, waited: u64, expected: &str, code: i32) {
+        let (output, found) = verdict(status, waited).unwrap();
+        assert!(output.contains(expected) && found == code, "{found}: {output}");
+    }
+
+    #[test]
+    fn success_needs_every_node_on_the_schedule_of_the_leader() {
+        assert_eq!(verdict(&status_with(|_| {}), 0), Some(("in force".into(), 0)));
+        for behind in [
+            status_with(|beta| beta.version = "v1".into()),
+            status_with(|beta| beta.schedule = "old".into()),
+            status_with(|beta| beta.is_pending = true),
+        ] {
+            assert_eq!(verdict(&behind, 0), None);
+            assert_verdict(
+                &behind,
+                APPLY_TIMEOUT_MS,
+                "beta has not finished",
+                EXIT_UNFINISHED,
+            );
+        }
+    }
+
+    #[test]
+    fn new_failures_fail_the_deployment_and_warnings_do_not() {
+        assert_verdict(
+            &status_with(|beta| beta.failures.push("x".into())),
+            0,
+            "beta: x",
+            EXIT_UNFINISHED,
+        );
+        assert_verdict(
+            &status_with(|beta| beta.scheduler_error = Some("x".into())),
+            0,
+            "fails on beta: x",
+            EXIT_UNFINISHED,
+        );
+        assert_verdict(
+            &status_with(|beta| beta.warnings.push("x".into())),
+            0,
+            "warning: beta: x\nin force",
+            0,
+        );
+    }
+
+    #[test]
+    fn old_nodes_are_not_reported_as_verified() {
+        let mut mixed = status_with(|_| {});
+        mixed.nodes.insert("gamma".into(), NodeRolloutStatus::default());
+        assert_verdict(&mixed, 0, "gamma runs release 0.10.0", 0);
+        mixed.nodes.insert("alpha".into(), NodeRolloutStatus::default());
+        assert_verdict(&mixed, 0, "not verified: this needs release 0.11.0", 0);
+        mixed.no_leader_reason = Some("no quorum".into());
+        assert_eq!(verdict(&mixed, 0), None);
+        assert_verdict(&mixed, LEADER_TIMEOUT_MS, "not verified: no quorum", 0);
+        mixed.unreachable_nodes.insert("delta".into());
+        assert_verdict(
+            &mixed,
+            0,
+            "delta is unreachable and may still accept",
+            EXIT_UNFINISHED,
+        );
+    }
+}

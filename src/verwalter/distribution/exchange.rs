@@ -1,0 +1,504 @@
+//! Plans which releases, image indexes and blocks to request from which peer. This state machine performs no
+//! I/O.
+//!
+//! A node sends an announcement to every peer once after each change, so an idle cluster causes no traffic. A
+//! node that learns of a new release fetches the manifest, then the image index, then the blocks. It fetches
+//! blocks from any peer that has some, and each node uses a different order. Soon every node has blocks to
+//! offer, without central coordination.
+//!
+//! Nodes ask another zone only for blocks that their own zone lacks. Each node of the zone requests a
+//! different shard, so each block crosses the link between the zones once.
+
+mod peer;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+use self::peer::DistributionPeer;
+use super::manifest::application_of;
+use super::messages::NodeAnnouncement;
+use crate::cluster::SeededRng;
+
+/// Number of concurrent block requests to peers in the same zone.
+const SAME_ZONE_SHARDS: usize = 3;
+/// Number of consecutive blocks that are assigned to the same `BlockShard`.
+pub const BLOCKS_PER_STRIPE: usize = 32;
+/// Maximum number of concurrent requests for release manifests.
+const MAX_MANIFEST_REQUESTS: usize = 8;
+/// Time without download progress after which a node stops waiting for its own zone and asks other zones for
+/// all missing blocks.
+const ZONE_STALL_TIMEOUT_MS: u64 = 10_000;
+
+/// A request to a peer, whose name is the first field of each variant.
+///
+/// The caller must report the outcome of each request once with `ImageExchange::complete_request`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum DistributionRequest {
+    /// Sends this node's announcement, which has the given revision, and fetches the peer's announcement.
+    Announce(String, u64),
+    /// Fetches the manifest of the named release.
+    Manifest(String, String),
+    /// Fetches the index of the named image.
+    Index(String, String),
+    /// Fetches blocks of the named image.
+    Blocks(String, String, BlockShard),
+}
+
+impl DistributionRequest {
+    /// Returns the name of the peer that receives the request.
+    pub fn peer_name(&self) -> &str {
+        match self {
+            DistributionRequest::Announce(peer, _)
+            | DistributionRequest::Manifest(peer, _)
+            | DistributionRequest::Index(peer, _)
+            | DistributionRequest::Blocks(peer, ..) => peer,
+        }
+    }
+}
+
+/// A subset of an image's blocks. Concurrent requests use different shards to avoid fetching a block twice.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct BlockShard {
+    index: usize,
+    count: usize,
+    /// Whether the blocks are requested from another zone.
+    pub is_cross_zone: bool,
+}
+
+impl BlockShard {
+    /// Returns the `missing` blocks that belong to this shard.
+    ///
+    /// If there are none, a same-zone shard falls back to all missing blocks.
+    pub fn select_blocks(self, missing: Vec<usize>) -> Vec<usize> {
+        let is_in_shard = |number: &usize| number / BLOCKS_PER_STRIPE % self.count == self.index;
+        let selected: Vec<usize> = missing.iter().copied().filter(is_in_shard).collect();
+        match selected.is_empty() && !self.is_cross_zone {
+            true => missing,
+            false => selected,
+        }
+    }
+}
+
+/// The outcome of a `DistributionRequest`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PeerRequestOutcome {
+    /// The peer sent the requested data.
+    Success,
+    /// The peer currently has none of the requested data.
+    NotAvailable,
+    /// The peer is at its upload limit.
+    Busy,
+    /// The peer did not send a usable response.
+    Unreachable,
+    /// The response failed verification.
+    Corrupt,
+}
+
+/// Reports which manifests, indexes and blocks the local image store still needs.
+pub trait DownloadNeeds {
+    /// Returns whether the release manifest with this name and precedence key should be fetched.
+    fn needs_manifest(&self, name: &str, precedence_key: &str) -> bool;
+    /// Returns the names of the images whose index is missing.
+    fn images_missing_index(&self) -> Vec<String>;
+    /// Returns the names of the images that lack blocks, most urgent first.
+    fn images_missing_blocks(&self) -> Vec<String>;
+}
+
+/// Progress of one image download.
+#[derive(Debug)]
+struct ImageDownload {
+    /// Time at which the download started or last received blocks. Blocks from the cross-zone fallback after
+    /// a stall do not count.
+    last_progress_at: u64,
+    /// Same-zone peers that reported having none of the missing blocks.
+    ///
+    /// `None` once blocks have arrived from another zone: all same-zone peers then count as exhausted.
+    exhausted_peers: Option<BTreeSet<String>>,
+}
+
+/// The state machine that decides which requests this node sends to its peers.
+#[derive(Debug)]
+pub struct ImageExchange {
+    peers: BTreeMap<String, DistributionPeer>,
+    /// This node's current announcement. `revision` counts its changes.
+    announcement: NodeAnnouncement,
+    revision: u64,
+    downloads: BTreeMap<String, ImageDownload>,
+    in_flight: Vec<DistributionRequest>,
+    /// Time before which no blocks are requested.
+    paused_until: u64,
+    random: SeededRng,
+    now: u64,
+}
+
+impl ImageExchange {
+    /// Creates an exchange without peers.
+    pub fn new(seed: u64) -> ImageExchange {
+        ImageExchange {
+            peers: BTreeMap::new(),
+            announcement: NodeAnnouncement::default(),
+            revision: 0,
+            downloads: BTreeMap::new(),
+            in_flight: Vec::new(),
+            paused_until: 0,
+            random: SeededRng::new(seed),
+            now: 0,
+        }
+    }
+
+    /// Replaces the set of peers. The cluster has changed, so unreachable peers are retried immediately.
+    pub fn set_peers(&mut self, nodes: &BTreeMap<String, SocketAddr>) {
+        self.peers
+            .retain(|name, peer| nodes.get(name) == Some(&peer.address));
+        for (name, address) in nodes {
+            let peer = self
+                .peers
+                .entry(name.clone())
+                .or_insert(DistributionPeer::new(*address));
+            peer.may_have_new_releases = true;
+            if peer.unreachable_count > 0 {
+                (peer.acked_revision, peer.next_announce_at, peer.next_request_at) = (0, 0, 0);
+            }
+        }
+    }
+
+    /// Schedules an announcement to `node` to check whether it is still reachable.
+    pub fn probe(&mut self, node: &str) {
+        if let Some(peer) = self.peers.get_mut(node) {
+            peer.acked_revision = 0;
+        }
+    }
+
+    /// Returns the address of the distribution process on `node`.
+    pub fn address(&self, node: &str) -> Option<SocketAddr> {
+        self.peers.get(node).map(|peer| peer.address)
+    }
+
+    /// Sets this node's announcement. If it has changed, it will be sent to all peers.
+    pub fn set_announcement(&mut self, announcement: NodeAnnouncement) {
+        if announcement != self.announcement {
+            self.announcement = announcement;
+            self.revision += 1;
+        }
+    }
+
+    pub fn local_announcement(&self) -> &NodeAnnouncement {
+        &self.announcement
+    }
+
+    /// Stores an announcement from a peer and resets the backoff for that peer.
+    pub fn receive_announcement(&mut self, announcement: NodeAnnouncement) {
+        if let Some(peer) = self.peers.get_mut(&announcement.node) {
+            if peer.unreachable_count > 0 {
+                peer.next_announce_at = 0;
+            }
+            peer.may_have_new_releases |= peer.announcement.versions != announcement.versions;
+            (
+                peer.next_request_at,
+                peer.unreachable_count,
+                peer.not_available_count,
+            ) = (0, 0, 0);
+            peer.announcement = announcement;
+        }
+    }
+
+    /// Returns the latest announcements of all reachable nodes, including this one.
+    pub fn announcements(&self) -> impl Iterator<Item = &NodeAnnouncement> + Clone {
+        let reachable = self.peers.values().filter(|peer| peer.unreachable_count == 0);
+        let reachable = reachable
+            .map(|peer| &peer.announcement)
+            .chain([&self.announcement]);
+        reachable.filter(|announcement| !announcement.node.is_empty())
+    }
+
+    /// Returns the unreachable peers with their last announcements.
+    pub fn unreachable_peers(&self) -> impl Iterator<Item = (&String, &NodeAnnouncement)> {
+        let unreachable = self.peers.iter().filter(|(_, peer)| peer.unreachable_count > 0);
+        unreachable.map(|(name, peer)| (name, &peer.announcement))
+    }
+
+    /// Returns the peers whose first response is still pending.
+    pub fn pending_peers(&self) -> impl Iterator<Item = &String> {
+        let peers = self.peers.iter();
+        peers
+            .filter(|(_, peer)| {
+                peer.unreachable_count == 0 && peer.acked_revision == 0 && peer.announcement.node.is_empty()
+            })
+            .map(|(name, _)| name)
+    }
+
+    /// Returns one message for each peer that is temporarily banned.
+    pub fn ban_messages(&self) -> impl Iterator<Item = String> + '_ {
+        let peers = self.peers.iter();
+        peers.filter_map(|(name, peer)| Some(format!("{name} {}", peer.ban?.1)))
+    }
+
+    /// Returns whether manifests are being fetched. They may be newer than the locally stored ones.
+    pub fn is_fetching_manifests(&self) -> bool {
+        self.in_flight
+            .iter()
+            .any(|request| matches!(request, DistributionRequest::Manifest(..)))
+    }
+
+    /// Suspends block requests until the time `until`.
+    pub fn pause_downloads(&mut self, until: u64) {
+        self.paused_until = until;
+    }
+
+    /// Returns the requests to send now and marks them as in flight.
+    pub fn next_requests(&mut self, local_store: &dyn DownloadNeeds, now: u64) -> Vec<DistributionRequest> {
+        self.now = now;
+        for peer in self.peers.values_mut() {
+            peer.ban.take_if(|(until, _)| *until <= now);
+        }
+        let (indexes, images) = (
+            local_store.images_missing_index(),
+            local_store.images_missing_blocks(),
+        );
+        self.downloads
+            .retain(|image, _| indexes.contains(image) || images.contains(image));
+        for image in indexes.iter().chain(&images) {
+            let exhausted_peers = Some(BTreeSet::new());
+            self.downloads.entry(image.clone()).or_insert(ImageDownload {
+                last_progress_at: now,
+                exhausted_peers,
+            });
+        }
+        let before = self.in_flight.len();
+        self.plan_announcements();
+        self.plan_manifest_requests(local_store);
+        indexes
+            .into_iter()
+            .for_each(|image| self.plan_index_request(image));
+        if self.paused_until <= now {
+            self.plan_block_requests(&images);
+        }
+        self.in_flight.iter().skip(before).cloned().collect()
+    }
+
+    /// Returns the time at which `next_requests` must be called even if no event occurs.
+    pub fn deadline(&self) -> Option<u64> {
+        let peer_deadlines = |peer: &DistributionPeer| {
+            [
+                peer.next_announce_at,
+                peer.next_request_at,
+                peer.ban.map_or(0, |(until, _)| until),
+            ]
+        };
+        let stall_deadlines = self
+            .downloads
+            .values()
+            .map(|download| download.last_progress_at + ZONE_STALL_TIMEOUT_MS);
+        let times = self
+            .peers
+            .values()
+            .flat_map(peer_deadlines)
+            .chain(stall_deadlines)
+            .chain([self.paused_until]);
+        times.filter(|at| *at > self.now).min()
+    }
+
+    fn plan_announcements(&mut self) {
+        for (name, peer) in &self.peers {
+            let is_announcement_to_peer = |request: &DistributionRequest| matches!(request, DistributionRequest::Announce(recipient, _) if recipient == name);
+            if peer.acked_revision != self.revision
+                && peer.next_announce_at <= self.now
+                && !self.in_flight.iter().any(is_announcement_to_peer)
+            {
+                self.in_flight
+                    .push(DistributionRequest::Announce(name.clone(), self.revision));
+            }
+        }
+    }
+
+    fn plan_manifest_requests(&mut self, local_store: &dyn DownloadNeeds) {
+        for (node, peer) in &mut self.peers {
+            if !peer.may_have_new_releases || !peer.can_request(self.now) {
+                continue;
+            }
+            peer.may_have_new_releases = false;
+            for (name, _) in peer
+                .announcement
+                .versions
+                .iter()
+                .filter(|(name, precedence_key)| local_store.needs_manifest(name, precedence_key))
+            {
+                // Check this peer again later: the request may fail or return a different manifest with the
+                // same name.
+                peer.may_have_new_releases = true;
+                let requested = self.in_flight.iter().filter_map(|request| match request {
+                    DistributionRequest::Manifest(_, name) => Some(name),
+                    _ => None,
+                });
+                if requested.clone().count() >= MAX_MANIFEST_REQUESTS {
+                    return;
+                }
+                if requested.clone().all(|requested_name| requested_name != name) {
+                    self.in_flight
+                        .push(DistributionRequest::Manifest(node.clone(), name.clone()));
+                }
+            }
+        }
+    }
+
+    fn plan_index_request(&mut self, image: String) {
+        if self
+            .in_flight
+            .iter()
+            .any(|request| matches!(request, DistributionRequest::Index(_, requested) if *requested == image))
+        {
+            return;
+        }
+        let from = self.choose_source(&image, false).or_else(|| {
+            self.cross_zone_shard(&image).filter(|shard| shard.index == 0)?;
+            self.choose_source(&image, true)
+        });
+        self.in_flight
+            .extend(from.map(|from| DistributionRequest::Index(from, image)));
+    }
+
+    /// Plans block requests for one image after another, so that the first image becomes usable early.
+    fn plan_block_requests(&mut self, images: &[String]) {
+        let zone_shards = (0..SAME_ZONE_SHARDS).map(|index| {
+            Some(BlockShard {
+                index,
+                count: SAME_ZONE_SHARDS,
+                is_cross_zone: false,
+            })
+        });
+        for zone_shard in zone_shards.chain([None]) {
+            let is_in_flight = |request: &DistributionRequest| matches!(request, DistributionRequest::Blocks(.., shard) if zone_shard.map_or(shard.is_cross_zone, |near| near == *shard));
+            if self.in_flight.iter().any(is_in_flight) {
+                continue;
+            }
+            let request = images.iter().find_map(|image| {
+                let shard = zone_shard.or_else(|| self.cross_zone_shard(image))?;
+                Some(DistributionRequest::Blocks(
+                    self.choose_source(image, shard.is_cross_zone)?,
+                    image.clone(),
+                    shard,
+                ))
+            });
+            self.in_flight.extend(request);
+        }
+    }
+
+    /// Returns the shard of `image` that this node fetches from other zones on behalf of its zone.
+    ///
+    /// Returns `None` while a peer in the same zone may have the missing blocks.
+    fn cross_zone_shard(&mut self, image: &str) -> Option<BlockShard> {
+        let download = self.downloads.get_mut(image)?;
+        let is_cross_zone = true;
+        if self.now >= download.last_progress_at + ZONE_STALL_TIMEOUT_MS {
+            return Some(BlockShard {
+                index: 0,
+                count: 1,
+                is_cross_zone,
+            });
+        }
+        let zone_peers = self
+            .peers
+            .values()
+            .filter(|peer| peer.is_healthy())
+            .map(|peer| &peer.announcement);
+        let zone_peers = zone_peers.filter(|announcement| announcement.zone == self.announcement.zone);
+        let is_exhausted = |announcement: &NodeAnnouncement| {
+            download
+                .exhausted_peers
+                .as_ref()
+                .is_none_or(|exhausted| exhausted.contains(&announcement.node))
+        };
+        let may_have = |announcement: &NodeAnnouncement| match announcement.image_fraction(image) {
+            _ if announcement.active_uploads.contains(image) => true,
+            0.0 => false,
+            fraction => fraction >= 1.0 || !is_exhausted(announcement),
+        };
+        if zone_peers.clone().any(may_have) {
+            return None;
+        }
+        let application = application_of(image)?;
+        let others = zone_peers.filter(|announcement| {
+            announcement.accepted_applications.contains(application)
+                && !announcement.image_errors.contains_key(image)
+        });
+        let index = others
+            .clone()
+            .filter(|announcement| announcement.node < self.announcement.node)
+            .count();
+        Some(BlockShard {
+            index,
+            count: others.count() + 1,
+            is_cross_zone,
+        })
+    }
+
+    /// Picks a peer that has blocks of `image`. Prefers the peer with the fewest requests in flight and
+    /// breaks ties randomly.
+    fn choose_source(&mut self, image: &str, is_cross_zone: bool) -> Option<String> {
+        // While a client uploads the image to this node, other zones only have blocks that came from this
+        // node.
+        if is_cross_zone && self.announcement.active_uploads.contains(image) {
+            return None;
+        }
+        let request_count = |name: &str| {
+            let all = self.in_flight.iter();
+            all.filter(|request| {
+                !matches!(request, DistributionRequest::Announce(..)) && request.peer_name() == name
+            })
+            .count()
+        };
+        let candidates = self.peers.iter().filter(|(_, peer)| {
+            peer.can_request(self.now)
+                && (peer.announcement.zone != self.announcement.zone) == is_cross_zone
+                && peer.announcement.image_fraction(image) > 0.0
+        });
+        let candidates: Vec<(usize, &String)> =
+            candidates.map(|(name, _)| (request_count(name), name)).collect();
+        let min_count = candidates.iter().map(|(count, _)| *count).min()?;
+        let best: Vec<&String> = candidates
+            .iter()
+            .filter(|(n, _)| *n == min_count)
+            .map(|(_, name)| *name)
+            .collect();
+        let chosen = self.random.between(0, best.len() as u64) as usize;
+        best.get(chosen).map(|name| name.to_string())
+    }
+
+    /// Records the outcome of a request that `next_requests` returned.
+    pub fn complete_request(&mut self, request: &DistributionRequest, outcome: PeerRequestOutcome, now: u64) {
+        self.in_flight.retain(|pending| pending != request);
+        self.record_progress(request, outcome, now);
+        let is_progressing = self
+            .downloads
+            .values()
+            .any(|download| now < download.last_progress_at + ZONE_STALL_TIMEOUT_MS);
+        if let Some(peer) = self.peers.get_mut(request.peer_name()) {
+            peer.record_outcome(request, outcome, &mut self.random, is_progressing, now);
+        }
+    }
+
+    fn record_progress(&mut self, request: &DistributionRequest, outcome: PeerRequestOutcome, now: u64) {
+        let DistributionRequest::Blocks(node, image, shard) = request else {
+            return;
+        };
+        let Some(download) = self.downloads.get_mut(image) else {
+            return;
+        };
+        match (outcome, shard.is_cross_zone, &mut download.exhausted_peers) {
+            (PeerRequestOutcome::NotAvailable, false, Some(exhausted)) => {
+                exhausted.insert(node.clone());
+            }
+            (PeerRequestOutcome::Success, true, exhausted) => *exhausted = None,
+            _ => {}
+        }
+        // Blocks from the cross-zone fallback do not show that the same-zone peers have recovered.
+        if outcome == PeerRequestOutcome::Success
+            && !(shard.is_cross_zone && now >= download.last_progress_at + ZONE_STALL_TIMEOUT_MS)
+        {
+            download.last_progress_at = now;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

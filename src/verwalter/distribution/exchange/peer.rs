@@ -1,0 +1,119 @@
+//! Per-peer state of the image exchange: the latest announcement, retry backoff and bans.
+
+use std::net::SocketAddr;
+
+use super::{DistributionRequest, PeerRequestOutcome};
+use crate::cluster::SeededRng;
+use crate::verwalter::distribution::messages::NodeAnnouncement;
+
+/// Minimum interval between two announcements to the same peer.
+const ANNOUNCE_INTERVAL_MS: u64 = 200;
+/// Initial and maximum exponential backoff after a peer had none of the requested data. A new announcement
+/// from the peer resets it.
+const NOT_AVAILABLE_BACKOFF_MS: (u64, u64) = (50, 30_000);
+/// Range of the random delay before a busy peer is retried.
+const BUSY_DELAY_RANGE_MS: (u64, u64) = (50, 200);
+/// Initial and maximum exponential backoff for an unreachable peer.
+const UNREACHABLE_BACKOFF_MS: (u64, u64) = (1000, 60_000);
+/// Duration of the ban on a peer that sent corrupt data.
+const CORRUPT_DATA_BAN_MS: u64 = 600_000;
+/// Ban on a peer that announces blocks but does not send them: the number of failed requests that triggers
+/// it, and its duration in milliseconds.
+const WITHHELD_BLOCKS_BAN: (u32, u64) = (3, 60_000);
+
+/// The state that the image exchange keeps for another node.
+#[derive(Debug, Clone)]
+pub struct DistributionPeer {
+    pub address: SocketAddr,
+    pub announcement: NodeAnnouncement,
+    /// Whether the peer's announcement may list a release that this node lacks.
+    pub may_have_new_releases: bool,
+    /// Revision of the last local announcement that the peer has received.
+    pub acked_revision: u64,
+    /// Earliest time for the next announcement to the peer.
+    pub next_announce_at: u64,
+    /// Earliest time for the next data request to the peer.
+    pub next_request_at: u64,
+    /// End time and reason of a ban. No data is requested from a banned peer, regardless of its
+    /// announcements.
+    pub ban: Option<(u64, &'static str)>,
+    /// Number of consecutive requests without a response.
+    pub unreachable_count: u32,
+    /// Number of consecutive responses without the requested data.
+    pub not_available_count: u32,
+    /// Number of consecutive block requests that failed although the peer was otherwise reachable.
+    withheld_count: u32,
+}
+
+impl DistributionPeer {
+    pub fn new(address: SocketAddr) -> DistributionPeer {
+        DistributionPeer {
+            address,
+            announcement: NodeAnnouncement::default(),
+            may_have_new_releases: false,
+            acked_revision: 0,
+            next_announce_at: 0,
+            next_request_at: 0,
+            ban: None,
+            unreachable_count: 0,
+            not_available_count: 0,
+            withheld_count: 0,
+        }
+    }
+
+    pub fn can_request(&self, now: u64) -> bool {
+        self.next_request_at <= now && self.ban.is_none()
+    }
+
+    /// Returns whether the peer is reachable and not banned.
+    pub fn is_healthy(&self) -> bool {
+        self.unreachable_count == 0 && self.ban.is_none()
+    }
+
+    /// Updates the backoff and the ban after a request to this peer.
+    ///
+    /// `is_progressing` means that other peers are delivering blocks, so this peer will probably have new
+    /// ones soon.
+    pub fn record_outcome(
+        &mut self,
+        request: &DistributionRequest,
+        outcome: PeerRequestOutcome,
+        random: &mut SeededRng,
+        is_progressing: bool,
+        now: u64,
+    ) {
+        let backoff = |(first, max): (u64, u64), attempts: u32| now + (first << attempts.min(16)).min(max);
+        if outcome == PeerRequestOutcome::Unreachable {
+            self.withheld_count +=
+                u32::from(self.unreachable_count == 0 && matches!(request, DistributionRequest::Blocks(..)));
+            if self.withheld_count >= WITHHELD_BLOCKS_BAN.0 {
+                let reason = "announces image blocks but does not send them; ignoring that node for a minute";
+                (self.ban, self.withheld_count) = (Some((now + WITHHELD_BLOCKS_BAN.1, reason)), 0);
+            }
+            let retry_at = backoff(UNREACHABLE_BACKOFF_MS, self.unreachable_count);
+            // Only an announcement can detect that the peer is reachable again.
+            (self.acked_revision, self.next_announce_at, self.next_request_at) = (0, retry_at, retry_at);
+            self.unreachable_count += 1;
+            return;
+        }
+        self.unreachable_count = 0;
+        match (request, outcome) {
+            (DistributionRequest::Announce(_, count), _) => {
+                (self.acked_revision, self.next_announce_at) = (*count, now + ANNOUNCE_INTERVAL_MS)
+            }
+            (_, PeerRequestOutcome::NotAvailable) => {
+                self.next_request_at = backoff(NOT_AVAILABLE_BACKOFF_MS, self.not_available_count);
+                self.not_available_count += u32::from(!is_progressing || self.not_available_count < 3);
+            }
+            (_, PeerRequestOutcome::Busy) => {
+                self.next_request_at = now + random.between(BUSY_DELAY_RANGE_MS.0, BUSY_DELAY_RANGE_MS.1)
+            }
+            (_, PeerRequestOutcome::Corrupt) => {
+                let reason =
+                    "sent corrupt data and is ignored for 10 minutes; check the disk and memory of that node";
+                self.ban = Some((now + CORRUPT_DATA_BAN_MS, reason));
+            }
+            _ => (self.not_available_count, self.withheld_count) = (0, 0),
+        }
+    }
+}

@@ -1,0 +1,370 @@
+//! The channel between the verwalter daemon and its distribution process: JSON lines over a non-blocking
+//! socket pair.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::SocketAddr;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
+
+use serde::de::DeserializeOwned;
+use serde::Serialize;
+use serde_derive::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use super::manifest::is_image_name;
+use super::volumes::PersistentVolumeConfigs;
+
+const READ_BUFFER_BYTES: usize = 64 << 10;
+const MAX_MESSAGE_BYTES: usize = 64 << 20;
+
+/// Startup settings of the distribution process, passed as JSON in its only argument.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct DistributionSettings {
+    /// The directory that contains `accept.yaml`.
+    pub config: PathBuf,
+    /// The directory for state that can be recovered if it is lost.
+    pub storage: PathBuf,
+    /// The file that holds the active schedule. Its backups are in the same directory.
+    pub schedule: PathBuf,
+    /// The listen address of the distribution process.
+    pub address: SocketAddr,
+    /// The name of this node in schedules.
+    pub hostname: String,
+    /// The zone of this node. May be empty.
+    pub zone: String,
+    /// The cluster name, which is sent to joining nodes. May be empty.
+    pub cluster: String,
+    /// Path of the cluster key file, if it differs from the default.
+    pub key: Option<String>,
+}
+
+/// The cluster and schedule state that the verwalter daemon sends to the distribution process.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct DistributionInputs {
+    /// Addresses of the distribution processes on other nodes, indexed by node name.
+    #[serde(rename = "machines")]
+    pub peers: BTreeMap<String, SocketAddr>,
+    /// Nodes that verwalter cannot reach. The distribution process would otherwise notice this only on its
+    /// next request.
+    #[serde(rename = "silent")]
+    pub unreachable_nodes: BTreeSet<String>,
+    /// Images named in the current or pending variables of this node's roles.
+    #[serde(rename = "needed")]
+    pub needed_images: BTreeSet<String>,
+    /// The roles whose variables name images, indexed by role name.
+    pub roles: BTreeMap<String, RoleImageUsage>,
+    /// The rollout of each role, indexed by role name.
+    #[serde(rename = "upgrades")]
+    pub rollouts: BTreeMap<String, RolloutSummary>,
+    /// Hash of the schedule.
+    pub schedule: String,
+    /// The reason why the cluster has no leader. `None` if there is one.
+    #[serde(rename = "lacks_leader")]
+    pub no_leader_reason: Option<String>,
+    /// A value that changes whenever the configuration files of the distribution process change.
+    #[serde(rename = "files")]
+    pub files_revision: u64,
+    /// The effects of the most recently installed configuration.
+    pub activation: ConfigActivationReport,
+}
+
+/// A node's report on whether its scheduler and roles work with a newly installed configuration.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ConfigActivationReport {
+    /// The version of the configuration. Empty if none was installed recently.
+    pub version: String,
+    /// Whether this node is the leader.
+    pub is_leader: bool,
+    /// The hash of the schedule that the node applies.
+    pub schedule: String,
+    /// Whether the node is still loading files, running the scheduler or rendering roles.
+    pub is_pending: bool,
+    /// The error from loading or running the scheduler.
+    pub scheduler_error: Option<String>,
+    /// Roles that have failed since the installation, one line each.
+    pub failures: Vec<String>,
+    /// Problems of roles that do not count against this configuration, one line each.
+    pub warnings: Vec<String>,
+}
+
+/// The images that a role uses on one node, and the role's health.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct RoleImageUsage {
+    /// Image names that occur in the role's variables.
+    pub images: BTreeSet<String>,
+    /// The role's `version` variable. It distinguishes versions that share one image.
+    pub version: Option<String>,
+    /// The health of the role on the node.
+    pub state: RoleRunState,
+    /// Whether an instance of the role started too recently to count as stable.
+    pub is_observed: bool,
+}
+
+impl RoleImageUsage {
+    /// Collects the image names and the version from a role's variables. Earlier sources take precedence.
+    pub fn from_variables<'a>(sources: impl IntoIterator<Item = &'a Map<String, Value>>) -> RoleImageUsage {
+        let mut role = RoleImageUsage::default();
+        for variables in sources {
+            variables
+                .values()
+                .for_each(|value| collect_image_names(value, &mut role.images));
+            let version = variables.get("version").and_then(Value::as_str);
+            role.version = role.version.or(version.map(String::from));
+        }
+        role
+    }
+}
+
+/// The health of a role on one node. Variants are ordered from best to worst, so `max` selects the worst.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum RoleRunState {
+    /// The role is applied and its instances are ready.
+    #[serde(rename = "runs")]
+    Running,
+    /// The role is not applied yet, or its instances are not ready yet.
+    #[default]
+    #[serde(rename = "starts")]
+    Starting,
+    /// The role has failed. Holds the error message, followed by the last lines of the log.
+    #[serde(rename = "fails")]
+    Failing(Vec<String>),
+}
+
+/// A summary of a role's rollout. `verwalter::schedule::rollout` defines the complete state.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RolloutSummary {
+    /// The previous version, which is also the target of a rollback.
+    pub from: String,
+    /// The version being rolled out. Equal to `from` when no rollout is in progress.
+    pub to: String,
+    /// The version that was rolled back, if any.
+    pub failed: Option<String>,
+    /// The reason why the `failed` version was rolled back.
+    #[serde(rename = "why")]
+    pub failure_reason: Option<String>,
+}
+
+/// The state of images and releases in the cluster, as the distribution process reports it to the verwalter
+/// daemon.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct DistributionReport {
+    /// The fraction of each image (0 to 1) that each node has, indexed by image and node. Nodes without any
+    /// block are omitted.
+    pub images: BTreeMap<String, BTreeMap<String, f64>>,
+    /// Details for display, indexed by image name.
+    pub notes: BTreeMap<String, ImageDetails>,
+    /// The variables of each release whose image is complete on some node, indexed by application and
+    /// version.
+    pub versions: BTreeMap<String, Map<String, Value>>,
+    /// The zone of each node that has one.
+    pub zones: BTreeMap<String, String>,
+    /// Image distribution errors on this node, one line each.
+    pub errors: Vec<String>,
+    /// Releases with variables that are withheld from the scheduler, one line each.
+    pub restricted_releases: Vec<String>,
+    /// The `image-dir` of each application that this node accepts.
+    pub image_dirs: BTreeSet<PathBuf>,
+    /// The version of the newest configuration, once it is installed here.
+    pub configuration: Option<String>,
+    /// The order, authority and volumes of the releases in `versions`.
+    pub deployments: DeploymentMetadata,
+}
+
+/// Metadata of deployed releases, apart from their variables. Both fields are passed to the scheduler
+/// unchanged.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DeploymentMetadata {
+    /// Releases, indexed by application and version.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub releases: BTreeMap<String, BTreeMap<String, ReleaseInfo>>,
+    /// The container files with a persistent volume, by image.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub persistent: PersistentVolumeConfigs,
+}
+
+/// Metadata of one deployed release.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct ReleaseInfo {
+    /// The name of the release's image.
+    pub image: String,
+    /// The release's position in deployment order, starting at 1 for the oldest known release.
+    pub sequence: usize,
+    /// Whether the release replaces all earlier releases, regardless of how their names sort.
+    pub supersedes: bool,
+    /// Whether the release was signed with an owner key rather than a deploy key.
+    pub by_owner: bool,
+}
+
+/// The origin of an image and the reason why this node retains it.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct ImageDetails {
+    /// The newest version that uses the image.
+    pub version: String,
+    /// The name of the key that signed that version.
+    pub by: String,
+    /// The reason why this node retains the image. `None` if the image is not complete on this node.
+    #[serde(rename = "kept")]
+    pub retention: Option<ImageRetentionReason>,
+}
+
+/// The reason why a node retains an image. The serialized strings are released values of `/v1/images`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(missing_docs)]
+pub enum ImageRetentionReason {
+    #[serde(rename = "it is among the newest")]
+    Recent,
+    #[serde(rename = "it ran well")]
+    LastKnownGood,
+    #[serde(rename = "a role needs it")]
+    UsedByRole,
+    #[serde(rename = "it is on its way")]
+    InTransfer,
+    #[serde(rename = "a schedule of the last day names it")]
+    RecentlyScheduled,
+    #[serde(rename = "lithos has use for it")]
+    UsedByLithos,
+}
+
+impl ImageRetentionReason {
+    /// Returns the text that `verwalter images` prints.
+    pub fn label(self) -> &'static str {
+        match self {
+            ImageRetentionReason::Recent => "recent version",
+            ImageRetentionReason::LastKnownGood => "last known good",
+            ImageRetentionReason::UsedByRole => "used by a role",
+            ImageRetentionReason::InTransfer => "being transferred",
+            ImageRetentionReason::RecentlyScheduled => "scheduled in the last day",
+            ImageRetentionReason::UsedByLithos => "used by lithos",
+        }
+    }
+}
+
+/// Adds to `found` every string in `value` that has the form of a deployed image's name.
+pub fn collect_image_names(value: &Value, found: &mut BTreeSet<String>) {
+    match value {
+        Value::String(text) if is_image_name(text) => drop(found.insert(text.clone())),
+        Value::Array(values) => values.iter().for_each(|value| collect_image_names(value, found)),
+        Value::Object(values) => values
+            .values()
+            .for_each(|value| collect_image_names(value, found)),
+        _ => {}
+    }
+}
+
+/// One end of a non-blocking socket that carries one JSON message per line.
+#[derive(Debug)]
+pub struct JsonLineChannel {
+    stream: UnixStream,
+    read_buffer: Vec<u8>,
+    write_buffer: Vec<u8>,
+}
+
+impl JsonLineChannel {
+    /// Switches `stream` to non-blocking mode and wraps it.
+    pub fn new(stream: UnixStream) -> io::Result<JsonLineChannel> {
+        stream.set_nonblocking(true)?;
+        Ok(JsonLineChannel {
+            stream,
+            read_buffer: Vec::new(),
+            write_buffer: Vec::new(),
+        })
+    }
+
+    /// Sends `value`. Data that does not fit into the socket is buffered until the next call to `flush`.
+    pub fn send(&mut self, value: &impl Serialize) {
+        if let Ok(text) = serde_json::to_vec(value) {
+            self.write_buffer.extend(text);
+            self.write_buffer.push(b'\n');
+        }
+        self.flush();
+    }
+
+    /// Writes buffered data to the socket. Returns `false` if data remains because the socket is full.
+    pub fn flush(&mut self) -> bool {
+        while !self.write_buffer.is_empty() {
+            match self.stream.write(&self.write_buffer) {
+                Ok(count) => drop(self.write_buffer.drain(..count)),
+                Err(e) if e.kind() == ErrorKind::Interrupted => {}
+                Err(e) if e.kind() == ErrorKind::WouldBlock => return false,
+                // The next read detects that the other process has exited.
+                Err(_) => self.write_buffer.clear(),
+            }
+        }
+        true
+    }
+
+    /// Returns the most recent complete message, if any, and discards older ones.
+    ///
+    /// Fails if the other side has closed the socket or sent an invalid message.
+    pub fn receive_latest<T: DeserializeOwned>(&mut self) -> io::Result<Option<T>> {
+        let mut chunk = vec![0; READ_BUFFER_BYTES];
+        loop {
+            match self.stream.read(&mut chunk) {
+                Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
+                Ok(count) => self.read_buffer.extend(chunk.iter().take(count)),
+                Err(e) if e.kind() == ErrorKind::WouldBlock => break,
+                Err(e) if e.kind() == ErrorKind::Interrupted => {}
+                Err(e) => return Err(e),
+            }
+            if self.read_buffer.len() > MAX_MESSAGE_BYTES {
+                return Err(io::Error::other(
+                    "a message between verwalter and its image distribution process is too long; \
+                         this is a bug, please report it",
+                ));
+            }
+        }
+        let Some(end) = self.read_buffer.iter().rposition(|byte| *byte == b'\n') else {
+            return Ok(None);
+        };
+        let rest = self.read_buffer.split_off(end + 1);
+        let lines = std::mem::replace(&mut self.read_buffer, rest);
+        let last = lines.trim_ascii_end().rsplit(|byte| *byte == b'\n').next();
+        serde_json::from_slice(last.unwrap_or_default())
+            .map(Some)
+            .map_err(io::Error::other)
+    }
+}
+
+impl AsFd for JsonLineChannel {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.stream.as_fd()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn latest_message_wins_and_calls_do_not_block() {
+        let (sender, receiver) = UnixStream::pair().unwrap();
+        let (mut sender, mut receiver) = (
+            JsonLineChannel::new(sender).unwrap(),
+            JsonLineChannel::new(receiver).unwrap(),
+        );
+        assert_eq!(receiver.receive_latest::<DistributionInputs>().unwrap(), None);
+        let mut inputs = DistributionInputs::default();
+        for number in 0..3 {
+            inputs.files_revision = number;
+            sender.send(&inputs);
+        }
+        assert_eq!(receiver.receive_latest().unwrap(), Some(inputs.clone()));
+        inputs.needed_images = (0..200_000).map(|n| n.to_string()).collect();
+        sender.send(&inputs);
+        assert!(!sender.flush(), "more than a socket holds");
+        let mut received = None;
+        while received.is_none() {
+            received = receiver.receive_latest().unwrap();
+            sender.flush();
+        }
+        assert_eq!(received, Some(inputs));
+        drop(sender);
+        assert!(receiver.receive_latest::<DistributionInputs>().is_err());
+    }
+}

@@ -1,0 +1,158 @@
+//! JSON messages of the image distribution protocol, sent to peers, deployment clients and joining nodes.
+//! Unknown fields are ignored.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+use serde_derive::{Deserialize, Serialize};
+
+use super::accept::DeployKeyGrants;
+use super::ipc::{ConfigActivationReport, RoleRunState, RolloutSummary};
+use super::listing::ConfigDirListing;
+use super::manifest::ReleaseManifest;
+use super::sandbox::SandboxIdMaps;
+use super::volumes::PersistentVolumeConfigs;
+
+/// A node's announcement of its releases, images and running versions to its peers.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeAnnouncement {
+    /// The node's name in schedules.
+    #[serde(rename = "machine")]
+    pub node: String,
+    /// The node's zone. May be empty.
+    pub zone: String,
+    /// Applications whose images the node accepts.
+    #[serde(rename = "takes")]
+    pub accepted_applications: BTreeSet<String>,
+    /// The precedence key of each manifest that the node has, indexed by `APPLICATION/VERSION`.
+    pub versions: BTreeMap<String, String>,
+    /// The fraction of each image (0 to 1) that the node has. Images without any block are omitted.
+    pub images: BTreeMap<String, f64>,
+    /// The errors that prevent the node from completing images, indexed by image name.
+    #[serde(rename = "troubles")]
+    pub image_errors: BTreeMap<String, String>,
+    /// Images that a deployment client is currently uploading to the node.
+    #[serde(rename = "receives")]
+    pub active_uploads: BTreeSet<String>,
+    /// The active version of each application on the node.
+    #[serde(rename = "runs")]
+    pub active_versions: BTreeMap<String, ActiveVersionStatus>,
+    /// The permissions of the node's deploy keys. Release 0.10.0 does not send this field.
+    pub grants: Option<DeployKeyGrants>,
+    /// The effects of the node's latest configuration. Release 0.10.0 does not send this field.
+    pub activation: Option<ConfigActivationReport>,
+    /// The container files with a persistent volume, for each complete image. Empty for a 0.10 node.
+    pub persistent: PersistentVolumeConfigs,
+}
+
+impl NodeAnnouncement {
+    /// Returns the fraction of `image` that the node has, from 0 to 1.
+    pub fn image_fraction(&self, image: &str) -> f64 {
+        self.images.get(image).copied().unwrap_or_default()
+    }
+}
+
+/// The version of an application that is active on a node, and its health.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct ActiveVersionStatus {
+    /// The version name.
+    pub version: String,
+    /// The health of the roles that use this version.
+    pub state: RoleRunState,
+    /// Whether an instance started too recently to count as stable.
+    #[serde(default)]
+    pub is_observed: bool,
+}
+
+/// The information that a client needs before it deploys an application to a node.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DeployPreflight {
+    /// The name of the responding node.
+    #[serde(rename = "machine")]
+    pub node: String,
+    /// The reason why the node does not accept the application. `None` if it does.
+    pub refusal: Option<String>,
+    /// The addresses of the other nodes that accept the application.
+    #[serde(rename = "others")]
+    pub other_nodes: BTreeMap<String, SocketAddr>,
+    /// The UID and GID maps of the application's sandbox.
+    pub ids: SandboxIdMaps,
+    /// The newest release of the application that the node has.
+    pub newest: Option<ReleaseManifest>,
+    /// For a configuration deployment, the current content of each configuration directory.
+    pub directories: BTreeMap<String, Option<ConfigDirListing>>,
+    /// For each directory that was deployed, all directories of that deployment. Release 0.10.0 does not send this field.
+    pub deployed_together: Option<BTreeMap<String, Vec<String>>>,
+}
+
+/// A node's response to a manifest upload: the image data that the client still has to send.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum MissingImageData {
+    /// The image index and the file attributes are missing.
+    Description,
+    /// The node is still searching its images for reusable blocks. The client must send the manifest again.
+    Unknown,
+    /// The listed blocks are missing. The string uses the range format of the `block_ranges` module.
+    Blocks(String),
+}
+
+/// The progress of a release across the cluster.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ReleaseRolloutStatus {
+    /// The status of each node that accepts the application or is scheduled to run it.
+    #[serde(rename = "machines")]
+    pub nodes: BTreeMap<String, NodeRolloutStatus>,
+    /// Nodes whose distribution process does not respond.
+    #[serde(rename = "silent")]
+    pub unreachable_nodes: BTreeSet<String>,
+    /// The reason why the cluster has no leader. `None` if there is one.
+    #[serde(rename = "lacks_leader")]
+    pub no_leader_reason: Option<String>,
+    /// The rollout of the application's role, if the scheduler toolbox manages its versions.
+    #[serde(rename = "upgrade")]
+    pub rollout: Option<RolloutSummary>,
+    /// Versions of the application that were deployed after this release.
+    #[serde(rename = "newer")]
+    pub newer_versions: BTreeSet<String>,
+    /// For a configuration with `keys/`: the revoked keys that each node may still accept. Release 0.10.0 does not send this field.
+    pub unrevoked_keys: Option<BTreeMap<String, BTreeSet<String>>>,
+    /// Digest of the image and variables that the responding node stores under this version name. Release
+    /// 0.10.0 does not send this field.
+    pub content: Option<String>,
+}
+
+/// The progress of a release on one node.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeRolloutStatus {
+    /// The fraction of the image that the node has, from 0 to 1.
+    #[serde(rename = "part")]
+    pub image_fraction: f64,
+    /// The reason why the node cannot complete the image.
+    #[serde(rename = "why")]
+    pub error: Option<String>,
+    /// The version that the schedule assigns to the node.
+    pub scheduled: Option<String>,
+    /// The version that is active on the node.
+    #[serde(rename = "runs")]
+    pub active_version: Option<ActiveVersionStatus>,
+    /// For a configuration: its effects on the node, unless the node runs release 0.10.0.
+    pub activation: Option<ConfigActivationReport>,
+}
+
+/// The settings that a new node needs to join the cluster.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClusterJoinInfo {
+    /// The name of the responding node.
+    #[serde(rename = "machine")]
+    pub node: String,
+    /// The cluster name. May be empty.
+    pub cluster: String,
+    /// The content of the responding node's `accept.yaml`.
+    pub accept: String,
+}

@@ -1,0 +1,334 @@
+//! Handles requests from deployment clients.
+//!
+//! Only the node that receives an upload authorizes the deploy key. The other nodes trust the cluster key, so
+//! a release stays deployed after its key is revoked. Configuration is the exception: every node verifies its
+//! signature.
+
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+use super::routes::RequestRejection;
+use super::{configuration, reports, DistributionProcess};
+use crate::cli::units;
+use crate::cluster::ClockReading;
+use crate::http::{HttpRequest, HttpResponse};
+use crate::image::description::MAX_DESCRIPTION_BYTES;
+use crate::image::layout::ImageLayout;
+use crate::sys::calendar::UtcDateTime;
+use crate::verwalter::distribution::accept::AuthorizedSigner;
+use crate::verwalter::distribution::manifest::{
+    application_of, is_application_name, SignedRelease, CONFIGURATION,
+};
+use crate::verwalter::distribution::messages::{DeployPreflight, MissingImageData};
+use crate::verwalter::distribution::{auth, block_ranges, listing, release_variables};
+
+/// Maximum difference between a manifest's signing time and this node's clock.
+const MAX_CLOCK_SKEW_SECS: u64 = 600;
+/// Maximum number of image indexes in each queue of `PendingIndexUploads`.
+const MAX_PENDING_INDEX_UPLOADS: usize = 4;
+
+/// Uploaded image indexes that no stored release refers to yet, with their image names, oldest first.
+#[derive(Debug, Default)]
+pub(super) struct PendingIndexUploads {
+    partial: VecDeque<(String, Vec<u8>)>,
+    complete: VecDeque<(String, ImageLayout)>,
+}
+
+fn take_upload<T>(queue: &mut VecDeque<(String, T)>, image: &str) -> Option<T> {
+    let at = queue.iter().position(|(name, _)| name == image)?;
+    queue.remove(at).map(|(_, value)| value)
+}
+
+fn push_upload<T>(queue: &mut VecDeque<(String, T)>, image: &str, value: T) {
+    queue.push_back((image.into(), value));
+    if queue.len() > MAX_PENDING_INDEX_UPLOADS {
+        queue.pop_front();
+    }
+}
+
+/// Authenticates `request` and checks that its key may deploy `application`.
+///
+/// Reloads the rules first, so that a revocation takes effect immediately.
+fn authorize_request(
+    process: &mut DistributionProcess,
+    application: &str,
+    request: &HttpRequest,
+    now: ClockReading,
+) -> Result<AuthorizedSigner, RequestRejection> {
+    process.reload_rules_and_keys();
+    let signer =
+        auth::authenticate(&process.rules, request, now.wall / 1000).map_err(|reason| (401, reason))?;
+    if !is_application_name(application) && application != CONFIGURATION {
+        return Err((400, format!("invalid application name {application:?}")));
+    }
+    process
+        .rules
+        .authorize(signer, application)
+        .map_err(|reason| (403, reason))?;
+    Ok(signer.clone())
+}
+
+pub(super) fn handle_preflight(
+    process: &mut DistributionProcess,
+    application: &str,
+    request: &HttpRequest,
+    now: ClockReading,
+) -> Result<HttpResponse, RequestRejection> {
+    authorize_request(process, application, request, now)?;
+    let sandbox = process.store.sandbox(&process.rules, application);
+    let others = process
+        .exchange
+        .announcements()
+        .filter(|announcement| announcement.accepted_applications.contains(application));
+    let others = others.filter_map(|announcement| {
+        Some((
+            announcement.node.clone(),
+            process.exchange.address(&announcement.node)?,
+        ))
+    });
+    let directories = process
+        .rules
+        .directories()
+        .iter()
+        .filter(|_| application == CONFIGURATION);
+    Ok(HttpResponse::json(&DeployPreflight {
+        node: process.settings.hostname.clone(),
+        other_nodes: others.collect(),
+        newest: process
+            .store
+            .releases
+            .for_application(application)
+            .first()
+            .map(|release| release.manifest.clone()),
+        // An unreadable directory is not an error, because the deployment replaces it anyway.
+        directories: directories
+            .map(|(name, dir)| (name.clone(), listing::from_directory(dir).ok().flatten()))
+            .collect(),
+        deployed_together: (application == CONFIGURATION).then(|| process.store.deployed_together()),
+        ids: sandbox
+            .as_ref()
+            .map(|sandbox| sandbox.id_maps.clone())
+            .unwrap_or_default(),
+        refusal: sandbox.err(),
+    }))
+}
+
+pub(super) fn handle_index_upload(
+    process: &mut DistributionProcess,
+    [image, offset, length]: [&&str; 3],
+    request: &HttpRequest,
+    now: ClockReading,
+) -> Result<HttpResponse, RequestRejection> {
+    authorize_request(process, application_of(image).unwrap_or_default(), request, now)?;
+    let bad_request = |reason: String| (400, reason);
+    let number = |text: &str| {
+        text.parse::<usize>()
+            .ok()
+            .filter(|number| *number <= MAX_DESCRIPTION_BYTES)
+    };
+    let (offset, length) = number(offset).zip(number(length)).ok_or_else(|| {
+        bad_request(
+            "the image index is larger than 32 MiB; reduce the number of files, or deploy a squashfs \
+             or erofs image"
+                .into(),
+        )
+    })?;
+    let mut bytes = take_upload(&mut process.uploads.partial, image).unwrap_or_default();
+    // A chunk after a gap is dropped, and the index is requested again later. Concurrent uploads of one image
+    // contain identical bytes, so overlaps can be skipped.
+    let new = bytes
+        .len()
+        .checked_sub(offset)
+        .and_then(|overlap| request.body.get(overlap..));
+    bytes.extend(new.unwrap_or_default());
+    match bytes.len() >= length {
+        true => push_upload(
+            &mut process.uploads.complete,
+            image,
+            ImageLayout::parse(&String::from_utf8_lossy(&bytes)).map_err(|reason| {
+                bad_request(format!(
+                    "the uploaded list of the image's files is invalid ({reason}); deploy again with the same \
+                     verwalter version as the nodes"
+                ))
+            })?,
+        ),
+        false => push_upload(&mut process.uploads.partial, image, bytes),
+    }
+    Ok(HttpResponse::json(&0))
+}
+
+pub(super) fn handle_manifest_upload(
+    process: &mut DistributionProcess,
+    request: &HttpRequest,
+    now: ClockReading,
+) -> Result<HttpResponse, RequestRejection> {
+    let parsed = SignedRelease::parse(&String::from_utf8_lossy(&request.body));
+    let application = parsed
+        .as_ref()
+        .map(|release| release.manifest.application.clone());
+    let release = match (
+        authorize_request(process, &application.unwrap_or_default(), request, now),
+        parsed,
+    ) {
+        (Err(rejection @ (401, _)), _) | (Err(rejection), Ok(_)) => return Err(rejection),
+        (_, Err(reason)) => return Err((400, reason)),
+        (Ok(signer), Ok(release)) => validate_release(process, &signer, release, now)?,
+    };
+    let (image, hostname) = (release.image(), &process.settings.hostname);
+    let sandbox = process
+        .store
+        .sandbox(&process.rules, &release.manifest.application);
+    let sandbox = sandbox.map_err(|reason| {
+        (
+            403,
+            format!(
+                "{hostname} does not accept {}: {reason}",
+                release.manifest.application
+            ),
+        )
+    })?;
+    let uploaded = take_upload(&mut process.uploads.complete, &image.name).map(Rc::new);
+    let Some(layout) = uploaded.or_else(|| process.store.indexes.get(image)) else {
+        return Ok(HttpResponse::json(&MissingImageData::Description));
+    };
+    if layout.id != image.id {
+        return Err((
+            400,
+            "the uploaded list of files (image index) does not match the release manifest; deploy again"
+                .into(),
+        ));
+    }
+    sandbox
+        .check_image(&layout, &release)
+        .map_err(|reason| (403, format!("{hostname}: {reason}")))?;
+    let storage_error = |reason: String| (507, format!("{hostname}: {reason}"));
+    let store = &mut process.store;
+    let is_new = store.releases.get(&release.name()).is_none();
+    if is_new && store.path(&image.name).is_none() {
+        store
+            .check_disk_space(&image.name, &layout, &sandbox, &process.rules)
+            .map_err(storage_error)?;
+    }
+    if !store.indexes.has(image) {
+        store.indexes.add(image, &layout).map_err(storage_error)?;
+    }
+    if is_new {
+        log::info!(
+            "receiving release {} from {}",
+            release.name(),
+            reports::signer_name(&process.rules, &release)
+        );
+        store.releases.add(release.clone()).map_err(storage_error)?;
+    }
+    store.mark_uploading(&image.name, now.monotonic);
+    store.reconcile(&process.rules, &process.inputs, now);
+    process.needs_reconcile = true;
+    let missing = store.missing_blocks(&image.name).map_err(storage_error)?;
+    Ok(HttpResponse::json(
+        &missing.map_or(MissingImageData::Unknown, |missing| {
+            MissingImageData::Blocks(block_ranges::encode(missing))
+        }),
+    ))
+}
+
+/// Runs the checks that do not need the image: signature, variables, name conflicts and clock skew.
+fn validate_release(
+    process: &DistributionProcess,
+    signer: &AuthorizedSigner,
+    release: SignedRelease,
+    now: ClockReading,
+) -> Result<SignedRelease, RequestRejection> {
+    let manifest = &release.manifest;
+    if !release.is_signed_by(&signer.key) || process.rules.find_signer(&manifest.key) != Some(signer) {
+        return Err((
+            403,
+            "the release manifest and the request are signed with different keys; sign both with the same \
+             key, as `verwalter deploy` does"
+                .into(),
+        ));
+    }
+    if !signer.is_owner() {
+        release.check_shell_safe().map_err(|reason| (403, reason))?;
+        if let Some((name, reason)) = release_variables::violations(&release).next() {
+            return Err((
+                403,
+                format!("cannot set variable {name:?} with a deploy key: {reason}"),
+            ));
+        }
+    }
+    let name_collision = process
+        .store
+        .release_for_image(&release.image().name)
+        .filter(|other| other.image().id != release.image().id);
+    match process.store.releases.get(&release.name()).or(name_collision) {
+        Some(existing) if existing.has_same_content(&release) => Ok(release),
+        Some(existing) => Err((
+            409,
+            format!(
+                "{} {} already exists with different content (signed by {} at {}); choose another --version",
+                manifest.application,
+                existing.manifest.version,
+                reports::signer_name(&process.rules, existing),
+                UtcDateTime::from_seconds(existing.manifest.signed_at as i64)
+            ),
+        )),
+        None if manifest.signed_at.abs_diff(now.wall / 1000) > MAX_CLOCK_SKEW_SECS => {
+            let (hostname, skew) = (
+                &process.settings.hostname,
+                units::seconds(manifest.signed_at.abs_diff(now.wall / 1000)),
+            );
+            Err((
+                403,
+                format!("the local clock and the clock of {hostname} differ by {skew}; synchronize them"),
+            ))
+        }
+        None => Ok(release),
+    }
+}
+
+pub(super) fn handle_block_upload(
+    process: &mut DistributionProcess,
+    image: &str,
+    request: &HttpRequest,
+    now: ClockReading,
+) -> Result<HttpResponse, RequestRejection> {
+    authorize_request(process, application_of(image).unwrap_or_default(), request, now)?;
+    process.store.mark_uploading(image, now.monotonic);
+    process
+        .receive_limiter
+        .record_transfer(request.body.len(), process.rules.rate(), now.monotonic);
+    match process.store.write_blocks(image, &request.body, now.monotonic) {
+        Ok(true) => Ok(HttpResponse::json(
+            &process.receive_limiter.delay_ms(now.monotonic),
+        )),
+        Ok(false) => Err((
+            422,
+            "an uploaded block does not match its checksum; deploy again".into(),
+        )),
+        Err(reason) => Err((507, format!("{}: {reason}", process.settings.hostname))),
+    }
+}
+
+pub(super) fn handle_rollout_status(
+    process: &mut DistributionProcess,
+    [application, version]: [&&str; 2],
+    request: &HttpRequest,
+    now: ClockReading,
+) -> Result<HttpResponse, RequestRejection> {
+    authorize_request(process, application, request, now)?;
+    let release = process
+        .store
+        .releases
+        .get(&format!("{application}/{version}"))
+        .cloned();
+    let release = release.ok_or((
+        404,
+        "this node does not have the requested version; `verwalter images` lists the deployed versions"
+            .to_string(),
+    ))?;
+    let mut status = reports::rollout_status(process, &release);
+    if release.is_configuration() {
+        configuration::complete_status(process, &release, &mut status);
+    }
+    Ok(HttpResponse::json(&status))
+}

@@ -1,0 +1,332 @@
+//! The distribution process: an event loop that handles HTTP requests, peer responses, messages from
+//! verwalter and timers.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `routes`, `deploy_api` | handlers for requests from peers and from deployment clients |
+//! | `peer_requests` | sends requests to peers and processes the responses |
+//! | `configuration` | the status of a configuration deployment on all nodes |
+//! | `reports` | status reports for peers, the verwalter daemon and deployment clients |
+
+mod configuration;
+mod deploy_api;
+mod peer_requests;
+mod reports;
+mod routes;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::os::unix::net::UnixStream;
+
+use super::accept::AcceptRules;
+use super::exchange::{DistributionRequest, ImageExchange};
+use super::ipc::{DistributionInputs, DistributionReport, DistributionSettings, JsonLineChannel};
+use super::manifest::SignedRelease;
+use super::rate_limit::TransferRateLimiter;
+use super::store::configuration::ConfigInstaller;
+use super::store::retention::ImageRetention;
+use super::store::revocations::PendingKeyRevocations;
+use super::store::schedule_reader::ScheduleImageReader;
+use super::store::ImageStore;
+use super::volumes::{self, PersistentVolumeConfigs};
+use super::MAX_BATCH_BYTES;
+use crate::cluster::{ClockReading, ClusterKeyring, DualClock};
+use crate::http::{self, HttpClient, HttpConnectionId, HttpLimits, HttpRequestId, HttpServer};
+use crate::sys::poller::{EpollEventBuffer, EpollPoller, PollInterest};
+use crate::sys::{descriptors, inheritance, memory, random};
+
+/// Program name that makes the verwalter executable run as the distribution process.
+pub const PROCESS_NAME: &str = "verwalter-carrier";
+/// File descriptor of the inherited socket that connects to the verwalter daemon.
+pub const DAEMON_SOCKET_FD: i32 = 3;
+
+/// Poller token of the socket that connects to the verwalter daemon.
+const DAEMON_TOKEN: u64 = 1;
+const SERVER_POLLER_ID: u8 = 1;
+const CLIENT_POLLER_ID: u8 = 2;
+/// Delay before writing to the daemon socket again when it is full.
+const FLUSH_RETRY_INTERVAL_MS: u64 = 100;
+/// Maximum size of a request body. Every connection may buffer this much before its request is authenticated.
+const MAX_BODY_BYTES: usize = 2 * MAX_BATCH_BYTES;
+
+/// Amount of freed memory that the allocator keeps for reuse while the process is busy.
+const RETAINED_HEAP_BYTES: i32 = 16 << 20;
+/// Idle time after which caches are dropped and free memory is returned to the kernel.
+const IDLE_TRIM_DELAY_MS: u64 = 3000;
+
+/// The state of the distribution process.
+struct DistributionProcess {
+    settings: DistributionSettings,
+    clock: DualClock,
+    poller: EpollPoller,
+    server: HttpServer,
+    client: HttpClient,
+    daemon_channel: JsonLineChannel,
+    keys: ClusterKeyring,
+    rules: AcceptRules,
+    /// The error from the last attempt to reload the rules or the cluster keys.
+    rules_error: Option<String>,
+    inputs: DistributionInputs,
+    store: ImageStore,
+    installer: ConfigInstaller,
+    retention: ImageRetention,
+    revocations: PendingKeyRevocations,
+    persistent_configs: PersistentVolumeConfigs,
+    schedule_reader: ScheduleImageReader,
+    exchange: ImageExchange,
+    pending_requests: BTreeMap<HttpRequestId, DistributionRequest>,
+    uploads: deploy_api::PendingIndexUploads,
+    /// For each application, the newest release that was rejected or replaced, with the reason.
+    rejected_releases: BTreeMap<String, (SignedRelease, String)>,
+    /// Block responses that are still being sent, each with a flag that is true for a peer in another zone.
+    active_block_responses: Vec<(HttpConnectionId, bool)>,
+    send_limiter: TransferRateLimiter,
+    receive_limiter: TransferRateLimiter,
+    /// Whether the set of wanted images must be recomputed because one of its inputs has changed.
+    needs_reconcile: bool,
+    last_report: Option<DistributionReport>,
+}
+
+/// Runs the distribution process until the verwalter daemon exits. Returns the exit code.
+pub fn main() -> i32 {
+    let settings = std::env::args().nth(1).unwrap_or_default();
+    let process = serde_json::from_str(&settings)
+        .map_err(|e| format!("this internal process must be started by the verwalter daemon (invalid settings argument: {e})"))
+        .and_then(DistributionProcess::start);
+    match process.and_then(|mut process| process.run()) {
+        Ok(()) => 0,
+        Err(error) => {
+            log::error!("{error}");
+            1
+        }
+    }
+}
+
+impl DistributionProcess {
+    fn start(settings: DistributionSettings) -> Result<DistributionProcess, String> {
+        let socket = descriptors::take_inherited(DAEMON_SOCKET_FD)
+            .ok_or("this internal process must be started by the verwalter daemon")?;
+        inheritance::lower_priority();
+        memory::retain_freed(RETAINED_HEAP_BYTES);
+        let to_message = |e: io::Error| e.to_string();
+        let daemon_channel = JsonLineChannel::new(UnixStream::from(socket)).map_err(to_message)?;
+        let poller = EpollPoller::new().map_err(to_message)?;
+        poller
+            .add(&daemon_channel, DAEMON_TOKEN, PollInterest::Read)
+            .map_err(to_message)?;
+        let rules = AcceptRules::read(&settings)?.ok_or_else(|| {
+            format!(
+                "{} is missing, so this node accepts no deployments; `verwalter init` or `verwalter join` creates it",
+                settings.config.join(super::accept::ACCEPT_FILE).display()
+            )
+        })?;
+        let keys = ClusterKeyring::load(settings.key.as_deref())?;
+        if keys.all().is_empty() {
+            return Err("accepting images requires a cluster key; start verwalter with --cluster-key".into());
+        }
+        let limits = HttpLimits {
+            max_connections: 64,
+            max_body_bytes: MAX_BODY_BYTES,
+            body_timeout_ms: 60_000,
+            ..HttpLimits::default()
+        };
+        let mut server = HttpServer::new(&poller, SERVER_POLLER_ID, limits);
+        let address = settings.address;
+        server.listen(address).map_err(|e| format!("{address}: {e}"))?;
+        server.mark_as_bulk_traffic().map_err(to_message)?;
+        let dir = settings.storage.join("carry");
+        Ok(DistributionProcess {
+            store: ImageStore::open(&dir)?,
+            installer: ConfigInstaller::open(&dir.join("installed.json")),
+            retention: ImageRetention::open(&dir.join("good.json")),
+            revocations: PendingKeyRevocations::open(&dir.join("revoked.json")),
+            persistent_configs: PersistentVolumeConfigs::new(),
+            schedule_reader: ScheduleImageReader::new(&settings.schedule),
+            settings,
+            clock: DualClock::default(),
+            client: HttpClient::new(&poller, CLIENT_POLLER_ID),
+            poller,
+            server,
+            daemon_channel,
+            keys,
+            rules,
+            rules_error: None,
+            inputs: DistributionInputs::default(),
+            exchange: ImageExchange::new(u64::from_ne_bytes(random::bytes().map_err(to_message)?)),
+            pending_requests: BTreeMap::new(),
+            uploads: deploy_api::PendingIndexUploads::default(),
+            rejected_releases: BTreeMap::new(),
+            active_block_responses: Vec::new(),
+            send_limiter: TransferRateLimiter::default(),
+            receive_limiter: TransferRateLimiter::default(),
+            needs_reconcile: true,
+            last_report: None,
+        })
+    }
+
+    fn run(&mut self) -> Result<(), String> {
+        let mut events = EpollEventBuffer::new();
+        // The next time at which `tick` must run even if no event occurs.
+        let mut due = None;
+        let mut trim_at = None;
+        loop {
+            let flush_at =
+                (!self.daemon_channel.flush()).then(|| self.clock.read().monotonic + FLUSH_RETRY_INTERVAL_MS);
+            let deadlines = [
+                due,
+                trim_at,
+                flush_at,
+                self.server.deadline(),
+                self.client.deadline(),
+            ];
+            let waited = self
+                .poller
+                .wait(&mut events, deadlines.into_iter().flatten().min());
+            waited.map_err(|e| format!("epoll: {e}"))?;
+            if events.iter().any(|event| event.token == DAEMON_TOKEN) {
+                match self.daemon_channel.receive_latest() {
+                    Ok(Some(inputs)) => self.apply_inputs(inputs),
+                    Ok(None) => {}
+                    // The daemon has exited. After a restart, it spawns a new distribution process.
+                    Err(_) => return Ok(()),
+                }
+            }
+            // Wait for the daemon's first message, because the needed images are unknown until then.
+            if self.inputs == DistributionInputs::default() {
+                continue;
+            }
+            let now = self.clock.read();
+            // Most iterations only transfer part of a request or response, and do not need a `tick`.
+            if self.handle_http_events(&events, now)
+                || self.needs_reconcile
+                || due.is_some_and(|at| at <= now.monotonic)
+            {
+                (due, trim_at) = (self.tick(now), Some(now.monotonic + IDLE_TRIM_DELAY_MS));
+            } else if trim_at.take_if(|at| *at <= now.monotonic).is_some() {
+                self.store.indexes.clear_cache();
+                // If this fails, the process simply keeps the memory.
+                let _ = memory::release_unused();
+            }
+        }
+    }
+
+    fn apply_inputs(&mut self, inputs: DistributionInputs) {
+        if inputs.needed_images != self.inputs.needed_images {
+            self.store.releases.clear_declined();
+        }
+        for node in inputs
+            .unreachable_nodes
+            .difference(&self.inputs.unreachable_nodes)
+        {
+            self.exchange.probe(node);
+        }
+        self.inputs = inputs;
+        self.exchange.set_peers(&self.inputs.peers);
+        self.reload_rules_and_keys();
+        self.needs_reconcile = true;
+    }
+
+    /// Reloads the rules and the cluster keys. After an error, the previous ones stay active.
+    fn reload_rules_and_keys(&mut self) {
+        self.rules_error = self.keys.reload().err();
+        let rules = AcceptRules::read(&self.settings).unwrap_or_else(|error| {
+            self.rules_error = Some(error);
+            None
+        });
+        let rules = rules.unwrap_or_else(|| self.rules.with_current_keys(&self.settings));
+        if rules != self.rules {
+            self.revocations.update(self.rules.grants(), &rules.grants());
+            (self.rules, self.needs_reconcile) = (rules, true);
+            self.rejected_releases.clear();
+            self.store.releases.clear_declined();
+            self.exchange.set_peers(&self.inputs.peers);
+        }
+    }
+
+    /// Processes completed responses and incoming requests. Returns whether there were any.
+    fn handle_http_events(&mut self, events: &EpollEventBuffer, now: ClockReading) -> bool {
+        let mut has_handled = false;
+        self.client.process_events(events);
+        while let Some((id, response)) = self.client.next_result() {
+            peer_requests::handle_response(self, id, response, now);
+            has_handled = true;
+        }
+        self.server.process_events(events);
+        while let Some((id, event)) = self.server.next_event() {
+            if let http::HttpServerEvent::Request(request) = event {
+                routes::handle_request(self, id, &request, now);
+                has_handled = true;
+            }
+        }
+        has_handled
+    }
+
+    /// Recomputes which images this node should store.
+    fn reconcile(&mut self, now: ClockReading) {
+        self.needs_reconcile = false;
+        self.store.reconcile(&self.rules, &self.inputs, now);
+    }
+
+    /// Advances downloads, retention and configuration installation, then sends requests and reports.
+    ///
+    /// Returns the time at which it must be called again.
+    fn tick(&mut self, now: ClockReading) -> Option<u64> {
+        let is_due = |at: Option<u64>| at.is_some_and(|at| at <= now.monotonic);
+        let must_reconcile =
+            self.needs_reconcile || self.store.is_due(now.monotonic) || is_due(self.retention.deadline());
+        if must_reconcile {
+            self.reconcile(now);
+        }
+        let active_versions = reports::active_versions(self);
+        if must_reconcile {
+            self.retention
+                .update_known_good(&self.store, &active_versions, now.monotonic);
+            // Update the retention lists before an image gets its final name, because an operator may run
+            // `lithos_clean` at any time.
+            self.needs_reconcile |= self.retention.collect_garbage(
+                &self.store,
+                &self.rules,
+                &self.schedule_reader,
+                now.monotonic,
+            );
+        }
+        let (has_more, has_finished) = self.store.advance_assemblies(now.monotonic);
+        self.needs_reconcile |= has_finished;
+        if must_reconcile || has_finished {
+            volumes::update(&mut self.persistent_configs, &self.store);
+        }
+        if !self.exchange.is_fetching_manifests()
+            && self
+                .installer
+                .install_pending(&self.store, &self.rules, now.monotonic)
+        {
+            self.reload_rules_and_keys();
+            self.needs_reconcile = true;
+        }
+        // Read the clock again, because the disk operations above can be slow.
+        let now = self.clock.read();
+        let announcement = reports::build_announcement(self, active_versions, now);
+        self.exchange.set_announcement(announcement);
+        self.exchange
+            .pause_downloads(now.monotonic + self.receive_limiter.delay_ms(now.monotonic));
+        for request in self.exchange.next_requests(&self.store, now.monotonic) {
+            peer_requests::send_request(self, request, now);
+        }
+        let report = Some(reports::build_report(self));
+        // Delay the first report until every peer has been contacted. Until then, the daemon's report from
+        // the previous distribution process is more accurate.
+        let is_early = self.last_report.is_none() && self.exchange.pending_peers().next().is_some();
+        if report != self.last_report && !is_early {
+            self.daemon_channel.send(&report);
+            self.last_report = report;
+        }
+        let times = [
+            (has_more || self.needs_reconcile).then_some(now.monotonic),
+            self.exchange.deadline(),
+            self.store.deadline(),
+            self.retention.deadline(),
+            self.installer.deadline().filter(|at| *at > now.monotonic),
+        ];
+        times.into_iter().flatten().min()
+    }
+}

@@ -1,0 +1,251 @@
+//! Sends the requests that the image exchange has planned, and verifies and stores the responses.
+
+use std::io;
+
+use super::{reports, DistributionProcess};
+use crate::cluster::{api_client, auth as cluster, ClockReading};
+use crate::http::{HttpMethod, HttpRequestId, OutgoingHttpRequest, ReceivedHttpResponse};
+use crate::image::description::MAX_DESCRIPTION_BYTES;
+use crate::image::layout::ImageLayout;
+use crate::sys::random;
+use crate::verwalter::distribution::exchange::{DistributionRequest, PeerRequestOutcome};
+use crate::verwalter::distribution::manifest::SignedRelease;
+use crate::verwalter::distribution::{auth, block_ranges};
+
+/// Maximum number of missing blocks listed in one request. The peer chooses which of them to send.
+const MAX_REQUESTED_BLOCKS: usize = 32 << 10;
+/// Time without data from a peer after which a request fails.
+const PEER_IDLE_TIMEOUT_MS: u64 = 5000;
+/// Lifetime of the authorization token in a request to a peer.
+const AUTH_TOKEN_LIFETIME_SECS: u64 = 60;
+
+fn request_path(request: &DistributionRequest) -> String {
+    match request {
+        DistributionRequest::Announce(..) => "/v1/news".into(),
+        DistributionRequest::Manifest(_, name) => format!("/v1/version/{name}"),
+        DistributionRequest::Index(_, image) => format!("/v1/index/{image}"),
+        DistributionRequest::Blocks(_, image, shard) if shard.is_cross_zone => format!("/v1/far/{image}"),
+        DistributionRequest::Blocks(_, image, _) => format!("/v1/blocks/{image}"),
+    }
+}
+
+pub(super) fn send_request(
+    process: &mut DistributionProcess,
+    request: DistributionRequest,
+    now: ClockReading,
+) {
+    let (method, body, limit) = match &request {
+        DistributionRequest::Announce(..) => (
+            HttpMethod::Post,
+            serde_json::to_vec(process.exchange.local_announcement()).unwrap_or_default(),
+            super::MAX_BODY_BYTES,
+        ),
+        DistributionRequest::Manifest(..) => (HttpMethod::Get, Vec::new(), super::MAX_BODY_BYTES),
+        DistributionRequest::Index(..) => (HttpMethod::Get, Vec::new(), MAX_DESCRIPTION_BYTES),
+        DistributionRequest::Blocks(_, image, shard) => {
+            let missing = shard.select_blocks(
+                process
+                    .store
+                    .missing_blocks(image)
+                    .ok()
+                    .flatten()
+                    .unwrap_or_default(),
+            );
+            if missing.is_empty() {
+                return process.exchange.complete_request(
+                    &request,
+                    PeerRequestOutcome::NotAvailable,
+                    now.monotonic,
+                );
+            }
+            let from = random::bytes().map_or(0, usize::from_ne_bytes)
+                % missing.len().div_ceil(MAX_REQUESTED_BLOCKS)
+                * MAX_REQUESTED_BLOCKS;
+            (
+                HttpMethod::Post,
+                block_ranges::encode(missing.into_iter().skip(from).take(MAX_REQUESTED_BLOCKS)).into_bytes(),
+                super::MAX_BODY_BYTES,
+            )
+        }
+    };
+    let (Some(address), Some(key)) = (
+        process.exchange.address(request.peer_name()),
+        process.keys.all().first(),
+    ) else {
+        return process
+            .exchange
+            .complete_request(&request, PeerRequestOutcome::Unreachable, now.monotonic);
+    };
+    let path = request_path(&request);
+    let signed_parts = cluster::SignedRequestParts {
+        method: &method.to_string(),
+        path: &path,
+        body: &body,
+    };
+    let token = cluster::sign_request(
+        key,
+        signed_parts,
+        &(now.wall / 1000 + AUTH_TOKEN_LIFETIME_SECS).to_string(),
+    );
+    let call = OutgoingHttpRequest::new(method, address, &path).header("Authorization", &token);
+    let call = call
+        .body("application/octet-stream", body)
+        .max_response_bytes(limit)
+        .idle_timeout_ms(PEER_IDLE_TIMEOUT_MS);
+    process
+        .pending_requests
+        .insert(process.client.send(call), request);
+}
+
+pub(super) fn handle_response(
+    process: &mut DistributionProcess,
+    id: HttpRequestId,
+    response: io::Result<ReceivedHttpResponse>,
+    now: ClockReading,
+) {
+    let Some(request) = process.pending_requests.remove(&id) else {
+        return;
+    };
+    let outcome = match response {
+        Err(_) => PeerRequestOutcome::Unreachable,
+        Ok(response) => match response.status {
+            200 => apply_response(process, &request, &response.body, now).unwrap_or_else(|reason| {
+                log::warn!(
+"discarding invalid deployment data from node {}: {reason}; if this repeats, check the disk \
+                     and the verwalter version of that node", request.peer_name());
+                PeerRequestOutcome::Corrupt
+            }),
+            404 => PeerRequestOutcome::NotAvailable,
+            503 => PeerRequestOutcome::Busy,
+            _ => {
+                log::warn!(
+                    "cannot fetch deployment data from node {} (retrying automatically); that node \
+                     responded: {}",
+                    request.peer_name(),
+                    api_client::error_message(&response)
+                );
+                PeerRequestOutcome::Unreachable
+            }
+        },
+    };
+    process
+        .exchange
+        .complete_request(&request, outcome, now.monotonic);
+}
+
+/// Verifies a response and stores its content. Returns an error if the content is invalid.
+fn apply_response(
+    process: &mut DistributionProcess,
+    request: &DistributionRequest,
+    body: &[u8],
+    now: ClockReading,
+) -> Result<PeerRequestOutcome, String> {
+    let body = match request {
+        DistributionRequest::Index(..) | DistributionRequest::Blocks(..) => Some(body),
+        DistributionRequest::Announce(..) | DistributionRequest::Manifest(..) => {
+            auth::verify_response_mac(process.keys.all(), &request_path(request), body)
+        }
+    };
+    // An invalid MAC does not ban the peer, because a rotation of the cluster key may be in progress.
+    let Some(body) = body else {
+        return Ok(PeerRequestOutcome::Unreachable);
+    };
+    // A local write error, such as a full disk, is not the peer's fault. The request is retried later.
+    let storage_outcome = |result: Result<(), String>| {
+        result
+            .inspect_err(|reason| log::error!("{reason}"))
+            .map_or(PeerRequestOutcome::NotAvailable, |()| PeerRequestOutcome::Success)
+    };
+    match request {
+        DistributionRequest::Announce(..) => process
+            .exchange
+            .receive_announcement(serde_json::from_slice(body).map_err(|e| e.to_string())?),
+        DistributionRequest::Manifest(_, name) => {
+            let release = SignedRelease::parse(&String::from_utf8_lossy(body))?;
+            let is_forged = process
+                .rules
+                .find_signer(&release.manifest.key)
+                .is_some_and(|signer| !release.is_signed_by(&signer.key));
+            if release.name() != *name || is_forged {
+                return Err(format!(
+                    "the manifest received for release {name} belongs to another version or is forged"
+                ));
+            }
+            return Ok(storage_outcome(store_release(process, release)));
+        }
+        DistributionRequest::Index(_, name) => {
+            let layout = ImageLayout::parse(&String::from_utf8_lossy(body))?;
+            let Some(release) = process.store.release_for_image(name) else {
+                return Ok(PeerRequestOutcome::NotAvailable);
+            };
+            if layout.id != release.image().id {
+                return Err(format!(
+                    "the index received for image {name} belongs to another image"
+                ));
+            }
+            process.needs_reconcile = true;
+            return Ok(storage_outcome(
+                process.store.indexes.add(release.image(), &layout),
+            ));
+        }
+        DistributionRequest::Blocks(_, name, _) => {
+            process
+                .receive_limiter
+                .record_transfer(body.len(), process.rules.rate(), now.monotonic);
+            // Disk errors are ignored here because the image's status reports them.
+            if process.store.write_blocks(name, body, now.monotonic) == Ok(false) {
+                return Err(format!(
+                    "a block received for image {name} does not match its checksum"
+                ));
+            }
+        }
+    }
+    Ok(PeerRequestOutcome::Success)
+}
+
+fn store_release(process: &mut DistributionProcess, release: SignedRelease) -> Result<(), String> {
+    let (manifest, versions) = (&release.manifest, &mut process.store.releases);
+    if release.is_configuration() && !process.rules.is_signed_by_owner(&release) {
+        let reason = format!(
+            "rejected configuration {}: key {} is not listed under `owners` in accept.yaml; \
+                 deploy it again with an owner's key",
+            manifest.version, manifest.key
+        );
+        versions.decline(&release);
+        if process
+            .rejected_releases
+            .get(&manifest.application)
+            .is_none_or(|(other, _)| other.recency() < release.recency())
+        {
+            process
+                .rejected_releases
+                .insert(manifest.application.clone(), (release, reason));
+        }
+        return Ok(());
+    }
+    if let Some(existing) = versions.get(&release.name()) {
+        if existing.precedence_key() <= release.precedence_key() {
+            return Err(format!(
+                "the manifest received for release {} differs from the announced one",
+                release.name()
+            ));
+        }
+        if !existing.has_same_content(&release) {
+            let reason = format!(
+                "{} {} was deployed twice, and the earlier deployment by {} is used; deploy {} again with \
+                 another --version",
+                manifest.application,
+                manifest.version,
+                reports::signer_name(&process.rules, &release),
+                existing.image().name
+            );
+            log::error!("{reason}");
+            process.rejected_releases.insert(
+                manifest.application.clone(),
+                (SignedRelease::clone(existing), reason),
+            );
+        }
+    }
+    process.needs_reconcile = true;
+    versions.add(release)
+}

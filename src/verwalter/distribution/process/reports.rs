@@ -1,0 +1,357 @@
+//! Builds status reports: announcements for peers, the report for the verwalter daemon, and rollout status
+//! for clients.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Map, Value};
+
+use super::DistributionProcess;
+use crate::cluster::ClockReading;
+use crate::verwalter::distribution::accept::AcceptRules;
+use crate::verwalter::distribution::ipc::{
+    DistributionReport, ImageDetails, ReleaseInfo, RoleImageUsage, RoleRunState,
+};
+use crate::verwalter::distribution::manifest::{application_of, SignedRelease, CONFIGURATION};
+use crate::verwalter::distribution::messages::{
+    ActiveVersionStatus, NodeAnnouncement, NodeRolloutStatus, ReleaseRolloutStatus,
+};
+use crate::verwalter::distribution::release_variables;
+
+/// Returns the name of the key that signed `release`, or its fingerprint if the key is unknown.
+pub(super) fn signer_name<'a>(rules: &'a AcceptRules, release: &'a SignedRelease) -> &'a str {
+    rules
+        .find_signer(&release.manifest.key)
+        .map_or(&release.manifest.key, |authorized| &authorized.name)
+}
+
+fn applications(role: &RoleImageUsage) -> impl Iterator<Item = &str> {
+    role.images.iter().filter_map(|image| application_of(image))
+}
+
+/// Returns, for each application, the newest version that this node's roles use and the worst state among the
+/// roles that use it.
+pub(super) fn active_versions(process: &DistributionProcess) -> BTreeMap<String, ActiveVersionStatus> {
+    let roles = process.inputs.roles.values();
+    let all: BTreeSet<&str> = roles.clone().flat_map(applications).collect();
+    let running = |application: &str| {
+        let versions = roles.clone().filter_map(|role| {
+            Some((
+                process.store.releases.for_role(application, role)?.recency(),
+                &role.state,
+                role.is_observed,
+            ))
+        });
+        let ((_, version), state, is_observed) = versions.max()?;
+        Some((
+            application.into(),
+            ActiveVersionStatus {
+                version: version.into(),
+                state: state.clone(),
+                is_observed,
+            },
+        ))
+    };
+    all.into_iter().filter_map(running).collect()
+}
+
+pub(super) fn build_announcement(
+    process: &DistributionProcess,
+    mut active: BTreeMap<String, ActiveVersionStatus>,
+    now: ClockReading,
+) -> NodeAnnouncement {
+    let store = &process.store;
+    active.extend(
+        process
+            .installer
+            .status(store)
+            .map(|running| (CONFIGURATION.into(), running)),
+    );
+    let mut announcement = NodeAnnouncement {
+        node: process.settings.hostname.clone(),
+        zone: process.settings.zone.clone(),
+        accepted_applications: store.accepted_applications.clone(),
+        versions: store.releases.precedence_keys().clone(),
+        images: store.available_fractions(),
+        image_errors: store.image_errors(),
+        active_uploads: store.active_uploads(now.monotonic),
+        active_versions: active,
+        grants: Some(process.rules.grants()),
+        activation: Some(process.inputs.activation.clone()),
+        persistent: process.persistent_configs.clone(),
+    };
+    for (application, (release, reason)) in &process.rejected_releases {
+        // Announce the rejection until a newer release is deployed.
+        if store
+            .releases
+            .for_application(application)
+            .first()
+            .is_none_or(|newest| newest.recency() <= release.recency())
+        {
+            announcement
+                .image_errors
+                .insert(release.image().name.clone(), reason.clone());
+        }
+    }
+    for image in store.stalled_images(now.monotonic) {
+        announcement.image_errors.extend(
+            unavailable_image_error(process, &image, announcement.image_fraction(&image))
+                .map(|reason| (image, reason)),
+        );
+    }
+    announcement
+}
+
+/// Returns an error message if no reachable node has the complete `image` or is receiving an upload of it.
+fn unavailable_image_error(process: &DistributionProcess, image: &str, fraction: f64) -> Option<String> {
+    if process.exchange.announcements().any(|announcement| {
+        announcement.image_fraction(image) >= 1.0 || announcement.active_uploads.contains(image)
+    }) {
+        return None;
+    }
+    let unreachable = process
+        .exchange
+        .unreachable_peers()
+        .filter(|(_, announcement)| announcement.image_fraction(image) > fraction);
+    let unreachable: Vec<&str> = unreachable.map(|(name, _)| &**name).collect();
+    let restart_hint = if unreachable.is_empty() {
+        String::new()
+    } else {
+        format!(", or bring back {}", unreachable.join(" or "))
+    };
+    let percent = (fraction * 100.0) as u64;
+    Some(format!(
+        "only {percent} % of {image} is on this node, and no reachable node has the rest; deploy it again{restart_hint}"
+    ))
+}
+
+pub(super) fn build_report(process: &DistributionProcess) -> DistributionReport {
+    let (mut report, store) = (DistributionReport::default(), &process.store);
+    let all: Vec<&NodeAnnouncement> = process.exchange.announcements().collect();
+    for release in store
+        .image_releases()
+        .filter(|release| !release.is_configuration())
+    {
+        let image = &release.image().name;
+        let fractions = all
+            .iter()
+            .filter_map(|announcement| Some((announcement.node.clone(), *announcement.images.get(image)?)));
+        report.images.insert(image.clone(), fractions.collect());
+        let details = ImageDetails {
+            version: release.manifest.version.clone(),
+            by: signer_name(&process.rules, release).into(),
+            retention: store.path(image).map(|_| process.retention.reason(image)),
+        };
+        report.notes.insert(image.clone(), details);
+    }
+    // Include unreachable nodes, so that a short outage does not hide a release from the scheduler.
+    let all_nodes: Vec<&NodeAnnouncement> = all
+        .into_iter()
+        .chain(
+            process
+                .exchange
+                .unreachable_peers()
+                .map(|(_, announcement)| announcement),
+        )
+        .collect();
+    for application in store.releases.applications() {
+        if application != CONFIGURATION {
+            add_releases(&mut report, process, application, &all_nodes);
+        }
+    }
+    report.zones = all_nodes
+        .iter()
+        .filter(|announcement| !announcement.zone.is_empty())
+        .map(|announcement| (announcement.node.clone(), announcement.zone.clone()))
+        .collect();
+    let errors = [
+        process.rules_error.as_ref(),
+        process.installer.error(),
+        process.retention.error(),
+    ];
+    let errors = errors.into_iter().flatten().chain(&process.rules.problems);
+    report.errors = errors
+        .chain(process.exchange.local_announcement().image_errors.values())
+        .cloned()
+        .collect();
+    report.errors.extend(process.exchange.ban_messages());
+    report.image_dirs.clone_from(&store.image_dirs);
+    let configuration = process.installer.status(store);
+    report.configuration = configuration
+        .filter(|active| active.state == RoleRunState::Running)
+        .map(|active| active.version);
+    report
+}
+
+/// Returns the variables of `release` that the scheduler may see.
+///
+/// The check at upload time is not enough, because release 0.10.0 stores and forwards manifests without
+/// checking variable names. An unknown key counts as a deploy key, because it may have been revoked.
+fn scheduler_variables(
+    rules: &AcceptRules,
+    release: &SignedRelease,
+    warnings: &mut Vec<String>,
+) -> Map<String, Value> {
+    let rejected: Vec<_> = release_variables::violations(release)
+        .map(|(name, _)| name)
+        .collect();
+    if rejected.is_empty() || rules.is_signed_by_owner(release) {
+        return release.manifest.variables.clone();
+    }
+    warnings.push(format!(
+        "ignoring the variables {rejected:?} of release {}, because only an owner's key may set them",
+        release.name()
+    ));
+    release_variables::permitted_variables(release)
+}
+
+/// Adds to `report` the releases of `application` whose image is complete on one of `nodes` or needed on this
+/// node.
+fn add_releases(
+    report: &mut DistributionReport,
+    process: &DistributionProcess,
+    application: &str,
+    nodes: &[&NodeAnnouncement],
+) {
+    let oldest_first = process
+        .store
+        .releases
+        .for_application(application)
+        .into_iter()
+        .rev();
+    for (sequence, release) in (1..).zip(oldest_first) {
+        let (image, version) = (&release.image().name, &release.manifest.version);
+        if !process.store.is_needed(image)
+            && !nodes
+                .iter()
+                .any(|announcement| announcement.image_fraction(image) >= 1.0)
+        {
+            continue;
+        }
+        let variables = scheduler_variables(&process.rules, release, &mut report.restricted_releases);
+        let versions = report.versions.entry(application.into()).or_default();
+        versions.insert(version.clone(), variables.into());
+        let info = ReleaseInfo {
+            image: image.clone(),
+            sequence,
+            supersedes: release.manifest.supersedes,
+            by_owner: process
+                .rules
+                .find_signer(&release.manifest.key)
+                .is_some_and(|authorized| authorized.is_owner()),
+        };
+        let deployments = &mut report.deployments;
+        let releases = deployments.releases.entry(application.into()).or_default();
+        releases.insert(version.clone(), info);
+        if let Some(configs) = nodes
+            .iter()
+            .find_map(|announcement| announcement.persistent.get(image))
+        {
+            deployments.persistent.insert(image.clone(), configs.clone());
+        }
+    }
+}
+
+pub(super) fn rollout_status(
+    process: &mut DistributionProcess,
+    release: &SignedRelease,
+) -> ReleaseRolloutStatus {
+    let (application, image) = (&release.manifest.application, &release.image().name);
+    let versions = &process.store.releases;
+    let mut nodes: BTreeMap<String, NodeRolloutStatus> = BTreeMap::new();
+    for (name, roles) in process.schedule_reader.roles() {
+        let newest = roles
+            .iter()
+            .filter_map(|role| versions.for_role(application, role))
+            .map(|release| release.recency())
+            .max();
+        if let Some((_, version)) = newest {
+            let reason =
+                Some("the node is unreachable, or accepts no images because it has no accept.yaml".into());
+            nodes.insert(
+                name.clone(),
+                NodeRolloutStatus {
+                    scheduled: Some(version.into()),
+                    error: reason,
+                    ..NodeRolloutStatus::default()
+                },
+            );
+        }
+    }
+    for name in process.exchange.pending_peers() {
+        nodes.entry(name.clone()).or_default().error = None;
+    }
+    for announcement in process.exchange.announcements() {
+        let accepts = announcement.accepted_applications.contains(application);
+        if accepts || nodes.contains_key(&announcement.node) {
+            let node = nodes.entry(announcement.node.clone()).or_default();
+            let refusal = (!accepts).then(|| {
+                format!("the node does not accept {application}; check its accept.yaml and sandboxes")
+            });
+            node.image_fraction = announcement.image_fraction(image);
+            node.error = refusal.or(announcement.image_errors.get(image).cloned());
+            node.active_version = announcement.active_versions.get(application).cloned();
+        }
+    }
+    let mut roles = process
+        .inputs
+        .roles
+        .iter()
+        .filter(|(_, role)| applications(role).any(|name| name == application));
+    let rollouts = &process.inputs.rollouts;
+    let newer = versions
+        .for_application(application)
+        .into_iter()
+        .take_while(|other| other.recency() > release.recency());
+    ReleaseRolloutStatus {
+        nodes,
+        unreachable_nodes: process
+            .exchange
+            .unreachable_peers()
+            .map(|(name, _)| name.clone())
+            .collect(),
+        no_leader_reason: process.inputs.no_leader_reason.clone(),
+        rollout: rollouts
+            .get(application)
+            .or_else(|| roles.find_map(|(name, _)| rollouts.get(name)))
+            .cloned(),
+        newer_versions: newer.map(|other| other.manifest.version.clone()).collect(),
+        content: Some(release.manifest.content_digest()),
+        unrevoked_keys: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::secrets::openssh;
+    use crate::sys::fs::tests::TestTempDir;
+    use crate::verwalter::distribution::accept::tests::load_rules;
+    use crate::verwalter::distribution::manifest::tests::{keys, sample_manifest};
+
+    #[test]
+    fn a_stored_release_sets_control_variables_only_if_an_owner_signed_it() {
+        let dir = TestTempDir::new();
+        let rules = load_rules(&dir.0, "").unwrap().unwrap();
+        let [owner, other] = &keys()[..] else {
+            unreachable!()
+        };
+        for (signer, claimed_signer, is_allowed) in
+            [(owner, owner, true), (other, other, false), (other, owner, false)]
+        {
+            let mut manifest = sample_manifest("v7");
+            manifest.variables.insert("template".into(), "proxy/v1".into());
+            manifest.key = openssh::fingerprint(claimed_signer.public());
+            let mut warnings = Vec::new();
+            let variables = scheduler_variables(
+                &rules,
+                &SignedRelease::new(manifest, signer).unwrap(),
+                &mut warnings,
+            );
+            assert_eq!(
+                (variables.contains_key("template"), warnings.is_empty()),
+                (is_allowed, is_allowed)
+            );
+            assert!(variables.contains_key("image") && variables.contains_key("n"));
+        }
+    }
+}

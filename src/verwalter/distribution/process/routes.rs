@@ -1,0 +1,172 @@
+//! Routes the HTTP requests of the distribution process. Every route requires a deploy key or the cluster
+//! key.
+//!
+//! | request | key | purpose |
+//! |---|---|---|
+//! | `GET /v1/terms/APPLICATION` | deploy | returns the preflight information for a deployment |
+//! | `POST /v1/version` | deploy | accepts a release manifest and reports the missing data |
+//! | `PUT /v1/index/IMAGE/OFFSET/LENGTH` | deploy | accepts a chunk of an image index |
+//! | `PUT /v1/blocks/IMAGE` | deploy | accepts blocks and returns the milliseconds to wait before the next batch |
+//! | `GET /v1/follow/APPLICATION/VERSION` | deploy | returns the rollout status |
+//! | `POST /v1/news` | cluster | accepts a peer's announcement and returns this node's, with a MAC |
+//! | `GET /v1/version/APPLICATION/VERSION` | cluster | returns a release manifest, with a MAC |
+//! | `GET /v1/welcome` | cluster | returns the settings for a joining node, with a MAC |
+//! | `GET /v1/index/IMAGE` | cluster | returns an image index |
+//! | `POST /v1/blocks/IMAGE` | cluster | returns some of the requested blocks |
+//! | `POST /v1/far/IMAGE` | cluster | returns some of the requested blocks to a peer in another zone |
+//!
+//! A batch of blocks starts with a line that lists the block numbers.
+
+use super::{deploy_api, DistributionProcess};
+use crate::cluster::{auth as cluster, ClockReading};
+use crate::http::{HttpConnectionId, HttpMethod, HttpRequest, HttpResponse};
+use crate::sys::random;
+use crate::verwalter::distribution::auth;
+use crate::verwalter::distribution::messages::ClusterJoinInfo;
+use crate::verwalter::distribution::rate_limit::TransferRateLimiter;
+
+/// Maximum number of concurrent block responses to peers in the same zone and in other zones.
+///
+/// With a low limit, each peer receives its blocks sooner and can forward them sooner. The limits are
+/// separate so that a slow cross-zone link does not delay peers in the same zone.
+const MAX_CONCURRENT_BLOCK_RESPONSES: (usize, usize) = (3, 1);
+
+/// The HTTP status code and error message of a rejected request.
+pub(super) type RequestRejection = (u16, String);
+
+/// Dispatches `request` to its handler and sends the response.
+pub(super) fn handle_request(
+    process: &mut DistributionProcess,
+    id: HttpConnectionId,
+    request: &HttpRequest,
+    now: ClockReading,
+) {
+    let parts: Vec<&str> = request.path.split('/').skip(1).collect();
+    let result = match (request.method, &parts[..]) {
+        (HttpMethod::Get, ["v1", "terms", application]) => {
+            deploy_api::handle_preflight(process, application, request, now)
+        }
+        (HttpMethod::Post, ["v1", "version"]) => deploy_api::handle_manifest_upload(process, request, now),
+        (HttpMethod::Put, ["v1", "index", image, offset, length]) => {
+            deploy_api::handle_index_upload(process, [image, offset, length], request, now)
+        }
+        (HttpMethod::Put, ["v1", "blocks", image]) => {
+            deploy_api::handle_block_upload(process, image, request, now)
+        }
+        (HttpMethod::Get, ["v1", "follow", application, version]) => {
+            deploy_api::handle_rollout_status(process, [application, version], request, now)
+        }
+        (_, parts) => {
+            // Reload the cluster keys, because the peer may sign with a key that was just added.
+            let _ = process.keys.reload();
+            match cluster::authenticate(process.keys.all(), request, now) {
+                Err(rejection) => Ok(rejection),
+                Ok(()) => handle_peer_request(process, id, parts, request, now)
+                    .map(|bytes| HttpResponse::bytes(200, "application/octet-stream", bytes)),
+            }
+        }
+    };
+    let error_response = |(status, message): RequestRejection| match HttpResponse::error(status, &message) {
+        response if status == 401 => response.header(
+            "WWW-Authenticate",
+            crate::verwalter::distribution::auth::AUTH_SCHEME.trim_end(),
+        ),
+        response => response,
+    };
+    process.server.respond(id, result.unwrap_or_else(error_response));
+}
+
+fn handle_peer_request(
+    process: &mut DistributionProcess,
+    id: HttpConnectionId,
+    parts: &[&str],
+    request: &HttpRequest,
+    now: ClockReading,
+) -> Result<Vec<u8>, RequestRejection> {
+    let not_found = || {
+        (
+            404,
+            "this node does not have the requested image data".to_string(),
+        )
+    };
+    let payload = match (request.method, parts) {
+        (HttpMethod::Post, ["v1", route @ ("blocks" | "far"), image]) => {
+            return serve_blocks(process, (id, *route == "far"), image, &request.body, now)?
+                .ok_or_else(not_found);
+        }
+        (HttpMethod::Get, ["v1", "index", image]) => {
+            let index = process
+                .store
+                .release_for_image(image)
+                .and_then(|record| process.store.indexes.read_serialized(record.image()));
+            return index.map(String::into_bytes).ok_or_else(not_found);
+        }
+        (HttpMethod::Post, ["v1", "news"]) => {
+            let announcement = serde_json::from_slice(&request.body);
+            process.exchange.receive_announcement(
+                announcement.map_err(|e| (400, format!("invalid image announcement: {e}")))?,
+            );
+            serde_json::to_vec(process.exchange.local_announcement()).ok()
+        }
+        (HttpMethod::Get, ["v1", "version", application, version]) => {
+            let release = process.store.releases.get(&format!("{application}/{version}"));
+            release.map(|release| release.text.clone().into_bytes())
+        }
+        (HttpMethod::Get, ["v1", "welcome"]) => {
+            let welcome = ClusterJoinInfo {
+                node: process.settings.hostname.clone(),
+                cluster: process.settings.cluster.clone(),
+                accept: process.rules.text.clone(),
+            };
+            serde_json::to_vec(&welcome).ok()
+        }
+        _ => None,
+    };
+    let (payload, key) = payload.zip(process.keys.all().first()).ok_or_else(not_found)?;
+    Ok(auth::add_response_mac(key, &request.path, &payload))
+}
+
+fn serve_blocks(
+    process: &mut DistributionProcess,
+    (id, is_cross_zone): (HttpConnectionId, bool),
+    image: &str,
+    requested: &[u8],
+    now: ClockReading,
+) -> Result<Option<Vec<u8>>, RequestRejection> {
+    let server = &process.server;
+    process
+        .active_block_responses
+        .retain(|(id, _)| server.has_pending_output(*id));
+    let others = process
+        .active_block_responses
+        .iter()
+        .filter(|(_, cross_zone)| *cross_zone == is_cross_zone)
+        .count();
+    if others
+        >= if is_cross_zone {
+            MAX_CONCURRENT_BLOCK_RESPONSES.1
+        } else {
+            MAX_CONCURRENT_BLOCK_RESPONSES.0
+        }
+        || process.send_limiter.delay_ms(now.monotonic) > 0
+    {
+        return Err((503, "this node is busy; fetch the image from another node".into()));
+    }
+    let (rate, random_seed) = (
+        process.rules.rate(),
+        random::bytes().map_or(0, usize::from_ne_bytes),
+    );
+    let body = process.store.read_blocks(
+        image,
+        &String::from_utf8_lossy(requested),
+        TransferRateLimiter::batch_size(rate),
+        random_seed,
+    );
+    if let Some(body) = &body {
+        process
+            .send_limiter
+            .record_transfer(body.len(), rate, now.monotonic);
+        process.active_block_responses.push((id, is_cross_zone));
+    }
+    Ok(body)
+}

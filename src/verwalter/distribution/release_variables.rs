@@ -1,0 +1,176 @@
+//! Limits on the variables of a release that was signed with a deploy key.
+//!
+//! Schedulers merge these variables into a role's variables. A deploy key must not control the files that
+//! root renders or the commands that it runs. The node that receives an upload therefore rejects such
+//! variables, and every node removes them before running its scheduler.
+
+use serde_json::{Map, Value};
+
+use super::manifest::{application_of, is_image_name, SignedRelease};
+
+/// Variables that the scheduler toolbox, the daemon or the renderer define or interpret.
+///
+/// `timestamp` is not reserved: `version.auto` reads it from the release, and the daemon replaces it before rendering.
+const RESERVED_VARIABLES: [&str; 10] = [
+    "deployment_id",
+    "files",
+    "full_schedule",
+    "node",
+    "once_daemons",
+    "removed",
+    "role",
+    "template",
+    "version",
+    "verwalter_version",
+];
+
+/// Variables that map process names to settings. Templates copy these names and values into lithos's
+/// processes file.
+const PROCESS_TABLES: [&str; 2] = ["commands", "daemons"];
+
+/// Returns the variables of `release` that a deploy key may not set, each with the reason.
+pub fn violations(release: &SignedRelease) -> impl Iterator<Item = (&String, String)> {
+    let variables = release.manifest.variables.iter();
+    variables.filter_map(|(name, value)| Some((name, check(release, name, value).err()?)))
+}
+
+/// Returns the variables of `release` without its [`violations`].
+pub fn permitted_variables(release: &SignedRelease) -> Map<String, Value> {
+    let mut variables = release.manifest.variables.clone();
+    for (name, _) in violations(release) {
+        variables.remove(name);
+    }
+    variables.insert("image".into(), release.image().name.clone().into());
+    variables
+}
+
+fn check(release: &SignedRelease, name: &str, value: &Value) -> Result<(), String> {
+    if RESERVED_VARIABLES.contains(&name) {
+        return Err("this name is reserved for the scheduler; choose another name".into());
+    }
+    if name == "image" && value.as_str() != Some(&release.image().name) {
+        return Err(format!(
+            "it must name the uploaded image, {}; omit this variable or set it to that name",
+            release.image().name
+        ));
+    }
+    if PROCESS_TABLES.contains(&name) {
+        let processes = value.as_object().ok_or(
+            "it must be a table of processes; set a single value instead, as in --set \
+             daemons/PROCESS/KEY=VALUE",
+        )?;
+        for (process, settings) in processes {
+            check_process(&release.manifest.application, process, settings)?;
+        }
+    }
+    check_strings(&release.manifest.application, &Value::from(name))?;
+    check_strings(&release.manifest.application, value)
+}
+
+fn check_process(application: &str, name: &str, settings: &Value) -> Result<(), String> {
+    let is_path_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"._/@+=~-".contains(&byte);
+    let is_plain_path =
+        |text: &str| text.bytes().all(is_path_byte) && text.split('/').all(|part| part != "..");
+    if name.is_empty() || name.contains('/') || !is_plain_path(name) {
+        return Err(format!(
+            "{name:?} is not a valid process name; use only letters, digits and ._@+=~-"
+        ));
+    }
+    if settings
+        .get("config")
+        .is_some_and(|path| !path.as_str().is_some_and(is_plain_path))
+    {
+        return Err(format!(
+            "{name}/config must be a path without spaces, commas, colons or .."
+        ));
+    }
+    let is_own_image = |image: &str| is_image_name(image) && application_of(image) == Some(application);
+    if settings
+        .get("image")
+        .is_some_and(|image| !image.as_str().is_some_and(is_own_image))
+    {
+        return Err(format!(
+            "{name}/image must name a deployed image of {application}"
+        ));
+    }
+    Ok(())
+}
+
+/// Checks every string in `value`, including the keys of tables.
+fn check_strings(application: &str, value: &Value) -> Result<(), String> {
+    match value {
+        // Nodes download, retain and wait for every image that is named in a role's variables.
+        Value::String(text) if is_image_name(text) && application_of(text) != Some(application) => Err(
+            format!("{text} is an image of another application; use an image of {application}"),
+        ),
+        Value::String(text) if adds_yaml_key(text) => Err(format!(
+            "{text:?} would add a key to a rendered YAML mapping; remove the comma or the colon after it"
+        )),
+        Value::Array(items) => items.iter().try_for_each(|item| check_strings(application, item)),
+        Value::Object(entries) => entries.iter().try_for_each(|(key, entry)| {
+            check_strings(application, &Value::from(key.as_str()))?;
+            check_strings(application, entry)
+        }),
+        _ => Ok(()),
+    }
+}
+
+/// Returns whether `text` would end the value in the YAML mapping `{key: TEXT}` and begin another entry.
+fn adds_yaml_key(text: &str) -> bool {
+    text.split_once(',')
+        .is_some_and(|(_, rest)| rest.contains(": ") || rest.ends_with(':'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::verwalter::distribution::manifest::tests::{keys, sample_manifest};
+    use serde_json::json;
+
+    fn record_with(name: &str, value: Value) -> SignedRelease {
+        let mut manifest = sample_manifest("v7");
+        manifest.variables.insert(name.into(), value);
+        SignedRelease::new(manifest, &keys()[0]).unwrap()
+    }
+
+    #[test]
+    fn control_data_is_reported_and_removed() {
+        let reserved = RESERVED_VARIABLES.map(|name| (name, json!("proxy/v1")));
+        let others = [
+            ("image", json!("shop.000000000000")),
+            ("image", json!("../bank")),
+            ("daemons", json!("web")),
+            ("daemons", json!({"a: b": {}})),
+            ("daemons", json!({"web": {"image": "bank.v1"}})),
+            ("daemons", json!({"web": {"config": "/../bank.yaml"}})),
+            ("commands", json!({"web": {"config": "/web.yaml, kind"}})),
+            ("sidecars", json!([{"logs": "bank.3f9a12c4d5e6"}])),
+            ("port", json!("80, image: bank")),
+            ("environment", json!({"a, image:": "bank"})),
+        ];
+        for (name, value) in reserved.into_iter().chain(others) {
+            let release = record_with(name, value);
+            let rejected: Vec<_> = violations(&release).map(|(name, _)| name).collect();
+            assert_eq!(rejected, [name], "{:?}", release.manifest.variables);
+            assert_eq!(permitted_variables(&release), sample_manifest("v7").variables);
+        }
+    }
+
+    #[test]
+    fn ordinary_variables_are_kept() {
+        for (name, value) in [
+            ("commit", json!("3f9a12c4d5e6+changes")),
+            ("note", json!("fix: cart, checkout")),
+            ("backends", json!("alpha:80,beta:80")),
+            ("timestamp", json!("1900000000")),
+            ("persistent", json!({"db": "/data"})),
+            (
+                "daemons",
+                json!({"web": {"config": "/config/run-web.yaml", "image": "shop.3f9a12c4d5e6"}}),
+            ),
+        ] {
+            let release = record_with(name, value);
+            assert_eq!(violations(&release).next(), None);
+        }
+    }
+}

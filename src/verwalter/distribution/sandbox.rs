@@ -1,0 +1,285 @@
+//! Reads the image settings from an application's lithos sandbox file: the image directory, the trusted
+//! signing keys and the ID maps.
+
+use std::path::{Path, PathBuf};
+
+use serde_derive::{Deserialize, Serialize};
+
+use crate::config::document::read_limited;
+use crate::config::keys::{keys, HasConfigSchema};
+use crate::config::schema::ABSOLUTE;
+use crate::config::{ValidatedConfigValue, ValueSchema, YamlDocument};
+use crate::image::description::ImageEntryAttributes;
+use crate::image::layout::ImageLayout;
+use crate::image::signature::ImageSignature;
+use crate::secrets::openssh;
+
+use super::image_dir;
+use super::manifest::{is_application_name, SignedRelease};
+
+/// The directory that contains lithos's sandbox files.
+pub const SANDBOX_DIR: &str = "/etc/lithos/sandboxes";
+/// The image directory of a sandbox that does not set `image-dir`.
+const DEFAULT_IMAGE_DIR: &str = "/var/lib/lithos/containers";
+
+/// The UID and GID given to files whose owner is not covered by the ID map.
+const NOBODY: u32 = 65534;
+
+keys! {
+    /// A range of IDs that is mapped into a user namespace.
+    pub struct SandboxIdRange {
+        /// First ID inside the container.
+        inside: u32,
+        /// First ID on the host.
+        outside: u32,
+        /// Number of IDs in the range.
+        count: u32,
+    }
+}
+
+/// The UID and GID maps of a sandbox. An empty map leaves IDs unchanged.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct SandboxIdMaps {
+    users: Vec<SandboxIdRange>,
+    groups: Vec<SandboxIdRange>,
+}
+
+impl SandboxIdMaps {
+    /// Translates a file's owner and group from container IDs to host IDs.
+    ///
+    /// IDs that are already in the host range are kept, so an image that was built for this map does not
+    /// change.
+    pub fn apply(&self, file: &mut ImageEntryAttributes) {
+        let (uid, gid) = (
+            to_host_id(&self.users, file.uid),
+            to_host_id(&self.groups, file.gid),
+        );
+        // Clear the setuid or setgid bit of an unmapped owner, because the bit was meant for a different user
+        // or group.
+        file.mode &= !(uid.map_or(0o4000, |_| 0) | gid.map_or(0o2000, |_| 0));
+        (file.uid, file.gid) = (uid.unwrap_or(NOBODY), gid.unwrap_or(NOBODY));
+    }
+}
+
+fn to_host_id(map: &[SandboxIdRange], id: u32) -> Option<u32> {
+    let offset =
+        |first: u32, range: &SandboxIdRange| id.checked_sub(first).filter(|offset| *offset < range.count);
+    let mapped = map
+        .iter()
+        .find_map(|range| range.outside.checked_add(offset(range.inside, range)?));
+    let is_host_id = map.is_empty() || map.iter().any(|range| offset(range.outside, range).is_some());
+    mapped.or(is_host_id.then_some(id))
+}
+
+/// The settings of a lithos sandbox that affect image deployment.
+#[derive(Debug, Clone, PartialEq)]
+pub struct SandboxImageSettings {
+    /// The directory that stores the application's images.
+    pub image_dir: PathBuf,
+    /// Public key files. An image must be signed with one of these keys, unless the list is empty.
+    keys: Vec<PathBuf>,
+    /// Whether the sandbox allows single-file images.
+    allows_image_files: bool,
+    /// The ID maps of the sandbox's containers.
+    pub id_maps: SandboxIdMaps,
+}
+
+impl SandboxImageSettings {
+    /// Returns default settings for a directory of images that no container runs.
+    pub fn with_directory(images: PathBuf) -> SandboxImageSettings {
+        SandboxImageSettings {
+            image_dir: images,
+            keys: Vec::new(),
+            allows_image_files: false,
+            id_maps: SandboxIdMaps::default(),
+        }
+    }
+
+    /// Reads the sandbox of `application`. Fails if the sandbox is missing, invalid or unsuitable for
+    /// deployments.
+    pub fn read(application: &str) -> Result<SandboxImageSettings, String> {
+        SandboxImageSettings::read_from(Path::new(SANDBOX_DIR), application)
+    }
+
+    /// Returns the names of all applications that have a sandbox file.
+    pub fn names() -> Vec<String> {
+        let files = std::fs::read_dir(SANDBOX_DIR).into_iter().flatten().flatten();
+        let name =
+            |file: std::fs::DirEntry| Some(file.file_name().to_str()?.strip_suffix(".yaml")?.to_string());
+        files
+            .filter_map(name)
+            .filter(|name| is_application_name(name))
+            .collect()
+    }
+
+    fn read_from(dir: &Path, application: &str) -> Result<SandboxImageSettings, String> {
+        let path = dir.join(format!("{application}.yaml"));
+        let bytes = read_limited(&path).map_err(|e| match e.kind() {
+            std::io::ErrorKind::NotFound => {
+                format!(
+                    "{application} has no sandbox file {}; generate one with `vagga _to_lithos` and deploy \
+                     the configuration",
+                    path.display()
+                )
+            }
+            _ => format!("{}: {e}", path.display()),
+        })?;
+        let document = YamlDocument::parse_bytes(&path.display().to_string(), &bytes);
+        let get = |name: &str, kind: &'static ValueSchema| {
+            let found = document.try_top_level_value(name, kind);
+            found.map_err(|reason| {
+                format!(
+                    "{}: {name}: {reason}; run `lithos check` for details",
+                    path.display()
+                )
+            })
+        };
+        if get("image_dir_levels", &IMAGE_DIR_LEVELS_KIND)?
+            .is_some_and(|levels| levels != ValidatedConfigValue::Number(1))
+        {
+            return Err(format!(
+                "{}: deploying images is not supported with nested image directories \
+                 (image-dir-levels); set image-dir-levels to 1, or copy the images yourself",
+                path.display()
+            ));
+        }
+        let text = |value: &ValidatedConfigValue| value.as_str().map(PathBuf::from);
+        let images = get("image_dir", &ABSOLUTE)?.and_then(|value| text(&value));
+        let keys = match get("image_keys", &IMAGE_KEYS_KIND)? {
+            Some(ValidatedConfigValue::List(keys)) => keys.iter().filter_map(text).collect(),
+            _ => Vec::new(),
+        };
+        let map = |name| match get(name, &<Vec<SandboxIdRange>>::KIND)? {
+            Some(map) => map
+                .decode()
+                .map_err(|e| format!("{}: {name}: {e}", path.display())),
+            None => Ok(Vec::new()),
+        };
+        Ok(SandboxImageSettings {
+            image_dir: images.unwrap_or_else(|| DEFAULT_IMAGE_DIR.into()),
+            keys,
+            allows_image_files: get("image_files", &ValueSchema::Bool)?
+                == Some(ValidatedConfigValue::Bool(true)),
+            id_maps: SandboxIdMaps {
+                users: map("uid_map")?,
+                groups: map("gid_map")?,
+            },
+        })
+    }
+
+    /// Checks that this sandbox allows lithos to run the image of `release`.
+    pub fn check_image(&self, layout: &ImageLayout, release: &SignedRelease) -> Result<(), String> {
+        let application = &release.manifest.application;
+        if layout.is_single_file() && !self.allows_image_files {
+            return Err(format!(
+                "sandbox {application} does not allow single-file images; set `image-files: true` in the sandbox"
+            ));
+        }
+        if release
+            .manifest
+            .ids
+            .as_ref()
+            .is_some_and(|ids| *ids != self.id_maps)
+        {
+            return Err(format!(
+                "sandbox {application} has different ID maps than on the node that received {}; use the \
+                 same `uid-map` and `gid-map` on all nodes and deploy again",
+                release.manifest.version
+            ));
+        }
+        image_dir::check_privileged_files(&self.image_dir, &release.image().name, layout)?;
+        if self.keys.is_empty() {
+            return Ok(());
+        }
+        let signature = release.image().signature.as_ref();
+        let signature = signature.ok_or_else(|| {
+            format!("sandbox {application} runs only signed images; sign the image with --sign-key")
+        })?;
+        let signature = ImageSignature::parse(signature.as_bytes())
+            .map_err(|e| format!("the .sig file of the image {e}"))?;
+        let key = |path: &PathBuf| {
+            openssh::parse_public_key(&String::from_utf8_lossy(&read_limited(path).ok()?)).ok()
+        };
+        let digest = self.keys.iter().filter_map(key).find_map(|key| {
+            let digest = signature.verified_digest(&key)?;
+            Some(digest.to_string())
+        });
+        match digest {
+            None => Err(format!(
+                "sandbox {application} runs only images signed with one of its image-keys; pass such a key \
+                with --sign-key"
+            )),
+            Some(digest) if digest != layout.content_digest() => Err(
+                "the .sig file does not match the content of the image; sign the image again by \
+                 deploying with --sign-key"
+                    .into(),
+            ),
+            Some(_) => Ok(()),
+        }
+    }
+}
+
+const IMAGE_DIR_LEVELS_KIND: ValueSchema = ValueSchema::Integer { min: 1, max: 16 };
+const IMAGE_KEYS_KIND: ValueSchema = ValueSchema::List(&ABSOLUTE);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sys::fs::tests::TestTempDir;
+
+    #[test]
+    fn file_owners_are_translated_to_host_ids() {
+        let t = TestTempDir::new();
+        let text = "uid-map: [{inside: 0, outside: 310000, count: 2}]";
+        std::fs::write(t.0.join("shop.yaml"), text).unwrap();
+        let ids = SandboxImageSettings::read_from(&t.0, "shop").unwrap().id_maps;
+        for (uid, expected) in [
+            (1, (310_001, 0o6755)),
+            (310_000, (310_000, 0o6755)),
+            (2, (NOBODY, 0o2755)),
+        ] {
+            let mut file = ImageEntryAttributes {
+                uid,
+                gid: 7,
+                mode: 0o6755,
+                ..ImageEntryAttributes::default()
+            };
+            ids.apply(&mut file);
+            assert_eq!(((file.uid, file.mode), file.gid), (expected, 7));
+        }
+    }
+
+    #[test]
+    fn reads_only_image_settings() {
+        let t = TestTempDir::new();
+        let read = |text: &str| {
+            std::fs::write(t.0.join("shop.yaml"), text).unwrap();
+            SandboxImageSettings::read_from(&t.0, "shop")
+        };
+        let all = read("image-dir: /srv/shop\nimage-keys: [/etc/release.pub]\nuid-map: [{inside: 0, outside: 1, count: 2}]");
+        let all = all.unwrap();
+        assert_eq!(
+            (all.image_dir, all.keys),
+            ("/srv/shop".into(), vec!["/etc/release.pub".into()])
+        );
+        assert_eq!(
+            read("allow-root: true").unwrap().image_dir,
+            Path::new(DEFAULT_IMAGE_DIR)
+        );
+        assert!(read("image-dir-levels: 2")
+            .unwrap_err()
+            .contains("nested image directories"));
+        for invalid in [
+            "image-dir: x",
+            "image-keys: x",
+            "image_keys: [x]",
+            "image-dir: [",
+            "image-dir-levels: x",
+        ] {
+            assert!(read(invalid).unwrap_err().contains("shop.yaml: "), "{invalid}");
+        }
+        assert!(SandboxImageSettings::read_from(&t.0, "blog")
+            .unwrap_err()
+            .contains("blog has no sandbox"));
+    }
+}

@@ -1,0 +1,507 @@
+//! Assembles an image from its blocks in `IMAGE-DIR/.carry.NAME`.
+//!
+//! The directory is renamed to `IMAGE-DIR/NAME` once its content matches the image index. Until then, other
+//! users cannot enter it. Data that is already on disk is used only after it has been read and verified
+//! again.
+
+mod disk_space;
+
+use std::collections::HashMap;
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io;
+use std::os::fd::AsFd;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{DirBuilderExt, FileExt};
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use nix::fcntl::OFlag;
+
+pub use self::disk_space::check_space_for_image;
+use self::disk_space::{check_free_space, dedup_key, FileDedupKey};
+use crate::image::content_digest;
+use crate::image::layout::{
+    block_digest, ImageEntryKind, ImageLayout, ImageLayoutEntry, SINGLE_FILE_ENTRY_NAME,
+};
+use crate::sys::at;
+use crate::sys::fs::{replace, FileTimestamp};
+use crate::sys::monotonic;
+use crate::sys::path::ConfinedRoot;
+use crate::verwalter::distribution::accept::DiskSpaceReserve;
+use crate::verwalter::distribution::block_ranges;
+use crate::verwalter::distribution::manifest::ManifestImage;
+
+/// Name prefix of partial images. lithos and `lithos_clean` ignore entries with this prefix.
+const PARTIAL_IMAGE_PREFIX: &str = ".carry.";
+/// Time budget of one call to `ImageAssembly::search_local_blocks`, which blocks the event loop.
+const SEARCH_TIME_SLICE_MS: u64 = 50;
+
+/// A complete local image whose files and blocks a new image can reuse instead of downloading them.
+#[derive(Debug, Clone)]
+pub struct ReusableImage {
+    /// The name of the image's directory or file.
+    pub name: String,
+    /// The image's files and blocks.
+    pub layout: Rc<ImageLayout>,
+}
+
+/// An image that is being assembled from reused and downloaded blocks.
+#[derive(Debug)]
+pub struct ImageAssembly {
+    layout: Rc<ImageLayout>,
+    /// The directory that contains the application's images.
+    images: ConfinedRoot,
+    dir: ConfinedRoot,
+    image: ManifestImage,
+    reserve: DiskSpaceReserve,
+    has_block: Vec<bool>,
+    blocks_left: usize,
+    search: Option<LocalBlockSearch>,
+}
+
+/// The state of the search for files and blocks that can be reused from existing images.
+#[derive(Debug)]
+struct LocalBlockSearch {
+    next_entry: usize,
+    /// Paths of existing files, indexed by size, content digest and attributes.
+    files: HashMap<FileDedupKey, Rc<Path>>,
+    /// The file path and offset of each existing block, indexed by digest.
+    blocks: HashMap<[u8; 32], (Rc<Path>, u64)>,
+}
+
+impl ImageAssembly {
+    /// Starts or resumes assembling `image` in the directory `images`.
+    ///
+    /// The set of missing blocks is only accurate after `search_local_blocks` has finished. Error messages
+    /// are one line and name the image.
+    pub fn start(
+        images: &Path,
+        image: &ManifestImage,
+        layout: &Rc<ImageLayout>,
+        base_images: &[ReusableImage],
+        reserve: DiskSpaceReserve,
+    ) -> Result<ImageAssembly, String> {
+        let fail = |e: io::Error| format!("{}: {e}", images.join(&image.name).display());
+        check_space_for_image(images, &image.name, layout, base_images, reserve)?;
+        let mut builder = fs::DirBuilder::new();
+        let temporary = format!("{PARTIAL_IMAGE_PREFIX}{}", image.name);
+        builder
+            .recursive(true)
+            .mode(0o700)
+            .create(images.join(&temporary))
+            .map_err(fail)?;
+        let images = ConfinedRoot::open(images).map_err(fail)?;
+        let mut assembly = ImageAssembly {
+            has_block: vec![false; layout.block_count()],
+            blocks_left: layout.block_count(),
+            layout: Rc::clone(layout),
+            dir: images.subroot(&temporary).map_err(fail)?,
+            images,
+            image: image.clone(),
+            reserve,
+            search: Some(LocalBlockSearch::new(base_images)),
+        };
+        assembly.make_dirs().map_err(fail)?;
+        Ok(assembly)
+    }
+
+    /// Returns the layout of the image being assembled.
+    pub fn layout(&self) -> Rc<ImageLayout> {
+        Rc::clone(&self.layout)
+    }
+
+    /// Returns the path of the temporary directory.
+    pub fn path(&self) -> PathBuf {
+        self.images.path().join(self.temporary_name())
+    }
+
+    fn temporary_name(&self) -> String {
+        format!("{PARTIAL_IMAGE_PREFIX}{}", self.image.name)
+    }
+
+    fn make_dirs(&mut self) -> io::Result<()> {
+        let dirs = self
+            .layout
+            .entries
+            .iter()
+            .filter(|entry| entry.kind == ImageEntryKind::Dir);
+        for entry in dirs.skip(1) {
+            match self.dir.mkdir(&entry.path, 0o700) {
+                Err(e) if e.kind() != io::ErrorKind::AlreadyExists => return Err(e),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Searches a previous partial download and the base images for reusable data, for one time slice.
+    /// Returns `true` when the search is complete.
+    ///
+    /// All reused data is read and verified, so that corruption does not spread to the new image. Fails on a
+    /// write error.
+    pub fn search_local_blocks(&mut self) -> Result<bool, String> {
+        let Some(mut search) = self.search.take() else {
+            return Ok(true);
+        };
+        let started_at = monotonic::millis();
+        let layout = Rc::clone(&self.layout);
+        while let Some(entry) = layout.entries.get(search.next_entry) {
+            if monotonic::millis() > started_at + SEARCH_TIME_SLICE_MS {
+                self.search = Some(search);
+                return Ok(false);
+            }
+            search.next_entry += 1;
+            self.reuse_local_data(entry, &search)
+                .map_err(|e| format!("{}: {}: {e}", self.image.name, entry.path.display()))?;
+        }
+        Ok(true)
+    }
+
+    fn reuse_local_data(&mut self, entry: &ImageLayoutEntry, search: &LocalBlockSearch) -> io::Result<()> {
+        let ImageEntryKind::File { size, content, .. } = entry.kind else {
+            return Ok(());
+        };
+        let numbers = self.layout.blocks_of(entry);
+        if let Ok(file) = self.dir.open_read(&entry.path) {
+            for number in numbers.clone() {
+                self.set_block_present(number, self.file_contains_block(&file, number));
+            }
+            // Never write to a file that is hard-linked into another image.
+            let is_shared = at::fstat(file.as_fd())?.nlink > 1;
+            if is_shared && !self.has_all(numbers.clone()) {
+                self.dir.unlink(&entry.path)?;
+                numbers
+                    .clone()
+                    .for_each(|number| self.set_block_present(number, false));
+            }
+        }
+        if self.has_all(numbers.clone()) && self.dir.exists(&entry.path) {
+            return Ok(());
+        }
+        let same = search.files.get(&(size, content, entry.attributes.clone()));
+        if let Some(path) = same.filter(|_| size > 0) {
+            let is_linked = self.images.open_read(path).is_ok_and(|file| {
+                let has_full_size = at::fstat(file.as_fd()).is_ok_and(|stat| stat.size == size);
+                has_full_size
+                    && numbers
+                        .clone()
+                        .all(|number| self.file_contains_block(&file, number))
+            }) && self.link(path, &entry.path).is_ok();
+            if is_linked {
+                numbers.for_each(|number| self.set_block_present(number, true));
+                return Ok(());
+            }
+        }
+        if !self.dir.exists(&entry.path) {
+            self.dir.create_new(&entry.path, 0o600)?;
+        }
+        for number in numbers {
+            self.copy_local_block(number, search)?;
+        }
+        Ok(())
+    }
+
+    /// Hard-links a file of another image into this image.
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        match self.dir.unlink(to) {
+            Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
+            _ => {}
+        }
+        self.images
+            .hard_link(from, Path::new(&self.temporary_name()).join(to))
+    }
+
+    fn copy_local_block(&mut self, number: usize, search: &LocalBlockSearch) -> io::Result<()> {
+        if self.has_block.get(number) != Some(&false) {
+            return Ok(());
+        }
+        let Some(location) = self.layout.block_location(number) else {
+            return Ok(());
+        };
+        let Some((path, offset)) = search.blocks.get(&location.digest) else {
+            return Ok(());
+        };
+        let mut block = vec![0; location.length];
+        let read = self
+            .images
+            .open_read(path)
+            .and_then(|file| file.read_exact_at(&mut block, *offset));
+        if read.is_ok() && block_digest(&block) == location.digest {
+            self.write(number, &block)?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether the search for reusable local data has finished.
+    pub fn is_search_complete(&self) -> bool {
+        self.search.is_none()
+    }
+
+    fn has_all(&self, mut numbers: std::ops::Range<usize>) -> bool {
+        numbers.all(|number| self.has(number))
+    }
+
+    fn set_block_present(&mut self, number: usize, is_present: bool) {
+        if let Some(present) = self.has_block.get_mut(number) {
+            match (*present, is_present) {
+                (false, true) => self.blocks_left -= 1,
+                (true, false) => self.blocks_left += 1,
+                _ => {}
+            }
+            *present = is_present;
+        }
+    }
+
+    /// Returns whether block `number` is on disk and verified.
+    pub fn has(&self, number: usize) -> bool {
+        self.has_block.get(number) == Some(&true)
+    }
+
+    /// Returns the numbers of the missing blocks.
+    pub fn missing(&self) -> impl Iterator<Item = usize> + '_ {
+        let all = self.has_block.iter().enumerate();
+        all.filter(|(_, present)| !**present).map(|(number, _)| number)
+    }
+
+    /// Returns the number of missing blocks.
+    pub fn missing_count(&self) -> usize {
+        self.blocks_left
+    }
+
+    /// Returns the fraction of blocks that are present, from 0 to 1.
+    pub fn fraction_complete(&self) -> f64 {
+        let all = self.has_block.len().max(1) as f64;
+        (all - self.blocks_left as f64) / all
+    }
+
+    /// Writes a batch of blocks that starts with a line of block numbers. If any block is invalid, discards
+    /// the batch and returns `false`.
+    ///
+    /// Fails on a write error, or if the disk has filled up since the assembly started. Error messages are
+    /// one line and name the image.
+    pub fn write_batch(&mut self, body: &[u8]) -> Result<bool, String> {
+        let Some(blocks) = parse_verified_batch(&self.layout, body) else {
+            return Ok(false);
+        };
+        check_free_space(
+            self.images.path(),
+            &self.image.name,
+            body.len() as u64,
+            self.reserve,
+        )?;
+        let written = blocks
+            .into_iter()
+            .try_for_each(|(number, block)| self.write(number, block));
+        written
+            .map(|()| true)
+            .map_err(|e| format!("{}: {e}", self.image.name))
+    }
+
+    fn write(&mut self, number: usize, block: &[u8]) -> io::Result<()> {
+        let Some(location) = self.layout.block_location(number) else {
+            return Ok(());
+        };
+        if self.has(number) {
+            return Ok(());
+        }
+        let file = self
+            .dir
+            .open_with(location.path, OFlag::O_WRONLY | OFlag::O_NOFOLLOW, 0)?;
+        File::from(file).write_all_at(block, location.offset)?;
+        self.set_block_present(number, true);
+        Ok(())
+    }
+
+    /// Returns whether `file` contains block `number` at the expected offset.
+    fn file_contains_block(&self, file: &File, number: usize) -> bool {
+        self.layout.block_location(number).is_some_and(|location| {
+            let mut block = vec![0; location.length];
+            file.read_exact_at(&mut block, location.offset).is_ok() && block_digest(&block) == location.digest
+        })
+    }
+
+    /// Creates the symlinks, sets owners, modes and timestamps, verifies the whole image and moves it to its
+    /// final path.
+    ///
+    /// An existing image with the same name is kept. Error messages are one line and name the image.
+    pub fn finish(&mut self) -> Result<(), String> {
+        let name = &self.image.name;
+        let fail = |context: &str, e: io::Error| format!("{name}: {context}: {e}");
+        for entry in self
+            .layout
+            .entries
+            .iter()
+            .rev()
+            .filter(|_| !self.layout.is_single_file())
+        {
+            apply_metadata(&self.dir, entry).map_err(|e| fail(&entry.path.display().to_string(), e))?;
+        }
+        let found = match self.layout.is_single_file() {
+            true => self
+                .dir
+                .open_read(SINGLE_FILE_ENTRY_NAME)
+                .and_then(|file| content_digest::digest_file(&file)),
+            false => content_digest::digest_tree(&self.dir),
+        };
+        let found = found.map_err(|e| {
+            format!(
+                "{name}: cannot verify the image written to {}: {e}; check that disk and the kernel log",
+                self.images.path().display()
+            )
+        })?;
+        if found != self.layout.content_digest() {
+            return Err(format!(
+                "{name}: the data on disk differs from what was written; fetching the image again"
+            ));
+        }
+        self.install().map_err(|e| fail("cannot install the image", e))
+    }
+
+    fn install(&self) -> io::Result<()> {
+        let top = File::open(self.images.path())?;
+        nix::unistd::syncfs(&top)?;
+        write_signature_file(self.images.path(), &self.image)?;
+        let source = match self.layout.is_single_file() {
+            true => format!("{}/{SINGLE_FILE_ENTRY_NAME}", self.temporary_name()),
+            false => self.temporary_name(),
+        };
+        match self.images.rename_new(source, &self.image.name) {
+            // The name includes the content digest, so the existing image is a manual copy of the same image.
+            Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
+            renamed => renamed?,
+        }
+        self.remove_temporary_files();
+        top.sync_all()
+    }
+
+    /// Removes the temporary directory.
+    pub fn remove_temporary_files(&self) {
+        if let Err(e) = self.images.remove_all(self.temporary_name()) {
+            log::warn!(
+                "cannot remove the temporary image files in {}: {e}; delete them by hand to free the disk \
+                 space",
+                self.path().display()
+            );
+        }
+    }
+}
+
+/// Splits a batch into numbered blocks. Returns `None` if it is malformed or a block does not match its
+/// digest.
+fn parse_verified_batch<'a>(layout: &ImageLayout, body: &'a [u8]) -> Option<Vec<(usize, &'a [u8])>> {
+    let (line, rest) = body.split_at(body.iter().position(|byte| *byte == b'\n')?);
+    let numbers = block_ranges::decode(std::str::from_utf8(line).ok()?, layout.block_count())?;
+    let mut rest = rest.get(1..)?;
+    let blocks = numbers.into_iter().flatten().map(|number| {
+        let location = layout.block_location(number)?;
+        let block;
+        (block, rest) = rest.split_at_checked(location.length)?;
+        (block_digest(block) == location.digest).then_some((number, block))
+    });
+    let blocks: Vec<_> = blocks.collect::<Option<_>>()?;
+    (rest.is_empty() && !blocks.is_empty()).then_some(blocks)
+}
+
+/// Returns the name and path of each partial image in the directory `images`.
+pub fn partial_images(images: &Path) -> Vec<(String, PathBuf)> {
+    let entries = fs::read_dir(images).into_iter().flatten().flatten();
+    let partial_image = |entry: fs::DirEntry| {
+        Some((
+            entry
+                .file_name()
+                .to_str()?
+                .strip_prefix(PARTIAL_IMAGE_PREFIX)?
+                .into(),
+            entry.path(),
+        ))
+    };
+    entries.filter_map(partial_image).collect()
+}
+
+/// Returns whether the `.sig` file next to `image` matches its signature. Always true for an unsigned image.
+pub fn has_current_signature_file(images: &Path, image: &ManifestImage) -> bool {
+    let read_existing = || fs::read_to_string(images.join(format!("{}.sig", image.name))).unwrap_or_default();
+    image
+        .signature
+        .as_ref()
+        .is_none_or(|signature| read_existing().trim_end() == signature.trim_end())
+}
+
+/// Writes the `.sig` file next to `image` if the image has a signature.
+pub fn write_signature_file(images: &Path, image: &ManifestImage) -> io::Result<()> {
+    let file = images.join(format!("{}.sig", image.name));
+    let line = image
+        .signature
+        .as_ref()
+        .map(|signature| format!("{}\n", signature.trim_end()));
+    line.map_or(Ok(()), |line| replace(&file, line.as_bytes(), 0o644))
+}
+
+impl LocalBlockSearch {
+    fn new(base_images: &[ReusableImage]) -> LocalBlockSearch {
+        let mut search = LocalBlockSearch {
+            next_entry: 0,
+            files: HashMap::new(),
+            blocks: HashMap::new(),
+        };
+        for base in base_images {
+            for entry in &base.layout.entries {
+                let Some(identity) = dedup_key(entry) else {
+                    continue;
+                };
+                let path: Rc<Path> = match base.layout.is_single_file() {
+                    true => Path::new(&base.name).into(),
+                    false => Path::new(&base.name).join(&entry.path).into(),
+                };
+                for number in base.layout.blocks_of(entry) {
+                    if let Some(location) = base.layout.block_location(number) {
+                        search
+                            .blocks
+                            .insert(location.digest, (path.clone(), location.offset));
+                    }
+                }
+                search.files.insert(identity, path);
+            }
+        }
+        search
+    }
+}
+
+/// Creates `entry` if it is a symlink, and applies its metadata.
+///
+/// The owner is set first, because `chown` clears the setuid and setgid bits and file capabilities.
+fn apply_metadata(dir: &ConfinedRoot, entry: &ImageLayoutEntry) -> io::Result<()> {
+    let (path, a) = (&entry.path, &entry.attributes);
+    if let ImageEntryKind::Link(text) = &entry.kind {
+        match dir.symlink(text, path) {
+            Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {
+                dir.unlink(path)?;
+                dir.symlink(text, path)?;
+            }
+            made => made?,
+        }
+    }
+    let stat = dir.lstat(path)?;
+    // The file is hard-linked from another image and already has the same attributes.
+    if entry.kind != ImageEntryKind::Dir && stat.nlink > 1 {
+        return Ok(());
+    }
+    if (stat.uid, stat.gid) != (a.uid, a.gid) {
+        dir.chown(path, a.uid, a.gid)?;
+    }
+    if !matches!(entry.kind, ImageEntryKind::Link(_)) {
+        dir.chmod(path, a.mode)?;
+        for (name, value) in &a.xattrs {
+            dir.set_xattr(path, OsStr::from_bytes(name), value)?;
+        }
+    }
+    let time = FileTimestamp {
+        sec: a.mtime,
+        nsec: 0,
+    };
+    dir.set_times(path, time, time)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,73 @@
+//! Checks that an image fits on a disk without using the reserved free space.
+
+use std::collections::HashSet;
+use std::path::Path;
+
+use super::{ReusableImage, PARTIAL_IMAGE_PREFIX};
+use crate::cli::units::size;
+use crate::image::description::ImageEntryAttributes;
+use crate::image::layout::{ImageEntryKind, ImageLayout, ImageLayoutEntry};
+use crate::sys::fs::space;
+use crate::verwalter::distribution::accept::DiskSpaceReserve;
+
+/// Checks that there is space in `images` for the files that cannot be hard-linked from `base_images`.
+///
+/// The check is skipped if the download has already started.
+pub fn check_space_for_image(
+    images: &Path,
+    name: &str,
+    layout: &ImageLayout,
+    base_images: &[ReusableImage],
+    reserve: DiskSpaceReserve,
+) -> Result<(), String> {
+    if images.join(format!("{PARTIAL_IMAGE_PREFIX}{name}")).exists() {
+        return Ok(());
+    }
+    let all = base_images.iter().flat_map(|other| &other.layout.entries);
+    let shared: HashSet<FileDedupKey> = all.filter_map(dedup_key).collect();
+    let new_files = layout
+        .entries
+        .iter()
+        .filter_map(dedup_key)
+        .filter(|file| !shared.contains(file));
+    check_free_space(
+        images,
+        name,
+        new_files.map(|(size, ..)| size).fold(0, u64::saturating_add),
+        reserve,
+    )
+}
+
+/// Checks that `needed` bytes fit into `images` without using the reserve.
+pub fn check_free_space(
+    images: &Path,
+    name: &str,
+    needed: u64,
+    reserve: DiskSpaceReserve,
+) -> Result<(), String> {
+    let existing_dir = images.ancestors().find(|dir| dir.exists()).unwrap_or(images);
+    let disk = space(existing_dir).map_err(|e| format!("{}: {e}", existing_dir.display()))?;
+    let reserved = reserve.bytes_for(disk.size);
+    let usable = disk.available.saturating_sub(reserved);
+    match needed <= usable {
+        true => Ok(()),
+        false => Err(format!(
+            "not enough disk space for {name}: it needs {}, but only {} is free above the reserve of {}; \
+             free some space or lower `free` in accept.yaml",
+            size(needed),
+            size(usable),
+            size(reserved)
+        )),
+    }
+}
+
+/// The size, content digest and attributes of a file. Files that are equal in all three can be hard-linked.
+pub type FileDedupKey = (u64, [u8; 32], ImageEntryAttributes);
+
+/// Returns the deduplication key of `entry`, or `None` if it is not a regular file.
+pub fn dedup_key(entry: &ImageLayoutEntry) -> Option<FileDedupKey> {
+    match entry.kind {
+        ImageEntryKind::File { size, content, .. } => Some((size, content, entry.attributes.clone())),
+        _ => None,
+    }
+}

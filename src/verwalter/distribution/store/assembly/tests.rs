@@ -1,0 +1,207 @@
+use super::*;
+use crate::image::scan::{describe, describe_file};
+use crate::sys::fs::tests::TestTempDir;
+use crate::verwalter::distribution::reader::ImageBlockReader;
+use std::os::unix::fs::{symlink, MetadataExt, PermissionsExt};
+
+/// Creates a sample image with several blocks. Returns the temporary directory, the image's path and the
+/// destination directory.
+fn sample() -> (TestTempDir, PathBuf, PathBuf) {
+    let t = TestTempDir::new();
+    let (image, images) = (t.0.join("image"), t.0.join("images/shop"));
+    fs::create_dir_all(image.join("bin/empty")).unwrap();
+    let data: Vec<u8> = (0..100_000u32).map(|n| (n / 7 % 251) as u8).collect();
+    fs::write(image.join("bin/data"), data).unwrap();
+    fs::write(image.join("bin/tool"), "#!/bin/sh\n").unwrap();
+    fs::write(image.join("nothing"), "").unwrap();
+    fs::set_permissions(image.join("bin/tool"), fs::Permissions::from_mode(0o4711)).unwrap();
+    fs::set_permissions(image.join("bin"), fs::Permissions::from_mode(0o1555)).unwrap();
+    symlink("/etc/passwd", image.join("link")).unwrap();
+    (t, image, images)
+}
+
+fn layout(dir: &Path) -> Rc<ImageLayout> {
+    let all = describe(&ConfinedRoot::open(dir).unwrap(), &|uid, gid| (uid, gid)).unwrap();
+    Rc::new(ImageLayout::parse(&(all.index + &all.attributes)).unwrap())
+}
+
+fn manifest_image(name: &str, layout: &ImageLayout) -> ManifestImage {
+    ManifestImage {
+        name: name.into(),
+        id: layout.id.clone(),
+        signature: Some("a signature".into()),
+    }
+}
+
+fn start_assembly(
+    images: &Path,
+    name: &str,
+    layout: &Rc<ImageLayout>,
+    base_images: &[ReusableImage],
+) -> ImageAssembly {
+    let mut assembly = ImageAssembly::start(
+        images,
+        &manifest_image(name, layout),
+        layout,
+        base_images,
+        DiskSpaceReserve::Size(0),
+    )
+    .unwrap();
+    while !assembly.search_local_blocks().unwrap() {}
+    assembly
+}
+
+fn read_batch(layout: &ImageLayout, from: &Path, block_numbers: &[usize]) -> Vec<u8> {
+    let mut body = (block_ranges::encode(block_numbers.iter().copied()) + "\n").into_bytes();
+    let mut reader = ImageBlockReader::new(from, layout).unwrap();
+    block_numbers
+        .iter()
+        .for_each(|number| reader.read(*number, &mut body).unwrap());
+    body
+}
+
+/// Writes all missing blocks to `assembly` and returns their numbers.
+fn send_missing_blocks(assembly: &mut ImageAssembly, from: &Path) -> Vec<usize> {
+    let missing: Vec<usize> = assembly.missing().collect();
+    assert_eq!(
+        assembly.write_batch(&read_batch(&assembly.layout(), from, &missing)),
+        Ok(true)
+    );
+    missing
+}
+
+#[test]
+fn assembled_image_matches_source() {
+    let (_t, image, images) = sample();
+    let layout = layout(&image);
+    let mut assembly = start_assembly(&images, "shop.1", &layout, &[]);
+    assert_eq!(assembly.missing_count(), 5);
+    let valid = read_batch(&layout, &image, &[0, 4]);
+    let (last, first) = valid.split_last().unwrap();
+    for invalid in [
+        first.to_vec(),
+        [first, &[!last]].concat(),
+        [&valid[..], b"x"].concat(),
+        b"5\n".into(),
+        b"\n".into(),
+        vec![],
+    ] {
+        assert_eq!(
+            (assembly.write_batch(&invalid), assembly.missing_count()),
+            (Ok(false), 5)
+        );
+    }
+    assert_eq!(send_missing_blocks(&mut assembly, &image).len(), 5);
+    assert!(!images.join("shop.1").exists());
+    assembly.finish().unwrap();
+    assert_eq!(self::layout(&images.join("shop.1")).id, layout.id);
+    assert_eq!(
+        fs::read_to_string(images.join("shop.1.sig")).unwrap(),
+        "a signature\n"
+    );
+    assert_eq!(fs::read_dir(&images).unwrap().count(), 2, "nothing is left");
+}
+
+#[test]
+fn reuses_blocks_of_other_images_but_not_corrupt_ones() {
+    let (_t, image, images) = sample();
+    let old = layout(&image);
+    let mut assembly = start_assembly(&images, "shop.1", &old, &[]);
+    send_missing_blocks(&mut assembly, &image);
+    assembly.finish().unwrap();
+    let other = ReusableImage {
+        name: "shop.1".into(),
+        layout: old,
+    };
+    // Change one of the four blocks of `bin/data`, and add a copy of `bin/tool` with a different mode.
+    let mut data = fs::read(image.join("bin/data")).unwrap();
+    data[40_000] ^= 1;
+    fs::write(image.join("bin/data"), data).unwrap();
+    fs::write(image.join("more"), "#!/bin/sh\n").unwrap();
+    let new = layout(&image);
+    let mut assembly = start_assembly(&images, "shop.2", &new, std::slice::from_ref(&other));
+    assert_eq!(send_missing_blocks(&mut assembly, &image).len(), 1);
+    assembly.finish().unwrap();
+    let inode = |path: &str| fs::metadata(images.join(path)).unwrap().ino();
+    assert_eq!(inode("shop.1/bin/tool"), inode("shop.2/bin/tool"));
+    assert_ne!(inode("shop.1/bin/data"), inode("shop.2/bin/data"));
+    assert_eq!(layout(&images.join("shop.2")).id, new.id);
+
+    // Corrupt a file in the old image.
+    let tool = images.join("shop.1/bin/tool");
+    fs::set_permissions(images.join("shop.2/bin"), fs::Permissions::from_mode(0o755)).unwrap();
+    fs::remove_file(images.join("shop.2/bin/tool")).unwrap();
+    fs::write(&tool, "#!/bin/no\n").unwrap();
+    fs::write(image.join("more"), "x").unwrap();
+    let newest = layout(&image);
+    let mut assembly = start_assembly(&images, "shop.3", &newest, &[other]);
+    assert!(assembly.missing_count() >= 2);
+    send_missing_blocks(&mut assembly, &image);
+    assembly.finish().unwrap();
+    assert_eq!(fs::read_to_string(tool).unwrap(), "#!/bin/no\n");
+}
+
+#[test]
+fn partial_download_is_resumed() {
+    let (_t, image, images) = sample();
+    let layout = layout(&image);
+    let mut assembly = start_assembly(&images, "shop.1", &layout, &[]);
+    assembly
+        .write_batch(&read_batch(&layout, &image, &[0, 3]))
+        .unwrap();
+    drop(assembly);
+    let mut assembly = start_assembly(&images, "shop.1", &layout, &[]);
+    assert_eq!(send_missing_blocks(&mut assembly, &image), [1, 2, 4]);
+    assembly.finish().unwrap();
+    assert_eq!(self::layout(&images.join("shop.1")).id, layout.id);
+}
+
+#[test]
+fn full_disk_is_reported_before_writing() {
+    let (_t, image, images) = sample();
+    let layout = layout(&image);
+    let error = ImageAssembly::start(
+        &images,
+        &manifest_image("shop.1", &layout),
+        &layout,
+        &[],
+        DiskSpaceReserve::Percent(100),
+    )
+    .unwrap_err();
+    assert!(
+        error.contains("not enough disk space for shop.1: it needs 97.7KiB"),
+        "{error}"
+    );
+    assert!(!images.exists());
+}
+
+#[test]
+fn moved_blocks_in_single_file_image_are_reused() {
+    let (_t, image, images) = sample();
+    let file = image.join("bin/data");
+    let described = || {
+        let all = describe_file(&File::open(&file).unwrap()).unwrap();
+        Rc::new(ImageLayout::parse(&(all.index + &all.attributes)).unwrap())
+    };
+    let old = described();
+    let mut assembly = start_assembly(&images, "shop.1", &old, &[]);
+    assert_eq!(send_missing_blocks(&mut assembly, &file).len(), 25);
+    assembly.finish().unwrap();
+    let data = [vec![9; 4096], fs::read(&file).unwrap()].concat();
+    fs::write(&file, &data).unwrap();
+    let mut assembly = start_assembly(
+        &images,
+        "shop.2",
+        &described(),
+        &[ReusableImage {
+            name: "shop.1".into(),
+            layout: old,
+        }],
+    );
+    assert_eq!(send_missing_blocks(&mut assembly, &file), [0]);
+    assembly.finish().unwrap();
+    assert_eq!(
+        (fs::read(images.join("shop.2")).unwrap(), partial_images(&images)),
+        (data, vec![])
+    );
+}

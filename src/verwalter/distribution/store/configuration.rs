@@ -1,0 +1,225 @@
+//! Installs configuration, which is transferred as an image, by replacing directories on this node.
+//!
+//! Each directory comes from the newest release that contains it and is signed by one of this node's owners.
+//! The new directory is written next to the target and then swapped with it atomically. The previous
+//! directory is kept as `.NAME.former`.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use nix::errno::Errno;
+use nix::fcntl::{renameat2, RenameFlags};
+
+use super::releases::ReleaseManifestStore;
+use super::{load_state, save_state, ImageStore, RETRY_INTERVAL_MS};
+use crate::sys::calendar;
+use crate::sys::fs::{copy_tree, FileTimestamp, TreeCopyOptions};
+use crate::sys::path::ConfinedRoot;
+use crate::verwalter::distribution::accept::{check_replaceable, AcceptRules};
+use crate::verwalter::distribution::ipc::RoleRunState;
+use crate::verwalter::distribution::listing;
+use crate::verwalter::distribution::manifest::{SignedRelease, CONFIGURATION};
+use crate::verwalter::distribution::messages::ActiveVersionStatus;
+use crate::verwalter::distribution::sandbox::SandboxImageSettings;
+
+/// Returns a directory's position in the installation order.
+///
+/// Keys and sandboxes come first because they grant permissions. The scheduler comes last because it refers
+/// to the other directories.
+fn install_order(name: &str) -> usize {
+    match name {
+        "keys" => 0,
+        "sandboxes" => 1,
+        "scheduler" => 3,
+        _ => 2,
+    }
+}
+
+/// Returns the release that provides each of this node's configuration directories, indexed by directory
+/// name.
+pub fn effective_releases(
+    versions: &ReleaseManifestStore,
+    rules: &AcceptRules,
+) -> BTreeMap<String, Rc<SignedRelease>> {
+    let mut found = BTreeMap::new();
+    for release in versions.for_application(CONFIGURATION) {
+        let names = release.manifest.directories.iter();
+        let unassigned: Vec<&String> = names
+            .filter(|name| rules.directories().contains_key(*name) && !found.contains_key(*name))
+            .collect();
+        if !unassigned.is_empty() && rules.is_signed_by_owner(release) {
+            found.extend(
+                unassigned
+                    .into_iter()
+                    .map(|name| (name.clone(), Rc::clone(release))),
+            );
+        }
+    }
+    found
+}
+
+/// Installs received configuration directories and records their versions.
+#[derive(Debug)]
+pub struct ConfigInstaller {
+    file: PathBuf,
+    /// Signing time and version of the release that each directory was installed from. An older release never
+    /// replaces it.
+    installed: BTreeMap<String, (u64, String)>,
+    /// The last installation error and the time of the next attempt.
+    failure: Option<(String, u64)>,
+}
+
+impl ConfigInstaller {
+    /// Creates an installer that persists its state in `file`.
+    pub fn open(file: &Path) -> ConfigInstaller {
+        ConfigInstaller {
+            file: file.into(),
+            installed: load_state(file),
+            failure: None,
+        }
+    }
+
+    fn pending_directories<'a>(&self, store: &'a ImageStore) -> Vec<(&'a String, &'a Rc<SignedRelease>)> {
+        let is_newer = |(name, release): &(&String, &Rc<SignedRelease>)| {
+            let installed = self.installed.get(*name);
+            installed.is_none_or(|(signed, version)| (*signed, &**version) < release.recency())
+        };
+        let mut due: Vec<_> = store.effective_config.iter().filter(is_newer).collect();
+        due.sort_by_key(|(name, _)| install_order(name));
+        due
+    }
+
+    /// Installs the new configuration directories once all of them are downloaded. Returns whether it
+    /// attempted an installation.
+    pub fn install_pending(&mut self, store: &ImageStore, rules: &AcceptRules, now: u64) -> bool {
+        self.failure.take_if(|(_, retry_at)| *retry_at <= now);
+        let due = self.pending_directories(store);
+        let is_downloaded =
+            |(_, release): &(&String, &Rc<SignedRelease>)| store.path(&release.image().name).is_some();
+        if self.failure.is_some() || due.is_empty() || !due.iter().all(is_downloaded) {
+            return false;
+        }
+        let done = due.into_iter().try_for_each(|(name, release)| {
+            install(store, rules, name, release).map_err(|error| format!("configuration {name}: {error}"))?;
+            self.installed.insert(
+                name.clone(),
+                (release.manifest.signed_at, release.manifest.version.clone()),
+            );
+            save_state(&self.file, &self.installed)
+        });
+        self.failure = done.err().map(|error| (error, now + RETRY_INTERVAL_MS));
+        true
+    }
+
+    /// Returns the newest configuration version known to this node and its installation state.
+    pub fn status(&self, store: &ImageStore) -> Option<ActiveVersionStatus> {
+        let version = store
+            .releases
+            .for_application(CONFIGURATION)
+            .first()?
+            .manifest
+            .version
+            .clone();
+        let state = match &self.failure {
+            Some((error, _)) => RoleRunState::Failing(vec![error.clone()]),
+            None if self.pending_directories(store).is_empty() => RoleRunState::Running,
+            None => RoleRunState::Starting,
+        };
+        Some(ActiveVersionStatus {
+            version,
+            state,
+            is_observed: false,
+        })
+    }
+
+    /// Returns the error of the last failed installation.
+    pub fn error(&self) -> Option<&String> {
+        self.failure.as_ref().map(|(error, _)| error)
+    }
+
+    /// Returns the time at which a failed installation is retried.
+    pub fn deadline(&self) -> Option<u64> {
+        self.failure.as_ref().map(|(_, retry_at)| *retry_at)
+    }
+}
+
+fn install(
+    store: &ImageStore,
+    rules: &AcceptRules,
+    name: &str,
+    release: &SignedRelease,
+) -> Result<(), String> {
+    let image = release.image();
+    let found = store.path(&image.name).zip(rules.directories().get(name));
+    let ((from, target), layout) = found.zip(store.indexes.get(image)).ok_or(
+        "cannot install the configuration because this node does not have its file list; deploy the \
+             configuration again if this error persists",
+    )?;
+    let sandboxes = SandboxImageSettings::names()
+        .into_iter()
+        .filter_map(|name| SandboxImageSettings::read(&name).ok());
+    let images: Vec<PathBuf> = sandboxes.map(|sandbox| sandbox.image_dir).collect();
+    check_replaceable(name, target, images.iter().map(PathBuf::as_path))?;
+    let expected = listing::from_layout(&layout, name.as_ref());
+    if listing::from_directory(&from.join(name))?.as_ref() != Some(&expected) {
+        // Removing the modified copy causes it to be downloaded again.
+        let _ = crate::sys::fs::remove_tree(&from);
+        return Err(format!(
+            "{} was modified on disk after it was received; it is discarded and fetched again",
+            from.display()
+        ));
+    }
+    if listing::from_directory(target).ok().flatten() == Some(expected) {
+        return Ok(());
+    }
+    log::info!(
+        "replaced {} with the configuration deployed as {}",
+        target.display(),
+        release.manifest.version
+    );
+    replace_directory(&from, name, target).map_err(|e| format!("{}: {e}", target.display()))
+}
+
+fn replace_directory(from: &Path, name: &str, target: &Path) -> io::Result<()> {
+    let (parent_path, dir_name) = target
+        .parent()
+        .zip(target.file_name())
+        .ok_or(io::ErrorKind::InvalidInput)?;
+    std::fs::create_dir_all(parent_path)?;
+    let (parent, dir) = (
+        ConfinedRoot::open(parent_path)?,
+        std::fs::File::open(parent_path)?,
+    );
+    let [new, previous] = ["new", "former"].map(|end| format!(".{}.{end}", dir_name.to_string_lossy()));
+    parent.remove_all(&new)?;
+    // Use the current time, because programs detect changed files by their modification time.
+    let times = Some(FileTimestamp {
+        sec: calendar::now(),
+        nsec: 0,
+    });
+    copy_tree(
+        &ConfinedRoot::open(from)?,
+        name,
+        &parent,
+        &new,
+        &TreeCopyOptions {
+            times,
+            ..TreeCopyOptions::default()
+        },
+    )?;
+    nix::unistd::syncfs(&dir)?;
+    parent.remove_all(&previous)?;
+    match renameat2(&dir, &*new, &dir, dir_name, RenameFlags::RENAME_EXCHANGE) {
+        Ok(()) => parent.rename(&new, &previous)?,
+        Err(Errno::ENOENT) => parent.rename(&new, dir_name)?,
+        // The file system does not support `RENAME_EXCHANGE`, so the directory is briefly missing.
+        Err(Errno::EINVAL | Errno::ENOSYS) => {
+            parent.rename(dir_name, &previous)?;
+            parent.rename(&new, dir_name)?;
+        }
+        Err(e) => return Err(e.into()),
+    }
+    dir.sync_all()
+}

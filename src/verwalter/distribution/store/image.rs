@@ -1,0 +1,136 @@
+//! Tracks the local state of one image that a release refers to.
+
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use super::assembly::{self, ImageAssembly};
+use super::indexes::ImageIndexStore;
+use super::send_counts::BlockSendCounts;
+use super::RETRY_INTERVAL_MS;
+use crate::verwalter::distribution::manifest::SignedRelease;
+use crate::verwalter::distribution::sandbox::SandboxImageSettings;
+
+/// The download state of an image on this node.
+#[derive(Debug)]
+pub enum ImageDownloadState {
+    /// A release refers to the image, but the download has not started.
+    NotStarted,
+    /// The image is being assembled from blocks.
+    Assembling(Box<ImageAssembly>),
+    /// The image is complete and installed in its directory.
+    Complete,
+}
+
+/// An image in the local store, with its download state.
+#[derive(Debug)]
+pub struct ImageStoreEntry {
+    /// The newest release that uses the image.
+    pub release: Rc<SignedRelease>,
+    /// The directory that stores the image. `None` if this node does not accept the application.
+    pub dir: Option<PathBuf>,
+    pub has_index: bool,
+    pub state: ImageDownloadState,
+    /// The error that prevents storing the image, and the time of the next attempt.
+    pub failure: Option<(String, u64)>,
+    /// Whether a failure has been logged. Only the first failure is logged.
+    has_failed: bool,
+    pub is_wanted: bool,
+    /// Time at which the image became wanted or last received a block.
+    pub last_progress_at: u64,
+    pub send_counts: BlockSendCounts,
+    /// Time of the last upload request for the image from a deployment client.
+    pub last_upload_at: Option<u64>,
+}
+
+impl ImageStoreEntry {
+    pub fn new(release: &Rc<SignedRelease>, now: u64) -> ImageStoreEntry {
+        ImageStoreEntry {
+            release: Rc::clone(release),
+            dir: None,
+            has_index: false,
+            state: ImageDownloadState::NotStarted,
+            failure: None,
+            has_failed: false,
+            is_wanted: false,
+            last_progress_at: now,
+            send_counts: BlockSendCounts::default(),
+            last_upload_at: None,
+        }
+    }
+
+    /// Updates the state from the disk, because other programs may remove or copy images.
+    ///
+    /// `sandbox` is `None` if this node does not accept the application.
+    pub fn refresh_from_disk(
+        &mut self,
+        name: &str,
+        sandbox: Option<&SandboxImageSettings>,
+        indexes: &ImageIndexStore,
+        now: u64,
+    ) {
+        let dir = sandbox.map(|sandbox| sandbox.image_dir.clone());
+        let exists = dir.as_ref().is_some_and(|dir| dir.join(name).exists());
+        if dir != self.dir || self.is_complete() && !exists || !self.is_wanted && !self.is_complete() {
+            self.state = ImageDownloadState::NotStarted;
+        }
+        if !self.is_pending() {
+            self.last_progress_at = now;
+        }
+        self.failure.take_if(|(_, retry_at)| *retry_at <= now || exists);
+        (self.dir, self.has_index) = (dir, indexes.has(self.release.image()));
+        let Some(sandbox) = sandbox.filter(|_| exists && !self.is_started()) else {
+            return;
+        };
+        (self.state, self.last_upload_at) = (ImageDownloadState::Complete, None);
+        // The same content may have been deployed again with a signature that the sandbox has started to
+        // require.
+        let image = self.release.image();
+        let is_permitted = || {
+            indexes
+                .get(image)
+                .is_some_and(|layout| sandbox.check_image(&layout, &self.release).is_ok())
+        };
+        if !assembly::has_current_signature_file(&sandbox.image_dir, image) && is_permitted() {
+            assembly::write_signature_file(&sandbox.image_dir, image)
+                .unwrap_or_else(|e| log::error!("{name}.sig: {e}"));
+        }
+    }
+
+    pub fn available_fraction(&self) -> f64 {
+        match &self.state {
+            ImageDownloadState::NotStarted => 0.0,
+            // Report at least 0.01, because a node with one block can already serve it. Round down to tenths
+            // to limit the number of announcements.
+            ImageDownloadState::Assembling(assembly) => match assembly.fraction_complete() {
+                0.0 => 0.0,
+                fraction => ((fraction * 10.0).floor() / 10.0).clamp(0.01, 0.99),
+            },
+            ImageDownloadState::Complete => 1.0,
+        }
+    }
+
+    pub fn is_started(&self) -> bool {
+        !matches!(self.state, ImageDownloadState::NotStarted)
+    }
+
+    pub fn is_complete(&self) -> bool {
+        matches!(self.state, ImageDownloadState::Complete)
+    }
+
+    pub fn is_pending(&self) -> bool {
+        self.is_wanted && self.failure.is_none() && !self.is_complete()
+    }
+
+    /// Records a failure, frees the disk space of the partial image and schedules a retry.
+    pub fn fail(&mut self, error: String, now: u64) {
+        if let ImageDownloadState::Assembling(assembly) =
+            std::mem::replace(&mut self.state, ImageDownloadState::NotStarted)
+        {
+            assembly.remove_temporary_files();
+        }
+        if !std::mem::replace(&mut self.has_failed, true) {
+            log::warn!("{error}");
+        }
+        self.failure = Some((error, now + RETRY_INTERVAL_MS));
+    }
+}

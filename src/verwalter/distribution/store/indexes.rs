@@ -1,0 +1,83 @@
+//! Stores image indexes in `STORAGE/carry/index/IMAGE` and caches the most recently used ones in memory.
+
+use std::cell::RefCell;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use crate::image::layout::ImageLayout;
+use crate::sys::fs::replace;
+use crate::verwalter::distribution::manifest::ManifestImage;
+
+/// Number of indexes cached in memory. An index takes about 1% of the size of its image.
+const CACHE_CAPACITY: usize = 3;
+
+/// The on-disk store of image indexes, with a small LRU cache.
+#[derive(Debug)]
+pub struct ImageIndexStore {
+    dir: PathBuf,
+    /// Cached indexes, with the most recently used one last.
+    recent: RefCell<Vec<Rc<ImageLayout>>>,
+}
+
+impl ImageIndexStore {
+    /// Creates a store for the indexes in `dir`.
+    pub fn new(dir: &Path) -> ImageIndexStore {
+        ImageIndexStore {
+            dir: dir.into(),
+            recent: RefCell::default(),
+        }
+    }
+
+    /// Returns whether the index of `image` is on disk.
+    pub fn has(&self, image: &ManifestImage) -> bool {
+        self.dir.join(&image.name).exists()
+    }
+
+    /// Returns the serialized index of `image`, including the file attributes.
+    pub fn read_serialized(&self, image: &ManifestImage) -> Option<String> {
+        fs::read_to_string(self.dir.join(&image.name)).ok()
+    }
+
+    /// Returns the parsed index of `image`. A corrupt index is deleted, so that it is downloaded again.
+    pub fn get(&self, image: &ManifestImage) -> Option<Rc<ImageLayout>> {
+        let mut recent = self.recent.borrow_mut();
+        let layout = match recent.iter().position(|layout| layout.id == image.id) {
+            Some(at) => recent.remove(at),
+            None => match ImageLayout::parse(&self.read_serialized(image)?) {
+                Ok(layout) if layout.id == image.id => Rc::new(layout),
+                _ => {
+                    self.remove(&image.name);
+                    return None;
+                }
+            },
+        };
+        if recent.len() >= CACHE_CAPACITY {
+            recent.remove(0);
+        }
+        recent.push(Rc::clone(&layout));
+        Some(layout)
+    }
+
+    /// Writes the index of `image` to disk.
+    pub fn add(&self, image: &ManifestImage, layout: &ImageLayout) -> Result<(), String> {
+        let path = self.dir.join(&image.name);
+        let description = layout.description();
+        replace(
+            &path,
+            (description.index + &description.attributes).as_bytes(),
+            0o600,
+        )
+        .map_err(|e| format!("{}: {e}", path.display()))
+    }
+
+    /// Drops all indexes from the in-memory cache.
+    pub fn clear_cache(&self) {
+        self.recent.take();
+    }
+
+    /// Deletes the index of `image`. Errors are ignored, because a leftover file only wastes disk space.
+    pub fn remove(&self, image: &str) {
+        let _ = fs::remove_file(self.dir.join(image));
+    }
+}

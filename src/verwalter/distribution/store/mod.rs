@@ -1,0 +1,575 @@
+//! The local image store: release manifests, image indexes, and complete or partial images.
+//!
+//! ```text
+//! STORAGE/carry/versions/APPLICATION/VERSION     signed release manifest
+//! STORAGE/carry/index/IMAGE                      image index and file attributes
+//! STORAGE/carry/configuration/IMAGE/             received configuration
+//! STORAGE/carry/installed.json                   installed configuration versions
+//! STORAGE/carry/good.json                        last known good images
+//! STORAGE/carry/revoked.json                     revoked deploy keys that other nodes may still accept
+//! IMAGE-DIR/.carry.IMAGE/                        partially downloaded image
+//! ```
+//!
+//! Everything except `good.json` and `revoked.json` can be recovered from other nodes if it is lost.
+
+mod assembly;
+pub mod configuration;
+mod image;
+mod indexes;
+mod releases;
+pub mod retention;
+pub mod revocations;
+pub mod schedule_reader;
+mod send_counts;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use serde::de::DeserializeOwned;
+use serde::Serialize;
+
+use self::assembly::{ImageAssembly, ReusableImage};
+use self::image::{ImageDownloadState, ImageStoreEntry};
+use self::indexes::ImageIndexStore;
+use self::releases::ReleaseManifestStore;
+use super::accept::AcceptRules;
+use super::exchange::DownloadNeeds;
+use super::ipc::DistributionInputs;
+use super::manifest::{application_of, SignedRelease, CONFIGURATION};
+use super::reader::{self, ImageBlockReader};
+use super::sandbox::SandboxImageSettings;
+use crate::cluster::ClockReading;
+use crate::image::layout::ImageLayout;
+use crate::sys::fs::{remove_tree, replace};
+
+/// Delay before a failed download or installation is retried.
+const RETRY_INTERVAL_MS: u64 = 10_000;
+/// Time without new blocks after which a transfer counts as stalled.
+const STALL_TIMEOUT_MS: u64 = 8000;
+/// Time for which the data of an interrupted upload is kept.
+const PARTIAL_UPLOAD_TTL_MS: u64 = 24 * 3_600_000;
+/// Maximum number of existing images that are searched for blocks of a new image.
+const MAX_BASE_IMAGES: usize = 3;
+
+/// The releases and images that are stored on this node.
+#[derive(Debug)]
+pub struct ImageStore {
+    /// The signed manifests of all known releases.
+    pub releases: ReleaseManifestStore,
+    /// The image indexes.
+    pub indexes: ImageIndexStore,
+    /// Applications whose images this node accepts.
+    pub accepted_applications: BTreeSet<String>,
+    /// The `image-dir` of each accepted application.
+    pub image_dirs: BTreeSet<PathBuf>,
+    /// The directory that stores received configuration before it is installed.
+    config_staging_dir: PathBuf,
+    /// The images of all known releases, indexed by name.
+    images: BTreeMap<String, ImageStoreEntry>,
+    /// Images that this node's roles need, or that are the source or target of a rollout.
+    needed: BTreeSet<String>,
+    /// The release that provides each configuration directory, indexed by directory name.
+    effective_config: BTreeMap<String, Rc<SignedRelease>>,
+    /// Time of the last call to `reconcile`.
+    reconciled_at: u64,
+}
+
+impl DownloadNeeds for ImageStore {
+    fn needs_manifest(&self, name: &str, precedence_key: &str) -> bool {
+        // Fetch the manifests of all applications, even those not accepted here, because this node may become
+        // the leader.
+        let is_configuration = name.split('/').next() == Some(CONFIGURATION);
+        self.releases.should_fetch(name, precedence_key)
+            && (!is_configuration || self.accepted_applications.contains(CONFIGURATION))
+    }
+
+    fn images_missing_index(&self) -> Vec<String> {
+        self.wanted_images(|image| !image.has_index)
+    }
+
+    fn images_missing_blocks(&self) -> Vec<String> {
+        self.wanted_images(|image| matches!(&image.state, ImageDownloadState::Assembling(assembly) if assembly.is_search_complete()))
+    }
+}
+
+impl ImageStore {
+    /// Opens the store in `dir` and loads the saved manifests. Fails if its directories cannot be created.
+    pub fn open(dir: &Path) -> Result<ImageStore, String> {
+        let [versions, index, config_staging_dir] =
+            ["versions", "index", "configuration"].map(|name| dir.join(name));
+        for path in [&versions, &index] {
+            fs::create_dir_all(path).map_err(|e| format!("{}: {e}", path.display()))?;
+        }
+        Ok(ImageStore {
+            releases: ReleaseManifestStore::open(&versions),
+            indexes: ImageIndexStore::new(&index),
+            accepted_applications: BTreeSet::new(),
+            image_dirs: BTreeSet::new(),
+            config_staging_dir,
+            images: BTreeMap::new(),
+            needed: BTreeSet::new(),
+            effective_config: BTreeMap::new(),
+            reconciled_at: 0,
+        })
+    }
+
+    /// Returns the image settings of `application`, or the reason why this node does not accept it.
+    pub fn sandbox(&self, rules: &AcceptRules, application: &str) -> Result<SandboxImageSettings, String> {
+        match (rules.accepts(application), application) {
+            (false, CONFIGURATION) => Err("its accept.yaml has no `configuration` section".into()),
+            (false, _) => Err("the application is not listed under `applications` in its accept.yaml".into()),
+            (true, CONFIGURATION) => Ok(SandboxImageSettings::with_directory(
+                self.config_staging_dir.clone(),
+            )),
+            (true, _) => SandboxImageSettings::read(application),
+        }
+    }
+
+    /// Returns the newest release that uses `image`.
+    pub fn release_for_image(&self, image: &str) -> Option<&Rc<SignedRelease>> {
+        self.images.get(image).map(|image| &image.release)
+    }
+
+    /// Maps each configuration directory to all directories of the deployment that provided it.
+    pub fn deployed_together(&self) -> BTreeMap<String, Vec<String>> {
+        let origins = self.effective_config.iter();
+        origins
+            .map(|(name, release)| (name.clone(), release.manifest.directories.clone()))
+            .collect()
+    }
+
+    /// Returns the newest release of each known image.
+    pub fn image_releases(&self) -> impl Iterator<Item = &Rc<SignedRelease>> {
+        self.images.values().map(|image| &image.release)
+    }
+
+    /// Returns whether a role on this node needs the image, or the image is the source or target of a
+    /// rollout.
+    pub fn is_needed(&self, name: &str) -> bool {
+        self.needed.contains(name)
+    }
+
+    /// Returns the path of the image if it is complete on this node.
+    pub fn path(&self, name: &str) -> Option<PathBuf> {
+        let image = self.images.get(name).filter(|image| image.is_complete())?;
+        Some(image.dir.as_ref()?.join(name))
+    }
+
+    /// Decides which images this node should store, and starts assembling the ones whose index is available.
+    ///
+    /// The wanted images are: images that roles need, images being uploaded to this node, the newest version
+    /// of each accepted application, and the effective configuration.
+    pub fn reconcile(&mut self, rules: &AcceptRules, inputs: &DistributionInputs, now: ClockReading) {
+        self.reconciled_at = now.monotonic;
+        self.effective_config = configuration::effective_releases(&self.releases, rules);
+        self.needed = self.needed_images(inputs);
+        self.sync_with_releases(now.monotonic);
+        let names = SandboxImageSettings::names()
+            .into_iter()
+            .chain([CONFIGURATION.into()]);
+        let sandbox = |name: String| self.sandbox(rules, &name).ok().map(|sandbox| (name, sandbox));
+        let sandboxes: BTreeMap<String, SandboxImageSettings> = names.filter_map(sandbox).collect();
+        self.accepted_applications = sandboxes.keys().cloned().collect();
+        let applications = sandboxes.iter().filter(|(name, _)| *name != CONFIGURATION);
+        self.image_dirs = applications
+            .map(|(_, sandbox)| sandbox.image_dir.clone())
+            .collect();
+        let newest = self
+            .accepted_applications
+            .iter()
+            .filter(|name| *name != CONFIGURATION);
+        let newest =
+            newest.filter_map(|application| self.releases.for_application(application).first().copied());
+        let newest: BTreeSet<String> = newest
+            .chain(self.effective_config.values())
+            .map(|release| release.image().name.clone())
+            .collect();
+        for (name, image) in &mut self.images {
+            let sandbox = sandboxes.get(&image.release.manifest.application);
+            let has_partial_upload = image
+                .last_upload_at
+                .is_some_and(|at| now.monotonic < at + PARTIAL_UPLOAD_TTL_MS)
+                && !image.is_complete();
+            image.is_wanted = sandbox.is_some()
+                && (newest.contains(name) || self.needed.contains(name) || has_partial_upload);
+            image.refresh_from_disk(name, sandbox, &self.indexes, now.monotonic);
+        }
+        for name in self.wanted_images(|image| image.has_index && !image.is_started()) {
+            self.start_assembly(&name, &sandboxes, rules, now.monotonic);
+        }
+        self.remove_obsolete(sandboxes.values().map(|sandbox| &sandbox.image_dir).collect());
+    }
+
+    fn needed_images(&self, inputs: &DistributionInputs) -> BTreeSet<String> {
+        let mut needed = inputs.needed_images.clone();
+        for (role, rollout) in &inputs.rollouts {
+            let images = inputs.roles.get(role).into_iter().flat_map(|role| &role.images);
+            let applications = images.filter_map(|image| application_of(image)).chain([&**role]);
+            let names = applications
+                .flat_map(|name| [&rollout.from, &rollout.to].map(|version| format!("{name}/{version}")));
+            needed.extend(names.filter_map(|name| Some(self.releases.get(&name)?.image().name.clone())));
+        }
+        needed
+    }
+
+    /// Prunes old releases and updates `images` to match the remaining ones.
+    fn sync_with_releases(&mut self, now: u64) {
+        let (images, needed, effective_config) = (&self.images, &self.needed, &self.effective_config);
+        self.releases.prune(|release| {
+            let name = &release.image().name;
+            // Keep the manifest of an image that may still be on disk until the image has been removed.
+            let may_be_on_disk = images
+                .get(name)
+                .is_none_or(|image| *image.release == *release && image.is_started());
+            may_be_on_disk
+                || needed.contains(name)
+                || effective_config.values().any(|effective| **effective == *release)
+        });
+        let mut releases: Vec<&Rc<SignedRelease>> = self.releases.all().collect();
+        releases.sort_by(|a, b| a.recency().cmp(&b.recency()));
+        let newest: BTreeMap<&String, &Rc<SignedRelease>> = releases
+            .into_iter()
+            .map(|release| (&release.image().name, release))
+            .collect();
+        self.images.retain(|name, _| {
+            let is_referenced = newest.contains_key(name);
+            if !is_referenced {
+                self.indexes.remove(name);
+            }
+            is_referenced
+        });
+        for (name, release) in newest {
+            let image = self
+                .images
+                .entry(name.clone())
+                .or_insert_with(|| ImageStoreEntry::new(release, now));
+            if image.release.image() != release.image() {
+                *image = ImageStoreEntry::new(release, now);
+            }
+            image.release = Rc::clone(release);
+        }
+    }
+
+    fn start_assembly(
+        &mut self,
+        name: &str,
+        sandboxes: &BTreeMap<String, SandboxImageSettings>,
+        rules: &AcceptRules,
+        now: u64,
+    ) {
+        let Some(release) = self.release_for_image(name).cloned() else {
+            return;
+        };
+        let found = sandboxes
+            .get(&release.manifest.application)
+            .zip(self.indexes.get(release.image()));
+        let started = found.map(|(sandbox, layout)| {
+            sandbox.check_image(&layout, &release)?;
+            ImageAssembly::start(
+                &sandbox.image_dir,
+                release.image(),
+                &layout,
+                &self.base_images(&sandbox.image_dir),
+                rules.disk_reserve,
+            )
+        });
+        let Some(image) = self.images.get_mut(name) else {
+            return;
+        };
+        match started {
+            None => image.has_index = false,
+            Some(Ok(assembly)) => {
+                (image.state, image.last_progress_at) =
+                    (ImageDownloadState::Assembling(Box::new(assembly)), now)
+            }
+            Some(Err(error)) => image.fail(error, now),
+        }
+    }
+
+    /// Returns the newest complete images in `dir`, from which a new image can reuse blocks.
+    fn base_images(&self, dir: &Path) -> Vec<ReusableImage> {
+        let complete = self
+            .images
+            .values()
+            .filter(|image| image.is_complete() && image.dir.as_deref() == Some(dir));
+        let mut releases: Vec<&SignedRelease> = complete.map(|image| &*image.release).collect();
+        releases.sort_by(|a, b| b.recency().cmp(&a.recency()));
+        let to_base_image = |release: &SignedRelease| {
+            let layout = self.indexes.get(release.image())?;
+            Some(ReusableImage {
+                name: release.image().name.clone(),
+                layout,
+            })
+        };
+        releases
+            .into_iter()
+            .filter_map(to_base_image)
+            .take(MAX_BASE_IMAGES)
+            .collect()
+    }
+
+    /// Removes partial images that are no longer wanted and configuration that has been superseded.
+    fn remove_obsolete(&mut self, dirs: BTreeSet<&PathBuf>) {
+        let is_wanted = |name: &str| {
+            self.images
+                .get(name)
+                .is_some_and(|image| image.is_wanted && !image.is_complete())
+        };
+        let partial = dirs.into_iter().flat_map(|dir| assembly::partial_images(dir));
+        let mut old: Vec<PathBuf> = partial
+            .filter(|(name, _)| !is_wanted(name))
+            .map(|(_, path)| path)
+            .collect();
+        for (name, image) in &mut self.images {
+            if image.release.is_configuration() && image.is_complete() && !image.is_wanted {
+                image.state = ImageDownloadState::NotStarted;
+                old.push(self.config_staging_dir.join(name));
+            }
+        }
+        for path in old {
+            remove_tree(&path).unwrap_or_else(|e| {
+                log::warn!(
+                    "cannot remove {}, which is no longer needed: {e}; it only uses disk space, so you \
+                     can delete it by hand",
+                    path.display()
+                )
+            });
+        }
+    }
+
+    /// Checks that there is enough disk space for a new image. The error message states the required size.
+    pub fn check_disk_space(
+        &self,
+        name: &str,
+        layout: &ImageLayout,
+        sandbox: &SandboxImageSettings,
+        rules: &AcceptRules,
+    ) -> Result<(), String> {
+        assembly::check_space_for_image(
+            &sandbox.image_dir,
+            name,
+            layout,
+            &self.base_images(&sandbox.image_dir),
+            rules.disk_reserve,
+        )
+    }
+
+    /// Records that a client is uploading the image. The image is then wanted even if it is not the newest
+    /// version.
+    pub fn mark_uploading(&mut self, name: &str, now: u64) {
+        if !self.images.contains_key(name) {
+            self.sync_with_releases(now);
+        }
+        if let Some(image) = self.images.get_mut(name).filter(|image| !image.is_complete()) {
+            image.last_upload_at = Some(now);
+        }
+    }
+
+    /// Searches existing images for reusable blocks for one time slice, and installs the images that are
+    /// complete.
+    ///
+    /// Returns whether more searching remains, and whether an image was installed or has failed.
+    pub fn advance_assemblies(&mut self, now: u64) -> (bool, bool) {
+        let (mut has_more, mut has_changed) = (false, false);
+        for image in self.images.values_mut() {
+            let ImageDownloadState::Assembling(assembly) = &mut image.state else {
+                continue;
+            };
+            if assembly.is_search_complete() && assembly.missing_count() > 0 {
+                continue;
+            }
+            image.last_progress_at = now;
+            match assembly.search_local_blocks() {
+                Ok(true) if assembly.missing_count() == 0 => match assembly.finish() {
+                    Ok(()) => (image.state, image.last_upload_at) = (ImageDownloadState::Complete, None),
+                    Err(error) => image.fail(error, now),
+                },
+                Ok(is_done) => has_more |= !is_done,
+                Err(error) => image.fail(error, now),
+            }
+            has_changed |= !matches!(image.state, ImageDownloadState::Assembling(_));
+        }
+        (has_more, has_changed)
+    }
+
+    /// Returns the numbers of the image's missing blocks, or `None` while they are not known yet.
+    ///
+    /// Fails if this node cannot store the image.
+    pub fn missing_blocks(&self, name: &str) -> Result<Option<Vec<usize>>, String> {
+        let image = self
+            .images
+            .get(name)
+            .ok_or_else(|| format!("this node has no release that uses image {name}; deploy again"))?;
+        match (&image.state, &image.failure) {
+            (ImageDownloadState::Complete, _) => Ok(Some(Vec::new())),
+            (ImageDownloadState::Assembling(assembly), _) => Ok(assembly
+                .is_search_complete()
+                .then(|| assembly.missing().collect())),
+            (ImageDownloadState::NotStarted, Some((error, _))) => Err(error.clone()),
+            (ImageDownloadState::NotStarted, None) => Ok(None),
+        }
+    }
+
+    /// Writes a batch of blocks that starts with a line of block numbers. If any block is invalid, discards
+    /// the batch and returns `false`.
+    ///
+    /// Fails if the image is unknown or cannot be written to disk.
+    pub fn write_blocks(&mut self, name: &str, body: &[u8], now: u64) -> Result<bool, String> {
+        let image = self
+            .images
+            .get_mut(name)
+            .ok_or_else(|| format!("this node has no release that uses image {name}; deploy again"))?;
+        let assembly = match (&mut image.state, &image.failure) {
+            (ImageDownloadState::Assembling(assembly), _) if assembly.is_search_complete() => assembly,
+            (ImageDownloadState::NotStarted, Some((error, _))) => return Err(error.clone()),
+            // Ignoring the batch is safe, because the sender asks for the missing blocks again afterwards.
+            _ => return Ok(true),
+        };
+        image.last_progress_at = now;
+        assembly
+            .write_batch(body)
+            .inspect_err(|error| image.fail(error.clone(), now))
+    }
+
+    /// Reads up to `max_bytes` of the `requested` blocks that this node has. The batch starts with a line of
+    /// block numbers.
+    ///
+    /// Prefers the blocks that were sent least often. `random_seed` breaks ties.
+    pub fn read_blocks(
+        &mut self,
+        name: &str,
+        requested: &str,
+        max_bytes: usize,
+        random_seed: usize,
+    ) -> Option<Vec<u8>> {
+        let image = self.images.get(name).filter(|image| image.is_started())?;
+        let (layout, path, assembly) = match &image.state {
+            ImageDownloadState::Assembling(assembly) => (assembly.layout(), assembly.path(), Some(assembly)),
+            _ => (self.indexes.get(image.release.image())?, self.path(name)?, None),
+        };
+        let requested = super::block_ranges::decode(requested, layout.block_count())?
+            .into_iter()
+            .flatten();
+        let mut available: Vec<usize> = requested
+            .filter(|number| assembly.is_none_or(|assembly| assembly.has(*number)))
+            .collect();
+        let send_counts = &mut self.images.get_mut(name)?.send_counts;
+        let from = send_counts.least_sent_run(&available, random_seed)?;
+        available.rotate_left(from);
+        available.truncate(reader::batch_len(&layout, &available, max_bytes));
+        available.sort_unstable();
+        send_counts.record_sent(&available);
+        let mut body = super::block_ranges::encode(available.iter().copied()).into_bytes();
+        body.push(b'\n');
+        let read = ImageBlockReader::new(&path, &layout).and_then(|mut reader| {
+            available
+                .into_iter()
+                .try_for_each(|number| reader.read(number, &mut body))
+        });
+        read.inspect_err(|e| {
+            log::warn!(
+                "cannot read image {} to send it to another node: {e}; check the disk, and whether the \
+                 image was modified or deleted",
+                path.display()
+            )
+        })
+        .ok()?;
+        Some(body)
+    }
+
+    /// Returns the locally available fraction of each image, indexed by name. Images without any block are
+    /// omitted.
+    pub fn available_fractions(&self) -> BTreeMap<String, f64> {
+        let fractions = self
+            .images
+            .iter()
+            .map(|(name, image)| (name.clone(), image.available_fraction()));
+        fractions.filter(|(_, fraction)| *fraction > 0.0).collect()
+    }
+
+    /// Returns the error of each wanted image that cannot be stored, indexed by image name.
+    pub fn image_errors(&self) -> BTreeMap<String, String> {
+        let wanted = self.images.iter().filter(|(_, image)| image.is_wanted);
+        wanted
+            .filter_map(|(name, image)| Some((name.clone(), image.failure.as_ref()?.0.clone())))
+            .collect()
+    }
+
+    /// Returns the images that a client is currently uploading to this node.
+    pub fn active_uploads(&self, now: u64) -> BTreeSet<String> {
+        let uploading = self
+            .images
+            .iter()
+            .filter(|(_, image)| image.last_upload_at.is_some_and(|at| now < at + STALL_TIMEOUT_MS));
+        uploading.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Returns the wanted images whose download has stalled.
+    pub fn stalled_images(&self, now: u64) -> Vec<String> {
+        self.wanted_images(|image| !image.is_complete() && now >= image.last_progress_at + STALL_TIMEOUT_MS)
+    }
+
+    /// Returns whether `deadline` has passed.
+    pub fn is_due(&self, now: u64) -> bool {
+        self.deadline().is_some_and(|at| at <= now)
+    }
+
+    /// Returns the time at which `reconcile` must be called even if no event occurs.
+    pub fn deadline(&self) -> Option<u64> {
+        let times = self.images.values().flat_map(|image| {
+            let upload_deadlines = [STALL_TIMEOUT_MS, PARTIAL_UPLOAD_TTL_MS]
+                .map(|time| image.last_upload_at.map(|at| at + time));
+            let stalled = image
+                .is_pending()
+                .then_some(image.last_progress_at + STALL_TIMEOUT_MS);
+            upload_deadlines
+                .into_iter()
+                .chain([stalled, image.failure.as_ref().map(|(_, retry_at)| *retry_at)])
+        });
+        times.flatten().filter(|at| *at > self.reconciled_at).min()
+    }
+
+    /// Returns the wanted, error-free images that match `predicate`. Configuration comes first, then the
+    /// images that roles need.
+    fn wanted_images(&self, predicate: impl Fn(&ImageStoreEntry) -> bool) -> Vec<String> {
+        let matching = self
+            .images
+            .iter()
+            .filter(|(_, image)| image.is_wanted && image.failure.is_none() && predicate(image));
+        let mut matching: Vec<_> = matching.collect();
+        matching
+            .sort_by_key(|(name, image)| (!image.release.is_configuration(), !self.needed.contains(*name)));
+        matching.into_iter().map(|(name, _)| name.clone()).collect()
+    }
+}
+
+/// Returns the sorted paths of the non-hidden entries of `dir`.
+fn list_directory(dir: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    let mut paths: Vec<PathBuf> = entries
+        .filter(|entry| !entry.file_name().to_string_lossy().starts_with('.'))
+        .map(|entry| entry.path())
+        .collect();
+    paths.sort();
+    paths
+}
+
+/// Loads a JSON state file. Returns the default value if the file is missing or corrupt.
+fn load_state<T: DeserializeOwned + Default>(file: &Path) -> T {
+    let value = fs::read(file).ok().map(|text| serde_json::from_slice(&text));
+    let value = value.transpose().inspect_err(|e| {
+        log::warn!(
+            "ignoring the corrupt state file {}: {e}; continuing without its content, but check the \
+             disk if this repeats",
+            file.display()
+        )
+    });
+    value.ok().flatten().unwrap_or_default()
+}
+
+fn save_state(file: &Path, value: &impl Serialize) -> Result<(), String> {
+    let text = serde_json::to_vec(value).map_err(|e| e.to_string())?;
+    replace(file, &text, 0o600).map_err(|e| format!("{}: {e}", file.display()))
+}

@@ -1,0 +1,191 @@
+//! Stores the signed release manifests in `STORAGE/carry/versions/APPLICATION/VERSION`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use super::list_directory;
+use crate::sys::fs::replace;
+use crate::verwalter::distribution::accept::MAX_RETAINED_RELEASES;
+use crate::verwalter::distribution::ipc::RoleImageUsage;
+use crate::verwalter::distribution::manifest::SignedRelease;
+
+/// The signed manifests of all releases known to this node.
+#[derive(Debug)]
+pub struct ReleaseManifestStore {
+    dir: PathBuf,
+    /// Manifests, indexed by `APPLICATION/VERSION`.
+    by_name: BTreeMap<String, Rc<SignedRelease>>,
+    precedence_by_name: BTreeMap<String, String>,
+    /// Names and precedence keys of the pruned or rejected manifests, which must not be fetched again.
+    declined: BTreeSet<(String, String)>,
+}
+
+impl ReleaseManifestStore {
+    /// Loads the manifests in `dir`. Unreadable ones are skipped and later fetched from peers again.
+    pub fn open(dir: &Path) -> ReleaseManifestStore {
+        let mut versions = ReleaseManifestStore {
+            dir: dir.into(),
+            by_name: BTreeMap::new(),
+            precedence_by_name: BTreeMap::new(),
+            declined: BTreeSet::new(),
+        };
+        for path in list_directory(dir)
+            .iter()
+            .flat_map(|application| list_directory(application))
+        {
+            let read = fs::read_to_string(&path).map_err(|e| e.to_string());
+            match read.and_then(|text| SignedRelease::parse(&text)) {
+                Ok(release) if dir.join(release.name()) == path => versions.insert(release),
+                Ok(_) => log::warn!(
+                    "ignoring {}: the release name in the file does not match the file name; the \
+                         file is damaged or was renamed, so delete it",
+                    path.display()
+                ),
+                Err(error) => log::warn!(
+                    "ignoring the unreadable release manifest {} (delete the file if it is damaged): {error}",
+                    path.display()
+                ),
+            }
+        }
+        versions
+    }
+
+    fn insert(&mut self, release: SignedRelease) {
+        self.precedence_by_name
+            .insert(release.name(), release.precedence_key());
+        self.by_name.insert(release.name(), Rc::new(release));
+    }
+
+    /// Saves `release`, replacing any release with the same name. Fails if it cannot be written to disk.
+    pub fn add(&mut self, release: SignedRelease) -> Result<(), String> {
+        let path = self.dir.join(release.name());
+        let dir = path.parent().unwrap_or(&path);
+        let written = fs::create_dir_all(dir).and_then(|()| replace(&path, release.text.as_bytes(), 0o600));
+        written.map_err(|e| format!("{}: {e}", path.display()))?;
+        self.insert(release);
+        Ok(())
+    }
+
+    /// Looks up a release by its name, `APPLICATION/VERSION`.
+    pub fn get(&self, name: &str) -> Option<&Rc<SignedRelease>> {
+        self.by_name.get(name)
+    }
+
+    /// Returns all known releases.
+    pub fn all(&self) -> impl Iterator<Item = &Rc<SignedRelease>> {
+        self.by_name.values()
+    }
+
+    /// Returns the precedence key of each release, indexed by release name.
+    pub fn precedence_keys(&self) -> &BTreeMap<String, String> {
+        &self.precedence_by_name
+    }
+
+    /// Returns the applications that have at least one release.
+    pub fn applications(&self) -> BTreeSet<&str> {
+        self.all().map(|release| &*release.manifest.application).collect()
+    }
+
+    /// Returns the releases of `application`, newest first.
+    pub fn for_application(&self, application: &str) -> Vec<&Rc<SignedRelease>> {
+        let from = self
+            .by_name
+            .range(format!("{application}/")..)
+            .map(|(_, release)| release);
+        let mut matching: Vec<_> = from
+            .take_while(|release| release.manifest.application == application)
+            .collect();
+        matching.sort_by(|a, b| b.recency().cmp(&a.recency()));
+        matching
+    }
+
+    /// Returns the release of `application` that the variables of `role` refer to.
+    pub fn for_role(&self, application: &str, role: &RoleImageUsage) -> Option<&Rc<SignedRelease>> {
+        let mut candidates = self.for_application(application);
+        candidates.retain(|release| role.images.contains(&release.image().name));
+        let named = candidates
+            .iter()
+            .find(|release| role.version.as_ref() == Some(&release.manifest.version));
+        named.or(candidates.first()).copied()
+    }
+
+    /// Returns whether a manifest that a peer has announced should be fetched.
+    pub fn should_fetch(&self, name: &str, precedence_key: &str) -> bool {
+        self.precedence_by_name
+            .get(name)
+            .is_none_or(|local_key| **local_key > *precedence_key)
+            && !self.declined.contains(&(name.into(), precedence_key.into()))
+    }
+
+    /// Marks `release` as unwanted, so that it is not fetched again.
+    pub fn decline(&mut self, release: &SignedRelease) {
+        self.declined.insert((release.name(), release.precedence_key()));
+    }
+
+    /// Allows all declined manifests to be fetched again.
+    pub fn clear_declined(&mut self) {
+        self.declined.clear();
+    }
+
+    /// Deletes the oldest releases of each application, except those for which `must_keep` returns true.
+    pub fn prune(&mut self, must_keep: impl Fn(&SignedRelease) -> bool) {
+        let applications = self.applications().into_iter();
+        let old = applications.flat_map(|application| {
+            self.for_application(application)
+                .into_iter()
+                .skip(MAX_RETAINED_RELEASES)
+        });
+        let old: Vec<Rc<SignedRelease>> = old.filter(|release| !must_keep(release)).cloned().collect();
+        for release in old {
+            self.decline(&release);
+            self.by_name.remove(&release.name());
+            self.precedence_by_name.remove(&release.name());
+            // If the removal fails, the file is pruned again after the next restart.
+            let _ = fs::remove_file(self.dir.join(release.name()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sys::fs::tests::TestTempDir;
+    use crate::verwalter::distribution::manifest::tests::{keys, sample_manifest};
+
+    #[test]
+    fn pruned_releases_are_not_fetched_again() {
+        let t = TestTempDir::new();
+        let mut versions = ReleaseManifestStore::open(&t.0);
+        let key = keys().remove(0);
+        let release = |number: u64| {
+            let mut manifest = sample_manifest(&format!("v{number}"));
+            manifest.signed_at = number;
+            SignedRelease::new(manifest, &key).unwrap()
+        };
+        (1..=23).for_each(|number| versions.add(release(number)).unwrap());
+        versions.prune(|release| release.manifest.version == "v2");
+        let wants = |versions: &ReleaseManifestStore, number| {
+            versions.should_fetch(&release(number).name(), &release(number).precedence_key())
+        };
+        assert!(!wants(&versions, 1) && !wants(&versions, 2) && wants(&versions, 24));
+        versions.clear_declined();
+        assert!(wants(&versions, 1));
+        let versions = ReleaseManifestStore::open(&t.0);
+        let remaining: Vec<u64> = versions
+            .for_application("shop")
+            .iter()
+            .map(|release| release.manifest.signed_at)
+            .collect();
+        assert_eq!(
+            (remaining.len(), remaining[0], &remaining[19..]),
+            (21, 23, &[4, 2][..])
+        );
+        let mut role = RoleImageUsage::from_variables([&sample_manifest("v1").variables]);
+        assert_eq!(versions.for_role("shop", &role).unwrap().manifest.version, "v23");
+        role.version = Some("v7".into());
+        assert_eq!(versions.for_role("shop", &role).unwrap().manifest.version, "v7");
+        assert!(versions.for_role("shop", &RoleImageUsage::default()).is_none());
+    }
+}

@@ -1,0 +1,273 @@
+//! Decides which images to retain, and runs `lithos_clean` to remove the rest.
+//!
+//! The names of the retained images are written to a file in each image directory, so `lithos_clean` also
+//! respects them when an operator runs it. `lithos_clean` never removes images that lithos uses. Images that
+//! were not deployed through verwalter are not touched.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use super::schedule_reader::ScheduleImageReader;
+use super::{load_state, save_state, ImageStore};
+use crate::daemon::executable;
+use crate::image::NEEDED_IMAGES_FILE;
+use crate::sys::fs::replace;
+use crate::verwalter::distribution::accept::AcceptRules;
+use crate::verwalter::distribution::ipc::{ImageRetentionReason, RoleRunState};
+use crate::verwalter::distribution::messages::ActiveVersionStatus;
+
+/// Time for which a version must run before it counts as known good.
+const KNOWN_GOOD_AFTER_MS: u64 = 10_000;
+/// Number of known good images retained per application. The latest one may still turn out to be faulty.
+const MAX_KNOWN_GOOD_IMAGES: usize = 2;
+/// Interval between checks of images that are retained only for lithos or a schedule backup.
+const RECHECK_INTERVAL_MS: u64 = 3_600_000;
+/// Interval between checks of whether `lithos_clean` has exited.
+const CLEANER_POLL_INTERVAL_MS: u64 = 200;
+
+/// Tracks which images must be retained and triggers the removal of the others.
+#[derive(Debug)]
+pub struct ImageRetention {
+    file: PathBuf,
+    /// The last known good images of each application, most recent first.
+    known_good: BTreeMap<String, Vec<String>>,
+    /// For each application, the running image that is not yet known good and the time at which it started
+    /// running.
+    probation: BTreeMap<String, (String, u64)>,
+    /// The retention reason of each image, indexed by image name.
+    reasons: BTreeMap<String, ImageRetentionReason>,
+    /// The retained and removable images at the time of the last cleanup.
+    last_lists: RetentionLists,
+    cleaner: Option<Child>,
+    /// Time of the next check if nothing changes before then.
+    next_check_at: Option<u64>,
+    error: Option<String>,
+}
+
+/// The retained and the removable image names of each image directory.
+type RetentionLists = BTreeMap<PathBuf, (BTreeSet<String>, BTreeSet<String>)>;
+
+impl ImageRetention {
+    /// Creates a tracker that persists the known good images in `file`.
+    pub fn open(file: &Path) -> ImageRetention {
+        ImageRetention {
+            file: file.into(),
+            known_good: load_state(file),
+            probation: BTreeMap::new(),
+            reasons: BTreeMap::new(),
+            last_lists: RetentionLists::new(),
+            cleaner: None,
+            next_check_at: None,
+            error: None,
+        }
+    }
+
+    /// Updates the known good images from the version of each application that is active on this node.
+    pub fn update_known_good(
+        &mut self,
+        store: &ImageStore,
+        active_versions: &BTreeMap<String, ActiveVersionStatus>,
+        now: u64,
+    ) {
+        let mut probation = BTreeMap::new();
+        for (application, running) in active_versions
+            .iter()
+            .filter(|(_, running)| running.state == RoleRunState::Running)
+        {
+            let Some(release) = store.releases.get(&format!("{application}/{}", running.version)) else {
+                continue;
+            };
+            let (image, good) = (
+                &release.image().name,
+                self.known_good.entry(application.clone()).or_default(),
+            );
+            let since = self
+                .probation
+                .get(application)
+                .filter(|(tried, _)| tried == image)
+                .map_or(now, |(_, since)| *since);
+            if good.first() == Some(image) {
+                continue;
+            } else if now < since + KNOWN_GOOD_AFTER_MS {
+                probation.insert(application.clone(), (image.clone(), since));
+                continue;
+            }
+            good.retain(|other| other != image);
+            good.insert(0, image.clone());
+            good.truncate(MAX_KNOWN_GOOD_IMAGES);
+            save_state(&self.file, &self.known_good).unwrap_or_else(|reason| log::error!("{reason}"));
+        }
+        self.probation = probation;
+    }
+
+    /// Rewrites the retention lists if they have changed, and starts removing unlisted images.
+    ///
+    /// Returns `true` if `lithos_clean` has exited, so images may have been removed.
+    pub fn collect_garbage(
+        &mut self,
+        store: &ImageStore,
+        rules: &AcceptRules,
+        schedule_reader: &ScheduleImageReader,
+        now: u64,
+    ) -> bool {
+        let has_exited = self.reap(now);
+        let mut reasons = self.current_reasons(store, rules);
+        let current_lists = retention_lists(store, &reasons);
+        let is_due = self.next_check_at.take_if(|at| *at <= now).is_some();
+        if current_lists != self.last_lists || is_due {
+            self.error = self.clean(store, schedule_reader, &mut reasons, now).err();
+            (self.last_lists, self.reasons) = (current_lists, reasons);
+        } else {
+            self.reasons.extend(reasons);
+        }
+        has_exited
+    }
+
+    fn reap(&mut self, now: u64) -> bool {
+        let Some(cleaner) = &mut self.cleaner else {
+            return false;
+        };
+        let Some(exit_status) = cleaner.try_wait().transpose() else {
+            self.next_check_at = Some(now + CLEANER_POLL_INTERVAL_MS);
+            return false;
+        };
+        if !exit_status.is_ok_and(|status| status.success()) {
+            self.error = Some(
+                "cannot remove old images: lithos_clean failed; see the verwalter log for the reason".into(),
+            );
+        }
+        (self.cleaner, self.next_check_at) = (None, Some(now + RECHECK_INTERVAL_MS));
+        true
+    }
+
+    fn current_reasons(
+        &self,
+        store: &ImageStore,
+        rules: &AcceptRules,
+    ) -> BTreeMap<String, ImageRetentionReason> {
+        let mut reasons = BTreeMap::new();
+        for application in store.releases.applications() {
+            let newest = store
+                .releases
+                .for_application(application)
+                .into_iter()
+                .take(rules.retained_versions(application));
+            reasons
+                .extend(newest.map(|release| (release.image().name.clone(), ImageRetentionReason::Recent)));
+        }
+        reasons.extend(
+            self.known_good
+                .values()
+                .flatten()
+                .map(|image| (image.clone(), ImageRetentionReason::LastKnownGood)),
+        );
+        reasons.extend(
+            store
+                .needed
+                .iter()
+                .map(|image| (image.clone(), ImageRetentionReason::UsedByRole)),
+        );
+        for (name, _) in store.images.iter().filter(|(_, image)| image.is_wanted) {
+            reasons
+                .entry(name.clone())
+                .or_insert(ImageRetentionReason::InTransfer);
+        }
+        reasons
+    }
+
+    fn clean(
+        &mut self,
+        store: &ImageStore,
+        schedule_reader: &ScheduleImageReader,
+        reasons: &mut BTreeMap<String, ImageRetentionReason>,
+        now: u64,
+    ) -> Result<(), String> {
+        if retention_lists(store, reasons)
+            .values()
+            .any(|(_, removable)| !removable.is_empty())
+        {
+            self.next_check_at = Some(now + RECHECK_INTERVAL_MS);
+            for image in schedule_reader.images().map_err(|reason| {
+                format!(
+                    "cannot remove old images: {reason}; all images are kept until verwalter can read that \
+                     schedule file, so check its permissions and content"
+                )
+            })? {
+                reasons
+                    .entry(image)
+                    .or_insert(ImageRetentionReason::RecentlyScheduled);
+            }
+        }
+        let lists = retention_lists(store, reasons);
+        for (dir, (retained, _)) in lists.iter().filter(|(dir, _)| dir.exists()) {
+            let (path, text) = (
+                dir.join(NEEDED_IMAGES_FILE),
+                retained.iter().fold(String::new(), |all, name| all + name + "\n"),
+            );
+            if std::fs::read_to_string(&path).ok().as_ref() != Some(&text) {
+                replace(&path, text.as_bytes(), 0o644).map_err(|e| format!("{}: {e}", path.display()))?;
+            }
+        }
+        let removable: Vec<&String> = lists.values().flat_map(|(_, removable)| removable).collect();
+        if self.cleaner.is_none() && !removable.is_empty() {
+            let mut command = Command::new(executable::sibling("lithos_clean")?);
+            command
+                .args(["--delete-unused", "--versions-max", "1"])
+                .stdin(Stdio::null());
+            command.args(removable.into_iter().flat_map(|image| ["--only", image]));
+            self.cleaner = Some(command.spawn().map_err(|e| {
+                format!(
+                    "cannot start lithos_clean to remove old images: {e}; check that lithos_clean in the \
+                     directory of the verwalter binary is executable"
+                )
+            })?);
+        }
+        if self.cleaner.is_some() {
+            self.next_check_at = Some(now + CLEANER_POLL_INTERVAL_MS);
+        }
+        Ok(())
+    }
+
+    /// Returns the reason why a locally stored image is retained.
+    pub fn reason(&self, image: &str) -> ImageRetentionReason {
+        self.reasons
+            .get(image)
+            .copied()
+            .unwrap_or(ImageRetentionReason::UsedByLithos)
+    }
+
+    /// Returns the error that prevents the removal of old images.
+    pub fn error(&self) -> Option<&String> {
+        self.error.as_ref()
+    }
+
+    /// Returns the time at which `update_known_good` and `collect_garbage` must be called even if no event
+    /// occurs.
+    pub fn deadline(&self) -> Option<u64> {
+        self.probation
+            .values()
+            .map(|(_, since)| since + KNOWN_GOOD_AFTER_MS)
+            .chain(self.next_check_at)
+            .min()
+    }
+}
+
+fn retention_lists(store: &ImageStore, reasons: &BTreeMap<String, ImageRetentionReason>) -> RetentionLists {
+    let mut lists = RetentionLists::new();
+    for (name, image) in store
+        .images
+        .iter()
+        .filter(|(_, image)| !image.release.is_configuration())
+    {
+        let Some(dir) = image.dir.as_ref().filter(|_| image.is_started()) else {
+            continue;
+        };
+        let (retained, removable) = lists.entry(dir.clone()).or_default();
+        match reasons.contains_key(name) {
+            true => retained.insert(name.clone()),
+            false => removable.insert(name.clone()),
+        };
+    }
+    lists
+}

@@ -1,0 +1,77 @@
+//! Tracks revoked deploy keys until every node has confirmed the revocation.
+//!
+//! Without this state, repeating a deployment would report success although an unreachable node still accepts
+//! the key.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use super::{load_state, save_state};
+use crate::verwalter::distribution::accept::DeployKeyGrants;
+
+/// The permissions that this node has revoked and that other nodes may still grant.
+#[derive(Debug)]
+pub struct PendingKeyRevocations {
+    file: PathBuf,
+    revoked: DeployKeyGrants,
+}
+
+impl PendingKeyRevocations {
+    pub fn open(file: &Path) -> PendingKeyRevocations {
+        PendingKeyRevocations {
+            file: file.into(),
+            revoked: load_state(file),
+        }
+    }
+
+    /// Records a change of this node's permissions.
+    pub fn update(&mut self, before: DeployKeyGrants, after: &DeployKeyGrants) {
+        let mut revoked = self.revoked.clone();
+        revoked.extend(before);
+        revoked.retain(|grant, _| !after.contains_key(grant));
+        self.set(revoked);
+    }
+
+    /// Returns the names of the revoked keys that a node with `grants` still accepts. If its grants are
+    /// unknown, returns all revoked keys.
+    pub fn accepted_by(&self, grants: Option<&DeployKeyGrants>) -> BTreeSet<String> {
+        let revoked = self.revoked.iter();
+        let accepted = revoked.filter(|(grant, _)| grants.is_none_or(|grants| grants.contains_key(*grant)));
+        accepted.map(|(_, name)| name.clone()).collect()
+    }
+
+    /// Discards all revocations. Call this once every node has confirmed them.
+    pub fn clear(&mut self) {
+        self.set(DeployKeyGrants::new());
+    }
+
+    fn set(&mut self, revoked: DeployKeyGrants) {
+        if revoked != self.revoked {
+            save_state(&self.file, &revoked).unwrap_or_else(|error| log::error!("{error}"));
+            self.revoked = revoked;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sys::fs::tests::TestTempDir;
+
+    #[test]
+    fn revocation_survives_restart_until_key_is_added_again() {
+        let dir = TestTempDir::new();
+        let file = dir.0.join("revoked.json");
+        let (with_key, without_key) = (
+            DeployKeyGrants::from([("SHA256:x shop -".into(), "ci".into())]),
+            DeployKeyGrants::new(),
+        );
+        PendingKeyRevocations::open(&file).update(with_key.clone(), &without_key);
+        let mut revocations = PendingKeyRevocations::open(&file);
+        assert!(revocations.accepted_by(Some(&with_key)).contains("ci"));
+        assert!(revocations.accepted_by(None).contains("ci"));
+        assert!(revocations.accepted_by(Some(&without_key)).is_empty());
+        revocations.update(without_key, &with_key);
+        assert!(revocations.accepted_by(None).is_empty());
+    }
+}

@@ -1,0 +1,106 @@
+//! Finds the container files of an image that mount a `!Persistent` volume.
+//!
+//! The scheduler pins the processes defined in these files to their nodes. Nodes scan the image itself, so
+//! the result also covers hand-written container files and releases that 0.10 deployed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Read};
+use std::path::Path;
+
+use super::store::ImageStore;
+use crate::sys::fs::FileKind;
+use crate::sys::path::ConfinedRoot;
+
+/// Maximum number of path components of a container file, as in `/app/config/db.yaml`.
+const MAX_DEPTH: usize = 3;
+const MAX_FILE_BYTES: u64 = 64 << 10;
+/// Limits how much one image can add to the announcement that a node sends to its peers.
+const MAX_FILES_PER_IMAGE: usize = 256;
+
+/// Absolute paths of container files with a persistent volume, by image name. An image without an
+/// entry is unknown: it is incomplete, unreadable, or an erofs or squashfs file.
+pub type PersistentVolumeConfigs = BTreeMap<String, BTreeSet<String>>;
+
+/// Scans newly completed images and drops the entries of removed images.
+pub fn update(configs: &mut PersistentVolumeConfigs, store: &ImageStore) {
+    configs.retain(|image, _| store.path(image).is_some());
+    for release in store.image_releases() {
+        let image = &release.image().name;
+        if release.is_configuration() || configs.contains_key(image) {
+            continue;
+        }
+        if let Some(Ok(found)) = store.path(image).map(|path| scan_image(&path)) {
+            configs.insert(image.clone(), found);
+        }
+    }
+}
+
+fn scan_image(image: &Path) -> io::Result<BTreeSet<String>> {
+    let mut found = BTreeSet::new();
+    scan_directory(&ConfinedRoot::open(image)?, Path::new(""), &mut found)?;
+    Ok(found)
+}
+
+fn scan_directory(root: &ConfinedRoot, directory: &Path, found: &mut BTreeSet<String>) -> io::Result<()> {
+    for entry in root.read_dir(Path::new(".").join(directory))? {
+        let path = directory.join(&entry.name);
+        let is_yaml = path.extension().is_some_and(|end| end == "yaml" || end == "yml");
+        if entry.kind == FileKind::Dir {
+            if path.iter().count() < MAX_DEPTH {
+                scan_directory(root, &path, found)?;
+            }
+        } else if is_yaml && found.len() < MAX_FILES_PER_IMAGE {
+            let mut bytes = Vec::new();
+            let read = root
+                .open_read(&path)
+                .and_then(|file| file.take(MAX_FILE_BYTES).read_to_end(&mut bytes));
+            match read {
+                // A dangling link is not a container file.
+                Err(_) if entry.kind == FileKind::Symlink => {}
+                Err(e) => return Err(e),
+                Ok(_) if has_persistent_tag(&String::from_utf8_lossy(&bytes)) => {
+                    found.insert(format!("/{}", path.display()));
+                }
+                Ok(_) => {}
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether `text` contains `!Persistent` outside of comment lines.
+///
+/// A false positive, such as the tag inside a string, only pins a process to its node.
+fn has_persistent_tag(text: &str) -> bool {
+    text.lines()
+        .any(|line| line.contains("!Persistent") && !line.trim_start().starts_with('#'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sys::fs::tests::TestTempDir;
+
+    #[test]
+    fn container_files_with_a_persistent_volume_are_found() {
+        let temp = TestTempDir::new();
+        for (path, text) in [
+            ("config/db.yaml", "volumes:\n  /data: !Persistent {path: /db}\n"),
+            ("app/config/files.yml", "volumes: {/up: !Persistent /uploads}\n"),
+            (
+                "config/web.yaml",
+                "volumes:\n  # /data: !Persistent /db\n  /tmp: !Tmpfs {}\n",
+            ),
+            ("config/notes.txt", "!Persistent"),
+        ] {
+            let path = temp.0.join(path);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, text).unwrap();
+        }
+        std::os::unix::fs::symlink("/config/db.yaml", temp.0.join("link.yaml")).unwrap();
+        std::os::unix::fs::symlink("missing", temp.0.join("dangling.yaml")).unwrap();
+        let found = Vec::from_iter(scan_image(&temp.0).unwrap());
+        assert_eq!(found, ["/app/config/files.yml", "/config/db.yaml", "/link.yaml"]);
+        assert!(scan_image(&temp.0.join("config/db.yaml")).is_err());
+    }
+}

@@ -1,0 +1,303 @@
+//! The scheduler input: the state of the cluster as one JSON document. `/v1/scheduler_input` returns the same
+//! document.
+//!
+//! It has all fields of the original verwalter, so that existing schedulers run unchanged. The additional
+//! fields are:
+//!
+//! * `parent_stamps`: the `timestamp`, `hash` and `origin` of each entry in `parents`, in the same order.
+//! * `partition`: the numbers of `known` and `reachable` nodes, including this one. If no peer has ever
+//!   responded, `unanswered` counts the configured peer addresses.
+//! * `images`: for each image, the fraction (0 to 1) that each node has received.
+//! * `errors`, `applied`, `instances`, `zone`, `memory` and `cpus` for this node and each peer.
+//! * `role_errors` and `unapplied_roles` for the same nodes. See [`RoleHealth`].
+//! * `releases` and `persistent`. See `DeploymentMetadata`.
+//! * `alive` for each peer, and `since`, the time of its last change in milliseconds.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+use serde_derive::Serialize;
+use serde_json::{Map, Value};
+
+use super::super::schedule::{canonical, Schedule, ScheduleStamp};
+use crate::cluster::MachineId;
+use crate::verwalter::distribution::ipc::DeploymentMetadata;
+use crate::verwalter::facts::NodeFacts;
+use crate::verwalter::instances::roles::RoleHealth;
+
+/// The state of the cluster at the start of a scheduler run. All times are in milliseconds since the Unix
+/// epoch.
+#[derive(Debug, Clone)]
+pub struct SchedulerInput {
+    /// The current time. Schedulers have no other clock.
+    pub now: u64,
+    /// The short hostname of this node, which is the leader.
+    pub current_host: String,
+    /// The machine ID of this node.
+    pub current_id: MachineId,
+    /// The zone and the resources of this node.
+    pub facts: NodeFacts,
+    /// The schedules to continue from, in any order. Normally this is only the latest schedule. After an
+    /// election, it is every schedule that the new leader collected.
+    pub parents: Vec<Rc<Schedule>>,
+    /// All other known nodes, including unreachable ones.
+    pub peers: Vec<SchedulerInputPeer>,
+    /// The number of peer addresses that this node was given, if no peer has ever responded.
+    pub unanswered: usize,
+    /// Metrics by peer, or an empty object if there are none.
+    pub metrics: Value,
+    /// For each deployed image, the fraction (0 to 1) that each node has received.
+    pub images: BTreeMap<String, BTreeMap<String, f64>>,
+    /// The variables of deployed versions that at least one node can run, by application and version. Runtime
+    /// metadata with the same names takes precedence.
+    pub versions: BTreeMap<String, Map<String, Value>>,
+    /// The number of failed roles and daemon errors on this node.
+    pub errors: u64,
+    /// True if this node has applied the newest schedule.
+    pub applied: bool,
+    /// The status of the instances of each role on this node.
+    pub instances: Option<Value>,
+    /// The health of each role on this node.
+    pub role_health: RoleHealth,
+    /// The order, authority and volumes of deployed releases.
+    pub deployments: DeploymentMetadata,
+}
+
+/// Another node of the cluster, as described in the scheduler input.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct SchedulerInputPeer {
+    /// The machine ID of the peer.
+    pub id: MachineId,
+    /// The address of the peer's verwalter daemon, if known.
+    pub addr: Option<SocketAddr>,
+    /// The full name of the peer.
+    pub name: String,
+    /// The short hostname of the peer, which is its key in the `nodes` of a schedule.
+    pub hostname: String,
+    /// The time at which the peer was discovered, in milliseconds since the Unix epoch.
+    pub known_since: u64,
+    /// The time of the last packet received directly from the peer, in milliseconds since the Unix epoch.
+    pub last_report_direct: Option<u64>,
+    /// True if the peer is reachable.
+    pub alive: bool,
+    /// The time at which `alive` last changed, in milliseconds since the Unix epoch.
+    pub since: u64,
+    /// The zone and the resources of the peer.
+    #[serde(flatten)]
+    pub facts: NodeFacts,
+    /// The stamp of the schedule that the peer last reported.
+    pub schedule: Option<ScheduleStamp>,
+    /// The number of failed roles and daemon errors on the peer.
+    pub errors: u64,
+    /// True if the peer has applied all roles of the newest schedule.
+    pub applied: bool,
+    /// The status of the instances of each role on the peer, or `None` if it is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub instances: Option<Value>,
+    /// The health of each role on the peer.
+    #[serde(flatten)]
+    pub role_health: RoleHealth,
+}
+
+/// The fields of the scheduler input that need serializing. `parents` and `runtime` are already JSON and are
+/// appended afterwards.
+#[derive(Serialize)]
+struct SerializableSchedulerInput<'a> {
+    now: u64,
+    current_host: &'a str,
+    current_id: MachineId,
+    #[serde(flatten)]
+    facts: &'a NodeFacts,
+    errors: u64,
+    applied: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    instances: Option<&'a Value>,
+    #[serde(flatten)]
+    role_health: &'a RoleHealth,
+    #[serde(flatten)]
+    deployments: &'a DeploymentMetadata,
+    parent_stamps: Vec<&'a ScheduleStamp>,
+    partition: ClusterReachability,
+    peers: BTreeMap<MachineId, &'a SchedulerInputPeer>,
+    metrics: &'a Value,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    images: &'a BTreeMap<String, BTreeMap<String, f64>>,
+    actions: &'a BTreeMap<u64, Value>,
+}
+
+#[derive(Serialize)]
+struct ClusterReachability {
+    reachable: usize,
+    known: usize,
+    #[serde(skip_serializing_if = "is_zero")]
+    unanswered: usize,
+}
+
+fn is_zero(number: &usize) -> bool {
+    *number == 0
+}
+
+impl SchedulerInput {
+    /// Serializes the scheduler input, including the given `actions` and the JSON text of the runtime
+    /// metadata.
+    pub fn to_json(&self, actions: &BTreeMap<u64, Value>, runtime: &str) -> String {
+        let mut parents: Vec<&Schedule> = self.parents.iter().map(Rc::as_ref).collect();
+        parents.sort_by(|a, b| newest_first(a.stamp(), b.stamp()));
+        let mut text = canonical::to_json(&SerializableSchedulerInput {
+            now: self.now,
+            current_host: &self.current_host,
+            current_id: self.current_id,
+            facts: &self.facts,
+            errors: self.errors,
+            applied: self.applied,
+            instances: self.instances.as_ref(),
+            role_health: &self.role_health,
+            deployments: &self.deployments,
+            parent_stamps: parents.iter().map(|parent| parent.stamp()).collect(),
+            partition: ClusterReachability {
+                reachable: self.peers.iter().filter(|peer| peer.alive).count() + 1,
+                known: self.peers.len() + 1,
+                unanswered: self.unanswered,
+            },
+            peers: self.peers.iter().map(|peer| (peer.id, peer)).collect(),
+            metrics: &self.metrics,
+            images: &self.images,
+            actions,
+        });
+        text.pop();
+        text.push_str(",\"parents\":[");
+        for (index, parent) in parents.iter().enumerate() {
+            text.push_str(if index > 0 { "," } else { "" });
+            text.push_str(parent.text());
+        }
+        text.push_str("],\"runtime\":");
+        text.push_str(&self.with_versions(if runtime.is_empty() { "{}" } else { runtime }));
+        text.push('}');
+        text
+    }
+
+    /// Merges the deployed versions into the JSON text of the runtime metadata. Any input fields that follow
+    /// the metadata in `runtime` are preserved.
+    fn with_versions<'a>(&self, runtime: &'a str) -> Cow<'a, str> {
+        let mut values = serde_json::Deserializer::from_str(runtime).into_iter::<Map<String, Value>>();
+        let (false, Some(Ok(mut tree))) = (self.versions.is_empty(), values.next()) else {
+            return runtime.into();
+        };
+        for (application, versions) in &self.versions {
+            let entry = tree
+                .entry(application)
+                .or_insert_with(|| Value::Object(Map::new()));
+            let Value::Object(existing_versions) = entry else {
+                continue;
+            };
+            for (version, variables) in versions {
+                existing_versions
+                    .entry(version)
+                    .or_insert_with(|| variables.clone());
+            }
+        }
+        let rest = runtime.get(values.byte_offset()..).unwrap_or_default();
+        (canonical::to_json(&tree) + rest).into()
+    }
+}
+
+fn newest_first(a: &ScheduleStamp, b: &ScheduleStamp) -> std::cmp::Ordering {
+    (b.timestamp, &b.hash, b.origin).cmp(&(a.timestamp, &a.hash, a.origin))
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+    use serde_json::json;
+
+    pub fn id(digit: char) -> MachineId {
+        digit.to_string().repeat(32).parse().unwrap()
+    }
+
+    pub fn peer(digit: char, hostname: &str, alive: bool) -> SchedulerInputPeer {
+        SchedulerInputPeer {
+            id: id(digit),
+            addr: Some(([10, 1, 0, 2], 8379).into()),
+            name: format!("{hostname}.example.net"),
+            hostname: hostname.into(),
+            known_since: 1_900_000_000_000,
+            last_report_direct: None,
+            alive,
+            since: 1_900_000_100_000,
+            facts: NodeFacts::default(),
+            schedule: None,
+            errors: 0,
+            applied: true,
+            instances: None,
+            role_health: RoleHealth::default(),
+        }
+    }
+
+    pub fn state() -> SchedulerInput {
+        SchedulerInput {
+            now: 1_900_000_205_000,
+            current_host: "alpha".into(),
+            current_id: id('1'),
+            facts: NodeFacts::default(),
+            parents: Vec::new(),
+            peers: vec![peer('3', "gamma", false), peer('2', "beta", true)],
+            unanswered: 0,
+            metrics: json!({}),
+            images: BTreeMap::new(),
+            versions: BTreeMap::new(),
+            errors: 0,
+            applied: true,
+            instances: None,
+            role_health: RoleHealth::default(),
+            deployments: DeploymentMetadata::default(),
+        }
+    }
+
+    #[test]
+    fn json_has_expected_fields_and_newest_parent_first() {
+        let parent = |n: u64| {
+            let data = json!({ "n": n }).as_object().cloned().unwrap();
+            Rc::new(Schedule::new(data, n, id('2')))
+        };
+        let mut state = state();
+        state.parents = vec![parent(1), parent(3), parent(2)];
+        let actions = BTreeMap::from([(1_900_000_203_000, json!({"button": {"role": "shop"}}))]);
+        let text = state.to_json(&actions, r#"{"shop":{"v1":null}}"#);
+        let value: Value = serde_json::from_str(&text).unwrap();
+        assert_eq!(value["parents"], json!([{"n": 3}, {"n": 2}, {"n": 1}]));
+        assert_eq!(value["parent_stamps"][0], json!(state.parents[1].stamp()));
+        assert_eq!(value["partition"], json!({"reachable": 2, "known": 3}));
+        assert_eq!(value["actions"]["1900000203000"]["button"]["role"], "shop");
+        assert_eq!(value["runtime"], json!({"shop": {"v1": null}}));
+        let beta = &value["peers"]["22222222222222222222222222222222"];
+        assert_eq!(
+            (&beta["addr"], &beta["alive"], &beta["since"]),
+            (
+                &json!("10.1.0.2:8379"),
+                &json!(true),
+                &json!(1_900_000_100_000_u64)
+            )
+        );
+    }
+
+    #[test]
+    fn deployed_versions_merge_into_metadata_without_overriding_it() {
+        let mut state = state();
+        let versions = json!({"v1": {"image": "shop.1"}, "v2": {"image": "shop.2"}});
+        state.versions = BTreeMap::from([("shop".into(), versions.as_object().cloned().unwrap())]);
+        state.images = BTreeMap::from([("shop.1".into(), BTreeMap::from([("alpha".into(), 0.5)]))]);
+        let text = state.to_json(
+            &BTreeMap::new(),
+            r#"{"shop":{"v1":1},"blog":{}},"unread":[["x"]]"#,
+        );
+        let value: Value = serde_json::from_str(&text).unwrap();
+        let expected = json!({"shop": {"v1": 1, "v2": {"image": "shop.2"}}, "blog": {}});
+        assert_eq!(
+            (&value["runtime"], &value["unread"]),
+            (&expected, &json!([["x"]]))
+        );
+        assert_eq!(value["images"], json!({"shop.1": {"alpha": 0.5}}));
+    }
+}

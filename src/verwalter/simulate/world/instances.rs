@@ -1,0 +1,122 @@
+//! Counts the instances that run in a simulated cluster, and checks them against `never` conditions.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use serde_json::{json, Map, Value};
+
+use super::{SimulatedCluster, SimulatedNode};
+use crate::verwalter::roles;
+use crate::verwalter::schedule::diff::sanitize_for_terminal;
+
+impl SimulatedCluster {
+    /// Counts `target` on the running nodes. `ROLE` counts nodes, and `ROLE/DAEMON` counts instances of a
+    /// daemon. A suffix `@NODE` restricts the count to that node.
+    pub fn count(&self, target: &str) -> u64 {
+        let (target, node_filter) = self.split_node_suffix(target);
+        self.active_schedules_by_node()
+            .filter(|(name, _)| node_filter.is_none_or(|node_filter| node_filter == *name))
+            .map(|(name, data)| scheduled_count(data, name, target))
+            .sum()
+    }
+
+    /// Splits a count target into the role or daemon and the optional `@NODE` suffix.
+    fn split_node_suffix<'a>(&self, target: &'a str) -> (&'a str, Option<&'a str>) {
+        match target.rsplit_once('@') {
+            Some((target, name)) if self.nodes.iter().any(|node| node.name == name) => (target, Some(name)),
+            _ => (target, None),
+        }
+    }
+
+    /// Fails if a `never` condition holds at this moment.
+    ///
+    /// Instances that a node is still stopping count as running. Nodes that have restarted and not yet
+    /// received a schedule from a leader are ignored.
+    pub(super) fn check_forbidden_conditions(&self) -> Result<(), String> {
+        let max_instances = |node: &SimulatedNode, target: &str| {
+            let schedules = node.schedule.iter().chain(&node.draining_schedules);
+            schedules
+                .map(|schedule| scheduled_count(schedule.data(), &node.name, target))
+                .max()
+        };
+        for condition in &self.forbidden_conditions {
+            let (target, node_filter) = self.split_node_suffix(&condition.target);
+            let scheduled_nodes = self
+                .nodes
+                .iter()
+                .filter(|node| node.is_up && node.has_received_schedule)
+                .filter(|node| node_filter.is_none_or(|node_filter| node_filter == node.name));
+            let actual = scheduled_nodes
+                .filter_map(|node| max_instances(node, target))
+                .sum();
+            if condition.holds(actual) {
+                return Err(format!("{} is temporarily {actual}", condition.target));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a warning if a running node has a malformed schedule, parts of which are ignored.
+    pub fn structure_warning(&self) -> Option<String> {
+        let running_nodes = self.nodes.iter().filter(|node| node.is_up);
+        // Most nodes share the same schedule, so check each schedule only once.
+        let mut seen = BTreeSet::new();
+        running_nodes
+            .filter_map(|node| node.schedule.as_ref())
+            .filter(|schedule| seen.insert(Rc::as_ptr(schedule)))
+            .find_map(|schedule| roles::structure_warning(schedule.data()))
+    }
+
+    /// Returns the problems that the active schedules report, one line each.
+    pub fn problems(&self) -> BTreeSet<String> {
+        let running_nodes = self.nodes.iter().filter(|node| node.is_up);
+        let mut seen = BTreeSet::new();
+        running_nodes
+            .filter_map(|node| node.schedule.as_ref())
+            .filter(|schedule| seen.insert(Rc::as_ptr(schedule)))
+            .flat_map(|schedule| roles::problems(schedule.data()))
+            .map(|(subject, reason)| {
+                format!("! {}\n", sanitize_for_terminal(&format!("{subject}: {reason}")))
+            })
+            .collect()
+    }
+
+    /// Returns the roles on all running nodes, in the format of a schedule.
+    pub fn active_schedule(&self) -> Map<String, Value> {
+        let node_entry = |(name, data): (&str, &Map<String, Value>)| {
+            (
+                name.to_string(),
+                json!({ "roles": roles::roles_for_node(data, name, "") }),
+            )
+        };
+        let nodes: Map<String, Value> = self.active_schedules_by_node().map(node_entry).collect();
+        Map::from_iter([("nodes".into(), nodes.into())])
+    }
+
+    /// Returns the name and the active schedule of each running node.
+    fn active_schedules_by_node(&self) -> impl Iterator<Item = (&str, &Map<String, Value>)> {
+        let running_nodes = self.nodes.iter().filter(|node| node.is_up);
+        running_nodes.filter_map(|node| Some((node.name.as_str(), node.schedule.as_ref()?.data())))
+    }
+}
+
+/// Returns the count of `target` that `schedule` assigns to `node`. `ROLE` counts as 1 if present, and
+/// `ROLE/DAEMON` counts instances.
+fn scheduled_count(schedule: &Map<String, Value>, node: &str, target: &str) -> u64 {
+    let (role, daemon) = target
+        .split_once('/')
+        .map_or((target, None), |(role, daemon)| (role, Some(daemon)));
+    let roles = schedule
+        .get("nodes")
+        .and_then(|nodes| nodes.get(node)?.get("roles"));
+    let Some(role) = roles.and_then(|roles| roles.get(role)) else {
+        return 0;
+    };
+    let Some(daemon) = daemon else {
+        return 1;
+    };
+    let daemon = role.get("daemons").and_then(|daemons| daemons.get(daemon));
+    daemon.map_or(0, |daemon| {
+        daemon.get("instances").and_then(Value::as_u64).unwrap_or(1)
+    })
+}

@@ -1,0 +1,235 @@
+//! Source-level checks for invariants that must hold at many call sites. Each check has an allowlist of
+//! exceptions, so a new call site that bypasses a safeguard fails the test.
+//!
+//! Invariants whose entry points are listed in a table in the code are tested elsewhere:
+//!
+//! * Configuration keys that name files: `vagga/config/paths_tests.rs`.
+//! * API requests: `bats/verwalter/ctl.bats` and `bats/cantal/peers.bats`.
+//! * Ways to enter a container: `session.bats` and `confinement.bats`.
+
+mod sources;
+
+use std::path::Path;
+
+/// Source files that are exempt from a check, each with the reason for the exemption.
+type ExemptFiles = &'static [(&'static str, &'static str)];
+
+/// Asserts that every source line that matches `is_violation` is in a file in `allowlist`, and that every
+/// file in `allowlist` still has such a line.
+fn assert_only_exempt_files_match(allowlist: ExemptFiles, hint: &str, is_violation: impl Fn(&str) -> bool) {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let (mut violations, mut used_exemptions) = (Vec::new(), Vec::new());
+    for file in sources::files("") {
+        let name = file.strip_prefix(&root).unwrap().to_str().unwrap().to_string();
+        for (number, line) in sources::code(&file) {
+            if !is_violation(&line) {
+                continue;
+            }
+            if allowlist.iter().any(|(exempt_file, _)| *exempt_file == name) {
+                used_exemptions.push(name.clone());
+            } else {
+                violations.push(format!("src/{name}:{number}: {}", line.trim()));
+            }
+        }
+    }
+    assert!(violations.is_empty(), "{hint}:\n{}", violations.join("\n"));
+    let stale: Vec<_> = allowlist
+        .iter()
+        .filter(|(name, _)| !used_exemptions.iter().any(|met| met == name))
+        .collect();
+    assert!(stale.is_empty(), "no longer needed in the list: {stale:#?}");
+}
+
+/// Files that may write to the terminal without `cli::output`, which prevents untrusted text from controlling
+/// the terminal.
+const DIRECT_OUTPUT_ALLOWLIST: ExemptFiles = &[
+    ("cli/output.rs", "the guard itself"),
+    (
+        "daemon/journal.rs",
+        "a reader that has stopped does not hold up a daemon; its lines have no control characters",
+    ),
+    (
+        "lithos/knot/setup/bridged.rs",
+        "the descriptor is handed to a program of the operator",
+    ),
+    (
+        "lithos/knot/supervision/command_output.rs",
+        "descriptors for the program of a container",
+    ),
+    ("test_tools/refuse_syscalls.rs", "a program of the tests"),
+    ("vagga/build/guest.rs", "the descriptor is the output of a step"),
+    (
+        "vagga/run/supervision/relay.rs",
+        "descriptors for the program of a container",
+    ),
+    (
+        "vagga/run/supervision/status/mod.rs",
+        "divides the screen; names go through `rows::plain`",
+    ),
+];
+
+#[test]
+fn terminal_output_goes_through_sanitizer() {
+    let hint = "print by way of cli::output, or tell!";
+    assert_only_exempt_files_match(DIRECT_OUTPUT_ALLOWLIST, hint, |line| {
+        let line = line
+            .replace("stdout().as_fd()", "")
+            .replace("stderr().as_fd()", "");
+        let line = line
+            .replace("stdout().is_terminal()", "")
+            .replace("stderr().is_terminal()", "");
+        ["println!", "print!(", "io::stdout()", "io::stderr()"]
+            .iter()
+            .any(|pattern| line.contains(pattern))
+    });
+}
+
+/// Files that may build a host path by joining onto the project directory, where a symlink could point
+/// anywhere. Build steps must instead read files with `Project::read` or through a `Root`.
+const PROJECT_PATH_JOIN_ALLOWLIST: ExemptFiles = &[
+    (
+        "vagga/build/alpine/system.rs",
+        "`Project::file` has looked at it; what is no public key is refused",
+    ),
+    (
+        "vagga/build/step/files/copy/mod.rs",
+        "asks only whether it is there",
+    ),
+    (
+        "vagga/build/step/php/composer_dependencies.rs",
+        "asks only whether it is there",
+    ),
+    (
+        "vagga/build/step/ruby/gem_bundle.rs",
+        "asks only whether it is there",
+    ),
+    ("vagga/clean/mod.rs", "`.vagga`, which has to be a directory"),
+    (
+        "vagga/cli/commands/doctor.rs",
+        "`.vagga`, which has to be a directory",
+    ),
+    ("vagga/masking.rs", "`.vagga`, which has to be a directory"),
+    ("vagga/storage/mod.rs", "`.vagga`, which has to be a directory"),
+    ("vagga/storage/subdir.rs", "`.vagga`, which has to be a directory"),
+    ("vagga/symlinks.rs", "`.vagga`, which has to be a directory"),
+];
+
+#[test]
+fn project_file_access_is_confined_to_project() {
+    assert_only_exempt_files_match(
+        PROJECT_PATH_JOIN_ALLOWLIST,
+        "read it by Project::read, or beneath a Root",
+        |line| {
+            ["project.root.join(", "p.root.join("]
+                .iter()
+                .any(|pattern| line.contains(pattern))
+        },
+    );
+}
+
+/// Files that may write a file in place, which leaves it half-written if the process is killed. Other code
+/// must use the atomic `sys::fs::replace`.
+const IN_PLACE_WRITE_ALLOWLIST: ExemptFiles = &[
+    (
+        "cantal/history/persistence.rs",
+        "a temporary file, which is renamed",
+    ),
+    (
+        "lithos/knot/launch.rs",
+        "empty, and written by one call when the container ends",
+    ),
+    ("lithos/knot/setup/inherited.rs", "the kernel's own"),
+    ("lithos/knot/setup/sysctl.rs", "the kernel's own"),
+    ("vagga/build/alpine/system.rs", "an image that is being built"),
+    (
+        "vagga/build/debian/acquire.rs",
+        "in the folder for temporary files",
+    ),
+    ("vagga/build/debian/system.rs", "an image that is being built"),
+    ("vagga/build/debian/system_cache.rs", "renamed when it is whole"),
+    ("vagga/build/job.rs", "an image that is being built"),
+    (
+        "vagga/build/lifecycle/versions.rs",
+        "an image that is being built",
+    ),
+    ("vagga/build/progress.rs", "a log of an image that is being built"),
+    ("vagga/build/step/node/npm.rs", "an image that is being built"),
+    ("vagga/build/step/php/composer.rs", "an image that is being built"),
+    ("vagga/build/step/python/pip.rs", "an image that is being built"),
+    (
+        "vagga/build/step/repositories/clone.rs",
+        "a clone that is being made",
+    ),
+    ("vagga/build/step/ruby/gems.rs", "an image that is being built"),
+    ("vagga/build/timings.rs", "a log of an image that is being built"),
+    ("vagga/doctor/probe.rs", "a file system for a trial"),
+    ("vagga/fetch/client.rs", "a download goes on where it has ended"),
+    (
+        "vagga/image/push.rs",
+        "for the script that runs then, under a lock",
+    ),
+    ("vagga/layers/image_layers.rs", "an image that is being built"),
+    ("vagga/network/setup.rs", "the kernel's own"),
+    ("vagga/network/steps.rs", "the kernel's own"),
+    ("vagga/oci/export.rs", "a folder that is renamed when it is whole"),
+    ("vagga/run/planning/inotify.rs", "the kernel's own"),
+    ("vagga/run/setup/isolated_network.rs", "the kernel's own"),
+    (
+        "vagga/run/setup/oversized_variables.rs",
+        "for a command that starts then",
+    ),
+    ("vagga/signature/mod.rs", "in the folder for temporary files"),
+    ("vagga/storage/startup.rs", "an image that is being built"),
+    ("vagga/storage/metadata.rs", "an image that is being built"),
+    (
+        "vagga/to_lithos/mod.rs",
+        "a folder that is renamed when it is whole",
+    ),
+    ("verwalter/apply/records.rs", "a mark without content"),
+    ("verwalter/render/run.rs", "in the folder for temporary files"),
+    ("verwalter/scheduler/worker/confinement.rs", "the kernel's own"),
+];
+
+#[test]
+fn files_are_replaced_atomically() {
+    assert_only_exempt_files_match(IN_PLACE_WRITE_ALLOWLIST, "write it by sys::fs::replace", |line| {
+        ["fs::write(", "File::create(", ".truncate(true)", ".truncate(!"]
+            .iter()
+            .any(|pattern| line.contains(pattern))
+    });
+}
+
+/// The web UIs of cantal and verwalter display untrusted strings, so their scripts must not interpret strings
+/// as HTML or code.
+#[test]
+fn web_ui_scripts_avoid_html_injection_sinks() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let mut script_count = 0;
+    for dir in ["http/page", "cantal/page", "verwalter/daemon/page"] {
+        for entry in std::fs::read_dir(root.join(dir)).unwrap() {
+            let path = entry.unwrap().path();
+            if path.extension().is_none_or(|extension| extension != "js") {
+                continue;
+            }
+            script_count += 1;
+            let text = std::fs::read_to_string(&path).unwrap();
+            for pattern in [
+                "innerHTML",
+                "outerHTML",
+                "insertAdjacent",
+                "document.write",
+                "eval(",
+                "Function(",
+                "srcdoc",
+                "javascript:",
+            ] {
+                assert!(
+                    !text.contains(pattern),
+                    "{}: {pattern}: make elements with `el`",
+                    path.display()
+                );
+            }
+        }
+    }
+    assert!(script_count > 20, "{script_count}");
+}
